@@ -11,7 +11,7 @@ use duolog_state::run::{LogEnds, RunBarrier, Verdict};
 use duolog_state::{EntryKind, StateError, TableReader, reader};
 use duolog_types::{AckPoint, LogIndex, Offset, Term, TopicPartition};
 
-use crate::leader_log::{LeaderLog, TailBatch, TailReference};
+use crate::leader_log::{LeaderLog, Stake, TailBatch, TailReference};
 use crate::runtime::{GroupRuntime, Waiter};
 use crate::sequencer_task::SequencerEvent;
 
@@ -80,11 +80,16 @@ impl Hook {
         let event = match verdict {
             Ok(Verdict::Counts { void_slots }) => {
                 let now_ms = self.0.now_ms();
-                let batches = view
-                    .slots()
-                    .zip(0_u32..)
-                    .filter(|(_, number)| void_slots.binary_search(number).is_err())
-                    .filter_map(|(slot, _)| Some((slot.partition, tail_batch(index, &slot, now_ms)?, Vec::new())));
+                let counting = || {
+                    let slots = view.slots().zip(0_u32..);
+                    slots.filter(|(_, number)| void_slots.binary_search(number).is_err()).map(|(slot, _)| slot)
+                };
+                log.hidden(
+                    index,
+                    counting().filter_map(|slot| Some((slot.partition, hidden_stake(index, &slot, now_ms)?))),
+                );
+                let batches =
+                    counting().filter_map(|slot| Some((slot.partition, tail_batch(index, &slot, now_ms)?, Vec::new())));
                 // The judge has found every end that is asked for here.
                 let applied_end = |partition| reader::log_end(&*tables, partition).ok().flatten().unwrap_or_default();
                 log.appended(index, batches, applied_end);
@@ -112,6 +117,12 @@ impl Hook {
             log.delete_topic(topic_id);
         }
     }
+}
+
+fn hidden_stake(index: LogIndex, slot: &Slot, appended_ms: u64) -> Option<Stake> {
+    let is_hidden = matches!(slot.kind, SlotKind::Hidden(_));
+    let (records, bytes) = (slot.record_count, slot.end - slot.start);
+    is_hidden.then_some(Stake { index, records, bytes, durability: slot.durability, appended_ms })
 }
 
 /// What the slot adds to its partition; a hidden batch and a close add nothing.

@@ -42,9 +42,22 @@ pub(crate) struct TailReference {
     pub(crate) at: TimestampMs,
 }
 
+/// What would be lost with a batch that is on its way to a quorum.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Stake {
+    pub(crate) index: LogIndex,
+    pub(crate) records: u32,
+    pub(crate) bytes: u32,
+    pub(crate) durability: Durability,
+    /// As of [`TailBatch`].
+    pub(crate) appended_ms: u64,
+}
+
 impl TailBatch {
-    fn size_bytes(&self) -> u64 {
-        u64::from(self.end - self.start)
+    fn stake(&self) -> Stake {
+        let records = u32::try_from(self.end_offset.0 - self.base_offset.0).unwrap_or(0);
+        let (index, durability, appended_ms) = (self.index, self.durability, self.appended_ms);
+        Stake { index, records, bytes: self.end - self.start, durability, appended_ms }
     }
 
     fn is_visible(&self, marks: &Watermarks) -> bool {
@@ -97,9 +110,9 @@ pub struct Exposure {
 }
 
 impl Exposure {
-    fn add(&mut self, batch: &TailBatch, now_ms: u64) {
-        self.records += u64::try_from(batch.end_offset.0 - batch.base_offset.0).unwrap_or(0);
-        self.bytes += batch.size_bytes();
+    fn add(&mut self, batch: Stake, now_ms: u64) {
+        self.records += u64::from(batch.records);
+        self.bytes += u64::from(batch.bytes);
         self.age_ms = self.age_ms.max(now_ms.saturating_sub(batch.appended_ms));
     }
 }
@@ -126,6 +139,8 @@ pub(crate) struct LeaderLog<W> {
     term: Term,
     marks: Watermarks,
     partitions: HashMap<TopicPartition, PartitionTail>,
+    /// Half and delayed messages that are not committed, in order: they have no offsets yet, and may be acknowledged and lost like others.
+    hidden: HashMap<TopicPartition, VecDeque<Stake>>,
     /// Topics whose deletion lies in this term's log: topic ids never come back.
     deleted: HashSet<TopicId>,
     /// Partitions of each entry, in log order, until the entry is committed.
@@ -168,6 +183,7 @@ impl<W> LeaderLog<W> {
             term,
             marks: Watermarks { term: term.0, ..Watermarks::default() },
             partitions: HashMap::new(),
+            hidden: HashMap::new(),
             deleted: HashSet::new(),
             uncommitted: VecDeque::new(),
             unreceived: VecDeque::new(),
@@ -206,6 +222,18 @@ impl<W> LeaderLog<W> {
         self.uncommitted.push_back((index, partitions));
     }
 
+    /// An entry of this term was appended: its hidden batches, in order.
+    pub(crate) fn hidden(&mut self, index: LogIndex, batches: impl IntoIterator<Item = (TopicPartition, Stake)>) {
+        let mut partitions = Vec::new();
+        for (partition, batch) in batches {
+            self.hidden.entry(partition).or_default().push_back(batch);
+            partitions.push(partition);
+        }
+        if !partitions.is_empty() {
+            self.uncommitted.push_back((index, partitions));
+        }
+    }
+
     /// Waiters for an entry's point: a producer, or the duplicate of one.
     pub(crate) fn wait(&mut self, index: LogIndex, point: AckPoint, waiters: Vec<W>) {
         let queue = &mut self.waiting[queue(point)];
@@ -226,6 +254,14 @@ impl<W> LeaderLog<W> {
             while queue.front().is_some_and(|(index, _)| index.0 < next) {
                 let (_, partitions) = queue.pop_front().expect("looked at");
                 for partition in partitions {
+                    if let Some(hidden) = self.hidden.get_mut(&partition) {
+                        while hidden.front().is_some_and(|batch| batch.index.0 < marks.committed_next) {
+                            hidden.pop_front();
+                        }
+                        if hidden.is_empty() {
+                            self.hidden.remove(&partition);
+                        }
+                    }
                     let tail = self.partitions.get_mut(&partition);
                     if tail.is_some_and(|tail| tail.advance(&marks)) {
                         released.visible.push(partition);
@@ -273,6 +309,7 @@ impl<W> LeaderLog<W> {
     /// A partition is gone.
     pub(crate) fn forget(&mut self, partition: TopicPartition) {
         self.partitions.remove(&partition);
+        self.hidden.remove(&partition);
     }
 
     /// Notes the applied end of a partition that `ends` did not know.
@@ -297,8 +334,9 @@ impl<W> LeaderLog<W> {
     /// What of this partition was acknowledged and would be lost.
     pub(crate) fn exposure(&self, partition: TopicPartition, now_ms: u64) -> PartitionExposure {
         let mut exposure = PartitionExposure::default();
-        let Some(tail) = self.partitions.get(&partition) else { return exposure };
-        for batch in &tail.batches {
+        let tail = self.partitions.get(&partition).into_iter().flat_map(|tail| &tail.batches).map(TailBatch::stake);
+        let hidden = self.hidden.get(&partition).into_iter().flatten().copied();
+        for batch in tail.chain(hidden) {
             let acknowledged = batch.index.0 < next_of(queue(batch.durability.ack_point()), &self.marks);
             if acknowledged && batch.index.0 >= self.marks.received_next {
                 exposure.leader_loss.add(batch, now_ms);
@@ -386,6 +424,28 @@ mod tests {
         assert!(released.visible.is_empty());
         assert!(log.visible_from(P, Offset(0), 9).is_empty());
         assert_eq!(log.exposure(P, 7).leader_loss, Exposure { records: 1, bytes: 10, age_ms: 7 });
+    }
+
+    #[test]
+    fn what_is_hidden_may_be_lost_until_it_is_committed() {
+        let mut log = log(&[]);
+        let durability = Durability::ALL[3];
+        let hidden = |index| (P, Stake { index: LogIndex(index), records: 1, bytes: 10, durability, appended_ms: 0 });
+        log.hidden(LogIndex(0), [hidden(0)]);
+        log.hidden(LogIndex(1), [hidden(1)]);
+        let exposed = |records| Exposure { records, bytes: 10 * records, age_ms: 7 * records.min(1) };
+        for (marks, leader_loss, power_loss) in [
+            (marks(0, 0, 0, 0), 0, 0),
+            (marks(1, 0, 0, 0), 1, 1),
+            (marks(2, 2, 1, 0), 1, 2),
+            (marks(2, 2, 2, 1), 0, 1),
+            (marks(2, 2, 2, 2), 0, 0),
+        ] {
+            log.advance(marks);
+            let expected = PartitionExposure { leader_loss: exposed(leader_loss), power_loss: exposed(power_loss) };
+            assert_eq!(log.exposure(P, 7), expected, "{marks:?}");
+        }
+        assert!(log.hidden.is_empty());
     }
 
     #[test]
