@@ -21,8 +21,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use duolog_commit_log::{ArchiveWriter, CommitLog, LogEntry, LogError, LogOptions, RealDisk};
+use duolog_state::EntryKind;
 use duolog_state::command::{CatalogCommand, Command};
-use duolog_state::{AppliedEntry, EntryKind};
 use duolog_types::{BrokerGroupId, FlushWish, Incarnation, LogIndex, NodeId, ProducerId, Term};
 use openraft::{EntryPayload, Membership};
 use parking_lot::MutexGuard;
@@ -38,7 +38,6 @@ use crate::identity::{FORMAT_VERSION, NodeFile};
 use crate::log_store::{ProgressObserver, encode_vote, to_log_entry};
 use crate::snapshot::Entries;
 use crate::state_cell::write_current;
-use crate::state_machine::{RUN_BYTES_MAX, RUN_ENTRIES_MAX};
 use crate::type_config::{RaftEntry, RaftVote, raft_log_id};
 use crate::watermarks::Mark;
 use crate::wire::{self, proto};
@@ -179,7 +178,8 @@ fn begin_group<'a>(group: &'a Arc<BrokerGroup>, dir: &Path, with_uncommitted: bo
     let first = group.log().segments().iter().map(|segment| segment.first).min().unwrap_or(LogIndex(0));
     let state_dir = dir.join("state");
     let applied = group.cell.copy_to(&state_dir)?;
-    let last = if with_uncommitted { apply_rest(group, &state_dir)? } else { applied };
+    let end = group.log().last().map_or(0, |(_, index)| index.0 + 1);
+    let last = if with_uncommitted { group.cell.apply_to_copy(&state_dir, end)?.applied() } else { applied };
     let last = last.ok_or_else(|| io::Error::other(format!("broker group {} has applied nothing yet", group.id())))?;
     Ok(Begun { group, dir, first, applied, last, _copying: copying })
 }
@@ -252,29 +252,6 @@ fn empty(index: LogIndex, term: Term) -> LogEntry {
 fn is_damage(error: &io::Error) -> bool {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<LogError>());
     matches!(cause, Some(LogError::Corrupt { .. }))
-}
-
-/// Applies to the copy of a group's state what its log holds behind it. Gives where it ends.
-fn apply_rest(group: &BrokerGroup, state_dir: &Path) -> io::Result<Option<Mark>> {
-    let log = group.log();
-    let mut state = group.cell.open_copy(state_dir)?;
-    let mut next = state.applied().map_or(0, |mark| mark.index + 1);
-    let end = log.last().map_or(0, |(_, index)| index.0 + 1);
-    while next < end {
-        let (mut run, mut bytes) = (Vec::new(), 0);
-        while next < end && run.len() < RUN_ENTRIES_MAX && bytes < RUN_BYTES_MAX {
-            let entry = log.read_any(LogIndex(next)).map_err(io::Error::other)?;
-            let LogEntry { index, term, kind, body, .. } =
-                entry.ok_or_else(|| invalid(format!("broker group {}: the log lacks entry {next}", group.id())))?;
-            let kind = EntryKind::from_byte(kind)
-                .ok_or_else(|| invalid(format!("entry {index} has the unknown kind {kind}")))?;
-            bytes += body.len();
-            run.push(AppliedEntry { index, term, kind, body });
-            next += 1;
-        }
-        state.apply(&run)?;
-    }
-    state.files().make_durable()
 }
 
 /// Makes the data directories of a new cluster from a backup, `<to>/node-<id>` for each node. Gives a line per node. Blocks.

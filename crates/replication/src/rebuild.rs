@@ -8,6 +8,9 @@
 //!
 //! What the peer has applied is committed. So an entry here at the same index with another term never was, nor was anything behind it, and
 //! may be cut off. Where the terms are equal, everything before is equal, too.
+//!
+//! What was purged from the own log was applied here, so it is committed as well. A peer that has just started may not know that: it has the
+//! entries, and waits for a vote of this node to hear that they count. So it is told, and its state goes on up to there.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -139,12 +142,17 @@ impl Rebuild<'_> {
     async fn copy(&self, node: NodeId, member: &Member) -> Result<Received, String> {
         let GroupOptions { hooks, identity, .. } = self.options;
         let mut peer = Peer::new(hooks, identity, self.options.id, (node, member))?;
-        self.cut_off(&mut peer).await?;
+        let purged = self.log.purged().map(|(term, index)| proto::LogId { term: term.0, index: index.0 });
+        let applied_next = peer.applied_next().await.map_err(said)?;
+        if purged.is_none_or(|purged| purged.index < applied_next) {
+            self.cut_off(&mut peer, applied_next).await?;
+        }
         if let Some(before_copy) = &hooks.before_copy {
             before_copy();
         }
         let next = self.log.last().map_or(0, |(_, index)| index.0 + 1);
-        let request = peer.request(proto::FetchStateRequest { group: self.options.id.0, entries_from: next });
+        let request =
+            peer.request(proto::FetchStateRequest { group: self.options.id.0, entries_from: next, committed: purged });
         let mut stream = peer.client.fetch_state(request).await.map_err(said)?.into_inner();
         let header = snapshot::receive_header(&mut stream).await.map_err(said)?;
         let arrived = snapshot::receive(header, stream, self.scratch_dir, self.log).await.map_err(said)?;
@@ -172,11 +180,7 @@ impl Rebuild<'_> {
     }
 
     /// Cuts off a tail that differs from what the peer has applied.
-    async fn cut_off(&self, peer: &mut Peer<'_>) -> Result<(), String> {
-        let applied_next = peer.applied_next().await.map_err(said)?;
-        if self.log.purged().is_some_and(|(_, purged)| purged.0 >= applied_next) {
-            return Err("its state is behind what was purged from this node's log; it may have just started".to_owned());
-        }
+    async fn cut_off(&self, peer: &mut Peer<'_>, applied_next: u64) -> Result<(), String> {
         let (Some((_, own_last)), Some(applied)) = (self.log.last(), applied_next.checked_sub(1)) else {
             return if applied_next == 0 { Err("it has nothing yet".to_owned()) } else { Ok(()) };
         };

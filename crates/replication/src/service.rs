@@ -22,6 +22,7 @@ use crate::identity::{Caller, verify_member};
 use crate::net;
 use crate::snapshot::{self, Scratch, SnapshotHandle};
 use crate::type_config::{RaftVote, TypeConfig};
+use crate::watermarks::Mark;
 use crate::wire::{self, proto};
 
 /// Bytes of appends that wait for Raft's answer on one stream; further requests wait in the connection.
@@ -331,10 +332,12 @@ impl proto::cluster_server::Cluster for ClusterService {
         request: Request<proto::FetchStateRequest>,
     ) -> Result<Response<Self::FetchStateStream>, Status> {
         self.verify(&request)?;
-        let proto::FetchStateRequest { group, entries_from } = request.into_inner();
+        let proto::FetchStateRequest { group, entries_from, committed } = request.into_inner();
         let group = self.group(group)?;
         let vote = current_vote(&group);
-        let chunks = snapshot::serve(group.cell.clone(), group.scrub.clone(), group.id().0, vote, entries_from)
+        let committed = committed.map(|id| Mark { term: id.term, index: id.index });
+        let wanted = (entries_from, committed);
+        let chunks = snapshot::serve(group.cell.clone(), group.scrub.clone(), group.id().0, vote, wanted)
             .await
             .map_err(|error| Status::unavailable(error.to_string()))?;
         Ok(Response::new(Box::pin(ReceiverStream::new(chunks))))

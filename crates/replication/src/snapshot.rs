@@ -53,8 +53,8 @@ pub(crate) struct SnapshotPoint {
 
 /// Where snapshots come from.
 pub(crate) trait SnapshotSource: Send + Sync {
-    /// Writes a checkpoint into a new directory.
-    fn materialize(&self, dir: &Path) -> io::Result<SnapshotPoint>;
+    /// Writes a checkpoint into a new directory. It has everything up to `committed`, which this replica may not know to be so.
+    fn materialize(&self, dir: &Path, committed: Option<Mark>) -> io::Result<SnapshotPoint>;
     /// The log whose entries go with it.
     fn log(&self) -> CommitLog;
     /// A directory for files under way.
@@ -97,7 +97,7 @@ pub(crate) async fn send(mut transfer: Transfer) -> Result<RaftVote, String> {
         return Err("the disk of that node is full".to_owned());
     }
 
-    let (scratch, point) = materialize(transfer.source.clone()).await.map_err(|error| error.to_string())?;
+    let (scratch, point) = materialize(transfer.source.clone(), None).await.map_err(|error| error.to_string())?;
     tracing::info!(broker_group = transfer.group, to = %transfer.target, log_index = point.last.index, "sending a snapshot");
 
     let (sender, receiver) = mpsc::channel(4);
@@ -121,28 +121,29 @@ pub(crate) async fn send(mut transfer: Transfer) -> Result<RaftVote, String> {
 }
 
 /// Writes a checkpoint into a directory that goes when nobody needs it any more.
-async fn materialize(source: Arc<dyn SnapshotSource>) -> io::Result<(Scratch, SnapshotPoint)> {
+async fn materialize(source: Arc<dyn SnapshotSource>, committed: Option<Mark>) -> io::Result<(Scratch, SnapshotPoint)> {
     let scratch = Scratch(source.scratch_dir().join(format!("outgoing-{}", uuid::Uuid::new_v4())));
     // Whoever waits may be gone before it is written: so the directory's owner goes along.
     let write = move || {
         if let Some(parent) = scratch.0.parent() {
             std::fs::create_dir_all(parent)?;
         }
-        let point = source.materialize(&scratch.0)?;
+        let point = source.materialize(&scratch.0, committed)?;
         Ok((scratch, point))
     };
     blocking(write).await
 }
 
-/// The state of this replica for one whose own is damaged, with the entries from `entries_from` on. Broken off, it ends with an error.
+/// The state of this replica for one whose own is damaged, with everything up to `committed` and the entries from `entries_from` on. Broken
+/// off, it ends with an error.
 pub(crate) async fn serve(
     source: Arc<dyn SnapshotSource>,
     scrub: Arc<Scrub>,
     group: u32,
     vote: RaftVote,
-    entries_from: u64,
+    (entries_from, committed): (u64, Option<Mark>),
 ) -> io::Result<mpsc::Receiver<Result<proto::SnapshotChunk, Status>>> {
-    let (scratch, point) = materialize(source.clone()).await?;
+    let (scratch, point) = materialize(source.clone(), committed).await?;
     let (sender, receiver) = mpsc::channel(4);
     let entries = Entries { log: source.log(), scrub, range: entries_from..=point.last.index };
     let header = header(group, &vote, point);

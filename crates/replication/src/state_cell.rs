@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use duolog_commit_log::CommitLog;
-use duolog_state::AppliedEntry;
+use duolog_commit_log::{CommitLog, LogEntry};
+use duolog_state::{AppliedEntry, EntryKind};
 use duolog_types::{BrokerGroupId, LogIndex, NodeId, Term};
 use openraft::SnapshotMeta;
 use parking_lot::Mutex;
@@ -18,6 +18,7 @@ use crate::blocking::blocking;
 use crate::files;
 use crate::log_store::truncate_durably;
 use crate::snapshot::{Scratch, SnapshotPoint, SnapshotSource};
+use crate::state_machine::{RUN_BYTES_MAX, RUN_ENTRIES_MAX};
 use crate::type_config::{
     CommandResponse, CommittedLeaderId, Member, RaftLogId, RaftMembership, StoredMembership, raft_log_id, term_of,
 };
@@ -79,15 +80,15 @@ struct Inner {
 impl Inner {
     fn position(&self) -> io::Result<(Option<RaftLogId>, StoredMembership)> {
         let applied = self.state.applied().map(|mark| raft_log_id(mark.term, mark.index));
-        Ok((applied, self.membership()?))
+        Ok((applied, membership(&*self.state)?))
     }
+}
 
-    fn membership(&self) -> io::Result<StoredMembership> {
-        let Some((mark, json)) = self.state.membership() else { return Ok(StoredMembership::default()) };
-        let membership: RaftMembership =
-            serde_json::from_slice(&json).map_err(|error| io::Error::other(format!("stored membership: {error}")))?;
-        Ok(StoredMembership::new(Some(raft_log_id(mark.term, mark.index)), membership))
-    }
+fn membership(state: &dyn ReplicatedState) -> io::Result<StoredMembership> {
+    let Some((mark, json)) = state.membership() else { return Ok(StoredMembership::default()) };
+    let membership: RaftMembership =
+        serde_json::from_slice(&json).map_err(|error| io::Error::other(format!("stored membership: {error}")))?;
+    Ok(StoredMembership::new(Some(raft_log_id(mark.term, mark.index)), membership))
 }
 
 /// A replica's state and where it lies; shared by openraft's worker and the snapshot sender.
@@ -181,9 +182,27 @@ impl StateCell {
         self.files().checkpoint(dir)
     }
 
-    /// Opens what [`StateCell::copy_to`] wrote.
-    pub(crate) fn open_copy(&self, dir: &Path) -> io::Result<Box<dyn ReplicatedState>> {
-        self.factory.open_copy(self.group, dir)
+    /// Applies to what [`StateCell::copy_to`] wrote the log's entries behind it, up to before `end`. Gives the copy, which is durable. Blocks.
+    pub(crate) fn apply_to_copy(&self, dir: &Path, end: u64) -> io::Result<Box<dyn ReplicatedState>> {
+        let mut state = self.factory.open_copy(self.group, dir)?;
+        let mut next = state.applied().map_or(0, |mark| mark.index + 1);
+        while next < end {
+            let (mut run, mut bytes) = (Vec::new(), 0);
+            while next < end && run.len() < RUN_ENTRIES_MAX && bytes < RUN_BYTES_MAX {
+                let entry = self.log.read_any(LogIndex(next)).map_err(io::Error::other)?;
+                let LogEntry { index, term, kind, body, .. } = entry.ok_or_else(|| {
+                    io::Error::other(format!("broker group {}: the log lacks entry {next}", self.group))
+                })?;
+                let kind = EntryKind::from_byte(kind)
+                    .ok_or_else(|| io::Error::other(format!("entry {index} has the unknown kind {kind}")))?;
+                bytes += body.len();
+                run.push(AppliedEntry { index, term, kind, body });
+                next += 1;
+            }
+            state.apply(&run)?;
+        }
+        state.files().make_durable()?;
+        Ok(state)
     }
 
     /// Makes the state durable and says up to where. Blocks.
@@ -366,11 +385,20 @@ pub(crate) fn write_current(state_dir: &Path, dir: &Path) -> io::Result<()> {
 }
 
 impl SnapshotSource for StateCell {
-    fn materialize(&self, dir: &Path) -> io::Result<SnapshotPoint> {
+    fn materialize(&self, dir: &Path, committed: Option<Mark>) -> io::Result<SnapshotPoint> {
         let _writing = self.writing.lock();
         loop {
-            let last = self.files().checkpoint(dir)?.ok_or_else(|| io::Error::other("nothing was applied yet"))?;
-            let membership = self.inner.lock().membership()?;
+            let applied = self.files().checkpoint(dir)?;
+            if let Some(last) = committed.filter(|mark| applied.is_none_or(|applied| applied.index < mark.index)) {
+                if self.log.term_of(LogIndex(last.index)).map_err(io::Error::other)? != Some(Term(last.term)) {
+                    let reason = format!("its log does not have entry {} of term {}", last.index, last.term);
+                    return Err(io::Error::other(reason));
+                }
+                let membership = membership(&*self.apply_to_copy(dir, last.index + 1)?)?;
+                return Ok(SnapshotPoint { last, membership: wire::stored_membership_to_bytes(&membership) });
+            }
+            let last = applied.ok_or_else(|| io::Error::other("nothing was applied yet"))?;
+            let membership = membership(&*self.inner.lock().state)?;
             if membership.log_id().as_ref().is_none_or(|log_id| log_id.index <= last.index) {
                 return Ok(SnapshotPoint { last, membership: wire::stored_membership_to_bytes(&membership) });
             }
@@ -521,7 +549,7 @@ mod tests {
         let writes: [fn(&StateCell) -> bool; 3] = [
             |cell| cell.make_durable().is_ok(),
             |cell| cell.take_snapshot().is_ok(),
-            |cell| cell.materialize(Path::new("copy")).is_ok(),
+            |cell| cell.materialize(Path::new("copy"), None).is_ok(),
         ];
         for write in writes {
             std::thread::scope(|scope| {

@@ -15,12 +15,20 @@ const LIMIT: Duration = Duration::from_secs(60);
 const SCRUB: &str = "[log]\nscrub_interval_ms = 200\nscrub_bytes_per_second = 100000000\n";
 
 fn cluster_with_records(nodes: u64) -> Cluster {
-    let cluster = Cluster::start(Layout { nodes, broker_groups: 1, tables: SCRUB });
+    with_records(Layout { nodes, broker_groups: 1, tables: SCRUB })
+}
+
+fn with_records(layout: Layout) -> Cluster {
+    let cluster = Cluster::start(layout);
     cluster.node(0).client().create_topic(TOPIC, &[]);
     for number in 0..RECORDS {
         assert_eq!(cluster.produce(TOPIC, &format!("record {number}")).error_code, 0);
     }
     cluster
+}
+
+fn assert_whole(cluster: &Cluster) {
+    assert_eq!(cluster.fetch_all(TOPIC), (0..RECORDS).map(|number| format!("record {number}")).collect::<Vec<_>>());
 }
 
 /// Flips a bit at the beginning of each table file of a node that does not run.
@@ -67,7 +75,24 @@ fn damaged_tables_are_copied_from_another_node() {
     assert!(cluster.node_mut(leader).terminate().success());
     cluster.node_mut(other).start();
     cluster.wait_ready();
-    assert_eq!(cluster.fetch_all(TOPIC), (0..RECORDS).map(|number| format!("record {number}")).collect::<Vec<_>>());
+    assert_whole(&cluster);
+}
+
+/// The other node has flushed no tables, and cannot learn what is committed without this one's vote.
+#[test]
+fn tables_are_copied_from_a_node_that_has_just_started_and_is_behind() {
+    let mut cluster = with_records(Layout { nodes: 3, broker_groups: 2, tables: SCRUB });
+    // Each start seals a segment, and nothing wants those of the system group.
+    cluster.node(0).configure(&format!("{SCRUB}[broker]\nretention_check_interval_ms = 200\n"));
+    assert!(cluster.node_mut(0).terminate().success());
+    start_until_it_says(&mut cluster, 0, "deleted segments that nothing wants");
+    cluster.wait_ready();
+    (0..3).for_each(|node| cluster.node_mut(node).kill());
+    damage(&cluster, 0);
+    cluster.node_mut(1).start();
+    start_until_it_says(&mut cluster, 0, "copied the state");
+    cluster.wait_ready();
+    assert_whole(&cluster);
 }
 
 /// Whoever looks whether it lives must not end it while it asks the others for a state.
@@ -101,5 +126,5 @@ fn alone_a_node_makes_damaged_tables_anew_from_its_log() {
     damage(&cluster, 0);
     start_until_it_says(&mut cluster, 0, "makes it anew from the log");
     cluster.wait_ready();
-    assert_eq!(cluster.fetch_all(TOPIC), (0..RECORDS).map(|number| format!("record {number}")).collect::<Vec<_>>());
+    assert_whole(&cluster);
 }

@@ -121,7 +121,8 @@ impl StoredTables for SimTables {
 impl StateFiles for SimTables {
     fn make_durable(&self) -> io::Result<Option<Mark>> {
         self.flush();
-        self.applied()
+        // A copy that has gone on may be given to another node, which gets files and nothing else.
+        if self.dir.join(CHECKPOINT).exists() { self.checkpoint(&self.dir) } else { self.applied() }
     }
 
     /// `table u8, key length u32, key, value length u32, value`, each row.

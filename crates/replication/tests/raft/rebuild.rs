@@ -207,6 +207,21 @@ fn with_nobody_to_copy_from_the_log_is_enough() {
     assert_whole(&nodes, &["before", "after"]);
 }
 
+/// The other one does not know yet that what this node has applied and purged is committed: without this node's vote nobody can tell it.
+#[test]
+fn a_state_that_is_behind_goes_on_to_what_was_purged_here() {
+    let mut nodes = nodes_with(&records(10));
+    nodes.make_leader(1);
+    purge(&nodes, 2);
+    kill_all(&mut nodes);
+    damage(&nodes, 2);
+    for id in [1, 2] {
+        nodes.start_node(id);
+    }
+    assert!(nodes.recorder(2).opened_with(GROUP) > 0, "nothing was copied");
+    assert_goes_on(&nodes);
+}
+
 /// Node 4 has taken the place of 3, which is gone, and node 2 has purged its log.
 fn nodes_with_a_new_one() -> Nodes {
     let mut nodes = nodes_with(&records(10));
