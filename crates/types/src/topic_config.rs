@@ -141,7 +141,7 @@ pub const TOPIC_CONFIG_KEYS: &[ConfigKey] = &[
     ConfigKey {
         name: "min.insync.replicas",
         default: "2",
-        doc: "1 selects replication=async, 2 and more select replication=sync; reported as what the mode means.",
+        doc: "1 selects replication=async, 2 and more select replication=sync: a quorum, whatever the number. Not set, it selects nothing and is shown as what the mode means.",
         expected: "an integer of at least 1",
         kind: Kind::Integer { min: 1, max: i32::MAX as i64 },
     },
@@ -155,14 +155,14 @@ pub const TOPIC_CONFIG_KEYS: &[ConfigKey] = &[
     ConfigKey {
         name: "retention.bytes",
         default: "-1",
-        doc: "Bytes that are kept per partition; −1 means without limit.",
+        doc: "Bytes that are kept per partition; −1 means without limit. Disk space is freed later, since topics share segments.",
         expected: "an integer of at least -1",
         kind: ANY_INTEGER,
     },
     ConfigKey {
         name: "retention.ms",
         default: "604800000",
-        doc: "Milliseconds that records are kept; −1 means for ever.",
+        doc: "Milliseconds that records are kept; −1 means for ever. Disk space is freed later, since topics share segments.",
         expected: "an integer of at least -1",
         kind: ANY_INTEGER,
     },

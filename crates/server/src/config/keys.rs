@@ -234,7 +234,7 @@ pub const KEYS: &[Key] = &[
         name: "broker.offsets_retention_ms",
         kind: Kind::Integer,
         default: "604800000",
-        doc: "How long committed offsets are kept after their consumer group lost its last member, in milliseconds (Kafka's `offsets.retention.minutes`). Offsets of deleted topics go at once.",
+        doc: "How long committed offsets are kept after their consumer group lost its last member (without members: after the last commit), in milliseconds (Kafka's `offsets.retention.minutes`). Offsets of deleted topics go at once.",
     },
     Key {
         name: "broker.offsets_retention_check_interval_ms",
