@@ -13,6 +13,7 @@ mod machine;
 mod net;
 mod node;
 mod operator;
+mod pace;
 mod plant;
 mod process;
 mod random;
@@ -29,13 +30,14 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, anyhow};
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use duolog_chaos::check::Findings;
 use duolog_chaos::check::messages::MessageCounts;
 use duolog_chaos::history::messages::{self, MessageEvent};
 use duolog_chaos::history::{Event, History, fnv1a};
 use parking_lot::Mutex;
 
+use crate::pace::Pace;
 use crate::plant::Plant;
 use crate::world::{Outcome, Plan};
 
@@ -43,9 +45,10 @@ use crate::world::{Outcome, Plan};
 const STANDSTILL: Duration = Duration::from_secs(60);
 
 /// Simulates clusters, one per seed, and says which seeds broke a promise.
-#[derive(Debug, Clone, Parser)]
+#[derive(Debug, Parser)]
 struct Arguments {
-    /// How many seeds, from the first one on. Default: 100, or one when a seed is given. Without a first seed those of `seeds.txt` run, too.
+    /// How many seeds, from the first one on. Default: 100, or one when a seed is given. Without a first seed those of `seeds.txt` run, too, at
+    /// every pace.
     #[arg(long)]
     seeds: Option<u64>,
     /// The first seed; a seed repeats its run, bit for bit. Default: by the clock.
@@ -54,6 +57,9 @@ struct Arguments {
     /// Simulated seconds with load and faults.
     #[arg(long, default_value_t = 20)]
     load_s: u64,
+    /// How much producers send. Default: by the seed, each in turn.
+    #[arg(long)]
+    pace: Option<Pace>,
     /// The history of a seed that failed is written into this directory.
     #[arg(long)]
     histories: Option<PathBuf>,
@@ -71,6 +77,22 @@ struct Arguments {
     alone: bool,
 }
 
+impl Arguments {
+    fn plan(&self, seed: u64) -> Plan {
+        let pace = self.pace.unwrap_or(Pace::of(seed));
+        Plan { seed, pace, load: Duration::from_secs(self.load_s), plant: self.plant }
+    }
+}
+
+/// The options that run a plan again.
+fn options(plan: Plan) -> String {
+    fn name(value: impl ValueEnum) -> String {
+        value.to_possible_value().expect("no value is skipped").get_name().to_owned()
+    }
+    let plant = plan.plant.map(|plant| format!(" --plant {}", name(plant))).unwrap_or_default();
+    format!("--seed {} --pace {} --load-s {}{plant}", plan.seed, name(plan.pace), plan.load.as_secs())
+}
+
 fn main() -> Result<ExitCode> {
     let arguments = Arguments::parse();
     if arguments.alone { simulate(&arguments) } else { run(&arguments) }
@@ -81,8 +103,9 @@ fn run(arguments: &Arguments) -> Result<ExitCode> {
     let by_clock = || SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs() << 20);
     let first = arguments.seed.unwrap_or_else(by_clock);
     let count = arguments.seeds.unwrap_or(if arguments.seed.is_some() { 1 } else { 100 });
-    let mut seeds = if arguments.seed.is_none() { known_seeds()? } else { Vec::new() };
-    seeds.extend(first..first + count);
+    let known = if arguments.seed.is_none() { known_seeds()? } else { Vec::new() };
+    let of_known = known.iter().flat_map(|seed| Pace::ALL.map(|pace| Plan { pace, ..arguments.plan(*seed) }));
+    let plans: Vec<Plan> = of_known.chain((first..first + count).map(|seed| arguments.plan(seed))).collect();
     let jobs = arguments.jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
     let begun = Instant::now();
     let (next, is_found) = (AtomicU64::new(0), AtomicBool::new(false));
@@ -90,17 +113,17 @@ fn run(arguments: &Arguments) -> Result<ExitCode> {
     let worker = || -> Result<Vec<u64>> {
         let mut failed = Vec::new();
         loop {
-            let seed = seeds.get(next.fetch_add(1, Ordering::Relaxed) as usize);
-            let Some(seed) = seed.copied().filter(|_| !is_found.load(Ordering::Relaxed)) else { return Ok(failed) };
-            let (has_passed, text) = in_a_process(arguments, seed)?;
+            let plan = plans.get(next.fetch_add(1, Ordering::Relaxed) as usize);
+            let Some(plan) = plan.copied().filter(|_| !is_found.load(Ordering::Relaxed)) else { return Ok(failed) };
+            let (has_passed, text) = in_a_process(arguments, plan)?;
             add(&mut sums.lock(), counted(&text));
             if !has_passed {
-                failed.push(seed);
+                failed.push(plan.seed);
                 is_found.fetch_or(arguments.plant.is_some(), Ordering::Relaxed);
             }
             if !has_passed && arguments.plant.is_none() {
-                print!("{}", shortest(arguments, seed, text)?);
-            } else if !has_passed || seeds.len() == 1 {
+                print!("{}", shortest(arguments, plan, text)?);
+            } else if !has_passed || plans.len() == 1 {
                 print!("{text}");
             }
         }
@@ -118,7 +141,7 @@ fn run(arguments: &Arguments) -> Result<ExitCode> {
         }
         return Ok(if failed.is_empty() { ExitCode::FAILURE } else { ExitCode::SUCCESS });
     }
-    let known = seeds.len() as u64 - count;
+    let known = known.len();
     println!(
         "{count} seeds from {first} and {known} known ones, {} failed {failed:?}; {:.0?} of real time",
         failed.len(),
@@ -149,14 +172,11 @@ fn add<'a>(sums: &mut Vec<(String, u64)>, counted: impl Iterator<Item = (&'a str
 }
 
 /// Whether a seed passed, and what its process printed.
-fn in_a_process(arguments: &Arguments, seed: u64) -> Result<(bool, String)> {
+fn in_a_process(arguments: &Arguments, plan: Plan) -> Result<(bool, String)> {
     let mut command = Command::new(std::env::current_exe().context("the path of this program")?);
-    command.args(["--alone", "--seed", &seed.to_string(), "--load-s", &arguments.load_s.to_string()]);
+    command.arg("--alone").args(options(plan).split(' '));
     if let Some(directory) = &arguments.histories {
-        command.arg("--histories").arg(directory);
-    }
-    if let Some(plant) = arguments.plant.as_ref().and_then(clap::ValueEnum::to_possible_value) {
-        command.args(["--plant", plant.get_name()]);
+        command.arg("--histories").arg(std::path::absolute(directory)?);
     }
     if arguments.logs {
         command.arg("--logs");
@@ -165,23 +185,24 @@ fn in_a_process(arguments: &Arguments, seed: u64) -> Result<(bool, String)> {
     let output = command.output().context("a process for a seed")?;
     let mut text = String::from_utf8_lossy(&output.stdout).into_owned();
     if !matches!(output.status.code(), Some(0 | 1)) {
-        text += &format!("seed {seed}: {}\n{}", output.status, String::from_utf8_lossy(&output.stderr));
+        text += &format!("seed {}: {}\n{}", plan.seed, output.status, String::from_utf8_lossy(&output.stderr));
     }
     Ok((output.status.success(), text))
 }
 
 /// What a failed seed printed with the shortest load with which it fails, found by halving: what happens under load is the same, however
 /// long that lasts.
-fn shortest(arguments: &Arguments, seed: u64, mut text: String) -> Result<String> {
-    let (mut passes_s, mut fails_s) = (0, arguments.load_s);
+fn shortest(arguments: &Arguments, plan: Plan, mut text: String) -> Result<String> {
+    let lasting = |load_s| Plan { load: Duration::from_secs(load_s), ..plan };
+    let (mut passes_s, mut fails_s) = (0, plan.load.as_secs());
     while fails_s - passes_s > 1 {
         let load_s = passes_s.midpoint(fails_s);
-        match in_a_process(&Arguments { load_s, ..arguments.clone() }, seed)? {
+        match in_a_process(arguments, lasting(load_s))? {
             (true, _) => passes_s = load_s,
             (false, of_shorter) => (fails_s, text) = (load_s, of_shorter),
         }
     }
-    Ok(format!("{text}  shortest: --load-s {fails_s} --seed {seed}\n"))
+    Ok(format!("{text}  shortest: {}\n", options(lasting(fails_s))))
 }
 
 const COUNTED: &str = "  - ";
@@ -237,14 +258,15 @@ fn simulate(arguments: &Arguments) -> Result<ExitCode> {
     }
     note_panics();
     let seed = arguments.seed.context("--alone goes with a seed")?;
-    let plan = Plan { seed, load: Duration::from_secs(arguments.load_s), plant: arguments.plant };
+    let plan = arguments.plan(seed);
     let home = tempfile::Builder::new().prefix("duolog-sim-").tempdir_in(scratch()).context("a directory in memory")?;
-    let path = home.path().to_owned();
+    // Paths get into errors, and so into the history: the directory's name, which is another one each time, must not.
+    std::env::set_current_dir(home.path()).context("a directory in memory")?;
     // Only this thread gets the simulation's clock and chance.
     let (sender, ended) = mpsc::channel();
     let simulation = move || {
         // Nobody waits any more for one that stood still.
-        let _ = sender.send(world::run(plan, &path));
+        let _ = sender.send(world::run(plan, Path::new(".")));
     };
     let thread = std::thread::Builder::new().name(format!("seed-{seed}")).spawn(simulation);
     let thread = thread.context("a thread for a seed")?;

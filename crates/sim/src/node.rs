@@ -18,6 +18,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::log_driver::Slowness;
 use crate::machine::Machine;
 use crate::net::{Links, SimNet};
+use crate::pace::Pace;
 use crate::plant::Plant;
 use crate::random::Random;
 use crate::store::SimStore;
@@ -63,6 +64,7 @@ pub struct SimNode {
     slowness: Slowness,
     end: Mutex<Option<End>>,
     expected: Mutex<Expected>,
+    pace: Pace,
     plant: Option<Plant>,
 }
 
@@ -146,7 +148,7 @@ impl Storage {
 }
 
 impl SimNode {
-    pub fn new(id: u32, home: &Path, mut random: Random, links: Links, plant: Option<Plant>) -> Self {
+    pub fn new(id: u32, home: &Path, mut random: Random, links: Links, pace: Pace, plant: Option<Plant>) -> Self {
         let own = Storage::new(home.join(host(id)), &mut random, plant);
         let node = Self {
             id,
@@ -162,6 +164,7 @@ impl SimNode {
             slowness: Slowness::default(),
             end: Mutex::default(),
             expected: Mutex::default(),
+            pace,
             plant,
         };
         node.boot();
@@ -407,8 +410,8 @@ impl SimNode {
             grpc_listen: ([0, 0, 0, 0], GRPC_PORT).into(),
             nodes: self.listed.lock().iter().copied().map(address).collect(),
             log: LogOptions {
-                segment_size_bytes: 128 << 10,
-                allocation_step_bytes: 64 << 10,
+                segment_size_bytes: self.pace.shrink(128 << 10),
+                allocation_step_bytes: self.pace.shrink(64 << 10),
                 queue_bytes_max: 1 << 20,
                 driver: log_driver::driver(self.random.lock().fork(), self.slowness.clone()),
                 ..LogOptions::default()

@@ -19,6 +19,7 @@ use crate::faults::{Ending, LATENCY_MIN, Members, Skew};
 use crate::interpose;
 use crate::net::Links;
 use crate::node::{NODES, NODES_MAX, SimNode, host};
+use crate::pace::Pace;
 use crate::plant::Plant;
 use crate::process::Process;
 use crate::random::Random;
@@ -59,6 +60,7 @@ pub struct Outcome {
 #[derive(Debug, Clone, Copy)]
 pub struct Plan {
     pub seed: u64,
+    pub pace: Pace,
     pub load: Duration,
     pub plant: Option<Plant>,
 }
@@ -80,7 +82,7 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
         .enable_random_order()
         .build();
     let nodes: Vec<Arc<SimNode>> = (0..NODES_MAX)
-        .map(|id| SimNode::new(id, home, random.fork(), links.clone(), plan.plant))
+        .map(|id| SimNode::new(id, home, random.fork(), links.clone(), plan.pace, plan.plant))
         .map(Arc::new)
         .collect();
     for node in &nodes[..NODES as usize] {
@@ -91,7 +93,7 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
     let (topics, message_topics) = (theme.topics(), workload::message_topics(theme, &mut random));
     let cluster =
         SimCluster { nodes: Arc::new(nodes), topics: Arc::new(topics), message_topics: Arc::new(message_topics) };
-    let clients = Clients::new(cluster.clone(), recorder.clone(), skew.max, theme);
+    let clients = Clients::new(cluster.clone(), recorder.clone(), skew.max, theme, plan.pace);
     let mut world = World {
         theme,
         sim,
@@ -228,7 +230,8 @@ impl World {
         let late =
             waiting.values().map(|place| format!("{place:?} takes no record {PROGRESS_MAX:?} after the last fault"));
         self.broken.extend(late);
-        Ok(())
+        // Where nobody leads, everything that follows would wait for ever.
+        if waiting.is_empty() { Ok(()) } else { Err("the cluster does not go on".into()) }
     }
 
     /// Logs that do not begin at their first entry any more: what is behind them comes with a snapshot.

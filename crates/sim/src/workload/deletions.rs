@@ -26,7 +26,7 @@ pub async fn delay(clients: Clients, mut random: Random) {
     let places: Vec<Place> = super::places(&clients.cluster).collect();
     let mut node = 0;
     while clients.phase.get() == Phase::Load {
-        sleep(random.ms(20..200)).await;
+        clients.rest(random.ms(20..200)).await;
         let place = places[random.below(places.len() as u64) as usize];
         // Each is the only one of its producer: they may change places.
         let producer = FIRST_DELAYED + u32::try_from(clients.number()).expect("a short run");

@@ -12,7 +12,7 @@ use crate::cluster::{Failure, PAUSE, Read, SimCluster};
 use crate::node::Standing;
 
 /// Between two looks at the states of replicas.
-const SETTLING: Duration = Duration::from_secs(5);
+const SETTLING: Duration = Duration::from_millis(500);
 
 /// After the faults: every node gets ready, every partition takes a record and is read from its start to its end, each replica serves
 /// the same, and their states are equal.
@@ -46,7 +46,7 @@ pub async fn final_read(clients: &Clients) {
     record_states(clients).await;
 }
 
-/// The states of all replicas, once they stand still: leaders go back to where they belong first, which takes entries.
+/// The states of all replicas, once those of each broker group stand at one index.
 async fn record_states(clients: &Clients) {
     let end = Instant::now() + RECOVERY;
     let states = loop {

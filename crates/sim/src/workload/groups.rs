@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{Clients, Phase};
 use crate::cluster::{Failure, PAUSE};
+use crate::pace::Pace;
 use crate::random::Random;
 
 const MEMBERS_PER_GROUP: u32 = 2;
@@ -238,6 +239,8 @@ impl Member {
     async fn work(&mut self, random: &mut Random) -> Stop {
         let (mut heartbeat_at, mut commit_at) = (Instant::now(), Instant::now() + COMMIT_EVERY);
         let mut nodes: BTreeMap<i32, usize> = BTreeMap::new();
+        // A round in which a read waits in vain is about four times as long.
+        let leaves_one_in = if self.clients.pace == Pace::Busy { LEAVES_ONE_IN } else { LEAVES_ONE_IN / 4 };
         while self.goes_on() {
             if Instant::now() >= heartbeat_at {
                 heartbeat_at = Instant::now() + HEARTBEAT_EVERY;
@@ -269,7 +272,7 @@ impl Member {
                     Err(_) => *node = self.clients.cluster.after(*node),
                 }
             }
-            if self.clients.phase.get() == Phase::Load && random.one_in(LEAVES_ONE_IN) {
+            if self.clients.phase.get() == Phase::Load && random.one_in(leaves_one_in) {
                 return if random.one_in(2) { Stop::Leave } else { Stop::Vanish };
             }
             sleep(PAUSE).await;

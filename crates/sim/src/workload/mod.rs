@@ -30,8 +30,10 @@ use duolog_chaos::workload::messages::ledger::Ledger;
 use duolog_record::BatchBuilder;
 use duolog_types::{ProducerId, TimestampMs};
 use tokio::task::{JoinHandle, spawn_local};
+use tokio::time::sleep;
 
 use crate::cluster::SimCluster;
+use crate::pace::Pace;
 use crate::random::Random;
 use crate::theme::Theme;
 use deletions::Deleted;
@@ -56,6 +58,7 @@ pub struct Clients {
     pub recorder: Arc<Recorder>,
     pub phase: Rc<Cell<Phase>>,
     pub theme: Theme,
+    pace: Pace,
     deleted: Rc<RefCell<BTreeMap<Place, Deleted>>>,
     /// To whom a partition was assigned in each generation of its group.
     owners: Rc<RefCell<BTreeMap<(Place, i32), u32>>>,
@@ -75,12 +78,13 @@ pub struct Clients {
 }
 
 impl Clients {
-    pub fn new(cluster: SimCluster, recorder: Arc<Recorder>, skew: Duration, theme: Theme) -> Self {
+    pub fn new(cluster: SimCluster, recorder: Arc<Recorder>, skew: Duration, theme: Theme, pace: Pace) -> Self {
         Self {
             cluster,
             recorder,
             phase: Rc::new(Cell::new(Phase::Load)),
             theme,
+            pace,
             deleted: Rc::default(),
             owners: Rc::default(),
             lives: Rc::default(),
@@ -90,6 +94,16 @@ impl Clients {
             next_number: Rc::default(),
             broken: Rc::default(),
             skew,
+        }
+    }
+
+    /// Between two sends of a producer, which pauses for so long when it is busy. No longer than that once the load has ended.
+    async fn rest(&self, pause: Duration) {
+        for _ in 0..self.pace.divisor() {
+            sleep(pause).await;
+            if self.phase.get() != Phase::Load {
+                return;
+            }
         }
     }
 
@@ -135,8 +149,7 @@ pub async fn run(clients: Clients, mut random: Random) -> turmoil::Result {
     Ok(())
 }
 
-/// The partitions of the topics of all modes.
-/// Partitions, in the order of their producers.
+/// The partitions of the topics of all modes, in the order of their producers.
 pub fn places(cluster: &SimCluster) -> impl Iterator<Item = Place> + use<'_> {
     let topics = (0_u16..).zip(cluster.topics.iter());
     topics.flat_map(|(topic, of)| (0..of.partition_count).map(move |partition| Place { topic, partition }))

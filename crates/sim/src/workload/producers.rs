@@ -23,15 +23,18 @@ use tokio::time::{Instant, sleep};
 
 use super::{Clients, Phase};
 use crate::cluster::{Failure, PAUSE};
+use crate::pace::Pace;
 use crate::random::Random;
 
 /// A producer that cannot get rid of a record gives up after this time: no fault lasts so long.
 const GIVE_UP: Duration = Duration::from_secs(90);
 /// Batches under way at a time, at most: as many as Kafka's clients allow.
 const UNDER_WAY_MAX: u64 = 5;
+/// A batch in so many follows the one before it soon at any pace, so that several are under way.
+const BURST_ONE_IN: u64 = 4;
 /// Records of a batch, at most.
 const BATCH_RECORDS_MAX: u64 = 4;
-/// A producer begins anew, with another id, after so many batches.
+/// A busy producer begins anew, with another id, after so many batches.
 const BATCHES_PER_ID: u32 = 100;
 /// A batch in so many is larger than a segment of the log.
 const LARGE_ONE_IN: u64 = 300;
@@ -98,7 +101,14 @@ impl Producer {
             let Some(batch) = self.batch(random).await? else { break };
             let count = batch.values.len() as u64;
             self.send(batch);
-            sleep(random.ms(0..30 * count)).await;
+            let pause = random.ms(0..30 * count);
+            if self.clients.pace == Pace::Busy || random.one_in(BURST_ONE_IN) {
+                sleep(pause).await;
+            } else {
+                // What has failed does not wait for the next batch.
+                self.settle_all().await?;
+                self.clients.rest(pause).await;
+            }
             while self.under_way.len() >= self.under_way_max {
                 self.settle().await?;
             }
@@ -108,7 +118,11 @@ impl Producer {
 
     /// `None` when the load ends before the producer has an id.
     async fn batch(&mut self, random: &mut Random) -> Result<Option<Batch>, Ended> {
-        if self.identity.as_ref().is_none_or(|identity| identity.batches >= BATCHES_PER_ID) {
+        if self
+            .identity
+            .as_ref()
+            .is_none_or(|identity| identity.batches >= BATCHES_PER_ID / self.clients.pace.divisor())
+        {
             // What has another id has no place in the same sequence.
             self.settle_all().await?;
             self.identity = self.begin_anew().await;

@@ -37,7 +37,7 @@ pub fn spawn(clients: &Clients, topic: u16, random: &mut Random) -> Vec<JoinHand
 async fn produce(clients: Clients, topic: u16, producer: u32, mut random: Random) {
     let (mut node, mut sequence) = (0, 0);
     while clients.phase.get() == Phase::Load {
-        pace(&mut random, PER_SECOND).await;
+        pace(&clients, &mut random, PER_SECOND).await;
         let value = Value::Sent { producer, sequence };
         sequence += 1;
         let delay = Duration::from_millis(DELAY_MS_MIN + DELAY_MS_PER_PERCENT * codec::percent(value, "delay"));

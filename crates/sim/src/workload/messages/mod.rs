@@ -14,7 +14,6 @@ use duolog_chaos::history::messages::{Kind, MessageEvent, MessageTopic, Spot};
 use duolog_chaos::history::{Event, Sync};
 use duolog_chaos::workload::messages::ledger::Debt;
 use tokio::task::{JoinHandle, spawn_local};
-use tokio::time::sleep;
 
 use super::Clients;
 use crate::random::Random;
@@ -101,10 +100,10 @@ fn spot(topic: u16, partition: u32, offset: i64) -> Spot {
     Spot { topic, partition: i32::try_from(partition).unwrap_or(i32::MAX), offset }
 }
 
-/// About so many per second.
-async fn pace(random: &mut Random, per_second: u64) {
+/// About so many per second, when it is busy.
+async fn pace(clients: &Clients, random: &mut Random, per_second: u64) {
     let mean_ms = 1_000 / per_second;
-    sleep(random.ms(mean_ms / 2..mean_ms + mean_ms / 2)).await;
+    clients.rest(random.ms(mean_ms / 2..mean_ms + mean_ms / 2)).await;
 }
 
 /// Digests name receipts and transactions in the history.

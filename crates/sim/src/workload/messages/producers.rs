@@ -33,7 +33,7 @@ async fn plain(clients: Clients, topic: u16, producer: u32, mut random: Random) 
     let is_letter = clients.message_topic(topic).kind == Kind::Letters;
     let (mut node, mut sequence) = (0, 0);
     while clients.phase.get() == Phase::Load {
-        pace(&mut random, if is_letter { LETTERS_PER_SECOND } else { PLAIN_PER_SECOND }).await;
+        pace(&clients, &mut random, if is_letter { LETTERS_PER_SECOND } else { PLAIN_PER_SECOND }).await;
         let value = Value::Sent { producer, sequence };
         sequence += 1;
         let is_doomed = is_letter && codec::is_doomed(value);
@@ -57,7 +57,7 @@ async fn ordered(clients: Clients, topic: u16, producer: u32, mut random: Random
     let (mut node, mut sequence) = (0, 0);
     let partition = producer as i32 % PARTITIONS;
     while clients.phase.get() == Phase::Load {
-        pace(&mut random, ORDERED_PER_SECOND).await;
+        pace(&clients, &mut random, ORDERED_PER_SECOND).await;
         let value = Value::Sent { producer, sequence };
         sequence += 1;
         let form = Form::Ordered { order: producer };

@@ -46,7 +46,7 @@ pub fn spawn(clients: &Clients, topic: u16, random: &mut Random) -> Vec<JoinHand
 async fn produce(clients: Clients, topic: u16, producer: u32, mut random: Random) {
     let (mut node, mut sequence) = (0, 0);
     while clients.phase.get() == Phase::Load {
-        pace(&mut random, PER_SECOND).await;
+        pace(&clients, &mut random, PER_SECOND).await;
         let value = Value::Sent { producer, sequence };
         sequence += 1;
         let (end, asked) = codec::decided(value);
