@@ -41,6 +41,10 @@ async fn create_one(broker: &Broker, wanted: NewPartitions, deadline: Instant, v
         if proposed.as_ref() == Some(&topic.row.partitions) {
             return wait_hosted(broker, topic.id, topic.row.version, deadline).await;
         }
+        // The refusal says that the partitions are there.
+        if usize::try_from(wanted.count) == Ok(topic.row.partitions.len()) {
+            wait_hosted(broker, topic.id, topic.row.version, deadline).await?;
+        }
         let partitions = grown(&topic, &wanted, &groups)?;
         if validate_only {
             return Ok(());

@@ -131,7 +131,8 @@ async fn create_one(
 ) -> ItemResult<CreatedTopic> {
     let topic = check(broker, topic)?;
     let catalog = broker.catalog();
-    if catalog.find(&TopicRef::Name(topic.name.clone())).is_ok() {
+    if let Ok(found) = catalog.find(&TopicRef::Name(topic.name.clone())) {
+        wait_hosted(broker, found.id, found.row.version, deadline).await?;
         return Err(BrokerError::TopicExists(topic.name));
     }
     let created = |id: TopicId| CreatedTopic {
@@ -161,14 +162,13 @@ async fn create_one(
             wait_hosted(broker, id, version, deadline).await?;
             Ok(created(id))
         }
-        // Whoever led did it and could not say so any more: the command was sent again.
-        Response::TopicExists { id: found } if found == id => {
-            broker.wait_topic(id, true, deadline).await?;
-            let version = broker.catalog().by_id(id).map_or(0, |topic| topic.row.version);
-            wait_hosted(broker, id, version, deadline).await?;
-            Ok(created(id))
+        Response::TopicExists { id: found } => {
+            broker.wait_topic(found, true, deadline).await?;
+            let version = broker.catalog().by_id(found).map_or(0, |topic| topic.row.version);
+            wait_hosted(broker, found, version, deadline).await?;
+            // With this id, whoever led did it and could not say so any more: the command was sent again.
+            if found == id { Ok(created(id)) } else { Err(BrokerError::TopicExists(topic.name)) }
         }
-        Response::TopicExists { .. } => Err(BrokerError::TopicExists(topic.name)),
         Response::ClusterNotInitialized => Err(BrokerError::RequestTimedOut("the cluster is not ready yet".to_owned())),
         Response::Invalid(reason) => Err(BrokerError::InvalidRequest(reason)),
         other => Err(BrokerError::Storage(format!("unexpected answer of the catalog: {other:?}"))),
@@ -183,6 +183,9 @@ pub(crate) fn place(name: &str, partitions: u32, groups: &[BrokerGroupId]) -> Ve
 }
 
 /// Waits until this node's replicas of every hosting group know the topic at this version.
+///
+/// Until then their leaders may take records for a deleted topic of the same name. So "it is there already" waits, too: whoever asks again
+/// after a time-out takes that for done.
 pub(crate) async fn wait_hosted(broker: &Broker, id: TopicId, version: u64, deadline: Instant) -> ItemResult<()> {
     broker.wait_catalog(version, deadline).await?;
     let groups: Vec<BrokerGroupId> = match broker.catalog().by_id(id) {
