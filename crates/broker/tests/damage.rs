@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use common::{Node, PATIENCE};
+use common::{Node, until};
 use duolog_broker::BrokerError;
 use duolog_broker::api::{BrokerApi, EpochCheck, Fetch, FetchPartition, ProducePartition, TopicRef};
 use duolog_commit_log::SimDisk;
@@ -15,14 +15,6 @@ use duolog_types::{BrokerGroupId, Offset, TimestampMs};
 
 fn topic() -> TopicRef {
     TopicRef::Name("t".to_owned())
-}
-
-fn until(what: &str, look: impl Fn() -> bool) {
-    let begun = Instant::now();
-    while !look() {
-        assert!(begun.elapsed() < PATIENCE, "waited in vain: {what}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
 }
 
 #[test]

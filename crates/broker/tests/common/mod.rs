@@ -111,6 +111,15 @@ impl Node {
     }
 }
 
+/// Waits until `look` says yes.
+pub fn until(what: &str, look: impl Fn() -> bool) {
+    let begun = Instant::now();
+    while !look() {
+        assert!(begun.elapsed() < PATIENCE, "waited in vain: {what}");
+        std::thread::sleep(Duration::from_millis(5));
+    }
+}
+
 /// A node that stopped keeps its tables open in its process, so the next one gets a copy of its directory.
 pub fn copy_dir(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
