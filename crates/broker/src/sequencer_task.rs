@@ -401,7 +401,7 @@ pub(crate) async fn release(runtime: Arc<GroupRuntime>) {
     let mut watermarks = runtime.group().watermarks();
     loop {
         let marks = *watermarks.borrow_and_update();
-        let leased = runtime.group().lease_is_valid(Term(marks.term));
+        let leased = runtime.group().can_replicate(Term(marks.term));
         let marks = if leased { marks } else { without_lease(marks) };
         let released = runtime.leader().lock().as_mut().map(|log| log.advance(marks));
         if let Some(released) = released {
@@ -420,8 +420,9 @@ pub(crate) async fn release(runtime: Arc<GroupRuntime>) {
     }
 }
 
-/// What a leader may answer that cannot know whether another one has been elected (it was paused or cut off): only what a
-/// quorum has. Otherwise `async` topics would lose what was acknowledged long after the lease.
+/// What a leader may answer that cannot know whether another one has been elected (it was paused or cut off), or whose
+/// followers take no entries: only what a quorum has. Otherwise `async` topics would lose what was acknowledged long after
+/// the lease.
 fn without_lease(marks: Watermarks) -> Watermarks {
     Watermarks {
         appended_next: marks.appended_next.min(marks.received_next),

@@ -23,7 +23,7 @@ use crate::follow::Follow;
 use crate::guard::Guard;
 use crate::identity::Identity;
 use crate::laggards::Laggards;
-use crate::lease::Lease;
+use crate::lease::{Lease, Support};
 use crate::log_store::{EntryTap, LogProgress, LogStore, ProgressObserver};
 use crate::marks::ReceivedMarks;
 use crate::network::{GroupNetwork, PeerFactory};
@@ -372,10 +372,22 @@ impl BrokerGroup {
     /// leader can have been elected.
     #[must_use]
     pub fn lease_is_valid(&self, term: Term) -> bool {
+        self.has_support(term, Support::Follows)
+    }
+
+    /// As [`BrokerGroup::lease_is_valid`], by a quorum that has room for entries: only then may an entry be acknowledged before a quorum
+    /// has it.
+    #[must_use]
+    pub fn can_replicate(&self, term: Term) -> bool {
+        self.has_support(term, Support::TakesEntries)
+    }
+
+    fn has_support(&self, term: Term, support: Support) -> bool {
         let leadership = *self.leadership.borrow();
         leadership.is_self
             && leadership.term == term
-            && (self.lease.is_valid(term.0, tokio::time::Instant::now(), self.lease_length) || self.early.leases)
+            && (self.lease.is_valid(term.0, tokio::time::Instant::now(), self.lease_length, support)
+                || self.early.leases)
     }
 
     /// Proposes an entry as leader of `term`: refused when the term has ended. The receiver gets the response once the entry

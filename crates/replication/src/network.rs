@@ -28,7 +28,7 @@ use tonic::{Request, Status};
 use duolog_types::NodeId;
 
 use crate::identity::Identity;
-use crate::lease::Lease;
+use crate::lease::{Lease, Support};
 use crate::marks::ReceivedMarks;
 use crate::net::Net;
 use crate::scrub::Scrub;
@@ -87,14 +87,23 @@ pub(crate) struct GroupNetwork {
 }
 
 impl GroupNetwork {
-    /// Whoever does not name a higher vote follows the leader of `term`.
-    fn confirmed_by(&self, node: u64, response: &AppendEntriesResponse<TypeConfig>, term: u64, sent_at: Instant) {
+    /// Decodes an answer of `node`. Whoever does not name a higher vote follows the leader of `term`.
+    fn answered_by(
+        &self,
+        node: u64,
+        answer: &proto::AppendAnswer,
+        term: u64,
+        sent_at: Instant,
+    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let response = wire::answer_from_wire(answer).map_err(|status| rpc_error(&status))?;
+        let support = if answer.refuses_entries { Support::Follows } else { Support::TakesEntries };
         match response {
             AppendEntriesResponse::Success
             | AppendEntriesResponse::PartialSuccess(_)
-            | AppendEntriesResponse::Conflict => self.lease.confirmed(term, node, sent_at),
+            | AppendEntriesResponse::Conflict => self.lease.confirmed(term, node, sent_at, support),
             AppendEntriesResponse::HigherVote(_) => {}
         }
+        Ok(response)
     }
 }
 
@@ -251,8 +260,7 @@ impl Session {
             self.ended = true;
             return Err(RPCError::Network(NetworkError::from_string("an answer without a request")));
         };
-        let response = wire::answer_from_wire(answer).map_err(|status| rpc_error(&status))?;
-        self.shared.confirmed_by(self.target, &response, term, at);
+        let response = self.shared.answered_by(self.target, answer, term, at)?;
         let partial = matches!(response, AppendEntriesResponse::PartialSuccess(_));
         let result = response.into_stream_result(prev, last);
         if let Ok(Some(flushed)) = &result {
@@ -294,9 +302,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let request = self.timed(wire::append_to_wire(self.shared.group, &rpc), option.hard_ttl());
         let sent_at = Instant::now();
         let answer = self.client()?.heartbeat(request).await.map_err(|status| rpc_error(&status))?;
-        let response = wire::answer_from_wire(answer.get_ref()).map_err(|status| rpc_error(&status))?;
-        self.shared.confirmed_by(self.target, &response, rpc.vote.leader_id.term, sent_at);
-        Ok(response)
+        self.shared.answered_by(self.target, answer.get_ref(), rpc.vote.leader_id.term, sent_at)
     }
 
     fn stream_append<'s, S>(

@@ -130,7 +130,7 @@ async fn follow(
             }
             Some(answer) = pending.next(), if !pending.is_empty() => answer.map(|(response, bytes)| {
                 pending_bytes -= bytes;
-                proto::append_reply::Kind::Answer(wire::answer_to_wire(&response))
+                proto::append_reply::Kind::Answer(answer_of(&shared, &response))
             }),
             request = next_request(&mut first, &mut inbound), if pending_bytes < UNANSWERED_BYTES_MAX => match request {
                 Ok(Some(request)) => {
@@ -149,7 +149,7 @@ async fn follow(
                 Ok(None) => {
                     while let Some(answer) = pending.next().await {
                         let reply = answer.map(|(response, _)| proto::AppendReply {
-                            kind: Some(proto::append_reply::Kind::Answer(wire::answer_to_wire(&response))),
+                            kind: Some(proto::append_reply::Kind::Answer(answer_of(&shared, &response))),
                         });
                         if replies.send(reply).await.is_err() {
                             return;
@@ -184,6 +184,10 @@ fn has_room(shared: &Shared) -> Result<(), Status> {
         DiskState::Exhausted => Err(Status::resource_exhausted("the disk of this node is full")),
         DiskState::ReadOnly | DiskState::Writable => Ok(()),
     }
+}
+
+fn answer_of(shared: &Shared, response: &AppendEntriesResponse<TypeConfig>) -> proto::AppendAnswer {
+    proto::AppendAnswer { refuses_entries: has_room(shared).is_err(), ..wire::answer_to_wire(response) }
 }
 
 fn room_for(shared: &Shared, request: &proto::AppendRequest) -> Result<(), Status> {
@@ -268,7 +272,7 @@ impl proto::cluster_server::Cluster for ClusterService {
             response = &mut real => response.map_err(|error| Status::unavailable(error.to_string()))?,
             () = early => AppendEntriesResponse::Success,
         };
-        Ok(Response::new(wire::answer_to_wire(&response)))
+        Ok(Response::new(answer_of(&self.0, &response)))
     }
 
     async fn vote(&self, request: Request<proto::VoteRequest>) -> Result<Response<proto::VoteReply>, Status> {

@@ -115,7 +115,7 @@ pub(crate) fn append_from_wire(request: proto::AppendRequest) -> Result<AppendEn
 
 pub(crate) fn answer_to_wire(response: &AppendEntriesResponse<TypeConfig>) -> proto::AppendAnswer {
     use proto::append_answer::Outcome;
-    let answer = |outcome: Outcome| proto::AppendAnswer { outcome: outcome.into(), matching: None, vote: None };
+    let answer = |outcome: Outcome| proto::AppendAnswer { outcome: outcome.into(), ..Default::default() };
     match response {
         AppendEntriesResponse::Success => answer(Outcome::Success),
         AppendEntriesResponse::PartialSuccess(matching) => {

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use common::{Cluster, Layout, duolog, wait_for};
+use common::{Cluster, Layout, duolog, never_within, wait_for};
 
 const TOPIC: &str = "t";
 const LIMIT: Duration = Duration::from_secs(30);
@@ -99,6 +99,34 @@ fn a_follower_without_room_falls_behind_and_catches_up() {
     });
     let expected: Vec<String> = (0..20).map(|value| value.to_string()).collect();
     assert_eq!(cluster.fetch_all(TOPIC), expected);
+}
+
+/// Seed 38008868: the full follower answers heartbeats, so its leader stays one.
+#[test]
+fn a_leader_whose_only_follower_is_full_serves_reads_and_acknowledges_nothing() {
+    const ASYNC: &str = "async";
+    const SEVERAL_LEASES: Duration = Duration::from_secs(1);
+    let mut cluster = start(3);
+    cluster.node(0).client().create_topic(ASYNC, &[("duolog.replication", "async")]);
+    assert_eq!(cluster.produce(ASYNC, "before").error_code, 0);
+    let leader = cluster.node(0).client().leader(ASYNC).expect("a leader");
+    let (full, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    set_free_bytes(&cluster, full, 0);
+    wait_for("the follower has no room", LIMIT, || says(&cluster, full, "duolog_node_read_only 1"));
+    assert_eq!(cluster.produce(ASYNC, "with one follower").error_code, 0);
+    wait_for("the other follower has it", LIMIT, || cluster.fetch_all(ASYNC).len() == 2);
+
+    cluster.node_mut(other).kill();
+    // A lease ends by time alone.
+    std::thread::sleep(SEVERAL_LEASES);
+    std::thread::scope(|scope| {
+        let producer = scope.spawn(|| cluster.produce(ASYNC, "waits").error_code);
+        never_within("an answer for what no follower takes", SEVERAL_LEASES, || producer.is_finished());
+        assert_eq!(cluster.fetch_all(ASYNC), ["before", "with one follower"]);
+        set_free_bytes(&cluster, full, 10 * MARK_BYTES);
+        assert_eq!(producer.join().expect("an answer"), 0);
+    });
+    wait_for("the follower that was full has it", LIMIT, || cluster.fetch_all(ASYNC).len() == 3);
 }
 
 fn applied(cluster: &Cluster, id: u64) -> u64 {
