@@ -36,6 +36,7 @@ impl World {
         let free_bytes = self.random.within(DISK_FREE_BYTES_MIN / 4..DISK_FREE_BYTES_MIN);
         let disk = self.node_disk(node);
         disk.set_space_bytes_max(Some(disk.used_bytes() + free_bytes));
+        self.reach.set_full((free_bytes < DISK_FREE_BYTES_MIN / 2).then_some(node));
         let time = self.random.ms(500..4_000);
         self.count("fault: full disk");
         self.tell(&format!("the disk of node {node} has room for {free_bytes} bytes, for {time:?}"));
@@ -44,6 +45,7 @@ impl World {
 
     pub(super) fn empty_disk(&mut self, node: u32) {
         self.node_disk(node).set_space_bytes_max(None);
+        self.reach.set_full(None);
     }
 
     /// Each flush takes longer for a while. Nobody loses its leadership by that.

@@ -1,15 +1,17 @@
-//! Who can be a leader: a node that reaches no majority is cut off, whichever fault did it. What such a node has acknowledged with
-//! asynchronous replication within its last lease may be lost.
+//! Who can be a leader: a node that can give its entries to no majority is cut off, whichever fault did it. What such a node has
+//! acknowledged with asynchronous replication within its last lease may be lost.
 
 use std::collections::BTreeMap;
 
 /// Which nodes run, and which directions are cut.
 pub struct Reach {
     up: Vec<bool>,
+    /// The node whose disk is so full that it takes no entries.
+    full: Option<u32>,
     /// Several faults may cut the same direction.
     cuts: BTreeMap<(u32, u32), Cuts>,
-    /// What each node reached at the last look: surely, and if every doubtful connection is dead.
-    reached: Vec<[bool; 2]>,
+    /// What each node reached at the last look.
+    reached: Vec<Reached>,
     /// The sets of voters that may count: two while they are being changed.
     configurations: Vec<Vec<u32>>,
 }
@@ -19,6 +21,16 @@ struct Cuts {
     sure: u32,
     /// Nothing is lost any more, but a connection that has lost something may not be given up yet.
     doubtful: u32,
+}
+
+#[derive(Clone, Copy)]
+struct Reached {
+    /// A bit for each node to which no way is surely cut.
+    nodes: u32,
+    /// These are a majority.
+    at_best: bool,
+    /// Also if every doubtful connection is dead.
+    at_worst: bool,
 }
 
 /// A node's way to a majority has changed.
@@ -33,8 +45,9 @@ impl Reach {
     pub fn new(voters: u32, nodes: u32) -> Self {
         Self {
             up: (0..nodes).map(|node| node < voters).collect(),
+            full: None,
             cuts: BTreeMap::new(),
-            reached: vec![[true; 2]; nodes as usize],
+            reached: vec![Reached { nodes: 0, at_best: true, at_worst: true }; nodes as usize],
             configurations: vec![(0..voters).collect()],
         }
     }
@@ -45,6 +58,10 @@ impl Reach {
 
     pub fn set_up(&mut self, node: u32, is_up: bool) {
         self.up[node as usize] = is_up;
+    }
+
+    pub fn set_full(&mut self, node: Option<u32>) {
+        self.full = node;
     }
 
     pub fn is_up(&self, node: u32) -> bool {
@@ -67,13 +84,19 @@ impl Reach {
         self.cuts.entry((from, to)).or_default().doubtful -= 1;
     }
 
-    /// Whether a node that is up reaches a majority, itself included, in both directions, of every set of voters that may count.
-    fn reaches(&self, node: u32, is_cut: impl Fn(&Cuts) -> bool) -> bool {
+    /// A bit for the node itself, and for each that takes entries and that it reaches in both directions.
+    fn nodes_reached(&self, node: u32, is_cut: impl Fn(&Cuts) -> bool) -> u32 {
         let is_open = |from, to| !self.cuts.get(&(from, to)).is_some_and(&is_cut);
-        let is_reached =
-            |other: u32| other == node || (self.is_up(other) && is_open(node, other) && is_open(other, node));
+        (0..self.up.len() as u32)
+            .filter(|other| self.is_up(*other) && self.full != Some(*other))
+            .filter(|other| is_open(node, *other) && is_open(*other, node))
+            .fold(1 << node, |nodes, other| nodes | 1 << other)
+    }
+
+    /// Of every set of voters that may count.
+    fn are_majority(&self, nodes: u32) -> bool {
         let has_majority =
-            |voters: &Vec<u32>| voters.iter().filter(|voter| is_reached(**voter)).count() > voters.len() / 2;
+            |voters: &Vec<u32>| voters.iter().filter(|voter| nodes & 1 << **voter != 0).count() > voters.len() / 2;
         self.configurations.iter().all(has_majority)
     }
 
@@ -81,15 +104,18 @@ impl Reach {
     pub fn changes(&mut self) -> Vec<Change> {
         let mut changes = Vec::new();
         for node in 0..self.up.len() as u32 {
-            let surely = self.reaches(node, |cuts| cuts.sure > 0);
-            let at_worst = self.reaches(node, |cuts| cuts.sure + cuts.doubtful > 0);
-            let before = std::mem::replace(&mut self.reached[node as usize], [surely, at_worst]);
+            let nodes = self.nodes_reached(node, |cuts| cuts.sure > 0);
+            let at_best = self.are_majority(nodes);
+            let at_worst = self.are_majority(self.nodes_reached(node, |cuts| cuts.sure + cuts.doubtful > 0));
+            let before = std::mem::replace(&mut self.reached[node as usize], Reached { nodes, at_best, at_worst });
             if !self.is_up(node) {
                 continue;
             }
-            if (before[0] && !surely) || (before[1] && !at_worst) {
+            // Of several doubtful ways, the one that went may be the only one that worked.
+            let lost_a_way = before.at_best && (!at_best || before.nodes & !nodes != 0);
+            if !at_worst && (before.at_worst || lost_a_way) {
                 changes.push(Change::Lost(node));
-            } else if !before[1] && at_worst {
+            } else if !before.at_worst && at_worst {
                 changes.push(Change::Found(node));
             }
         }
@@ -123,6 +149,30 @@ mod tests {
         assert_eq!(reach.changes(), []);
         reach.cut(0, 2);
         assert_eq!(reach.changes(), [Change::Lost(0)]);
+    }
+
+    #[test]
+    fn a_full_disk_cuts_off_only_who_has_no_other_follower() {
+        let mut reach = Reach::new(3, 3);
+        reach.set_full(Some(2));
+        assert_eq!(reach.changes(), []);
+        reach.set_up(0, false);
+        assert_eq!(reach.changes(), [Change::Lost(1)]);
+        reach.set_full(None);
+        assert_eq!(reach.changes(), [Change::Found(1)]);
+    }
+
+    #[test]
+    fn of_two_doubtful_ways_either_may_be_the_last() {
+        let mut reach = Reach::new(3, 3);
+        reach.doubt(0, 1);
+        reach.doubt(0, 2);
+        assert_eq!(reach.changes(), [Change::Lost(0)]);
+        reach.cut(2, 0);
+        assert_eq!(reach.changes(), [Change::Lost(0)]);
+        assert_eq!(reach.changes(), []);
+        reach.mend(2, 0);
+        assert_eq!(reach.changes(), []);
     }
 
     #[test]
