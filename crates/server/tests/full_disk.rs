@@ -120,11 +120,18 @@ fn a_leader_whose_only_follower_is_full_serves_reads_and_acknowledges_nothing() 
     // A lease ends by time alone.
     std::thread::sleep(SEVERAL_LEASES);
     std::thread::scope(|scope| {
-        let producer = scope.spawn(|| cluster.produce(ASYNC, "waits").error_code);
-        never_within("an answer for what no follower takes", SEVERAL_LEASES, || producer.is_finished());
+        let producer = scope.spawn(|| {
+            wait_for("the record is taken", LIMIT, || match cluster.produce(ASYNC, "waits").error_code {
+                0 => true,
+                // A leader that does not remember room on the killed node refuses at once.
+                STORAGE_ERROR => false,
+                code => panic!("error code {code}"),
+            });
+        });
+        never_within("an acknowledgement of what no follower takes", SEVERAL_LEASES, || producer.is_finished());
         assert_eq!(cluster.fetch_all(ASYNC), ["before", "with one follower"]);
         set_free_bytes(&cluster, full, 10 * MARK_BYTES);
-        assert_eq!(producer.join().expect("an answer"), 0);
+        producer.join().expect("an acknowledgement");
     });
     wait_for("the follower that was full has it", LIMIT, || cluster.fetch_all(ASYNC).len() == 3);
 }
