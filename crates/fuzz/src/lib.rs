@@ -19,9 +19,11 @@ mod recovery_scenarios;
 pub mod seeds;
 
 /// The Kafka front end's broker in memory, its server and its encoders.
-#[path = "../../kafka/tests/support/mod.rs"]
+#[path = "../../kafka/tests/integration/support/mod.rs"]
+#[allow(dead_code, unused_imports, reason = "the fuzz targets use a part")]
 mod kafka_support;
 
 /// What the tests of the commit log share.
-#[path = "../../commit-log/tests/common/mod.rs"]
+#[path = "../../commit-log/tests/integration/common/mod.rs"]
+#[allow(dead_code, reason = "the fuzz targets use a part")]
 mod log_support;

@@ -1,0 +1,76 @@
+//! How much a fetch gives of what lies ready, and when it waits.
+
+use std::time::Duration;
+
+use crate::common::{Node, PATIENCE, copy_dir};
+use bytes::Bytes;
+use duolog_broker::api::{BrokerApi, EpochCheck, Fetch, FetchPartition, ProducePartition, TopicRef};
+use duolog_record::BatchBuilder;
+use duolog_types::{Offset, ProducerEpoch, ProducerId, TimestampMs};
+use futures_util::future::join_all;
+use tokio::time::{sleep, timeout};
+
+const BATCHES: usize = 300;
+
+fn topic() -> TopicRef {
+    TopicRef::Name("t".to_owned())
+}
+
+/// Each of a producer of its own: the broker makes one batch of single records that lie side by side, unless somebody numbers them.
+fn batch(producer: usize) -> Bytes {
+    let mut builder = BatchBuilder::new().producer(ProducerId(producer as i64), ProducerEpoch(0), 0);
+    builder.push(TimestampMs(1), None, Some(b"a small record")).unwrap();
+    builder.build().unwrap().into_bytes()
+}
+
+async fn one(node: &Node, producer: usize) {
+    let wanted = ProducePartition { topic: topic(), partition: 0, records: batch(producer) };
+    let produced = node.broker.produce(vec![wanted], 30_000).await;
+    assert!(produced[0].is_ok(), "{produced:?}");
+}
+
+/// From the start. Nothing else comes by itself, so whoever waits does so for longer than this test does.
+fn request(bytes_min: usize, bytes_max: usize) -> Fetch {
+    let partition = FetchPartition {
+        topic: topic(),
+        partition: 0,
+        fetch_offset: Offset(0),
+        bytes_max: bytes_max as i32,
+        epoch: EpochCheck::default(),
+        last_fetched_epoch: None,
+    };
+    let wait_ms_max = 10 * PATIENCE.as_millis() as i32;
+    Fetch { partitions: vec![partition], bytes_min: bytes_min as i32, bytes_max: 50 << 20, wait_ms_max }
+}
+
+async fn fetch(node: &Node, bytes_min: usize, bytes_max: usize) -> usize {
+    let fetched = timeout(PATIENCE, node.broker.fetch(request(bytes_min, bytes_max))).await;
+    fetched.expect("enough lies ready").remove(0).unwrap().records.len()
+}
+
+#[test]
+fn whatever_lies_ready_is_given_up_to_the_limits() {
+    let (dir, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let node = Node::start(dir.path());
+    node.create_topic_of("t", 1, &[]);
+    node.runtime.block_on(join_all((0..BATCHES).map(|producer| one(&node, producer))));
+    node.stop();
+    // The next leader has nothing in memory.
+    copy_dir(dir.path(), copy.path());
+    let node = Node::start(copy.path());
+    let size = batch(0).len();
+    node.runtime.block_on(async {
+        assert_eq!(fetch(&node, BATCHES * size, 1 << 20).await, BATCHES);
+        assert_eq!(fetch(&node, 1, 10 * size).await, 10);
+        // The eleventh batch does not fit as a whole: there will never be more for this request.
+        assert_eq!(fetch(&node, 11 * size - 1, 11 * size - 1).await, 10);
+        // What is not there is waited for.
+        let one_more = async {
+            sleep(Duration::from_millis(50)).await;
+            one(&node, BATCHES).await
+        };
+        let (fetched, _) = tokio::join!(fetch(&node, (BATCHES + 1) * size, 1 << 20), one_more);
+        assert_eq!(fetched, BATCHES + 1);
+    });
+    node.stop();
+}

@@ -1,0 +1,10 @@
+//! The broker through its own interface, without a front end.
+
+mod common;
+mod damage;
+mod fetch;
+mod groups;
+mod hidden;
+mod offsets;
+mod pop;
+mod topics;

@@ -1,0 +1,88 @@
+//! Where the partitions of a topic lie, and from when on they are said to be there.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::common::{Node, until};
+use duolog_broker::BrokerError;
+use duolog_broker::api::{BrokerApi, NewPartitions, NewTopic, TopicRef};
+use duolog_commit_log::SimDisk;
+use duolog_types::BrokerGroupId;
+
+impl Node {
+    fn hosts(&self, topic: &TopicRef) -> Vec<BrokerGroupId> {
+        self.broker.topic(topic).unwrap().partitions.iter().map(|partition| partition.broker_group).collect()
+    }
+}
+
+/// In another broker group the leader epoch could be lower, and librdkafka takes that for old news.
+#[test]
+fn a_topic_that_is_made_again_lies_where_it_did() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start(dir.path());
+    let topic = TopicRef::Name("t".to_owned());
+    node.create_topic("t", &[]);
+    let hosts = node.hosts(&topic);
+    for _ in 0..10 {
+        let deleted = node.runtime.block_on(node.broker.delete_topics(vec![topic.clone()], 30_000));
+        assert!(deleted[0].is_ok(), "{deleted:?}");
+        node.create_topic("t", &[]);
+        assert_eq!(node.hosts(&topic), hosts);
+    }
+    node.stop();
+}
+
+/// Asks for topic `t` to have so many partitions, and once more as soon as the catalog has them. Gives the second answer, a refusal, which
+/// must not come before the hosting groups have the change: until then they could take records for a deleted topic of that name.
+fn ask_twice(
+    prepare: impl FnOnce(&Node),
+    partitions: usize,
+    ask: impl Fn(&Node) -> Result<(), BrokerError> + Sync,
+) -> BrokerError {
+    let dir = tempfile::tempdir().unwrap();
+    let disk = SimDisk::new();
+    let node = Node::start_with(dir.path(), |_, options| options.disk = Arc::new(disk.process()));
+    prepare(&node);
+    let topic = TopicRef::Name("t".to_owned());
+    let replicas = [0, 1, 2].map(|id| node.broker.replica(BrokerGroupId(id)).unwrap());
+    let before = replicas.each_ref().map(|replica| replica.log().last());
+    // The hosting groups are one flush behind the catalog.
+    disk.set_flush_delay(Duration::from_millis(200));
+    let refusal = std::thread::scope(|scope| {
+        scope.spawn(|| ask(&node).unwrap());
+        until("the catalog has it", || node.broker.topic(&topic).is_ok_and(|view| view.partitions.len() == partitions));
+        let refusal = ask(&node).unwrap_err();
+        let hosts = node.hosts(&topic);
+        for (replica, before) in replicas.iter().zip(before).filter(|(replica, _)| hosts.contains(&replica.id())) {
+            assert!(replica.log().flushed() > before, "{refusal:?} before broker group {} had it", replica.id());
+        }
+        refusal
+    });
+    node.stop();
+    refusal
+}
+
+#[test]
+fn a_topic_is_there_already_only_when_its_broker_groups_know_it() {
+    let topic = NewTopic {
+        name: "t".to_owned(),
+        partitions: Some(3),
+        replication_factor: None,
+        assignments: Vec::new(),
+        configs: Vec::new(),
+    };
+    let create = |node: &Node| {
+        node.runtime.block_on(node.broker.create_topics(vec![topic.clone()], 30_000, false)).remove(0).map(drop)
+    };
+    let refusal = ask_twice(|_| {}, 3, create);
+    assert!(matches!(refusal, BrokerError::TopicExists(_)), "{refusal:?}");
+}
+
+#[test]
+fn partitions_are_there_already_only_when_their_broker_groups_know_them() {
+    let more = NewPartitions { topic: "t".to_owned(), count: 3, assignments: Vec::new() };
+    let grow =
+        |node: &Node| node.runtime.block_on(node.broker.create_partitions(vec![more.clone()], 30_000, false)).remove(0);
+    let refusal = ask_twice(|node| node.create_topic_of("t", 1, &[]), 3, grow);
+    assert!(matches!(refusal, BrokerError::InvalidPartitions(_)), "{refusal:?}");
+}

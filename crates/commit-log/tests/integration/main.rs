@@ -1,0 +1,9 @@
+//! The commit log on real and simulated disks.
+
+mod common;
+mod damage;
+mod inspect;
+mod log;
+mod power_loss;
+mod random_operations;
+mod repair;

@@ -1,0 +1,9 @@
+//! The Kafka front end over a fake broker.
+
+mod administration;
+mod apis;
+mod bounds;
+mod connections;
+mod garbage;
+mod groups;
+mod support;

@@ -1,0 +1,128 @@
+//! Flipped bits in a replica's tables: found without anybody reading them, and the tables come back, from another node or from the log.
+
+use std::fs;
+use std::net::TcpListener;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use crate::common::{Cluster, Layout, wait_for};
+
+const TOPIC: &str = "t";
+const RECORDS: usize = 200;
+const LIMIT: Duration = Duration::from_secs(60);
+const SCRUB: &str = "[log]\nscrub_interval_ms = 200\nscrub_bytes_per_second = 100000000\n";
+
+fn cluster_with_records(nodes: u64) -> Cluster {
+    with_records(Layout { nodes, broker_groups: 1, tables: SCRUB })
+}
+
+fn with_records(layout: Layout) -> Cluster {
+    let cluster = Cluster::start(layout);
+    cluster.node(0).client().create_topic(TOPIC, &[]);
+    for number in 0..RECORDS {
+        assert_eq!(cluster.produce(TOPIC, &format!("record {number}")).error_code, 0);
+    }
+    cluster
+}
+
+fn assert_whole(cluster: &Cluster) {
+    assert_eq!(cluster.fetch_all(TOPIC), (0..RECORDS).map(|number| format!("record {number}")).collect::<Vec<_>>());
+}
+
+/// Flips a bit at the beginning of each table file of a node that does not run.
+fn damage(cluster: &Cluster, node: u64) {
+    let state = cluster.node(node).data().join("groups/0/state");
+    let current = fs::read_to_string(state.join("CURRENT")).expect("CURRENT");
+    let files = fs::read_dir(state.join(current.trim())).expect("the tables").map(|file| file.expect("a file").path());
+    let tables: Vec<PathBuf> = files.filter(|path| path.extension().is_some_and(|name| name == "sst")).collect();
+    assert!(!tables.is_empty(), "nothing was flushed to {}", state.display());
+    for table in tables {
+        let mut bytes = fs::read(&table).expect("a table");
+        bytes[20] ^= 1;
+        fs::write(&table, bytes).expect("the table again");
+    }
+}
+
+/// Starts the node until it has repaired itself; it may end once, when it finds the damage.
+fn start_until_it_says(cluster: &mut Cluster, node: u64, sentence: &str) {
+    for _ in 0..2 {
+        cluster.node_mut(node).start();
+        wait_for("the node repairs itself, or ends", LIMIT, || {
+            cluster.node(node).output().contains(sentence) || !cluster.node_mut(node).is_running()
+        });
+        if cluster.node(node).output().contains(sentence) {
+            return;
+        }
+        assert!(!cluster.node_mut(node).wait_for_end().success());
+        assert!(cluster.node(node).output().contains("is damaged"), "{}", cluster.node(node).output());
+    }
+    panic!("the node does not say {sentence:?}:\n{}", cluster.node(node).output());
+}
+
+#[test]
+fn damaged_tables_are_copied_from_another_node() {
+    let mut cluster = cluster_with_records(3);
+    let leader = cluster.node(0).client().leader(TOPIC).expect("a leader");
+    let (damaged, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    assert!(cluster.node_mut(damaged).terminate().success());
+    damage(&cluster, damaged);
+    start_until_it_says(&mut cluster, damaged, "copied the state");
+    cluster.wait_ready();
+    // Its vote counts, and it has everything.
+    assert!(cluster.node_mut(other).terminate().success());
+    assert!(cluster.node_mut(leader).terminate().success());
+    cluster.node_mut(other).start();
+    cluster.wait_ready();
+    assert_whole(&cluster);
+}
+
+/// The other node has flushed no tables, and cannot learn what is committed without this one's vote.
+#[test]
+fn tables_are_copied_from_a_node_that_has_just_started_and_is_behind() {
+    let mut cluster = with_records(Layout { nodes: 3, broker_groups: 2, tables: SCRUB });
+    // Each start seals a segment, and nothing wants those of the system group.
+    cluster.node(0).configure(&format!("{SCRUB}[broker]\nretention_check_interval_ms = 200\n"));
+    assert!(cluster.node_mut(0).terminate().success());
+    start_until_it_says(&mut cluster, 0, "deleted segments that nothing wants");
+    cluster.wait_ready();
+    (0..3).for_each(|node| cluster.node_mut(node).kill());
+    damage(&cluster, 0);
+    cluster.node_mut(1).start();
+    start_until_it_says(&mut cluster, 0, "copied the state");
+    cluster.wait_ready();
+    assert_whole(&cluster);
+}
+
+/// Whoever looks whether it lives must not end it while it asks the others for a state.
+#[test]
+fn a_node_that_recovers_says_that_it_lives_and_is_not_ready() {
+    let mut cluster = cluster_with_records(3);
+    for node in 0..3 {
+        assert!(cluster.node_mut(node).terminate().success());
+    }
+    damage(&cluster, 0);
+    // They take connections and never answer, so that it asks for a while.
+    let _silent =
+        [1, 2].map(|node| TcpListener::bind(cluster.node(node).grpc_address()).expect("nobody listens there"));
+    cluster.node_mut(0).start();
+    wait_for("the node says that it lives, and why it is not ready", LIMIT, || {
+        // It may end once, when it finds the damage.
+        if !cluster.node_mut(0).is_running() {
+            cluster.node_mut(0).wait_for_end();
+            cluster.node_mut(0).start();
+        }
+        let (live, health) = (cluster.node(0).get("/live"), cluster.node(0).get("/health"));
+        let is_recovering = |(code, text): (u16, String)| code == 503 && text.contains("recovers what it has");
+        live.is_some_and(|(code, _)| code == 200) && health.is_some_and(is_recovering)
+    });
+}
+
+#[test]
+fn alone_a_node_makes_damaged_tables_anew_from_its_log() {
+    let mut cluster = cluster_with_records(1);
+    assert!(cluster.node_mut(0).terminate().success());
+    damage(&cluster, 0);
+    start_until_it_says(&mut cluster, 0, "makes it anew from the log");
+    cluster.wait_ready();
+    assert_whole(&cluster);
+}

@@ -1,0 +1,19 @@
+//! Real `duolog` processes.
+
+mod access;
+mod ack_points;
+mod administration;
+mod backpressure;
+mod backup;
+mod bad_input;
+mod check_backs;
+mod cli;
+mod common;
+mod corruption;
+mod damaged_state;
+mod full_disk;
+mod guard;
+mod identity;
+mod membership;
+mod metrics;
+mod operators;

@@ -1,0 +1,4 @@
+//! The RocksDB tables.
+
+mod kill;
+mod store;

@@ -1,0 +1,7 @@
+//! Applying log entries to the replicated state.
+
+mod access;
+mod apply;
+mod expiry;
+mod overlay;
+mod retention;
