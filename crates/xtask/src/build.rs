@@ -1,7 +1,7 @@
-//! Calls of cargo, all with the same profile, the same features and the same target directory.
+//! Calls of cargo, all with the same features and the same target directory.
 //!
 //! Every build selects `--workspace`, even where only one binary is wanted: cargo unites the features of what is selected,
-//! and another selection could compile RocksDB again.
+//! and another selection would compile dependencies again.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,18 +9,29 @@ use std::{env, fs};
 
 use anyhow::{Context, Result, ensure};
 
+pub const SERVER: &str = "duolog";
+/// The program behind `duolog chaos`.
+pub const CHAOS_RUNNER: &str = "duolog-chaos";
+/// The simulation is a workspace of its own: it needs a feature of tokio that must not get into the server.
+pub const SIM_MANIFEST: &str = "crates/sim/Cargo.toml";
+
 /// The repository that `cargo xtask` was called in: the binary may have been built in another one.
 pub fn root() -> PathBuf {
     let manifest = env::var_os("CARGO_MANIFEST_DIR").unwrap_or_else(|| env!("CARGO_MANIFEST_DIR").into());
     Path::new(&manifest).ancestors().nth(2).expect("xtask lies in crates/xtask of the repository").to_path_buf()
 }
 
-/// `$CARGO_TARGET_DIR`, else `duolog/target` in the user's cache directory, so that all checkouts share RocksDB.
+/// `$CARGO_TARGET_DIR`, else `duolog/target` in the user's cache directory, so that all checkouts share the dependencies.
 pub fn target_dir() -> Result<PathBuf> {
     if let Some(dir) = env::var_os("CARGO_TARGET_DIR") {
         return Ok(root().join(dir));
     }
-    Ok(user_dir("XDG_CACHE_HOME", ".cache")?.join("duolog/target"))
+    Ok(cache_dir()?.join("target"))
+}
+
+/// `duolog` in the user's cache directory.
+pub fn cache_dir() -> Result<PathBuf> {
+    Ok(user_dir("XDG_CACHE_HOME", ".cache")?.join("duolog"))
 }
 
 /// A directory of the XDG base directory specification.
@@ -43,11 +54,13 @@ fn adopt_target_dir() -> Result<()> {
     if last.as_deref() == Some(root) {
         return Ok(());
     }
-    if target_dir()?.join("release").exists() {
+    if target_dir()?.exists() {
         let members = members()?;
-        let packages = members.iter().flat_map(|name| ["--package", name.as_str()]);
-        let status = cargo_command()?.args(["clean", "--quiet", "--release"]).args(packages).status()?;
-        ensure!(status.success(), "`cargo clean` failed ({status})");
+        for profile in ["dev", "release"] {
+            let packages = members.iter().flat_map(|name| ["--package", name.as_str()]);
+            let status = cargo_command()?.args(["clean", "--quiet", "--profile", profile]).args(packages).status()?;
+            ensure!(status.success(), "`cargo clean` failed ({status})");
+        }
     }
     fs::create_dir_all(target_dir()?)?;
     fs::write(&marker, root).with_context(|| format!("cannot write {}", marker.display()))
@@ -63,13 +76,16 @@ fn members() -> Result<Vec<String>> {
 }
 
 /// Runs cargo in the repository, its output shown.
-pub fn cargo(fixed: &[&str], rest: &[String]) -> Result<()> {
-    adopt_target_dir()?;
-    let mut command = cargo_command()?;
-    command.args(fixed).args(rest);
-    let status = command.status().context("cannot run cargo")?;
-    ensure!(status.success(), "`cargo {}` failed ({status})", fixed.join(" "));
+pub fn cargo(arguments: &[&str]) -> Result<()> {
+    let status = build_command()?.args(arguments).status().context("cannot run cargo")?;
+    ensure!(status.success(), "`cargo {}` failed ({status})", arguments.join(" "));
     Ok(())
+}
+
+/// A cargo command that may compile.
+pub fn build_command() -> Result<Command> {
+    adopt_target_dir()?;
+    cargo_command()
 }
 
 pub fn cargo_command() -> Result<Command> {
@@ -85,42 +101,46 @@ pub fn cargo_command() -> Result<Command> {
     Ok(command)
 }
 
-/// Builds the server and returns the binary's path.
-pub fn server() -> Result<PathBuf> {
-    let target = target_dir()?;
-    if !target.join("release/duolog").exists() {
-        eprintln!("building Duolog; RocksDB alone takes about 15 minutes the first time, in {}", target.display());
-    }
-    cargo(&["build", "--release", "--workspace", "--bin", "duolog"], &[])?;
-    Ok(target.join("release/duolog"))
+/// How our own crates are compiled.
+#[derive(Clone, Copy)]
+pub enum Profile {
+    /// Not optimized: compiles in seconds. The tests use it.
+    Dev,
+    Release,
 }
 
-/// Builds the fuzz targets and returns the directory that they lie in.
+/// Builds a binary of the workspace and returns its path.
+pub fn binary(name: &str, profile: Profile) -> Result<PathBuf> {
+    let (option, dir) = match profile {
+        // With the tests selected, cargo unites the same features as for `test`, and reuses that binary.
+        Profile::Dev => ("--tests", "debug"),
+        Profile::Release => ("--release", "release"),
+    };
+    cargo(&["build", "--workspace", "--bin", name, option])?;
+    Ok(target_dir()?.join(dir).join(name))
+}
+
+/// Builds the optimized server and returns the binary's path.
+pub fn server() -> Result<PathBuf> {
+    binary(SERVER, Profile::Release)
+}
+
+/// Builds the fuzz targets and returns their directory.
 ///
 /// Cargo keeps what was built through a wrapper apart from the rest, and calls the wrapper for our own crates only: the
-/// dependencies are those of every other build.
+/// dependencies are those of the tests.
 pub fn fuzz_targets() -> Result<PathBuf> {
-    adopt_target_dir()?;
-    let mut command = cargo_command()?;
+    let mut command = build_command()?;
     command.env("RUSTC_WORKSPACE_WRAPPER", root().join("crates/fuzz/instrument.sh"));
-    command.args(["build", "--release", "--workspace", "--features", "duolog-fuzz/libfuzzer"]);
+    command.args(["build", "--workspace", "--features", "duolog-fuzz/libfuzzer"]);
     command.args(["--bin", "fuzz_frame", "--bin", "fuzz_batch", "--bin", "fuzz_recovery"]);
     let status = command.status().context("cannot run cargo")?;
     ensure!(status.success(), "the fuzz targets could not be built ({status})");
-    Ok(target_dir()?.join("release"))
+    Ok(target_dir()?.join("debug"))
 }
-
-/// Builds the chaos runner and returns the binary's path.
-pub fn chaos() -> Result<PathBuf> {
-    cargo(&["build", "--release", "--workspace", "--bin", "duolog-chaos"], &[])?;
-    Ok(target_dir()?.join("release/duolog-chaos"))
-}
-
-/// The simulation is a workspace of its own: it needs a feature of tokio that must not get into the server.
-pub const SIM_MANIFEST: &str = "crates/sim/Cargo.toml";
 
 /// Builds the simulation and returns the binary's path.
 pub fn sim() -> Result<PathBuf> {
-    cargo(&["build", "--release", "--manifest-path", SIM_MANIFEST, "--bin", "duolog-sim"], &[])?;
+    cargo(&["build", "--release", "--manifest-path", SIM_MANIFEST, "--bin", "duolog-sim"])?;
     Ok(target_dir()?.join("release/duolog-sim"))
 }

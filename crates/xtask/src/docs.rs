@@ -6,6 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
+use crate::build::Profile;
 use crate::{build, native};
 
 pub fn regenerate() -> Result<()> {
@@ -30,7 +31,7 @@ fn config_page() -> PathBuf {
 }
 
 fn generate() -> Result<String> {
-    let binary = build::server()?;
+    let binary = build::binary(build::SERVER, Profile::Dev)?;
     let output = Command::new(&binary).args(["config", "doc"]).output()?;
     ensure!(
         output.status.success(),

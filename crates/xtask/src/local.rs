@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 
+use crate::build::Profile;
 use crate::process::{self, NodeFiles};
 use crate::{build, http, native, node_config};
 
@@ -85,6 +86,11 @@ pub fn up(options: &UpOptions) -> Result<()> {
         return Err(error);
     }
     print_endpoints(&nodes)?;
+    // After the start, so that the cluster can be used meanwhile.
+    println!("the cluster is ready; building the program behind `duolog chaos`");
+    if let Err(error) = build::binary(build::CHAOS_RUNNER, Profile::Release) {
+        eprintln!("`duolog chaos` is not available: {error:#}. Run `cargo xtask chaos` to build it.");
+    }
     if options.detach {
         println!("stop with: cargo xtask down");
         return Ok(());

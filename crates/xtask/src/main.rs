@@ -1,6 +1,4 @@
 //! `cargo xtask`: the project's own commands.
-//!
-//! One build profile and one target directory for all of them: RocksDB compiles for a quarter of an hour.
 
 mod bench;
 mod build;
@@ -13,7 +11,9 @@ mod local;
 mod native;
 mod node_config;
 mod process;
+mod rocksdb;
 mod sim;
+mod test;
 
 use std::process::ExitCode;
 
@@ -34,11 +34,7 @@ enum Command {
     /// Stop the cluster that `up` started.
     Down(local::DownOptions),
     /// All fast tests.
-    Test {
-        /// Passed on to `cargo test`.
-        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-        rest: Vec<String>,
-    },
+    Test(test::Options),
     /// Format, clippy, dependencies, layering, and the project's own rules.
     Lint,
     /// Hurt real nodes under load, then check what clients saw.
@@ -68,10 +64,7 @@ fn run(command: Command) -> Result<()> {
     match command {
         Command::Up(options) => local::up(&options),
         Command::Down(options) => local::down(&options),
-        Command::Test { rest } => {
-            native::ensure()?;
-            build::cargo(&["test", "--release", "--workspace"], &rest)
-        }
+        Command::Test(options) => test::run(&options),
         Command::Lint => lint::run(),
         Command::Chaos(options) => chaos::run(&options),
         Command::Sim(options) => sim::run(&options),

@@ -7,6 +7,8 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Result, bail, ensure};
 
+use crate::rocksdb;
+
 struct Need {
     what: &'static str,
     apt_package: &'static str,
@@ -23,8 +25,14 @@ const NEEDS: [Need; 3] = [
     Need { what: "make", apt_package: "make", is_there: || is_on_path("make") },
 ];
 
-/// Installs what is missing where it may, otherwise says the one command.
+/// Makes the machine ready to build.
 pub fn ensure() -> Result<()> {
+    install_tools()?;
+    rocksdb::configure()
+}
+
+/// Installs what is missing where it may, otherwise says the one command.
+fn install_tools() -> Result<()> {
     let missing: Vec<&Need> = NEEDS.iter().filter(|need| !(need.is_there)()).collect();
     if missing.is_empty() {
         return Ok(());

@@ -24,20 +24,16 @@ pub fn run() -> Result<()> {
         let lessons = std::fs::read_to_string(build::root().join("docs/lessons.md"))?;
         report(named_tests::check(&sources::load()?, &lessons))
     })?;
-    step("format", || build::cargo(&["fmt", "--all", "--check"], &[]))?;
-    step("clippy", || {
-        build::cargo(&["clippy", "--release", "--workspace", "--all-targets", "--", "-D", "warnings"], &[])
-    })?;
-    step("format of the simulation", || {
-        build::cargo(&["fmt", "--manifest-path", build::SIM_MANIFEST, "--check"], &[])
-    })?;
+    step("format", || build::cargo(&["fmt", "--all", "--check"]))?;
+    step("clippy", || build::cargo(&["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]))?;
+    step("format of the simulation", || build::cargo(&["fmt", "--manifest-path", build::SIM_MANIFEST, "--check"]))?;
     step("clippy of the simulation", || {
-        let arguments = ["clippy", "--release", "--manifest-path", build::SIM_MANIFEST, "--", "-D", "warnings"];
-        build::cargo(&arguments, &[])
+        let arguments = ["clippy", "--manifest-path", build::SIM_MANIFEST, "--all-targets", "--", "-D", "warnings"];
+        build::cargo(&arguments)
     })?;
     if has_cargo_deny()? {
         // The advisories need a database from the network.
-        step("cargo deny", || build::cargo(&["deny", "check", "bans", "licenses", "sources"], &[]))?;
+        step("cargo deny", || build::cargo(&["deny", "check", "bans", "licenses", "sources"]))?;
     } else {
         eprintln!("lint: cargo-deny is not installed (cargo install cargo-deny --locked): its part is left out");
     }

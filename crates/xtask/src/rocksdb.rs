@@ -1,0 +1,93 @@
+//! Finds or fetches a prebuilt RocksDB, which saves a quarter of an hour of compiling (ADR 0009).
+//!
+//! The result is `.cargo/rocksdb.toml`, which `.cargo/config.toml` includes. So plain cargo commands link the same library.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::{env, fs};
+
+use anyhow::{Context, Result};
+
+use crate::{build, native};
+
+/// Where system packages put the library.
+const SYSTEM_DIRS: [&str; 5] =
+    ["/usr/local/lib", "/usr/lib", "/usr/lib64", "/usr/lib/x86_64-linux-gnu", "/usr/lib/aarch64-linux-gnu"];
+
+/// Points cargo at a library of exactly the version that the `rocksdb` crate binds. Without one, cargo compiles RocksDB.
+///
+/// `ROCKSDB_COMPILE` and `ROCKSDB_LIB_DIR` are the crate's own variables. Where one is set, it decides.
+pub fn configure() -> Result<()> {
+    let is_chosen = ["ROCKSDB_COMPILE", "ROCKSDB_LIB_DIR"].iter().any(|name| is_set_by_user(name));
+    let library_dir = if is_chosen { None } else { find_or_fetch()? };
+    let (file, text) = (config_file(), library_dir.as_deref().map(cargo_config).unwrap_or_default());
+    if fs::read_to_string(&file).unwrap_or_default() != text {
+        fs::write(&file, text).with_context(|| format!("cannot write {}", file.display()))?;
+    }
+    Ok(())
+}
+
+fn config_file() -> PathBuf {
+    build::root().join(".cargo/rocksdb.toml")
+}
+
+/// `cargo xtask` also inherits the variable from the file that an earlier run wrote.
+fn is_set_by_user(variable: &str) -> bool {
+    let written = fs::read_to_string(config_file()).unwrap_or_default();
+    env::var(variable).is_ok_and(|value| !written.contains(&format!("{variable} = {value:?}")))
+}
+
+fn find_or_fetch() -> Result<Option<PathBuf>> {
+    let lock_file = fs::read_to_string(build::root().join("Cargo.lock")).context("cannot read Cargo.lock")?;
+    let version = bound_version(&lock_file).context("Cargo.lock names no version of librocksdb-sys")?;
+    let prefix = build::cache_dir()?.join(format!("rocksdb-{version}"));
+    let find = || {
+        let mut dirs = SYSTEM_DIRS.iter().map(PathBuf::from).chain([prefix.join("lib")]);
+        dirs.find(|dir| {
+            let library = dir.join("librocksdb.so").canonicalize();
+            library.is_ok_and(|library| library.ends_with(format!("librocksdb.so.{version}")))
+        })
+    };
+    if find().is_none() && native::is_on_path("micromamba") {
+        eprintln!("fetching RocksDB {version} from conda-forge into {}", prefix.display());
+        let mut command = Command::new("micromamba");
+        command.args(["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge", "--prefix"]);
+        let status = command.arg(&prefix).arg(format!("rocksdb={version}")).stdin(Stdio::null()).status()?;
+        if !status.success() {
+            eprintln!("micromamba failed ({status})");
+        }
+    }
+    let found = find();
+    if found.is_none() && !build::target_dir()?.exists() {
+        eprintln!(
+            "no prebuilt RocksDB {version}: compiling it takes about 15 minutes. With micromamba installed it is fetched."
+        );
+    }
+    Ok(found)
+}
+
+/// librocksdb-sys carries the version of RocksDB as build metadata: `0.19.0+11.8.1`.
+fn bound_version(lock_file: &str) -> Option<&str> {
+    let version_line = lock_file.split_once("name = \"librocksdb-sys\"\n")?.1.lines().next()?;
+    version_line.split_once('+')?.1.strip_suffix('"')
+}
+
+fn cargo_config(library_dir: &Path) -> String {
+    let rpath = format!("-Clink-arg=-Wl,-rpath,{}", library_dir.display());
+    format!(
+        "# Written by `cargo xtask`.\n[env]\nROCKSDB_LIB_DIR = {library_dir:?}\n\n[target.'cfg(unix)']\nrustflags = [{rpath:?}]\n"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_version_comes_from_the_lock_file() {
+        let lock_file =
+            "name = \"a\"\nversion = \"1.0.0+2\"\n\nname = \"librocksdb-sys\"\nversion = \"0.19.0+11.8.1\"\n";
+        assert_eq!(bound_version(lock_file), Some("11.8.1"));
+        assert_eq!(bound_version("name = \"librocksdb-sys\"\nversion = \"0.19.0\"\n"), None);
+    }
+}
