@@ -20,7 +20,6 @@ cannot() {
 }
 
 with_peer=no
-peers=${DUOLOG_PEERS:-$here/../../../shared/peers}
 
 while (($# > 0)); do
   case $1 in
@@ -39,10 +38,7 @@ done
 for name in "${clients[@]}"; do
   [[ " ${all_rocketmq_clients[*]} " == *" $name "* ]] || cannot "there is no client $name; there are ${all_rocketmq_clients[*]}"
 done
-if [ $with_peer = yes ]; then
-  [ -x "$peers/rocketmq/rocketmq.sh" ] || cannot "there is no rocketmq/rocketmq.sh in $peers; DUOLOG_PEERS names another directory"
-  . "$here/rocketmq/peer.sh"
-fi
+[ $with_peer = no ] || . "$here/rocketmq/peer.sh"
 [ -x "$binary" ] || cannot "there is no duolog binary at $binary; --binary names another one"
 for tool in curl kcat python3 setsid setpriv; do needs $tool $tool || exit 2; done
 

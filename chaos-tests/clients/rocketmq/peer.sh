@@ -1,23 +1,21 @@
 # The scenario of run-rocketmq.sh --peer: nobody is killed, and the same programs run against Duolog and against the real RocketMQ, which
-# the scripts in $DUOLOG_PEERS install, start and stop.
+# conformance/peers/rocketmq/rocketmq.sh installs, starts and stops.
 #
-# Wants: $peers, $binary, the functions of cluster.sh, processes.sh and load.sh. Redefines those of duolog.sh. Gives: use SERVER,
+# Wants: $here, $binary, the functions of cluster.sh, processes.sh and load.sh. Redefines those of duolog.sh. Gives: use SERVER,
 # start_peer, stop_peer, probes, probe,
 # differences.
 
-peer_grpc_port=$((port_base + 5))
+peer_grpc_port=$((port_base + 20))
 probe_limit_s=400
 probe_groups=(fields fifo delay tags sql ack late change short long priority receive-short receive-many attempts)
 
-# rocketmq.sh keeps what it installs in the cache, so that only the ports differ from its own.
 peer() {
-  NS_PORT=$((port_base + 6)) BROKER_PORT=$((port_base + 50)) GRPC_PORT=$peer_grpc_port PROXY_REMOTING_PORT=$((port_base + 7)) \
-    HEAP=512m "$peers/rocketmq/rocketmq.sh" "$@"
+  ROCKETMQ_CLUSTER=clients-$peer_grpc_port ROCKETMQ_BASE_PORT=$peer_grpc_port ROCKETMQ_HEAP=512m \
+    "$here/../conformance/peers/rocketmq/rocketmq.sh" "$@"
 }
 
 start_peer() {
-  local installed=${PEERS_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/broker-peers}/rocketmq/lib/.complete
-  { [ -e "$installed" ] || peer install; } > "$work/peer.log" 2>&1 && peer start 1 >> "$work/peer.log" 2>&1 && return
+  peer start 1 > "$work/peer.log" 2>&1 && return
   echo "the real RocketMQ does not start; the end of $work/peer.log:" >&2
   tail -n 5 "$work/peer.log" >&2
   return 1

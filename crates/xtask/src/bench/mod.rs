@@ -15,7 +15,7 @@ mod rocketmq;
 mod round;
 mod script;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum};
@@ -44,9 +44,12 @@ pub struct Options {
     /// RocketMQ: length of a run that sends, in seconds; a discarded one as long goes before it.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     seconds: u32,
-    /// A server that is there already, instead of one built now.
+    /// The Duolog binary to measure, instead of one built now.
     #[arg(long)]
-    server: Option<PathBuf>,
+    binary: Option<PathBuf>,
+    /// Kafka cases: a second Duolog binary, such as that of an earlier commit, measured in turn with the first.
+    #[arg(long)]
+    baseline: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -58,6 +61,7 @@ enum Peer {
 /// What all comparisons of a call share.
 struct Lab {
     server: PathBuf,
+    baseline: Option<PathBuf>,
     dir: PathBuf,
     rounds: u32,
     load_bytes: u64,
@@ -74,6 +78,7 @@ impl Lab {
 pub fn run(options: &Options) -> Result<()> {
     let mut lab = Lab {
         server: PathBuf::new(),
+        baseline: options.baseline.as_ref().map(std::path::absolute).transpose()?,
         dir: build::user_dir("XDG_CACHE_HOME", ".cache")?.join("duolog/bench"),
         rounds: options.rounds,
         load_bytes: options.load_mib << 20,
@@ -85,15 +90,17 @@ pub fn run(options: &Options) -> Result<()> {
     ensure!(names.iter().any(|name| lab.is_wanted(name)), "no such case; there are: {}", names.join(", "));
     let peers = peers.into_iter().filter(|peer| peer.case_names().iter().any(|name| lab.is_wanted(name)));
     // Before the first measurement: what is missing should be known at once.
-    let peers: Vec<(Peer, Script)> = peers.map(|peer| Ok((peer, peer.install(&lab.dir)?))).collect::<Result<_>>()?;
-    lab.server = match &options.server {
+    let peers: Vec<(Peer, Script)> = peers.map(|peer| Ok((peer, peer.install()?))).collect::<Result<_>>()?;
+    lab.server = match &options.binary {
         Some(server) => std::path::absolute(server)?,
         None => {
             native::ensure()?;
             build::server()?
         }
     };
-    ensure!(lab.server.is_file(), "there is no server at {}", lab.server.display());
+    for binary in lab.baseline.iter().chain([&lab.server]) {
+        ensure!(binary.is_file(), "there is no Duolog binary at {}", binary.display());
+    }
     let mut report = Report::new(options.json);
     for (peer, script) in &peers {
         peer.run(script, &lab, &mut report).with_context(|| format!("against {}", peer.name()))?;
@@ -117,10 +124,10 @@ impl Peer {
         }
     }
 
-    fn install(self, dir: &Path) -> Result<Script> {
+    fn install(self) -> Result<Script> {
         match self {
             Peer::Kafka => kafka::install(),
-            Peer::Rocketmq => rocketmq::install(dir),
+            Peer::Rocketmq => rocketmq::install(),
         }
     }
 

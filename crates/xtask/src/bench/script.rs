@@ -1,4 +1,4 @@
-//! The script that installs, runs and loads a real broker: `DIR/NAME/NAME.sh`.
+//! The script that installs, runs and loads a real broker: `chaos-tests/conformance/peers/NAME/NAME.sh`.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -16,22 +16,12 @@ pub struct Script {
 }
 
 impl Script {
-    /// With what it needs: Java, and Maven to install.
-    pub fn find(name: &str) -> Result<Script> {
-        let path = peers_dir().join(name).join(format!("{name}.sh"));
-        ensure!(
-            path.is_file(),
-            "the script that runs the real broker is not at {}: set DUOLOG_PEERS to the directory that holds {name}/{name}.sh",
-            path.display()
-        );
-        for program in ["java", "mvn"] {
-            let found = Command::new(program).arg("-version").stdout(Stdio::null()).stderr(Stdio::null()).status();
-            ensure!(
-                found.is_ok_and(|status| status.success()),
-                "`{program}` does not run; {name} needs Java 17 and Maven"
-            );
-        }
-        Ok(Script { path, environment: Vec::new() })
+    /// Fetches the broker unless it is there. The script says so if Java or Maven is missing.
+    pub fn install(name: &str) -> Result<Script> {
+        let path = build::root().join(format!("chaos-tests/conformance/peers/{name}/{name}.sh"));
+        let script = Script { path, environment: Vec::new() };
+        script.call_unread(&["install"])?;
+        Ok(script)
     }
 
     pub fn with(mut self, variable: &'static str, value: impl Into<OsString>) -> Script {
@@ -59,7 +49,17 @@ impl Script {
         self.prepared(command)
     }
 
-    /// For a verb whose servers keep its output open: that must not be a pipe which is read to its end.
+    /// Returns the name and the process id of each running process of the cluster.
+    pub fn pids(&self) -> Result<Vec<(String, u32)>> {
+        let parse =
+            |line: &str| line.split_once(' ').and_then(|(name, pid)| Some((name.to_owned(), pid.parse().ok()?)));
+        self.call(&["pids"])?
+            .lines()
+            .map(|line| parse(line).with_context(|| format!("no process id in {line}")))
+            .collect()
+    }
+
+    /// Runs a verb that takes long, and shows its messages as they come.
     pub fn call_unread(&self, arguments: &[&str]) -> Result<()> {
         let status = self.command().args(arguments).stdout(Stdio::null()).status();
         let status = status.with_context(|| format!("cannot run {}", self.path.display()))?;
@@ -81,13 +81,5 @@ impl Script {
             || format!("{} {} failed ({}): {text}{errors}", self.path.display(), arguments.join(" "), output.status);
         ensure!(output.status.success(), failed());
         Ok(text)
-    }
-}
-
-/// Where the scripts lie.
-fn peers_dir() -> PathBuf {
-    match std::env::var_os("DUOLOG_PEERS") {
-        Some(dir) => dir.into(),
-        None => build::root().join("../shared/peers"),
     }
 }

@@ -1,6 +1,7 @@
 //! What is measured: one row per case.
 
 use super::super::duolog::Durability;
+use super::payload::Payload;
 use super::side::{KafkaFlush, Topic};
 
 /// Records per second of the latency cases.
@@ -28,7 +29,7 @@ pub enum Load {
 pub struct Case {
     pub name: String,
     pub load: Load,
-    pub record_bytes: u64,
+    pub payload: Payload,
     pub topic: Topic,
 }
 
@@ -39,7 +40,7 @@ pub struct Suite {
 }
 
 pub fn suites() -> Vec<Suite> {
-    vec![three_nodes(), Suite { nodes: 3, cases: leader_kills() }, one_node()]
+    vec![three_nodes(), Suite { nodes: 3, cases: leader_kills() }, one_node(), codecs()]
 }
 
 fn three_nodes() -> Suite {
@@ -47,9 +48,14 @@ fn three_nodes() -> Suite {
     use KafkaFlush::{EveryMessage, Os};
     use Load::{Consume, EndToEnd, Latency, Produce};
     let mut cases = Vec::new();
-    let mut add = |name: &str, load, record_bytes, partitions, durability: Durability, kafka_flush| {
+    let mut add = |name: &str, load, bytes, partitions, durability: Durability, kafka_flush| {
         let topic = Topic { partitions, durability, kafka_flush };
-        cases.push(Case { name: format!("{name}-{}", durability.name()), load, record_bytes, topic });
+        cases.push(Case {
+            name: format!("{name}-{}", durability.name()),
+            load,
+            payload: Payload::Random { bytes },
+            topic,
+        });
     };
     for durability in [SyncSync, SyncAsync] {
         add("produce-1k", Produce, 1_024, 8, durability, Os);
@@ -77,17 +83,34 @@ fn three_nodes() -> Suite {
 
 fn leader_kills() -> Vec<Case> {
     let topic = Topic { partitions: 1, durability: Durability::SyncSync, kafka_flush: KafkaFlush::Os };
-    vec![Case { name: "leader-kill-sync-sync".to_owned(), load: Load::LeaderKill, record_bytes: 1_024, topic }]
+    vec![Case {
+        name: "leader-kill-sync-sync".to_owned(),
+        load: Load::LeaderKill,
+        payload: Payload::Random { bytes: 1_024 },
+        topic,
+    }]
 }
 
 fn one_node() -> Suite {
     let mut cases = Vec::new();
     for durability in [Durability::SyncSync, Durability::SyncAsync] {
-        for (size, record_bytes) in [("1k", 1_024), ("100b", 100)] {
+        for (size, bytes) in [("1k", 1_024), ("100b", 100)] {
             let name = format!("one-node-produce-{size}-{}", durability.name());
             let topic = Topic { partitions: 8, durability, kafka_flush: KafkaFlush::Os };
-            cases.push(Case { name, load: Load::Produce, record_bytes, topic });
+            cases.push(Case { name, load: Load::Produce, payload: Payload::Random { bytes }, topic });
         }
     }
     Suite { nodes: 1, cases }
+}
+
+/// What validating batches costs. One node that does not wait for its disk has the fewest other costs.
+fn codecs() -> Suite {
+    let topic = Topic { partitions: 8, durability: Durability::SyncAsync, kafka_flush: KafkaFlush::Os };
+    let case = |codec| Case {
+        name: format!("codec-{codec}"),
+        load: Load::Produce,
+        payload: Payload::Compressible { codec },
+        topic,
+    };
+    Suite { nodes: 1, cases: ["none", "lz4", "zstd"].map(case).into() }
 }

@@ -1,6 +1,7 @@
 //! Duolog and the real Kafka, with Kafka's own load tools.
 
 mod cases;
+mod payload;
 mod side;
 mod tools;
 
@@ -14,6 +15,7 @@ use super::report::{Figures, Report};
 use super::round::{self, Bench, Run};
 use super::script::Script;
 use cases::{Case, END_TO_END_RECORDS, LATENCY_RECORDS_PER_SECOND, LATENCY_SECONDS, Load, Suite};
+use payload::Payload;
 use side::{Side, Topic};
 use tools::Tools;
 
@@ -21,33 +23,35 @@ pub fn case_names() -> Vec<String> {
     cases::suites().into_iter().flat_map(|suite| suite.cases).map(|case| case.name).collect()
 }
 
-/// Finds the script and installs Kafka where it is not there yet.
+/// Returns the script for a cluster with a name and ports of its own.
 pub fn install() -> Result<Script> {
-    // A cluster of its own, apart from others on this machine.
-    let script = Script::find("kafka")?.with("KAFKA_CLUSTER", "duolog-bench");
-    eprintln!("bench: installing Kafka where it is missing (Maven)");
-    script.call(&["install"])?;
-    Ok(script)
+    Ok(Script::install("kafka")?.with("KAFKA_CLUSTER", "bench").with("KAFKA_BASE_PORT", "28192"))
 }
 
 pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
-    let tools = Tools::new(script.clone());
+    let tools = Tools::new(script.clone(), &lab.dir)?;
     for suite in cases::suites().into_iter().filter_map(|suite| wanted(suite, lab)) {
-        let cluster = Duolog::new(&lab.server, &lab.dir, suite.nodes);
-        let sides =
-            [Side::Duolog { cluster, tools: tools.clone() }, Side::Kafka { tools: tools.clone(), nodes: suite.nodes }];
+        let duolog = |name, binary| Side::Duolog {
+            name,
+            cluster: Duolog::new(binary, &lab.dir, suite.nodes),
+            tools: tools.clone(),
+        };
+        let mut sides = vec![duolog("duolog", &lab.server)];
+        sides.extend(lab.baseline.as_ref().map(|binary| duolog("baseline", binary)));
+        sides.push(Side::Kafka { tools: tools.clone(), nodes: suite.nodes });
         for round in 0..lab.rounds {
             for side in &sides {
                 let run = |case: &Case| Run { name: case.name.clone(), side: side.name(), case: case.clone() };
                 let runs: Vec<Run<Case>> = suite.cases.iter().map(run).collect();
-                let warm_topic = suite.cases[0].topic;
                 let mut bench =
-                    KafkaBench { side, tools: &tools, load_bytes: lab.load_bytes, warm_topic, filled: None };
+                    KafkaBench { side, tools: &tools, load_bytes: lab.load_bytes, cases: &suite.cases, filled: None };
                 round::measure(&mut bench, &runs, round, &lab.dir, report)?;
             }
         }
         for case in &suite.cases {
-            report.compare(&case.name, "duolog", "kafka");
+            for other in &sides[1..] {
+                report.compare(&case.name, sides[0].name(), other.name());
+            }
         }
     }
     Ok(())
@@ -55,22 +59,22 @@ pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
 
 /// The suite with the cases that are asked for; a consume case needs the one that fills its topic.
 fn wanted(suite: Suite, lab: &Lab) -> Option<Suite> {
-    let filled_for_consume: Vec<u64> = suite
+    let filled_for_consume: Vec<Payload> = suite
         .cases
         .iter()
         .filter(|case| case.load == Load::Consume && lab.is_wanted(&case.name))
-        .map(|case| case.record_bytes)
+        .map(|case| case.payload)
         .collect();
-    let fills = |case: &Case| case.load == Load::Produce && filled_for_consume.contains(&case.record_bytes);
-    let mut needed: Vec<u64> = Vec::new();
+    let fills = |case: &Case| case.load == Load::Produce && filled_for_consume.contains(&case.payload);
+    let mut needed: Vec<Payload> = Vec::new();
     let cases: Vec<Case> = suite
         .cases
         .into_iter()
         .filter(|case| {
-            // One filled topic per record size is enough.
-            let first_filler = fills(case) && !needed.contains(&case.record_bytes);
+            // One filled topic per payload is enough.
+            let first_filler = fills(case) && !needed.contains(&case.payload);
             if first_filler {
-                needed.push(case.record_bytes);
+                needed.push(case.payload);
             }
             first_filler || lab.is_wanted(&case.name)
         })
@@ -83,13 +87,13 @@ struct KafkaBench<'a> {
     side: &'a Side,
     tools: &'a Tools,
     load_bytes: u64,
-    warm_topic: Topic,
+    cases: &'a [Case],
     filled: Option<Filled>,
 }
 
 /// A topic with records for a consumer.
 struct Filled {
-    record_bytes: u64,
+    payload: Payload,
     topic: String,
     records: u64,
 }
@@ -110,11 +114,17 @@ impl Bench for KafkaBench<'_> {
     }
 
     fn warm(&mut self) -> Result<()> {
-        [1_024, 100].into_iter().try_for_each(|record_bytes| {
+        let mut payloads = Vec::new();
+        for case in self.cases {
+            if !payloads.contains(&case.payload) {
+                payloads.push(case.payload);
+            }
+        }
+        payloads.into_iter().try_for_each(|payload| {
             round::until_steady(|| {
-                let topic = self.create(&self.warm_topic)?;
-                let (bootstrap, records) = (self.side.bootstrap()?, self.load_bytes / record_bytes);
-                let figures = self.tools.produce(&bootstrap, &topic, records, 0, record_bytes, None)?;
+                let topic = self.create(&self.cases[0].topic)?;
+                let (bootstrap, records) = (self.side.bootstrap()?, self.load_bytes / payload.record_bytes());
+                let figures = self.tools.produce(&bootstrap, &topic, records, 0, payload, None)?;
                 self.side.delete_topic(&topic)?;
                 Ok(figures.get("records_per_s").copied().unwrap_or_default())
             })
@@ -123,17 +133,17 @@ impl Bench for KafkaBench<'_> {
 
     fn measure(&mut self, case: &Case) -> Result<Figures> {
         if let Load::Consume = case.load {
-            let filled = self.filled.as_ref().filter(|filled| filled.record_bytes == case.record_bytes);
+            let filled = self.filled.as_ref().filter(|filled| filled.payload == case.payload);
             let filled = filled.context("a consume case follows the case that fills its topic")?;
             let (bootstrap, topic, records) = (self.side.bootstrap()?, &filled.topic, filled.records);
             return self.sampled(|| Ok((records, self.tools.consume(&bootstrap, topic, records)?)));
         }
         let topic = self.create(&case.topic)?;
         let bootstrap = self.side.bootstrap()?;
-        let records = self.load_bytes / case.record_bytes;
+        let records = self.load_bytes / case.payload.record_bytes();
         let warm_up = records / 4;
         let produce = |records, warm_up, rate| {
-            let figures = self.tools.produce(&bootstrap, &topic, records, warm_up, case.record_bytes, rate)?;
+            let figures = self.tools.produce(&bootstrap, &topic, records, warm_up, case.payload, rate)?;
             Ok((warm_up + records, figures))
         };
         let figures = match case.load {
@@ -144,13 +154,15 @@ impl Bench for KafkaBench<'_> {
             }
             Load::EndToEnd => {
                 let records = u64::from(END_TO_END_RECORDS);
-                self.sampled(|| Ok((records, self.tools.end_to_end(&bootstrap, &topic, records, case.record_bytes)?)))?
+                self.sampled(|| {
+                    Ok((records, self.tools.end_to_end(&bootstrap, &topic, records, case.payload.record_bytes())?))
+                })?
             }
             Load::LeaderKill => self.leader_kill(&bootstrap, &topic)?,
             Load::Consume => unreachable!("measured above"),
         };
         if let Load::Produce = case.load {
-            let new = Filled { record_bytes: case.record_bytes, topic, records: warm_up + records };
+            let new = Filled { payload: case.payload, topic, records: warm_up + records };
             if let Some(old) = self.filled.replace(new) {
                 self.side.delete_topic(&old.topic)?;
             }

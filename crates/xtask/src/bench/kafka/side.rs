@@ -1,9 +1,8 @@
-//! The two brokers that are compared, started and stopped the same way.
+//! The brokers that are compared, started and stopped the same way.
 
 use anyhow::{Context, Result};
 
 use super::super::duolog::{Duolog, Durability};
-use super::super::script::Script;
 use super::tools::Tools;
 use crate::process;
 
@@ -25,14 +24,14 @@ pub struct Topic {
 }
 
 pub enum Side {
-    Duolog { cluster: Duolog, tools: Tools },
+    Duolog { name: &'static str, cluster: Duolog, tools: Tools },
     Kafka { tools: Tools, nodes: u16 },
 }
 
 impl Side {
     pub fn name(&self) -> &'static str {
         match self {
-            Side::Duolog { .. } => "duolog",
+            Side::Duolog { name, .. } => name,
             Side::Kafka { .. } => "kafka",
         }
     }
@@ -40,17 +39,14 @@ impl Side {
     /// An empty cluster.
     pub fn start(&self) -> Result<()> {
         match self {
-            Side::Kafka { tools, nodes } => {
-                tools.script().call(&["wipe"])?;
-                tools.script().call_unread(&["start", &nodes.to_string()])
-            }
+            Side::Kafka { tools, nodes } => tools.script().call_unread(&["start", &nodes.to_string()]),
             Side::Duolog { cluster, .. } => cluster.start(),
         }
     }
 
     pub fn stop(&self) -> Result<()> {
         match self {
-            Side::Kafka { tools, .. } => tools.script().call(&["wipe"]).map(drop),
+            Side::Kafka { tools, .. } => tools.script().call(&["stop"]).map(drop),
             Side::Duolog { cluster, .. } => cluster.stop(),
         }
     }
@@ -66,28 +62,27 @@ impl Side {
         match self {
             Side::Kafka { tools, nodes } => {
                 let (partitions, replicas) = (topic.partitions.to_string(), nodes.to_string());
-                let fixed = ["topics", "-", "--create", "--topic", name, "--partitions", &partitions];
+                let fixed = ["--create", "--topic", name, "--partitions", &partitions];
                 let flush: &[&str] = match topic.kafka_flush {
                     KafkaFlush::Os => &[],
                     KafkaFlush::EveryMessage => &["--config", "flush.messages=1"],
                 };
-                tools.script().call(&[&fixed[..], &["--replication-factor", &replicas], flush].concat()).map(drop)
+                tools
+                    .topics(&self.bootstrap()?, &[&fixed[..], &["--replication-factor", &replicas], flush].concat())
+                    .map(drop)
             }
             Side::Duolog { cluster, .. } => cluster.create_topic(name, topic.partitions, topic.durability, &[]),
         }
     }
 
     pub fn delete_topic(&self, name: &str) -> Result<()> {
-        let (tools, bootstrap) = match self {
-            Side::Kafka { tools, .. } => (tools, "-".to_owned()),
-            Side::Duolog { cluster, tools } => (tools, cluster.bootstrap()),
-        };
-        tools.script().call(&["topics", &bootstrap, "--delete", "--topic", name]).map(drop)
+        let (Side::Kafka { tools, .. } | Side::Duolog { tools, .. }) = self;
+        tools.topics(&self.bootstrap()?, &["--delete", "--topic", name]).map(drop)
     }
 
     pub fn pids(&self) -> Result<Vec<u32>> {
         match self {
-            Side::Kafka { tools, .. } => Ok(kafka_pids(tools.script())?.into_iter().map(|(_, pid)| pid).collect()),
+            Side::Kafka { tools, .. } => Ok(tools.script().pids()?.into_iter().map(|(_, pid)| pid).collect()),
             Side::Duolog { cluster, .. } => Ok(cluster.pids()),
         }
     }
@@ -95,8 +90,8 @@ impl Side {
     pub fn kill(&self, node: u32) -> Result<()> {
         let pid = match self {
             Side::Kafka { tools, .. } => {
-                let pid = kafka_pids(tools.script())?.into_iter().find(|(id, _)| *id == node).map(|(_, pid)| pid);
-                pid.with_context(|| format!("node {node} does not run"))?
+                let found = tools.script().pids()?.into_iter().find(|(name, _)| *name == format!("node-{node}"));
+                found.with_context(|| format!("node {node} does not run"))?.1
             }
             Side::Duolog { cluster, .. } => cluster.pid(node)?,
         };
@@ -109,15 +104,4 @@ impl Side {
             Side::Duolog { cluster, .. } => cluster.restart(node),
         }
     }
-}
-
-/// (node id, process id) of each running Kafka node, from lines `node=1 pid=123 …`.
-fn kafka_pids(script: &Script) -> Result<Vec<(u32, u32)>> {
-    // The verb fails when a node is stopped, which is no error here.
-    let output = script.command().arg("status").output()?;
-    let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    let field = |line: &str, name: &str| {
-        line.split_whitespace().find_map(|word| word.strip_prefix(name)).and_then(|value| value.parse().ok())
-    };
-    Ok(text.lines().filter_map(|line| Some((field(line, "node=")?, field(line, "pid=")?))).collect())
 }

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader};
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
@@ -9,17 +10,34 @@ use anyhow::{Context, Result, ensure};
 
 use super::super::report::Figures;
 use super::super::script::Script;
+use super::payload::{self, Payload};
 
+const PACKAGE: &str = "org.apache.kafka.tools";
 const FAILOVER_RECORDS_PER_SECOND: u64 = 500;
 
 #[derive(Clone)]
 pub struct Tools {
     script: Script,
+    compressible_records: PathBuf,
 }
 
 impl Tools {
-    pub fn new(script: Script) -> Tools {
-        Tools { script }
+    /// Writes the file of compressible records into `dir`.
+    pub fn new(script: Script, dir: &Path) -> Result<Tools> {
+        let compressible_records = dir.join("compressible-records.txt");
+        fs::create_dir_all(dir)?;
+        fs::write(&compressible_records, payload::compressible_records())?;
+        Ok(Tools { script, compressible_records })
+    }
+
+    /// Runs `kafka-topics` and returns what it printed.
+    pub fn topics(&self, bootstrap: &str, arguments: &[&str]) -> Result<String> {
+        self.call("tool", "TopicCommand", bootstrap, arguments)
+    }
+
+    fn call(&self, verb: &str, class: &str, bootstrap: &str, arguments: &[&str]) -> Result<String> {
+        let class = format!("{PACKAGE}.{class}");
+        self.script.call(&[&[verb, &class, "--bootstrap-server", bootstrap], arguments].concat())
     }
 
     pub fn script(&self) -> &Script {
@@ -34,17 +52,23 @@ impl Tools {
         topic: &str,
         records: u64,
         warm_up: u64,
-        record_bytes: u64,
+        payload: Payload,
         rate: Option<u32>,
     ) -> Result<Figures> {
         // At a fixed rate latency is asked for, so nothing lingers.
         let linger = if rate.is_some() { "linger.ms=0" } else { "linger.ms=5" };
         let rate = rate.map_or("-1".to_string(), |rate| rate.to_string());
         let (all, warm_up) = ((warm_up + records).to_string(), warm_up.to_string());
-        let record_bytes = record_bytes.to_string();
-        let fixed = ["produce-perf", bootstrap, topic, &all, &record_bytes, &rate];
-        let settings = ["acks=all", linger, "batch.size=65536", "--warmup-records", &warm_up];
-        let text = self.script.call(&[&fixed[..], &settings].concat())?;
+        let (source, value, codec) = match payload {
+            Payload::Random { bytes } => ("--record-size", bytes.to_string(), "none"),
+            Payload::Compressible { codec } => {
+                ("--payload-file", self.compressible_records.display().to_string(), codec)
+            }
+        };
+        let compression = format!("compression.type={codec}");
+        let load = ["--topic", topic, "--num-records", &all, "--warmup-records", &warm_up, "--throughput", &rate];
+        let settings = [source, &value, "--command-property", "acks=all", linger, "batch.size=65536", &compression];
+        let text = self.call("load", "ProducerPerformance", bootstrap, &[&load[..], &settings].concat())?;
         let last =
             text.lines().rev().find(|line| line.contains("99.9th")).with_context(|| format!("no result in {text}"))?;
         parse_result(last).with_context(|| format!("this result is not understood: {last}"))
@@ -52,7 +76,8 @@ impl Tools {
 
     /// The figures of ConsumerPerformance, without the time of the group's join.
     pub fn consume(&self, bootstrap: &str, topic: &str, records: u64) -> Result<Figures> {
-        let text = self.script.call(&["consume-perf", bootstrap, topic, &records.to_string(), "--hide-header"])?;
+        let arguments = ["--topic", topic, "--num-records", &records.to_string(), "--hide-header"];
+        let text = self.call("load", "ConsumerPerformance", bootstrap, &arguments)?;
         let last = text.lines().last().unwrap_or_default();
         let fields: Vec<&str> = last.split(',').map(str::trim).collect();
         let field = |at: usize| -> Option<f64> { fields.get(at)?.parse().ok() };
@@ -65,13 +90,15 @@ impl Tools {
     /// The figures of EndToEndLatency: one record at a time.
     pub fn end_to_end(&self, bootstrap: &str, topic: &str, records: u64, record_bytes: u64) -> Result<Figures> {
         let (records, record_bytes) = (records.to_string(), record_bytes.to_string());
-        let text = self.script.call(&["e2e-latency", bootstrap, topic, &records, "all", &record_bytes])?;
+        let arguments =
+            ["--topic", topic, "--num-records", &records, "--producer-acks", "all", "--record-size", &record_bytes];
+        let text = self.call("load", "EndToEndLatency", bootstrap, &arguments)?;
         parse_end_to_end(&text).with_context(|| format!("no result in {text}"))
     }
 
     /// Node id of the leader of partition 0.
     pub fn leader(&self, bootstrap: &str, topic: &str) -> Result<u32> {
-        let text = self.script.call(&["topics", bootstrap, "--describe", "--topic", topic])?;
+        let text = self.topics(bootstrap, &["--describe", "--topic", topic])?;
         let words: Vec<&str> = text.split_whitespace().collect();
         let leader = words.windows(2).find(|pair| pair[0] == "Leader:").and_then(|pair| pair[1].parse().ok());
         leader.with_context(|| format!("no leader in {text}"))
@@ -94,7 +121,8 @@ impl Tools {
         let mut child = self
             .script
             .command()
-            .args(["verifiable-producer", bootstrap, "--topic", topic, "--throughput", &rate])
+            .args(["load", &format!("{PACKAGE}.VerifiableProducer"), "--bootstrap-server", bootstrap])
+            .args(["--topic", topic, "--throughput", &rate])
             .args(["--max-messages", &records, "--acks", "-1", "--command-config"])
             .arg(&config)
             .stdout(Stdio::piped())

@@ -7,8 +7,7 @@ mod cases;
 mod side;
 mod tool;
 
-use std::path::Path;
-use std::{fs, iter};
+use std::iter;
 
 use anyhow::Result;
 
@@ -28,24 +27,11 @@ pub fn case_names() -> Vec<String> {
     cases::suites().into_iter().flat_map(|suite| suite.cases).map(|case| case.name).collect()
 }
 
-/// Finds the script and installs RocketMQ where it is not there yet.
-pub fn install(dir: &Path) -> Result<Script> {
-    // A directory and ports of its own, apart from others on this machine: a start deletes what lies in the directory.
-    let home = dir.join("peers");
-    fs::create_dir_all(&home)?;
-    let script = Script::find("rocketmq")?
-        .with("PEERS_DIR", &home)
-        .with("NS_PORT", "29876")
-        .with("CTRL_PORT", "29878")
-        .with("BROKER_PORT", "20911")
-        .with("PROXY_REMOTING_PORT", "28080")
-        .with("GRPC_PORT", PROXY_PORT.to_string());
-    let installed = home.join("rocketmq/lib/.complete");
-    if !installed.exists() {
-        eprintln!("bench: installing RocketMQ in {} (Maven)", home.display());
-        script.call(&["install"])?;
-    }
-    Ok(script)
+/// Returns the script for a cluster with a name and ports of its own.
+pub fn install() -> Result<Script> {
+    Ok(Script::install("rocketmq")?
+        .with("ROCKETMQ_CLUSTER", "bench")
+        .with("ROCKETMQ_BASE_PORT", PROXY_PORT.to_string()))
 }
 
 pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {

@@ -76,22 +76,18 @@ impl Side {
             Flush::Async => "ASYNC_FLUSH",
             Flush::Sync => "SYNC_FLUSH",
         };
-        let script = script.clone().with("FLUSH", flush).with("REPL", "controller").with("ACKS", "all");
+        let script = script.clone().with("ROCKETMQ_FLUSH", flush);
         Side::RocketMq { script, nodes }
     }
 
     /// An empty cluster.
     pub fn start(&self) -> Result<()> {
         match self {
-            Side::RocketMq { script, nodes } => {
-                script.call(&["stop"])?;
-                script.call_unread(&["start", &nodes.to_string()])
-            }
+            Side::RocketMq { script, nodes } => script.call_unread(&["start", &nodes.to_string()]),
             Side::Duolog(cluster) => cluster.start(),
         }
     }
 
-    /// RocketMQ's next start deletes the data.
     pub fn stop(&self) -> Result<()> {
         match self {
             Side::RocketMq { script, .. } => script.call(&["stop"]).map(drop),
@@ -119,7 +115,7 @@ impl Side {
 
     pub fn pids(&self) -> Result<Vec<u32>> {
         match self {
-            Side::RocketMq { script, .. } => Ok(pids(&script.call(&["usage"])?)),
+            Side::RocketMq { script, .. } => Ok(script.pids()?.into_iter().map(|(_, pid)| pid).collect()),
             Side::Duolog(cluster) => Ok(cluster.pids()),
         }
     }
@@ -128,8 +124,7 @@ impl Side {
     pub fn leader_pid(&self, topic: &str) -> Result<u32> {
         match self {
             Side::RocketMq { script, .. } => {
-                let name = script.call(&["leader"])?;
-                let pid = script.call(&["pid", name.trim()])?;
+                let pid = script.call(&["master"])?;
                 pid.trim().parse().with_context(|| format!("not a process id: {pid}"))
             }
             Side::Duolog(cluster) => cluster.pid(cluster.leader(topic)?),
@@ -157,9 +152,4 @@ fn create_at_rocketmq(script: &Script, topics: &[Topic]) -> Result<()> {
     let (text, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     ensure!(output.status.success(), "rocketmq.sh setup failed ({}): {text}{errors}", output.status);
     Ok(())
-}
-
-/// From lines `broker-0 pid=123 cpu_s=…`.
-fn pids(usage: &str) -> Vec<u32> {
-    usage.split_whitespace().filter_map(|word| word.strip_prefix("pid=")?.parse().ok()).collect()
 }

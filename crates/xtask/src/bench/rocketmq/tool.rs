@@ -1,4 +1,4 @@
-//! The load tool on RocketMQ's official Java client for gRPC, through `rocketmq.sh grpc`, in plaintext against any server.
+//! The load tool on RocketMQ's official Java client for gRPC, through `rocketmq.sh grpc Load`, in plaintext against any server.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -90,7 +90,7 @@ impl Tool {
             Consumer::Simple => ("simple", "acked_s"),
         };
         let messages_text = messages.to_string();
-        let settings = [("topic", topic), ("group", topic), ("n", &messages_text), ("unique", "true")];
+        let settings = [("topic", topic), ("group", topic), ("n", &messages_text)];
         let text = self.call(verb, &settings)?;
         let result = results(&text).last().with_context(|| format!("no result in {text}"))?;
         let (received, distinct) = (result.number::<u64>("received")?, result.number::<u64>("unique")?);
@@ -129,7 +129,7 @@ impl Tool {
         let mut child = self
             .script
             .command_within(LIMIT)
-            .args(["grpc", "produce"])
+            .args(["grpc", "Load", "produce"])
             // Room for all messages: a client that waits for none of them hides no failure.
             .args(self.settings(&[("topic", topic), ("rate", &rate), ("n", &messages), ("inflight", &messages)]))
             .args([format!("size={MESSAGE_BYTES}"), format!("warmup={KILL_MESSAGES_PER_SECOND}")])
@@ -162,14 +162,15 @@ impl Tool {
 
     fn call(&self, verb: &str, settings: &[(&str, &str)]) -> Result<String> {
         let settings = self.settings(settings);
-        let arguments: Vec<&str> = ["grpc", verb].into_iter().chain(settings.iter().map(String::as_str)).collect();
+        let arguments: Vec<&str> =
+            ["grpc", "Load", verb].into_iter().chain(settings.iter().map(String::as_str)).collect();
         let text = self.script.call_within(LIMIT, &arguments)?;
         show_errors(&text);
         Ok(text)
     }
 
     fn settings(&self, settings: &[(&str, &str)]) -> Vec<String> {
-        let fixed = [("endpoints", self.endpoints.as_str()), ("ssl", "false")];
+        let fixed = [("endpoints", self.endpoints.as_str())];
         fixed.iter().chain(settings).map(|(name, value)| format!("{name}={value}")).collect()
     }
 }
@@ -188,7 +189,7 @@ fn results(text: &str) -> impl Iterator<Item = ResultLine<'_>> {
     })
 }
 
-/// `RESULT grpc normal size=1024 inflight=64 sent=100 ok=100 errors=0 …`
+/// `RESULT ok=100 errors=0 …`
 struct ResultLine<'a> {
     line: &'a str,
     fields: BTreeMap<&'a str, &'a str>,
@@ -207,9 +208,9 @@ mod tests {
 
     #[test]
     fn result_lines_are_understood() {
-        let text = "warmup grpc normal sent=5 ok=5\n\
-                    RESULT grpc normal size=1024 inflight=64 sent=9 ok=8 errors=1 msg_s=2.5 p50_ms=4.00 p99.9_ms=27.60\n  \
-                    error x1: connect failed\nTOTAL sent=14\n";
+        let text = "warmup ok=5\n\
+                    RESULT ok=8 errors=1 msg_s=2.5 p50_ms=4.00 p99.9_ms=27.60\n  \
+                    error x1: connect failed\n";
         let all: Vec<_> = results(text).collect();
         assert_eq!(all.len(), 1);
         assert_eq!(all[0].number::<u64>("ok").expect("a number"), 8);
