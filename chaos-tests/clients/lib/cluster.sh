@@ -1,12 +1,14 @@
-# A cluster of three nodes on loopback, sourced by run.sh and run-rocketmq.sh. Only processes that were started here are ended, by their id.
+# A cluster on loopback, sourced by run.sh, run-rocketmq.sh and ../conformance/run.sh. Only processes that were started here are ended,
+# by their id.
 #
-# Wants: $binary, $work. Gives: $bootstrap, $endpoints.
+# Wants: $binary, $work. start_cluster sets $bootstrap and $endpoints.
 
 # Node i listens on port_base + 100 i for Kafka, one port higher for HTTP, two for gRPC, three for RocketMQ.
 port_base=${DUOLOG_CLIENTS_PORT_BASE:-19600}
 start_limit_s=60
 stop_limit_s=30
 
+node_ids=(0 1 2)
 node_pids=()
 
 kafka_port() { echo $((port_base + 100 * $1)); }
@@ -14,8 +16,11 @@ http_port() { echo $((port_base + 100 * $1 + 1)); }
 grpc_port() { echo $((port_base + 100 * $1 + 2)); }
 rocketmq_port() { echo $((port_base + 100 * $1 + 3)); }
 
-bootstrap=127.0.0.1:$(kafka_port 0),127.0.0.1:$(kafka_port 1),127.0.0.1:$(kafka_port 2)
-endpoints="127.0.0.1:$(rocketmq_port 0);127.0.0.1:$(rocketmq_port 1);127.0.0.1:$(rocketmq_port 2)"
+# addresses_of PORT_FUNCTION SEPARATOR
+addresses_of() {
+  local node
+  for node in "${node_ids[@]}"; do echo "127.0.0.1:$("$1" "$node")"; done | paste -sd "$2"
+}
 
 node_toml() {
   cat <<EOF
@@ -29,7 +34,7 @@ grpc = "127.0.0.1:$(grpc_port "$1")"
 rocketmq = "127.0.0.1:$(rocketmq_port "$1")"
 EOF
   local peer
-  for peer in 0 1 2; do
+  for peer in "${node_ids[@]}"; do
     cat <<EOF
 [[nodes]]
 id = $peer
@@ -64,7 +69,7 @@ kill_nodes() {
     "$@"
     if ((SECONDS >= next_kill)) && all_healthy; then
       next_kill=$((SECONDS + every_s))
-      node=$((RANDOM % 3))
+      node=$((RANDOM % ${#node_ids[@]}))
       kill_node $node
       kills=$((kills + 1))
       sleep "$down_s"
@@ -78,12 +83,14 @@ is_healthy() { curl -sf -m 1 -o /dev/null "http://127.0.0.1:$(http_port "$1")/he
 
 all_healthy() {
   local node
-  for node in 0 1 2; do is_healthy $node || return 1; done
+  for node in "${node_ids[@]}"; do is_healthy $node || return 1; done
 }
 
 start_cluster() {
   local node
-  for node in 0 1 2; do
+  bootstrap=$(addresses_of kafka_port ,)
+  endpoints=$(addresses_of rocketmq_port ';')
+  for node in "${node_ids[@]}"; do
     node_toml $node > "$work/node-$node.toml"
     start_node $node
   done

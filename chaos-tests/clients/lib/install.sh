@@ -1,4 +1,4 @@
-# Installs clients at the versions of their manifests, sourced by run.sh and run-rocketmq.sh.
+# Installs clients at the versions of their manifests, sourced by run.sh, run-rocketmq.sh and ../conformance/run.sh.
 #
 # Wants: $here, $cache. Gives install_client NAME, which sets `version`, `command` (an array to which a verb and its arguments are
 # added), `stores_once` (whether the producer is idempotent by default) and `kinds` (of consumers of RocketMQ), or says in a sentence what is

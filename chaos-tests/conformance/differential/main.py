@@ -24,11 +24,14 @@ def parse_arguments():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--kafka", required=True, metavar="HOST:PORT")
     parser.add_argument("--duolog", required=True, metavar="HOST:PORT")
-    parser.add_argument("--seed", type=int, default=1, help="the first seed")
-    parser.add_argument("--seeds", type=int, default=1, help="how many seeds")
+    parser.add_argument("--seed", type=int, help="the first seed; default 1")
+    parser.add_argument("--seeds", type=int, help="how many seeds; default 1 with --seed, else 20")
     parser.add_argument("--scenario", action="append", choices=SCENARIOS, help="only this scenario; may be repeated")
     parser.add_argument("--trace", action="store_true", help="print every request and response")
-    return parser.parse_args()
+    arguments = parser.parse_args()
+    arguments.seeds = arguments.seeds or (20 if arguments.seed is None else 1)
+    arguments.seed = 1 if arguments.seed is None else arguments.seed
+    return arguments
 
 
 def run_scenario(addresses, seed, name, trace):

@@ -3,6 +3,7 @@
 mod bench;
 mod build;
 mod chaos;
+mod conformance;
 mod docs;
 mod fuzz;
 mod http;
@@ -45,6 +46,8 @@ enum Command {
     Fuzz(fuzz::Options),
     /// Measure against the real Kafka and the real RocketMQ on the same machine.
     Bench(bench::Options),
+    /// Test with real clients, and compare with the real Kafka and the real RocketMQ.
+    Conformance(conformance::Options),
     /// Regenerate docs/config.md from the server.
     Docs,
 }
@@ -70,6 +73,7 @@ fn run(command: Command) -> Result<()> {
         Command::Sim(options) => sim::run(&options),
         Command::Fuzz(options) => fuzz::run(&options),
         Command::Bench(options) => bench::run(&options),
+        Command::Conformance(options) => conformance::run(&options),
         Command::Docs => docs::regenerate(),
     }
 }

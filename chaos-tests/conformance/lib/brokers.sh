@@ -1,0 +1,104 @@
+# Starts the broker that a part needs: Duolog, or with --peer the real one. Sourced by run.sh.
+#
+# Ports from $port_base: Duolog's three nodes + 0, 100 and 200; Kafka + 300; its SASL listener + 390; RocketMQ + 400.
+
+kafka_sh=$conformance/peers/kafka/kafka.sh
+rocketmq_sh=$conformance/peers/rocketmq/rocketmq.sh
+# The properties of the Kafka that this run has started, and whether it has started RocketMQ.
+started_kafka=
+started_rocketmq=
+
+kafka_peer() { KAFKA_CLUSTER=conformance-$port_base KAFKA_BASE_PORT=$((port_base + 300)) "$kafka_sh" "$@"; }
+rocketmq_peer() { ROCKETMQ_CLUSTER=conformance-$port_base ROCKETMQ_BASE_PORT=$((port_base + 400)) "$rocketmq_sh" "$@"; }
+
+# start_duolog NODE_COUNT [VARIABLE=VALUE…]: a new cluster in $work.
+start_duolog() {
+  local -x DUOLOG_LOG_SEGMENT_SIZE_BYTES=$((64 << 20)) "${@:2}"
+  mapfile -t node_ids < <(seq 0 $(($1 - 1)))
+  start_cluster || exit 2
+}
+
+# A panic, or a node that has exited, fails the part.
+stop_duolog() {
+  ((${#node_pids[@]} > 0)) || return 0
+  node_problems > "$work/node-problems"
+  stop_cluster
+  rm -rf "$work"/node-?
+}
+
+# start_kafka PROPERTIES…: sets $kafka. A Kafka that already runs with these properties is kept.
+start_kafka() {
+  local properties
+  kafka=${running_kafka:-127.0.0.1:$((port_base + 300))}
+  properties=$(printf '%s\n' "num.partitions=4" "$@")
+  [[ -z $running_kafka && $started_kafka != "$properties" ]] || return 0
+  stop_peers
+  started_kafka=$properties
+  KAFKA_EXTRA=$properties kafka_peer start 1 || exit 2
+}
+
+# Sets $kafka and $kafka_sasl. The users are admin (PLAIN) and scram (SCRAM), with the passwords admin-secret and scram-secret.
+use_kafka_for_suites() {
+  local port=$((port_base + 300)) module=org.apache.kafka.common.security mechanism before=$started_kafka
+  if [ $target = duolog ]; then
+    start_duolog "$node_count"
+    kafka=$bootstrap kafka_sasl=$bootstrap
+    return
+  fi
+  kafka_sasl=127.0.0.1:$((port_base + 390))
+  start_kafka authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer "super.users=User:ANONYMOUS" \
+    "listeners=PLAINTEXT://127.0.0.1:$port,CONTROLLER://127.0.0.1:$((port + 1)),SASL_PLAINTEXT://$kafka_sasl" \
+    "advertised.listeners=PLAINTEXT://127.0.0.1:$port,SASL_PLAINTEXT://$kafka_sasl" \
+    sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512 \
+    "listener.name.sasl_plaintext.plain.sasl.jaas.config=$module.plain.PlainLoginModule required user_admin=\"admin-secret\";" \
+    listener.name.sasl_plaintext.scram-sha-{256,512}".sasl.jaas.config=$module.scram.ScramLoginModule required;"
+  [ "$before" != "$started_kafka" ] || return 0
+  for mechanism in SCRAM-SHA-256 SCRAM-SHA-512; do
+    kafka_peer tool kafka.admin.ConfigCommand --bootstrap-server "$kafka" --alter --entity-type users --entity-name scram \
+      --add-config "$mechanism=[password=scram-secret]" > /dev/null || exit 2
+  done
+}
+
+# Sets $kafka: a broker that applies retention every 2 s and keeps committed offsets for a minute.
+use_kafka_for_cases() {
+  if [ $target = duolog ]; then
+    start_duolog "$node_count" DUOLOG_BROKER_RETENTION_CHECK_INTERVAL_MS=2000 DUOLOG_BROKER_OFFSETS_RETENTION_MS=60000 \
+      DUOLOG_BROKER_OFFSETS_RETENTION_CHECK_INTERVAL_MS=3000
+    kafka=$bootstrap
+  else
+    start_kafka log.retention.check.interval.ms=2000 log.initial.task.delay.ms=1000 offsets.retention.minutes=1 \
+      offsets.retention.check.interval.ms=3000
+  fi
+}
+
+# Sets $rocketmq (gRPC) and $name_server, and exports what lib/provision.sh needs.
+use_rocketmq() {
+  export PROVISION=$conformance/lib/provision.sh
+  if [ $target = duolog ]; then
+    start_duolog "$node_count"
+    rocketmq=127.0.0.1:$(rocketmq_port 0)
+    name_server=$rocketmq
+    export PROVISION_BINARY=$binary PROVISION_BOOTSTRAP=$bootstrap
+    return
+  fi
+  rocketmq=${running_rocketmq:-127.0.0.1:$((port_base + 400))}
+  name_server=${running_name_server:-127.0.0.1:$((port_base + 401))}
+  export ROCKETMQ_NAME_SERVER=$name_server
+  [[ -z $running_rocketmq && -z $started_rocketmq ]] || return 0
+  stop_peers
+  started_rocketmq=yes
+  # Only a proxy in a process of its own puts the address that the client used into routes.
+  ROCKETMQ_PROXY=cluster ROCKETMQ_HEAP=512m ROCKETMQ_EXTRA=$'enablePropertyFilter=true\nautoCreateTopicEnable=true' \
+    rocketmq_peer start 1 || exit 2
+}
+
+stop_peers() {
+  [ -z "$started_kafka" ] || kafka_peer stop
+  [ -z "$started_rocketmq" ] || rocketmq_peer stop
+  started_kafka= started_rocketmq=
+}
+
+stop_brokers() {
+  stop_cluster
+  stop_peers
+}

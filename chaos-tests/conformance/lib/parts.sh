@@ -1,0 +1,108 @@
+# The parts of a run. Sourced by run.sh.
+#
+# install_PART installs what the part needs, or says what is missing. run_PART [TEST] starts its broker and leaves lines "PASS TEST",
+# "FAIL TEST" and "SKIP TEST" in $work/out, each FAIL followed by a line "# reason".
+
+all_parts=(differential kafka-cases kafka-python kafkajs kafka-tools rocketmq-cases rocketmq-java rocketmq-python rocketmq-classic)
+part_limit_s=2400
+suites=$conformance/suites
+
+# run_program PROGRAM ARGUMENTS…: in $work, with a time limit. A program exits with 0 once it has reported every test.
+run_program() {
+  (cd "$work" && exec setsid timeout $part_limit_s "$@") > "$work/out" 2> "$work/log" < /dev/null &
+  part_pid=$!
+  wait $part_pid || printf 'FAIL (all)\n# the program ended with exit code %s\n' $? >> "$work/out"
+  part_pid=
+}
+
+install_kafka_clients() {
+  python=$cache/conformance/python/bin/python
+  here=$conformance cache=$cache/conformance install_python python
+}
+
+install_rocketmq_python() {
+  rocketmq_python=$cache/rocketmq/python/bin/python
+  install_python rocketmq/python
+}
+
+# build_go_cases MODULE_DIRECTORY CASES_DIRECTORY: a program for each case in Go, with the dependencies of that module.
+build_go_cases() {
+  local file shared=()
+  needs go Go || return
+  [ ! -e "$2/common.go" ] || shared=("$2/common.go")
+  for file in "$2"/*.go; do
+    [ "$file" = "$2/common.go" ] || go build -C "$1" -o "$cache/conformance/go/$(basename "$file" .go)" "$file" "${shared[@]}" || return
+  done
+}
+
+# run_cases DIRECTORY PYTHON ADDRESS [CASE]
+run_cases() { run_program "$2" "$conformance/cases/run.py" "$conformance/cases/$1" "$cache/conformance/go" "${@:3}"; }
+
+install_differential() { install_kafka_clients && { [ -n "$running_kafka" ] || "$kafka_sh" install; }; }
+run_differential() {
+  start_kafka
+  start_duolog 1 DUOLOG_BROKER_GROUP_INITIAL_REBALANCE_DELAY_MS=0
+  if "$python" "$conformance/differential/main.py" --kafka "$kafka" --duolog "$bootstrap" ${1:+--scenario "$1"} \
+    "${differential_options[@]}" | tee "$work/log"; then
+    echo "PASS seeds" > "$work/out"
+  else
+    printf 'FAIL seeds\n# see above\n' > "$work/out"
+  fi
+}
+
+install_kafka_cases() { install_kafka_clients && build_go_cases "$conformance/cases/kafka" "$conformance/cases/kafka"; }
+run_kafka_cases() {
+  use_kafka_for_cases
+  run_cases kafka "$python" "${kafka%%,*}" "$@"
+}
+
+# The tests are in kafka-python's source distribution.
+install_kafka_python() {
+  local version
+  install_kafka_clients || return
+  version=$(sed -n 's/^kafka-python==//p' "$conformance/python/requirements.txt")
+  kafka_python_source=$cache/conformance/kafka_python-$version
+  [ ! -e "$kafka_python_source" ] || return 0
+  "$python" -m pip download -q --no-deps --no-binary kafka-python -d "$cache/conformance" "kafka-python==$version" &&
+    tar -xzf "$kafka_python_source.tar.gz" -C "$cache/conformance"
+}
+run_kafka_python() {
+  use_kafka_for_suites
+  run_program "$python" "$suites/kafka_python.py" "$kafka_python_source" "${kafka%%,*}" "$@"
+}
+
+install_kafkajs() { install_npm kafkajs; }
+run_kafkajs() {
+  use_kafka_for_suites
+  run_program env "NODE_PATH=$cache/kafkajs/node_modules" KAFKAJS_NO_PARTITIONER_WARNING=1 \
+    node "$suites/kafkajs.js" "$kafka" "$kafka_sasl" "$@"
+}
+
+install_kafka_tools() { needs kcat kcat && "$kafka_sh" install; }
+run_kafka_tools() {
+  use_kafka_for_suites
+  run_program "$suites/kafka-tools.sh" "$kafka" "$@"
+}
+
+install_rocketmq_cases() { install_rocketmq_python && build_go_cases "$here/rocketmq/go" "$conformance/cases/rocketmq"; }
+run_rocketmq_cases() {
+  use_rocketmq
+  run_cases rocketmq "$rocketmq_python" "$rocketmq" "$@"
+}
+
+run_rocketmq_python() {
+  use_rocketmq
+  run_program "$rocketmq_python" "$suites/rocketmq_python.py" "$rocketmq" "$@"
+}
+
+install_rocketmq_java() { "$rocketmq_sh" install; }
+run_rocketmq_java() {
+  use_rocketmq
+  run_program "$rocketmq_sh" grpc -XX:TieredStopAtLevel=1 "$suites/RocketMqGrpc.java" "$rocketmq" "$@"
+}
+
+install_rocketmq_classic() { "$rocketmq_sh" install; }
+run_rocketmq_classic() {
+  use_rocketmq
+  run_program "$rocketmq_sh" classic "$suites/RocketMqClassic.java" "$name_server" "$@"
+}

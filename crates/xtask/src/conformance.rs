@@ -1,0 +1,61 @@
+//! `conformance`: builds the server and runs `chaos-tests/conformance/run.sh`.
+
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::Command;
+
+use anyhow::{Context, Result};
+use clap::Args;
+
+use crate::{build, native};
+
+#[derive(Args)]
+pub struct Options {
+    /// What to run: PART or PART/TEST. Default: everything. The parts are differential, kafka-cases, kafka-python, kafkajs,
+    /// kafka-tools, rocketmq-cases, rocketmq-java, rocketmq-python and rocketmq-classic.
+    parts: Vec<String>,
+    /// Run the suites and cases against the real Kafka and the real RocketMQ instead of Duolog.
+    #[arg(long, conflicts_with_all = ["binary", "nodes"])]
+    peer: bool,
+    /// The Duolog binary to test, instead of one built now.
+    #[arg(long)]
+    binary: Option<PathBuf>,
+    /// Duolog's nodes: 1 or 3. The differential test always uses one.
+    #[arg(long, default_value_t = 1)]
+    nodes: u16,
+    /// The brokers listen on this port and the 500 above it.
+    #[arg(long, default_value_t = 17_000)]
+    port_base: u16,
+    /// A Kafka that is already running, instead of one started now.
+    #[arg(long, value_name = "HOST:PORT")]
+    kafka: Option<String>,
+    /// The gRPC endpoint of a RocketMQ that is already running, instead of one started now.
+    #[arg(long, value_name = "HOST:PORT", requires_all = ["name_server", "peer"])]
+    rocketmq: Option<String>,
+    /// The name server of that RocketMQ.
+    #[arg(long, value_name = "HOST:PORT", requires = "rocketmq")]
+    name_server: Option<String>,
+    /// Options of the differential test, after `--`: `--seeds N`, `--seed FIRST`, `--trace`.
+    #[arg(last = true)]
+    differential: Vec<String>,
+}
+
+/// Replaces this process with the script, so that its exit code and signals are those of the command.
+pub fn run(options: &Options) -> Result<()> {
+    let script = build::root().join("chaos-tests/conformance/run.sh");
+    let mut command = Command::new(&script);
+    if options.peer {
+        command.arg("--peer");
+    } else {
+        let built = || native::ensure().and_then(|()| build::server());
+        command.arg("--binary").arg(options.binary.clone().map_or_else(built, Ok)?);
+    }
+    command.args(["--nodes", &options.nodes.to_string(), "--port-base", &options.port_base.to_string()]);
+    let running =
+        [("--kafka", &options.kafka), ("--rocketmq", &options.rocketmq), ("--name-server", &options.name_server)];
+    for (option, address) in running {
+        command.args(address.iter().flat_map(|address| [option, address]));
+    }
+    command.args(&options.parts).arg("--").args(&options.differential);
+    Err(command.exec()).with_context(|| format!("cannot run {}", script.display()))
+}
