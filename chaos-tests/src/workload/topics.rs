@@ -19,7 +19,7 @@ const CREATE_LIMIT: Duration = Duration::from_secs(30);
 pub enum ConfigNames {
     /// `duolog.replication` and `duolog.flush`.
     Duolog,
-    /// `min.insync.replicas` and `flush.messages`, all that `kafka-topics` lets through.
+    /// `min.insync.replicas` and `flush.messages` wherever they can select the mode.
     Kafka,
 }
 
@@ -59,9 +59,14 @@ fn new_topic(topic: &Topic, names: ConfigNames) -> NewTopic<'_> {
             new.set("duolog.replication", topic.replication.as_str()).set("duolog.flush", topic.flush.as_str())
         }
         ConfigNames::Kafka => {
-            let min_insync_replicas = if topic.replication == Sync::Sync { "2" } else { "1" };
+            // No Kafka config makes the replication of a batch with acks=all asynchronous.
+            let (key, value) = if topic.replication == Sync::Sync {
+                ("min.insync.replicas", "1")
+            } else {
+                ("duolog.replication", "async")
+            };
             let flush_messages = if topic.flush == Sync::Sync { "1" } else { "1000000" };
-            new.set("min.insync.replicas", min_insync_replicas).set("flush.messages", flush_messages)
+            new.set(key, value).set("flush.messages", flush_messages)
         }
     }
 }

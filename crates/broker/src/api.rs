@@ -10,8 +10,8 @@ use std::future::Future;
 
 use bytes::Bytes;
 use duolog_types::{
-    BrokerGroupId, ConfigValue, Durability, GroupConfig, LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, Term,
-    TimestampMs, TopicConfig, TopicId,
+    BrokerGroupId, ConfigValue, GroupConfig, LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, Term, TimestampMs,
+    TopicConfig, TopicId,
 };
 
 use crate::error::BrokerError;
@@ -130,9 +130,21 @@ pub struct ProducePartition {
     pub topic: TopicRef,
     /// The partition.
     pub partition: i32,
-    /// One or more record batches as they came: a slice of the request's buffer, of which they MUST be half at least. What waits for
+    /// The record batch as it came: a slice of the request's buffer, of which it MUST be half at least. What waits for
     /// the log is bounded by its own bytes, and keeps the buffer in memory, also when nobody waits for it any more.
     pub records: Bytes,
+}
+
+/// What a Kafka producer wants its acknowledgement to wait for. A topic may wait for more: see `docs/durability.md`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Acks {
+    /// `acks=0` or `acks=1`.
+    Leader,
+    /// `acks=all`.
+    All {
+        /// How long to wait for other replicas, in milliseconds.
+        timeout_ms: i32,
+    },
 }
 
 /// A partition's answer to a produce request.
@@ -463,7 +475,7 @@ pub trait BrokerApi: AccessApi + Clone + Send + Sync + 'static {
     fn produce(
         &self,
         partitions: Vec<ProducePartition>,
-        timeout_ms: i32,
+        acks: Acks,
     ) -> impl Future<Output = Vec<ItemResult<Produced>>> + Send;
 
     /// To be asked in the moment in which a front end writes its answer, with what [`BrokerApi::produce`] gave: the answer
@@ -495,11 +507,8 @@ pub trait BrokerApi: AccessApi + Clone + Send + Sync + 'static {
         epoch: EpochCheck,
     ) -> impl Future<Output = ItemResult<Option<EpochEnd>>> + Send;
 
-    /// A new producer id, or the next epoch of a known one (KIP-360). Not for transactional producers.
-    fn init_producer_id(
-        &self,
-        known: Option<ProducerIdentity>,
-    ) -> impl Future<Output = ItemResult<ProducerIdentity>> + Send;
+    /// A producer id that was never given out, with epoch 0. Not for transactional producers.
+    fn init_producer_id(&self) -> impl Future<Output = ItemResult<ProducerIdentity>> + Send;
 
     /// The node that coordinates a consumer group.
     fn find_group_coordinator(&self, group_id: &str) -> ItemResult<NodeView>;
@@ -558,6 +567,9 @@ pub trait BrokerApi: AccessApi + Clone + Send + Sync + 'static {
         partitions: Vec<(TopicRef, i32)>,
     ) -> impl Future<Output = ItemResult<Vec<ItemResult<()>>>> + Send;
 
-    /// The durability of a topic; for logs and metrics.
-    fn durability(&self, topic: &TopicRef) -> ItemResult<Durability>;
+    /// Every config of a topic, with the value that applies.
+    ///
+    /// # Errors
+    /// As [`BrokerApi::topic`].
+    fn topic_configs(&self, topic: &TopicRef) -> ItemResult<Vec<ConfigValue>>;
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use duolog_coordinator::groups::{
     GroupError, HeartbeatRequest, JoinReply, JoinRequest, LeaveRequest, SyncReply, SyncRequest,
@@ -13,14 +13,14 @@ use duolog_replication::{Cluster, ProposeError};
 use duolog_state::Response;
 use duolog_state::command::Command;
 use duolog_types::GroupConfig as ConsumerGroupConfig;
-use duolog_types::{BrokerGroupId, Durability, FlushWish, LeaderEpoch, NodeId, Offset};
+use duolog_types::{BrokerGroupId, ConfigValue, FlushWish, LeaderEpoch, NodeId, Offset};
 use parking_lot::RwLock;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::access::FirstUser;
 use crate::api::{
-    BrokerApi, BrokerConfigValue, ClusterView, ConfigEdit, CreatedTopic, Elected, Election, EpochCheck, EpochEnd,
+    Acks, BrokerApi, BrokerConfigValue, ClusterView, ConfigEdit, CreatedTopic, Elected, Election, EpochCheck, EpochEnd,
     Fetch, Fetched, FoundOffset, GroupDescription, GroupListing, GroupOffset, ItemResult, JoinRefusal, LogDirView,
     NewPartitions, NewTopic, NodeView, OffsetCommits, OffsetQuery, ProducePartition, Produced, ProducerIdentity,
     ProducerView, QuorumView, TopicRef, TopicView,
@@ -86,6 +86,7 @@ struct Inner {
     catalog: RwLock<Arc<Catalog>>,
     catalog_version: watch::Sender<u64>,
     producer_ids: ProducerIds,
+    recovered_catalog_version: OnceLock<u64>,
     /// Nodes that did not answer when they were asked last, and how often in a row; a node that was not asked yet counts as alive.
     silent: RwLock<BTreeMap<NodeId, u32>>,
     traces: Traces,
@@ -110,6 +111,7 @@ impl Broker {
             catalog: RwLock::new(Arc::new(Catalog::default())),
             catalog_version: watch::channel(0).0,
             producer_ids: ProducerIds::default(),
+            recovered_catalog_version: OnceLock::new(),
             silent: RwLock::default(),
             traces,
         }))
@@ -214,6 +216,11 @@ impl Broker {
 
     pub(crate) fn cluster_handle(&self) -> &Cluster {
         &self.0.cluster
+    }
+
+    /// The catalog's version when this node had first caught up after its start.
+    pub(crate) fn recovered_catalog_version(&self) -> &OnceLock<u64> {
+        &self.0.recovered_catalog_version
     }
 
     pub(crate) fn producer_ids(&self) -> &ProducerIds {
@@ -424,8 +431,8 @@ impl BrokerApi for Broker {
         leaders::system_quorum(self).await
     }
 
-    async fn produce(&self, partitions: Vec<ProducePartition>, timeout_ms: i32) -> Vec<ItemResult<Produced>> {
-        produce::produce(self, partitions, timeout_ms).await
+    async fn produce(&self, partitions: Vec<ProducePartition>, acks: Acks) -> Vec<ItemResult<Produced>> {
+        produce::produce(self, partitions, acks).await
     }
 
     fn confirm(&self, produced: Produced) -> ItemResult<Produced> {
@@ -456,8 +463,8 @@ impl BrokerApi for Broker {
         offsets::leader_epoch_end(self, topic, partition, leader_epoch, epoch).await
     }
 
-    async fn init_producer_id(&self, known: Option<ProducerIdentity>) -> ItemResult<ProducerIdentity> {
-        producer_ids::init(self, known).await
+    async fn init_producer_id(&self) -> ItemResult<ProducerIdentity> {
+        producer_ids::init(self).await
     }
 
     fn find_group_coordinator(&self, group_id: &str) -> ItemResult<NodeView> {
@@ -515,9 +522,12 @@ impl BrokerApi for Broker {
         groups::delete_offsets(self, group, partitions).await
     }
 
-    fn durability(&self, topic: &TopicRef) -> ItemResult<Durability> {
+    fn topic_configs(&self, topic: &TopicRef) -> ItemResult<Vec<ConfigValue>> {
+        if let TopicRef::Name(name) = topic {
+            topics::check_name(name)?;
+        }
         let catalog = self.catalog();
-        Ok(self.known_yet(&catalog, catalog.find(topic))?.row.config.durability())
+        Ok(self.known_yet(&catalog, catalog.find(topic))?.row.config.describe(self.topic_environment()))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Edits of the explicit configs of topics and of consumer groups.
 
-use duolog_types::{ConfigError, ConfigValue, GroupConfig, TopicConfig};
+use duolog_types::{ConfigError, ConfigValue, GroupConfig, TopicConfig, TopicEnvironment};
 
 use crate::api::{ConfigChange, ConfigEdit, ItemResult};
 use crate::error::BrokerError;
@@ -22,7 +22,8 @@ impl Configs for TopicConfig {
     }
 
     fn describe(&self) -> Vec<ConfigValue> {
-        self.describe()
+        // Only lists are edited by their value, and no list depends on the environment.
+        self.describe(TopicEnvironment { replicas: 1, flush_ms_max: u32::MAX })
     }
 }
 
@@ -53,43 +54,53 @@ fn invalid(error: ConfigError) -> BrokerError {
 }
 
 fn altered<C: Configs>(config: &C, changes: &[ConfigChange]) -> ItemResult<C> {
-    let current = |key: &str| {
-        config.describe().into_iter().find(|value| value.key.name == key).map(|value| value.value).unwrap_or_default()
+    let described = config.describe();
+    let items = |list: &str| -> Vec<String> {
+        list.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
     };
-    let words = |list: &str| -> Vec<String> {
-        list.split(',').map(str::trim).filter(|word| !word.is_empty()).map(str::to_owned).collect()
+    let current = |key: &str| match described.iter().find(|value| value.key.name == key) {
+        Some(value) if !value.key.is_list() => Err(BrokerError::InvalidConfig(format!(
+            "config {key} is not a list: set it instead of appending or subtracting"
+        ))),
+        found => Ok(found.map(|value| items(&value.value)).unwrap_or_default()),
     };
-    let edits: Vec<(&str, Option<String>)> = changes
-        .iter()
-        .map(|change| match change {
+    let mut edits = Vec::new();
+    for change in changes {
+        edits.push(match change {
             ConfigChange::Set(key, value) => (key.as_str(), Some(value.clone())),
             ConfigChange::Delete(key) => (key.as_str(), None),
             ConfigChange::Append(key, more) => {
-                let mut list = words(&current(key));
-                list.extend(words(more).into_iter().filter(|word| !current(key).split(',').any(|known| known == word)));
+                let mut list = current(key)?;
+                for item in items(more) {
+                    if !list.contains(&item) {
+                        list.push(item);
+                    }
+                }
                 (key.as_str(), Some(list.join(",")))
             }
             ConfigChange::Subtract(key, less) => {
-                let gone = words(less);
-                let list: Vec<String> = words(&current(key)).into_iter().filter(|word| !gone.contains(word)).collect();
+                let (mut list, less) = (current(key)?, items(less));
+                list.retain(|item| !less.contains(item));
                 (key.as_str(), Some(list.join(",")))
             }
-        })
-        .collect();
-    let edits = edits.iter().map(|(key, value)| (*key, value.as_deref())).collect();
-    config.altered(edits).map_err(invalid)
+        });
+    }
+    config.altered(edits.iter().map(|(key, value)| (*key, value.as_deref())).collect()).map_err(invalid)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// The results of Kafka 4.4.0.
     #[test]
-    fn list_changes_add_and_take_out() {
-        let config = TopicConfig::default();
-        let append = ConfigChange::Append("cleanup.policy".to_owned(), "delete".to_owned());
-        assert_eq!(altered(&config, &[append]).unwrap().describe().len(), config.describe().len());
-        let subtract = ConfigChange::Subtract("cleanup.policy".to_owned(), "delete".to_owned());
-        assert!(altered(&config, &[subtract]).is_err());
+    fn only_lists_are_appended_to_and_subtracted_from() {
+        let edit = |change: fn(String, String) -> ConfigChange, key: &str, items: &str| {
+            let config = altered(&TopicConfig::default(), &[change(key.to_owned(), items.to_owned())]).ok()?;
+            config.explicit().next().map(|(_, value)| value.to_owned())
+        };
+        assert_eq!(edit(ConfigChange::Append, "cleanup.policy", "delete").as_deref(), Some("delete"));
+        assert_eq!(edit(ConfigChange::Subtract, "cleanup.policy", "delete").as_deref(), Some(""));
+        assert_eq!(edit(ConfigChange::Subtract, "retention.ms", "1"), None);
     }
 }

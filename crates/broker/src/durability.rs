@@ -1,6 +1,6 @@
 //! What each topic promises, and what this node, as leader of some of its partitions, has acknowledged and could still lose.
 
-use duolog_types::{Durability, FlushWish, TopicPartition};
+use duolog_types::{Durability, FlushWish, TopicEnvironment, TopicPartition};
 
 use crate::broker::Broker;
 use crate::catalog::Topic;
@@ -13,6 +13,8 @@ pub struct TopicDurability {
     pub topic: String,
     /// Its mode, for records from now on.
     pub durability: Durability,
+    /// Whether batches with `acks=0` or `acks=1` are replicated asynchronously nevertheless.
+    pub acks_select_replication: bool,
     /// How long a record may wait for its flush, in milliseconds; `None` with synchronous flush.
     pub flush_ms: Option<u32>,
     /// Voters of its broker groups; the smallest number where they differ.
@@ -42,6 +44,15 @@ impl Broker {
         catalog.topics().map(|topic| self.durability_of(topic)).collect()
     }
 
+    /// Every broker group has the same voters and log options, but for the moments of a membership change.
+    pub(crate) fn topic_environment(&self) -> TopicEnvironment {
+        let system = self.system();
+        TopicEnvironment {
+            replicas: system.group().voter_count(),
+            flush_ms_max: system.group().log().flush_delay_ms_max(),
+        }
+    }
+
     fn durability_of(&self, topic: &Topic) -> TopicDurability {
         let config = &topic.row.config;
         let voters = |group: &duolog_types::BrokerGroupId| {
@@ -51,9 +62,10 @@ impl Broker {
         TopicDurability {
             topic: topic.row.name.clone(),
             durability: config.durability(),
+            acks_select_replication: config.acks_select_replication(),
             flush_ms: match config.flush_wish() {
                 FlushWish::Now => None,
-                FlushWish::WithinMs(ms) => Some(ms),
+                FlushWish::WithinMs(ms) => Some(ms.min(self.topic_environment().flush_ms_max)),
             },
             replicas: topic.row.partitions.iter().filter_map(voters).min().unwrap_or(0),
             partitions: topic.row.partitions.len(),

@@ -63,9 +63,6 @@ pub enum BrokerError {
     /// A batch that is well-formed but not allowed.
     #[error("invalid record: {0}")]
     InvalidRecord(String),
-    /// Record format 0 or 1.
-    #[error("record format {0} is not supported; record batch v2 is")]
-    UnsupportedFormat(i8),
     /// A batch that is larger than `max.message.bytes`.
     #[error("a record batch of {found} bytes is larger than max.message.bytes = {limit}")]
     MessageTooLarge {
@@ -74,10 +71,25 @@ pub enum BrokerError {
         /// The topic's limit.
         limit: usize,
     },
-    /// A timestamp too far from the leader's clock.
-    #[error("timestamp {0} is too far from the broker's clock")]
-    InvalidTimestamp(i64),
-    /// A gap in a producer's sequence.
+    /// Timestamps that the topic does not allow.
+    #[error("invalid timestamp: {message}")]
+    InvalidTimestamp {
+        /// What is wrong with the batch.
+        message: String,
+        /// The records at fault: position in the batch, and what is wrong (KIP-467).
+        records: Vec<(u32, String)>,
+    },
+    /// Fewer replicas are in sync than `min.insync.replicas` asks for. Nothing was stored.
+    #[error(
+        "only {found} replicas are in sync, and min.insync.replicas is {required}: start the missing nodes or lower the config"
+    )]
+    NotEnoughReplicas {
+        /// Replicas in sync.
+        found: usize,
+        /// The topic's config.
+        required: usize,
+    },
+    /// A batch that neither follows its producer's last one nor repeats one that is remembered.
     #[error("producer sequence {found} does not follow {last}")]
     OutOfOrderSequence {
         /// First sequence of the batch.
@@ -85,9 +97,6 @@ pub enum BrokerError {
         /// Last sequence that was accepted.
         last: i32,
     },
-    /// A duplicate of a batch older than those that are remembered.
-    #[error("duplicate of a batch that is older than the last {remembered} of its producer", remembered = duolog_types::limits::PRODUCER_BATCHES_REMEMBERED)]
-    DuplicateSequence,
     /// A producer with an older epoch than the one that took over.
     #[error("producer epoch {found} is older than {current}")]
     InvalidProducerEpoch {

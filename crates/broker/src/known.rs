@@ -31,8 +31,12 @@ impl Broker {
     /// Whether a catalog may lack what this node knew before it started: its log is not applied yet, or not read into the catalog.
     pub(crate) fn is_behind(&self, catalog: &Catalog) -> bool {
         let system = self.system();
-        let applied = || reader::catalog_version(&*system.tables());
-        !system.group().has_caught_up() || applied().is_ok_and(|version| version > catalog.version)
+        if !system.group().has_caught_up() {
+            return true;
+        }
+        // Later changes do not count: while one topic is created, all unknown topics would be "not now".
+        let applied = || reader::catalog_version(&*system.tables()).unwrap_or(0);
+        catalog.version < *self.recovered_catalog_version().get_or_init(applied)
     }
 
     /// The catalog, once it has what this node knew before it started; as it is if that takes too long.

@@ -48,6 +48,7 @@ mod stored;
 mod topics;
 mod trace;
 mod unpack;
+mod validator;
 mod views;
 mod wakeups;
 

@@ -1,7 +1,7 @@
 //! ListOffsets and OffsetForLeaderEpoch.
 
 use bytes::Bytes;
-use duolog_record::{BatchErrorKind, NameSearch, RecordBatch, first_record_at_or_after, max_timestamp_record};
+use duolog_record::{NameSearch, RecordBatch, first_record_at_or_after, max_timestamp_record};
 use duolog_state::reader;
 use duolog_types::{LeaderEpoch, Offset, Term, TimestampMs, TopicPartition};
 
@@ -11,12 +11,6 @@ use crate::error::BrokerError;
 use crate::fetch::{Served, Timed, queue_batch, serve, tail_batch, visible_tail};
 use crate::leader_log::TailBatch;
 use crate::runtime::{GroupRuntime, storage};
-
-/// Most bytes that one batch may decompress to while it is searched.
-const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
-
-/// Batches that a look-up by time reads although no record of theirs fits, contrary to what their headers say.
-const SEARCHED_BATCHES_MAX: usize = 4;
 
 /// Rows of the consume queue that a search by name looks at in one turn, at a time and in all: whoever searches asks again.
 const SEARCHED_ROWS: usize = 1_024;
@@ -102,22 +96,15 @@ pub(crate) fn at_or_after(runtime: &GroupRuntime, tp: TopicPartition, time: Time
     let tail = Tail::take(runtime, tp)?;
     let tables = runtime.tables();
     let mut from = reader::log_start(&*tables, tp).map_err(storage)?;
-    let mut searched = 0;
     while let Some(batch) = reader::find_batch_by_time(&*tables, tp, from, time).map_err(storage)?
         && batch.end_offset() <= tail.high_watermark
     {
-        let found = if searched < SEARCHED_BATCHES_MAX {
-            first_in(queue_batch(runtime, tp, &batch)?, from, time)?
-        } else {
-            // Who begins here misses nothing.
-            Some((batch.base_offset, batch.row.max_timestamp))
-        };
+        let found = first_in(queue_batch(runtime, tp, &batch)?, from, time)?;
         if found.is_some() {
             return Ok(found);
         }
-        // Its record lies before the log start, or its header says what its records do not.
+        // Its record lies before the log start.
         from = batch.end_offset();
-        searched += 1;
     }
     for batch in tail.from(runtime, tp, from) {
         if let Some(found) = first_in(batch?, from, time)? {
@@ -187,34 +174,14 @@ fn parsed(bytes: Bytes) -> ItemResult<RecordBatch> {
 
 fn first_in(batch: Timed, from: Offset, time: TimestampMs) -> ItemResult<Option<Stamp>> {
     match batch {
-        Timed::Batch(bytes) => {
-            let batch = parsed(bytes)?;
-            match first_record_at_or_after(&batch, from, time, DECOMPRESSED_BYTES_MAX) {
-                // Who begins with the whole batch misses nothing.
-                Err(error) if error.kind() == BatchErrorKind::TooLarge => {
-                    Ok(Some(whole(&batch, from)).filter(|(_, greatest)| *greatest >= time))
-                }
-                found => found.map_err(storage),
-            }
-        }
+        Timed::Batch(bytes) => first_record_at_or_after(&parsed(bytes)?, from, time).map_err(storage),
         Timed::Reference(offset, at) => Ok((offset >= from && at >= time).then_some((offset, at))),
     }
 }
 
-/// What the header says, where the records are too large to be looked at.
-fn whole(batch: &RecordBatch, from: Offset) -> Stamp {
-    (batch.view().base_offset().max(from), batch.view().max_timestamp())
-}
-
 fn greatest_in(batch: Timed, from: Offset) -> ItemResult<Option<Stamp>> {
     match batch {
-        Timed::Batch(bytes) => {
-            let batch = parsed(bytes)?;
-            match max_timestamp_record(&batch, from, DECOMPRESSED_BYTES_MAX) {
-                Err(error) if error.kind() == BatchErrorKind::TooLarge => Ok(Some(whole(&batch, from))),
-                found => found.map_err(storage),
-            }
-        }
+        Timed::Batch(bytes) => max_timestamp_record(&parsed(bytes)?, from).map_err(storage),
         Timed::Reference(offset, at) => Ok((offset >= from).then_some((offset, at))),
     }
 }

@@ -33,12 +33,7 @@ impl ProducerIds {
     }
 }
 
-/// A new id with epoch 0, or the next epoch of a known one: a producer that lost track starts its sequence anew (KIP-360).
-pub(crate) async fn init(broker: &Broker, known: Option<ProducerIdentity>) -> ItemResult<ProducerIdentity> {
-    match known {
-        Some(known) if known.id.0 >= 0 && known.epoch.0 < i16::MAX - 1 => {
-            Ok(ProducerIdentity { id: known.id, epoch: ProducerEpoch(known.epoch.0 + 1) })
-        }
-        _ => Ok(ProducerIdentity { id: broker.producer_ids().next(broker).await?, epoch: ProducerEpoch(0) }),
-    }
+/// Always a new id. An id that a client names proves nothing without a transactional id: @platformatic/kafka 2.12.1 opens with id 0.
+pub(crate) async fn init(broker: &Broker) -> ItemResult<ProducerIdentity> {
+    Ok(ProducerIdentity { id: broker.producer_ids().next(broker).await?, epoch: ProducerEpoch(0) })
 }

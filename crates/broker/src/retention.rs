@@ -53,7 +53,7 @@ fn overdue(broker: &Broker, runtime: &GroupRuntime) -> Result<Vec<(TopicPartitio
             None => None,
         };
         let by_size = match state.config.retention_bytes().and_then(|bytes| u64::try_from(bytes).ok()) {
-            Some(bytes) => reader::find_batch_by_size(&*tables, partition, bytes)?.map(|kept| kept.base_offset),
+            Some(bytes) => reader::oversize_end(&*tables, partition, bytes)?,
             None => None,
         };
         // `None` is below every offset.

@@ -366,7 +366,6 @@ fn refused(runtime: &GroupRuntime, refusal: ProduceRefusal) -> BrokerError {
             tracing::info!(broker_group = %runtime.id(), found, last, "a producer's batch is out of order");
             BrokerError::OutOfOrderSequence { found, last }
         }
-        ProduceRefusal::DuplicateSequence => BrokerError::DuplicateSequence,
         ProduceRefusal::StaleEpoch { found, current } => {
             BrokerError::InvalidProducerEpoch { found: found.0, current: current.0 }
         }
@@ -381,7 +380,6 @@ fn refused_without_lease(runtime: &GroupRuntime, refusal: ProduceRefusal) -> Bro
         | ProduceRefusal::NoSuchHidden
         | ProduceRefusal::EndedOtherwise
         | ProduceRefusal::OutOfOrderSequence { .. }
-        | ProduceRefusal::DuplicateSequence
         | ProduceRefusal::StaleEpoch { .. } => runtime.not_leader(),
     }
 }

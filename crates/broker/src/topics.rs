@@ -25,7 +25,7 @@ pub(crate) fn deadline(timeout_ms: i32) -> Instant {
 }
 
 /// Kafka's rule for names. A dead-letter topic is named after its group behind RocketMQ's prefix.
-fn check_name(name: &str) -> ItemResult<()> {
+pub(crate) fn check_name(name: &str) -> ItemResult<()> {
     let name = name.strip_prefix(limits::DEAD_LETTER_TOPIC_PREFIX).unwrap_or(name);
     let reason = if name.is_empty() {
         "is empty".to_owned()
@@ -139,7 +139,7 @@ async fn create_one(
         id,
         partitions: i32::try_from(topic.partitions).unwrap_or(i32::MAX),
         replication_factor: topic.replication_factor,
-        configs: topic.config.describe(),
+        configs: topic.config.describe(broker.topic_environment()),
     };
     let groups = broker.data_groups(deadline).await?;
     let id = TopicId(*uuid::Uuid::new_v4().as_bytes());
@@ -148,7 +148,7 @@ async fn create_one(
         false => assignment::assigned(&topic.assignments, 0, &assignment::voters(broker, &groups)?)?,
     };
     if validate_only {
-        return Ok(created(TopicId::default()));
+        return Ok(created(id));
     }
     let command = Command::Catalog(CatalogCommand::CreateTopic {
         name: topic.name.clone(),
@@ -261,6 +261,9 @@ async fn delete_one(broker: &Broker, topic: &TopicRef, deadline: Instant) -> Ite
 
 /// Changes a topic's configs; a change that raced with another one is made again.
 pub(crate) async fn alter(broker: &Broker, name: String, edit: ConfigEdit, validate_only: bool) -> ItemResult<()> {
+    if name.is_empty() {
+        return Err(BrokerError::InvalidRequest("topics have no default configs: name a topic".to_owned()));
+    }
     let deadline = Instant::now() + Duration::from_secs(30);
     broker.catch_up_catalog(deadline).await?;
     loop {

@@ -18,7 +18,7 @@ use duolog_types::limits::TRACE_TOPIC;
 use duolog_types::{BrokerGroupId, Offset, TimestampMs, TopicPartition};
 use tokio::sync::mpsc;
 
-use crate::api::{BrokerApi, ItemResult, ProducePartition, TopicRef};
+use crate::api::{Acks, BrokerApi, ItemResult, ProducePartition, TopicRef};
 use crate::beside::{TIMEOUT_MS, partition_beside};
 use crate::broker::Broker;
 use crate::error::BrokerError;
@@ -119,7 +119,12 @@ async fn write(broker: &Broker, group: BrokerGroupId, events: &[(String, Event)]
         let records = batch(events).map_err(|error| BrokerError::InvalidRecord(error.to_string()))?;
         batches.push(ProducePartition { topic: TopicRef::Name(TRACE_TOPIC.to_owned()), partition, records });
     }
-    broker.produce(batches, TIMEOUT_MS).await.into_iter().collect::<ItemResult<Vec<_>>>().map(drop)
+    broker
+        .produce(batches, Acks::All { timeout_ms: TIMEOUT_MS })
+        .await
+        .into_iter()
+        .collect::<ItemResult<Vec<_>>>()
+        .map(drop)
 }
 
 /// The key says which message it is, the headers what became of it. See `docs/rocketmq.md`.

@@ -12,10 +12,10 @@ use crate::api::ItemResult;
 use crate::error::BrokerError;
 use crate::hidden::delayed;
 use crate::message_api::DELIVER_AT_HEADER;
-use crate::produce::batch_error;
+use crate::validator::batch_error;
 
 /// A batch whose records are looked at takes so many bytes at most once it is decompressed …
-pub(crate) const BYTES_MAX: usize = 32 << 20;
+const BYTES_MAX: usize = 32 << 20;
 /// … and has so many records, if one is delayed.
 const RECORDS_MAX: i32 = 10_000;
 
@@ -25,6 +25,8 @@ pub(crate) struct Part {
     pub(crate) batch: RecordBatch,
     /// What it waits for, if it does.
     pub(crate) hidden: Option<Hidden>,
+    /// Its position in the producer's batch, if it was split off one.
+    pub(crate) split_position: Option<u32>,
 }
 
 /// The records of a batch one by one, if one has the header for it and the topic takes delayed messages; else the batch stays whole.
@@ -35,10 +37,10 @@ pub(crate) fn unpack(batch: &RecordBatch, config: &TopicConfig, now: TimestampMs
     if !matches!(config.message_type(), MessageType::Delay | MessageType::Mixed) {
         return Ok(None);
     }
-    let records = || batch.records(BYTES_MAX).map_err(|error| batch_error(&error));
+    let records = || batch.records(BYTES_MAX).map_err(batch_error);
     let mut has_time = false;
     for record in records()? {
-        has_time |= deliver_at(&record.map_err(|error| batch_error(&error))?.headers).is_some();
+        has_time |= deliver_at(&record.map_err(batch_error)?.headers).is_some();
     }
     if !has_time {
         return Ok(None);
@@ -51,7 +53,7 @@ pub(crate) fn unpack(batch: &RecordBatch, config: &TopicConfig, now: TimestampMs
     }
     let mut parts = Vec::new();
     for (record, position) in records()?.zip(0..) {
-        parts.push(part(batch, &record.map_err(|error| batch_error(&error))?, position, now)?);
+        parts.push(part(batch, &record.map_err(batch_error)?, position, now)?);
     }
     Ok(Some(parts))
 }
@@ -64,7 +66,7 @@ fn part(batch: &RecordBatch, record: &Record, position: u32, now: TimestampMs) -
         })?
         .flatten();
     let view = batch.view();
-    let mut builder = BatchBuilder::new().compression(view.compression().map_err(|error| batch_error(&error))?);
+    let mut builder = BatchBuilder::new().compression(view.compression().map_err(batch_error)?);
     if view.producer_id() != ProducerId::NONE {
         let own_sequence = sequence::advance(view.base_sequence(), position);
         builder = builder.producer(view.producer_id(), view.producer_epoch(), own_sequence);
@@ -72,7 +74,7 @@ fn part(batch: &RecordBatch, record: &Record, position: u32, now: TimestampMs) -
     let (key, value) = (record.key.as_deref(), record.value.as_deref());
     let built = builder.push_with_headers(record.timestamp, key, value, &record.headers).map(|_| ());
     let batch = built.and_then(|()| builder.build()).map_err(|error| BrokerError::InvalidRecord(error.to_string()))?;
-    Ok(Part { batch, hidden })
+    Ok(Part { batch, hidden, split_position: Some(position) })
 }
 
 /// The last header of the name counts, as of all headers.

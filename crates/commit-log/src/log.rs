@@ -185,9 +185,15 @@ impl CommitLog {
         Ok(())
     }
 
+    /// The longest that a flush is delayed, in milliseconds, whatever an entry asks for.
+    #[must_use]
+    pub fn flush_delay_ms_max(&self) -> u32 {
+        self.shared().options.flush_delay_ms_max
+    }
+
     /// The nearest deadline that a wish allows.
     fn within(&self, ms: u32) -> Urgency {
-        let ms = ms.min(self.shared().options.flush_delay_ms_max);
+        let ms = ms.min(self.flush_delay_ms_max());
         Urgency::Until(Instant::now() + Duration::from_millis(u64::from(ms)))
     }
 

@@ -1,17 +1,17 @@
 //! Record batches, the log entries that carry them, and commands.
 //!
 //! ```text
-//! byte 0   bits 0 and 1: what follows    0 a producer's batches, 1 a log entry, 2 a command, 3 a run barrier
+//! byte 0   bits 0 and 1: what follows    0 a producer's batch, 1 a log entry, 2 a command, 3 a run barrier
 //!          bit 7: the CRC of each batch is made right first, or the search would stay before it
 //! byte 1…  the bytes
 //! ```
 
 use bytes::Bytes;
 use duolog_record::entry::{BatchMeta, EntryBuilder, EntryHeader, EntryView};
-use duolog_record::patch::{body_after_header, patched_header, set_log_append_time, set_max_timestamp};
+use duolog_record::patch::{body_after_header, patched_header, set_timestamp};
 use duolog_record::{
-    BATCH_HEADER_BYTES, BatchBuilder, BatchError, BatchView, Record, RecordBatch, TimestampKind,
-    first_record_at_or_after, max_timestamp_record, split_batches, validate_records,
+    BATCH_HEADER_BYTES, BatchBuilder, BatchError, BatchView, Compression, Record, RecordBatch, TimestampKind,
+    ValidationRules, first_record_at_or_after, max_timestamp_record, validate_produced,
 };
 use duolog_state::Command;
 use duolog_state::run::RunBarrier;
@@ -69,43 +69,45 @@ fn fix_crc(mut bytes: &mut [u8]) {
     }
 }
 
-/// What split accepts is all of the input; it can be sequenced and comes out of the entry as it went in.
+/// What validation accepts is valid again, also in another codec; it can be sequenced and comes out of the entry as it went in.
 fn produced(bytes: Bytes) {
     if let Ok(batch) = RecordBatch::parse(bytes.clone()) {
         look_into(&batch);
     }
-    let batches = match split_batches(bytes.clone()) {
-        Ok(batches) => batches,
+    // The input's length selects what the topic demands.
+    let compression = Compression::from_id((bytes.len() % 8) as u8);
+    let rules = ValidationRules { batch_bytes_max: LIMIT, compression, ..ValidationRules::default() };
+    let batch = match validate_produced(bytes.clone(), &rules) {
+        Ok(batch) => batch,
         Err(error) => {
             let _ = (error.kind(), error.to_string());
             return;
         }
     };
-    assert_eq!(batches.iter().map(|batch| &batch.bytes()[..]).collect::<Vec<_>>().concat(), bytes);
+    assert_eq!(validate_produced(batch.bytes().clone(), &rules).as_ref(), Ok(&batch));
+    assert!(compression.is_some() || batch.record_bytes() == bytes[BATCH_HEADER_BYTES..]);
+    look_into(&batch);
     let header = EntryHeader { run_term: Term(3), run: 1, number: 2 };
     let mut builder = EntryBuilder::new(header);
-    let mut base = 5;
-    for batch in &batches {
-        look_into(batch);
+    for base in [5, 6] {
         let meta = BatchMeta {
-            partition: TopicPartition { topic: TopicId::default(), partition: 0 },
+            partition: TopicPartition { topic: TopicId::default(), partition: base as u32 },
             base_offset: Offset(base),
             durability: Durability::ALL[0],
             flags: 0,
             log_append_time: (base % 2 == 0).then_some(TimestampMs(base)),
         };
-        builder.push(meta, batch);
-        base += i64::from(batch.view().record_count());
+        builder.push(meta, &batch);
     }
     let size_bytes = builder.size_bytes();
     let view = EntryView::parse(builder.finish()).expect("what was built can be read");
-    assert_eq!((view.body().len(), view.slot_count() as usize, view.header()), (size_bytes, batches.len(), header));
-    for (slot, produced) in view.slots().zip(&batches) {
-        let batch = view.batch(&slot);
-        assert_eq!(batch.check_crc(), Ok(()));
-        assert_eq!(batch.view().leader_epoch(), LeaderEpoch(3));
-        assert_eq!(batch.record_bytes(), produced.record_bytes());
-        assert_eq!(slot.end_offset(), batch.end_offset());
+    assert_eq!((view.body().len(), view.slot_count(), view.header()), (size_bytes, 2, header));
+    for slot in view.slots() {
+        let stored = view.batch(&slot);
+        assert_eq!(stored.check_crc(), Ok(()));
+        assert_eq!(stored.view().leader_epoch(), LeaderEpoch(3));
+        assert_eq!(stored.record_bytes(), batch.record_bytes());
+        assert_eq!(slot.end_offset(), stored.end_offset());
     }
 }
 
@@ -136,34 +138,26 @@ fn look_into(batch: &RecordBatch) {
     let _ = (format!("{view:?}"), view.compression().map(|codec| codec.to_string()), batch.end_offset());
     assert_eq!(view.length() as usize + 12, batch.size_bytes());
     let walked: Result<Vec<Record>, BatchError> = batch.records(LIMIT).and_then(Iterator::collect);
-    let summary = validate_records(batch, LIMIT);
-    let records = match (walked, &summary) {
-        (Ok(records), Ok(_)) => records,
-        (Ok(records), Err(BatchError::Count { .. })) if records.is_empty() => return,
-        (Err(walked), Err(validated)) => return assert_eq!(&walked, validated),
-        (walked, summary) => panic!("walked {walked:?}, validated {summary:?}"),
+    let records = match (walked, max_timestamp_record(batch, Offset(i64::MIN))) {
+        (Ok(records), Ok(Some(_))) => records,
+        (Ok(records), Ok(None)) if records.is_empty() => return,
+        // Only the walk in memory has this limit.
+        (Err(BatchError::OutputTooLarge { .. }), _) | (Err(_), Err(_)) => return,
+        (walked, streamed) => panic!("walked {walked:?}, streamed {streamed:?}"),
     };
-    let summary = summary.expect("matched above");
-    assert_eq!(records.len(), summary.record_count as usize);
-    assert_eq!(Ok(summary.record_count), u32::try_from(view.record_count()));
+    assert_eq!(Ok(records.len()), usize::try_from(view.record_count()));
     for (record, number) in records.iter().zip(0..) {
         assert_eq!(record.offset, Offset(view.base_offset().0.saturating_add(number)));
     }
     look_up(batch, &records);
-    let timestamps = || records.iter().map(|record| record.timestamp);
-    assert_eq!(Some(summary.max_timestamp), timestamps().max());
-    assert_eq!(Some(summary.min_timestamp), timestamps().min());
-    assert_eq!(records[summary.max_timestamp_index as usize].timestamp, summary.max_timestamp);
     patch(batch, &records);
     rebuild(batch, &records);
 }
 
 fn look_up(batch: &RecordBatch, records: &[Record]) {
     let from = records[0].offset;
-    let greatest =
-        max_timestamp_record(batch, from, LIMIT).expect("the records were walked").expect("there are records");
-    let first_at =
-        |timestamp| first_record_at_or_after(batch, from, timestamp, LIMIT).expect("the records were walked");
+    let greatest = max_timestamp_record(batch, from).expect("the records were walked").expect("there are records");
+    let first_at = |timestamp| first_record_at_or_after(batch, from, timestamp).expect("the records were walked");
     assert!(records.iter().all(|record| record.timestamp <= greatest.1));
     assert_eq!(first_at(greatest.1), Some(greatest));
     assert_eq!(first_at(TimestampMs(i64::MIN)), Some((records[0].offset, records[0].timestamp)));
@@ -179,14 +173,11 @@ fn patch(batch: &RecordBatch, records: &[Record]) {
     assert_eq!((moved.view().base_offset(), moved.view().leader_epoch()), (Offset(70), LeaderEpoch(8)));
     assert_eq!(moved.check_crc(), batch.check_crc());
 
-    let stamped = set_log_append_time(batch.clone(), TimestampMs(99));
+    let stamped = set_timestamp(batch.clone(), TimestampKind::LogAppendTime, TimestampMs(99));
     assert_eq!((stamped.check_crc(), stamped.view().timestamp_kind()), (Ok(()), TimestampKind::LogAppendTime));
-    let summary = validate_records(&stamped, LIMIT).expect("the same records");
-    assert_eq!((summary.record_count as usize, summary.min_timestamp), (records.len(), TimestampMs(99)));
-
-    let corrected = set_max_timestamp(batch.clone(), TimestampMs(98));
-    assert_eq!((corrected.check_crc(), corrected.view().max_timestamp()), (Ok(()), TimestampMs(98)));
-    assert_eq!(corrected.view().timestamp_kind(), batch.view().timestamp_kind());
+    let timestamps: Vec<_> =
+        stamped.records(LIMIT).expect("the same records").flatten().map(|record| record.timestamp).collect();
+    assert_eq!(timestamps, vec![TimestampMs(99); records.len()]);
 }
 
 /// A batch built of the records has the same records.

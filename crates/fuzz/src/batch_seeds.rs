@@ -128,6 +128,8 @@ fn commands() -> Vec<Command> {
     let group = GroupId("payments".to_owned());
     let partition = TopicPartition { topic: TopicId([7; 16]), partition: 2 };
     let committed = CommittedOffset {
+        is_epoch_stale: false,
+        expire_timestamp: None,
         offset: Offset(9),
         leader_epoch: Some(LeaderEpoch(1)),
         metadata: "note".to_owned(),

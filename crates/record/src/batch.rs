@@ -1,7 +1,7 @@
 //! One record batch that owns its bytes.
 //!
 //! Invariant: at least a header, magic 2, and exactly as many bytes as the length field says. Nothing else is
-//! promised: the CRC and the records are judged by [`crate::split_batches`] and [`crate::validate_records`].
+//! promised: [`crate::validate_produced`] checks the CRC and the records.
 
 use bytes::Bytes;
 use duolog_types::Offset;
@@ -83,7 +83,7 @@ impl std::fmt::Debug for RecordBatch {
 /// Size of the batch at the start of `bytes`, once its magic is 2 and all of it is there.
 ///
 /// The magic is judged before the length: formats 0 and 1 have shorter headers.
-pub(crate) fn framed_size(bytes: &[u8]) -> Result<usize, BatchError> {
+fn framed_size(bytes: &[u8]) -> Result<usize, BatchError> {
     let Some(magic) = bytes.get(MAGIC_AT) else {
         return Err(BatchError::Truncated { expected: BATCH_HEADER_BYTES, found: bytes.len() });
     };

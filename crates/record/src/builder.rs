@@ -190,7 +190,13 @@ impl BatchBuilder {
         }
         let records = match self.compression {
             Compression::None => self.records,
-            codec => codec.compress(&self.records).map_err(|error| BuildError::Compress(error.to_string()))?,
+            codec => {
+                let mut out = Vec::new();
+                codec
+                    .compress(None, &self.records[..], &mut out)
+                    .map_err(|error| BuildError::Compress(error.to_string()))?;
+                out
+            }
         };
         let size = BATCH_HEADER_BYTES + records.len();
         check_size(size)?;

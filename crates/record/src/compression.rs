@@ -1,10 +1,10 @@
-//! The codecs of record batches, with a bound on what comes out.
+//! The codecs of record batches, as streams.
 //!
-//! Output grows as it is produced, so a small batch that claims to be huge costs nothing. zstd reserves its window
-//! (up to 128 MiB, what Java's highest level asks for) as address space, and touches only what it fills.
+//! A decoder holds one block or window of its codec, whatever the size of the records. zstd reserves its window (up to 128 MiB,
+//! which Java's highest level uses) as address space, and touches only what it fills.
 
 use std::fmt;
-use std::io::{Read, Write};
+use std::io::{self, Read, Write};
 
 use bytes::Bytes;
 
@@ -33,6 +33,13 @@ const XERIAL_BLOCK_BYTES: usize = 32 * 1024;
 /// A snappy element of 3 bytes yields at most 64: no block grows more than this.
 const SNAPPY_RATIO_MAX: usize = 22;
 
+const LZ4_MAGIC: &[u8; 4] = b"\x04\x22\x4d\x18";
+/// Bits of an LZ4 frame's FLG byte.
+const LZ4_INDEPENDENT_BLOCKS: u8 = 1 << 5;
+const LZ4_DICTIONARY_ID: u8 = 1;
+/// The level at which Kafka uses the fast LZ4 compressor. Every other level selects the high-compression one.
+const LZ4_FAST_LEVEL: i32 = 9;
+
 impl Compression {
     /// Every codec.
     pub const ALL: [Self; 5] = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];
@@ -43,6 +50,19 @@ impl Compression {
         Self::ALL.get(usize::from(id)).copied()
     }
 
+    /// The codec that the topic config `compression.type` calls so.
+    #[must_use]
+    pub fn from_config(name: &str) -> Option<Self> {
+        match name {
+            "uncompressed" => Some(Self::None),
+            "gzip" => Some(Self::Gzip),
+            "snappy" => Some(Self::Snappy),
+            "lz4" => Some(Self::Lz4),
+            "zstd" => Some(Self::Zstd),
+            _ => None,
+        }
+    }
+
     /// Kafka's number.
     #[must_use]
     pub fn id(self) -> u8 {
@@ -51,44 +71,62 @@ impl Compression {
 
     /// Decompresses into at most `limit` bytes. Uncompressed records are not copied.
     pub(crate) fn decompress(self, records: &Bytes, limit: usize) -> Result<Bytes, BatchError> {
-        let what = |error: std::io::Error| BatchError::Decompress { compression: self, what: error.to_string() };
-        match self {
-            // It is in memory already.
-            Self::None => Ok(records.clone()),
-            Self::Gzip => read_bounded(&mut flate2::bufread::MultiGzDecoder::new(&records[..]), limit, what),
-            Self::Snappy => unsnap(records, limit),
-            Self::Lz4 => {
-                let mut decoder = lz4::Decoder::new(&records[..]).map_err(what)?;
-                let out = read_bounded(&mut decoder, limit, what)?;
-                // The decoder takes the end of its input for the end of the stream; only finish() tells them apart.
-                decoder.finish().1.map_err(what)?;
-                Ok(out)
-            }
-            Self::Zstd => {
-                let mut decoder = zstd::stream::read::Decoder::with_buffer(&records[..]).map_err(what)?;
-                read_bounded(&mut decoder, limit, what)
-            }
+        if self == Self::None {
+            return Ok(records.clone());
         }
+        let mut out = Vec::new();
+        let one_more = (limit as u64).saturating_add(1);
+        self.decoder(records)?.take(one_more).read_to_end(&mut out).map_err(|error| self.failure(&error))?;
+        if out.len() > limit {
+            return Err(BatchError::OutputTooLarge { limit });
+        }
+        Ok(out.into())
     }
 
-    /// Compresses records as a Java client does.
-    pub(crate) fn compress(self, records: &[u8]) -> std::io::Result<Vec<u8>> {
+    /// The decompressed records as a stream. It accepts only framing that Kafka's Java client can read.
+    pub(crate) fn decoder<'a>(self, records: &'a [u8]) -> Result<Box<dyn Read + 'a>, BatchError> {
+        let open = || -> io::Result<Box<dyn Read + 'a>> {
+            Ok(match self {
+                Self::None => Box::new(records),
+                Self::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(records)),
+                Self::Snappy => Box::new(SnappyDecoder::new(records)),
+                Self::Lz4 => {
+                    check_lz4_descriptor(records)?;
+                    // The decoder would take the end of its input for the end of the frame.
+                    Box::new(lz4::Decoder::new(records.chain(UnexpectedEnd))?)
+                }
+                Self::Zstd => Box::new(zstd::stream::read::Decoder::with_buffer(records)?),
+            })
+        };
+        open().map_err(|error| self.failure(&error))
+    }
+
+    /// An error of [`Compression::decoder`] as an error of the batch.
+    pub(crate) fn failure(self, error: &io::Error) -> BatchError {
+        BatchError::Decompress { compression: self, what: error.to_string() }
+    }
+
+    /// Compresses a stream of records with the framing of Kafka's Java client.
+    ///
+    /// `level` is in the range of the topic config `compression.<codec>.level`; `None` is that config's default.
+    pub(crate) fn compress(self, level: Option<i32>, mut records: impl Read, mut out: impl Write) -> io::Result<()> {
         match self {
-            Self::None => Ok(records.to_vec()),
+            Self::None => io::copy(&mut records, &mut out).map(drop),
             Self::Gzip => {
-                let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
-                encoder.write_all(records)?;
-                encoder.finish()
+                let level = level.and_then(|level| u32::try_from(level).ok()).map(flate2::Compression::new);
+                let mut encoder = flate2::write::GzEncoder::new(out, level.unwrap_or_default());
+                io::copy(&mut records, &mut encoder)?;
+                encoder.finish().map(drop)
             }
-            Self::Snappy => snap_xerial(records),
+            Self::Snappy => compress_xerial(records, out),
             Self::Lz4 => {
+                let level = level.filter(|level| *level != LZ4_FAST_LEVEL).map_or(0, i32::unsigned_abs);
                 let mut encoder =
-                    lz4::EncoderBuilder::new().block_mode(lz4::BlockMode::Independent).build(Vec::new())?;
-                encoder.write_all(records)?;
-                let (out, finished) = encoder.finish();
-                finished.map(|()| out)
+                    lz4::EncoderBuilder::new().level(level).block_mode(lz4::BlockMode::Independent).build(out)?;
+                io::copy(&mut records, &mut encoder)?;
+                encoder.finish().1
             }
-            Self::Zstd => zstd::stream::encode_all(records, zstd::DEFAULT_COMPRESSION_LEVEL),
+            Self::Zstd => zstd::stream::copy_encode(records, out, level.unwrap_or(zstd::DEFAULT_COMPRESSION_LEVEL)),
         }
     }
 }
@@ -105,73 +143,87 @@ impl fmt::Display for Compression {
     }
 }
 
-fn read_bounded(
-    decoder: &mut impl Read,
-    limit: usize,
-    what: impl Fn(std::io::Error) -> BatchError,
-) -> Result<Bytes, BatchError> {
-    let mut out = Vec::new();
-    let one_more = (limit as u64).saturating_add(1);
-    decoder.by_ref().take(one_more).read_to_end(&mut out).map_err(what)?;
-    if out.len() > limit {
-        return Err(BatchError::OutputTooLarge { limit });
+/// Kafka's `Lz4BlockInputStream` implements a part of the frame format only.
+fn check_lz4_descriptor(records: &[u8]) -> io::Result<()> {
+    let flags = records.strip_prefix(LZ4_MAGIC).and_then(<[u8]>::first).ok_or_else(|| invalid("not an LZ4 frame"))?;
+    if flags & LZ4_INDEPENDENT_BLOCKS == 0 {
+        return Err(invalid(
+            "the frame has linked blocks, which Java clients cannot read: compress with independent blocks",
+        ));
     }
-    Ok(out.into())
-}
-
-/// A xerial stream of blocks, or one raw block.
-fn unsnap(records: &[u8], limit: usize) -> Result<Bytes, BatchError> {
-    let mut out = Vec::new();
-    if !records.starts_with(XERIAL_MAGIC) {
-        unsnap_block(records, limit, &mut out)?;
-        return Ok(out.into());
+    if flags & LZ4_DICTIONARY_ID != 0 {
+        return Err(invalid("the frame needs a dictionary, which consumers do not have: compress without one"));
     }
-    let mut rest = records;
-    while !rest.is_empty() {
-        // Streams may be concatenated, headers and all.
-        if rest.starts_with(XERIAL_MAGIC) {
-            rest = rest.get(XERIAL_HEADER_BYTES..).ok_or_else(|| snappy("truncated stream header"))?;
-            continue;
-        }
-        let (length, after) = rest.split_first_chunk().ok_or_else(|| snappy("truncated block length"))?;
-        let length = u32::from_be_bytes(*length) as usize;
-        let (block, after) = after.split_at_checked(length).ok_or_else(|| snappy("truncated block"))?;
-        unsnap_block(block, limit, &mut out)?;
-        rest = after;
-    }
-    Ok(out.into())
-}
-
-fn unsnap_block(block: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<(), BatchError> {
-    let length = snap::raw::decompress_len(block).map_err(|error| snappy(&error.to_string()))?;
-    let start = out.len();
-    if length > limit - start {
-        return Err(BatchError::OutputTooLarge { limit });
-    }
-    if length > block.len().saturating_mul(SNAPPY_RATIO_MAX) {
-        return Err(snappy("block claims more bytes than it can hold"));
-    }
-    out.resize(start + length, 0);
-    let written =
-        snap::raw::Decoder::new().decompress(block, &mut out[start..]).map_err(|error| snappy(&error.to_string()))?;
-    out.truncate(start + written);
     Ok(())
 }
 
-fn snappy(what: &str) -> BatchError {
-    BatchError::Decompress { compression: Compression::Snappy, what: what.to_owned() }
+/// A reader that fails.
+struct UnexpectedEnd;
+
+impl Read for UnexpectedEnd {
+    fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+        Err(invalid("truncated frame"))
+    }
 }
 
-fn snap_xerial(records: &[u8]) -> std::io::Result<Vec<u8>> {
-    let mut out = XERIAL_MAGIC.to_vec();
-    out.extend(1u32.to_be_bytes());
-    out.extend(1u32.to_be_bytes());
-    for block in records.chunks(XERIAL_BLOCK_BYTES) {
-        let block = snap::raw::Encoder::new().compress_vec(block).map_err(std::io::Error::other)?;
-        out.extend((block.len() as u32).to_be_bytes());
-        out.extend(block);
+/// Reads a xerial stream of blocks, or one raw block.
+struct SnappyDecoder<'a> {
+    input: &'a [u8],
+    is_xerial: bool,
+    block: io::Cursor<Vec<u8>>,
+}
+
+impl<'a> SnappyDecoder<'a> {
+    fn new(input: &'a [u8]) -> Self {
+        Self { input, is_xerial: input.starts_with(XERIAL_MAGIC), block: io::Cursor::default() }
     }
-    Ok(out)
+
+    /// Takes one block or one stream header off the input.
+    fn advance(&mut self) -> io::Result<()> {
+        let (block, rest) = if !self.is_xerial {
+            (self.input, &[][..])
+        } else if let Some(versions) = self.input.strip_prefix(XERIAL_MAGIC) {
+            // Streams may be concatenated, each with its header.
+            self.input = self.input.get(XERIAL_HEADER_BYTES..).ok_or_else(|| invalid("truncated stream header"))?;
+            let is_supported = versions.first_chunk().is_some_and(|version| i32::from_be_bytes(*version) >= 1);
+            return if is_supported { Ok(()) } else { Err(invalid("stream version below 1")) };
+        } else {
+            let (length, rest) = self.input.split_first_chunk().ok_or_else(|| invalid("truncated block length"))?;
+            rest.split_at_checked(u32::from_be_bytes(*length) as usize).ok_or_else(|| invalid("truncated block"))?
+        };
+        self.input = rest;
+        if snap::raw::decompress_len(block)? > block.len().saturating_mul(SNAPPY_RATIO_MAX) {
+            return Err(invalid("block claims more bytes than it can hold"));
+        }
+        self.block = io::Cursor::new(snap::raw::Decoder::new().decompress_vec(block)?);
+        Ok(())
+    }
+}
+
+impl Read for SnappyDecoder<'_> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        while self.block.position() == self.block.get_ref().len() as u64 && !self.input.is_empty() {
+            self.advance()?;
+        }
+        self.block.read(out)
+    }
+}
+
+fn compress_xerial(mut records: impl Read, mut out: impl Write) -> io::Result<()> {
+    out.write_all(XERIAL_MAGIC)?;
+    out.write_all(&[1_u32.to_be_bytes(); 2].concat())?;
+    let (mut encoder, mut plain) = (snap::raw::Encoder::new(), Vec::new());
+    while records.by_ref().take(XERIAL_BLOCK_BYTES as u64).read_to_end(&mut plain)? > 0 {
+        let block = encoder.compress_vec(&plain)?;
+        out.write_all(&(block.len() as u32).to_be_bytes())?;
+        out.write_all(&block)?;
+        plain.clear();
+    }
+    Ok(())
+}
+
+fn invalid(what: &'static str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, what)
 }
 
 #[cfg(test)]
@@ -183,7 +235,9 @@ mod tests {
     const LIMIT: usize = 1 << 20;
 
     fn compressed(codec: Compression, records: &[u8]) -> Bytes {
-        codec.compress(records).expect("memory does not fail").into()
+        let mut out = Vec::new();
+        codec.compress(None, records, &mut out).expect("memory does not fail");
+        out.into()
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! What can be wrong with a batch, and what a front end should make of it.
 
+use std::ops::RangeInclusive;
+
 use crate::Compression;
 
 /// A batch that was refused. `expected` and `found` are in the unit that the message names.
@@ -14,7 +16,7 @@ pub enum BatchError {
         found: usize,
     },
     /// More bytes than the length field says, where exactly one batch was expected.
-    #[error("{excess} bytes follow the record batch")]
+    #[error("{excess} bytes follow the record batch: send exactly one batch per partition")]
     TrailingBytes {
         /// Bytes behind the batch.
         excess: usize,
@@ -81,6 +83,32 @@ pub enum BatchError {
         /// What is wrong.
         what: &'static str,
     },
+    /// The batch is larger than the topic allows.
+    #[error("a record batch of {found} bytes is larger than max.message.bytes = {limit}")]
+    TooLarge {
+        /// Size in bytes. Recompression stops at the limit, so it may be greater still.
+        found: usize,
+        /// The limit in bytes.
+        limit: usize,
+    },
+    /// A record of a compressed batch is larger than the topic allows.
+    #[error("record {index} decompresses to {found} bytes, more than max.decompressed.message.bytes = {limit}")]
+    RecordTooLarge {
+        /// Position in the batch, from 0.
+        index: u32,
+        /// Size in bytes, without the length field.
+        found: usize,
+        /// The limit in bytes.
+        limit: usize,
+    },
+    /// Records have timestamps that the topic does not allow.
+    #[error("{} records have a timestamp outside of {allowed:?}", records.len())]
+    Timestamps {
+        /// Position in the batch and timestamp of each; at most the first 1,000.
+        records: Vec<(u32, i64)>,
+        /// The timestamps that are allowed, in milliseconds since the epoch.
+        allowed: RangeInclusive<i64>,
+    },
     /// The compressed records cannot be decompressed.
     #[error("{compression} records cannot be decompressed: {what}")]
     Decompress {
@@ -104,10 +132,6 @@ pub enum BatchErrorKind {
     Corrupt,
     /// INVALID_RECORD: the producer is wrong.
     Invalid,
-    /// UNSUPPORTED_FOR_MESSAGE_FORMAT.
-    UnsupportedMagic,
-    /// UNSUPPORTED_COMPRESSION_TYPE.
-    UnsupportedCompression,
     /// INVALID_TIMESTAMP.
     InvalidTimestamp,
     /// MESSAGE_TOO_LARGE.
@@ -119,20 +143,22 @@ impl BatchError {
     #[must_use]
     pub fn kind(&self) -> BatchErrorKind {
         match self {
-            Self::Truncated { .. }
+            Self::Length { .. } | Self::Crc { .. } => BatchErrorKind::Corrupt,
+            // With a correct CRC a batch that cannot be decompressed was sent that way: a retry would fail again.
+            Self::Decompress { .. }
+            | Self::Truncated { .. }
             | Self::TrailingBytes { .. }
-            | Self::Length { .. }
-            | Self::Crc { .. }
-            | Self::Decompress { .. } => BatchErrorKind::Corrupt,
-            Self::Count { .. }
+            | Self::UnsupportedMagic { .. }
+            | Self::UnknownCompression { .. }
+            | Self::Count { .. }
             | Self::ControlBatch
             | Self::BaseOffset { .. }
             | Self::BaseSequence { .. }
-            | Self::Record { .. } => BatchErrorKind::Invalid,
-            Self::UnsupportedMagic { .. } => BatchErrorKind::UnsupportedMagic,
-            Self::UnknownCompression { .. } => BatchErrorKind::UnsupportedCompression,
-            Self::LogAppendTime => BatchErrorKind::InvalidTimestamp,
-            Self::OutputTooLarge { .. } => BatchErrorKind::TooLarge,
+            | Self::Record { .. }
+            | Self::RecordTooLarge { .. }
+            | Self::OutputTooLarge { .. } => BatchErrorKind::Invalid,
+            Self::LogAppendTime | Self::Timestamps { .. } => BatchErrorKind::InvalidTimestamp,
+            Self::TooLarge { .. } => BatchErrorKind::TooLarge,
         }
     }
 }

@@ -134,8 +134,20 @@ pub struct CommittedOffset {
     pub offset: Offset,
     /// Leader epoch of the last consumed record, if the client said it.
     pub leader_epoch: Option<LeaderEpoch>,
+    /// Whether the partition's log showed the epoch to be wrong when it was committed. Such an epoch proves no loss.
+    pub is_epoch_stale: bool,
     /// The client's own words.
     pub metadata: String,
     /// The leader's wall clock when it proposed the commit.
     pub commit_timestamp: TimestampMs,
+    /// When it may expire, if the client gave a retention time (OffsetCommit up to version 4).
+    pub expire_timestamp: Option<TimestampMs>,
+}
+
+impl CommittedOffset {
+    /// An offset without a leader epoch and with the broker's retention time.
+    #[must_use]
+    pub fn new(offset: Offset, metadata: String, commit_timestamp: TimestampMs) -> Self {
+        Self { offset, leader_epoch: None, is_epoch_stale: false, metadata, commit_timestamp, expire_timestamp: None }
+    }
 }

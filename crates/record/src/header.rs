@@ -56,7 +56,7 @@ pub enum TimestampKind {
     LogAppendTime,
 }
 
-/// The header of a batch, read where it lies. The numbers are as found: only [`crate::split_batches`] judges them.
+/// The header of a batch, read where it lies. The numbers are as found: only [`crate::validate_produced`] checks them.
 #[derive(Clone, Copy)]
 pub struct BatchView<'a> {
     header: &'a [u8; BATCH_HEADER_BYTES],

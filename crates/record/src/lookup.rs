@@ -4,42 +4,34 @@ use duolog_types::{Offset, TimestampMs};
 
 use crate::{BatchError, RecordBatch};
 
-/// The first record at or behind offset `from` whose timestamp is `timestamp` or later, with its own timestamp.
+/// The first record at or after offset `from` whose timestamp is `timestamp` or later, with its own timestamp.
 ///
 /// # Errors
-/// As [`RecordBatch::records`] and its iterator.
+/// The records cannot be decompressed or parsed.
 pub fn first_record_at_or_after(
     batch: &RecordBatch,
     from: Offset,
     timestamp: TimestampMs,
-    limit: usize,
 ) -> Result<Option<(Offset, TimestampMs)>, BatchError> {
-    let mut records = batch.records(limit)?;
-    while let Some(stamp) = records.next_stamp() {
-        let found = stamp?;
-        if found.0 >= from && found.1 >= timestamp {
-            return Ok(Some(found));
+    let mut first = None;
+    batch.for_each_frame(|frame| {
+        if first.is_none() && frame.offset >= from && frame.timestamp >= timestamp {
+            first = Some((frame.offset, frame.timestamp));
         }
-    }
-    Ok(None)
+    })?;
+    Ok(first)
 }
 
-/// The first record with the greatest timestamp of those at or behind offset `from` (KIP-734); `None` when there is none.
+/// The first record with the greatest timestamp of those at or after offset `from` (KIP-734); `None` when there is none.
 ///
 /// # Errors
-/// As [`RecordBatch::records`] and its iterator.
-pub fn max_timestamp_record(
-    batch: &RecordBatch,
-    from: Offset,
-    limit: usize,
-) -> Result<Option<(Offset, TimestampMs)>, BatchError> {
-    let mut records = batch.records(limit)?;
+/// The records cannot be decompressed or parsed.
+pub fn max_timestamp_record(batch: &RecordBatch, from: Offset) -> Result<Option<(Offset, TimestampMs)>, BatchError> {
     let mut greatest: Option<(Offset, TimestampMs)> = None;
-    while let Some(stamp) = records.next_stamp() {
-        let found = stamp?;
-        if found.0 >= from && greatest.is_none_or(|before| found.1 > before.1) {
-            greatest = Some(found);
+    batch.for_each_frame(|frame| {
+        if frame.offset >= from && greatest.is_none_or(|(_, timestamp)| frame.timestamp > timestamp) {
+            greatest = Some((frame.offset, frame.timestamp));
         }
-    }
+    })?;
     Ok(greatest)
 }

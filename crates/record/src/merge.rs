@@ -174,28 +174,28 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn every_record_is_as_it_was_but_for_its_offset(
-            parts in proptest::collection::vec((any::<i32>(), proptest::option::of("[a-z]{0,9}"), "[a-z]{0,200}"), 2..20),
-        ) {
-            let batches: Vec<RecordBatch> = parts
-                .iter()
-                .map(|(time, key, value)| single(i64::from(*time), key.as_ref().map(|k| k.as_bytes()), value.as_bytes()))
-                .collect();
-            let mut merged = MergedBatch::of(&batches[0], &batches[1]).unwrap();
-            prop_assert!(batches[2..].iter().all(|batch| merged.push(batch)));
-            let mut out = BytesMut::new();
-            merged.put(&mut out);
-            prop_assert_eq!(out.len(), merged.size_bytes());
-            let batch = crate::split_batches(out.freeze()).unwrap().remove(0);
-            crate::validate_records(&batch, usize::MAX).unwrap();
-            prop_assert_eq!(batch.view().max_timestamp(), merged.max_timestamp());
-            let expected = batches.iter().zip(0..).map(|(batch, offset)| {
-                Record { offset: Offset(offset), ..records(batch).remove(0) }
-            });
-            prop_assert_eq!(records(&batch), expected.collect::<Vec<_>>());
+            #[test]
+            fn every_record_is_as_it_was_but_for_its_offset(
+                parts in proptest::collection::vec((any::<i32>(), proptest::option::of("[a-z]{0,9}"), "[a-z]{0,200}"), 2..20),
+            ) {
+                let batches: Vec<RecordBatch> = parts
+                    .iter()
+                    .map(|(time, key, value)| single(i64::from(*time), key.as_ref().map(|k| k.as_bytes()), value.as_bytes()))
+                    .collect();
+                let mut merged = MergedBatch::of(&batches[0], &batches[1]).unwrap();
+                prop_assert!(batches[2..].iter().all(|batch| merged.push(batch)));
+                let mut out = BytesMut::new();
+                merged.put(&mut out);
+                prop_assert_eq!(out.len(), merged.size_bytes());
+                let batch = RecordBatch::parse(out.freeze()).unwrap();
+    crate::validate_produced(batch.bytes().clone(), &crate::ValidationRules::default()).unwrap();
+                prop_assert_eq!(batch.view().max_timestamp(), merged.max_timestamp());
+                let expected = batches.iter().zip(0..).map(|(batch, offset)| {
+                    Record { offset: Offset(offset), ..records(batch).remove(0) }
+                });
+                prop_assert_eq!(records(&batch), expected.collect::<Vec<_>>());
+            }
         }
-    }
 
     #[test]
     fn what_is_not_one_plain_record_stays_apart() {
@@ -209,7 +209,8 @@ mod tests {
             }
             builder.build().unwrap()
         };
-        let stamped = crate::patch::set_log_append_time(single(1, None, b"v"), TimestampMs(2));
+        let stamped =
+            crate::patch::set_timestamp(single(1, None, b"v"), crate::TimestampKind::LogAppendTime, TimestampMs(2));
         for other in [
             build(BatchBuilder::new(), 2),
             build(BatchBuilder::new().compression(Compression::Lz4), 1),

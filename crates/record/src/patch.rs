@@ -24,24 +24,11 @@ pub fn body_after_header(batch: &RecordBatch) -> Bytes {
     batch.bytes().slice(BATCH_PREFIX_BYTES..)
 }
 
-/// The batch with every record stamped with the leader's clock: attributes, max timestamp and a new CRC.
+/// The batch with another timestamp type and max timestamp in its header, and a new CRC.
 ///
 /// Copies unless this is the only owner of the bytes.
 #[must_use]
-pub fn set_log_append_time(batch: RecordBatch, timestamp: TimestampMs) -> RecordBatch {
-    set_timestamp(batch, TimestampKind::LogAppendTime, timestamp)
-}
-
-/// The batch with another max timestamp in its header: for a producer whose header does not tell the truth.
-///
-/// Copies unless this is the only owner of the bytes.
-#[must_use]
-pub fn set_max_timestamp(batch: RecordBatch, timestamp: TimestampMs) -> RecordBatch {
-    let kind = batch.view().timestamp_kind();
-    set_timestamp(batch, kind, timestamp)
-}
-
-fn set_timestamp(batch: RecordBatch, kind: TimestampKind, timestamp: TimestampMs) -> RecordBatch {
+pub fn set_timestamp(batch: RecordBatch, kind: TimestampKind, timestamp: TimestampMs) -> RecordBatch {
     let mut bytes = batch.into_bytes().try_into_mut().unwrap_or_else(|shared| BytesMut::from(&shared[..]));
     patch_timestamp(&mut bytes, kind, timestamp);
     RecordBatch::parse(bytes.freeze()).expect("neither magic nor length changed")

@@ -1,49 +1,162 @@
-//! Walking all records of a batch, decompressing where needed.
+//! Validation of a produced batch: every record is read before the batch is stored.
+//!
+//! The checks and their order follow Kafka 4.4.0 (`ProduceRequest.validateRecords`, `UnifiedLog`, `LogValidator`), so a batch
+//! with several faults gets the same error. `docs/conformance.md` lists where Duolog is stricter.
 
+use std::io::{self, Write};
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
 use duolog_types::TimestampMs;
 
-use crate::{BatchError, RecordBatch};
+use crate::header::{ATTRIBUTES_AT, LENGTH_AT, LENGTH_OVERHEAD_BYTES, TRANSACTIONAL_BIT};
+use crate::patch::{patch_timestamp, set_timestamp};
+use crate::{BATCH_HEADER_BYTES, BatchError, Compression, RecordBatch, TimestampKind};
 
-/// What a walk over all records found.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RecordsSummary {
-    /// Records found; equal to the header's count.
-    pub record_count: u32,
-    /// The greatest timestamp. A producer's header may differ from it: see [`crate::patch::set_max_timestamp`].
-    pub max_timestamp: TimestampMs,
-    /// The least timestamp, for `message.timestamp.before.max.ms`.
-    pub min_timestamp: TimestampMs,
-    /// Position of the first record with the greatest timestamp, from 0.
-    pub max_timestamp_index: u32,
+/// Records that one [`BatchError::Timestamps`] names, at most.
+const REPORTED_RECORDS_MAX: usize = 1_000;
+
+/// What a topic demands of a batch. The default demands nothing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ValidationRules {
+    /// Size of the batch in bytes, before and after recompression: `max.message.bytes`.
+    pub batch_bytes_max: usize,
+    /// Size of one decompressed record in bytes: `max.decompressed.message.bytes`. Uncompressed batches are exempt.
+    pub record_bytes_max: usize,
+    /// The timestamps that a record may have, beside −1 for none. `None` when the leader stamps the batch.
+    pub create_times: Option<RangeInclusive<i64>>,
+    /// The codec to store the batch with: `compression.type`. `None` keeps the producer's.
+    pub compression: Option<Compression>,
+    /// The level of that codec; `None` is its default.
+    pub compression_level: Option<i32>,
 }
 
-/// Walks the records, decompressed into at most `limit` bytes: framing, consecutive offset deltas, count.
+impl Default for ValidationRules {
+    fn default() -> Self {
+        Self {
+            batch_bytes_max: i32::MAX as usize,
+            record_bytes_max: usize::MAX,
+            create_times: Some(i64::MIN..=i64::MAX),
+            compression: None,
+            compression_level: None,
+        }
+    }
+}
+
+/// Validates what a producer sent for one partition, which must be exactly one batch, and returns the batch to store.
+///
+/// The returned batch has timestamp type CreateTime, the greatest timestamp of its records in its header, and the codec that
+/// the rules name. Its bytes are shared with `bytes` where all of that was so already.
 ///
 /// # Errors
-/// As [`RecordBatch::records`], [`BatchError::Record`], or [`BatchError::Count`] for a batch without records.
-pub fn validate_records(batch: &RecordBatch, limit: usize) -> Result<RecordsSummary, BatchError> {
-    let mut records = batch.records(limit)?;
-    let mut summary: Option<RecordsSummary> = None;
-    while let Some(stamp) = records.next_stamp() {
-        let (_, timestamp) = stamp?;
-        summary = Some(match summary {
-            None => RecordsSummary {
-                record_count: 1,
-                max_timestamp: timestamp,
-                min_timestamp: timestamp,
-                max_timestamp_index: 0,
-            },
-            Some(before) => RecordsSummary {
-                record_count: before.record_count + 1,
-                max_timestamp: before.max_timestamp.max(timestamp),
-                min_timestamp: before.min_timestamp.min(timestamp),
-                max_timestamp_index: match timestamp > before.max_timestamp {
-                    true => before.record_count,
-                    false => before.max_timestamp_index,
-                },
-            },
-        });
+/// The first fault; [`BatchError::kind`] selects the error code.
+pub fn validate_produced(bytes: Bytes, rules: &ValidationRules) -> Result<RecordBatch, BatchError> {
+    let batch = RecordBatch::parse(bytes)?;
+    check_header(&batch, rules)?;
+    let batch = match batch.view().timestamp_kind() {
+        TimestampKind::CreateTime => batch,
+        TimestampKind::LogAppendTime if rules.create_times.is_none() => return Err(BatchError::LogAppendTime),
+        TimestampKind::LogAppendTime => set_timestamp(batch, TimestampKind::CreateTime, TimestampMs(-1)),
+    };
+    let max_timestamp = check_records(&batch, rules)?;
+    let source = batch.view().compression()?;
+    match rules.compression {
+        Some(target) if target != source => recompress(&batch, target, max_timestamp, rules),
+        _ if batch.view().max_timestamp() == max_timestamp => Ok(batch),
+        // Retention and look-ups rely on the header. kafka-go 0.4.51 writes the last record's timestamp there, and Sarama
+        // before 2025 none.
+        _ => Ok(set_timestamp(batch, TimestampKind::CreateTime, max_timestamp)),
     }
+}
+
+fn check_header(batch: &RecordBatch, rules: &ValidationRules) -> Result<(), BatchError> {
     let view = batch.view();
-    summary.ok_or(BatchError::Count { count: view.record_count(), last_offset_delta: view.last_offset_delta() })
+    view.compression()?;
+    if view.base_offset().0 != 0 {
+        return Err(BatchError::BaseOffset { found: view.base_offset().0 });
+    }
+    if batch.size_bytes() > rules.batch_bytes_max {
+        return Err(BatchError::TooLarge { found: batch.size_bytes(), limit: rules.batch_bytes_max });
+    }
+    batch.check_crc()?;
+    let (count, last_offset_delta) = (view.record_count(), view.last_offset_delta());
+    if count < 1 || last_offset_delta != count - 1 {
+        return Err(BatchError::Count { count, last_offset_delta });
+    }
+    if view.is_control() {
+        return Err(BatchError::ControlBatch);
+    }
+    let (producer_id, base_sequence) = (view.producer_id().0, view.base_sequence());
+    if producer_id >= 0 && base_sequence < 0 {
+        return Err(BatchError::BaseSequence { producer_id, base_sequence });
+    }
+    Ok(())
+}
+
+/// Returns the greatest timestamp, or −1 if that is greater.
+fn check_records(batch: &RecordBatch, rules: &ValidationRules) -> Result<TimestampMs, BatchError> {
+    let allowed = rules.create_times.clone().unwrap_or(i64::MIN..=i64::MAX);
+    let limit = if batch.view().compression()? == Compression::None { usize::MAX } else { rules.record_bytes_max };
+    let (mut max_timestamp, mut records, mut too_large) = (TimestampMs(-1), Vec::new(), None);
+    batch.for_each_frame(|frame| {
+        max_timestamp = max_timestamp.max(frame.timestamp);
+        if frame.size_bytes > limit {
+            too_large.get_or_insert(BatchError::RecordTooLarge { index: frame.index, found: frame.size_bytes, limit });
+        }
+        if !allowed.contains(&frame.timestamp.0) && frame.timestamp.0 != -1 && records.len() < REPORTED_RECORDS_MAX {
+            records.push((frame.index, frame.timestamp.0));
+        }
+    })?;
+    match too_large {
+        Some(error) => Err(error),
+        None if records.is_empty() => Ok(max_timestamp),
+        None => Err(BatchError::Timestamps { records, allowed }),
+    }
+}
+
+/// Streams valid records from one codec into another.
+fn recompress(
+    batch: &RecordBatch,
+    target: Compression,
+    max_timestamp: TimestampMs,
+    rules: &ValidationRules,
+) -> Result<RecordBatch, BatchError> {
+    let (header, records) = batch.bytes().split_at(BATCH_HEADER_BYTES);
+    let source = batch.view().compression()?;
+    let limit = rules.batch_bytes_max;
+    let mut out = BoundedBuffer { bytes: header.to_vec(), written: header.len(), limit };
+    let compressed = target.compress(rules.compression_level, source.decoder(records)?, &mut out);
+    if out.written > limit {
+        return Err(BatchError::TooLarge { found: out.written, limit });
+    }
+    compressed.map_err(|error| source.failure(&error))?;
+
+    let mut bytes = out.bytes;
+    let length = (bytes.len() - LENGTH_OVERHEAD_BYTES) as i32;
+    let attributes = batch.view().attributes() & TRANSACTIONAL_BIT | i16::from(target.id());
+    bytes[LENGTH_AT..LENGTH_AT + 4].copy_from_slice(&length.to_be_bytes());
+    bytes[ATTRIBUTES_AT..ATTRIBUTES_AT + 2].copy_from_slice(&attributes.to_be_bytes());
+    patch_timestamp(&mut bytes, TimestampKind::CreateTime, max_timestamp);
+    RecordBatch::parse(bytes.into())
+}
+
+/// A buffer that fails once more than `limit` bytes were written to it.
+struct BoundedBuffer {
+    bytes: Vec<u8>,
+    written: usize,
+    limit: usize,
+}
+
+impl Write for BoundedBuffer {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.written += bytes.len();
+        if self.written > self.limit {
+            return Err(io::ErrorKind::FileTooLarge.into());
+        }
+        self.bytes.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }

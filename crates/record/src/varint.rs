@@ -1,30 +1,38 @@
 //! Zig-zag varints of records, as Protocol Buffers' sint32 and sint64: least significant group of 7 bits first.
 
-/// Reads a 32-bit varint (at most five bytes) and moves `bytes` on; `None` when it is truncated or too long.
-pub(crate) fn read_i32(bytes: &mut &[u8]) -> Option<i32> {
-    let raw = u32::try_from(read_u64(bytes, 5)?).ok()?;
+/// Reads a 32-bit varint (at most five bytes) from a source of bytes; `None` when it is truncated or too long.
+pub(crate) fn decode_i32(next_byte: impl FnMut() -> Option<u8>) -> Option<i32> {
+    let raw = u32::try_from(decode_u64(next_byte, 5)?).ok()?;
     Some((raw >> 1) as i32 ^ -((raw & 1) as i32))
 }
 
-/// Reads a 64-bit varint (at most ten bytes) and moves `bytes` on; `None` when it is truncated or too long.
-pub(crate) fn read_i64(bytes: &mut &[u8]) -> Option<i64> {
-    let raw = read_u64(bytes, 10)?;
+/// Reads a 64-bit varint (at most ten bytes) from a source of bytes; `None` when it is truncated or too long.
+pub(crate) fn decode_i64(next_byte: impl FnMut() -> Option<u8>) -> Option<i64> {
+    let raw = decode_u64(next_byte, 10)?;
     Some((raw >> 1) as i64 ^ -((raw & 1) as i64))
 }
 
-fn read_u64(bytes: &mut &[u8], bytes_max: usize) -> Option<u64> {
+/// [`decode_i32`] from the start of a slice, which is advanced.
+pub(crate) fn read_i32(bytes: &mut &[u8]) -> Option<i32> {
+    decode_i32(|| bytes.split_off_first().copied())
+}
+
+/// [`decode_i64`] from the start of a slice, which is advanced.
+pub(crate) fn read_i64(bytes: &mut &[u8]) -> Option<i64> {
+    decode_i64(|| bytes.split_off_first().copied())
+}
+
+fn decode_u64(mut next_byte: impl FnMut() -> Option<u8>, bytes_max: u32) -> Option<u64> {
     let mut value = 0u64;
     for at in 0..bytes_max {
-        let byte = *bytes.get(at)?;
-        let group = u64::from(byte & 0x7f);
-        let shift = 7 * at as u32;
+        let byte = next_byte()?;
+        let (group, shift) = (u64::from(byte & 0x7f), 7 * at);
         // The tenth byte holds one bit only.
         if group.leading_zeros() < shift {
             return None;
         }
         value |= group << shift;
         if byte & 0x80 == 0 {
-            *bytes = &bytes[at + 1..];
             return Some(value);
         }
     }

@@ -43,7 +43,7 @@ use crate::watermarks::Mark;
 use crate::wire::{self, proto};
 
 /// Version of the backup's layout.
-const BACKUP_VERSION: u32 = 1;
+const BACKUP_VERSION: u32 = 2;
 const MANIFEST: &str = "backup.json";
 const ENTRIES: &str = "entries";
 /// How long repairs that fail are waited for in a broker group, all together.
@@ -270,10 +270,10 @@ pub fn restore(
         let reason = format!("{} has no {MANIFEST}: expected a finished backup", from.display());
         io::Error::new(io::ErrorKind::NotFound, reason)
     })?;
-    if manifest.format_version > BACKUP_VERSION {
+    if manifest.format_version != BACKUP_VERSION {
         let found = manifest.format_version;
         return Err(invalid(format!(
-            "the backup has version {found}, expected at most {BACKUP_VERSION}: use a newer duolog"
+            "the backup has version {found}, expected {BACKUP_VERSION}: use the duolog that wrote it"
         )));
     }
     if manifest.groups.len() != broker_groups as usize {

@@ -103,6 +103,7 @@ pub struct BrokerGroup {
     pub(crate) lease: Arc<Lease>,
     pub(crate) lease_length: Duration,
     pub(crate) watermarks: watch::Receiver<Watermarks>,
+    marks: Arc<ReceivedMarks>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     recovered: Recovered,
     caught_up: watch::Receiver<bool>,
@@ -227,7 +228,7 @@ impl BrokerGroup {
             node_id: options.node_id,
             raft: raft.clone(),
             progress: progress.clone(),
-            marks,
+            marks: marks.clone(),
             lease: lease.clone(),
             watermarks: watermarks_tx,
             leadership: leadership_tx,
@@ -249,6 +250,7 @@ impl BrokerGroup {
             lease,
             lease_length: Duration::from_millis(options.times.election_timeout_min_ms),
             watermarks,
+            marks,
             leadership,
             recovered,
             caught_up,
@@ -360,6 +362,37 @@ impl BrokerGroup {
         let metrics = self.raft.server_metrics();
         let sets = metrics.borrow_watched().membership_config.membership().get_joint_config().clone();
         sets.into_iter().map(|set| set.into_iter().map(NodeId).collect()).collect()
+    }
+
+    /// How many voters there are, counting old and new ones while they are being changed.
+    #[must_use]
+    pub fn voter_count(&self) -> usize {
+        self.raft.server_metrics().borrow_watched().membership_config.membership().voter_ids().count()
+    }
+
+    /// Waits until `count` voters, this leader among them, have written the entry at `index` of its `term` to their logs.
+    /// Returns `false` when the term ends first.
+    pub async fn received_by(&self, count: usize, term: Term, index: LogIndex) -> bool {
+        let (mut marks, mut leadership) = (self.marks.subscribe(), self.leadership());
+        loop {
+            let current = *leadership.borrow_and_update();
+            if !current.is_self || current.term != term {
+                return false;
+            }
+            let voters = self.voter_sets().pop().unwrap_or_default();
+            let received = self
+                .marks
+                .get()
+                .into_iter()
+                .filter(|(id, mark)| voters.contains(&NodeId(*id)) && mark.term == term.0 && mark.index >= index.0);
+            if 1 + received.count() >= count.min(voters.len()) {
+                return true;
+            }
+            tokio::select! {
+                _ = marks.changed() => {}
+                changed = leadership.changed() => if changed.is_err() { return false },
+            }
+        }
     }
 
     /// Voters in the order in which the group prefers them as leader.

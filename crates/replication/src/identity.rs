@@ -14,7 +14,7 @@ use tonic::{Request, Status};
 use crate::files;
 
 /// Version of the data directory's layout.
-pub const FORMAT_VERSION: u32 = 1;
+pub const FORMAT_VERSION: u32 = 2;
 
 /// What `node.json` holds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,9 +58,11 @@ pub enum IdentityError {
         /// Cluster name of the config.
         expected: String,
     },
-    /// It was written by a newer version.
-    #[error("{path} has format version {found}; this binary understands up to {FORMAT_VERSION}: use a newer duolog")]
-    Newer {
+    /// It was written in another format.
+    #[error(
+        "{path} has format version {found}, and this binary reads version {FORMAT_VERSION} only: use the duolog that wrote it, or start a new cluster in empty directories"
+    )]
+    OtherFormat {
         /// The file.
         path: PathBuf,
         /// Version in it.
@@ -101,8 +103,8 @@ impl Identity {
         let path = data_dir.join("node.json");
         let file = match files::read_json::<NodeFile>(&path)? {
             Some(file) => {
-                if file.format_version > FORMAT_VERSION {
-                    return Err(IdentityError::Newer { path, found: file.format_version });
+                if file.format_version != FORMAT_VERSION {
+                    return Err(IdentityError::OtherFormat { path, found: file.format_version });
                 }
                 if file.node_id != node_id {
                     return Err(IdentityError::OtherNode { path, found: file.node_id, expected: node_id });

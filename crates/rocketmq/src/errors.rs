@@ -90,6 +90,7 @@ fn code_of(error: &BrokerError) -> Code {
         | BrokerError::CoordinatorNotAvailable
         | BrokerError::CoordinatorLoading
         | BrokerError::PreferredLeaderNotAvailable(_)
+        | BrokerError::NotEnoughReplicas { .. }
         | BrokerError::EligibleLeadersNotAvailable => Code::HaNotAvailable,
         BrokerError::OffsetOutOfRange { .. } => Code::IllegalOffset,
         BrokerError::CorruptMessage(_) => Code::MessageCorrupted,
@@ -97,7 +98,7 @@ fn code_of(error: &BrokerError) -> Code {
         BrokerError::InvalidTopicName(_) => Code::IllegalTopic,
         BrokerError::InvalidReceipt(_) => Code::InvalidReceiptHandle,
         BrokerError::InvalidRecord(_)
-        | BrokerError::InvalidTimestamp(_)
+        | BrokerError::InvalidTimestamp { .. }
         | BrokerError::TopicExists(_)
         | BrokerError::InvalidPartitions(_)
         | BrokerError::InvalidReplicationFactor(_)
@@ -106,12 +107,11 @@ fn code_of(error: &BrokerError) -> Code {
         | BrokerError::InvalidRequest(_)
         | BrokerError::Group(_) => Code::BadRequest,
         BrokerError::RequestTimedOut(_) => Code::MasterPersistenceTimeout,
-        BrokerError::Unsupported(_) | BrokerError::UnsupportedFormat(_) => Code::NotImplemented,
+        BrokerError::Unsupported(_) => Code::NotImplemented,
         // None of these can come of what this front end asks for, but for the disk.
         BrokerError::FencedLeaderEpoch { .. }
         | BrokerError::UnknownLeaderEpoch { .. }
         | BrokerError::OutOfOrderSequence { .. }
-        | BrokerError::DuplicateSequence
         | BrokerError::InvalidProducerEpoch { .. }
         | BrokerError::Storage(_) => Code::InternalServerError,
     }

@@ -280,7 +280,7 @@ fn broker_configs(config: &NodeConfig) -> Vec<BrokerConfigValue> {
         set("log.segment.bytes", config.log.segment_size_bytes, segment_bytes),
         fixed("max.incremental.fetch.session.cache.slots", &KafkaConfig::default().fetch_sessions_max.to_string()),
         fixed("message.max.bytes", "1048588"),
-        fixed("min.insync.replicas", "2"),
+        fixed("min.insync.replicas", &(config.nodes.len() / 2 + 1).to_string()),
         set("num.partitions", u64::from(broker.num_partitions), u64::from(default.num_partitions)),
         set(
             "offsets.retention.check.interval.ms",

@@ -55,7 +55,7 @@ impl Plant {
 pub fn lose_tags(changes: &WriteSet) -> WriteSet {
     let mut left = without_rows(changes);
     for (table, key, value) in changes.rows() {
-        let batch = value.filter(|_| table == TableId::ConsumeQueue).and_then(|bytes| BatchRow::decode(bytes).ok());
+        let batch = value.filter(|_| table == TableId::ConsumeQueue).and_then(|bytes| codec::decode::<BatchRow>(bytes).ok());
         match (batch.filter(|batch| is_hit(batch.index)), value) {
             (Some(mut batch), _) => {
                 batch.filter.tags = TagFilter::NONE;
@@ -104,7 +104,7 @@ pub fn forget_decisions(changes: &WriteSet) -> WriteSet {
 fn forgotten(table: TableId, key: &[u8], value: Option<&[u8]>) -> Option<Address> {
     let bytes = value.filter(|_| table == TableId::HiddenMessages)?;
     let (_, address) = keys::split_hidden(key).ok()?;
-    let state = HiddenRow::decode(bytes).ok()?.state;
+    let state = codec::decode::<HiddenRow>(bytes).ok()?.state;
     let is_half = matches!(state, HiddenState::Visible { reason: HiddenReason::Half, .. });
     (is_half && is_hit(address.index)).then_some(address)
 }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use duolog_record::BatchFilter;
 use duolog_record::group::{CommittedOffset, GroupMetadata};
-use duolog_record::{BatchFilter, NameFilter};
 use duolog_types::{
     Acl, BrokerGroupId, Durability, GroupConfig, LogIndex, NodeId, Offset, ProducerEpoch, Term, TimestampMs,
     TopicConfig, TopicId, User,
@@ -172,6 +172,8 @@ pub struct BatchRow {
     pub position_bytes: u64,
     /// Its greatest timestamp; −1 when it has none.
     pub max_timestamp: TimestampMs,
+    /// When it arrived at the leader, if it has no timestamp. Retention goes by that.
+    pub arrival: Option<TimestampMs>,
     /// The greatest timestamp of the partition up to and including it.
     pub running_max_timestamp: TimestampMs,
     /// The topic's durability when it was sequenced.
@@ -183,18 +185,6 @@ pub struct BatchRow {
 }
 
 impl BatchRow {
-    /// Reads a row of any version: nothing is known of tags in version 1, of ids and keys in 1 and 2.
-    ///
-    /// # Errors
-    /// `UnknownVersion`, `Undecodable`.
-    pub fn decode(row: &[u8]) -> Result<Self, StateError> {
-        match row.first() {
-            Some(1) => codec::decode_shorter(row, &BatchFilter::ANY),
-            Some(2) => codec::decode_shorter(row, &NameFilter::ANY),
-            _ => codec::decode(row),
-        }
-    }
-
     /// The flag of a hidden batch that became visible: index, slot, start and size are those of the payload, which carries
     /// no offset and another leader epoch, and the greatest timestamp is the time at which it became visible.
     pub const REFERENCE: u8 = 1;
@@ -329,13 +319,13 @@ versioned!(
     NameRow = 1,
     TopicRow = 1,
     PartitionRow = 1,
-    BatchRow = 3,
+    BatchRow = 4,
     TimeRow = 1,
     EpochRow = 1,
     ProducerRow = 1,
     GroupRow = 1,
     EmptyGroupRow = 2,
-    OffsetRow = 1,
+    OffsetRow = 2,
     CatalogGroup = 1,
     CatalogUser = 1,
     AclRow = 1,

@@ -1,5 +1,7 @@
 //! Configs by name, of topics and of consumer groups: what a key takes, and how a refusal is told.
 
+use std::ops::RangeInclusive;
+
 /// A config that was refused: which key, what was found, what was expected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
@@ -23,17 +25,15 @@ pub enum ConfigError {
         /// What the key takes.
         expected: &'static str,
     },
-    /// Two configs select different durabilities.
-    #[error("{first} contradicts {second}: {first} asks for {first_mode}, {second} for {second_mode}")]
+    /// Two configs cannot both hold.
+    #[error("{first} contradicts {second}: {remedy}")]
     Contradiction {
         /// One key and its value.
         first: String,
-        /// What it asks for.
-        first_mode: String,
         /// The other key and its value.
         second: String,
-        /// What that asks for.
-        second_mode: String,
+        /// What to do.
+        remedy: &'static str,
     },
 }
 
@@ -54,9 +54,15 @@ pub(crate) enum Kind {
     Ratio,
     /// A number in 1..=100.
     Factor,
-    /// true or false.
+    /// true or false, in any case.
     Boolean,
-    /// A comma-separated list of these words.
+    /// false, in any case: a feature that does not exist here.
+    False,
+    /// A gzip level: 1..=9, or −1 for the default.
+    GzipLevel,
+    /// A comma-separated list of `partition:broker`, or `*`.
+    Replicas,
+    /// A comma-separated list of these words; it may be empty.
     ListOf(&'static [&'static str]),
     /// A comma-separated list of at most 32 times in milliseconds, of half a day at most.
     Delays,
@@ -64,24 +70,44 @@ pub(crate) enum Kind {
     Rooms,
 }
 
-pub(crate) const ANY_INTEGER: Kind = Kind::Integer { min: -1, max: i64::MAX };
+pub(crate) const MINUS_ONE_OR_MORE: Kind = Kind::Integer { min: -1, max: i64::MAX };
 pub(crate) const NOT_NEGATIVE: Kind = Kind::Integer { min: 0, max: i64::MAX };
 
 impl Kind {
-    fn accepts(self, value: &str) -> bool {
-        let integer_from = |text: &str, min: i64| text.trim().parse::<i64>().is_ok_and(|n| n >= min);
+    /// The value as it is stored and described, which is how Kafka prints it; `None` when it is not of this kind.
+    fn normalize(self, value: &str) -> Option<String> {
+        let integer =
+            |range: RangeInclusive<i64>| value.parse().ok().filter(|n| range.contains(n)).map(|n| n.to_string());
+        let word = |word: &str| value.eq_ignore_ascii_case(word).then(|| word.to_owned());
+        let as_is = |is_valid: bool| is_valid.then(|| value.to_owned());
+        let list = |is_item: &dyn Fn(&str) -> bool| {
+            let items: Vec<&str> =
+                if value.is_empty() { Vec::new() } else { value.split(',').map(str::trim).collect() };
+            items.iter().all(|item| is_item(item)).then(|| items.join(","))
+        };
         match self {
-            Self::Integer { min, max } => value.parse::<i64>().is_ok_and(|n| (min..=max).contains(&n)),
-            Self::OneOf(words) => words.contains(&value),
-            Self::OneOfOrInteger(words) => words.contains(&value) || integer_from(value, 0),
-            Self::Ratio => value.parse::<f64>().is_ok_and(|r| (0.0..=1.0).contains(&r)),
-            Self::Factor => value.parse::<f32>().is_ok_and(|f| (1.0..=100.0).contains(&f)),
-            Self::Boolean => value == "true" || value == "false",
-            Self::ListOf(words) => value.split(',').all(|word| words.contains(&word.trim())),
-            Self::Rooms => crate::Rooms::parse(value).is_some(),
+            Self::Integer { min, max } => integer(min..=max),
+            Self::GzipLevel => integer(1..=9).or_else(|| integer(-1..=-1)),
+            Self::OneOf(words) => as_is(words.contains(&value)),
+            Self::OneOfOrInteger(words) => as_is(words.contains(&value)).or_else(|| integer(0..=i64::MAX)),
+            Self::Ratio => {
+                // Java's number syntax allows a type suffix.
+                let ratio: f64 = value.strip_suffix(['d', 'D', 'f', 'F']).unwrap_or(value).parse().ok()?;
+                (0.0..=1.0).contains(&ratio).then(|| format!("{ratio:?}"))
+            }
+            Self::Factor => as_is(value.parse::<f32>().is_ok_and(|f| (1.0..=100.0).contains(&f))),
+            Self::Boolean => word("true").or_else(|| word("false")),
+            Self::False => word("false"),
+            Self::ListOf(words) => list(&|item| words.contains(&item)),
+            Self::Replicas => {
+                let is_id = |id: &str| !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_digit());
+                let is_replica = |item: &str| item.split_once(':').is_some_and(|(a, b)| is_id(a) && is_id(b));
+                word("*").or_else(|| list(&|item| item.is_empty() || is_replica(item)))
+            }
+            Self::Rooms => as_is(crate::Rooms::parse(value).is_some()),
             Self::Delays => {
                 let is_one = |item: &str| item.trim().parse().is_ok_and(|ms| (1..=43_200_000).contains(&ms));
-                value.split(',').count() <= 32 && value.split(',').all(is_one)
+                as_is(value.split(',').count() <= 32 && value.split(',').all(is_one))
             }
         }
     }
@@ -102,16 +128,24 @@ pub struct ConfigKey {
 }
 
 impl ConfigKey {
-    /// Kafka's type code: 1 boolean, 2 string, 5 long, 6 double, 7 list.
+    /// Kafka's type code: 1 boolean, 2 string, 3 int, 5 long, 6 double, 7 list.
     #[must_use]
     pub fn kafka_type(&self) -> i8 {
         match self.kind {
-            Kind::Boolean => 1,
+            Kind::Boolean | Kind::False => 1,
             Kind::OneOf(_) | Kind::OneOfOrInteger(_) | Kind::Rooms => 2,
+            Kind::GzipLevel => 3,
+            Kind::Integer { max, .. } if max <= i64::from(i32::MAX) => 3,
             Kind::Integer { .. } => 5,
             Kind::Ratio | Kind::Factor => 6,
-            Kind::ListOf(_) | Kind::Delays => 7,
+            Kind::ListOf(_) | Kind::Replicas | Kind::Delays => 7,
         }
+    }
+
+    /// Whether items can be appended to the value and subtracted from it.
+    #[must_use]
+    pub fn is_list(&self) -> bool {
+        matches!(self.kind, Kind::ListOf(_) | Kind::Replicas | Kind::Delays | Kind::Rooms)
     }
 }
 
@@ -130,14 +164,12 @@ impl ConfigKeys {
         })
     }
 
-    pub(crate) fn check(&self, key: &str, value: &str) -> Result<(), ConfigError> {
-        let known = self.find(key)?;
-        let value = value.trim();
-        if known.kind.accepts(value) {
-            Ok(())
-        } else {
-            Err(ConfigError::InvalidValue { key: known.name, value: value.to_owned(), expected: known.expected })
-        }
+    /// The value to store for a key.
+    pub(crate) fn normalize(&self, key: &str, value: &str) -> Result<String, ConfigError> {
+        let (known, value) = (self.find(key)?, value.trim());
+        let invalid =
+            || ConfigError::InvalidValue { key: known.name, value: value.to_owned(), expected: known.expected };
+        known.kind.normalize(value).ok_or_else(invalid)
     }
 }
 

@@ -209,8 +209,8 @@ impl GroupConfig {
         let mut explicit = BTreeMap::new();
         for (key, value) in configs {
             let (key, value) = (key.into(), value.into());
-            KEYS.check(&key, &value)?;
-            explicit.insert(key, value.trim().to_owned());
+            let value = KEYS.normalize(&key, &value)?;
+            explicit.insert(key, value);
         }
         Ok(Self { explicit })
     }

@@ -30,4 +30,4 @@ pub use ids::{
 pub use nearest::nearest;
 pub use partitioner::{partition_of_key, partition_of_message_group};
 pub use rooms::Rooms;
-pub use topic_config::{MessageType, TOPIC_CONFIG_KEYS, TimestampType, TopicConfig};
+pub use topic_config::{MessageType, TOPIC_CONFIG_KEYS, TimestampType, TopicConfig, TopicEnvironment};

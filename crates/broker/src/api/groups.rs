@@ -26,6 +26,8 @@ pub struct OffsetCommits {
     pub instance_id: Option<InstanceId>,
     /// −1 for a client that does not use group management.
     pub generation: i32,
+    /// Milliseconds that replace the broker's retention time for these offsets.
+    pub retention_ms: Option<i64>,
     /// The partitions.
     pub partitions: Vec<PartitionOffset>,
 }

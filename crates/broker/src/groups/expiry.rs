@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_coordinator::groups::{Event, ExpiryRule, GroupMachine, StoredOffset};
+use duolog_coordinator::groups::{Event, Expired, ExpiryRule, GroupMachine, StoredOffset};
 use duolog_record::group::{GroupId, GroupState};
 use duolog_state::{StateError, TableReader, reader};
 use duolog_types::TopicId;
@@ -23,6 +23,8 @@ struct Look {
     system: Arc<dyn TableReader>,
     own: Arc<dyn TableReader>,
     retention_ms: i64,
+    /// A topic's deletion removes its offsets at once, but leaves an empty group to the periodic check.
+    is_periodic: bool,
 }
 
 /// Runs as long as the node does.
@@ -32,8 +34,8 @@ pub(crate) async fn expire(broker: Broker, coordinator: Arc<Coordinator>, interv
     let mut changed = broker.subscribe_catalog();
     let mut known = broker.catalog();
     loop {
-        tokio::select! {
-            _ = tick.tick() => {}
+        let is_periodic = tokio::select! {
+            _ = tick.tick() => true,
             change = changed.changed() => {
                 if change.is_err() {
                     return;
@@ -43,15 +45,16 @@ pub(crate) async fn expire(broker: Broker, coordinator: Arc<Coordinator>, interv
                 if before.topics().all(|topic| catalog.by_id(topic.id).is_some()) {
                     continue;
                 }
+                false
             }
-        }
+        };
         if coordinator.runtime.subscribe_serving().borrow().is_some() {
-            look(&broker, &coordinator, retention_ms).await;
+            look(&broker, &coordinator, retention_ms, is_periodic).await;
         }
     }
 }
 
-async fn look(broker: &Broker, coordinator: &Coordinator, retention_ms: i64) {
+async fn look(broker: &Broker, coordinator: &Coordinator, retention_ms: i64, is_periodic: bool) {
     let listed = coordinator.look(|machine| machine.list().map(|listing| listing.group).collect::<Vec<_>>()).await;
     // Whoever coordinates now looks for himself.
     let Ok(groups) = listed else { return };
@@ -60,6 +63,7 @@ async fn look(broker: &Broker, coordinator: &Coordinator, retention_ms: i64) {
         system: broker.system().tables(),
         own: coordinator.runtime.tables(),
         retention_ms,
+        is_periodic,
     });
     for group in groups {
         let look = look.clone();
@@ -85,7 +89,12 @@ impl Look {
                 Known::Deleted => None,
                 Known::NotYet => return Ok(None),
             };
-            offsets.push(StoredOffset { partition, topic, commit_timestamp: committed.commit_timestamp });
+            offsets.push(StoredOffset {
+                partition,
+                topic,
+                commit_timestamp: committed.commit_timestamp,
+                expire_timestamp: committed.expire_timestamp,
+            });
         }
         let now = now();
         let empty_since = match reader::stored_group(&*self.own, group)? {
@@ -95,7 +104,10 @@ impl Look {
             None => None,
         };
         let rule = ExpiryRule { now, empty_since, retention_ms: self.retention_ms };
-        Ok(machine.expired(group, &offsets, &rule).map(Event::Expire))
+        let expired = machine.expired(group, &offsets, &rule);
+        Ok(expired.map(|expired| {
+            Event::Expire(Expired { removes_group: expired.removes_group && self.is_periodic, ..expired })
+        }))
     }
 }
 

@@ -1,6 +1,9 @@
-//! After a loss that a topic's mode allowed, a committed offset may lie beyond the log end, and a consumer that began there
-//! would skip what is written next. So before an offset is first given out in a term of its partition, and whenever it looks lost here, it is
-//! compared with the log of the partition's leader and pulled back if need be (DESIGN 4, "After a loss that the mode allows").
+//! Truncation of committed offsets. After a loss that a topic's mode allowed, a committed offset may point past lost records, and a
+//! consumer that began there would skip what is written next. So before an offset is first given out in a term of its partition, and
+//! whenever it looks lost here, it is compared with the log of the partition's leader.
+//!
+//! Only leader epochs prove a loss: the commit names an epoch that has ended, and that epoch ends before the offset. Every other
+//! offset is returned as it was committed, also one beyond the log end. The consumer then gets OFFSET_OUT_OF_RANGE, as in Kafka.
 //!
 //! No call of its own: the leader is asked for its last log id, and this node's replica for the rest once it has applied
 //! that far. What a consumer has seen lies at or below that id, or is lost.
@@ -114,7 +117,7 @@ fn check_hosted(tables: &dyn TableReader, partition: TopicPartition) -> ItemResu
     }
 }
 
-/// From where the leader of a partition goes on for a group that has committed this.
+/// From where the leader of a partition goes on for a RocketMQ group that has committed this. It is never beyond the log end.
 pub(crate) fn place_at_leader(
     runtime: &GroupRuntime,
     partition: TopicPartition,
@@ -124,20 +127,20 @@ pub(crate) fn place_at_leader(
     let (_, log_end) = runtime.ends(partition)?.ok_or_else(|| runtime.not_leader())?;
     let current = reader::CurrentEpoch { epoch, log_end };
     let beyond = compare(&*runtime.tables(), partition, committed, current).map_err(storage)?;
-    Ok(beyond.map_or(committed.offset, |(to, _)| to))
+    Ok(beyond.map_or(committed.offset, |(to, _)| to).min(log_end))
 }
 
-/// The leader epoch that a commit is stored with. Sarama and kafka-go send 0, or the epoch of an earlier commit, with every offset: where the
-/// record before the offset is of a newer one, that would be taken for a loss later.
-pub(super) fn credible_epoch(
+/// Whether the record before a committed offset has a newer leader epoch than the commit names. Sarama and kafka-go send 0, or the epoch
+/// of an earlier commit, with every offset: that must not be taken for a loss later.
+pub(super) fn is_epoch_stale(
     tables: &dyn TableReader,
     partition: TopicPartition,
     committed: Offset,
     epoch: LeaderEpoch,
-) -> Result<Option<LeaderEpoch>, StateError> {
+) -> Result<bool, StateError> {
     let before = reader::epoch_of(tables, partition, Offset(committed.0.saturating_sub(1)))?;
     // No record is of epoch 0: Raft's terms begin at 1.
-    Ok((epoch >= before.unwrap_or(LeaderEpoch(1))).then_some(epoch))
+    Ok(epoch < before.unwrap_or(LeaderEpoch(1)))
 }
 
 /// Where a committed offset must go back to, with the leader epoch of the record before; `None` when it is good.
@@ -158,12 +161,10 @@ fn compare(
     committed: &CommittedOffset,
     current: reader::CurrentEpoch,
 ) -> Result<Option<(Offset, Option<LeaderEpoch>)>, StateError> {
-    // No record is of epoch 0: some clients say so for "none".
-    let end = match committed.leader_epoch.filter(|epoch| *epoch > LeaderEpoch(0)) {
-        // An epoch that this leader does not know is newer: it will be compared in its own term.
-        Some(epoch) => reader::epoch_end_offset(tables, partition, epoch, current)?.map(|end| end.end_offset),
-        None => Some(current.log_end),
-    };
+    // The current epoch has lost nothing. A newer one is compared in its own term.
+    let has_ended = |epoch: &LeaderEpoch| *epoch < current.epoch && !committed.is_epoch_stale;
+    let Some(epoch) = committed.leader_epoch.filter(has_ended) else { return Ok(None) };
+    let end = reader::epoch_end_offset(tables, partition, epoch, current)?.map(|end| end.end_offset);
     let Some(to) = end.filter(|end| *end < committed.offset) else { return Ok(None) };
     let before = if to > Offset(0) { reader::epoch_of(tables, partition, Offset(to.0 - 1))? } else { None };
     Ok(Some((to, before)))
@@ -247,18 +248,17 @@ mod tests {
             (16, Some(3), Some((15, Some(3)))),
             // The leader has written nothing of term 4 yet.
             (15, Some(4), None),
-            (16, Some(4), Some((15, Some(3)))),
+            (16, Some(4), None),
             // Nobody but a newer leader knows.
             (99, Some(5), None),
             (5, Some(0), None),
             (15, None, None),
-            (16, None, Some((15, Some(3)))),
+            (16, None, None),
         ] {
             let committed = CommittedOffset {
-                offset: Offset(offset),
                 leader_epoch: epoch.map(LeaderEpoch),
-                metadata: String::new(),
-                commit_timestamp: TimestampMs(1),
+                is_epoch_stale: epoch == Some(0),
+                ..CommittedOffset::new(Offset(offset), String::new(), TimestampMs(1))
             };
             let found = beyond_end(&tables, TP, &committed, Term(4)).unwrap();
             let expected = expected.map(|(to, epoch): (i64, Option<i32>)| (Offset(to), epoch.map(LeaderEpoch)));
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn an_epoch_older_than_the_record_before_the_offset_is_not_stored() {
+    fn an_epoch_older_than_the_record_before_the_offset_is_stale() {
         let tables = tables();
         for (offset, epoch, is_credible) in [
             (10, 1, true),
@@ -285,8 +285,8 @@ mod tests {
             (5, 0, false),
         ] {
             let epoch = LeaderEpoch(epoch);
-            let found = credible_epoch(&tables, TP, Offset(offset), epoch).unwrap();
-            assert_eq!(found, is_credible.then_some(epoch), "offset {offset}, epoch {epoch:?}");
+            let found = is_epoch_stale(&tables, TP, Offset(offset), epoch).unwrap();
+            assert_eq!(found, !is_credible, "offset {offset}, epoch {epoch:?}");
         }
     }
 

@@ -10,29 +10,31 @@ use tokio::time::Instant;
 
 use super::check_backs::AGE_MS_MAX;
 use super::delayed;
-use crate::api::ItemResult;
+use crate::api::{Acks, ItemResult};
 use crate::broker::Broker;
 use crate::error::BrokerError;
 use crate::message_api::{Delivery, HiddenHandle, SendMessage, Sent};
-use crate::produce::{checked, hand_over, now, wait};
+use crate::produce::{ExtraReplicas, checked, hand_over, now, wait};
 use crate::runtime::Sequenced;
 use crate::unpack::Part;
+use crate::validator::rocketmq_rules;
 
 /// Stores messages; all are handed to their sequencers in the first poll, in order.
 pub(crate) async fn send(broker: &Broker, messages: Vec<SendMessage>, timeout_ms: i32) -> Vec<ItemResult<Sent>> {
-    let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0).max(1));
-    let deadline = Instant::now() + timeout;
-    join_all(messages.into_iter().map(|message| send_one(broker, message, deadline))).await
+    join_all(messages.into_iter().map(|message| send_one(broker, message, timeout_ms))).await
 }
 
-async fn send_one(broker: &Broker, message: SendMessage, deadline: Instant) -> ItemResult<Sent> {
+async fn send_one(broker: &Broker, message: SendMessage, timeout_ms: i32) -> ItemResult<Sent> {
+    let deadline = Instant::now() + Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0).max(1));
     let place = broker.locate(&message.topic, message.partition)?;
     let runtime = broker.runtime(place.group)?;
     let hidden = hidden(message.delivery, now())?;
-    let batch = checked(broker, &place, &runtime, message.batch)?;
+    let batch = checked(broker, &runtime, message.batch, &rocketmq_rules(&place.topic.row.config, now()))?;
     check_single(&batch)?;
-    let answer = hand_over(&place, &runtime, Part { batch, hidden })?;
+    let extra_replicas = ExtraReplicas::required(broker, &place, &runtime)?;
+    let answer = hand_over(&place, &runtime, Part { batch, hidden, split_position: None }, Acks::All { timeout_ms })?;
     let Sequenced { base_offset, lease, entry, hidden_slot, .. } = wait(&runtime, answer, deadline).await?;
+    extra_replicas.wait(&runtime, entry, deadline).await?;
     let partition = place.partition;
     let handle = entry.zip(hidden_slot).map(|((term, index), slot)| HiddenHandle { partition, index, term, slot });
     let offset = handle.is_none().then_some(base_offset);

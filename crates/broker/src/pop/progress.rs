@@ -191,8 +191,7 @@ fn submit(runtime: &GroupRuntime, queue: &Queue, update: PopUpdate) -> oneshot::
 async fn commit(broker: &Broker, group: GroupId, published: Vec<Published>) {
     let commit_timestamp = now();
     let progress = |at: &Published| {
-        let now =
-            CommittedOffset { offset: at.offset, leader_epoch: None, metadata: MARK.to_owned(), commit_timestamp };
+        let now = CommittedOffset::new(at.offset, MARK.to_owned(), commit_timestamp);
         Progress { partition: at.partition, seen: at.seen.clone(), now }
     };
     let progress = published.iter().map(progress).collect();
@@ -243,6 +242,8 @@ mod tests {
 
     fn committed(offset: i64, at: i64, metadata: &str) -> CommittedOffset {
         CommittedOffset {
+            is_epoch_stale: false,
+            expire_timestamp: None,
             offset: Offset(offset),
             leader_epoch: None,
             metadata: metadata.to_owned(),

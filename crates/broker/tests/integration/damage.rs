@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::common::{Node, until};
 use duolog_broker::BrokerError;
-use duolog_broker::api::{BrokerApi, EpochCheck, Fetch, FetchPartition, ProducePartition, TopicRef};
+use duolog_broker::api::{Acks, BrokerApi, EpochCheck, Fetch, FetchPartition, ProducePartition, TopicRef};
 use duolog_commit_log::SimDisk;
 use duolog_record::BatchBuilder;
 use duolog_types::{BrokerGroupId, Offset, TimestampMs};
@@ -30,7 +30,7 @@ fn a_batch_that_the_disk_cannot_read_is_refused_and_suspected() {
     builder.push(TimestampMs(1), None, Some(value.as_bytes())).unwrap();
     let records = builder.build().unwrap().into_bytes();
     let wanted = ProducePartition { topic: topic(), partition: 0, records };
-    let produced = node.runtime.block_on(node.broker.produce(vec![wanted], 30_000));
+    let produced = node.runtime.block_on(node.broker.produce(vec![wanted], Acks::All { timeout_ms: 30_000 }));
     assert!(produced[0].is_ok(), "{produced:?}");
     // Raft reads it to apply it, and would end.
     let group = node.broker.replica(BrokerGroupId::SYSTEM).unwrap();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::common::{Node, PATIENCE, copy_dir};
 use bytes::Bytes;
-use duolog_broker::api::{BrokerApi, EpochCheck, Fetch, FetchPartition, ProducePartition, TopicRef};
+use duolog_broker::api::{Acks, BrokerApi, EpochCheck, Fetch, FetchPartition, ProducePartition, TopicRef};
 use duolog_record::BatchBuilder;
 use duolog_types::{Offset, ProducerEpoch, ProducerId, TimestampMs};
 use futures_util::future::join_all;
@@ -25,7 +25,7 @@ fn batch(producer: usize) -> Bytes {
 
 async fn one(node: &Node, producer: usize) {
     let wanted = ProducePartition { topic: topic(), partition: 0, records: batch(producer) };
-    let produced = node.broker.produce(vec![wanted], 30_000).await;
+    let produced = node.broker.produce(vec![wanted], Acks::All { timeout_ms: 30_000 }).await;
     assert!(produced[0].is_ok(), "{produced:?}");
 }
 

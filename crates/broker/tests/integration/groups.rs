@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use crate::common::{Node, PATIENCE, copy_dir};
+use crate::common::{Node, PATIENCE, copy_dir, until};
 use bytes::Bytes;
 use duolog_broker::api::{
-    BrokerApi, ConfigEdit, GroupError, GroupId, HeartbeatRequest, JoinReply, JoinRequest, LeaveRequest, LeavingMember,
-    MemberId, MemberProtocol, OffsetCommits, PartitionOffset, ProducePartition, SyncRequest, TopicRef,
+    Acks, BrokerApi, ConfigEdit, GroupError, GroupId, HeartbeatRequest, JoinReply, JoinRequest, LeaveRequest,
+    LeavingMember, MemberId, MemberProtocol, OffsetCommits, PartitionOffset, ProducePartition, SyncRequest, TopicRef,
 };
 use duolog_broker::{BrokerError, RequestBudget};
 use duolog_record::BatchBuilder;
@@ -91,6 +91,7 @@ impl Node {
             metadata: format!("at {offset}"),
         });
         let request = OffsetCommits {
+            retention_ms: None,
             group: GroupId(group.to_owned()),
             member_id: member.map(|joined| joined.member_id.clone()),
             instance_id: None,
@@ -119,7 +120,7 @@ impl Node {
         }
         let records = batch.build().unwrap().into_bytes();
         let wanted = ProducePartition { topic: TopicRef::Name(topic.to_owned()), partition, records };
-        let produced = self.runtime.block_on(self.broker.produce(vec![wanted], 30_000));
+        let produced = self.runtime.block_on(self.broker.produce(vec![wanted], Acks::All { timeout_ms: 30_000 }));
         assert!(produced[0].is_ok(), "{produced:?}");
     }
 
@@ -213,15 +214,37 @@ fn a_join_that_waits_for_other_members_gives_back_its_share_of_the_budget() {
     node.stop();
 }
 
+/// Kafka 4.4.0 returns such an offset too. A consumer commits one after its topic was recreated.
 #[test]
-fn an_offset_beyond_the_log_end_is_pulled_back_when_it_is_first_fetched() {
+fn an_offset_beyond_the_log_end_is_returned_as_it_was_committed() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     node.create_topic("t", &[]);
-    assert_eq!(node.commit_offsets("g", None, &[("t", 0, 7), ("t", 1, 0)]), [Ok(()), Ok(())]);
-    let expected = [("t".to_owned(), 0, 0, "at 7".to_owned()), ("t".to_owned(), 1, 0, "at 0".to_owned())];
+    let epoch = node.broker.topic(&TopicRef::Name("t".to_owned())).unwrap().partitions[1].leader_epoch;
+    assert_eq!(node.commit_offsets("g", None, &[("t", 0, 7)]), [Ok(())]);
+    assert_eq!(node.commit_with("g", None, &[("t", 1, 9)], epoch), [Ok(())]);
+    let expected = [("t".to_owned(), 0, 7, "at 7".to_owned()), ("t".to_owned(), 1, 9, "at 9".to_owned())];
     assert_eq!(node.committed_offsets("g", None), expected);
-    assert_eq!(node.committed_offsets("g", None), expected);
+    assert_eq!(node.pulled_back(), 0);
+    node.stop();
+}
+
+#[test]
+fn an_offset_beyond_the_end_of_its_leader_epoch_is_truncated_when_it_is_first_fetched() {
+    let (dir, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let node = Node::start(dir.path());
+    node.create_topic("t", &[]);
+    node.produce_records("t", 0, 5);
+    let epoch = node.broker.topic(&TopicRef::Name("t".to_owned())).unwrap().partitions[0].leader_epoch;
+    // As if the consumer had read two more records, and the restart had lost them.
+    assert_eq!(node.commit_with("g", None, &[("t", 0, 7)], epoch), [Ok(())]);
+    let node = node.restart(dir.path(), copy.path());
+    until("the partition has a new leader epoch", || {
+        node.broker.topic(&TopicRef::Name("t".to_owned())).is_ok_and(|topic| topic.partitions[0].leader_epoch > epoch)
+    });
+    for _ in 0..2 {
+        assert_eq!(node.committed_offsets("g", None), [("t".to_owned(), 0, 5, "at 7".to_owned())]);
+    }
     assert_eq!(node.pulled_back(), 1);
     node.stop();
 }
@@ -234,7 +257,9 @@ fn epoch_0_pulls_nothing_back() {
     node.create_topic("t", &[]);
     node.produce_records("t", 0, 5);
     assert_eq!(node.commit_with("g", None, &[("t", 0, 5)], LeaderEpoch(0)), [Ok(())]);
-    assert_eq!(node.committed_offsets("g", None), [("t".to_owned(), 0, 5, "at 5".to_owned())]);
+    let found = node.runtime.block_on(node.broker.fetch_offsets(GroupId("g".to_owned()), None)).unwrap();
+    let committed = found[0].committed.as_ref().unwrap();
+    assert_eq!((committed.offset, committed.leader_epoch), (Offset(5), Some(LeaderEpoch(0))));
     assert_eq!(node.pulled_back(), 0);
     node.stop();
 }
@@ -249,6 +274,8 @@ fn a_coordinator_that_does_not_know_the_partition_yet_does_not_say_that_nothing_
     // As another coordinator has taken it, whose catalog had more partitions.
     let partition = TopicPartition { topic, partition: 100 };
     let committed = CommittedOffset {
+        is_epoch_stale: false,
+        expire_timestamp: None,
         offset: Offset(500),
         leader_epoch: None,
         metadata: String::new(),

@@ -7,4 +7,5 @@ mod groups;
 mod hidden;
 mod offsets;
 mod pop;
+mod produce;
 mod topics;

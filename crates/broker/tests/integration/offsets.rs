@@ -1,9 +1,9 @@
 //! ListOffsets by time on a real node, after records were deleted.
 
 use crate::common::Node;
-use duolog_broker::api::{BrokerApi, EpochCheck, OffsetQuery, ProducePartition, TopicRef};
-use duolog_record::patch::set_max_timestamp;
-use duolog_record::{BatchBuilder, RecordBatch};
+use duolog_broker::api::{Acks, BrokerApi, EpochCheck, OffsetQuery, ProducePartition, TopicRef};
+use duolog_record::patch::set_timestamp;
+use duolog_record::{BatchBuilder, RecordBatch, TimestampKind};
 use duolog_types::{Offset, TimestampMs};
 
 const NOT_FOUND: (i64, i64) = (-1, -1);
@@ -23,7 +23,7 @@ fn batch(times: &[i64]) -> RecordBatch {
 impl Node {
     fn produce_batch(&self, batch: RecordBatch) {
         let wanted = ProducePartition { topic: topic(), partition: 0, records: batch.into_bytes() };
-        let produced = self.runtime.block_on(self.broker.produce(vec![wanted], 30_000));
+        let produced = self.runtime.block_on(self.broker.produce(vec![wanted], Acks::All { timeout_ms: 30_000 }));
         assert!(produced[0].is_ok(), "{produced:?}");
     }
 
@@ -58,7 +58,7 @@ fn a_look_up_by_time_finds_only_what_is_kept() {
     assert_eq!(node.look_up(OffsetQuery::MaxTimestamp), (2, 20));
 
     // Neither what was deleted nor a header that says too much hides what lies behind it.
-    node.produce_batch(set_max_timestamp(batch(&[5]), TimestampMs(50)));
+    node.produce_batch(set_timestamp(batch(&[5]), TimestampKind::CreateTime, TimestampMs(50)));
     node.produce_batch(batch(&[25]));
     assert_eq!((node.at_or_after(25), node.at_or_after(40)), ((4, 25), NOT_FOUND));
 

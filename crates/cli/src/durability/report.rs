@@ -31,6 +31,8 @@ pub struct TopicReport {
     pub topic: String,
     /// `sync/sync`, `sync/async`, `async/sync` or `async/async`.
     pub durability: String,
+    /// Whether batches with `acks=0` or `acks=1` are replicated asynchronously nevertheless.
+    pub acks_select_replication: bool,
     /// How long a record may wait for its flush; null with synchronous flush.
     pub flush_ms: Option<u32>,
     /// Voters of its broker groups.

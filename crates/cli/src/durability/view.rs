@@ -52,6 +52,9 @@ struct LeaderView {
     losses: Losses,
 }
 
+const ACKS_NOTE: &str =
+    "min.insync.replicas=1: this holds for acks=all; batches with acks=0 or acks=1 are replicated asynchronously";
+
 impl View {
     /// Puts answers together; of all topics, or of those that are asked for.
     ///
@@ -71,7 +74,7 @@ impl View {
                         partitions: topic.partitions,
                         partitions_seen: 0,
                         promise: mode.map(promise),
-                        note: note(topic.replicas),
+                        note: note(topic.replicas).or(topic.acks_select_replication.then(|| ACKS_NOTE.to_owned())),
                         exposure: Losses::default(),
                         leaders: Vec::new(),
                         lost_with: Vec::new(),
@@ -192,6 +195,7 @@ mod tests {
         let topic = TopicReport {
             topic: "t".into(),
             durability: "async/async".into(),
+            acks_select_replication: false,
             flush_ms: Some(100),
             replicas: 3,
             partitions: 4,

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::{Mode, with_durability};
 use crate::arguments::{ConnectionArgs, OutputArgs, pairs};
-use crate::client::{Client, ConfigChange, Resource};
+use crate::client::{Client, ConfigChange, ConfigEntry, ConfigOrigin, Resource};
 use crate::output::{Out, OutputFormat};
 
 #[derive(Debug, Args)]
@@ -21,7 +21,8 @@ pub struct AlterCommand {
     output: OutputArgs,
     /// Name of the topic.
     name: String,
-    /// Replication and flush. Holds for later records; takes nothing back from earlier ones.
+    /// Replication and flush. Holds for later records; takes nothing back from earlier ones. Deletes a min.insync.replicas or
+    /// flush.messages that says otherwise.
     #[arg(long, value_enum, value_name = "REPLICATION/FLUSH")]
     durability: Option<Mode>,
     /// A topic config to set, as KEY=VALUE; may be repeated.
@@ -38,7 +39,7 @@ pub struct AlterCommand {
 pub async fn run(command: AlterCommand) -> anyhow::Result<()> {
     let configs = with_durability(pairs("--config", &command.configs)?, command.durability)?;
     let set = configs.into_iter().map(|(key, value)| ConfigChange::Set(key, value));
-    let changes: Vec<ConfigChange> =
+    let mut changes: Vec<ConfigChange> =
         set.chain(command.delete_configs.iter().cloned().map(ConfigChange::Delete)).collect();
     ensure!(
         !changes.is_empty() || command.partitions.is_some(),
@@ -46,6 +47,9 @@ pub async fn run(command: AlterCommand) -> anyhow::Result<()> {
     );
     let client = command.connection.client()?;
     let name = &command.name;
+    if let Some(mode) = command.durability {
+        changes.extend(superseded(&client, name, mode, &changes).await?);
+    }
     let mut done = Vec::new();
     if let Some(partitions) = command.partitions {
         add_partitions(&client, name, partitions).await?;
@@ -64,6 +68,29 @@ pub async fn run(command: AlterCommand) -> anyhow::Result<()> {
         OutputFormat::Json => out.json(&json!({"topic": name, "changed": done})),
         OutputFormat::Table => out.line(&format!("changed topic {name}: {}", done.join(", "))),
     }
+}
+
+/// Deletions of the topic's Kafka configs that `mode` replaces, but for those that the command changes itself.
+async fn superseded(
+    client: &Client,
+    name: &str,
+    mode: Mode,
+    changes: &[ConfigChange],
+) -> anyhow::Result<Vec<ConfigChange>> {
+    let configs = client.configs(Resource::Topic, &[name], None).await?.remove(name).unwrap_or_default();
+    let is_changed =
+        |name: &str| changes.iter().any(|(ConfigChange::Set(key, _) | ConfigChange::Delete(key))| key == name);
+    let is_superseded = |config: &ConfigEntry| {
+        let (is_one, [(_, replication), (_, flush)]) = (config.value == "1", mode.configs());
+        match config.name.as_str() {
+            "min.insync.replicas" => is_one != (replication == "async"),
+            "flush.messages" => is_one != (flush == "sync"),
+            _ => false,
+        }
+    };
+    let explicit =
+        configs.into_iter().filter(|config| config.origin == ConfigOrigin::Explicit && !is_changed(&config.name));
+    Ok(explicit.filter(is_superseded).map(|config| ConfigChange::Delete(config.name)).collect())
 }
 
 async fn add_partitions(client: &Client, name: &str, partitions: i32) -> anyhow::Result<()> {

@@ -37,7 +37,7 @@ pub struct MemberDescription {
     pub client_host: String,
     /// Its subscription; empty outside of Stable.
     pub metadata: Bytes,
-    /// Its assignment; empty outside of Stable.
+    /// Its assignment; during a rebalance the last one that it had, as in Kafka 4.4.0.
     pub assignment: Bytes,
 }
 
@@ -62,7 +62,7 @@ impl Group {
             client_id: m.durable.client_id.clone(),
             client_host: m.durable.client_host.clone(),
             metadata: if stable { m.metadata(&protocol_name) } else { Bytes::new() },
-            assignment: if stable { m.durable.assignment.clone() } else { Bytes::new() },
+            assignment: m.durable.assignment.clone(),
         });
         GroupDescription {
             group: self.id.clone(),

@@ -189,6 +189,8 @@ pub struct OffsetCommitRequest {
     pub generation: i32,
     /// The leader's wall clock: becomes the commit timestamp.
     pub commit_timestamp: TimestampMs,
+    /// Milliseconds that replace the broker's retention time for these offsets.
+    pub retention_ms: Option<i64>,
     /// Each partition at most once.
     pub partitions: Vec<PartitionCommit>,
 }
@@ -202,6 +204,8 @@ pub struct PartitionCommit {
     pub offset: Offset,
     /// Leader epoch of the last consumed record.
     pub leader_epoch: Option<LeaderEpoch>,
+    /// Whether the partition's log shows that epoch to be wrong.
+    pub is_epoch_stale: bool,
     /// The client's own words.
     pub metadata: String,
 }

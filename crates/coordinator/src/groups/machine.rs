@@ -215,8 +215,11 @@ impl GroupMachine {
         match event {
             Event::Join { request: JoinRequest { member_id: None, .. }, .. } => Ok(()),
             Event::CommitOffsets { request, .. } if request.generation < 0 => Ok(()),
-            Event::CommitOffsets { .. } => Err(GroupError::IllegalGeneration),
-            Event::Delete { .. } | Event::DeleteOffsets { .. } => Err(GroupError::GroupIdNotFound),
+            // Each member gets its own error.
+            Event::Leave { .. } => Ok(()),
+            Event::CommitOffsets { .. } | Event::Delete { .. } | Event::DeleteOffsets { .. } => {
+                Err(GroupError::GroupIdNotFound)
+            }
             _ => Err(GroupError::UnknownMemberId),
         }
     }

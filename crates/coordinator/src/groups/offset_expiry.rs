@@ -7,6 +7,7 @@
 //! | Stable, of consumers | for topics that nobody subscribes to: the retention after their commit |
 //! | everything else | for ever |
 //!
+//! An offset that was committed with a retention time of its own lives that long after its commit instead, in the first three rows.
 //! As Kafka's `ClassicGroup.offsetExpirationCondition`, but for "if that was later": an administrator may commit offsets of
 //! a group that has been empty for long, and wants to find them again. The offset of a deleted topic goes at once.
 //! An Empty group of which no offset is left goes too.
@@ -26,6 +27,8 @@ pub struct StoredOffset {
     pub topic: Option<String>,
     /// When it was committed, by the leader's clock of then.
     pub commit_timestamp: TimestampMs,
+    /// When it may expire, if the client gave a retention time.
+    pub expire_timestamp: Option<TimestampMs>,
 }
 
 /// The time of a look, and how long offsets are kept.
@@ -51,7 +54,7 @@ impl Group {
         let subscription = self.subscription();
         let is_expired = |offset: &&StoredOffset| match &offset.topic {
             None => true,
-            Some(topic) => self.is_expired(topic, offset.commit_timestamp, &subscription, rule),
+            Some(topic) => self.is_expired(topic, offset, &subscription, rule),
         };
         let expired: Vec<_> = offsets.iter().filter(is_expired).map(|o| (o.partition, o.commit_timestamp)).collect();
         let is_unused = self.phase == Phase::Empty && self.pending_members.is_empty();
@@ -63,13 +66,13 @@ impl Group {
         })
     }
 
-    fn is_expired(&self, topic: &str, committed: TimestampMs, subscription: &Subscription, rule: &ExpiryRule) -> bool {
+    fn is_expired(&self, topic: &str, offset: &StoredOffset, subscription: &Subscription, rule: &ExpiryRule) -> bool {
+        let committed = offset.commit_timestamp;
+        let is_over = |since| offset.expire_timestamp.map_or_else(|| rule.is_over(since), |expiry| rule.now >= expiry);
         match (&self.protocol_type, self.phase) {
-            (None, Phase::Empty) => rule.is_over(committed),
-            (Some(_), Phase::Empty) => rule.is_over(rule.empty_since.map_or(committed, |since| since.max(committed))),
-            (Some(_), Phase::Stable) => {
-                self.is_of_consumers() && !subscription.includes(topic) && rule.is_over(committed)
-            }
+            (None, Phase::Empty) => is_over(committed),
+            (Some(_), Phase::Empty) => is_over(rule.empty_since.map_or(committed, |since| since.max(committed))),
+            (Some(_), Phase::Stable) => self.is_of_consumers() && !subscription.includes(topic) && is_over(committed),
             (_, Phase::PreparingRebalance | Phase::CompletingRebalance | Phase::Dead) | (None, Phase::Stable) => false,
         }
     }

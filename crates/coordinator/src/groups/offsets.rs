@@ -1,7 +1,7 @@
 //! OffsetCommit and OffsetDelete. The offsets themselves are replicated state elsewhere: here a change is judged and proposed.
 
 use duolog_record::group::{CommittedOffset, OffsetCommit};
-use duolog_types::TopicPartition;
+use duolog_types::{TimestampMs, TopicPartition};
 
 use super::error::GroupError;
 use super::event::{OffsetCommitRequest, OffsetDeleteRequest, RequestId};
@@ -85,7 +85,7 @@ fn split_by_size(
     let mut results = Vec::new();
     let mut offsets = Vec::new();
     for commit in request.partitions {
-        if commit.metadata.len() > bytes_max {
+        if commit.metadata.encode_utf16().count() > bytes_max {
             results.push((commit.partition, Err(GroupError::OffsetMetadataTooLarge)));
             continue;
         }
@@ -93,8 +93,10 @@ fn split_by_size(
         let committed = CommittedOffset {
             offset: commit.offset,
             leader_epoch: commit.leader_epoch,
+            is_epoch_stale: commit.is_epoch_stale,
             metadata: commit.metadata,
             commit_timestamp: request.commit_timestamp,
+            expire_timestamp: request.retention_ms.map(|ms| TimestampMs(request.commit_timestamp.0.saturating_add(ms))),
         };
         offsets.push((commit.partition, committed));
     }

@@ -17,7 +17,10 @@ impl Group {
     }
 
     fn prepare(&mut self, turn: &mut Turn<'_>) {
-        self.reset_assignments(turn, GroupError::RebalanceInProgress);
+        // After a stable generation the members keep their assignments until they get new ones.
+        if self.phase == Phase::CompletingRebalance {
+            self.reset_assignments(turn, GroupError::RebalanceInProgress);
+        }
         self.pending_sync.clear();
         self.sync_deadline = None;
         let first = self.phase == Phase::Empty;

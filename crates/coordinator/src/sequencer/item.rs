@@ -17,7 +17,7 @@ pub enum Item {
     End(EndItem),
 }
 
-/// A record batch to be sequenced. It has passed `split_batches` and the topic's limits.
+/// A record batch to be sequenced. It has passed `validate_produced`.
 #[derive(Debug, Clone)]
 pub struct ProduceItem {
     /// Who is answered.
@@ -28,6 +28,10 @@ pub struct ProduceItem {
     pub batch: RecordBatch,
     /// Set when nobody may see it yet; then it has one record and no idempotent producer.
     pub hidden: Option<Hidden>,
+    /// Set when the batch is one record that was split off the producer's batch: its position there, from 0.
+    pub split_position: Option<u32>,
+    /// When it arrived, by the leader's clock.
+    pub arrival: TimestampMs,
     /// The topic's durability now; it is stamped on the batch.
     pub durability: Durability,
     /// How the batch wants to be flushed.

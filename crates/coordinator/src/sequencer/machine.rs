@@ -3,7 +3,7 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use duolog_record::entry::{BatchMeta, ENTRY_HEADER_BYTES, EntryHeader, NO_OFFSET, Payload, SLOT_BYTES};
+use duolog_record::entry::{BatchMeta, ENTRY_HEADER_BYTES, EntryHeader, NO_OFFSET, Payload, SLOT_BYTES, Slot};
 use duolog_state::StateError;
 use duolog_state::run::RunBarrier;
 use duolog_types::{LogIndex, ProducerId, ReplicationMode, Term, TimestampMs, TopicPartition, limits};
@@ -42,8 +42,6 @@ pub struct Sequencer {
     endings: Endings,
     /// Producers of `async` topics that had batches accepted in this term, and the entries with the first ones.
     seen_in_term: BTreeMap<ProducerKey, Vec<EntryHeader>>,
-    /// Producers that were taken ahead of a gap in this term, and where they went on last: what lies in the gap was kept nowhere.
-    jumped: BTreeMap<ProducerKey, Claim>,
     refused: RefusedSequences,
     /// The first batch of each producer that came behind a gap, until one of its batches is accepted.
     gaps: RefusedSequences,
@@ -79,7 +77,6 @@ impl Sequencer {
         let mut output = self.stop();
         if self.last_term != Some(term) {
             self.seen_in_term.clear();
-            self.jumped.clear();
             self.gaps.clear();
             // With another leader in between producers have gone on there.
             if self.last_term.is_none_or(|last| term.0 > last.0 + 1) {
@@ -249,7 +246,6 @@ impl Sequencer {
         self.partitions.retain(|tp, _| !deleted.contains(tp));
         self.windows.retain(|(tp, _), _| !deleted.contains(tp));
         self.seen_in_term.retain(|(tp, _), _| !deleted.contains(tp));
-        self.jumped.retain(|(tp, _), _| !deleted.contains(tp));
     }
 
     fn run(&self) -> Option<RunBarrier> {
@@ -355,9 +351,7 @@ impl Sequencer {
             Verdict::New => match self.refused.missing_before(key, &claim) {
                 Some(missing) => output.refuse(item.waiter, self.behind_gap(key, &claim, missing - 1)),
                 // Nothing can come before sequence 0.
-                None if claim.base_sequence == 0 => self.accept_claim(item, key, &claim, filling),
-                None if self.is_settled(key, &claim) => {
-                    self.jumped.insert(key, claim);
+                None if claim.base_sequence == 0 || self.is_settled(key, &claim) => {
                     self.accept_claim(item, key, &claim, filling);
                 }
                 None => output.refuse(item.waiter, ProduceRefusal::NotLeading),
@@ -367,24 +361,18 @@ impl Sequencer {
                 if self.is_settled(key, &claim) {
                     let found = claim.base_sequence;
                     output.ahead.push(AheadBatch { partition: item.partition, producer_id, last, found });
-                    self.jumped.insert(key, claim);
                     self.accept_claim(item, key, &claim, filling);
                 } else {
                     output.refuse(item.waiter, ProduceRefusal::NotLeading);
                 }
             }
             Verdict::Ahead { last } => output.refuse(item.waiter, self.behind_gap(key, &claim, last)),
-            Verdict::Overlap { last } => output.refuse(item.waiter, out_of_order(&claim, last)),
+            Verdict::Behind { last } => output.refuse(item.waiter, out_of_order(&claim, last)),
             Verdict::Duplicate(original) => {
                 // What was refused before it is kept after all.
                 self.refused.forget(key);
                 self.join(item.waiter, original.produced, original.origin, filling, output);
             }
-            // Nobody knows what was kept from before a jump: never say that it was.
-            Verdict::OlderDuplicate if self.jumped.get(&key).is_some_and(|jump| claim.is_before(jump)) => {
-                output.refuse(item.waiter, out_of_order(&claim, claim.base_sequence));
-            }
-            Verdict::OlderDuplicate => output.refuse(item.waiter, ProduceRefusal::DuplicateSequence),
             Verdict::StaleEpoch { current } => {
                 output.refuse(item.waiter, ProduceRefusal::StaleEpoch { found: claim.epoch, current });
             }
@@ -512,9 +500,10 @@ impl Sequencer {
             partition: item.partition,
             base_offset,
             durability: item.durability,
-            flags: 0,
+            flags: if item.split_position > Some(0) { Slot::CONTINUES_BATCH } else { 0 },
             log_append_time: item.log_append_time,
         };
+        filling.builder.note_arrival(item.arrival);
         let hidden_slot = item.hidden.map(|_| filling.builder.len() as u32);
         let log_append_time = match item.hidden {
             Some(hidden) => {
@@ -590,8 +579,13 @@ impl Output {
 /// The producer's claim, when the batch is of an idempotent producer.
 fn claim_of(item: &ProduceItem) -> Option<(ProducerId, Claim)> {
     let view = item.batch.view();
-    let record_count = u32::try_from(view.record_count()).expect("split_batches refuses negative counts");
-    let claim = Claim { epoch: view.producer_epoch(), base_sequence: view.base_sequence(), record_count };
+    let record_count = u32::try_from(view.record_count()).expect("validation rejects negative counts");
+    let claim = Claim {
+        epoch: view.producer_epoch(),
+        base_sequence: view.base_sequence(),
+        record_count,
+        split_position: item.split_position,
+    };
     (view.producer_id() >= ProducerId(0)).then_some((view.producer_id(), claim))
 }
 

@@ -102,7 +102,7 @@ pub enum ProduceRefusal {
     /// The hidden batch ended otherwise, or cannot end so.
     #[error("the message cannot end so, or ended otherwise before")]
     EndedOtherwise,
-    /// A gap in the producer's sequence.
+    /// The batch neither follows the producer's last one nor repeats one that is remembered.
     #[error("producer sequence {found} does not follow {last}")]
     OutOfOrderSequence {
         /// First sequence of the batch.
@@ -110,9 +110,6 @@ pub enum ProduceRefusal {
         /// Last sequence that was accepted; −1 when none was.
         last: i32,
     },
-    /// A duplicate of a batch that is older than those remembered.
-    #[error("duplicate of a batch that is older than those remembered")]
-    DuplicateSequence,
     /// Another producer with a newer epoch took over. Fenced.
     #[error("producer epoch {found} is older than {current}")]
     StaleEpoch {

@@ -18,14 +18,11 @@ pub(super) struct Claim {
     pub(super) epoch: ProducerEpoch,
     pub(super) base_sequence: i32,
     pub(super) record_count: u32,
+    /// See [`super::ProduceItem::split_position`]. The window remembers the records of a split batch as one batch.
+    pub(super) split_position: Option<u32>,
 }
 
 impl Claim {
-    /// Of the same epoch, and with an earlier sequence.
-    pub(super) fn is_before(&self, other: &Self) -> bool {
-        self.epoch == other.epoch && sequence::is_before(self.base_sequence, other.base_sequence)
-    }
-
     fn last_sequence(&self) -> i32 {
         sequence::last_of(self.base_sequence, self.record_count)
     }
@@ -66,10 +63,8 @@ pub(super) enum Verdict {
     Ahead { last: i32 },
     /// This batch again.
     Duplicate(WindowBatch),
-    /// It lies before everything that is remembered.
-    OlderDuplicate,
-    /// It overlaps what was accepted, and is not one of the batches remembered.
-    Overlap { last: i32 },
+    /// Its sequences were used already, and it is not one of the batches remembered. Its records may be new ones.
+    Behind { last: i32 },
     /// Another producer took over.
     StaleEpoch { current: ProducerEpoch },
 }
@@ -113,8 +108,11 @@ impl ProducerWindow {
             self.epoch = claim.epoch;
             self.batches.clear();
         }
+        let continued = self.batches.pop_back_if(|batch| {
+            claim.split_position > Some(0) && sequence::advance(batch.last_sequence, 1) == claim.base_sequence
+        });
         self.batches.push_back(WindowBatch {
-            first_sequence: claim.base_sequence,
+            first_sequence: continued.map_or(claim.base_sequence, |batch| batch.first_sequence),
             last_sequence: claim.last_sequence(),
             produced,
             origin: Some(origin),
@@ -142,8 +140,12 @@ impl ProducerWindow {
         if claim.epoch > self.epoch {
             return if claim.base_sequence == 0 { Verdict::Next } else { Verdict::Ahead { last: -1 } };
         }
-        let is_same = |batch: &&WindowBatch| {
-            (batch.first_sequence, batch.last_sequence) == (claim.base_sequence, claim.last_sequence())
+        let is_same = |batch: &&WindowBatch| match claim.split_position {
+            None => (batch.first_sequence, batch.last_sequence) == (claim.base_sequence, claim.last_sequence()),
+            Some(_) => {
+                let from_first = |sequence| sequence::distance(batch.first_sequence, sequence);
+                from_first(claim.base_sequence) <= from_first(batch.last_sequence)
+            }
         };
         if let Some(duplicate) = self.batches.iter().find(is_same) {
             return Verdict::Duplicate(*duplicate);
@@ -154,10 +156,8 @@ impl ProducerWindow {
             Verdict::Next
         } else if !sequence::is_before(claim.base_sequence, expected) {
             Verdict::Ahead { last }
-        } else if sequence::is_before(claim.last_sequence(), self.batches[0].first_sequence) {
-            Verdict::OlderDuplicate
         } else {
-            Verdict::Overlap { last }
+            Verdict::Behind { last }
         }
     }
 }
@@ -174,7 +174,7 @@ mod tests {
     use super::*;
 
     fn claim(epoch: i16, base_sequence: i32, record_count: u32) -> Claim {
-        Claim { epoch: ProducerEpoch(epoch), base_sequence, record_count }
+        Claim { epoch: ProducerEpoch(epoch), base_sequence, record_count, split_position: None }
     }
 
     fn origin(number: u64) -> Origin {
@@ -205,10 +205,10 @@ mod tests {
             (claim(1, 71, 1), Verdict::Ahead { last: 69 }),
             (claim(1, 60, 10), Verdict::Duplicate(window.batches[4])),
             (claim(1, 20, 10), Verdict::Duplicate(window.batches[0])),
-            (claim(1, 60, 5), Verdict::Overlap { last: 69 }),
-            (claim(1, 65, 10), Verdict::Overlap { last: 69 }),
-            (claim(1, 10, 10), Verdict::OlderDuplicate),
-            (claim(1, 15, 10), Verdict::Overlap { last: 69 }),
+            (claim(1, 60, 5), Verdict::Behind { last: 69 }),
+            (claim(1, 65, 10), Verdict::Behind { last: 69 }),
+            (claim(1, 10, 10), Verdict::Behind { last: 69 }),
+            (claim(1, 15, 10), Verdict::Behind { last: 69 }),
             (claim(0, 70, 1), Verdict::StaleEpoch { current: ProducerEpoch(1) }),
             (claim(2, 0, 1), Verdict::Next),
             (claim(2, 1, 1), Verdict::Ahead { last: -1 }),
@@ -225,7 +225,7 @@ mod tests {
         assert_eq!(window.judge(&claim(1, 5, 1)), Verdict::Next);
         assert_eq!(window.judge(&claim(1, i32::MAX - 4, 10)), Verdict::Duplicate(window.batches[1]));
         assert_eq!(window.judge(&claim(1, 6, 1)), Verdict::Ahead { last: 4 });
-        assert_eq!(window.judge(&claim(1, i32::MAX - 24, 10)), Verdict::OlderDuplicate);
+        assert_eq!(window.judge(&claim(1, i32::MAX - 24, 10)), Verdict::Behind { last: 4 });
     }
 
     #[test]

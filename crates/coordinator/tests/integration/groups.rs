@@ -490,7 +490,7 @@ fn offsets_are_committed_by_members_of_the_generation() {
 fn offsets_are_committed_without_group_management() {
     let mut w = World::new();
     let to = w.commit(commit("", 3));
-    assert_eq!(w.refused(to), GroupError::IllegalGeneration, "no such group");
+    assert_eq!(w.refused(to), GroupError::GroupIdNotFound, "as Kafka 4.4.0 from version 9 on");
     let mut request = commit("", -1);
     request.partitions.push(PartitionCommit { metadata: "x".repeat(4_097), ..request.partitions[0].clone() });
     let to = w.commit(request);

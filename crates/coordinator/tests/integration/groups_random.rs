@@ -159,6 +159,7 @@ impl Run {
             }
             Step::Expire => {
                 let stored = StoredOffset {
+                    expire_timestamp: None,
                     partition: partition(),
                     topic: Some("t".to_owned()),
                     commit_timestamp: TimestampMs(5),

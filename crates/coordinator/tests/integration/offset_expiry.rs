@@ -16,7 +16,12 @@ fn reader(name: &str, member: &str) -> JoinRequest {
 
 fn stored(topic: Option<&str>, commit_timestamp: i64) -> StoredOffset {
     let topic = topic.map(str::to_owned);
-    StoredOffset { partition: partition(), topic, commit_timestamp: TimestampMs(commit_timestamp) }
+    StoredOffset {
+        expire_timestamp: None,
+        partition: partition(),
+        topic,
+        commit_timestamp: TimestampMs(commit_timestamp),
+    }
 }
 
 fn rule(now: i64, empty_since: Option<i64>) -> ExpiryRule {
@@ -153,4 +158,15 @@ fn an_administrator_deletes_offsets_that_nobody_subscribes_to() {
     let mut w = World::new();
     w.stable(vec![JoinRequest { protocol_type: "connect".to_owned(), ..join("a", "") }]);
     assert_eq!(w.delete_offsets("other"), Err(GroupError::NonEmptyGroup));
+}
+
+/// Kafka 4.4.0 with kafka-go 0.4.51, which sends `ReaderConfig.RetentionTime` in OffsetCommit.
+#[test]
+fn the_retention_time_of_a_commit_replaces_the_brokers() {
+    for w in [offsets_only(), empty()] {
+        for (expiry, now, goes) in [(1_000, 999, false), (1_000, 1_000, true), (10, 10, true)] {
+            let offset = StoredOffset { expire_timestamp: Some(TimestampMs(expiry)), ..stored(Some("t"), 5) };
+            assert_eq!(expired(&w, &[offset], rule(now, Some(5))).is_some(), goes, "until {expiry}, at {now}");
+        }
+    }
 }

@@ -12,6 +12,7 @@ use kafka_protocol::messages::create_topics_response::{
 use kafka_protocol::protocol::StrBytes;
 
 use super::describe_configs::topic_config_source;
+use crate::bounds::each_once;
 use crate::context::Context;
 use crate::shape::{BOOL, INT16, INT32, Kind, Shape, field};
 use crate::translate::{node_ids, string, uuid};
@@ -40,7 +41,8 @@ pub(crate) async fn handle<B: BrokerApi>(
     for topic in &request.topics {
         *times_named.entry(topic.name.0.clone()).or_default() += 1;
     }
-    let names: Vec<_> = request.topics.iter().map(|topic| topic.name.clone()).collect();
+    let mut names: Vec<_> = request.topics.iter().map(|topic| topic.name.clone()).collect();
+    each_once(&mut names, Clone::clone);
     let wanted =
         request.topics.into_iter().filter(|topic| times_named[&topic.name.0] == 1).map(new_topic).collect::<Vec<_>>();
     let created = match wanted.is_empty() {

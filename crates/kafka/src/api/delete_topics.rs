@@ -1,11 +1,14 @@
 //! DeleteTopics (20), versions 1–6: by name, from version 6 on also by id (KIP-516).
 
+use std::collections::BTreeMap;
+
 use duolog_broker::api::{BrokerApi, TopicRef};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
 use kafka_protocol::messages::delete_topics_response::{DeletableTopicResult, DeleteTopicsResponse};
 use kafka_protocol::protocol::StrBytes;
 
+use crate::bounds::each_once;
 use crate::context::Context;
 use crate::shape::{INT32, Kind, Shape, UUID, field};
 use crate::translate::{topic_id, topic_name, uuid};
@@ -24,15 +27,20 @@ pub(crate) async fn handle<B: BrokerApi>(
     version: i16,
     request: DeleteTopicsRequest,
 ) -> DeleteTopicsResponse {
-    let states = if version >= 6 {
+    let mut states: Vec<_> = if version >= 6 {
         request.topics
     } else {
         request.topic_names.into_iter().map(|name| DeleteTopicState::default().with_name(Some(name))).collect()
     };
+    let mut times_named = BTreeMap::new();
+    for state in &states {
+        *times_named.entry(wanted(state)).or_insert(0) += 1;
+    }
+    each_once(&mut states, |state| (state.name.clone(), state.topic_id));
     let named: Vec<(DeleteTopicState, Option<TopicRef>)> = states
         .into_iter()
         .map(|state| {
-            let topic = wanted(&state);
+            let topic = wanted(&state).filter(|_| times_named[&wanted(&state)] == 1);
             (state, topic)
         })
         .collect();
@@ -56,7 +64,7 @@ pub(crate) async fn handle<B: BrokerApi>(
             }
             None => {
                 let failure =
-                    context.refusal(ResponseError::InvalidRequest, "a topic is named either by name or by id");
+                    context.refusal(ResponseError::InvalidRequest, "name each topic once, either by name or by id");
                 failed(answer, version, failure)
             }
         }

@@ -87,9 +87,8 @@ fn describe<B: BrokerApi>(context: &Context<B>, wanted: Wanted, resource: &Descr
     let is_wanted = |name: &str| keys.is_none_or(|keys| keys.iter().any(|key| key.as_str() == name));
     match resource.resource_type {
         RESOURCE_TOPIC => {
-            let topic = context.broker.topic(&TopicRef::Name(resource.resource_name.to_string()));
-            let topic = topic.map_err(|error| context.failure(&error))?;
-            let configs = topic.config.describe();
+            let configs = context.broker.topic_configs(&TopicRef::Name(resource.resource_name.to_string()));
+            let configs = configs.map_err(|error| context.failure(&error))?;
             Ok(configs.iter().filter(|c| is_wanted(c.key.name)).map(|c| config(wanted, c, SOURCE_TOPIC)).collect())
         }
         RESOURCE_GROUP => {

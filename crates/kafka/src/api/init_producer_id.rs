@@ -1,7 +1,6 @@
 //! InitProducerId (22), versions 0–5: the identity of an idempotent producer. KIP-98, KIP-360.
 
-use duolog_broker::api::{BrokerApi, ProducerIdentity};
-use duolog_types::{ProducerEpoch, ProducerId};
+use duolog_broker::api::BrokerApi;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
 
@@ -22,20 +21,19 @@ pub(crate) async fn handle<B: BrokerApi>(
     let refused = |code: i16| {
         InitProducerIdResponse::default().with_error_code(code).with_producer_id((-1).into()).with_producer_epoch(-1)
     };
-    if request.transactional_id.is_some() {
-        return refused(context.refusal(TRANSACTIONS_REFUSED, TRANSACTIONS_REFUSED_SENTENCE).0);
+    match request.transactional_id.as_ref().map(|id| id.is_empty()) {
+        Some(true) => {
+            return refused(context.refusal(ResponseError::InvalidRequest, "the transactional id is empty").0);
+        }
+        Some(false) => return refused(context.refusal(TRANSACTIONS_REFUSED, TRANSACTIONS_REFUSED_SENTENCE).0),
+        None => {}
     }
-    let known = match (request.producer_id.0, request.producer_epoch) {
-        (-1, -1) => None,
-        (id, epoch) if id >= 0 && epoch >= 0 => {
-            Some(ProducerIdentity { id: ProducerId(id), epoch: ProducerEpoch(epoch) })
-        }
-        (id, epoch) => {
-            let sentence = format!("producer id {id} with epoch {epoch}: both or neither must be given");
-            return refused(context.refusal(ResponseError::InvalidRequest, sentence).0);
-        }
-    };
-    match context.broker.init_producer_id(known).await {
+    let (id, epoch) = (request.producer_id.0, request.producer_epoch);
+    if (id == -1) != (epoch == -1) {
+        let sentence = format!("producer id {id} with epoch {epoch}: both or neither must be given");
+        return refused(context.refusal(ResponseError::InvalidRequest, sentence).0);
+    }
+    match context.broker.init_producer_id().await {
         Ok(identity) => InitProducerIdResponse::default()
             .with_producer_id(identity.id.0.into())
             .with_producer_epoch(identity.epoch.0),

@@ -1,6 +1,7 @@
-//! OffsetCommit (8), versions 2–9. Retention times (up to version 4) are not used, as in Kafka since KIP-211.
+//! OffsetCommit (8), versions 2–9. Up to version 4 a retention time other than −1 replaces the broker's, as in Kafka 4.4.0.
 
-use duolog_broker::api::{BrokerApi, OffsetCommits, PartitionOffset, TopicRef};
+use duolog_broker::BrokerError;
+use duolog_broker::api::{BrokerApi, GroupError, OffsetCommits, PartitionOffset, TopicRef};
 use duolog_types::Offset;
 use kafka_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
 use kafka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
@@ -27,7 +28,7 @@ pub(crate) const SHAPE: Shape = Shape {
 
 pub(crate) async fn handle<B: BrokerApi>(
     context: Context<B>,
-    _version: i16,
+    version: i16,
     caller: Caller,
     request: OffsetCommitRequest,
 ) -> OffsetCommitResponse {
@@ -45,13 +46,21 @@ pub(crate) async fn handle<B: BrokerApi>(
         member_id: member_id(&request.member_id),
         instance_id: instance_id(request.group_instance_id.as_ref()),
         generation: request.generation_id_or_member_epoch,
+        retention_ms: Some(request.retention_time_ms).filter(|ms| *ms != -1),
         partitions: partitions.collect(),
     };
     let mut results = context.broker.commit_offsets(commits).await.into_iter();
     let topics = request.topics.into_iter().map(|topic| {
         // One result per partition, in the order of the request.
         let partitions = topic.partitions.iter().zip(results.by_ref()).map(|(partition, result)| {
-            let code = result.map_or_else(|error| context.failure(&error).0, |()| 0);
+            let code = match result {
+                Ok(()) => 0,
+                // Clients before version 9 do not expect GROUP_ID_NOT_FOUND here.
+                Err(BrokerError::Group(GroupError::GroupIdNotFound)) if version < 9 => {
+                    context.failure(&GroupError::IllegalGeneration.into()).0
+                }
+                Err(error) => context.failure(&error).0,
+            };
             OffsetCommitResponsePartition::default()
                 .with_partition_index(partition.partition_index)
                 .with_error_code(code)

@@ -1,19 +1,21 @@
 //! Produce (0), versions 3–13. Records that are most of the request's frame are handed on as a slice of it.
 //!
-//! `acks` decides only whether an answer is wanted: when it is given follows from the topic's durability alone. With
-//! acks = 0 there is none, and an error closes the connection, as Kafka does, so that the client asks for metadata again.
+//! `docs/durability.md` says what each value of `acks` waits for. With acks = 0 there is no response,
+//! and an error closes the connection, as Kafka does, so that the client asks for metadata again.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use duolog_broker::BrokerError;
-use duolog_broker::api::{BrokerApi, ItemResult, ProducePartition, Produced};
+use duolog_broker::api::{Acks, BrokerApi, ItemResult, ProducePartition, Produced};
+use duolog_record::{BatchView, Compression};
 use duolog_types::NodeId;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::messages::produce_request::ProduceRequest;
 use kafka_protocol::messages::produce_response::{
-    LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, ProduceResponse, TopicProduceResponse,
+    BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, ProduceResponse,
+    TopicProduceResponse,
 };
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
@@ -40,6 +42,9 @@ pub(crate) const SHAPE: Shape = Shape {
 };
 
 const ACKS_NONE: i16 = 0;
+const ACKS_ALL: i16 = -1;
+/// The first version that may carry zstd (KIP-110).
+const ZSTD_FROM: i16 = 7;
 
 /// How a partition of the request fared.
 enum Outcome {
@@ -63,6 +68,7 @@ pub(crate) async fn handle<B: BrokerApi>(
     for topic in request.topic_data {
         let mut indexes = Vec::with_capacity(topic.partition_data.len());
         for partition in topic.partition_data {
+            let refused = refused.or_else(|| batch_refusal(head.version, partition.records.as_deref()?));
             let outcome = match (refused, partition.records) {
                 (Some((code, sentence)), _) => Some(Outcome::Refused(code, sentence)),
                 (None, None) => Some(Outcome::Refused(ResponseError::InvalidRecord, "records are null")),
@@ -80,8 +86,8 @@ pub(crate) async fn handle<B: BrokerApi>(
         }
         topics.push((topic.name, topic.topic_id, indexes));
     }
-    let results =
-        if partitions.is_empty() { Vec::new() } else { context.broker.produce(partitions, request.timeout_ms).await };
+    let wanted = if acks == ACKS_ALL { Acks::All { timeout_ms: request.timeout_ms } } else { Acks::Leader };
+    let results = if partitions.is_empty() { Vec::new() } else { context.broker.produce(partitions, wanted).await };
     let rests_on_a_lease = results.iter().flatten().any(|produced| produced.lease.is_some());
     if !rests_on_a_lease || acks == ACKS_NONE {
         return answer(&context, head, acks, topics, results);
@@ -143,13 +149,32 @@ fn answer<B: BrokerApi>(
 
 /// What is wrong with the request as a whole.
 fn refusal(request: &ProduceRequest) -> Option<(ResponseError, &'static str)> {
-    if request.transactional_id.is_some() {
-        return Some((TRANSACTIONS_REFUSED, TRANSACTIONS_REFUSED_SENTENCE));
-    }
     match request.acks {
         -1..=1 => None,
         _ => Some((ResponseError::InvalidRequiredAcks, "acks must be 0, 1 or -1 (all)")),
     }
+}
+
+/// What is wrong with a batch in this request. The broker validates the rest.
+fn batch_refusal(version: i16, records: &[u8]) -> Option<(ResponseError, &'static str)> {
+    let header = BatchView::parse(records).ok().filter(|header| header.magic() == 2)?;
+    if header.is_transactional() {
+        return Some((TRANSACTIONS_REFUSED, TRANSACTIONS_REFUSED_SENTENCE));
+    }
+    let is_too_early = version < ZSTD_FROM && header.compression() == Ok(Compression::Zstd);
+    is_too_early
+        .then_some((ResponseError::UnsupportedCompressionType, "zstd needs version 7 of Produce: upgrade the client"))
+}
+
+/// The records that caused an error (KIP-467).
+fn record_errors(error: &BrokerError) -> Vec<BatchIndexAndErrorMessage> {
+    let BrokerError::InvalidTimestamp { records, .. } = error else { return Vec::new() };
+    let record_error = |(index, message): &(u32, String)| {
+        BatchIndexAndErrorMessage::default()
+            .with_batch_index(index.cast_signed())
+            .with_batch_index_error_message(Some(string(message)))
+    };
+    records.iter().map(record_error).collect()
 }
 
 fn outcome(result: ItemResult<Produced>) -> Outcome {
@@ -182,7 +207,8 @@ impl<B: BrokerApi> Answering<'_, B> {
             Outcome::Failed(error) => {
                 let failure = self.context.failure(&error);
                 let leader = self.leader(&error);
-                self.failed(answer, failure).with_current_leader(leader)
+                let records = if self.version >= 8 { record_errors(&error) } else { Vec::new() };
+                self.failed(answer, failure).with_current_leader(leader).with_record_errors(records)
             }
             Outcome::Refused(code, sentence) => {
                 let failure = self.context.refusal(code, sentence);

@@ -2,6 +2,8 @@
 //!
 //! Method: one server, one client per test; a broker in memory answers. Expected values are those of Kafka.
 
+use duolog_record::{BatchBuilder, Compression};
+use duolog_types::TimestampMs;
 use std::collections::BTreeMap;
 
 use crate::support::names::{name, text};
@@ -229,15 +231,21 @@ async fn produce_refuses_what_kafka_refuses() {
     let server = TestServer::start(broker.clone()).await;
     let mut client = server.client().await;
     let good = || produce(9, &broker, "t", 0, Some(b"r"));
+    let of_batch = |mut builder: BatchBuilder| {
+        builder.push(TimestampMs(1), None, None).unwrap();
+        let mut request = good();
+        request.topic_data[0].partition_data[0].records = Some(builder.build().unwrap().into_bytes());
+        request
+    };
+    // Kafka 4.4.0: zstd needs version 7.
+    let early = client.call(6, of_batch(BatchBuilder::new().compression(Compression::Zstd))).await;
+    assert_eq!(early.responses[0].partition_responses[0].error_code, ResponseError::UnsupportedCompressionType.code());
     for (request, expected) in [
         (produce(9, &broker, "t", 0, None), ResponseError::InvalidRecord),
         (produce(9, &broker, "t", 1, Some(b"r")), ResponseError::UnknownTopicOrPartition),
         (produce(9, &broker, "no", 0, Some(b"r")), ResponseError::UnknownTopicOrPartition),
         (good().with_acks(2), ResponseError::InvalidRequiredAcks),
-        (
-            good().with_transactional_id(Some(TransactionalId(text("x")))),
-            ResponseError::TransactionalIdAuthorizationFailed,
-        ),
+        (of_batch(BatchBuilder::new().transactional()), ResponseError::TransactionalIdAuthorizationFailed),
     ] {
         let response = client.call(9, request).await;
         assert_eq!(response.responses[0].partition_responses[0].error_code, expected.code());
@@ -339,7 +347,9 @@ async fn producer_ids_and_coordinators() {
         assert_eq!((fresh.error_code, fresh.producer_id, fresh.producer_epoch), (0, ProducerId(4_000), 0));
         if version >= 3 {
             let known = idempotent().with_producer_id(ProducerId(9)).with_producer_epoch(4);
-            assert_eq!(client.call(version, known).await.producer_epoch, 5);
+            // Kafka 4.4.0 gives a new id. @platformatic/kafka 2.12.1 opens every producer with id 0 and epoch 0.
+            let new = client.call(version, known).await;
+            assert_eq!((new.producer_id, new.producer_epoch), (ProducerId(4_000), 0));
             let half = idempotent().with_producer_id(ProducerId(9));
             assert_eq!(client.call(version, half).await.error_code, ResponseError::InvalidRequest.code());
         }
@@ -390,7 +400,7 @@ async fn topics_are_created_and_deleted() {
         let [invalid, config, manual] =
             [ResponseError::InvalidRequest, ResponseError::InvalidConfig, ResponseError::InvalidReplicaAssignment]
                 .map(|e| e.code());
-        assert_eq!(codes, [("new", 0), ("twice", invalid), ("bad", config), ("twice", invalid), ("manual", manual)]);
+        assert_eq!(codes, [("new", 0), ("twice", invalid), ("bad", config), ("manual", manual)]);
         if version >= 5 {
             assert_eq!((response.topics[0].num_partitions, response.topics[0].replication_factor), (2, 3));
             assert!(response.topics[0].configs.as_ref().unwrap().iter().any(|c| c.name.as_str() == "duolog.flush"));
@@ -404,6 +414,12 @@ async fn topics_are_created_and_deleted() {
     }
     for version in 1..=5 {
         client.call(7, CreateTopicsRequest::default().with_topics(vec![topic("new")])).await;
+        // Kafka 4.4.0 deletes no topic that is named twice.
+        let twice = client.call(version, DeleteTopicsRequest::default().with_topic_names(vec![name("new"); 2])).await;
+        assert_eq!(
+            twice.responses.iter().map(|r| r.error_code).collect::<Vec<_>>(),
+            [ResponseError::InvalidRequest.code()]
+        );
         let request = DeleteTopicsRequest::default().with_topic_names(vec![name("new"), name("no")]);
         let codes: Vec<_> = client.call(version, request).await.responses.iter().map(|r| r.error_code).collect();
         assert_eq!(codes, [0, ResponseError::UnknownTopicOrPartition.code()]);

@@ -31,6 +31,7 @@ pub struct EntryBuilder {
     header: EntryHeader,
     parts: Vec<(BatchMeta, Part)>,
     size_bytes: usize,
+    arrival: TimestampMs,
 }
 
 #[derive(Debug)]
@@ -58,10 +59,15 @@ impl EntryBuilder {
     /// An entry without slots.
     #[must_use]
     pub fn new(header: EntryHeader) -> Self {
-        Self { header, parts: Vec::new(), size_bytes: ENTRY_HEADER_BYTES }
+        Self { header, parts: Vec::new(), size_bytes: ENTRY_HEADER_BYTES, arrival: TimestampMs(-1) }
     }
 
-    /// Adds a batch that passed [`crate::split_batches`]; its bytes are shared, not copied.
+    /// Notes when a batch arrived, by the leader's clock. The latest time goes into the slots of batches without a timestamp.
+    pub fn note_arrival(&mut self, time: TimestampMs) {
+        self.arrival = self.arrival.max(time);
+    }
+
+    /// Adds a batch that passed [`crate::validate_produced`]; its bytes are shared, not copied.
     ///
     /// # Panics
     /// When the entry exceeds 4 GiB or the batch has no records: the sequencer's limits lie far below.
@@ -166,7 +172,11 @@ impl EntryBuilder {
         let mut start = ENTRY_HEADER_BYTES + SLOT_BYTES * self.parts.len();
         for (meta, part) in &self.parts {
             let end = start + part.size_bytes();
-            slot_of(meta, part, start as u32, end as u32).put(&mut out);
+            let mut slot = slot_of(meta, part, start as u32, end as u32);
+            if slot.holds_batch() && slot.max_timestamp < TimestampMs(0) {
+                slot.max_timestamp = self.arrival;
+            }
+            slot.put(&mut out);
             start = end;
         }
         for (meta, part) in &self.parts {

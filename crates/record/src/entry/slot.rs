@@ -56,7 +56,7 @@ pub struct Slot {
     pub start: u32,
     /// The byte after it.
     pub end: u32,
-    /// The greatest timestamp, as in the batch's header; of a reference, when it became visible.
+    /// The greatest timestamp, as in the batch's header. Of a batch without one, when it arrived; of a reference, when it became visible.
     pub max_timestamp: TimestampMs,
     /// The durability that was stamped on it.
     pub durability: Durability,
@@ -71,6 +71,10 @@ pub struct Slot {
 }
 
 impl Slot {
+    /// The flag of a record that the leader split off a producer's batch, other than that batch's first. It counts as part of
+    /// the producer's previous batch.
+    pub const CONTINUES_BATCH: u8 = 1 << 2;
+
     /// Whether its records take offsets of the partition: those of a batch and of a reference do.
     #[must_use]
     pub fn takes_offsets(&self) -> bool {

@@ -43,6 +43,8 @@ fn round_trip() {
         offsets: vec![(
             TopicPartition { topic: TopicId([7; 16]), partition: 2 },
             CommittedOffset {
+                is_epoch_stale: false,
+                expire_timestamp: None,
                 offset: Offset(9),
                 leader_epoch: Some(LeaderEpoch(1)),
                 metadata: "note".to_owned(),

@@ -2,7 +2,7 @@
 
 use crate::common::{LIMIT, codec, filled, records, stamped};
 use bytes::{Bytes, BytesMut};
-use duolog_record::{BatchBuilder, Compression, Record, RecordBatch, split_batches};
+use duolog_record::{BatchBuilder, Compression, Record, RecordBatch};
 use duolog_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use kafka_protocol::indexmap::IndexMap;
 use kafka_protocol::protocol::StrBytes;
@@ -117,9 +117,8 @@ proptest! {
     #[test]
     fn their_batches_are_read(records in records(), codec in codec()) {
         let records = unique_headers(records);
-        let batches = split_batches(theirs(&records, codec)).unwrap();
-        prop_assert_eq!(batches.len(), 1);
-        let read: Vec<_> = batches[0].records(LIMIT).unwrap().map(Result::unwrap).collect();
+        let batch = crate::common::validate(theirs(&records, codec)).unwrap();
+        let read: Vec<_> = batch.records(LIMIT).unwrap().map(Result::unwrap).collect();
         prop_assert_eq!(read, records);
     }
 

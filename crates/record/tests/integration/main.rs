@@ -6,3 +6,4 @@ mod entries;
 mod group_records;
 mod hidden_entries;
 mod kafka_protocol;
+mod validation;

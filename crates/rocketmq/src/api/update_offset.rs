@@ -27,6 +27,7 @@ pub(crate) async fn handle<B: MessageApi>(
         return Err(Refusal::new(Code::IllegalOffset, sentence));
     }
     let commit = || OffsetCommits {
+        retention_ms: None,
         group: group.clone(),
         member_id: None,
         instance_id: None,

@@ -148,6 +148,7 @@ fn topic_report(topic: TopicDurability) -> TopicReport {
     TopicReport {
         topic: topic.topic,
         durability: topic.durability.to_string(),
+        acks_select_replication: topic.acks_select_replication,
         flush_ms: topic.flush_ms,
         replicas: topic.replicas,
         partitions: topic.partitions,

@@ -100,8 +100,12 @@ fn what_a_newer_version_wrote_is_refused_and_not_touched() {
 
     let path = cluster.node(0).data().join("node.json");
     let known = fs::read_to_string(&path).expect("node.json");
-    fs::write(&path, known.replacen("\"format_version\": 1", "\"format_version\": 7", 1)).expect("node.json");
-    is_refused(&mut cluster, 0, &["node.json has format version 7", "understands up to 1", "use a newer duolog"]);
+    fs::write(&path, known.replacen("\"format_version\": 2", "\"format_version\": 7", 1)).expect("node.json");
+    is_refused(
+        &mut cluster,
+        0,
+        &["node.json has format version 7", "reads version 2 only", "use the duolog that wrote it"],
+    );
     fs::write(&path, known).expect("node.json");
 
     let log = cluster.node(0).data().join("groups/0/log");

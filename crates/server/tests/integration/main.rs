@@ -2,6 +2,7 @@
 
 mod access;
 mod ack_points;
+mod acks;
 mod administration;
 mod backpressure;
 mod backup;

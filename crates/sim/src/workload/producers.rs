@@ -67,6 +67,8 @@ struct Producer {
 
 #[derive(Clone)]
 struct Batch {
+    /// Its number among the batches of its producer id, from 1.
+    number: u32,
     values: Vec<Value>,
     records: Bytes,
 }
@@ -100,6 +102,10 @@ impl Producer {
         while self.clients.phase.get() == Phase::Load {
             let Some(batch) = self.batch(random).await? else { break };
             let count = batch.values.len() as u64;
+            // The broker recognizes a retry among the last five batches only.
+            while self.under_way.front().is_some_and(|oldest| u64::from(batch.number - oldest.batch.number) >= UNDER_WAY_MAX) {
+                self.settle().await?;
+            }
             self.send(batch);
             let pause = random.ms(0..30 * count);
             if self.clients.pace == Pace::Busy || random.one_in(BURST_ONE_IN) {
@@ -144,13 +150,13 @@ impl Producer {
         }
         identity.batches += 1;
         identity.next_sequence += values.len() as i32;
-        Ok(Some(Batch { values, records: builder.build().expect("a batch").into_bytes() }))
+        Ok(Some(Batch { number: identity.batches, values, records: builder.build().expect("a batch").into_bytes() }))
     }
 
     async fn begin_anew(&mut self) -> Option<Identity> {
         let Clients { cluster, phase, producer_ids, .. } = &self.clients;
         while phase.get() == Phase::Load {
-            let answer = cluster.attempt(self.node, |broker| async move { broker.init_producer_id(None).await }).await;
+            let answer = cluster.attempt(self.node, |broker| async move { broker.init_producer_id().await }).await;
             if let Ok(of) = answer {
                 if !producer_ids.borrow_mut().insert(of.id) {
                     self.clients.report(format!("producer id {} was given twice", of.id.0));
@@ -245,15 +251,10 @@ impl Producer {
 /// Sends a batch once, and notes at once that it is there: a loss may come before the producer asks.
 async fn attempt(clients: Clients, node: usize, place: Place, batch: Batch) -> Result<(), Failure> {
     let Clients { cluster, recorder, .. } = &clients;
-    let base = match cluster.produce(node, place, batch.records).await {
-        Ok(Offset(base)) => Some(base),
-        // The answer does not say where.
-        Err(Failure::Final(BrokerError::DuplicateSequence)) => None,
-        Err(failure) => return Err(failure),
-    };
+    let Offset(base) = cluster.produce(node, place, batch.records).await?;
     let (by, time_ms) = (Some(cluster.nodes[node].id), recorder.now_ms());
     for (value, number) in batch.values.into_iter().zip(0..) {
-        let offset = base.map(|base| base + number);
+        let offset = Some(base + number);
         recorder.record(Event::Acked { sent_ms: None, time_ms, place, offset, value, by });
     }
     Ok(())

@@ -5,7 +5,7 @@
 
 use duolog_record::BatchFilter;
 use duolog_record::entry::{Address, EntryView, Payload, Slot, SlotKind};
-use duolog_types::{LogIndex, Offset, ProducerEpoch, Term, TopicPartition, limits};
+use duolog_types::{LogIndex, Offset, ProducerEpoch, Term, TimestampMs, TopicPartition, limits};
 
 use super::cache::{Caches, PartitionEnd};
 use super::context::Context;
@@ -66,8 +66,11 @@ fn apply_slot(
     match slot.kind {
         SlotKind::Batch => {
             let flags = slot.flags & !BatchRow::REFERENCE;
-            let filter = BatchFilter::of_batch(&view.batch(slot));
-            let place = Place { address: own, start: slot.start, size_bytes: slot.size_bytes(), flags, filter };
+            let batch = view.batch(slot);
+            let (filter, has_timestamp) =
+                (BatchFilter::of_batch(&batch), batch.view().max_timestamp() >= TimestampMs(0));
+            let place =
+                Place { address: own, start: slot.start, size_bytes: slot.size_bytes(), flags, filter, has_timestamp };
             place_records(context, (own, term), slot, &place)
         }
         SlotKind::Hidden(of) => {
@@ -80,7 +83,7 @@ fn apply_slot(
             let Payload { address, start, size_bytes, .. } = payload;
             let before = reader::hidden(&context.tables, slot.partition, address)?;
             let filter = before.map_or(BatchFilter::ANY, |row| row.filter);
-            let place = Place { address, start, size_bytes, flags, filter };
+            let place = Place { address, start, size_bytes, flags, filter, has_timestamp: true };
             place_records(context, (own, term), slot, &place)?;
             hidden::make_visible(context, slot, payload, before);
             Ok(())
@@ -96,6 +99,8 @@ struct Place {
     size_bytes: u32,
     flags: u8,
     filter: BatchFilter,
+    /// Without one, the slot's timestamp is the time of arrival.
+    has_timestamp: bool,
 }
 
 /// Gives the slot's records their offsets.
@@ -139,6 +144,7 @@ fn place_records(
 }
 
 fn batch_row(tail: Tail, term: Term, slot: &Slot, place: &Place) -> BatchRow {
+    let max_timestamp = if place.has_timestamp { slot.max_timestamp } else { TimestampMs(-1) };
     BatchRow {
         index: place.address.index,
         slot: place.address.slot,
@@ -147,8 +153,9 @@ fn batch_row(tail: Tail, term: Term, slot: &Slot, place: &Place) -> BatchRow {
         record_count: slot.record_count,
         size_bytes: place.size_bytes,
         position_bytes: tail.position_bytes,
-        max_timestamp: slot.max_timestamp,
-        running_max_timestamp: tail.max_timestamp.max(slot.max_timestamp),
+        max_timestamp,
+        arrival: (!place.has_timestamp).then_some(slot.max_timestamp),
+        running_max_timestamp: tail.max_timestamp.max(max_timestamp),
         durability: slot.durability,
         flags: place.flags,
         filter: place.filter,
@@ -171,12 +178,20 @@ fn record_producer(context: &mut Context<'_>, slot: &Slot) -> Result<(), StateEr
         row.epoch = slot.producer_epoch;
         row.batches.clear();
     }
+    let last_sequence = sequence::last_of(slot.base_sequence, slot.record_count);
+    if slot.flags & Slot::CONTINUES_BATCH != 0
+        && let Some(batch) =
+            row.batches.last_mut().filter(|batch| sequence::advance(batch.last_sequence, 1) == slot.base_sequence)
+    {
+        batch.last_sequence = last_sequence;
+        return Ok(());
+    }
     if row.batches.len() == limits::PRODUCER_BATCHES_REMEMBERED {
         row.batches.remove(0);
     }
     row.batches.push(ProducerBatch {
         first_sequence: slot.base_sequence,
-        last_sequence: sequence::last_of(slot.base_sequence, slot.record_count),
+        last_sequence,
         base_offset: slot.base_offset,
         max_timestamp: slot.max_timestamp,
     });

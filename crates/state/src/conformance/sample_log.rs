@@ -284,6 +284,8 @@ impl SampleLog {
         };
         let seen = TimestampMs(self.next_index.saturating_sub(self.below(40)).cast_signed());
         let committed = CommittedOffset {
+            is_epoch_stale: false,
+            expire_timestamp: None,
             offset,
             leader_epoch: None,
             metadata: String::new(),

@@ -27,7 +27,10 @@ pub struct Timer {
 /// # Errors
 /// See [`super::applied`].
 pub fn hidden(tables: &dyn TableReader, tp: TopicPartition, address: Address) -> Result<Option<HiddenRow>, StateError> {
-    tables.get(TableId::HiddenMessages, &keys::hidden(tp, address))?.map(|row| HiddenRow::decode(&row)).transpose()
+    tables
+        .get(TableId::HiddenMessages, &keys::hidden(tp, address))?
+        .map(|row| codec::decode::<HiddenRow>(&row))
+        .transpose()
 }
 
 /// The hidden batches of a topic that have a row which is wanted, by partition and address.
@@ -42,7 +45,7 @@ pub fn hidden_of_topic(
     let mut found = Vec::new();
     let end = keys::topic_end(topic);
     for_each(tables, TableId::HiddenMessages, topic.0.to_vec(), Some(&end), |key, value| {
-        let row = HiddenRow::decode(value)?;
+        let row = codec::decode::<HiddenRow>(value)?;
         if is_wanted(&row) {
             let (tp, address) = keys::split_hidden(key)?;
             found.push((tp, address, row));

@@ -172,37 +172,33 @@ pub fn scan_batches(
     rows.into_iter().map(decode_batch).collect()
 }
 
-/// The first batch that retention by size keeps: behind it at most `bytes_max` bytes of the partition follow, itself
-/// included. The last batch is kept, however large. `None` when there is no batch.
+/// Where retention by size lets the log begin: the greatest offset of a batch from which at least `bytes_min` bytes follow, or
+/// the log end if that is 0. `None` when there is no batch.
 ///
 /// # Errors
 /// See [`super::applied`].
-pub fn find_batch_by_size(
+pub fn oversize_end(
     tables: &dyn TableReader,
     tp: TopicPartition,
-    bytes_max: u64,
-) -> Result<Option<Batch>, StateError> {
+    bytes_min: u64,
+) -> Result<Option<Offset>, StateError> {
     let (Some(row), Some(last)) = (partition_row(tables, tp)?, last_batch(tables, tp)?) else {
         return Ok(None);
     };
-    let end_bytes = last.row.position_bytes + u64::from(last.row.size_bytes);
-    let position_min = end_bytes.saturating_sub(bytes_max).min(last.row.position_bytes);
-    // Positions grow with offsets: halve the offsets. Invariants: batches that begin below `low` lie below position_min or
-    // are gone; `found` does not, and begins at `high` or holds it.
-    let (mut low, mut high, mut found) = (row.log_start, last.base_offset, last);
+    let end_bytes = |batch: &Batch| batch.row.position_bytes + u64::from(batch.row.size_bytes);
+    let excess_end_bytes = end_bytes(&last).saturating_sub(bytes_min);
+    // A binary search over offsets. Batches below `low` end within the excess, and batches from `high` on do not.
+    let (mut low, mut high) = (row.log_start, last.end_offset());
     while low < high {
         let middle = Offset(low.0 + (high.0 - low.0) / 2);
         match find_batch(tables, tp, middle)? {
-            Some(batch) if batch.row.position_bytes >= position_min => {
-                high = batch.base_offset.max(low);
-                found = batch;
-            }
+            Some(batch) if end_bytes(&batch) > excess_end_bytes => high = batch.base_offset.max(low),
             Some(batch) => low = batch.end_offset(),
-            // The log start has moved since it was read, and what lay here is gone.
+            // The log start has moved since it was read.
             None => low = middle.plus(1),
         }
     }
-    Ok(Some(found))
+    Ok(Some(low))
 }
 
 /// The last batch whose key is below `key`.
@@ -221,5 +217,5 @@ pub(super) fn batch_before(
 
 pub(super) fn decode_batch((key, value): Row) -> Result<Batch, StateError> {
     let (_, base_offset) = keys::split(TableId::ConsumeQueue, &key)?;
-    Ok(Batch { base_offset: Offset(base_offset.cast_signed()), row: BatchRow::decode(&value)? })
+    Ok(Batch { base_offset: Offset(base_offset.cast_signed()), row: codec::decode::<BatchRow>(&value)? })
 }

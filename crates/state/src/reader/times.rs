@@ -63,11 +63,8 @@ pub fn max_timestamp_batch(
 /// Where retention by time lets the log begin: the end of the last batch that is older than `keep_from`, before the first
 /// one that is not; `None` when nothing is known to be that old.
 ///
-/// ```text
-///  timestamps   [−1)[old)[−1)[old)[−1)[young)[old)
-///  kept                           [−1)[young)[old)
-/// ```
-/// Nobody can say how old a batch without a timestamp is: it goes with what is old behind it, never by itself.
+/// A batch without a timestamp is as old as its arrival. It may also expire with an older batch after it, as in a segment of
+/// Kafka's log.
 ///
 /// # Errors
 /// See [`super::applied`].
@@ -79,19 +76,12 @@ pub fn expired_end(
     let Some(row) = super::partition_row(tables, tp)? else {
         return Ok(None);
     };
-    let last = super::last_batch(tables, tp)?;
-    if last.is_none_or(|last| last.row.running_max_timestamp < TimestampMs(0)) {
-        // No batch has a time: there is no need to look at each.
-        return Ok(None);
-    }
     // The batch of this row is old itself, and so is all before it.
     let from = time_row_before(tables, tp, keep_from)?.map_or(row.log_start, |row| row.base_offset);
     let mut end = None;
     first_batch(tables, tp, from.max(row.log_start), |batch| {
-        let time = batch.row.max_timestamp;
-        let is_known = time >= TimestampMs(0);
-        let is_young = is_known && time >= keep_from;
-        if is_known && !is_young {
+        let is_young = batch.row.arrival.unwrap_or(batch.row.max_timestamp) >= keep_from;
+        if !is_young {
             end = Some(batch.end_offset());
         }
         is_young

@@ -5,8 +5,7 @@ use duolog_record::entry::{Address, Hidden, HiddenReason, Payload, Slot};
 use duolog_types::{Offset, Term, TimestampMs, TopicPartition};
 use serde::{Deserialize, Serialize};
 
-use crate::StateError;
-use crate::codec::{self, versioned};
+use crate::codec::versioned;
 use crate::keys::TimerKind;
 
 /// A hidden batch. As long as there is a row, its entry must stay in the log.
@@ -75,17 +74,6 @@ impl HiddenRow {
             HiddenReason::Delayed => HiddenState::Delayed { deliver_at: hidden.time },
         };
         Self { term, start: slot.start, size_bytes: slot.size_bytes(), state, filter }
-    }
-
-    /// Reads a row of either version: nothing is known of the records in version 1.
-    ///
-    /// # Errors
-    /// `UnknownVersion`, `Undecodable`.
-    pub fn decode(row: &[u8]) -> Result<Self, StateError> {
-        match row.first() {
-            Some(1) => codec::decode_shorter(row, &BatchFilter::ANY),
-            _ => codec::decode(row),
-        }
     }
 
     /// What a reference to it says.

@@ -188,15 +188,20 @@ fn check_times(tables: &dyn TableReader, tp: TopicPartition, kept: &[(i64, u32, 
 
 fn check_sizes(tables: &dyn TableReader, tp: TopicPartition, model: &ModelPartition) {
     let batches = reader::scan_batches(tables, tp, Offset(0), 10_000).unwrap();
-    for bytes_max in [0, 100, 1_000, 50_000, 100_000, 1 << 30] {
-        let mut size = 0;
-        let fitting = batches.iter().rev().take_while(|batch| {
-            size += u64::from(batch.row.size_bytes);
-            size <= bytes_max
-        });
-        let expected = fitting.last().or(batches.last()).copied();
-        let found = reader::find_batch_by_size(tables, tp, bytes_max).unwrap();
-        assert_eq!(found, expected, "{tp}, {bytes_max} bytes, {model:?}");
+    // Kafka 4.4.0 never takes a partition below retention.bytes.
+    for bytes_min in [0, 100, 1_000, 50_000, 100_000, 1 << 30] {
+        let (mut size, mut expected) = (0, batches.last().map(|last| last.end_offset()));
+        for batch in batches.iter().rev() {
+            if size < bytes_min {
+                size += u64::from(batch.row.size_bytes);
+                expected = Some(batch.base_offset.max(reader::log_start(tables, tp).unwrap()));
+            }
+        }
+        assert_eq!(
+            reader::oversize_end(tables, tp, bytes_min).unwrap(),
+            expected,
+            "{tp}, {bytes_min} bytes, {model:?}"
+        );
     }
 }
 

@@ -40,6 +40,8 @@ fn partition(number: u32) -> TopicPartition {
 
 fn commit(number: u32, commit_timestamp: i64) -> Command {
     let committed = CommittedOffset {
+        is_epoch_stale: false,
+        expire_timestamp: None,
         offset: Offset(9),
         leader_epoch: None,
         metadata: String::new(),
@@ -71,6 +73,8 @@ fn how_far_a_group_is_takes_the_place_of_what_was_seen_only() {
     let committed = |log: &Log| reader::committed_offset(log.tables(), &group(), partition(0)).unwrap();
     let publish = |seen: Option<CommittedOffset>, offset| {
         let now = CommittedOffset {
+            is_epoch_stale: false,
+            expire_timestamp: None,
             offset: Offset(offset),
             leader_epoch: None,
             metadata: "ours".to_owned(),

@@ -15,6 +15,9 @@ use proptest::prelude::*;
 
 const TP: TopicPartition = TopicPartition { topic: TopicId([5; 16]), partition: 0 };
 /// What is younger than this is kept.
+/// Batches without a timestamp that arrived before and after `KEEP_FROM`.
+const OLD: i64 = -1;
+const NEW: i64 = -2;
 const KEEP_FROM: i64 = 100;
 
 struct Log {
@@ -50,7 +53,8 @@ impl Log {
     fn append(&mut self, time: i64, value_bytes: usize) {
         let mut builder = EntryBuilder::new(EntryHeader { run_term: Term(1), run: 0, number: self.batches });
         let mut batch = BatchBuilder::new();
-        batch.push(TimestampMs(time), None, Some(&vec![b'x'; value_bytes])).unwrap();
+        builder.note_arrival(TimestampMs(if time == NEW { 200 } else { 50 }));
+        batch.push(TimestampMs(time.max(-1)), None, Some(&vec![b'x'; value_bytes])).unwrap();
         let base_offset = Offset(self.batches.cast_signed());
         let durability = Durability::ALL[0];
         let meta = BatchMeta { partition: TP, base_offset, durability, flags: 0, log_append_time: None };
@@ -79,21 +83,22 @@ fn expired_end(times: &[i64], log_start: usize, value_bytes: usize) -> Option<i6
     reader::expired_end(log.tables(), TP, TimestampMs(KEEP_FROM)).unwrap().map(|end| end.0)
 }
 
+/// Kafka 4.4.0 deletes records without a timestamp after `retention.ms` too.
 #[test]
-fn a_batch_without_a_time_goes_only_with_an_old_one_behind_it() {
-    let cases: [(&[i64], Option<i64>); 11] = [
+fn a_batch_without_a_timestamp_is_as_old_as_its_arrival() {
+    let cases: [(&[i64], Option<i64>); 12] = [
         (&[], None),
-        (&[-1], None),
+        (&[OLD], Some(1)),
+        (&[NEW], None),
         (&[200], None),
         (&[50, 60], Some(2)),
-        // A young batch behind it says nothing about its age, an old one before it neither.
-        (&[-1, 200], None),
-        (&[50, -1, -1], Some(1)),
-        (&[50, -1, 200], Some(1)),
-        (&[-1, 50], Some(2)),
-        (&[50, -1, 60, 200], Some(3)),
+        (&[OLD, 200], Some(1)),
+        (&[50, OLD, NEW], Some(2)),
+        (&[50, NEW, 200], Some(1)),
+        (&[OLD, 50], Some(2)),
+        (&[50, OLD, 60, 200], Some(3)),
         (&[200, 50], None),
-        (&[50, 200, -1, 60], Some(1)),
+        (&[50, 200, OLD, 60], Some(1)),
     ];
     for (times, expected) in cases {
         assert_eq!(expired_end(times, 0, 10), expected, "{times:?}");
@@ -106,14 +111,13 @@ proptest! {
     /// Large batches have more than one row in the time index.
     #[test]
     fn what_expires_is_what_the_model_says(
-        times in prop::collection::vec(prop_oneof![Just(-1_i64), 0..KEEP_FROM, KEEP_FROM..200], 0..24),
+        times in prop::collection::vec(prop_oneof![Just(OLD), 0..KEEP_FROM, KEEP_FROM..200], 0..24),
         start in 0_usize..24, is_large in any::<bool>(),
     ) {
         let start = start.min(times.len());
         let is_young = |time: i64| time >= KEEP_FROM;
         let young = times[start..].iter().position(|time| is_young(*time)).map_or(times.len(), |at| start + at);
-        let old = (start..young).rev().find(|at| times[*at] >= 0);
-        let expected = old.map(|at| at as i64 + 1);
+        let expected = (young > start).then_some(young as i64);
         prop_assert_eq!(expired_end(&times, start, if is_large { 40_000 } else { 10 }), expected);
     }
 }
@@ -170,8 +174,8 @@ fn a_log_start_that_moves_meanwhile_does_not_make_what_is_left_too_large() {
         for reads_before in 0..12 {
             let reads = AtomicUsize::new(0);
             let tables = Changing { before: before.clone(), after: after.clone(), reads_before, reads };
-            let kept = reader::find_batch_by_size(&tables, TP, 1 << 30).unwrap().expect("there are batches");
-            assert!(kept.base_offset <= Offset(log_start), "{kept:?} from {log_start}, {reads_before} reads before");
+            let kept = reader::oversize_end(&tables, TP, 1 << 30).unwrap().expect("there are batches");
+            assert!(kept <= Offset(log_start), "{kept:?} from {log_start}, {reads_before} reads before");
         }
     }
 }

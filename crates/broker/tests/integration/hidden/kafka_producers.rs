@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use duolog_broker::BrokerError;
-use duolog_broker::api::{BrokerApi, ItemResult, ProducePartition, Produced};
+use duolog_broker::api::{Acks, BrokerApi, ItemResult, ProducePartition, Produced};
 use duolog_broker::message_api::DELIVER_AT_HEADER;
 use duolog_record::{BatchBuilder, Compression, RecordHeader};
 use duolog_types::{Offset, ProducerEpoch, ProducerId};
@@ -28,7 +28,7 @@ fn records(base_sequence: i32, records: &[(&str, Option<i64>)]) -> Bytes {
 
 fn produce(node: &Node, records: &Bytes) -> ItemResult<Produced> {
     let wanted = ProducePartition { topic: topic(), partition: 0, records: records.clone() };
-    node.runtime.block_on(node.broker.produce(vec![wanted], TIMEOUT_MS)).swap_remove(0)
+    node.runtime.block_on(node.broker.produce(vec![wanted], Acks::All { timeout_ms: TIMEOUT_MS })).swap_remove(0)
 }
 
 fn values(node: &Node, count: usize) -> Vec<String> {
@@ -46,14 +46,14 @@ fn each_record_is_seen_at_its_own_time_and_once() {
     // A client that got no answer.
     for _ in 0..3 {
         let again = produce(&node, &sent);
-        assert!(matches!(again, Ok(Produced { base_offset: Offset(-4), .. }) | Err(BrokerError::DuplicateSequence)));
+        assert_eq!(again.unwrap().base_offset, Offset(-4));
     }
     assert_eq!(values(&node, 3), ["at once", "past", "soon"]);
     assert!(now() >= soon);
     assert_eq!(values(&node, 4), ["at once", "past", "soon", "late"]);
     assert!(now() >= late);
     let node = node.restart(dir.path(), copy.path());
-    assert!(matches!(produce(&node, &sent), Ok(_) | Err(BrokerError::DuplicateSequence)));
+    produce(&node, &sent).unwrap();
     // A producer goes on as after any batch.
     assert_eq!(produce(&node, &records(4, &[("next", None)])).unwrap().base_offset, Offset(4));
     let gap = produce(&node, &records(9, &[("gap", Some(after(100).0))]));
@@ -74,6 +74,24 @@ fn a_part_of_a_batch_that_came_before_is_not_stored_twice() {
     produce(&node, &records(0, &all)).unwrap();
     let expected: Vec<&str> = all.iter().map(|(value, _)| *value).collect();
     assert_eq!(values(&node, 40), expected);
+    node.stop();
+}
+
+#[test]
+fn a_split_batch_counts_as_one_of_the_five_that_are_remembered() {
+    let (dir, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let node = Node::start_with_topic(dir.path(), &[("message.type", "MIXED")]);
+    let mut batches = vec![records(0, &[("plain", None)])];
+    batches.extend((0..4).map(|number| records(1 + 8 * number, &[("split", Some(5)); 8])));
+    for batch in batches.iter().chain(&batches) {
+        produce(&node, batch).unwrap();
+    }
+    let node = node.restart(dir.path(), copy.path());
+    for batch in &batches {
+        produce(&node, batch).unwrap();
+    }
+    assert_eq!(produce(&node, &records(33, &[("next", None)])).unwrap().base_offset, Offset(33));
+    assert_eq!(produce(&node, &batches[0]), Err(BrokerError::OutOfOrderSequence { found: 0, last: 33 }));
     node.stop();
 }
 
@@ -103,7 +121,7 @@ fn pipelined_requests_for_many_partitions_keep_their_order() {
     let broker = node.broker.clone();
     let request = |text: &'static str| {
         let of = move |partition| ProducePartition { topic: topic(), partition, records: batch(text.as_bytes()) };
-        broker.produce((0..PARTITIONS).map(of).collect(), TIMEOUT_MS)
+        broker.produce((0..PARTITIONS).map(of).collect(), Acks::All { timeout_ms: TIMEOUT_MS })
     };
     node.runtime.block_on(async {
         let first = request("first");

@@ -55,6 +55,7 @@ impl Node {
             metadata: String::new(),
         };
         let request = OffsetCommits {
+            retention_ms: None,
             group: group(),
             member_id: None,
             instance_id: None,

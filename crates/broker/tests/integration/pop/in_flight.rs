@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Instant;
 
-use duolog_broker::api::{BrokerApi, ProducePartition, TopicRef};
+use duolog_broker::api::{Acks, BrokerApi, ProducePartition, TopicRef};
 use duolog_broker::message_api::{DeliveredMessage, MessageApi};
 use duolog_record::BatchBuilder;
 use duolog_types::TimestampMs;
@@ -66,7 +66,8 @@ fn produce(node: &Node, count: usize) {
             partition,
             records: records.clone(),
         });
-        let produced = node.runtime.block_on(node.broker.produce(partitions.collect(), 30_000));
+        let produced =
+            node.runtime.block_on(node.broker.produce(partitions.collect(), Acks::All { timeout_ms: 30_000 }));
         assert!(produced.iter().all(Result::is_ok), "{produced:?}");
     }
 }

@@ -1,36 +1,32 @@
-//! A batch whose checksum is right and whose records cannot be unpacked: its producer is to blame, and no consumer waits for it.
+//! A batch that decompresses to more than a RocketMQ consumer is given: it is skipped, and no consumer waits for it.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_broker::api::{BrokerApi, ProducePartition};
+use duolog_broker::api::{Acks, BrokerApi, ProducePartition};
 use duolog_broker::message_api::{DeliveredMessage, Filter, MessageApi, Pull};
-use duolog_record::patch::set_max_timestamp;
-use duolog_record::{BatchBuilder, Compression, RecordBatch};
+use duolog_record::{BatchBuilder, Compression};
 use duolog_types::{Offset, TimestampMs};
 
 use crate::common::Node;
 use crate::pop::node::{HOUR_MS, topic, values};
 
-/// Where the lower byte of a batch's attributes lies, and what it says of gzip.
-const ATTRIBUTES_AT: usize = 22;
-const GZIP: u8 = 1;
-
-/// Two records that are not what their batch says: compressed.
+/// Two records of 65 MiB together.
 fn unreadable() -> Bytes {
-    let mut builder = BatchBuilder::new();
-    for value in [b"x", b"y"] {
-        builder.push(TimestampMs(1), None, Some(value)).unwrap();
-    }
-    let mut bytes = builder.build().unwrap().into_bytes().to_vec();
-    bytes[ATTRIBUTES_AT] |= GZIP;
-    // This makes the checksum right again.
-    set_max_timestamp(RecordBatch::parse(bytes.into()).unwrap(), TimestampMs(1)).into_bytes()
+    static BATCH: LazyLock<Bytes> = LazyLock::new(|| {
+        let mut builder = BatchBuilder::new().compression(Compression::Zstd);
+        for size_bytes in [32 << 20, 33 << 20] {
+            builder.push(TimestampMs(1), None, Some(&vec![0; size_bytes])).unwrap();
+        }
+        builder.build().unwrap().into_bytes()
+    });
+    BATCH.clone()
 }
 
 fn produce_unreadable(node: &Node) {
     let produce = ProducePartition { topic: topic(), partition: 0, records: unreadable() };
-    let produced = node.runtime.block_on(node.broker.produce(vec![produce], 30_000));
+    let produced = node.runtime.block_on(node.broker.produce(vec![produce], Acks::All { timeout_ms: 30_000 }));
     assert!(produced[0].is_ok(), "{produced:?}");
 }
 
@@ -91,7 +87,7 @@ fn what_is_packed_well_comes_a_few_at_a_time() {
         builder.push(TimestampMs(1), None, Some(&vec![0; 16 << 20])).unwrap();
         let records = builder.build().unwrap().into_bytes();
         let produce = ProducePartition { topic: topic(), partition: 0, records };
-        let produced = node.runtime.block_on(node.broker.produce(vec![produce], 30_000));
+        let produced = node.runtime.block_on(node.broker.produce(vec![produce], Acks::All { timeout_ms: 30_000 }));
         assert!(produced[0].is_ok(), "{produced:?}");
     }
     let offsets =

@@ -125,6 +125,8 @@ impl Cluster {
     ) -> WaiterId {
         let waiter = self.new_waiter();
         let item = ProduceItem {
+            split_position: None,
+            arrival: TimestampMs(1),
             waiter,
             partition: tp(partition),
             batch,

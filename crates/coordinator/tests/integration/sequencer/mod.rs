@@ -92,8 +92,8 @@ fn sequences_are_judged_as_kafka_does() {
         ((7, 1, 8), Some(ProduceRefusal::NotLeading)),
         ((7, 1, 8), Some(ProduceRefusal::OutOfOrderSequence { found: 8, last: 6 })),
         ((7, 1, 9), Some(ProduceRefusal::NotLeading)),
-        // Remembered as long as it is in flight, and no longer than five batches after.
-        ((7, 1, 0), Some(ProduceRefusal::DuplicateSequence)),
+        // Remembered as long as it is in flight, and no longer than five batches after. Kafka 4.4.0 responds with 45 then.
+        ((7, 1, 0), Some(ProduceRefusal::OutOfOrderSequence { found: 0, last: 6 })),
         ((7, 0, 7), Some(ProduceRefusal::StaleEpoch { found: ProducerEpoch(0), current: ProducerEpoch(1) })),
         ((7, 2, 5), Some(ProduceRefusal::NotLeading)),
         ((7, 2, 5), Some(ProduceRefusal::OutOfOrderSequence { found: 5, last: -1 })),
@@ -229,29 +229,6 @@ fn after_a_loss_the_first_batches_may_be_ahead_in_async_modes_only() {
     }
 }
 
-/// A producer may have more batches on their way than are remembered: each delayed record is one.
-#[test]
-fn what_was_kept_after_a_jump_is_known_to_be() {
-    let mut cluster = without_sequence_1(ASYNC);
-    for sequence in [2, 2, 3, 4, 5, 6, 7, 8, 9, 10] {
-        cluster.submit(0, Some((7, 0, sequence)), 1, ASYNC);
-        cluster.settle();
-    }
-    let again = [1, 2, 3].map(|sequence| cluster.submit(0, Some((7, 0, sequence)), 1, ASYNC));
-    cluster.settle();
-    let lost = ProduceRefusal::OutOfOrderSequence { found: 1, last: 1 };
-    let kept = ProduceRefusal::DuplicateSequence;
-    assert_eq!(again.map(|waiter| cluster.refusal(waiter)), [lost, kept, kept].map(Some));
-    // The next epoch has no gap.
-    for sequence in 0..8 {
-        cluster.submit(0, Some((7, 1, sequence)), 1, ASYNC);
-        cluster.settle();
-    }
-    let again = cluster.submit(0, Some((7, 1, 0)), 1, ASYNC);
-    cluster.settle();
-    assert_eq!(cluster.refusal(again), Some(kept));
-}
-
 /// Found by the chaos run: Raft refused the entry with the batch that was taken ahead, and its retry was out of order for good.
 #[test]
 fn a_batch_that_was_taken_ahead_and_not_kept_may_come_again() {
@@ -297,7 +274,7 @@ fn a_later_batch_of_the_pipeline_is_never_taken_for_the_first_one() {
     // What lies in the gap was kept nowhere: it is never answered as a duplicate.
     let lost = cluster.submit(0, Some((7, 0, 1)), 1, ASYNC);
     cluster.settle();
-    assert!(!matches!(cluster.refusal(lost), Some(ProduceRefusal::DuplicateSequence) | None));
+    assert!(matches!(cluster.refusal(lost), Some(ProduceRefusal::OutOfOrderSequence { .. })));
 }
 
 #[test]
@@ -353,6 +330,8 @@ fn flush_messages_asks_for_a_flush_at_every_nth_record() {
     let mut wishes = Vec::new();
     for number in 0..7 {
         let output = cluster.sequencer.submit(ProduceItem {
+            split_position: None,
+            arrival: TimestampMs(1),
             waiter: WaiterId(number),
             partition: tp(0),
             batch: batch(None, 2, 1),
@@ -487,7 +466,7 @@ fn check_promises(cluster: &Cluster) {
     for (waiter, answer) in &cluster.answers {
         match answer {
             Answer::Refused(ProduceRefusal::Unknown | ProduceRefusal::NotLeading) => {}
-            Answer::Refused(ProduceRefusal::OutOfOrderSequence { .. } | ProduceRefusal::DuplicateSequence) => {}
+            Answer::Refused(ProduceRefusal::OutOfOrderSequence { .. }) => {}
             Answer::Refused(ProduceRefusal::NoSuchHidden | ProduceRefusal::EndedOtherwise) => {}
             // Checked with what was hidden.
             Answer::Done(produced) | Answer::WaitFor { produced, .. } if produced.base_offset == NO_OFFSET => {}

@@ -82,12 +82,14 @@ pub fn sync(member: &str, generation: i32, assignments: &[(&str, &str)]) -> Sync
 
 pub fn commit(member: &str, generation: i32) -> OffsetCommitRequest {
     OffsetCommitRequest {
+        retention_ms: None,
         group: group(),
         member_id: (!member.is_empty()).then(|| id(member)),
         instance_id: None,
         generation,
         commit_timestamp: TimestampMs(5),
         partitions: vec![PartitionCommit {
+            is_epoch_stale: false,
             partition: partition(),
             offset: Offset(9),
             leader_epoch: None,

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_broker::api::{
-    AckLease, BrokerApi, BrokerConfigValue, ClusterView, CommittedOffset, ConfigChange, ConfigEdit, CreatedTopic,
+    AckLease, Acks, BrokerApi, BrokerConfigValue, ClusterView, CommittedOffset, ConfigChange, ConfigEdit, CreatedTopic,
     Elected, Election, EpochCheck, EpochEnd, Fetch, Fetched, FoundOffset, GroupDescription, GroupError, GroupId,
     GroupListing, GroupOffset, HeartbeatRequest, ItemResult, JoinRefusal, JoinReply, JoinRequest, JoinedMember,
     LeaveRequest, LogDirView, MemberId, NewPartitions, NewTopic, NodeView, OffsetCommits, OffsetQuery, PartitionSize,
@@ -22,8 +22,8 @@ use duolog_broker::api::{
 };
 use duolog_broker::{Admission, BrokerError};
 use duolog_types::{
-    Acl, BrokerGroupId, Durability, GroupConfig, LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, Term,
-    TimestampMs, TopicConfig, TopicId,
+    Acl, BrokerGroupId, ConfigValue, GroupConfig, LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, Term,
+    TimestampMs, TopicConfig, TopicEnvironment, TopicId,
 };
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
@@ -226,7 +226,12 @@ impl BrokerApi for FakeBroker {
                     true => TopicId::default(),
                     false => self.create(&topic.name, partitions as u32).id,
                 };
-                Ok(CreatedTopic { id, partitions, replication_factor: 3, configs: config.describe() })
+                Ok(CreatedTopic {
+                    id,
+                    partitions,
+                    replication_factor: 3,
+                    configs: config.describe(TopicEnvironment { replicas: 3, flush_ms_max: 62 }),
+                })
             })
             .collect()
     }
@@ -279,7 +284,7 @@ impl BrokerApi for FakeBroker {
         Ok(())
     }
 
-    async fn produce(&self, partitions: Vec<ProducePartition>, _: i32) -> Vec<ItemResult<Produced>> {
+    async fn produce(&self, partitions: Vec<ProducePartition>, _: Acks) -> Vec<ItemResult<Produced>> {
         let results = partitions
             .into_iter()
             .map(|p| {
@@ -358,11 +363,8 @@ impl BrokerApi for FakeBroker {
         })
     }
 
-    async fn init_producer_id(&self, known: Option<ProducerIdentity>) -> ItemResult<ProducerIdentity> {
-        Ok(match known {
-            Some(known) => ProducerIdentity { id: known.id, epoch: ProducerEpoch(known.epoch.0.wrapping_add(1)) },
-            None => ProducerIdentity { id: ProducerId(4_000), epoch: ProducerEpoch(0) },
-        })
+    async fn init_producer_id(&self) -> ItemResult<ProducerIdentity> {
+        Ok(ProducerIdentity { id: ProducerId(4_000), epoch: ProducerEpoch(0) })
     }
 
     fn find_group_coordinator(&self, group_id: &str) -> ItemResult<NodeView> {
@@ -434,6 +436,8 @@ impl BrokerApi for FakeBroker {
             check_generation(&request.group, request.generation)?;
             let TopicRef::Name(topic) = wanted.topic else { panic!("no version that is served has topic ids") };
             let committed = CommittedOffset {
+                is_epoch_stale: false,
+                expire_timestamp: None,
                 offset: wanted.offset,
                 leader_epoch: wanted.leader_epoch,
                 metadata: wanted.metadata,
@@ -589,7 +593,7 @@ impl BrokerApi for FakeBroker {
         Ok(partitions.into_iter().map(delete).collect())
     }
 
-    fn durability(&self, topic: &TopicRef) -> ItemResult<Durability> {
-        Ok(self.topic(topic)?.config.durability())
+    fn topic_configs(&self, topic: &TopicRef) -> ItemResult<Vec<ConfigValue>> {
+        Ok(self.topic(topic)?.config.describe(TopicEnvironment { replicas: 3, flush_ms_max: 62 }))
     }
 }

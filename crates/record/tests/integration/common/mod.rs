@@ -1,7 +1,9 @@
 //! What the tests of this crate share: arbitrary records and batches made of them.
 
 use bytes::Bytes;
-use duolog_record::{BatchBuilder, Compression, Record, RecordBatch, RecordHeader};
+use duolog_record::{
+    BatchBuilder, BatchError, Compression, Record, RecordBatch, RecordHeader, ValidationRules, validate_produced,
+};
 use duolog_types::{Offset, TimestampMs};
 use proptest::collection::vec;
 use proptest::option::of;
@@ -62,4 +64,9 @@ pub fn stamped(codec: Compression, timestamps: &[i64]) -> RecordBatch {
         })
         .collect();
     filled(BatchBuilder::new().compression(codec), &records)
+}
+
+/// Validates for a topic that demands nothing.
+pub fn validate(bytes: Bytes) -> Result<RecordBatch, BatchError> {
+    validate_produced(bytes, &ValidationRules::default())
 }

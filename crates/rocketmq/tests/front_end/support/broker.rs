@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use duolog_broker::api::*;
 use duolog_broker::{Admission, BrokerError};
-use duolog_types::{Durability, GroupConfig, LeaderEpoch, NodeId, Offset, TimestampMs};
+use duolog_types::{ConfigValue, GroupConfig, LeaderEpoch, NodeId, Offset, TimestampMs, TopicEnvironment};
 
 use super::FakeBroker;
 
@@ -97,7 +97,7 @@ impl BrokerApi for FakeBroker {
         no_business()
     }
 
-    async fn produce(&self, _: Vec<ProducePartition>, _: i32) -> Vec<ItemResult<Produced>> {
+    async fn produce(&self, _: Vec<ProducePartition>, _: Acks) -> Vec<ItemResult<Produced>> {
         Vec::new()
     }
 
@@ -147,7 +147,7 @@ impl BrokerApi for FakeBroker {
         no_business()
     }
 
-    async fn init_producer_id(&self, _: Option<ProducerIdentity>) -> ItemResult<ProducerIdentity> {
+    async fn init_producer_id(&self) -> ItemResult<ProducerIdentity> {
         no_business()
     }
 
@@ -197,6 +197,8 @@ impl BrokerApi for FakeBroker {
             let TopicRef::Id(id) = topic else { panic!("topics are named by id") };
             let offset = state.committed.get(&(group.clone(), id, partition)).copied();
             let committed = offset.map(|offset| CommittedOffset {
+                is_epoch_stale: false,
+                expire_timestamp: None,
                 offset,
                 leader_epoch: None,
                 metadata: String::new(),
@@ -223,7 +225,7 @@ impl BrokerApi for FakeBroker {
         no_business()
     }
 
-    fn durability(&self, topic: &TopicRef) -> ItemResult<Durability> {
-        Ok(self.view(topic)?.config.durability())
+    fn topic_configs(&self, topic: &TopicRef) -> ItemResult<Vec<ConfigValue>> {
+        Ok(self.view(topic)?.config.describe(TopicEnvironment { replicas: 3, flush_ms_max: 62 }))
     }
 }

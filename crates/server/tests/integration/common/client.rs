@@ -129,6 +129,13 @@ impl Client {
         Ok(produced(&response, begin))
     }
 
+    /// One record with these `acks` and this time-out.
+    pub fn produce_with(&mut self, topic: &str, acks: i16, timeout_ms: i32) -> io::Result<Produced> {
+        let begin = Instant::now();
+        let request = produce_request(topic, "value").with_acks(acks).with_timeout_ms(timeout_ms);
+        Ok(produced(&self.call(PRODUCE_VERSION, &request)?, begin))
+    }
+
     /// Whatever is given as records of a partition, acks = all.
     pub fn produce_records(&mut self, topic: &str, partition: i32, records: Bytes) -> io::Result<Produced> {
         let begin = Instant::now();

@@ -63,11 +63,8 @@ pub async fn send(clients: &Clients, node: &mut usize, letter: &Letter) -> Attem
     clients.record(MessageEvent::Sent { asked_ms, time_ms, topic, value, form, outcome, offset });
     match answer {
         Ok(sent) => Attempt::Acked(sent),
-        Err(Failure::Final(error)) => {
-            // Everything that is sent here is in order.
-            assert!(matches!(error, BrokerError::DuplicateSequence), "a message was refused: {error}");
-            Attempt::Refused { is_elsewhere: false }
-        }
+        // Everything that is sent here is valid.
+        Err(Failure::Final(error)) => panic!("a message was refused: {error}"),
         Err(failure) => {
             *node = clients.cluster.after(*node);
             sleep(PAUSE).await;

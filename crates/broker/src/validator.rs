@@ -1,0 +1,44 @@
+//! Applies a topic's configs to the validation of a produced batch.
+
+use duolog_record::{BatchError, BatchErrorKind, Compression, ValidationRules};
+use duolog_types::{TimestampMs, TimestampType, TopicConfig};
+
+use crate::error::BrokerError;
+
+/// The rules for a Kafka producer's batch that arrives at `now`.
+pub(crate) fn kafka_rules(config: &TopicConfig, now: TimestampMs) -> ValidationRules {
+    let (before_ms, after_ms) = config.timestamp_window_ms();
+    let has_create_time = config.timestamp_type() == TimestampType::CreateTime;
+    let compression = config.compression();
+    ValidationRules {
+        batch_bytes_max: config.max_message_bytes(),
+        record_bytes_max: config.max_decompressed_message_bytes(),
+        create_times: has_create_time.then(|| now.0.saturating_sub(before_ms)..=now.0.saturating_add(after_ms)),
+        compression: compression.and_then(|(codec, _)| Compression::from_config(codec)),
+        compression_level: compression.and_then(|(_, level)| level),
+    }
+}
+
+/// The rules for a RocketMQ message. The front end applies RocketMQ's size limit, so Kafka's default one does not bind.
+pub(crate) fn rocketmq_rules(config: &TopicConfig, now: TimestampMs) -> ValidationRules {
+    let batch_bytes_max = config.explicit_max_message_bytes().unwrap_or(ValidationRules::default().batch_bytes_max);
+    ValidationRules { batch_bytes_max, ..kafka_rules(config, now) }
+}
+
+pub(crate) fn batch_error(error: BatchError) -> BrokerError {
+    match error {
+        BatchError::TooLarge { found, limit } => BrokerError::MessageTooLarge { found, limit },
+        BatchError::Timestamps { records, allowed } => {
+            let range = format!("{} to {}", allowed.start(), allowed.end());
+            let message = format!(
+                "the topic allows timestamps from {range}: check the producer's clock, or raise message.timestamp.before.max.ms or \
+                 message.timestamp.after.max.ms"
+            );
+            let describe = |(index, timestamp)| (index, format!("timestamp {timestamp} is outside of {range}"));
+            BrokerError::InvalidTimestamp { message, records: records.into_iter().map(describe).collect() }
+        }
+        BatchError::LogAppendTime => BrokerError::InvalidTimestamp { message: error.to_string(), records: Vec::new() },
+        error if error.kind() == BatchErrorKind::Corrupt => BrokerError::CorruptMessage(error.to_string()),
+        error => BrokerError::InvalidRecord(error.to_string()),
+    }
+}

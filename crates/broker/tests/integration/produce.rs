@@ -1,0 +1,107 @@
+//! Produce on a real node. The expected results are those of Kafka 4.4.0.
+
+use duolog_broker::BrokerError;
+use duolog_broker::api::{Acks, BrokerApi, EpochCheck, ItemResult, OffsetQuery, ProducePartition, Produced, TopicRef};
+use duolog_record::patch::set_timestamp;
+use duolog_record::{BatchBuilder, Compression, RecordBatch, TimestampKind};
+use duolog_types::{ProducerEpoch, TimestampMs};
+
+use crate::common::{Node, until};
+
+const ALL: Acks = Acks::All { timeout_ms: 30_000 };
+
+fn batch(mut builder: BatchBuilder, timestamps: &[i64], value_bytes: usize) -> RecordBatch {
+    for timestamp in timestamps {
+        builder.push(TimestampMs(*timestamp), None, Some(&vec![0; value_bytes])).unwrap();
+    }
+    builder.build().unwrap()
+}
+
+fn produce(node: &Node, topic: &str, batch: RecordBatch, acks: Acks) -> ItemResult<Produced> {
+    let wanted =
+        ProducePartition { topic: TopicRef::Name(topic.to_owned()), partition: 0, records: batch.into_bytes() };
+    node.runtime.block_on(node.broker.produce(vec![wanted], acks)).swap_remove(0)
+}
+
+fn list_offset(node: &Node, topic: &str, query: OffsetQuery) -> i64 {
+    let found = node.broker.list_offset(TopicRef::Name(topic.to_owned()), 0, query, EpochCheck::default());
+    node.runtime.block_on(found).unwrap().offset.0
+}
+
+#[test]
+fn every_producer_gets_an_id_of_its_own() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start(dir.path());
+    node.create_topic("t", &[]);
+    for expected in 0..3 {
+        let identity = node.runtime.block_on(node.broker.init_producer_id()).unwrap();
+        assert_eq!(identity.epoch, ProducerEpoch(0));
+        let first = batch(BatchBuilder::new().producer(identity.id, identity.epoch, 0), &[1], 1);
+        assert_eq!(produce(&node, "t", first, ALL).unwrap().base_offset.0, expected);
+    }
+    node.stop();
+}
+
+#[test]
+fn the_time_out_does_not_bind_where_no_other_replica_is_waited_for() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start(dir.path());
+    node.create_topic("t", &[]);
+    for _ in 0..20 {
+        produce(&node, "t", batch(BatchBuilder::new(), &[1], 100_000), Acks::All { timeout_ms: 0 }).unwrap();
+    }
+    node.stop();
+}
+
+#[test]
+fn only_min_insync_replicas_1_lets_acks_choose_the_replication() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start(dir.path());
+    node.create_topic("default", &[]);
+    node.create_topic("one", &[("min.insync.replicas", "1")]);
+    node.create_topic("async", &[("duolog.replication", "async")]);
+    // An acknowledgement before a quorum has the batch rests on the leader's lease.
+    let is_early =
+        |topic, acks| produce(&node, topic, batch(BatchBuilder::new(), &[1], 1), acks).unwrap().lease.is_some();
+    let found = ["default", "one", "async"].map(|topic| [is_early(topic, Acks::Leader), is_early(topic, ALL)]);
+    assert_eq!(found, [[false, false], [true, false], [true, true]]);
+    node.stop();
+}
+
+#[test]
+fn the_topics_configs_apply_to_the_records_and_not_to_the_header() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start(dir.path());
+    node.create_topic("t", &[("compression.type", "uncompressed"), ("max.message.bytes", "1000")]);
+    // kafka-go 0.4.51 writes the last record's timestamp into the header.
+    let kafka_go = |timestamps: &[i64], value_bytes| {
+        let batch = batch(BatchBuilder::new().compression(Compression::Zstd), timestamps, value_bytes);
+        set_timestamp(batch, TimestampKind::CreateTime, TimestampMs(timestamps[timestamps.len() - 1]))
+    };
+    produce(&node, "t", kafka_go(&[10, 90, 20], 1), ALL).unwrap();
+    assert_eq!(list_offset(&node, "t", OffsetQuery::AtOrAfter(TimestampMs(50))), 1);
+    let future = produce(&node, "t", kafka_go(&[10, i64::MAX, 20], 1), ALL);
+    assert!(matches!(&future, Err(BrokerError::InvalidTimestamp { records, .. }) if records[0].0 == 1), "{future:?}");
+    let grown = produce(&node, "t", kafka_go(&[10], 2_000), ALL);
+    assert!(matches!(grown, Err(BrokerError::MessageTooLarge { limit: 1_000, .. })), "{grown:?}");
+    node.stop();
+}
+
+#[test]
+fn retention_keeps_its_size_and_expires_records_without_a_timestamp() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start_with(dir.path(), |settings, _| settings.retention_check_interval_ms = 20);
+    node.create_topic("kept", &[]);
+    node.create_topic("time", &[("retention.ms", "1")]);
+    node.create_topic("size", &[("retention.bytes", "15000")]);
+    for topic in ["kept", "time", "size"] {
+        for _ in 0..4 {
+            produce(&node, topic, batch(BatchBuilder::new(), &[-1], 8_000), ALL).unwrap();
+        }
+    }
+    let start = |topic| list_offset(&node, topic, OffsetQuery::Earliest);
+    until("retention has run", || start("time") == 4 && start("size") >= 2);
+    assert_eq!((start("kept"), start("size")), (0, 2));
+    assert_eq!(list_offset(&node, "kept", OffsetQuery::AtOrAfter(TimestampMs(0))), -1, "the arrival is no timestamp");
+    node.stop();
+}

@@ -1,0 +1,200 @@
+//! The parser of record framing. It is the only code that checks framing, in memory and in a decompressed stream alike.
+//!
+//! ```text
+//! length (varint) ┬ attributes i8 = 0
+//! counts from ────┤ timestamp delta (varlong), offset delta (varint)
+//! here            │ key length (varint, −1: null), key
+//!                 │ value length (varint, −1: null), value
+//!                 └ header count (varint), per header: key length, key, value length (−1: null), value
+//! ```
+
+use std::io::{self, BufRead, BufReader};
+use std::ops::Range;
+
+use duolog_types::{Offset, TimestampMs};
+
+use crate::varint::{decode_i32, decode_i64};
+use crate::{BATCH_HEADER_BYTES, BatchError, BatchView, Compression, RecordBatch, TimestampKind};
+
+/// Bytes that the records of one batch may decompress to. It bounds the time that one batch can cost.
+pub const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;
+/// Headers of one record: two bytes each may be a hundred in memory.
+const HEADERS_MAX: u32 = 1 << 16;
+/// The buffer between a decoder and the parser: one block of LZ4 as clients write it.
+const STREAM_BUFFER_BYTES: usize = 64 << 10;
+
+/// One record. The ranges are byte positions in the batch's decompressed records.
+#[derive(Debug)]
+pub(crate) struct Frame {
+    /// Position in the batch, from 0.
+    pub index: u32,
+    pub offset: Offset,
+    /// As a consumer sees it: the batch's, if that has log append time.
+    pub timestamp: TimestampMs,
+    /// Without the length field.
+    pub size_bytes: usize,
+    pub key: Option<Range<usize>>,
+    pub value: Option<Range<usize>>,
+    pub header_count: u32,
+    pub headers_start: usize,
+}
+
+impl RecordBatch {
+    /// Calls `visit` for each record. Compressed records are streamed, so memory does not grow with their size.
+    pub(crate) fn for_each_frame(&self, mut visit: impl FnMut(Frame)) -> Result<(), BatchError> {
+        let (view, records) = (self.view(), &self.bytes()[BATCH_HEADER_BYTES..]);
+        match view.compression()? {
+            Compression::None => Parser::new(view, records).try_for_each(|frame| frame.map(&mut visit)),
+            codec => {
+                let stream = BufReader::with_capacity(STREAM_BUFFER_BYTES, codec.decoder(records)?);
+                let mut parser = Parser::new(view, stream);
+                let parsed = parser.try_for_each(|frame| frame.map(&mut visit));
+                // To the parser a failure of the decoder looks like the end of the input.
+                parser.input.failure.map_or(parsed, |error| Err(codec.failure(&error)))
+            }
+        }
+    }
+}
+
+/// Yields the records of a batch, and an error if bytes follow the last one. It ends after an error.
+#[derive(Debug)]
+pub(crate) struct Parser<R> {
+    input: Input<R>,
+    index: u32,
+    /// The header's count; a negative one counts as 0.
+    count: u32,
+    has_ended: bool,
+    base_offset: Offset,
+    base_timestamp: TimestampMs,
+    log_append_time: Option<TimestampMs>,
+}
+
+impl<R: BufRead> Parser<R> {
+    pub(crate) fn new(header: BatchView<'_>, records: R) -> Self {
+        Self {
+            input: Input::at(records, 0),
+            index: 0,
+            count: u32::try_from(header.record_count()).unwrap_or(0),
+            has_ended: false,
+            base_offset: header.base_offset(),
+            base_timestamp: header.base_timestamp(),
+            log_append_time: (header.timestamp_kind() == TimestampKind::LogAppendTime).then(|| header.max_timestamp()),
+        }
+    }
+
+    fn frame(&mut self) -> Result<Frame, BatchError> {
+        let index = self.index;
+        let invalid = |what| BatchError::Record { index, what };
+        let length = self.input.varint().ok_or_else(|| invalid("truncated length"))?;
+        let size_bytes = usize::try_from(length).map_err(|_| invalid("negative length"))?;
+        let end = self.input.position + size_bytes;
+        if end > DECOMPRESSED_BYTES_MAX {
+            return Err(BatchError::OutputTooLarge { limit: DECOMPRESSED_BYTES_MAX });
+        }
+        self.input.end = end;
+        let frame = self.fields(size_bytes).map_err(invalid)?;
+        if self.input.position != end {
+            return Err(invalid("length does not match its parts"));
+        }
+        self.input.end = usize::MAX;
+        self.index += 1;
+        Ok(frame)
+    }
+
+    fn fields(&mut self, size_bytes: usize) -> Result<Frame, &'static str> {
+        let (input, index) = (&mut self.input, self.index);
+        input.byte().ok_or("truncated attributes")?;
+        let timestamp_delta = decode_i64(|| input.byte()).ok_or("truncated timestamp delta")?;
+        let create_time = self.base_timestamp.0.checked_add(timestamp_delta).ok_or("timestamp out of range")?;
+        if u32::try_from(input.varint().ok_or("truncated offset delta")?) != Ok(index) {
+            return Err("offset deltas are not consecutive from 0");
+        }
+        let key = input.blob().ok_or("key length out of range")?;
+        let value = input.blob().ok_or("value length out of range")?;
+        let header_count = input.varint().ok_or("truncated header count")?;
+        let header_count = u32::try_from(header_count).map_err(|_| "negative header count")?;
+        if header_count > HEADERS_MAX {
+            return Err("more than 65536 headers");
+        }
+        let headers_start = input.position;
+        for _ in 0..header_count {
+            input.blob().ok_or("header key length out of range")?.ok_or("null header key")?;
+            input.blob().ok_or("header value length out of range")?;
+        }
+        let offset = Offset(self.base_offset.0.saturating_add(i64::from(index)));
+        let timestamp = self.log_append_time.unwrap_or(TimestampMs(create_time));
+        Ok(Frame { index, offset, timestamp, size_bytes, key, value, header_count, headers_start })
+    }
+}
+
+impl<R: BufRead> Iterator for Parser<R> {
+    type Item = Result<Frame, BatchError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        if self.has_ended {
+            return None;
+        }
+        let next = if self.index < self.count {
+            Some(self.frame())
+        } else {
+            self.input
+                .byte()
+                .map(|_| Err(BatchError::Record { index: self.index, what: "bytes are left after the last record" }))
+        };
+        self.has_ended = !matches!(next, Some(Ok(_)));
+        next
+    }
+}
+
+/// A stream of record bytes that knows its position. Every method gives `None` at the end of the input or of the record.
+#[derive(Debug)]
+pub(crate) struct Input<R> {
+    reader: R,
+    position: usize,
+    /// End of the current record.
+    end: usize,
+    failure: Option<io::Error>,
+}
+
+impl<R: BufRead> Input<R> {
+    /// `position` is that of the reader's next byte.
+    pub(crate) fn at(reader: R, position: usize) -> Self {
+        Self { reader, position, end: usize::MAX, failure: None }
+    }
+
+    /// A length and that many bytes. The inner `None` is null.
+    #[allow(clippy::option_option)]
+    pub(crate) fn blob(&mut self) -> Option<Option<Range<usize>>> {
+        let length = match self.varint()? {
+            -1 => return Some(None),
+            length => usize::try_from(length).ok()?,
+        };
+        let range = self.position..self.position + length;
+        while self.position < range.end {
+            let available = self.buffered()?.len();
+            self.consume(available.min(range.end - self.position));
+        }
+        Some(Some(range))
+    }
+
+    fn varint(&mut self) -> Option<i32> {
+        decode_i32(|| self.byte())
+    }
+
+    fn byte(&mut self) -> Option<u8> {
+        let byte = self.buffered()?[0];
+        self.consume(1);
+        Some(byte)
+    }
+
+    /// At least one byte, and none beyond the record.
+    fn buffered(&mut self) -> Option<&[u8]> {
+        let buffer = self.reader.fill_buf().map_err(|error| self.failure = Some(error)).ok()?;
+        Some(&buffer[..buffer.len().min(self.end - self.position)]).filter(|bytes| !bytes.is_empty())
+    }
+
+    fn consume(&mut self, count: usize) {
+        self.reader.consume(count);
+        self.position += count;
+    }
+}

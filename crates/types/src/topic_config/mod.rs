@@ -1,0 +1,290 @@
+//! Topic configs: the keys that are known, by Kafka's names plus `duolog.*`, their defaults, and what follows from them.
+//!
+//! Invariant: a [`TopicConfig`] holds only keys and values that were checked, so everything derived from it is total.
+//! Deliberately absent: who set a config and when; the catalog's log knows that.
+
+mod keys;
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+pub use self::keys::TOPIC_CONFIG_KEYS;
+use crate::config::{ConfigError, ConfigKey, ConfigKeys, ConfigSource, ConfigValue};
+use crate::{Durability, FlushMode, FlushWish, ReplicationMode};
+
+const KEYS: ConfigKeys = ConfigKeys { what: "topic", keys: TOPIC_CONFIG_KEYS };
+
+/// Whose clock stamps a record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TimestampType {
+    /// The producer's.
+    CreateTime,
+    /// The leader's, at the moment of sequencing.
+    LogAppendTime,
+}
+
+/// What RocketMQ clients may send to a topic (`message.type`).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MessageType {
+    /// Visible as soon as they are stored.
+    Normal,
+    /// With a message group, delivered in order.
+    Fifo,
+    /// Visible at a time of the producer's choice.
+    Delay,
+    /// Half messages.
+    Transaction,
+    /// With a priority, which is their partition: the higher ones are delivered first.
+    Priority,
+    /// All of them but for those with a priority.
+    Mixed,
+}
+
+/// What the effective configs of a topic depend on beside its own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TopicEnvironment {
+    /// Voters of the topic's broker groups.
+    pub replicas: usize,
+    /// The commit log flushes after this many milliseconds at the latest.
+    pub flush_ms_max: u32,
+}
+
+/// The explicit configs of a topic, all checked.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct TopicConfig {
+    explicit: BTreeMap<String, String>,
+}
+
+impl TopicConfig {
+    /// Checks and takes explicit configs.
+    ///
+    /// # Errors
+    /// An unknown key, a value that the key does not take, or two configs that contradict each other.
+    pub fn new<I, K, V>(configs: I) -> Result<Self, ConfigError>
+    where
+        I: IntoIterator<Item = (K, V)>,
+        K: Into<String>,
+        V: Into<String>,
+    {
+        let mut explicit = BTreeMap::new();
+        for (key, value) in configs {
+            let (key, value) = (key.into(), value.into());
+            let value = KEYS.normalize(&key, &value)?;
+            explicit.insert(key, value);
+        }
+        let config = Self { explicit };
+        config.check_contradiction()?;
+        Ok(config)
+    }
+
+    /// This config with some keys set (`Some`) or back at their default (`None`), as IncrementalAlterConfigs does.
+    ///
+    /// # Errors
+    /// As [`TopicConfig::new`]; a key to delete must be known too.
+    pub fn altered<'a, I>(&self, changes: I) -> Result<Self, ConfigError>
+    where
+        I: IntoIterator<Item = (&'a str, Option<&'a str>)>,
+    {
+        let mut explicit = self.explicit.clone();
+        for (key, value) in changes {
+            KEYS.find(key)?;
+            match value {
+                Some(value) => explicit.insert(key.to_owned(), value.to_owned()),
+                None => explicit.remove(key),
+            };
+        }
+        Self::new(explicit)
+    }
+
+    /// The configs that were set.
+    pub fn explicit(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.explicit.iter().map(|(k, v)| (k.as_str(), v.as_str()))
+    }
+
+    /// Every config with the value that applies.
+    #[must_use]
+    pub fn describe(&self, environment: TopicEnvironment) -> Vec<ConfigValue> {
+        let described = |key: &'static ConfigKey| {
+            let is_explicit = self.explicit.contains_key(key.name);
+            let source = if is_explicit { ConfigSource::Explicit } else { ConfigSource::Default };
+            ConfigValue { key, value: self.effective(key.name, is_explicit, environment), source }
+        };
+        TOPIC_CONFIG_KEYS.iter().map(described).collect()
+    }
+
+    /// The durability of a batch with `acks=all`, and of a RocketMQ message. The default is `sync/sync`.
+    ///
+    /// Only `duolog.replication=async` makes its replication asynchronous: in Kafka `acks=all` waits for the replicas whatever
+    /// `min.insync.replicas` is.
+    #[must_use]
+    pub fn durability(&self) -> Durability {
+        let replication = match self.value("duolog.replication") {
+            "async" => ReplicationMode::Async,
+            _ => ReplicationMode::Sync,
+        };
+        let flush = match (self.explicit_value("duolog.flush"), self.explicit_integer("flush.messages")) {
+            (Some("async"), _) | (None, Some(2..)) => FlushMode::Async,
+            _ => FlushMode::Sync,
+        };
+        Durability { replication, flush }
+    }
+
+    /// Whether `acks=0` and `acks=1` select asynchronous replication for their batch: with `min.insync.replicas=1`, unless
+    /// `duolog.replication` is set.
+    #[must_use]
+    pub fn acks_select_replication(&self) -> bool {
+        self.min_insync_replicas() == Some(1) && self.explicit_value("duolog.replication").is_none()
+    }
+
+    /// `min.insync.replicas`, if it is set.
+    #[must_use]
+    pub fn min_insync_replicas(&self) -> Option<usize> {
+        self.explicit_value("min.insync.replicas")?.parse().ok()
+    }
+
+    /// How a batch of this topic wants to be flushed. `flush.messages` is the sequencer's business.
+    #[must_use]
+    pub fn flush_wish(&self) -> FlushWish {
+        match self.durability().flush {
+            FlushMode::Sync => FlushWish::Now,
+            FlushMode::Async => FlushWish::WithinMs(u32::try_from(self.integer("flush.ms")).unwrap_or(u32::MAX)),
+        }
+    }
+
+    /// With asynchronous flush: flush at the latest when this many records of a partition are not flushed.
+    #[must_use]
+    pub fn flush_messages(&self) -> Option<i64> {
+        match self.durability().flush {
+            FlushMode::Sync => None,
+            FlushMode::Async => self.explicit_integer("flush.messages"),
+        }
+    }
+
+    /// Largest record batch, in bytes.
+    #[must_use]
+    pub fn max_message_bytes(&self) -> usize {
+        usize::try_from(self.integer("max.message.bytes")).expect("checked not to be negative")
+    }
+
+    /// `max.message.bytes`, if it is set.
+    #[must_use]
+    pub fn explicit_max_message_bytes(&self) -> Option<usize> {
+        self.explicit_value("max.message.bytes")?.parse().ok()
+    }
+
+    /// Largest record of a compressed batch, in bytes after decompression.
+    #[must_use]
+    pub fn max_decompressed_message_bytes(&self) -> usize {
+        usize::try_from(self.integer("max.decompressed.message.bytes")).expect("checked to be positive")
+    }
+
+    /// The codec that batches are stored with, as `compression.type` names it, and its level if one is set. `None` keeps the
+    /// producer's codec.
+    #[must_use]
+    pub fn compression(&self) -> Option<(&str, Option<i32>)> {
+        let codec = self.explicit_value("compression.type").filter(|codec| *codec != "producer")?;
+        Some((codec, self.explicit_value(&format!("compression.{codec}.level")).and_then(|level| level.parse().ok())))
+    }
+
+    /// Milliseconds that records are kept; `None` means for ever.
+    #[must_use]
+    pub fn retention_ms(&self) -> Option<i64> {
+        Some(self.integer("retention.ms")).filter(|ms| *ms >= 0 && self.deletes())
+    }
+
+    /// Bytes that are kept per partition; `None` means without limit.
+    #[must_use]
+    pub fn retention_bytes(&self) -> Option<i64> {
+        Some(self.integer("retention.bytes")).filter(|bytes| *bytes >= 0 && self.deletes())
+    }
+
+    /// Whose clock stamps records.
+    #[must_use]
+    pub fn timestamp_type(&self) -> TimestampType {
+        match self.explicit_value("message.timestamp.type") {
+            Some("LogAppendTime") => TimestampType::LogAppendTime,
+            _ => TimestampType::CreateTime,
+        }
+    }
+
+    /// What RocketMQ clients may send.
+    #[must_use]
+    pub fn message_type(&self) -> MessageType {
+        match self.explicit_value("message.type") {
+            Some("FIFO") => MessageType::Fifo,
+            Some("DELAY") => MessageType::Delay,
+            Some("TRANSACTION") => MessageType::Transaction,
+            Some("PRIORITY") => MessageType::Priority,
+            Some("MIXED") => MessageType::Mixed,
+            _ => MessageType::Normal,
+        }
+    }
+
+    /// Whether what becomes of its messages is noted.
+    #[must_use]
+    pub fn is_traced(&self) -> bool {
+        self.explicit.get("duolog.trace").is_some_and(|value| value == "true")
+    }
+
+    /// Milliseconds that a record's own timestamp may lie in the past and in the future of the leader's clock.
+    #[must_use]
+    pub fn timestamp_window_ms(&self) -> (i64, i64) {
+        (self.integer("message.timestamp.before.max.ms"), self.integer("message.timestamp.after.max.ms"))
+    }
+
+    fn deletes(&self) -> bool {
+        self.value("cleanup.policy").contains("delete")
+    }
+
+    fn explicit_value(&self, key: &str) -> Option<&str> {
+        self.explicit.get(key).map(String::as_str)
+    }
+
+    fn explicit_integer(&self, key: &str) -> Option<i64> {
+        self.explicit_value(key)?.parse().ok()
+    }
+
+    fn value(&self, key: &str) -> &str {
+        self.explicit_value(key).unwrap_or_else(|| KEYS.find(key).expect("a known key").default)
+    }
+
+    fn integer(&self, key: &str) -> i64 {
+        self.value(key).parse().expect("explicit values were checked and defaults are integers")
+    }
+
+    fn effective(&self, key: &str, is_explicit: bool, environment: TopicEnvironment) -> String {
+        let Durability { replication, flush } = self.durability();
+        match (key, is_explicit, replication, flush) {
+            ("duolog.flush", ..) => flush.to_string(),
+            ("flush.messages", false, _, FlushMode::Sync)
+            | ("min.insync.replicas", false, ReplicationMode::Async, _) => "1".to_owned(),
+            ("min.insync.replicas", false, ReplicationMode::Sync, _) => (environment.replicas / 2 + 1).to_string(),
+            ("flush.ms", _, _, FlushMode::Async) => self.integer(key).min(environment.flush_ms_max.into()).to_string(),
+            _ => self.value(key).to_owned(),
+        }
+    }
+
+    /// An asynchronous mode cannot keep the promise of a stricter Kafka config. A synchronous mode keeps every promise.
+    fn check_contradiction(&self) -> Result<(), ConfigError> {
+        let conflict = |first: &str, second: &str, remedy| {
+            let [first, second] = [first, second].map(|key| format!("{key}={}", self.value(key)));
+            Err(ConfigError::Contradiction { first, second, remedy })
+        };
+        if self.value("duolog.replication") == "async" && self.min_insync_replicas() > Some(1) {
+            let remedy = "asynchronous replication waits for no follower; delete one of the two";
+            return conflict("duolog.replication", "min.insync.replicas", remedy);
+        }
+        if self.value("duolog.flush") == "async" && self.explicit_integer("flush.messages") == Some(1) {
+            let remedy = "asynchronous flush does not wait for the disk; delete one of the two";
+            return conflict("duolog.flush", "flush.messages", remedy);
+        }
+        if self.integer("min.compaction.lag.ms") > self.integer("max.compaction.lag.ms") {
+            return conflict("min.compaction.lag.ms", "max.compaction.lag.ms", "lower the first or raise the second");
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;
