@@ -7,6 +7,7 @@ from pathlib import Path
 
 DOCS = Path(__file__).resolve().parents[3] / "docs" / "conformance.md"
 SECTION = "## Accepted differences"
+LONG_MAX = str(2**63 - 1)
 
 
 def leader_epoch(difference):
@@ -24,10 +25,82 @@ def own_configs(difference):
     return re.search(r"configs\[(duolog\.[a-z]+|message\.type)\]$", difference.mismatch.path) is not None
 
 
+def codes(difference, api):
+    """Returns Kafka's and Duolog's error code if these are what differs in a response of `api`."""
+    mismatch = difference.mismatch
+    return (mismatch.kafka, mismatch.duolog) if difference.api == api and mismatch.path.endswith("error_code") else None
+
+
+def durability_defaults(difference):
+    mismatch = difference.mismatch
+    if re.search(r"configs\[min\.insync\.replicas\]\.config_source$", mismatch.path):
+        return (mismatch.kafka, mismatch.duolog) == (3, 5)
+    if re.search(r"configs\[flush\.messages\]\.value$", mismatch.path):
+        return (mismatch.kafka, mismatch.duolog) == (LONG_MAX, "1")
+    if re.search(r"configs\[flush\.ms\]\.value$", mismatch.path):
+        return (mismatch.kafka, mismatch.duolog) == (LONG_MAX, "100") or mismatch.duolog == "62" and int(mismatch.kafka) > 62
+    return False
+
+
+def synonyms(difference):
+    return ".synonyms" in difference.mismatch.path
+
+
+def unknown_config(difference):
+    return "deleting an unknown config" in difference.case and codes(difference, "IncrementalAlterConfigs") == (0, 40)
+
+
+def similar_names(difference):
+    return "collides" in difference.case and codes(difference, "CreateTopics") == (17, 0)
+
+
+def unreadable_batch(difference):
+    return codes(difference, "Produce") == (-1, 87)
+
+
+def malformed_batch(difference):
+    flaws = ("offset delta", "bytes after the batch", "record length too")
+    return any(flaw in difference.case for flaw in flaws) and codes(difference, "Produce") == (0, 87)
+
+
+def recompression(difference):
+    if "[compression.type=" not in difference.case:
+        return False
+    if "negative timestamp" in difference.case:
+        return codes(difference, "Produce") == (-1, 0)
+    path = difference.mismatch.path
+    return "not UTF-8" in difference.case and path.endswith("headers") or "LogAppendTime flag" in difference.case and path.endswith("timestamp")
+
+
+def sequence_gap(difference):
+    return "sent again" not in difference.case and codes(difference, "Produce") in ((0, 6), (45, 6))
+
+
+def duplicate_time(difference):
+    return "retry" in difference.case and difference.mismatch.path.endswith("log_append_time_ms") and difference.mismatch.duolog == -1
+
+
+def unused_group(difference):
+    mismatch = difference.mismatch
+    if "before the first join" not in difference.case:
+        return False
+    return (mismatch.kafka, mismatch.duolog) == ("Empty", "Dead")
+
+
 RULES = {
     "leader-epoch": leader_epoch,
     "compaction": compaction,
     "own-configs": own_configs,
+    "durability-defaults": durability_defaults,
+    "synonyms": synonyms,
+    "unknown-config": unknown_config,
+    "similar-names": similar_names,
+    "unreadable-batch": unreadable_batch,
+    "malformed-batch": malformed_batch,
+    "recompression": recompression,
+    "sequence-gap": sequence_gap,
+    "duplicate-time": duplicate_time,
+    "unused-group": unused_group,
 }
 
 

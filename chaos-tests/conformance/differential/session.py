@@ -47,6 +47,12 @@ class Difference:
     mismatch: compare.Mismatch
 
 
+def is_not_leader(response):
+    """Whether every partition of a Produce response has NOT_LEADER_OR_FOLLOWER."""
+    codes = {partition["error_code"] for topic in response.get("responses", []) for partition in topic["partition_responses"]}
+    return codes == {6}
+
+
 class Session:
     """What a scenario works with.
 
@@ -118,7 +124,13 @@ class Session:
 
     def write(self, api, version, case, **fields):
         """As `read`, for a request that may change state."""
-        return self.check(self.receive(self.send(api, version, case, **fields)), is_write=True)
+        exchange = self.receive(self.send(api, version, case, **fields))
+        if api == "Produce" and is_not_leader(exchange.responses[DUOLOG]):
+            # A client retries this code. Duolog responds with it to the first batch after a sequence gap.
+            self.check(exchange, is_write=False)
+            exchange.case += ", sent again"
+            exchange.responses[DUOLOG] = exchange.connections[DUOLOG].call(api, version, **exchange.request)
+        return self.check(exchange, is_write=True)
 
     def query(self, api, version, **fields):
         """Returns the responses by side without comparing them."""
