@@ -47,13 +47,15 @@ const STANDSTILL: Duration = Duration::from_secs(60);
 /// Simulates clusters, one per seed, and says which seeds broke a promise.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// How many seeds, from the first one on. Default: 100, or one when a seed is given. Without a first seed those of `seeds.txt` run, too, at
-    /// every pace.
+    /// How many seeds, from the first one on. Default: 100, or one when a seed is given.
     #[arg(long)]
     seeds: Option<u64>,
     /// The first seed; a seed repeats its run, bit for bit. Default: by the clock.
     #[arg(long)]
     seed: Option<u64>,
+    /// Runs the seeds of `seeds.txt` first, each at every pace.
+    #[arg(long)]
+    known: bool,
     /// Simulated seconds with load and faults.
     #[arg(long, default_value_t = 20)]
     load_s: u64,
@@ -103,7 +105,7 @@ fn run(arguments: &Arguments) -> Result<ExitCode> {
     let by_clock = || SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs() << 20);
     let first = arguments.seed.unwrap_or_else(by_clock);
     let count = arguments.seeds.unwrap_or(if arguments.seed.is_some() { 1 } else { 100 });
-    let known = if arguments.seed.is_none() { known_seeds()? } else { Vec::new() };
+    let known = if arguments.known { known_seeds()? } else { Vec::new() };
     let of_known = known.iter().flat_map(|seed| Pace::ALL.map(|pace| Plan { pace, ..arguments.plan(*seed) }));
     let plans: Vec<Plan> = of_known.chain((first..first + count).map(|seed| arguments.plan(seed))).collect();
     let jobs = arguments.jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));

@@ -14,6 +14,7 @@ mod node_config;
 mod process;
 mod rocksdb;
 mod sim;
+mod soak;
 mod test;
 
 use std::process::ExitCode;
@@ -34,6 +35,8 @@ enum Command {
     Up(local::UpOptions),
     /// Stop the cluster that `up` started.
     Down(local::DownOptions),
+    /// Build the optimized programs and print their paths. With ROCKSDB_COMPILE=1 they run on other machines too.
+    Build,
     /// All fast tests.
     Test(test::Options),
     /// Format, clippy, dependencies, layering, and the project's own rules.
@@ -42,6 +45,8 @@ enum Command {
     Chaos(chaos::Options),
     /// Simulate clusters in virtual time, one per seed, with faults; a seed repeats its run bit for bit.
     Sim(sim::Options),
+    /// The long checks: every known seed and 300 new ones, five minutes of chaos, three minutes of fuzzing.
+    Soak,
     /// Search for inputs that break a parser or the recovery of the log.
     Fuzz(fuzz::Options),
     /// Measure against the real Kafka and the real RocketMQ on the same machine.
@@ -67,6 +72,14 @@ fn run(command: Command) -> Result<()> {
     match command {
         Command::Up(options) => local::up(&options),
         Command::Down(options) => local::down(&options),
+        Command::Build => {
+            native::ensure()?;
+            for name in [build::SERVER, build::CHAOS_RUNNER] {
+                println!("{}", build::binary(name, build::Profile::Release)?.display());
+            }
+            Ok(())
+        }
+        Command::Soak => soak::run(),
         Command::Test(options) => test::run(&options),
         Command::Lint => lint::run(),
         Command::Chaos(options) => chaos::run(&options),

@@ -18,7 +18,8 @@ const SYSTEM_DIRS: [&str; 5] =
 ///
 /// `ROCKSDB_COMPILE` and `ROCKSDB_LIB_DIR` are the crate's own variables. Where one is set, it decides.
 pub fn configure() -> Result<()> {
-    let is_chosen = ["ROCKSDB_COMPILE", "ROCKSDB_LIB_DIR"].iter().any(|name| is_set_by_user(name));
+    forget_inherited_library_dir();
+    let is_chosen = ["ROCKSDB_COMPILE", "ROCKSDB_LIB_DIR"].iter().any(|name| env::var_os(name).is_some());
     let library_dir = if is_chosen { None } else { find_or_fetch()? };
     let (file, text) = (config_file(), library_dir.as_deref().map(cargo_config).unwrap_or_default());
     if fs::read_to_string(&file).unwrap_or_default() != text {
@@ -31,10 +32,13 @@ fn config_file() -> PathBuf {
     build::root().join(".cargo/rocksdb.toml")
 }
 
-/// `cargo xtask` also inherits the variable from the file that an earlier run wrote.
-fn is_set_by_user(variable: &str) -> bool {
+/// Cargo passes `ROCKSDB_LIB_DIR` from the file of an earlier run on to xtask. That is not the user's choice, and may be stale.
+fn forget_inherited_library_dir() {
     let written = fs::read_to_string(config_file()).unwrap_or_default();
-    env::var(variable).is_ok_and(|value| !written.contains(&format!("{variable} = {value:?}")))
+    if env::var("ROCKSDB_LIB_DIR").is_ok_and(|dir| written.contains(&format!("ROCKSDB_LIB_DIR = {dir:?}"))) {
+        // SAFETY: every command prepares the build before it starts a thread.
+        unsafe { env::remove_var("ROCKSDB_LIB_DIR") };
+    }
 }
 
 fn find_or_fetch() -> Result<Option<PathBuf>> {

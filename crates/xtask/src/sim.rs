@@ -15,6 +15,9 @@ pub struct Options {
     /// The first seed. Default: by the clock.
     #[arg(long)]
     seed: Option<u64>,
+    /// Run the seeds that failed once first, each at every pace.
+    #[arg(long)]
+    known: bool,
     /// More options of the simulation, after `--`; see `cargo xtask sim -- --help`.
     #[arg(last = true)]
     rest: Vec<String>,
@@ -25,6 +28,7 @@ pub fn run(options: &Options) -> Result<()> {
     let runner = build::sim()?;
     let mut command = Command::new(&runner);
     command.args(options.seeds.map(|seeds| format!("--seeds={seeds}")));
+    command.args(options.known.then_some("--known"));
     command.args(options.seed.map(|seed| format!("--seed={seed}"))).args(&options.rest);
     let status = command.status().with_context(|| format!("cannot run {}", runner.display()))?;
     match status.code() {

@@ -232,7 +232,7 @@ fn an_offset_beyond_the_log_end_is_returned_as_it_was_committed() {
 #[test]
 fn an_offset_beyond_the_end_of_its_leader_epoch_is_truncated_when_it_is_first_fetched() {
     let (dir, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let node = Node::start(dir.path());
+    let node = Node::start_small(dir.path());
     node.create_topic("t", &[]);
     node.produce_records("t", 0, 5);
     let epoch = node.broker.topic(&TopicRef::Name("t".to_owned())).unwrap().partitions[0].leader_epoch;
