@@ -13,7 +13,7 @@ pub struct GroupConfig {
     pub group_size_max: usize,
     /// How long a new member's JoinGroup may be parked before it counts as gone; Kafka's fixed five minutes.
     pub new_member_join_timeout_ms: u32,
-    /// Longest metadata of a committed offset; `offset.metadata.max.bytes`, 4096.
+    /// Longest metadata of a committed offset; `offset.metadata.max.bytes`, 4096. Kafka 4.4.0 counts UTF-16 code units, and so do we.
     pub offset_metadata_bytes_max: usize,
 }
 
