@@ -87,9 +87,9 @@ use_rocketmq() {
   [[ -z $running_rocketmq && -z $started_rocketmq ]] || return 0
   stop_peers
   started_rocketmq=yes
-  # Only a proxy in a process of its own puts the address that the client used into routes.
-  ROCKETMQ_PROXY=cluster ROCKETMQ_HEAP=512m ROCKETMQ_EXTRA=$'enablePropertyFilter=true\nautoCreateTopicEnable=true' \
-    rocketmq_peer start 1 || exit 2
+  # Only a proxy in a process of its own puts the address that the client used into routes. Fast failure would reject sends on a busy machine.
+  ROCKETMQ_EXTRA=$(printf '%s\n' enablePropertyFilter=true autoCreateTopicEnable=true brokerFastFailureEnable=false) \
+    ROCKETMQ_PROXY=cluster ROCKETMQ_HEAP=512m rocketmq_peer start 1 || exit 2
 }
 
 stop_peers() {

@@ -187,7 +187,7 @@ def push_retry(name):
 
 @test()
 def unknown_topic_rejected(name):
-    expect_error("40402", lambda: start_producer(topic=name).send(message("x", topic=name + "-unknown")))
+    expect_error("failed to fetch topic", lambda: start_producer(topic=name).send(message("x", topic=name + "-unknown")))
 
 
 @test()
