@@ -92,6 +92,15 @@ pub enum Value {
     Foreign { digest: u64 },
 }
 
+/// A record's identity for the broker's duplicate detection, from the header of its batch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProducerSequence {
+    /// Kafka's producer id, not the run's producer number.
+    pub id: i64,
+    pub epoch: i16,
+    pub sequence: i32,
+}
+
 /// Which way a node was hurt. What each may take is said by [`crate::check::lost`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -169,12 +178,14 @@ pub enum Event {
         value: Value,
         by: Option<u32>,
     },
-    /// A producer gave up: the record may or may not be in the log.
+    /// A producer gave up: the record may or may not be in the log. `timed_out`: because `message.timeout.ms` had passed.
     NotAcked {
         time_ms: u64,
         place: Place,
         value: Value,
         error: String,
+        #[serde(default)]
+        timed_out: bool,
     },
     /// The producer's client library ended it for good.
     ProducerDied {
@@ -305,6 +316,13 @@ pub enum Event {
         place: Place,
         offset: i64,
         value: Value,
+    },
+    /// The header of one batch of that read: `count` records from `offset` on.
+    FinalBatch {
+        place: Place,
+        offset: i64,
+        count: i32,
+        first: ProducerSequence,
     },
     /// `read_all`: the read reached `high_watermark` in time.
     FinalEnd {

@@ -27,4 +27,5 @@ pub mod recorder;
 pub mod report;
 pub mod run;
 pub mod target;
+mod text;
 pub mod workload;

@@ -220,11 +220,11 @@ fn chosen(options: &Options) -> Result<Vec<Kind>> {
 
 fn parse_duration(text: &str) -> Result<Duration, String> {
     let digits = text.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
-    let number: u64 = digits.parse().map_err(|_| format!("expected a length like 60s or 10m, found {text:?}"))?;
+    let number: u64 = digits.parse().map_err(|_| format!("expected a length like 60s or 10m, found \"{text}\""))?;
     match &text[digits.len()..] {
         "s" | "" => Ok(Duration::from_secs(number)),
         "m" => Ok(Duration::from_secs(60 * number)),
         "h" => Ok(Duration::from_secs(3_600 * number)),
-        unit => Err(format!("unknown unit {unit:?}: use s, m or h")),
+        unit => Err(format!("unknown unit \"{unit}\": use s, m or h")),
     }
 }

@@ -86,7 +86,8 @@ pub fn table(history: &History, findings: &Findings, remarks: &Remarks) -> Strin
     let mut text = String::new();
     let seconds = (history.run.load_end_ms - history.run.load_begin_ms) / 1_000;
     let faults: Vec<String> = findings.faults.iter().map(|(name, rounds)| format!("{rounds} {name}")).collect();
-    let _ = writeln!(text, "\n{seconds} s, seed {}; faults: {}\n", history.run.seed, faults.join(", "));
+    let _ =
+        writeln!(text, "\n{seconds} s, seed {}; faults: {}\n", history.run.seed, crate::text::list(&faults, "none"));
     let _ = writeln!(
         text,
         "{:<12} {:<47} {:>9} {:>9} {:>9} {:>6} {:>10}  verdict",

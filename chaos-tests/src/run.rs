@@ -83,7 +83,7 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
         cluster.make_broadcasting(&topic.broadcasting_group())?;
     }
 
-    progress(&format!("load and faults for {:?}", settings.duration));
+    progress(&format!("load and faults for {} s", settings.duration.as_secs()));
     let readers = start_readers(&shared)?;
     let leaders = Arc::new(Leaders::default());
     let observers = start_observers(&shared, &leaders);
@@ -112,7 +112,9 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     }
     cluster.notice_exits(&shared.recorder)?;
     for node in cluster.stop(STOP_LIMIT)? {
-        remarks.notes.push(format!("node {node} did not stop within {STOP_LIMIT:?} of SIGTERM and was killed"));
+        remarks
+            .notes
+            .push(format!("node {node} did not stop within {} s of SIGTERM and was killed", STOP_LIMIT.as_secs()));
     }
     remarks.error_lines = cluster.read_logs(&shared.recorder)?;
 

@@ -3,6 +3,7 @@
 //! A record that is gone altogether is for `lost`; one that lies elsewhere is found here, in every mode.
 
 use super::{Findings, View};
+use crate::text;
 
 pub fn check(view: &View, findings: &mut Findings) {
     for ack in &view.acks {
@@ -12,7 +13,11 @@ pub fn check(view: &View, findings: &mut Findings) {
         }
         let found = view.final_value(ack.place, offset);
         if found != Some(ack.value) {
-            let text = format!("{:?} was acknowledged as offset {offset}, which holds {found:?}", ack.value);
+            let text = format!(
+                "{} was acknowledged as offset {offset}, which holds {}",
+                ack.value,
+                text::or(found, "nothing")
+            );
             findings.at("acked_offset", ack.place, text);
         }
     }

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Findings, View};
 use crate::history::{Event, Place};
+use crate::text;
 
 /// Nobody carries out a commit any more that its client gave up this long ago.
 const LATE_MS: u64 = 10_000;
@@ -60,8 +61,10 @@ fn check_answer(findings: &mut Findings, place: Place, partition: &Partition, an
     let kept = answer.offset.is_some_and(|offset| offset >= promised || may_come_late(offset));
     if !kept {
         let text = format!(
-            "{} {:?} at {} ms, though offset {promised} was committed at {promised_ms} ms",
-            answer.what, answer.offset, answer.time_ms
+            "{} {} at {} ms, though offset {promised} was committed at {promised_ms} ms",
+            answer.what,
+            text::or(answer.offset, "no offset"),
+            answer.time_ms
         );
         findings.at("committed_offsets", place, text);
     }

@@ -19,11 +19,7 @@ pub fn check(view: &View, findings: &mut Findings) {
     for (place, records) in &view.finals {
         for (offset, value) in records {
             if !was_sent(&sent, *place, *value) {
-                findings.at(
-                    "dense",
-                    *place,
-                    format!("offset {offset} holds {value:?}, which nobody sent to this topic"),
-                );
+                findings.at("dense", *place, format!("offset {offset} holds {value}, which nobody sent to this topic"));
             }
         }
     }

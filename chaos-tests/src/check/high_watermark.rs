@@ -60,7 +60,7 @@ fn check_sequence(
         }
         if let Some(before) = greatest.as_ref().filter(|before| before.offset > offset) {
             let text = format!(
-                "{source:?} answered {offset} when asked at {asked_ms} ms, though {} {} at {} ms",
+                "{source} answered {offset} when asked at {asked_ms} ms, though {} {} at {} ms",
                 before.offset, before.how, before.time_ms
             );
             findings.at("high_watermark", place, text);

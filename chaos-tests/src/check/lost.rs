@@ -16,6 +16,7 @@
 use super::view::{Ack, FaultAt};
 use super::{Findings, View};
 use crate::history::{Fault, Sync};
+use crate::text;
 
 /// The rule of the contract.
 pub const EXCUSE_MS: u64 = 2_000;
@@ -71,10 +72,10 @@ pub fn check(view: &View, findings: &mut Findings) {
         counts.lost_violation += 1;
         let seen = if view.was_seen(ack.place, ack.value) { ", a consumer had seen it" } else { "" };
         let text = format!(
-            "{:?} was acknowledged at {} ms as offset {:?} and is gone{seen}; {}",
+            "{} was acknowledged at {} ms as offset {} and is gone{seen}; {}",
             ack.value,
             ack.time_ms,
-            ack.offset,
+            text::or(ack.offset, "unknown"),
             last_fault_of_leader(view, ack)
         );
         findings.at("lost", ack.place, text);
@@ -130,11 +131,13 @@ fn last_fault_of_leader(view: &View, ack: &Ack) -> String {
     match next {
         Some(fault) => {
             format!(
-                "the next fault of node {}, which answered, was a {:?} at {} ms",
-                fault.node, fault.fault, fault.time_ms
+                "the next fault of node {}, which answered, was \"{}\" at {} ms",
+                fault.node,
+                fault.fault.as_str(),
+                fault.time_ms
             )
         }
-        None => format!("no fault hit the node that answered ({:?}) afterwards", ack.by),
+        None => format!("no fault hit the node that answered ({}) afterwards", text::or(ack.by, "unknown")),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Within a partition the records of one producer lie in the order of sending.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Findings, View};
 use crate::history::Value;
@@ -8,10 +8,11 @@ use crate::history::Value;
 pub fn check(view: &View, findings: &mut Findings) {
     for (place, records) in &view.finals {
         let mut last: BTreeMap<u32, u64> = BTreeMap::new();
-        for &(offset, value) in records {
+        // Further copies of a record are for `duplicates`.
+        let mut stored = BTreeSet::new();
+        for &(offset, value) in records.iter().filter(|(_, value)| stored.insert(*value)) {
             let Value::Sent { producer, sequence } = value else { continue };
             match last.insert(producer, sequence) {
-                // Equal is for `duplicates`.
                 Some(before) if before > sequence => {
                     let text =
                         format!("producer {producer}: sequence {sequence} at offset {offset} comes after {before}");

@@ -35,6 +35,10 @@ pub fn clean() -> History {
 
 pub fn finds(plant: &Plant, property: &str) {
     let findings = check(&plant.history);
+    for text in findings.violations.iter().map(|violation| &violation.text).chain(&findings.inconclusive) {
+        let is_debug = text.contains(['{', '[']) || ["Some(", "None", "(\""].iter().any(|part| text.contains(part));
+        assert!(!is_debug, "Rust's debug format in a report: {text}");
+    }
     assert!(
         findings.violations.iter().any(|violation| violation.property == property),
         "{property} was not found among {:?}",

@@ -15,13 +15,13 @@ pub fn check(view: &View, findings: &mut Findings) {
             continue;
         }
         let became = match now {
-            Some(other) => format!("now holds {other:?}"),
+            Some(other) => format!("now holds {other}"),
             None => "is gone".to_string(),
         };
         findings.at(
             "stable_reads",
             place,
-            format!("reader {reader} saw {value:?} at {time_ms} ms, offset {offset} {became}"),
+            format!("reader {reader} saw {value} at {time_ms} ms, offset {offset} {became}"),
         );
     }
 }

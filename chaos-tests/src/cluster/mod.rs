@@ -185,7 +185,12 @@ impl Cluster {
         if let Some((id, log, status)) = ended {
             bail!("node {id} ended at its start ({status}); the end of {}:\n{}", log.display(), tail(&log, 20));
         }
-        ensure!(healthy, "nodes {:?} do not answer /health with 200 within {limit:?}", self.unhealthy());
+        ensure!(
+            healthy,
+            "nodes {} do not answer /health with 200 within {} s",
+            crate::text::list(&self.unhealthy(), ""),
+            limit.as_secs()
+        );
         if self.preload.is_some() && !self.nodes.iter().all(|node| node.control.is_alive()) {
             bail!(
                 "{} does not take a preloaded library: expected a binary for this machine that is linked dynamically; leave out \

@@ -27,7 +27,12 @@ pub fn drain(scene: &mut Scene) -> Result<()> {
 fn ask(scene: &mut Scene, node: u32, options: &[&str]) -> Result<()> {
     let end = Instant::now() + LIMIT;
     while !scene.cluster.drain(node, options)? {
-        ensure!(Instant::now() < end, "duolog cluster drain --id {node} {} fails for {LIMIT:?}", options.join(" "));
+        ensure!(
+            Instant::now() < end,
+            "duolog cluster drain --id {node} {} fails for {} s",
+            options.join(" "),
+            LIMIT.as_secs()
+        );
         scene.wait(PAUSE)?;
     }
     Ok(())

@@ -42,7 +42,12 @@ pub fn ring(scene: &mut Scene) -> Result<()> {
         nodes[(place + 1) % nodes.len()]
     };
     let links = ordered_pairs(scene).into_iter().filter(|(from, to)| next(*from) != *to).collect::<Vec<_>>();
-    cut(scene, &nodes, &links, &format!("each hears only the one before it in {nodes:?}"))
+    cut(
+        scene,
+        &nodes,
+        &links,
+        &format!("each hears only the one before it in the ring of nodes {}", crate::text::list(&nodes, "")),
+    )
 }
 
 /// Each may keep, lose or win leadership at any moment as long as it lasts: the third node hears both.

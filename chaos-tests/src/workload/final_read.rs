@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::message::Message;
 
-use super::{Shared, tail};
+use super::{Shared, batches, tail};
 use crate::client;
 use crate::history::{Event, Place, Value};
 use crate::recorder::wait_until;
@@ -37,11 +37,13 @@ pub fn run(shared: &Shared, topic: u16) -> Result<()> {
             heard_at = Instant::now();
         }
     }
-    for (place, (log_start_offset, high_watermark)) in bounds {
+    for (&place, &(log_start_offset, high_watermark)) in &bounds {
         let read_all = next[&place] >= high_watermark;
         shared.recorder.record(Event::FinalEnd { place, log_start_offset, high_watermark, read_all });
     }
-    Ok(())
+    bounds
+        .into_iter()
+        .try_for_each(|(place, (start, _))| batches::record(&consumer, shared, place, start..next[&place]))
 }
 
 fn watermarks(consumer: &BaseConsumer, shared: &Shared, place: Place) -> Result<(i64, i64)> {

@@ -3,6 +3,7 @@
 //!
 //! Each is a thread that works until it is told to stop and writes what it learns into the recorder.
 
+mod batches;
 pub mod final_read;
 pub mod group;
 pub mod messages;

@@ -111,7 +111,8 @@ impl ProducerContext for Reports {
                 Event::Acked { sent_ms, time_ms, place: place(message), offset, value, by: answered_by(message) }
             }
             Err((error, message)) => {
-                Event::NotAcked { time_ms, place: place(message), value, error: error.to_string() }
+                let timed_out = error.rdkafka_error_code() == Some(RDKafkaErrorCode::MessageTimedOut);
+                Event::NotAcked { time_ms, place: place(message), value, error: error.to_string(), timed_out }
             }
         });
     }

@@ -13,7 +13,7 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
         for delivery in deliveries.iter().map(|at| view.deliveries[*at]) {
             if delivery.asked_ms > settled_ms {
                 let text = format!(
-                    "{:?} was delivered at {} ms (attempt {}, asked for at {} ms), though acknowledged at {settled_ms} ms",
+                    "{} was delivered at {} ms (attempt {}, asked for at {} ms), though acknowledged at {settled_ms} ms",
                     delivery.value, delivery.time_ms, delivery.attempt, delivery.asked_ms
                 );
                 findings.at_spot("message_after_ack", view, *spot, text);
@@ -30,7 +30,7 @@ fn check_receipts(view: &MessageView, spot: Spot, deliveries: &[usize], findings
         let is_newer = |delivery: &Delivery| delivery.attempt > own.attempt && delivery.time_ms < settle.asked_ms;
         if let Some(newer) = all().find(is_newer) {
             let text = format!(
-                "{:?} was acknowledged at {} ms by the receipt of attempt {}, though attempt {} was delivered at {} ms",
+                "{} was acknowledged at {} ms by the receipt of attempt {}, though attempt {} was delivered at {} ms",
                 own.value, settle.time_ms, own.attempt, newer.attempt, newer.time_ms
             );
             findings.at_spot("message_after_ack", view, spot, text);

@@ -9,7 +9,7 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
         for at in deliveries {
             let delivery = view.deliveries[*at];
             if delivery.attempt < 1 {
-                let text = format!("{:?} was delivered with attempt {}", delivery.value, delivery.attempt);
+                let text = format!("{} was delivered with attempt {}", delivery.value, delivery.attempt);
                 findings.at_spot("message_attempts", view, *spot, text);
             }
             // One receipt is one delivery, even if it is answered twice.
@@ -20,7 +20,7 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
             });
             if let Some(earlier) = earlier {
                 let text = format!(
-                    "{:?} was delivered at {} ms as attempt {}, after attempt {} at {} ms",
+                    "{} was delivered at {} ms as attempt {}, after attempt {} at {} ms",
                     delivery.value, delivery.time_ms, delivery.attempt, earlier.attempt, earlier.time_ms
                 );
                 findings.at_spot("message_attempts", view, *spot, text);

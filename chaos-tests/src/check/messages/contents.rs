@@ -15,23 +15,23 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
     for (time_ms, spot, value, by) in view.given() {
         let before = *first.entry(spot).or_insert(value);
         if before != value {
-            let text = format!("{by} was given {value:?} at {time_ms} ms, though it is {before:?}");
+            let text = format!("{by} was given {value} at {time_ms} ms, though it is {before}");
             findings.at_spot(PROPERTY, view, spot, text);
         }
     }
     for (spot, value) in &first {
         if view.whole.contains(&spot.topic) && !view.finals.contains_key(spot) {
-            findings.at_spot(PROPERTY, view, *spot, format!("{value:?} was given to a consumer and is gone"));
+            findings.at_spot(PROPERTY, view, *spot, format!("{value} was given to a consumer and is gone"));
         }
         match view.sends.get(value) {
             Some(sends) if sends.topic != spot.topic => {
-                findings.at_spot(PROPERTY, view, *spot, format!("{value:?} was sent to another topic"));
+                findings.at_spot(PROPERTY, view, *spot, format!("{value} was sent to another topic"));
             }
             Some(sends) if !sends.may_exist() => {
-                findings.at_spot(PROPERTY, view, *spot, format!("{value:?} was refused and is there nevertheless"));
+                findings.at_spot(PROPERTY, view, *spot, format!("{value} was refused and is there nevertheless"));
             }
             Some(_) => {}
-            None => findings.at_spot(PROPERTY, view, *spot, format!("holds {value:?}, which nobody sent")),
+            None => findings.at_spot(PROPERTY, view, *spot, format!("holds {value}, which nobody sent")),
         }
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::view::MessageView;
 use crate::check::Findings;
+use crate::text;
 
 const PROPERTY: &str = "message_copies";
 
@@ -15,14 +16,15 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
             for (spot, value) in copies {
                 let kept = view.finals.get(spot);
                 if kept != Some(value) {
-                    let text = format!("member {member} was given {value:?}, and what is kept there is {kept:?}");
+                    let kept = text::or(kept, "nothing");
+                    let text = format!("member {member} was given {value}, and what is kept there is {kept}");
                     findings.at_spot(PROPERTY, view, *spot, text);
                 }
             }
             let given: BTreeSet<_> = copies.iter().map(|(spot, _)| spot).collect();
             for (spot, value) in view.finals.iter().filter(|(spot, _)| spot.topic == topic) {
                 if !given.contains(spot) {
-                    findings.at_spot(PROPERTY, view, *spot, format!("member {member} was never given {value:?}"));
+                    findings.at_spot(PROPERTY, view, *spot, format!("member {member} was never given {value}"));
                 }
             }
         }

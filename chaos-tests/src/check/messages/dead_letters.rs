@@ -3,6 +3,7 @@
 use super::view::MessageView;
 use crate::check::Findings;
 use crate::history::messages::{Form, Outcome};
+use crate::text;
 
 const PROPERTY: &str = "message_dead_letters";
 
@@ -11,20 +12,21 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
         let spots = view.spots.get(value).map_or(&[][..], Vec::as_slice);
         for spot in spots.iter().filter(|spot| !view.dead_letters.contains_key(spot)) {
             let deliveries = view.deliveries_at.get(spot).map_or(0, Vec::len);
-            let text = format!("{value:?}, delivered {deliveries} times and never acknowledged, is no dead letter");
+            let text = format!("{value}, delivered {deliveries} times and never acknowledged, is no dead letter");
             findings.at_spot(PROPERTY, view, *spot, text);
         }
         if spots.is_empty() && sends.acked_ms().is_some() && !view.dead_letters.values().any(|letter| letter == value) {
-            findings.of_message(PROPERTY, view, sends.topic, format!("{value:?} is no dead letter"));
+            findings.of_message(PROPERTY, view, sends.topic, format!("{value} is no dead letter"));
         }
     }
     for (spot, letter) in &view.dead_letters {
         if view.whole.contains(&spot.topic) && view.finals.get(spot) != Some(letter) {
-            let text = format!("the dead letter {letter:?} says that it comes from here: {:?}", view.finals.get(spot));
+            let stored = text::or(view.finals.get(spot), "nothing");
+            let text = format!("the dead letter {letter} says that it comes from here, where {stored} is stored");
             findings.at_spot(PROPERTY, view, *spot, text);
         }
         if let Some(settle) = view.settles_at(*spot).iter().find(|settle| *settle.outcome == Outcome::Ok) {
-            let text = format!("{letter:?} was acknowledged at {} ms and is a dead letter", settle.time_ms);
+            let text = format!("{letter} was acknowledged at {} ms and is a dead letter", settle.time_ms);
             findings.at_spot(PROPERTY, view, *spot, text);
         }
     }

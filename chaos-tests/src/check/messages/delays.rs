@@ -17,7 +17,7 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
             && time_ms + ROUNDING_MS < due_ms
             && !view.clock_may_be_wrong_within(sent_ms.min(time_ms)..=time_ms)
         {
-            let text = format!("{by} was given {value:?} at {time_ms} ms, {} ms too early", due_ms - time_ms);
+            let text = format!("{by} was given {value} at {time_ms} ms, {} ms too early", due_ms - time_ms);
             findings.at_spot(PROPERTY, view, spot, text);
         }
     }
@@ -27,7 +27,7 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
         let recalls = view.recalls.get(value).map_or(&[][..], Vec::as_slice);
         let may_be_recalled = recalls.iter().any(|recall| !matches!(recall.outcome, Outcome::Refused(_)));
         if view.whole.contains(&sends.topic) && !may_be_recalled && !view.spots.contains_key(value) {
-            let text = format!("{value:?}, acknowledged at {acked_ms} ms and due at {due_ms} ms, never came");
+            let text = format!("{value}, acknowledged at {acked_ms} ms and due at {due_ms} ms, never came");
             findings.of_message(PROPERTY, view, sends.topic, text);
         }
     }

@@ -8,7 +8,7 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
     for given in &view.deliveries {
         if !view.topics[usize::from(given.spot.topic)].wants(given.value) {
             let text = format!(
-                "{:?} with {} was delivered at {} ms to a group that does not want it",
+                "{} with {} was delivered at {} ms to a group that does not want it",
                 given.value,
                 tag(given.value),
                 given.time_ms

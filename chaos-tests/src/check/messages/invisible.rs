@@ -23,7 +23,7 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
                 .any(|of| view.clock_may_be_wrong_within(of.asked_ms.min(of.time_ms)..=of.time_ms));
             if first.receipt != second.receipt && second.time_ms + ROUNDING_MS < until_ms && !by_wrong_clock {
                 let text = format!(
-                    "{:?} was delivered at {} ms (attempt {}) and at {} ms (attempt {}), though invisible until {until_ms} ms",
+                    "{} was delivered at {} ms (attempt {}) and at {} ms (attempt {}), though invisible until {until_ms} ms",
                     first.value, first.time_ms, first.attempt, second.time_ms, second.attempt
                 );
                 findings.at_spot("message_invisible", view, *spot, text);

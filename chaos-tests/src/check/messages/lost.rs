@@ -5,6 +5,7 @@ use super::view::MessageView;
 use crate::check::Findings;
 use crate::history::Value;
 use crate::history::messages::Form;
+use crate::text;
 
 const PROPERTY: &str = "message_lost";
 
@@ -20,11 +21,11 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
     for (spot, value) in view.finals.iter().filter(|(spot, _)| !view.dead_letters.contains_key(spot)) {
         match view.deliveries_at.get(spot) {
             None if !view.topics[usize::from(spot.topic)].wants(*value) => {}
-            None => findings.at_spot(PROPERTY, view, *spot, format!("{value:?} was never delivered")),
+            None => findings.at_spot(PROPERTY, view, *spot, format!("{value} was never delivered")),
             Some(deliveries) if !view.may_be_settled(*spot) => {
                 let last = view.deliveries[*deliveries.last().expect("an index only of deliveries")];
                 let text = format!(
-                    "{value:?} was delivered last at {} ms (attempt {}), is not acknowledged, and never came again",
+                    "{value} was delivered last at {} ms (attempt {}), is not acknowledged, and never came again",
                     last.time_ms, last.attempt
                 );
                 findings.at_spot(PROPERTY, view, *spot, text);
@@ -39,11 +40,12 @@ fn check_kept(view: &MessageView, findings: &mut Findings, value: Value) {
     let Some(acked_ms) = sends.acked_ms() else { return };
     let spots = view.spots.get(&value).map_or(&[][..], Vec::as_slice);
     if spots.is_empty() {
-        findings.of_message(PROPERTY, view, sends.topic, format!("{value:?}, acknowledged at {acked_ms} ms, is gone"));
+        findings.of_message(PROPERTY, view, sends.topic, format!("{value}, acknowledged at {acked_ms} ms, is gone"));
     }
     for offset in sends.attempts.iter().filter_map(|attempt| attempt.offset) {
         if !spots.is_empty() && !spots.iter().any(|spot| spot.offset == offset) {
-            let text = format!("{value:?} was acknowledged as offset {offset} and is at {spots:?}");
+            let text =
+                format!("{value} was acknowledged as offset {offset} and is at {}", text::list(spots, "no offset"));
             findings.of_message(PROPERTY, view, sends.topic, text);
         }
     }

@@ -13,6 +13,7 @@ use super::view::{Delivery, MessageView};
 use crate::check::Findings;
 use crate::history::Value;
 use crate::history::messages::{Form, Outcome, Spot};
+use crate::text;
 
 const PROPERTY: &str = "message_order";
 
@@ -80,7 +81,7 @@ fn check_log(view: &MessageView, findings: &mut Findings, kept: &[Kept]) {
     let mut greatest: Option<&Kept> = None;
     for (at, one) in kept.iter().enumerate() {
         if let Some(other) = kept.iter().find(|other| other.spot.partition != one.spot.partition) {
-            let text = format!("{:?} is of the same message group as {:?} at {:?}", one.value, other.value, other.spot);
+            let text = format!("{} is of the same message group as {} at {}", one.value, other.value, other.spot);
             findings.at_spot(PROPERTY, view, one.spot, text);
             return;
         }
@@ -89,8 +90,9 @@ fn check_log(view: &MessageView, findings: &mut Findings, kept: &[Kept]) {
         let is_late_retry =
             view.sends[&one.value].is_open() && kept[..at].iter().any(|before| before.value == one.value);
         if !is_adjacent && !is_behind && !is_late_retry {
-            let before = greatest.map(|greatest| (greatest.value, greatest.spot.offset));
-            findings.at_spot(PROPERTY, view, one.spot, format!("{:?} lies behind {before:?}", one.value));
+            let before =
+                text::or(greatest.map(|greatest| format!("{} at {}", greatest.value, greatest.spot)), "nothing");
+            findings.at_spot(PROPERTY, view, one.spot, format!("{} lies behind {before}", one.value));
         }
         // A message whose fate its producer never learned may come whenever it likes.
         if is_behind && view.sends[&one.value].acked_ms().is_some() {
@@ -112,7 +114,7 @@ fn check_delivery(
             |earlier: &&Kept| earlier.asked_ms > delivery.time_ms && !before_in_answer.contains(&earlier.spot);
         if let Some(earlier) = kept[..at].iter().find(comes_again) {
             let text = format!(
-                "{:?} came again after {:?}, which follows it, was delivered at {} ms",
+                "{} came again after {}, which follows it, was delivered at {} ms",
                 earlier.value, delivery.value, delivery.time_ms
             );
             findings.at_spot(PROPERTY, view, earlier.spot, text);
@@ -126,7 +128,7 @@ fn check_delivery(
         .find(|earlier| earlier.settled_ms > delivery.time_ms && !before_in_answer.contains(&earlier.spot));
     if let Some(earlier) = blocking {
         let text = format!(
-            "{:?} was delivered at {} ms, though {:?} at offset {} was neither acknowledged nor before it in the answer",
+            "{} was delivered at {} ms, though {} at offset {} was neither acknowledged nor before it in the answer",
             delivery.value, delivery.time_ms, earlier.value, earlier.spot.offset
         );
         findings.at_spot(PROPERTY, view, delivery.spot, text);

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use super::view::MessageView;
 use crate::check::Findings;
 use crate::history::messages::{End, Form, Outcome};
+use crate::text;
 
 const PROPERTY: &str = "message_transactions";
 
@@ -20,7 +21,7 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
         let committed_ms = commits.map(|ended| ended.asked_ms).min();
         if committed_ms.is_none_or(|committed_ms| time_ms < committed_ms) {
             let commit = committed_ms.map_or("never".to_string(), |time_ms| format!("at {time_ms} ms"));
-            let text = format!("{by} was given {value:?} at {time_ms} ms, whose commit was asked for {commit}");
+            let text = format!("{by} was given {value} at {time_ms} ms, whose commit was asked for {commit}");
             findings.at_spot(PROPERTY, view, spot, text);
         }
     }
@@ -31,13 +32,13 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
             let refused = ends.iter().find(|ended| matches!(ended.outcome, Outcome::Refused(_)));
             if let Some(refused) = refused {
                 let text = format!(
-                    "the half message {value:?}, acknowledged at {acked_ms} ms, cannot be ended: {:?} ({:?}) at {} ms",
-                    refused.outcome, refused.end, refused.asked_ms
+                    "the half message {value}, acknowledged at {acked_ms} ms, cannot be ended: its {} {} at {} ms",
+                    refused.end, refused.outcome, refused.asked_ms
                 );
                 findings.of_message(PROPERTY, view, sends.topic, text);
             } else if !ends.iter().any(|ended| *ended.outcome == Outcome::Ok) {
                 let whom = if asked { "nobody was asked" } else { "its producer got no answer and nobody was asked" };
-                let text = format!("the half message {value:?}, acknowledged at {acked_ms} ms, never ended: {whom}");
+                let text = format!("the half message {value}, acknowledged at {acked_ms} ms, never ended: {whom}");
                 findings.of_message(PROPERTY, view, sends.topic, text);
             }
         }
@@ -51,7 +52,8 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
             let spots = view.spots.get(value).map_or(&[][..], Vec::as_slice);
             if !(least..=most).contains(&spots.len()) {
                 let text = format!(
-                    "{value:?} is at {spots:?}; {least} commits of it were answered OK, {most} may have happened"
+                    "{value} is at {}; {least} commits of it were answered OK, {most} may have happened",
+                    text::list(spots, "no offset")
                 );
                 findings.of_message(PROPERTY, view, sends.topic, text);
             }

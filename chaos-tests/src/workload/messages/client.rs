@@ -47,6 +47,21 @@ pub enum Failure {
     Lost(String),
 }
 
+impl Failure {
+    pub fn of(status: &tonic::Status) -> Failure {
+        Failure::Lost(format!("gRPC status {}: {}", i32::from(status.code()), status.message()))
+    }
+}
+
+impl std::fmt::Display for Failure {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Failure::NotSent => "no node accepted the connection",
+            Failure::Lost(reason) => reason,
+        })
+    }
+}
+
 impl Client {
     /// `first`: which node is called first.
     pub fn new(id: String, ports: &[u16], first: usize) -> Client {
@@ -86,14 +101,14 @@ impl Client {
             return Err(Failure::NotSent);
         };
         let request = named(&self.id, request, limit);
-        let error = match tokio::time::timeout(limit, call(stub, request)).await {
+        let failure = match tokio::time::timeout(limit, call(stub, request)).await {
             Ok(Ok(answer)) => return Ok(answer.into_inner()),
-            Ok(Err(status)) => format!("{:?}: {}", status.code(), status.message()),
-            Err(_) => format!("no answer in {limit:?}"),
+            Ok(Err(status)) => Failure::of(&status),
+            Err(_) => Failure::Lost(format!("no answer in {} ms", limit.as_millis())),
         };
         self.nodes[self.current].stub = None;
         self.turn();
-        Err(Failure::Lost(error))
+        Err(failure)
     }
 
     /// From now on the next node is called.

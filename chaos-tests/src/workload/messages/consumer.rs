@@ -165,7 +165,7 @@ impl Consumer {
             for (at, held) in held.into_iter().enumerate() {
                 let answered = match &answer {
                     Ok(answer) => outcome(status(answer, at)),
-                    Err(failure) => Outcome::Open(format!("{failure:?}")),
+                    Err(failure) => Outcome::Open(failure.to_string()),
                 };
                 let is_known = !matches!(answered, Outcome::Open(_));
                 let outcome = if is_tried_once { answered } else { perhaps_done(answered) };
@@ -251,8 +251,8 @@ pub async fn receive(
             // The other parts say nothing that is needed here.
             Ok(Ok(Some(_))) => {}
             Ok(Ok(None)) => return Ok(()),
-            Ok(Err(status)) => result = Err(Failure::Lost(status.to_string())),
-            Err(_) => result = Err(Failure::Lost(format!("no more of the answer in {CALL_LIMIT:?}"))),
+            Ok(Err(status)) => result = Err(Failure::of(&status)),
+            Err(_) => result = Err(Failure::Lost(format!("no more of the answer in {} ms", CALL_LIMIT.as_millis()))),
         }
     }
     client.turn();

@@ -1,0 +1,97 @@
+//! Reads the batch headers of a partition after the run. librdkafka does not expose a record's producer id, epoch and sequence, and
+//! only they tell a duplicate of the broker from a record that the client sent again under a new epoch.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::ops::Range;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
+use duolog_record::BatchView;
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::{ApiKey, FetchRequest, FetchResponse, RequestHeader, ResponseHeader, TopicName};
+use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion};
+use rdkafka::consumer::{BaseConsumer, Consumer};
+
+use super::Shared;
+use crate::client;
+use crate::history::{Event, Place, ProducerSequence};
+use crate::recorder::wait_until;
+
+const FETCH_VERSION: i16 = 11;
+/// A batch's length field counts the bytes after this position.
+const LENGTH_END_BYTES: usize = 12;
+const FETCH_BYTES_MAX: i32 = 4 << 20;
+/// For one response, and for all attempts at one partition.
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Records an [`Event::FinalBatch`] for every batch in `offsets`.
+///
+/// # Errors
+/// The leader did not serve them in time.
+pub fn record(consumer: &BaseConsumer, shared: &Shared, place: Place, mut offsets: Range<i64>) -> Result<()> {
+    let mut result = Ok(());
+    wait_until(TIMEOUT, || {
+        result = record_from_leader(consumer, shared, place, &mut offsets);
+        result.is_ok()
+    });
+    result.with_context(|| {
+        format!("cannot read the batch headers of {} partition {}", shared.name(place.topic), place.partition)
+    })
+}
+
+fn record_from_leader(consumer: &BaseConsumer, shared: &Shared, place: Place, offsets: &mut Range<i64>) -> Result<()> {
+    let topic = shared.name(place.topic);
+    let metadata = consumer.fetch_metadata(Some(topic), client::ASK_LIMIT)?;
+    let mut partitions = metadata.topics().iter().flat_map(|topic| topic.partitions());
+    let leader = partitions.find(|partition| partition.id() == place.partition).map(|partition| partition.leader());
+    let leader = metadata.brokers().iter().find(|broker| Some(broker.id()) == leader).context("it has no leader")?;
+    let mut stream = TcpStream::connect((leader.host(), u16::try_from(leader.port())?))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    while !offsets.is_empty() {
+        let (records, start) = (fetch(&mut stream, topic, place.partition, offsets.start)?, offsets.start);
+        let mut rest = &records[..];
+        // The last batch may be cut short; its header is all that is needed.
+        while let Ok(view) = BatchView::parse(rest) {
+            let (id, epoch, sequence) = (view.producer_id().0, view.producer_epoch().0, view.base_sequence());
+            let first = ProducerSequence { id, epoch, sequence };
+            let (offset, count) = (view.base_offset().0, view.record_count());
+            shared.recorder.record(Event::FinalBatch { place, offset, count, first });
+            offsets.start = offset + i64::from(view.last_offset_delta()) + 1;
+            rest = rest.get(LENGTH_END_BYTES + usize::try_from(view.length())?..).unwrap_or_default();
+        }
+        ensure!(offsets.start > start, "the leader has no batch at offset {start}");
+    }
+    Ok(())
+}
+
+/// One Fetch request; returns the record batches.
+fn fetch(stream: &mut TcpStream, topic: &str, partition: i32, offset: i64) -> Result<Bytes> {
+    let partition = FetchPartition::default()
+        .with_partition(partition)
+        .with_fetch_offset(offset)
+        .with_partition_max_bytes(FETCH_BYTES_MAX);
+    let topic = FetchTopic::default().with_topic(TopicName(topic.to_owned().into())).with_partitions(vec![partition]);
+    let request = FetchRequest::default().with_max_bytes(FETCH_BYTES_MAX).with_topics(vec![topic]);
+    let header =
+        RequestHeader::default().with_request_api_key(ApiKey::Fetch as i16).with_request_api_version(FETCH_VERSION);
+    let mut frame = vec![0; 4];
+    header.encode(&mut frame, FetchRequest::header_version(FETCH_VERSION))?;
+    request.encode(&mut frame, FETCH_VERSION)?;
+    let length = u32::try_from(frame.len() - 4)?;
+    frame[..4].copy_from_slice(&length.to_be_bytes());
+    stream.write_all(&frame)?;
+
+    let mut length = [0; 4];
+    stream.read_exact(&mut length)?;
+    let mut body = vec![0; u32::from_be_bytes(length) as usize];
+    stream.read_exact(&mut body)?;
+    let mut body = Bytes::from(body);
+    ResponseHeader::decode(&mut body, FetchResponse::header_version(FETCH_VERSION))?;
+    let response = FetchResponse::decode(&mut body, FETCH_VERSION)?;
+    let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
+    let data = data.context("the response has no partition")?;
+    ensure!(data.error_code == 0, "the leader responds with error code {}", data.error_code);
+    Ok(data.records.unwrap_or_default())
+}
