@@ -157,12 +157,12 @@ impl StoredTables for RocksTables {
     }
 
     fn files(&self) -> Arc<dyn StateFiles> {
-        Arc::new(Files(Self::files(self)))
+        Arc::new(Files(Self::files(self), Self::reader(self)))
     }
 }
 
 /// The files of tables in RocksDB.
-struct Files(RocksFiles);
+struct Files(RocksFiles, RocksReader);
 
 impl StateFiles for Files {
     fn make_durable(&self) -> io::Result<Option<Mark>> {
@@ -171,6 +171,10 @@ impl StateFiles for Files {
 
     fn checkpoint(&self, dir: &Path) -> io::Result<Option<Mark>> {
         Ok(self.0.checkpoint(dir)?.map(mark))
+    }
+
+    fn first_needed(&self) -> io::Result<LogIndex> {
+        Ok(reader::first_needed_index(&self.1)?)
     }
 }
 

@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use duolog_commit_log::SegmentRole;
 use duolog_replication::blocking;
-use duolog_state::rows::TopicRow;
-use duolog_state::{StateError, TableReader, reader};
+use duolog_state::{StateError, reader};
 use duolog_types::{LogIndex, Offset, TimestampMs, TopicPartition};
 use futures_util::{StreamExt, TryFutureExt, TryStreamExt, stream};
 
@@ -82,37 +81,9 @@ async fn advance(runtime: &GroupRuntime, log_starts: Vec<(TopicPartition, Offset
     }
 }
 
-/// The first log index that a partition of this group still wants.
-fn first_wanted(runtime: &GroupRuntime) -> Result<LogIndex, StateError> {
-    let tables = runtime.tables();
-    let applied_next = reader::applied(&*tables)?.map_or(0, |applied| applied.index.0 + 1);
-    let mut wanted = LogIndex(applied_next);
-    for partition in hosted_partitions(&*tables)? {
-        let (visible, hidden) = (first_index(&*tables, partition)?, reader::first_hidden_index(&*tables, partition)?);
-        wanted = [visible, hidden].into_iter().flatten().fold(wanted, LogIndex::min);
-    }
-    Ok(wanted)
-}
-
-/// Every partition with rows here. That it cannot be read must not look like "there is none": all would be deleted.
-fn hosted_partitions(tables: &dyn TableReader) -> Result<Vec<TopicPartition>, StateError> {
-    let mut hosted = Vec::new();
-    for (topic, row) in reader::hosted_topics(tables)? {
-        if let TopicRow::Live { partitions, .. } = row {
-            hosted.extend(partitions.into_iter().map(|partition| TopicPartition { topic, partition }));
-        }
-    }
-    Ok(hosted)
-}
-
-fn first_index(tables: &dyn TableReader, partition: TopicPartition) -> Result<Option<LogIndex>, StateError> {
-    let start = reader::log_start(tables, partition)?;
-    Ok(reader::scan_batches(tables, partition, start, 1)?.first().map(|batch| batch.row.index))
-}
-
 async fn delete_unwanted(runtime: &Arc<GroupRuntime>) -> Result<(), String> {
     let (log, group) = (runtime.group().log(), runtime.clone());
-    let wanted = blocking(move || first_wanted(&group).map_err(io::Error::other)).await;
+    let wanted = blocking(move || reader::first_needed_index(&*group.tables()).map_err(io::Error::other)).await;
     let wanted = wanted.map_err(|error| error.to_string())?;
     let is_unwanted = |last: Option<LogIndex>| last.is_some_and(|last| last < wanted);
     let worth_it =

@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use duolog_types::LogIndex;
 
+use crate::missing::ChainGap;
+
 /// An error of the commit log. Cheap to clone: one failure is told to every waiter.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum LogError {
@@ -27,8 +29,9 @@ pub enum LogError {
     },
     /// A record below the last position known to be flushed is not what was written. Nothing was changed.
     #[error(
-        "{} is corrupt at byte {position_bytes}: {reason} (expected CRC {expected_crc:#010x}, found {found_crc:#010x})",
-        file.display()
+        "{} is corrupt at byte {position_bytes}: {reason}{}",
+        file.display(),
+        checksums(*expected_crc, *found_crc)
     )]
     Corrupt {
         /// The file.
@@ -41,6 +44,19 @@ pub enum LogError {
         found_crc: u32,
         /// What is wrong, in words.
         reason: &'static str,
+    },
+    /// A segment that recovery needs does not exist. Nothing was changed. See [`crate::CommitLog::resume`].
+    #[error("{} is missing: the log has a gap before log index {}", .0.file.display(), .0.first_index)]
+    SegmentMissing(Arc<ChainGap>),
+    /// The segment that was written last does not exist. Nothing was changed.
+    #[error(
+        "the newest segment in {} is missing. It holds this replica's vote, which no other node has. Put the file back, replace the \
+         node (duolog cluster replace), or restore a backup (duolog restore)",
+        dir.display()
+    )]
+    NewestSegmentMissing {
+        /// The directory of the log.
+        dir: PathBuf,
     },
     /// The file was written by a newer Duolog.
     #[error("{} has format version {found}, expected at most {supported}: use a newer duolog", file.display())]
@@ -93,6 +109,11 @@ pub enum LogError {
     /// The log was closed, or its last handle dropped, before this was done.
     #[error("the commit log is closed")]
     Closed,
+}
+
+/// Empty unless the corruption is a checksum mismatch.
+fn checksums(expected: u32, found: u32) -> String {
+    if expected == found { String::new() } else { format!(" (expected CRC {expected:#010x}, found {found:#010x})") }
 }
 
 impl LogError {

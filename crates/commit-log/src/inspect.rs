@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use duolog_types::LogIndex;
 
 use crate::archive;
+use crate::chain;
 use crate::disk::Disk;
 use crate::error::LogError;
 use crate::format::{Invalid, Position, RecordKind};
-use crate::recovery;
 use crate::scan::{self, Scan};
 use crate::segment::corrupt;
 
@@ -39,7 +39,7 @@ pub enum Finding {
     Damage(LogError),
 }
 
-/// Inspects the log of a broker group. Nobody may write to it meanwhile.
+/// Inspects the files of a broker group's log. Nobody may write to it meanwhile. For missing files see [`crate::find_holes`].
 ///
 /// # Errors
 /// [`LogError::Io`], [`LogError::UnsupportedVersion`]. Damage is no error here but a finding.
@@ -49,8 +49,8 @@ pub fn inspect(disk: &dyn Disk, dir: &Path) -> Result<Vec<FileReport>, LogError>
     for name in names.iter().filter(|name| name.ends_with(archive::SUFFIX)) {
         reports.push(inspect_archive(disk, &dir.join(name))?);
     }
-    let found = recovery::find_segments(disk, dir, &names)?;
-    let (live, _) = recovery::split_superseded(found);
+    let found = chain::find_segments(disk, dir, &names)?;
+    let (live, _) = chain::split_superseded(found);
     let mut scans = Vec::new();
     let mut flushed = Position { sequence: 0, bytes: 0 };
     for (at, segment) in live.iter().enumerate() {

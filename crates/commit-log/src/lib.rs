@@ -14,6 +14,7 @@
 #![warn(missing_docs)]
 
 mod archive;
+mod chain;
 mod disk;
 mod entry;
 mod error;
@@ -22,6 +23,7 @@ mod format;
 mod index_file;
 mod inspect;
 mod log;
+mod missing;
 mod options;
 mod read;
 mod recovery;
@@ -42,6 +44,7 @@ pub use entry::{BODY_BYTES_MAX, LogEntry, LogId, VOTE_BYTES_MAX};
 pub use error::LogError;
 pub use inspect::{FileReport, Finding, inspect};
 pub use log::CommitLog;
+pub use missing::{ChainGap, Hole, Resume, find_holes, has_segments};
 pub use options::{LogDriver, LogObserver, LogOptions, Recovered, SegmentInfo, SegmentRole, TornTail};
 pub use repair::Repair;
 pub use shared::FlushCallback;

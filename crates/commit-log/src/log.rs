@@ -16,6 +16,7 @@ use crate::disk::Disk;
 use crate::entry::{BODY_BYTES_MAX, LogEntry, LogId, VOTE_BYTES_MAX};
 use crate::error::LogError;
 use crate::format::record_bytes;
+use crate::missing::Resume;
 use crate::options::{LogDriver, LogObserver, LogOptions, Recovered};
 use crate::recovery;
 use crate::shared::{
@@ -44,7 +45,8 @@ impl CommitLog {
     /// flushed before this returns; a torn tail is cut.
     ///
     /// # Errors
-    /// [`LogError::Corrupt`] when something that was flushed is damaged or missing: nothing is changed then.
+    /// [`LogError::Corrupt`] when something that was flushed is corrupt; [`LogError::SegmentMissing`] and
+    /// [`LogError::NewestSegmentMissing`] when its file is missing. Nothing is changed then.
     /// [`LogError::UnsupportedVersion`], [`LogError::NoSpace`], [`LogError::Io`].
     pub fn open(
         disk: Arc<dyn Disk>,
@@ -52,7 +54,33 @@ impl CommitLog {
         options: LogOptions,
         observer: Arc<dyn LogObserver>,
     ) -> Result<(Self, Recovered), LogError> {
-        let opened = recovery::open(&disk, dir)?;
+        let opened = recovery::open(&disk, dir, None)?;
+        Self::start(disk, dir, options, observer, opened)
+    }
+
+    /// Opens a log that [`CommitLog::open`] refused with [`LogError::SegmentMissing`]. The vote is kept. The segments before the gap
+    /// are detached, and their entries become a hole: see [`CommitLog::holes`].
+    ///
+    /// # Errors
+    /// As [`CommitLog::open`]; [`LogError::SegmentMissing`] if [`Resume::Keep`] does not reach the end of the gap.
+    pub fn resume(
+        disk: Arc<dyn Disk>,
+        dir: &Path,
+        options: LogOptions,
+        observer: Arc<dyn LogObserver>,
+        resume: Resume,
+    ) -> Result<(Self, Recovered), LogError> {
+        let opened = recovery::open(&disk, dir, Some(resume))?;
+        Self::start(disk, dir, options, observer, opened)
+    }
+
+    fn start(
+        disk: Arc<dyn Disk>,
+        dir: &Path,
+        options: LogOptions,
+        observer: Arc<dyn LogObserver>,
+        opened: recovery::Opened,
+    ) -> Result<(Self, Recovered), LogError> {
         let recovered = opened.recovered;
         let front = Front {
             queue: std::collections::VecDeque::new(),

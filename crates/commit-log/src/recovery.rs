@@ -16,15 +16,19 @@
 //! header says where the old log ends, so that what lies behind that is never read again, whether it is removed or not.
 //! Only when the rename is durable, leftovers are removed. The fresh segment says of itself that it is flushed up to
 //! the end of the tail.
+//!
+//! For missing files see `missing.rs`.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use duolog_types::LogIndex;
+use duolog_types::{LogIndex, Term};
 
 use crate::archive::Archives;
+use crate::chain::{
+    Content, Found, Prefix, after_last_gap, find_segments, had_successor, read_prefix, split_superseded, torn_tail,
+};
 use crate::disk::{Disk, DiskFile};
 use crate::entry::LogId;
 use crate::error::LogError;
@@ -32,9 +36,10 @@ use crate::format::{
     Extent, Invalid, Position, RECORD_HEADER_BYTES, RecordHeader, RecordKind, SegmentHeader, record_bytes,
 };
 use crate::index_file::{self, SegmentSummary};
+use crate::missing::{self, ChainGap, DETACHED_SUFFIX, Resume};
 use crate::options::{Recovered, TornTail};
-use crate::scan::{self, Scan, ScannedRecord};
-use crate::segment::{Segment, corrupt, parse_segment_name, segment_path};
+use crate::scan::ScannedRecord;
+use crate::segment::{Rows, Segment, corrupt, segment_path};
 use crate::staged::{RecordChain, slices};
 use crate::table::SegmentTable;
 use crate::whole_file::{TEMPORARY_SUFFIX, remove_if_there, write_whole};
@@ -50,28 +55,6 @@ pub(crate) struct Opened {
     pub(crate) flushed: Extent,
 }
 
-/// A segment file as it was found.
-pub(crate) struct Found {
-    pub(crate) path: PathBuf,
-    pub(crate) sequence: u64,
-    pub(crate) file: Arc<dyn DiskFile>,
-    pub(crate) header: Option<(SegmentHeader, RecordHeader)>,
-    content: Content,
-}
-
-pub(crate) enum Content {
-    Unread,
-    /// Wholly flushed, by its sidecar.
-    Indexed(SegmentSummary),
-    Scanned(Scan),
-}
-
-impl Content {
-    fn is_empty(&self) -> bool {
-        matches!(self, Self::Scanned(scan) if scan.records.iter().all(|record| record.header.kind == RecordKind::Mark))
-    }
-}
-
 /// State of the log at a point of the replay.
 #[derive(Default)]
 struct Replay {
@@ -80,24 +63,70 @@ struct Replay {
     purged: Option<LogId>,
 }
 
-/// The valid prefix: `segments[..count]`, and where it ends.
-struct Prefix {
-    count: usize,
-    end: Position,
-    invalid: Option<Invalid>,
-    flushed: Position,
+/// What recovery found, before it changes anything.
+struct Survey {
+    /// The state at F.
+    replay: Replay,
+    /// The records in [F, E).
+    tail: Vec<TailRecord>,
+    /// Where the log before the fresh segment ends, and the CRC of its last record.
+    kept: Option<(Position, u32)>,
+    /// The log index in the header of the first segment that is not kept.
+    base: Option<LogIndex>,
+    /// Segments that were scanned: path, file, end in bytes, and the contents of the sidecar.
+    sealed: Vec<Sealed>,
+    superseded: Vec<Found>,
+    /// The segments before a chain gap.
+    detached: Vec<Found>,
+    /// Sequence number of the segment that the oldest remaining one follows.
+    predecessor: Option<u64>,
+    next_sequence: u64,
+    torn: Option<TornTail>,
 }
 
-pub(crate) fn open(disk: &Arc<dyn Disk>, dir: &Path) -> Result<Opened, LogError> {
+type Sealed = (PathBuf, Arc<dyn DiskFile>, u64, Option<(SegmentSummary, Rows)>);
+
+pub(crate) fn open(disk: &Arc<dyn Disk>, dir: &Path, resume: Option<Resume>) -> Result<Opened, LogError> {
     let io = |action| move |error| LogError::io(action, dir, error);
     disk.create_dir_all(dir).map_err(io("create"))?;
     let names = disk.list(dir).map_err(io("list"))?;
-    let orphan = |name: &&String| {
-        let of = name.strip_suffix(".index");
-        name.ends_with(TEMPORARY_SUFFIX) || of.is_some_and(|of| !names.iter().any(|name| name == of))
-    };
     let (archives, missing_sidecars) = Archives::open(&**disk, dir, &names)?;
-    let found = find_segments(&**disk, dir, &names)?;
+    let mut survey = survey(&**disk, dir, &names)?;
+    if let Some(resume) = resume {
+        survey.resume(resume);
+    }
+    if survey.lacks_unpurged_entries() || resume.is_none() && !survey.detached.is_empty() {
+        return Err(survey.into_gap(&**disk, dir, &names)?);
+    }
+    if let Some(torn) = &survey.torn {
+        tracing::warn!(segment = %torn.segment.display(), torn.position_bytes, torn.bytes_cut, torn.reason, "cut a torn tail");
+    }
+    let opened = rewrite(disk, dir, survey, archives)?;
+    // Whatever is wrong with the log was said by now: a refusal changes nothing.
+    for sidecar in missing_sidecars {
+        sidecar.write(&**disk)?;
+    }
+    for name in names.iter().filter(|name| name.ends_with(TEMPORARY_SUFFIX)) {
+        remove_if_there(&**disk, &dir.join(name))?;
+    }
+    Ok(opened)
+}
+
+/// The segments as [`open`] would find them, or the error with which it would refuse them. Changes nothing.
+pub(crate) fn read_table(disk: &dyn Disk, dir: &Path, names: &[String]) -> Result<SegmentTable, LogError> {
+    let mut survey = survey(disk, dir, names)?;
+    if survey.lacks_unpurged_entries() || !survey.detached.is_empty() {
+        return Err(survey.into_gap(disk, dir, names)?);
+    }
+    survey.replay_tail(dir);
+    Ok(survey.replay.table)
+}
+
+fn survey(disk: &dyn Disk, dir: &Path, names: &[String]) -> Result<Survey, LogError> {
+    let found = find_segments(disk, dir, names)?;
+    if found.last().is_some_and(|newest| had_successor(disk, newest)) {
+        return Err(LogError::NewestSegmentMissing { dir: dir.to_owned() });
+    }
     let next_sequence = found.last().map_or(0, |last| last.sequence + 1);
     let (mut live, superseded) = split_superseded(found);
     if live.iter().all(|segment| segment.header.is_none())
@@ -105,171 +134,33 @@ pub(crate) fn open(disk: &Arc<dyn Disk>, dir: &Path) -> Result<Opened, LogError>
     {
         return Err(corrupt(&segment.path, 0, Invalid::MissingSegment));
     }
-    let prefix = read_prefix(&**disk, &mut live)?;
+    let mut prefix = read_prefix(disk, &mut live)?;
+    let mut detached = Vec::new();
+    if prefix.end < prefix.flushed
+        && let Some(after_gap) = after_last_gap(&live, prefix.flushed)
+    {
+        detached.extend(live.drain(..after_gap));
+        prefix = read_prefix(disk, &mut live)?;
+    }
     if prefix.end < prefix.flushed {
         let at = live.iter().find(|segment| segment.sequence == prefix.end.sequence);
         let path = at.map_or_else(|| dir.to_owned(), |segment| segment.path.clone());
         return Err(corrupt(&path, prefix.end.bytes, prefix.invalid.unwrap_or(Invalid::EndOfFile)));
     }
-    let torn = torn_tail(&live, &prefix)?;
-    if let Some(torn) = &torn {
-        tracing::warn!(segment = %torn.segment.display(), torn.position_bytes, torn.bytes_cut, torn.reason, "cut a torn tail");
-    }
-    let mut opened = rewrite(disk, dir, live, superseded, &prefix, next_sequence)?;
-    opened.recovered.torn = torn;
-    opened.archives = archives;
-    // Whatever is wrong with the log was said by now: a refusal changes nothing.
-    for sidecar in missing_sidecars {
-        sidecar.write(&**disk)?;
-    }
-    for name in names.iter().filter(orphan) {
-        remove_if_there(&**disk, &dir.join(name))?;
-    }
-    Ok(opened)
-}
-
-/// All segment files in the order of their sequence numbers, with their headers.
-pub(crate) fn find_segments(disk: &dyn Disk, dir: &Path, names: &[String]) -> Result<Vec<Found>, LogError> {
-    let mut found = BTreeMap::new();
-    for name in names {
-        let Some((_, sequence)) = parse_segment_name(name) else { continue };
-        let path = dir.join(name);
-        let file = disk.open(&path).map_err(|e| LogError::io("open", &path, e))?;
-        let header = match scan::read_segment_header(&file, &path) {
-            Ok((segment, record)) if segment.sequence == sequence => Some((segment, record)),
-            Ok(_) | Err(None) => None,
-            Err(Some(error)) => return Err(error),
-        };
-        found.insert(sequence, Found { path, sequence, file, header, content: Content::Unread });
-    }
-    Ok(found.into_values().collect())
-}
-
-/// Takes out what a later segment's header says is no longer part of the log.
-pub(crate) fn split_superseded(found: Vec<Found>) -> (Vec<Found>, Vec<Found>) {
-    let follows: Vec<(u64, u64)> = found
-        .iter()
-        .filter_map(|segment| {
-            let (header, _) = segment.header.as_ref()?;
-            // A segment that follows nothing supersedes everything before it.
-            let after = header.previous_end.map_or(0, |end| end.sequence + 1);
-            Some((after, segment.sequence))
-        })
-        .collect();
-    found
-        .into_iter()
-        .partition(|segment| !follows.iter().any(|(after, sequence)| (*after..*sequence).contains(&segment.sequence)))
-}
-
-/// Reads the segments and finds where the valid prefix ends. Those after its end are read too: what they say was
-/// flushed was flushed.
-fn read_prefix(disk: &dyn Disk, live: &mut [Found]) -> Result<Prefix, LogError> {
-    let mut prefix = Prefix {
-        count: 0,
-        end: Position { sequence: 0, bytes: 0 },
-        invalid: None,
-        flushed: Position { sequence: 0, bytes: 0 },
+    let mut survey = Survey {
+        replay: Replay::default(),
+        tail: Vec::new(),
+        kept: None,
+        base: None,
+        sealed: Vec::new(),
+        superseded,
+        detached,
+        predecessor: live.first().and_then(Found::predecessor),
+        next_sequence,
+        torn: torn_tail(&live, &prefix)?,
     };
-    let mut last_crc = None;
-    for at in 0..live.len() {
-        let next = live.get(at + 1).and_then(|next| next.header.as_ref());
-        let follower = next.and_then(|(header, record)| {
-            let end = header.previous_end.filter(|end| end.sequence == live[at].sequence)?;
-            Some((end.bytes, record.previous_crc))
-        });
-        let segment = &mut live[at];
-        let whole = prefix.invalid.is_none() && prefix.count == at;
-        let Some((header, record)) = &segment.header else {
-            if whole {
-                prefix.invalid = Some(Invalid::MissingSegment);
-                prefix.end = Position { sequence: segment.sequence, bytes: 0 };
-            }
-            prefix.flushed =
-                prefix.flushed.max(scan::claims_without_header(&segment.file, &segment.path, segment.sequence)?);
-            continue;
-        };
-        segment.content = read_content(disk, segment, header, record, follower)?;
-        let (end_bytes, crc, invalid) = match &segment.content {
-            Content::Indexed(summary) => {
-                let end = Position { sequence: segment.sequence, bytes: summary.end_bytes };
-                prefix.flushed = prefix.flushed.max(end).max(record.flushed.position);
-                (summary.end_bytes, summary.last_crc, None)
-            }
-            Content::Scanned(scan) => {
-                prefix.flushed = prefix.flushed.max(scan.flushed);
-                (scan.end_bytes, scan.last_crc, scan.invalid)
-            }
-            Content::Unread => unreachable!("it was read just now"),
-        };
-        if !whole {
-            continue;
-        }
-        let follows = at == 0 || header.previous_end == Some(prefix.end) && last_crc == Some(record.previous_crc);
-        if !follows {
-            // Something between the last segment and this one is not there.
-            prefix.invalid = Some(Invalid::MissingSegment);
-            continue;
-        }
-        prefix.count = at + 1;
-        prefix.end = Position { sequence: segment.sequence, bytes: end_bytes };
-        prefix.invalid = invalid;
-        last_crc = Some(crc);
-    }
-    Ok(prefix)
-}
-
-/// A sidecar spares reading the segment, if it describes just what the next segment follows: that one's header has the
-/// vote and the purge mark, which the sidecar has not.
-fn read_content(
-    disk: &dyn Disk,
-    segment: &Found,
-    header: &SegmentHeader,
-    record: &RecordHeader,
-    follower: Option<(u64, u32)>,
-) -> Result<Content, LogError> {
-    let summary = index_file::read_summary(disk, &segment.path)
-        .filter(|summary| (summary.salt, summary.sequence) == (header.salt, header.sequence));
-    if let Some(summary) = summary
-        && follower == Some((summary.end_bytes, summary.last_crc))
-    {
-        let len = segment.file.len().map_err(|e| LogError::io("measure", &segment.path, e))?;
-        if len >= summary.end_bytes {
-            return Ok(Content::Indexed(summary));
-        }
-    }
-    let limit_bytes = follower.map(|(end, _)| end);
-    let mut scan = scan::scan(&segment.file, &segment.path, header, record, limit_bytes)?;
-    if let Some(summary) = summary {
-        let end = Position {
-            sequence: segment.sequence,
-            bytes: limit_bytes.unwrap_or(summary.end_bytes).min(summary.end_bytes),
-        };
-        scan.flushed = scan.flushed.max(end);
-    }
-    Ok(Content::Scanned(scan))
-}
-
-fn torn_tail(live: &[Found], prefix: &Prefix) -> Result<Option<TornTail>, LogError> {
-    let mut bytes_cut = 0;
-    if let Some(segment) = live[..prefix.count].last()
-        && let Content::Scanned(scan) = &segment.content
-    {
-        bytes_cut += scan.used_bytes - scan.end_bytes;
-    }
-    for segment in &live[prefix.count..] {
-        bytes_cut += match &segment.content {
-            Content::Scanned(scan) => scan.used_bytes,
-            Content::Indexed(summary) => summary.end_bytes,
-            Content::Unread => segment.file.len().map_err(|e| LogError::io("measure", &segment.path, e))?,
-        };
-    }
-    let Some(segment) = live[..prefix.count].last() else { return Ok(None) };
-    let reason = prefix.invalid.unwrap_or(Invalid::MissingSegment).reason();
-    let position_bytes = match prefix.end.sequence == segment.sequence {
-        true => prefix.end.bytes,
-        false => segment.file.len().map_err(|e| LogError::io("measure", &segment.path, e))?,
-    };
-    Ok((bytes_cut > 0).then(|| TornTail { segment: segment.path.clone(), position_bytes, bytes_cut, reason }))
+    survey.replay_flushed(live, &prefix)?;
+    Ok(survey)
 }
 
 impl Replay {
@@ -310,70 +201,125 @@ struct TailRecord {
     body: Bytes,
 }
 
-/// Replays up to F, writes the fresh segment, and removes what it supersedes.
-fn rewrite(
-    disk: &Arc<dyn Disk>,
-    dir: &Path,
-    mut live: Vec<Found>,
-    mut superseded: Vec<Found>,
-    prefix: &Prefix,
-    next_sequence: u64,
-) -> Result<Opened, LogError> {
-    superseded.extend(live.split_off(prefix.count));
-    let mut replay = Replay::default();
-    let mut tail = Vec::new();
-    // Where the log before the fresh segment ends, and the CRC of its last record.
-    let mut kept: Option<(Position, u32)> = None;
-    let mut sealed = Vec::new();
-    let mut base = None;
-    let last = live.last().map(|segment| segment.sequence);
-    for segment in live {
-        let (header, record) = segment.header.as_ref().expect("the prefix holds only segments with a header");
-        let start = Position { sequence: segment.sequence, bytes: record_bytes(record.body_bytes as usize) };
-        // One that got nothing since the last start is not kept: a node may be started again and again.
-        let is_kept = prefix.flushed >= start && !(Some(segment.sequence) == last && segment.content.is_empty());
-        if !is_kept && tail.is_empty() {
-            // All before this segment is flushed, so its header gives the state there: also that of a segment which was
-            // not read, or is deleted.
-            (replay.vote, replay.purged) = (header.vote.clone(), header.purged);
-            base = base.or(Some(record.index));
-        }
-        match &segment.content {
-            Content::Indexed(summary) => {
+impl Survey {
+    /// Replays the valid prefix up to F, and reads the tail.
+    fn replay_flushed(&mut self, mut live: Vec<Found>, prefix: &Prefix) -> Result<(), LogError> {
+        let Self { replay, tail, kept, base, sealed, superseded, .. } = self;
+        superseded.extend(live.split_off(prefix.count));
+        let last = live.last().map(|segment| segment.sequence);
+        for segment in live {
+            let (header, record) = segment.header.as_ref().expect("the prefix holds only segments with a header");
+            let start = Position { sequence: segment.sequence, bytes: record_bytes(record.body_bytes as usize) };
+            // One that got nothing since the last start is not kept: a node may be started again and again.
+            let is_kept = prefix.flushed >= start && !(Some(segment.sequence) == last && segment.content.is_empty());
+            if !is_kept && tail.is_empty() {
+                // All before this segment is flushed, so its header gives the state there: also that of a segment which was
+                // not read, or is deleted.
                 (replay.vote, replay.purged) = (header.vote.clone(), header.purged);
-                let file = Arc::new(Segment::new(segment.path.clone(), segment.sequence, header.salt, None));
-                replay.table.add_indexed(file, summary);
-                kept = Some((Position { sequence: segment.sequence, bytes: summary.end_bytes }, summary.last_crc));
+                *base = base.or(Some(record.index));
             }
-            Content::Scanned(scan) => {
-                if is_kept {
-                    replay.begin(&segment, header, record);
-                    kept = Some((start, record.crc));
+            match &segment.content {
+                Content::Indexed(summary) => {
+                    (replay.vote, replay.purged) = (header.vote.clone(), header.purged);
+                    let file = Arc::new(Segment::new(segment.path.clone(), segment.sequence, header.salt, None));
+                    replay.table.add_indexed(file, summary);
+                    *kept = Some((Position { sequence: segment.sequence, bytes: summary.end_bytes }, summary.last_crc));
                 }
-                let (before, after): (Vec<_>, Vec<_>) = scan.records.iter().partition(|record| {
-                    Position { sequence: segment.sequence, bytes: record.position_bytes } < prefix.flushed
-                });
-                for scanned in before {
-                    replay.apply(scanned, scanned.position_bytes);
-                    let end_bytes = scanned.position_bytes + record_bytes(scanned.header.body_bytes as usize);
-                    kept = Some((Position { sequence: segment.sequence, bytes: end_bytes }, scanned.header.crc));
+                Content::Scanned(scan) => {
+                    if is_kept {
+                        replay.begin(&segment, header, record);
+                        *kept = Some((start, record.crc));
+                    }
+                    let (before, after): (Vec<_>, Vec<_>) = scan.records.iter().partition(|record| {
+                        Position { sequence: segment.sequence, bytes: record.position_bytes } < prefix.flushed
+                    });
+                    for scanned in before {
+                        replay.apply(scanned, scanned.position_bytes);
+                        let end_bytes = scanned.position_bytes + record_bytes(scanned.header.body_bytes as usize);
+                        *kept = Some((Position { sequence: segment.sequence, bytes: end_bytes }, scanned.header.crc));
+                    }
+                    for scanned in after.into_iter().filter(|scanned| scanned.header.kind != RecordKind::Mark) {
+                        tail.push(read_tail_record(&segment, scanned)?);
+                    }
+                    if is_kept {
+                        let (end, crc) = kept.expect("set above");
+                        let index = replay.table.seal(end.bytes, crc);
+                        sealed.push((segment.path.clone(), segment.file.clone(), end.bytes, index));
+                    }
                 }
-                for scanned in after.into_iter().filter(|scanned| scanned.header.kind != RecordKind::Mark) {
-                    tail.push(read_tail_record(&segment, scanned)?);
-                }
-                if is_kept {
-                    let (end, crc) = kept.expect("set above");
-                    let index = replay.table.seal(end.bytes, crc);
-                    sealed.push((segment.path.clone(), segment.file.clone(), end.bytes, index));
-                }
+                Content::Unread => unreachable!("the prefix was read"),
             }
-            Content::Unread => unreachable!("the prefix was read"),
+            if !is_kept {
+                superseded.push(segment);
+            }
         }
-        if !is_kept {
-            superseded.push(segment);
+        Ok(())
+    }
+
+    /// Adds the records that resume the log to the tail, so that they become durable together with the fresh segment.
+    fn resume(&mut self, resume: Resume) {
+        let purged_next = self.purged_next();
+        let mut push = |kind, (term, index): LogId| {
+            // The fresh segment stamps its own flushed position.
+            let flushed = Extent { position: Position { sequence: 0, bytes: 0 }, index: None };
+            let header = RecordHeader { index, term, ..RecordHeader::plain(kind, flushed) };
+            let scanned = ScannedRecord { position_bytes: 0, header, vote: Bytes::new() };
+            self.tail.push(TailRecord { scanned, body: Bytes::new() });
+        };
+        let (Resume::Keep(mark) | Resume::Discard(mark)) = resume;
+        if resume == Resume::Discard(mark) {
+            push(RecordKind::TruncateAll, (Term(0), LogIndex(0)));
+        }
+        if purged_next <= mark.1 {
+            push(RecordKind::Purge, mark);
         }
     }
-    check_first(dir, &replay, &tail)?;
+
+    /// The log index after the purge mark.
+    fn purged_next(&self) -> LogIndex {
+        let headers = self.tail.iter().map(|record| &record.scanned.header);
+        let marks = headers.filter(|header| header.kind == RecordKind::Purge).map(|header| header.index);
+        LogIndex(marks.chain(self.replay.purged.map(|(_, index)| index)).max().map_or(0, |index| index.0 + 1))
+    }
+
+    /// The log index at which the remaining segments begin, whether or not they hold entries.
+    fn first_index(&self) -> LogIndex {
+        let first = self.replay.table.slots().first().map(|slot| slot.first).or(self.base).unwrap_or_default();
+        self.tail.iter().filter_map(|record| record.scanned.cut_from()).fold(first, LogIndex::min)
+    }
+
+    /// Retention deletes only purged entries.
+    fn lacks_unpurged_entries(&self) -> bool {
+        self.first_index() > self.purged_next()
+    }
+
+    /// Replays the tail in memory only: the table then has its ranges and terms, and cannot read it.
+    fn replay_tail(&mut self, dir: &Path) {
+        let next = self.replay.table.end().unwrap_or_else(|| self.first_index());
+        self.replay.table.begin(Arc::new(Segment::new(dir.to_owned(), self.next_sequence, 0, None)), next);
+        for record in &self.tail {
+            self.replay.apply(&record.scanned, 0);
+        }
+    }
+
+    /// The error that describes the chain gap.
+    fn into_gap(mut self, disk: &dyn Disk, dir: &Path, names: &[String]) -> Result<LogError, LogError> {
+        let first_index = self.first_index();
+        self.replay_tail(dir);
+        let Replay { table, vote, purged } = self.replay;
+        let log_id = |index: Option<LogIndex>| match index {
+            Some(index) => Ok::<_, LogError>(table.term_of(disk, index)?.map(|term| (term, index))),
+            None => Ok(None),
+        };
+        let entries = log_id(table.first())?.zip(log_id(table.end().map(|end| LogIndex(end.0 - 1)))?);
+        let file = missing::segment_file(dir, names, self.predecessor.unwrap_or(0));
+        Ok(LogError::SegmentMissing(Arc::new(ChainGap { file, first_index, entries, purged, vote })))
+    }
+}
+
+/// Writes the fresh segment, and removes what it supersedes.
+fn rewrite(disk: &Arc<dyn Disk>, dir: &Path, survey: Survey, archives: Archives) -> Result<Opened, LogError> {
+    let Survey { mut replay, tail, kept, base, sealed, superseded, detached, next_sequence, torn, .. } = survey;
     let first = match replay.last(&**disk)? {
         Some((_, last)) => LogIndex(last.0 + 1),
         None => base.unwrap_or_default(),
@@ -391,10 +337,18 @@ fn rewrite(
         remove_if_there(&**disk, &index_file::path_of(&segment.path))?;
         remove_if_there(&**disk, &segment.path)?;
     }
+    // After a crash in this loop the next start finds the gap again, now below the purge mark.
+    for segment in detached {
+        let path = &segment.path;
+        remove_if_there(&**disk, &index_file::path_of(path))?;
+        let aside = PathBuf::from(format!("{}{DETACHED_SUFFIX}", path.display()));
+        disk.rename(path, &aside).map_err(|e| LogError::io("rename", path, e))?;
+        disk.sync_dir(dir).map_err(|e| LogError::io("flush", dir, e))?;
+    }
     let rewritten_bytes = tail.iter().map(|record| record_bytes(record.body.len())).sum();
     let last = replay.last(&**disk)?;
-    let recovered = Recovered { torn: None, vote: replay.vote, purged: replay.purged, last, rewritten_bytes };
-    Ok(Opened { recovered, table: replay.table, archives: Archives::default(), active, flushed })
+    let recovered = Recovered { torn, vote: replay.vote, purged: replay.purged, last, rewritten_bytes };
+    Ok(Opened { recovered, table: replay.table, archives, active, flushed })
 }
 
 fn read_tail_record(segment: &Found, scanned: &ScannedRecord) -> Result<TailRecord, LogError> {
@@ -409,19 +363,6 @@ fn read_tail_record(segment: &Found, scanned: &ScannedRecord) -> Result<TailReco
     scanned.header.verify(header, &body, salt).map_err(|invalid| corrupt(&segment.path, at, invalid))?;
     let scanned = ScannedRecord { vote: scanned.vote.clone(), ..*scanned };
     Ok(TailRecord { scanned, body })
-}
-
-/// Only what is purged may be missing at the front: a segment that is gone for another reason is noticed here.
-fn check_first(dir: &Path, replay: &Replay, tail: &[TailRecord]) -> Result<(), LogError> {
-    let of_kind = |kind| tail.iter().map(|record| &record.scanned.header).filter(move |header| header.kind == kind);
-    let first = replay.table.first().or_else(|| of_kind(RecordKind::Entry).next().map(|header| header.index));
-    let purged =
-        of_kind(RecordKind::Purge).map(|header| header.index).chain(replay.purged.map(|(_, index)| index)).max();
-    let first_max = purged.map_or(0, |purged| purged.0 + 1);
-    match first {
-        Some(first) if first.0 > first_max => Err(corrupt(dir, 0, Invalid::MissingSegment)),
-        _ => Ok(()),
-    }
 }
 
 /// Writes the fresh segment with the tail in it, and makes it part of the log.

@@ -43,7 +43,7 @@ pub fn run(input: &[u8]) {
     let before = contents(&disk);
     let (log, recovered) = match open_with(&disk, options(1 << 20)) {
         Ok(opened) => opened,
-        Err(LogError::Corrupt { .. } | LogError::UnsupportedVersion { .. }) => {
+        Err(LogError::Corrupt { .. } | LogError::SegmentMissing(_) | LogError::UnsupportedVersion { .. }) => {
             assert!(contents(&disk) == before, "a refusal changed files");
             assert!(!edits.is_empty(), "nothing was damaged");
             return;

@@ -32,11 +32,12 @@ use tokio::runtime::Handle;
 
 use crate::blocking::blocking;
 use crate::cluster::{NodeAddress, Shared};
+use crate::entries;
 use crate::files;
 use crate::group::BrokerGroup;
 use crate::identity::{FORMAT_VERSION, NodeFile};
 use crate::log_store::{ProgressObserver, encode_vote, to_log_entry};
-use crate::snapshot::Entries;
+use crate::snapshot::SnapshotSource;
 use crate::state_cell::write_current;
 use crate::type_config::{RaftEntry, RaftVote, raft_log_id};
 use crate::watermarks::Mark;
@@ -165,6 +166,8 @@ struct Begun<'a> {
     group: &'a BrokerGroup,
     dir: PathBuf,
     first: LogIndex,
+    /// An absent entry from here on was not deleted by retention.
+    first_needed: LogIndex,
     applied: Option<Mark>,
     last: Mark,
     /// Where log start offsets are moved meanwhile, the state does not know it: it wants the entries.
@@ -175,13 +178,15 @@ fn begin_group<'a>(group: &'a Arc<BrokerGroup>, dir: &Path, with_uncommitted: bo
     let dir = dir.join(group.id().to_string());
     files::create_dir_all(&dir).map_err(named(&dir))?;
     let copying = group.copying.lock();
-    let first = group.log().segments().iter().map(|segment| segment.first).min().unwrap_or(LogIndex(0));
+    // Before the checkpoint, whose own first needed entry is not earlier.
+    let first_needed = group.cell.first_needed()?;
+    let first = group.log().segments().iter().map(|segment| segment.first).fold(first_needed, LogIndex::min);
     let state_dir = dir.join("state");
     let applied = group.cell.copy_to(&state_dir)?;
     let end = group.log().last().map_or(0, |(_, index)| index.0 + 1);
     let last = if with_uncommitted { group.cell.apply_to_copy(&state_dir, end)?.applied() } else { applied };
     let last = last.ok_or_else(|| io::Error::other(format!("broker group {} has applied nothing yet", group.id())))?;
-    Ok(Begun { group, dir, first, applied, last, _copying: copying })
+    Ok(Begun { group, dir, first, first_needed, applied, last, _copying: copying })
 }
 
 /// Gives what was written, how many entries of it were not applied, and the damaged ones, which are empty there. With uncommitted entries
@@ -191,24 +196,27 @@ fn write_entries(
     with_uncommitted: bool,
     runtime: &Handle,
 ) -> io::Result<(GroupManifest, u64, Vec<LogIndex>)> {
-    let Begun { group, ref dir, first, applied, last, .. } = begun;
+    let Begun { group, ref dir, first, first_needed, applied, last, .. } = begun;
     let log = group.log();
     let path = dir.join(ENTRIES);
     let mut file = BufWriter::new(File::create(&path).map_err(named(&path))?);
     let (mut entries, mut last_term, mut damaged, mut patience) = (0, None, Vec::new(), REPAIRS_LIMIT);
-    let stored = Entries { log: log.clone(), scrub: group.scrub.clone(), range: first.0..=last.index };
-    for index in stored.range.clone().map(LogIndex) {
+    let stored = group.entries();
+    for index in (first.0..=last.index).map(LogIndex) {
         let begun = Instant::now();
         let read = match patience.is_zero() {
             true => log.read_any(index).map_err(io::Error::other),
             false => runtime.block_on(stored.read(index)),
         };
+        let is_applied = applied.is_some_and(|applied| index.0 <= applied.index);
+        let read = read.and_then(|entry| match entry {
+            None if index >= first_needed && is_applied => Err(entries::missing(index)),
+            entry => Ok(entry),
+        });
         let entry = match read {
             Ok(Some(entry)) => entry,
             Ok(None) => continue,
-            Err(error)
-                if with_uncommitted && is_damage(&error) && applied.is_some_and(|applied| index.0 <= applied.index) =>
-            {
+            Err(error) if with_uncommitted && is_damage(&error) && is_applied => {
                 patience = patience.saturating_sub(begun.elapsed());
                 damaged.push(index);
                 let term = if index.0 == last.index { Term(last.term) } else { last_term.unwrap_or(Term(0)) };
@@ -248,10 +256,10 @@ fn empty(index: LogIndex, term: Term) -> LogEntry {
     LogEntry { index, term, kind: EntryKind::Blank.to_byte(), flush: FlushWish::Now, body: Bytes::new() }
 }
 
-/// Other errors may pass, and the entry is there.
+/// Whether the entry is corrupt or missing. Other errors may be transient.
 fn is_damage(error: &io::Error) -> bool {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<LogError>());
-    matches!(cause, Some(LogError::Corrupt { .. }))
+    matches!(cause, Some(LogError::Corrupt { .. })) || error.kind() == io::ErrorKind::NotFound
 }
 
 /// Makes the data directories of a new cluster from a backup, `<to>/node-<id>` for each node. Gives a line per node. Blocks.

@@ -282,6 +282,7 @@ impl Cluster {
             group.raft.run();
             tokio::spawn(watch_failure(shared.clone(), group.clone()));
             tokio::spawn(watch_core(shared.clone(), group.clone()));
+            tokio::spawn(crate::missing_files::fill_holes(shared.clone(), group.clone()));
         }
         service::listen(shared.clone()).await?;
         tokio::spawn(bootstrap::run(shared.clone()));
@@ -550,17 +551,17 @@ impl Shared {
 
     pub(crate) fn replica_status(&self, group: &BrokerGroup) -> proto::ReplicaStatusReply {
         let leadership = *group.leadership().borrow();
-        let applied_next = group.applied().borrow().map_or(0, |mark| mark.index + 1);
+        let applied = *group.applied().borrow();
         let wire = |mark: crate::Mark| proto::LogId { term: mark.term, index: mark.index };
         let last = group.log().last().or(group.log().purged());
         proto::ReplicaStatusReply {
             vote: Some(wire::vote_to_wire(&crate::service::current_vote(group))),
             last: last.map(|(term, index)| proto::LogId { term: term.0, index: index.0 }),
             flushed: group.progress.flushed.borrow().map(wire),
-            applied_next,
+            applied_next: applied.map_or(0, |mark| mark.index + 1),
             is_leader: leadership.is_self && group.lease_is_valid(leadership.term),
             guarded: self.guard.is_guarded(group.id()),
-            readable_next: applied_next,
+            applied: applied.map(wire),
             boot: self.guard.boot(),
             drained: self.drain.wants_none(),
             disk: wire::disk_to_wire(self.disk_space().state).into(),

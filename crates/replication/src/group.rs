@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
 use crate::blocking::blocking;
+use crate::entries::Entries;
 use crate::follow::Follow;
 use crate::guard::Guard;
 use crate::identity::Identity;
@@ -33,7 +34,7 @@ use crate::state_machine::StateMachine;
 use crate::testing::{Early, Hooks};
 use crate::type_config::{CommandResponse, CommittedLeaderId, Member, Proposal, TypeConfig};
 use crate::watermarks::{Mark, Watermarks};
-use crate::{RaftTimes, heartbeat, rebuild, snapshot};
+use crate::{RaftTimes, heartbeat, missing_files, rebuild, snapshot};
 
 pub(crate) type GroupRaft = Raft<TypeConfig, StateMachine>;
 
@@ -177,9 +178,7 @@ impl BrokerGroup {
         let scratch = dir.join("snapshot");
         snapshot::clean_scratch(&scratch)?;
         let (observer, progress) = ProgressObserver::new();
-        let (log, recovered) =
-            CommitLog::open(options.disk.clone(), &dir.join("log"), options.log.clone(), observer.clone())
-                .map_err(io::Error::other)?;
+        let (log, recovered) = missing_files::open_log(dir, &options, observer.clone()).await?;
         if let Some(torn) = &recovered.torn {
             tracing::warn!(broker_group = %options.id, ?torn, "cut a torn tail off the log");
         }
@@ -335,6 +334,16 @@ impl BrokerGroup {
     #[must_use]
     pub fn has_caught_up(&self) -> bool {
         *self.caught_up.borrow()
+    }
+
+    /// Waits for [`BrokerGroup::has_caught_up`]; `false` if the Raft core stops first.
+    pub(crate) async fn wait_caught_up(&self) -> bool {
+        self.caught_up.clone().wait_for(|caught_up| *caught_up).await.is_ok()
+    }
+
+    /// A reader of the committed entries.
+    pub(crate) fn entries(&self) -> Entries {
+        Entries::new(self.cell.clone(), self.scrub.clone())
     }
 
     /// Waits until the Raft core stops; why, unless it was asked to.

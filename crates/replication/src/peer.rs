@@ -1,19 +1,30 @@
-//! Another node, asked for what a damaged replica lacks.
+//! Other nodes, from which a replica copies what is corrupt or missing.
 
+use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_types::{BrokerGroupId, NodeId};
+use futures_util::future::join_all;
+use tokio::time::Instant;
 use tonic::{Request, Status};
 
+use crate::group::GroupOptions;
 use crate::identity::Identity;
 use crate::network::Client;
 use crate::testing::Hooks;
 use crate::type_config::Member;
-use crate::wire::proto;
+use crate::watermarks::Mark;
+use crate::wire::{member_from_wire, proto};
+use crate::{calls, retired};
 
 /// An entry may be large.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
+/// Pause after a round in which no node could help.
+const ROUND_INTERVAL: Duration = Duration::from_secs(1);
+/// Time between two warnings of a node that waits.
+const WARN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A node that has a replica of a broker group.
 pub(crate) struct Peer<'a> {
@@ -51,13 +62,14 @@ impl<'a> Peer<'a> {
         request
     }
 
-    /// The log index behind the last entry that it has applied.
+    /// The last entry that it has applied.
     ///
     /// # Errors
     /// It does not answer.
-    pub(crate) async fn applied_next(&mut self) -> Result<u64, Status> {
+    pub(crate) async fn applied(&mut self) -> Result<Option<Mark>, Status> {
         let request = self.timed(proto::ReplicaStatusRequest { group: self.group.0, with_flush: false });
-        Ok(self.client.replica_status(request).await?.into_inner().applied_next)
+        let applied = self.client.replica_status(request).await?.into_inner().applied;
+        Ok(applied.map(|id| Mark { term: id.term, index: id.index }))
     }
 
     /// An entry that it has applied, or why it has none to give.
@@ -67,5 +79,63 @@ impl<'a> Peer<'a> {
     pub(crate) async fn entry(&mut self, index: u64) -> Result<proto::ReadEntryReply, Status> {
         let request = self.timed(proto::ReadEntryRequest { group: self.group.0, index });
         Ok(self.client.read_entry(request).await?.into_inner())
+    }
+}
+
+/// The nodes that a replica can copy from before its Raft core runs.
+pub(crate) struct Sources<'a> {
+    options: &'a GroupOptions,
+    nodes: BTreeMap<NodeId, Member>,
+    warned_at: Instant,
+}
+
+impl<'a> Sources<'a> {
+    /// The last known members and the configured nodes, without this one.
+    pub(crate) fn new(options: &'a GroupOptions) -> Self {
+        let nodes = options.nodes.iter().filter(|(id, _)| *id != options.node_id).cloned().collect();
+        Self { options, nodes, warned_at: Instant::now() }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.nodes.is_empty()
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (NodeId, &Member)> {
+        self.nodes.iter().map(|(node, member)| (*node, member))
+    }
+
+    /// Called when no node could provide `what`: learns of new members, and pauses.
+    ///
+    /// # Errors
+    /// This node was removed from the cluster, so that no node will ever help it.
+    pub(crate) async fn next_round(&mut self, what: &str, last_failure: &str) -> io::Result<()> {
+        let probes = self.nodes.iter().map(|(node, member)| self.probe(*node, member));
+        let replies = join_all(probes).await;
+        for reply in replies.into_iter().flatten() {
+            let own = self.options.identity.get();
+            if let Some(reason) = retired::removal(&own, &reply) {
+                return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
+            }
+            // A node that joined after the config was written may be the only one that can help.
+            let members = reply.members.iter().filter(|member| member.node_id != own.node_id.0);
+            for member in members.filter(|_| own.cluster_id.as_ref() == Some(&reply.cluster_id)) {
+                self.nodes.entry(NodeId(member.node_id)).or_insert_with(|| member_from_wire(member));
+            }
+        }
+        if self.warned_at.elapsed() >= WARN_INTERVAL {
+            self.warned_at = Instant::now();
+            tracing::warn!(
+                broker_group = %self.options.id, last_failure,
+                "waits for a node to copy {what} from. If there is none any more, put a new node in the place of this one: duolog \
+                 cluster replace"
+            );
+        }
+        tokio::time::sleep(ROUND_INTERVAL).await;
+        Ok(())
+    }
+
+    async fn probe(&self, node: NodeId, member: &Member) -> Option<proto::ProbeReply> {
+        let client = self.options.hooks.connect(node, member).ok()?;
+        calls::probe(client, None).await.ok()
     }
 }

@@ -12,32 +12,21 @@
 //! What was purged from the own log was applied here, so it is committed as well. A peer that has just started may not know that: it has the
 //! entries, and waits for a vote of this node to hear that they count. So it is told, and its state goes on up to there.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use duolog_commit_log::CommitLog;
 use duolog_types::{LogIndex, NodeId, Term};
-use futures_util::future::join_all;
-use tokio::time::Instant;
 
-use crate::calls;
 use crate::group::GroupOptions;
 use crate::log_store::truncate_durably;
-use crate::peer::Peer;
-use crate::retired;
+use crate::peer::{Peer, Sources};
 use crate::snapshot;
 use crate::state_cell::{Received, StateCell};
 use crate::type_config::{Member, term_of};
 use crate::watermarks::Mark;
-use crate::wire::{member_from_wire, proto};
-
-/// Between two rounds in which nobody could help.
-const ROUND_INTERVAL: Duration = Duration::from_secs(1);
-/// How often it is said that a node waits.
-const TELL_INTERVAL: Duration = Duration::from_secs(10);
+use crate::wire::proto;
 
 /// Opens the state of a replica. A damaged one is copied from another node first; where no node can help now, and the log still has its
 /// first entry, it is made anew from the log.
@@ -82,13 +71,11 @@ impl Rebuild<'_> {
     /// Gives a whole state, whose files are on disk. Without its log's beginning it waits for a node that has one.
     async fn run(&self, damage: &io::Error) -> io::Result<Received> {
         let broker_group = self.options.id;
-        let configured = self.options.nodes.iter().filter(|(id, _)| *id != self.options.node_id);
-        let mut nodes: BTreeMap<NodeId, Member> = configured.cloned().collect();
-        let mut told = Instant::now();
+        let mut sources = Sources::new(self.options);
         loop {
             let mut last = String::new();
-            for (node, member) in &nodes {
-                match self.copy(*node, member).await {
+            for (node, member) in sources.iter() {
+                match self.copy(node, member).await {
                     Ok(received) => {
                         let log_index = received.last.map(|mark| mark.index);
                         tracing::info!(%broker_group, from = %node, log_index, "copied the state");
@@ -104,46 +91,20 @@ impl Rebuild<'_> {
                 std::fs::create_dir_all(&empty)?;
                 return Ok(Received { dir: empty, last: None });
             }
-            if nodes.is_empty() {
+            if sources.is_empty() {
                 let reason =
                     format!("{damage}. There is no other node to copy it from: restore a backup (duolog restore)");
                 return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
             }
-            let asked = nodes.iter().map(|(node, member)| self.probe(*node, member));
-            for reply in join_all(asked).await.into_iter().flatten() {
-                let own = self.options.identity.get();
-                // Nobody helps a node that was removed: it must end.
-                if let Some(reason) = retired::removal(&own, &reply) {
-                    return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
-                }
-                // Who has joined since the config was written may be the only one that can help.
-                let members = reply.members.iter().filter(|member| member.node_id != own.node_id.0);
-                for member in members.filter(|_| own.cluster_id.as_ref() == Some(&reply.cluster_id)) {
-                    nodes.entry(NodeId(member.node_id)).or_insert_with(|| member_from_wire(member));
-                }
-            }
-            if told.elapsed() >= TELL_INTERVAL {
-                told = Instant::now();
-                tracing::warn!(
-                    %broker_group, last,
-                    "waits for a node to copy the state from. If there is none any more, put a new node in the place of this one: \
-                     duolog cluster replace"
-                );
-            }
-            tokio::time::sleep(ROUND_INTERVAL).await;
+            sources.next_round("the state", &last).await?;
         }
-    }
-
-    async fn probe(&self, node: NodeId, member: &Member) -> Option<proto::ProbeReply> {
-        let client = self.options.hooks.connect(node, member).ok()?;
-        calls::probe(client, None).await.ok()
     }
 
     async fn copy(&self, node: NodeId, member: &Member) -> Result<Received, String> {
         let GroupOptions { hooks, identity, .. } = self.options;
         let mut peer = Peer::new(hooks, identity, self.options.id, (node, member))?;
         let purged = self.log.purged().map(|(term, index)| proto::LogId { term: term.0, index: index.0 });
-        let applied_next = peer.applied_next().await.map_err(said)?;
+        let applied_next = peer.applied().await.map_err(said)?.map_or(0, |mark| mark.index + 1);
         if purged.is_none_or(|purged| purged.index < applied_next) {
             self.cut_off(&mut peer, applied_next).await?;
         }

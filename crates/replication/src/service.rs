@@ -318,6 +318,7 @@ impl proto::cluster_server::Cluster for ClusterService {
         let mut stream = request.into_inner();
         let header = snapshot::receive_header(&mut stream).await?;
         let group = self.group(header.group)?;
+        snapshot::check_first_index(&header, applied_next(&group))?;
         let scratch = self.0.group_dir(group.id()).join("snapshot");
         let shared = self.0.clone();
         // Looked at with every chunk: the disk may fill up while a large state comes.
@@ -365,10 +366,23 @@ impl proto::cluster_server::Cluster for ClusterService {
         self.verify(&request)?;
         let proto::ReadEntryRequest { group, index } = request.into_inner();
         let group = self.group(group)?;
-        let is_applied = group.applied().borrow().is_some_and(|mark| mark.index >= index);
-        let entry = if is_applied { group.log().read_any(LogIndex(index)).ok().flatten() } else { None };
-        let deleted = is_applied && entry.is_none() && snapshot::is_below_all(group.log(), LogIndex(index));
+        let read = (index < applied_next(&group)).then(|| group.log().read_any(LogIndex(index)));
+        let deleted = matches!(read, Some(Ok(None)))
+            && group.entries().first_needed().await.is_ok_and(|first_needed| index < first_needed.0);
+        let entry = read.and_then(Result::ok).flatten();
         Ok(Response::new(proto::ReadEntryReply { entry: entry.map(wire::log_entry_to_wire), deleted }))
+    }
+
+    type FetchEntriesStream = Pin<Box<dyn Stream<Item = Result<proto::Entry, Status>> + Send>>;
+
+    async fn fetch_entries(
+        &self,
+        request: Request<proto::FetchEntriesRequest>,
+    ) -> Result<Response<Self::FetchEntriesStream>, Status> {
+        self.verify(&request)?;
+        let proto::FetchEntriesRequest { group, from, end } = request.into_inner();
+        let group = self.group(group)?;
+        Ok(Response::new(Box::pin(group.entries().stream(from..end.min(applied_next(&group))))))
     }
 
     async fn propose(&self, request: Request<proto::ProposeRequest>) -> Result<Response<proto::ProposeReply>, Status> {
@@ -418,6 +432,10 @@ impl proto::cluster_server::Cluster for ClusterService {
         let json = crate::admin::handle(&self.0, &request.into_inner().json).await;
         Ok(Response::new(proto::AdminReply { json }))
     }
+}
+
+fn applied_next(group: &BrokerGroup) -> u64 {
+    group.applied().borrow().map_or(0, |mark| mark.index + 1)
 }
 
 /// The vote that a replica knows now.

@@ -5,11 +5,10 @@
 //!
 //! A sender that cannot go on ends the stream as one does that is ready. So the last chunk says that it is the last, and what comes without
 //! it is thrown away. Retention goes on at the sender meanwhile: when it has deleted what comes next, the receiver is told, and its archive
-//! begins anew behind that.
+//! begins anew behind that. An absent entry that the sender's state still needs fails the transfer, so that a hole does not spread.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
-use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +23,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Status, Streaming};
 
 use crate::blocking::blocking;
+use crate::entries::{self, Entries};
 use crate::files;
 use crate::identity::Identity;
 use crate::scrub::Scrub;
@@ -55,6 +55,8 @@ pub(crate) struct SnapshotPoint {
 pub(crate) trait SnapshotSource: Send + Sync {
     /// Writes a checkpoint into a new directory. It has everything up to `committed`, which this replica may not know to be so.
     fn materialize(&self, dir: &Path, committed: Option<Mark>) -> io::Result<SnapshotPoint>;
+    /// See [`crate::StateFiles::first_needed`]. Blocks.
+    fn first_needed(&self) -> io::Result<LogIndex>;
     /// The log whose entries go with it.
     fn log(&self) -> CommitLog;
     /// A directory for files under way.
@@ -105,9 +107,8 @@ pub(crate) async fn send(mut transfer: Transfer) -> Result<RaftVote, String> {
     let chunks = tokio_stream::StreamExt::map_while(ReceiverStream::new(receiver), Result::ok);
     let mut request = Request::new(chunks);
     transfer.identity.sign(&mut request, transfer.target, &transfer.target_incarnation);
-    let entries =
-        Entries { log: transfer.source.log(), scrub: transfer.scrub, range: status.readable_next..=point.last.index };
-    let header = header(transfer.group, &transfer.vote, point);
+    let entries = Entries::new(transfer.source, transfer.scrub);
+    let header = header(transfer.group, &transfer.vote, point, status.applied_next);
     let feed = feed(sender, header, scratch.0.clone(), entries);
     match tokio::join!(transfer.client.install_snapshot(request), feed) {
         (Ok(reply), Ok(())) => {
@@ -145,8 +146,8 @@ pub(crate) async fn serve(
 ) -> io::Result<mpsc::Receiver<Result<proto::SnapshotChunk, Status>>> {
     let (scratch, point) = materialize(source.clone(), committed).await?;
     let (sender, receiver) = mpsc::channel(4);
-    let entries = Entries { log: source.log(), scrub, range: entries_from..=point.last.index };
-    let header = header(group, &vote, point);
+    let entries = Entries::new(source, scrub);
+    let header = header(group, &vote, point, entries_from);
     tokio::spawn(async move {
         if let Err(error) = feed(sender.clone(), header, scratch.0.clone(), entries).await {
             tracing::warn!(broker_group = group, %error, "a state was not sent to its end");
@@ -157,9 +158,10 @@ pub(crate) async fn serve(
     Ok(receiver)
 }
 
-fn header(group: u32, vote: &RaftVote, SnapshotPoint { last, membership }: SnapshotPoint) -> proto::SnapshotHeader {
+fn header(group: u32, vote: &RaftVote, point: SnapshotPoint, first_index: u64) -> proto::SnapshotHeader {
+    let SnapshotPoint { last, membership } = point;
     let last = Some(proto::LogId { term: last.term, index: last.index });
-    proto::SnapshotHeader { group, vote: Some(wire::vote_to_wire(vote)), last, membership }
+    proto::SnapshotHeader { group, vote: Some(wire::vote_to_wire(vote)), last, membership, first_index }
 }
 
 type Chunks = mpsc::Sender<Result<proto::SnapshotChunk, Status>>;
@@ -171,39 +173,10 @@ async fn put(sender: &Chunks, kind: proto::snapshot_chunk::Kind) -> io::Result<(
         .map_err(|_| io::Error::new(io::ErrorKind::BrokenPipe, "the receiver ended the snapshot"))
 }
 
-/// Committed entries that go with a state. Retention goes on: it may delete them before they are sent, the oldest first.
-pub(crate) struct Entries {
-    pub(crate) log: CommitLog,
-    pub(crate) scrub: Arc<Scrub>,
-    pub(crate) range: RangeInclusive<u64>,
-}
-
-impl Entries {
-    /// An entry; `None` where retention has deleted it. Waits for the repair of one that is damaged.
-    pub(crate) async fn read(&self, index: LogIndex) -> io::Result<Option<LogEntry>> {
-        let read = match self.log.read_any(index) {
-            Err(LogError::Corrupt { .. }) if self.scrub.repaired(index).await => self.log.read_any(index),
-            read => read,
-        };
-        read.map_err(io::Error::other)
-    }
-
-    /// The first index from `from` on that some file holds: retention may have deleted millions before it.
-    fn next_kept(&self, from: LogIndex) -> Option<LogIndex> {
-        let files = self.log.segments();
-        let reaching = files.iter().filter(|file| file.last_inclusive.is_some_and(|last| last >= from));
-        reaching.map(|file| file.first.max(from)).min()
-    }
-}
-
-/// Whether an entry that is not there was deleted with everything before it.
-pub(crate) fn is_below_all(log: &CommitLog, index: LogIndex) -> bool {
-    log.segments().iter().all(|file| file.last_inclusive.is_none() || file.first > index)
-}
-
 /// Sends everything, the end included. [`io::ErrorKind::BrokenPipe`] means that the receiver ended it.
 async fn feed(sender: Chunks, header: proto::SnapshotHeader, dir: PathBuf, entries: Entries) -> io::Result<()> {
     use proto::snapshot_chunk::Kind;
+    let (mut next, end) = (LogIndex(header.first_index), LogIndex(header.last.map_or(0, |last| last.index + 1)));
     put(&sender, Kind::Header(header)).await?;
     let mut pace = tokio::time::interval(CHUNK_INTERVAL);
     for entry in std::fs::read_dir(&dir)? {
@@ -224,23 +197,22 @@ async fn feed(sender: Chunks, header: proto::SnapshotHeader, dir: PathBuf, entri
     }
     let mut bytes = 0;
     let mut has_sent = false;
-    let mut next = entries.next_kept(LogIndex(*entries.range.start()));
-    while let Some(index) = next.filter(|index| entries.range.contains(&index.0)) {
-        let after = LogIndex(index.0 + 1);
-        let Some(entry) = entries.read(index).await? else {
-            // What retention has deleted here is not wanted there, nor is what was before it. Behind a snapshot that this node has installed the
-            // gap is older than itself.
-            let is_purged = entries.log.purged().is_some_and(|(_, purged)| purged >= index);
-            if has_sent && !is_purged && !is_below_all(&entries.log, index) {
-                return Err(io::Error::other(format!("log entry {index} is missing, and others before it are not")));
+    while next < end {
+        let after = LogIndex(next.0 + 1);
+        let Some(entry) = entries.read(next).await? else {
+            let stored = entries.next_stored(after).map_or(end, |stored| stored.min(end));
+            let first_needed = entries.first_needed().await?;
+            if first_needed < stored {
+                return Err(entries::missing(first_needed.max(next)));
             }
+            // What retention has deleted here is not needed there, nor is anything before it.
             if std::mem::take(&mut has_sent) {
                 put(&sender, Kind::Gone(proto::SnapshotGone {})).await?;
             }
-            next = entries.next_kept(after);
+            next = stored;
             continue;
         };
-        next = Some(after);
+        next = after;
         has_sent = true;
         bytes += entry.body.len();
         put(&sender, Kind::Entry(wire::log_entry_to_wire(entry))).await?;
@@ -278,6 +250,18 @@ pub(crate) async fn receive_header(
         Some(proto::snapshot_chunk::Kind::Header(header)) => Ok(header),
         _ => Err(Status::invalid_argument("a snapshot begins with its header")),
     }
+}
+
+/// Rejects a snapshot that starts after `applied_next`. The receiver has restarted since it reported its position, and installing the
+/// snapshot would truncate the entries in between.
+pub(crate) fn check_first_index(header: &proto::SnapshotHeader, applied_next: u64) -> Result<(), Status> {
+    if header.first_index <= applied_next {
+        return Ok(());
+    }
+    Err(Status::failed_precondition(format!(
+        "the snapshot brings entries from log index {}, but this node needs them from {applied_next}",
+        header.first_index
+    )))
 }
 
 /// Receives files and entries and makes them durable.
@@ -392,175 +376,4 @@ pub(crate) fn clean_scratch(scratch_dir: &Path) -> io::Result<()> {
 }
 
 #[cfg(test)]
-mod tests {
-    use duolog_commit_log::{LogOptions, SimDisk};
-    use duolog_types::{FlushWish, Term};
-    use futures_util::StreamExt;
-
-    use super::*;
-    use crate::log_store::ProgressObserver;
-    use crate::type_config::StoredMembership;
-    use crate::wire::proto::snapshot_chunk::Kind;
-
-    /// Where the state of the test's snapshot stands.
-    const LAST: Mark = Mark { term: 3, index: 7 };
-
-    fn file(last: bool) -> Kind {
-        Kind::File(proto::FileChunk { name: "state.json".to_owned(), data: Bytes::from_static(b"{}"), last })
-    }
-
-    fn entry(term: u64, index: u64) -> Kind {
-        Kind::Entry(wire::log_entry_to_wire(LogEntry {
-            index: LogIndex(index),
-            term: Term(term),
-            kind: 1,
-            flush: FlushWish::Now,
-            body: Bytes::from_static(b"record"),
-        }))
-    }
-
-    fn end() -> Kind {
-        Kind::End(proto::SnapshotEnd {})
-    }
-
-    fn gone() -> Kind {
-        Kind::Gone(proto::SnapshotGone {})
-    }
-
-    fn empty_log(options: LogOptions) -> CommitLog {
-        let (observer, _) = ProgressObserver::new();
-        let disk = Arc::new(SimDisk::new());
-        let (log, _) = CommitLog::open(disk, Path::new("/log"), options, observer).unwrap();
-        log
-    }
-
-    /// The header of a snapshot whose state stands here.
-    fn header_of(last: Mark) -> proto::SnapshotHeader {
-        proto::SnapshotHeader {
-            group: 0,
-            vote: Some(proto::Vote { term: 3, node_id: 1, committed: true }),
-            last: Some(proto::LogId { term: last.term, index: last.index }),
-            membership: wire::stored_membership_to_bytes(&StoredMembership::default()),
-        }
-    }
-
-    /// Receives these chunks; gives the receiver's log, too, and how many files are left in its scratch directory.
-    async fn received(chunks: Vec<Kind>) -> (Result<(), Status>, CommitLog, usize) {
-        let dir = tempfile::tempdir().unwrap();
-        let log = empty_log(LogOptions::default());
-        let chunks = chunks.into_iter().map(|kind| Ok(proto::SnapshotChunk { kind: Some(kind) }));
-        let arrived = receive(header_of(LAST), futures_util::stream::iter(chunks), dir.path(), &log).await;
-        let left = std::fs::read_dir(dir.path()).unwrap().count();
-        (arrived.map(drop), log, left)
-    }
-
-    #[tokio::test]
-    async fn only_a_whole_snapshot_is_received() {
-        let whole = [file(true), entry(2, 5), entry(3, 6), entry(3, 7), end()];
-        let (arrived, log, left) = received(whole.to_vec()).await;
-        arrived.unwrap();
-        assert_eq!(left, 1);
-        for index in 5..=7 {
-            assert!(log.read_any(LogIndex(index)).unwrap().is_some(), "{index}");
-        }
-        // Retention has deleted all entries at the sender.
-        received(vec![file(true), end()]).await.0.unwrap();
-        for (chunks, reason) in [
-            (whole[..4].to_vec(), "broke off"),
-            (whole[..2].to_vec(), "broke off"),
-            (vec![file(true)], "broke off"),
-            (vec![], "broke off"),
-            (vec![file(false), end()], "within file"),
-            (vec![file(true), entry(2, 5), entry(3, 6), end()], "entries end with"),
-            (vec![file(true), entry(3, 6), entry(2, 7), end()], "entries end with"),
-            (vec![file(true), entry(3, 5), entry(3, 7), end()], "expected an entry with log index 6"),
-            (vec![file(true), entry(3, 5), gone(), entry(3, 6), end()], "entries end with"),
-        ] {
-            let case = format!("{chunks:?}");
-            let (arrived, log, left) = received(chunks).await;
-            let refused = arrived.unwrap_err();
-            assert!(refused.message().contains(reason), "{case}: {refused:?}");
-            assert_eq!(left, 0, "{case}");
-            let read = (5..=7).find_map(|index| log.read_any(LogIndex(index)).unwrap());
-            assert_eq!(read.map(|entry| entry.index), None, "{case}");
-        }
-    }
-
-    #[tokio::test]
-    async fn what_was_sent_before_others_were_gone_is_left_out() {
-        let (arrived, log, _) = received(vec![file(true), entry(2, 4), gone(), entry(3, 6), entry(3, 7), end()]).await;
-        arrived.unwrap();
-        let is_there = |index| log.read_any(LogIndex(index)).unwrap().is_some();
-        assert_eq!([4, 5, 6, 7].map(is_there), [false, false, true, true]);
-        // All of it was deleted.
-        let (arrived, log, _) = received(vec![file(true), entry(2, 6), gone(), end()]).await;
-        arrived.unwrap();
-        assert_eq!(log.read_any(LogIndex(6)).unwrap(), None);
-    }
-
-    #[tokio::test]
-    async fn what_was_deleted_long_ago_is_not_looked_for() {
-        // One by one it would take years.
-        const FIRST: u64 = 1 << 50;
-        let sent = tempfile::tempdir().unwrap();
-        let log = empty_log(LogOptions::default());
-        let mut archive = log.archive_writer(LogIndex(FIRST));
-        for index in (FIRST..FIRST + 3).map(LogIndex) {
-            let body = Bytes::from_static(b"record");
-            archive.append(&LogEntry { index, term: Term(1), kind: 1, flush: FlushWish::Now, body }).unwrap();
-        }
-        archive.finish().unwrap();
-        let last = Mark { term: 1, index: FIRST + 2 };
-        let scrub = Arc::new(Scrub::new(crate::ScrubOptions::default()));
-        let (chunks, stream) = mpsc::channel(8);
-        feed(chunks, header_of(last), sent.path().to_owned(), Entries { log, scrub, range: 0..=last.index })
-            .await
-            .unwrap();
-        let kinds = ReceiverStream::new(stream).map(|chunk| chunk.unwrap().kind.unwrap()).collect::<Vec<Kind>>().await;
-        assert!(matches!(&kinds[..], [Kind::Header(_), Kind::Entry(_), Kind::Entry(_), Kind::Entry(_), Kind::End(_)]));
-    }
-
-    #[tokio::test]
-    async fn a_snapshot_goes_on_when_retention_deletes_what_comes_next() {
-        const ENTRIES: u64 = 40;
-        let sent = tempfile::tempdir().unwrap();
-        std::fs::write(sent.path().join("state.json"), "{}").unwrap();
-        let log = empty_log(LogOptions {
-            segment_size_bytes: 4_096,
-            allocation_step_bytes: 4_096,
-            tail_cache_bytes: 1,
-            ..LogOptions::default()
-        });
-        for index in (0..ENTRIES).map(LogIndex) {
-            let body = Bytes::from(vec![7; 1_000]);
-            let entry = LogEntry { index, term: Term(1), kind: 1, flush: FlushWish::Now, body };
-            log.append(vec![entry], None).unwrap();
-        }
-        log.flush_and_wait().unwrap();
-        log.purge(LogIndex(30), Term(1));
-        let last = Mark { term: 1, index: ENTRIES - 1 };
-        let scrub = Arc::new(Scrub::new(crate::ScrubOptions::default()));
-        let entries = Entries { log: log.clone(), scrub, range: 0..=last.index };
-        let (chunks, stream) = mpsc::channel(1);
-        let feeding = tokio::spawn(feed(chunks, header_of(last), sent.path().to_owned(), entries));
-        let mut stream = ReceiverStream::new(stream);
-        assert!(matches!(stream.next().await, Some(Ok(proto::SnapshotChunk { kind: Some(Kind::Header(_)) }))));
-        // The sender is at most a few entries ahead.
-        let (mut count, retention) = (0, log.clone());
-        let stream = stream.map(move |chunk| {
-            count += u64::from(matches!(&chunk, Ok(proto::SnapshotChunk { kind: Some(Kind::Entry(_)) })));
-            if count == 5 {
-                retention.delete_segments_below(LogIndex(20)).unwrap();
-            }
-            chunk
-        });
-        let (received, receiver) = (tempfile::tempdir().unwrap(), empty_log(LogOptions::default()));
-        receive(header_of(last), stream, received.path(), &receiver).await.unwrap();
-        feeding.await.unwrap().unwrap();
-        let kept = |log: &CommitLog| -> Vec<u64> {
-            (0..ENTRIES).filter(|index| log.read_any(LogIndex(*index)).unwrap().is_some()).collect()
-        };
-        assert!(kept(&log).len() < 30, "something was deleted");
-        assert_eq!(kept(&receiver), kept(&log));
-    }
-}
+mod tests;

@@ -55,6 +55,11 @@ pub trait StateFiles: Send + Sync {
     /// # Errors
     /// It cannot be written.
     fn checkpoint(&self, dir: &Path) -> io::Result<Option<Mark>>;
+    /// The first log entry that the applied state needs. Retention MUST NOT have deleted it or any later entry.
+    ///
+    /// # Errors
+    /// It cannot be read.
+    fn first_needed(&self) -> io::Result<LogIndex>;
 }
 
 /// Opens the state of a replica in a directory; called again when a snapshot replaced it.
@@ -407,6 +412,11 @@ impl SnapshotSource for StateCell {
         }
     }
 
+    fn first_needed(&self) -> io::Result<LogIndex> {
+        let _writing = self.writing.lock();
+        self.files().first_needed()
+    }
+
     fn log(&self) -> CommitLog {
         self.log.clone()
     }
@@ -482,6 +492,9 @@ mod tests {
         }
         fn checkpoint(&self, _: &Path) -> io::Result<Option<Mark>> {
             Ok(self.write())
+        }
+        fn first_needed(&self) -> io::Result<LogIndex> {
+            Ok(LogIndex(0))
         }
     }
 

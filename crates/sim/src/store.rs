@@ -12,7 +12,7 @@ use duolog_replication::{Mark, StateFiles};
 use duolog_state::rows::Applied;
 use duolog_state::tables::{MemorySnapshot, MemoryTables, Row};
 use duolog_state::{StateError, TableId, TableReader, TableWriter, WriteSet, reader, state_hash};
-use duolog_types::BrokerGroupId;
+use duolog_types::{BrokerGroupId, LogIndex};
 use parking_lot::Mutex;
 
 use crate::plant::{self, Plant};
@@ -123,6 +123,10 @@ impl StateFiles for SimTables {
         self.flush();
         // A copy that has gone on may be given to another node, which gets files and nothing else.
         if self.dir.join(CHECKPOINT).exists() { self.checkpoint(&self.dir) } else { self.applied() }
+    }
+
+    fn first_needed(&self) -> io::Result<LogIndex> {
+        reader::first_needed_index(&self.tables).map_err(io::Error::other)
     }
 
     /// `table u8, key length u32, key, value length u32, value`, each row.

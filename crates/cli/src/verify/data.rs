@@ -4,9 +4,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail, ensure};
-use duolog_commit_log::{FileReport, Finding, RealDisk, inspect};
+use duolog_commit_log::{FileReport, Finding, LogError, RealDisk, find_holes, has_segments, inspect};
 use duolog_replication::{NodeFile, StartError, files, lock_data_dir};
+use duolog_state::reader;
 use duolog_state_store::{RocksReader, StoreBudget};
+use duolog_types::LogIndex;
 use serde::Serialize;
 
 use crate::output::{Out, Table, or_dash};
@@ -26,6 +28,8 @@ pub(super) struct DataReport {
 struct GroupReport {
     broker_group: u32,
     files: Vec<LogFile>,
+    /// Parts of the log that are absent although retention did not delete them, one message each.
+    missing: Vec<String>,
     /// Applied log index and hash of the state, or why there is none.
     state: Result<State, String>,
 }
@@ -33,6 +37,8 @@ struct GroupReport {
 #[derive(Debug, Serialize)]
 struct State {
     applied_index: Option<u64>,
+    /// The first log index that the state needs.
+    first_needed_index: u64,
     hash: String,
 }
 
@@ -79,12 +85,38 @@ pub(super) fn verify(dir: &Path) -> anyhow::Result<DataReport> {
     let mut groups = Vec::new();
     for id in ids {
         let dir = groups_dir.join(id.to_string());
-        let files = inspect(&RealDisk, &dir.join("log")).with_context(|| format!("broker group {id}"))?;
-        let state = state_of(&dir.join("state")).map_err(|error| format!("{error:#}"));
-        groups.push(GroupReport { broker_group: id, files: files.into_iter().map(log_file).collect(), state });
+        groups.push(verify_group(id, &dir).with_context(|| format!("broker group {id}"))?);
     }
-    let is_well = |group: &GroupReport| group.state.is_ok() && group.files.iter().all(|file| file.damage.is_none());
+    let is_well = |group: &GroupReport| {
+        group.state.is_ok() && group.missing.is_empty() && group.files.iter().all(|file| file.damage.is_none())
+    };
     Ok(DataReport { is_whole: groups.iter().all(is_well), cluster: node.cluster_name, node_id: node.node_id.0, groups })
+}
+
+fn verify_group(broker_group: u32, dir: &Path) -> Result<GroupReport, LogError> {
+    let log_dir = dir.join("log");
+    let files = if has_segments(&RealDisk, &log_dir)? { inspect(&RealDisk, &log_dir)? } else { Vec::new() };
+    let files: Vec<LogFile> = files.into_iter().map(log_file).collect();
+    let state = state_of(&dir.join("state")).map_err(|error| format!("{error:#}"));
+    // Only the state knows which entries retention may have deleted.
+    let (first_needed, end) = state
+        .as_ref()
+        .map_or((0, 0), |state| (state.first_needed_index, state.applied_index.map_or(0, |index| index + 1)));
+    let missing = match find_holes(&RealDisk, &log_dir, LogIndex(end)) {
+        Ok(holes) => {
+            let needed = holes.into_iter().filter_map(|hole| hole.needed_from(LogIndex(first_needed)));
+            needed.map(|hole| hole.to_string()).collect()
+        }
+        Err(LogError::Corrupt { .. }) if files.iter().any(|file| file.damage.is_some()) => Vec::new(),
+        // Without a finding in any file, `Corrupt` means a segment that was cut off between two records.
+        Err(
+            error @ (LogError::Corrupt { .. } | LogError::SegmentMissing(_) | LogError::NewestSegmentMissing { .. }),
+        ) => {
+            vec![error.to_string()]
+        }
+        Err(error) => return Err(error),
+    };
+    Ok(GroupReport { broker_group, files, missing, state })
 }
 
 fn log_file(report: FileReport) -> LogFile {
@@ -109,7 +141,12 @@ fn state_of(dir: &Path) -> anyhow::Result<State> {
     let name = fs::read_to_string(&current).with_context(|| current.display().to_string())?;
     let tables = RocksReader::open_read_only(&dir.join(name.trim()), &StoreBudget::new(CACHE_BYTES, CACHE_BYTES))?;
     let (applied, hash) = tables.snapshot().state_hash()?;
-    Ok(State { applied_index: applied.map(|applied| applied.index.0), hash: format!("{hash:016x}") })
+    let first_needed_index = reader::first_needed_index(&tables)?.0;
+    Ok(State {
+        applied_index: applied.map(|applied| applied.index.0),
+        first_needed_index,
+        hash: format!("{hash:016x}"),
+    })
 }
 
 /// # Errors
@@ -124,6 +161,7 @@ pub(super) fn show(out: &mut Out, report: &DataReport) -> anyhow::Result<()> {
             Err(_) => ("-".to_owned(), "-".to_owned()),
         };
         let verdict = match (damaged, &group.state) {
+            (0, _) if !group.missing.is_empty() => "ENTRIES MISSING".to_owned(),
             (0, Ok(_)) => "whole".to_owned(),
             (0, Err(_)) => "STATE DAMAGED".to_owned(),
             (files, _) => format!("{files} FILES DAMAGED"),
@@ -153,14 +191,17 @@ pub(super) fn show(out: &mut Out, report: &DataReport) -> anyhow::Result<()> {
                 ))?;
             }
         }
+        for missing in &group.missing {
+            out.line(&format!("broker group {id}: {missing}"))?;
+        }
         if let Err(error) = &group.state {
             out.line(&format!("broker group {id}: state: {error}"))?;
         }
     }
     if !report.is_whole {
         out.line(
-            "A damaged entry of a sealed segment is put back from another node while this one runs. If the node does not start, put a \
-             new one in its place: duolog cluster replace",
+            "A running node restores corrupt entries of sealed segments and missing files from another node. If the node does not \
+             start, put a new one in its place: duolog cluster replace",
         )?;
     }
     Ok(())

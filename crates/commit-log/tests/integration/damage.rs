@@ -195,22 +195,6 @@ fn records_of_another_file_or_place_never_pass() {
 }
 
 #[test]
-fn a_missing_segment_is_noticed() {
-    let disk = SimDisk::new();
-    let (log, _) = open(&disk);
-    append_and_wait(&log, 0..200, 1);
-    append_and_wait(&log, 200..210, 1);
-    log.close().unwrap();
-    let files = segment_files(&disk);
-    assert!(files.len() > 3);
-    for file in &files[..files.len() - 1] {
-        let disk = disk.fork();
-        Disk::remove(&disk, file).unwrap();
-        assert!(matches!(open_with(&disk, small()), Err(LogError::Corrupt { .. })), "{}", file.display());
-    }
-}
-
-#[test]
 fn a_damaged_sealed_entry_is_not_served() {
     let disk = SimDisk::new();
     let (log, _) = open(&disk);

@@ -4,6 +4,7 @@ mod common;
 mod damage;
 mod inspect;
 mod log;
+mod missing;
 mod power_loss;
 mod random_operations;
 mod repair;

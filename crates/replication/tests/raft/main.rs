@@ -15,6 +15,7 @@ mod guard;
 mod identity;
 mod leader_restore;
 mod loss_of_leadership;
+mod missing_files;
 mod ordering;
 mod panics;
 mod rebuild;

@@ -283,6 +283,7 @@ fn a_state_is_copied_where_the_others_have_deleted_all_of_this_log() {
         nodes.make_leader(leader);
         let group = nodes.group(follower);
         let (_, wanted) = group.log().last().expect("entries");
+        [follower, 3].into_iter().for_each(|id| nodes.recorder(id).need_from(wanted));
         nodes.until_true("deleted", || {
             nodes.runtime.block_on(group.delete_log_below(wanted)).unwrap();
             group.log().read_any(last).unwrap().is_none()

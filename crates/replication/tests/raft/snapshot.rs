@@ -217,6 +217,37 @@ fn raft_must_07_a_snapshot_that_breaks_off_leaves_no_holes() {
     assert_eq!(nodes.recorder(3).texts(GROUP), nodes.recorder(2).texts(GROUP));
 }
 
+/// After a kill the receiver has applied less than it told the sender.
+#[test]
+fn raft_must_07_a_receiver_that_restarts_before_the_transfer_keeps_its_entries() {
+    let mut nodes = Nodes::not_started(Settings::small_segments());
+    nodes.hooks.behind_bytes_max = Some(100 << 10);
+    [1, 2, 3].into_iter().for_each(|id| nodes.start_node(id));
+    nodes.make_leader(1);
+    load(&nodes, 1, "before", 10);
+    nodes.until_everywhere("before 9");
+    nodes.links.isolate(3);
+    let last = load(&nodes, 1, "missed", 50);
+    let sender = nodes.group(1);
+    nodes.until_true("purged", || {
+        release(&nodes, &sender, last.0 + 1);
+        sender.log().purged().is_some_and(|(_, index)| index.0 + 1 >= last.0)
+    });
+    // The checkpoint is made between the status request and the transfer.
+    nodes.recorder(1).gate().hold(Door::Write);
+    nodes.links.rejoin(3);
+    nodes.recorder(1).gate().wait_until_somebody_waits();
+    nodes.kill(3);
+    nodes.start_node(3);
+    let receiver = nodes.group(3);
+    nodes.until_true("the sender reaches it again", || receiver.leadership().borrow().leader == Some(NodeId(1)));
+    // Otherwise the receiver would fill the hole from another node.
+    nodes.recorder(3).need_from(LogIndex(u64::MAX));
+    nodes.recorder(1).gate().release(Door::Write);
+    nodes.until_true("a snapshot", || receiver.installed_snapshots() > 0);
+    assert_no_holes(&nodes, 3);
+}
+
 /// Entries are refused before the disk is full; a snapshot is many of them, and a state.
 #[test]
 fn a_node_with_a_full_disk_takes_no_snapshot() {
@@ -250,6 +281,7 @@ fn a_backup_of_the_last_node_needs_no_entry() {
     // The leader last: nobody else is elected.
     [2, 1].into_iter().for_each(|id| nodes.kill(id));
     let last = applied().expect("applied");
+    nodes.recorder(3).need_from(LogIndex(last.0 + 1));
     nodes.runtime.block_on(group.delete_log_below(LogIndex(last.0 + 1))).unwrap();
     assert_eq!(group.log().read_any(last).unwrap(), None);
     let path = nodes.data_dir(3).with_file_name("backup");

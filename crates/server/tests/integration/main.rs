@@ -17,4 +17,5 @@ mod guard;
 mod identity;
 mod membership;
 mod metrics;
+mod missing_files;
 mod operators;

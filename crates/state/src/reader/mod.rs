@@ -22,8 +22,8 @@ pub use hidden::{
     Timer, first_hidden_index, hidden, hidden_of_topic, reference_behind, references, timers, timers_from,
 };
 pub use partitions::{
-    Batch, PartitionState, find_batch, hosted_topic, hosted_topics, last_batch, log_end, log_start, oversize_end,
-    partition_row, partition_size_bytes, partition_state, scan_batches, tail,
+    Batch, PartitionState, find_batch, first_needed_index, hosted_topic, hosted_topics, last_batch, log_end, log_start,
+    oversize_end, partition_row, partition_size_bytes, partition_state, scan_batches, tail,
 };
 pub use pop::{PopState, pop_cursor, pop_groups, pop_state};
 pub use producers::{producer, producers};

@@ -36,9 +36,10 @@ impl File {
     }
 }
 
-/// What every state of a node applied, and from what it was opened. Its flushes pass a gate.
+/// What every state of a node applied, and from what it was opened. Its flushes and checkpoints pass a gate. The last field
+/// is the first log index that the states need.
 #[derive(Clone, Default)]
-pub struct Recorder(Arc<Mutex<BTreeMap<BrokerGroupId, Recorded>>>, Gate);
+pub struct Recorder(Arc<Mutex<BTreeMap<BrokerGroupId, Recorded>>>, Gate, Arc<Mutex<LogIndex>>);
 
 #[derive(Default)]
 struct Recorded {
@@ -59,7 +60,12 @@ pub fn text_of(body: &[u8]) -> String {
 }
 
 impl Recorder {
-    /// Holds back flushes of the states.
+    /// Retention may delete the entries before this one.
+    pub fn need_from(&self, index: LogIndex) {
+        *self.2.lock() = index;
+    }
+
+    /// Holds back the states' flushes at [`Door::Flush`], and their checkpoints at [`Door::Write`].
     pub fn gate(&self) -> &Gate {
         &self.1
     }
@@ -164,11 +170,16 @@ impl StateFiles for State {
     }
 
     fn checkpoint(&self, dir: &Path) -> io::Result<Option<Mark>> {
+        self.recorder.1.pass(Door::Write);
         std::fs::create_dir(dir)?;
         self.recorder.0.lock().get_mut(&self.group).expect("inserted by open").checkpoints += 1;
         let file = self.with(|file| file.clone());
         duolog_replication::files::write_json(&dir.join("state.json"), &file)?;
         Ok(file.applied())
+    }
+
+    fn first_needed(&self) -> io::Result<LogIndex> {
+        Ok(*self.recorder.2.lock())
     }
 }
 

@@ -1,0 +1,206 @@
+//! The chain of segment files as recovery finds it: which segments are part of the log, and where their valid prefix ends.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crate::disk::{Disk, DiskFile};
+use crate::error::LogError;
+use crate::format::{Invalid, Position, RecordHeader, RecordKind, SegmentHeader};
+use crate::index_file::{self, SegmentSummary};
+use crate::options::TornTail;
+use crate::scan::{self, Scan};
+use crate::segment::parse_segment_name;
+
+/// A segment file as it was found.
+pub(crate) struct Found {
+    pub(crate) path: PathBuf,
+    pub(crate) sequence: u64,
+    pub(crate) file: Arc<dyn DiskFile>,
+    pub(crate) header: Option<(SegmentHeader, RecordHeader)>,
+    pub(crate) content: Content,
+}
+
+impl Found {
+    /// Sequence number of the segment that this one follows.
+    pub(crate) fn predecessor(&self) -> Option<u64> {
+        self.header.as_ref()?.0.previous_end.map(|end| end.sequence)
+    }
+}
+
+pub(crate) enum Content {
+    Unread,
+    /// Wholly flushed, by its sidecar.
+    Indexed(SegmentSummary),
+    Scanned(Scan),
+}
+
+impl Content {
+    pub(crate) fn is_empty(&self) -> bool {
+        matches!(self, Self::Scanned(scan) if scan.records.iter().all(|record| record.header.kind == RecordKind::Mark))
+    }
+}
+
+/// The valid prefix: `segments[..count]`, and where it ends.
+pub(crate) struct Prefix {
+    pub(crate) count: usize,
+    pub(crate) end: Position,
+    pub(crate) invalid: Option<Invalid>,
+    pub(crate) flushed: Position,
+}
+
+/// All segment files in the order of their sequence numbers, with their headers.
+pub(crate) fn find_segments(disk: &dyn Disk, dir: &Path, names: &[String]) -> Result<Vec<Found>, LogError> {
+    let mut found = BTreeMap::new();
+    for name in names {
+        let Some((_, sequence)) = parse_segment_name(name) else { continue };
+        let path = dir.join(name);
+        let file = disk.open(&path).map_err(|e| LogError::io("open", &path, e))?;
+        let header = match scan::read_segment_header(&file, &path) {
+            Ok((segment, record)) if segment.sequence == sequence => Some((segment, record)),
+            Ok(_) | Err(None) => None,
+            Err(Some(error)) => return Err(error),
+        };
+        found.insert(sequence, Found { path, sequence, file, header, content: Content::Unread });
+    }
+    Ok(found.into_values().collect())
+}
+
+/// Takes out what a later segment's header says is no longer part of the log.
+pub(crate) fn split_superseded(found: Vec<Found>) -> (Vec<Found>, Vec<Found>) {
+    let follows: Vec<(u64, u64)> = found
+        .iter()
+        .filter_map(|segment| {
+            let (header, _) = segment.header.as_ref()?;
+            // A segment that follows nothing supersedes everything before it.
+            let after = header.previous_end.map_or(0, |end| end.sequence + 1);
+            Some((after, segment.sequence))
+        })
+        .collect();
+    found
+        .into_iter()
+        .partition(|segment| !follows.iter().any(|(after, sequence)| (*after..*sequence).contains(&segment.sequence)))
+}
+
+/// Reads the segments and finds where the valid prefix ends. Those after its end are read too: what they say was
+/// flushed was flushed.
+pub(crate) fn read_prefix(disk: &dyn Disk, live: &mut [Found]) -> Result<Prefix, LogError> {
+    let mut prefix = Prefix {
+        count: 0,
+        end: Position { sequence: 0, bytes: 0 },
+        invalid: None,
+        flushed: Position { sequence: 0, bytes: 0 },
+    };
+    let mut last_crc = None;
+    for at in 0..live.len() {
+        let next = live.get(at + 1).and_then(|next| next.header.as_ref());
+        let follower = next.and_then(|(header, record)| {
+            let end = header.previous_end.filter(|end| end.sequence == live[at].sequence)?;
+            Some((end.bytes, record.previous_crc))
+        });
+        let segment = &mut live[at];
+        let whole = prefix.invalid.is_none() && prefix.count == at;
+        let Some((header, record)) = &segment.header else {
+            if whole {
+                prefix.invalid = Some(Invalid::MissingSegment);
+                prefix.end = Position { sequence: segment.sequence, bytes: 0 };
+            }
+            prefix.flushed =
+                prefix.flushed.max(scan::claims_without_header(&segment.file, &segment.path, segment.sequence)?);
+            continue;
+        };
+        segment.content = read_content(disk, segment, header, record, follower)?;
+        let (end_bytes, crc, invalid) = match &segment.content {
+            Content::Indexed(summary) => {
+                let end = Position { sequence: segment.sequence, bytes: summary.end_bytes };
+                prefix.flushed = prefix.flushed.max(end).max(record.flushed.position);
+                (summary.end_bytes, summary.last_crc, None)
+            }
+            Content::Scanned(scan) => {
+                prefix.flushed = prefix.flushed.max(scan.flushed);
+                (scan.end_bytes, scan.last_crc, scan.invalid)
+            }
+            Content::Unread => unreachable!("it was read just now"),
+        };
+        if !whole {
+            continue;
+        }
+        let follows = at == 0 || header.previous_end == Some(prefix.end) && last_crc == Some(record.previous_crc);
+        if !follows {
+            // Something between the last segment and this one is not there.
+            prefix.invalid = Some(Invalid::MissingSegment);
+            continue;
+        }
+        prefix.count = at + 1;
+        prefix.end = Position { sequence: segment.sequence, bytes: end_bytes };
+        prefix.invalid = invalid;
+        last_crc = Some(crc);
+    }
+    Ok(prefix)
+}
+
+/// A sidecar spares reading the segment, if it describes just what the next segment follows: that one's header has the
+/// vote and the purge mark, which the sidecar has not.
+fn read_content(
+    disk: &dyn Disk,
+    segment: &Found,
+    header: &SegmentHeader,
+    record: &RecordHeader,
+    follower: Option<(u64, u32)>,
+) -> Result<Content, LogError> {
+    let summary = index_file::read_summary(disk, &segment.path)
+        .filter(|summary| (summary.salt, summary.sequence) == (header.salt, header.sequence));
+    if let Some(summary) = summary
+        && follower == Some((summary.end_bytes, summary.last_crc))
+    {
+        let len = segment.file.len().map_err(|e| LogError::io("measure", &segment.path, e))?;
+        if len >= summary.end_bytes {
+            return Ok(Content::Indexed(summary));
+        }
+    }
+    let limit_bytes = follower.map(|(end, _)| end);
+    let mut scan = scan::scan(&segment.file, &segment.path, header, record, limit_bytes)?;
+    if let Some(summary) = summary {
+        let end = Position {
+            sequence: segment.sequence,
+            bytes: limit_bytes.unwrap_or(summary.end_bytes).min(summary.end_bytes),
+        };
+        scan.flushed = scan.flushed.max(end);
+    }
+    Ok(Content::Scanned(scan))
+}
+
+pub(crate) fn torn_tail(live: &[Found], prefix: &Prefix) -> Result<Option<TornTail>, LogError> {
+    let mut bytes_cut = 0;
+    if let Some(segment) = live[..prefix.count].last()
+        && let Content::Scanned(scan) = &segment.content
+    {
+        bytes_cut += scan.used_bytes - scan.end_bytes;
+    }
+    for segment in &live[prefix.count..] {
+        bytes_cut += match &segment.content {
+            Content::Scanned(scan) => scan.used_bytes,
+            Content::Indexed(summary) => summary.end_bytes,
+            Content::Unread => segment.file.len().map_err(|e| LogError::io("measure", &segment.path, e))?,
+        };
+    }
+    let Some(segment) = live[..prefix.count].last() else { return Ok(None) };
+    let reason = prefix.invalid.unwrap_or(Invalid::MissingSegment).reason();
+    let position_bytes = match prefix.end.sequence == segment.sequence {
+        true => prefix.end.bytes,
+        false => segment.file.len().map_err(|e| LogError::io("measure", &segment.path, e))?,
+    };
+    Ok((bytes_cut > 0).then(|| TornTail { segment: segment.path.clone(), position_bytes, bytes_cut, reason }))
+}
+
+/// A sidecar is written only after the next segment and its name are durable.
+pub(crate) fn had_successor(disk: &dyn Disk, segment: &Found) -> bool {
+    let summary = index_file::read_summary(disk, &segment.path);
+    summary.zip(segment.header.as_ref()).is_some_and(|(summary, (header, _))| summary.salt == header.salt)
+}
+
+/// The position of the last segment whose predecessor was flushed and does not exist. A power loss may take one that was not flushed.
+pub(crate) fn after_last_gap(live: &[Found], flushed: Position) -> Option<usize> {
+    let is_missing = |at: usize, sequence: u64| sequence != live[at - 1].sequence && sequence <= flushed.sequence;
+    (1..live.len()).rev().find(|at| live[*at].predecessor().is_some_and(|sequence| is_missing(*at, sequence)))
+}

@@ -1,0 +1,209 @@
+//! Files of the log that are missing although retention did not delete them.
+//!
+//! ```text
+//!   archives, purged segments │ segments that Raft reads      │ newest segment
+//!   ======   hole   ==========│=========   chain gap   =======│===============
+//!                        purge mark
+//! ```
+//!
+//! - A *hole* is a range of entries at or below the purge mark that no file holds. The log opens, and only the state knows whether the
+//!   range is still needed. An archive fills it.
+//! - A *chain gap* is a missing segment that recovery needs. The log opens only with a [`Resume`], which moves the purge mark past the
+//!   gap and so turns it into a hole.
+//! - The newest segment holds the vote, which no other replica knows. Without it the log does not open.
+
+use std::fmt;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use duolog_types::LogIndex;
+
+use crate::archive::{self, Archives};
+use crate::disk::Disk;
+use crate::entry::LogId;
+use crate::error::LogError;
+use crate::log::CommitLog;
+use crate::recovery;
+use crate::segment::{SEGMENT_SUFFIX, parse_segment_name};
+use crate::table::SegmentTable;
+use crate::whole_file::remove_if_there;
+
+/// Suffix of a segment that preceded a chain gap. The missing segment may have truncated its entries, so it is never read again.
+pub(crate) const DETACHED_SUFFIX: &str = ".detached";
+
+/// A missing segment that recovery needs, and what the segments after it contain.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ChainGap {
+    /// The last missing segment. `*` stands for its first log index if that is unknown.
+    pub file: PathBuf,
+    /// The first log index after the gap.
+    pub first_index: LogIndex,
+    /// The first and the last entry after the gap; `None` if there are no entries.
+    pub entries: Option<(LogId, LogId)>,
+    /// The purge mark, inclusive.
+    pub purged: Option<LogId>,
+    /// The vote saved last.
+    pub vote: Option<Bytes>,
+}
+
+/// How to open a log with a [`ChainGap`]. The caller guarantees that the log id, which becomes the purge mark, is committed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Resume {
+    /// Keep the entries after the gap. The log id is one of them, or the last index of the gap.
+    Keep(LogId),
+    /// Discard the entries after the gap. None of them above the log id may be committed.
+    Discard(LogId),
+}
+
+/// Committed entries that no file holds.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Hole {
+    /// Log indexes, end exclusive; never empty.
+    pub range: Range<LogIndex>,
+    /// The missing files, as far as their sidecars remain. Otherwise the likely name of the last one, with `*` for the
+    /// unknown part.
+    pub files: Vec<PathBuf>,
+}
+
+impl Hole {
+    /// The part of the hole from `first_needed` on; `None` if retention explains all of it.
+    #[must_use]
+    pub fn needed_from(self, first_needed: LogIndex) -> Option<Self> {
+        let range = self.range.start.max(first_needed)..self.range.end;
+        (!range.is_empty()).then_some(Self { range, ..self })
+    }
+}
+
+impl fmt::Display for Hole {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let files: Vec<String> = self.files.iter().map(|file| file.display().to_string()).collect();
+        let (first, last) = (self.range.start, self.range.end.0 - 1);
+        write!(f, "log entries {first} to {last} are missing (missing files: {})", files.join(", "))
+    }
+}
+
+impl CommitLog {
+    /// The holes in ascending order. They include what retention has deleted: see [`Hole::needed_from`].
+    ///
+    /// # Errors
+    /// [`LogError::Io`].
+    pub fn holes(&self) -> Result<Vec<Hole>, LogError> {
+        let shared = self.shared();
+        let end = LogIndex(self.purged().map_or(0, |(_, purged)| purged.0 + 1));
+        let mut stored = ranges_of_archives(&shared.archives.read());
+        stored.extend(ranges_of_segments(&shared.table.read()));
+        name_holes(&*shared.disk, &shared.dir, uncovered(stored, end))
+    }
+
+    /// Deletes detached segments and the sidecars of missing files. Call it when no needed entry is missing any more.
+    ///
+    /// # Errors
+    /// [`LogError::Io`].
+    pub fn remove_leftovers(&self) -> Result<(), LogError> {
+        let shared = self.shared();
+        let _naming = shared.naming_archives.lock();
+        let names = list(&*shared.disk, &shared.dir)?;
+        let detached = names.iter().filter(|name| name.ends_with(DETACHED_SUFFIX)).cloned();
+        let sidecars = orphaned(&names).map(|name| format!("{name}.index"));
+        detached.chain(sidecars).try_for_each(|name| remove_if_there(&*shared.disk, &shared.dir.join(name)))
+    }
+}
+
+/// Whether `dir` contains a segment. A log that was opened once always has one.
+///
+/// # Errors
+/// [`LogError::Io`].
+pub fn has_segments(disk: &dyn Disk, dir: &Path) -> Result<bool, LogError> {
+    match list(disk, dir) {
+        Ok(names) => Ok(names.iter().any(|name| name.ends_with(SEGMENT_SUFFIX))),
+        Err(error) if error.is_not_found() => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+/// As [`CommitLog::holes`], below `end`, for a log that is not open. Changes nothing.
+///
+/// # Errors
+/// What [`CommitLog::open`] would refuse the log with; [`LogError::NewestSegmentMissing`] also if there is no segment at all.
+pub fn find_holes(disk: &dyn Disk, dir: &Path, end: LogIndex) -> Result<Vec<Hole>, LogError> {
+    if !has_segments(disk, dir)? {
+        return Err(LogError::NewestSegmentMissing { dir: dir.to_owned() });
+    }
+    let names = list(disk, dir)?;
+    let mut stored = ranges_of_archives(&Archives::open(disk, dir, &names)?.0);
+    stored.extend(ranges_of_segments(&recovery::read_table(disk, dir, &names)?));
+    name_holes(disk, dir, uncovered(stored, end))
+}
+
+/// The path of the missing segment with this sequence number.
+pub(crate) fn segment_file(dir: &Path, names: &[String], sequence: u64) -> PathBuf {
+    let known = orphaned(names).find(|name| parse_segment_name(name).is_some_and(|(_, found)| found == sequence));
+    dir.join(known.map_or_else(|| format!("*-{sequence:010}{SEGMENT_SUFFIX}"), str::to_owned))
+}
+
+fn list(disk: &dyn Disk, dir: &Path) -> Result<Vec<String>, LogError> {
+    disk.list(dir).map_err(|error| LogError::io("list", dir, error))
+}
+
+/// The names of files of which only the sidecar exists.
+fn orphaned(names: &[String]) -> impl Iterator<Item = &str> {
+    let described = names.iter().filter_map(|name| name.strip_suffix(".index"));
+    described.filter(|file| !names.iter().any(|name| name == file))
+}
+
+fn ranges_of_archives(archives: &Archives) -> Vec<Range<LogIndex>> {
+    archives.iter().map(|archive| archive.first..archive.end()).collect()
+}
+
+fn ranges_of_segments(table: &SegmentTable) -> impl Iterator<Item = Range<LogIndex>> {
+    table.slots().iter().map(|slot| slot.first..slot.end)
+}
+
+/// The ranges below `end` that no stored range covers.
+fn uncovered(mut stored: Vec<Range<LogIndex>>, end: LogIndex) -> Vec<Range<LogIndex>> {
+    stored.retain(|range| !range.is_empty());
+    stored.sort_unstable_by_key(|range| range.start);
+    let (mut holes, mut next) = (Vec::new(), LogIndex(0));
+    for range in stored {
+        holes.push(next..range.start.min(end));
+        next = next.max(range.end);
+    }
+    holes.push(next..end);
+    holes.retain(|hole| !hole.is_empty());
+    holes
+}
+
+fn name_holes(disk: &dyn Disk, dir: &Path, ranges: Vec<Range<LogIndex>>) -> Result<Vec<Hole>, LogError> {
+    if ranges.is_empty() {
+        return Ok(Vec::new());
+    }
+    let names = list(disk, dir)?;
+    let mut orphans: Vec<(LogIndex, &str)> =
+        orphaned(&names).filter_map(|name| Some((first_index_of(name)?, name))).collect();
+    orphans.sort_unstable();
+    let hole = |range: Range<LogIndex>| {
+        let within = orphans.iter().filter(|(first, _)| range.contains(first));
+        let mut files: Vec<PathBuf> = within.map(|(_, name)| dir.join(name)).collect();
+        if files.is_empty() {
+            // Segments are deleted from the oldest on, so a hole that ends at the oldest one is in its predecessor, if it had one.
+            let oldest = names.iter().filter_map(|name| parse_segment_name(name)).min_by_key(|(_, sequence)| *sequence);
+            files.push(match oldest {
+                Some((first, sequence)) if first == range.end && sequence > 0 => {
+                    segment_file(dir, &names, sequence - 1)
+                }
+                _ => dir.join(format!("*{}", archive::SUFFIX)),
+            });
+        }
+        Hole { range, files }
+    };
+    Ok(ranges.into_iter().map(hole).collect())
+}
+
+/// The log index in the name of a segment or an archive.
+fn first_index_of(name: &str) -> Option<LogIndex> {
+    match name.strip_suffix(archive::SUFFIX) {
+        Some(first) => first.parse().ok().map(LogIndex),
+        None => parse_segment_name(name).map(|(first, _)| first),
+    }
+}

@@ -1,0 +1,150 @@
+//! A file of a stopped node's log is deleted: the node gets the entries back from another node, and never passes the hole on.
+
+use std::path::{Path, PathBuf};
+
+use duolog_commit_log::{Disk, SegmentRole};
+use duolog_replication::admin::AdminRequest;
+use duolog_replication::testing;
+use duolog_types::{FlushWish, LogIndex, NodeId};
+
+use crate::common::disk::Door;
+use crate::common::nodes::{ask, body};
+use crate::common::{GROUP, Nodes, Settings};
+
+const RECORD_BYTES: usize = 4 << 10;
+
+/// Three nodes with several segments each; node 1 leads.
+fn nodes_with_segments() -> Nodes {
+    let nodes = Nodes::start_with(Settings::small_segments());
+    nodes.make_leader(1);
+    for number in 0..60 {
+        let answer = nodes.propose(1, body(&format!("record {number}"), RECORD_BYTES), FlushWish::Now);
+        nodes.answer(answer).unwrap();
+    }
+    nodes.until_everywhere("record 59");
+    nodes
+}
+
+fn files(nodes: &Nodes, id: u64, role: SegmentRole) -> Vec<PathBuf> {
+    nodes.group(id).log().segments().into_iter().filter(|file| file.role == role).map(|file| file.path).collect()
+}
+
+fn delete(nodes: &Nodes, id: u64, file: &Path) {
+    nodes.disk(id).process().remove(file).unwrap();
+}
+
+fn purge(nodes: &Nodes, id: u64) {
+    let group = nodes.group(id);
+    let last = group.applied().borrow().expect("applied").index;
+    nodes.until_true("purged", || {
+        nodes.runtime.block_on(group.release_log_below(LogIndex(last + 1))).unwrap();
+        group.log().purged().is_some_and(|(_, index)| index.0 + 1 >= last)
+    });
+}
+
+/// Waits until node `id` has the state and every entry of node `model`, and no leftover file.
+fn until_restored(nodes: &Nodes, id: u64, model: u64, text: &str) {
+    let last = nodes.write(text);
+    nodes.until_everywhere(text);
+    assert_eq!(nodes.recorder(id).texts(GROUP), nodes.recorder(model).texts(GROUP));
+    let entries = |id: u64| {
+        let group = nodes.group(id);
+        (0..=last.0).map(|index| group.log().read_any(LogIndex(index)).unwrap()).collect::<Vec<_>>()
+    };
+    let expected = entries(model);
+    assert!(expected.iter().all(Option::is_some));
+    nodes.until_true("all entries", || entries(id) == expected);
+    let is_detached = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "detached");
+    nodes.until_true("no leftovers", || !nodes.disk(id).paths().iter().any(is_detached));
+}
+
+#[test]
+fn a_missing_segment_is_restored() {
+    let mut nodes = nodes_with_segments();
+    // After a kill the state is behind the gap, and is copied too.
+    for (id, position, end) in [(2, 0, Nodes::stop as fn(&mut Nodes, u64)), (3, 1, Nodes::kill)] {
+        let file = files(&nodes, id, SegmentRole::Sealed).remove(position);
+        end(&mut nodes, id);
+        delete(&nodes, id, &file);
+        nodes.write(&format!("without {id}"));
+        nodes.start_node(id);
+        until_restored(&nodes, id, 1, &format!("with {id}"));
+    }
+    // The two restored nodes are a quorum, also after another restart.
+    [1, 2, 3].into_iter().for_each(|id| nodes.kill(id));
+    [2, 3].into_iter().for_each(|id| nodes.start_node(id));
+    until_restored(&nodes, 2, 3, "without 1");
+}
+
+#[test]
+fn a_missing_purged_segment_and_a_missing_archive_are_restored() {
+    let mut nodes = nodes_with_segments();
+    purge(&nodes, 3);
+    for (role, position) in [(SegmentRole::Sealed, 0), (SegmentRole::Archive, 0), (SegmentRole::Sealed, 1)] {
+        let file = files(&nodes, 3, role).remove(position);
+        nodes.stop(3);
+        delete(&nodes, 3, &file);
+        nodes.start_node(3);
+        until_restored(&nodes, 3, 1, &format!("{role:?} {position}"));
+    }
+}
+
+#[test]
+fn a_gap_in_entries_that_were_never_committed_is_discarded() {
+    let mut nodes = nodes_with_segments();
+    nodes.links.isolate(1);
+    let (_, committed) = nodes.group(1).log().last().expect("entries");
+    for number in 0..60 {
+        drop(nodes.propose(1, body(&format!("lost {number}"), RECORD_BYTES), FlushWish::Now));
+    }
+    let log = nodes.group(1).log().clone();
+    nodes.until_true("flushed", || log.flushed().is_some_and(|(_, index)| index.0 >= committed.0 + 60));
+    let uncommitted = log.segments().into_iter().find(|file| file.first > committed).expect("several segments");
+    nodes.kill(1);
+    delete(&nodes, 1, &uncommitted.path);
+    nodes.write("instead");
+    nodes.links.rejoin(1);
+    nodes.start_node(1);
+    until_restored(&nodes, 1, 2, "after");
+}
+
+#[test]
+fn a_node_without_its_newest_segment_does_not_start() {
+    let mut nodes = nodes_with_segments();
+    let (sealed, active) = (files(&nodes, 3, SegmentRole::Sealed), files(&nodes, 3, SegmentRole::Active));
+    nodes.stop(3);
+    for deleted in [active, sealed] {
+        deleted.iter().for_each(|file| delete(&nodes, 3, file));
+        let refused = nodes.try_start(3).unwrap_err();
+        let cause = std::error::Error::source(&refused).expect("a cause").to_string();
+        assert!(cause.contains("the newest segment") && cause.contains("duolog cluster replace"), "{cause}");
+    }
+}
+
+#[test]
+fn a_hole_spreads_neither_by_a_snapshot_nor_by_a_backup() {
+    let mut nodes = nodes_with_segments();
+    purge(&nodes, 1);
+    let oldest = files(&nodes, 1, SegmentRole::Sealed).remove(0);
+    [2, 3].into_iter().for_each(|id| nodes.kill(id));
+    nodes.stop(1);
+    delete(&nodes, 1, &oldest);
+    // Node 3 has applied nothing after its kill. It cannot flush a vote, so nothing is committed and the hole stays.
+    nodes.start_node(3);
+    nodes.gate(3).hold(Door::Flush);
+    nodes.start_node(1);
+    let refused = nodes.until("an attempt that reaches node 3", || {
+        let sent = nodes.runtime.block_on(testing::send_snapshot(nodes.node(1), GROUP, NodeId(3)));
+        (nodes.recorder(1).checkpoints(GROUP) > 0).then_some(sent)
+    });
+    assert!(refused.as_ref().is_err_and(|reason| reason.contains("log entry 0 is missing")), "{refused:?}");
+
+    let backup = |name: &str, with_uncommitted| {
+        let path = nodes.data_dir(1).with_file_name(name);
+        format!("{:?}", ask(&nodes, 1, &AdminRequest::Backup { path, with_uncommitted }))
+    };
+    let refused = backup("complete", false);
+    assert!(refused.contains("log entry 0 is missing"), "{refused}");
+    let salvaged = backup("salvaged", true);
+    assert!(salvaged.contains("without the records of") && salvaged.contains("from log index 0 on"), "{salvaged}");
+}
