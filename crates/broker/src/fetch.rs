@@ -184,15 +184,24 @@ fn read_partition(
             return Ok((fetched, false));
         }
     }
-    if wanted.fetch_offset < log_start || wanted.fetch_offset > log_end {
-        return Err(BrokerError::OffsetOutOfRange {
-            found: wanted.fetch_offset.0,
-            start: log_start.0,
-            end_inclusive: high_watermark.0,
-        });
+    let check_range = |log_start: Offset| {
+        if (log_start..=log_end).contains(&wanted.fetch_offset) {
+            return Ok(());
+        }
+        let (found, start, end_inclusive) = (wanted.fetch_offset.0, log_start.0, high_watermark.0);
+        Err(BrokerError::OffsetOutOfRange { found, start, end_inclusive })
+    };
+    check_range(log_start)?;
+    if wanted.fetch_offset >= high_watermark {
+        return Ok((fetched, false));
     }
     let amount = Amount { bytes_max, batches_max: BATCHES_MAX, at_least_one: first };
-    let Batches { records, is_cut } = read_batches(runtime, partition, (wanted.fetch_offset, high_watermark), amount)?;
+    let read = read_batches(runtime, partition, (wanted.fetch_offset, high_watermark), amount);
+    // The log start never decreases, and it moves in the same write that deletes rows. If it has not passed the fetch offset by now,
+    // no row was deleted under the read. Otherwise the read may have skipped records, or failed on a deleted file.
+    fetched.log_start_offset = reader::log_start(&*tables, partition).map_err(storage)?;
+    check_range(fetched.log_start_offset)?;
+    let Batches { records, is_cut } = read?;
     fetched.records = records;
     Ok((fetched, is_cut))
 }
@@ -306,7 +315,8 @@ fn of_tail(term: Term, batch: &TailBatch) -> StoredBatch {
         index: batch.reference.map_or(batch.index, |reference| reference.index),
         range: batch.start..batch.end,
         base_offset: batch.base_offset,
-        reference: batch.reference.map(|_| term.leader_epoch()),
+        leader_epoch: term.leader_epoch(),
+        is_reference: batch.reference.is_some(),
     }
 }
 
@@ -316,7 +326,8 @@ pub(crate) fn of_queue(batch: &reader::Batch) -> StoredBatch {
         index: batch.row.index,
         range: batch.row.start..batch.row.start + batch.row.size_bytes,
         base_offset: batch.base_offset,
-        reference: batch.row.is_reference().then(|| batch.row.term.leader_epoch()),
+        leader_epoch: batch.row.term.leader_epoch(),
+        is_reference: batch.row.is_reference(),
     }
 }
 

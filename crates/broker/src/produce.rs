@@ -256,9 +256,7 @@ pub(crate) async fn wait(runtime: &GroupRuntime, answer: Answer, deadline: Insta
 /// See [`crate::api::BrokerApi::confirm`].
 pub(crate) fn confirm(broker: &Broker, produced: Produced) -> ItemResult<Produced> {
     match produced.lease {
-        Some(lease) if !broker.runtime(lease.broker_group)?.group().lease_is_valid(lease.term) => {
-            Err(outcome_unknown())
-        }
+        Some(lease) if !broker.runtime(lease.broker_group)?.group().can_replicate(lease.term) => Err(outcome_unknown()),
         Some(_) | None => Ok(produced),
     }
 }

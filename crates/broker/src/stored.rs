@@ -20,8 +20,10 @@ pub(crate) struct StoredBatch {
     /// Byte range within the entry's body.
     pub(crate) range: Range<u32>,
     pub(crate) base_offset: Offset,
-    /// Set when it was hidden: base offset and this leader epoch are written into it, for it lies without them.
-    pub(crate) reference: Option<LeaderEpoch>,
+    /// The epoch of the leader that gave the batch its offset, or that stored it if it is hidden.
+    pub(crate) leader_epoch: LeaderEpoch,
+    /// Whether it was stored as a hidden batch and is visible now. Base offset and leader epoch are then written into it when it is read.
+    pub(crate) is_reference: bool,
 }
 
 impl StoredBatch {
@@ -45,12 +47,9 @@ pub(crate) fn read(runtime: &GroupRuntime, partition: TopicPartition, batch: &St
     let bytes = read.map_err(storage)?;
     let bytes = bytes
         .ok_or_else(|| BrokerError::Storage(format!("log entry {index} of {partition} is not in this node's log")))?;
-    let stored_offset = if batch.reference.is_some() { NO_OFFSET } else { batch.base_offset };
-    match verify(bytes, stored_offset) {
-        Ok(stored) => Ok(match batch.reference {
-            Some(leader_epoch) => placed(&stored, batch.base_offset, leader_epoch),
-            None => stored.into_bytes(),
-        }),
+    match verify(bytes, batch) {
+        Ok(stored) if batch.is_reference => Ok(placed(&stored, batch.base_offset, batch.leader_epoch)),
+        Ok(stored) => Ok(stored.into_bytes()),
         Err(found) => {
             runtime.group().suspect(index);
             // The whole record carries a checksum of its own: reading it names the file and the position.
@@ -65,16 +64,20 @@ pub(crate) fn read(runtime: &GroupRuntime, partition: TopicPartition, batch: &St
     }
 }
 
-/// The batch's own CRC does not cover its base offset.
-fn verify(bytes: Bytes, base_offset: Offset) -> Result<RecordBatch, String> {
+/// The batch's own CRC covers neither its base offset nor its leader epoch. The stored epoch of a reference is never served.
+fn verify(bytes: Bytes, expected: &StoredBatch) -> Result<RecordBatch, String> {
     let batch = RecordBatch::parse(bytes).map_err(|error| error.to_string())?;
     batch.check_crc().map_err(|error| error.to_string())?;
+    let base_offset = if expected.is_reference { NO_OFFSET } else { expected.base_offset };
     let found = batch.view().base_offset();
-    if found == base_offset {
-        Ok(batch)
-    } else {
-        Err(format!("expected the batch at offset {base_offset}, found {found}"))
+    if found != base_offset {
+        return Err(format!("expected the batch at offset {base_offset}, found {found}"));
     }
+    let (leader_epoch, found) = (expected.leader_epoch, batch.view().leader_epoch());
+    if !expected.is_reference && found != leader_epoch {
+        return Err(format!("expected the batch with leader epoch {}, found {}", leader_epoch.0, found.0));
+    }
+    Ok(batch)
 }
 
 /// A batch that lies without an offset, with one. Hidden batches are small, so they are copied into one piece.
@@ -90,17 +93,21 @@ mod tests {
 
     use super::*;
 
+    fn at(offset: i64, is_reference: bool) -> StoredBatch {
+        let (base_offset, leader_epoch) = (Offset(offset), LeaderEpoch(4));
+        StoredBatch { index: LogIndex(1), range: 0..0, base_offset, leader_epoch, is_reference }
+    }
+
     #[test]
-    fn every_damaged_byte_is_noticed_except_the_leader_epoch() {
+    fn every_corrupt_byte_is_detected() {
         let mut builder = BatchBuilder::new();
         builder.push(TimestampMs(1), Some(b"key"), Some(b"value")).unwrap();
-        let good = builder.build().unwrap().into_bytes();
-        verify(good.clone(), Offset(0)).unwrap();
-        // Bytes 12 to 16: the leader epoch is written when a batch is served.
-        for at in (0..good.len()).filter(|at| !(12..16).contains(at)) {
-            let mut damaged = good.to_vec();
-            damaged[at] ^= 0x10;
-            assert!(verify(damaged.into(), Offset(0)).is_err(), "byte {at}");
+        let good = placed(&builder.build().unwrap(), Offset(7), LeaderEpoch(4));
+        verify(good.clone(), &at(7, false)).unwrap();
+        for position in 0..good.len() {
+            let mut corrupt = good.to_vec();
+            corrupt[position] ^= 0x10;
+            assert!(verify(corrupt.into(), &at(7, false)).is_err(), "byte {position}");
         }
     }
 
@@ -108,7 +115,7 @@ mod tests {
     fn a_hidden_batch_gets_its_offset_and_epoch_when_it_is_read() {
         let mut builder = BatchBuilder::new().base_offset(NO_OFFSET);
         builder.push(TimestampMs(1), None, Some(b"value")).unwrap();
-        let stored = verify(builder.build().unwrap().into_bytes(), NO_OFFSET).unwrap();
+        let stored = verify(builder.build().unwrap().into_bytes(), &at(70, true)).unwrap();
         let batch = RecordBatch::parse(placed(&stored, Offset(70), LeaderEpoch(4))).unwrap();
         batch.check_crc().unwrap();
         assert_eq!((batch.view().base_offset(), batch.view().leader_epoch()), (Offset(70), LeaderEpoch(4)));

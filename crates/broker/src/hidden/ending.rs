@@ -52,7 +52,7 @@ pub(super) async fn end_hidden(broker: &Broker, handle: HiddenHandle, end: Hidde
     let place = locate(broker, &handle)?;
     let answer = submit_end(&runtime, &place, &handle, end)?;
     match wait(&runtime, answer, deadline).await?.lease {
-        Some(lease) if !runtime.group().lease_is_valid(lease.term) => Err(outcome_unknown()),
+        Some(lease) if !runtime.group().can_replicate(lease.term) => Err(outcome_unknown()),
         Some(_) | None => Ok(()),
     }
 }

@@ -53,7 +53,8 @@ pub(crate) fn delayed(time: TimestampMs, now: TimestampMs) -> Result<Option<Hidd
 /// The record of a hidden batch.
 fn record(runtime: &GroupRuntime, handle: HiddenHandle, row: &HiddenRow) -> ItemResult<Record> {
     let range = row.start..row.start + row.size_bytes;
-    let batch = StoredBatch { index: handle.index, range, base_offset: NO_OFFSET, reference: None };
+    let leader_epoch = row.term.leader_epoch();
+    let batch = StoredBatch { index: handle.index, range, base_offset: NO_OFFSET, leader_epoch, is_reference: false };
     let batch = RecordBatch::parse(stored::read(runtime, handle.partition, &batch)?).map_err(storage)?;
     let first = batch.records(RECORD_BYTES_MAX).map_err(storage)?.next();
     first.ok_or_else(|| storage("a hidden message without a record"))?.map_err(storage)

@@ -8,4 +8,5 @@ mod hidden;
 mod offsets;
 mod pop;
 mod produce;
+mod races;
 mod topics;

@@ -37,7 +37,19 @@ impl Node {
         data_dir: &Path,
         change: impl FnOnce(&mut Settings, &mut ClusterOptions),
     ) -> Self {
-        let mut settings = Settings {
+        Self::start_by(runtime, data_dir, |mut settings, mut options, runtime| {
+            change(&mut settings, &mut options);
+            Broker::start(settings, options, runtime.handle()).unwrap()
+        })
+    }
+
+    /// The same, with the broker that `start` makes of the default settings.
+    pub fn start_by(
+        runtime: Runtime,
+        data_dir: &Path,
+        start: impl FnOnce(Settings, ClusterOptions, &Runtime) -> Broker,
+    ) -> Self {
+        let settings = Settings {
             num_partitions: 1,
             auto_create_topics: false,
             retention_check_interval_ms: 300_000,
@@ -61,7 +73,7 @@ impl Node {
             rocketmq_port: 0,
             http_port: 0,
         };
-        let mut options = ClusterOptions {
+        let options = ClusterOptions {
             cluster_name: "test".to_owned(),
             node_id: NodeId(0),
             data_dir: data_dir.to_owned(),
@@ -76,8 +88,7 @@ impl Node {
             times: RaftTimes { heartbeat_interval_ms: 50, election_timeout_min_ms: 250, election_timeout_max_ms: 400 },
             drop_received_marks: false,
         };
-        change(&mut settings, &mut options);
-        let broker = Broker::start(settings, options, runtime.handle()).unwrap();
+        let broker = start(settings, options, &runtime);
         let begun = Instant::now();
         while !broker.is_ready() {
             assert!(begun.elapsed() < PATIENCE, "the node is not ready");

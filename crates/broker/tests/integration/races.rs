@@ -1,0 +1,184 @@
+//! The state or the quorum changes in the middle of a request.
+
+use std::cell::Cell;
+use std::io;
+use std::net::TcpListener;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::common::{Node, until};
+use duolog_broker::api::{
+    AckLease, Acks, BrokerApi, EpochCheck, Fetch, FetchPartition, ProducePartition, Produced, TopicRef,
+};
+use duolog_broker::{Broker, BrokerError, StateReader, StateStore, StoredTables};
+use duolog_commit_log::{DiskHook, DiskUsage, HookedDisk, RealDisk};
+use duolog_record::BatchBuilder;
+use duolog_replication::testing::Hooks;
+use duolog_replication::{Mark, NodeAddress, StateFiles};
+use duolog_state::rows::Applied;
+use duolog_state::tables::{MemoryTables, Row};
+use duolog_state::{StateError, TableId, TableReader, TableWriter, WriteSet, reader};
+use duolog_types::{BrokerGroupId, LogIndex, NodeId, Offset, TimestampMs};
+
+thread_local! {
+    /// Runs once, before this thread's next scan of the consume queue.
+    static BEFORE_SCAN: Cell<Option<Box<dyn FnOnce()>>> = Cell::default();
+}
+
+/// Tables in memory that call [`BEFORE_SCAN`].
+#[derive(Clone, Default)]
+struct Tables(MemoryTables);
+
+impl StateStore for Tables {
+    type Tables = Self;
+
+    fn open(&self, _: BrokerGroupId, _: &Path) -> io::Result<Self> {
+        Ok(Self::default())
+    }
+}
+
+impl StoredTables for Tables {
+    fn reader(&self) -> Arc<dyn StateReader> {
+        Arc::new(self.clone())
+    }
+    fn files(&self) -> Arc<dyn StateFiles> {
+        Arc::new(self.clone())
+    }
+}
+
+impl StateFiles for Tables {
+    fn make_durable(&self) -> io::Result<Option<Mark>> {
+        Ok(None)
+    }
+    fn checkpoint(&self, _: &Path) -> io::Result<Option<Mark>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+    fn first_needed(&self) -> io::Result<LogIndex> {
+        Ok(reader::first_needed_index(self)?)
+    }
+}
+
+impl StateReader for Tables {
+    fn state_hash(&self) -> Result<(Option<Applied>, u64), StateError> {
+        Ok((reader::applied(self)?, duolog_state::state_hash(self)?))
+    }
+}
+
+impl TableWriter for Tables {
+    fn write(&mut self, changes: &WriteSet) -> Result<(), StateError> {
+        self.0.write(changes)
+    }
+}
+
+impl TableReader for Tables {
+    fn get(&self, table: TableId, key: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
+        self.0.get(table, key)
+    }
+    fn before(&self, table: TableId, key_exclusive: &[u8]) -> Result<Option<Row>, StateError> {
+        self.0.before(table, key_exclusive)
+    }
+    fn scan(&self, table: TableId, from: &[u8], to: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, StateError> {
+        if table == TableId::ConsumeQueue
+            && let Some(run) = BEFORE_SCAN.take()
+        {
+            run();
+        }
+        self.0.scan(table, from, to, limit)
+    }
+}
+
+fn topic() -> TopicRef {
+    TopicRef::Name("t".to_owned())
+}
+
+/// A consumer that is given later records instead never learns that it has missed some.
+#[test]
+fn a_fetch_that_the_log_start_overtakes_is_out_of_range() {
+    let dir = tempfile::tempdir().unwrap();
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+    let node = Node::start_by(runtime, dir.path(), |settings, mut options, runtime| {
+        options.broker_groups = 1;
+        runtime.block_on(Broker::join_here(settings, options, Tables::default(), Hooks::default())).unwrap()
+    });
+    node.create_topic_of("t", 1, &[]);
+    for _ in 0..3 {
+        let mut builder = BatchBuilder::new();
+        builder.push(TimestampMs(1), None, Some(b"value")).unwrap();
+        let records = builder.build().unwrap().into_bytes();
+        let wanted = ProducePartition { topic: topic(), partition: 0, records };
+        node.runtime.block_on(node.broker.produce(vec![wanted], Acks::All { timeout_ms: 30_000 })).remove(0).unwrap();
+    }
+    let group = node.broker.replica(BrokerGroupId::SYSTEM).unwrap();
+    until("applied", || {
+        group.applied().borrow().map(|mark| mark.index) == group.log().last().map(|(_, index)| index.0)
+    });
+
+    let (broker, handle) = (node.broker.clone(), node.runtime.handle().clone());
+    BEFORE_SCAN.set(Some(Box::new(move || {
+        let delete = move || handle.block_on(broker.delete_records(topic(), 0, Some(Offset(2)), 30_000));
+        assert_eq!(std::thread::spawn(delete).join().unwrap(), Ok(Offset(2)));
+    })));
+    let partition = FetchPartition {
+        topic: topic(),
+        partition: 0,
+        fetch_offset: Offset(0),
+        bytes_max: 1 << 20,
+        epoch: EpochCheck::default(),
+        last_fetched_epoch: None,
+    };
+    let fetch = Fetch { partitions: vec![partition], bytes_min: 1, bytes_max: 1 << 20, wait_ms_max: 10_000 };
+    let fetched = node.runtime.block_on(node.broker.fetch(fetch)).remove(0);
+    assert!(matches!(fetched, Err(BrokerError::OffsetOutOfRange { found: 0, start: 2, .. })), "{fetched:?}");
+}
+
+/// A disk that reports no free space once it is told to.
+#[derive(Default)]
+struct Space {
+    is_full: AtomicBool,
+}
+
+impl DiskHook for Space {
+    fn usage(&self, real: DiskUsage) -> DiskUsage {
+        DiskUsage { free_bytes: if self.is_full.load(Ordering::Relaxed) { 0 } else { real.free_bytes }, ..real }
+    }
+}
+
+/// A follower with a full disk still confirms its leader's lease, but it does not take the records.
+#[test]
+fn an_early_acknowledgement_is_not_confirmed_while_no_quorum_takes_entries() {
+    let dir = tempfile::tempdir().unwrap();
+    let ports = [0, 1].map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).map(|free| free.local_addr().unwrap().port());
+    let spaces = [0, 1].map(|_| Arc::new(Space::default()));
+    let start = |own: usize| {
+        Node::start_with(&dir.path().join(own.to_string()), |_, options| {
+            let address = |(id, grpc_port)| NodeAddress { id: NodeId(id), grpc_port, ..options.nodes[0].clone() };
+            options.nodes = (0..).zip(ports).map(address).collect();
+            options.node_id = options.nodes[own].id;
+            options.grpc_listen.set_port(ports[own]);
+            options.broker_groups = 1;
+            options.disk = Arc::new(HookedDisk::new(Arc::new(RealDisk), spaces[own].clone()));
+            options.disk_free_bytes_min = 1 << 20;
+            // The lease must outlast the pauses of a busy machine.
+            (options.times.election_timeout_min_ms, options.times.election_timeout_max_ms) = (2_000, 2_500);
+        })
+    };
+    let nodes = std::thread::scope(|scope| {
+        [0, 1].map(|own| scope.spawn(move || start(own))).map(|started| started.join().unwrap())
+    });
+    let groups = nodes.each_ref().map(|node| node.broker.replica(BrokerGroupId::SYSTEM).unwrap());
+    let term = |node: usize| groups[node].leadership().borrow().term;
+    let confirm = |node: usize| {
+        let lease = Some(AckLease { broker_group: BrokerGroupId::SYSTEM, term: term(node) });
+        let produced = Produced { base_offset: Offset(0), log_append_time: None, log_start_offset: Offset(0), lease };
+        nodes[node].broker.confirm(produced)
+    };
+    until("a leader confirms", || confirm(0).is_ok() || confirm(1).is_ok());
+    let leader = usize::from(groups[1].leadership().borrow().is_self);
+
+    spaces[1 - leader].is_full.store(true, Ordering::Relaxed);
+    until("the leader keeps its lease and confirms nothing", || {
+        let has_lease = || groups[leader].lease_is_valid(term(leader));
+        has_lease() && matches!(confirm(leader), Err(BrokerError::RequestTimedOut(_))) && has_lease()
+    });
+}
