@@ -523,10 +523,10 @@ impl BrokerApi for Broker {
     }
 
     fn topic_configs(&self, topic: &TopicRef) -> ItemResult<Vec<ConfigValue>> {
-        if let TopicRef::Name(name) = topic {
-            topics::check_name(name)?;
-        }
         let catalog = self.catalog();
+        if let (TopicRef::Name(name), Err(_)) = (topic, catalog.find(topic)) {
+            topics::check_name(name, false)?;
+        }
         Ok(self.known_yet(&catalog, catalog.find(topic))?.row.config.describe(self.topic_environment()))
     }
 }

@@ -35,6 +35,7 @@ mod produce;
 mod producer_expiry;
 mod producer_ids;
 mod prometheus;
+pub mod properties;
 mod reconcile;
 mod records;
 mod request_budget;

@@ -264,7 +264,18 @@ pub trait MessageApi: BrokerApi {
     /// `OffsetOutOfRange`; `InvalidRequest` for a filter that cannot be parsed.
     fn pull(&self, request: Pull) -> impl Future<Output = ItemResult<Pulled>> + Send;
 
-    /// Messages that are consumed. Results in order.
+    /// Where a group that has no committed offset in this partition reads from, if it has one in another partition of the topic: the first
+    /// offset. `None` when the group has not begun the topic. Any node can answer.
+    ///
+    /// # Errors
+    /// `LeaderNotAvailable` when this node's replica of the partition does not catch up in time.
+    fn missed_from(
+        &self,
+        group: GroupId,
+        partition: TopicPartition,
+    ) -> impl Future<Output = ItemResult<Option<Offset>>> + Send;
+
+    /// Messages that are consumed. Results in order. A repetition succeeds, as long as the leader remembers the receipt.
     ///
     /// # Errors
     /// `InvalidReceipt`.
@@ -285,6 +296,17 @@ pub trait MessageApi: BrokerApi {
     /// # Errors
     /// `InvalidReceipt`.
     fn change_invisible(
+        &self,
+        consumer: Consumer,
+        receipt: Receipt,
+        invisible_ms: u64,
+    ) -> impl Future<Output = ItemResult<Receipt>> + Send;
+
+    /// As [`MessageApi::change_invisible`], but the last delivery does not count as an attempt.
+    ///
+    /// # Errors
+    /// `InvalidReceipt`.
+    fn suspend(
         &self,
         consumer: Consumer,
         receipt: Receipt,
@@ -339,10 +361,10 @@ pub trait MessageApi: BrokerApi {
     /// Where the questions of other nodes come out from now on.
     fn questions(&self) -> mpsc::Receiver<Question>;
 
-    /// Takes back a delayed message.
+    /// Takes back a delayed message. Idempotent.
     ///
     /// # Errors
-    /// `InvalidReceipt` when it is visible already, or was recalled.
+    /// `InvalidReceipt` when it is visible already.
     fn recall(&self, handle: HiddenHandle) -> impl Future<Output = ItemResult<()>> + Send;
 }
 

@@ -1,7 +1,8 @@
 //! [`MessageApi`] of the broker: single messages for the RocketMQ front end.
 
 use bytes::Bytes;
-use duolog_types::{BrokerGroupId, NodeId, TopicId, TopicPartition};
+use duolog_record::group::GroupId;
+use duolog_types::{BrokerGroupId, NodeId, Offset, TopicId, TopicPartition};
 use tokio::sync::mpsc;
 
 use crate::api::{ItemResult, TopicRef};
@@ -61,6 +62,10 @@ impl MessageApi for Broker {
         pop::pull(self, request).await
     }
 
+    async fn missed_from(&self, group: GroupId, partition: TopicPartition) -> ItemResult<Option<Offset>> {
+        pop::missed_from(self, &group, partition).await
+    }
+
     async fn acknowledge(&self, consumer: Consumer, receipts: Vec<Receipt>) -> Vec<ItemResult<()>> {
         let results = pop::acknowledge(self, &self.group_of(&consumer), &receipts).await;
         for (receipt, _) in receipts.iter().zip(&results).filter(|(_, result)| result.is_ok()) {
@@ -76,6 +81,10 @@ impl MessageApi for Broker {
 
     async fn change_invisible(&self, consumer: Consumer, receipt: Receipt, invisible_ms: u64) -> ItemResult<Receipt> {
         pop::change_invisible(self, &self.group_of(&consumer), receipt, invisible_ms).await
+    }
+
+    async fn suspend(&self, consumer: Consumer, receipt: Receipt, invisible_ms: u64) -> ItemResult<Receipt> {
+        pop::suspend(self, &self.group_of(&consumer), receipt, invisible_ms).await
     }
 
     async fn give_back(&self, consumer: Consumer, receipt: Receipt) -> ItemResult<Receipt> {

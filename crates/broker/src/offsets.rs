@@ -92,8 +92,27 @@ impl Tail {
 }
 
 /// The first kept and visible record with this timestamp or a later one.
-pub(crate) fn at_or_after(runtime: &GroupRuntime, tp: TopicPartition, time: TimestampMs) -> ItemResult<Option<Stamp>> {
-    let tail = Tail::take(runtime, tp)?;
+fn at_or_after(runtime: &GroupRuntime, tp: TopicPartition, time: TimestampMs) -> ItemResult<Option<Stamp>> {
+    search_time(runtime, tp, time, &Tail::take(runtime, tp)?)
+}
+
+/// The same among the applied records before `end`. Any replica can answer.
+pub(crate) fn applied_at_or_after(
+    runtime: &GroupRuntime,
+    tp: TopicPartition,
+    time: TimestampMs,
+    end: Offset,
+) -> ItemResult<Option<Offset>> {
+    let tail = Tail { term: runtime.leadership().term, batches: Vec::new(), high_watermark: end };
+    Ok(search_time(runtime, tp, time, &tail)?.map(|(offset, _)| offset))
+}
+
+fn search_time(
+    runtime: &GroupRuntime,
+    tp: TopicPartition,
+    time: TimestampMs,
+    tail: &Tail,
+) -> ItemResult<Option<Stamp>> {
     let tables = runtime.tables();
     let mut from = reader::log_start(&*tables, tp).map_err(storage)?;
     while let Some(batch) = reader::find_batch_by_time(&*tables, tp, from, time).map_err(storage)?

@@ -24,8 +24,10 @@ pub(crate) fn deadline(timeout_ms: i32) -> Instant {
     Instant::now() + Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0)).max(TIMEOUT_MIN)
 }
 
-/// Kafka's rule for names. A dead-letter topic is named after its group behind RocketMQ's prefix.
-pub(crate) fn check_name(name: &str) -> ItemResult<()> {
+/// Kafka's rule for names. A dead-letter topic is named after its group behind RocketMQ's prefix. It, and any topic that is created with
+/// a `message.type`, may also have the characters that only RocketMQ allows.
+pub(crate) fn check_name(name: &str, has_message_type: bool) -> ItemResult<()> {
+    let is_of_rocketmq = has_message_type || name.starts_with(limits::DEAD_LETTER_TOPIC_PREFIX);
     let name = name.strip_prefix(limits::DEAD_LETTER_TOPIC_PREFIX).unwrap_or(name);
     let reason = if name.is_empty() {
         "is empty".to_owned()
@@ -33,8 +35,11 @@ pub(crate) fn check_name(name: &str) -> ItemResult<()> {
         "cannot be . or ..".to_owned()
     } else if name.len() > limits::TOPIC_NAME_BYTES_MAX {
         format!("has {} characters; at most {} are allowed", name.len(), limits::TOPIC_NAME_BYTES_MAX)
-    } else if !name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-')) {
+    } else if !name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | '%' | '|')) {
         "has a character other than ASCII letters, digits, '.', '_' and '-'".to_owned()
+    } else if !is_of_rocketmq && name.contains(limits::ROCKETMQ_NAME_CHARACTERS) {
+        "has '%' or '|', which only a topic for RocketMQ clients may have: create it with the config message.type"
+            .to_owned()
     } else {
         return Ok(());
     };
@@ -69,7 +74,7 @@ fn check_manual(topic: &NewTopic) -> ItemResult<()> {
 }
 
 fn check(broker: &Broker, topic: NewTopic) -> ItemResult<Checked> {
-    check_name(&topic.name)?;
+    check_name(&topic.name, topic.configs.iter().any(|(key, _)| key == "message.type"))?;
     if !topic.assignments.is_empty() {
         check_manual(&topic)?;
     }
@@ -295,11 +300,11 @@ mod tests {
 
     #[test]
     fn names_are_kafkas() {
-        for good in ["a", "a.b_c-D9", "%DLQ%g", &"x".repeat(249)] {
-            check_name(good).unwrap();
+        for good in ["a", "a.b_c-D9", "%DLQ%g", "%DLQ%shop%a|b", &"x".repeat(249)] {
+            check_name(good, false).unwrap();
         }
-        for bad in ["", "%DLQ%", "%DLQ", ".", "..", "a b", "ä", "a/b", &"x".repeat(250)] {
-            assert!(matches!(check_name(bad), Err(BrokerError::InvalidTopicName(_))), "{bad:?}");
+        for bad in ["", "%DLQ%", "%DLQ", "a%b", "a|b", ".", "..", "a b", "ä", "a/b", &"x".repeat(250)] {
+            assert!(matches!(check_name(bad, false), Err(BrokerError::InvalidTopicName(_))), "{bad:?}");
         }
     }
 

@@ -1,10 +1,12 @@
 //! What of a message is the client's fault, with the protocol's codes.
 
+use std::collections::HashSet;
+use std::sync::LazyLock;
+
 use duolog_types::MessageType;
 
 use crate::digest;
 use crate::errors::Refusal;
-use crate::mapping::is_reserved;
 use crate::proto::{self, Code, Message, SystemProperties};
 
 /// Largest body, as clients are told in their settings.
@@ -14,6 +16,15 @@ const PROPERTIES_BYTES_MAX: usize = 16 << 10;
 const PROPERTIES_MAX: usize = 128;
 const MESSAGE_ID_BYTES_MAX: usize = 255;
 const MESSAGE_GROUP_BYTES_MAX: usize = 64;
+
+/// Names that a user property cannot have: `MessageConst.STRING_HASH_SET` of RocketMQ 5.5.0. A producer that sets `DELAY` or
+/// `TIMER_DELAY_SEC` must learn that this delays nothing.
+const SYSTEM_PROPERTIES: &str = "1ST_POP_TIME ARRIVE_TIME BORN_TIMESTAMP BUYER_ID CLUSTER CONSUME_START_TIME CORRECTION_FLAG \
+    CORRELATION_ID DELAY DLQ_ORIGIN_MESSAGE_ID DLQ_ORIGIN_TOPIC DUP_INFO EXTEND_UNIQ_INFO INNER_MULTI_QUEUE_OFFSET INSTANCE_ID KEYS \
+    MAX_OFFSET MAX_RECONSUME_TIMES MIN_OFFSET MQ2_FLAG MSG_REGION MSG_TYPE ORIGIN_GROUP ORIGIN_MESSAGE_ID PGROUP POP_CK POP_CK_OFFSET \
+    PUSH_REPLY_TIME REAL_QID REAL_TOPIC RECONSUME_TIME REPLY_TO_CLIENT RETRY_TOPIC TAGS TIMER_DELAY_LEVEL TIMER_DELAY_MS \
+    TIMER_DELAY_SEC TIMER_DELIVER_MS TIMER_DEL_UNIQKEY TIMER_DEQUEUE_MS TIMER_ENQUEUE_MS TIMER_OUT_MS TIMER_ROLL_TIMES TRACE_ON \
+    TRANSFER_FLAG TRAN_MSG TRAN_PREPARED_QUEUE_OFFSET TTL UNIQ_KEY WAIT _SYS_MSG_PRIORITY_ __BORNHOST __CRC32# __LITE_TOPIC";
 
 /// A message's kind as the protocol has it.
 pub(crate) type Kind = proto::MessageType;
@@ -30,7 +41,7 @@ pub(crate) fn accepted(topic: MessageType) -> &'static [Kind] {
     }
 }
 
-/// Checks a message for a topic of this type, and gives its kind.
+/// Checks a normalized message for a topic of this type, and gives its kind.
 pub(crate) fn message(message: &Message, topic: MessageType) -> Result<Kind, Refusal> {
     let system = message.system_properties.as_ref();
     let system = system.ok_or_else(|| Refusal::new(Code::BadRequest, "the message has no system properties"))?;
@@ -77,6 +88,7 @@ fn names(system: &SystemProperties) -> Result<(), Refusal> {
 }
 
 fn properties(message: &Message) -> Result<(), Refusal> {
+    static RESERVED: LazyLock<HashSet<&str>> = LazyLock::new(|| SYSTEM_PROPERTIES.split(' ').collect());
     let properties = &message.user_properties;
     let bytes: usize = properties.iter().map(|(name, value)| name.len() + value.len()).sum();
     if bytes > PROPERTIES_BYTES_MAX || properties.len() > PROPERTIES_MAX {
@@ -87,9 +99,11 @@ fn properties(message: &Message) -> Result<(), Refusal> {
         return Err(Refusal::new(Code::MessagePropertiesTooLarge, sentence));
     }
     let illegal = |sentence| Err(Refusal::new(Code::IllegalMessagePropertyKey, sentence));
-    if let Some(name) = properties.keys().find(|name| is_blank(name) || is_reserved(name)) {
+    if let Some(name) =
+        properties.keys().find(|name| name.chars().any(char::is_control) || RESERVED.contains(name.as_str()))
+    {
         return illegal(format!(
-            "property {name:?}: the name is empty, has control characters, or is the broker's own"
+            "property {name:?}: the name has control characters, or is that of a system property: choose another one"
         ));
     }
     // RocketMQ has no code of its own for values.
@@ -99,28 +113,17 @@ fn properties(message: &Message) -> Result<(), Refusal> {
     Ok(())
 }
 
+/// As in RocketMQ, the properties decide. Of the types that a client declares only TRANSACTION counts.
 fn kind(system: &SystemProperties, topic: MessageType) -> Result<Kind, Refusal> {
     let conflict = |what: String| Refusal::new(Code::MessagePropertyConflictWithType, what);
-    let has = (system.message_group.is_some(), system.delivery_timestamp.is_some(), system.priority.is_some());
-    let kind = match (system.message_type(), has) {
-        // Older clients leave it to the properties.
-        (Kind::Unspecified | Kind::Fifo, (true, false, false)) => Kind::Fifo,
-        (Kind::Unspecified | Kind::Delay, (false, true, false)) => Kind::Delay,
-        (Kind::Unspecified | Kind::Priority, (false, false, true)) => Kind::Priority,
-        (Kind::Unspecified | Kind::Normal, (false, false, false)) => Kind::Normal,
-        (Kind::Transaction, (false, false, false)) => Kind::Transaction,
-        (kind, (has_group, has_time, has_priority)) => {
-            let with = |has: bool| if has { "a" } else { "no" };
-            return Err(conflict(format!(
-                "a message of type {} with {} message group, {} delivery timestamp and {} priority: FIFO goes with a message group, \
-                 DELAY with a delivery timestamp, PRIORITY with a priority, NORMAL and TRANSACTION with none of them; other types are \
-                 not supported",
-                kind.as_str_name(),
-                with(has_group),
-                with(has_time),
-                with(has_priority),
-            )));
-        }
+    let kind = match (system.message_type() == Kind::Transaction, system.delivery_timestamp.is_some()) {
+        (true, true) => return Err(conflict("a transactional message cannot have a delivery timestamp".to_owned())),
+        (true, false) => Kind::Transaction,
+        (false, true) => Kind::Delay,
+        _ if system.message_group.is_some() => Kind::Fifo,
+        _ if system.priority.is_some() => Kind::Priority,
+        _ if system.lite_topic.is_some() => Kind::Lite,
+        _ => Kind::Normal,
     };
     if let Some(priority) = system.priority.filter(|priority| *priority < 0) {
         return Err(Refusal::new(Code::BadRequest, format!("priority {priority}: expected a number from 0 on")));
@@ -169,6 +172,7 @@ mod tests {
             (with(|_, s| s.keys.push(" ".to_owned())), Code::IllegalMessageKey),
             (with(|_, s| s.message_group = Some("g".repeat(65))), Code::IllegalMessageGroup),
             (with(|m, _| m.user_properties = [("TAGS".into(), "x".into())].into()), Code::IllegalMessagePropertyKey),
+            (with(|m, _| m.user_properties = [("DELAY".into(), "3".into())].into()), Code::IllegalMessagePropertyKey),
             (with(|m, _| m.user_properties = [("a".into(), "x\ty".into())].into()), Code::IllegalMessagePropertyKey),
             (
                 with(|m, _| m.user_properties = [("a".into(), "x".repeat(17_000))].into()),
@@ -195,6 +199,16 @@ mod tests {
         assert_eq!(message(&delay, MessageType::Delay).unwrap(), Kind::Delay);
         assert_eq!(message(&half, MessageType::Transaction).unwrap(), Kind::Transaction);
         assert_eq!(message(&fifo(Kind::Fifo), MessageType::Mixed).unwrap(), Kind::Fifo);
+        // RocketMQ 5.5.0 accepts these, with these types.
+        let delayed_in_group = with(|_, s| (s.message_group, s.delivery_timestamp) = (Some("g".to_owned()), at));
+        for (lenient, kind) in [
+            (fifo(Kind::Normal), Kind::Fifo),
+            (fifo(Kind::Transaction), Kind::Transaction),
+            (with(|_, s| s.set_message_type(Kind::Fifo)), Kind::Normal),
+            (delayed_in_group, Kind::Delay),
+        ] {
+            assert_eq!(message(&lenient, MessageType::Mixed).unwrap(), kind);
+        }
         let urgent = |kind: Kind, priority| {
             with(|_, s| {
                 s.priority = Some(priority);
@@ -208,11 +222,11 @@ mod tests {
         assert_eq!(negative.code(), Code::BadRequest);
         for (bad, topic) in [
             (fifo(Kind::Fifo), MessageType::Normal),
-            (fifo(Kind::Normal), MessageType::Mixed),
+            (with(|_, s| (s.message_type, s.delivery_timestamp) = (Kind::Transaction.into(), at)), MessageType::Mixed),
             (good(), MessageType::Fifo),
             (delay, MessageType::Normal),
             (half, MessageType::Normal),
-            (with(|_, s| s.set_message_type(Kind::Lite)), MessageType::Mixed),
+            (with(|_, s| s.lite_topic = Some("l".to_owned())), MessageType::Mixed),
             (with(|_, s| s.set_message_type(Kind::Fifo)), MessageType::Fifo),
             (good(), MessageType::Priority),
             (with(|_, s| s.set_message_type(Kind::Priority)), MessageType::Priority),

@@ -38,6 +38,7 @@ mod handles;
 mod mapping;
 mod names;
 mod needs;
+mod normalize;
 mod orphans;
 mod peers;
 mod place;

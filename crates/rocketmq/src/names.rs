@@ -1,4 +1,4 @@
-//! Names of topics and consumer groups as requests give them.
+//! Names of topics and consumer groups as requests give them. The namespace of a resource is ignored, as by RocketMQ 5.5.0.
 
 use duolog_broker::message_api::Consumer;
 use duolog_record::group::GroupId;
@@ -11,7 +11,7 @@ use crate::proto::{Code, Resource};
 /// Longest name of a consumer group: with a prefix it names the topic of the group's dead letters.
 const GROUP_NAME_BYTES_MAX: usize = limits::TOPIC_NAME_BYTES_MAX - limits::DEAD_LETTER_TOPIC_PREFIX.len();
 
-/// The topic's name; in a namespace it is `NAMESPACE%NAME`, as in RocketMQ.
+/// The topic's name.
 pub(crate) fn topic(resource: Option<&Resource>) -> Result<String, Refusal> {
     name(resource, "topic", limits::TOPIC_NAME_BYTES_MAX).map_err(|why| Refusal::new(Code::IllegalTopic, why))
 }
@@ -20,10 +20,9 @@ pub(crate) fn topic(resource: Option<&Resource>) -> Result<String, Refusal> {
 pub(crate) fn group(resource: Option<&Resource>) -> Result<GroupId, Refusal> {
     let illegal = |why: String| Refusal::new(Code::IllegalConsumerGroup, why);
     let name = name(resource, "consumer group", GROUP_NAME_BYTES_MAX).map_err(illegal)?;
-    if name.contains(['%', '|']) || name == "." || name == ".." {
+    if name == "." || name == ".." {
         return Err(illegal(format!(
-            "consumer group {name:?} could have no topic for dead letters: expected letters, digits, '_', '-' and '.', not only one \
-             or two dots, and no namespace"
+            "consumer group {name:?} could have no topic for dead letters: expected another name"
         )));
     }
     Ok(GroupId(name))
@@ -35,12 +34,8 @@ pub(crate) fn consumer(group: Option<&Resource>, caller: &Caller) -> Result<Cons
 }
 
 fn name(resource: Option<&Resource>, what: &str, bytes_max: usize) -> Result<String, String> {
-    let name = match resource {
-        Some(resource) if resource.resource_namespace.is_empty() => resource.name.clone(),
-        Some(resource) => format!("{}%{}", resource.resource_namespace, resource.name),
-        None => String::new(),
-    };
-    if resource.is_none_or(|resource| resource.name.is_empty()) {
+    let name = resource.map(|resource| resource.name.clone()).unwrap_or_default();
+    if name.is_empty() {
         return Err(format!("the {what} has no name"));
     }
     if name.len() > bytes_max {
@@ -69,25 +64,25 @@ mod tests {
     }
 
     #[test]
-    fn names_with_percent_signs_and_namespaces() {
+    fn percent_signs_are_allowed_and_namespaces_ignored_as_in_rocketmq_5_5_0() {
         assert_eq!(topic(Some(&resource("", "%DLQ%g"))).unwrap(), "%DLQ%g");
-        assert_eq!(topic(Some(&resource("ns", "t"))).unwrap(), "ns%t");
+        assert_eq!(topic(Some(&resource("ns", "t"))).unwrap(), "t");
+        assert_eq!(group(Some(&resource("ns", "g"))).unwrap().0, "g");
         assert_eq!(topic(Some(&resource("", "a.b-c_d|e"))).unwrap(), "a.b-c_d|e");
     }
 
     #[test]
     fn a_group_whose_dead_letters_could_have_no_topic_is_refused() {
-        for good in ["g", "a.b-c_D9", "...", &"x".repeat(244)] {
+        for good in ["g", "a.b-c_D9", "...", "a|b", "shop%billing", &"x".repeat(244)] {
             let name = group(Some(&resource("", good))).unwrap();
             let letters = Resource { name: dead_letter_topic(&name), ..Resource::default() };
             assert_eq!((name.0.as_str(), topic(Some(&letters)).unwrap()), (good, format!("%DLQ%{good}")));
         }
-        for bad in ["a|b", "a%b", "%DLQ%g", ".", "..", &"x".repeat(245)] {
+        for bad in [".", "..", &"x".repeat(245)] {
             let refusal = group(Some(&resource("", bad))).unwrap_err();
             assert_eq!(refusal.code(), Code::IllegalConsumerGroup, "{bad:?}");
             assert!(refusal.status().message.contains("expected"), "{refusal:?}");
         }
-        assert_eq!(group(Some(&resource("ns", "g"))).unwrap_err().code(), Code::IllegalConsumerGroup);
     }
 
     #[test]

@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use duolog_broker::api::TopicRef;
 use duolog_broker::message_api::{MessageApi, Orphan, Question};
+use duolog_broker::properties::CHECK_TIMES;
 use duolog_types::{MessageType, NodeId};
 use prost::Message as _;
 use tokio::time::{MissedTickBehavior, interval};
@@ -126,8 +127,10 @@ fn question<B: MessageApi>(context: &Context<B>, orphan: &Orphan) -> TelemetryCo
     let head = context.broker.topic_head(&TopicRef::Name(orphan.topic.clone()));
     let is_fifo = head.is_ok_and(|head| head.message_type == MessageType::Fifo);
     let host = context.own_address.as_str();
-    let message =
+    let mut message =
         to_message(&orphan.record, Place { topic: &topic, partition: orphan.handle.partition, is_fifo, host });
+    message.user_properties.insert(CHECK_TIMES.to_owned(), (orphan.checks + 1).to_string());
+    message.system_properties.get_or_insert_default().delivery_attempt = Some(1);
     let message_id = message.system_properties.as_ref().map(|system| system.message_id.clone()).unwrap_or_default();
     let transaction_id = handles::write_hidden(&orphan.handle, &message_id);
     let question = RecoverOrphanedTransactionCommand { message: Some(message), transaction_id };

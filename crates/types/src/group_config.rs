@@ -42,14 +42,14 @@ pub const GROUP_CONFIG_KEYS: &[ConfigKey] = &[
     ConfigKey {
         name: "consumption.order",
         default: "topic",
-        doc: "Whether messages of a message group are delivered one after the other: topic does so in topics of type FIFO, fifo for every message with a group or key, concurrent never.",
+        doc: "Which messages are delivered in order: with topic those of one message group, in topics of type FIFO and MIXED; with fifo all of one queue, as in an ordered group of RocketMQ; with concurrent none.",
         expected: "topic, fifo or concurrent",
         kind: Kind::OneOf(&["topic", "fifo", "concurrent"]),
     },
     ConfigKey {
         name: "consumption.start",
         default: "first",
-        doc: "Where a group begins in a partition of which it has consumed nothing: at the first record that is kept, at the end, or at a time in milliseconds since the epoch.",
+        doc: "Where a group begins in a topic of which it has consumed nothing: at the first record that is kept, at the end, or at a time in milliseconds since the epoch. Partitions that are added later are read from their first record.",
         expected: "first, last or milliseconds since the epoch",
         kind: Kind::OneOfOrInteger(&["first", "last"]),
     },
@@ -110,12 +110,12 @@ pub enum ConsumptionMode {
     Broadcasting,
 }
 
-/// In which order messages of one message group are delivered (`consumption.order`).
+/// In which order messages are delivered (`consumption.order`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConsumptionOrder {
     /// As the topic's type says.
     Topic,
-    /// One after the other.
+    /// All messages of a queue one after the other.
     Fifo,
     /// In any order.
     Concurrent,

@@ -20,6 +20,8 @@ pub const DEAD_LETTER_TOPIC_PREFIX: &str = "%DLQ%";
 pub const TRACE_TOPIC: &str = "RMQ_SYS_TRACE_TOPIC";
 /// Longest name of a topic (Kafka's limit).
 pub const TOPIC_NAME_BYTES_MAX: usize = 249;
+/// Characters that RocketMQ allows in the name of a topic, and Kafka does not.
+pub const ROCKETMQ_NAME_CHARACTERS: [char; 2] = ['%', '|'];
 /// Consumer groups with configs of their own in the catalog: every node keeps all of them in memory.
 pub const GROUP_CONFIGS_MAX: usize = 10_000;
 /// Longest delay of a message, in milliseconds (RocketMQ's `timerMaxDelaySec`): so long it keeps its entry in the log.

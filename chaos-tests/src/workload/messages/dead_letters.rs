@@ -54,7 +54,8 @@ fn take(context: &Context, topic: u16, message: &Message) -> Option<AckMessageEn
     let text = |name: &str| message.user_properties.get(name).map(String::as_str);
     let number = |name: &str| text(name).and_then(|text| text.parse().ok()).unwrap_or(-1_i64);
     // A letter of another topic has no place in this one.
-    let is_ours = text("DLQ_ORIGIN_TOPIC") == Some(&context.topic(topic).name);
+    let letter = message.system_properties.as_ref().and_then(|system| system.dead_letter_queue.as_ref());
+    let is_ours = letter.is_some_and(|letter| letter.topic == context.topic(topic).name);
     let offset = if is_ours { number("DLQ_ORIGIN_OFFSET") } else { -1 };
     let value = codec::value(message);
     context.ledger.pay(Debt::Letter, value);

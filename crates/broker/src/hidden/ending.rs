@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_coordinator::sequencer::{EndItem, HiddenEnd};
+use duolog_state::reader;
 use duolog_types::{LogIndex, TimestampMs};
 use tokio::time::Instant;
 
@@ -14,7 +15,7 @@ use crate::error::BrokerError;
 use crate::fetch::PARK_MAX;
 use crate::message_api::{HiddenHandle, Resolution};
 use crate::produce::{Answer, now, submit, wait};
-use crate::runtime::{GroupRuntime, outcome_unknown};
+use crate::runtime::{GroupRuntime, outcome_unknown, storage};
 
 /// Longest time until an end is acknowledged.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,7 +37,15 @@ pub(crate) async fn end_transaction(broker: &Broker, handle: HiddenHandle, resol
 
 /// See [`crate::message_api::MessageApi::recall`].
 pub(crate) async fn recall(broker: &Broker, handle: HiddenHandle) -> ItemResult<()> {
-    end_hidden(broker, handle, HiddenEnd::Recall).await
+    let recalled = end_hidden(broker, handle, HiddenEnd::Recall).await;
+    if let Err(BrokerError::InvalidReceipt(_)) = recalled {
+        // A recall deletes the message's row. One that was delivered keeps its row until retention deletes the message.
+        let runtime = broker.runtime(locate(broker, &handle)?.group)?;
+        if reader::hidden(&*runtime.tables(), handle.partition, handle.address()).map_err(storage)?.is_none() {
+            return Ok(());
+        }
+    }
+    recalled
 }
 
 pub(super) async fn end_hidden(broker: &Broker, handle: HiddenHandle, end: HiddenEnd) -> ItemResult<()> {

@@ -17,6 +17,7 @@ use crate::consumers;
 use crate::error::BrokerError;
 use crate::message_api::{BORN_TIME_HEADER, Receipt, dead_letter_topic};
 use crate::produce::{now, produce_own};
+use crate::properties::ORIGIN_TOPIC_HEADER;
 use crate::trace::Fate;
 
 /// Dead-letter topics in the catalog, of which every node keeps all in memory: whoever may read a topic can name ever new groups.
@@ -82,7 +83,7 @@ fn check_room(catalog: &Catalog, topic: &str) -> ItemResult<()> {
 fn letter(topic: &str, receipt: Receipt, record: Record, now: TimestampMs) -> ItemResult<Bytes> {
     let mut headers = record.headers;
     let tells_born = headers.iter().any(|header| header.key == BORN_TIME_HEADER.as_bytes());
-    headers.push(RecordHeader::text("DLQ_ORIGIN_TOPIC", topic));
+    headers.push(RecordHeader::text(ORIGIN_TOPIC_HEADER, topic));
     headers.push(RecordHeader::text("DLQ_ORIGIN_PARTITION", receipt.partition.partition.to_string()));
     headers.push(RecordHeader::text("DLQ_ORIGIN_OFFSET", receipt.offset.to_string()));
     if !tells_born {

@@ -1,71 +1,80 @@
 //! Which messages a consumer wants.
 
+use std::collections::HashSet;
+
 use duolog_record::{Record, TagFilter};
+use duolog_types::{MessageType, TopicConfig};
 
 use crate::api::ItemResult;
 use crate::error::BrokerError;
 use crate::message_api::{Filter, TAG_HEADER};
+use crate::properties;
 use crate::sql::Condition;
 
-/// Tags of a filter, at most: each batch is compared with each.
-const TAGS_MAX: usize = 128;
+/// Most tags of a filter.
+const TAGS_MAX: usize = 100_000;
+/// Longest text of a condition. Each request parses it.
+const CONDITION_BYTES_MAX: usize = 2 << 20;
 
 /// A filter that was checked.
 pub(super) enum Compiled {
     All,
-    /// The tags, and the filter of each.
-    Tags(Vec<(String, TagFilter)>),
+    /// The tags, and their distinct Bloom filters: there are at most 2,080 of those.
+    Tags(HashSet<String>, Vec<TagFilter>),
     Sql(Condition),
 }
 
 impl Compiled {
     pub(super) fn new(filter: &Filter) -> ItemResult<Self> {
+        let refused = |sentence| Err(BrokerError::InvalidRequest(sentence));
         match filter {
             Filter::All => Ok(Self::All),
-            Filter::Tags(tags) if tags.iter().any(|tag| tag == "*") => Ok(Self::All),
             Filter::Tags(tags) if tags.len() > TAGS_MAX => {
-                let found = tags.len();
-                Err(BrokerError::InvalidRequest(format!("a filter of {found} tags: expected at most {TAGS_MAX}")))
+                refused(format!("a filter of {} tags: expected at most {TAGS_MAX}", tags.len()))
             }
             Filter::Tags(tags) => {
-                Ok(Self::Tags(tags.iter().map(|tag| (tag.clone(), TagFilter::of_tag(tag.as_bytes()))).collect()))
+                let mut blooms: Vec<TagFilter> = tags.iter().map(|tag| TagFilter::of_tag(tag.as_bytes())).collect();
+                blooms.sort_unstable_by_key(|bloom| bloom.0);
+                blooms.dedup();
+                Ok(Self::Tags(tags.iter().cloned().collect(), blooms))
             }
-            Filter::Sql(text) => {
-                let invalid = |error| BrokerError::InvalidRequest(format!("filter expression {text:?}: {error}"));
-                Condition::parse(text).map(Self::Sql).map_err(invalid)
+            Filter::Sql(text) if text.len() > CONDITION_BYTES_MAX => {
+                refused(format!("a filter expression of {} bytes: expected at most {CONDITION_BYTES_MAX}", text.len()))
             }
+            Filter::Sql(text) => match Condition::parse(text) {
+                Ok(condition) => Ok(Self::Sql(condition)),
+                Err(error) => refused(format!("filter expression \"{text:.200}\": {error}")),
+            },
         }
     }
 
-    /// Whether it wants something of a batch whose records have such tags.
+    /// Whether it may want something of a batch whose records have such tags.
     pub(super) fn may_want(&self, tags: TagFilter) -> bool {
         match self {
             Self::All | Self::Sql(_) => true,
-            Self::Tags(wanted) => wanted.iter().any(|(_, tag)| tags.may_hold(*tag)),
+            Self::Tags(_, blooms) => blooms.iter().any(|bloom| tags.may_hold(*bloom)),
         }
     }
 
-    pub(super) fn wants(&self, record: &Record) -> bool {
+    /// Whether it wants a record of a topic with this config.
+    pub(super) fn wants(&self, topic: &TopicConfig, record: &Record) -> bool {
         match self {
             Self::All => true,
-            Self::Tags(tags) => tag(record).is_some_and(|tag| tags.iter().any(|(wanted, _)| wanted.as_bytes() == tag)),
-            Self::Sql(condition) => condition.is_true(&|name| property(record, name)),
+            Self::Tags(tags, _) => properties::text(record, TAG_HEADER).is_some_and(|tag| tags.contains(tag)),
+            Self::Sql(condition) => {
+                let is_fifo = topic.message_type() == MessageType::Fifo;
+                condition.is_true(&|name| properties::for_filter(record, is_fifo, name))
+            }
         }
     }
-}
 
-fn tag(record: &Record) -> Option<&[u8]> {
-    header(record, TAG_HEADER)
-}
-
-/// What is not text is no property.
-fn property<'a>(record: &'a Record, name: &str) -> Option<&'a str> {
-    std::str::from_utf8(header(record, name)?).ok()
-}
-
-/// The last header of a name counts, as in the message that the consumer gets.
-fn header<'a>(record: &'a Record, name: &str) -> Option<&'a [u8]> {
-    record.headers.iter().rfind(|header| header.key == name.as_bytes())?.value.as_deref()
+    /// What testing one record costs, counted like bytes that are read. A scan with a long condition yields to other tasks sooner.
+    pub(super) fn cost_bytes(&self) -> usize {
+        match self {
+            Self::All | Self::Tags(..) => 0,
+            Self::Sql(condition) => condition.steps(),
+        }
+    }
 }
 
 #[cfg(test)]
@@ -73,9 +82,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_filter_has_so_many_tags_and_no_more() {
-        let filter = |count| Filter::Tags((0..count).map(|number| number.to_string()).collect());
-        assert!(Compiled::new(&filter(TAGS_MAX)).is_ok());
-        assert!(matches!(Compiled::new(&filter(TAGS_MAX + 1)), Err(BrokerError::InvalidRequest(_))));
+    fn a_filter_has_a_bounded_size() {
+        let tags = |count| Filter::Tags((0..count).map(|number| number.to_string()).collect());
+        let condition = |bytes: usize| Filter::Sql("a".repeat(bytes));
+        for (largest, too_large) in
+            [(tags(TAGS_MAX), tags(TAGS_MAX + 1)), (condition(CONDITION_BYTES_MAX), condition(CONDITION_BYTES_MAX + 1))]
+        {
+            assert!(Compiled::new(&largest).is_ok());
+            assert!(matches!(Compiled::new(&too_large), Err(BrokerError::InvalidRequest(_))));
+        }
     }
 }

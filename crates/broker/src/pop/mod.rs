@@ -17,6 +17,7 @@ mod queues;
 mod receive;
 mod records;
 mod settle;
+mod settled;
 mod start;
 mod undelivered;
 
@@ -37,7 +38,8 @@ pub(crate) use proposer::run as propose;
 pub(crate) use pull::pull;
 pub(crate) use queues::{PopQueues, Submitted};
 pub(crate) use receive::receive;
-pub(crate) use settle::{acknowledge, attempts, change_invisible, give_back, release, renew};
+pub(crate) use settle::{acknowledge, attempts, change_invisible, give_back, release, renew, suspend};
+pub(crate) use start::missed_from;
 
 /// Where a partition of a receipt is.
 fn place_of(broker: &Broker, partition: TopicPartition) -> ItemResult<(Located, Arc<GroupRuntime>)> {
@@ -53,6 +55,7 @@ fn after(ms: u64) -> TimestampMs {
 
 fn bad_receipt() -> BrokerError {
     BrokerError::InvalidReceipt(
-        "the receipt is not good any more: the message was acknowledged or delivered again since".to_owned(),
+        "the receipt is not good any more: the message was delivered again, or has got a newer receipt, since"
+            .to_owned(),
     )
 }

@@ -50,6 +50,11 @@ pub(super) fn is_foreign(committed: &CommittedOffset, seen: TimestampMs) -> bool
     committed.metadata != MARK && committed.commit_timestamp.0 > seen.0.saturating_sub(GRACE_MS)
 }
 
+/// A committed offset that is marked as the broker's own: no queue seeks to it.
+pub(super) fn own_commit(offset: Offset, commit_timestamp: TimestampMs) -> CommittedOffset {
+    CommittedOffset::new(offset, MARK.to_owned(), commit_timestamp)
+}
+
 /// Whether Kafka's consumers are members of a group.
 pub(super) fn has_members(broker: &Broker, group: &GroupId) -> ItemResult<bool> {
     let coordinator = broker.runtime(broker.coordinating_group(&group.0)?)?;
@@ -190,9 +195,10 @@ fn submit(runtime: &GroupRuntime, queue: &Queue, update: PopUpdate) -> oneshot::
 
 async fn commit(broker: &Broker, group: GroupId, published: Vec<Published>) {
     let commit_timestamp = now();
-    let progress = |at: &Published| {
-        let now = CommittedOffset::new(at.offset, MARK.to_owned(), commit_timestamp);
-        Progress { partition: at.partition, seen: at.seen.clone(), now }
+    let progress = |at: &Published| Progress {
+        partition: at.partition,
+        seen: at.seen.clone(),
+        now: own_commit(at.offset, commit_timestamp),
     };
     let progress = published.iter().map(progress).collect();
     let command = Command::Groups(GroupCommand::PublishProgress { group: group.clone(), progress });

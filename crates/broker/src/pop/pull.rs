@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_record::Record;
 use duolog_state::reader;
 use duolog_types::{Offset, TopicPartition};
 use tokio::sync::Notify;
@@ -13,6 +12,7 @@ use super::filter::Compiled;
 use super::records::{self, READ_BYTES, SCAN_BYTES_MAX, UNPACKED_BYTES_MAX};
 use crate::api::{EpochCheck, ItemResult};
 use crate::broker::Broker;
+use crate::catalog::Located;
 use crate::error::BrokerError;
 use crate::fetch::serve;
 use crate::message_api::{Pull, Pulled};
@@ -31,7 +31,7 @@ pub(crate) async fn pull(broker: &Broker, pull: Pull) -> ItemResult<Pulled> {
         let served = serve(&place, &runtime, EpochCheck::default()).await?;
         check_range(&runtime, place.partition, next_offset, served.high_watermark)?;
         let at = Pull { offset: next_offset, ..pull.clone() };
-        let pulled = read(&runtime, place.partition, &at, served.high_watermark, &filter)?;
+        let pulled = read(&runtime, &place, &at, served.high_watermark, &filter)?;
         if !pulled.records.is_empty() || Instant::now() >= deadline {
             return Ok(pulled);
         }
@@ -61,11 +61,12 @@ fn check_range(
 
 fn read(
     runtime: &GroupRuntime,
-    partition: TopicPartition,
+    place: &Located,
     pull: &Pull,
     high_watermark: Offset,
     filter: &Compiled,
 ) -> ItemResult<Pulled> {
+    let partition = place.partition;
     let count_max = usize::try_from(pull.count_max).unwrap_or(1).max(1);
     let mut pulled = Pulled { partition, records: Vec::new(), next_offset: pull.offset };
     let (mut scanned, mut held_bytes) = (0, 0);
@@ -79,25 +80,20 @@ fn read(
             Err(_) => break,
         };
         pulled.next_offset = reached;
-        scanned += READ_BYTES;
+        scanned += READ_BYTES + found.len() * filter.cost_bytes();
         if found.is_empty() && reached == from {
             break;
         }
         for record in found {
             held_bytes += records::size_bytes(&record);
-            if take(&mut pulled, record, filter) && pulled.records.len() == count_max {
+            pulled.next_offset = Offset(record.offset.0 + 1);
+            if filter.wants(&place.topic.row.config, &record) {
+                pulled.records.push(record);
+            }
+            if pulled.records.len() == count_max {
                 return Ok(pulled);
             }
         }
     }
     Ok(pulled)
-}
-
-fn take(pulled: &mut Pulled, record: Record, filter: &Compiled) -> bool {
-    pulled.next_offset = Offset(record.offset.0 + 1);
-    let is_wanted = filter.wants(&record);
-    if is_wanted {
-        pulled.records.push(record);
-    }
-    is_wanted
 }

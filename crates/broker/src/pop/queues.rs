@@ -5,16 +5,16 @@ use std::sync::Arc;
 
 use duolog_coordinator::pop::{PopQueue, PopUpdate};
 use duolog_record::group::GroupId;
-use duolog_types::{DeliveryId, Term, TopicPartition};
+use duolog_types::{DeliveryId, Offset, Term, TopicPartition};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use super::progress::Told;
+use super::settled::Settled;
 use super::start;
 use crate::api::ItemResult;
 use crate::broker::Broker;
 use crate::error::BrokerError;
-use crate::fetch::Served;
 use crate::runtime::GroupRuntime;
 
 /// Answers that are remembered for a retry with the same id, per queue, as long as something of them is out; looked through when there are
@@ -106,6 +106,8 @@ struct Inner {
     /// Changes of this and earlier lives of the term that were handed to Raft or wait for it.
     under_way: usize,
     has_failed: bool,
+    /// Of this life, including what is proposed and not applied yet.
+    settled: Settled,
 }
 
 impl Inner {
@@ -141,11 +143,10 @@ impl PopQueues {
         &self,
         broker: &Broker,
         runtime: &GroupRuntime,
-        served: &Served,
+        term: Term,
         group: &GroupId,
         partition: TopicPartition,
     ) -> ItemResult<QueueHandle> {
-        let term = served.term;
         let mut inner = self.inner.lock();
         if inner.life.is_some_and(|life| life.term > term) {
             return Err(runtime.not_leader());
@@ -161,7 +162,7 @@ impl PopQueues {
         if let Some(queue) = inner.queues.get(&(group.clone(), partition)) {
             return Ok(queue.clone());
         }
-        let (pop, told, first) = start::load(broker, runtime, served, group, partition)?;
+        let (pop, told, first) = start::load(broker, runtime, group, partition)?;
         // When it fails, the life of the queue ends.
         let seeking = first.map(|update| {
             let (reply, answer) = oneshot::channel();
@@ -191,6 +192,19 @@ impl PopQueues {
         answer
     }
 
+    /// Remembers receipts that a locked queue has just settled.
+    pub(super) fn remember_settled(&self, queue: &Queue, receipts: impl Iterator<Item = (DeliveryId, Offset)>) {
+        let mut inner = self.inner.lock();
+        if inner.life == Some(queue.life) {
+            receipts.for_each(|receipt| inner.settled.insert(receipt));
+        }
+    }
+
+    /// Whether this receipt was settled recently. That is committed once a change that is submitted after this call is applied.
+    pub(super) fn was_settled(&self, receipt: (DeliveryId, Offset)) -> bool {
+        self.inner.lock().settled.contains(receipt)
+    }
+
     /// Whether changes of this life may still be proposed.
     pub(crate) fn is_alive(&self, life: Life) -> bool {
         self.inner.lock().life == Some(life)
@@ -205,6 +219,7 @@ impl PopQueues {
         inner.under_way = inner.under_way.saturating_sub(count);
         if !is_applied && inner.life == Some(life) {
             inner.queues.clear();
+            inner.settled = Settled::default();
             inner.has_failed = true;
             inner.life = Some(Life { number: life.number + 1, ..life });
         }
@@ -236,7 +251,7 @@ impl PopQueues {
 #[cfg(test)]
 mod tests {
     use duolog_state::reader;
-    use duolog_types::{Offset, TimestampMs, TopicId};
+    use duolog_types::{TimestampMs, TopicId};
 
     use super::*;
 

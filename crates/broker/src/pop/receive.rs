@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use duolog_coordinator::pop::{Offer, Taken, Taking};
+use duolog_coordinator::pop::{Offer, QUEUE_ORDER, Taken, Taking};
 use duolog_record::Record;
 use duolog_record::group::GroupId;
 use duolog_state::reader;
@@ -185,7 +185,7 @@ async fn look_at(
     let Taker { group, request, .. } = *taker;
     let served = serve(located, runtime, EpochCheck::default()).await?;
     let partition = located.partition;
-    let handle = start::queue(broker, runtime, &served, (group, partition), look.parked_until).await?;
+    let handle = start::queue(broker, runtime, &served, (group, located), look.parked_until).await?;
     let mut queue = handle.lock().await;
     queue.is_used = true;
     // Under the lock: whoever had it before may have taken, and given back, what was not there when this look began.
@@ -225,11 +225,12 @@ async fn look_at(
             continue;
         }
         match records::at(runtime, partition, offset, high_watermark) {
-            Ok(Some(record)) => {
+            Ok(Some(record)) if taker.filter.wants(&located.topic.row.config, &record) => {
                 look.held_bytes += records::size_bytes(&record);
                 found.insert(offset, record);
             }
-            Ok(None) => {
+            // It is gone, or the filter has changed since it was delivered.
+            Ok(_) => {
                 queue.pop.drop_taken(&mut taking, offset);
                 look.has_more = true;
             }
@@ -303,6 +304,10 @@ fn fill(
         // What comes again makes room.
         return Ok(());
     }
+    if taker.order == ConsumptionOrder::Fifo && queue.pop.waits(taking, Some(QUEUE_ORDER)) {
+        // Every record would only be held.
+        return Ok(());
+    }
     while taking.has_room() && queue.pop.cursor() < high_watermark {
         if scanned >= SCAN_BYTES_MAX || look.held_bytes >= UNPACKED_BYTES_MAX {
             look.has_more = true;
@@ -311,10 +316,10 @@ fn fill(
         let from = queue.pop.cursor();
         let wanted = (taker.filter, taking.room());
         let (reached, records) = records::wanted(runtime, located.partition, (from, high_watermark), wanted)?;
-        scanned += READ_BYTES;
+        scanned += READ_BYTES + records.len() * taker.filter.cost_bytes();
         queue.pop.pass_over(reached);
         for record in records {
-            let (offset, is_wanted) = (record.offset, taker.filter.wants(&record));
+            let (offset, is_wanted) = (record.offset, taker.filter.wants(&located.topic.row.config, &record));
             let order = records::order(&located.topic.row.config, taker.order, &record);
             if queue.pop.offer(taking, offset, order, is_wanted) == Offer::Full {
                 return Ok(());

@@ -4,7 +4,7 @@
 //! the disk damaged is no such batch: its checksum says so, and it is an error.
 
 use bytes::Bytes;
-use duolog_coordinator::pop::order_of;
+use duolog_coordinator::pop::{QUEUE_ORDER, order_of};
 use duolog_record::{BatchError, Record, RecordBatch, RecordHeader};
 use duolog_state::reader;
 use duolog_types::{ConsumptionOrder, MessageType, Offset, TopicConfig, TopicPartition};
@@ -13,7 +13,7 @@ use super::filter::Compiled;
 use crate::api::ItemResult;
 use crate::error::BrokerError;
 use crate::fetch::{Amount, read_batches};
-use crate::message_api::FIFO_HEADER;
+use crate::properties::{CHECK_TIMES, is_transactional, message_group};
 use crate::runtime::{GroupRuntime, storage};
 
 /// Read at a time.
@@ -60,7 +60,7 @@ fn wanted_from(
     (offset, high_watermark): (Offset, Offset),
     filter: &Compiled,
 ) -> ItemResult<Offset> {
-    if !matches!(filter, Compiled::Tags(_)) {
+    if !matches!(filter, Compiled::Tags(..)) {
         return Ok(offset);
     }
     let mut reached = offset;
@@ -111,6 +111,9 @@ fn from(
                     "the records of a batch cannot be unpacked, although it is as its producer sent it: consumer groups pass over it");
             }
         }
+    }
+    for record in found.records.iter_mut().filter(|record| is_transactional(record)) {
+        add_check_times(runtime, partition, record)?;
     }
     Ok(found)
 }
@@ -176,20 +179,31 @@ fn unpacked(batch: &RecordBatch, (from, end): (Offset, Offset)) -> Result<(Vec<R
     Ok((wanted, bytes))
 }
 
-/// Hash of the message group in which a record is delivered in order; `None` when its order does not matter.
+/// Names the records that this one is delivered in order with; `None` when its order does not matter.
 pub(super) fn order(config: &TopicConfig, wanted: ConsumptionOrder, record: &Record) -> Option<u64> {
-    let key = record.key.as_ref()?;
-    let by_topic = || match config.message_type() {
-        MessageType::Fifo => true,
-        MessageType::Mixed => record.headers.iter().any(|header| header.key == FIFO_HEADER.as_bytes()),
-        MessageType::Normal | MessageType::Delay | MessageType::Transaction | MessageType::Priority => false,
+    match wanted {
+        ConsumptionOrder::Fifo => Some(QUEUE_ORDER),
+        ConsumptionOrder::Concurrent => None,
+        ConsumptionOrder::Topic => match config.message_type() {
+            MessageType::Fifo => Some(message_group(record, true).map_or(QUEUE_ORDER, order_of)),
+            MessageType::Mixed => message_group(record, false).map(order_of),
+            MessageType::Normal | MessageType::Delay | MessageType::Transaction | MessageType::Priority => None,
+        },
+    }
+}
+
+/// Adds to a committed half message how often its producer was asked about it.
+fn add_check_times(runtime: &GroupRuntime, partition: TopicPartition, record: &mut Record) -> ItemResult<()> {
+    let tables = runtime.tables();
+    let offsets = record.offset..Offset(record.offset.0 + 1);
+    let Some((_, address)) = reader::references(&*tables, partition, offsets).map_err(storage)?.pop() else {
+        return Ok(());
     };
-    let is_fifo = match wanted {
-        ConsumptionOrder::Topic => by_topic(),
-        ConsumptionOrder::Fifo => true,
-        ConsumptionOrder::Concurrent => false,
-    };
-    is_fifo.then(|| order_of(key))
+    let checks = reader::hidden(&*tables, partition, address).map_err(storage)?.map_or(0, |row| row.state.checks());
+    if checks > 0 {
+        record.headers.push(RecordHeader::text(CHECK_TIMES, checks.to_string()));
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -56,16 +56,22 @@ pub(super) async fn settle(
     let Led { runtime, handle } = led(broker, group, partition).await?;
     let receipts: Vec<_> = receipts.iter().map(|receipt| (receipt.delivery, receipt.offset)).collect();
     let mut queue = handle.lock().await;
-    let (good, update) = queue.pop.settle(&receipts);
-    if update.is_empty() {
+    let has_orders = queue.pop.has_orders();
+    let (mut good, update) = queue.pop.settle(&receipts);
+    let settled = receipts.iter().zip(&good).filter(|(_, is_good)| **is_good);
+    runtime.pop().remember_settled(&queue, settled.map(|(receipt, _)| *receipt));
+    for (is_good, receipt) in good.iter_mut().zip(&receipts) {
+        *is_good = *is_good || runtime.pop().was_settled(*receipt);
+    }
+    if !good.contains(&true) {
         return Ok(good);
     }
+    // The update of a repeated acknowledgement is empty. It waits for the first acknowledgement, which may still be in flight.
     let applied = runtime.pop().submit(&queue, update);
-    let has_orders = queue.pop.has_orders();
     drop(queue);
     applied.await.map_err(|_| runtime.not_leader())??;
     if has_orders {
-        // Others of its message group may have waited for it.
+        // Later messages may have waited for it.
         runtime.wakeups().wake_one(partition, group);
     }
     Ok(good)
@@ -92,6 +98,20 @@ pub(crate) async fn change_invisible(
     deliver_anew(broker, group, receipt, change).await
 }
 
+/// See [`crate::message_api::MessageApi::suspend`].
+pub(crate) async fn suspend(
+    broker: &Broker,
+    group: &GroupId,
+    receipt: Receipt,
+    invisible_ms: u64,
+) -> ItemResult<Receipt> {
+    let change = |queue: &mut Queue, at, new| {
+        queue.forget_answer(receipt.delivery);
+        queue.pop.suspend(at, new, after(invisible_ms))
+    };
+    deliver_anew(broker, group, receipt, change).await
+}
+
 /// See [`crate::message_api::MessageApi::give_back`].
 pub(crate) async fn give_back(broker: &Broker, group: &GroupId, receipt: Receipt) -> ItemResult<Receipt> {
     deliver_anew(broker, group, receipt, |queue, at, new| queue.pop.give_back(at, new, now())).await
@@ -108,7 +128,11 @@ async fn deliver_anew(
     let delivery = DeliveryId(rand::random());
     let mut queue = handle.lock().await;
     if !queue.pop.is_out(receipt.delivery, receipt.offset) {
-        return Err(bad_receipt());
+        // A renewal may cross the acknowledgement of its message. Nothing is left to change then.
+        let was_settled = runtime.pop().was_settled((receipt.delivery, receipt.offset));
+        drop(queue);
+        let is_done = was_settled && settle(broker, group, receipt.partition, &[receipt]).await? == [true];
+        return if is_done { Ok(receipt) } else { Err(bad_receipt()) };
     }
     let update = change(&mut queue, (receipt.delivery, receipt.offset), delivery);
     let applied = runtime.pop().submit(&queue, update.ok_or_else(bad_receipt)?);
@@ -170,6 +194,6 @@ pub(super) struct Led {
 pub(super) async fn led(broker: &Broker, group: &GroupId, partition: TopicPartition) -> ItemResult<Led> {
     let (located, runtime) = place_of(broker, partition)?;
     let served = serve(&located, &runtime, EpochCheck::default()).await?;
-    let handle = start::queue(broker, &runtime, &served, (group, partition), Instant::now() + PARK_MAX).await?;
+    let handle = start::queue(broker, &runtime, &served, (group, &located), Instant::now() + PARK_MAX).await?;
     Ok(Led { runtime, handle })
 }

@@ -1,18 +1,28 @@
 //! Where a group stands in a partition when its queue is loaded.
+//!
+//! `consumption.start` applies once per group and topic. The first node that is asked commits a start offset for every partition, also for
+//! those that other nodes lead, in one command. From then on a partition without an offset is one that was added later: the group reads it
+//! from its first offset.
+
+use std::collections::BTreeSet;
 
 use duolog_coordinator::pop::{PopQueue, PopUpdate};
 use duolog_record::group::{CommittedOffset, GroupId};
+use duolog_state::command::{Command, GroupCommand, Progress};
 use duolog_state::reader;
-use duolog_types::{ConsumptionStart, Offset, TopicPartition};
+use duolog_types::{BrokerGroupId, ConsumptionStart, FlushWish, Offset, TopicId, TopicPartition};
+use futures_util::future::try_join_all;
 use tokio::time::Instant;
 
+use super::place_of;
 use super::progress::{self, Told};
 use super::queues::QueueHandle;
 use crate::api::ItemResult;
 use crate::broker::Broker;
+use crate::catalog::{Located, Topic};
 use crate::consumers;
 use crate::error::BrokerError;
-use crate::fetch::Served;
+use crate::fetch::{PARK_MAX, Served};
 use crate::groups::place_at_leader;
 use crate::offsets;
 use crate::produce::now;
@@ -23,19 +33,94 @@ pub(super) async fn queue(
     broker: &Broker,
     runtime: &GroupRuntime,
     served: &Served,
-    (group, partition): (&GroupId, TopicPartition),
+    (group, located): (&GroupId, &Located),
     deadline: Instant,
 ) -> ItemResult<QueueHandle> {
+    let partition = located.partition;
     if let Some(queue) = runtime.pop().find(served.term, group, partition) {
         return Ok(queue);
     }
     if reader::pop_cursor(&*runtime.tables(), partition, group).map_err(storage)?.is_none() {
         // It begins where it has committed. Were this node's replica behind, it would begin elsewhere, and tell its coordinator so.
-        let coordinator = broker.runtime(broker.coordinating_group(&group.0)?)?;
-        let caught_up = broker.catch_up(&coordinator, deadline).await;
-        caught_up.ok_or(BrokerError::LeaderNotAvailable)?;
+        let coordinator = broker.coordinating_group(&group.0)?;
+        catch_up(broker, coordinator, deadline).await?;
+        let (_, config) = consumers::configured(&broker.catalog(), group);
+        if config.start() != ConsumptionStart::First
+            && committed(broker, group, partition)?.is_none()
+            && !has_offsets(broker, group, partition.topic)?
+        {
+            begin_topic(broker, group, &located.topic, config.start(), deadline).await?;
+            // Whichever node has committed the start offsets, this one reads them from its replica.
+            catch_up(broker, coordinator, deadline).await?;
+        }
     }
-    runtime.pop().queue(broker, runtime, served, group, partition)
+    runtime.pop().queue(broker, runtime, served.term, group, partition)
+}
+
+/// See [`crate::message_api::MessageApi::missed_from`].
+pub(crate) async fn missed_from(
+    broker: &Broker,
+    group: &GroupId,
+    partition: TopicPartition,
+) -> ItemResult<Option<Offset>> {
+    if !has_offsets(broker, group, partition.topic)? {
+        return Ok(None);
+    }
+    let (located, runtime) = place_of(broker, partition)?;
+    catch_up(broker, located.group, Instant::now() + PARK_MAX).await?;
+    reader::log_start(&*runtime.tables(), partition).map(Some).map_err(storage)
+}
+
+async fn catch_up(broker: &Broker, group: BrokerGroupId, deadline: Instant) -> ItemResult<()> {
+    let runtime = broker.runtime(group)?;
+    broker.catch_up(&runtime, deadline).await.map(drop).ok_or(BrokerError::LeaderNotAvailable)
+}
+
+/// Whether a group has committed an offset in any partition of a topic.
+fn has_offsets(broker: &Broker, group: &GroupId, topic: TopicId) -> ItemResult<bool> {
+    let coordinator = broker.runtime(broker.coordinating_group(&group.0)?)?;
+    let offsets = reader::committed_offsets(&*coordinator.tables(), group).map_err(storage)?;
+    Ok(offsets.keys().any(|partition| partition.topic == topic))
+}
+
+/// Commits where a group starts in each partition of a topic, unless it has begun the topic before.
+async fn begin_topic(
+    broker: &Broker,
+    group: &GroupId,
+    topic: &Topic,
+    start: ConsumptionStart,
+    deadline: Instant,
+) -> ItemResult<()> {
+    // While Kafka consumers are members, the committed offsets are theirs.
+    if progress::has_members(broker, group)? {
+        return Ok(());
+    }
+    let hosts: BTreeSet<BrokerGroupId> = topic.row.partitions.iter().copied().collect();
+    try_join_all(hosts.into_iter().map(|host| catch_up(broker, host, deadline))).await?;
+    let mut progress = Vec::new();
+    for (host, partition) in topic.row.partitions.iter().zip(0..) {
+        let (runtime, partition) = (broker.runtime(*host)?, TopicPartition { topic: topic.id, partition });
+        // The committed offsets of an idle group expire. Its cursors do not.
+        if reader::pop_cursor(&*runtime.tables(), partition, group).map_err(storage)?.is_some() {
+            return Ok(());
+        }
+        let offset = start_offset(&runtime, partition, start)?;
+        progress.push(Progress { partition, seen: None, now: progress::own_commit(offset, now()) });
+    }
+    // It changes nothing when another node was faster.
+    let command = Command::Groups(GroupCommand::PublishProgress { group: group.clone(), progress });
+    let committed = broker.propose(broker.coordinating_group(&group.0)?, &command, FlushWish::Now, deadline).await;
+    committed.map(drop).map_err(|_| BrokerError::LeaderNotAvailable)
+}
+
+/// By the applied state of this node's replica, which need not be the leader.
+fn start_offset(runtime: &GroupRuntime, partition: TopicPartition, start: ConsumptionStart) -> ItemResult<Offset> {
+    let end = reader::log_end(&*runtime.tables(), partition).map_err(storage)?.unwrap_or_default();
+    match start {
+        ConsumptionStart::First => reader::log_start(&*runtime.tables(), partition).map_err(storage),
+        ConsumptionStart::Last => Ok(end),
+        ConsumptionStart::At(time) => Ok(offsets::applied_at_or_after(runtime, partition, time, end)?.unwrap_or(end)),
+    }
 }
 
 /// A queue as it goes on, what it has told, and what has to be replicated before anything else: where the group begins, or that somebody
@@ -43,7 +128,6 @@ pub(super) async fn queue(
 pub(super) fn load(
     broker: &Broker,
     runtime: &GroupRuntime,
-    served: &Served,
     group: &GroupId,
     partition: TopicPartition,
 ) -> ItemResult<(PopQueue, Told, Option<PopUpdate>)> {
@@ -53,7 +137,7 @@ pub(super) fn load(
     let Some(cursor) = state.cursor else {
         let start = match &committed {
             Some(committed) => place_at_leader(runtime, partition, committed)?,
-            None => first(broker, runtime, served, group, partition)?,
+            None => start_offset(runtime, partition, ConsumptionStart::First)?,
         };
         let mut queue = queue(start, state);
         let begin = queue.touch(now());
@@ -79,23 +163,4 @@ pub(super) fn committed(
 ) -> ItemResult<Option<CommittedOffset>> {
     let coordinator = broker.runtime(broker.coordinating_group(&group.0)?)?;
     reader::committed_offset(&*coordinator.tables(), group, partition).map_err(storage)
-}
-
-/// The first offset for a group that has consumed nothing.
-fn first(
-    broker: &Broker,
-    runtime: &GroupRuntime,
-    served: &Served,
-    group: &GroupId,
-    partition: TopicPartition,
-) -> ItemResult<Offset> {
-    let (_, config) = consumers::configured(&broker.catalog(), group);
-    match config.start() {
-        ConsumptionStart::First => reader::log_start(&*runtime.tables(), partition).map_err(storage),
-        ConsumptionStart::Last => Ok(served.high_watermark),
-        ConsumptionStart::At(time) => {
-            let found = offsets::at_or_after(runtime, partition, time)?;
-            Ok(found.map_or(served.high_watermark, |(offset, _)| offset))
-        }
-    }
 }

@@ -1,117 +1,136 @@
-//! Whether a condition holds: true, false, or neither (`None`).
+//! Evaluates a condition. It is a list of steps in postfix order, so its length and depth cost no call stack.
 
+use std::borrow::Cow;
 use std::cmp::Ordering;
+use std::collections::HashSet;
 
-use super::parser::{Comparison, Matching, Node};
+use super::number::{Number, double};
 
-type Lookup<'f, 'a> = &'f dyn Fn(&str) -> Option<&'a str>;
-
-/// A value; a property's type shows only in what it is compared with.
-#[derive(Clone, Copy)]
-enum Value<'a> {
-    Property(&'a str),
-    Text(&'a str),
-    Number(f64),
+/// A step takes its operands from the stack and pushes its result.
+#[derive(Debug)]
+pub(super) enum Step {
+    Null,
     Boolean(bool),
+    Number(Number),
+    Text(String),
+    Property(String),
+    /// A property that stands alone as a condition. It is text, and so never true.
+    AsCondition,
+    Negate,
+    Not,
+    And,
+    Or,
+    Equal,
+    /// `<`, `<=`, `>` or `>=`, as a test of how the left operand compares with the right one.
+    Order(fn(Ordering) -> bool),
+    Between,
+    NotBetween,
+    In(HashSet<String>),
+    /// `CONTAINS`, `STARTSWITH`, `ENDSWITH` or a negation of one, as a test of the operand and this text.
+    Match(fn(&str, &str) -> bool, String),
 }
 
-pub(super) fn truth<'a>(node: &'a Node, property: Lookup<'_, 'a>) -> Option<bool> {
-    match node {
-        Node::Or(left, right) => match (truth(left, property), truth(right, property)) {
-            (Some(true), _) | (_, Some(true)) => Some(true),
-            (Some(false), Some(false)) => Some(false),
-            _ => None,
-        },
-        Node::And(left, right) => match (truth(left, property), truth(right, property)) {
-            (Some(false), _) | (_, Some(false)) => Some(false),
-            (Some(true), Some(true)) => Some(true),
-            _ => None,
-        },
-        Node::Not(inner) => truth(inner, property).map(|holds| !holds),
-        Node::Compare(left, comparison, right) => {
-            let (left, right) = (value(left, property)?, value(right, property)?);
-            let order = compare(left, right, *comparison)?;
-            Some(holds(*comparison, order))
+#[derive(Debug, Clone, PartialEq)]
+enum Value<'a> {
+    /// A missing property, or the unknown of three-valued logic.
+    Null,
+    Boolean(bool),
+    Number(Number),
+    Text(Cow<'a, str>),
+    /// RocketMQ throws an exception here. The message does not match, unless RocketMQ would not have evaluated this operand.
+    Failed,
+}
+
+/// Whether the condition is true.
+pub(super) fn is_true<'a>(steps: &'a [Step], property: &dyn Fn(&str) -> Option<Cow<'a, str>>) -> bool {
+    let mut stack = Vec::new();
+    for step in steps {
+        let mut pop = || stack.pop().expect("the parser puts operands before their step");
+        let value = match step {
+            Step::Null => Value::Null,
+            Step::Boolean(boolean) => Value::Boolean(*boolean),
+            Step::Number(number) => Value::Number(*number),
+            Step::Text(text) => Value::Text(text.into()),
+            Step::Property(name) => property(name).map_or(Value::Null, Value::Text),
+            Step::AsCondition | Step::Negate | Step::Not | Step::In(_) | Step::Match(..) => unary(step, pop()),
+            Step::And | Step::Or | Step::Equal | Step::Order(_) => {
+                let (right, left) = (pop(), pop());
+                match step {
+                    Step::Equal => equal(&left, &right),
+                    Step::Order(holds) => order(&left, *holds, &right),
+                    _ => logic(matches!(step, Step::Or), left, right),
+                }
+            }
+            Step::Between => {
+                let (high, low, value) = (pop(), pop(), pop());
+                logic(false, order(&value, Ordering::is_ge, &low), order(&value, Ordering::is_le, &high))
+            }
+            Step::NotBetween => {
+                let (high, low, value) = (pop(), pop(), pop());
+                logic(true, order(&value, Ordering::is_lt, &low), order(&value, Ordering::is_gt, &high))
+            }
+        };
+        stack.push(value);
+    }
+    stack == [Value::Boolean(true)]
+}
+
+fn unary(step: &Step, operand: Value<'_>) -> Value<'static> {
+    match (step, operand) {
+        (Step::Match(_, part), _) if part.is_empty() => Value::Boolean(false),
+        (_, Value::Failed) => Value::Failed,
+        (Step::Match(holds, part), Value::Text(text)) => Value::Boolean(holds(&text, part)),
+        (Step::Match(..), _) | (Step::AsCondition, Value::Text(_)) => Value::Boolean(false),
+        (Step::In(texts), Value::Text(text)) => Value::Boolean(texts.contains(&*text)),
+        (Step::Negate, Value::Number(number)) => Value::Number(number.negated()),
+        (Step::Not, Value::Boolean(boolean)) => Value::Boolean(!boolean),
+        _ => Value::Null,
+    }
+}
+
+/// OR where true decides the result, AND where false does.
+fn logic(decisive: bool, left: Value<'_>, right: Value<'_>) -> Value<'static> {
+    let is_unknown = left == Value::Null || right == Value::Null;
+    for operand in [left, right] {
+        match operand {
+            Value::Failed => return Value::Failed,
+            Value::Boolean(boolean) if boolean == decisive => return Value::Boolean(decisive),
+            _ => {}
         }
-        Node::IsNull(inner) => Some(value(inner, property).is_none()),
-        Node::Between(inner, low, high) => {
-            let number = |node| value(node, property).and_then(as_number);
-            let (inner, low, high) = (number(inner)?, number(low)?, number(high)?);
-            Some(low <= inner && inner <= high)
+    }
+    if is_unknown { Value::Null } else { Value::Boolean(!decisive) }
+}
+
+fn equal(left: &Value<'_>, right: &Value<'_>) -> Value<'static> {
+    let is_equal = match (left, right) {
+        (Value::Failed, _) | (_, Value::Failed) | (Value::Boolean(_), Value::Text(_)) => None,
+        (Value::Null, Value::Null) => Some(true),
+        (Value::Null, _) => return Value::Null,
+        (Value::Text(text), Value::Boolean(boolean)) => Some(text.eq_ignore_ascii_case("true") == *boolean),
+        (Value::Number(_), Value::Number(_) | Value::Text(_)) | (Value::Text(_), Value::Number(_)) => {
+            compare_numbers(left, right).map(Ordering::is_eq)
         }
-        Node::In(inner, texts) => {
-            let text = as_text(value(inner, property)?)?;
-            Some(texts.iter().any(|known| known == text))
-        }
-        Node::Matches(inner, matching, part) => {
-            let text = as_text(value(inner, property)?)?;
-            Some(match matching {
-                Matching::Contains => text.contains(part.as_str()),
-                Matching::StartsWith => text.starts_with(part.as_str()),
-                Matching::EndsWith => text.ends_with(part.as_str()),
-            })
-        }
-        Node::Property(_) | Node::Number(_) | Node::Text(_) | Node::Boolean(_) | Node::Null => {
-            as_boolean(value(node, property)?)
-        }
+        _ => Some(left == right),
+    };
+    is_equal.map_or(Value::Failed, Value::Boolean)
+}
+
+fn order(left: &Value<'_>, holds: fn(Ordering) -> bool, right: &Value<'_>) -> Value<'static> {
+    match (left, right) {
+        (Value::Failed, _) => Value::Failed,
+        (Value::Null, _) | (_, Value::Null) => Value::Null,
+        _ => compare_numbers(left, right).map(holds).map_or(Value::Failed, Value::Boolean),
     }
 }
 
-fn value<'a>(node: &'a Node, property: Lookup<'_, 'a>) -> Option<Value<'a>> {
-    match node {
-        Node::Property(name) => property(name).map(Value::Property),
-        Node::Text(text) => Some(Value::Text(text)),
-        Node::Number(number) => Some(Value::Number(*number)),
-        Node::Boolean(boolean) => Some(Value::Boolean(*boolean)),
-        Node::Null => None,
-        condition => truth(condition, property).map(Value::Boolean),
-    }
-}
-
-/// Text is equal or not, and has no order; `None` where the two cannot be compared.
-fn compare(left: Value<'_>, right: Value<'_>, comparison: Comparison) -> Option<Ordering> {
-    let is_ordered = !matches!(comparison, Comparison::Equal | Comparison::NotEqual);
-    let wants_number = |value| matches!(value, Value::Number(_));
-    if is_ordered || wants_number(left) || wants_number(right) {
-        return as_number(left)?.partial_cmp(&as_number(right)?);
-    }
-    if matches!(left, Value::Boolean(_)) || matches!(right, Value::Boolean(_)) {
-        return Some(as_boolean(left)?.cmp(&as_boolean(right)?));
-    }
-    Some(as_text(left)?.cmp(as_text(right)?))
-}
-
-fn holds(comparison: Comparison, order: Ordering) -> bool {
-    match comparison {
-        Comparison::Equal => order.is_eq(),
-        Comparison::NotEqual => order.is_ne(),
-        Comparison::Less => order.is_lt(),
-        Comparison::LessOrEqual => order.is_le(),
-        Comparison::Greater => order.is_gt(),
-        Comparison::GreaterOrEqual => order.is_ge(),
-    }
-}
-
-fn as_number(value: Value<'_>) -> Option<f64> {
-    match value {
-        Value::Number(number) => Some(number),
-        Value::Property(text) => text.trim().parse().ok(),
-        Value::Text(_) | Value::Boolean(_) => None,
-    }
-}
-
-fn as_text(value: Value<'_>) -> Option<&str> {
-    match value {
-        Value::Property(text) | Value::Text(text) => Some(text),
-        Value::Number(_) | Value::Boolean(_) => None,
-    }
-}
-
-fn as_boolean(value: Value<'_>) -> Option<bool> {
-    match value {
-        Value::Boolean(boolean) => Some(boolean),
-        Value::Property(text) if text.eq_ignore_ascii_case("true") => Some(true),
-        Value::Property(text) if text.eq_ignore_ascii_case("false") => Some(false),
-        Value::Property(_) | Value::Text(_) | Value::Number(_) => None,
-    }
+/// Text is read as the type of the other operand, two texts as doubles. `None` when that fails.
+fn compare_numbers(left: &Value<'_>, right: &Value<'_>) -> Option<Ordering> {
+    let (left, right) = match (left, right) {
+        (Value::Number(left), Value::Number(right)) => (*left, *right),
+        (Value::Number(left), Value::Text(right)) => (*left, left.read_alike(right)?),
+        (Value::Text(left), Value::Number(right)) => (right.read_alike(left)?, *right),
+        (Value::Text(left), Value::Text(right)) => (Number::Double(double(left)?), Number::Double(double(right)?)),
+        _ => return None,
+    };
+    Some(left.compare(right))
 }

@@ -1,104 +1,108 @@
-//! Words of a condition.
+//! Tokens of a condition, one at a time: text behind the end of a condition is never read.
 
 use std::fmt;
 
-/// A word and what it means.
-#[derive(Debug, Clone, PartialEq)]
-pub(super) enum Token {
-    /// A name or a keyword.
-    Word(String),
-    Number(f64),
-    Text(String),
-    /// `=`, `<`, `(`, …
-    Sign(&'static str),
+/// A token with its value.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Token<'a> {
+    /// A property name.
+    Name(&'a str),
+    /// A keyword in upper case, or an operator.
+    Symbol(&'static str),
+    /// Digits, without the suffix `L`.
+    Integer(&'a str),
+    /// A number with a decimal point or an exponent.
+    Float(&'a str),
+    /// What is between the quotes. A quote in it is still doubled.
+    Text(&'a str),
     End,
 }
 
-impl Token {
-    /// Whether it is this keyword.
-    pub(super) fn is(&self, keyword: &str) -> bool {
-        matches!(self, Self::Word(word) if word.eq_ignore_ascii_case(keyword))
-    }
-}
-
-impl fmt::Display for Token {
+impl fmt::Display for Token<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Word(word) => f.write_str(word),
-            Self::Number(number) => number.fmt(f),
-            Self::Text(text) => write!(f, "'{text}'"),
-            Self::Sign(sign) => f.write_str(sign),
+            Self::Name(text) | Self::Symbol(text) | Self::Integer(text) | Self::Float(text) => write!(f, "{text:.64}"),
+            Self::Text(text) => write!(f, "'{text:.64}'"),
             Self::End => f.write_str("the end"),
         }
     }
 }
 
-/// Two-character signs come before their first characters.
-const SIGNS: [&str; 11] = ["<>", "!=", "<=", ">=", "=", "<", ">", "(", ")", ",", "-"];
+const KEYWORDS: [&str; 12] =
+    ["NOT", "AND", "OR", "BETWEEN", "IN", "TRUE", "FALSE", "NULL", "IS", "CONTAINS", "STARTSWITH", "ENDSWITH"];
+/// An operator of two characters comes before its first character.
+const OPERATORS: [&str; 11] = ["<>", "<=", ">=", "=", "<", ">", "(", ")", ",", "-", "+"];
 
-/// All tokens, the last one [`Token::End`].
-pub(super) fn tokens(text: &str) -> Result<Vec<Token>, String> {
-    let mut tokens = Vec::new();
-    let mut rest = text.trim_start();
-    while let Some(first) = rest.chars().next() {
-        let (token, after) = next(rest, first)?;
-        tokens.push(token);
-        rest = after.trim_start();
+/// The first token of `text`, and the text behind it.
+pub(super) fn next(text: &str) -> Result<(Token<'_>, &str), String> {
+    let text = skip_blanks(text);
+    let Some(first) = text.chars().next() else { return Ok((Token::End, text)) };
+    if let Some(inner) = text.strip_prefix('\'') {
+        return quoted(inner);
     }
-    tokens.push(Token::End);
-    Ok(tokens)
-}
-
-fn next(rest: &str, first: char) -> Result<(Token, &str), String> {
-    if first == '\'' {
-        return quoted(&rest[1..]);
+    if let Some(number) = number(text) {
+        return Ok(number);
     }
-    if first.is_ascii_digit() || first == '.' {
-        return number(rest);
+    let is_of_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '$');
+    if is_of_name(first) {
+        let (word, rest) = text.split_at(text.find(|c| !is_of_name(c)).unwrap_or(text.len()));
+        let keyword = KEYWORDS.into_iter().find(|keyword| word.eq_ignore_ascii_case(keyword));
+        return Ok((keyword.map_or(Token::Name(word), Token::Symbol), rest));
     }
-    if first.is_alphabetic() || first == '_' || first == '$' {
-        let end =
-            rest.find(|c: char| !(c.is_alphanumeric() || matches!(c, '_' | '$' | '.' | '-'))).unwrap_or(rest.len());
-        return Ok((Token::Word(rest[..end].to_owned()), &rest[end..]));
-    }
-    match SIGNS.iter().find(|sign| rest.starts_with(**sign)) {
-        Some(sign) => Ok((Token::Sign(sign), &rest[sign.len()..])),
-        None => Err(format!("{first:?} does not belong into a condition")),
+    match OPERATORS.into_iter().find(|operator| text.starts_with(operator)) {
+        Some(operator) => Ok((Token::Symbol(operator), &text[operator.len()..])),
+        None if text.starts_with("!=") => Err("!= is not an operator: write <>".to_owned()),
+        None => Err(format!("{first:?} is allowed only in quotes: a name has ASCII letters, digits, '_' and '$'")),
     }
 }
 
-/// Two quotes in a row are one.
-fn quoted(rest: &str) -> Result<(Token, &str), String> {
-    let mut text = String::new();
-    let mut rest = rest;
+/// Skips white space and comments. A comment that does not end is none.
+fn skip_blanks(mut text: &str) -> &str {
     loop {
-        let end = rest.find('\'').ok_or_else(|| format!("expected a closing quote behind '{text}{rest}"))?;
-        text.push_str(&rest[..end]);
-        rest = &rest[end + 1..];
-        match rest.strip_prefix('\'') {
-            Some(more) => {
-                text.push('\'');
-                rest = more;
-            }
-            None => return Ok((Token::Text(text), rest)),
+        text = text.trim_start_matches([' ', '\t', '\n', '\r', '\x0c']);
+        let line = || text.strip_prefix("--")?.split_once(['\n', '\r']);
+        let block = || text.strip_prefix("/*")?.split_once("*/");
+        match line().or_else(block) {
+            Some((_, rest)) => text = rest,
+            None => return text,
         }
     }
 }
 
-fn number(rest: &str) -> Result<(Token, &str), String> {
-    let bytes = rest.as_bytes();
-    let mut end = 0;
-    while end < bytes.len() {
-        let is_exponents_sign = matches!(bytes[end], b'+' | b'-') && end > 0 && matches!(bytes[end - 1], b'e' | b'E');
-        if !(bytes[end].is_ascii_alphanumeric() || bytes[end] == b'.' || is_exponents_sign) {
+/// The longest text that ends with a single quote, or with the first quote of a pair.
+fn quoted(inner: &str) -> Result<(Token<'_>, &str), String> {
+    let (mut from, mut end) = (0, None);
+    while let Some(quote) = inner[from..].find('\'').map(|at| from + at) {
+        end = Some(quote);
+        if !inner[quote + 1..].starts_with('\'') {
             break;
         }
-        end += 1;
+        from = quote + 2;
     }
-    // Java's suffixes of long, double and float.
-    let digits = rest[..end].trim_end_matches(['l', 'L', 'd', 'D', 'f', 'F']);
-    match digits.parse() {
-        Ok(number) => Ok((Token::Number(number), &rest[end..])),
-        Err(_) => Err(format!("{} is not a number", &rest[..end])),
+    let end = end.ok_or_else(|| format!("expected a closing quote behind '{inner:.64}"))?;
+    Ok((Token::Text(&inner[..end]), &inner[end + 1..]))
+}
+
+/// The longest number at the start of `text`. An integer has no leading zeros: `007` is three numbers.
+fn number(text: &str) -> Option<(Token<'_>, &str)> {
+    let digits_end = |from: usize| from + text[from..].bytes().take_while(u8::is_ascii_digit).count();
+    let whole = digits_end(0);
+    let mut end = if text[whole..].starts_with('.') { digits_end(whole + 1) } else { whole };
+    if whole == 0 && end <= 1 {
+        return None;
     }
+    if let Some(exponent) = text[end..].strip_prefix(['e', 'E']) {
+        let from = end + 1 + usize::from(exponent.starts_with(['+', '-']));
+        if digits_end(from) > from {
+            end = digits_end(from);
+        }
+    }
+    if end > whole {
+        return Some((Token::Float(&text[..end]), &text[end..]));
+    }
+    if let Some(rest) = text.strip_prefix('0') {
+        return Some((Token::Integer("0"), rest));
+    }
+    let (digits, rest) = text.split_at(whole);
+    Some((Token::Integer(digits), rest.strip_prefix(['l', 'L']).unwrap_or(rest)))
 }

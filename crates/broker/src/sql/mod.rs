@@ -1,116 +1,119 @@
-//! Conditions over the properties of a message, as RocketMQ's consumers write them (SQL92):
+//! SQL92 filters: conditions over the properties of a message, with the syntax and the results of `rocketmq-filter` 5.5.0.
 //!
 //! ```text
-//! condition ::= and (OR and)*            and ::= not (AND not)*            not ::= NOT not | predicate
-//! predicate ::= operand ( (= | <> | != | < | <= | > | >=) operand | IS [NOT] NULL | [NOT] BETWEEN operand AND operand
-//!                       | [NOT] IN ( text, … ) | [NOT] (CONTAINS | STARTSWITH | ENDSWITH) text )?
-//! operand   ::= name | number | 'text' | TRUE | FALSE | NULL | ( condition )
+//! or         ::= and (OR and)*
+//! and        ::= equality (AND equality)*
+//! equality   ::= comparison ( (= | <>) comparison | IS [NOT] NULL )*
+//! comparison ::= unary ( (< | <= | > | >=) unary | [NOT] BETWEEN unary AND unary | [NOT] IN ( text, … )
+//!                      | [NOT] (CONTAINS | STARTSWITH | ENDSWITH) text )*
+//! unary      ::= (+ | - | NOT) unary | name | number | 'text' | TRUE | FALSE | NULL | ( or )
 //! ```
 //!
-//! Words are not case-sensitive, names are. A property is text; compared with a number or a boolean it is read as one. Three-valued
-//! logic: what is missing or cannot be read makes a predicate neither true nor false, and such a message is not delivered.
+//! Where RocketMQ departs from SQL, so does this module: `docs/rocketmq.md` lists how. `golden/` has RocketMQ's results for generated
+//! conditions, and the program that records them.
 
 mod eval;
 mod lexer;
+mod number;
 mod parser;
 
-/// A condition that was parsed.
-#[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Condition(parser::Node);
+use std::borrow::Cow;
+
+/// A parsed condition.
+#[derive(Debug)]
+pub(crate) struct Condition(Vec<eval::Step>);
 
 impl Condition {
     /// # Errors
-    /// What was expected, what was found and where.
+    /// What was expected and what was found.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         parser::parse(text).map(Self)
     }
 
+    /// The number of operands and operators: what one evaluation costs.
+    pub(crate) fn steps(&self) -> usize {
+        self.0.len()
+    }
+
     /// Whether the condition is true; `property` gives the value of a name.
-    pub(crate) fn is_true<'a>(&'a self, property: &dyn Fn(&str) -> Option<&'a str>) -> bool {
-        eval::truth(&self.0, property) == Some(true)
+    pub(crate) fn is_true<'a>(&'a self, property: &dyn Fn(&str) -> Option<Cow<'a, str>>) -> bool {
+        eval::is_true(&self.0, property)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::HashMap;
+
+    use super::parser::{DEPTH_MAX, STEPS_MAX};
     use super::*;
 
-    fn holds(condition: &str) -> bool {
-        let properties =
-            [("a", "5"), ("price", "3.50"), ("region", "hangzhou"), ("vip", "true"), ("empty", ""), ("TAGS", "t1")];
-        let find = |name: &str| properties.iter().find(|(known, _)| *known == name).map(|(_, value)| *value);
-        Condition::parse(condition).unwrap_or_else(|error| panic!("{condition}: {error}")).is_true(&find)
+    /// `golden/Record.java` describes the format.
+    #[test]
+    fn generated_conditions_have_the_results_of_rocketmq_filter_5_5_0() {
+        let mut messages: Vec<HashMap<&str, &str>> = Vec::new();
+        let (mut count, mut differences) = (0, Vec::new());
+        for line in include_str!("golden/rocketmq-filter-5.5.0.txt").lines() {
+            let (expected, text) = line.split_once('\t').unwrap();
+            if expected == "message" {
+                messages.push(text.split('|').filter_map(|property| property.split_once('=')).collect());
+                continue;
+            }
+            let found = Condition::parse(&text.replace("\\n", "\n")).map_or("-".to_owned(), |condition| {
+                let matches =
+                    |message: &HashMap<&str, &str>| condition.is_true(&|name| Some(Cow::Borrowed(*message.get(name)?)));
+                format!("{:x}", messages.iter().fold(0, |bits, message| bits << 1 | u64::from(matches(message))))
+            });
+            count += 1;
+            differences.extend((found != expected).then(|| format!("{text}: expected {expected}, found {found}")));
+        }
+        assert!(count >= 4_000, "{count}");
+        assert!(
+            differences.is_empty(),
+            "{} differ: {:#?}",
+            differences.len(),
+            &differences[..differences.len().min(30)]
+        );
     }
 
     #[test]
-    fn conditions_hold_as_in_rocketmq() {
-        for yes in [
-            "a = 5",
-            "a > 4 AND a < 6",
-            "a>=5 and a<=5",
-            "a BETWEEN 0 AND 5",
-            "a NOT BETWEEN 6 AND 9",
-            "price = 3.5",
-            "price > 3",
-            "region = 'hangzhou'",
-            "region <> 'x'",
-            "region != 'x'",
-            "region IN ('a', 'hangzhou')",
-            "region NOT IN ('a')",
-            "missing IS NULL",
-            "a IS NOT NULL",
-            "vip = TRUE",
-            "vip",
-            "NOT (a = 6)",
-            "a = 6 OR region = 'hangzhou' AND a = 5",
-            "TAGS IS NOT NULL AND TAGS IN ('t1')",
-            "region CONTAINS 'zh' AND region STARTSWITH 'han' AND region NOT ENDSWITH 'x'",
-            "TRUE",
-            "a > -1 AND a < 1e3",
-            "region = 'hangzhou' AND 5 = a",
-        ] {
-            assert!(holds(yes), "{yes}");
+    fn large_conditions_are_accepted_up_to_their_bounds() {
+        let holds = |text: &str| Condition::parse(text).map(|condition| condition.is_true(&|_| Some("7".into())));
+        let list: Vec<String> = (0..100_000).map(|number| format!("'{number}'")).collect();
+        assert_eq!(holds(&format!("a IN ({})", list.join(","))), Ok(true));
+        let chain = |count: usize| "a = 1 OR ".repeat(count) + "a = 7";
+        assert_eq!(holds(&chain(STEPS_MAX / 4 - 1)), Ok(true));
+        assert!(holds(&chain(STEPS_MAX / 4)).unwrap_err().contains("at most"));
+        assert_eq!(holds(&format!("{}a = 7{}", "(".repeat(10_000), ") OR a = 1".repeat(10_000))), Ok(true));
+        // The second form passes through every rule of the parser at each level. The test's stack is as large as a worker's.
+        for opening in ["TRUE AND (", "a = 7 OR TRUE AND TRUE = a BETWEEN 1 AND ("] {
+            let nested = |depth: usize| format!("{}a{}", opening.repeat(depth), ")".repeat(depth));
+            assert!(!holds(&nested(DEPTH_MAX)).is_err_and(|error| error.contains("nested")));
+            assert!(holds(&nested(DEPTH_MAX + 1)).unwrap_err().contains("nested"));
         }
-        for no in [
-            "a = 6",
-            "missing = 5",
-            "NOT missing = 5",
-            "missing <> 'x'",
-            "missing NOT IN ('x')",
-            "region > 5",
-            "NOT region > 5",
-            "a = 5 AND missing = 1",
-            "FALSE",
-            "region = 'HANGZHOU'",
-            "A = 5",
-            "NULL",
-        ] {
-            assert!(!holds(no), "{no}");
-        }
-        assert!(holds("missing = 1 OR a = 5"), "unknown or true is true");
-        assert!(holds("region = 'it''s' OR a = 5"));
+        assert!(holds(&"NOT ".repeat(100_000)).unwrap_err().contains("nested"));
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn an_error_says_what_is_wrong() {
         for (bad, expected) in [
             ("", "found the end"),
-            ("a >", "found the end"),
             ("a = 'x", "closing quote"),
             ("a ==", "found ="),
+            ("a != 5", "write <>"),
+            ("a = NULL", "write IS NULL"),
+            ("a > 0.0", "not zero"),
+            ("a > 'x'", "only numbers and properties"),
             ("(a = 5", "expected )"),
-            ("a = 5 b", "found b"),
             ("a IN (5)", "text in quotes"),
             ("a BETWEEN 1 OR 2", "expected AND"),
+            ("a BETWEEN 2 AND 1", "swap"),
             ("a IS 5", "expected NULL"),
-            ("a # 5", "'#'"),
+            ("a.b = 5", "'.'"),
             ("a NOT = 5", "found ="),
         ] {
             let error = Condition::parse(bad).unwrap_err();
             assert!(error.contains(expected), "{bad}: {error}");
         }
-        let deep = format!("{}a{}", "(".repeat(10_000), ")".repeat(10_000));
-        assert!(Condition::parse(&deep).unwrap_err().contains("nested"));
-        assert!(Condition::parse(&"NOT ".repeat(10_000)).unwrap_err().contains("nested"));
     }
 }

@@ -13,6 +13,8 @@ const STORE_HOST: &str = "__STORE_HOST";
 const STORE_TIME: &str = "__STORE_TIME";
 /// Beginnings of the names that are no user properties.
 const OWN: [&str; 6] = [MESSAGE_ID, KEYS, TAG, "__", "duolog.", "DLQ_ORIGIN_"];
+/// Comes before the name of a user property that is also the name of one of the broker's headers.
+const ESCAPED: &str = "duolog.property.";
 
 /// A message that lies somewhere.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -46,7 +48,9 @@ impl Message {
         let keys = header(KEYS).unwrap_or_default();
         let is_own = |name: &str| OWN.iter().any(|own| name.starts_with(own));
         let properties = record.headers.iter().filter_map(|header| {
-            let name = text(&header.key).filter(|name| !is_own(name))?;
+            let name = text(&header.key)?;
+            let name =
+                name.strip_prefix(ESCAPED).map(str::to_owned).or_else(|| (!is_own(&name)).then(|| name.clone()))?;
             Some((name, header.value.as_deref().and_then(text).unwrap_or_default()))
         });
         Self {

@@ -35,9 +35,15 @@ pub struct CreateCommand {
 }
 
 pub async fn run(command: CreateCommand) -> anyhow::Result<()> {
-    let configs = with_durability(pairs("--config", &command.configs)?, command.durability)?;
+    let mut configs = with_durability(pairs("--config", &command.configs)?, command.durability)?;
     let client = command.connection.client()?;
     let name = &command.name;
+    // Kafka refuses such a name, so the broker accepts it only for a topic that has a RocketMQ message type.
+    if name.contains(duolog_types::limits::ROCKETMQ_NAME_CHARACTERS)
+        && !configs.iter().any(|(key, _)| key == "message.type")
+    {
+        configs.push(("message.type".to_owned(), "NORMAL".to_owned()));
+    }
     let (partitions, created) = match client.create_topic(name, command.partitions, &configs).await {
         Ok(partitions) => (i64::from(partitions), true),
         Err(error) if command.if_not_exists && error.code() == Some(ResponseError::TopicAlreadyExists) => {

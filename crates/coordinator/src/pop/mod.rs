@@ -16,7 +16,7 @@ mod order;
 mod queue;
 mod take;
 
-pub use order::order_of;
+pub use order::{QUEUE_ORDER, order_of};
 pub use queue::{ConnectionId, PopQueue, Renewal};
 pub use take::{Bounds, Offer, Taken, Taking};
 

@@ -4,6 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use duolog_types::Offset;
 
+/// Stands in for the hash of a message group where the whole queue is delivered in order. It is stored, so it never changes.
+pub const QUEUE_ORDER: u64 = 0;
+
 /// Hash of a message group, FNV-1a with 64 bits. It is stored, so it never changes. Two groups with one hash wait for each other.
 #[must_use]
 pub fn order_of(message_group: &[u8]) -> u64 {

@@ -222,6 +222,11 @@ impl PopQueue {
         self.deliver_anew(receipt, new, due, 0)
     }
 
+    /// As [`PopQueue::move_message`], but the last delivery does not count as an attempt.
+    pub fn suspend(&mut self, receipt: (DeliveryId, Offset), new: DeliveryId, due: TimestampMs) -> Option<PopUpdate> {
+        self.deliver_anew(receipt, new, due, 1)
+    }
+
     /// The same of a message that its consumer never got: it is due at once, and this delivery of it does not count. What else came with it may
     /// be lost, too.
     pub fn give_back(&mut self, receipt: (DeliveryId, Offset), new: DeliveryId, now: TimestampMs) -> Option<PopUpdate> {

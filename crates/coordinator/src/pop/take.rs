@@ -160,6 +160,12 @@ impl PopQueue {
         self.orders.insert(message.order, offset);
     }
 
+    /// Whether a new message of this order would have to wait for one that is out.
+    #[must_use]
+    pub fn waits(&self, taking: &Taking, order: Option<u64>) -> bool {
+        self.orders.is_blocked(order, self.cursor, |earlier| taking.is_taken(earlier))
+    }
+
     /// Offers the record at or after the cursor that comes next: `order` is the hash of its message group, where that matters.
     pub fn offer(&mut self, taking: &mut Taking, offset: Offset, order: Option<u64>, is_wanted: bool) -> Offer {
         if !is_wanted {
@@ -167,7 +173,7 @@ impl PopQueue {
             return Offer::Done;
         }
         let message = PendingMessage { offset, attempts: 1, order };
-        if self.orders.is_blocked(order, offset, |earlier| taking.is_taken(earlier)) {
+        if self.waits(taking, order) {
             let held = self.deliveries.get(&HELD).map_or(0, |row| row.messages.len());
             if held + taking.held.len() >= self.bounds.held_max {
                 return Offer::Full;
@@ -188,7 +194,7 @@ impl PopQueue {
         self.cursor = self.cursor.max(to);
     }
 
-    /// Takes a message out of a delivery in the making: its record is gone. It counts as consumed.
+    /// Takes a message out of a delivery in the making: its record is gone, or the filter does not want it. It counts as consumed.
     pub fn drop_taken(&mut self, taking: &mut Taking, offset: Offset) {
         for list in [&mut taking.messages, &mut taking.exhausted] {
             list.retain(|message| {

@@ -45,7 +45,9 @@ pub(super) fn judge(state: &HiddenState, end: HiddenEnd) -> Verdict {
     match state {
         HiddenState::Half { .. } if fits(HiddenReason::Half) => Verdict::Accept,
         HiddenState::Delayed { .. } if fits(HiddenReason::Delayed) => Verdict::Accept,
-        HiddenState::Visible { reason, offset } if end.makes_visible() && fits(*reason) => Verdict::Done(Some(*offset)),
+        HiddenState::Visible { reason, offset, .. } if end.makes_visible() && fits(*reason) => {
+            Verdict::Done(Some(*offset))
+        }
         // Giving up is a roll-back by the broker.
         HiddenState::RolledBack { .. } | HiddenState::GivenUp { .. }
             if matches!(end, HiddenEnd::RollBack | HiddenEnd::GiveUp) =>
@@ -93,7 +95,7 @@ mod tests {
     #[test]
     fn a_batch_ends_once_and_only_as_its_reason_allows() {
         let at = TimestampMs(9);
-        let visible = |reason| HiddenState::Visible { reason, offset: Offset(3) };
+        let visible = |reason| HiddenState::Visible { reason, offset: Offset(3), checks: 0 };
         let ends = [HiddenEnd::Commit, HiddenEnd::RollBack, HiddenEnd::GiveUp, HiddenEnd::Deliver, HiddenEnd::Recall];
         let (accept, refuse) = (Verdict::Accept, Verdict::Refuse);
         let (done, at_offset) = (Verdict::Done(None), Verdict::Done(Some(Offset(3))));

@@ -68,8 +68,9 @@ async fn find<B: BrokerApi>(context: &Context<B>, asked: BTreeSet<String>) -> Ve
     asked
         .into_iter()
         .map(|name| {
-            let found = if is_topic_name(&name) {
-                context.broker.topic(&TopicRef::Name(name.clone()))
+            let found = context.broker.topic(&TopicRef::Name(name.clone()));
+            let found = if found.is_ok() || is_topic_name(&name) {
+                found
             } else {
                 Err(BrokerError::InvalidTopicName(format!("{name:?} is not a valid topic name")))
             };

@@ -84,10 +84,10 @@ async fn find<B: BrokerApi>(context: &Context<B>, asked: Vec<TopicRef>, may_crea
     found
 }
 
-/// A name that no topic can have is told apart from one that no topic has.
+/// A name that no topic can have is told apart from one that no topic has. A topic for RocketMQ clients may have a name that Kafka refuses.
 fn look_up<B: BrokerApi>(context: &Context<B>, topic: &TopicRef) -> ItemResult<TopicView> {
     match topic {
-        TopicRef::Name(name) if !is_topic_name(name) => {
+        TopicRef::Name(name) if !is_topic_name(name) && context.broker.topic(topic).is_err() => {
             Err(BrokerError::InvalidTopicName(format!("{name:?} is not a valid topic name")))
         }
         _ => context.broker.topic(topic),

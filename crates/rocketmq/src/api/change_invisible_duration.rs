@@ -19,7 +19,7 @@ pub(crate) async fn handle<B: MessageApi>(
     caller: Caller,
     mut request: ChangeInvisibleDurationRequest,
 ) -> Result<ChangeInvisibleDurationResponse, Refusal> {
-    if caller.is_forwarded || !context.clients.is_push_consumer(&caller.client_id) {
+    if caller.is_forwarded || request.suspend() || !context.clients.is_push_consumer(&caller.client_id) {
         return change(context, caller, request).await;
     }
     let policy = context.broker.group_config(&names::group(request.group.as_ref())?).retry_policy();
@@ -47,6 +47,7 @@ async fn change_by<B: MessageApi>(
     let consumer = names::consumer(request.group.as_ref(), &caller)?;
     let receipt = handles::read_receipt(&request.receipt_handle)?;
     let asked_ms = invisible_ms(request.invisible_duration.as_ref(), 0)?;
+    let is_suspended = request.suspend();
     let here = || async {
         let least_ms = match policy {
             Some(policy) => policy.delay_ms(context.broker.attempts(consumer.clone(), receipt).await?),
@@ -54,6 +55,7 @@ async fn change_by<B: MessageApi>(
         };
         let receipt = match caller.gives_back {
             true => context.broker.give_back(consumer.clone(), receipt).await?,
+            false if is_suspended => context.broker.suspend(consumer.clone(), receipt, asked_ms).await?,
             false => context.broker.change_invisible(consumer.clone(), receipt, asked_ms.max(least_ms)).await?,
         };
         Ok(ChangeInvisibleDurationResponse { receipt_handle: handles::write_receipt(&receipt), status: None })

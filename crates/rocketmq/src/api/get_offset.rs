@@ -1,4 +1,7 @@
 //! GetOffset: the offset that a group has committed for a queue, by whatever kind of client.
+//!
+//! A group that has offsets only in other queues of the topic gets the first offset. Told that there is none, a client would apply its own
+//! start position, and skip what a new queue has got since it was added.
 
 use duolog_broker::api::TopicRef;
 use duolog_broker::message_api::MessageApi;
@@ -22,8 +25,12 @@ pub(crate) async fn handle<B: MessageApi>(
     let wanted = || Some(vec![(TopicRef::Id(queue.topic.id), queue.id)]);
     let here = || async {
         let found = context.broker.fetch_offsets(own.clone(), wanted()).await?;
-        match found.into_iter().find_map(|offset| offset.committed) {
-            Some(committed) => Ok(GetOffsetResponse { status: None, offset: committed.offset.0 }),
+        let offset = match found.into_iter().find_map(|offset| offset.committed) {
+            Some(committed) => Some(committed.offset),
+            None => context.broker.missed_from(own.clone(), queue.partition).await?,
+        };
+        match offset {
+            Some(offset) => Ok(GetOffsetResponse { status: None, offset: offset.0 }),
             None => Err(Refusal::new(
                 Code::OffsetNotFound,
                 format!("group {group} has committed nothing for queue {} of topic {}", queue.id, queue.topic.name),

@@ -67,7 +67,7 @@ async fn here<B: MessageApi>(
         partition: queue.id,
         offset: Offset(request.offset),
         count_max: u32::try_from(request.batch_size).unwrap_or(0).clamp(1, RECEIVE_BATCH_MAX),
-        filter: filter_of(request.filter_expression.as_ref()),
+        filter: filter_of(request.filter_expression.as_ref())?,
         wait_ms_max: u64::try_from(wait.as_millis()).unwrap_or(POLL_MS),
     };
     let pulled = tokio::select! {

@@ -181,7 +181,7 @@ fn receive_of<B: MessageApi>(
     config: &GroupConfig,
 ) -> Result<Receive, Refusal> {
     let invisible_ms = match (&request.invisible_duration, request.auto_renew) {
-        (None, true) => RENEWED_MS,
+        (None | Some(prost_types::Duration { seconds: 0, nanos: 0 }), true) => RENEWED_MS,
         (duration, _) => invisible_ms(duration.as_ref(), 1)?,
     };
     Ok(Receive {
@@ -189,7 +189,7 @@ fn receive_of<B: MessageApi>(
         topic: TopicRef::Id(topic.id),
         partition,
         count_max: u32::try_from(request.batch_size).unwrap_or(0).clamp(1, RECEIVE_BATCH_MAX),
-        filter: filter_of(request.filter_expression.as_ref()),
+        filter: filter_of(request.filter_expression.as_ref())?,
         invisible_ms,
         auto_renew: request.auto_renew,
         connection: caller.connection.filter(|_| !caller.is_forwarded),
@@ -208,15 +208,20 @@ fn attempt_id(request: &ReceiveMessageRequest) -> Result<Option<String>, Refusal
     Ok(id.cloned())
 }
 
-pub(super) fn filter_of(expression: Option<&FilterExpression>) -> Filter {
-    let Some(expression) = expression else { return Filter::All };
-    let text = expression.expression.trim();
+/// As `FilterAPI` of RocketMQ 5.5.0: `*` means all only when it is the whole expression.
+pub(super) fn filter_of(expression: Option<&FilterExpression>) -> Result<Filter, Refusal> {
+    let Some(expression) = expression else { return Ok(Filter::All) };
+    let text = expression.expression.as_str();
     match expression.r#type() {
-        FilterType::Sql => Filter::Sql(text.to_owned()),
-        FilterType::Tag | FilterType::Unspecified if text.is_empty() || text == "*" => Filter::All,
+        FilterType::Sql => Ok(Filter::Sql(text.to_owned())),
+        FilterType::Tag | FilterType::Unspecified if text.is_empty() || text == "*" => Ok(Filter::All),
+        FilterType::Tag | FilterType::Unspecified if text.split("||").all(str::is_empty) => Err(Refusal::new(
+            Code::IllegalFilterExpression,
+            "the tag expression has no tag: expected \"a||b\" or \"*\"",
+        )),
         FilterType::Tag | FilterType::Unspecified => {
-            let tags = text.split("||").map(str::trim).filter(|tag| !tag.is_empty());
-            Filter::Tags(tags.map(str::to_owned).collect())
+            let tags = text.split("||").map(|tag| tag.trim_matches(|c| c <= ' ')).filter(|tag| !tag.is_empty());
+            Ok(Filter::Tags(tags.map(str::to_owned).collect()))
         }
     }
 }
@@ -288,7 +293,7 @@ mod tests {
     use super::*;
 
     fn filter(kind: FilterType, text: &str) -> Filter {
-        filter_of(Some(&FilterExpression { r#type: kind.into(), expression: text.to_owned() }))
+        filter_of(Some(&FilterExpression { r#type: kind.into(), expression: text.to_owned() })).unwrap()
     }
 
     #[test]
@@ -327,11 +332,17 @@ mod tests {
     }
 
     #[test]
-    fn filters_are_told_apart() {
+    fn filters_are_read_as_by_rocketmq_5_5_0() {
         let tags = |tags: &[&str]| Filter::Tags(tags.iter().map(|tag| (*tag).to_owned()).collect());
-        assert_eq!((filter_of(None), filter(FilterType::Tag, "*")), (Filter::All, Filter::All));
+        assert_eq!((filter_of(None).unwrap(), filter(FilterType::Tag, "*")), (Filter::All, Filter::All));
         assert_eq!(filter(FilterType::Tag, "a"), tags(&["a"]));
         assert_eq!(filter(FilterType::Unspecified, " a ||b|| "), tags(&["a", "b"]));
+        assert_eq!(
+            [" * ", "t||*", " "].map(|text| filter(FilterType::Tag, text)),
+            [tags(&["*"]), tags(&["t", "*"]), tags(&[])]
+        );
+        let no_tag = FilterExpression { r#type: FilterType::Tag.into(), expression: "||".to_owned() };
+        assert_eq!(filter_of(Some(&no_tag)).unwrap_err().code(), Code::IllegalFilterExpression);
         assert_eq!(filter(FilterType::Sql, "n > 1"), Filter::Sql("n > 1".to_owned()));
     }
 }

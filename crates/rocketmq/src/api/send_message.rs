@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use duolog_broker::api::{AckLease, Produced, TopicRef};
 use duolog_broker::message_api::{Delivery, MessageApi, SendMessage, Sent};
+use duolog_broker::properties::CHECK_IMMUNITY;
 use duolog_types::limits::DELAY_MS_MAX;
 use duolog_types::{NodeId, Offset, TimestampMs, TimestampType, TopicPartition, partition_of_message_group};
 use tokio::time::Instant;
@@ -16,6 +17,7 @@ use crate::errors::{Refusal, ok, overall};
 use crate::handles;
 use crate::mapping::{Stamp, to_batch};
 use crate::names;
+use crate::normalize::normalize;
 use crate::place::scatter;
 use crate::proto::{Code, Message, SendMessageRequest, SendMessageResponse, SendResultEntry, Status, SystemProperties};
 use crate::time::{from_duration, from_timestamp, now};
@@ -95,6 +97,7 @@ fn prepare<B: MessageApi>(
 ) -> Result<(TopicPartition, Ready), Refusal> {
     let name = names::topic(message.topic.as_ref())?;
     let topic = context.broker.topic_head(&TopicRef::Name(name.clone()))?;
+    normalize(&mut message, &caller.host);
     let kind = check::message(&message, topic.message_type)?;
     let system = message.system_properties.get_or_insert_default();
     let turn = context.next_turn();
@@ -103,7 +106,7 @@ fn prepare<B: MessageApi>(
         choose_partition(system, topic.partitions, caller.is_forwarded, own).unwrap_or(turn % topic.partitions.max(1));
     // So that the node that leads chooses the same.
     system.queue_id = i32::try_from(partition).unwrap_or(i32::MAX);
-    let delivery = delivery_of(system, kind, now())?;
+    let delivery = delivery_of(system, message.user_properties.get(CHECK_IMMUNITY).map(String::as_str), kind, now())?;
     if kind == Kind::Transaction {
         context.clients.publishes(&caller.client_id, &name);
     }
@@ -142,7 +145,13 @@ fn choose_partition(
     }
 }
 
-fn delivery_of(system: &SystemProperties, kind: Kind, now: TimestampMs) -> Result<Delivery, Refusal> {
+/// `immunity` is the value of the property [`CHECK_IMMUNITY`]. One that is not a positive number is ignored.
+fn delivery_of(
+    system: &SystemProperties,
+    immunity: Option<&str>,
+    kind: Kind,
+    now: TimestampMs,
+) -> Result<Delivery, Refusal> {
     let delivery = match (kind, &system.delivery_timestamp) {
         (Kind::Delay, Some(time)) => {
             let time = from_timestamp(time);
@@ -154,6 +163,7 @@ fn delivery_of(system: &SystemProperties, kind: Kind, now: TimestampMs) -> Resul
         }
         (Kind::Transaction, _) => {
             let asked = system.orphaned_transaction_recovery_duration.as_ref().and_then(from_duration);
+            let asked = asked.or_else(|| Some(immunity?.parse::<u64>().ok()?.saturating_mul(1_000)));
             let after_ms = i64::try_from(asked.filter(|ms| *ms > 0).unwrap_or(CHECK_AFTER_MS)).unwrap_or(i64::MAX);
             Delivery::OnCommit { check_at: TimestampMs(now.0.saturating_add(after_ms)) }
         }
@@ -277,21 +287,24 @@ mod tests {
     #[test]
     fn a_kind_decides_when_a_message_is_delivered() {
         let (plain, at) = (SystemProperties::default(), TimestampMs(1_000));
-        assert_eq!(delivery_of(&plain, Kind::Normal, at), Ok(Delivery::Now));
+        assert_eq!(delivery_of(&plain, None, Kind::Normal, at), Ok(Delivery::Now));
         let late = |ms| {
             let time = Some(to_timestamp(TimestampMs(ms)));
-            delivery_of(&SystemProperties { delivery_timestamp: time, ..plain.clone() }, Kind::Delay, at)
+            delivery_of(&SystemProperties { delivery_timestamp: time, ..plain.clone() }, None, Kind::Delay, at)
         };
         for ms in [9, 1_000 + DELAY_MS_MAX] {
             assert_eq!(late(ms), Ok(Delivery::At(TimestampMs(ms))));
         }
         assert_eq!(late(1_001 + DELAY_MS_MAX).unwrap_err().code(), Code::IllegalDeliveryTime);
-        let check = |system: &SystemProperties| match delivery_of(system, Kind::Transaction, at) {
+        let check = |system: &SystemProperties, immunity| match delivery_of(system, immunity, Kind::Transaction, at) {
             Ok(Delivery::OnCommit { check_at }) => check_at.0,
             other => panic!("{other:?}"),
         };
-        assert_eq!(check(&plain), 11_000);
+        for (immunity, check_at) in [(None, 11_000), (Some("60"), 61_000), (Some("-1"), 11_000), (Some("soon"), 11_000)]
+        {
+            assert_eq!(check(&plain, immunity), check_at, "{immunity:?}");
+        }
         let asked = SystemProperties { orphaned_transaction_recovery_duration: Some(to_duration(500)), ..plain };
-        assert_eq!(check(&asked), 1_500);
+        assert_eq!(check(&asked, Some("60")), 1_500);
     }
 }

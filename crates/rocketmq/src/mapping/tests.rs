@@ -50,6 +50,12 @@ fn text(bytes: Option<&Bytes>) -> Option<&str> {
     bytes.map(|bytes| std::str::from_utf8(bytes).unwrap())
 }
 
+fn properties(message: &Message) -> Vec<(&str, &str)> {
+    let mut properties: Vec<_> = message.user_properties.iter().map(|(name, value)| (&**name, &**value)).collect();
+    properties.sort_unstable();
+    properties
+}
+
 #[test]
 fn a_message_comes_back_as_it_was_sent() {
     let record = record(to_batch(&sent(), Kind::Normal, STAMP).unwrap());
@@ -57,7 +63,10 @@ fn a_message_comes_back_as_it_was_sent() {
     assert_eq!(record.timestamp, TimestampMs(1_000));
     let (message, system) = back(&record, false);
     let told = sent().system_properties.unwrap();
-    assert_eq!((message.user_properties, message.body), (sent().user_properties, sent().body));
+    assert_eq!(
+        (properties(&message), &message.body),
+        (vec![("TRACE_CONTEXT", "trace"), ("color", "red")], &sent().body)
+    );
     assert_eq!((&system.tag, &system.keys, &system.message_id), (&told.tag, &told.keys, &told.message_id));
     assert_eq!((&system.born_timestamp, &system.born_host), (&told.born_timestamp, &told.born_host));
     assert_eq!((&system.trace_context, system.message_group.as_ref()), (&told.trace_context, None));
@@ -151,11 +160,30 @@ fn in_fifo_topics_every_key_is_a_message_group() {
 }
 
 #[test]
-fn names_of_the_broker_are_no_user_properties() {
-    for name in ["TAGS", "KEYS", "UNIQ_KEY", "__FIFO", "__TYPE", "duolog.deliver-at", "duolog.x"] {
-        assert!(is_reserved(name), "{name}");
-    }
-    for name in ["tags", "KEY", "color", "__TypeId__", "duolog"] {
-        assert!(!is_reserved(name), "{name}");
-    }
+fn a_consumer_sees_the_properties_that_rocketmq_5_5_0_adds() {
+    let mut message = sent();
+    message.system_properties.as_mut().unwrap().message_group = Some("g".to_owned());
+    let (message, _) = back(&record(to_batch(&message, Kind::Transaction, STAMP).unwrap()), false);
+    let expected =
+        [("TRACE_CONTEXT", "trace"), ("__SHARDINGKEY", "g"), ("__transactionId__", "01ABC"), ("color", "red")];
+    assert_eq!(properties(&message), expected);
+}
+
+#[test]
+fn a_user_property_may_have_the_name_of_a_header_of_the_broker() {
+    let names = ["__BORN_HOST", "__FIFO", "__TYPE", "duolog.deliver-at", "duolog.x"];
+    let user_properties = names.map(|name| (name.to_owned(), "1".to_owned())).into();
+    let stored = record(to_batch(&Message { user_properties, ..sent() }, Kind::Normal, STAMP).unwrap());
+    let (message, system) = back(&stored, false);
+    assert_eq!(properties(&message)[1..], names.map(|name| (name, "1")));
+    assert_eq!((system.born_host.as_str(), system.message_group, system.delivery_timestamp), ("there", None, None));
+}
+
+/// Whoever sends a dead letter again with its properties must not be refused for a system property.
+#[test]
+fn a_dead_letter_names_its_topic_in_the_system_properties() {
+    let (message, system) = back(&of_kafka(None, None, &[("DLQ_ORIGIN_TOPIC", Some(b"orders"))]), false);
+    let letter = system.dead_letter_queue.unwrap();
+    assert_eq!((letter.topic.as_str(), letter.message_id), ("orders", system.message_id));
+    assert_eq!(properties(&message), []);
 }

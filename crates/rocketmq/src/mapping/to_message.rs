@@ -9,16 +9,19 @@ use std::collections::HashMap;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use duolog_broker::message_api::{
+    BORN_TIME_HEADER, DELIVER_AT_HEADER, KEYS_HEADER, MESSAGE_ID_HEADER, STORE_TIME_HEADER, TAG_HEADER,
+};
+use duolog_broker::properties::{
+    BORN_HOST_HEADER, ENCODING_HEADER, KIND_HEADER, ORIGIN_TOPIC_HEADER, PRIORITY_HEADER, SHARDING_KEY,
+    STORE_HOST_HEADER, TRACE_CONTEXT, TRACE_HEADER, TRANSACTION_ID, message_group, property_of,
+};
 use duolog_record::Record;
 use duolog_types::{TimestampMs, TopicPartition};
 
-use super::{
-    BORN_HOST_HEADER, BORN_TIME_HEADER, DELIVER_AT_HEADER, ENCODING_HEADER, FIFO_HEADER, KEYS_HEADER, KIND_HEADER,
-    MESSAGE_ID_HEADER, PRIORITY_HEADER, STORE_HOST_HEADER, STORE_TIME_HEADER, TAG_HEADER, TRACE_HEADER, is_reserved,
-};
 use crate::check::Kind;
 use crate::digest;
-use crate::proto::{Encoding, Message, Resource, SystemProperties};
+use crate::proto::{DeadLetterQueue, Encoding, Message, Resource, SystemProperties};
 use crate::time::to_timestamp;
 
 /// Where a record lies.
@@ -36,7 +39,7 @@ pub(crate) struct Place<'a> {
 /// The message of a record.
 pub(crate) fn to_message(record: &Record, place: Place<'_>) -> Message {
     let told = Told::of(record);
-    let group = record.key.as_ref().filter(|_| place.is_fifo || told.own.contains_key(FIFO_HEADER));
+    let group = message_group(record, place.is_fifo);
     let keys = match (told.text(KEYS_HEADER), &record.key) {
         (Some(keys), _) => keys.split(' ').filter(|key| !key.is_empty()).map(str::to_owned).collect(),
         (None, Some(key)) if group.is_none() => text_of(key).into_iter().collect(),
@@ -68,12 +71,22 @@ pub(crate) fn to_message(record: &Record, place: Place<'_>) -> Message {
         (None, Some(_)) => Kind::Delay,
         (None, None) => Kind::Normal,
     }));
-    Message {
-        topic: Some(place.topic.clone()),
-        user_properties: told.properties,
-        system_properties: Some(system),
-        body,
-    }
+    let letter = |topic| DeadLetterQueue { topic, message_id: system.message_id.clone() };
+    system.dead_letter_queue = told.text(ORIGIN_TOPIC_HEADER).map(letter);
+    let mut user_properties = told.properties;
+    user_properties.extend(added_properties(&system));
+    Message { topic: Some(place.topic.clone()), user_properties, system_properties: Some(system), body }
+}
+
+/// System properties that RocketMQ 5.5.0 shows among the user properties as well.
+fn added_properties(system: &SystemProperties) -> impl Iterator<Item = (String, String)> {
+    let transaction_id = (system.message_type() == Kind::Transaction).then(|| system.message_id.clone());
+    let added = [
+        (SHARDING_KEY, system.message_group.clone()),
+        (TRACE_CONTEXT, system.trace_context.clone()),
+        (TRANSACTION_ID, transaction_id),
+    ];
+    added.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)))
 }
 
 /// The headers, sorted.
@@ -90,10 +103,10 @@ impl<'a> Told<'a> {
         for header in &record.headers {
             let Ok(name) = std::str::from_utf8(&header.key) else { continue };
             let value = header.value.as_ref().unwrap_or(&EMPTY);
-            if is_reserved(name) {
+            let Some(name) = property_of(name) else {
                 told.own.insert(name, value);
                 continue;
-            }
+            };
             match text_of(value) {
                 Some(text) => told.properties.insert(name.to_owned(), text),
                 None => told.properties.insert(format!("{name}.base64"), STANDARD.encode(value)),
@@ -111,7 +124,7 @@ impl<'a> Told<'a> {
     }
 }
 
-fn text_of(bytes: &Bytes) -> Option<String> {
+fn text_of(bytes: &[u8]) -> Option<String> {
     std::str::from_utf8(bytes).ok().map(str::to_owned)
 }
 

@@ -1,13 +1,15 @@
 //! A message becomes a batch of one record.
 
 use bytes::Bytes;
+use duolog_broker::message_api::{
+    BORN_TIME_HEADER, DELIVER_AT_HEADER, FIFO_HEADER, KEYS_HEADER, MESSAGE_ID_HEADER, STORE_TIME_HEADER, TAG_HEADER,
+};
+use duolog_broker::properties::{
+    BORN_HOST_HEADER, ENCODING_HEADER, KIND_HEADER, PRIORITY_HEADER, STORE_HOST_HEADER, TRACE_HEADER, header_of,
+};
 use duolog_record::{BatchBuilder, RecordHeader};
 use duolog_types::TimestampMs;
 
-use super::{
-    BORN_HOST_HEADER, BORN_TIME_HEADER, DELIVER_AT_HEADER, ENCODING_HEADER, FIFO_HEADER, KEYS_HEADER, KIND_HEADER,
-    MESSAGE_ID_HEADER, PRIORITY_HEADER, STORE_HOST_HEADER, STORE_TIME_HEADER, TAG_HEADER, TRACE_HEADER,
-};
 use crate::check::Kind;
 use crate::errors::Refusal;
 use crate::proto::{Code, Encoding, Message, SystemProperties};
@@ -39,7 +41,7 @@ pub(crate) fn to_batch(message: &Message, kind: Kind, stamp: Stamp<'_>) -> Resul
         headers.push(RecordHeader::text(BORN_TIME_HEADER, born.0.to_string()));
     }
     headers.extend(message.user_properties.iter().map(|(name, value)| RecordHeader {
-        key: Bytes::copy_from_slice(name.as_bytes()),
+        key: Bytes::copy_from_slice(header_of(name).as_bytes()),
         value: Some(Bytes::copy_from_slice(value.as_bytes())),
     }));
     let mut builder = BatchBuilder::new();

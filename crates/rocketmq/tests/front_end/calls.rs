@@ -227,6 +227,35 @@ async fn what_may_not_be_sent_is_refused_message_by_message() {
     assert_eq!(code(&send(&mut client, Vec::new()).await.status), Code::BadRequest);
 }
 
+/// RocketMQ 5.5.0 accepts all of this.
+#[tokio::test]
+async fn empty_fields_a_namespace_and_a_body_of_4_mib_are_accepted_and_a_suspension_is_no_attempt() {
+    let (_node, mut client) = one(FakeBroker::new().with_topic("t", "NORMAL", &[0])).await;
+    client = client.max_decoding_message_size(8 << 20);
+    let mut sent = change(message("t", "01A", 0), |system| {
+        (system.tag, system.keys, system.message_group) =
+            (Some(String::new()), vec![String::new()], Some(String::new()));
+    });
+    sent.topic.as_mut().unwrap().resource_namespace = "uat".to_owned();
+    sent.body = vec![1; 4 << 20].into();
+    assert_eq!(code(&send(&mut client, vec![sent]).await.status), Code::Ok);
+    for _ in 0..2 {
+        let request = ReceiveMessageRequest { group: resource("shop%billing"), ..receive_request("t", -1, 900) };
+        let message = receive(&mut client, request).await.1.remove(0);
+        let system = message.system_properties.unwrap();
+        assert_eq!((message.body.len(), system.tag, system.keys.len()), (4 << 20, None, 0));
+        assert_eq!(system.delivery_attempt, Some(1));
+        let suspend = ChangeInvisibleDurationRequest {
+            group: resource("shop%billing"),
+            receipt_handle: system.receipt_handle.unwrap(),
+            invisible_duration: Some(prost_types::Duration::default()),
+            suspend: Some(true),
+            ..ChangeInvisibleDurationRequest::default()
+        };
+        assert_eq!(code(&client.change_invisible_duration(suspend).await.unwrap().into_inner().status), Code::Ok);
+    }
+}
+
 #[tokio::test]
 async fn an_acknowledgement_is_confirmed_before_it_is_given() {
     let (node, mut client) = one(FakeBroker::new().with_topic("t", "NORMAL", &[0])).await;
@@ -473,6 +502,9 @@ async fn a_pull_consumer_keeps_its_own_offsets() {
     assert_eq!(code(&client.update_offset(update).await.unwrap().into_inner().status), Code::Ok);
     let got = client.get_offset(get).await.unwrap().into_inner();
     assert_eq!((code(&got.status), got.offset), (Code::Ok, 7));
+    let other = GetOffsetRequest { group: resource("g"), message_queue: queue(0) };
+    let got = client.get_offset(other).await.unwrap().into_inner();
+    assert_eq!((code(&got.status), got.offset), (Code::Ok, 0), "the group has begun the topic");
 
     let mut query = QueryOffsetRequest { message_queue: queue(0), ..QueryOffsetRequest::default() };
     query.set_query_offset_policy(QueryOffsetPolicy::End);

@@ -129,6 +129,7 @@ async fn a_producer_is_asked_how_its_transaction_ends_wherever_it_is() {
         let command = stream.next().await.unwrap().command;
         let Some(Command::RecoverOrphanedTransactionCommand(question)) = command else { panic!("{command:?}") };
         let message = question.message.unwrap();
+        assert_eq!(message.user_properties["TRANSACTION_CHECK_TIMES"], "1", "as in RocketMQ 5.5.0");
         assert_eq!((message.body.as_ref(), message.topic), (&b"half"[..], Some(topic("tx"))));
         let mut request = EndTransactionRequest { transaction_id: question.transaction_id, ..Default::default() };
         request.set_resolution(TransactionResolution::Commit);

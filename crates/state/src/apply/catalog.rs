@@ -109,10 +109,10 @@ fn create_topic(
 }
 
 fn check_topic(name: &str, partitions: &[BrokerGroupId], data_groups: &[BrokerGroupId]) -> Result<(), String> {
-    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | '%' | '|');
     let name = name.strip_prefix(limits::DEAD_LETTER_TOPIC_PREFIX).unwrap_or(name);
     if name.is_empty() || name == "." || name == ".." || !name.chars().all(is_allowed) {
-        return Err(format!("topic name {name:?}: expected ASCII letters, digits, '.', '_' and '-'"));
+        return Err(format!("topic name {name:?}: expected ASCII letters, digits, '.', '_', '-', '%' and '|'"));
     }
     if name.len() > limits::TOPIC_NAME_BYTES_MAX {
         return Err(format!("topic name of {} bytes, expected at most {}", name.len(), limits::TOPIC_NAME_BYTES_MAX));

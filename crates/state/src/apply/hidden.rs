@@ -56,7 +56,8 @@ pub(super) fn make_visible(context: &mut Context<'_>, slot: &Slot, payload: Payl
         delete_timer(context, address, row);
     }
     let reason = before.and_then(|row| row.state.waiting()).unwrap_or(HiddenReason::Half);
-    let state = HiddenState::Visible { reason, offset: slot.base_offset };
+    let checks = before.map_or(0, |row| row.state.checks());
+    let state = HiddenState::Visible { reason, offset: slot.base_offset, checks };
     let Payload { term, start, size_bytes, .. } = payload;
     let filter = before.map_or(BatchFilter::ANY, |row| row.filter);
     put(context, tp, address, &HiddenRow { term, start, size_bytes, state, filter });
@@ -111,6 +112,12 @@ fn check_back(context: &mut Context<'_>, due: &[CheckBack], questions: u32) -> R
             let state = HiddenState::Half { check_at: next, checks: seen.saturating_add(questions) };
             put(context, partition, address, &HiddenRow { state, ..row });
             counted.push(number);
+        } else if let HiddenState::Visible { reason: reason @ HiddenReason::Half, offset, checks } = row.state
+            && checks == seen
+        {
+            // The producer's commit has overtaken the count of the check-back that it answers.
+            let state = HiddenState::Visible { reason, offset, checks: seen.saturating_add(questions) };
+            put(context, partition, address, &HiddenRow { state, ..row });
         }
     }
     Ok(Response::CheckBacks { counted })

@@ -44,6 +44,8 @@ pub enum HiddenState {
         reason: HiddenReason,
         /// Its offset.
         offset: Offset,
+        /// How often its producer was asked about it; 0 for a delayed message.
+        checks: u32,
     },
     /// Its transaction was rolled back; remembered for a while.
     RolledBack {
@@ -92,6 +94,15 @@ impl HiddenState {
             Self::Delayed { deliver_at } => Some((TimerKind::Delivery, *deliver_at)),
             Self::Visible { .. } => None,
             Self::RolledBack { keep_until } | Self::GivenUp { keep_until } => Some((TimerKind::Expiry, *keep_until)),
+        }
+    }
+
+    /// How often the producer of an open or committed half message was asked about it; otherwise 0.
+    #[must_use]
+    pub fn checks(&self) -> u32 {
+        match self {
+            Self::Half { checks, .. } | Self::Visible { checks, .. } => *checks,
+            Self::Delayed { .. } | Self::RolledBack { .. } | Self::GivenUp { .. } => 0,
         }
     }
 

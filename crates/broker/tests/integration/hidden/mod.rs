@@ -1,5 +1,6 @@
 //! Half and delayed messages of a real node that stops and comes back.
 
+mod check_times;
 mod kafka_producers;
 mod node;
 mod search;
@@ -116,7 +117,7 @@ fn what_is_hidden_outlives_a_restart() {
     let recalled = node.hide("recalled", Delivery::At(recalled));
     node.hide("late", Delivery::At(late));
     assert_eq!(node.recall(recalled), Ok(()));
-    wait_invalid(|| node.recall(recalled));
+    assert_eq!(node.recall(recalled), Ok(()), "RocketMQ 5.5.0 accepts a repetition");
     assert_eq!(node.end(third, Resolution::Rollback), Ok(()));
     assert_eq!(node.seen(), seen(&["first"]));
 
@@ -128,7 +129,7 @@ fn what_is_hidden_outlives_a_restart() {
     assert_eq!(node.end(third, Resolution::Rollback), Ok(()));
     assert!(is_invalid(node.end(third, Resolution::Commit)));
     assert_eq!(node.end(second, Resolution::Commit), Ok(()));
-    assert!(is_invalid(node.recall(recalled)));
+    assert_eq!(node.recall(recalled), Ok(()));
     let found = node.wait_seen(4);
     assert!(now() >= late, "too early");
     assert_eq!(

@@ -13,7 +13,7 @@ use crate::common::{Node, PATIENCE, copy_dir};
 use crate::pop::node::{HOUR_MS, group, topic, values};
 
 impl Node {
-    fn configure(&self, configs: &[(&str, &str)]) -> Result<(), BrokerError> {
+    pub fn configure(&self, configs: &[(&str, &str)]) -> Result<(), BrokerError> {
         let configs = configs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
         self.runtime.block_on(self.broker.alter_group_config(group(), ConfigEdit::Replacement(configs), false))
     }
@@ -32,7 +32,7 @@ impl Node {
     }
 
     /// What is committed for a group in partition 0.
-    fn committed(&self, group: &str) -> Option<Offset> {
+    pub fn committed(&self, group: &str) -> Option<Offset> {
         let wanted = Some(vec![(topic(), 0)]);
         let offsets = self.runtime.block_on(self.broker.fetch_offsets(GroupId(group.to_owned()), wanted)).unwrap();
         offsets[0].committed.as_ref().map(|committed| committed.offset)
@@ -46,7 +46,7 @@ impl Node {
         }
     }
 
-    fn commit(&self, offset: i64) {
+    pub fn commit(&self, offset: i64) {
         let partition = PartitionOffset {
             topic: topic(),
             partition: 0,
@@ -137,19 +137,58 @@ fn a_group_begins_where_its_configs_say() {
     node.stop();
 }
 
+/// As a group with `consumeMessageOrderly` in RocketMQ 5.5.0.
 #[test]
-fn a_group_may_want_order_where_the_topic_does_not_ask_for_it() {
+fn an_ordered_group_gets_each_queue_in_order_whatever_the_keys() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     node.create_topic("t", &[]);
     node.configure(&[("consumption.order", "fifo")]).unwrap();
-    for (value, key) in [("a1", Some("a")), ("a2", Some("a")), ("free", None)] {
+    let messages = [("1", None), ("2", None), ("3", Some("a")), ("4", Some("b"))];
+    for (value, key) in messages {
+        node.send(value, key, &[]);
+    }
+    for (value, _) in messages {
+        let next = node.receive(1, HOUR_MS);
+        assert_eq!(values(&next), [value]);
+        node.send_to(1, TimestampMs(1), "of another queue", None, &[]);
+        let others = node.receive(16, HOUR_MS);
+        assert_eq!(values(&others), ["of another queue"]);
+        for message in next.iter().chain(&others) {
+            node.acknowledge(message.receipt).unwrap();
+        }
+    }
+    node.configure(&[("consumption.order", "sideways")]).unwrap_err();
+    node.stop();
+}
+
+#[test]
+fn in_a_fifo_topic_records_without_a_key_keep_their_order() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start(dir.path());
+    node.create_topic("t", &[("message.type", "FIFO")]);
+    for (value, key) in [("1", None), ("2", None), ("a", Some("a"))] {
         node.send(value, key, &[]);
     }
     let first = node.receive(1, HOUR_MS);
-    assert_eq!(values(&first), ["a1"]);
-    assert_eq!(values(&node.receive(16, HOUR_MS)), ["free"]);
-    node.configure(&[("consumption.order", "sideways")]).unwrap_err();
+    assert_eq!(values(&node.receive(16, HOUR_MS)), ["a"]);
+    node.acknowledge(first[0].receipt).unwrap();
+    assert_eq!(values(&node.receive(16, HOUR_MS)), ["2"]);
+    node.stop();
+}
+
+#[test]
+fn topics_and_groups_may_have_the_characters_that_rocketmq_allows() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start(dir.path());
+    node.create_topic("shop%orders|eu", &[("message.type", "NORMAL")]);
+    node.create_topic("t", &[]);
+    node.send("a", None, &[]);
+    let consumer = Consumer { group: GroupId("shop%billing|eu".to_owned()), client_id: "c".to_owned() };
+    let got = node.receive_with(|request| request.consumer = consumer.clone()).unwrap();
+    node.runtime.block_on(node.broker.dead_letter(consumer, got[0].receipt)).unwrap();
+    let letters = node.receive_with(|request| request.topic = TopicRef::Name("%DLQ%shop%billing|eu".to_owned()));
+    assert_eq!(values(&letters.unwrap()), ["a"]);
     node.stop();
 }
 

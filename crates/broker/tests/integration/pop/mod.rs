@@ -2,8 +2,10 @@
 
 mod consumer_groups;
 mod dead_letters;
+mod filters;
 mod in_flight;
 mod node;
+mod start;
 mod traces;
 mod unreadable;
 
@@ -12,7 +14,7 @@ use std::time::{Duration, Instant};
 use crate::common::{Node, PATIENCE, copy_dir};
 use duolog_broker::BrokerError;
 use duolog_broker::api::{BrokerApi, Fetch, FetchPartition, GroupId, OffsetQuery, TopicRef};
-use duolog_broker::message_api::{ConnectionId, Filter, MessageApi, Receive, TAG_HEADER};
+use duolog_broker::message_api::{ConnectionId, MessageApi, Receive};
 use duolog_types::TimestampMs;
 use node::{HOUR_MS, consumer, request, topic, values};
 
@@ -50,7 +52,9 @@ fn a_message_is_out_until_its_time_is_over_or_it_is_acknowledged_over_a_restart(
     }
     assert!(is_bad_receipt(node.acknowledge(short[0].receipt)), "it was delivered again since");
     node.acknowledge(first[0].receipt).unwrap();
-    assert!(is_bad_receipt(node.acknowledge(first[0].receipt)), "it was acknowledged");
+    assert_eq!(node.acknowledge(first[0].receipt), Ok(()), "RocketMQ 5.5.0 accepts a repetition");
+    let renewed = node.runtime.block_on(node.broker.change_invisible(consumer(), first[0].receipt, 0));
+    assert_eq!(renewed, Ok(first[0].receipt), "and a renewal that comes too late");
     assert!(node.receive(16, HOUR_MS).is_empty());
     // Another group has its own view.
     let other = node.receive_with(|request| request.consumer.group = GroupId("other".to_owned())).unwrap();
@@ -78,6 +82,20 @@ fn a_consumer_that_waits_gets_what_comes_and_what_is_given_back() {
         assert!(is_bad_receipt(node.acknowledge(receipt)));
         node.acknowledge(again[0].receipt).unwrap();
     });
+    node.stop();
+}
+
+/// As with `suspend` in RocketMQ 5.5.0.
+#[test]
+fn a_suspended_message_comes_again_as_the_same_attempt() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start(dir.path());
+    node.create_topic("t", &[]);
+    node.send("a", None, &[]);
+    let first = node.receive(1, HOUR_MS);
+    node.runtime.block_on(node.broker.suspend(consumer(), first[0].receipt, 1)).unwrap();
+    let again = node.receive_with(|request| request.wait_ms_max = 30_000).unwrap();
+    assert_eq!((values(&again), again[0].attempt), (vec!["a"], 1));
     node.stop();
 }
 
@@ -264,28 +282,6 @@ fn what_was_tried_too_often_becomes_a_dead_letter() {
         poison.record.headers.iter().map(|header| (&header.key[..], header.value.as_deref().unwrap())).collect();
     assert_eq!(headers[..2], [(&b"colour"[..], &b"red"[..]), (b"DLQ_ORIGIN_TOPIC", b"t")]);
     assert!(node.receive_with(|request| request.attempts_max = 2).unwrap().is_empty());
-    node.stop();
-}
-
-#[test]
-fn a_filter_passes_over_what_it_does_not_want() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
-    node.create_topic("t", &[]);
-    for (value, tag, price) in [("a", "x", "1"), ("b", "y", "20"), ("c", "z", "30")] {
-        node.send(value, None, &[(TAG_HEADER, tag), ("price", price)]);
-    }
-    let by = |name: &str, filter: Filter| {
-        let name = name.to_owned();
-        node.receive_with(|request| (request.consumer.group, request.filter) = (GroupId(name), filter))
-    };
-    let tags = by("tags", Filter::Tags(vec!["x".to_owned(), "z".to_owned()])).unwrap();
-    assert_eq!(values(&tags), ["a", "c"]);
-    let prices = by("sql", Filter::Sql("price > 5 AND TAGS <> 'z'".to_owned())).unwrap();
-    assert_eq!(values(&prices), ["b"]);
-    let wrong = by("wrong", Filter::Sql("price >".to_owned()));
-    assert!(matches!(&wrong, Err(BrokerError::InvalidRequest(text)) if text.contains("found the end")), "{wrong:?}");
-    assert!(by("tags", Filter::All).unwrap().is_empty(), "what was passed over is consumed");
     node.stop();
 }
 

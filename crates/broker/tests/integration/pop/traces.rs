@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use duolog_broker::api::{GroupId, TopicRef};
-use duolog_broker::message_api::{DeliveredMessage, MessageApi};
+use duolog_broker::message_api::{DeliveredMessage, DeliveryId, MessageApi, Receipt};
 
 use crate::common::{Node, PATIENCE};
 use crate::pop::node::{HOUR_MS, consumer, values};
@@ -47,7 +47,7 @@ fn deliveries_acknowledgements_and_dead_letters_are_noted() {
     let got = node.receive(16, HOUR_MS);
     assert_eq!(values(&got), ["a", "b"]);
     node.acknowledge(got[0].receipt).unwrap();
-    node.acknowledge(got[0].receipt).unwrap_err();
+    node.acknowledge(Receipt { delivery: DeliveryId(1), ..got[0].receipt }).unwrap_err();
     node.runtime.block_on(node.broker.dead_letter(consumer(), got[1].receipt)).unwrap();
     let expected = [
         "t/0/0: event=acknowledged group=g client=c",

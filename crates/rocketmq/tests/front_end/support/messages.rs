@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_broker::BrokerError;
-use duolog_broker::api::{AckLease, ItemResult, TopicRef};
+use duolog_broker::api::{AckLease, BrokerApi, GroupId, ItemResult, TopicRef};
 use duolog_broker::message_api::{
     ConnectionId, Consumer, DeliveredMessage, Delivery, DeliveryId, Filter, HiddenHandle, MessageApi, Orphan, Pull,
     Pulled, Question, Receipt, Receive, Resolution, SendMessage, Sent, TopicHead,
@@ -103,6 +103,13 @@ impl MessageApi for FakeBroker {
         Ok(Pulled { partition, records, next_offset })
     }
 
+    async fn missed_from(&self, group: GroupId, partition: TopicPartition) -> ItemResult<Option<Offset>> {
+        let view = self.view(&TopicRef::Id(partition.topic))?;
+        let all = (0..).take(view.partitions.len()).map(|number| (TopicRef::Id(view.id), number)).collect();
+        let offsets = self.fetch_offsets(group, Some(all)).await?;
+        Ok(offsets.iter().any(|offset| offset.committed.is_some()).then_some(Offset(0)))
+    }
+
     async fn acknowledge(&self, _: Consumer, receipts: Vec<Receipt>) -> Vec<ItemResult<()>> {
         let acknowledge = |receipt: Receipt| {
             self.take(receipt)?;
@@ -131,6 +138,13 @@ impl MessageApi for FakeBroker {
         let receipt = Receipt { delivery: DeliveryId(state.next() as u128), ..receipt };
         state.delivered.push((receipt, record, attempt));
         Ok(receipt)
+    }
+
+    async fn suspend(&self, consumer: Consumer, receipt: Receipt, ms: u64) -> ItemResult<Receipt> {
+        for (_, _, attempt) in self.state.lock().delivered.iter_mut().filter(|(known, ..)| *known == receipt) {
+            *attempt -= 1;
+        }
+        self.change_invisible(consumer, receipt, ms).await
     }
 
     async fn give_back(&self, consumer: Consumer, receipt: Receipt) -> ItemResult<Receipt> {

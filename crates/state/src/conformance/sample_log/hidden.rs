@@ -94,7 +94,7 @@ impl SampleLog {
         let Term(term) = self.barrier.term;
         self.partitions.entry(tp).or_default().batches.push((offset, 1, visible_at.0, term));
         let reason = row.state.waiting().expect("only what waits becomes visible");
-        let state = HiddenState::Visible { reason, offset: Offset(offset) };
+        let state = HiddenState::Visible { reason, offset: Offset(offset), checks: row.state.checks() };
         self.hidden.insert((tp, payload.address), HiddenRow { state, ..row });
     }
 
@@ -120,8 +120,14 @@ impl SampleLog {
             let (checks, next) = (self.below(3) as u32, self.clock());
             due.push(CheckBack { partition, address, checks, next });
             let row = self.hidden.get_mut(&(partition, address)).expect("it was listed");
-            if matches!(row.state, HiddenState::Half { checks: asked, .. } if asked == checks) {
-                row.state = HiddenState::Half { check_at: next, checks: checks + u32::from(is_question) };
+            match &mut row.state {
+                HiddenState::Half { check_at, checks: asked } if *asked == checks => {
+                    (*check_at, *asked) = (next, checks + u32::from(is_question));
+                }
+                HiddenState::Visible { reason: HiddenReason::Half, checks: asked, .. } if *asked == checks => {
+                    *asked += u32::from(is_question);
+                }
+                _ => {}
             }
         }
         Command::Hidden(if is_question { HiddenCommand::CheckBack { due } } else { HiddenCommand::Claim { due } })

@@ -1,0 +1,47 @@
+//! The receipts that were settled last. A consumer that repeats an acknowledgement is told that it succeeded, as in RocketMQ.
+
+use std::collections::HashSet;
+
+use duolog_types::{DeliveryId, Offset};
+
+/// At least so many receipts are remembered per broker group, and at most twice as many. Each takes some 20 bytes.
+const GENERATION: usize = 100_000;
+
+/// Two generations of receipts: when the newer one is full, the older one is dropped.
+#[derive(Default)]
+pub(super) struct Settled {
+    newer: HashSet<u128>,
+    older: HashSet<u128>,
+}
+
+impl Settled {
+    pub(super) fn insert(&mut self, receipt: (DeliveryId, Offset)) {
+        if self.newer.len() >= GENERATION {
+            self.older = std::mem::take(&mut self.newer);
+        }
+        self.newer.insert(key(receipt));
+    }
+
+    pub(super) fn contains(&self, receipt: (DeliveryId, Offset)) -> bool {
+        self.newer.contains(&key(receipt)) || self.older.contains(&key(receipt))
+    }
+}
+
+/// The ids of deliveries are random, so these do not collide.
+fn key((delivery, offset): (DeliveryId, Offset)) -> u128 {
+    delivery.0 ^ u128::from(offset.0.cast_unsigned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_oldest_receipts_are_forgotten() {
+        let receipt = |number: usize| (DeliveryId(1 << 100), Offset(i64::try_from(number).unwrap()));
+        let mut settled = Settled::default();
+        (0..=2 * GENERATION).for_each(|number| settled.insert(receipt(number)));
+        let known = [GENERATION - 1, GENERATION, 2 * GENERATION].map(|number| settled.contains(receipt(number)));
+        assert_eq!(known, [false, true, true]);
+    }
+}

@@ -1,0 +1,40 @@
+//! What consumers learn of the check-backs of a committed half message.
+
+use duolog_broker::message_api::{Delivery, Filter, MessageApi, Pull, Resolution, SendMessage};
+use duolog_broker::properties::{CHECK_TIMES, KIND_HEADER};
+use duolog_record::{BatchBuilder, RecordHeader};
+use duolog_types::Offset;
+
+use super::node::{Node, after, now, topic};
+use crate::common::until;
+
+/// As in RocketMQ 5.5.0.
+#[test]
+fn a_committed_message_says_how_often_its_producer_was_asked() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start_with_topic(dir.path(), &[]);
+    let half = || {
+        let mut builder = BatchBuilder::new();
+        builder.push_with_headers(now(), None, Some(b"a"), &[RecordHeader::text(KIND_HEADER, "TRANSACTION")]).unwrap();
+        let (batch, delivery) =
+            (builder.build().unwrap().into_bytes(), Delivery::OnCommit { check_at: after(600_000) });
+        let message = SendMessage { topic: topic(), partition: 0, batch, delivery };
+        node.runtime.block_on(node.broker.send_messages(vec![message], 30_000)).remove(0).unwrap().handle.unwrap()
+    };
+    let count = |handle, before| node.runtime.block_on(node.broker.asked(vec![(handle, before)]));
+    let (never, twice, overtaken) = (half(), half(), half());
+    count(twice, 0);
+    count(twice, 1);
+    for handle in [never, twice, overtaken] {
+        node.end(handle, Resolution::Commit).unwrap();
+    }
+    count(overtaken, 0);
+    let matching = |condition: &str| {
+        let filter = Filter::Sql(format!("{CHECK_TIMES} {condition}"));
+        let pull = Pull { topic: topic(), partition: 0, offset: Offset(0), count_max: 16, filter, wait_ms_max: 0 };
+        let records = node.runtime.block_on(node.broker.pull(pull)).unwrap().records;
+        records.iter().map(|record| record.offset.0).collect::<Vec<_>>()
+    };
+    until("each has its count", || ["IS NULL", "= 2", "= 1"].map(matching) == [[0], [1], [2]]);
+    node.stop();
+}

@@ -1,0 +1,66 @@
+//! `consumption.start` applies once per group and topic.
+
+use duolog_broker::api::{BrokerApi, NewPartitions};
+use duolog_broker::message_api::MessageApi;
+use duolog_types::{Offset, TimestampMs, TopicPartition};
+
+use crate::common::Node;
+use crate::pop::node::{HOUR_MS, group, topic, values};
+
+impl Node {
+    fn grow(&self, count: i32) {
+        let more = NewPartitions { topic: "t".to_owned(), count, assignments: Vec::new() };
+        assert_eq!(self.runtime.block_on(self.broker.create_partitions(vec![more], 30_000, false)), [Ok(())]);
+    }
+
+    fn send_to_each(&self, partitions: i32, born_ms: i64, value: &str) {
+        (0..partitions).for_each(|partition| self.send_to(partition, TimestampMs(born_ms), value, None, &[]));
+    }
+}
+
+/// The partitions lie in three broker groups. RocketMQ 5.5.0, too, delivers all messages of queues that were added.
+#[test]
+fn nothing_is_skipped_in_partitions_that_were_not_asked_for_or_did_not_exist() {
+    for start in ["last", "5000"] {
+        let dir = tempfile::tempdir().unwrap();
+        let node = Node::start(dir.path());
+        node.create_topic_of("t", 3, &[]);
+        node.configure(&[("consumption.start", start)]).unwrap();
+        node.send_to_each(3, 1_000, "before");
+        assert!(node.receive_with(|request| request.partition = Some(0)).unwrap().is_empty());
+        node.grow(8);
+        node.send_to_each(8, 2_000, "after");
+        assert_eq!(values(&node.receive(16, HOUR_MS)), ["after"; 8], "{start}");
+        node.stop();
+    }
+}
+
+#[test]
+fn a_group_whose_committed_offsets_are_gone_has_still_begun() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start_with(dir.path(), |settings, _| settings.consumer_offset_interval_ms = 3_600_000);
+    node.create_topic_of("t", 1, &[]);
+    node.send("first", None, &[]);
+    assert_eq!(values(&node.receive(1, HOUR_MS)), ["first"]);
+    assert_eq!(node.committed("g"), None);
+    node.configure(&[("consumption.start", "last")]).unwrap();
+    node.grow(2);
+    node.send_to(1, TimestampMs(1), "added", None, &[]);
+    assert_eq!(values(&node.receive(16, HOUR_MS)), ["added"]);
+    node.stop();
+}
+
+#[test]
+fn a_pull_consumer_that_has_begun_the_topic_reads_an_added_partition_from_its_first_offset() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start(dir.path());
+    node.create_topic_of("t", 1, &[]);
+    node.grow(2);
+    node.send_to_each(2, 1, "a");
+    let added = TopicPartition { topic: node.broker.topic_head(&topic()).unwrap().id, partition: 1 };
+    let from = || node.runtime.block_on(node.broker.missed_from(group(), added));
+    assert_eq!(from(), Ok(None));
+    node.commit(1);
+    assert_eq!(from(), Ok(Some(Offset(0))));
+    node.stop();
+}
