@@ -33,7 +33,10 @@ fn receive_request(topic: &str, queue: i32, wait_ms: i32) -> ReceiveMessageReque
         message_queue: Some(MessageQueue { topic: resource(topic), id: queue, ..MessageQueue::default() }),
         batch_size: 16,
         auto_renew: true,
-        long_polling_timeout: Some(prost_types::Duration { seconds: 0, nanos: wait_ms * 1_000_000 }),
+        long_polling_timeout: Some(prost_types::Duration {
+            seconds: i64::from(wait_ms / 1_000),
+            nanos: wait_ms % 1_000 * 1_000_000,
+        }),
         ..ReceiveMessageRequest::default()
     }
 }
