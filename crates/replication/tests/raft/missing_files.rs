@@ -6,9 +6,10 @@ use duolog_commit_log::{Disk, SegmentRole};
 use duolog_replication::admin::AdminRequest;
 use duolog_replication::testing;
 use duolog_types::{FlushWish, LogIndex, NodeId};
+use tokio::time::timeout;
 
 use crate::common::disk::Door;
-use crate::common::nodes::{ask, body};
+use crate::common::nodes::{PATIENCE, ask, body};
 use crate::common::{GROUP, Nodes, Settings};
 
 const RECORD_BYTES: usize = 4 << 10;
@@ -134,7 +135,8 @@ fn a_hole_spreads_neither_by_a_snapshot_nor_by_a_backup() {
     nodes.gate(3).hold(Door::Flush);
     nodes.start_node(1);
     let refused = nodes.until("an attempt that reaches node 3", || {
-        let sent = nodes.runtime.block_on(testing::send_snapshot(nodes.node(1), GROUP, NodeId(3)));
+        let send = async { timeout(PATIENCE, testing::send_snapshot(nodes.node(1), GROUP, NodeId(3))).await };
+        let sent = nodes.runtime.block_on(send).expect("the snapshot was sent, and waits for node 3's disk");
         (nodes.recorder(1).checkpoints(GROUP) > 0).then_some(sent)
     });
     assert!(refused.as_ref().is_err_and(|reason| reason.contains("log entry 0 is missing")), "{refused:?}");

@@ -242,6 +242,8 @@ fn purge(nodes: &Nodes, id: u64) {
         nodes.runtime.block_on(group.release_log_below(LogIndex(8))).unwrap();
         group.log().purged().is_some()
     });
+    // Otherwise a kill may take the purge mark back.
+    group.log().flush_and_wait().unwrap();
 }
 
 /// Nodes with ten records take another one, and all of them have everything.

@@ -223,16 +223,18 @@ fn raft_must_07_a_receiver_that_restarts_before_the_transfer_keeps_its_entries()
     let mut nodes = Nodes::not_started(Settings::small_segments());
     nodes.hooks.behind_bytes_max = Some(100 << 10);
     [1, 2, 3].into_iter().for_each(|id| nodes.start_node(id));
-    nodes.make_leader(1);
-    load(&nodes, 1, "before", 10);
+    nodes.make_leader(2);
+    load(&nodes, 2, "before", 10);
     nodes.until_everywhere("before 9");
     nodes.links.isolate(3);
-    let last = load(&nodes, 1, "missed", 50);
+    let last = load(&nodes, 2, "missed", 50);
     let sender = nodes.group(1);
     nodes.until_true("purged", || {
         release(&nodes, &sender, last.0 + 1);
         sender.log().purged().is_some_and(|(_, index)| index.0 + 1 >= last.0)
     });
+    // A new leader does not know what node 3 has, so its heartbeats commit nothing there.
+    nodes.make_leader(1);
     // The checkpoint is made between the status request and the transfer.
     nodes.recorder(1).gate().hold(Door::Write);
     nodes.links.rejoin(3);
