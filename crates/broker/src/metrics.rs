@@ -91,9 +91,9 @@ const OF_GROUPS: &[OfGroup] = &[
     ),
     OfGroup(
         Metric(
-            "duolog_broker_group_unreadable_batches_total",
+            "duolog_broker_group_oversized_records_total",
             "counter",
-            "Batches passed over: they cannot be unpacked.",
+            "Records skipped for RocketMQ consumers: they decompress to more than 64 MiB.",
         ),
         GroupRuntime::unreadable,
     ),

@@ -21,7 +21,7 @@ pub const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;
 /// Headers of one record: two bytes each may be a hundred in memory.
 const HEADERS_MAX: u32 = 1 << 16;
 /// The buffer between a decoder and the parser: one block of LZ4 as clients write it.
-const STREAM_BUFFER_BYTES: usize = 64 << 10;
+pub(crate) const STREAM_BUFFER_BYTES: usize = 64 << 10;
 
 /// One record. The ranges are byte positions in the batch's decompressed records.
 #[derive(Debug)]
@@ -80,6 +80,11 @@ impl<R: BufRead> Parser<R> {
             base_timestamp: header.base_timestamp(),
             log_append_time: (header.timestamp_kind() == TimestampKind::LogAppendTime).then(|| header.max_timestamp()),
         }
+    }
+
+    /// A parser of the one record at position `index` of the batch.
+    pub(crate) fn of_one(header: BatchView<'_>, index: u32, record: R) -> Self {
+        Self { index, count: index + 1, ..Self::new(header, record) }
     }
 
     fn frame(&mut self) -> Result<Frame, BatchError> {

@@ -1,13 +1,14 @@
-//! The records of a batch, decompressed into memory.
+//! The records of a batch: decompressed into memory together, or one at a time.
 
-use std::io::Cursor;
+use std::io::{self, BufReader, Cursor, Read};
 use std::ops::Range;
 
 use bytes::Bytes;
 use duolog_types::{Offset, TimestampMs};
 
-use crate::framing::{Input, Parser};
-use crate::{BatchError, RecordBatch};
+use crate::framing::{Input, Parser, STREAM_BUFFER_BYTES};
+use crate::varint::{decode_i32, write_i32};
+use crate::{BATCH_HEADER_BYTES, BatchError, RecordBatch};
 
 /// A header of a record.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,6 +58,42 @@ impl RecordBatch {
     pub fn records(&self, limit: usize) -> Result<RecordIter, BatchError> {
         let records = self.view().compression()?.decompress(&self.record_bytes(), limit)?;
         Ok(RecordIter { parser: Parser::new(self.view(), Cursor::new(records.clone())), records })
+    }
+
+    /// The records at or after offset `from`, decompressed one at a time, each into memory of its own. It is for a batch that was
+    /// validated, and that may be too large for [`RecordBatch::records`].
+    ///
+    /// # Errors
+    /// [`BatchError::UnknownCompression`] or [`BatchError::Decompress`]. The iterator yields [`BatchError::RecordTooLarge`] in place
+    /// of a record above `record_bytes_max`, and goes on. After any other error it must not be used.
+    pub fn stream_records(
+        &self,
+        from: Offset,
+        record_bytes_max: usize,
+    ) -> Result<impl Iterator<Item = Result<Record, BatchError>> + '_, BatchError> {
+        let (view, codec) = (self.view(), self.view().compression()?);
+        let mut stream =
+            BufReader::with_capacity(STREAM_BUFFER_BYTES, codec.decoder(&self.bytes()[BATCH_HEADER_BYTES..])?);
+        let mut next = move |index: u32| {
+            let length = decode_i32(|| (&mut stream).bytes().next()?.ok()).filter(|length| *length >= 0);
+            let length = length.ok_or(BatchError::Record { index, what: "truncated length" })?;
+            let (found, mut body) = (length as usize, (&mut stream).take(length as u64));
+            let is_wanted = view.base_offset().0.saturating_add(i64::from(index)) >= from.0;
+            if !is_wanted || found > record_bytes_max {
+                io::copy(&mut body, &mut io::sink()).map_err(|error| codec.failure(&error))?;
+                return if is_wanted {
+                    Err(BatchError::RecordTooLarge { index, found, limit: record_bytes_max })
+                } else {
+                    Ok(None)
+                };
+            }
+            let mut bytes = Vec::new();
+            write_i32(&mut bytes, length);
+            body.read_to_end(&mut bytes).map_err(|error| codec.failure(&error))?;
+            let records = Bytes::from(bytes);
+            RecordIter { parser: Parser::of_one(view, index, Cursor::new(records.clone())), records }.next().transpose()
+        };
+        Ok((0..u32::try_from(view.record_count()).unwrap_or(0)).filter_map(move |index| next(index).transpose()))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Reads the records that a delivery needs.
 //!
-//! A batch whose producer packed it wrongly is passed over as a whole: it never will be unpacked, and nobody must wait for that. What
-//! the disk damaged is no such batch: its checksum says so, and it is an error.
+//! A record that decompresses to more than any client could receive is skipped, logged and counted. A batch that the disk corrupted
+//! fails its checksum, and that is an error.
 
 use bytes::Bytes;
 use duolog_coordinator::pop::{QUEUE_ORDER, order_of};
@@ -30,8 +30,8 @@ const BATCHES_MIN_FILTERED: usize = 64;
 pub(super) const UNPACKED_BYTES_MAX: usize = 32 << 20;
 /// Records of a batch that is no larger after decompression share its memory, as those that are read together do.
 const SHARED_BYTES_MAX: usize = READ_BYTES;
-/// Bytes of a batch after decompression, at most.
-const BATCH_BYTES_MAX: usize = 64 << 20;
+/// Bytes of a record of a compressed batch after decompression, at most.
+const RECORD_BYTES_MAX: usize = 64 << 20;
 
 /// Passes over what the filter wants nothing of, and reads on from there, below the high watermark, for somebody who has room for so many
 /// records. Gives the offset that was reached, and what lies there.
@@ -97,20 +97,16 @@ fn from(
         }
         let batch = RecordBatch::parse(bytes).map_err(storage)?;
         found.end = found.end.max(batch.end_offset());
-        match unpacked(&batch, (offset, end)) {
-            Ok((mut records, bytes)) => {
-                unpacked_bytes += bytes;
-                found.records.append(&mut records);
-            }
-            Err(error) => {
-                // It may have been that large before it failed.
-                unpacked_bytes += BATCH_BYTES_MAX;
-                runtime.count_unreadable();
-                let (first, end) = (batch.view().base_offset(), batch.end_offset());
-                tracing::warn!(%partition, %first, %end, %error,
-                    "the records of a batch cannot be unpacked, although it is as its producer sent it: consumer groups pass over it");
-            }
-        }
+        let mut skipped_bytes = 0;
+        let skip = |index, size_bytes| {
+            skipped_bytes += size_bytes;
+            runtime.count_unreadable();
+            let offset = batch.view().base_offset().plus(i64::from(index));
+            tracing::warn!(%partition, %offset, size_bytes, "skipped a record that is too large for RocketMQ consumers");
+        };
+        let (mut records, bytes) = unpacked(&batch, (offset, end), skip).map_err(storage)?;
+        unpacked_bytes += bytes + skipped_bytes;
+        found.records.append(&mut records);
     }
     for record in found.records.iter_mut().filter(|record| is_transactional(record)) {
         add_check_times(runtime, partition, record)?;
@@ -153,21 +149,37 @@ pub(super) fn at(
     Ok(record)
 }
 
-/// The records of a batch in a range, no more than are held at a time, and what they take. Only its producer can be to blame for an error: the
-/// batch was compared with its checksum.
-fn unpacked(batch: &RecordBatch, (from, end): (Offset, Offset)) -> Result<(Vec<Record>, usize), BatchError> {
+/// The records of a batch in a range, no more than are held at a time, and what they take. `skip` gets the position and size of each
+/// record that is too large.
+fn unpacked(
+    batch: &RecordBatch,
+    (from, end): (Offset, Offset),
+    mut skip: impl FnMut(u32, usize),
+) -> Result<(Vec<Record>, usize), BatchError> {
     let (mut wanted, mut bytes) = (Vec::new(), 0);
     if batch.view().is_control() {
         return Ok((wanted, bytes));
     }
-    let records = batch.records(BATCH_BYTES_MAX)?;
-    let is_large = records.shared_bytes() > SHARED_BYTES_MAX;
+    let (records, is_large): (Box<dyn Iterator<Item = _>>, _) = match batch.records(SHARED_BYTES_MAX) {
+        Ok(records) => {
+            let is_large = records.shared_bytes() > SHARED_BYTES_MAX;
+            (Box::new(records), is_large)
+        }
+        Err(BatchError::OutputTooLarge { .. }) => (Box::new(batch.stream_records(from, RECORD_BYTES_MAX)?), false),
+        Err(error) => return Err(error),
+    };
     for record in records {
-        let mut record = record?;
+        let mut record = match record {
+            Err(BatchError::RecordTooLarge { index, found, .. }) => {
+                skip(index, found);
+                continue;
+            }
+            record => record?,
+        };
         if record.offset < from {
             continue;
         }
-        if record.offset >= end || bytes > UNPACKED_BYTES_MAX {
+        if record.offset >= end {
             break;
         }
         bytes += size_bytes(&record);
@@ -175,6 +187,9 @@ fn unpacked(batch: &RecordBatch, (from, end): (Offset, Offset)) -> Result<(Vec<R
             detach(&mut record);
         }
         wanted.push(record);
+        if bytes > UNPACKED_BYTES_MAX {
+            break;
+        }
     }
     Ok((wanted, bytes))
 }

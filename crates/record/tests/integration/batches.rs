@@ -75,6 +75,8 @@ proptest! {
         prop_assert_eq!((view.producer_id().0, view.producer_epoch().0, view.base_sequence()), (id, epoch, sequence));
         prop_assert!(view.is_transactional() && !view.is_control() && !view.has_delete_horizon());
         prop_assert_eq!(batch.records(LIMIT).unwrap().collect::<Result<Vec<_>, _>>().unwrap(), records.clone());
+        let streamed: Result<Vec<_>, _> = batch.stream_records(Offset(1), LIMIT).unwrap().collect();
+        prop_assert_eq!(streamed.unwrap(), &records[1..]);
         let greatest = records.iter().map(|r| r.timestamp).max().unwrap();
         prop_assert_eq!(view.max_timestamp(), greatest);
     }

@@ -1,4 +1,4 @@
-//! A batch that decompresses to more than a RocketMQ consumer is given: it is skipped, and no consumer waits for it.
+//! Batches that decompress to much. Only a single record above 64 MiB is skipped, and no consumer waits for it.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -12,13 +12,11 @@ use duolog_types::{Offset, TimestampMs};
 use crate::common::Node;
 use crate::pop::node::{HOUR_MS, topic, values};
 
-/// Two records of 65 MiB together.
+/// One record of 65 MiB.
 fn unreadable() -> Bytes {
     static BATCH: LazyLock<Bytes> = LazyLock::new(|| {
         let mut builder = BatchBuilder::new().compression(Compression::Zstd);
-        for size_bytes in [32 << 20, 33 << 20] {
-            builder.push(TimestampMs(1), None, Some(&vec![0; size_bytes])).unwrap();
-        }
+        builder.push(TimestampMs(1), None, Some(&vec![0; 65 << 20])).unwrap();
         builder.build().unwrap().into_bytes()
     });
     BATCH.clone()
@@ -50,7 +48,7 @@ fn a_group_passes_over_what_cannot_be_unpacked() {
         assert_eq!(values(&node.receive(1, HOUR_MS)), ["c"], "{message_type}");
         let metrics = node.broker.render_metrics();
         let is_counted =
-            |line: &str| line.starts_with("duolog_broker_group_unreadable_batches_total{") && !line.ends_with(" 0");
+            |line: &str| line.starts_with("duolog_broker_group_oversized_records_total{") && !line.ends_with(" 0");
         assert!(metrics.lines().any(is_counted), "{metrics}");
         node.stop();
     }
@@ -69,9 +67,29 @@ fn who_pulls_passes_over_it_too() {
         node.runtime.block_on(node.broker.pull(pull)).unwrap()
     };
     let first = pull(Offset(0));
-    assert_eq!(first.records.iter().map(|record| record.offset).collect::<Vec<_>>(), [Offset(2)]);
-    let rest = pull(Offset(3));
-    assert_eq!((rest.records.len(), rest.next_offset), (0, Offset(5)));
+    assert_eq!(first.records.iter().map(|record| record.offset).collect::<Vec<_>>(), [Offset(1)]);
+    let rest = pull(Offset(2));
+    assert_eq!((rest.records.len(), rest.next_offset), (0, Offset(3)));
+    node.stop();
+}
+
+#[test]
+fn every_record_of_a_batch_of_any_size_is_delivered() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start(dir.path());
+    node.create_topic("t", &[]);
+    let mut builder = BatchBuilder::new().compression(Compression::Zstd);
+    for _ in 0..20 {
+        builder.push(TimestampMs(1), None, Some(&vec![0; 4 << 20])).unwrap();
+    }
+    let produce = ProducePartition { topic: topic(), partition: 0, records: builder.build().unwrap().into_bytes() };
+    node.runtime.block_on(node.broker.produce(vec![produce], Acks::Leader)).swap_remove(0).unwrap();
+    node.send("after", None, &[]);
+    let mut received = Vec::new();
+    while received.last() != Some(&20) {
+        received.extend(node.receive(16, HOUR_MS).iter().map(|message| message.record.offset.0));
+    }
+    assert_eq!(received, (0..=20).collect::<Vec<_>>());
     node.stop();
 }
 
