@@ -3,12 +3,16 @@
 use std::collections::BTreeMap;
 
 use duolog_coordinator::groups::{Event, OffsetCommitRequest, PartitionCommit, ReplyBody};
+use duolog_record::group::GroupId;
+use duolog_state::reader;
 use duolog_types::TopicPartition;
+use tokio::time::Instant;
 
-use super::{coordinator, locate, loss};
+use super::{Coordinator, coordinator, locate, loss};
 use crate::api::{ItemResult, OffsetCommits, PartitionOffset};
 use crate::broker::Broker;
 use crate::catalog::Located;
+use crate::fetch::PARK_MAX;
 use crate::produce::now;
 
 /// Commits offsets; one result per partition, in order.
@@ -31,10 +35,29 @@ pub(crate) async fn commit(broker: &Broker, request: OffsetCommits) -> Vec<ItemR
         .collect()
 }
 
-/// An epoch is trusted where this node's replica is too far behind to tell. At worst the group reads those few records again.
-fn is_epoch_stale(broker: &Broker, place: &Located, wanted: &PartitionOffset) -> bool {
+/// Whether the partition's log shows a commit's leader epoch to be wrong. An epoch is trusted where that cannot be told.
+async fn is_epoch_stale(
+    broker: &Broker,
+    coordinator: &Coordinator,
+    group: &GroupId,
+    place: &Located,
+    wanted: &PartitionOffset,
+    deadline: Instant,
+) -> bool {
     let (Some(epoch), Ok(hosting)) = (wanted.leader_epoch, broker.runtime(place.group)) else { return false };
-    loss::is_epoch_stale(&*hosting.tables(), place.partition, wanted.offset, epoch).unwrap_or(false)
+    if loss::is_epoch_stale(&*hosting.tables(), place.partition, wanted.offset, epoch).unwrap_or(false) {
+        return true;
+    }
+    // A recreated topic has the epochs of the deleted one, and a consumer may commit its old position to it. That offset was never in this
+    // log. Telling it from one that this replica has not applied yet takes a round trip, so only a group's first commits pay for it.
+    let is_beyond_end =
+        || reader::log_end(&*hosting.tables(), place.partition).is_ok_and(|end| end < Some(wanted.offset));
+    let previous = || reader::committed_offset(&*coordinator.runtime.tables(), group, place.partition).ok().flatten();
+    if !is_beyond_end() || previous().is_some_and(|previous| !previous.is_epoch_stale) {
+        return false;
+    }
+    let term = broker.catch_up(&hosting, deadline).await;
+    term.is_some_and(|term| term.leader_epoch() == epoch && hosting.leadership().term == term) && is_beyond_end()
 }
 
 type Results = BTreeMap<TopicPartition, ItemResult<()>>;
@@ -45,10 +68,12 @@ async fn commit_located(
     located: &[ItemResult<Located>],
 ) -> ItemResult<Results> {
     let coordinator = coordinator(broker, &request.group)?;
+    let deadline = Instant::now() + PARK_MAX;
     let mut commits = BTreeMap::new();
     for (place, wanted) in located.iter().zip(request.partitions) {
         let Ok(place) = place else { continue };
-        let (partition, is_epoch_stale) = (place.partition, is_epoch_stale(broker, place, &wanted));
+        let is_epoch_stale = is_epoch_stale(broker, &coordinator, &request.group, place, &wanted, deadline).await;
+        let partition = place.partition;
         let (offset, leader_epoch, metadata) = (wanted.offset, wanted.leader_epoch, wanted.metadata);
         // Of several commits of a partition the last one counts.
         commits.insert(partition, PartitionCommit { partition, offset, leader_epoch, is_epoch_stale, metadata });

@@ -236,6 +236,9 @@ fn an_offset_beyond_the_end_of_its_leader_epoch_is_truncated_when_it_is_first_fe
     node.create_topic("t", &[]);
     node.produce_records("t", 0, 5);
     let epoch = node.broker.topic(&TopicRef::Name("t".to_owned())).unwrap().partitions[0].leader_epoch;
+    assert_eq!(node.commit_with("g", None, &[("t", 0, 5)], epoch), [Ok(())]);
+    // This group has never read the topic. It commits the position that it had in a deleted one of the same name.
+    assert_eq!(node.commit_with("old", None, &[("t", 0, 100)], epoch), [Ok(())]);
     // As if the consumer had read two more records, and the restart had lost them.
     assert_eq!(node.commit_with("g", None, &[("t", 0, 7)], epoch), [Ok(())]);
     let node = node.restart(dir.path(), copy.path());
@@ -244,6 +247,7 @@ fn an_offset_beyond_the_end_of_its_leader_epoch_is_truncated_when_it_is_first_fe
     });
     for _ in 0..2 {
         assert_eq!(node.committed_offsets("g", None), [("t".to_owned(), 0, 5, "at 7".to_owned())]);
+        assert_eq!(node.committed_offsets("old", None), [("t".to_owned(), 0, 100, "at 100".to_owned())]);
     }
     assert_eq!(node.pulled_back(), 1);
     node.stop();
