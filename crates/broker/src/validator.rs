@@ -21,8 +21,12 @@ pub(crate) fn kafka_rules(config: &TopicConfig, now: TimestampMs) -> ValidationR
 
 /// The rules for a RocketMQ message. The front end applies RocketMQ's size limit, so Kafka's default one does not bind.
 pub(crate) fn rocketmq_rules(config: &TopicConfig, now: TimestampMs) -> ValidationRules {
-    let batch_bytes_max = config.explicit_max_message_bytes().unwrap_or(ValidationRules::default().batch_bytes_max);
-    ValidationRules { batch_bytes_max, ..kafka_rules(config, now) }
+    let rules = kafka_rules(config, now);
+    // By value, so that a topic does not change when a tool writes back the configs that it was shown.
+    match rules.batch_bytes_max == TopicConfig::default().max_message_bytes() {
+        true => ValidationRules { batch_bytes_max: ValidationRules::default().batch_bytes_max, ..rules },
+        false => rules,
+    }
 }
 
 pub(crate) fn batch_error(error: BatchError) -> BrokerError {
@@ -40,5 +44,19 @@ pub(crate) fn batch_error(error: BatchError) -> BrokerError {
         BatchError::LogAppendTime => BrokerError::InvalidTimestamp { message: error.to_string(), records: Vec::new() },
         error if error.kind() == BatchErrorKind::Corrupt => BrokerError::CorruptMessage(error.to_string()),
         error => BrokerError::InvalidRecord(error.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn kafkas_default_size_limit_does_not_bind_rocketmq_messages_even_when_it_is_set() {
+        let limit = |bytes: &str| {
+            rocketmq_rules(&TopicConfig::new([("max.message.bytes", bytes)]).unwrap(), TimestampMs(0)).batch_bytes_max
+        };
+        assert!(limit("1048588") > 4 << 20);
+        assert_eq!(limit("2000"), 2_000);
     }
 }

@@ -157,7 +157,7 @@ pub const TOPIC_CONFIG_KEYS: &[ConfigKey] = &[
     ConfigKey {
         name: "max.message.bytes",
         default: "1048588",
-        doc: "Largest record batch in bytes. The default binds Kafka producers only; a value that is set binds RocketMQ producers too.",
+        doc: "Largest record batch in bytes. The default value binds Kafka producers only; any other value binds RocketMQ producers too.",
         expected: "an integer from 0 to 2147483647",
         kind: Kind::Integer { min: 0, max: INT_MAX },
     },

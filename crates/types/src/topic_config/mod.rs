@@ -167,12 +167,6 @@ impl TopicConfig {
         usize::try_from(self.integer("max.message.bytes")).expect("checked not to be negative")
     }
 
-    /// `max.message.bytes`, if it is set.
-    #[must_use]
-    pub fn explicit_max_message_bytes(&self) -> Option<usize> {
-        self.explicit_value("max.message.bytes")?.parse().ok()
-    }
-
     /// Largest record of a compressed batch, in bytes after decompression.
     #[must_use]
     pub fn max_decompressed_message_bytes(&self) -> usize {
