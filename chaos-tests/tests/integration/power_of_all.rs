@@ -10,7 +10,7 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Sender};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -70,13 +70,18 @@ impl ProducerContext for Acks {
 }
 
 /// Sends numbers to a topic until it is told to stop; gives what was acknowledged.
-fn load(bootstrap: &str, topic: &str, first: u64, stop: &AtomicBool) -> Vec<Ack> {
+fn load(bootstrap: &str, topic: &str, first: u64, stop: &AtomicBool, ready: &AtomicUsize) -> Vec<Ack> {
     let (sender, acks) = mpsc::channel();
     let mut config = client::producer(bootstrap);
     config.set("message.timeout.ms", "5000");
     let producer: ThreadedProducer<Acks> = config.create_with_context(Acks(sender)).expect("a producer");
-    let mut number = first;
+    let (mut number, mut received) = (first, Vec::new());
     while !stop.load(Ordering::Relaxed) {
+        let before = received.len();
+        received.extend(acks.try_iter());
+        if before <= ACKS_MIN && received.len() > ACKS_MIN {
+            ready.fetch_add(1, Ordering::Relaxed);
+        }
         let payload = number.to_string();
         let record = BaseRecord::<(), str, Box<u64>>::with_opaque_to(topic, Box::new(number)).payload(&payload);
         number += 1;
@@ -87,7 +92,7 @@ fn load(bootstrap: &str, topic: &str, first: u64, stop: &AtomicBool) -> Vec<Ack>
     producer.purge(rdkafka::producer::PurgeConfig::default().queue().inflight());
     let _ = producer.flush(Duration::from_secs(1));
     drop(producer);
-    acks.into_iter().collect()
+    received.into_iter().chain(acks).collect()
 }
 
 /// The records of a topic as (number, offset), by partition.
@@ -190,14 +195,17 @@ fn what_was_flushed_survives_the_loss_of_all_power() {
     let mut promised: Vec<Vec<Ack>> = modes.iter().map(|_| Vec::new()).collect();
     let returns: [fn(&mut Cluster, &Path); 2] = [all_return, all_but_one_return];
     for (loss, returns) in (0..).zip(returns) {
-        let stop = Arc::new(AtomicBool::new(false));
+        let (stop, ready) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
         let loads: Vec<_> = modes
             .iter()
             .map(|topic| {
-                let (bootstrap, name, stop) = (bootstrap.clone(), topic.name.clone(), stop.clone());
-                thread::spawn(move || load(&bootstrap, &name, loss << 32, &stop))
+                let (bootstrap, name, stop, ready) =
+                    (bootstrap.clone(), topic.name.clone(), stop.clone(), ready.clone());
+                thread::spawn(move || load(&bootstrap, &name, loss << 32, &stop, &ready))
             })
             .collect();
+        // On a slow machine the first acknowledgements take a while.
+        wait_until(START_LIMIT, || ready.load(Ordering::Relaxed) == modes.len());
         thread::sleep(LOAD);
         let lost_at = Instant::now();
         lose_all_power(&mut cluster, rand::random());

@@ -16,7 +16,7 @@ use serde_json::Value;
 use crate::{build, native};
 
 /// How many test binaries run at once. Each runs as many tests as there are processors.
-const BINARIES_AT_ONCE: usize = 3;
+const BINARIES_AT_ONCE: usize = 2;
 /// The packages with the longest runs. They start first, so that the others fill the time beside them.
 const SLOWEST: [&str; 3] = ["server", "replication", "broker"];
 

@@ -201,7 +201,7 @@ pub(super) fn show(out: &mut Out, report: &DataReport) -> anyhow::Result<()> {
     if !report.is_whole {
         out.line(
             "A running node restores corrupt entries of sealed segments and missing files from another node. If the node does not \
-             start, put a new one in its place: duolog cluster replace",
+             start, put a new one in its place: duolog cluster replace. A cluster of one node needs a backup: duolog restore",
         )?;
     }
     Ok(())

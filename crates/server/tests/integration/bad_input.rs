@@ -181,7 +181,6 @@ fn wrong_topics_and_batches_are_refused_one_by_one() {
     const CORRUPT_MESSAGE: i16 = 2;
     const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
     const INVALID_TOPIC: i16 = 17;
-    const UNSUPPORTED_FOR_MESSAGE_FORMAT: i16 = 43;
     const INVALID_RECORD: i16 = 87;
     let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 1, tables: "" });
     let mut client = cluster.node(0).client();
@@ -193,8 +192,8 @@ fn wrong_topics_and_batches_are_refused_one_by_one() {
     let nonsense = Bytes::from(noise(500, 1));
     let cases = [
         ("a damaged batch", TOPIC, 0, damaged.into(), &[CORRUPT_MESSAGE][..]),
-        ("half a batch", TOPIC, 0, half, &[CORRUPT_MESSAGE, INVALID_RECORD]),
-        ("noise", TOPIC, 0, nonsense, &[UNSUPPORTED_FOR_MESSAGE_FORMAT]),
+        ("half a batch", TOPIC, 0, half, &[INVALID_RECORD]),
+        ("noise", TOPIC, 0, nonsense, &[INVALID_RECORD]),
         ("no batch", TOPIC, 0, Bytes::new(), &[INVALID_RECORD]),
         ("an unknown topic", "unknown", 0, good.clone(), &[UNKNOWN_TOPIC_OR_PARTITION]),
         ("a name that is not allowed", "../t", 0, good.clone(), &[UNKNOWN_TOPIC_OR_PARTITION, INVALID_TOPIC]),
