@@ -5,6 +5,8 @@ A rule takes a session.Difference. Keep it as narrow as its reason.
 import re
 from pathlib import Path
 
+from values import SIDES
+
 DOCS = Path(__file__).resolve().parents[3] / "docs" / "conformance.md"
 SECTION = "## Accepted differences"
 LONG_MAX = str(2**63 - 1)
@@ -80,11 +82,29 @@ def duplicate_time(difference):
     return "retry" in difference.case and difference.mismatch.path.endswith("log_append_time_ms") and difference.mismatch.duolog == -1
 
 
-def unused_group(difference):
-    mismatch = difference.mismatch
-    if "before the first join" not in difference.case:
+def negative_epoch(difference):
+    return "after a batch with epoch -1" in difference.case and codes(difference, "Produce") == (0, 45)
+
+
+def deleted_max_timestamp(difference):
+    """Kafka names an earlier record, so its timestamp and leader epoch may differ too."""
+    if difference.api != "ListOffsets" or "max timestamp, records deleted" not in difference.case:
         return False
-    return (mismatch.kafka, mismatch.duolog) == ("Empty", "Dead")
+    kafka, duolog = (difference.responses[side]["topics"][0]["partitions"][0].get("offset", -1) for side in SIDES)
+    return kafka >= 0 and (kafka < duolog or duolog == -1)
+
+
+def unused_group(difference):
+    """Kafka's responses are those for an empty group, and Duolog's those for an unknown one."""
+    mismatch = difference.mismatch
+    if codes(difference, "OffsetCommit") in ((25, 22), (25, 69)):
+        return True
+    if not any(state in difference.case for state in ("before the first join", "group without members")):
+        return False
+    if difference.api == "ListGroups":
+        return mismatch.path.endswith("]") and isinstance(mismatch.kafka, dict) and not mismatch.kafka.get("protocol_type")
+    is_not_found = any(codes(difference, api) == (0, 69) for api in ("DescribeGroups", "DeleteGroups", "OffsetDelete"))
+    return is_not_found or (mismatch.kafka, mismatch.duolog) == ("Empty", "Dead")
 
 
 RULES = {
@@ -100,6 +120,8 @@ RULES = {
     "recompression": recompression,
     "sequence-gap": sequence_gap,
     "duplicate-time": duplicate_time,
+    "negative-epoch": negative_epoch,
+    "deleted-max-timestamp": deleted_max_timestamp,
     "unused-group": unused_group,
 }
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_broker::api::{Acks, 
-    BrokerApi, EpochCheck, EpochEnd, Fetch, FetchPartition, GroupError, ItemResult, NewTopic, ProducePartition,
+use duolog_broker::api::{
+    Acks, BrokerApi, EpochCheck, EpochEnd, Fetch, FetchPartition, GroupError, ItemResult, NewTopic, ProducePartition,
     Produced, TopicRef,
 };
 use duolog_broker::{Broker, BrokerError};
@@ -106,7 +106,8 @@ impl SimCluster {
         let topic = TopicRef::Name(topic.to_owned());
         let produced = self.attempt(node, move |broker| async move {
             let partition = ProducePartition { topic, partition, records };
-            let produced: Produced = broker.produce(vec![partition], Acks::All { timeout_ms: 2_000 }).await.remove(0)?;
+            let produced: Produced =
+                broker.produce(vec![partition], Acks::All { timeout_ms: 2_000 }).await.remove(0)?;
             // Nothing waits between this and the acknowledgement.
             broker.confirm(produced)
         });

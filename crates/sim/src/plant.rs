@@ -55,7 +55,8 @@ impl Plant {
 pub fn lose_tags(changes: &WriteSet) -> WriteSet {
     let mut left = without_rows(changes);
     for (table, key, value) in changes.rows() {
-        let batch = value.filter(|_| table == TableId::ConsumeQueue).and_then(|bytes| codec::decode::<BatchRow>(bytes).ok());
+        let batch =
+            value.filter(|_| table == TableId::ConsumeQueue).and_then(|bytes| codec::decode::<BatchRow>(bytes).ok());
         match (batch.filter(|batch| is_hit(batch.index)), value) {
             (Some(mut batch), _) => {
                 batch.filter.tags = TagFilter::NONE;

@@ -28,9 +28,6 @@ pub struct Options {
     /// 1 or 3.
     #[arg(long, default_value_t = 3)]
     nodes: u32,
-    /// Use the binaries of `cargo xtask test`, which have debug assertions, instead of building optimized ones.
-    #[arg(long)]
-    unoptimized: bool,
     /// More options of the runner, after `--`; see `cargo xtask chaos -- --help`.
     #[arg(last = true)]
     rest: Vec<String>,
@@ -38,8 +35,7 @@ pub struct Options {
 
 pub fn run(options: &Options) -> Result<()> {
     native::ensure()?;
-    let profile = if options.unoptimized { Profile::Dev } else { Profile::Release };
-    let (server, runner) = (build::binary(build::SERVER, profile)?, build::binary(build::CHAOS_RUNNER, profile)?);
+    let (server, runner) = (build::server()?, build::binary(build::CHAOS_RUNNER, Profile::Release)?);
     let mut command = Command::new(&runner);
     command.arg("--binary").arg(server);
     command.args(["--duration", &options.duration, "--nodes", &options.nodes.to_string()]);

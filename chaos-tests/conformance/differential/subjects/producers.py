@@ -85,6 +85,7 @@ def produce(session, partition, producer):
         log.delete_records(session, partition, -1, "up to the high watermark")
     case, chosen = random.choice(choices)
     case += ", first batch of the producer" * (not producer.stored) + ", empty log" * (partition.end == 0)
+    case += ", after a batch with epoch -1" * (producer.epoch < 0)
     end = partition.end
     log.produce(session, partition, chosen, case + ", records deleted" * (partition.start > 0))
     if partition.end > end:

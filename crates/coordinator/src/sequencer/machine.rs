@@ -465,6 +465,8 @@ impl Sequencer {
     /// an answer is kept twice.
     fn behind_gap(&mut self, key: ProducerKey, claim: &Claim, last: i32) -> ProduceRefusal {
         if self.gaps.is_noted(key, claim) {
+            // A producer that gives this batch up must learn the same about its next one.
+            self.gaps.forget(key);
             return out_of_order(claim, last);
         }
         self.gaps.note(key, claim);

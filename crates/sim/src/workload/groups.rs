@@ -310,7 +310,8 @@ impl Member {
             leader_epoch: self.positions[partition].epoch,
             metadata: String::new(),
         };
-        let request = OffsetCommits { retention_ms: None,
+        let request = OffsetCommits {
+            retention_ms: None,
             group: self.group.clone(),
             member_id: self.id.clone(),
             instance_id: None,

@@ -103,7 +103,11 @@ impl Producer {
             let Some(batch) = self.batch(random).await? else { break };
             let count = batch.values.len() as u64;
             // The broker recognizes a retry among the last five batches only.
-            while self.under_way.front().is_some_and(|oldest| u64::from(batch.number - oldest.batch.number) >= UNDER_WAY_MAX) {
+            while self
+                .under_way
+                .front()
+                .is_some_and(|oldest| u64::from(batch.number - oldest.batch.number) >= UNDER_WAY_MAX)
+            {
                 self.settle().await?;
             }
             self.send(batch);
@@ -237,7 +241,7 @@ impl Producer {
         let left = failed.iter().chain(self.under_way.iter().map(|under_way| &under_way.batch));
         for &value in left.flat_map(|batch| &batch.values) {
             let (time_ms, error) = (recorder.now_ms(), "given up".to_owned());
-            recorder.record(Event::NotAcked { time_ms, place: self.place, value, error });
+            recorder.record(Event::NotAcked { time_ms, place: self.place, value, error, timed_out: false });
         }
         self.record_end();
     }

@@ -92,6 +92,7 @@ fn sequences_are_judged_as_kafka_does() {
         ((7, 1, 8), Some(ProduceRefusal::NotLeading)),
         ((7, 1, 8), Some(ProduceRefusal::OutOfOrderSequence { found: 8, last: 6 })),
         ((7, 1, 9), Some(ProduceRefusal::NotLeading)),
+        ((7, 1, 9), Some(ProduceRefusal::OutOfOrderSequence { found: 9, last: 6 })),
         // Remembered as long as it is in flight, and no longer than five batches after. Kafka 4.4.0 responds with 45 then.
         ((7, 1, 0), Some(ProduceRefusal::OutOfOrderSequence { found: 0, last: 6 })),
         ((7, 0, 7), Some(ProduceRefusal::StaleEpoch { found: ProducerEpoch(0), current: ProducerEpoch(1) })),

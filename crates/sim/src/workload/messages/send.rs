@@ -1,6 +1,5 @@
 //! One attempt to send one message.
 
-use duolog_broker::BrokerError;
 use duolog_broker::api::TopicRef;
 use duolog_broker::message_api::{Delivery, MessageApi, SendMessage, Sent, TAG_HEADER};
 use duolog_chaos::history::Value;
