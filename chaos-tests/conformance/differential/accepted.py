@@ -5,6 +5,7 @@ A rule takes a session.Difference. Keep it as narrow as its reason.
 import re
 from pathlib import Path
 
+from compare import ABSENT
 from values import SIDES
 
 DOCS = Path(__file__).resolve().parents[3] / "docs" / "conformance.md"
@@ -79,7 +80,7 @@ def sequence_gap(difference):
 
 
 def duplicate_time(difference):
-    return "retry" in difference.case and difference.mismatch.path.endswith("log_append_time_ms") and difference.mismatch.duolog == -1
+    return difference.origin.endswith("producers") and difference.mismatch.path.endswith("log_append_time_ms") and difference.mismatch.duolog == -1
 
 
 def negative_epoch(difference):
@@ -94,15 +95,35 @@ def deleted_max_timestamp(difference):
     return kafka >= 0 and (kafka < duolog or duolog == -1)
 
 
+def created_configs(difference):
+    """Kafka echoes the request's spelling of a value."""
+    mismatch = difference.mismatch
+    if difference.api != "CreateTopics" or not mismatch.path.endswith("].value"):
+        return False
+    try:
+        return mismatch.kafka.strip().lower() == mismatch.duolog or float(mismatch.kafka) == float(mismatch.duolog)
+    except (AttributeError, ValueError):
+        return False
+
+
+def broker_flags(difference):
+    path = difference.mismatch.path
+    if "[message.timestamp.type=LogAppendTime]" not in difference.case:
+        return False
+    return "unused flag" in difference.case and path.endswith(".flags") or "LogAppendTime flag" in difference.case and path.endswith(".record_errors")
+
+
 def unused_group(difference):
     """Kafka's responses are those for an empty group, and Duolog's those for an unknown one."""
     mismatch = difference.mismatch
     if codes(difference, "OffsetCommit") in ((25, 22), (25, 69)):
         return True
+    if codes(difference, "DeleteGroups") == (0, 69) and difference.case == "Empty":  # A rejected join after a deletion.
+        return True
     if not any(state in difference.case for state in ("before the first join", "group without members")):
         return False
     if difference.api == "ListGroups":
-        return mismatch.path.endswith("]") and isinstance(mismatch.kafka, dict) and not mismatch.kafka.get("protocol_type")
+        return mismatch.duolog == ABSENT and isinstance(mismatch.kafka, dict) and not mismatch.kafka.get("protocol_type")
     is_not_found = any(codes(difference, api) == (0, 69) for api in ("DescribeGroups", "DeleteGroups", "OffsetDelete"))
     return is_not_found or (mismatch.kafka, mismatch.duolog) == ("Empty", "Dead")
 
@@ -122,6 +143,8 @@ RULES = {
     "duplicate-time": duplicate_time,
     "negative-epoch": negative_epoch,
     "deleted-max-timestamp": deleted_max_timestamp,
+    "created-configs": created_configs,
+    "broker-flags": broker_flags,
     "unused-group": unused_group,
 }
 
