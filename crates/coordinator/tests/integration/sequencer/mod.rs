@@ -118,7 +118,7 @@ fn sequences_are_judged_as_kafka_does() {
         let found = waiters.map(|waiter| cluster.refusal(waiter));
         let mut expected = cases.map(|(_, refusal)| refusal);
         if is_in_flight {
-            expected[3] = None;
+            expected[4] = None;
         }
         assert_eq!(found, expected, "in flight: {is_in_flight}");
     }
