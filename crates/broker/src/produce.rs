@@ -219,6 +219,7 @@ pub(crate) fn hand_over(place: &Located, runtime: &GroupRuntime, part: Part, ack
         split_position,
         arrival,
         durability,
+        allows_sequence_gap: config.durability().replication == ReplicationMode::Async,
         flush: flush_wish(flush, hidden),
         flush_records: config.flush_messages(),
         log_append_time: (config.timestamp_type() == TimestampType::LogAppendTime).then_some(arrival),

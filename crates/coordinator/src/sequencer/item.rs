@@ -34,6 +34,9 @@ pub struct ProduceItem {
     pub arrival: TimestampMs,
     /// The topic's durability now; it is stamped on the batch.
     pub durability: Durability,
+    /// Whether the topic's configuration lets a failover lose acknowledged batches, which leaves a gap in the producer's sequence.
+    /// It does not follow from `durability`: a new leader stamps `sync/sync` until it has applied its whole log.
+    pub allows_sequence_gap: bool,
     /// How the batch wants to be flushed.
     pub flush: FlushWish,
     /// `flush.messages`: flush at once when this many records of the partition were not flushed by such a wish.

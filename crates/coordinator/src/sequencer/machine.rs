@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use duolog_record::entry::{BatchMeta, ENTRY_HEADER_BYTES, EntryHeader, NO_OFFSET, Payload, SLOT_BYTES, Slot};
 use duolog_state::StateError;
 use duolog_state::run::RunBarrier;
-use duolog_types::{LogIndex, ProducerId, ReplicationMode, Term, TimestampMs, TopicPartition, limits};
+use duolog_types::{LogIndex, ProducerId, Term, TimestampMs, TopicPartition, limits};
 
 use super::ending::{self, Ending, Endings};
 use super::filling::{Filling, Partition};
@@ -440,7 +440,7 @@ impl Sequencer {
         let (all, seen) = (self.seen_in_term.len(), self.seen_in_term.get(&key));
         let is_new_here =
             seen.map_or(all < SEEN_PRODUCERS_MAX, |seen| seen.len() < limits::PRODUCER_BATCHES_REMEMBERED);
-        item.durability.replication == ReplicationMode::Async
+        item.allows_sequence_gap
             && !item.batch.view().is_transactional()
             && is_new_here
             && self.refused.missing_before(key, claim).is_none()
@@ -485,7 +485,7 @@ impl Sequencer {
         filling.entry.claims.push((key, *claim, origin.ack_point));
         self.refused.forget(key);
         self.gaps.forget(key);
-        if item.durability.replication == ReplicationMode::Async && self.seen_in_term.len() < SEEN_PRODUCERS_MAX {
+        if item.allows_sequence_gap && self.seen_in_term.len() < SEEN_PRODUCERS_MAX {
             let seen = self.seen_in_term.entry(key).or_default();
             seen.push(filling.id);
             seen.truncate(limits::PRODUCER_BATCHES_REMEMBERED);

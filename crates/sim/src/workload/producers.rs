@@ -92,9 +92,9 @@ pub async fn produce(clients: Clients, place: Place, number: u32, mut random: Ra
     let (identity, under_way) = (None, VecDeque::new());
     let is_eager = random.one_in(2);
     let mut producer = Producer { clients, place, number, node, identity, sent: 0, under_way, under_way_max, is_eager };
-    if producer.run(&mut random).await.is_ok() {
-        producer.record_end();
-    }
+    // A producer that fails has recorded the reason.
+    let _ = producer.run(&mut random).await;
+    producer.record_end();
 }
 
 impl Producer {
@@ -243,7 +243,6 @@ impl Producer {
             let (time_ms, error) = (recorder.now_ms(), "given up".to_owned());
             recorder.record(Event::NotAcked { time_ms, place: self.place, value, error, timed_out: false });
         }
-        self.record_end();
     }
 
     fn record_end(&self) {

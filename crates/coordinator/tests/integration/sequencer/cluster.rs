@@ -132,6 +132,7 @@ impl Cluster {
             batch,
             hidden,
             durability,
+            allows_sequence_gap: durability.replication == duolog_types::ReplicationMode::Async,
             flush: FlushWish::WithinMs(100),
             flush_records: None,
             log_append_time: None,

@@ -230,6 +230,32 @@ fn after_a_loss_the_first_batches_may_be_ahead_in_async_modes_only() {
     }
 }
 
+/// Found by the simulation: a new leader queued two retries before it had applied its log, so both were stamped `sync/sync`.
+#[test]
+fn a_sequence_gap_depends_on_the_topic_and_not_on_the_stamped_durability() {
+    let mut cluster = without_sequence_1(ASYNC);
+    cluster.settle();
+    let retries = [WaiterId(1_000), WaiterId(1_001)];
+    for waiter in retries {
+        let output = cluster.sequencer.submit(ProduceItem {
+            split_position: None,
+            arrival: TimestampMs(1),
+            waiter,
+            partition: tp(0),
+            batch: batch(Some((7, 0, 2)), 1, 10),
+            durability: SYNC,
+            allows_sequence_gap: true,
+            flush: FlushWish::Now,
+            flush_records: None,
+            log_append_time: None,
+            hidden: None,
+        });
+        cluster.take(output);
+    }
+    cluster.settle();
+    assert_eq!(retries.map(|waiter| cluster.base_offset(waiter)), [None, Some(1)]);
+}
+
 /// Found by the chaos run: Raft refused the entry with the batch that was taken ahead, and its retry was out of order for good.
 #[test]
 fn a_batch_that_was_taken_ahead_and_not_kept_may_come_again() {
@@ -337,6 +363,7 @@ fn flush_messages_asks_for_a_flush_at_every_nth_record() {
             partition: tp(0),
             batch: batch(None, 2, 1),
             durability: ASYNC,
+            allows_sequence_gap: true,
             flush: FlushWish::WithinMs(100),
             flush_records: Some(5),
             log_append_time: Some(TimestampMs(9)),
