@@ -27,7 +27,8 @@ const PER_SECOND: u64 = 5;
 const LIFE: Duration = Duration::from_secs(5);
 /// When the broker asks first.
 const ASK_AFTER: Duration = Duration::from_millis(1_500);
-/// An end whose fate is unknown after this is left to the broker, which asks.
+/// How long an EndTransaction request with an unknown outcome is retried after the load has ended. Under load it is retried without
+/// limit: the broker does not check a transaction that an unacknowledged request has ended.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A transaction that is to end.
@@ -112,8 +113,13 @@ async fn finish(context: &Context, client: &mut Client, open: Open) {
     let Open { topic, value, asked, .. } = open;
     let (end, _) = codec::decided(value);
     let transaction = fnv1a(open.transaction_id.as_bytes());
-    let begin = Instant::now();
-    while begin.elapsed() < PATIENCE && context.phase() != Phase::Over {
+    let mut deadline = Instant::now() + PATIENCE;
+    while context.phase() != Phase::Over {
+        if goes_on(context) {
+            deadline = Instant::now() + PATIENCE;
+        } else if Instant::now() >= deadline {
+            return;
+        }
         let mut request = EndTransactionRequest {
             topic: Some(codec::resource(&context.topic(topic).name)),
             message_id: open.message_id.clone(),
