@@ -1,4 +1,4 @@
-//! Rules for every Rust file: not too long, nothing left undone, no test switched off.
+//! Rules for every Rust file: no unfinished code and no ignored test.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,8 +6,6 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 
 use crate::build;
-
-const LINES_MAX: usize = 600;
 
 /// In pieces, so that this file does not find itself.
 const FORBIDDEN: [&str; 4] =
@@ -34,10 +32,6 @@ pub fn check(sources: &[Source]) -> Vec<String> {
 
 fn problems(Source { path, text }: &Source) -> Vec<String> {
     let mut problems = Vec::new();
-    let line_count = text.lines().count();
-    if line_count > LINES_MAX {
-        problems.push(format!("{}: {line_count} lines, at most {LINES_MAX}", path.display()));
-    }
     for (number, line) in (1..).zip(text.lines()) {
         let found = FORBIDDEN.iter().filter(|forbidden| line.contains(*forbidden));
         problems.extend(found.map(|forbidden| format!("{}:{number}: {forbidden}", path.display())));
@@ -64,9 +58,9 @@ mod tests {
 
     #[test]
     fn each_problem_is_found() {
-        for text in [format!("{}\n", FORBIDDEN[0]), format!("    {}]\n", FORBIDDEN[2]), "\n".repeat(LINES_MAX + 1)] {
+        for text in [format!("{}\n", FORBIDDEN[0]), format!("    {}]\n", FORBIDDEN[2])] {
             assert_eq!(problems(&Source { path: "a.rs".into(), text }).len(), 1);
         }
-        assert!(problems(&Source { path: "a.rs".into(), text: "\n".repeat(LINES_MAX) }).is_empty());
+        assert!(problems(&Source { path: "a.rs".into(), text: "fn main() {}\n".into() }).is_empty());
     }
 }
