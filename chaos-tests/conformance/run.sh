@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the client suites, the cases and the differential test against Duolog, or suites and cases against the real brokers.
-# `cargo xtask conformance` builds Duolog and calls this script. See docs/conformance.md.
+# `cargo xtask conformance` builds Duolog and calls this script. See docs/internals/conformance.md.
 #
 # Exit code 0: every result is as expected. 1: one is not. 2: the run could not be done.
 set -uo pipefail

@@ -29,7 +29,7 @@ use duolog_chaos::workload::topics::ConfigNames;
   duolog chaos --target 10.0.0.1:9092,10.0.0.2:9092 --duration 60s
   duolog chaos --check history.jsonl --report chaos.html
 
-Exit codes: 0 passed, 1 a violation or a run that proves too little, 2 the run could not be done. docs/chaos.md describes it."
+Exit codes: 0 passed, 1 a violation or a run that proves too little, 2 the run could not be done. docs/operations/chaos.md describes it."
 )]
 struct Options {
     /// The duolog binary to test. Default: the one beside this program, or in PATH.

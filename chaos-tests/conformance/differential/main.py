@@ -1,6 +1,6 @@
 """The differential test: sends the same seeded requests to Kafka and to Duolog, and compares the responses.
 
-Both must be single nodes without an initial rebalance delay. See docs/conformance.md.
+Both must be single nodes without an initial rebalance delay. See docs/internals/conformance.md.
 Exit code 0: every difference is an accepted one. 1: there are others. 2: the test could not run.
 """
 import argparse

@@ -135,7 +135,7 @@ pub struct ProducePartition {
     pub records: Bytes,
 }
 
-/// What a Kafka producer wants its acknowledgement to wait for. A topic may wait for more: see `docs/durability.md`.
+/// What a Kafka producer wants its acknowledgement to wait for. A topic may wait for more: see `docs/concepts/durability.md`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Acks {
     /// `acks=0` or `acks=1`.

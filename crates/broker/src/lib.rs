@@ -1,4 +1,4 @@
-//! The core of a node: produce, fetch, the durability gate, topics, groups. See `docs/architecture.md`.
+//! The core of a node: produce, fetch, the durability gate, topics, groups. See `docs/internals/architecture.md`.
 //!
 //! Front ends see [`api::BrokerApi`] and [`BrokerError`] and nothing else; this crate sees no protocol.
 #![warn(missing_docs)]

@@ -1,4 +1,4 @@
-//! What a node shows of its broker groups and topics, as Prometheus text. Names are listed in `docs/metrics.md`.
+//! What a node shows of its broker groups and topics, as Prometheus text. Names are listed in `docs/reference/metrics.md`.
 
 use std::collections::HashMap;
 use std::fmt::{Display, Write};

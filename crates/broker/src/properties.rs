@@ -1,6 +1,6 @@
 //! Where a record keeps the properties of a RocketMQ message, and under which names filters and consumers see them.
 //!
-//! The names are those of `MessageConst` in RocketMQ 5.5.0. `docs/rocketmq.md` has the tables.
+//! The names are those of `MessageConst` in RocketMQ 5.5.0. `docs/reference/rocketmq.md` has the tables.
 
 use std::borrow::Cow;
 

@@ -127,7 +127,7 @@ async fn write(broker: &Broker, group: BrokerGroupId, events: &[(String, Event)]
         .map(drop)
 }
 
-/// The key says which message it is, the headers what became of it. See `docs/rocketmq.md`.
+/// The key says which message it is, the headers what became of it. See `docs/reference/rocketmq.md`.
 fn batch(events: &[(String, Event)]) -> Result<Bytes, BuildError> {
     let mut builder = BatchBuilder::new();
     for (topic, event) in events {

@@ -1,4 +1,4 @@
-//! Exit codes, for scripts. `docs/cli.md` lists them.
+//! Exit codes, for scripts. `docs/reference/cli.md` lists them.
 
 use std::process::ExitCode;
 

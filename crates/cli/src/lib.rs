@@ -6,7 +6,7 @@
 //! - `durability`, `transaction`, `user`: over HTTP; [`report`], [`transaction_report`] and [`user_report`] are the forms.
 //!
 //! Each command is a clap type with a `run` that blocks until it is done. What people and scripts rely on (tables, JSON,
-//! exit codes) is described in `docs/cli.md`.
+//! exit codes) is described in `docs/reference/cli.md`.
 //!
 //! Invariant: everything is printed through [`Out`], so that a reader who goes away (`| head`) ends a command
 //! silently; nothing here panics on what a node answers.

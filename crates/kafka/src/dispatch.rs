@@ -291,7 +291,7 @@ mod tests {
 
     #[test]
     fn the_documented_apis_are_the_advertised_ones() {
-        let documented = include_str!("../../../docs/kafka.md").lines().filter_map(|line| {
+        let documented = include_str!("../../../docs/reference/kafka.md").lines().filter_map(|line| {
             let (name, versions) = line.strip_prefix("| ")?.strip_suffix(" |")?.split_once(" | ")?;
             versions
                 .chars()

@@ -1,4 +1,4 @@
-//! Messages and records: what a RocketMQ producer sends, any consumer gets, and the other way round. `docs/rocketmq.md` has the
+//! Messages and records: what a RocketMQ producer sends, any consumer gets, and the other way round. `docs/reference/rocketmq.md` has the
 //! table.
 //!
 //! - The key is the message group, else the first of the message's keys, else null. The value is the body.

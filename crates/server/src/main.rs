@@ -36,7 +36,7 @@ use duolog_cli::{
   duolog durability --watch
   duolog cluster health
 
-Exit codes: 0 done, 1 failed, 64 wrong usage; `cluster health` has its own. docs/cli.md describes every command."
+Exit codes: 0 done, 1 failed, 64 wrong usage; `cluster health` has its own. docs/reference/cli.md describes every command."
 )]
 struct Cli {
     #[command(subcommand)]
@@ -51,9 +51,9 @@ enum Command {
   DUOLOG_NODE_ID=2 DUOLOG_LISTEN_KAFKA=0.0.0.0:9092 duolog start --config node.toml
   RUST_LOG=debug duolog start --config node.toml
 
-Every key may come from the environment, which goes before the file: docs/config.md.")]
+Every key may come from the environment, which goes before the file: docs/reference/config.md.")]
     Start {
-        /// The node's config file; see docs/config.md.
+        /// The node's config file; see docs/reference/config.md.
         #[arg(long)]
         config: PathBuf,
     },

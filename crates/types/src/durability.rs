@@ -1,6 +1,6 @@
 //! The durability of a topic, and what follows from it: when a producer is answered, when consumers may see.
 //!
-//! This is the one file that decides it; the contract is the table of `docs/durability.md`.
+//! This is the one file that decides it; the contract is the table of `docs/concepts/durability.md`.
 
 use std::fmt;
 

@@ -1,6 +1,6 @@
 //! Vocabulary of the whole workspace: ids, offsets, durability, configs of topics and groups, users and ACLs, limits.
 //!
-//! Nothing here does IO, reads a clock or draws random numbers. The words are those of `docs/glossary.md`.
+//! Nothing here does IO, reads a clock or draws random numbers. The words are those of `docs/concepts/glossary.md`.
 
 mod access;
 mod config;

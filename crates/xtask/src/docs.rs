@@ -1,4 +1,4 @@
-//! `docs/config.md` is what the server prints about its own configuration.
+//! `docs/reference/config.md` is what the server prints about its own configuration.
 
 use std::fs;
 use std::path::PathBuf;
@@ -22,12 +22,12 @@ pub fn check_config_page() -> Result<()> {
     let Ok(page) = fs::read_to_string(config_page()) else {
         return Ok(());
     };
-    ensure!(page == generate()?, "docs/config.md is stale: run `cargo xtask docs`");
+    ensure!(page == generate()?, "docs/reference/config.md is stale: run `cargo xtask docs`");
     Ok(())
 }
 
 fn config_page() -> PathBuf {
-    build::root().join("docs/config.md")
+    build::root().join("docs/reference/config.md")
 }
 
 fn generate() -> Result<String> {

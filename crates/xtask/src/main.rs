@@ -53,7 +53,7 @@ enum Command {
     Bench(bench::Options),
     /// Test with real clients, and compare with the real Kafka and the real RocketMQ.
     Conformance(conformance::Options),
-    /// Regenerate docs/config.md from the server.
+    /// Regenerate docs/reference/config.md from the server.
     Docs,
 }
 

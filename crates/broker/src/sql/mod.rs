@@ -9,7 +9,7 @@
 //! unary      ::= (+ | - | NOT) unary | name | number | 'text' | TRUE | FALSE | NULL | ( or )
 //! ```
 //!
-//! Where RocketMQ departs from SQL, so does this module: `docs/rocketmq.md` lists how. `golden/` has RocketMQ's results for generated
+//! Where RocketMQ departs from SQL, so does this module: `docs/reference/rocketmq.md` lists how. `golden/` has RocketMQ's results for generated
 //! conditions, and the program that records them.
 
 mod eval;

@@ -1,4 +1,4 @@
-//! What a durability promises, in words: the table of `docs/durability.md`.
+//! What a durability promises, in words: the table of `docs/concepts/durability.md`.
 
 use duolog_types::{AckPoint, Durability, FlushMode, ReplicationMode};
 use serde::Serialize;

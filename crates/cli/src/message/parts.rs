@@ -1,4 +1,4 @@
-//! What RocketMQ's clients say of a message, in a record's headers. The table is in `docs/rocketmq.md`.
+//! What RocketMQ's clients say of a message, in a record's headers. The table is in `docs/reference/rocketmq.md`.
 
 use std::collections::BTreeMap;
 

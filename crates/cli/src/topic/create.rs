@@ -26,7 +26,7 @@ pub struct CreateCommand {
     /// Replication and flush: when a producer is answered, and what its records survive; sync/sync otherwise.
     #[arg(long, value_enum, value_name = "REPLICATION/FLUSH")]
     durability: Option<Mode>,
-    /// A topic config as KEY=VALUE; may be repeated. docs/config.md lists all keys.
+    /// A topic config as KEY=VALUE; may be repeated. docs/reference/config.md lists all keys.
     #[arg(long = "config", value_name = "KEY=VALUE", num_args = 1)]
     configs: Vec<String>,
     /// Do not complain when the topic is there already.

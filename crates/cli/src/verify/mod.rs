@@ -21,7 +21,7 @@ use crate::run;
   duolog verify --http 10.0.0.1:8090 --output json
 
 Exit code 0: all is well. 1: corrupt or missing files, or replicas that differ; the lines say what and where.
-A running node verifies its own log all the time: log.scrub_bytes_per_second in docs/config.md.")]
+A running node verifies its own log all the time: log.scrub_bytes_per_second in docs/reference/config.md.")]
 pub struct VerifyCommand {
     /// The data directory of a stopped node: each record of its log, and its state.
     #[arg(long, value_name = "DIR", conflicts_with = "http", required_unless_present = "http")]

@@ -1,6 +1,6 @@
 //! Produce (0), versions 3–13. Records that are most of the request's frame are handed on as a slice of it.
 //!
-//! `docs/durability.md` says what each value of `acks` waits for. With acks = 0 there is no response,
+//! `docs/concepts/durability.md` says what each value of `acks` waits for. With acks = 0 there is no response,
 //! and an error closes the connection, as Kafka does, so that the client asks for metadata again.
 
 use std::collections::BTreeSet;

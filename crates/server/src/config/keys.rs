@@ -1,4 +1,4 @@
-//! Every key of the config file with its documentation: `docs/config.md` is made of it, unknown keys are compared with it, and
+//! Every key of the config file with its documentation: `docs/reference/config.md` is made of it, unknown keys are compared with it, and
 //! each has its environment variable.
 
 /// What a key's value is, for those that come from the environment.

@@ -126,7 +126,7 @@ fn unknown_key(text: &str, path: &str, position: usize) -> String {
     let line = line_of(text, position);
     let suggestion = similar_key(path).map(|key| format!("; did you mean `{key}`?")).unwrap_or_default();
     format!(
-        "line {line}: unknown field `{path}`: expected a key of docs/config.md (`duolog config doc` prints it){suggestion}"
+        "line {line}: unknown field `{path}`: expected a key of docs/reference/config.md (`duolog config doc` prints it){suggestion}"
     )
 }
 

@@ -1,4 +1,4 @@
-//! `docs/metrics.md` lists every metric that a node serves, and nothing else.
+//! `docs/reference/metrics.md` lists every metric that a node serves, and nothing else.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -31,8 +31,8 @@ fn the_documented_metrics_are_the_served_ones() {
     let served: BTreeSet<String> = samples.filter_map(name).map(whole).collect();
     assert_eq!(served.difference(&typed).collect::<Vec<_>>(), Vec::<&String>::new(), "served without a type");
 
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/metrics.md");
-    let text = std::fs::read_to_string(path).expect("docs/metrics.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/metrics.md");
+    let text = std::fs::read_to_string(path).expect("docs/reference/metrics.md");
     // The first cell of a table's row, where a name stands in backquotes.
     let cells = text.lines().filter_map(|line| line.strip_prefix('|')?.split('|').next());
     let quoted = cells.flat_map(|cell| cell.split('`').skip(1).step_by(2));

@@ -21,7 +21,7 @@ pub fn run() -> Result<()> {
     step("dependencies", || report(dependencies::check(&metadata::load()?)))?;
     step("source files", || report(sources::check(&sources::load()?)))?;
     step("tests that are promised by name", || {
-        let lessons = std::fs::read_to_string(build::root().join("docs/lessons.md"))?;
+        let lessons = std::fs::read_to_string(build::root().join("docs/internals/lessons.md"))?;
         report(named_tests::check(&sources::load()?, &lessons))
     })?;
     step("format", || build::cargo(&["fmt", "--all", "--check"]))?;
@@ -37,7 +37,7 @@ pub fn run() -> Result<()> {
     } else {
         eprintln!("lint: cargo-deny is not installed (cargo install cargo-deny --locked): its part is left out");
     }
-    step("docs/config.md", docs::check_config_page)
+    step("docs/reference/config.md", docs::check_config_page)
 }
 
 fn step(name: &str, check: impl FnOnce() -> Result<()>) -> Result<()> {
