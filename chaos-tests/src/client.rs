@@ -4,26 +4,26 @@ use std::time::Duration;
 
 use rdkafka::ClientConfig;
 
-/// Longest time that a single question to the cluster may take.
+/// The timeout of a single query to the cluster.
 pub const ASK_LIMIT: Duration = Duration::from_secs(2);
 
-/// What every client of a run uses.
+/// The settings common to all clients.
 pub fn base(bootstrap: &str) -> ClientConfig {
     let mut config = ClientConfig::new();
     config
         .set("bootstrap.servers", bootstrap)
         .set("broker.address.family", "v4")
-        // Nodes come back within a second or two: the default of 10 s would hide that from the client.
+        // Nodes restart within two seconds. The default of 10 s would hide that from the client.
         .set("reconnect.backoff.ms", "50")
         .set("reconnect.backoff.max.ms", "500")
-        // A leader that is paused says nothing: the client must look for the new one by itself.
+        // A paused leader does not respond, so the client must poll for the new one.
         .set("topic.metadata.refresh.interval.ms", "1000")
-        // A paused node's kernel still accepts connections: give up on the silence behind them (lowest allowed value).
+        // A paused node's kernel still accepts connections. This is the lowest allowed timeout.
         .set("socket.connection.setup.timeout.ms", "1000")
-        // Requests in flight to a paused node are given up and repeated at the new leader.
+        // Requests in flight to a paused node time out and are retried at the new leader.
         .set("socket.timeout.ms", "3000")
         .set("retry.backoff.ms", "50")
-        // Killed connections are the point of the exercise.
+        // Closed connections are expected.
         .set("log.connection.close", "false");
     config
 }
@@ -33,17 +33,17 @@ pub fn producer(bootstrap: &str) -> ClientConfig {
     config
         .set("enable.idempotence", "true")
         .set("acks", "all")
-        // Longer than any fault: a record is given up only when the cluster does not come back.
+        // Longer than any fault: a record times out only if the cluster does not recover.
         .set("message.timeout.ms", "60000")
         // How long the broker may hold a produce request.
         .set("request.timeout.ms", "5000")
-        // Small batches, soon sent: the ack's time is then nearly the record's own.
+        // Small, early batches keep the acknowledgement time close to the record's own latency.
         .set("linger.ms", "5")
         .set("queue.buffering.max.messages", "20000");
     config
 }
 
-/// A reader that is told of a lost position instead of silently moving.
+/// A reader that reports an out-of-range position instead of resetting it.
 pub fn reader(bootstrap: &str) -> ClientConfig {
     let mut config = base(bootstrap);
     config
@@ -53,7 +53,7 @@ pub fn reader(bootstrap: &str) -> ClientConfig {
         .set("auto.offset.reset", "error")
         .set("fetch.wait.max.ms", "100")
         .set("fetch.error.backoff.ms", "50")
-        // A damaged batch is the broker's fault: it must be noticed, not passed on.
+        // A corrupt batch is a broker bug and must be detected.
         .set("check.crcs", "true");
     config
 }
@@ -62,9 +62,9 @@ pub fn member(bootstrap: &str, group: &str) -> ClientConfig {
     let mut config = reader(bootstrap);
     config
         .set("group.id", group)
-        // A new group has no offsets. That existing ones vanish is found by asking for them.
+        // A new group has no offsets. Separate queries detect lost offsets.
         .set("auto.offset.reset", "earliest")
-        // The members live: short time-outs would only add rebalances while coordinators fail over.
+        // Members do not fail, so short timeouts would only add rebalances during coordinator failover.
         .set("session.timeout.ms", "10000")
         .set("heartbeat.interval.ms", "1000")
         .set("max.poll.interval.ms", "30000");

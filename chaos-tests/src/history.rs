@@ -1,8 +1,8 @@
-//! What happened in one run: the topics, and a list of events with their times.
+//! The history of one run: its topics and timestamped events.
 //!
-//! All times are milliseconds since the run's start, on one monotonic clock. An event is recorded by the side that can
-//! know it: an acknowledgement when the client's delivery report arrives, a fault just before the signal is sent.
-//! Deliberately absent: any judgement. [`crate::check`] judges.
+//! Times are milliseconds since the start of the run, on one monotonic clock. An acknowledgement is recorded when the
+//! client's delivery report arrives, and a fault just before the signal is sent. [`crate::check`] evaluates the
+//! history.
 
 use std::io::{self, BufRead, Write};
 
@@ -12,7 +12,7 @@ pub mod messages;
 
 use messages::{MessageEvent, MessageTopic};
 
-/// A whole run.
+/// A complete run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct History {
     pub run: Run,
@@ -20,7 +20,7 @@ pub struct History {
     pub topics: Vec<Topic>,
     /// Indexed by [`messages::Spot::topic`]. Empty in a run without RocketMQ clients.
     pub message_topics: Vec<MessageTopic>,
-    /// In the order of recording, which is nearly, not exactly, the order of time.
+    /// In recording order, which is approximately chronological.
     pub events: Vec<Event>,
 }
 
@@ -28,15 +28,15 @@ pub struct History {
 pub struct Run {
     pub seed: u64,
     pub node_count: u32,
-    /// Names of the faults that were chosen from; empty in histories that do not say.
+    /// The names of the enabled faults; empty if the history does not record them.
     #[serde(default)]
     pub faults: Vec<String>,
-    /// Nobody hurt the cluster: the run is about what it does by itself.
+    /// No faults were injected.
     #[serde(default)]
     pub without_faults: bool,
-    /// Load and faults began.
+    /// The start of load and faults.
     pub load_begin_ms: u64,
-    /// Load and faults ended; recovery and the final read come after it.
+    /// The end of load and faults. Recovery and the final read follow.
     pub load_end_ms: u64,
 }
 
@@ -50,7 +50,7 @@ pub struct Topic {
     pub has_group: bool,
 }
 
-/// One half of a topic's durability.
+/// The replication or flush setting of a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Sync {
@@ -82,7 +82,7 @@ pub struct Place {
     pub partition: i32,
 }
 
-/// What a record holds, as far as a checker cares.
+/// The content of a record, as checkers see it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Value {
@@ -101,7 +101,7 @@ pub struct ProducerSequence {
     pub sequence: i32,
 }
 
-/// Which way a node was hurt. What each may take is said by [`crate::check::lost`].
+/// The kind of fault that hit a node. [`crate::check::lost`] defines the loss that each allows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Fault {
@@ -109,32 +109,32 @@ pub enum Fault {
     Kill,
     /// SIGSTOP, SIGCONT later.
     Pause,
-    /// It reaches no quorum, in one direction at least.
+    /// The node cannot reach a quorum in at least one direction.
     CutOff,
-    /// Some of its links to other nodes are cut, slow or reset: it may lose its leadership at any moment as long as that lasts.
+    /// Some links to other nodes are cut, slow or reset. The node may lose leadership at any moment.
     Links,
-    /// SIGTERM, and a new start.
+    /// SIGTERM and a restart.
     Stop,
-    /// Leadership was asked away from leaders, or back.
+    /// A leadership transfer was requested.
     Transfer,
-    /// It is told that its disk is full.
+    /// The disk is reported as full.
     FullDisk,
-    /// Its flushes take longer.
+    /// Flushes take longer.
     SlowDisk,
-    /// Its flushes fail; it ends by itself, and loses what was not flushed.
+    /// Flushes fail. The node exits and loses unflushed data.
     FailingDisk,
-    /// It is killed and loses what was not flushed.
+    /// The node is killed and loses unflushed data.
     PowerLoss,
-    /// Its wall clock is wrong.
+    /// The wall clock is wrong.
     Clock,
-    /// It joins the cluster, or leaves it.
+    /// The node joins or leaves the cluster.
     Members,
-    /// A bit of its log is another one.
+    /// A bit in the log is flipped.
     FlippedBit,
 }
 
 impl Fault {
-    /// As in the history's file.
+    /// The name in the history file.
     pub fn as_str(self) -> &'static str {
         match self {
             Fault::Kill => "kill",
@@ -154,21 +154,21 @@ impl Fault {
     }
 }
 
-/// Who reported a high watermark.
+/// The source of a reported high watermark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum WatermarkSource {
-    /// Whoever answered ListOffsets as leader: one sequence over all leaders.
+    /// A ListOffsets response. All leaders form one sequence.
     Leader,
-    /// A node's own metric: one sequence per process, since a restarted follower may learn it anew.
+    /// A node's metric. Each process has its own sequence, because a restarted follower may relearn the value.
     Node { node: u32, incarnation: u32 },
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Event {
-    /// A producer got a positive delivery report from node `by`. `offset` is None where the broker answered "duplicate"
-    /// without one. `sent_ms`: when it was handed to the client; None in histories that do not say.
+    /// A producer got a positive delivery report from node `by`. `offset` is `None` if the broker reported a duplicate
+    /// without an offset. `sent_ms` is the time at which the record was passed to the client, if recorded.
     Acked {
         #[serde(default)]
         sent_ms: Option<u64>,
@@ -178,7 +178,7 @@ pub enum Event {
         value: Value,
         by: Option<u32>,
     },
-    /// A producer gave up: the record may or may not be in the log. `timed_out`: because `message.timeout.ms` had passed.
+    /// A producer gave up, and the record may or may not be in the log. `timed_out`: `message.timeout.ms` expired.
     NotAcked {
         time_ms: u64,
         place: Place,
@@ -187,21 +187,21 @@ pub enum Event {
         #[serde(default)]
         timed_out: bool,
     },
-    /// The producer's client library ended it for good.
+    /// The producer's client library reported a fatal error.
     ProducerDied {
         time_ms: u64,
         topic: u16,
         producer: u32,
         error: String,
     },
-    /// `producer` handed over the sequences `0..sent`.
+    /// `producer` sent the sequences `0..sent`.
     ProducerEnded {
         topic: u16,
         producer: u32,
         sent: u64,
     },
 
-    /// A reader was given a record.
+    /// A reader received a record.
     Seen {
         time_ms: u64,
         reader: u32,
@@ -209,28 +209,28 @@ pub enum Event {
         offset: i64,
         value: Value,
     },
-    /// A reader was told that its position does not exist. It goes on from offset 0.
+    /// A reader's position was out of range. It restarts at offset 0.
     ReaderReset {
         time_ms: u64,
         reader: u32,
         place: Place,
         error: String,
     },
-    /// A group's member was given the partition; it goes on from the committed offset.
+    /// A group member was assigned the partition. It resumes at the committed offset.
     Assigned {
         time_ms: u64,
         reader: u32,
         place: Place,
     },
 
-    /// The group of the place's topic was promised that `offset` is committed.
+    /// A commit of `offset` by the topic's group was acknowledged.
     CommitAcked {
         asked_ms: u64,
         time_ms: u64,
         place: Place,
         offset: i64,
     },
-    /// A commit whose fate is unknown.
+    /// A commit with an unknown outcome.
     CommitUnknown {
         asked_ms: u64,
         time_ms: u64,
@@ -238,22 +238,22 @@ pub enum Event {
         offset: i64,
         error: String,
     },
-    /// Somebody asked for the committed offset. None: there is none.
+    /// A query returned the committed offset, or `None` if there is none.
     CommittedRead {
         asked_ms: u64,
         time_ms: u64,
         place: Place,
         offset: Option<i64>,
     },
-    /// The broker reported that it pulled the committed offset back to `offset` after a loss that the mode allows.
+    /// The broker reported that it truncated the committed offset to `offset` after a loss that the mode allows.
     PulledBack {
         time_ms: u64,
         place: Place,
         offset: i64,
     },
 
-    /// `leads`: the partitions that the node led, as far as clients could know; for the reader of the history only.
-    /// Faults of one `round` belong together. `detail` is for the reader, too.
+    /// A fault started. Faults of one `round` belong together. `leads` (the partitions that the node led, according to
+    /// client metadata) and `detail` are informational.
     FaultBegan {
         time_ms: u64,
         round: u32,
@@ -263,29 +263,29 @@ pub enum Event {
         #[serde(default)]
         detail: String,
     },
-    /// Everything that hurt the node is over.
+    /// All faults of the node ended.
     FaultEnded {
         time_ms: u64,
         node: u32,
     },
-    /// After the faults the node did not get ready.
+    /// The node did not become ready after the faults.
     NodeNotReady {
         node: u32,
         waited_ms: u64,
     },
-    /// A process ended that nobody had killed.
+    /// A process exited unexpectedly.
     NodeExited {
         time_ms: u64,
         node: u32,
         status: String,
     },
-    /// A process should have ended by itself and went on.
+    /// A process failed to exit when it should have.
     NodeNotEnded {
         time_ms: u64,
         node: u32,
         why: String,
     },
-    /// A damaged entry of its log was found and not put back from another node.
+    /// A corrupt log entry was not repaired from another node.
     NotRepaired {
         time_ms: u64,
         node: u32,
@@ -304,34 +304,34 @@ pub enum Event {
         offset: i64,
     },
 
-    /// After the faults: did the topic take a record per partition and serve it?
+    /// The result of producing and consuming one record per partition after the faults.
     Probe {
         topic: u16,
         waited_ms: u64,
         acked: bool,
         seen: bool,
     },
-    /// One record of the read from the start to the end, after everything.
+    /// One record of the final read.
     FinalRecord {
         place: Place,
         offset: i64,
         value: Value,
     },
-    /// The header of one batch of that read: `count` records from `offset` on.
+    /// One batch header of the final read: `count` records starting at `offset`.
     FinalBatch {
         place: Place,
         offset: i64,
         count: i32,
         first: ProducerSequence,
     },
-    /// `read_all`: the read reached `high_watermark` in time.
+    /// The end of the final read. `read_all`: it reached `high_watermark` in time.
     FinalEnd {
         place: Place,
         log_start_offset: i64,
         high_watermark: i64,
         read_all: bool,
     },
-    /// A replica's state at the end. Of several per (node, broker group) the last one counts.
+    /// A replica's final state. The last event per (node, broker group) applies.
     StateHash {
         node: u32,
         broker_group: u32,
@@ -339,12 +339,12 @@ pub enum Event {
         hash: String,
     },
 
-    /// Something about single messages; the object has a field `message` beside `kind`.
+    /// An event of a RocketMQ client. The JSON object has a `message` field next to `kind`.
     Message(MessageEvent),
 }
 
 impl History {
-    /// One JSON object per line: first the run and its topics, then an event per line.
+    /// Writes one JSON object per line: the run and its topics, then the events.
     pub fn write(&self, to: &mut impl Write) -> io::Result<()> {
         serde_json::to_writer(&mut *to, &self.head())?;
         writeln!(to)?;
@@ -356,7 +356,7 @@ impl History {
     }
 
     /// # Errors
-    /// `UnexpectedEof` for an empty file, `InvalidData` for a line that is not what [`History::write`] writes.
+    /// `UnexpectedEof` for an empty file, `InvalidData` for a line not in the format of [`History::write`].
     pub fn read(from: impl BufRead) -> io::Result<History> {
         let mut lines = from.lines();
         let head = lines.next().ok_or(io::ErrorKind::UnexpectedEof)??;
@@ -379,11 +379,11 @@ struct Head {
 }
 
 impl Value {
-    /// The bytes of a record: `<producer>:<sequence>:<padding>`, 100 to 200 bytes, all of it a function of the value, so
-    /// that a changed byte anywhere is noticed.
+    /// The bytes of a record: `<producer>:<sequence>:<padding>`, 100 to 200 bytes. All bytes derive from the value, so
+    /// any changed byte is detected.
     ///
     /// # Panics
-    /// For a foreign value: nobody sends one.
+    /// If the value is foreign.
     pub fn payload(self) -> Vec<u8> {
         let Value::Sent { producer, sequence } = self else { panic!("only sent values have a payload: {self:?}") };
         let mut text = format!("{producer}:{sequence}:").into_bytes();
@@ -397,7 +397,7 @@ impl Value {
         text
     }
 
-    /// The value whose payload these bytes are.
+    /// Parses a payload.
     pub fn of_payload(bytes: &[u8]) -> Value {
         Self::claimed(bytes).filter(|value| value.payload() == bytes).unwrap_or(Value::Foreign { digest: fnv1a(bytes) })
     }

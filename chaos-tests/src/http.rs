@@ -1,10 +1,10 @@
-//! The smallest HTTP client that reads a node's own pages: one GET, one answer, everything bounded.
+//! A minimal HTTP client for a node's endpoints: one GET, with size and time limits.
 
 use std::io::{Error, ErrorKind, Read, Result, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-const ANSWER_BYTES_MAX: u64 = 64 << 20;
+const RESPONSE_BYTES_MAX: u64 = 64 << 20;
 
 pub struct Answer {
     pub status: u16,
@@ -12,8 +12,7 @@ pub struct Answer {
 }
 
 /// # Errors
-/// Whatever the socket says, `TimedOut` when the whole answer is not there within `limit`, `InvalidData` for an answer
-/// that is not HTTP.
+/// Any socket error, `TimedOut` if the response is incomplete after `limit`, or `InvalidData` if it is not HTTP.
 pub fn get(port: u16, path: &str, limit: Duration) -> Result<Answer> {
     let end = Instant::now() + limit;
     let mut stream = TcpStream::connect_timeout(&SocketAddr::from(([127, 0, 0, 1], port)), limit)?;
@@ -24,7 +23,7 @@ pub fn get(port: u16, path: &str, limit: Duration) -> Result<Answer> {
     let mut buffer = [0; 64 << 10];
     loop {
         let left = end.saturating_duration_since(Instant::now());
-        if left.is_zero() || bytes.len() as u64 > ANSWER_BYTES_MAX {
+        if left.is_zero() || bytes.len() as u64 > RESPONSE_BYTES_MAX {
             return Err(ErrorKind::TimedOut.into());
         }
         stream.set_read_timeout(Some(left))?;
@@ -58,7 +57,7 @@ fn unchunk(mut rest: &str) -> Option<String> {
 }
 
 fn invalid(what: &str) -> Error {
-    Error::new(ErrorKind::InvalidData, format!("not an HTTP answer: {what}"))
+    Error::new(ErrorKind::InvalidData, format!("not an HTTP response: {what}"))
 }
 
 #[cfg(test)]
@@ -67,10 +66,10 @@ mod tests {
 
     #[test]
     fn answers_with_a_length_and_in_chunks() {
-        let plain = parse(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nhi").expect("an answer");
+        let plain = parse(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nhi").expect("a response");
         assert_eq!((plain.status, plain.body.as_str()), (200, "hi"));
         let chunked = b"HTTP/1.1 503 no\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nhi\r\n1;x\r\n!\r\n0\r\n\r\n";
-        let chunked = parse(chunked).expect("an answer");
+        let chunked = parse(chunked).expect("a response");
         assert_eq!((chunked.status, chunked.body.as_str()), (503, "hi!"));
         assert!(parse(b"garbage").is_err());
     }

@@ -1,4 +1,4 @@
-//! Chaos tests: real `duolog` processes, real clients, real kills, and a verdict.
+//! Chaos tests: real `duolog` processes and real clients under injected faults.
 //!
 //! ```text
 //! workload ─┐                      ┌─ check/lost.rs
@@ -6,9 +6,10 @@
 //! observers─┘    (events)          └─ … one file per property
 //! ```
 //!
-//! The workload has Kafka clients and, on topics of their own, RocketMQ clients ([`workload::messages`], judged by [`check::messages`]).
+//! The workload has Kafka clients and, on separate topics, RocketMQ clients ([`workload::messages`], checked by
+//! [`check::messages`]).
 //!
-//! Nodes call each other through the relays of [`net`] where faults of the network were chosen.
+//! If network faults are enabled, nodes connect to each other through the relays of [`net`].
 //!
 //! [`history`] and [`check`] are pure: no clock, no IO, no client. The simulation records the same `History` and uses the
 //! same checkers. Everything else drives a real cluster and is only used by the `duolog-chaos` binary.

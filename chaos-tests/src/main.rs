@@ -1,6 +1,6 @@
-//! `duolog-chaos`: runs chaos against a `duolog` binary, or judges a stored history again.
+//! `duolog-chaos`: runs a chaos test against a `duolog` binary, or checks a stored history.
 //!
-//! Exit code 0: passed. 1: a violation or an inconclusive run. 2: the run itself could not be done.
+//! Exit codes: 0 passed, 1 violated or inconclusive, 2 the runner failed.
 
 use std::fs::File;
 use std::io::BufReader;
@@ -22,65 +22,65 @@ use duolog_chaos::workload::topics::ConfigNames;
 #[derive(Parser)]
 #[command(
     name = "duolog chaos",
-    about = "Hurts a throw-away cluster of real nodes under load and checks what clients saw; or checks your own cluster under load",
+    about = "Injects faults into a temporary cluster under load and checks the client history, or tests your own cluster without faults",
     after_help = "Examples:
   duolog chaos --duration 60s
   duolog chaos --faults kill,partition,one-way --duration 10m --report chaos.html
   duolog chaos --target 10.0.0.1:9092,10.0.0.2:9092 --duration 60s
   duolog chaos --check history.jsonl --report chaos.html
 
-Exit codes: 0 passed, 1 a violation or a run that proves too little, 2 the run could not be done. docs/operations/chaos.md describes it."
+Exit codes: 0 passed, 1 violated or inconclusive, 2 the runner failed. See docs/operations/chaos.md."
 )]
 struct Options {
-    /// The duolog binary to test. Default: the one beside this program, or in PATH.
+    /// The duolog binary to test. Default: the one next to this program, or in PATH.
     #[arg(long)]
     binary: Option<PathBuf>,
-    /// A rolling upgrade: the nodes start with this older binary, and one after the other goes on with the newer one, while faults go on.
+    /// Test a rolling upgrade: start the nodes with this older binary and upgrade them one at a time during the faults.
     #[arg(long, value_name = "BINARY")]
     upgrade_from: Option<PathBuf>,
-    /// Hurts nothing: works on topics of its own in this running cluster, checks them and removes them. HOST:PORT[,HOST:PORT…] for Kafka clients.
+    /// Test a running cluster without faults, on temporary topics. HOST:PORT[,HOST:PORT…] of its Kafka listeners.
     #[arg(long, value_name = "ADDRESSES", conflicts_with_all = ["check", "faults", "upgrade_from", "nodes", "dir", "keep"])]
     target: Option<String>,
-    /// How long load and faults last: `60s`, `10m`.
+    /// The duration of load and faults: `60s`, `10m`.
     #[arg(long, default_value = "60s", value_parser = parse_duration)]
     duration: Duration,
-    /// Decides which faults happen. Default: a new one.
+    /// The seed of the fault schedule. Default: a new seed.
     #[arg(long)]
     seed: Option<u64>,
-    /// One JSON object per line, the last a summary.
+    /// Print one JSON object per line; the last is a summary.
     #[arg(long)]
     json: bool,
-    /// 1 or 3.
+    /// The number of nodes: 1 or 3.
     #[arg(long, default_value_t = 3)]
     nodes: u32,
-    /// The faults to choose from, separated by commas. Default: all that this machine and this number of nodes allow.
+    /// Comma-separated faults to inject. Default: all that this machine and node count support.
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     faults: Vec<Kind>,
-    /// No consumer groups.
+    /// Run without consumer groups.
     #[arg(long)]
     no_groups: bool,
-    /// No RocketMQ clients.
+    /// Run without RocketMQ clients.
     #[arg(long)]
     no_messages: bool,
-    /// Select the modes by Kafka's own topic configs instead of `duolog.*`.
+    /// Select the modes with Kafka's topic configs instead of `duolog.*`.
     #[arg(long)]
     kafka_config_names: bool,
-    /// Only these modes: `sync-sync`, `sync-async`, `async-sync`, `async-async`. May be repeated.
+    /// Test only this mode: `sync-sync`, `sync-async`, `async-sync`, `async-async`. May be repeated.
     #[arg(long)]
     mode: Vec<String>,
     /// Records per second and topic.
     #[arg(long, default_value_t = 300)]
     rate: u32,
-    /// Where data, logs and history lie. Default: a new directory among the temporary files.
+    /// The directory for data, logs and history. Default: a new temporary directory.
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// Keep them after a run that passed, too.
+    /// Keep the directory even if the run passes.
     #[arg(long)]
     keep: bool,
-    /// Writes the outcome as one HTML file with plots. After a failed run it lies beside the history in any case.
+    /// Write an HTML report with plots to this file. A failed run always writes one next to the history.
     #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
-    /// Start nothing: check this stored history.jsonl again.
+    /// Check a stored history.jsonl instead of starting a run.
     #[arg(long, value_name = "FILE")]
     check: Option<PathBuf>,
 }
@@ -132,7 +132,7 @@ fn check_again(file: &PathBuf) -> Result<Outcome> {
 
 fn run_new(options: &Options) -> Result<Outcome> {
     if !matches!(options.nodes, 1 | 3) {
-        bail!("--nodes is 1 or 3, not {}", options.nodes);
+        bail!("--nodes must be 1 or 3, not {}", options.nodes);
     }
     let seed = seed(options)?;
     let name = format!("duolog-chaos-{seed}-{}", std::process::id());
@@ -180,7 +180,7 @@ fn run_target(options: &Options) -> Result<Outcome> {
 }
 
 fn seed(options: &Options) -> Result<u64> {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).context("the clock stands before 1970")?;
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).context("the clock is set before 1970")?;
     Ok(options.seed.unwrap_or(now.as_nanos() as u64 % 1_000_000))
 }
 
@@ -188,24 +188,24 @@ fn config_names(options: &Options) -> ConfigNames {
     if options.kafka_config_names { ConfigNames::Kafka } else { ConfigNames::Duolog }
 }
 
-/// `duolog`, where it was not said.
+/// Finds the `duolog` binary.
 fn binary(options: &Options) -> Result<PathBuf> {
-    // `duolog chaos` says where it is itself.
-    let said = options.binary.clone().or_else(|| std::env::var_os("DUOLOG_BINARY").map(PathBuf::from));
-    if let Some(binary) = said {
+    // `duolog chaos` passes its own path in the environment.
+    let given = options.binary.clone().or_else(|| std::env::var_os("DUOLOG_BINARY").map(PathBuf::from));
+    if let Some(binary) = given {
         return Ok(binary);
     }
-    let own = std::env::current_exe().context("cannot find out where this program is")?;
+    let own = std::env::current_exe().context("cannot determine the path of this program")?;
     let beside = own.with_file_name("duolog");
     let path = std::env::var_os("PATH").unwrap_or_default();
     let candidates = std::iter::once(beside.clone()).chain(std::env::split_paths(&path).map(|dir| dir.join("duolog")));
     let found = candidates.into_iter().find(|candidate| candidate.is_file());
     found.with_context(|| {
-        format!("expected the program duolog at {} or in PATH, found none: give --binary", beside.display())
+        format!("expected the program duolog at {} or in PATH, found none: use --binary", beside.display())
     })
 }
 
-/// The faults that were asked for, or all that are possible here.
+/// The requested faults, or all that are supported here.
 fn chosen(options: &Options) -> Result<Vec<Kind>> {
     let mut kinds = if options.faults.is_empty() { Kind::all().collect() } else { options.faults.clone() };
     if options.nodes == 1 {
@@ -220,7 +220,8 @@ fn chosen(options: &Options) -> Result<Vec<Kind>> {
 
 fn parse_duration(text: &str) -> Result<Duration, String> {
     let digits = text.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
-    let number: u64 = digits.parse().map_err(|_| format!("expected a length like 60s or 10m, found \"{text}\""))?;
+    let number: u64 =
+        digits.parse().map_err(|_| format!("expected a duration such as 60s or 10m, found \"{text}\""))?;
     match &text[digits.len()..] {
         "s" | "" => Ok(Duration::from_secs(number)),
         "m" => Ok(Duration::from_secs(60 * number)),

@@ -1,4 +1,4 @@
-//! What a run asks the cluster meanwhile: who leads, high watermarks (as a client and from the nodes' metrics), state hashes.
+//! Observers of the cluster: leaders, high watermarks (from ListOffsets and from metrics) and state hashes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
@@ -17,13 +17,13 @@ use crate::workload::{Shared, Stop};
 
 const EVERY: Duration = Duration::from_millis(500);
 const PAGE_LIMIT: Duration = Duration::from_millis(500);
-/// A node reads its whole state for it: an hour leaves millions of rows.
+/// A node hashes its entire state, which has millions of rows after an hour.
 const STATE_HASH_LIMIT: Duration = Duration::from_secs(60);
 
 /// The metric that carries a partition's high watermark, labelled `topic` and `partition`.
 const HIGH_WATERMARK_METRIC: &str = "duolog_partition_high_watermark{";
 
-/// Entries of its log that a node has found damaged, and those that it has put back; labelled `broker_group`.
+/// The counts of corrupt and of repaired log entries, labelled `broker_group`.
 const DAMAGED_METRIC: &str = "duolog_broker_group_damaged_entries_total";
 const REPAIRED_METRIC: &str = "duolog_broker_group_repaired_entries_total";
 
@@ -46,7 +46,7 @@ impl Leaders {
     }
 }
 
-/// Follows the leaders through metadata until told to stop.
+/// Polls the metadata for leaders until stopped.
 pub fn follow_leaders(shared: &Shared, leaders: &Leaders, stop: &Stop) -> Result<()> {
     let consumer: BaseConsumer = client::reader(&shared.bootstrap).create()?;
     repeat(stop, || {
@@ -63,7 +63,7 @@ pub fn follow_leaders(shared: &Shared, leaders: &Leaders, stop: &Stop) -> Result
     Ok(())
 }
 
-/// Asks each partition's leader for its high watermark (ListOffsets) until told to stop.
+/// Polls each partition's high watermark with ListOffsets until stopped.
 pub fn follow_watermarks(shared: &Shared, stop: &Stop) -> Result<()> {
     let consumer: BaseConsumer = client::reader(&shared.bootstrap).create()?;
     repeat(stop, || {
@@ -79,7 +79,7 @@ pub fn follow_watermarks(shared: &Shared, stop: &Stop) -> Result<()> {
     Ok(())
 }
 
-/// Reads one node's metrics page once. A node that does not answer, or has no such metric yet, records nothing.
+/// Reads a node's metrics once. Records nothing if the node is unreachable or lacks the metric.
 pub fn read_metrics(shared: &Shared, node: &Node) {
     let asked_ms = shared.recorder.now_ms();
     let Ok(page) = http::get(node.ports.http, "/metrics", PAGE_LIMIT) else { return };
@@ -93,14 +93,14 @@ pub fn read_metrics(shared: &Shared, node: &Node) {
     }
 }
 
-/// What the scrubber of a node has done since the node's start.
+/// The scrubber's counters since the node started.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Scrubbed {
     pub damaged: u64,
     pub repaired: u64,
 }
 
-/// Of all broker groups together; nothing where the node does not answer.
+/// Sums the counters of all broker groups. Returns zeros if the node is unreachable.
 pub fn scrubbed(node: &Node) -> Scrubbed {
     let Ok(page) = http::get(node.ports.http, "/metrics", PAGE_LIMIT) else { return Scrubbed::default() };
     let total = |metric: &str| {
@@ -135,8 +135,8 @@ struct StateHash {
     hash: String,
 }
 
-/// Asks all nodes for their state hashes until every broker group has applied the same index everywhere, or `limit` is
-/// over, and records the last answers. Err: a node does not tell in that time (says why); then replicas are not compared.
+/// Polls all state hashes until every broker group has the same applied index on all nodes or `limit` expires, and
+/// records the last responses. Fails if a node does not report in time; replicas are then not compared.
 pub fn compare_replicas(shared: &Shared, nodes: &[Node], limit: Duration) -> Result<(), String> {
     let end = Instant::now() + limit;
     loop {
@@ -162,12 +162,12 @@ pub fn compare_replicas(shared: &Shared, nodes: &[Node], limit: Duration) -> Res
 
 fn state_of(node: &Node) -> Result<(u32, StateHashes), String> {
     let page = http::get(node.ports.http, "/debug/state-hash", STATE_HASH_LIMIT)
-        .map_err(|error| format!("node {} does not tell its state hash: {error}", node.id))?;
+        .map_err(|error| format!("node {} did not report its state hash: {error}", node.id))?;
     if page.status != 200 {
-        return Err(format!("node {} answers {} to GET /debug/state-hash", node.id, page.status));
+        return Err(format!("node {} returned {} for GET /debug/state-hash", node.id, page.status));
     }
     let hashes = serde_json::from_str(&page.body)
-        .map_err(|error| format!("node {}: /debug/state-hash is not understood: {error}", node.id))?;
+        .map_err(|error| format!("node {}: cannot parse /debug/state-hash: {error}", node.id))?;
     Ok((node.id, hashes))
 }
 

@@ -1,9 +1,9 @@
-//! A loss of power of a node that was killed: its data is cut back to a state that the disk could have had at that moment.
+//! Power loss simulation: reverts a killed node's data to a state that the disk could have had.
 //!
-//! What is certainly on the disk is in the shadow that the preloaded library keeps (`chaos-tests/preload` describes it). Of the rest each
-//! page, and each change of names, is kept or lost by itself. Names that mean the same file go together: a rename happened or not.
+//! The preloaded library keeps a shadow copy of the durable data (see `chaos-tests/preload`). Each other page and
+//! directory change is kept or lost independently. Names of the same file change together, so a rename is atomic.
 //!
-//! Not simulated: pages that are half written, and files that come back after their whole directory was removed.
+//! Not simulated: torn pages, and files that reappear after their directory was removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -17,23 +17,23 @@ use rand::{RngExt, SeedableRng};
 
 const PAGE_BYTES: u64 = 4_096;
 
-/// What was lost.
+/// The amount of data lost.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Lost {
     /// Pages that were written and not flushed.
     pub pages: u64,
-    /// Names that were given, changed or removed, and not flushed.
+    /// Directory entries that were created, changed or removed, and not flushed.
     pub names: u64,
 }
 
-/// The state of `data` after the loss is what `shadow` says, too. Nobody else uses either.
+/// Applies a power loss to `data` and updates `shadow` to match. Neither may be in use.
 pub fn cut(data: &Path, shadow: &Path, seed: u64) -> Result<Lost> {
     let mut cut = Cut { shadow, random: StdRng::seed_from_u64(seed), live: BTreeMap::new(), lost: Lost::default() };
     for dir in ["content", "names", "removed", "limbo"] {
         fs::create_dir_all(shadow.join(dir))?;
     }
     cut.collect(data)?;
-    cut.dir(data).with_context(|| format!("cannot cut {} back", data.display()))?;
+    cut.dir(data).with_context(|| format!("cannot simulate a power loss in {}", data.display()))?;
     fs::remove_dir_all(shadow.join("removed"))?;
     fs::remove_dir_all(shadow.join("limbo"))?;
     fs::create_dir_all(shadow.join("removed"))?;
@@ -48,7 +48,7 @@ struct Cut<'a> {
     lost: Lost,
 }
 
-/// An inode, and whether it is a directory's: that of a removed directory may be another file's now.
+/// An inode and whether it is a directory. A file may reuse the inode of a removed directory.
 type Id = (u64, bool);
 
 type Names = BTreeMap<String, Id>;
@@ -88,7 +88,7 @@ impl Cut<'_> {
         self.shadow.join(format!("names/{inode}"))
     }
 
-    /// Keeps or loses each change of names since the directory's last flush.
+    /// Keeps or loses each directory change since the directory's last flush.
     fn names(&mut self, dir: &Path, inode: u64) -> Result<()> {
         let text = fs::read_to_string(self.names_file(inode)).unwrap_or_default();
         let durable: Names = text.lines().filter_map(parse_name).collect();
@@ -102,15 +102,15 @@ impl Cut<'_> {
                 fs::rename(dir.join(name), limbo.join(inode.to_string()))?;
             }
             for (name, id) in group.iter().filter_map(|name| durable.get_key_value(name)) {
-                self.bring_back(*id, &dir.join(name))?;
+                self.restore(*id, &dir.join(name))?;
             }
             self.lost.names += group.len() as u64;
         }
         Ok(())
     }
 
-    /// Gives an inode the name that it had; nothing where it is gone with its directory.
-    fn bring_back(&self, (inode, is_dir): Id, to: &Path) -> Result<()> {
+    /// Restores an inode's former name, unless it was removed with its directory.
+    fn restore(&self, (inode, is_dir): Id, to: &Path) -> Result<()> {
         let limbo = self.shadow.join(format!("limbo/{inode}"));
         let removed = self.shadow.join(format!("removed/{inode}"));
         let elsewhere = self.live.get(&inode).cloned();
@@ -124,7 +124,7 @@ impl Cut<'_> {
         }
     }
 
-    /// Keeps or loses each page that was not flushed, and what of the length was not.
+    /// Keeps or loses each unflushed page and the unflushed length change.
     fn content(&mut self, path: &Path, inode: u64) -> Result<()> {
         let live = OpenOptions::new().read(true).write(true).open(path)?;
         let durable = self.shadow.join(format!("content/{inode}"));
@@ -155,7 +155,7 @@ impl Cut<'_> {
     }
 }
 
-/// A line of a directory's names: inode, kind, name.
+/// Parses a line of a directory listing: inode, kind, name.
 fn parse_name(line: &str) -> Option<(String, Id)> {
     let mut parts = line.splitn(3, ' ');
     let (inode, kind, name) = (parts.next()?.parse().ok()?, parts.next()?, parts.next()?);
@@ -171,7 +171,7 @@ fn names_in(dir: &Path) -> Result<Names> {
     Ok(names)
 }
 
-/// Names whose file is another one now, those that share an inode before or now together.
+/// Returns the changed names, grouped by shared old or new inode.
 fn groups(durable: &Names, live: &Names) -> Vec<BTreeSet<String>> {
     let changed = durable.iter().filter(|(name, id)| live.get(*name) != Some(id));
     let changed = changed.chain(live.iter().filter(|(name, id)| durable.get(*name) != Some(id)));
@@ -215,7 +215,7 @@ mod tests {
     fn a_rename_is_one_change_and_others_are_their_own() {
         let durable = names(&[("a.new", 1), ("a", 2), ("gone", 3), ("same", 4)]);
         let mut live = names(&[("a", 1), ("come", 5), ("same", 4)]);
-        // A removed file's inode, if it is a directory's now, joins nothing.
+        // A directory that reuses a removed file's inode is not grouped with that file.
         live.insert("dir".to_string(), (3, true));
         let groups: BTreeSet<Vec<String>> =
             groups(&durable, &live).into_iter().map(|group| group.into_iter().collect()).collect();

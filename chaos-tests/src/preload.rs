@@ -1,4 +1,4 @@
-//! The library that is preloaded into nodes (`chaos-tests/preload`), and what is asked of it.
+//! The library that is preloaded into nodes (`chaos-tests/preload`), and its control file.
 
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 
 const LIBRARY: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/libduolog_chaos_preload.so"));
 
-// The file that both sides map: `chaos-tests/preload/src/control.rs` draws it.
+// The layout of the control file; see `chaos-tests/preload/src/control.rs`.
 const ALIVE: u64 = 0x6475_6f6c_6f67;
 const ALIVE_AT: u64 = 0;
 const FLUSH_DELAY_AT: u64 = 8;
@@ -18,14 +18,14 @@ const CLOCK_AT: u64 = 24;
 const NO_ROOM_AT: u64 = 32;
 const LENGTH_BYTES: u64 = 40;
 
-/// Writes the library into `dir`; where it is.
+/// Writes the library into `dir` and returns its path.
 pub fn write_library(dir: &Path) -> Result<PathBuf> {
     let path = dir.join("libduolog_chaos_preload.so");
     fs::write(&path, LIBRARY).with_context(|| format!("cannot write {}", path.display()))?;
     Ok(path)
 }
 
-/// What one node is asked for, whichever process it runs in.
+/// The control file of one node. It persists across restarts.
 pub struct Control {
     file: File,
 }
@@ -47,7 +47,7 @@ impl Control {
         self.put(FLUSH_FAILS_AT, u64::from(fails))
     }
 
-    /// Nothing more can be written, as on a full disk.
+    /// Makes all writes fail, as on a full disk.
     pub fn set_no_room(&self, no_room: bool) -> Result<()> {
         self.put(NO_ROOM_AT, u64::from(no_room))
     }

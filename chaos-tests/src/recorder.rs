@@ -1,4 +1,4 @@
-//! The one clock and the one list of events that all threads of a run share.
+//! The clock and the event list that all threads of a run share.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -23,7 +23,7 @@ impl Recorder {
         self.lock().push(event);
     }
 
-    /// Looks at the events so far, from the `from`-th on. Recording waits meanwhile.
+    /// Calls `with` on the events from index `from`. Blocks recording in the meantime.
     pub fn look<T>(&self, from: usize, with: impl FnOnce(&[Event]) -> T) -> T {
         let events = self.lock();
         with(&events[from.min(events.len())..])
@@ -42,13 +42,13 @@ impl Recorder {
         std::mem::take(&mut self.lock())
     }
 
-    // A thread that panics between two pushes leaves a whole list.
+    // A panic cannot leave the list inconsistent.
     fn lock(&self) -> std::sync::MutexGuard<'_, Vec<Event>> {
         self.events.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Calls `ready` every 50 ms until it says yes or `limit` is over; says which.
+/// Polls `ready` every 50 ms for up to `limit`, and returns whether it became true.
 pub fn wait_until(limit: Duration, mut ready: impl FnMut() -> bool) -> bool {
     let end = Instant::now() + limit;
     loop {

@@ -1,4 +1,4 @@
-//! The run's outcome, for people (a table) and for programs (one JSON object per line, the last a summary).
+//! The report of a run, as a table or as JSON lines that end with a summary.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -14,15 +14,15 @@ use crate::check::{Findings, TopicCounts, Verdict, Violation};
 use crate::history::{History, Sync};
 use messages::besides;
 
-/// Of each property so many violations are shown; all are counted.
+/// The number of violations shown per property. All are counted.
 const SHOWN_PER_PROPERTY: usize = 10;
 
-/// What a reader of the report needs beside the history and the findings.
+/// Report content other than the history and the findings.
 #[derive(Debug, Default)]
 pub struct Remarks {
-    /// Properties that could not be looked at, and why.
+    /// Properties that could not be checked, with the reason.
     pub notes: Vec<String>,
-    /// ERROR lines of the nodes' logs: (node, line). No violation by themselves.
+    /// ERROR lines of the nodes' logs: (node, line). They are not violations.
     pub error_lines: Vec<(u32, String)>,
     /// Where data, logs and history were kept.
     pub kept: Option<PathBuf>,
@@ -91,12 +91,12 @@ pub fn table(history: &History, findings: &Findings, remarks: &Remarks) -> Strin
     let _ = writeln!(
         text,
         "{:<12} {:<47} {:>9} {:>9} {:>9} {:>6} {:>10}  verdict",
-        "mode", "promised under these faults", "acked", "consumed", "lost: may", "beyond", "no ack, ms"
+        "mode", "guarantee under these faults", "acked", "consumed", "lost: ok", "not ok", "no ack, ms"
     );
     for (index, (topic, counts)) in history.topics.iter().zip(&findings.topics).enumerate() {
         let verdict = match violations_of(findings, index) {
-            0 => "kept".to_string(),
-            violations => format!("BROKEN ({violations})"),
+            0 => "ok".to_string(),
+            violations => format!("VIOLATED ({violations})"),
         };
         let _ = writeln!(
             text,
@@ -137,7 +137,7 @@ pub fn table(history: &History, findings: &Findings, remarks: &Remarks) -> Strin
         "verdict: {}",
         match findings.verdict() {
             Verdict::Passed => "passed",
-            Verdict::Inconclusive => "INCONCLUSIVE, which fails",
+            Verdict::Inconclusive => "INCONCLUSIVE (counts as failed)",
             Verdict::Violated => "VIOLATED",
         }
     );
@@ -151,7 +151,7 @@ fn violations_of(findings: &Findings, topic: usize) -> usize {
 fn promise(replication: Sync) -> &'static str {
     match replication {
         Sync::Sync => "no acknowledged record is lost",
-        Sync::Async => "only a lost leader's last 2 s, never once seen",
+        Sync::Async => "may lose a failed leader's last 2 s, if unread",
     }
 }
 

@@ -1,4 +1,4 @@
-//! One chaos run, top to bottom: start, load and faults, recovery, final read, verdict.
+//! One chaos run: startup, load and faults, recovery, final read and verdict.
 
 use std::fs::{self, File};
 use std::io::{BufWriter, Write};
@@ -19,31 +19,31 @@ use crate::workload::messages::{self, Messages};
 use crate::workload::topics::ConfigNames;
 use crate::workload::{Shared, Threads, final_read, group, probe, producer, tail, topics};
 
-/// A cluster's first start: elections of all groups, on a busy machine.
+/// The first startup includes the elections of all groups, on a busy machine.
 const START_LIMIT: Duration = Duration::from_secs(60);
 const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
 const REPLICAS_LIMIT: Duration = Duration::from_secs(120);
 const STOP_LIMIT: Duration = Duration::from_secs(30);
 
-/// So long the readers may take, after the load, to be given what was acknowledged.
+/// The time for readers to catch up after the load.
 const CATCH_UP: Duration = Duration::from_secs(2);
 
 const PRODUCERS_PER_TOPIC: u32 = 2;
 const MEMBERS_PER_GROUP: u32 = 2;
-/// Ids of the producers that only probe, apart from the others.
+/// The first id of the probe producers.
 const PROBE_PRODUCER_BASE: u32 = 9_000;
 
 pub struct Settings {
     pub binary: PathBuf,
-    /// What the nodes run at first; None: `binary`, too.
+    /// The binary that the nodes start with. Default: `binary`.
     pub upgrade_from: Option<PathBuf>,
-    /// Empty or absent.
+    /// Must be empty or absent.
     pub dir: PathBuf,
     pub duration: Duration,
     pub seed: u64,
     pub node_count: u32,
     pub with_groups: bool,
-    /// RocketMQ clients, too.
+    /// Whether to run RocketMQ clients.
     pub with_messages: bool,
     pub config_names: ConfigNames,
     /// Modes to test, as `sync-async`; empty: all.
@@ -60,7 +60,7 @@ pub struct Outcome {
     pub remarks: Remarks,
 }
 
-/// `progress` is told what happens, `on_fault` each fault.
+/// Runs the test. Calls `progress` with status messages and `on_fault` for each fault.
 pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMut(&Event)) -> Result<Outcome> {
     fs::create_dir_all(&settings.dir)?;
     progress(&format!("starting {} nodes in {}", settings.node_count, settings.dir.display()));
@@ -94,7 +94,7 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     faults::run(&mut scene, &settings.faults, settings.duration)?;
     let load_end_ms = shared.recorder.now_ms();
 
-    progress("the faults are over: recovery");
+    progress("faults ended; waiting for recovery");
     messages.iter().for_each(Messages::end_load);
     let recovered = recover(&shared, &mut cluster, producers, messages);
     readers.join()?;
@@ -105,10 +105,10 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     let mut remarks = Remarks::default();
     read_back(&shared, settings.with_groups, &mut remarks);
     if let Err(error) = messages::read_back(&shared) {
-        remarks.notes.push(format!("topics of messages cannot be read: {error:#}"));
+        remarks.notes.push(format!("cannot read the RocketMQ topics: {error:#}"));
     }
     if let Err(why) = observe::compare_replicas(&shared, cluster.nodes(), REPLICAS_LIMIT) {
-        remarks.notes.push(format!("replicas are not compared: {why}"));
+        remarks.notes.push(format!("replicas were not compared: {why}"));
     }
     cluster.notice_exits(&shared.recorder)?;
     for node in cluster.stop(STOP_LIMIT)? {
@@ -133,7 +133,8 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     Ok(Outcome { history, findings, remarks })
 }
 
-/// All nodes up, the load's records settled, a probe per topic, messages delivered. What does not recover is recorded, not an error.
+/// Restarts all nodes, waits for outstanding records and messages, and probes each topic. A failure to recover is
+/// recorded, not returned.
 fn recover(shared: &Arc<Shared>, cluster: &mut Cluster, producers: Threads, messages: Option<Messages>) -> Result<()> {
     cluster.raise_all()?;
     let mut unhealthy = Vec::new();
@@ -148,7 +149,7 @@ fn recover(shared: &Arc<Shared>, cluster: &mut Cluster, producers: Threads, mess
     messages.map_or(Ok(()), Messages::drain)
 }
 
-/// The load's records settled, and a probe per topic; then readers are given time.
+/// Waits for outstanding records, probes each topic and lets the readers catch up.
 pub fn settle(shared: &Arc<Shared>, producers: Threads) -> Result<()> {
     producers.join()?;
     for topic in 0..shared.topics.len() as u16 {
@@ -158,14 +159,14 @@ pub fn settle(shared: &Arc<Shared>, producers: Threads) -> Result<()> {
     Ok(())
 }
 
-/// Every topic from the start to the end, and what its group has committed.
+/// Performs the final read of every topic and of its group's committed offsets.
 pub fn read_back(shared: &Shared, with_groups: bool, remarks: &mut Remarks) {
     for topic in 0..shared.topics.len() as u16 {
         if let Err(error) = final_read::run(shared, topic) {
             remarks.notes.push(format!("{error:#}"));
         }
         if with_groups && let Err(error) = group::ask_once(shared, topic) {
-            remarks.notes.push(format!("committed offsets of {} cannot be read: {error:#}", shared.name(topic)));
+            remarks.notes.push(format!("cannot read the committed offsets of {}: {error:#}", shared.name(topic)));
         }
     }
 }
@@ -184,7 +185,7 @@ pub fn start_producers(shared: &Arc<Shared>, records_per_second: u32) -> Threads
     threads
 }
 
-/// Tail readers, and the members of the groups.
+/// Starts the tail readers and the group members.
 pub fn start_readers(shared: &Arc<Shared>) -> Result<Threads> {
     let mut threads = Threads::default();
     let mut reader = 0;
@@ -203,7 +204,7 @@ pub fn start_readers(shared: &Arc<Shared>) -> Result<Threads> {
             threads.spawn(format!("member {id}"), move |stop| group::run_member(&of_member, topic, id, stop));
         }
         let of_asker = Arc::clone(shared);
-        threads.spawn(format!("asker of {topic}"), move |stop| group::run_asker(&of_asker, topic, stop));
+        threads.spawn(format!("offset observer of {topic}"), move |stop| group::run_asker(&of_asker, topic, stop));
     }
     Ok(threads)
 }

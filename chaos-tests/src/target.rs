@@ -1,7 +1,7 @@
-//! The workload and the checkers against a cluster that runs already, without faults: `--target`.
+//! `--target`: runs the workload and the checkers against a running cluster, without faults.
 //!
-//! It makes topics and groups of its own, with a prefix that says so, and removes them again. It asks nothing else of the cluster, so that
-//! replicas are not compared and nodes' logs are not read.
+//! The run creates prefixed topics and groups and deletes them afterwards. It does not compare replicas or read node
+//! logs.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,7 +28,7 @@ pub struct Settings {
     /// `HOST:PORT[,HOST:PORT…]` for Kafka clients.
     pub bootstrap: String,
     pub duration: Duration,
-    /// Names the topics.
+    /// Part of the topic names.
     pub seed: u64,
     pub with_groups: bool,
     pub config_names: ConfigNames,
@@ -36,7 +36,8 @@ pub struct Settings {
     pub records_per_second: u32,
 }
 
-/// `progress` is told what happens. Ctrl-C ends the load early; topics and groups are removed all the same.
+/// Runs the test and calls `progress` with status messages. Ctrl-C ends the load early; topics and groups are still
+/// deleted.
 pub fn run(settings: &Settings, progress: &dyn Fn(&str)) -> Result<Outcome> {
     let prefix = format!("duolog-chaos-{}", settings.seed);
     let mut topics = topics::of_modes(&settings.modes, settings.with_groups);
@@ -59,7 +60,7 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str)) -> Result<Outcome> {
     let removed = remove(&shared, settings.with_groups);
     let mut outcome = outcome?;
     if let Err(error) = removed {
-        outcome.remarks.notes.push(format!("topics and groups {prefix}-… are not all removed: {error:#}"));
+        outcome.remarks.notes.push(format!("failed to remove some topics or groups {prefix}-…: {error:#}"));
     }
     Ok(outcome)
 }
@@ -120,7 +121,7 @@ fn remove(shared: &Shared, with_groups: bool) -> Result<()> {
     })
 }
 
-/// Ctrl-C, once; the second one ends the program.
+/// The first Ctrl-C sets a flag; the second terminates the program.
 mod interrupt {
     use super::{AtomicBool, Ordering};
 
@@ -131,7 +132,7 @@ mod interrupt {
     }
 
     pub fn listen() {
-        // SAFETY: the handler only sets a flag; SA_RESETHAND is what the second Ctrl-C needs.
+        // SAFETY: the handler only sets a flag. SA_RESETHAND restores the default for the second Ctrl-C.
         unsafe {
             let mut action: libc::sigaction = std::mem::zeroed();
             action.sa_sigaction = note as extern "C" fn(libc::c_int) as usize;

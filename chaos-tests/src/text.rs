@@ -1,4 +1,4 @@
-//! How values appear in reports and error messages. Rust's debug format never does.
+//! Formatting of values in reports and error messages, which never use Rust's debug format.
 
 use std::fmt::{self, Display};
 

@@ -1,10 +1,10 @@
 #!/bin/sh
 # Cargo calls this instead of rustc for the crates of the workspace: `instrument.sh rustc ARGUMENTS`.
 #
-# It adds light optimization, coverage counters, debug assertions and overflow checks to the crates that are fuzzed. Dependencies are not called
-# through here, so they are shared with every other build; build scripts and crates that no target exercises stay as
-# they are, for a counter needs libFuzzer to link. Cargo does not notice a change of this file: `cargo clean --package
-# duolog-types` makes it build everything above again.
+# It adds light optimization, coverage counters, debug assertions and overflow checks to the fuzzed crates. Dependencies
+# do not use this wrapper and are shared with other builds. Build scripts and other crates are not instrumented, because
+# the counters need libFuzzer to link. Cargo does not detect changes to this file; run `cargo clean --package
+# duolog-types` to force a rebuild.
 set -eu
 name=
 previous=

@@ -1,4 +1,4 @@
-//! The symbols of `interpose.rs` must be found by whoever looks for them while the program runs.
+//! Exports the symbols of `interpose.rs` for dynamic lookup at run time.
 
 fn main() {
     println!("cargo:rustc-link-arg-bins=-rdynamic");

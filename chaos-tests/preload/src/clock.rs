@@ -1,4 +1,4 @@
-//! The wall clock, shifted. The monotonic clocks stay right.
+//! Shifts the wall clock. Monotonic clocks are unaffected.
 
 use std::ffi::{c_int, c_long};
 
@@ -8,7 +8,7 @@ use crate::real::{Timespec, Timeval};
 pub const WALL: c_int = 0;
 const WALL_COARSE: c_int = 5;
 
-/// Monotonic clocks count from the start of the machine, and no machine runs for so long.
+/// Larger than any monotonic time, which counts from boot.
 const WALL_SECONDS_MIN: c_long = 1_000_000_000;
 
 pub fn is_wall(clock: c_int) -> bool {
@@ -25,7 +25,7 @@ pub fn shift_micros(time: &mut Timeval) {
     *time = Timeval { seconds: precise.seconds, micros: precise.nanos / 1_000 };
 }
 
-/// A time to wait for, which was computed with the shifted clock, on the clock that the kernel goes by.
+/// Converts a deadline from the shifted clock to the kernel's clock.
 pub fn unshift(until: &mut Timespec) {
     if until.seconds >= WALL_SECONDS_MIN {
         add(until, -control::clock_offset_ms());

@@ -1,8 +1,8 @@
-//! What the runner asks for: a small file that both sides map.
+//! The control file, through which the runner requests faults. The runner writes it and the library maps it.
 //!
 //! ```text
 //!  0         8                 16              24                  32             40
-//!  │ alive   │ flush delay, ms │ flushes fail  │ wall clock + ms   │ no room        │     u64 each, the clock's i64; the machine's byte order
+//!  │ alive   │ flush delay, ms │ flushes fail  │ wall clock + ms   │ disk full      │     native-endian u64; the clock is i64
 //! ```
 
 use std::fs::OpenOptions;
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use crate::real;
 
-/// Says that the library is at work.
+/// The value that shows that the library is loaded.
 const ALIVE: u64 = 0x6475_6f6c_6f67;
 
 #[repr(C)]
@@ -25,14 +25,14 @@ struct Control {
     no_room: AtomicU64,
 }
 
-/// None: the runner has told of no file.
+/// `None` if the runner did not name a control file.
 static CONTROL: OnceLock<Option<&'static Control>> = OnceLock::new();
 
 fn control() -> Option<&'static Control> {
     *CONTROL.get_or_init(map)
 }
 
-/// Without waiting for another thread that is just mapping the file.
+/// Returns the offset without waiting for another thread that is mapping the file.
 pub fn clock_offset_ms() -> i64 {
     CONTROL.get().copied().flatten().map_or(0, |control| control.clock_offset_ms.load(Ordering::Relaxed))
 }
@@ -49,7 +49,7 @@ pub fn has_room() -> bool {
     control().is_none_or(|control| control.no_room.load(Ordering::Relaxed) == 0)
 }
 
-/// When the library is loaded, so that the clock knows its offset from the first look on.
+/// Runs when the library is loaded, so that the first clock read already has the offset.
 extern "C" fn begin() {
     control();
 }

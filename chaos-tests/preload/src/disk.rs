@@ -1,4 +1,4 @@
-//! What of the data directory has reached the disk. The formats are in the crate's documentation.
+//! Tracks the durable part of the data directory. The crate documentation describes the formats.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::c_int;
@@ -19,22 +19,22 @@ struct Disk {
     data: PathBuf,
     shadow: PathBuf,
     files: Mutex<Files>,
-    /// Held while flushed pages are copied, so that no flush of a file is answered before an earlier one is copied.
+    /// Held while flushed pages are copied, so that no flush returns before an earlier one is copied.
     copying: Mutex<()>,
 }
 
-/// By inode.
+/// Per-file state, by inode.
 #[derive(Default)]
 struct Files {
-    /// Whether the file lies in the data directory.
+    /// Whether the file is in the data directory.
     watched: BTreeMap<u64, bool>,
     unflushed: BTreeMap<u64, Unflushed>,
 }
 
-/// What was written since the last flush.
+/// The pages written since the last flush.
 struct Unflushed {
     pages: BTreeSet<u64>,
-    /// Everything from this page on: also of a file that an earlier process may have written.
+    /// All pages from this one are unflushed. This also covers writes by an earlier process.
     from: Option<u64>,
 }
 
@@ -59,7 +59,7 @@ pub fn is_watched(fd: c_int) -> bool {
     disk().is_some_and(|disk| watched(disk, fd).is_some())
 }
 
-/// `length` bytes were written at `at`; None: up to where the file's position is now.
+/// Marks `length` bytes written at `at`. `None` means that the write ended at the current file position.
 pub fn wrote(fd: c_int, at: Option<i64>, length: u64) {
     const SEEK_CUR: c_int = 1;
     let Some((disk, inode)) = disk().and_then(|disk| watched(disk, fd).map(|inode| (disk, inode))) else { return };
@@ -70,7 +70,7 @@ pub fn wrote(fd: c_int, at: Option<i64>, length: u64) {
     files.unflushed(inode).pages.extend(at / PAGE_BYTES..=(at + length - 1) / PAGE_BYTES);
 }
 
-/// Bytes from here on may be others now.
+/// Marks all bytes from `at` as changed.
 pub fn changed_from(fd: c_int, at: i64) {
     let Some((disk, inode)) = disk().and_then(|disk| watched(disk, fd).map(|inode| (disk, inode))) else { return };
     let page = u64::try_from(at).unwrap_or(0) / PAGE_BYTES;
@@ -79,7 +79,7 @@ pub fn changed_from(fd: c_int, at: i64) {
     unflushed.from = Some(unflushed.from.map_or(page, |from| from.min(page)));
 }
 
-/// The name is about to go, or to be given to another file.
+/// Preserves a file that is about to be unlinked or replaced.
 pub fn removing(path: Option<PathBuf>) {
     let (Some(disk), Some(path)) = (disk(), path) else { return };
     if !path.starts_with(&disk.data) {
@@ -87,12 +87,12 @@ pub fn removing(path: Option<PathBuf>) {
     }
     let Ok(metadata) = fs::symlink_metadata(&path) else { return };
     if metadata.is_file() {
-        // There already: another name of it was removed.
+        // The link exists if another name of the file was removed.
         let _ = fs::hard_link(&path, disk.shadow.join(format!("removed/{}", metadata.ino())));
     }
 }
 
-/// A flush of the file or directory has succeeded.
+/// Updates the shadow after a successful flush of a file or directory.
 pub fn flushed(fd: c_int) {
     let Some(disk) = disk() else { return };
     // SAFETY: borrowed for the call; it is not closed.
@@ -101,14 +101,14 @@ pub fn flushed(fd: c_int) {
     let result = if metadata.is_dir() {
         fs::read_link(format!("/proc/self/fd/{fd}")).and_then(|path| disk.flushed_dir(&path, metadata.ino()))
     } else if watched(disk, fd).is_some() {
-        // The caller may have opened it for writing alone.
+        // The caller's descriptor may be write-only.
         File::open(format!("/proc/self/fd/{fd}")).and_then(|file| disk.flushed_file(&file, metadata.ino()))
     } else {
         Ok(())
     };
-    // Without a true shadow the runner would find losses that are none.
+    // An incorrect shadow would make the runner report false losses.
     if let Err(error) = result {
-        eprintln!("chaos preload: the shadow cannot be written: {error}");
+        eprintln!("chaos preload: failed to write the shadow copy: {error}");
         std::process::abort();
     }
 }
@@ -156,7 +156,8 @@ impl Disk {
         Ok(())
     }
 
-    /// The file's removal is on the disk. Its content goes first: the inode may be another file's as soon as its last name is gone.
+    /// Drops a file whose removal is durable. The content goes first, because the inode may be reused once its last
+    /// name is gone.
     fn forget(&self, inode: u64) {
         let removed = self.shadow.join(format!("removed/{inode}"));
         if fs::metadata(&removed).is_ok_and(|metadata| metadata.nlink() == 1) {
@@ -195,7 +196,7 @@ fn copy_page(from: &File, to: &File, page: u64) -> io::Result<()> {
     let mut known = [0; PAGE_BYTES as usize];
     let length = read_page(from, page, &mut live)?;
     read_page(to, page, &mut known)?;
-    // Holes stay holes.
+    // Preserve holes.
     if live != known {
         to.write_all_at(&live[..length], page * PAGE_BYTES)?;
     }
@@ -213,7 +214,7 @@ fn read_page(file: &File, page: u64, bytes: &mut [u8]) -> io::Result<usize> {
     Ok(length)
 }
 
-// A thread that panics between two steps leaves whole maps.
+// A panic cannot leave the maps inconsistent.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

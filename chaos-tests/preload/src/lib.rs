@@ -1,18 +1,18 @@
-//! A library that the chaos runner preloads (`LD_PRELOAD`) into nodes: a disk that can be slow, fail, and forget what was not
-//! flushed, and a wall clock that can be wrong. ADR 0022.
+//! An `LD_PRELOAD` library for chaos tests. It simulates slow and failing disks, the loss of unflushed data, and wall
+//! clock errors (ADR 0022).
 //!
-//! Functions of the C library are replaced; each calls the real one. What reached the disk is kept beside the data, in the shadow:
+//! The library wraps C library functions. It keeps a copy of the durable data in a shadow directory:
 //!
 //! ```text
 //!  shadow/content/INODE   the file as of its last fsync or fdatasync
 //!  shadow/names/INODE     a directory's names as of its last fsync: a line "INODE KIND NAME" each, d or f
-//!  shadow/removed/INODE   a removed file, as long as its directory was not flushed
+//!  shadow/removed/INODE   a removed file, until its directory is flushed
 //! ```
 //!
-//! After SIGKILL the runner cuts the data back to a state that a loss of power could have left (`power.rs` of the runner). A page is
-//! marked after it was written and copied after it was flushed, so that nothing that was promised can be missing in the shadow.
+//! After SIGKILL, the runner reverts the data to a state that a power loss could have left (the runner's `power.rs`). A
+//! page is marked after it is written and copied after it is flushed, so the shadow contains all flushed data.
 //!
-//! Deliberately without dependencies: the runner's build script compiles this file alone and carries the result in its binary.
+//! The library has no dependencies, because the runner's build script compiles it standalone and embeds the result.
 
 mod clock;
 mod control;
@@ -25,12 +25,12 @@ use std::ffi::{c_char, c_int, c_long, c_void};
 use real::{Iovec, Timespec, Timeval};
 
 thread_local! {
-    /// Calls of our own go to the real functions.
+    /// Set while the library does its own I/O, which bypasses the wrappers.
     static INSIDE: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Does something with files of ours, unless this thread is doing so already.
-fn outside(work: impl FnOnce()) {
+/// Runs `work` with the wrappers bypassed. Does nothing on a reentrant call.
+fn untracked(work: impl FnOnce()) {
     let entered = INSIDE.try_with(|inside| !inside.replace(true)).unwrap_or(false);
     if entered {
         let errno = real::errno();
@@ -40,18 +40,18 @@ fn outside(work: impl FnOnce()) {
     }
 }
 
-/// A full disk takes the beginning of a write that is longer than this, and of any other nothing.
-const LAST_ROOM_BYTES: usize = 4_096;
+/// On a full disk, a write longer than this is a short write. Any other write fails.
+const SHORT_WRITE_BYTES: usize = 4_096;
 
-/// How much of a write finds room; None: nothing does.
+/// The number of bytes that fit, or `None` if the write must fail.
 fn room(fd: c_int, length: usize) -> Option<usize> {
     let mut is_full = false;
     if !control::has_room() {
-        outside(|| is_full = disk::is_watched(fd));
+        untracked(|| is_full = disk::is_watched(fd));
     }
     match is_full {
         false => Some(length),
-        true if length > LAST_ROOM_BYTES => Some(length / 2),
+        true if length > SHORT_WRITE_BYTES => Some(length / 2),
         true => None,
     }
 }
@@ -61,16 +61,16 @@ fn no_room() -> isize {
     -1
 }
 
-/// Marks what a call has written; `at` None: where the file's position was before.
+/// Marks the bytes that a call wrote. If `at` is `None`, they started at the previous file position.
 fn wrote(fd: c_int, at: Option<i64>, result: isize) -> isize {
     if result > 0 {
-        outside(|| disk::wrote(fd, at, result as u64));
+        untracked(|| disk::wrote(fd, at, result as u64));
     }
     result
 }
 
 /// # Safety
-/// As `write(2)`. So it is with all functions here: the caller keeps the contract of the function of the same name.
+/// Same contract as `write(2)`. Every wrapper here has the contract of the function that it replaces.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn write(fd: c_int, buffer: *const c_void, length: usize) -> isize {
     room(fd, length).map_or_else(no_room, |room| wrote(fd, None, unsafe { real::write(fd, buffer, room) }))
@@ -80,7 +80,7 @@ pub unsafe extern "C" fn write(fd: c_int, buffer: *const c_void, length: usize) 
 /// As `writev(2)`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn writev(fd: c_int, slices: *const Iovec, count: c_int) -> isize {
-    // Whole or not at all: where it would be cut does not matter.
+    // Short writes are not simulated here.
     room(fd, 0).map_or_else(no_room, |_| wrote(fd, None, unsafe { real::writev(fd, slices, count) }))
 }
 
@@ -102,7 +102,7 @@ pub unsafe extern "C" fn pwrite64(fd: c_int, buffer: *const c_void, length: usiz
 /// As `pwritev(2)`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn pwritev(fd: c_int, slices: *const Iovec, count: c_int, at: i64) -> isize {
-    // Whole or not at all: where it would be cut does not matter.
+    // Short writes are not simulated here.
     room(fd, 0).map_or_else(no_room, |_| wrote(fd, Some(at), unsafe { real::pwritev(fd, slices, count, at) }))
 }
 
@@ -118,7 +118,7 @@ pub unsafe extern "C" fn pwritev64(fd: c_int, slices: *const Iovec, count: c_int
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ftruncate(fd: c_int, length: i64) -> c_int {
     let result = unsafe { real::ftruncate(fd, length) };
-    outside(|| disk::changed_from(fd, length));
+    untracked(|| disk::changed_from(fd, length));
     result
 }
 
@@ -138,9 +138,9 @@ pub unsafe extern "C" fn fallocate(fd: c_int, mode: c_int, at: i64, length: i64)
         return no_room() as c_int;
     }
     let result = unsafe { real::fallocate(fd, mode, at, length) };
-    // To allocate changes no byte; everything else does.
+    // Plain allocation changes no bytes; the other modes do.
     if mode & !KEEP_SIZE != 0 {
-        outside(|| disk::changed_from(fd, at));
+        untracked(|| disk::changed_from(fd, at));
     }
     result
 }
@@ -168,7 +168,7 @@ pub unsafe extern "C" fn fdatasync(fd: c_int) -> c_int {
 
 fn flush(fd: c_int, real: unsafe fn(c_int) -> c_int) -> c_int {
     let mut fails = false;
-    outside(|| {
+    untracked(|| {
         if disk::is_watched(fd) {
             std::thread::sleep(control::flush_delay());
             fails = control::flush_fails();
@@ -178,10 +178,10 @@ fn flush(fd: c_int, real: unsafe fn(c_int) -> c_int) -> c_int {
         real::set_errno(real::EIO);
         return -1;
     }
-    // SAFETY: the caller's descriptor, as in the call that this one stands for.
+    // SAFETY: the caller's descriptor is passed on unchanged.
     let result = unsafe { real(fd) };
     if result == 0 {
-        outside(|| disk::flushed(fd));
+        untracked(|| disk::flushed(fd));
     }
     result
 }
@@ -190,7 +190,7 @@ fn flush(fd: c_int, real: unsafe fn(c_int) -> c_int) -> c_int {
 /// As `rename(2)`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rename(from: *const c_char, to: *const c_char) -> c_int {
-    outside(|| disk::removing(real::path(real::AT_FDCWD, to)));
+    untracked(|| disk::removing(real::path(real::AT_FDCWD, to)));
     unsafe { real::rename(from, to) }
 }
 
@@ -198,7 +198,7 @@ pub unsafe extern "C" fn rename(from: *const c_char, to: *const c_char) -> c_int
 /// As `unlink(2)`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn unlink(path: *const c_char) -> c_int {
-    outside(|| disk::removing(real::path(real::AT_FDCWD, path)));
+    untracked(|| disk::removing(real::path(real::AT_FDCWD, path)));
     unsafe { real::unlink(path) }
 }
 
@@ -208,7 +208,7 @@ pub unsafe extern "C" fn unlink(path: *const c_char) -> c_int {
 pub unsafe extern "C" fn unlinkat(dir: c_int, path: *const c_char, flags: c_int) -> c_int {
     const AT_REMOVEDIR: c_int = 0x200;
     if flags & AT_REMOVEDIR == 0 {
-        outside(|| disk::removing(real::path(dir, path)));
+        untracked(|| disk::removing(real::path(dir, path)));
     }
     unsafe { real::unlinkat(dir, path, flags) }
 }

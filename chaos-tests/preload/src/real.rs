@@ -1,4 +1,4 @@
-//! The functions that ours stand for, and what of the C library is needed besides.
+//! The real functions behind the wrappers, and other C library bindings.
 
 use std::ffi::{CStr, OsStr, c_char, c_int, c_long, c_void};
 use std::os::unix::ffi::OsStrExt;
@@ -40,7 +40,7 @@ unsafe extern "C" {
 }
 
 pub fn errno() -> c_int {
-    // SAFETY: the C library's own place of this thread.
+    // SAFETY: the C library returns a valid pointer to this thread's errno.
     unsafe { *__errno_location() }
 }
 
@@ -96,9 +96,9 @@ real! {
     pthread_cond_timedwait: fn(cond: *mut c_void, mutex: *mut c_void, until: *const Timespec) -> c_int = c"pthread_cond_timedwait";
 }
 
-/// The absolute path that a call means; None: it is unknown.
+/// Resolves a path argument to an absolute path, if possible.
 pub fn path(dir: c_int, path: *const c_char) -> Option<PathBuf> {
-    // SAFETY: the caller of the call gave a string that ends with a zero byte.
+    // SAFETY: the caller passed a NUL-terminated string.
     let path = PathBuf::from(OsStr::from_bytes(unsafe { CStr::from_ptr(path) }.to_bytes()));
     match (path.is_absolute(), dir) {
         (true, _) => Some(path),

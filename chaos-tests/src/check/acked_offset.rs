@@ -1,6 +1,6 @@
-//! The offset that a producer was told holds exactly the record that it sent.
+//! Checks that an acknowledged offset holds exactly the record that was sent.
 //!
-//! A record that is gone altogether is for `lost`; one that lies elsewhere is found here, in every mode.
+//! This finds a record at the wrong offset, in every mode. `lost` finds missing records.
 
 use super::{Findings, View};
 use crate::text;

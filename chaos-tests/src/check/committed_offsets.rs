@@ -1,8 +1,8 @@
-//! A group's committed offset never goes back and never vanishes, except by a reported pull-back, and every record
-//! below it was given to a member.
+//! Checks that a committed offset never decreases or disappears, except by a reported truncation, and that a member
+//! consumed every record below it.
 //!
-//! A commit whose fate is unknown may still take effect for a while: an answer that equals such a commit is not held against the
-//! broker, unless a greater offset was promised long after it.
+//! A commit with an unknown outcome may still take effect for a while. A response equal to such a commit is allowed,
+//! unless a greater offset was acknowledged long after it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,15 +10,15 @@ use super::{Findings, View};
 use crate::history::{Event, Place};
 use crate::text;
 
-/// Nobody carries out a commit any more that its client gave up this long ago.
+/// A commit can no longer take effect this long after its client gave up.
 const LATE_MS: u64 = 10_000;
 
-/// Everything about one group's offset in one partition, in the order of recording.
+/// The events for one group's offset in one partition, in recording order.
 #[derive(Default)]
 struct Partition {
-    /// (time from which it binds, offset): promised commits and answers.
+    /// (effective time, offset) of acknowledged commits and of responses.
     known: Vec<(u64, i64)>,
-    /// When each was given up last.
+    /// The last time that a commit of each offset was given up.
     unknown_commits: BTreeMap<i64, u64>,
     pull_backs: Vec<(u64, i64)>,
     answers: Vec<Answer>,
@@ -42,7 +42,7 @@ pub fn check(view: &View, findings: &mut Findings) {
             (0..partition.greatest_commit).filter(|offset| !partition.delivered.contains(offset)).collect();
         if let Some(first) = missed.first() {
             let text = format!(
-                "{} records below the committed offset {} were given to no member, the first at offset {first}",
+                "{} records below the committed offset {} were not consumed by any member, the first at offset {first}",
                 missed.len(),
                 partition.greatest_commit
             );
@@ -72,7 +72,7 @@ fn check_answer(findings: &mut Findings, place: Place, partition: &Partition, an
 
 fn collect(view: &View) -> BTreeMap<Place, Partition> {
     let mut partitions: BTreeMap<Place, Partition> = BTreeMap::new();
-    // A member's assignment, until its first record shows where it began.
+    // A member's assignment, until its first record shows the start offset.
     let mut beginning: BTreeMap<(u32, Place), u64> = BTreeMap::new();
     let mut members = BTreeSet::new();
     for event in &view.history.events {
@@ -89,7 +89,7 @@ fn collect(view: &View) -> BTreeMap<Place, Partition> {
             Event::CommittedRead { asked_ms, time_ms, place, offset } => {
                 let partition = partitions.entry(place).or_default();
                 partition.known.extend(offset.map(|offset| (time_ms, offset)));
-                partition.answers.push(Answer { asked_ms, time_ms, offset, what: "the broker answered" });
+                partition.answers.push(Answer { asked_ms, time_ms, offset, what: "the broker returned" });
             }
             Event::PulledBack { time_ms, place, offset } => {
                 partitions.entry(place).or_default().pull_backs.push((time_ms, offset));
@@ -102,7 +102,7 @@ fn collect(view: &View) -> BTreeMap<Place, Partition> {
                 let partition = partitions.entry(place).or_default();
                 partition.delivered.insert(offset);
                 if let Some(asked_ms) = beginning.remove(&(reader, place)) {
-                    let what = "a member began at";
+                    let what = "a member started at";
                     partition.answers.push(Answer { asked_ms, time_ms, offset: Some(offset), what });
                 }
             }
@@ -165,7 +165,7 @@ mod tests {
         let error = "timed out".to_string();
         let unknown = Event::CommitUnknown { asked_ms: 19_000, time_ms: 20_000, place: PLACE, offset: 190, error };
         passes(&with([unknown.clone(), committed(20_010, 200), read(20_100, Some(190))]));
-        // Long after it nobody carries it out any more.
+        // The commit can no longer take effect this much later.
         finds(&with([unknown, committed(40_000, 200), read(40_100, Some(190))]), "committed_offsets");
         let pulled_back = Event::PulledBack { time_ms: 20_050, place: PLACE, offset: 180 };
         passes(&with([committed(20_000, 200), pulled_back, read(20_100, Some(180))]));

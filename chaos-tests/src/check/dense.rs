@@ -1,4 +1,4 @@
-//! A partition's offsets are dense from 0 to the high watermark, and hold only what was sent to the partition.
+//! Checks that a partition's offsets are contiguous from 0 to the high watermark and hold only records sent to it.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,11 @@ pub fn check(view: &View, findings: &mut Findings) {
     for (place, records) in &view.finals {
         for (offset, value) in records {
             if !was_sent(&sent, *place, *value) {
-                findings.at("dense", *place, format!("offset {offset} holds {value}, which nobody sent to this topic"));
+                findings.at(
+                    "dense",
+                    *place,
+                    format!("offset {offset} holds {value}, which was never sent to this topic"),
+                );
             }
         }
     }
@@ -27,21 +31,21 @@ pub fn check(view: &View, findings: &mut Findings) {
 
 fn check_offsets(view: &View, findings: &mut Findings, place: Place, log_start_offset: i64, high_watermark: i64) {
     if log_start_offset != 0 {
-        findings.at("dense", place, format!("begins at offset {log_start_offset}, no retention was configured"));
+        findings.at("dense", place, format!("starts at offset {log_start_offset}, but no retention was configured"));
     }
     let mut expected = log_start_offset;
     for &(offset, _) in view.finals.get(&place).into_iter().flatten() {
         if offset != expected {
-            findings.at("dense", place, format!("offset {expected} was expected, {offset} was read"));
+            findings.at("dense", place, format!("expected offset {expected}, read {offset}"));
         }
         expected = offset + 1;
     }
     if expected != high_watermark {
-        findings.at("dense", place, format!("ends at offset {expected}, its high watermark is {high_watermark}"));
+        findings.at("dense", place, format!("ends at offset {expected}, but its high watermark is {high_watermark}"));
     }
 }
 
-/// (topic, producer) → number of records handed over.
+/// (topic, producer) → number of records sent.
 fn sent_per_producer(view: &View) -> BTreeMap<(u16, u32), u64> {
     let ends = view.history.events.iter().filter_map(|event| match *event {
         Event::ProducerEnded { topic, producer, sent } => Some(((topic, producer), sent)),

@@ -1,4 +1,4 @@
-//! No send of an idempotent producer is in the log twice, in the same partition or in another one.
+//! Checks that no record of an idempotent producer is stored twice, in any partition.
 //!
 //! When a record times out in the client (`message.timeout.ms`), librdkafka raises its producer epoch and sends all outstanding records
 //! again with new sequence numbers. No broker can recognize those that it has stored already. Such duplicates make the run inconclusive.
@@ -12,14 +12,14 @@ use crate::history::{Event, Place, ProducerSequence, Value};
 /// Where a record is stored.
 type Location = (Place, i64);
 
-/// What explains duplicates.
+/// Evidence that can explain duplicates.
 #[derive(Default)]
 struct Evidence {
     /// By the location of the first record: the number of records, and the identity of the first.
     batches: BTreeMap<Location, (i32, ProducerSequence)>,
     /// Per producer, when records timed out, ascending.
     timeouts_ms: BTreeMap<u32, Vec<u64>>,
-    /// From when to when a record was outstanding in its client, as far as known.
+    /// The period in which each record was outstanding in its client, if known.
     outstanding_ms: BTreeMap<Value, (u64, u64)>,
 }
 
@@ -30,7 +30,7 @@ pub fn check(view: &View, findings: &mut Findings) {
     for (&place, records) in &view.finals {
         for &(offset, value) in records.iter().filter(|(_, value)| matches!(value, Value::Sent { .. })) {
             let (location, earlier) = ((place, offset), copies.entry(value).or_default());
-            // The same offset twice is for `dense`.
+            // `dense` reports a repeated offset.
             if earlier.contains(&location) {
                 continue;
             }

@@ -1,4 +1,4 @@
-//! Did enough happen to prove anything? Too few faults or too few acknowledgements make a run inconclusive.
+//! Checks that the run had enough faults and acknowledgements. Otherwise it is inconclusive.
 
 use std::collections::BTreeSet;
 
@@ -6,12 +6,12 @@ use super::{Findings, View};
 use crate::faults::Kind;
 use crate::history::{Event, Fault};
 
-/// At least one round of faults in this time, on average, where all of them are short …
+/// The longest average time per fault round if all faults are short.
 pub const SHORT_FAULT_EVERY_MS: u64 = 5_000;
-/// … and where some last.
+/// The longest average time per fault round if some faults are long.
 pub const FAULT_EVERY_MS: u64 = 12_000;
 
-/// Rounds that a run needs however long they last, if it is long enough for them.
+/// The minimum number of rounds, however long each lasts, if the run is long enough.
 const FAULTS_MIN: u64 = 3;
 
 /// Acknowledged records per second in which the topic acknowledged anything.
@@ -28,7 +28,7 @@ pub fn check(view: &View, findings: &mut Findings) {
     let all: BTreeSet<u32> = view.faults.iter().map(|fault| fault.round).collect();
     let are_short = run.faults.iter().all(|name| Kind::is_short(name));
     let every_ms = if are_short { SHORT_FAULT_EVERY_MS } else { FAULT_EVERY_MS };
-    // On a slow machine a fault lasts, and no other one begins meanwhile.
+    // On a slow machine a fault lasts longer and delays the next one.
     let wanted = load_ms.div_ceil(every_ms).min(FAULTS_MIN).max(quiet_ms(view).div_ceil(every_ms));
     if !run.without_faults && (all.len() as u64) < wanted {
         findings.inconclusive.push(format!("only {} faults in {} s", all.len(), load_ms / 1_000));
@@ -38,7 +38,7 @@ pub fn check(view: &View, findings: &mut Findings) {
     }
 }
 
-/// The time of the load without a fault. Changes of the members go on beside others.
+/// The load time without a fault. Membership changes do not count, because they overlap other faults.
 fn quiet_ms(view: &View) -> u64 {
     let run = &view.history.run;
     let faults = view.faults.iter().filter(|fault| fault.fault != Fault::Members);

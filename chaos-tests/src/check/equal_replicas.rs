@@ -1,5 +1,4 @@
-//! Replicas of a broker group that have applied the same log index have the same state, and in the end all have applied
-//! the same.
+//! Checks that replicas at the same applied index have the same state, and that all end at the same index.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +6,7 @@ use super::{Findings, View};
 use crate::history::Event;
 
 pub fn check(view: &View, findings: &mut Findings) {
-    // (broker group, node) → (applied index, hash); the last report counts.
+    // (broker group, node) → (applied index, hash) of the last report.
     let mut last: BTreeMap<(u32, u32), (u64, &str)> = BTreeMap::new();
     for event in &view.history.events {
         if let Event::StateHash { node, broker_group, applied_index, hash } = event {
@@ -16,7 +15,7 @@ pub fn check(view: &View, findings: &mut Findings) {
     }
     let run = &view.history.run;
     if last.is_empty() && run.node_count > 1 && !run.without_faults {
-        findings.inconclusive.push("no replica has told its state".to_owned());
+        findings.inconclusive.push("no replica reported its state hash".to_owned());
     }
     let mut reference: BTreeMap<u32, (u32, u64, &str)> = BTreeMap::new();
     for (&(broker_group, node), &(applied_index, hash)) in &last {
@@ -24,7 +23,7 @@ pub fn check(view: &View, findings: &mut Findings) {
             reference.entry(broker_group).or_insert((node, applied_index, hash));
         if applied_index != other_index {
             let text = format!(
-                "broker group {broker_group}: node {node} stands at log index {applied_index}, node {other} at {other_index}"
+                "broker group {broker_group}: node {node} is at log index {applied_index}, node {other} at {other_index}"
             );
             findings.of_cluster("equal_replicas", text);
         } else if hash != other_hash {

@@ -1,14 +1,13 @@
-//! A partition's high watermark never goes back, and lies above everything that a consumer saw.
+//! Checks that a partition's high watermark never decreases and is above every consumed offset.
 //!
-//! Two questions may overlap, so an answer is only compared with what was known before it was asked:
-//! `asked_ms` of the later one is after `time_ms` of the earlier one.
+//! Queries may overlap, so a response is compared only with events whose `time_ms` precedes its `asked_ms`.
 
 use std::collections::BTreeMap;
 
 use super::{Findings, View};
 use crate::history::{Event, Place, WatermarkSource};
 
-/// An answer or a read that bounds later answers from below.
+/// A response or a read that is a lower bound for later responses.
 struct Known {
     time_ms: u64,
     offset: i64,
@@ -60,7 +59,7 @@ fn check_sequence(
         }
         if let Some(before) = greatest.as_ref().filter(|before| before.offset > offset) {
             let text = format!(
-                "{source} answered {offset} when asked at {asked_ms} ms, though {} {} at {} ms",
+                "{source} returned {offset} for a query at {asked_ms} ms, though {} {} at {} ms",
                 before.offset, before.how, before.time_ms
             );
             findings.at("high_watermark", place, text);

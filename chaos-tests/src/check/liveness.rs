@@ -1,4 +1,4 @@
-//! After the faults end every node gets ready, and every topic takes a record per partition and serves it.
+//! Checks that after the faults every node becomes ready, and every partition accepts and serves a record.
 
 use super::{Findings, View};
 use crate::history::Event;
@@ -8,7 +8,7 @@ pub fn check(view: &View, findings: &mut Findings) {
         if let &Event::Probe { topic, waited_ms, acked, seen } = event
             && !(acked && seen)
         {
-            let what = if acked { "serves no new record" } else { "takes no record" };
+            let what = if acked { "serves no new record" } else { "accepts no record" };
             findings.of_topic("liveness", topic, format!("{what} {waited_ms} ms after the faults ended"));
         }
     }
@@ -23,7 +23,11 @@ pub fn check(view: &View, findings: &mut Findings) {
                 |event| matches!(event, Event::FinalEnd { place, .. } if place.topic == topic && place.partition == partition),
             );
             if !ended {
-                findings.of_topic("liveness", topic, format!("partition {partition} could not be read in the end"));
+                findings.of_topic(
+                    "liveness",
+                    topic,
+                    format!("partition {partition} could not be read in the final read"),
+                );
             }
         }
     }

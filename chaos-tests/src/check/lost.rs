@@ -1,13 +1,13 @@
-//! No acknowledged record is lost beyond what the topic's mode allows.
+//! Checks that no acknowledged record is lost beyond what the topic's mode allows.
 //!
-//! A topic with synchronous replication loses nothing. With `async/*` the loss of a record is excused only when a fault that can end
-//! leadership ([`Reach`]) hit the leader that acknowledged it less than [`EXCUSE_MS`] after the acknowledgement, and never when a
-//! consumer saw the record. A leader that another fault had left alone, and that acknowledged nothing any more once its lease was over,
-//! could give the record to nobody until that fault hit it: then the time counts from its being alone. A clean stop, a transfer of
-//! leadership, a full or slow disk and a wrong clock excuse nothing.
+//! A topic with synchronous replication loses nothing. With `async/*`, a loss is allowed only if no consumer saw the
+//! record, and a fault that can end leadership ([`Reach`]) hit the acknowledging leader within [`EXCUSE_MS`] of the
+//! acknowledgement. A leader that an earlier fault isolated could not replicate the record. If that leader stopped
+//! acknowledging when its lease expired, the time of the isolation is used instead. A clean shutdown, a leadership
+//! transfer, a full or slow disk and a wrong clock allow no loss.
 //!
 //! ```text
-//!            excused acknowledgements
+//!     acknowledgements that may be lost
 //!         |◀── EXCUSE_MS ──▶|◀ the fault's reach ▶|◀ LATE_REPORT_MS ▶|
 //!  ───────┴─────────────────┴─────────────────────┴──────────────────┴──▶ time
 //!                         fault
@@ -18,27 +18,27 @@ use super::{Findings, View};
 use crate::history::{Fault, Sync};
 use crate::text;
 
-/// The rule of the contract.
+/// The documented loss window of asynchronous replication.
 pub const EXCUSE_MS: u64 = 2_000;
 
-/// A report that the leader sent before the fault may reach the producer's callback a little after it: the client's
-/// threads share two cores with the nodes. Shorter than the shortest pause, so nothing that a leader answers *after* a pause
-/// is excused.
+/// A response sent before the fault may reach the producer's callback shortly after it, because the client shares two
+/// cores with the nodes. This is shorter than the shortest pause, so no acknowledgement sent *after* a pause may be
+/// lost.
 pub const LATE_REPORT_MS: u64 = 400;
 
-/// A leader that is cut off goes on for a lease at most: `raft.election_timeout_min_ms`, 250 by default, and what a busy machine
-/// adds.
+/// An isolated leader continues for at most one lease: `raft.election_timeout_min_ms` (default 250) plus a margin for a
+/// busy machine.
 pub const LEASE_MS: u64 = 400;
 
-/// How long after its beginning a fault can be the reason that a leader's acknowledgement is lost.
+/// The period after the start of a fault in which it can explain a lost acknowledgement.
 enum Reach {
-    /// Never: leadership is handed over, or stays.
+    /// None: leadership is transferred or unchanged.
     Not,
-    /// The process acknowledges nothing after it.
+    /// The process acknowledges nothing after the fault.
     AtOnce,
-    /// The leader knows after its lease at the latest that it may be none any more.
+    /// The leader stops acknowledging when its lease expires.
     Lease,
-    /// At any moment another leader may be elected, and an answer may arrive late.
+    /// Another leader may be elected at any moment, and a response may arrive late.
     WhileItLasts,
 }
 
@@ -46,7 +46,7 @@ fn reach(fault: Fault) -> Reach {
     match fault {
         Fault::Pause => Reach::AtOnce,
         Fault::CutOff => Reach::Lease,
-        // A dead process says nothing: what arrives before it is started again was said before.
+        // A dead process sends nothing: a response that arrives before the restart was sent before the fault.
         Fault::Kill | Fault::PowerLoss | Fault::Links | Fault::FailingDisk => Reach::WhileItLasts,
         Fault::Stop
         | Fault::Transfer
@@ -72,7 +72,7 @@ pub fn check(view: &View, findings: &mut Findings) {
         counts.lost_violation += 1;
         let seen = if view.was_seen(ack.place, ack.value) { ", a consumer had seen it" } else { "" };
         let text = format!(
-            "{} was acknowledged at {} ms as offset {} and is gone{seen}; {}",
+            "{} was acknowledged at {} ms as offset {} and is lost{seen}; {}",
             ack.value,
             ack.time_ms,
             text::or(ack.offset, "unknown"),
@@ -93,12 +93,12 @@ fn excused(view: &View, ack: &Ack) -> bool {
             .faults
             .iter()
             .filter(|fault| Some(fault.node) == ack.by)
-            .any(|fault| passed_on_until(view, ack, fault).any(|passed_ms| excuses(fault, ack.time_ms, passed_ms)))
+            .any(|fault| replicable_until(view, ack, fault).any(|passed_ms| excuses(fault, ack.time_ms, passed_ms)))
 }
 
-/// Until when the node that answered could pass the record on, before a fault hit it: until then at the latest, or until it was left alone,
-/// as far as faults of others can be the reason.
-fn passed_on_until<'a>(view: &'a View, ack: &'a Ack, fault: &'a FaultAt) -> impl Iterator<Item = u64> + 'a {
+/// Returns the times until which the acknowledging node could replicate the record: the start of `fault`, and each
+/// earlier isolation that faults of other nodes can explain.
+fn replicable_until<'a>(view: &'a View, ack: &'a Ack, fault: &'a FaultAt) -> impl Iterator<Item = u64> + 'a {
     let others = view.faults.iter().filter(|other| other.node != fault.node);
     let lasting = others.filter(|other| {
         let ends_ms = other.end_ms.unwrap_or(u64::MAX);
@@ -111,7 +111,7 @@ fn passed_on_until<'a>(view: &'a View, ack: &'a Ack, fault: &'a FaultAt) -> impl
     std::iter::once(fault.time_ms).chain(alone)
 }
 
-/// Whether a record may be gone that the leader acknowledged at this time and could have passed on until `passed_ms`.
+/// Whether `fault` allows the loss of a record acknowledged at `acked_ms` that could be replicated until `passed_ms`.
 fn excuses(fault: &FaultAt, acked_ms: u64, passed_ms: u64) -> bool {
     let last_ms = match reach(fault.fault) {
         Reach::Not => return false,
@@ -131,13 +131,13 @@ fn last_fault_of_leader(view: &View, ack: &Ack) -> String {
     match next {
         Some(fault) => {
             format!(
-                "the next fault of node {}, which answered, was \"{}\" at {} ms",
+                "the next fault of node {}, which acknowledged it, was \"{}\" at {} ms",
                 fault.node,
                 fault.fault.as_str(),
                 fault.time_ms
             )
         }
-        None => format!("no fault hit the node that answered ({}) afterwards", text::or(ack.by, "unknown")),
+        None => format!("no fault hit the acknowledging node ({}) afterwards", text::or(ack.by, "unknown")),
     }
 }
 
@@ -193,7 +193,7 @@ mod tests {
         }
     }
 
-    /// A follower goes first, for longer than the leader stays.
+    /// A follower fails first and stays down until after the leader fails.
     fn left_alone(others_delay_ms: u64, leaders_delay_ms: u64) -> Plant {
         let mut plant = Plant::clean();
         let lost = plant.lose_last_unseen(ASYNC);
@@ -247,7 +247,7 @@ mod tests {
         finds(&after(1), "lost");
     }
 
-    /// The planted faults last 500 ms.
+    /// The injected faults last 500 ms.
     #[test]
     fn an_async_loss_is_excused_as_long_as_links_are_bad_and_not_longer() {
         let after = |delay_ms| {

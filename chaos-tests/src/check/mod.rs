@@ -1,7 +1,7 @@
-//! The properties that a recorded history must have, one file per property.
+//! Checkers for a recorded history, one file per property.
 //!
-//! Each file has one `check(&View, &mut Findings)`. Whether a finding is a violation or only makes the run worthless
-//! ([`Findings::inconclusive`]) is the checker's decision; a run passes when it has neither.
+//! Each file has one `check(&View, &mut Findings)`. A finding is a violation or makes the run inconclusive
+//! ([`Findings::inconclusive`]). A run passes if it has neither.
 
 pub mod acked_offset;
 pub mod committed_offsets;
@@ -30,36 +30,36 @@ use serde::Serialize;
 use crate::history::{History, Place};
 use messages::MessageCounts;
 
-/// A promise that was not kept.
+/// A violated guarantee.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Violation {
-    /// The checker's name: the file that found it.
+    /// The name of the checker that found it.
     pub property: &'static str,
     pub topic: Option<u16>,
-    /// Says what, where and when, for a reader who has the history at hand.
+    /// A description with the position and time, for looking it up in the history.
     pub text: String,
 }
 
-/// What became of one topic's acknowledged records.
+/// Statistics of one topic's acknowledged records.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct TopicCounts {
     pub acked: u64,
     /// Distinct records that a consumer saw.
     pub consumed: u64,
-    /// Acknowledged, gone, and excused by the mode.
+    /// Acknowledged records whose loss the mode allows.
     pub lost_allowed: u64,
-    /// Acknowledged, gone, and not excused.
+    /// Acknowledged records whose loss is a violation.
     pub lost_violation: u64,
-    /// Records that lie in the log a second time.
+    /// Additional copies of records in the log.
     pub duplicates: u64,
-    /// Longest time of the load without an acknowledgement.
+    /// The longest time under load without an acknowledgement.
     pub longest_no_ack_ms: u64,
 }
 
 #[derive(Debug, Default)]
 pub struct Findings {
     pub violations: Vec<Violation>,
-    /// Why the run proves too little.
+    /// The reasons why the run is inconclusive.
     pub inconclusive: Vec<String>,
     /// Indexed like [`History::topics`].
     pub topics: Vec<TopicCounts>,

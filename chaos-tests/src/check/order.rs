@@ -1,4 +1,4 @@
-//! Within a partition the records of one producer lie in the order of sending.
+//! Checks that each producer's records are stored in send order within a partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use crate::history::Value;
 pub fn check(view: &View, findings: &mut Findings) {
     for (place, records) in &view.finals {
         let mut last: BTreeMap<u32, u64> = BTreeMap::new();
-        // Further copies of a record are for `duplicates`.
+        // `duplicates` reports additional copies.
         let mut stored = BTreeSet::new();
         for &(offset, value) in records.iter().filter(|(_, value)| stored.insert(*value)) {
             let Value::Sent { producer, sequence } = value else { continue };

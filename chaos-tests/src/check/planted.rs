@@ -1,7 +1,9 @@
-//! A clean history, and ways to spoil it: each checker's tests plant one violation and ask that it is found.
+//! Test fixture: a clean history and mutations of it. Each checker's tests inject one violation and expect it to be
+//! found.
 //!
-//! Two topics of two partitions, 1,250 records each in ten seconds, alternating over the partitions; a tail reader and a
-//! group member saw all; a follower is killed twice. And [`messages`] of RocketMQ clients.
+//! The history has two topics of two partitions, with 1,250 records each in ten seconds, alternating between
+//! partitions. A tail reader and a group member consume all records. A follower is killed twice. [`messages`] adds the
+//! RocketMQ events.
 
 pub mod messages;
 
@@ -13,7 +15,7 @@ pub const ASYNC: u16 = 1;
 pub const TAIL: u32 = 1;
 pub const MEMBER: u32 = 2;
 
-/// Leads everything.
+/// The leader of all partitions.
 const LEADER: u32 = 0;
 const FOLLOWER: u32 = 1;
 
@@ -24,7 +26,7 @@ pub struct Plant {
     pub history: History,
 }
 
-/// A record that was taken away.
+/// A record that was removed from the log.
 pub struct Lost {
     pub time_ms: u64,
 }
@@ -129,16 +131,16 @@ impl Plant {
 
     pub fn last_fault_ends(&mut self, at_ms: u64) {
         let Some(Event::FaultEnded { time_ms, .. }) = self.history.events.last_mut() else {
-            panic!("no fault was planted")
+            panic!("no fault was injected")
         };
         *time_ms = at_ms;
     }
 
-    /// The leader acknowledges something so long after all else.
+    /// Adds an acknowledgement by the leader `delay_ms` after all others.
     pub fn acknowledge_once_more(&mut self, delay_ms: u64) {
         let mut acks = self.history.events.iter().filter(|event| matches!(event, Event::Acked { .. }));
         let mut last = acks.next_back().expect("the clean history has acknowledgements").clone();
-        let Event::Acked { time_ms, .. } = &mut last else { unreachable!("it was chosen for that") };
+        let Event::Acked { time_ms, .. } = &mut last else { unreachable!("the filter selects acknowledgements") };
         *time_ms += delay_ms;
         self.history.events.push(last);
     }
@@ -169,7 +171,7 @@ impl Plant {
 
     // ---- the log
 
-    /// The next offset after partition's last one.
+    /// The offset after the partition's last record.
     pub fn end(&self, topic: u16, partition: i32) -> i64 {
         let records =
             self.history.events.iter().filter(
@@ -188,7 +190,7 @@ impl Plant {
         found.expect("the clean history has this offset")
     }
 
-    /// Takes the last record of partition 0 from the log; nobody saw it.
+    /// Removes the last record of partition 0 from the log and from all reads.
     pub fn lose_last_unseen(&mut self, topic: u16) -> Lost {
         let offset = self.end(topic, 0) - 1;
         for reader in [TAIL, MEMBER] {
@@ -197,7 +199,7 @@ impl Plant {
         self.lose_last_seen(topic)
     }
 
-    /// Takes the last record of partition 0 from the log.
+    /// Removes the last record of partition 0 from the log.
     pub fn lose_last_seen(&mut self, topic: u16) -> Lost {
         let place = Place { topic, partition: 0 };
         let offset = self.end(topic, 0) - 1;

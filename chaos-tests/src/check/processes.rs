@@ -1,4 +1,5 @@
-//! No node ends by itself, panics or leaves its log damaged, and no client library ends its producer: clients must be able to go on.
+//! Checks that no node exits unexpectedly, panics or leaves corruption unrepaired, and that no producer has a fatal
+//! error.
 
 use super::{Findings, View};
 use crate::history::Event;
@@ -7,10 +8,10 @@ pub fn check(view: &View, findings: &mut Findings) {
     for event in &view.history.events {
         match event {
             Event::NodeExited { time_ms, node, status } => {
-                findings.of_cluster("processes", format!("node {node} ended by itself at {time_ms} ms: {status}"));
+                findings.of_cluster("processes", format!("node {node} exited unexpectedly at {time_ms} ms: {status}"));
             }
             Event::NodeNotEnded { time_ms, node, why } => {
-                findings.of_cluster("processes", format!("node {node} did not end at {time_ms} ms: {why}"));
+                findings.of_cluster("processes", format!("node {node} did not exit at {time_ms} ms: {why}"));
             }
             Event::NotRepaired { time_ms, node, file } => {
                 findings.of_cluster("processes", format!("node {node} has not repaired {file} at {time_ms} ms"));
@@ -19,7 +20,11 @@ pub fn check(view: &View, findings: &mut Findings) {
                 findings.of_cluster("processes", format!("node {node} panicked: {line}"));
             }
             Event::ProducerDied { time_ms, topic, producer, error } => {
-                findings.of_topic("processes", *topic, format!("producer {producer} died at {time_ms} ms: {error}"));
+                findings.of_topic(
+                    "processes",
+                    *topic,
+                    format!("producer {producer} had a fatal error at {time_ms} ms: {error}"),
+                );
             }
             _ => {}
         }

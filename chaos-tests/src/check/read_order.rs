@@ -1,6 +1,6 @@
-//! A reader's poll never skips, never goes back, and is never told that its position does not exist.
+//! Checks that a reader never skips an offset, goes back or gets an out-of-range error.
 //!
-//! A group's member may begin anywhere after an assignment: `committed_offsets` judges where.
+//! A group member may start anywhere after an assignment; `committed_offsets` checks that position.
 
 use std::collections::BTreeMap;
 
@@ -15,8 +15,7 @@ pub fn check(view: &View, findings: &mut Findings) {
                 if let Some(expected) = next.insert((reader, place), offset + 1)
                     && expected != offset
                 {
-                    let text =
-                        format!("reader {reader} was given offset {offset} at {time_ms} ms, {expected} was next");
+                    let text = format!("reader {reader} received offset {offset} at {time_ms} ms, expected {expected}");
                     findings.at("read_order", place, text);
                 }
             }

@@ -1,4 +1,4 @@
-//! What a consumer saw at an offset stays there, unchanged, in every mode.
+//! Checks that a consumed record stays unchanged at its offset, in every mode.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use super::{Findings, View};
 use crate::history::Event;
 
 pub fn check(view: &View, findings: &mut Findings) {
-    // Several readers see one record: it is reported once.
+    // Report a record once, even if several readers saw it.
     let mut reported = BTreeSet::new();
     for event in &view.history.events {
         let &Event::Seen { time_ms, reader, place, offset, value } = event else { continue };
@@ -16,7 +16,7 @@ pub fn check(view: &View, findings: &mut Findings) {
         }
         let became = match now {
             Some(other) => format!("now holds {other}"),
-            None => "is gone".to_string(),
+            None => "is missing".to_string(),
         };
         findings.at(
             "stable_reads",

@@ -1,4 +1,4 @@
-//! A history, indexed the ways that the checkers ask for.
+//! A history, indexed for the checkers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ pub struct View<'a> {
     pub faults: Vec<FaultAt>,
     /// Per partition, the records of the final read in the order of reading: (offset, value).
     pub finals: BTreeMap<Place, Vec<(i64, Value)>>,
-    /// Per partition, what the final read holds at an offset. Of a repeated offset the first.
+    /// Per partition, the value at each offset of the final read. The first value wins if an offset repeats.
     pub final_by_offset: BTreeMap<Place, BTreeMap<i64, Value>>,
     /// Per partition, the values of the final read.
     pub final_values: BTreeMap<Place, BTreeSet<Value>>,
@@ -25,7 +25,7 @@ pub struct Ack {
     pub place: Place,
     pub offset: Option<i64>,
     pub value: Value,
-    /// The node whose answer it was.
+    /// The node that sent the acknowledgement.
     pub by: Option<u32>,
 }
 
@@ -35,7 +35,7 @@ pub struct FaultAt {
     pub round: u32,
     pub node: u32,
     pub fault: Fault,
-    /// None: it was not over in the end.
+    /// `None` if the fault was still active at the end.
     pub end_ms: Option<u64>,
 }
 

@@ -1,4 +1,4 @@
-//! What a node's `node.toml` says, and on which ports.
+//! A node's `node.toml`, files and ports.
 
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, bail};
 use serde::Serialize;
 
-/// First port that is tried. Below the kernel's ephemeral ports (from 32768): a client connection must not take a node's port while
-/// the node is down. Away from `cargo xtask up` (7070 to 9292) and from the Kafka of the benchmarks (19092).
+/// The first port to try. It is below the ephemeral range (from 32768), so a client cannot take the port of a node that
+/// is down. It also avoids `cargo xtask up` (7070 to 9292) and the Kafka reference broker (19092).
 const PORT_BASE: u16 = 21_000;
 const PORTS_PER_NODE: u16 = 6;
 
@@ -20,7 +20,7 @@ pub const SCRUB_BYTES_PER_SECOND: u64 = 32 << 20;
 
 const BROKER_GROUPS: u32 = 4;
 
-/// The mark below which a node is read-only, where the run decides how full disks are.
+/// The free space below which a node is read-only, in runs that simulate full disks.
 pub const DISK_FREE_BYTES_MIN: u64 = 1 << 30;
 
 #[derive(Debug, Clone, Copy)]
@@ -29,17 +29,17 @@ pub struct Ports {
     pub rocketmq: u16,
     pub http: u16,
     pub grpc: u16,
-    /// What the other nodes know instead of `grpc` and `rocketmq`, where a relay stands before them.
+    /// The ports advertised to other nodes instead of `grpc` and `rocketmq`, if relays are used.
     pub grpc_relay: u16,
     pub rocketmq_relay: u16,
 }
 
-/// What differs between runs.
+/// The fault injection mechanisms that a run needs.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Plan {
-    /// Nodes call each other through relays.
+    /// Nodes connect to each other through relays.
     pub relays: bool,
-    /// The run tells the nodes how full their disks are.
+    /// The runner simulates free disk space.
     pub disk_space: bool,
     /// Nodes run with the preloaded library.
     pub preload: bool,
@@ -50,13 +50,13 @@ pub struct Files {
     pub config: PathBuf,
     pub log: PathBuf,
     pub data: PathBuf,
-    /// A boot of the machine, as far as the node knows.
+    /// The simulated boot id.
     pub boot_id: PathBuf,
-    /// How many bytes are free on the disk, as far as the node knows.
+    /// The simulated free disk space, in bytes.
     pub free_bytes: PathBuf,
-    /// What the preloaded library is asked for.
+    /// The control file of the preloaded library.
     pub control: PathBuf,
-    /// What of the data is on the disk, as the preloaded library keeps it.
+    /// The preloaded library's copy of the durable data.
     pub shadow: PathBuf,
 }
 
@@ -123,7 +123,7 @@ struct Peer {
 }
 
 impl NodeConfig {
-    /// `nodes`: those that it knows, itself among them.
+    /// `nodes` lists the nodes that it knows, including itself.
     pub fn new(node_id: u32, nodes: &[(u32, Ports)], files: &Files, plan: Plan) -> NodeConfig {
         let (_, own) = *nodes.iter().find(|(id, _)| *id == node_id).expect("a node knows itself");
         let at = |port: u16| format!("127.0.0.1:{port}");
@@ -154,7 +154,7 @@ impl NodeConfig {
     }
 }
 
-/// A block of ports that are all free now. Several runs at once find different blocks.
+/// Finds a block of free ports. Concurrent runs find different blocks.
 pub fn free_ports(node_count: u32) -> Result<Vec<Ports>> {
     for block in 0..100 {
         let base = PORT_BASE + 100 * block;
@@ -168,12 +168,12 @@ pub fn free_ports(node_count: u32) -> Result<Vec<Ports>> {
         };
         let ports: Vec<Ports> = (0..node_count as u16).map(|i| of_node(base + PORTS_PER_NODE * i)).collect();
         let last = base + PORTS_PER_NODE * node_count as u16;
-        // All are held until the block is judged, so that one is not counted twice.
+        // Hold all ports until the block is checked, so that none is counted twice.
         let held: Vec<TcpListener> =
             (base..last).filter_map(|port| TcpListener::bind(("127.0.0.1", port)).ok()).collect();
         if held.len() == usize::from(last - base) {
             return Ok(ports);
         }
     }
-    bail!("no block of free ports from {PORT_BASE} on");
+    bail!("no block of free ports at or above {PORT_BASE}");
 }

@@ -1,9 +1,9 @@
-//! A node that joins the cluster and leaves it again, by the operator's commands. Ids are used once, so each guest has a new one; the ports
-//! and the place in the network stay.
+//! A temporary node that joins and leaves the cluster through the operator's commands. Node ids cannot be reused, so
+//! each guest has a new one. The ports and the network slot are reused.
 //!
 //! ```text
-//!  started ─ add-node ─▶ member ─ remove-node ─▶ ends by itself
-//!             └─ a command that fails is run again ─┘
+//!  started ─ add-node ─▶ member ─ remove-node ─▶ exits
+//!             └──── a failed command is retried ────┘
 //! ```
 
 use std::path::Path;
@@ -19,7 +19,7 @@ pub struct Guest {
     command: Option<Running>,
 }
 
-/// The operator's command; it ends with the guest.
+/// A running operator command. Killed on drop.
 struct Running(Child);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,12 +30,12 @@ enum Standing {
     Gone,
 }
 
-/// What a step has come to.
+/// The result of a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// A command runs.
+    /// A command is running.
     Waits,
-    /// A command failed and was run again.
+    /// A command failed and was retried.
     Again,
     Joined,
     Left,
@@ -54,7 +54,7 @@ impl Guest {
         self.standing == Standing::Member
     }
 
-    /// Whether its process may end: it was taken out, or may be any moment.
+    /// Whether the process may exit because the node was removed or is being removed.
     pub(super) fn may_end(&self) -> bool {
         matches!(self.standing, Standing::Leaving | Standing::Gone)
     }
@@ -63,12 +63,12 @@ impl Guest {
         self.node
     }
 
-    /// It shall leave.
+    /// Starts the removal of the guest.
     pub fn ask_to_leave(&mut self) {
         self.standing = Standing::Leaving;
     }
 
-    /// Looks at the command that is under way, and runs it if it is not. `addresses`: where the others are called.
+    /// Polls the running command, or starts it. `addresses` are those of the other nodes.
     pub(super) fn step(&mut self, binary: &Path, addresses: &str) -> Result<Step> {
         let verb = match self.standing {
             Standing::Joining => "add-node",
@@ -104,7 +104,7 @@ impl Guest {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // It may have ended.
+        // The command may have exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

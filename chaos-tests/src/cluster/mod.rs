@@ -1,7 +1,7 @@
-//! Real `duolog` processes on loopback: configuration, start, signals, logs, and the relays between them.
+//! A cluster of real `duolog` processes on loopback: configuration, startup, signals, logs and relays.
 //!
-//! Invariant: a process ends only through this file. One that ended otherwise is recorded as a violation and started
-//! again. The nodes die with the runner (PR_SET_PDEATHSIG), so an interrupted run leaves nothing behind.
+//! Invariant: only this module stops a process. Any other exit is recorded as a violation, and the node is restarted.
+//! The nodes die with the runner (PR_SET_PDEATHSIG), so an interrupted run leaves no processes behind.
 
 mod config;
 mod guest;
@@ -27,11 +27,11 @@ pub use config::{DISK_FREE_BYTES_MIN, Plan, SCRUB_BYTES_PER_SECOND};
 pub use guest::{Guest, Step};
 pub use node::Node;
 
-/// So much is free where a run does not say that a disk is full.
+/// The simulated free space of a disk that is not full.
 const MUCH_FREE_BYTES: u64 = 100 << 30;
 
 pub struct Cluster {
-    /// What a node runs at last; and what the operator's commands are.
+    /// The binary under test. It also runs the operator's commands.
     binary: PathBuf,
     /// The preloaded library.
     preload: Option<PathBuf>,
@@ -40,13 +40,13 @@ pub struct Cluster {
     dir: PathBuf,
     plan: Plan,
     guest: Option<Guest>,
-    /// Those that have left.
+    /// Nodes that have left the cluster.
     former: Vec<Node>,
     guest_ports: Ports,
 }
 
 impl Cluster {
-    /// Writes each node's configuration under `dir` and starts all of them; with `older`, that binary, until they are upgraded.
+    /// Writes each node's configuration under `dir` and starts all nodes. They run `older`, if given, until upgraded.
     pub fn start(binary: &Path, older: Option<&Path>, dir: &Path, node_count: u32, plan: Plan) -> Result<Cluster> {
         for binary in std::iter::once(binary).chain(older) {
             ensure!(binary.is_file(), "there is no duolog binary at {}", binary.display());
@@ -56,10 +56,10 @@ impl Cluster {
             "expected two binaries to upgrade from and to, found {} twice",
             binary.display()
         );
-        // Nodes see their own files by true paths.
+        // Nodes see their files under canonical paths.
         let dir = &dir.canonicalize().with_context(|| format!("cannot find {}", dir.display()))?;
         let preload = plan.preload.then(|| preload::write_library(dir)).transpose()?;
-        // The last ones are for whoever joins.
+        // The last ports are for the guest.
         let mut ports = free_ports(node_count + 1)?;
         let network = plan.relays.then(|| relays(&ports)).transpose()?;
         let guest_ports = ports.pop().expect("one more than there are nodes");
@@ -120,7 +120,7 @@ impl Cluster {
         self.nodes[node as usize].binary != self.binary
     }
 
-    /// Starts a node that is down with the newer binary, for good.
+    /// Restarts a stopped node with the newer binary, permanently.
     pub fn upgrade(&mut self, node: u32) -> Result<()> {
         self.node(node).binary = self.binary.clone();
         self.restart(node)
@@ -134,7 +134,8 @@ impl Cluster {
         self.node(node).resume()
     }
 
-    /// SIGTERM; false: the node has not ended within `limit`. An end without success is recorded as one that nobody wanted.
+    /// Sends SIGTERM and returns whether the node exited within `limit`. A failure status is recorded as an unexpected
+    /// exit.
     pub fn stop_one(&mut self, id: u32, limit: Duration, recorder: &Recorder) -> Result<bool> {
         let node = self.node(id);
         node.terminate()?;
@@ -146,16 +147,16 @@ impl Cluster {
         Ok(true)
     }
 
-    /// What the node is told of its disk; None: there is much room.
+    /// Sets the node's simulated free disk space. `None` means plenty.
     pub fn tell_free_bytes(&mut self, node: u32, free_bytes: Option<u64>) -> Result<()> {
         let file = &self.node(node).files.free_bytes;
-        // By a new name, so that nobody reads half a number.
+        // Rename into place, so that the node never reads a partial number.
         let new = file.with_extension("new");
         write(&new, &free_bytes.unwrap_or(MUCH_FREE_BYTES).to_string())?;
         Ok(fs::rename(&new, file)?)
     }
 
-    /// Records processes that ended by themselves and starts them again.
+    /// Records unexpected exits and restarts those nodes.
     pub fn notice_exits(&mut self, recorder: &Recorder) -> Result<()> {
         for id in 0..self.nodes.len() as u32 {
             if let Some(status) = self.node(id).take_exit()? {
@@ -171,7 +172,7 @@ impl Cluster {
         self.nodes.iter().filter(|node| !node.is_healthy()).map(|node| node.id).collect()
     }
 
-    /// Fails early when a process ends instead of getting ready.
+    /// Waits until all nodes are healthy. Fails early if a process exits.
     pub fn wait_healthy(&mut self, limit: Duration) -> Result<()> {
         let mut ended = None;
         let healthy = wait_until(limit, || {
@@ -183,17 +184,17 @@ impl Cluster {
             ended.is_some() || self.unhealthy().is_empty()
         });
         if let Some((id, log, status)) = ended {
-            bail!("node {id} ended at its start ({status}); the end of {}:\n{}", log.display(), tail(&log, 20));
+            bail!("node {id} exited during startup ({status}); last lines of {}:\n{}", log.display(), tail(&log, 20));
         }
         ensure!(
             healthy,
-            "nodes {} do not answer /health with 200 within {} s",
+            "nodes {} did not return 200 for /health within {} s",
             crate::text::list(&self.unhealthy(), ""),
             limit.as_secs()
         );
         if self.preload.is_some() && !self.nodes.iter().all(|node| node.control.is_alive()) {
             bail!(
-                "{} does not take a preloaded library: expected a binary for this machine that is linked dynamically; leave out \
+                "{} did not load the preloaded library: expected a dynamically linked binary for this machine; omit \
                  --faults slow-disk, failing-disk, power and clock",
                 self.binary.display()
             );
@@ -201,30 +202,30 @@ impl Cluster {
         Ok(())
     }
 
-    /// Whether every replica answers and none is held by the power-loss guard, as `duolog cluster health` sees it.
+    /// Whether `duolog cluster health` reports all replicas reachable and none held by the power-loss guard.
     pub fn is_whole(&self) -> bool {
         let mut command = cluster_command(&self.binary, &["health"], &self.grpc_addresses());
         command.status().is_ok_and(|status| status.success())
     }
 
-    /// Each consumer of the group gets every message, from the first one on.
+    /// Configures the group so that each consumer receives every message, starting with the first.
     pub fn make_broadcasting(&self, group: &str) -> Result<()> {
         let mut command = Command::new(&self.binary);
         command.args(["group", "alter", group, "--bootstrap", &self.bootstrap()]);
         command.args(["--config", "consumption.mode=broadcasting", "--config", "consumption.start=first"]);
-        let output = command.stdin(Stdio::null()).output().context("cannot run the command that alters a group")?;
+        let output = command.stdin(Stdio::null()).output().context("cannot run duolog group alter")?;
         let reason = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "cannot make the group {group} broadcasting: {reason}");
+        ensure!(output.status.success(), "cannot set group {group} to broadcasting: {reason}");
         Ok(())
     }
 
-    /// As an operator does it. False: the command has failed.
+    /// Runs `duolog cluster drain` and returns whether it succeeded.
     pub fn drain(&self, node: u32, options: &[&str]) -> Result<bool> {
         let mut command = cluster_command(&self.binary, &["drain", "--id", &node.to_string()], &self.grpc_addresses());
         Ok(command.args(options).status().context("cannot run duolog cluster drain")?.success())
     }
 
-    /// Segments of the node's logs that are not written any more, with their bytes.
+    /// The node's sealed segments and their sizes in bytes.
     pub fn sealed_segments(&self, node: u32) -> Result<Vec<(PathBuf, u64)>> {
         segments::sealed(&self.nodes[node as usize].files.data)
     }
@@ -233,10 +234,10 @@ impl Cluster {
         &self.nodes[node as usize].control
     }
 
-    /// What a loss of power takes from a node that is down. In a new boot of the machine, unless the machine runs on.
+    /// Simulates a power loss on a stopped node's data. `is_new_boot` also changes the boot id.
     pub fn cut_power(&mut self, id: u32, seed: u64, is_new_boot: bool) -> Result<Lost> {
         let node = self.node(id);
-        ensure!(node.process().is_none(), "node {id} runs");
+        ensure!(node.process().is_none(), "node {id} is running");
         let lost = power::cut(&node.files.data, &node.files.shadow, seed)?;
         if is_new_boot {
             write(&node.files.boot_id, &format!("boot-{seed}-{}", node.incarnation))?;
@@ -244,12 +245,12 @@ impl Cluster {
         Ok(lost)
     }
 
-    /// Waits until the node has ended by itself; false: it has not within `limit`.
+    /// Waits up to `limit` for the node to exit, and returns whether it did.
     pub fn wait_end(&mut self, id: u32, limit: Duration) -> bool {
         self.node(id).wait_end(limit).is_some()
     }
 
-    /// Resumes what is paused and starts what is down.
+    /// Resumes paused nodes and restarts stopped nodes.
     pub fn raise_all(&mut self) -> Result<()> {
         for id in 0..self.nodes.len() as u32 {
             let node = self.node(id);
@@ -262,7 +263,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// SIGTERM to all, SIGKILL after `limit`; says which had to be killed.
+    /// Sends SIGTERM to all nodes, then SIGKILL after `limit`. Returns the nodes that were killed.
     pub fn stop(&mut self, limit: Duration) -> Result<Vec<u32>> {
         let mut killed = Vec::new();
         let guest = self.guest.iter().map(|guest| &guest.node);
@@ -277,7 +278,7 @@ impl Cluster {
         Ok(killed)
     }
 
-    /// Lines of the nodes' logs that a human must look at: (node, line), panics first recorded as violations.
+    /// Returns the ERROR lines of the nodes' logs as (node, line). Records panics as violations.
     pub fn read_logs(&self, recorder: &Recorder) -> Result<Vec<(u32, String)>> {
         let mut errors = Vec::new();
         let guest = self.guest.iter().map(|guest| &guest.node);
@@ -307,7 +308,7 @@ impl Cluster {
         Ok(())
     }
 
-    // ---- who joins and leaves
+    // ---- membership changes
 
     pub fn guest(&self) -> Option<&Guest> {
         self.guest.as_ref()
@@ -317,12 +318,12 @@ impl Cluster {
         self.guest.as_mut()
     }
 
-    /// The guest's place in the network, behind the nodes'.
+    /// The guest's network slot, after those of the nodes.
     pub fn guest_slot(&self) -> u32 {
         self.nodes.len() as u32
     }
 
-    /// Starts a node with a new id, which waits to be let in.
+    /// Starts a node with a new id, which waits to be added.
     pub fn invite(&mut self) -> Result<u32> {
         let id = (self.nodes.len() + self.former.len()) as u32;
         let mut known: Vec<(u32, Ports)> = self.nodes.iter().map(|node| (node.id, node.ports)).collect();
@@ -332,14 +333,14 @@ impl Cluster {
         Ok(id)
     }
 
-    /// One step of the change that is under way; None: there is no guest.
+    /// Advances the membership change. Returns `None` if there is no guest.
     pub fn guest_step(&mut self) -> Result<Option<(u32, Step)>> {
         let addresses = self.grpc_addresses();
         let Some(guest) = &mut self.guest else { return Ok(None) };
         Ok(Some((guest.id(), guest.step(&self.binary, &addresses)?)))
     }
 
-    /// Waits until the guest that has left has ended by itself; false: it has not within `limit`.
+    /// Waits up to `limit` for the removed guest to exit, and returns whether it did.
     pub fn see_off(&mut self, limit: Duration) -> Result<bool> {
         let Some(mut guest) = self.guest.take() else { return Ok(true) };
         let has_ended = guest.node.wait_end(limit).is_some();
@@ -361,7 +362,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// One that ends before it may is recorded and started again.
+    /// Records an unexpected exit of the guest and restarts it.
     fn notice_guest_exit(&mut self, recorder: &Recorder) -> Result<()> {
         let Some(guest) = self.guest.as_mut().filter(|guest| !guest.may_end()) else { return Ok(()) };
         if let Some(status) = guest.node.take_exit()? {
@@ -373,7 +374,7 @@ impl Cluster {
     }
 }
 
-/// A command of the operator that asks these nodes, and whose output nobody wants.
+/// Builds a `duolog cluster` command against `addresses` that discards its output.
 fn cluster_command(binary: &Path, args: &[&str], addresses: &str) -> Command {
     let mut command = Command::new(binary);
     command.arg("cluster").args(args).args(["--node", addresses]);
@@ -395,13 +396,14 @@ fn make_node(id: u32, known: &[(u32, Ports)], binary: &Path, dir: &Path, plan: P
 impl Drop for Cluster {
     fn drop(&mut self) {
         for node in self.nodes.iter_mut().chain(self.guest.iter_mut().map(|guest| &mut guest.node)) {
-            // Nothing can be done about a process that cannot be killed; the others must still be.
+            // Ignore the error and kill the other processes.
             let _ = node.kill();
         }
     }
 }
 
-/// Before the ports of each node that other nodes call: RocketMQ clients' calls are sent on to the leader's node.
+/// Starts a relay for each port that other nodes connect to. This includes the RocketMQ port, because requests are
+/// forwarded to the leader.
 fn relays(ports: &[Ports]) -> Result<Network> {
     let routes = (0..).zip(ports).flat_map(|(node, ports)| {
         [(ports.grpc_relay, ports.grpc), (ports.rocketmq_relay, ports.rocketmq)]

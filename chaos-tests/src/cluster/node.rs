@@ -1,4 +1,4 @@
-//! One process: start, signals, and what became of it.
+//! One node process: startup, signals and exit status.
 
 use std::fs::OpenOptions;
 use std::os::unix::process::CommandExt;
@@ -13,7 +13,7 @@ use crate::http;
 use crate::preload::Control;
 use crate::recorder::wait_until;
 
-/// How a node is started: `duolog start --config node.toml`. `xtask` has the same words.
+/// The arguments that start a node: `duolog start --config node.toml`. `xtask` uses the same.
 const SERVE: [&str; 2] = ["start", "--config"];
 
 const HEALTH_LIMIT: Duration = Duration::from_millis(400);
@@ -21,7 +21,7 @@ const HEALTH_LIMIT: Duration = Duration::from_millis(400);
 pub struct Node {
     pub id: u32,
     pub ports: Ports,
-    /// How often the process was started before.
+    /// The number of earlier starts.
     pub incarnation: u32,
     pub(super) binary: PathBuf,
     pub(super) files: Files,
@@ -49,7 +49,7 @@ impl Node {
             && http::get(self.ports.http, "/health", HEALTH_LIMIT).is_ok_and(|answer| answer.status == 200)
     }
 
-    /// None: it is down.
+    /// The process id, or `None` if the node is down.
     pub fn process(&self) -> Option<u32> {
         match &self.state {
             State::Running(child) | State::Paused(child) => Some(child.id()),
@@ -61,7 +61,7 @@ impl Node {
         matches!(self.state, State::Paused(_))
     }
 
-    /// `preload`: the library, where the node runs with it.
+    /// Starts the process, with the `preload` library if given.
     pub(super) fn spawn(&mut self, preload: Option<&Path>) -> Result<()> {
         let log = OpenOptions::new().create(true).append(true).open(&self.files.log)?;
         let mut command = Command::new(&self.binary);
@@ -70,7 +70,7 @@ impl Node {
             command.env("LD_PRELOAD", library).env("DUOLOG_CHAOS_CONTROL", &self.files.control);
             command.env("DUOLOG_CHAOS_DATA", &self.files.data).env("DUOLOG_CHAOS_SHADOW", &self.files.shadow);
         }
-        // A group of its own: Ctrl-C is for the runner, which then ends the nodes.
+        // A separate process group: Ctrl-C reaches only the runner, which stops the nodes.
         command.process_group(0);
         // SAFETY: prctl is async-signal-safe and touches nothing of the parent.
         unsafe {
@@ -84,7 +84,7 @@ impl Node {
         Ok(())
     }
 
-    /// Some: it runs no more, though nobody has ended it. It counts as down from then on.
+    /// Returns the status of an unexpected exit, and marks the node as down.
     pub(super) fn take_exit(&mut self) -> Result<Option<ExitStatus>> {
         let State::Running(child) = &mut self.state else { return Ok(None) };
         let status = child.try_wait()?;
@@ -94,7 +94,7 @@ impl Node {
         Ok(status)
     }
 
-    /// SIGTERM, to a node that runs.
+    /// Sends SIGTERM to a running node.
     pub(super) fn terminate(&self) -> Result<()> {
         match &self.state {
             State::Running(child) => signal(child, libc::SIGTERM),
@@ -102,7 +102,7 @@ impl Node {
         }
     }
 
-    /// Waits until the process has ended. None: it has not within `limit`. Some(None): there was none.
+    /// Waits for the process to exit. Returns `None` on timeout, and `Some(None)` if no process was running.
     pub(super) fn wait_end(&mut self, limit: Duration) -> Option<Option<ExitStatus>> {
         let State::Running(child) = &mut self.state else { return Some(None) };
         let mut status = None;

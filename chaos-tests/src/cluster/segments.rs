@@ -1,14 +1,14 @@
-//! The files of a node's logs: `groups/<id>/log/<first index>-<sequence>.segment`, the last one of each log being written.
+//! A node's segment files: `groups/<id>/log/<first index>-<sequence>.segment`. The last one of each log is active.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
-/// Too small to be worth anything: a start that failed leaves one.
+/// Smaller segments are ignored. A failed start leaves one.
 const SIZE_BYTES_MIN: u64 = 64 << 10;
 
-/// All but the last one of each log, with their bytes.
+/// Returns all but the last segment of each log, with their sizes in bytes.
 pub fn sealed(data: &Path) -> Result<Vec<(PathBuf, u64)>> {
     let groups = data.join("groups");
     let mut sealed = Vec::new();
@@ -18,7 +18,7 @@ pub fn sealed(data: &Path) -> Result<Vec<(PathBuf, u64)>> {
         let mut segments: Vec<PathBuf> = files.filter(|path| is_segment(path)).collect();
         segments.sort_by_key(|path| sequence(path));
         segments.pop();
-        // One that is deleted meanwhile is none.
+        // Skip segments that were deleted in the meantime.
         let sized = segments.into_iter().filter_map(|path| Some((fs::metadata(&path).ok()?.len(), path)));
         sealed.extend(sized.filter(|(bytes, _)| *bytes >= SIZE_BYTES_MIN).map(|(bytes, path)| (path, bytes)));
     }

@@ -1,4 +1,4 @@
-//! SIGTERM and a new start, of one node after the other, maybe of a newer binary: no mode may lose anything by it.
+//! Rolling restarts and upgrades with SIGTERM. No mode may lose data.
 
 use std::time::{Duration, Instant};
 
@@ -7,9 +7,9 @@ use anyhow::Result;
 use super::Scene;
 use crate::history::Fault;
 
-/// Hand-over, flush and end; on a busy machine. Who needs longer is killed.
+/// The time for leadership transfer, flush and exit on a busy machine. A slower node is killed.
 const STOP_LIMIT: Duration = Duration::from_secs(20);
-/// As an operator waits before the next node.
+/// The longest wait for a node to become ready before the next is stopped.
 const READY_LIMIT: Duration = Duration::from_secs(20);
 
 pub fn rolling(scene: &mut Scene) -> Result<()> {
@@ -20,7 +20,7 @@ pub fn rolling(scene: &mut Scene) -> Result<()> {
     Ok(())
 }
 
-/// Stops one node cleanly and starts it again.
+/// Stops one node cleanly and restarts it.
 pub fn one(scene: &mut Scene, node: u32) -> Result<()> {
     stop(scene, node, "SIGTERM")?;
     scene.cluster.restart(node)?;
@@ -28,10 +28,10 @@ pub fn one(scene: &mut Scene, node: u32) -> Result<()> {
     Ok(())
 }
 
-/// One of the nodes that still run the older binary goes on with the newer one.
+/// Upgrades one of the nodes that still run the older binary.
 pub fn upgrade_one(scene: &mut Scene) -> Result<()> {
     let Some(node) = scene.shuffled().into_iter().find(|node| scene.cluster.runs_older(*node)) else { return Ok(()) };
-    stop(scene, node, "SIGTERM, to go on with the newer binary")?;
+    stop(scene, node, "SIGTERM, for an upgrade")?;
     scene.cluster.upgrade(node)?;
     scene.end(node);
     Ok(())
@@ -40,7 +40,7 @@ pub fn upgrade_one(scene: &mut Scene) -> Result<()> {
 fn stop(scene: &mut Scene, node: u32, detail: &str) -> Result<()> {
     scene.begin(node, Fault::Stop, detail);
     if !scene.cluster.stop_one(node, STOP_LIMIT, &scene.shared.recorder)? {
-        scene.begin(node, Fault::Kill, "it did not end by SIGTERM");
+        scene.begin(node, Fault::Kill, "did not exit after SIGTERM");
         scene.cluster.kill(node)?;
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! A wall clock that jumps, and jumps back. What counts time must count it otherwise, where it matters.
+//! Wall clock jumps. Timeouts that matter for correctness must not depend on the wall clock.
 
 use std::ops::Range;
 
@@ -8,7 +8,7 @@ use rand::RngExt;
 use super::Scene;
 use crate::history::Fault;
 
-/// Less than the run waits for what is owed in the end: a message may be invisible for so much longer.
+/// Shorter than the final drain wait, because a jump can extend a message's invisible time by this much.
 const JUMP_MS: Range<i64> = 100..20_000;
 const LENGTH_MS: Range<u64> = 1_000..5_000;
 

@@ -1,4 +1,4 @@
-//! Disks that do not do what they should.
+//! Disk faults: slow, failing and full disks.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -10,17 +10,17 @@ use crate::cluster::DISK_FREE_BYTES_MIN;
 use crate::history::Fault;
 use crate::preload::Control;
 
-/// Longer than the node's look at its disk, every 500 ms.
+/// Longer than the node's disk space poll interval of 500 ms.
 const FULL_MS: Range<u64> = 1_200..5_000;
 
 /// From a busy disk to one that is about to fail.
 const FLUSH_DELAY_MS: Range<u64> = 20..1_500;
 const SLOW_MS: Range<u64> = 1_500..6_000;
 
-/// A node flushes at least once in `flush.ms`, if there is load; on a machine that stands still now and then it takes longer.
+/// A node under load flushes at least once per `flush.ms`. A stalling machine takes longer.
 const FAILS_LIMIT: Duration = Duration::from_secs(30);
 
-/// Elections do not wait for flushes of records, so that leaders stay.
+/// Slows down a node's flushes. Elections do not wait for record flushes, so leaders stay.
 pub fn slow(scene: &mut Scene) -> Result<()> {
     let node = scene.victim();
     let delay = scene.millis(FLUSH_DELAY_MS);
@@ -33,7 +33,7 @@ pub fn slow(scene: &mut Scene) -> Result<()> {
     Ok(())
 }
 
-/// The first flush or write that fails ends the process, and what was not flushed counts as lost: here it may be.
+/// Fails a node's flushes or writes. The process must exit at the first failure, and unflushed data may be lost.
 pub fn failing(scene: &mut Scene) -> Result<()> {
     if !scene.wait_whole()? {
         return Ok(());
@@ -41,25 +41,25 @@ pub fn failing(scene: &mut Scene) -> Result<()> {
     let node = scene.victim();
     let (detail, set): (_, fn(&Control, bool) -> Result<()>) = match scene.chance(1, 2) {
         true => ("every flush fails", Control::set_flush_fails),
-        false => ("no write finds room", Control::set_no_room),
+        false => ("every write fails with ENOSPC", Control::set_no_room),
     };
     scene.begin(node, Fault::FailingDisk, detail);
     set(scene.cluster.control(node), true)?;
     let has_ended = scene.cluster.wait_end(node, FAILS_LIMIT);
     set(scene.cluster.control(node), false)?;
     if !has_ended {
-        scene.not_ended(node, &format!("{detail} and it runs on"));
+        scene.not_ended(node, &format!("{detail}, but it is still running"));
         scene.cluster.kill(node)?;
     }
     scene.lose_unflushed(node, false)
 }
 
-/// Below the mark a node takes no records that it leads, below half of it no entries of other leaders. Reads go on, and all of it ends
-/// by itself when there is room.
+/// Simulates a full disk. Below the threshold, a node rejects records as leader. Below half of it, the node also
+/// rejects entries as follower. Reads continue, and the node recovers when space is free again.
 pub fn full(scene: &mut Scene) -> Result<()> {
     let node = scene.victim();
     let free_bytes = if scene.chance(1, 2) { DISK_FREE_BYTES_MIN * 3 / 4 } else { DISK_FREE_BYTES_MIN / 4 };
-    let detail = format!("{free_bytes} bytes free, {DISK_FREE_BYTES_MIN} wanted");
+    let detail = format!("{free_bytes} bytes free, {DISK_FREE_BYTES_MIN} required");
     scene.begin(node, Fault::FullDisk, &detail);
     scene.cluster.tell_free_bytes(node, Some(free_bytes))?;
     let length = scene.millis(FULL_MS);

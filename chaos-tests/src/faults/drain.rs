@@ -1,4 +1,4 @@
-//! A node gives its leaderships away and gets none, as before maintenance, and then leads again what it should. No mode may lose anything by it.
+//! Drains a node, as before maintenance, and then lets it lead again. No mode may lose data.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -29,7 +29,7 @@ fn ask(scene: &mut Scene, node: u32, options: &[&str]) -> Result<()> {
     while !scene.cluster.drain(node, options)? {
         ensure!(
             Instant::now() < end,
-            "duolog cluster drain --id {node} {} fails for {} s",
+            "duolog cluster drain --id {node} {} kept failing for {} s",
             options.join(" "),
             LIMIT.as_secs()
         );

@@ -1,5 +1,5 @@
-//! A bit flips in a sealed segment of a node that runs: its scrubber must find it and put the entry back from another node. No mode may lose
-//! anything by it.
+//! Flips a bit in a sealed segment of a running node. The scrubber must detect it and repair the entry from another
+//! node. No mode may lose data.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -15,14 +15,14 @@ use crate::cluster::SCRUB_BYTES_PER_SECOND;
 use crate::history::{Event, Fault};
 use crate::observe;
 
-/// A bit that nobody has missed after several passes of the scrubber is in no entry: so long, and twice the time of reading everything.
+/// A flip that is undetected after this time plus two full scrubber passes is assumed to be outside any entry.
 const UNSEEN_LIMIT: Duration = Duration::from_secs(10);
-/// What was found is put back in this time.
+/// The time limit for repairing a detected flip.
 const LIMIT: Duration = Duration::from_secs(60);
-/// So many in a row are in no entry only if the scrubber finds nothing.
+/// This many consecutive undetected flips mean that the scrubber is not working.
 const UNSEEN_MAX: u32 = 3;
-const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// Behind the segment's header.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The first byte after the segment header.
 const FIRST_BYTE: u64 = 4_096;
 
 pub fn flip(scene: &mut Scene) -> Result<()> {
@@ -32,7 +32,7 @@ pub fn flip(scene: &mut Scene) -> Result<()> {
     let (position, bit) = (scene.random.random_range(FIRST_BYTE..size_bytes), scene.random.random_range(0..8));
     let before = counts(scene, node);
     scene.begin(node, Fault::FlippedBit, &format!("bit {bit} at {position} of {}", path.display()));
-    // It may have been deleted meanwhile.
+    // The segment may have been deleted in the meantime.
     if flip_bit(&path, position, bit).is_ok() {
         wait_repaired(scene, node, &path, (position, bit), before)?;
     }
@@ -61,18 +61,21 @@ fn wait_repaired(
         }
         let is_seen = now.damaged > before.damaged;
         if begin.elapsed() < if is_seen { LIMIT } else { unseen_limit.min(LIMIT) } {
-            scene.wait(LOOK_EVERY)?;
+            scene.wait(POLL_INTERVAL)?;
             continue;
         }
-        // Little in a file is no entry.
+        // Few bytes of a file are outside an entry.
         scene.unseen_flips = scene.unseen_flips.map(|unseen| unseen + u32::from(!is_seen));
         if is_seen || scene.unseen_flips.is_some_and(|unseen| unseen >= UNSEEN_MAX) {
             let (time_ms, file) = (scene.shared.recorder.now_ms(), path.display().to_string());
             scene.shared.recorder.record(Event::NotRepaired { time_ms, node, file });
             return Ok(());
         }
-        scene.note(&format!("nobody missed the bit at {position} of {}: it is in no entry", path.display()));
-        return flip_bit(path, position, bit).with_context(|| format!("cannot put {} right", path.display()));
+        scene.note(&format!(
+            "the flipped bit at {position} of {} was not detected: it is outside any entry",
+            path.display()
+        ));
+        return flip_bit(path, position, bit).with_context(|| format!("cannot restore {}", path.display()));
     }
 }
 

@@ -1,4 +1,4 @@
-//! SIGKILL: of one node, of all, of one again and again, and of one whose machine loses its power.
+//! SIGKILL faults: one node, all nodes, repeated kills, and a kill with power loss.
 
 use std::ops::Range;
 
@@ -9,7 +9,7 @@ use super::Scene;
 use super::scene::DOWN_MS;
 use crate::history::Fault;
 
-/// Kills in a storm, and the time between a start and the next kill: from before the log is open to after the first election.
+/// The kills in a storm, and the uptime before each: from before the log is open to after the first election.
 const STORM_KILLS: Range<u32> = 3..7;
 const STORM_UP_MS: Range<u64> = 20..900;
 
@@ -23,12 +23,12 @@ pub fn all(scene: &mut Scene) -> Result<()> {
     kill(scene, &all, "all at once")
 }
 
-/// A node that is still recovering.
+/// Kills a node that is still recovering.
 pub fn again(scene: &mut Scene, node: u32) -> Result<()> {
-    kill(scene, &[node], "while it recovers")
+    kill(scene, &[node], "during recovery")
 }
 
-/// A machine loses its power, and what it had not flushed.
+/// Kills a node and discards unflushed data.
 pub fn power(scene: &mut Scene) -> Result<()> {
     if !scene.wait_whole()? {
         return Ok(());
@@ -42,7 +42,7 @@ pub fn power(scene: &mut Scene) -> Result<()> {
 pub fn storm(scene: &mut Scene) -> Result<()> {
     let victim = scene.victim();
     for number in 1..=scene.random.random_range(STORM_KILLS) {
-        kill(scene, &[victim], &format!("{number} of a storm"))?;
+        kill(scene, &[victim], &format!("kill {number} of a storm"))?;
         let up = scene.millis(STORM_UP_MS);
         scene.wait(up)?;
     }

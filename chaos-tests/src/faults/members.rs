@@ -1,5 +1,5 @@
-//! A node joins the cluster, or leaves it, while other faults go on: a command of the operator is begun, and looked at between the faults.
-//! No mode may lose anything by it.
+//! Membership changes that overlap other faults. An operator command runs in the background and is polled between
+//! faults. No mode may lose data.
 
 use std::time::{Duration, Instant};
 
@@ -9,12 +9,12 @@ use super::Scene;
 use crate::cluster::Step;
 use crate::history::{Event, Fault};
 
-/// How long a change may take when there are no faults any more.
+/// The time limit for a change after the faults have ended.
 const LIMIT: Duration = Duration::from_secs(60);
-/// A node that was taken out ends by itself.
+/// The time limit for a removed node to exit.
 const END_LIMIT: Duration = Duration::from_secs(30);
 
-/// Begins a change, if none is under way.
+/// Starts a change unless one is in progress.
 pub fn change(scene: &mut Scene) -> Result<()> {
     match scene.cluster.guest().map(|guest| (guest.id(), guest.is_member())) {
         None => {
@@ -30,12 +30,12 @@ pub fn change(scene: &mut Scene) -> Result<()> {
     tend(scene).map(|_| ())
 }
 
-/// Looks at the change that is under way, if there is one. Whether it has come to its end.
+/// Polls the change in progress, if any. Returns whether it has completed.
 pub fn tend(scene: &mut Scene) -> Result<bool> {
-    if scene.cluster.guest().is_some_and(|guest| !guest.is_member()) { look(scene) } else { Ok(false) }
+    if scene.cluster.guest().is_some_and(|guest| !guest.is_member()) { poll(scene) } else { Ok(false) }
 }
 
-/// Waits, after the faults, for the change that is under way.
+/// Waits after the faults for the change in progress to complete.
 pub fn finish(scene: &mut Scene) -> Result<()> {
     let end = Instant::now() + LIMIT;
     while let Some(node) = scene.cluster.guest().filter(|guest| !guest.is_member()).map(|guest| guest.id()) {
@@ -52,18 +52,18 @@ pub fn finish(scene: &mut Scene) -> Result<()> {
     Ok(())
 }
 
-fn look(scene: &mut Scene) -> Result<bool> {
+fn poll(scene: &mut Scene) -> Result<bool> {
     let Some((node, step)) = scene.cluster.guest_step()? else { return Ok(false) };
     match step {
         Step::Waits => return Ok(false),
         Step::Again => {
-            scene.note(&format!("the command that changes node {node} failed, and is run again"));
+            scene.note(&format!("the membership change of node {node} failed; retrying"));
             return Ok(false);
         }
         Step::Joined => {}
         Step::Left => {
             if !scene.cluster.see_off(END_LIMIT)? {
-                scene.not_ended(node, "it was removed from the cluster and runs on");
+                scene.not_ended(node, "it was removed from the cluster but is still running");
             }
         }
     }

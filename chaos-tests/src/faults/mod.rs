@@ -1,11 +1,12 @@
-//! What is done to the cluster under load: faults by name, one file each, in an order that a seed decides.
+//! The faults that are injected under load, in an order determined by a seed.
 //!
 //! ```text
-//!   healthy ── calm ──▶ fault of a name ── as long as it lasts ──▶ over ── healthy again ─ …
+//!   healthy ── calm ──▶ fault begins ──▶ fault ends ── healthy again ─ …
 //! ```
 //!
-//! One fault at a time, and the next only when every node is healthy, so that what a fault may take is known. The seed decides what
-//! happens, the cluster's speed when. Names come from a shuffled deck: all get their turn, the common ones more often.
+//! The next fault starts only when every node is healthy, so the loss that each fault allows is known. The seed
+//! determines the faults, and the cluster's speed their timing. Faults are drawn from a shuffled, weighted deck, so
+//! every kind occurs.
 
 mod clean_stop;
 mod clock;
@@ -27,49 +28,49 @@ use rand::seq::SliceRandom;
 
 pub use scene::Scene;
 
-/// As an operator waits, before the next node is upgraded after the end of the faults.
-const UPGRADE_PATIENCE: Duration = Duration::from_secs(20);
+/// The longest wait for a healthy cluster before each remaining upgrade, after the faults have ended.
+const UPGRADE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A fault's name.
+/// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Kind {
-    /// SIGKILL of a node, most often of a leader, and a new start.
+    /// SIGKILL of a node, usually a leader, and a restart.
     Kill,
     /// SIGKILL of all nodes at once.
     KillAll,
-    /// A node is killed again and again while it recovers.
+    /// Repeated SIGKILL of a node during its recovery.
     Storm,
     /// SIGSTOP of a node, and SIGCONT later.
     Pause,
-    /// Every node in turn is stopped by SIGTERM and started: a rolling restart.
+    /// A rolling restart with SIGTERM.
     Restart,
-    /// Leadership is asked back from the leaders by ElectLeaders, right after a node has given all of it away.
+    /// A node transfers all leadership away, and ElectLeaders moves it back.
     Transfer,
-    /// A node is drained: it gives all leadership away, gets none for a while, and then leads again.
+    /// A node is drained of all leadership for a while, and then leads again.
     Drain,
-    /// A node joins the cluster, or leaves it, while the other faults go on.
+    /// A node joins or leaves the cluster during other faults.
     Members,
-    /// A node reaches no other, or none reaches any.
+    /// One node is isolated, or all nodes are isolated from each other.
     Partition,
-    /// A node can be heard and hears nobody, or hears and cannot be heard.
+    /// A node can only send or only receive.
     OneWay,
-    /// Two nodes do not reach each other; both reach the third.
+    /// Two nodes cannot reach each other; both reach the third.
     Pair,
-    /// Each node hears only the one before it.
+    /// Each node receives only from its predecessor in a ring.
     Ring,
-    /// Bytes between nodes take longer: those of a node, or all.
+    /// Added latency on the links of one node or of all nodes.
     Delay,
-    /// Connections between nodes are reset again and again.
+    /// Connections between nodes are reset repeatedly.
     Reset,
-    /// A node is told that its disk is full.
+    /// A node's disk is reported as full.
     FullDisk,
     /// Every flush of a node takes longer.
     SlowDisk,
-    /// Flushes of a node fail, or its writes find no room: it must end by itself, and has lost what it had not flushed.
+    /// A node's flushes fail, or its writes fail with ENOSPC. It must exit, and loses unflushed data.
     FailingDisk,
-    /// A node's machine loses its power: of what was not flushed each page and each name is kept or lost by itself.
+    /// A node loses power. Each unflushed page and directory entry is kept or lost independently.
     Power,
-    /// A bit flips in a sealed segment of a node that runs.
+    /// A bit flips in a sealed segment of a running node.
     FlippedBit,
     /// The wall clock of a node jumps, and jumps back.
     Clock,
@@ -80,12 +81,12 @@ impl Kind {
         Kind::value_variants().iter().copied()
     }
 
-    /// As on the command line.
+    /// The name on the command line.
     pub fn name(self) -> String {
         self.to_possible_value().expect("no name is hidden").get_name().to_string()
     }
 
-    /// How often it is in the deck.
+    /// The number of copies in the deck.
     fn weight(self) -> usize {
         match self {
             Kind::Kill => 4,
@@ -94,9 +95,9 @@ impl Kind {
         }
     }
 
-    /// A single node has nobody to be cut off from, or to hand anything to.
+    /// Whether the fault needs more than one node.
     pub fn needs_peers(self) -> bool {
-        // Alone, a node promises nothing beyond its own disk.
+        // A single node guarantees nothing beyond its own disk.
         self.needs_network()
             || matches!(
                 self,
@@ -108,17 +109,17 @@ impl Kind {
         matches!(self, Kind::Partition | Kind::OneWay | Kind::Pair | Kind::Ring | Kind::Delay | Kind::Reset)
     }
 
-    /// Needs the library that is preloaded into nodes.
+    /// Whether the fault needs the preloaded library.
     pub fn needs_preload(self) -> bool {
         matches!(self, Kind::SlowDisk | Kind::FailingDisk | Kind::Power | Kind::Clock)
     }
 
-    /// Over in about a second, so that many are expected.
+    /// Whether the fault lasts about a second, so that many rounds are expected.
     pub fn is_short(name: &str) -> bool {
         [Kind::Kill, Kind::KillAll, Kind::Pause].iter().any(|kind| kind.name() == name)
     }
 
-    fn strike(self, scene: &mut Scene) -> Result<()> {
+    fn inject(self, scene: &mut Scene) -> Result<()> {
         match self {
             Kind::Kill => kill::one(scene),
             Kind::KillAll => kill::all(scene),
@@ -144,9 +145,9 @@ impl Kind {
     }
 }
 
-/// Hurts the cluster for `duration`. Returns with every fault over, the nodes running but not necessarily healthy.
+/// Injects faults for `duration`. On return, all faults have ended and the nodes are running, but may not be healthy.
 ///
-/// Nodes of an older binary go on with the newer one, one after the other, so that faults meet every mixture.
+/// Nodes with an older binary are upgraded one at a time, so that faults hit every mix of versions.
 pub fn run(scene: &mut Scene, kinds: &[Kind], duration: Duration) -> Result<()> {
     let begin = Instant::now();
     let end = begin + duration;
@@ -171,9 +172,9 @@ pub fn run(scene: &mut Scene, kinds: &[Kind], duration: Duration) -> Result<()> 
                 }
                 let kind = deck.pop().expect("a run has at least one kind of fault");
                 scene.next_round();
-                kind.strike(scene)?;
+                kind.inject(scene)?;
             }
-            // Whoever takes long to recover is hit while it recovers.
+            // A node that recovers slowly is killed during recovery.
             Some(node) if kinds.contains(&Kind::Storm) || kinds.contains(&Kind::Kill) => {
                 scene.next_round();
                 kill::again(scene, node)?;
@@ -181,15 +182,15 @@ pub fn run(scene: &mut Scene, kinds: &[Kind], duration: Duration) -> Result<()> 
             Some(_) => {}
         }
     }
-    // A cluster that was seldom healthy still has some to do.
+    // Upgrades remain if the cluster was rarely healthy.
     for _ in upgrades {
-        scene.wait_healthy_within(UPGRADE_PATIENCE, Instant::now() + UPGRADE_PATIENCE)?;
+        scene.wait_healthy_within(UPGRADE_TIMEOUT, Instant::now() + UPGRADE_TIMEOUT)?;
         clean_stop::upgrade_one(scene)?;
     }
     members::finish(scene)
 }
 
-/// One for each node, with the same time before, between and after them.
+/// Returns one upgrade time per node, evenly spaced.
 fn upgrade_times(begin: Instant, duration: Duration, node_count: u32) -> Vec<Instant> {
     (1..=node_count).map(|number| begin + duration * number / (node_count + 1)).collect()
 }

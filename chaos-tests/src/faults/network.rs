@@ -1,4 +1,5 @@
-//! What happens between the nodes. Clients reach every node all the time: one that is cut off must not answer them as if it were not.
+//! Network faults between nodes. Clients can always reach every node, so an isolated node must not serve them as if it
+//! had a quorum.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -9,10 +10,10 @@ use super::Scene;
 use crate::history::Fault;
 use crate::net::Link;
 
-/// From less than an election time-out to longer than a connection is kept without an answer.
+/// From less than an election timeout to more than the timeout of an unresponsive connection.
 const CUT_MS: Range<u64> = 300..7_500;
 const SLOW_MS: Range<u64> = 1_500..5_000;
-/// Added to each direction; election time-outs begin at 250 ms.
+/// Added in each direction. Election timeouts start at 250 ms.
 const DELAY_MS: Range<u64> = 10..250;
 const RESETS: Range<u64> = 3..15;
 const BETWEEN_RESETS_MS: Range<u64> = 30..400;
@@ -20,7 +21,7 @@ const BETWEEN_RESETS_MS: Range<u64> = 30..400;
 pub fn partition(scene: &mut Scene) -> Result<()> {
     if scene.chance(1, 5) {
         let (all, links) = (scene.slots(), ordered_pairs(scene));
-        return cut(scene, &all, &links, "all apart");
+        return cut(scene, &all, &links, "all nodes isolated");
     }
     let node = scene.victim();
     let links = ordered_pairs(scene).into_iter().filter(|(from, to)| *from == node || *to == node).collect::<Vec<_>>();
@@ -32,7 +33,7 @@ pub fn one_way(scene: &mut Scene) -> Result<()> {
     let is_deaf = scene.chance(1, 2);
     let is_cut = |(from, to): &(u32, u32)| if is_deaf { *to == node } else { *from == node };
     let links = ordered_pairs(scene).into_iter().filter(is_cut).collect::<Vec<_>>();
-    cut(scene, &[node], &links, if is_deaf { "hears nobody" } else { "is heard by nobody" })
+    cut(scene, &[node], &links, if is_deaf { "cannot receive" } else { "cannot send" })
 }
 
 pub fn ring(scene: &mut Scene) -> Result<()> {
@@ -46,17 +47,17 @@ pub fn ring(scene: &mut Scene) -> Result<()> {
         scene,
         &nodes,
         &links,
-        &format!("each hears only the one before it in the ring of nodes {}", crate::text::list(&nodes, "")),
+        &format!("each receives only from its predecessor in the ring of nodes {}", crate::text::list(&nodes, "")),
     )
 }
 
-/// Each may keep, lose or win leadership at any moment as long as it lasts: the third node hears both.
+/// Cuts the link between two nodes. Both reach the third, so leadership may change at any moment.
 pub fn pair(scene: &mut Scene) -> Result<()> {
     let slots = scene.shuffled_slots();
     let (one, other) = (slots[0], slots[1]);
     let nodes = [scene.node_at(one), scene.node_at(other)];
     for (node, peer) in [(nodes[0], nodes[1]), (nodes[1], nodes[0])] {
-        scene.begin(node, Fault::Links, &format!("does not reach node {peer}"));
+        scene.begin(node, Fault::Links, &format!("cannot reach node {peer}"));
     }
     hold(scene, &[(one, other), (other, one)])?;
     nodes.iter().for_each(|node| scene.end(*node));
@@ -68,7 +69,7 @@ pub fn delay(scene: &mut Scene) -> Result<()> {
     let slots = if scene.chance(1, 3) { scene.slots() } else { vec![scene.victim()] };
     let nodes: Vec<u32> = slots.iter().map(|slot| scene.node_at(*slot)).collect();
     for node in &nodes {
-        scene.begin(*node, Fault::Links, &format!("{} ms more on each way", delay.as_millis()));
+        scene.begin(*node, Fault::Links, &format!("{} ms more in each direction", delay.as_millis()));
     }
     for (from, to) in ordered_pairs(scene) {
         if slots.contains(&from) || slots.contains(&to) {
@@ -97,7 +98,7 @@ pub fn reset(scene: &mut Scene) -> Result<()> {
     Ok(())
 }
 
-/// Who has these places reaches no quorum.
+/// Cuts `links`, which leaves the nodes in `slots` without a quorum.
 fn cut(scene: &mut Scene, slots: &[u32], links: &[(u32, u32)], detail: &str) -> Result<()> {
     let nodes: Vec<u32> = slots.iter().map(|slot| scene.node_at(*slot)).collect();
     for node in &nodes {
@@ -108,7 +109,7 @@ fn cut(scene: &mut Scene, slots: &[u32], links: &[(u32, u32)], detail: &str) -> 
     Ok(())
 }
 
-/// Half of the time connections do not survive it, so that what waited on them never arrives.
+/// Blocks `links` for a while. Half of the time the connections are also reset, which drops their buffered data.
 fn hold(scene: &mut Scene, links: &[(u32, u32)]) -> Result<()> {
     let length = scene.millis(CUT_MS);
     let is_reset = scene.chance(1, 2);

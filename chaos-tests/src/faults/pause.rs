@@ -1,4 +1,4 @@
-//! SIGSTOP and SIGCONT: a leader that wakes up after others have elected another one must not speak as leader.
+//! SIGSTOP and SIGCONT. A leader that resumes after a new election must not act as leader.
 
 use std::ops::Range;
 
@@ -7,7 +7,7 @@ use anyhow::Result;
 use super::Scene;
 use crate::history::Fault;
 
-/// Longer than `lost::LATE_REPORT_MS`, and on both sides of an election time-out.
+/// Longer than `lost::LATE_REPORT_MS`. The range spans the election timeout.
 const PAUSE_MS: Range<u64> = 500..2_500;
 
 pub fn pause(scene: &mut Scene) -> Result<()> {

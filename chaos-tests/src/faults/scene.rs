@@ -1,4 +1,4 @@
-//! What every fault works with: the nodes, chance, the record of what was done, and waits that watch the processes.
+//! The context of a fault: the nodes, the random generator, the recorder, and waits that monitor the processes.
 
 use std::ops::Range;
 use std::thread::sleep;
@@ -15,14 +15,14 @@ use crate::observe::{self, Leaders};
 use crate::workload::Shared;
 
 const CALM_MS: Range<u64> = 200..1_000;
-/// From a process's end to its next start.
+/// The time from a process's exit to its restart.
 pub const DOWN_MS: Range<u64> = 0..1_500;
 
-/// A node that is not healthy after this is hit again while it recovers, instead of another one …
-const PATIENCE: Duration = Duration::from_secs(3);
-/// … but only so often in a row; then it is given time to recover.
+/// A node that is not healthy after this time is killed again during recovery.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(3);
+/// After this many consecutive kills, the node is given time to recover.
 const AGAIN_MAX: u32 = 2;
-const LONG_PATIENCE: Duration = Duration::from_secs(30);
+const LONG_HEALTH_TIMEOUT: Duration = Duration::from_secs(30);
 
 const METRICS_EVERY: Duration = Duration::from_secs(1);
 
@@ -32,9 +32,9 @@ pub struct Scene<'a> {
     pub random: StdRng,
     leaders: &'a Leaders,
     round: u32,
-    /// Flipped bits that nobody has missed, as long as none was ever found.
+    /// The number of undetected bit flips; `None` once a flip was detected.
     pub unseen_flips: Option<u32>,
-    /// Rounds in a row that hit a node that was still recovering.
+    /// Consecutive rounds that hit a recovering node.
     again: u32,
     progress: &'a dyn Fn(&str),
     on_fault: &'a mut dyn FnMut(&Event),
@@ -61,13 +61,13 @@ impl<'a> Scene<'a> {
         0..self.node_count()
     }
 
-    /// Places in the network: the nodes, and whoever has joined.
+    /// The network slots of the nodes and the guest.
     pub fn slots(&self) -> Vec<u32> {
         let guest = self.cluster.guest().map(|_| self.cluster.guest_slot());
         self.nodes().chain(guest).collect()
     }
 
-    /// Who has this place.
+    /// The id of the node in `slot`.
     pub fn node_at(&self, slot: u32) -> u32 {
         self.cluster.guest().filter(|_| slot == self.cluster.guest_slot()).map_or(slot, |guest| guest.id())
     }
@@ -77,7 +77,7 @@ impl<'a> Scene<'a> {
         slots.sample(&mut self.random, slots.len()).copied().collect()
     }
 
-    /// All in an order of chance.
+    /// All nodes in random order.
     pub fn shuffled(&mut self) -> Vec<u32> {
         let nodes: Vec<u32> = self.nodes().collect();
         nodes.sample(&mut self.random, nodes.len()).copied().collect()
@@ -107,7 +107,7 @@ impl<'a> Scene<'a> {
         self.round += 1;
     }
 
-    /// Just before the node is hurt. `detail`: what a reader of the history may want to know.
+    /// Records the start of a fault, just before it is injected. `detail` is for readers of the history.
     pub fn begin(&mut self, node: u32, fault: Fault, detail: &str) {
         let (time_ms, round, leads) = (self.shared.recorder.now_ms(), self.round, self.leaders.led_by(node));
         let event = Event::FaultBegan { time_ms, round, node, fault, leads, detail: detail.to_string() };
@@ -115,7 +115,7 @@ impl<'a> Scene<'a> {
         self.shared.recorder.record(event);
     }
 
-    /// All that hurt the node is over.
+    /// Records the end of all faults of the node.
     pub fn end(&mut self, node: u32) {
         let event = Event::FaultEnded { time_ms: self.shared.recorder.now_ms(), node };
         (self.on_fault)(&event);
@@ -127,18 +127,18 @@ impl<'a> Scene<'a> {
         self.wait(calm)
     }
 
-    /// Waits until every node is healthy, as long as patience lasts; then names one that is not.
+    /// Waits for every node to become healthy. On timeout, returns a node that is not.
     pub fn wait_healthy(&mut self, end: Instant) -> Result<Option<u32>> {
-        let patience = if self.again < AGAIN_MAX { PATIENCE } else { LONG_PATIENCE };
-        let sick = self.wait_healthy_within(patience, end)?;
+        let timeout = if self.again < AGAIN_MAX { HEALTH_TIMEOUT } else { LONG_HEALTH_TIMEOUT };
+        let sick = self.wait_healthy_within(timeout, end)?;
         self.again = if sick.is_some() { self.again + 1 } else { 0 };
         Ok(sick)
     }
 
-    /// Waits until no node is held by the power-loss guard: the next machine that loses its power is then the only one that lost
-    /// anything. False: it took too long.
+    /// Waits until no node is held by the power-loss guard, so that the next power loss is the only one in effect.
+    /// Returns false on timeout.
     pub fn wait_whole(&mut self) -> Result<bool> {
-        let end = Instant::now() + LONG_PATIENCE;
+        let end = Instant::now() + LONG_HEALTH_TIMEOUT;
         while !self.cluster.is_whole() {
             if Instant::now() >= end {
                 return Ok(false);
@@ -148,12 +148,11 @@ impl<'a> Scene<'a> {
         Ok(true)
     }
 
-    /// Of what a node that is down has not flushed only some is left; some time later it is started again. In a new boot of the
-    /// machine, unless the machine ran on.
+    /// Discards part of a stopped node's unflushed data and restarts it later. `is_new_boot` also changes the boot id.
     pub fn lose_unflushed(&mut self, node: u32, is_new_boot: bool) -> Result<()> {
         let seed = self.random.random();
         let lost = self.cluster.cut_power(node, seed, is_new_boot)?;
-        self.note(&format!("node {node} lost {} pages and {} names", lost.pages, lost.names));
+        self.note(&format!("node {node} lost {} pages and {} directory entries", lost.pages, lost.names));
         let down = self.millis(DOWN_MS);
         self.wait(down)?;
         self.cluster.restart(node)?;
@@ -161,19 +160,19 @@ impl<'a> Scene<'a> {
         Ok(())
     }
 
-    /// The node should have ended by itself, and has not.
+    /// Records that the node failed to exit.
     pub fn not_ended(&mut self, node: u32, why: &str) {
         let time_ms = self.shared.recorder.now_ms();
         self.shared.recorder.record(Event::NodeNotEnded { time_ms, node, why: why.to_string() });
     }
 
-    /// Tells whoever watches the run.
+    /// Prints a progress message.
     pub fn note(&self, text: &str) {
         (self.progress)(text);
     }
 
-    pub fn wait_healthy_within(&mut self, patience: Duration, end: Instant) -> Result<Option<u32>> {
-        let limit = (Instant::now() + patience).min(end);
+    pub fn wait_healthy_within(&mut self, timeout: Duration, end: Instant) -> Result<Option<u32>> {
+        let limit = (Instant::now() + timeout).min(end);
         loop {
             self.cluster.notice_exits(&self.shared.recorder)?;
             let sick = self.cluster.unhealthy().first().copied();
@@ -184,7 +183,7 @@ impl<'a> Scene<'a> {
         }
     }
 
-    /// Watches the processes and their metrics meanwhile.
+    /// Sleeps while monitoring the processes and their metrics.
     pub fn wait(&mut self, length: Duration) -> Result<()> {
         let end = Instant::now() + length;
         let mut metrics_at = Instant::now();

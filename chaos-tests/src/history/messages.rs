@@ -1,7 +1,7 @@
-//! What RocketMQ clients learned: sends with their outcomes, deliveries, acknowledgements, transactions, recalls.
+//! The events of RocketMQ clients: sends, deliveries, acknowledgements, transactions and recalls.
 //!
-//! The topics are the run's own for single messages, [`History::message_topics`](super::History::message_topics). One topic has one
-//! consumer group of RocketMQ clients, named in [`MessageTopic::group`].
+//! These clients use separate topics, [`History::message_topics`](super::History::message_topics). Each topic has one
+//! consumer group, [`MessageTopic::group`].
 
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +17,7 @@ pub struct MessageTopic {
     pub partition_count: i32,
     /// The consumer group.
     pub group: String,
-    /// How many consumers the topic's broadcasting group has, each of which gets every message.
+    /// The number of consumers in the topic's broadcasting group.
     #[serde(default)]
     pub broadcast_members: u32,
 }
@@ -27,13 +27,13 @@ impl MessageTopic {
         format!("all-of-{}", self.name)
     }
 
-    /// Whether the topic's consumer group asks for a message.
+    /// Whether a message matches the filter of the topic's consumer group.
     pub fn wants(&self, value: Value) -> bool {
         self.kind != Kind::Filtered || tag(value) == WANTED_TAG
     }
 }
 
-/// What a topic is for: its `message.type`, but for letters.
+/// The purpose of a topic. Except for `Letters` and `Filtered`, this is its `message.type`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
@@ -41,22 +41,22 @@ pub enum Kind {
     Fifo,
     Delay,
     Transaction,
-    /// Normal messages, some of which nobody acknowledges.
+    /// Normal messages, some of which are never acknowledged.
     Letters,
-    /// Normal messages, of which the group wants those with [`WANTED_TAG`].
+    /// Normal messages. The group subscribes to [`WANTED_TAG`] only.
     Filtered,
 }
 
-/// What the group of a filtered topic asks for.
+/// The tag that the group of a filtered topic subscribes to.
 pub const WANTED_TAG: &str = "tag-1";
 
-/// The tag of a value's message: every third one has the same.
+/// The tag of a value's message. Three tags rotate.
 pub fn tag(value: Value) -> String {
     let Value::Sent { sequence, .. } = value else { return String::new() };
     format!("tag-{}", sequence % 3)
 }
 
-/// A message in a partition of one of the topics.
+/// The position of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Spot {
     /// Index into [`History::message_topics`](super::History::message_topics).
@@ -65,23 +65,23 @@ pub struct Spot {
     pub offset: i64,
 }
 
-/// What a producer wants of a message.
+/// The delivery semantics that a producer requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Form {
-    /// Delivered at once.
+    /// Delivered immediately.
     Plain,
-    /// In the order of sending within the message group `order`, which has one send under way at a time and counts its sequences up.
+    /// Delivered in send order within message group `order`, which has one send in flight and increasing sequences.
     Ordered { order: u32 },
-    /// Visible from this time on, on the history's clock.
+    /// Visible from `due_ms`, on the history's clock.
     Delayed { due_ms: u64 },
-    /// A half message whose transaction ends like this. Who is `asked` does not end it before the broker asks.
+    /// A half message whose transaction ends with `end`. If `asked`, the producer waits for a transaction check.
     Half { end: End, asked: bool },
     /// Never acknowledged, so that it becomes a dead letter.
     Doomed,
 }
 
-/// How a transaction ends.
+/// The resolution of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum End {
@@ -89,24 +89,24 @@ pub enum End {
     RollBack,
 }
 
-/// How a call ended, as far as its client can know.
+/// The outcome of a request, as its client knows it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
     Ok,
-    /// It did not happen and never will.
+    /// The request did not take effect and never will.
     Refused(String),
-    /// It may have happened, or may happen yet.
+    /// The request may have taken effect, or may do so later.
     Open(String),
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "message", rename_all = "snake_case")]
 pub enum MessageEvent {
-    /// One attempt to send. `offset`: the answer's, of messages that are visible at once.
+    /// One send attempt. `offset` is from the response, for messages that are visible immediately.
     Sent { asked_ms: u64, time_ms: u64, topic: u16, value: Value, form: Form, outcome: Outcome, offset: Option<i64> },
-    /// Consumer `reader` was given a message by its receive call `call`. Of one call the order of recording is the order of the answer.
-    /// `receipt` is a digest of the receipt handle.
+    /// Consumer `reader` received a message in receive request `call`. The messages of one request are recorded in
+    /// response order. `receipt` is a digest of the receipt handle.
     Delivered {
         asked_ms: u64,
         time_ms: u64,
@@ -118,12 +118,12 @@ pub enum MessageEvent {
         receipt: u64,
         invisible_ms: u64,
     },
-    /// Member `member` of the topic's broadcasting group was given a message.
+    /// Member `member` of the topic's broadcasting group received a message.
     Copied { time_ms: u64, member: u32, spot: Spot, value: Value },
     /// One attempt to acknowledge a delivery.
     Settled { asked_ms: u64, time_ms: u64, spot: Spot, receipt: u64, outcome: Outcome },
-    /// One attempt to change how long a delivered message is invisible: `invisible_ms` from the call on. `next` is the receipt that is good
-    /// from then on, where the answer said so.
+    /// One attempt to change a message's invisible time to `invisible_ms` from the request. `next` is the new receipt
+    /// handle, if the response had one.
     Moved {
         asked_ms: u64,
         time_ms: u64,
@@ -133,8 +133,8 @@ pub enum MessageEvent {
         outcome: Outcome,
         next: Option<u64>,
     },
-    /// One attempt to end a transaction. `transaction` is a digest of the transaction id: the broker may keep a half message twice,
-    /// each with its own. `asked`: the broker had asked.
+    /// One attempt to end a transaction. `transaction` is a digest of the transaction id; a half message that is stored
+    /// twice has two ids. `asked`: the attempt follows a transaction check.
     Ended {
         asked_ms: u64,
         time_ms: u64,
@@ -145,16 +145,16 @@ pub enum MessageEvent {
         asked: bool,
         outcome: Outcome,
     },
-    /// One attempt to take back a delayed message.
+    /// One attempt to recall a delayed message.
     Recalled { asked_ms: u64, time_ms: u64, topic: u16, value: Value, outcome: Outcome },
-    /// A Kafka reader that follows a topic was given a record.
+    /// A Kafka reader of the topic received a record.
     Read { time_ms: u64, spot: Spot, value: Value },
-    /// A record of the read from the start to the end by Kafka, after everything.
+    /// A record of the final read, which uses a Kafka client.
     FinalRecord { spot: Spot, value: Value },
-    /// `read_all`: that read reached the high watermark in time.
+    /// The end of the final read. `read_all`: it reached the high watermark in time.
     FinalEnd { topic: u16, partition: i32, high_watermark: i64, read_all: bool },
-    /// A record of the dead-letter topic of `origin`'s group, which says that it comes from `origin`.
+    /// A record in the group's dead-letter topic, with its reported `origin`.
     DeadLetter { origin: Spot, value: Value },
-    /// After the faults consumers went on until nothing was owed to anybody any more, or for `waited_ms`; `owed` is what was left.
+    /// The drain phase after the faults ended after `waited_ms`, with `owed` items outstanding.
     Drained { waited_ms: u64, owed: u64 },
 }

@@ -1,4 +1,4 @@
-//! One relay: takes connections, finds out whose they are, and passes the bytes on as the links allow.
+//! A relay: accepts connections, identifies their source node, and forwards bytes according to the link state.
 
 use std::io;
 use std::sync::Arc;
@@ -15,9 +15,9 @@ use super::whose::{self, Owner};
 use super::{Link, Route, Shared};
 
 const CHUNK_BYTES: usize = 64 << 10;
-/// Chunks under way on a link of a connection; beyond them the sender's own buffers fill, as with a real network.
+/// Chunks in flight per direction. Beyond this, the sender's buffers fill, as on a real network.
 const CHUNKS_MAX: usize = 16;
-/// After a listener's error, such as too many open files.
+/// The backoff after an accept error, such as too many open files.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Never returns.
@@ -38,7 +38,7 @@ async fn begin(shared: &Arc<Shared>, route: Route, from: TcpStream) -> Option<()
     let client_port = from.peer_addr().ok()?.port();
     let of_search = shared.clone();
     let source = tokio::task::spawn_blocking(move || source(&of_search, client_port, route)).await.ok()??;
-    // A node that is down refuses, and so does its relay.
+    // If the node is down, the relay resets the connection.
     let to = match TcpStream::connect(("127.0.0.1", route.target_port)).await {
         Ok(to) => to,
         Err(_) => return from.set_zero_linger().ok(),
@@ -52,7 +52,7 @@ async fn begin(shared: &Arc<Shared>, route: Route, from: TcpStream) -> Option<()
     Some(())
 }
 
-/// The other node that has opened the connection; Some(None): a client, or the node itself. None: it has given up meanwhile.
+/// Returns the peer that opened the connection: `Some(None)` for a client or the node itself, `None` if it has closed.
 fn source(shared: &Shared, client_port: u16, route: Route) -> Option<Option<u32>> {
     let processes: Vec<u32> = shared.processes.iter().map(|process| process.load(Ordering::Relaxed)).collect();
     let owner = match whose::owner(client_port, route.relay_port, processes.iter().copied()) {
@@ -64,11 +64,11 @@ fn source(shared: &Shared, client_port: u16, route: Route) -> Option<Option<u32>
     Some(source.filter(|source| *source != route.node))
 }
 
-/// Both directions of a connection, until one fails or both end. Aborted, it leaves a reset at both ends.
+/// Forwards both directions until one fails or both close. An abort resets both ends.
 async fn pass(shared: Arc<Shared>, source: Option<u32>, node: u32, mut from: TcpStream, mut to: TcpStream) {
     for stream in [&from, &to] {
         let _ = stream.set_nodelay(true);
-        // What ends otherwise than by the end of both directions is a reset.
+        // Any exit other than an orderly close of both directions sends a reset.
         let _ = stream.set_zero_linger();
     }
     let (from_read, from_write) = from.split();
@@ -105,16 +105,16 @@ async fn one_way(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, link: watch::Rec
             wait_open(&mut gate).await;
             to.write_all(&chunk).await?;
         }
-        // An end is held as bytes are.
+        // A held link also holds the close.
         wait_open(&mut gate).await;
         to.shutdown().await
     };
     tokio::try_join!(read, write).map(|_: ((), ())| ())
 }
 
-/// For ever, if the link is dropped while it is held.
+/// Waits until the link is not held. Never returns if a held link is dropped.
 async fn wait_open(link: &mut watch::Receiver<Link>) {
-    // Of a client's link there is no sender: it stays open.
+    // A client's link has no sender and stays open.
     if link.wait_for(|link| *link != Link::Held).await.is_err() && *link.borrow() == Link::Held {
         std::future::pending::<()>().await;
     }

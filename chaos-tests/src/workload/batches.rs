@@ -1,5 +1,5 @@
-//! Reads the batch headers of a partition after the run. librdkafka does not expose a record's producer id, epoch and sequence, and
-//! only they tell a duplicate of the broker from a record that the client sent again under a new epoch.
+//! Reads the batch headers of a partition after the run. librdkafka does not expose a record's producer id, epoch and
+//! sequence, which are needed to distinguish a broker's duplicate from a client's resend under a new epoch.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -52,7 +52,7 @@ fn record_from_leader(consumer: &BaseConsumer, shared: &Shared, place: Place, of
     while !offsets.is_empty() {
         let (records, start) = (fetch(&mut stream, topic, place.partition, offsets.start)?, offsets.start);
         let mut rest = &records[..];
-        // The last batch may be cut short; its header is all that is needed.
+        // The last batch may be truncated; only its header is needed.
         while let Ok(view) = BatchView::parse(rest) {
             let (id, epoch, sequence) = (view.producer_id().0, view.producer_epoch().0, view.base_sequence());
             let first = ProducerSequence { id, epoch, sequence };

@@ -1,4 +1,4 @@
-//! The read of a whole topic, from the start to the high watermark, after everything else: what the checkers call final.
+//! The final read: a topic from its start to the high watermark, at the end of the run.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -12,7 +12,7 @@ use crate::client;
 use crate::history::{Event, Place, Value};
 use crate::recorder::wait_until;
 
-/// Without a record for so long, a partition counts as unreadable.
+/// A partition is unreadable if no record arrives for this long.
 const SILENCE_LIMIT: Duration = Duration::from_secs(20);
 
 pub fn run(shared: &Shared, topic: u16) -> Result<()> {
@@ -29,7 +29,7 @@ pub fn run(shared: &Shared, topic: u16) -> Result<()> {
         let Some(Ok(message)) = consumer.poll(Duration::from_millis(100)) else { continue };
         let place = Place { topic, partition: message.partition() };
         let offset = message.offset();
-        // Nothing is sent any more, so nothing lies beyond; if it did, the next run would say so.
+        // Producers have stopped, so no record is expected beyond the high watermark.
         if offset < bounds[&place].1 {
             let value = Value::of_payload(message.payload().unwrap_or_default());
             shared.recorder.record(Event::FinalRecord { place, offset, value });
@@ -53,6 +53,6 @@ fn watermarks(consumer: &BaseConsumer, shared: &Shared, place: Place) -> Result<
         answer.is_some()
     });
     answer.with_context(|| {
-        format!("nobody tells the offsets of {} partition {}", shared.name(place.topic), place.partition)
+        format!("cannot query the offsets of {} partition {}", shared.name(place.topic), place.partition)
     })
 }

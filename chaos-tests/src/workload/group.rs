@@ -1,4 +1,4 @@
-//! A member of a topic's consumer group, with manual commits, and the question for what is committed.
+//! A consumer group member with manual commits, and an observer of the committed offsets.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,8 +17,8 @@ use crate::history::{Event, Place, Value};
 
 const POLL: Duration = Duration::from_millis(100);
 const COMMIT_EVERY: Duration = Duration::from_millis(500);
-const ASK_EVERY: Duration = Duration::from_secs(1);
-/// So long a commit may take in the end.
+const QUERY_EVERY: Duration = Duration::from_secs(1);
+/// The timeout of the final commit.
 const COMMIT_LIMIT: Duration = Duration::from_secs(10);
 
 pub fn group_name(shared: &Shared, topic: u16) -> String {
@@ -33,7 +33,7 @@ pub fn run_member(shared: &Arc<Shared>, topic: u16, reader: u32, stop: &Stop) ->
     let mut positions = BTreeMap::new();
     let mut commit_at = Instant::now() + COMMIT_EVERY;
     while !stop.is_wanted() {
-        // Errors (a coordinator is away, time-outs) are repeated by the client itself.
+        // The client retries errors such as timeouts or an unavailable coordinator.
         if let Some(Ok(message)) = consumer.poll(POLL) {
             let place = Place { topic, partition: message.partition() };
             let value = Value::of_payload(message.payload().unwrap_or_default());
@@ -54,9 +54,9 @@ pub fn run_member(shared: &Arc<Shared>, topic: u16, reader: u32, stop: &Stop) ->
     Ok(())
 }
 
-/// Commits what was read since the last commit, of the partitions that are still this member's. One commit at a time is under way: the
-/// client may hold it for as long as there is no coordinator. On a thread of its own, for a member must go on polling; and nobody is told how
-/// an asynchronous one has ended, because librdkafka knows of no callback of ours.
+/// Commits the new positions of the partitions that the member still owns. Only one commit is in flight, because the
+/// client may hold it while there is no coordinator. It runs on its own thread: the member must keep polling, and an
+/// asynchronous commit reports no result because no callback is registered with librdkafka.
 fn commit(
     consumer: &Arc<BaseConsumer<Assignments>>,
     shared: &Shared,
@@ -77,22 +77,22 @@ fn commit(
     Ok(())
 }
 
-/// Waits for the answer to the commit that is under way, but not for ever.
+/// Waits for the commit in flight, with a timeout.
 fn finish_commit(consumer: &BaseConsumer<Assignments>) {
     let end = Instant::now() + COMMIT_LIMIT;
     while consumer.context().is_committing() && Instant::now() < end {
-        // Records that come meanwhile are given to nobody: they were not committed either.
+        // Records that arrive in the meantime are dropped. They were not committed.
         let _ = consumer.poll(POLL);
     }
 }
 
-/// Asks for the committed offsets of a topic's group until told to stop, and once more then.
+/// Polls the group's committed offsets until stopped, and once more afterwards.
 pub fn run_asker(shared: &Shared, topic: u16, stop: &Stop) -> Result<()> {
     let consumer: BaseConsumer =
         client::reader(&shared.bootstrap).set("group.id", group_name(shared, topic)).create()?;
     while !stop.is_wanted() {
         let _ = ask(&consumer, shared, topic);
-        let next_at = Instant::now() + ASK_EVERY;
+        let next_at = Instant::now() + QUERY_EVERY;
         while !stop.is_wanted() && Instant::now() < next_at {
             sleep(POLL);
         }
@@ -100,7 +100,7 @@ pub fn run_asker(shared: &Shared, topic: u16, stop: &Stop) -> Result<()> {
     Ok(())
 }
 
-/// One question; also asked at the very end of a run.
+/// Queries the committed offsets once. Also used at the end of a run.
 pub fn ask_once(shared: &Shared, topic: u16) -> Result<()> {
     let consumer: BaseConsumer =
         client::reader(&shared.bootstrap).set("group.id", group_name(shared, topic)).create()?;
@@ -128,12 +128,12 @@ fn ask(consumer: &BaseConsumer, shared: &Shared, topic: u16) -> KafkaResult<()> 
     Ok(())
 }
 
-/// Records when a member is given partitions, and what became of its commits.
+/// Records a member's assignments and the outcomes of its commits.
 struct Assignments {
     shared: Arc<Shared>,
     topic: u16,
     reader: u32,
-    /// The commit under way: when it was asked for, and its offsets.
+    /// The commit in flight: its request time and offsets.
     commit: Mutex<Option<(u64, BTreeMap<Place, i64>)>>,
 }
 
@@ -157,12 +157,12 @@ impl Assignments {
         }
     }
 
-    /// Nobody waits for the answer any more.
+    /// Records the commit in flight as timed out.
     fn give_up(&self) {
         self.end(Err(KafkaError::ConsumerCommit(RDKafkaErrorCode::OperationTimedOut)));
     }
 
-    // A thread that panics between two steps leaves a whole value.
+    // A panic cannot leave the value inconsistent.
     fn lock(&self) -> MutexGuard<'_, Option<(u64, BTreeMap<Place, i64>)>> {
         self.commit.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -171,7 +171,7 @@ impl Assignments {
 impl ClientContext for Assignments {}
 
 impl ConsumerContext for Assignments {
-    /// Before: the client asks for the committed offsets only after this.
+    /// Runs before the client fetches the committed offsets.
     fn pre_rebalance(&self, _: &BaseConsumer<Self>, rebalance: &Rebalance<'_>) {
         let Rebalance::Assign(partitions) = rebalance else { return };
         let time_ms = self.shared.recorder.now_ms();

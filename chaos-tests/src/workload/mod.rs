@@ -1,7 +1,7 @@
-//! The clients of a run. Kafka's: per topic two idempotent producers, a tail reader, and (where wanted) a group of two members.
-//! RocketMQ's are in [`messages`].
+//! The clients of a run. Each Kafka topic has two idempotent producers, a tail reader and optionally a group of two
+//! members. The RocketMQ clients are in [`messages`].
 //!
-//! Each is a thread that works until it is told to stop and writes what it learns into the recorder.
+//! Each Kafka client is a thread that runs until stopped and writes its events to the recorder.
 
 mod batches;
 pub mod final_read;
@@ -22,11 +22,11 @@ use crate::history::messages::MessageTopic;
 use crate::history::{Place, Topic};
 use crate::recorder::Recorder;
 
-/// What every client of the run shares.
+/// State shared by all clients.
 pub struct Shared {
     pub bootstrap: String,
     pub topics: Vec<Topic>,
-    /// Of RocketMQ clients; empty when there are none.
+    /// The topics of RocketMQ clients, if any.
     pub message_topics: Vec<MessageTopic>,
     pub recorder: Recorder,
 }
@@ -46,7 +46,7 @@ impl Shared {
     }
 }
 
-/// Tells threads to end.
+/// A stop signal for threads.
 #[derive(Clone, Default)]
 pub struct Stop(Arc<AtomicBool>);
 
@@ -60,15 +60,15 @@ impl Stop {
     }
 }
 
-/// Lets nodes and the relays between them run before this thread and those that it starts: librdkafka's threads spin while they cannot
-/// send, and on few cores nobody would be elected meanwhile.
-fn give_way() {
+/// Lowers the priority of this thread and its children. librdkafka's threads spin while they cannot send, which would
+/// starve elections on few cores.
+fn lower_priority() {
     const NICE: libc::c_int = 10;
-    // SAFETY: a plain system call; 0 is the calling thread. To be nicer needs no right.
+    // SAFETY: a plain system call; 0 is the calling thread. Lowering the priority needs no privileges.
     unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, NICE) };
 }
 
-/// Threads with one owner and one way to end.
+/// A set of threads with a common stop signal.
 #[derive(Default)]
 pub struct Threads {
     pub stop: Stop,
@@ -79,13 +79,13 @@ impl Threads {
     pub fn spawn(&mut self, name: String, work: impl FnOnce(&Stop) -> Result<()> + Send + 'static) {
         let stop = self.stop.clone();
         let handle = std::thread::spawn(move || {
-            give_way();
+            lower_priority();
             work(&stop)
         });
         self.handles.push((name, handle));
     }
 
-    /// Stops all and waits. Every thread bounds its own waits.
+    /// Stops and joins all threads. Each thread bounds its own waits.
     pub fn join(self) -> Result<()> {
         self.stop.now();
         for (name, handle) in self.handles {

@@ -1,4 +1,4 @@
-//! After the faults: does each topic take one record per partition, and serve it?
+//! The probe after the faults: produces and consumes one record per partition.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,10 +10,10 @@ use super::{Shared, producer};
 use crate::history::{Event, Place, Value};
 use crate::recorder::wait_until;
 
-/// How long a topic may take to work again.
+/// The time limit for a topic to recover.
 pub const LIMIT: Duration = Duration::from_secs(30);
 
-/// The tail readers must still run: they are who sees the records.
+/// Probes a topic. The tail readers must still be running, because they consume the records.
 pub fn run(shared: &Arc<Shared>, topic: u16, producer_id: u32) -> Result<()> {
     let settings = producer::Settings { topic, producer: producer_id, records_per_second: 1 };
     let from = shared.recorder.len();

@@ -1,4 +1,4 @@
-//! An idempotent producer that sends a known sequence at a fixed rate and records what became of each record.
+//! An idempotent producer that sends a known sequence at a fixed rate and records each outcome.
 //!
 //! The i-th record goes to partition i modulo the number of partitions, so that the order within each partition is known.
 
@@ -16,10 +16,10 @@ use super::{Shared, Stop};
 use crate::client;
 use crate::history::{Event, Place, Value};
 
-/// Records that may wait for their report. Enough for a fail-over, little enough to see that a topic is stuck.
+/// The limit on outstanding records. Enough for a failover, and low enough to reveal a stuck topic.
 const OUTSTANDING_MAX: i32 = 3_000;
 
-/// After the load, longer than `message.timeout.ms`: then every record has a report.
+/// Longer than `message.timeout.ms`, so that every record gets a delivery report after the load.
 const DRAIN_LIMIT: Duration = Duration::from_secs(70);
 
 pub struct Settings {
@@ -48,12 +48,12 @@ pub fn run(shared: &Arc<Shared>, settings: &Settings, stop: &Stop) -> Result<()>
         next_at += pause;
         match next_at.checked_duration_since(Instant::now()) {
             Some(early) => sleep(early),
-            // A stall is not made up for: that would be a burst that two cores cannot take.
+            // Do not catch up after a stall: the burst would overload two cores.
             None => next_at = Instant::now(),
         }
     }
     shared.recorder.record(Event::ProducerEnded { topic, producer, sent: sequence });
-    // Records without a report after this are as unknown as those that timed out: no ack is recorded for them.
+    // Records still without a report have an unknown outcome. No acknowledgement is recorded for them.
     let _ = kafka.flush(DRAIN_LIMIT);
     Ok(())
 }
@@ -83,7 +83,7 @@ pub fn send(
     }
 }
 
-/// What comes back with a record's report.
+/// The context returned with a record's delivery report.
 pub struct Ticket {
     sent_ms: u64,
     sequence: u64,
@@ -108,7 +108,7 @@ impl ProducerContext for Reports {
         self.shared.recorder.record(match result {
             Ok(message) => {
                 let offset = Some(message.offset()).filter(|offset| *offset >= 0);
-                Event::Acked { sent_ms, time_ms, place: place(message), offset, value, by: answered_by(message) }
+                Event::Acked { sent_ms, time_ms, place: place(message), offset, value, by: responding_node(message) }
             }
             Err((error, message)) => {
                 let timed_out = error.rdkafka_error_code() == Some(RDKafkaErrorCode::MessageTimedOut);
@@ -118,8 +118,8 @@ impl ProducerContext for Reports {
     }
 }
 
-/// The node whose answer a delivery report is.
-fn answered_by(message: &BorrowedMessage) -> Option<u32> {
+/// The node that sent the response behind a delivery report.
+fn responding_node(message: &BorrowedMessage) -> Option<u32> {
     // SAFETY: the message lives as long as the borrow, and the function only reads it.
     let node = unsafe { bindings::rd_kafka_message_broker_id(message.ptr()) };
     u32::try_from(node).ok()

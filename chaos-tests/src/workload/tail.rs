@@ -1,4 +1,4 @@
-//! A reader that follows every partition of a topic from offset 0 and records what it is given.
+//! A reader that follows every partition of a topic from offset 0 and records each record.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -33,14 +33,14 @@ pub fn run(shared: &Shared, topic: u16, reader: u32, stop: &Stop) -> Result<()> 
                 lost_position(&consumer, shared, reader, &mut next)?;
                 assign(&consumer, shared, &next)?;
             }
-            // Everything else (a broker is away, time-outs) is repeated by the client itself.
+            // The client retries other errors, such as timeouts or an unavailable broker.
             Some(Err(_)) => {}
         }
     }
     Ok(())
 }
 
-/// The client does not say which partition's position is gone: it is each whose end lies below. Those begin anew.
+/// Restarts each partition whose end is below its position. The client does not report which one is out of range.
 fn lost_position(consumer: &BaseConsumer, shared: &Shared, reader: u32, next: &mut BTreeMap<Place, i64>) -> Result<()> {
     for (place, next) in next {
         let name = shared.name(place.topic);

@@ -1,4 +1,4 @@
-//! One topic per durability mode, and those of RocketMQ clients, made through the Kafka admin API.
+//! Creates one topic per durability mode, and the RocketMQ topics, through the Kafka admin API.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ pub const PARTITION_COUNT: i32 = 4;
 
 const CREATE_LIMIT: Duration = Duration::from_secs(30);
 
-/// Which configs select the mode: both ways are promised.
+/// The topic configs that select the mode. Both sets are supported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConfigNames {
     /// `duolog.replication` and `duolog.flush`.
@@ -45,7 +45,7 @@ pub fn create(bootstrap: &str, topics: &[Topic], names: ConfigNames, message_top
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let created = runtime
         .block_on(async { tokio::time::timeout(2 * CREATE_LIMIT, admin.create_topics(&wanted, &options)).await })
-        .context("CreateTopics is not answered")??;
+        .context("CreateTopics timed out")??;
     for result in created {
         result.map_err(|(topic, error)| anyhow!("cannot create topic {topic}: {error}"))?;
     }

@@ -1,4 +1,4 @@
-//! The fault injection of the chaos runner.
+//! Tests of the chaos runner's fault injection.
 
 mod power_of_all;
 mod preload;

@@ -1,9 +1,10 @@
-//! Goal: all machines lose their power at once, under load. What a topic with synchronous flush acknowledged is there afterwards, all of it, in
-//! order and where it was; of asynchronous flush only the last moment is gone. Where all machines return they go on by themselves; where one
-//! does not, the others wait until `duolog cluster recover --accept-loss`.
+//! Goal: after a simultaneous power loss of all machines under load, a topic with synchronous flush has every
+//! acknowledged record, in order and at its offset. Asynchronous flush loses only the most recent records. If all
+//! machines return, they recover automatically. If one does not, the others wait for `duolog cluster recover
+//! --accept-loss`.
 //!
-//! Method: real processes, and the loss of power that chaos runs make: of what was not flushed each page and each name is kept or lost by
-//! chance. Needs the binary `duolog` of the same build, as `cargo xtask test` makes it.
+//! Method: real processes and the chaos runner's power loss, which randomly keeps or loses each unflushed page and
+//! directory entry. Needs the `duolog` binary of the same build, which `cargo xtask test` provides.
 
 use std::collections::BTreeMap;
 use std::net::TcpStream;
@@ -30,20 +31,21 @@ const NODES: u32 = 3;
 /// The machine that does not return from the second loss.
 const GONE: u32 = 2;
 const LOAD: Duration = Duration::from_secs(6);
-/// Fewer would show nothing.
+/// The minimum for a meaningful test.
 const ACKS_MIN: usize = 100;
-/// Between two records of a topic.
+/// The interval between records of a topic.
 const PAUSE: Duration = Duration::from_millis(2);
-/// What was acknowledged so long before the loss has been flushed: entries wait for `flush.ms`, by default 0.1 s, and then for the disk.
+/// A record acknowledged this long before the loss is flushed. Entries wait for `flush.ms` (default 0.1 s) and then for
+/// the disk.
 const FLUSHED_AFTER: Duration = Duration::from_secs(4);
 const START_LIMIT: Duration = Duration::from_secs(60);
-/// Some elections long: who has no leader then gets none.
-const NOBODY_LEADS: Duration = Duration::from_secs(5);
-/// So long a report may be on its way within the client.
+/// Several election timeouts. A group without a leader after this time will not elect one.
+const NO_LEADER_WAIT: Duration = Duration::from_secs(5);
+/// The maximum delay of a delivery report within the client.
 const LATE_REPORT: Duration = Duration::from_secs(2);
 const READ_LIMIT: Duration = Duration::from_secs(30);
 
-/// A record's number within its topic, where it was acknowledged, and when.
+/// An acknowledged record: its number in the topic, its position and the time.
 struct Ack {
     number: u64,
     partition: i32,
@@ -51,7 +53,7 @@ struct Ack {
     at: Instant,
 }
 
-/// Sends what was acknowledged to whoever collects it.
+/// A producer context that forwards acknowledgements to a channel.
 struct Acks(Sender<Ack>);
 
 impl ClientContext for Acks {}
@@ -63,13 +65,13 @@ impl ProducerContext for Acks {
         if let Ok(message) = result {
             let ack =
                 Ack { number: *number, partition: message.partition(), offset: message.offset(), at: Instant::now() };
-            // Nobody collects any more after the test has failed.
+            // The receiver is gone if the test has failed.
             let _ = self.0.send(ack);
         }
     }
 }
 
-/// Sends numbers to a topic until it is told to stop; gives what was acknowledged.
+/// Sends numbers to a topic until stopped, and returns the acknowledgements.
 fn load(bootstrap: &str, topic: &str, first: u64, stop: &AtomicBool, ready: &AtomicUsize) -> Vec<Ack> {
     let (sender, acks) = mpsc::channel();
     let mut config = client::producer(bootstrap);
@@ -85,7 +87,7 @@ fn load(bootstrap: &str, topic: &str, first: u64, stop: &AtomicBool, ready: &Ato
         let payload = number.to_string();
         let record = BaseRecord::<(), str, Box<u64>>::with_opaque_to(topic, Box::new(number)).payload(&payload);
         number += 1;
-        // Without power the queue fills up.
+        // The queue fills up while the nodes are down.
         let _ = producer.send(record);
         thread::sleep(PAUSE);
     }
@@ -105,7 +107,7 @@ fn read(bootstrap: &str, topic: &Topic) -> BTreeMap<i32, Vec<(u64, i64)>> {
             let marks = consumer.fetch_watermarks(&topic.name, partition, client::ASK_LIMIT);
             marks.is_ok_and(|(_, end)| ends.insert(partition, end).is_none())
         });
-        assert!(told, "nobody tells the end of {} {partition}", topic.name);
+        assert!(told, "cannot query the end offset of {} {partition}", topic.name);
         wanted.add_partition_offset(&topic.name, partition, Offset::Beginning).expect("an offset");
     }
     consumer.assign(&wanted).expect("an assignment");
@@ -122,7 +124,7 @@ fn read(bootstrap: &str, topic: &Topic) -> BTreeMap<i32, Vec<(u64, i64)>> {
     found
 }
 
-/// Lets a node vote again; what it says about that.
+/// Runs `duolog cluster recover --accept-loss` and returns its output.
 fn recover(binary: &Path, grpc_port: u16) -> String {
     let mut command = Command::new(binary);
     command.args(["cluster", "recover", "--accept-loss", "--yes", "--node", &format!("127.0.0.1:{grpc_port}")]);
@@ -132,7 +134,7 @@ fn recover(binary: &Path, grpc_port: u16) -> String {
     said
 }
 
-/// All machines lose their power at once.
+/// Cuts the power of all machines at once.
 fn lose_all_power(cluster: &mut Cluster, seed: u64) {
     println!("seed {seed}");
     for node in 0..NODES {
@@ -140,8 +142,8 @@ fn lose_all_power(cluster: &mut Cluster, seed: u64) {
     }
     for node in 0..NODES {
         let lost = cluster.cut_power(node, seed.wrapping_add(node.into()), true).expect("a cut");
-        println!("node {node} lost {} pages and {} names", lost.pages, lost.names);
-        assert!(lost.pages > 0, "nothing was lost, so nothing is shown");
+        println!("node {node} lost {} pages and {} directory entries", lost.pages, lost.names);
+        assert!(lost.pages > 0, "nothing was lost, so the test proves nothing");
     }
 }
 
@@ -149,7 +151,7 @@ fn all_return(cluster: &mut Cluster, _: &Path) {
     for node in 0..NODES {
         cluster.restart(node).expect("it starts");
     }
-    cluster.wait_healthy(START_LIMIT).expect("all are healthy, by themselves");
+    cluster.wait_healthy(START_LIMIT).expect("all nodes recover automatically");
 }
 
 fn all_but_one_return(cluster: &mut Cluster, binary: &Path) {
@@ -158,9 +160,9 @@ fn all_but_one_return(cluster: &mut Cluster, binary: &Path) {
         cluster.restart(*node).expect("it starts");
     }
     let listens = |node: &u32| TcpStream::connect(("127.0.0.1", cluster.nodes()[*node as usize].ports.grpc)).is_ok();
-    assert!(wait_until(START_LIMIT, || returned.iter().all(listens)), "they do not answer each other");
-    thread::sleep(NOBODY_LEADS);
-    assert_eq!(cluster.unhealthy(), [0, 1, 2], "what the third one had may be lost, and nobody has accepted that");
+    assert!(wait_until(START_LIMIT, || returned.iter().all(listens)), "the returned nodes are not listening");
+    thread::sleep(NO_LEADER_WAIT);
+    assert_eq!(cluster.unhealthy(), [0, 1, 2], "the possible loss has not been accepted yet");
     for node in &returned {
         let said = recover(binary, cluster.nodes()[*node as usize].ports.grpc);
         assert!(said.contains("the node votes again"), "{said}");
@@ -191,7 +193,7 @@ fn what_was_flushed_survives_the_loss_of_all_power() {
     let bootstrap = cluster.bootstrap();
     let modes = topics::of_modes(&[], false);
     topics::create(&bootstrap, &modes, ConfigNames::Duolog, &[]).expect("topics");
-    // What every later look must find.
+    // The records that every later read must find.
     let mut promised: Vec<Vec<Ack>> = modes.iter().map(|_| Vec::new()).collect();
     let returns: [fn(&mut Cluster, &Path); 2] = [all_return, all_but_one_return];
     for (loss, returns) in (0..).zip(returns) {
@@ -216,7 +218,7 @@ fn what_was_flushed_survives_the_loss_of_all_power() {
         for ((topic, acks), promised) in modes.iter().zip(loads).zip(&mut promised) {
             assert!(acks.len() > ACKS_MIN, "only {} acknowledgements of {}", acks.len(), topic.name);
             assert!(acks.iter().all(|ack| ack.at < off_at + LATE_REPORT), "{}: acknowledged without power", topic.name);
-            // Of a topic without synchronous replication the last moment may lie on the machine that does not return.
+            // Without synchronous replication, the latest records may be only on the machine that does not return.
             let is_kept =
                 topic.flush == Sync::Sync && (topic.replication == Sync::Sync || cluster.unhealthy().is_empty());
             let is_certain = |ack: &Ack| is_kept || ack.at + FLUSHED_AFTER < lost_at;
@@ -229,7 +231,7 @@ fn what_was_flushed_survives_the_loss_of_all_power() {
     cluster.stop(START_LIMIT).expect("it stops");
 }
 
-/// Everything that was promised is where it was acknowledged, once, and each partition is in order.
+/// Checks that each guaranteed record is stored once at its acknowledged offset, and that each partition is in order.
 fn check(topic: &Topic, promised: &[Ack], found: &BTreeMap<i32, Vec<(u64, i64)>>) {
     for (partition, records) in found {
         assert!(records.windows(2).all(|pair| pair[0].0 < pair[1].0), "{} {partition}: not in order", topic.name);
@@ -243,10 +245,10 @@ fn check(topic: &Topic, promised: &[Ack], found: &BTreeMap<i32, Vec<(u64, i64)>>
         .filter(|ack| at.get(&(ack.partition, ack.offset)) != Some(&ack.number))
         .map(|ack| (ack.number, ack.partition, ack.offset, at.get(&(ack.partition, ack.offset))))
         .collect();
-    println!("{}: {} promised, {} found", topic.name, promised.len(), at.len());
+    println!("{}: {} guaranteed, {} found", topic.name, promised.len(), at.len());
     assert!(
         missing.is_empty(),
-        "{}: {} are gone, the first ones: {:?}",
+        "{}: {} records are lost, starting with: {:?}",
         topic.name,
         missing.len(),
         &missing[..missing.len().min(5)]

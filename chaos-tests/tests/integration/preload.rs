@@ -1,7 +1,8 @@
-//! Goal: what was flushed survives a loss of power, what was not may be lost or not, and both happen; flushes fail and are slow when asked;
-//! the wall clock is shifted and the monotonic one is not.
+//! Goal: flushed data survives a power loss, and unflushed data is sometimes kept and sometimes lost. Flushes fail or
+//! slow down on request. The wall clock is shifted and the monotonic clock is not.
 //!
-//! Method: this test program, started again with the library, is the node. It ends by an abort, then its data is cut.
+//! Method: this test binary, rerun with the library, acts as the node. It aborts, and the power loss is then applied to
+//! its data.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
@@ -17,7 +18,7 @@ use duolog_chaos::preload::{self, Control};
 const PAGE: usize = 4_096;
 const SEEDS: u64 = 24;
 
-/// A directory of its own, with the library and a node's places.
+/// A temporary directory with the library and a node's files.
 struct Place {
     dir: PathBuf,
     library: PathBuf,
@@ -57,7 +58,7 @@ impl Drop for Place {
     }
 }
 
-/// The node: does nothing in the test program itself.
+/// The simulated node. Does nothing in a normal test run.
 #[test]
 fn node() {
     let Ok(part) = std::env::var("CHAOS_TEST_PART") else { return };
@@ -67,11 +68,11 @@ fn node() {
         "fail" => assert!(File::create(data.join("f")).expect("a file").sync_data().is_err()),
         "full" => {
             let mut file = File::create(data.join("full")).expect("a file");
-            let error = file.write_all(&[7; 8 * PAGE]).expect_err("there is no room");
+            let error = file.write_all(&[7; 8 * PAGE]).expect_err("the disk is full");
             assert_eq!(error.kind(), std::io::ErrorKind::StorageFull);
             let length = file.metadata().expect("its length").len();
             assert!((1..8 * PAGE as u64).contains(&length), "the beginning was written: {length}");
-            file.sync_data().expect("what is there can be flushed");
+            file.sync_data().expect("written data can be flushed");
             assert!(file.write_all(&[7; 10]).is_err());
         }
         "slow" => {
@@ -84,7 +85,7 @@ fn node() {
                 (SystemTime::now(), fs::metadata(&data).and_then(|data| data.modified()).expect("a time"));
             let ahead = wall.duration_since(real).expect("ahead").as_secs();
             assert!((3_600..3_700).contains(&ahead), "{ahead} s");
-            // The first look opens the control file; the wait is on the kernel's clock.
+            // The first clock read opens the control file. The sleep uses the kernel's clock.
             std::thread::sleep(Duration::from_millis(1));
         }
         other => panic!("no part {other}"),
@@ -117,7 +118,7 @@ fn write(data: &Path) -> ! {
     std::process::abort();
 }
 
-/// The byte that the whole file consists of; None: there is none.
+/// The byte that fills the file, or `None` if the file does not exist.
 fn all(path: &Path) -> Option<u8> {
     let bytes = fs::read(path).ok()?;
     assert_eq!(bytes.len(), 8 * PAGE, "{}", path.display());
@@ -146,7 +147,7 @@ fn what_was_flushed_survives_and_the_rest_is_lost_or_kept_each_by_itself() {
         assert!([(Some(4), None), (Some(2), Some(4)), (Some(2), None)].contains(&replaced), "{replaced:?}");
         seen[2].insert((replaced.0 == Some(4), false));
 
-        // Everything is on the disk now: a second loss takes nothing.
+        // All data is durable now, so a second power loss loses nothing.
         let before = fs::read_dir(place.data()).expect("a list").count();
         assert_eq!(
             power::cut(&place.data(), &place.dir.join("shadow"), seed + 1).expect("a cut"),
@@ -161,11 +162,11 @@ fn what_was_flushed_survives_and_the_rest_is_lost_or_kept_each_by_itself() {
 #[test]
 fn flushes_and_writes_fail_flushes_are_slow_and_the_wall_clock_is_wrong_when_asked() {
     let place = Place::new("asked");
-    assert!(!place.run("fail").success(), "nothing is asked yet: the flush succeeds, which the part does not want");
+    assert!(!place.run("fail").success(), "no fault is set yet, so the flush succeeds");
     place.control.set_flush_fails(true).expect("asked");
     assert!(place.run("fail").success());
     place.control.set_flush_fails(false).expect("asked");
-    assert!(!place.run("full").success(), "there is room yet");
+    assert!(!place.run("full").success(), "the disk is not full yet");
     place.control.set_no_room(true).expect("asked");
     assert!(place.run("full").success());
     place.control.set_no_room(false).expect("asked");

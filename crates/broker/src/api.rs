@@ -1,7 +1,7 @@
-//! What a front end asks of the broker: the one boundary between protocols and the core.
+//! The broker API for front ends: the boundary between protocols and the core.
 //!
-//! Nothing here names a protocol's wire types. A front end translates a request into these types, calls the trait, and
-//! maps [`BrokerError`] to its own codes in one exhaustive `match`. The simulation drives the same trait.
+//! This module names no wire types. A front end translates a request into these types, calls the trait, and maps
+//! [`BrokerError`] to its own codes in one exhaustive `match`. The simulation drives the same trait.
 
 mod configs;
 mod groups;
@@ -27,7 +27,7 @@ pub use duolog_record::group::{CommittedOffset, GroupId, InstanceId, MemberId, M
 pub use duolog_record::{NameFilter, NameSearch};
 pub use groups::{GroupOffset, JoinRefusal, OffsetCommits, PartitionOffset};
 
-/// How an operation on one item ended.
+/// The result of an operation on one item.
 pub type ItemResult<T> = Result<T, BrokerError>;
 
 /// A node that clients may connect to.
@@ -50,7 +50,7 @@ pub struct NodeView {
 pub struct ClusterView {
     /// Id of the cluster, once it was initialized.
     pub cluster_id: String,
-    /// Members of the cluster, by id; some may not answer at the moment.
+    /// Members of the cluster, by id; some may be unreachable.
     pub nodes: Vec<NodeView>,
     /// The leader of the system group, if known: Kafka's controller.
     pub controller: Option<NodeId>,
@@ -86,7 +86,7 @@ pub struct TopicView {
     pub config: TopicConfig,
 }
 
-/// A topic by name or by id, as requests name it.
+/// A topic reference, by name or by id.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TopicRef {
     /// By name.
@@ -104,9 +104,9 @@ pub struct NewTopic {
     pub partitions: Option<i32>,
     /// Replication factor; `None` means the default. Any from 1 to the number of nodes is accepted.
     pub replication_factor: Option<i16>,
-    /// The replicas of each partition, by its number, where the request chose them; node ids, the preferred leader first.
+    /// Manual replica assignment by partition number: node ids, the preferred leader first.
     pub assignments: Vec<(i32, Vec<i32>)>,
-    /// Explicit configs, not checked yet.
+    /// Explicit configs, not yet validated.
     pub configs: Vec<(String, Option<String>)>,
 }
 
@@ -130,12 +130,12 @@ pub struct ProducePartition {
     pub topic: TopicRef,
     /// The partition.
     pub partition: i32,
-    /// The record batch as it came: a slice of the request's buffer, of which it MUST be half at least. What waits for
-    /// the log is bounded by its own bytes, and keeps the buffer in memory, also when nobody waits for it any more.
+    /// The record batch as received: a slice that MUST cover at least half of the request buffer. A queued batch is
+    /// charged only its own size but keeps the whole buffer alive, even after the request is abandoned.
     pub records: Bytes,
 }
 
-/// What a Kafka producer wants its acknowledgement to wait for. A topic may wait for more: see `docs/concepts/durability.md`.
+/// The `acks` setting of a Kafka producer. A topic may require more: see `docs/concepts/durability.md`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Acks {
     /// `acks=0` or `acks=1`.
@@ -147,20 +147,20 @@ pub enum Acks {
     },
 }
 
-/// A partition's answer to a produce request.
+/// The produce response for one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Produced {
-    /// Offset of the first record; negative, with all that a client counts up from it, when the records have none yet.
+    /// Offset of the first record. If the records have no offsets yet, it and all offsets derived from it are negative.
     pub base_offset: Offset,
     /// The time that the leader stamped, with `message.timestamp.type=LogAppendTime`.
     pub log_append_time: Option<TimestampMs>,
-    /// First offset that is still kept.
+    /// First retained offset.
     pub log_start_offset: Offset,
-    /// What the answer rests on while a quorum need not have the records; see [`BrokerApi::confirm`].
+    /// Set if the acknowledgement does not require a quorum; see [`BrokerApi::confirm`].
     pub lease: Option<AckLease>,
 }
 
-/// An acknowledgement of `async` replication is true only as long as the node that gives it leads.
+/// An acknowledgement under `async` replication is valid only while the acknowledging node is the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AckLease {
     /// The partition's broker group.
@@ -169,7 +169,7 @@ pub struct AckLease {
     pub term: Term,
 }
 
-/// What a client knows of the leader epoch, for fencing.
+/// The client's leader epoch, for fencing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct EpochCheck {
     /// The leader epoch that the client believes to be current; `None` means no check.
@@ -183,9 +183,9 @@ pub struct FetchPartition {
     pub topic: TopicRef,
     /// The partition.
     pub partition: i32,
-    /// First offset that is wanted.
+    /// First offset to fetch.
     pub fetch_offset: Offset,
-    /// Most bytes of this partition; the first batch is always given.
+    /// Byte limit for this partition; the first batch is always returned.
     pub bytes_max: i32,
     /// Fencing.
     pub epoch: EpochCheck,
@@ -198,39 +198,39 @@ pub struct FetchPartition {
 pub struct Fetch {
     /// The partitions, in the order in which they are filled.
     pub partitions: Vec<FetchPartition>,
-    /// Answer as soon as this many bytes are there.
+    /// Respond as soon as this many bytes are available.
     pub bytes_min: i32,
-    /// Most bytes of the answer; the first batch is always given.
+    /// Byte limit of the response; the first batch is always returned.
     pub bytes_max: i32,
     /// Longest wait in milliseconds.
     pub wait_ms_max: i32,
 }
 
-/// Where a client's log and the leader's part (KIP-320).
+/// The point where a client's log diverges from the leader's (KIP-320).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EpochEnd {
-    /// The largest epoch that is not above the asked one.
+    /// The largest epoch that is not above the requested one.
     pub epoch: LeaderEpoch,
     /// First offset after that epoch.
     pub end_offset: Offset,
 }
 
-/// A partition's answer to a fetch request.
+/// The fetch response for one partition.
 #[derive(Debug, Clone, Default)]
 pub struct Fetched {
     /// First offset that consumers may not see yet.
     pub high_watermark: Offset,
     /// First offset of an undecided transaction, or the high watermark.
     pub last_stable_offset: Offset,
-    /// First offset that is still kept.
+    /// First retained offset.
     pub log_start_offset: Offset,
     /// Set when the client's log diverged; then there are no records.
     pub diverging: Option<EpochEnd>,
-    /// Whole record batches in order, as pieces to be written one after the other (a patched header, a body, …).
+    /// Complete record batches in order, as chunks to write in sequence (a patched header, a body, …).
     pub records: Vec<Bytes>,
 }
 
-/// Which offset is asked for.
+/// The offset to look up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OffsetQuery {
     /// The log start offset.
@@ -241,7 +241,7 @@ pub enum OffsetQuery {
     MaxTimestamp,
     /// The first record whose timestamp is at or after this.
     AtOrAfter(TimestampMs),
-    /// The first offset from one on at which something of a name may lie, or how far was looked.
+    /// The first offset, from a start offset, that may hold a record with a name, or the offset where the scan stopped.
     MayHold(NameSearch),
 }
 
@@ -270,26 +270,26 @@ pub struct ProducerIdentity {
 pub struct NewPartitions {
     /// The topic's name.
     pub topic: String,
-    /// How many it shall have in all.
+    /// The new total number of partitions.
     pub count: i32,
-    /// The replicas of each new partition, where the request chose them; node ids, the preferred leader first.
+    /// Manual replica assignment of each new partition: node ids, the preferred leader first.
     pub assignments: Vec<Vec<i32>>,
 }
 
 /// The data directory of this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogDirView {
-    /// Where it is.
+    /// Its path.
     pub path: String,
     /// Size of its file system.
     pub total_bytes: u64,
-    /// What is free there for this process.
+    /// Free bytes available to this process.
     pub usable_bytes: u64,
     /// Every partition that this node has a replica of, by topic and number.
     pub partitions: Vec<PartitionSize>,
 }
 
-/// What a partition takes.
+/// The size of a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionSize {
     /// The topic's name.
@@ -300,7 +300,7 @@ pub struct PartitionSize {
     pub size_bytes: u64,
 }
 
-/// An idempotent producer that a partition remembers.
+/// The state of an idempotent producer in a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProducerView {
     /// Its id.
@@ -313,32 +313,32 @@ pub struct ProducerView {
     pub last_timestamp: TimestampMs,
 }
 
-/// Which leader is wanted.
+/// The type of a leader election.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Election {
-    /// The first replica, which leads when all is well.
+    /// The first replica, which is the preferred leader.
     Preferred,
     /// Any replica, even one that may lack records.
     Unclean,
 }
 
-/// How an election ended well.
+/// The outcome of a successful election.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Elected {
-    /// The wanted leader led already.
+    /// The requested leader was already the leader.
     NotNeeded,
-    /// It leads now.
+    /// The requested leader was elected.
     Done,
 }
 
-/// The Raft group of the catalog. Positions are log indexes, the next one in each case.
+/// The Raft group of the catalog. Positions are exclusive log indexes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QuorumView {
     /// Its leader.
     pub leader: NodeId,
     /// The leader's term.
     pub leader_epoch: LeaderEpoch,
-    /// The end of what the leader knows to be committed.
+    /// The end of the committed log, as known to the leader.
     pub committed_next: u64,
     /// Its members, by id.
     pub replicas: Vec<QuorumReplica>,
@@ -351,14 +351,14 @@ pub struct QuorumReplica {
     pub node: NodeId,
     /// Whether it votes.
     pub is_voter: bool,
-    /// The end of its log; `None` when it did not answer.
+    /// The end of its log; `None` if it is unreachable.
     pub log_end_next: Option<u64>,
 }
 
 /// The broker as front ends see it. One implementation serves a node; a fake serves the front ends' tests.
 ///
-/// Every call may be made on every node; a call that needs another node's leadership gives [`BrokerError::NotLeader`] or
-/// [`BrokerError::NotCoordinator`], catalog changes are forwarded.
+/// Any node accepts any request. A request that needs another leader returns [`BrokerError::NotLeader`] or
+/// [`BrokerError::NotCoordinator`]. Catalog changes are forwarded.
 pub trait BrokerApi: AccessApi + Clone + Send + Sync + 'static {
     /// This node's id.
     fn node_id(&self) -> NodeId;
@@ -366,12 +366,12 @@ pub trait BrokerApi: AccessApi + Clone + Send + Sync + 'static {
     /// The cluster as this node sees it.
     fn cluster(&self) -> ClusterView;
 
-    /// Whether a member of the cluster has answered this node within the last seconds.
+    /// Whether a cluster member has responded to this node in the last few seconds.
     fn answers(&self, _: NodeId) -> bool {
         true
     }
 
-    /// All topics, by name; a node that has just started waits a moment until it knows them again.
+    /// All topics, by name. After a restart, waits briefly for the catalog to load.
     fn topics(&self) -> impl Future<Output = Vec<TopicView>> + Send;
 
     /// One topic.
@@ -386,7 +386,7 @@ pub trait BrokerApi: AccessApi + Clone + Send + Sync + 'static {
     /// The node's own configs.
     fn broker_configs(&self) -> Vec<BrokerConfigValue>;
 
-    /// Creates topics; answered once the catalog and every hosting group have applied them. Results in order.
+    /// Creates topics and returns once the catalog and all hosting groups have applied them. Results in order.
     fn create_topics(
         &self,
         topics: Vec<NewTopic>,
@@ -401,7 +401,7 @@ pub trait BrokerApi: AccessApi + Clone + Send + Sync + 'static {
         timeout_ms: i32,
     ) -> impl Future<Output = Vec<ItemResult<TopicView>>> + Send;
 
-    /// Changes a topic's configs; answered once every hosting group has committed them.
+    /// Changes a topic's configs and returns once every hosting group has committed them.
     fn alter_topic_config(
         &self,
         topic: String,
@@ -409,17 +409,17 @@ pub trait BrokerApi: AccessApi + Clone + Send + Sync + 'static {
         validate_only: bool,
     ) -> impl Future<Output = ItemResult<()>> + Send;
 
-    /// The configs of a consumer group; a group that nobody has configured has the defaults.
+    /// The configs of a consumer group, or the defaults if it has none.
     fn group_config(&self, group: &GroupId) -> GroupConfig;
 
-    /// The group whose state counts for a client of a group: in broadcasting (`consumption.mode`) each has one of its own, `group@client
-    /// id`, with the same coordinator.
+    /// The group that holds a client's state. In broadcasting mode (`consumption.mode`) each client has its own group,
+    /// `group@client id`, with the same coordinator.
     fn member_group(&self, group: &GroupId, client_id: &str) -> GroupId;
 
-    /// The consumer groups that have configs of their own, by name.
+    /// The consumer groups with explicit configs, by name.
     fn configured_groups(&self) -> Vec<GroupId>;
 
-    /// Changes a consumer group's configs, whether the group exists or not; answered once this node has them.
+    /// Changes a consumer group's configs, even if the group does not exist. Returns once this node has applied them.
     fn alter_group_config(
         &self,
         group: GroupId,
@@ -427,7 +427,7 @@ pub trait BrokerApi: AccessApi + Clone + Send + Sync + 'static {
         validate_only: bool,
     ) -> impl Future<Output = ItemResult<()>> + Send;
 
-    /// Adds partitions to topics; answered once the catalog and every hosting group have applied them. Results in order.
+    /// Adds partitions and returns once the catalog and all hosting groups have applied them. Results in order.
     fn create_partitions(
         &self,
         topics: Vec<NewPartitions>,
@@ -435,8 +435,8 @@ pub trait BrokerApi: AccessApi + Clone + Send + Sync + 'static {
         validate_only: bool,
     ) -> impl Future<Output = Vec<ItemResult<()>>> + Send;
 
-    /// Deletes a partition's records before an offset; `None` means before the high watermark. Gives the log start offset,
-    /// once it is committed.
+    /// Deletes a partition's records before an offset; `None` means the high watermark. Returns the committed log start
+    /// offset.
     ///
     /// # Errors
     /// `OffsetOutOfRange` beyond the high watermark.
@@ -471,22 +471,21 @@ pub trait BrokerApi: AccessApi + Clone + Send + Sync + 'static {
     /// `LeaderNotAvailable`.
     fn system_quorum(&self) -> impl Future<Output = ItemResult<QuorumView>> + Send;
 
-    /// Produces; each partition is answered at its topic's ack point. Results in order.
+    /// Produces; each partition is acknowledged at its topic's ack point. Results in order.
     fn produce(
         &self,
         partitions: Vec<ProducePartition>,
         acks: Acks,
     ) -> impl Future<Output = Vec<ItemResult<Produced>>> + Send;
 
-    /// To be asked in the moment in which a front end writes its answer, with what [`BrokerApi::produce`] gave: the answer
-    /// may have waited behind others, and this process may have been paused, so that another node leads meanwhile and does not
-    /// have the records.
+    /// Revalidates a result of [`BrokerApi::produce`]. Call it just before writing the response: while the response was
+    /// queued or the process was paused, a node without the records may have become leader.
     ///
     /// # Errors
-    /// `RequestTimedOut`: the records may be kept or not.
+    /// `RequestTimedOut`: the records may or may not be kept.
     fn confirm(&self, produced: Produced) -> ItemResult<Produced>;
 
-    /// Fetches, waiting for `bytes_min` as long as `wait_ms_max`. Results in order.
+    /// Fetches, waiting up to `wait_ms_max` for `bytes_min`. Results in order.
     fn fetch(&self, fetch: Fetch) -> impl Future<Output = Vec<ItemResult<Fetched>>> + Send;
 
     /// Finds an offset.
@@ -507,25 +506,24 @@ pub trait BrokerApi: AccessApi + Clone + Send + Sync + 'static {
         epoch: EpochCheck,
     ) -> impl Future<Output = ItemResult<Option<EpochEnd>>> + Send;
 
-    /// A producer id that was never given out, with epoch 0. Not for transactional producers.
+    /// Allocates a new producer id with epoch 0. Not for transactional producers.
     fn init_producer_id(&self) -> impl Future<Output = ItemResult<ProducerIdentity>> + Send;
 
     /// The node that coordinates a consumer group.
     fn find_group_coordinator(&self, group_id: &str) -> ItemResult<NodeView>;
 
-    /// Joins a classic group. The broker chooses the request's `uuid`. Answered when the group's next generation begins, which may
-    /// take minutes: the request's `share` of a front end's budget is given back once the coordinator has taken the request.
+    /// Joins a classic group. The broker chooses the request's `uuid`. Returns when the next generation begins, which
+    /// may take minutes, so the memory permit `share` is released once the coordinator accepts the request.
     fn join_group(
         &self,
         request: JoinRequest,
         share: Option<Admission>,
     ) -> impl Future<Output = Result<JoinReply, JoinRefusal>> + Send;
 
-    /// Gives a member its assignment, once the leader's assignments are committed; until then it waits as in
-    /// [`BrokerApi::join_group`].
+    /// Returns a member's assignment once the leader's assignments are committed. Waits like [`BrokerApi::join_group`].
     ///
     /// # Errors
-    /// `Group`, `NotCoordinator`, `CoordinatorLoading`, `CoordinatorNotAvailable`; so for all calls about groups.
+    /// `Group`, `NotCoordinator`, `CoordinatorLoading`, `CoordinatorNotAvailable`, like all group requests.
     fn sync_group(
         &self,
         request: SyncRequest,
@@ -535,10 +533,10 @@ pub trait BrokerApi: AccessApi + Clone + Send + Sync + 'static {
     /// Keeps a member's session alive.
     fn heartbeat(&self, request: HeartbeatRequest) -> impl Future<Output = ItemResult<()>> + Send;
 
-    /// Takes members out of a group. Results in order.
+    /// Removes members from a group. Results in order.
     fn leave_group(&self, request: LeaveRequest) -> impl Future<Output = ItemResult<Vec<ItemResult<()>>>> + Send;
 
-    /// Commits offsets; answered once they are committed by Raft. Results in order.
+    /// Commits offsets and returns once Raft has committed them. Results in order.
     fn commit_offsets(&self, request: OffsetCommits) -> impl Future<Output = Vec<ItemResult<()>>> + Send;
 
     /// Committed offsets of partitions, in order; `None` means all, by topic and partition.
@@ -548,10 +546,10 @@ pub trait BrokerApi: AccessApi + Clone + Send + Sync + 'static {
         wanted: Option<Vec<(TopicRef, i32)>>,
     ) -> impl Future<Output = ItemResult<Vec<GroupOffset>>> + Send;
 
-    /// Consumer groups that this node coordinates, those that have only committed offsets included.
+    /// Consumer groups that this node coordinates, including those with only committed offsets.
     fn list_groups(&self) -> impl Future<Output = ItemResult<Vec<GroupListing>>> + Send;
 
-    /// A consumer group as it is now; `None` when there is none.
+    /// Describes a consumer group; `None` if it does not exist.
     fn describe_group(&self, group: GroupId) -> impl Future<Output = ItemResult<Option<GroupDescription>>> + Send;
 
     /// Deletes a consumer group without members, with its committed offsets.
@@ -567,7 +565,7 @@ pub trait BrokerApi: AccessApi + Clone + Send + Sync + 'static {
         partitions: Vec<(TopicRef, i32)>,
     ) -> impl Future<Output = ItemResult<Vec<ItemResult<()>>>> + Send;
 
-    /// Every config of a topic, with the value that applies.
+    /// Every config of a topic, with its effective value.
     ///
     /// # Errors
     /// As [`BrokerApi::topic`].

@@ -1,7 +1,7 @@
-//! Manual assignments of replicas, as Kafka's tools send them.
+//! Manual replica assignments, as sent by Kafka's tools.
 //!
-//! All partitions of a broker group have its voters as replicas, and its preferred leader. So an assignment chooses a broker group: one
-//! that prefers the first node of the list, and has all the others. Its further voters have replicas as well.
+//! All partitions of a broker group share its voters and its preferred leader. An assignment therefore selects a broker
+//! group that prefers the first listed node and contains all the others. Unlisted voters also get replicas.
 
 use duolog_types::{BrokerGroupId, NodeId};
 
@@ -20,10 +20,10 @@ pub(crate) fn voters(broker: &Broker, groups: &[BrokerGroupId]) -> ItemResult<Ve
     groups.iter().map(|group| Ok((*group, broker.runtime(*group)?.group().voters_by_preference()))).collect()
 }
 
-/// The broker groups for lists of replicas; `first_partition` is the first one's number.
+/// Maps replica lists to broker groups; `first_partition` is the partition number of the first list.
 ///
 /// # Errors
-/// [`BrokerError::InvalidReplicaAssignment`] where a list is empty, names a node twice, or fits no broker group.
+/// [`BrokerError::InvalidReplicaAssignment`] if a list is empty, has a duplicate, or matches no broker group.
 pub(crate) fn assigned(
     lists: &[Vec<i32>],
     first_partition: usize,
@@ -36,12 +36,12 @@ pub(crate) fn assigned(
 /// The lists in the order of their partitions.
 ///
 /// # Errors
-/// [`BrokerError::InvalidReplicaAssignment`] unless each partition from 0 on has one.
+/// [`BrokerError::InvalidReplicaAssignment`] unless partitions are numbered consecutively from 0.
 pub(crate) fn in_order(mut assignments: Vec<(i32, Vec<i32>)>) -> ItemResult<Vec<Vec<i32>>> {
     assignments.sort_by_key(|(partition, _)| *partition);
     let numbers: Vec<i32> = assignments.iter().map(|(partition, _)| *partition).collect();
     if !numbers.iter().copied().eq(0..numbers.len() as i32) {
-        return refused(format!(
+        return rejected(format!(
             "expected a list of replicas for each partition from 0 on, found partitions {numbers:?}"
         ));
     }
@@ -50,14 +50,14 @@ pub(crate) fn in_order(mut assignments: Vec<(i32, Vec<i32>)>) -> ItemResult<Vec<
 
 fn choose(list: &[i32], partition: usize, groups: &[Voters]) -> ItemResult<BrokerGroupId> {
     let Some(leader) = list.first() else {
-        return refused(format!("the list of replicas of partition {partition} is empty"));
+        return rejected(format!("the list of replicas of partition {partition} is empty"));
     };
     if list.iter().enumerate().any(|(at, node)| list[..at].contains(node)) {
-        return refused(format!("the replicas {list:?} of partition {partition} name a node twice"));
+        return rejected(format!("the replicas {list:?} of partition {partition} contain a duplicate node"));
     }
     let has = |voters: &[NodeId], node: i32| voters.iter().any(|voter| voter.0 == node as u64 && node >= 0);
     if let Some(unknown) = list.iter().find(|node| !groups.iter().any(|(_, voters)| has(voters, **node))) {
-        return refused(format!("partition {partition}: node {unknown} has no replicas; {}", possible(groups)));
+        return rejected(format!("partition {partition}: node {unknown} has no replicas; {}", valid_lists(groups)));
     }
     let fitting: Vec<BrokerGroupId> = groups
         .iter()
@@ -66,16 +66,17 @@ fn choose(list: &[i32], partition: usize, groups: &[Voters]) -> ItemResult<Broke
         .map(|(group, _)| *group)
         .collect();
     match fitting.as_slice() {
-        [] => {
-            refused(format!("partition {partition}: no broker group has the replicas {list:?}; {}", possible(groups)))
-        }
-        // Several partitions of one assignment go round them.
+        [] => rejected(format!(
+            "partition {partition}: no broker group has the replicas {list:?}; {}",
+            valid_lists(groups)
+        )),
+        // Round-robin over the matching groups.
         fitting => Ok(fitting[partition % fitting.len()]),
     }
 }
 
-/// What would have been accepted.
-fn possible(groups: &[Voters]) -> String {
+/// Describes the valid replica lists.
+fn valid_lists(groups: &[Voters]) -> String {
     let mut lists: Vec<String> = groups
         .iter()
         .map(|(_, voters)| voters.iter().map(|node| node.0.to_string()).collect::<Vec<_>>().join(":"))
@@ -83,13 +84,13 @@ fn possible(groups: &[Voters]) -> String {
     lists.sort_unstable();
     lists.dedup();
     format!(
-        "a partition has the replicas of its broker group, so expected the beginning of one of {}",
+        "a partition has the replicas of its broker group, so the list must be a prefix of one of {}",
         lists.join(", ")
     )
 }
 
-fn refused<T>(sentence: String) -> ItemResult<T> {
-    Err(BrokerError::InvalidReplicaAssignment(sentence))
+fn rejected<T>(message: String) -> ItemResult<T> {
+    Err(BrokerError::InvalidReplicaAssignment(message))
 }
 
 #[cfg(test)]
@@ -105,7 +106,7 @@ mod tests {
         let lists: Vec<Vec<i32>> = lists.iter().map(|list| list.to_vec()).collect();
         match assigned(&lists, 0, &groups()) {
             Ok(groups) => Ok(groups.into_iter().map(|group| group.0).collect()),
-            Err(BrokerError::InvalidReplicaAssignment(sentence)) => Err(sentence),
+            Err(BrokerError::InvalidReplicaAssignment(message)) => Err(message),
             Err(other) => panic!("{other:?}"),
         }
     }
@@ -122,23 +123,23 @@ mod tests {
 
     #[test]
     fn what_no_broker_group_has_is_refused_and_said() {
-        for (list, said) in [
+        for (list, text) in [
             (&[][..], "is empty"),
-            (&[0, 1, 0], "name a node twice"),
+            (&[0, 1, 0], "contain a duplicate node"),
             (
                 &[0, 7],
-                "node 7 has no replicas; a partition has the replicas of its broker group, so expected the beginning of one of",
+                "node 7 has no replicas; a partition has the replicas of its broker group, so the list must be a prefix of one of",
             ),
             (&[-1], "node -1 has no replicas"),
         ] {
-            let sentence = chosen(&[list]).unwrap_err();
-            assert!(sentence.contains(said), "{sentence}");
+            let message = chosen(&[list]).unwrap_err();
+            assert!(message.contains(text), "{message}");
         }
         let two = [(BrokerGroupId(1), vec![NodeId(0), NodeId(1)]), (BrokerGroupId(2), vec![NodeId(2), NodeId(3)])];
-        let Err(BrokerError::InvalidReplicaAssignment(said)) = assigned(&[vec![0, 2]], 0, &two) else {
-            panic!("taken")
+        let Err(BrokerError::InvalidReplicaAssignment(text)) = assigned(&[vec![0, 2]], 0, &two) else {
+            panic!("accepted")
         };
-        assert!(said.contains("no broker group has the replicas [0, 2]") && said.ends_with("0:1, 2:3"), "{said}");
+        assert!(text.contains("no broker group has the replicas [0, 2]") && text.ends_with("0:1, 2:3"), "{text}");
     }
 
     #[test]

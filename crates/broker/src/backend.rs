@@ -1,4 +1,5 @@
-//! A replica's state in its tables, as the replication layer drives it. The tables lie in RocksDB; a simulation has its own.
+//! The state backend: adapts a replica's tables to the replication layer. Tables are stored in RocksDB, except in the
+//! simulation.
 
 use std::io;
 use std::path::Path;
@@ -10,15 +11,15 @@ use duolog_state::{AppliedEntry, Machine, StateError, StateEvent, TableId, Table
 use duolog_state_store::{RocksFiles, RocksReader, RocksTables, StoreBudget};
 use duolog_types::{BrokerGroupId, LogIndex, NodeId};
 
-/// Where the tables of replicas lie.
+/// Storage for the tables of replicas.
 pub trait StateStore: Send + Sync + 'static {
-    /// What it opens.
+    /// The type of the opened tables.
     type Tables: StoredTables;
 
-    /// Opens a replica's tables in a directory, empty when there are none.
+    /// Opens a replica's tables in a directory, or creates empty ones.
     ///
     /// # Errors
-    /// They are damaged, or of a newer version.
+    /// The tables are corrupt or have a newer version.
     fn open(&self, group: BrokerGroupId, dir: &Path) -> io::Result<Self::Tables>;
 }
 
@@ -27,42 +28,42 @@ pub trait StoredTables: TableWriter + 'static {
     /// A handle that reads the newest state.
     fn reader(&self) -> Arc<dyn StateReader>;
 
-    /// A handle that writes them to the disk while they are written to.
+    /// A handle that flushes the tables concurrently with writes.
     fn files(&self) -> Arc<dyn StateFiles>;
 }
 
 /// Reads the newest state of a replica.
 pub trait StateReader: TableReader {
-    /// The applied position and the hash of the state there: what replicas compare.
+    /// The applied position and the state hash at that position, for comparing replicas.
     ///
     /// # Errors
-    /// The tables fail.
+    /// The tables cannot be read.
     fn state_hash(&self) -> Result<(Option<Applied>, u64), StateError>;
 
-    /// What was found damaged since the tables were opened.
+    /// Corruption detected since the tables were opened.
     fn damage(&self) -> Option<String> {
         None
     }
 
-    /// Verifies what lies on the disk from a row of a table on, up to about `bytes_max`. Gives the bytes that were read, and where
-    /// to go on; `None` at the table's end.
+    /// Verifies about `bytes_max` on-disk bytes of a table, starting at a row. Returns the bytes read and the key to
+    /// resume at; `None` at the end of the table.
     ///
     /// # Errors
-    /// It is damaged, or cannot be read.
+    /// The table is corrupt or unreadable.
     fn verify(&self, _: TableId, _: &[u8], _: usize) -> Result<(usize, Option<Vec<u8>>), StateError> {
         Ok((0, None))
     }
 }
 
-/// Told what a replica's state has become.
+/// Listener for changes of a replica's state.
 pub(crate) trait StateSink: Send + Sync {
-    /// The state was opened, or replaced by a snapshot: from now on it is read here.
+    /// The state was opened or replaced by a snapshot; later reads must use `tables`.
     fn opened(&self, tables: Arc<dyn StateReader>);
     /// Entries up to `index` were applied.
     fn applied(&self, index: LogIndex, events: &[StateEvent]);
 }
 
-/// Finds who is told, by broker group.
+/// Returns the listener of a broker group.
 pub(crate) type SinkOf = Arc<dyn Fn(BrokerGroupId) -> Arc<dyn StateSink> + Send + Sync>;
 
 /// Opens replicas' states.
@@ -76,10 +77,10 @@ struct Replica<T> {
     sink: Arc<dyn StateSink>,
 }
 
-/// Reads a copy.
-struct Nobody;
+/// The listener for copies; ignores all events.
+struct NoopSink;
 
-impl StateSink for Nobody {
+impl StateSink for NoopSink {
     fn opened(&self, _: Arc<dyn StateReader>) {}
     fn applied(&self, _: LogIndex, _: &[StateEvent]) {}
 }
@@ -104,7 +105,7 @@ impl<S: StateStore> StateFactory for Factory<S> {
     }
 
     fn open_copy(&self, group: BrokerGroupId, dir: &Path) -> io::Result<Box<dyn ReplicatedState>> {
-        self.open_for(Arc::new(Nobody), group, dir)
+        self.open_for(Arc::new(NoopSink), group, dir)
     }
 }
 
@@ -123,7 +124,7 @@ impl<T: StoredTables> ReplicatedState for Replica<T> {
     }
 
     fn retired_nodes(&self) -> Vec<NodeId> {
-        // Tables that cannot be read end the replica with its next entry.
+        // If the tables are unreadable, the replica fails on its next entry.
         reader::retired_nodes(self.machine.tables()).unwrap_or_default()
     }
 

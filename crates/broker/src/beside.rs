@@ -1,4 +1,4 @@
-//! Topics that the broker writes to by itself have a partition in each broker group that needs one: what a leader writes there, it leads.
+//! Internal topics. Each has a partition in every broker group that needs one, so a leader can always write locally.
 
 use std::time::Duration;
 
@@ -11,16 +11,16 @@ use crate::catalog::Topic;
 use crate::error::BrokerError;
 use crate::topics::{deadline, place, wait_hosted};
 
-/// For making such a topic, and for a record in it.
+/// Timeout for creating an internal topic or writing to it.
 pub(crate) const TIMEOUT_MS: i32 = 5_000;
-/// Before a second look at a topic that another node is making.
+/// Backoff while another node is creating the topic.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// A partition of the topic in this broker group. The topic is made where it is missing, with these configs, and grows where somebody
-/// made it with too few partitions.
+/// Returns a partition of the topic in this broker group. Creates the topic with `configs`, or adds partitions, if
+/// needed.
 ///
 /// # Errors
-/// It was not to be had in time, or somebody made the topic in a way that it cannot grow.
+/// The operation timed out, or the existing topic cannot grow.
 pub(crate) async fn partition_beside(
     broker: &Broker,
     topic: &str,
@@ -39,17 +39,17 @@ pub(crate) async fn partition_beside(
         let changed = match found {
             Some(found) => {
                 if let Some(beside) = found.row.partitions.iter().position(|host| *host == group) {
-                    // Somebody else may have made it a moment ago.
+                    // Another request may have just created it.
                     wait_hosted(broker, found.id, found.row.version, deadline).await?;
                     return Ok(i32::try_from(beside).unwrap_or(i32::MAX));
                 }
                 grow(broker, &found, group, &groups).await
             }
-            None => make(broker, topic, configs, groups.len()).await,
+            None => create(broker, topic, configs, groups.len()).await,
         };
         match changed {
             Ok(()) => {}
-            // Somebody else was faster; this node may not know it yet.
+            // Lost a race; the local catalog may not show the change yet.
             Err(BrokerError::TopicExists(_) | BrokerError::InvalidPartitions(_)) => sleep(PAUSE).await,
             Err(error) => return Err(error),
         }
@@ -57,7 +57,7 @@ pub(crate) async fn partition_beside(
     Err(BrokerError::RequestTimedOut(format!("topic {topic} has no partition in broker group {group} yet")))
 }
 
-async fn make(broker: &Broker, topic: &str, configs: &[(&str, &str)], partitions: usize) -> ItemResult<()> {
+async fn create(broker: &Broker, topic: &str, configs: &[(&str, &str)], partitions: usize) -> ItemResult<()> {
     let new = NewTopic {
         name: topic.to_owned(),
         partitions: i32::try_from(partitions.max(1)).ok(),
@@ -68,19 +68,15 @@ async fn make(broker: &Broker, topic: &str, configs: &[(&str, &str)], partitions
     broker.create_topics(vec![new], TIMEOUT_MS, false).await.swap_remove(0).map(drop)
 }
 
-/// Adds partitions until one of them lies in the broker group.
+/// Adds partitions until one is placed in the broker group.
 async fn grow(broker: &Broker, topic: &Topic, group: BrokerGroupId, groups: &[BrokerGroupId]) -> ItemResult<()> {
     let old = topic.row.partitions.len();
     let placed = place(&topic.row.name, u32::try_from(old + groups.len()).unwrap_or(u32::MAX), groups);
     let beside = placed.iter().skip(old).position(|host| *host == group);
     let beside =
-        beside.ok_or_else(|| BrokerError::InvalidRequest(format!("broker group {group} takes no partitions")))?;
+        beside.ok_or_else(|| BrokerError::InvalidRequest(format!("broker group {group} cannot host partitions")))?;
     let count = i32::try_from(old + beside + 1).unwrap_or(i32::MAX);
-    tracing::info!(
-        topic = topic.row.name,
-        count,
-        "a topic of the broker's own gets a partition in each broker group that needs one"
-    );
+    tracing::info!(topic = topic.row.name, count, "adding partitions to an internal topic");
     let more = NewPartitions { topic: topic.row.name.clone(), count, assignments: Vec::new() };
     broker.create_partitions(vec![more], TIMEOUT_MS, false).await.swap_remove(0)
 }

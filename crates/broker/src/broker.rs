@@ -1,4 +1,4 @@
-//! The broker of a node: wires broker groups, catalog and tasks, and answers front ends.
+//! The broker of a node: connects broker groups, the catalog and background tasks, and serves front ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -42,23 +42,23 @@ use crate::{
 /// Settings of a node's broker.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// Partitions of a topic that does not say (`num.partitions`).
+    /// Default number of partitions (`num.partitions`).
     pub num_partitions: u32,
     /// Whether topics are created on first use (`auto.create.topics.enable`).
     pub auto_create_topics: bool,
-    /// Between two looks at retention, in milliseconds.
+    /// Interval of the retention check, in milliseconds.
     pub retention_check_interval_ms: u64,
     /// How long committed offsets of empty groups are kept, in milliseconds (`offsets.retention.minutes`).
     pub offsets_retention_ms: u64,
-    /// Between two looks at committed offsets, in milliseconds (`offsets.retention.check.interval.ms`).
+    /// Interval of the offset expiry check, in milliseconds (`offsets.retention.check.interval.ms`).
     pub offsets_retention_check_interval_ms: u64,
-    /// How long an idle idempotent producer is remembered, in milliseconds (`producer.id.expiration.ms`).
+    /// Idle time after which an idempotent producer expires, in milliseconds (`producer.id.expiration.ms`).
     pub producer_id_expiration_ms: u64,
-    /// Between two looks at producers, in milliseconds (`producer.id.expiration.check.interval.ms`).
+    /// Interval of the producer expiry check, in milliseconds (`producer.id.expiration.check.interval.ms`).
     pub producer_id_expiration_check_interval_ms: u64,
-    /// Between two looks at how far groups of single messages have come, in milliseconds.
+    /// Interval at which pop progress is synced to committed offsets, in milliseconds.
     pub consumer_offset_interval_ms: u64,
-    /// How long a delivery stays out because its consumer lives, in milliseconds.
+    /// How long a delivery is renewed for a live consumer, at most, in milliseconds.
     pub renew_max_ms: u64,
     /// Bytes of all RocksDB write buffers.
     pub write_buffer_bytes: usize,
@@ -68,7 +68,7 @@ pub struct Settings {
     pub group_initial_rebalance_delay_ms: u32,
     /// The node's configs by Kafka's names.
     pub broker_configs: Vec<BrokerConfigValue>,
-    /// The super user that is made when there are no users.
+    /// The super user that is created when there are no users.
     pub first_user: Option<FirstUser>,
 }
 
@@ -87,7 +87,7 @@ struct Inner {
     catalog_version: watch::Sender<u64>,
     producer_ids: ProducerIds,
     recovered_catalog_version: OnceLock<u64>,
-    /// Nodes that did not answer when they were asked last, and how often in a row; a node that was not asked yet counts as alive.
+    /// Unreachable nodes with their consecutive missed probes. A node that was never probed counts as alive.
     silent: RwLock<BTreeMap<NodeId, u32>>,
     traces: Traces,
 }
@@ -127,65 +127,65 @@ impl Broker {
         self.cluster_handle().fatal()
     }
 
-    /// Before a planned stop: others lead from now on, and whoever waits here is told so.
+    /// Transfers all leaderships before a planned stop, and notifies waiting requests.
     pub async fn hand_over(&self) {
         self.cluster_handle().hand_over().await;
     }
 
-    /// Stops cleanly: hands leadership over, flushes, and marks the stop as clean. Blocks.
+    /// Stops cleanly: transfers leadership, flushes, and marks the stop as clean. Blocks.
     ///
     /// # Errors
-    /// Something could not be flushed.
+    /// A flush failed.
     pub fn stop(&self) -> std::io::Result<()> {
         self.0.cluster.stop()
     }
 
-    /// As [`Broker::stop`], on the runtime of the caller: for a simulation.
+    /// Like [`Broker::stop`], but on the caller's runtime. For the simulation.
     ///
     /// # Errors
-    /// Something could not be flushed.
+    /// A flush failed.
     #[doc(hidden)]
     pub async fn stop_here(&self) -> std::io::Result<()> {
         self.0.cluster.stop_here().await
     }
 
-    /// A replica of this node: for a simulation, which moves leaders about.
+    /// A local replica. The simulation uses it to move leaders.
     #[doc(hidden)]
     #[must_use]
     pub fn replica(&self, group: BrokerGroupId) -> Option<Arc<duolog_replication::BrokerGroup>> {
         self.0.cluster.group(group).cloned()
     }
 
-    /// Answers an admin call: for a simulation, which has no connection of an operator.
+    /// Handles an admin request without a connection. For the simulation.
     ///
     /// # Errors
-    /// The answer is not understood.
+    /// The response cannot be decoded.
     #[doc(hidden)]
     pub async fn admin(&self, request: AdminRequest) -> Result<AdminReply, String> {
         duolog_replication::testing::admin(&self.0.cluster, &request).await
     }
 
-    /// Whether the power-loss guard keeps a replica of this node from voting: for a simulation.
+    /// Whether the power-loss guard keeps a local replica from voting. For the simulation.
     #[doc(hidden)]
     #[must_use]
     pub fn is_guarded(&self) -> bool {
         !self.0.cluster.guard().guarded().is_empty()
     }
 
-    /// What this node still waits for before it serves clients: to take part in a cluster, a leader of every broker group, and to have
-    /// what was committed when it started. Empty: it is ready.
+    /// The reasons why this node is not ready; empty if it is. A ready node is a cluster member, knows a leader of
+    /// every broker group, and has all entries that were committed when it started.
     #[must_use]
     pub fn unready(&self) -> Vec<String> {
         if self.cluster_handle().is_stopping() {
             return vec!["this node is stopping".to_owned()];
         }
         if !self.catalog().initialized {
-            return vec!["this node waits until its cluster is made, or until it is let in".to_owned()];
+            return vec!["this node is waiting to form or join a cluster".to_owned()];
         }
         let reason = |runtime: &GroupRuntime| match runtime.leadership().leader {
-            None => Some(format!("broker group {} has no leader that this node knows of", runtime.id())),
+            None => Some(format!("broker group {} has no known leader", runtime.id())),
             Some(leader) if runtime.others().leader_missed >= LEADER_MISSED_MAX => Some(format!(
-                "broker group {} has no leader that answers and has a quorum: node {leader} was the last one",
+                "broker group {} has no reachable leader with a quorum: the last leader was node {leader}",
                 runtime.id()
             )),
             Some(_) if !runtime.group().has_caught_up() => {
@@ -218,7 +218,7 @@ impl Broker {
         &self.0.cluster
     }
 
-    /// The catalog's version when this node had first caught up after its start.
+    /// The catalog version when this node first caught up after starting.
     pub(crate) fn recovered_catalog_version(&self) -> &OnceLock<u64> {
         &self.0.recovered_catalog_version
     }
@@ -243,12 +243,12 @@ impl Broker {
         self.0.coordinators.get(&id).cloned().ok_or(BrokerError::CoordinatorNotAvailable)
     }
 
-    /// The group whose state counts for a consumer.
+    /// The group that holds a consumer's state.
     pub(crate) fn group_of(&self, consumer: &Consumer) -> GroupId {
         consumers::member(&self.catalog(), &consumer.group, &consumer.client_id)
     }
 
-    /// The broker group that coordinates a consumer group, once the catalog says which.
+    /// The broker group that coordinates a consumer group, once the catalog is initialized.
     pub(crate) fn coordinating_group(&self, group_id: &str) -> ItemResult<BrokerGroupId> {
         if group_id.len() > groups::GROUP_ID_BYTES_MAX {
             return Err(GroupError::InvalidGroupId.into());
@@ -269,12 +269,12 @@ impl Broker {
         self.0.catalog.read().clone()
     }
 
-    /// Finds a partition. A node that has just started may not know a topic that it knew before: then it says "not now".
+    /// Finds a partition. While the catalog is loading after a restart, an unknown topic is a retriable error.
     pub(crate) fn locate(&self, topic: &TopicRef, partition: i32) -> ItemResult<Located> {
         let catalog = self.catalog();
         let place = self.known_yet(&catalog, catalog.partition(topic, partition))?;
         let Some(hosting) = self.0.runtimes.get(&place.group) else { return Ok(place) };
-        // Asked first: what is applied meanwhile is then looked at below.
+        // Read this first, so that the check below sees anything applied in between.
         let place = Located { is_settled: hosting.serves(), ..place };
         if hosting.topics_version() > catalog.version {
             let place = place.with_newest_config(&*hosting.tables()).map_err(storage)?;
@@ -293,7 +293,7 @@ impl Broker {
         self.0.catalog_version.subscribe()
     }
 
-    /// These did not answer when they were asked last; the others did.
+    /// Marks these nodes as unreachable and all others as reachable.
     pub(crate) fn set_silent(&self, nodes: BTreeSet<NodeId>) {
         let mut silent = self.0.silent.write();
         *silent = nodes.into_iter().map(|node| (node, silent.get(&node).map_or(1, |missed| missed + 1))).collect();
@@ -319,7 +319,7 @@ impl Broker {
     }
 }
 
-/// A replica that cannot go on ends the node.
+/// Stops the node when a replica fails.
 pub(crate) async fn watch_failure(broker: Broker, runtime: Arc<GroupRuntime>) {
     let mut failed = runtime.subscribe_failed();
     if let Ok(reason) = failed.wait_for(Option::is_some).await {

@@ -1,6 +1,6 @@
-//! The catalog as this node's replica of the system group has it, in memory.
+//! In-memory image of the local catalog replica.
 //!
-//! Rebuilt whole after each change: changes are rare, look-ups are not.
+//! The image is rebuilt after each change, because changes are rare and lookups are frequent.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -149,21 +149,21 @@ pub(crate) struct Located {
     pub(crate) topic: Arc<Topic>,
     pub(crate) partition: TopicPartition,
     pub(crate) group: BrokerGroupId,
-    /// Whether the topic's configs count. A new leader has not applied all of them yet.
+    /// Whether the topic's configs are current. A new leader may not have applied all of them yet.
     pub(crate) is_settled: bool,
 }
 
 impl Located {
-    /// What a batch is to be stamped with, and how soon it wants to be flushed: the strictest as long as the configs are not settled. One that
-    /// asks for less may have been replaced already, and that was answered.
+    /// The durability mode and flush policy for a batch. Returns the strictest until the configs are current, because a
+    /// weaker config may have been replaced by an acknowledged change.
     pub(crate) fn durability(&self) -> (Durability, FlushWish) {
         let config = &self.topic.row.config;
         if self.is_settled { (config.durability(), config.flush_wish()) } else { (Durability::ALL[0], FlushWish::Now) }
     }
 
-    /// The same with the topic's configs as the partition's own broker group has committed them, where they are newer: the catalog is another
-    /// group's, and this node's replica of it may be behind. A change of durability was answered when the hosting groups had it. `None` when
-    /// the topic is deleted there: what the catalog will say of its name is not known yet.
+    /// Substitutes the topic configs of the hosting broker group if they are newer. The local catalog replica may lag,
+    /// and a durability change is acknowledged once the hosting groups have it. Returns `None` if the hosting group has
+    /// deleted the topic, because its name may have been reused.
     pub(crate) fn with_newest_config(self, hosting: &dyn TableReader) -> Result<Option<Self>, StateError> {
         Ok(match reader::hosted_topic(hosting, self.topic.id)? {
             Some(TopicRow::Deleted { .. }) => None,

@@ -5,7 +5,7 @@ use duolog_types::{ConfigError, ConfigValue, GroupConfig, TopicConfig, TopicEnvi
 use crate::api::{ConfigChange, ConfigEdit, ItemResult};
 use crate::error::BrokerError;
 
-/// Checked configs.
+/// Validated configs.
 pub(crate) trait Configs: Sized {
     fn replaced(configs: &[(String, String)]) -> Result<Self, ConfigError>;
     fn altered(&self, changes: Vec<(&str, Option<&str>)>) -> Result<Self, ConfigError>;

@@ -1,12 +1,12 @@
-//! Whose state counts for a consumer: its group's, or in broadcasting one of its own.
+//! Mapping from a consumer to the group that holds its state.
 //!
 //! ```text
-//! clustering     group                 all consumers share what the group has consumed
+//! clustering     group                 all consumers share the group's progress
 //! broadcasting   group@client id       each consumer has its own offsets, which outlive it
 //! ```
 //!
-//! Everything below the front ends knows only groups, so a consumer of a broadcasting group is one with a group of its own.
-//! RocketMQ's names have no `@`.
+//! The core knows only groups, so each consumer of a broadcasting group gets its own group. RocketMQ names cannot
+//! contain `@`.
 
 use duolog_record::group::GroupId;
 use duolog_types::{ConsumptionMode, GroupConfig};
@@ -15,7 +15,7 @@ use crate::catalog::Catalog;
 
 const SEPARATOR: char = '@';
 
-/// The group whose state counts for a client of a group.
+/// The group that holds a client's state.
 pub(crate) fn member(catalog: &Catalog, group: &GroupId, client_id: &str) -> GroupId {
     match catalog.group(&group.0).map(|row| row.config.mode()) {
         Some(ConsumptionMode::Broadcasting) => GroupId(format!("{}{SEPARATOR}{client_id}", group.0)),
@@ -25,14 +25,14 @@ pub(crate) fn member(catalog: &Catalog, group: &GroupId, client_id: &str) -> Gro
 
 /// The broadcasting group that a consumer's own group belongs to.
 pub(crate) fn broadcasting(catalog: &Catalog, group: &GroupId) -> Option<GroupId> {
-    // A name may consist of nothing else: none of the beginnings is copied.
-    let mut beginnings = group.0.match_indices(SEPARATOR).map(|(end, _)| &group.0[..end]);
+    // A name may consist entirely of separators, so prefixes are not copied.
+    let mut prefixes = group.0.match_indices(SEPARATOR).map(|(end, _)| &group.0[..end]);
     let is_broadcasting =
         |name: &&str| catalog.group(name).is_some_and(|row| row.config.mode() == ConsumptionMode::Broadcasting);
-    beginnings.find(is_broadcasting).map(|name| GroupId(name.to_owned()))
+    prefixes.find(is_broadcasting).map(|name| GroupId(name.to_owned()))
 }
 
-/// The group as its users know it, and its configs.
+/// The user-visible group and its configs.
 pub(crate) fn configured(catalog: &Catalog, group: &GroupId) -> (GroupId, GroupConfig) {
     let name = broadcasting(catalog, group).unwrap_or_else(|| group.clone());
     let config = catalog.group(&name.0).map(|row| row.config.clone()).unwrap_or_default();
@@ -61,7 +61,7 @@ mod tests {
             assert_eq!(member(&catalog, &id(shared), "host@1@x"), id(shared));
             assert_eq!(broadcasting(&catalog, &id(&format!("{shared}@x"))), None);
         }
-        // Copies of all beginnings would be terabytes.
+        // Copying all prefixes would take terabytes.
         assert_eq!(broadcasting(&catalog, &id(&"@".repeat(4 << 20))), None);
         assert_eq!(configured(&catalog, &id("other@x")), (id("other@x"), GroupConfig::default()));
     }

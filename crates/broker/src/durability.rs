@@ -1,4 +1,4 @@
-//! What each topic promises, and what this node, as leader of some of its partitions, has acknowledged and could still lose.
+//! Durability reports: each topic's guarantee, and the acknowledged records that this leader could still lose.
 
 use duolog_types::{Durability, FlushWish, TopicEnvironment, TopicPartition};
 
@@ -11,9 +11,9 @@ use crate::leader_log::Exposure;
 pub struct TopicDurability {
     /// The topic's name.
     pub topic: String,
-    /// Its mode, for records from now on.
+    /// The mode for new records.
     pub durability: Durability,
-    /// Whether batches with `acks=0` or `acks=1` are replicated asynchronously nevertheless.
+    /// Whether batches with `acks=0` or `acks=1` are replicated asynchronously regardless of the mode.
     pub acks_select_replication: bool,
     /// How long a record may wait for its flush, in milliseconds; `None` with synchronous flush.
     pub flush_ms: Option<u32>,
@@ -21,18 +21,18 @@ pub struct TopicDurability {
     pub replicas: usize,
     /// Its partitions.
     pub partitions: usize,
-    /// What this node adds.
+    /// This node's contribution.
     pub led: LedExposure,
 }
 
 /// The exposure of those partitions of a topic that this node leads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct LedExposure {
-    /// How many there are.
+    /// The number of these partitions.
     pub partitions: usize,
-    /// What would be lost with this node: acknowledged, and not received by a quorum.
+    /// Lost if this node is lost: acknowledged, but not received by a quorum.
     pub leader_loss: Exposure,
-    /// What would be lost with the power of all machines: acknowledged, and not flushed by a quorum.
+    /// Lost if all machines lose power: acknowledged, but not flushed by a quorum.
     pub power_loss: Exposure,
 }
 
@@ -44,7 +44,7 @@ impl Broker {
         catalog.topics().map(|topic| self.durability_of(topic)).collect()
     }
 
-    /// Every broker group has the same voters and log options, but for the moments of a membership change.
+    /// All broker groups have the same voters and log options, except during a membership change.
     pub(crate) fn topic_environment(&self) -> TopicEnvironment {
         let system = self.system();
         TopicEnvironment {
@@ -73,7 +73,7 @@ impl Broker {
         }
     }
 
-    /// The exposure of what this node leads of a topic.
+    /// The exposure of the topic's partitions that this node leads.
     pub(crate) fn led_exposure(&self, topic: &Topic) -> LedExposure {
         let mut led = LedExposure::default();
         for (group, number) in topic.row.partitions.iter().zip(0_u32..) {

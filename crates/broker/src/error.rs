@@ -1,4 +1,4 @@
-//! Everything that can go wrong for a client, named once. Front ends map each variant to their own code.
+//! Client-visible errors. Front ends map each variant to their own code.
 
 use duolog_types::{LeaderEpoch, NodeId};
 
@@ -16,11 +16,11 @@ pub enum BrokerError {
     UnknownPartition {
         /// The topic.
         topic: String,
-        /// The partition that was asked for.
+        /// The requested partition.
         partition: i32,
     },
-    /// This node does not lead the partition (any more). Also the answer to everything that waits when a term ends: it may
-    /// have happened or not; retry.
+    /// This node is not the partition's leader. Also returned to pending requests when a term ends; their outcome is
+    /// unknown, and the client should retry.
     #[error("this node does not lead the partition; leader: {leader:?}, epoch: {epoch:?}")]
     NotLeader {
         /// The leader, if known.
@@ -47,17 +47,17 @@ pub enum BrokerError {
         /// This node's.
         current: LeaderEpoch,
     },
-    /// The offset lies outside of the partition.
-    #[error("offset {found} lies outside of {start}..={end_inclusive}")]
+    /// The offset is outside the partition's range.
+    #[error("offset {found} is out of range {start}..={end_inclusive}")]
     OffsetOutOfRange {
-        /// The offset that was asked for.
+        /// The requested offset.
         found: i64,
         /// Log start offset.
         start: i64,
         /// High watermark.
         end_inclusive: i64,
     },
-    /// A batch that is damaged.
+    /// A corrupt batch.
     #[error("corrupt record batch: {0}")]
     CorruptMessage(String),
     /// A batch that is well-formed but not allowed.
@@ -74,12 +74,12 @@ pub enum BrokerError {
     /// Timestamps that the topic does not allow.
     #[error("invalid timestamp: {message}")]
     InvalidTimestamp {
-        /// What is wrong with the batch.
+        /// The error for the batch.
         message: String,
-        /// The records at fault: position in the batch, and what is wrong (KIP-467).
+        /// The invalid records: position in the batch and error (KIP-467).
         records: Vec<(u32, String)>,
     },
-    /// Fewer replicas are in sync than `min.insync.replicas` asks for. Nothing was stored.
+    /// Fewer replicas are in sync than `min.insync.replicas` requires. Nothing was stored.
     #[error(
         "only {found} replicas are in sync, and min.insync.replicas is {required}: start the missing nodes or lower the config"
     )]
@@ -89,7 +89,7 @@ pub enum BrokerError {
         /// The topic's config.
         required: usize,
     },
-    /// A batch that neither follows its producer's last one nor repeats one that is remembered.
+    /// A batch that is neither next in its producer's sequence nor a known duplicate.
     #[error("producer sequence {found} does not follow {last}")]
     OutOfOrderSequence {
         /// First sequence of the batch.
@@ -97,7 +97,7 @@ pub enum BrokerError {
         /// Last sequence that was accepted.
         last: i32,
     },
-    /// A producer with an older epoch than the one that took over.
+    /// The producer was fenced by a newer epoch.
     #[error("producer epoch {found} is older than {current}")]
     InvalidProducerEpoch {
         /// The producer's.
@@ -105,7 +105,7 @@ pub enum BrokerError {
         /// The newest known.
         current: i16,
     },
-    /// A topic of that name is there already.
+    /// A topic with this name already exists.
     #[error("topic {0} already exists")]
     TopicExists(String),
     /// A name that is not allowed.
@@ -117,17 +117,17 @@ pub enum BrokerError {
     /// A replication factor that is not allowed.
     #[error("{0}")]
     InvalidReplicationFactor(String),
-    /// A manual assignment of replicas.
+    /// An invalid manual replica assignment.
     #[error("{0}")]
     InvalidReplicaAssignment(String),
-    /// A config that was refused.
+    /// A rejected config.
     #[error("{0}")]
     InvalidConfig(String),
-    /// A request that makes no sense.
+    /// An invalid request.
     #[error("{0}")]
     InvalidRequest(String),
-    /// It did not happen in time; it may happen yet.
-    #[error("timed out; it may have happened: {0}")]
+    /// The request timed out; it may still take effect.
+    #[error("timed out with unknown outcome: {0}")]
     RequestTimedOut(String),
     /// The group is coordinated elsewhere.
     #[error("this node does not coordinate the group")]
@@ -135,25 +135,25 @@ pub enum BrokerError {
     /// The coordinator is not known or reachable at the moment.
     #[error("the coordinator is not available at the moment")]
     CoordinatorNotAvailable,
-    /// The group's coordinator refused.
+    /// The group coordinator rejected the request.
     #[error(transparent)]
     Group(#[from] duolog_coordinator::groups::GroupError),
     /// The coordinator is still applying its log.
     #[error("the coordinator is still loading")]
     CoordinatorLoading,
-    /// The node that should lead cannot.
+    /// The preferred leader cannot become leader.
     #[error("{0}")]
     PreferredLeaderNotAvailable(String),
-    /// No node may lead.
-    #[error("no replica may be elected: Raft elects one as soon as a majority answers")]
+    /// No replica is eligible.
+    #[error("no replica is eligible: Raft elects a leader as soon as a majority is reachable")]
     EligibleLeadersNotAvailable,
-    /// A receipt or handle that was used, has expired, or never was.
+    /// A receipt or handle that is used, expired or unknown.
     #[error("{0}")]
     InvalidReceipt(String),
     /// The disk failed or is full.
     #[error("storage: {0}")]
     Storage(String),
-    /// Something that this version does not do.
+    /// A feature that this version does not support.
     #[error("{0}")]
     Unsupported(String),
 }

@@ -1,4 +1,4 @@
-//! Fetch: from the leader's tail first, then from the consume queue and the segments. Batches go out as they lie in the log.
+//! Fetch: reads the leader's tail first, then the consume queue and the segments. Batches are sent as stored.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,15 +21,15 @@ use crate::wakeups::Registration;
 
 /// Longest time that a request waits for a leader that is about to serve.
 pub(crate) const PARK_MAX: Duration = Duration::from_millis(1_500);
-/// Between two looks at what is refused for the moment: nobody says when a leader has its quorum again, or a batch is repaired.
-const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(100);
+/// Poll interval after a transient error. No event signals a regained quorum or a repaired batch.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Rows of the consume queue that are read at a time.
 const ROWS_MAX: usize = 64;
 
-/// Batches of one partition in an answer, at most: small ones cost more than their bytes, and others wait meanwhile.
+/// Maximum batches per partition in a response. Small batches are costly and delay other requests.
 const BATCHES_MAX: usize = 1_024;
 
-/// Answers a fetch request.
+/// Handles a fetch request.
 pub(crate) async fn fetch(broker: &Broker, fetch: Fetch) -> Vec<ItemResult<Fetched>> {
     let wait = Duration::from_millis(u64::try_from(fetch.wait_ms_max).unwrap_or(0));
     let begun = Instant::now();
@@ -45,32 +45,32 @@ pub(crate) async fn fetch(broker: &Broker, fetch: Fetch) -> Vec<ItemResult<Fetch
     let poll = Arc::new(Notify::new());
     let mut registrations = Vec::new();
     loop {
-        let (answers, ready_bytes) = collect(&fetch, &located).await;
-        let is_refused = answers.iter().any(Result::is_err);
-        let deadline = begun + if is_refused { wait.min(PARK_MAX) } else { wait };
-        if answers.iter().any(is_decided)
+        let (responses, ready_bytes) = collect(&fetch, &located).await;
+        let has_error = responses.iter().any(Result::is_err);
+        let deadline = begun + if has_error { wait.min(PARK_MAX) } else { wait };
+        if responses.iter().any(is_final)
             || ready_bytes >= usize::try_from(fetch.bytes_min).unwrap_or(0)
             || Instant::now() >= deadline
         {
-            return answers;
+            return responses;
         }
         if registrations.is_empty() {
-            // Most requests are answered at once and never come here. Now look again: something may have come meanwhile.
+            // Most requests return before this point. Poll again: records may have arrived before the registration.
             registrations = register(&located, &poll);
             if !registrations.is_empty() {
                 continue;
             }
         }
-        let until = if is_refused { deadline.min(Instant::now() + LOOK_AGAIN_AFTER) } else { deadline };
-        // Either something changed or the time is up: both are looked at above.
+        let until = if has_error { deadline.min(Instant::now() + POLL_INTERVAL) } else { deadline };
+        // The loop handles both a wakeup and a timeout.
         let _ = tokio::time::timeout_at(until, poll.notified()).await;
     }
 }
 
-/// Whether the client must hear of it at once. What may be over soon waits like a partition without records: Java's consumer, once refused,
-/// comes again without a pause.
-fn is_decided(answer: &ItemResult<Fetched>) -> bool {
-    match answer {
+/// Whether the result must be returned at once. Transient errors wait like an empty partition, because the Java
+/// consumer retries without backoff.
+fn is_final(response: &ItemResult<Fetched>) -> bool {
+    match response {
         Ok(fetched) => fetched.diverging.is_some(),
         Err(
             BrokerError::NotLeader { leader: None, .. } | BrokerError::LeaderNotAvailable | BrokerError::Storage(_),
@@ -79,7 +79,7 @@ fn is_decided(answer: &ItemResult<Fetched>) -> bool {
     }
 }
 
-/// A place at each broker group of the request.
+/// Registers for wakeups with each broker group of the request.
 fn register(located: &[ItemResult<(Located, Arc<GroupRuntime>)>], poll: &Arc<Notify>) -> Vec<Registration> {
     let mut by_group: BTreeMap<BrokerGroupId, (&GroupRuntime, Vec<TopicPartition>)> = BTreeMap::new();
     for (place, runtime) in located.iter().flatten() {
@@ -88,23 +88,23 @@ fn register(located: &[ItemResult<(Located, Arc<GroupRuntime>)>], poll: &Arc<Not
     by_group.into_values().map(|(runtime, partitions)| runtime.wakeups().register(partitions, poll)).collect()
 }
 
-/// Fills the answer in the order of the request. Also gives how many bytes lie ready, as far as they are allowed: more than are given where
-/// the next batch would not fit as a whole.
+/// Fills the response in request order. Also returns the available bytes within the limits, which exceed the returned
+/// bytes if the next batch does not fit.
 async fn collect(
     fetch: &Fetch,
     located: &[ItemResult<(Located, Arc<GroupRuntime>)>],
 ) -> (Vec<ItemResult<Fetched>>, usize) {
-    // For all partitions together: many of one broker group must not add up.
+    // One deadline for all partitions, so that their waits do not add up.
     let parked_until = Instant::now() + PARK_MAX;
     let mut left = usize::try_from(fetch.bytes_max).unwrap_or(0);
     let (mut total, mut ready) = (0, 0);
-    let mut answers = Vec::with_capacity(located.len());
+    let mut responses = Vec::with_capacity(located.len());
     for (wanted, place) in fetch.partitions.iter().zip(located) {
-        let answer = match place {
+        let response = match place {
             Err(error) => Err(error.clone()),
             Ok((place, runtime)) => {
                 let limit = left.min(usize::try_from(wanted.bytes_max).unwrap_or(0));
-                // The first batch of the answer is always given, so that a consumer never gets stuck.
+                // The first batch of the response is always returned, so that a consumer never gets stuck.
                 let served = serve_by(place, runtime, wanted.epoch, parked_until).await;
                 let read =
                     served.and_then(|served| read_partition(place, runtime, wanted, &served, (limit, total == 0)));
@@ -117,13 +117,13 @@ async fn collect(
                 })
             }
         };
-        if answer.as_ref().is_ok_and(|fetched| fetched.records.len() > ROWS_MAX) {
-            // Many small batches take their time: others of this thread go first.
+        if response.as_ref().is_ok_and(|fetched| fetched.records.len() > ROWS_MAX) {
+            // Many small batches are slow to read: yield to other tasks.
             tokio::task::yield_now().await;
         }
-        answers.push(answer);
+        responses.push(response);
     }
-    (answers, ready)
+    (responses, ready)
 }
 
 /// A partition that this node serves now.
@@ -153,14 +153,14 @@ async fn serve_by(
         Some(found) if found < current => Err(BrokerError::FencedLeaderEpoch { found, current }),
         Some(found) if found > current => Err(BrokerError::UnknownLeaderEpoch { found, current }),
         _ => {
-            // The catalog knows the partition, the group's own log not yet.
+            // The catalog has the partition, but the hosting group has not applied it yet.
             let (high_watermark, log_end) = runtime.ends(place.partition)?.ok_or(BrokerError::LeaderNotAvailable)?;
             Ok(Served { term, high_watermark, log_end })
         }
     }
 }
 
-/// Also says whether more lies ready than was allowed.
+/// Also returns whether the limit cut the read short.
 fn read_partition(
     place: &Located,
     runtime: &GroupRuntime,
@@ -206,7 +206,7 @@ fn read_partition(
     Ok((fetched, is_cut))
 }
 
-/// Whether the client's last record lies in an epoch that ended before it here (KIP-595).
+/// Whether the epoch of the client's last record ended before that record in this log (KIP-595).
 fn diverging(
     runtime: &GroupRuntime,
     partition: TopicPartition,
@@ -222,7 +222,7 @@ fn diverging(
         .map(|end| EpochEnd { epoch: end.epoch, end_offset: end.end_offset }))
 }
 
-/// How much is read.
+/// The limits of a read.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Amount {
     pub(crate) bytes_max: usize,
@@ -231,11 +231,11 @@ pub(crate) struct Amount {
     pub(crate) at_least_one: bool,
 }
 
-/// What was read.
+/// The result of a read.
 #[derive(Debug, Default)]
 pub(crate) struct Batches {
     pub(crate) records: Vec<Bytes>,
-    /// Whether more lies there than was allowed.
+    /// Whether the limits cut the read short.
     pub(crate) is_cut: bool,
 }
 
@@ -263,7 +263,7 @@ pub(crate) fn read_batches(
             }
             match stored::read(runtime, partition, batch) {
                 Ok(bytes) => read.records.push(bytes),
-                // What lies before a damaged batch is served; the next fetch begins with it and is refused.
+                // Serve the batches before a corrupt one. The next fetch starts at it and fails.
                 Err(_) if !read.records.is_empty() => return Ok(read),
                 Err(error) => return Err(error),
             }
@@ -278,8 +278,8 @@ pub(crate) fn read_batches(
     Ok(read)
 }
 
-/// Some of the next batches, and where they end. The tail first: what it does not hold is in the consume queue, because it forgets only
-/// what was applied.
+/// Returns some of the next batches and their end offset. Checks the tail first: it evicts only applied batches, so
+/// anything it lacks is in the consume queue.
 fn locate(
     runtime: &GroupRuntime,
     partition: TopicPartition,
@@ -320,7 +320,7 @@ fn of_tail(term: Term, batch: &TailBatch) -> StoredBatch {
     }
 }
 
-/// Where a batch of the consume queue lies.
+/// The location of a consume queue batch.
 pub(crate) fn of_queue(batch: &reader::Batch) -> StoredBatch {
     StoredBatch {
         index: batch.row.index,
@@ -331,12 +331,12 @@ pub(crate) fn of_queue(batch: &reader::Batch) -> StoredBatch {
     }
 }
 
-/// A batch as look-ups by time see it.
+/// A batch, for lookups by timestamp.
 pub(crate) enum Timed {
-    /// Its records have times.
+    /// A batch whose records carry their timestamps.
     Batch(Bytes),
-    /// The one record of a hidden batch counts by when it became visible: otherwise retention would take what was delayed for
-    /// longer than records are kept.
+    /// A deferred message, timed by when it became visible. Otherwise retention would delete a message that was delayed
+    /// for longer than the retention time.
     Reference(Offset, TimestampMs),
 }
 

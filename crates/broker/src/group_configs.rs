@@ -1,4 +1,4 @@
-//! Changes of the configs of consumer groups, which lie in the catalog.
+//! Changes to consumer group configs, which are stored in the catalog.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::groups::GROUP_ID_BYTES_MAX;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Changes a group's configs; a change that raced with another one is made again.
+/// Changes a group's configs; retries after a concurrent change.
 pub(crate) async fn alter(broker: &Broker, group: GroupId, edit: ConfigEdit, validate_only: bool) -> ItemResult<()> {
     check_name(&group)?;
     let deadline = Instant::now() + TIMEOUT;
@@ -26,9 +26,9 @@ pub(crate) async fn alter(broker: &Broker, group: GroupId, edit: ConfigEdit, val
         let found = catalog.group(&group.0).cloned();
         let (before, expected_version) = found.map_or((Default::default(), 0), |row| (row.config, row.version));
         let config = config_edit::apply(&edit, &before)?;
-        // Proposed also where nothing seems to change: this catalog may be an old one.
+        // Propose even an apparent no-op, because the local catalog may be stale.
         if !config.is_empty() {
-            check_room(&catalog, &group)?;
+            check_capacity(&catalog, &group)?;
         }
         if validate_only {
             return Ok(());
@@ -37,9 +37,9 @@ pub(crate) async fn alter(broker: &Broker, group: GroupId, edit: ConfigEdit, val
             Command::Catalog(CatalogCommand::PutGroupConfig { group: group.clone(), config, expected_version });
         match broker.propose(BrokerGroupId::SYSTEM, &command, FlushWish::Now, deadline).await? {
             Response::GroupConfigChanged { version } => return broker.wait_catalog(version, deadline).await,
-            // Something that this catalog does not have: another change, or this one, whose first answer was lost.
+            // The local catalog lacks a change: a concurrent one, or this one if its first response was lost.
             Response::VersionConflict { .. } => broker.wait_catalog(catalog.version + 1, deadline).await?,
-            other => return Err(BrokerError::Storage(format!("unexpected answer of the catalog: {other:?}"))),
+            other => return Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}"))),
         }
     }
 }
@@ -54,14 +54,14 @@ fn check_name(group: &GroupId) -> ItemResult<()> {
     }
 }
 
-/// The catalog has room for a group that it has already, and for so many others. Changes at the same time may exceed that by a
-/// few: the rule is not replicated, so that it may change.
-fn check_room(catalog: &Catalog, group: &GroupId) -> ItemResult<()> {
+/// Limits the number of groups with configs. Concurrent changes may exceed the limit slightly: the check is not
+/// replicated, so that the limit can change.
+fn check_capacity(catalog: &Catalog, group: &GroupId) -> ItemResult<()> {
     if catalog.group(&group.0).is_some() || catalog.groups().count() < limits::GROUP_CONFIGS_MAX {
         return Ok(());
     }
-    let sentence = format!("{} consumer groups have configs already, which is the most", limits::GROUP_CONFIGS_MAX);
-    Err(BrokerError::InvalidRequest(sentence))
+    let message = format!("at most {} consumer groups can have configs", limits::GROUP_CONFIGS_MAX);
+    Err(BrokerError::InvalidRequest(message))
 }
 
 #[cfg(test)]
@@ -82,9 +82,12 @@ mod tests {
         let group = |number: usize| GroupId(number.to_string());
         let row = || CatalogGroup { config: Default::default(), version: 1 };
         let full = Catalog::with_groups((0..limits::GROUP_CONFIGS_MAX).map(|number| (group(number), row())));
-        assert_eq!(check_room(&full, &group(0)), Ok(()));
-        assert!(matches!(check_room(&full, &group(limits::GROUP_CONFIGS_MAX)), Err(BrokerError::InvalidRequest(_))));
+        assert_eq!(check_capacity(&full, &group(0)), Ok(()));
+        assert!(matches!(
+            check_capacity(&full, &group(limits::GROUP_CONFIGS_MAX)),
+            Err(BrokerError::InvalidRequest(_))
+        ));
         let nearly = Catalog::with_groups((1..limits::GROUP_CONFIGS_MAX).map(|number| (group(number), row())));
-        assert_eq!(check_room(&nearly, &group(0)), Ok(()));
+        assert_eq!(check_capacity(&nearly, &group(0)), Ok(()));
     }
 }

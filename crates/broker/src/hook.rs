@@ -1,5 +1,5 @@
-//! The append hook: judges a leader's own entries in the moment in which they are appended, by the same rule as apply and
-//! by nothing but the log. What counts here is what `appended` and `received` acks may rest on.
+//! The append hook. It validates a leader's own entries on append, using only the log and the same rule as apply.
+//! Acknowledgements at `appended` and `received` rely on the entries that it accepts.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use crate::sequencer_task::SequencerEvent;
 /// The hook of one broker group.
 pub(crate) struct Hook(pub(crate) Arc<GroupRuntime>);
 
-/// The log ends that the judge compares with: the leader's own, else the applied ones.
+/// The log ends for validation: the leader's if known, else the applied ones.
 struct Ends<'a> {
     log: &'a LeaderLog<Waiter>,
     tables: Arc<dyn TableReader>,
@@ -44,7 +44,7 @@ impl EntryTap for Hook {
     fn entry_appended(&self, term: Term, index: LogIndex, kind: EntryKind, body: &Bytes) {
         match kind {
             EntryKind::RunBarrier => {
-                // A damaged barrier opens nothing; apply stops the replica.
+                // A corrupt barrier opens no run; apply stops the replica.
                 if let Ok(barrier) = RunBarrier::decode(body) {
                     self.0.judge().lock().barrier(term, barrier);
                 }
@@ -56,10 +56,11 @@ impl EntryTap for Hook {
     }
 
     fn truncated_after(&self, _: Option<LogIndex>) {
-        // Only a follower's log is truncated, and its judge starts again with the next barrier.
+        // Only a follower's log is truncated, and its validator restarts at the next barrier.
     }
 
-    /// By the batches' modes: an entry that is flushed now for one batch may carry another that is answered earlier.
+    /// Checks every batch: an entry that is flushed at once for one batch may hold another that is acknowledged
+    /// earlier.
     fn is_answered_unflushed(&self, kind: EntryKind, body: &Bytes) -> bool {
         kind == EntryKind::Batches
             && EntryView::parse(body.clone())
@@ -80,36 +81,36 @@ impl Hook {
         let event = match verdict {
             Ok(Verdict::Counts { void_slots }) => {
                 let now_ms = self.0.now_ms();
-                let counting = || {
+                let accepted = || {
                     let slots = view.slots().zip(0_u32..);
                     slots.filter(|(_, number)| void_slots.binary_search(number).is_err()).map(|(slot, _)| slot)
                 };
                 log.hidden(
                     index,
-                    counting().filter_map(|slot| Some((slot.partition, hidden_stake(index, &slot, now_ms)?))),
+                    accepted().filter_map(|slot| Some((slot.partition, hidden_stake(index, &slot, now_ms)?))),
                 );
                 let batches =
-                    counting().filter_map(|slot| Some((slot.partition, tail_batch(index, &slot, now_ms)?, Vec::new())));
-                // The judge has found every end that is asked for here.
+                    accepted().filter_map(|slot| Some((slot.partition, tail_batch(index, &slot, now_ms)?, Vec::new())));
+                // Validation has already read each of these log ends.
                 let applied_end = |partition| reader::log_end(&*tables, partition).ok().flatten().unwrap_or_default();
                 log.appended(index, batches, applied_end);
                 SequencerEvent::Appended(header, index)
             }
             Ok(Verdict::Refused(refusal)) => {
-                tracing::warn!(broker_group = %self.0.id(), log_index = %index, ?refusal, "an entry does not count");
+                tracing::warn!(broker_group = %self.0.id(), log_index = %index, ?refusal, "skipped a log entry");
                 SequencerEvent::DoesNotCount(header)
             }
             Err(error) => {
-                tracing::error!(broker_group = %self.0.id(), log_index = %index, %error, "cannot judge an entry");
+                tracing::error!(broker_group = %self.0.id(), log_index = %index, %error, "failed to validate a log entry");
                 SequencerEvent::DoesNotCount(header)
             }
         };
         drop(leader);
-        // The task ends with the node.
+        // The send fails only when the node stops.
         let _ = self.0.sequencer().events.send(event);
     }
 
-    /// A deleted topic's batches that follow in the log are void.
+    /// Batches that follow a topic's deletion in the log are skipped.
     fn command(&self, term: Term, body: &Bytes) {
         let mut leader = self.0.leader().lock();
         let Some(log) = leader.as_mut().filter(|log| log.term() == term) else { return };
@@ -125,7 +126,7 @@ fn hidden_stake(index: LogIndex, slot: &Slot, appended_ms: u64) -> Option<Stake>
     is_hidden.then_some(Stake { index, records, bytes, durability: slot.durability, appended_ms })
 }
 
-/// What the slot adds to its partition; a hidden batch and a close add nothing.
+/// The batch that the slot adds to its partition; `None` for a deferred batch or a close.
 fn tail_batch(index: LogIndex, slot: &Slot, now_ms: u64) -> Option<TailBatch> {
     let (reference, start, end) = match slot.kind {
         SlotKind::Batch => (None, slot.start, slot.end),

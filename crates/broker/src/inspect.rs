@@ -1,4 +1,4 @@
-//! What administrators may see of this node's replicas: bytes on its disk, idempotent producers.
+//! Inspection of local replicas: disk usage and idempotent producers.
 
 use duolog_state::reader;
 use duolog_types::TopicPartition;
@@ -11,8 +11,8 @@ use crate::runtime::storage;
 
 /// The data directory, with the size of every partition that this node has a replica of.
 ///
-/// A size is that of the partition's record batches, as far as they are applied: partitions share the files of their
-/// broker group's log.
+/// A size is the sum of the partition's applied record batches, because partitions share their broker group's log
+/// files.
 pub(crate) fn log_dir(broker: &Broker) -> ItemResult<LogDirView> {
     let path = broker.data_dir();
     let usage = broker.cluster_handle().disk_space().usage;

@@ -1,4 +1,4 @@
-//! What this node knows of the catalog: whether it is all yet, and waiting for more.
+//! Node-local metadata cache. Until it has caught up after a restart, unknown topics return a retriable error.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,11 +14,11 @@ use crate::error::BrokerError;
 use crate::fetch::PARK_MAX;
 use crate::runtime::{GroupRuntime, storage};
 
-/// Between two looks at whether this node knows everything again.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+/// Poll interval while catching up.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Broker {
-    /// What is unknown to a node that has just started may have been known to it before: "not now".
+    /// Turns an unknown topic or partition into a retriable error while the catalog is loading.
     pub(crate) fn known_yet<T>(&self, catalog: &Catalog, found: ItemResult<T>) -> ItemResult<T> {
         match found {
             Err(
@@ -28,43 +28,43 @@ impl Broker {
         }
     }
 
-    /// Whether a catalog may lack what this node knew before it started: its log is not applied yet, or not read into the catalog.
+    /// Whether `catalog` may lack state from before the restart, because the log is not yet applied or loaded.
     pub(crate) fn is_behind(&self, catalog: &Catalog) -> bool {
         let system = self.system();
         if !system.group().has_caught_up() {
             return true;
         }
-        // Later changes do not count: while one topic is created, all unknown topics would be "not now".
+        // Ignore later changes, or every topic creation would make all unknown topics retriable.
         let applied = || reader::catalog_version(&*system.tables()).unwrap_or(0);
         catalog.version < *self.recovered_catalog_version().get_or_init(applied)
     }
 
-    /// The catalog, once it has what this node knew before it started; as it is if that takes too long.
+    /// Waits briefly for the catalog to load, then returns it even if it is incomplete.
     pub(crate) async fn whole_catalog(&self) -> Arc<Catalog> {
         self.wait_whole(PARK_MAX).await;
         self.catalog()
     }
 
-    /// Waits until this node knows what it knew before it started, for so long at most.
+    /// Waits up to `limit` until the catalog has all state from before the restart.
     pub async fn wait_whole(&self, limit: Duration) {
         let deadline = Instant::now() + limit;
         while !self.system().group().has_caught_up() && Instant::now() < deadline {
-            sleep(LOOK_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
-        // Not what is applied meanwhile: a busy catalog is always a little behind.
+        // Ignore entries applied meanwhile: a busy catalog always lags slightly.
         if let Ok(applied) = reader::catalog_version(&*self.system().tables()) {
             let _ = self.wait_catalog(applied, deadline).await;
         }
     }
 
-    /// Waits until this node's replica has everything that its leader had when it was asked; gives the leader's term. `None` when that takes
-    /// too long, or the replica is closed.
+    /// Waits until the local replica has applied the leader's current log, and returns the leader's term. `None` on
+    /// timeout or if the replica is closed.
     pub(crate) async fn catch_up(&self, runtime: &GroupRuntime, deadline: Instant) -> Option<Term> {
         let caught_up = async {
             let (term, last) = loop {
                 match self.cluster_handle().leader_last(runtime.id()).await {
-                    Some(answer) => break answer,
-                    None => sleep(LOOK_INTERVAL).await,
+                    Some(response) => break response,
+                    None => sleep(POLL_INTERVAL).await,
                 }
             };
             let mut applied = runtime.group().applied();
@@ -74,8 +74,7 @@ impl Broker {
         tokio::time::timeout_at(deadline, caught_up).await.ok().flatten()
     }
 
-    /// Waits until this node's catalog has what the catalog's leader had when it was asked: who changes topics is refused for no reason that is
-    /// over.
+    /// Waits until the local catalog has caught up with its leader, so that a change is not rejected on stale state.
     pub(crate) async fn catch_up_catalog(&self, deadline: Instant) -> ItemResult<()> {
         let system = self.system();
         if self.catch_up(&system, deadline).await.is_none() {
@@ -85,7 +84,7 @@ impl Broker {
         self.wait_catalog(version, deadline).await
     }
 
-    /// The data groups, once the catalog says which.
+    /// The data groups, once the catalog is initialized.
     pub(crate) async fn data_groups(&self, deadline: Instant) -> ItemResult<Vec<BrokerGroupId>> {
         let mut changed = self.subscribe_catalog();
         loop {
@@ -112,10 +111,10 @@ impl Broker {
             .map_err(|_| BrokerError::LeaderNotAvailable)
     }
 
-    /// Waits until this node's catalog has a topic, or has it no more.
-    pub(crate) async fn wait_topic(&self, id: TopicId, is_there: bool, deadline: Instant) -> ItemResult<()> {
+    /// Waits until a topic appears in, or disappears from, the local catalog.
+    pub(crate) async fn wait_topic(&self, id: TopicId, should_exist: bool, deadline: Instant) -> ItemResult<()> {
         let mut changed = self.subscribe_catalog();
-        let known = changed.wait_for(|_| self.catalog().by_id(id).is_some() == is_there);
+        let known = changed.wait_for(|_| self.catalog().by_id(id).is_some() == should_exist);
         let behind = || BrokerError::RequestTimedOut("this node's catalog is behind".to_owned());
         tokio::time::timeout_at(deadline, known).await.map_err(|_| behind())?.map_err(|_| behind())?;
         Ok(())

@@ -1,4 +1,4 @@
-//! What a leader knows of its term's entries that the state has not applied yet: positions, visibility, waiting producers.
+//! The leader's view of its term's unapplied entries: positions, visibility and waiting producers.
 //!
 //! ```text
 //!  offsets of a partition:   log start ──── applied ────▶│◀──── tail: appended, not applied ────▶│ log end
@@ -6,9 +6,9 @@
 //!                                                  high watermark ▲ end of the prefix that has reached its own point
 //! ```
 //!
-//! Invariants: the high watermark never goes back; a batch is visible only when it and all before it in its partition have
-//! reached their visibility points; a waiter is released exactly once: at its ack point, or when the term ends.
-//! Deliberately absent: reading and writing. This is plain data, told what happened.
+//! Invariants: the high watermark never decreases. A batch is visible only when it and all earlier batches of its
+//! partition have reached their visibility points. A waiter is released exactly once: at its ack point, or when the
+//! term ends. This module does no I/O.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
@@ -23,7 +23,7 @@ pub(crate) struct TailBatch {
     pub(crate) base_offset: Offset,
     pub(crate) end_offset: Offset,
     pub(crate) index: LogIndex,
-    /// Set when its bytes lie in an earlier entry.
+    /// Set if its bytes are stored in an earlier entry.
     pub(crate) reference: Option<TailReference>,
     /// Byte range within the body of the entry that holds its bytes.
     pub(crate) start: u32,
@@ -33,7 +33,7 @@ pub(crate) struct TailBatch {
     pub(crate) appended_ms: u64,
 }
 
-/// A hidden batch that became visible.
+/// A deferred batch that became visible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TailReference {
     /// The entry that holds its bytes.
@@ -42,14 +42,14 @@ pub(crate) struct TailReference {
     pub(crate) at: TimestampMs,
 }
 
-/// What would be lost with a batch that is on its way to a quorum.
+/// The exposure of a batch that is in flight to a quorum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Stake {
     pub(crate) index: LogIndex,
     pub(crate) records: u32,
     pub(crate) bytes: u32,
     pub(crate) durability: Durability,
-    /// As of [`TailBatch`].
+    /// As in [`TailBatch`].
     pub(crate) appended_ms: u64,
 }
 
@@ -84,7 +84,7 @@ impl PartitionTail {
         Self { log_end: end, high_watermark: end, batches: VecDeque::new() }
     }
 
-    /// Moves the high watermark over the longest prefix that has reached its points. Whether it moved.
+    /// Advances the high watermark over the longest visible prefix. Returns whether it moved.
     fn advance(&mut self, marks: &Watermarks) -> bool {
         let before = self.high_watermark;
         let from = self.batches.partition_point(|batch| batch.end_offset <= before);
@@ -126,7 +126,7 @@ impl Exposure {
     }
 }
 
-/// The exposure of a partition: what would be lost with the leader, and with all machines.
+/// The exposure of a partition to the loss of the leader and to a power loss on all machines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct PartitionExposure {
     pub(crate) leader_loss: Exposure,
@@ -139,9 +139,9 @@ pub(crate) struct LeaderLog<W> {
     term: Term,
     marks: Watermarks,
     partitions: HashMap<TopicPartition, PartitionTail>,
-    /// Half and delayed messages that are not committed, in order: they have no offsets yet, and may be acknowledged and lost like others.
+    /// Uncommitted deferred messages, in order. They have no offsets yet, but can be acknowledged and lost.
     hidden: HashMap<TopicPartition, VecDeque<Stake>>,
-    /// Topics whose deletion lies in this term's log: topic ids never come back.
+    /// Topics deleted in this term's log. Topic ids are never reused.
     deleted: HashSet<TopicId>,
     /// Partitions of each entry, in log order, until the entry is committed.
     uncommitted: VecDeque<(LogIndex, Vec<TopicPartition>)>,
@@ -168,11 +168,11 @@ fn next_of(point: usize, marks: &Watermarks) -> u64 {
     }
 }
 
-/// What a step released.
+/// The result of advancing the watermarks.
 #[derive(Debug)]
 pub(crate) struct Released<W> {
     pub(crate) waiters: Vec<W>,
-    /// Partitions whose high watermark moved; one may be named twice.
+    /// Partitions whose high watermark moved; may contain duplicates.
     pub(crate) visible: Vec<TopicPartition>,
 }
 
@@ -191,14 +191,13 @@ impl<W> LeaderLog<W> {
         }
     }
 
-    /// The term.
     pub(crate) fn term(&self) -> Term {
         self.term
     }
 
     /// An entry of this term was appended: its batches in order, each with the waiter of its producer.
     ///
-    /// `applied_end` gives the applied log end of a partition that this term has not seen yet.
+    /// `applied_end` returns the applied log end of a partition that this term has not seen yet.
     pub(crate) fn appended(
         &mut self,
         index: LogIndex,
@@ -209,7 +208,7 @@ impl<W> LeaderLog<W> {
         for (partition, batch, waiters) in batches {
             let tail =
                 self.partitions.entry(partition).or_insert_with(|| PartitionTail::applied(applied_end(partition)));
-            assert_eq!(tail.log_end, batch.base_offset, "the judge let a gap through in {partition}");
+            assert_eq!(tail.log_end, batch.base_offset, "validation accepted an offset gap in {partition}");
             tail.log_end = batch.end_offset;
             tail.batches.push_back(batch);
             partitions.push(partition);
@@ -222,7 +221,7 @@ impl<W> LeaderLog<W> {
         self.uncommitted.push_back((index, partitions));
     }
 
-    /// An entry of this term was appended: its hidden batches, in order.
+    /// Records the deferred batches of an appended entry, in order.
     pub(crate) fn hidden(&mut self, index: LogIndex, batches: impl IntoIterator<Item = (TopicPartition, Stake)>) {
         let mut partitions = Vec::new();
         for (partition, batch) in batches {
@@ -234,7 +233,7 @@ impl<W> LeaderLog<W> {
         }
     }
 
-    /// Waiters for an entry's point: a producer, or the duplicate of one.
+    /// Registers waiters for an entry's ack point: a produce request or its duplicate.
     pub(crate) fn wait(&mut self, index: LogIndex, point: AckPoint, waiters: Vec<W>) {
         let queue = &mut self.waiting[queue(point)];
         let at = queue.partition_point(|(queued, _)| *queued <= index);
@@ -252,7 +251,7 @@ impl<W> LeaderLog<W> {
             [(&mut self.unreceived, marks.received_next), (&mut self.uncommitted, marks.committed_next)]
         {
             while queue.front().is_some_and(|(index, _)| index.0 < next) {
-                let (_, partitions) = queue.pop_front().expect("looked at");
+                let (_, partitions) = queue.pop_front().expect("checked above");
                 for partition in partitions {
                     if let Some(hidden) = self.hidden.get_mut(&partition) {
                         while hidden.front().is_some_and(|batch| batch.index.0 < marks.committed_next) {
@@ -279,13 +278,13 @@ impl<W> LeaderLog<W> {
         for (point, queue) in self.waiting.iter_mut().enumerate() {
             let next = next_of(point, &self.marks);
             while queue.front().is_some_and(|(index, _)| index.0 < next) {
-                waiters.extend(queue.pop_front().expect("looked at").1);
+                waiters.extend(queue.pop_front().expect("checked above").1);
             }
         }
         waiters
     }
 
-    /// Everything up to `index` is in the consume queue now; the tail forgets what is visible too.
+    /// Evicts batches that are applied (up to `index`) and visible.
     pub(crate) fn applied(&mut self, index: LogIndex, touched: impl IntoIterator<Item = TopicPartition>) {
         for partition in touched {
             if let Some(tail) = self.partitions.get_mut(&partition) {
@@ -296,7 +295,7 @@ impl<W> LeaderLog<W> {
         }
     }
 
-    /// A topic's deletion was appended: what follows for it in the log is void.
+    /// Records an appended topic deletion. Later batches of the topic are skipped.
     pub(crate) fn delete_topic(&mut self, topic: TopicId) {
         self.deleted.insert(topic);
     }
@@ -306,7 +305,7 @@ impl<W> LeaderLog<W> {
         self.deleted.contains(&topic)
     }
 
-    /// A partition is gone.
+    /// Removes a deleted partition.
     pub(crate) fn forget(&mut self, partition: TopicPartition) {
         self.partitions.remove(&partition);
         self.hidden.remove(&partition);
@@ -317,13 +316,13 @@ impl<W> LeaderLog<W> {
         self.partitions.entry(partition).or_insert_with(|| PartitionTail::applied(applied_end));
     }
 
-    /// High watermark and log end of a partition that this term has written to or that was asked for before; `None`: both are
+    /// High watermark and log end of a partition that was written or queried in this term. `None` means that both equal
     /// the applied log end.
     pub(crate) fn ends(&self, partition: TopicPartition) -> Option<(Offset, Offset)> {
         self.partitions.get(&partition).map(|tail| (tail.high_watermark, tail.log_end))
     }
 
-    /// The tail's batches from the one that holds `offset`, as far as they are visible, at most `limit`.
+    /// Up to `limit` visible tail batches, starting with the one that holds `offset`.
     pub(crate) fn visible_from(&self, partition: TopicPartition, offset: Offset, limit: usize) -> Vec<TailBatch> {
         let Some(tail) = self.partitions.get(&partition) else { return Vec::new() };
         let from = tail.batches.partition_point(|batch| batch.end_offset <= offset);
@@ -331,7 +330,7 @@ impl<W> LeaderLog<W> {
         visible.take(limit).copied().collect()
     }
 
-    /// What of this partition was acknowledged and would be lost.
+    /// The partition's acknowledged data that could still be lost.
     pub(crate) fn exposure(&self, partition: TopicPartition, now_ms: u64) -> PartitionExposure {
         let mut exposure = PartitionExposure::default();
         let tail = self.partitions.get(&partition).into_iter().flat_map(|tail| &tail.batches).map(TailBatch::stake);
@@ -348,7 +347,7 @@ impl<W> LeaderLog<W> {
         exposure
     }
 
-    /// The term has ended: everyone who still waits.
+    /// Ends the term and returns all remaining waiters.
     pub(crate) fn end(self) -> Vec<W> {
         self.waiting.into_iter().flatten().flat_map(|(_, waiters)| waiters).collect()
     }

@@ -1,4 +1,4 @@
-//! Leaders as administrators see and move them: ElectLeaders, and the quorum of the system group.
+//! Leader administration: ElectLeaders and the quorum of the system group.
 //!
 //! A broker group has one leader for all its partitions, so an election for one of them moves them all.
 
@@ -30,7 +30,7 @@ pub(crate) async fn elect(
                 continue;
             }
         };
-        // Once per broker group: the second partition must not find that nothing is to be done any more.
+        // Elect once per broker group, or its second partition would report `NotNeeded`.
         let elected = match by_group.get(&group) {
             Some(elected) => elected.clone(),
             None => elect_group(broker, group, election, deadline).await,
@@ -52,14 +52,14 @@ async fn elect_group(
     let preferred = runtime.group().voters_by_preference().first().copied();
     match (election, leader) {
         (Election::Unclean, Some(_)) => Ok(Elected::NotNeeded),
-        // Raft elects by itself as soon as it may; electing one that lacks committed entries is not for a client to ask.
+        // Raft elects a leader as soon as it can. A client must not force one that lacks committed entries.
         (Election::Unclean, None) => Err(BrokerError::EligibleLeadersNotAvailable),
         (Election::Preferred, leader) if leader.is_some() && leader == preferred => Ok(Elected::NotNeeded),
-        (Election::Preferred, _) => hand_over(broker, group, preferred, deadline).await,
+        (Election::Preferred, _) => transfer_leadership(broker, group, preferred, deadline).await,
     }
 }
 
-async fn hand_over(
+async fn transfer_leadership(
     broker: &Broker,
     group: BrokerGroupId,
     preferred: Option<NodeId>,
@@ -78,12 +78,12 @@ async fn hand_over(
     match tokio::time::timeout_at(deadline, leads).await {
         Ok(Ok(_)) => Ok(Elected::Done),
         Ok(Err(_)) | Err(_) => Err(BrokerError::PreferredLeaderNotAvailable(format!(
-            "node {preferred} does not lead broker group {group} yet; it may"
+            "node {preferred} does not lead broker group {group} yet; the transfer may still complete"
         ))),
     }
 }
 
-/// The system group: each replica is asked for the end of its log.
+/// Describes the system group by querying each replica's log end.
 pub(crate) async fn system_quorum(broker: &Broker) -> ItemResult<QuorumView> {
     let status = broker.cluster_handle().group_status(BrokerGroupId::SYSTEM).await;
     let status = status.ok_or(BrokerError::LeaderNotAvailable)?;

@@ -1,7 +1,7 @@
-//! Moving log start offsets, in steps that no replica feels.
+//! Advancing log start offsets in bounded steps.
 //!
-//! What was delivered late, or in a transaction, has rows of its own: each replica deletes them one by one when the log start passes them, and
-//! does nothing else meanwhile.
+//! Delivered deferred messages have their own rows. A replica deletes them one by one as the log start passes them,
+//! which blocks apply.
 
 use duolog_replication::{CommandResponse, ProposeError};
 use duolog_state::command::{Command, PartitionCommand};
@@ -10,10 +10,10 @@ use duolog_types::{FlushWish, Offset, TopicPartition};
 
 use crate::runtime::GroupRuntime;
 
-/// Messages that were delivered late, in one step.
+/// Maximum deferred messages per step.
 pub(crate) const LATE_MAX: usize = 5_000;
 
-/// Moves a log start offset past at most so many of them at a time; gives the broker group's last answer.
+/// Advances a log start offset past at most `late_max` deferred messages per step. Returns the last response.
 pub(crate) async fn advance(
     runtime: &GroupRuntime,
     partition: TopicPartition,

@@ -1,10 +1,10 @@
-//! What a front end of single messages (RocketMQ) asks of the broker, beside [`BrokerApi`].
+//! The single-message API for the RocketMQ front end, in addition to [`BrokerApi`].
 //!
-//! A message is a record; a batch that this trait takes holds exactly one. How properties, keys and tags become key and headers
-//! of the record is the front end's mapping; the broker reads only what a [`Filter`] and a FIFO delivery need.
+//! A message is a batch of exactly one record. The front end maps properties, keys and tags to the record's key and
+//! headers. The broker reads only what a [`Filter`] and FIFO delivery need.
 //!
-//! Everything a consumer was promised is replicated: what is invisible, for whom, until when, and how often it was tried. A
-//! call about a partition that another node leads gives [`crate::BrokerError::NotLeader`]; the front end forwards the request.
+//! Delivery state is replicated: which messages are invisible, for which consumer, until when, and their attempts. A
+//! request for a partition with another leader returns [`crate::BrokerError::NotLeader`]; the front end forwards it.
 
 use std::future::Future;
 
@@ -23,28 +23,27 @@ use tokio::sync::mpsc;
 
 use crate::api::{AckLease, BrokerApi, ItemResult, TopicRef};
 
-/// Name of the record header that says that the record's key is a message group, whose messages are delivered in order. In topics
-/// of type FIFO every key is one.
+/// Header that marks the record's key as a message group, whose messages are delivered in order. In FIFO topics every
+/// key is a message group.
 pub const FIFO_HEADER: &str = "__FIFO";
-/// Name of the record header that says when a front end took the message, in milliseconds since the epoch.
+/// Header with the time at which a front end received the message, in milliseconds since the epoch.
 pub const STORE_TIME_HEADER: &str = "__STORE_TIME";
-/// Name of the record header that says when the producer made the message, in milliseconds since the epoch, where the record's timestamp
-/// says something else.
+/// Header with the message's creation time, in milliseconds since the epoch, if the record's timestamp differs.
 pub const BORN_TIME_HEADER: &str = "__BORN_TIME";
 
-/// Name of the record header that says when a message is to be delivered, in milliseconds since the epoch.
+/// Header with the delivery time, in milliseconds since the epoch.
 pub const DELIVER_AT_HEADER: &str = "duolog.deliver-at";
 
-/// What a single message needs to know of its topic.
+/// The topic metadata needed to handle a single message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TopicHead {
     /// Its id.
     pub id: TopicId,
-    /// How many partitions it has.
+    /// Its number of partitions.
     pub partitions: u32,
-    /// Which messages it takes.
+    /// The message type that it accepts.
     pub message_type: MessageType,
-    /// Whose time its records have.
+    /// The timestamp type of its records.
     pub timestamp_type: TimestampType,
 }
 
@@ -68,9 +67,9 @@ pub enum Delivery {
     Now,
     /// At this time, not before. Until then it can be recalled.
     At(TimestampMs),
-    /// When its transaction is committed: a half message. A producer is asked for its fate from this time on.
+    /// When its transaction commits: a half message.
     OnCommit {
-        /// First check-back.
+        /// Time of the first transaction check.
         check_at: TimestampMs,
     },
 }
@@ -78,24 +77,24 @@ pub enum Delivery {
 /// A stored message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sent {
-    /// Where it lies; of a message that is not visible yet, where it will.
+    /// Its partition, also if it is not visible yet.
     pub partition: TopicPartition,
     /// Its offset, when it is visible at once.
     pub offset: Option<Offset>,
-    /// Names a message that is not visible yet.
+    /// Identifies a deferred message.
     pub handle: Option<HiddenHandle>,
     /// See [`BrokerApi::confirm`].
     pub lease: Option<AckLease>,
 }
 
-/// Names a half or delayed message until it becomes visible.
+/// Identifies a half or delayed message until it becomes visible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct HiddenHandle {
-    /// The partition that it is for.
+    /// The target partition.
     pub partition: TopicPartition,
     /// The entry that carries it.
     pub index: LogIndex,
-    /// The term of that entry: where a loss is allowed, another message may lie at the same place later.
+    /// The term of that entry. After an allowed loss, another message may reuse the position.
     pub term: Term,
     /// Its slot in the entry.
     pub slot: u32,
@@ -112,18 +111,18 @@ impl HiddenHandle {
 pub enum Resolution {
     /// The message becomes visible.
     Commit,
-    /// It never does.
+    /// The message is discarded.
     Rollback,
 }
 
-/// Which messages a consumer wants.
+/// A consumer's message filter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Filter {
     /// All.
     All,
     /// Those with one of these tags.
     Tags(Vec<String>),
-    /// Those that fulfil a condition over their properties (SQL92), parsed by the broker.
+    /// Those whose properties match an SQL92 expression, which the broker parses.
     Sql(String),
 }
 
@@ -132,30 +131,30 @@ pub enum Filter {
 pub struct Consumer {
     /// The group.
     pub group: GroupId,
-    /// Names the consumer in its group: in broadcasting each has offsets of its own.
+    /// Identifies the consumer in its group. In broadcasting mode each consumer has its own offsets.
     pub client_id: String,
 }
 
 /// A request for messages.
 #[derive(Debug, Clone)]
 pub struct Receive {
-    /// The consumer; its invisible messages are prolonged by [`MessageApi::renew`] when `auto_renew` is set.
+    /// The consumer. With `auto_renew`, [`MessageApi::renew`] extends the invisible time of its messages.
     pub consumer: Consumer,
     /// The topic.
     pub topic: TopicRef,
     /// The partition; `None` means any that this node leads.
     pub partition: Option<i32>,
-    /// Most messages.
+    /// Maximum number of messages.
     pub count_max: u32,
-    /// What the consumer wants; all others count as consumed.
+    /// Messages that do not match count as consumed.
     pub filter: Filter,
     /// How long a delivered message is invisible to others.
     pub invisible_ms: u64,
     /// Whether the messages stay invisible as long as the consumer lives.
     pub auto_renew: bool,
-    /// The consumer's connection over which the answer goes; `None` when it goes to another node first.
+    /// The consumer connection that carries the response; `None` for a forwarded request.
     pub connection: Option<ConnectionId>,
-    /// A retry with the same id gets the messages of the lost answer again (FIFO consumers send one).
+    /// A retry with the same id gets the messages of the lost response again. FIFO consumers send one.
     pub attempt_id: Option<String>,
     /// Deliveries of a message before it becomes a dead letter.
     pub attempts_max: u32,
@@ -170,41 +169,41 @@ pub struct Pull {
     pub topic: TopicRef,
     /// The partition.
     pub partition: i32,
-    /// The first offset that is wanted.
+    /// The first offset to read.
     pub offset: Offset,
-    /// Most messages.
+    /// Maximum number of messages.
     pub count_max: u32,
-    /// What the consumer wants.
+    /// The consumer's filter.
     pub filter: Filter,
     /// Longest wait for a first message.
     pub wait_ms_max: u64,
 }
 
-/// The answer to [`Pull`].
+/// The response to [`Pull`].
 #[derive(Debug, Clone)]
 pub struct Pulled {
-    /// Where they lie.
+    /// The partition.
     pub partition: TopicPartition,
     /// The records, with their offsets.
     pub records: Vec<Record>,
-    /// Where to go on.
+    /// The offset for the next pull.
     pub next_offset: Offset,
 }
 
 /// A message that was delivered.
 #[derive(Debug, Clone)]
 pub struct DeliveredMessage {
-    /// Where it lies.
+    /// Its partition.
     pub partition: TopicPartition,
     /// The record, with its offset.
     pub record: Record,
     /// How many times it was delivered, from 1.
     pub attempt: u32,
-    /// For acknowledging it and the like.
+    /// The receipt handle of this delivery.
     pub receipt: Receipt,
 }
 
-/// Proves that a message was delivered. It names one delivery and is worth nothing once another follows.
+/// A receipt handle. It identifies one delivery and becomes invalid with the next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Receipt {
     /// The partition.
@@ -215,22 +214,23 @@ pub struct Receipt {
     pub delivery: DeliveryId,
 }
 
-/// A half message whose producer has to be asked.
+/// A half message that is due for a transaction check.
 #[derive(Debug, Clone)]
 pub struct Orphan {
-    /// Names it.
+    /// Its handle.
     pub handle: HiddenHandle,
     /// The topic's name.
     pub topic: String,
     /// The message.
     pub record: Record,
-    /// How often it was asked before.
+    /// The number of earlier checks.
     pub checks: u32,
 }
 
 /// The broker as a front end of single messages sees it.
 pub trait MessageApi: BrokerApi {
-    /// A topic without the state of its partitions: it costs the same for one and for a thousand, unlike [`BrokerApi::topic`].
+    /// Topic metadata without partition state. Unlike [`BrokerApi::topic`], its cost is independent of the partition
+    /// count.
     ///
     /// # Errors
     /// `UnknownTopic` or `UnknownTopicId`.
@@ -242,30 +242,30 @@ pub trait MessageApi: BrokerApi {
     /// `UnknownTopicId` or `UnknownPartition`.
     fn leader(&self, partition: TopicPartition) -> ItemResult<Option<NodeId>>;
 
-    /// One of the topic's partitions that this node leads; they take turns. `None` when it leads none.
+    /// Picks, round-robin, a partition of the topic that this node leads; `None` if it leads none.
     fn own_partition(&self, topic: TopicId, turn: u32) -> Option<u32>;
 
-    /// Stores messages; each is answered at its topic's ack point. Results in order.
+    /// Stores messages; each is acknowledged at its topic's ack point. Results in order.
     fn send_messages(
         &self,
         messages: Vec<SendMessage>,
         timeout_ms: i32,
     ) -> impl Future<Output = Vec<ItemResult<Sent>>> + Send;
 
-    /// Delivers messages and makes them invisible to the other consumers of the group. Empty when none came in time.
+    /// Delivers messages and makes them invisible to the group's other consumers. Empty on timeout.
     ///
     /// # Errors
     /// `InvalidRequest` for a filter that cannot be parsed.
     fn receive(&self, request: Receive) -> impl Future<Output = ItemResult<Vec<DeliveredMessage>>> + Send;
 
-    /// Reads a partition; nothing is remembered. Empty when nothing came in time.
+    /// Reads a partition without storing any state. Empty on timeout.
     ///
     /// # Errors
     /// `OffsetOutOfRange`; `InvalidRequest` for a filter that cannot be parsed.
     fn pull(&self, request: Pull) -> impl Future<Output = ItemResult<Pulled>> + Send;
 
-    /// Where a group that has no committed offset in this partition reads from, if it has one in another partition of the topic: the first
-    /// offset. `None` when the group has not begun the topic. Any node can answer.
+    /// The start offset for a group without a committed offset in this partition. Returns the first offset if the group
+    /// has committed in another partition of the topic, else `None`. Works on any node.
     ///
     /// # Errors
     /// `LeaderNotAvailable` when this node's replica of the partition does not catch up in time.
@@ -275,7 +275,7 @@ pub trait MessageApi: BrokerApi {
         partition: TopicPartition,
     ) -> impl Future<Output = ItemResult<Option<Offset>>> + Send;
 
-    /// Messages that are consumed. Results in order. A repetition succeeds, as long as the leader remembers the receipt.
+    /// Acknowledges messages. Results in order. A retry succeeds while the leader still has the receipt cached.
     ///
     /// # Errors
     /// `InvalidReceipt`.
@@ -285,13 +285,13 @@ pub trait MessageApi: BrokerApi {
         receipts: Vec<Receipt>,
     ) -> impl Future<Output = Vec<ItemResult<()>>> + Send;
 
-    /// How often a delivered message was delivered by now.
+    /// The number of delivery attempts of an in-flight message.
     ///
     /// # Errors
     /// `InvalidReceipt`.
     fn attempts(&self, consumer: Consumer, receipt: Receipt) -> impl Future<Output = ItemResult<u32>> + Send;
 
-    /// A delivered message becomes visible this long from now. Gives the receipt that is good from then on.
+    /// Makes an in-flight message visible after `invisible_ms`. Returns the new receipt.
     ///
     /// # Errors
     /// `InvalidReceipt`.
@@ -313,8 +313,8 @@ pub trait MessageApi: BrokerApi {
         invisible_ms: u64,
     ) -> impl Future<Output = ItemResult<Receipt>> + Send;
 
-    /// A message never reached its consumer: it is visible again at once, and this delivery of it does not count. Gives the receipt that is
-    /// good from then on.
+    /// Releases a message that never reached its consumer. It is visible again at once, and the delivery does not count
+    /// as an attempt. Returns the new receipt.
     ///
     /// # Errors
     /// `InvalidReceipt`.
@@ -326,12 +326,13 @@ pub trait MessageApi: BrokerApi {
     /// `InvalidReceipt`.
     fn dead_letter(&self, consumer: Consumer, receipt: Receipt) -> impl Future<Output = ItemResult<()>> + Send;
 
-    /// A consumer has said over this connection that it is alive: what was delivered to it with `auto_renew`, by partitions that this node
-    /// leads, stays invisible, if the answer went over the same connection or one of its messages is settled. Any other answer may be lost.
+    /// Handles a consumer heartbeat: renews its `auto_renew` deliveries in partitions that this node leads. A delivery
+    /// is renewed only if its response used this connection or one of that response's messages is settled. Any other
+    /// response may have been lost.
     fn renew(&self, client_id: &str, connection: ConnectionId) -> impl Future<Output = ()> + Send;
 
-    /// A consumer ends: what was delivered to it with `auto_renew`, by partitions that this node leads, and is not settled, becomes visible
-    /// in a second.
+    /// Handles a consumer shutdown: its unsettled `auto_renew` deliveries in partitions that this node leads become
+    /// visible in one second.
     fn release(&self, client_id: &str) -> impl Future<Output = ()> + Send;
 
     /// Ends a transaction. Idempotent.
@@ -344,31 +345,31 @@ pub trait MessageApi: BrokerApi {
         resolution: Resolution,
     ) -> impl Future<Output = ItemResult<()>> + Send;
 
-    /// Half messages of partitions that this node leads whose producers have to be asked now. What is given is not given again for ten
-    /// seconds, and when it was [asked](MessageApi::asked) about, for half a minute; until it has ended.
+    /// Half messages that are due for a transaction check, in partitions that this node leads. An unresolved message is
+    /// returned again after 10 s, or 30 s after a [recorded check](MessageApi::asked).
     fn orphans(&self) -> impl Future<Output = Vec<Orphan>> + Send;
 
-    /// Producers got questions about these half messages, which had been asked about so often before. What was asked about too often is
-    /// rolled back.
+    /// Records checks that were sent to producers, each with its previous check count. A message with too many checks
+    /// is rolled back.
     fn asked(&self, orphans: Vec<(HiddenHandle, u32)>) -> impl Future<Output = ()> + Send;
 
-    /// The other nodes to which a client is connected that publishes to a topic.
+    /// The other nodes with a connected producer of a topic.
     fn nodes_with_publishers(&self, topic: &str) -> impl Future<Output = Vec<NodeId>> + Send;
 
-    /// Asks one of the clients of another node that publish to a topic, in the front ends' words. Whether one was asked.
+    /// Relays an opaque front-end request to a producer of the topic on another node. Returns whether one was reached.
     fn ask_at(&self, node: NodeId, topic: &str, question: Bytes) -> impl Future<Output = bool> + Send;
 
-    /// Where the questions of other nodes come out from now on.
+    /// Subscribes to requests that other nodes relay.
     fn questions(&self) -> mpsc::Receiver<Question>;
 
-    /// Takes back a delayed message. Idempotent.
+    /// Recalls a delayed message. Idempotent.
     ///
     /// # Errors
     /// `InvalidReceipt` when it is visible already.
     fn recall(&self, handle: HiddenHandle) -> impl Future<Output = ItemResult<()>> + Send;
 }
 
-/// The topic to which a consumer group's dead letters go.
+/// The dead-letter topic of a consumer group.
 #[must_use]
 pub fn dead_letter_topic(group: &GroupId) -> String {
     format!("{}{}", limits::DEAD_LETTER_TOPIC_PREFIX, group.0)

@@ -1,4 +1,4 @@
-//! What a node shows of its broker groups and topics, as Prometheus text. Names are listed in `docs/reference/metrics.md`.
+//! Prometheus metrics of a node's broker groups and topics. See `docs/reference/metrics.md`.
 
 use std::collections::HashMap;
 use std::fmt::{Display, Write};
@@ -13,10 +13,10 @@ use crate::consumers;
 use crate::prometheus::{label_value, metric_head};
 use crate::runtime::GroupRuntime;
 
-/// Bytes of all lags, at most: whoever commits an offset makes a group, and its name may be long.
+/// Byte limit for all lag lines. Any offset commit creates a group, and group names may be long.
 const LAG_BYTES_MAX: usize = 8 << 20;
 
-/// A metric: its name, its type, and what it says.
+/// A metric's name, type and help text.
 struct Metric(&'static str, &'static str, &'static str);
 
 /// A metric with one value per broker group.
@@ -26,34 +26,31 @@ const BUILD_INFO: Metric = Metric("duolog_build_info", "gauge", "1, with the ver
 const DISK_FREE: Metric = Metric("duolog_node_disk_free_bytes", "gauge", "Free bytes of the data directory's disk.");
 const DISK_TOTAL: Metric = Metric("duolog_node_disk_total_bytes", "gauge", "Size of the data directory's disk.");
 const READ_ONLY: Metric = Metric("duolog_node_read_only", "gauge", "1 while the disk is too full for more records.");
-const DRAINED: Metric = Metric("duolog_node_drained", "gauge", "1 while the node gives its leaderships away.");
-const GUARDED: Metric = Metric("duolog_broker_group_guarded", "gauge", "1 while the power-loss guard holds.");
+const DRAINED: Metric = Metric("duolog_node_drained", "gauge", "1 while the node is drained of leaderships.");
+const GUARDED: Metric = Metric("duolog_broker_group_guarded", "gauge", "1 while the power-loss guard is active.");
 const WATERMARK: Metric = Metric(
     "duolog_broker_group_watermark_next_index",
     "gauge",
-    "Of the leader: the first log index that has not reached the watermark in this term.",
+    "Leader only: the first log index that has not reached the watermark in this term.",
 );
 const HIGH_WATERMARK: Metric =
     Metric("duolog_partition_high_watermark", "gauge", "First offset that consumers may not see yet.");
-const LOG_END: Metric = Metric("duolog_partition_log_end_offset", "gauge", "Next offset to be given.");
+const LOG_END: Metric = Metric("duolog_partition_log_end_offset", "gauge", "Next offset to be assigned.");
 const EXPOSURE_RECORDS: Metric =
-    Metric("duolog_topic_exposure_records", "gauge", "Acknowledged records that a loss would take.");
+    Metric("duolog_topic_exposure_records", "gauge", "Acknowledged records that could still be lost.");
 const EXPOSURE_BYTES: Metric =
-    Metric("duolog_topic_exposure_bytes", "gauge", "Bytes of record batches that a loss would take.");
+    Metric("duolog_topic_exposure_bytes", "gauge", "Acknowledged bytes that could still be lost.");
 const EXPOSURE_AGE: Metric =
-    Metric("duolog_topic_exposure_age_ms", "gauge", "Milliseconds since the oldest of them was appended.");
-const OFFSETS_PULLED_BACK: Metric = Metric(
-    "duolog_group_offsets_pulled_back_total",
-    "counter",
-    "Committed offsets that were pulled back after an allowed loss.",
-);
+    Metric("duolog_topic_exposure_age_ms", "gauge", "Age of the oldest exposed record in milliseconds.");
+const OFFSETS_PULLED_BACK: Metric =
+    Metric("duolog_group_offsets_pulled_back_total", "counter", "Committed offsets truncated after an allowed loss.");
 const LAG: Metric =
     Metric("duolog_consumer_group_lag", "gauge", "Records from a committed offset to the high watermark.");
-const LAG_CUT: Metric = Metric("duolog_consumer_group_lag_cut", "gauge", "1 while there are more lags than are told.");
+const LAG_CUT: Metric = Metric("duolog_consumer_group_lag_cut", "gauge", "1 while the lag metrics are truncated.");
 
 const OF_GROUPS: &[OfGroup] = &[
     OfGroup(
-        Metric("duolog_broker_group_leader", "gauge", "1 where this node leads, and a quorum has confirmed it lately."),
+        Metric("duolog_broker_group_leader", "gauge", "1 if this node is the leader and holds a valid lease."),
         |runtime| {
             let leadership = runtime.leadership();
             u64::from(leadership.is_self && runtime.group().lease_is_valid(leadership.term))
@@ -73,19 +70,18 @@ const OF_GROUPS: &[OfGroup] = &[
         Metric("duolog_broker_group_scrubbed_bytes_total", "counter", "Bytes that the scrubber has verified."),
         |runtime| runtime.group().scrub_counts().verified_bytes(),
     ),
+    OfGroup(Metric("duolog_broker_group_damaged_entries_total", "counter", "Log entries found corrupt."), |runtime| {
+        runtime.group().scrub_counts().damaged()
+    }),
     OfGroup(
-        Metric("duolog_broker_group_damaged_entries_total", "counter", "Log entries that were found damaged."),
-        |runtime| runtime.group().scrub_counts().damaged(),
-    ),
-    OfGroup(
-        Metric("duolog_broker_group_repaired_entries_total", "counter", "Damaged log entries that were put back."),
+        Metric("duolog_broker_group_repaired_entries_total", "counter", "Corrupt log entries repaired."),
         |runtime| runtime.group().scrub_counts().repaired(),
     ),
     OfGroup(
         Metric(
             "duolog_broker_group_batches_ahead_total",
             "counter",
-            "Batches taken ahead of the replicated sequence after an allowed loss.",
+            "Batches accepted ahead of the replicated sequence after an allowed loss.",
         ),
         GroupRuntime::ahead,
     ),
@@ -98,7 +94,7 @@ const OF_GROUPS: &[OfGroup] = &[
         GroupRuntime::unreadable,
     ),
     OfGroup(
-        Metric("duolog_broker_group_producers_expired_total", "counter", "Idle idempotent producers forgotten."),
+        Metric("duolog_broker_group_producers_expired_total", "counter", "Idle idempotent producers expired."),
         GroupRuntime::expired_producers,
     ),
     OfGroup(
@@ -233,8 +229,8 @@ impl Broker {
         }
     }
 
-    /// Each lag is told by the partition's leader, which alone knows what consumers can see. The committed offset is that of its own
-    /// replica of the coordinator's state: when the coordinator is another node, the newest commits may be missing for a moment.
+    /// The partition leader reports each lag, because only it knows the high watermark. It reads committed offsets from
+    /// its local replica, which may briefly trail a remote coordinator.
     fn render_lags(&self, text: &mut String) {
         let catalog = self.catalog();
         let led = self.led_partitions(&catalog).map(|(topic, at, (high_watermark, _))| (at, (topic, high_watermark)));
@@ -247,7 +243,7 @@ impl Broker {
         LAG_CUT.line(text, "", u8::from(is_cut));
     }
 
-    /// Whether there are more than there is room for.
+    /// Returns whether the output was truncated.
     fn render_lags_in(
         &self,
         catalog: &Catalog,
@@ -256,9 +252,9 @@ impl Broker {
     ) -> bool {
         for runtime in self.runtimes() {
             let tables = runtime.tables();
-            // A state that cannot be read stops its replica elsewhere.
+            // An unreadable state stops its replica elsewhere.
             let groups = reader::groups_with_offsets(&*tables).unwrap_or_default();
-            // In broadcasting each client is a group: clients come and go, and metrics are not labelled with them.
+            // Skip per-client broadcasting groups: they are short-lived and would inflate label cardinality.
             for group in groups.iter().filter(|group| consumers::broadcasting(catalog, group).is_none()) {
                 let name = label_value(&group.0);
                 for (at, committed) in reader::committed_offsets(&*tables, group).unwrap_or_default() {
@@ -268,7 +264,7 @@ impl Broker {
                     }
                     let labels =
                         format!("group=\"{name}\",topic=\"{}\",partition=\"{}\"", topic.row.name, at.partition);
-                    // After an allowed loss a committed offset may lie beyond the end until it is pulled back.
+                    // After an allowed loss, a committed offset may exceed the log end until it is truncated.
                     LAG.line(lags, &labels, high_watermark.0.saturating_sub(committed.offset.0).max(0));
                 }
             }

@@ -1,4 +1,4 @@
-//! CreatePartitions: a topic grows. Proposed to the system group, answered once every hosting group knows.
+//! CreatePartitions: proposed to the system group, acknowledged once every hosting group has applied it.
 
 use duolog_state::Response;
 use duolog_state::command::{CatalogCommand, Command};
@@ -12,7 +12,7 @@ use crate::catalog::Topic;
 use crate::error::BrokerError;
 use crate::topics::{deadline, place, wait_hosted};
 
-/// Adds partitions to topics, one topic after the other; results in order.
+/// Adds partitions to topics sequentially; results in order.
 pub(crate) async fn create(
     broker: &Broker,
     topics: Vec<NewPartitions>,
@@ -37,11 +37,11 @@ async fn create_one(broker: &Broker, wanted: NewPartitions, deadline: Instant, v
     loop {
         let catalog = broker.catalog();
         let topic = broker.known_yet(&catalog, catalog.find(&TopicRef::Name(wanted.topic.clone())))?.clone();
-        // An answer was lost, and the command had been applied.
+        // The command was applied, but its response was lost.
         if proposed.as_ref() == Some(&topic.row.partitions) {
             return wait_hosted(broker, topic.id, topic.row.version, deadline).await;
         }
-        // The refusal says that the partitions are there.
+        // The rejection implies that the partitions exist, so wait for them.
         if usize::try_from(wanted.count) == Ok(topic.row.partitions.len()) {
             wait_hosted(broker, topic.id, topic.row.version, deadline).await?;
         }
@@ -60,21 +60,24 @@ async fn create_one(broker: &Broker, wanted: NewPartitions, deadline: Instant, v
             Response::VersionConflict { found, .. } => broker.wait_topic_version(topic.id, found, deadline).await?,
             Response::NoSuchTopic | Response::TopicDeleted => return Err(BrokerError::UnknownTopic(wanted.topic)),
             Response::Invalid(reason) => return Err(BrokerError::InvalidPartitions(reason)),
-            other => return Err(BrokerError::Storage(format!("unexpected answer of the catalog: {other:?}"))),
+            other => return Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}"))),
         }
     }
 }
 
-/// All partitions of the grown topic: the new ones go where they were assigned, or on round the data groups where CreateTopics would have.
+/// All partitions after the change. New ones follow the manual assignment, or continue the round-robin of CreateTopics.
 fn grown(topic: &Topic, wanted: &NewPartitions, groups: &[Voters]) -> ItemResult<Vec<BrokerGroupId>> {
     let (name, old, max) = (&topic.row.name, topic.row.partitions.len(), limits::PARTITIONS_PER_TOPIC_MAX);
-    let refused = |reason: String| Err(BrokerError::InvalidPartitions(reason));
+    let rejected = |reason: String| Err(BrokerError::InvalidPartitions(reason));
     let count = match u32::try_from(wanted.count) {
-        Ok(count) if count as usize == old => return refused(format!("topic {name} has {old} partitions already")),
+        Ok(count) if count as usize == old => return rejected(format!("topic {name} has {old} partitions already")),
         Ok(count) if count as usize > old && count <= max => count,
-        Ok(count) if count > max => return refused(format!("a topic has at most {max} partitions, found {count}")),
+        Ok(count) if count > max => return rejected(format!("a topic has at most {max} partitions, found {count}")),
         Ok(_) | Err(_) => {
-            return refused(format!("topic {name} has {old} partitions; {} would not be more", wanted.count));
+            return rejected(format!(
+                "topic {name} has {old} partitions; the new count must be greater, found {}",
+                wanted.count
+            ));
         }
     };
     let mut partitions = topic.row.partitions.clone();
@@ -85,7 +88,7 @@ fn grown(topic: &Topic, wanted: &NewPartitions, groups: &[Voters]) -> ItemResult
         partitions.extend(assignment::assigned(&wanted.assignments, old, groups)?);
     } else {
         return Err(BrokerError::InvalidReplicaAssignment(format!(
-            "topic {name} gets {} partitions more, so as many lists of replicas were expected; found {}",
+            "topic {name}: expected {} replica lists, one per new partition, found {}",
             count as usize - old,
             wanted.assignments.len()
         )));

@@ -12,7 +12,7 @@ use crate::fetch::{Served, Timed, queue_batch, serve, tail_batch, visible_tail};
 use crate::leader_log::TailBatch;
 use crate::runtime::{GroupRuntime, storage};
 
-/// Rows of the consume queue that a search by name looks at in one turn, at a time and in all: whoever searches asks again.
+/// Consume queue rows per page, and pages per request, of a search by name. The client continues with another request.
 const SEARCHED_ROWS: usize = 1_024;
 const SEARCHED_PAGES_MAX: usize = 16;
 
@@ -32,13 +32,13 @@ pub(crate) async fn list_offset(
     let tp = place.partition;
     let tables = runtime.tables();
     let epoch_at = |offset: Offset| -> ItemResult<Option<LeaderEpoch>> {
-        // What is not applied yet was appended in this term.
+        // Unapplied records were appended in this term.
         if reader::log_end(&*tables, tp).map_err(storage)?.is_none_or(|applied| offset >= applied) {
             return Ok(Some(term.leader_epoch()));
         }
         Ok(Some(reader::epoch_of(&*tables, tp, offset).map_err(storage)?.unwrap_or(term.leader_epoch())))
     };
-    let answer = |found: Option<Stamp>| {
+    let response = |found: Option<Stamp>| {
         found.map_or(Ok(NOT_FOUND), |(offset, timestamp)| {
             Ok(FoundOffset { offset, timestamp, leader_epoch: epoch_at(offset)? })
         })
@@ -53,20 +53,20 @@ pub(crate) async fn list_offset(
             timestamp: TimestampMs(-1),
             leader_epoch: Some(term.leader_epoch()),
         }),
-        OffsetQuery::AtOrAfter(time) => answer(at_or_after(&runtime, tp, time)?),
+        OffsetQuery::AtOrAfter(time) => response(at_or_after(&runtime, tp, time)?),
         OffsetQuery::MayHold(search) => {
             let offset = may_hold(&runtime, tp, high_watermark, search)?;
             Ok(FoundOffset { offset, timestamp: TimestampMs(-1), leader_epoch: epoch_at(offset)? })
         }
-        OffsetQuery::MaxTimestamp => answer(greatest(&runtime, tp)?),
+        OffsetQuery::MaxTimestamp => response(greatest(&runtime, tp)?),
     }
 }
 
 /// An offset and its timestamp.
 pub(crate) type Stamp = (Offset, TimestampMs);
 
-/// What is visible and may not be applied yet, and the high watermark. To be taken before the consume queue is looked at: what is applied
-/// meanwhile is found there.
+/// A snapshot of the visible tail and the high watermark. Take it before reading the consume queue, which then covers
+/// anything applied in between.
 struct Tail {
     term: Term,
     batches: Vec<TailBatch>,
@@ -91,12 +91,12 @@ impl Tail {
     }
 }
 
-/// The first kept and visible record with this timestamp or a later one.
+/// The first retained, visible record at or after a timestamp.
 fn at_or_after(runtime: &GroupRuntime, tp: TopicPartition, time: TimestampMs) -> ItemResult<Option<Stamp>> {
     search_time(runtime, tp, time, &Tail::take(runtime, tp)?)
 }
 
-/// The same among the applied records before `end`. Any replica can answer.
+/// Like `at_or_after`, for applied records before `end`. Works on any replica.
 pub(crate) fn applied_at_or_after(
     runtime: &GroupRuntime,
     tp: TopicPartition,
@@ -122,7 +122,7 @@ fn search_time(
         if found.is_some() {
             return Ok(found);
         }
-        // Its record lies before the log start.
+        // The matching record is before the log start.
         from = batch.end_offset();
     }
     for batch in tail.from(runtime, tp, from) {
@@ -133,13 +133,13 @@ fn search_time(
     Ok(None)
 }
 
-/// The first kept and visible record with the greatest timestamp.
+/// The first retained, visible record with the greatest timestamp.
 fn greatest(runtime: &GroupRuntime, tp: TopicPartition) -> ItemResult<Option<Stamp>> {
     let tail = Tail::take(runtime, tp)?;
     let tables = runtime.tables();
     let start = reader::log_start(&*tables, tp).map_err(storage)?;
     let (mut found, mut from) = (None, start);
-    // Of a batch that the log start cuts, the row counts records that are gone.
+    // If the log start splits a batch, its row still covers deleted records.
     let cut = reader::find_batch(&*tables, tp, start).map_err(storage)?.filter(|batch| batch.base_offset < start);
     if let Some(batch) = cut.filter(|batch| batch.end_offset() <= tail.high_watermark) {
         found = greatest_in(queue_batch(runtime, tp, &batch)?, start)?;
@@ -154,7 +154,7 @@ fn greatest(runtime: &GroupRuntime, tp: TopicPartition) -> ItemResult<Option<Sta
     Ok(found)
 }
 
-/// The first of two with the greater timestamp.
+/// The stamp with the greater timestamp; the first on a tie.
 fn later(known: Option<Stamp>, found: Option<Stamp>) -> Option<Stamp> {
     match (known, found) {
         (Some(known), Some(found)) if known.1 >= found.1 => Some(known),
@@ -162,7 +162,7 @@ fn later(known: Option<Stamp>, found: Option<Stamp>) -> Option<Stamp> {
     }
 }
 
-/// Passes over batches in which nothing of the name lies, unread: the consume queue knows. Of what is not applied yet, nothing is known.
+/// Skips batches whose consume queue filter excludes the name, without reading them. Stops at unapplied batches.
 fn may_hold(
     runtime: &GroupRuntime,
     tp: TopicPartition,

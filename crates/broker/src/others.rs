@@ -1,4 +1,4 @@
-//! What this node knows of the others by asking them.
+//! Peer liveness: periodic probes of the other nodes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,19 +11,19 @@ use tokio::time::Instant;
 use crate::broker::Broker;
 use crate::runtime::Others;
 
-/// Between two looks at which nodes answer.
+/// Interval between liveness probes.
 const LIVENESS_INTERVAL: Duration = Duration::from_millis(500);
-/// In one look of so many the leaders of all broker groups are asked, too.
-const LEADER_LOOKS_ONE_IN: u64 = 4;
-/// A leader that has not answered so often in a row is none any more.
+/// The leaders of all broker groups are also probed once in this many rounds.
+const LEADER_PROBE_ROUNDS: u64 = 4;
+/// Consecutive missed probes after which a leader is considered lost.
 pub(crate) const LEADER_MISSED_MAX: u32 = 2;
-/// A node that has not answered so often in a row is not only busy.
+/// Consecutive missed probes after which a node is considered unreachable, not just busy.
 pub(crate) const SILENT_MIN: u32 = 6;
-/// What a node's disk allowed is remembered when the node does not answer: it may only be starting again.
-const DISKS_REMEMBERED: Duration = Duration::from_secs(30);
+/// How long the disk state of an unreachable node is kept; it may only be restarting.
+const DISK_STATE_TTL: Duration = Duration::from_secs(30);
 
-/// Asks the other nodes, so that metadata does not send clients to one that is gone, this node is not called ready without a leader, and a
-/// leader does not fill the disks of those that it needs.
+/// Probes the other nodes. The results keep metadata from pointing to dead nodes, feed the readiness check, and stop a
+/// leader from filling the disks of its quorum.
 pub(crate) async fn watch(broker: Broker) {
     let mut tick = tokio::time::interval(LIVENESS_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -32,14 +32,14 @@ pub(crate) async fn watch(broker: Broker) {
     for turn in 0_u64.. {
         tick.tick().await;
         let cluster = broker.cluster_handle();
-        let answered = cluster.reachable().await;
+        let reachable = cluster.reachable().await;
         let members = broker.system().group().members();
-        let silent = members.into_iter().map(|view| view.node_id).filter(|id| !answered.contains_key(id)).collect();
+        let silent = members.into_iter().map(|view| view.node_id).filter(|id| !reachable.contains_key(id)).collect();
         broker.set_silent(silent);
-        disks.extend(answered.into_iter().map(|(node, disk)| (node, (disk, Instant::now()))));
-        disks.retain(|_, (_, heard_at)| heard_at.elapsed() < DISKS_REMEMBERED);
-        let is_time_for_leaders = turn.is_multiple_of(LEADER_LOOKS_ONE_IN);
-        let asked = broker.runtimes().map(|runtime| {
+        disks.extend(reachable.into_iter().map(|(node, disk)| (node, (disk, Instant::now()))));
+        disks.retain(|_, (_, heard_at)| heard_at.elapsed() < DISK_STATE_TTL);
+        let is_time_for_leaders = turn.is_multiple_of(LEADER_PROBE_ROUNDS);
+        let probes = broker.runtimes().map(|runtime| {
             let disks = &disks;
             async move {
                 let members = runtime.group().members().into_iter().filter(|view| view.voter);
@@ -53,17 +53,16 @@ pub(crate) async fn watch(broker: Broker) {
                 runtime.set_others(Others { leader_missed, are_short_of_disk });
             }
         });
-        join_all(asked).await;
+        join_all(probes).await;
     }
 }
 
-/// Whether so many voters are short of disk that the others are no quorum. If they were filled up, nothing would be committed any more, and
-/// what makes room is committed, too. The own disk counts as one with room: a leader looks at it with each request, and what was heard of
-/// it here is older.
+/// Whether too few voters have free disk space for a quorum. Filling their disks would block all commits, including
+/// those that free space. The local disk is assumed writable, because the leader checks it on every request.
 fn are_short_of_disk(own: NodeId, voters: &[NodeId], disks: &BTreeMap<NodeId, (DiskState, Instant)>) -> bool {
     let others = || voters.iter().filter(|voter| **voter != own).filter_map(|voter| disks.get(voter));
-    let with_room = others().filter(|(disk, _)| *disk == DiskState::Writable).count();
-    others().count() > with_room && with_room < voters.len() / 2
+    let writable = others().filter(|(disk, _)| *disk == DiskState::Writable).count();
+    others().count() > writable && writable < voters.len() / 2
 }
 
 #[cfg(test)]
@@ -78,10 +77,10 @@ mod tests {
             (&voters[..], vec![Writable, Writable, Writable], false),
             (&voters, vec![Writable, Writable, Exhausted], false),
             (&voters, vec![Writable, ReadOnly, ReadOnly], true),
-            // Who does not answer may have room; then it is no matter of disks.
+            // An unreachable node may have free space.
             (&voters, vec![Writable], false),
             (&voters, vec![Writable, ReadOnly], true),
-            // What was heard of the own disk may be over.
+            // The probed state of the local disk may be stale.
             (&voters, vec![ReadOnly, Writable, ReadOnly], false),
             (&voters[..1], vec![ReadOnly], false),
         ] {

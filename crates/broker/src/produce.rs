@@ -1,4 +1,4 @@
-//! Produce: checks a partition's batch, hands it to the sequencer, waits for the topic's ack point.
+//! Produce: validates a partition's batch, submits it to the sequencer and waits for the topic's ack point.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -23,12 +23,12 @@ use crate::sequencer_task::SequenceRequest;
 use crate::unpack::{Part, unpack};
 use crate::validator::{batch_error, kafka_rules};
 
-/// Half messages of topics with asynchronous flush gather for so long.
+/// Maximum flush delay for half messages in topics with asynchronous flush.
 const HALF_FLUSH_MS: u32 = 2;
-/// How long a batch waits where the request's time-out does not bind. It is the default `request.timeout.ms` of clients.
+/// Timeout where the request's own does not apply; the clients' default `request.timeout.ms`.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// What the sequencer will say of an item.
+/// The sequencer's pending response for an item.
 pub(crate) type Answer = oneshot::Receiver<ItemResult<Sequenced>>;
 
 /// The leader's wall clock.
@@ -37,22 +37,22 @@ pub(crate) fn now() -> TimestampMs {
     TimestampMs(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }
 
-/// Produces to several partitions; every batch is handed to its sequencer before anything is waited for, in order.
+/// Produces to several partitions. Submits all batches in order before waiting for any.
 pub(crate) async fn produce(
     broker: &Broker,
     partitions: Vec<ProducePartition>,
     acks: Acks,
 ) -> Vec<ItemResult<Produced>> {
     let began = Instant::now();
-    // In the first poll, so that a producer's pipelined batches keep their order, also those that wait for a leader to begin its run.
-    // `join_all` gives way before it has polled each of many futures once.
+    // Submit in the first poll, so that pipelined batches keep their order even while a leader opens its run.
+    // `join_all` may yield before it has polled every future once.
     let begun: Vec<_> =
         partitions.into_iter().map(|partition| begin(broker, partition, acks, Origin::Producer)).collect();
     join_all(begun.into_iter().map(|begun| async move { begun?.finish(began).await })).await
 }
 
-/// Produces a batch of the broker's own, visible at once. It is not held against the topic's limits: what one topic has taken, another
-/// one must not refuse.
+/// Produces an internal batch, visible at once. The topic's limits do not apply: a record that one topic accepted must
+/// not be rejected by another.
 ///
 /// # Errors
 /// As [`crate::api::BrokerApi::produce`].
@@ -60,27 +60,27 @@ pub(crate) async fn produce_own(broker: &Broker, wanted: ProducePartition, timeo
     begin(broker, wanted, Acks::All { timeout_ms }, Origin::Broker)?.finish(Instant::now()).await
 }
 
-/// Who made a batch.
+/// The source of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Origin {
-    /// A client. The topic's limits of size and time count, and its records may be delayed.
+    /// A client. The topic's size and timestamp limits apply, and records may be delayed.
     Producer,
     /// The broker itself.
     Broker,
 }
 
-/// A partition's batch that the sequencer has been given.
-struct Begun {
+/// A partition's batch that was submitted to the sequencer.
+struct PendingBatch {
     runtime: Arc<GroupRuntime>,
-    /// One, or one for each record.
-    answers: Vec<Answer>,
-    is_unpacked: bool,
+    /// One per batch, or one per record if the batch was split.
+    responses: Vec<Answer>,
+    is_split: bool,
     log_start: Offset,
     extra_replicas: ExtraReplicas,
     timeout: Duration,
 }
 
-fn begin(broker: &Broker, wanted: ProducePartition, acks: Acks, origin: Origin) -> ItemResult<Begun> {
+fn begin(broker: &Broker, wanted: ProducePartition, acks: Acks, origin: Origin) -> ItemResult<PendingBatch> {
     let place = broker.locate(&wanted.topic, wanted.partition)?;
     let (runtime, config) = (broker.runtime(place.group)?, &place.topic.row.config);
     let rules = match origin {
@@ -89,11 +89,11 @@ fn begin(broker: &Broker, wanted: ProducePartition, acks: Acks, origin: Origin) 
     };
     let batch = checked(broker, &runtime, wanted.records, &rules)?;
     let log_start = reader::log_start(&*runtime.tables(), place.partition).map_err(storage)?;
-    let unpacked = match origin {
+    let split = match origin {
         Origin::Producer => unpack(&batch, config, now())?,
         Origin::Broker => None,
     };
-    // In Kafka the time-out bounds only the wait for other replicas.
+    // As in Kafka, the timeout bounds only the wait for other replicas.
     let (extra_replicas, timeout) = match acks {
         Acks::All { timeout_ms } if runtime.group().voter_count() > 1 => {
             let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0).max(1));
@@ -101,24 +101,24 @@ fn begin(broker: &Broker, wanted: ProducePartition, acks: Acks, origin: Origin) 
         }
         Acks::All { .. } | Acks::Leader => (ExtraReplicas::NONE, WAIT_MAX),
     };
-    let is_unpacked = unpacked.is_some();
-    let parts = unpacked.unwrap_or_else(|| vec![Part { batch, hidden: None, split_position: None }]);
-    let answers = parts.into_iter().map(|part| hand_over(&place, &runtime, part, acks)).collect::<ItemResult<_>>()?;
-    Ok(Begun { runtime, answers, is_unpacked, log_start, extra_replicas, timeout })
+    let is_split = split.is_some();
+    let parts = split.unwrap_or_else(|| vec![Part { batch, hidden: None, split_position: None }]);
+    let responses = parts.into_iter().map(|part| hand_over(&place, &runtime, part, acks)).collect::<ItemResult<_>>()?;
+    Ok(PendingBatch { runtime, responses, is_split, log_start, extra_replicas, timeout })
 }
 
-impl Begun {
+impl PendingBatch {
     async fn finish(self, began: Instant) -> ItemResult<Produced> {
         let deadline = began + self.timeout;
-        // There is no one offset for records that are delivered at different times. Clients count up from the first one (Java's alone
-        // knows −1), so it is so low that none of them becomes that of a record.
-        let no_offset = Offset(-i64::try_from(self.answers.len()).unwrap_or(i64::MAX));
+        // Records with different delivery times have no common offset. Clients count up from the base offset (only
+        // Java's understands −1), so it is low enough that all results stay negative.
+        let no_offset = Offset(-i64::try_from(self.responses.len()).unwrap_or(i64::MAX));
         let mut kept: Option<Produced> = None;
-        for answer in self.answers {
+        for response in self.responses {
             let Sequenced { base_offset, log_append_time, lease, entry, .. } =
-                wait(&self.runtime, answer, deadline).await?;
+                wait(&self.runtime, response, deadline).await?;
             self.extra_replicas.wait(&self.runtime, entry, deadline).await?;
-            let base_offset = if self.is_unpacked { no_offset } else { base_offset };
+            let base_offset = if self.is_split { no_offset } else { base_offset };
             let lease = lease.or(kept.and_then(|produced| produced.lease));
             kept = Some(Produced { base_offset, log_append_time, log_start_offset: self.log_start, lease });
         }
@@ -126,7 +126,7 @@ impl Begun {
     }
 }
 
-/// `min.insync.replicas` where it asks for more replicas than a quorum has.
+/// `min.insync.replicas`, if it requires more replicas than a quorum.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ExtraReplicas(Option<usize>);
 
@@ -134,7 +134,7 @@ impl ExtraReplicas {
     const NONE: Self = Self(None);
 
     /// # Errors
-    /// `NotEnoughReplicas`: too few of them can be reached. As in Kafka, a topic never needs more than it has.
+    /// `NotEnoughReplicas` if too few are reachable. As in Kafka, the requirement is capped at the replica count.
     pub(crate) fn required(broker: &Broker, place: &Located, runtime: &GroupRuntime) -> ItemResult<Self> {
         // Two replicas or fewer are never more than a quorum.
         let Some(required) = place.topic.row.config.min_insync_replicas().filter(|required| *required > 2) else {
@@ -149,8 +149,8 @@ impl ExtraReplicas {
         }
     }
 
-    /// Waits until they have received an entry that has reached its ack point. A duplicate of an applied batch has no entry: the
-    /// last committed one stands in for it.
+    /// Waits until enough replicas have received an entry that reached its ack point. A duplicate of an applied batch
+    /// has no entry and uses the last committed one.
     pub(crate) async fn wait(
         self,
         runtime: &GroupRuntime,
@@ -172,7 +172,7 @@ impl ExtraReplicas {
     }
 }
 
-/// The validated batch of a request for a partition, if this node may take it now.
+/// Validates a partition's batch and checks that this node can accept it now.
 pub(crate) fn checked(
     broker: &Broker,
     runtime: &GroupRuntime,
@@ -186,13 +186,13 @@ pub(crate) fn checked(
     if disk.state != DiskState::Writable {
         let free_bytes = disk.usage.free_bytes;
         return Err(BrokerError::Storage(format!(
-            "the disk of node {} is nearly full ({free_bytes} bytes are free): it takes no more records until there is room",
+            "the disk of node {} is nearly full ({free_bytes} bytes are free): the node is read-only until space is freed (log.disk_free_bytes_min)",
             broker.own_id()
         )));
     }
     if runtime.others().are_short_of_disk {
         return Err(BrokerError::Storage(format!(
-            "so many nodes of broker group {} have nearly full disks that the others are no quorum: it takes no more records until there is room",
+            "broker group {} is read-only: too few replicas have free disk space for a quorum (log.disk_free_bytes_min)",
             runtime.id()
         )));
     }
@@ -203,7 +203,7 @@ pub(crate) fn checked(
     Ok(batch)
 }
 
-/// Hands a batch that was checked to the sequencer.
+/// Submits a validated batch to the sequencer.
 pub(crate) fn hand_over(place: &Located, runtime: &GroupRuntime, part: Part, acks: Acks) -> ItemResult<Answer> {
     let (Part { batch, hidden, split_position }, config, arrival) = (part, &place.topic.row.config, now());
     let (mut durability, flush) = place.durability();
@@ -227,27 +227,27 @@ pub(crate) fn hand_over(place: &Located, runtime: &GroupRuntime, part: Part, ack
     submit(runtime, item.into(), size_bytes)
 }
 
-/// A half message can be ended only once it is committed, and its producer is about to end it: its flush does not wait as long as the
-/// topic would let it.
+/// Shortens the flush delay of a half message: its producer is about to end the transaction, which needs the message
+/// committed.
 fn flush_wish(wish: FlushWish, hidden: Option<Hidden>) -> FlushWish {
     let is_half = hidden.is_some_and(|hidden| hidden.reason == HiddenReason::Half);
     let longest = if is_half { FlushWish::WithinMs(HALF_FLUSH_MS) } else { FlushWish::WithinMs(u32::MAX) };
     wish.strictest(longest)
 }
 
-/// Hands an item to the sequencer.
+/// Submits an item to the sequencer.
 pub(crate) fn submit(runtime: &GroupRuntime, item: Item, size_bytes: usize) -> ItemResult<Answer> {
-    // A group that is stuck keeps what its producers gave up waiting for; it takes no more than this.
+    // Bounds the abandoned batches that a stalled group retains.
     let room = runtime.sequencer().room_for(size_bytes).ok_or_else(|| runtime.not_leader())?;
-    let (reply, answer) = oneshot::channel();
+    let (reply, response) = oneshot::channel();
     let request = SequenceRequest { item, reply, room };
     runtime.sequencer().requests.send(request).map_err(|_| runtime.not_leader())?;
-    Ok(answer)
+    Ok(response)
 }
 
-/// Waits for what [`submit`] promised.
-pub(crate) async fn wait(runtime: &GroupRuntime, answer: Answer, deadline: Instant) -> ItemResult<Sequenced> {
-    match tokio::time::timeout_at(deadline, answer).await {
+/// Waits for the result of [`submit`].
+pub(crate) async fn wait(runtime: &GroupRuntime, response: Answer, deadline: Instant) -> ItemResult<Sequenced> {
+    match tokio::time::timeout_at(deadline, response).await {
         Ok(Ok(result)) => result,
         Ok(Err(_)) => Err(runtime.not_leader()),
         Err(_) => Err(BrokerError::RequestTimedOut("the ack point was not reached in time".to_owned())),

@@ -1,9 +1,9 @@
-//! Idempotent producers expire: a leader looks, by its own clock, and proposes to forget those that have sent nothing for
-//! long (`producer.id.expiration.ms`). Apply forgets only a producer whose last batch is still the one that was seen.
+//! Expiry of idempotent producers (`producer.id.expiration.ms`). The leader scans by its own clock and proposes the
+//! deletions. Apply deletes a producer only if its last batch is still the one that the scan saw.
 //!
-//! As in Kafka, the age of a producer is that of the greatest timestamp of its last batch. That may say nothing, as with old records that are
-//! copied: so a producer goes only if it has sent nothing since the look before, longer than a client sends a batch again. A producer that
-//! comes back later may begin with any sequence.
+//! As in Kafka, a producer's age is measured from the greatest timestamp of its last batch. Copied old records make
+//! that unreliable, so a producer must also have been idle since the previous scan, which is longer than a client
+//! retries a batch. An expired producer may resume with any sequence.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,13 +20,14 @@ use crate::broker::Broker;
 use crate::produce::now;
 use crate::runtime::GroupRuntime;
 
-/// Producers of one command, so that no command grows large.
+/// Maximum producers per command.
 const PRODUCERS_PER_COMMAND: usize = 1_000;
 
-/// Old producers, by partition, with base offset and last sequence of their last batch: hidden batches have no offset.
+/// Idle producers by partition, with base offset and last sequence of their last batch (deferred batches have no
+/// offset).
 type Idle = BTreeMap<TopicPartition, Vec<(ProducerId, (Offset, i32))>>;
 
-/// Runs as long as the node does.
+/// Runs until the node stops.
 pub(crate) async fn run(broker: Broker, runtime: Arc<GroupRuntime>, interval: Duration, expiration_ms: i64) {
     let mut tick = tokio::time::interval(interval);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -37,13 +38,13 @@ pub(crate) async fn run(broker: Broker, runtime: Arc<GroupRuntime>, interval: Du
             continue;
         }
         let (broker, group) = (broker.clone(), runtime.clone());
-        let look = move || idle(&broker, &group, now(), expiration_ms).map_err(io::Error::other);
-        match blocking(look).await {
+        let scan = move || idle(&broker, &group, now(), expiration_ms).map_err(io::Error::other);
+        match blocking(scan).await {
             Ok(idle) => {
                 propose(&runtime, commands(&idle, &before)).await;
                 before = idle;
             }
-            Err(error) => tracing::error!(broker_group = %runtime.id(), %error, "cannot look for idle producers"),
+            Err(error) => tracing::error!(broker_group = %runtime.id(), %error, "failed to scan for idle producers"),
         }
     }
 }
@@ -61,7 +62,7 @@ fn idle(broker: &Broker, runtime: &GroupRuntime, now: TimestampMs, expiration_ms
     Ok(idle)
 }
 
-/// Forgets those that were as idle at the look before.
+/// Builds commands that expire the producers that are unchanged since the previous scan.
 fn commands(idle: &Idle, before: &Idle) -> Vec<Command> {
     let mut commands = Vec::new();
     for (partition, producers) in idle {
@@ -75,7 +76,7 @@ fn commands(idle: &Idle, before: &Idle) -> Vec<Command> {
     commands
 }
 
-/// The producer with its last batch, if it is to go.
+/// The producer and its last batch, if it has expired.
 fn expired(
     id: ProducerId,
     row: &ProducerRow,
@@ -90,7 +91,7 @@ fn expired(
 async fn propose(runtime: &GroupRuntime, commands: Vec<Command>) {
     for command in commands {
         if let Err(error) = runtime.group().propose_command(command.encode(), FlushWish::Now).await {
-            tracing::debug!(broker_group = %runtime.id(), %error, "cannot forget idle producers now");
+            tracing::debug!(broker_group = %runtime.id(), %error, "failed to expire idle producers");
             return;
         }
     }

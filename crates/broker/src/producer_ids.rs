@@ -1,4 +1,4 @@
-//! Producer ids: this node takes blocks from the catalog and hands them out one by one.
+//! Producer id allocation, from blocks that this node reserves in the catalog.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::error::BrokerError;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The block that this node has left.
+/// The unused ids of this node's block.
 #[derive(Debug, Default)]
 pub(crate) struct ProducerIds(Mutex<std::ops::Range<i64>>);
 
@@ -26,14 +26,15 @@ impl ProducerIds {
             let command = Command::Catalog(CatalogCommand::AllocateProducerIds { node: broker.own_id() });
             match broker.propose(BrokerGroupId::SYSTEM, &command, FlushWish::Now, deadline).await? {
                 Response::ProducerIds { first, count } => *left = first.0..first.0 + count,
-                other => return Err(BrokerError::Storage(format!("unexpected answer of the catalog: {other:?}"))),
+                other => return Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}"))),
             }
         }
         Ok(ProducerId(left.next().expect("a block is not empty")))
     }
 }
 
-/// Always a new id. An id that a client names proves nothing without a transactional id: @platformatic/kafka 2.12.1 opens with id 0.
+/// Always allocates a new id. Without a transactional id, a client's id proves nothing: @platformatic/kafka 2.12.1
+/// starts with id 0.
 pub(crate) async fn init(broker: &Broker) -> ItemResult<ProducerIdentity> {
     Ok(ProducerIdentity { id: broker.producer_ids().next(broker).await?, epoch: ProducerEpoch(0) })
 }

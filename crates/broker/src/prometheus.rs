@@ -1,33 +1,33 @@
-//! What every part that has metrics writes of them, as Prometheus text: the lines before a metric, labels, and how long something took.
+//! Helpers for the Prometheus text format: metric headers, labels and latency histograms.
 
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Upper limits of the buckets, in milliseconds; what took longer is only in the total.
+/// Upper bounds of the buckets, in milliseconds; longer durations count only in `+Inf`.
 const LIMITS_MS: [u64; 13] = [1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 2_000, 5_000, 10_000];
 
-/// Appends the lines that come before the values of a metric; `kind` is Prometheus' word for its type.
+/// Appends a metric's `HELP` and `TYPE` lines; `kind` is its Prometheus type.
 pub fn metric_head(text: &mut String, name: &str, kind: &str, help: &str) {
     // Writing to a string does not fail.
     let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}");
 }
 
-/// What stands between the quotes of a label.
+/// Escapes a label value.
 pub(crate) fn label_value(text: &str) -> String {
     text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }
 
-/// Durations by bucket, with their number and sum.
+/// A latency histogram.
 #[derive(Debug)]
 pub struct Histogram {
-    /// Not cumulative; the last is for what took longer than all limits.
+    /// Not cumulative; the last is the overflow bucket.
     buckets: [AtomicU64; LIMITS_MS.len() + 1],
     sum_us: AtomicU64,
 }
 
 impl Histogram {
-    /// Without durations.
+    /// An empty histogram.
     #[must_use]
     pub const fn new() -> Self {
         Self { buckets: [const { AtomicU64::new(0) }; LIMITS_MS.len() + 1], sum_us: AtomicU64::new(0) }
@@ -41,7 +41,7 @@ impl Histogram {
         self.sum_us.fetch_add(us, Ordering::Relaxed);
     }
 
-    /// Appends the lines of this histogram, with a label such as `api="Fetch"`; nothing, when nothing was counted.
+    /// Appends this histogram's lines with a label such as `api="Fetch"`, unless it is empty.
     pub fn render(&self, text: &mut String, name: &str, label: &str) {
         let counts = self.buckets.each_ref().map(|bucket| bucket.load(Ordering::Relaxed));
         let total: u64 = counts.iter().sum();

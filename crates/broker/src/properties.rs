@@ -1,4 +1,4 @@
-//! Where a record keeps the properties of a RocketMQ message, and under which names filters and consumers see them.
+//! Mapping between RocketMQ message properties and record headers.
 //!
 //! The names are those of `MessageConst` in RocketMQ 5.5.0. `docs/reference/rocketmq.md` has the tables.
 
@@ -31,9 +31,9 @@ pub const SHARDING_KEY: &str = "__SHARDINGKEY";
 pub const TRACE_CONTEXT: &str = "TRACE_CONTEXT";
 /// Property of a transactional message with its message id.
 pub const TRANSACTION_ID: &str = "__transactionId__";
-/// Property of a half message: its producer is not asked about it for so many seconds.
+/// Property of a half message: seconds before its first transaction check.
 pub const CHECK_IMMUNITY: &str = "CHECK_IMMUNITY_TIME_IN_SECONDS";
-/// Property of a transactional message: how often its producer was asked about it. Missing when it never was.
+/// Property of a transactional message: the number of transaction checks. Absent if there were none.
 pub const CHECK_TIMES: &str = "TRANSACTION_CHECK_TIMES";
 
 /// Headers that are not user properties.
@@ -55,7 +55,7 @@ const OWN_HEADERS: [&str; 14] = [
 ];
 /// Headers with this prefix are not user properties either.
 const OWN_PREFIX: &str = "duolog.";
-/// Comes before the name of a user property that is also the name of one of the broker's headers.
+/// Prefix that escapes a user property whose name collides with a broker header.
 const ESCAPE_PREFIX: &str = "duolog.property.";
 
 /// The header that stores a user property.
@@ -110,7 +110,7 @@ pub(crate) fn for_filter<'a>(record: &'a Record, is_fifo_topic: bool, name: &str
     system.or_else(|| text(record, &header_of(name))).map(Cow::from)
 }
 
-/// The last header of a name counts, as in the message that a consumer gets.
+/// The last header with a name wins, as in the message that a consumer gets.
 pub(crate) fn text<'a>(record: &'a Record, header: &str) -> Option<&'a str> {
     utf8(record.headers.iter().rfind(|found| found.key == header.as_bytes())?.value.as_deref()?)
 }

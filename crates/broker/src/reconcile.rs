@@ -1,4 +1,4 @@
-//! Background work of leaders: the cluster's first catalog entry, and what data groups must know of the catalog.
+//! Catalog tasks: initialization, loading, and propagation to data groups.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,8 +14,8 @@ use crate::broker::Broker;
 use crate::catalog::Catalog;
 use crate::runtime::GroupRuntime;
 
-/// Looks at least this often, so that a lost wake-up heals.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// Fallback poll interval, in case a wakeup is lost.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Keeps the in-memory catalog up to date with this node's replica of the system group.
 pub(crate) async fn follow_catalog(broker: Broker) {
@@ -25,7 +25,7 @@ pub(crate) async fn follow_catalog(broker: Broker) {
         changed.mark_unchanged();
         match Catalog::read(&*system.tables()) {
             Ok(catalog) => broker.publish_catalog(catalog),
-            Err(error) => tracing::error!(%error, "cannot read the catalog"),
+            Err(error) => tracing::error!(%error, "failed to read the catalog"),
         }
         if changed.changed().await.is_err() {
             return;
@@ -42,10 +42,10 @@ pub(crate) async fn initialize_catalog(broker: Broker) {
         if serves && !broker.catalog().initialized {
             propose_first_entry(&broker).await;
         }
-        // Refused while the leader has no lease, it is proposed again in the same term.
+        // A proposal that was rejected for lack of a lease is retried in the same term.
         let is_done = !serves || broker.catalog().initialized;
-        let patience = if is_done { Duration::MAX } else { LOOK_INTERVAL };
-        if let Ok(Err(_)) = tokio::time::timeout(patience, serving.changed()).await {
+        let wait = if is_done { Duration::MAX } else { POLL_INTERVAL };
+        if let Ok(Err(_)) = tokio::time::timeout(wait, serving.changed()).await {
             return;
         }
     }
@@ -54,7 +54,7 @@ pub(crate) async fn initialize_catalog(broker: Broker) {
 async fn propose_first_entry(broker: &Broker) {
     let data_groups: Vec<BrokerGroupId> =
         broker.runtimes().map(|runtime| runtime.id()).filter(|id| !id.is_system()).collect();
-    // With a single broker group it holds everything.
+    // A single broker group holds everything.
     let data_groups = if data_groups.is_empty() { vec![BrokerGroupId::SYSTEM] } else { data_groups };
     let slots = (0..limits::COORDINATOR_SLOTS as usize).map(|slot| data_groups[slot % data_groups.len()]).collect();
     let nodes = broker
@@ -72,17 +72,18 @@ async fn propose_first_entry(broker: &Broker) {
     });
     match broker.system().group().propose_command(command.encode(), FlushWish::Now).await {
         Ok((_, CommandResponse(Response::ClusterInitialized { .. }))) => tracing::info!("initialized the catalog"),
-        Ok((_, other)) => tracing::error!(answer = %other, "the catalog refused its first entry"),
-        Err(error) => tracing::warn!(%error, "cannot initialize the catalog yet"),
+        Ok((_, other)) => tracing::error!(response = %other, "the catalog rejected its first entry"),
+        Err(error) => tracing::warn!(%error, "failed to initialize the catalog; retrying"),
     }
 }
 
-/// What a data group does not know of the catalog yet. Deletions come first: who knows a new topic must not take its deleted namesake for it.
+/// Commands that bring a data group up to date. Deletions come first, so that a recreated topic is not confused with
+/// its predecessor.
 fn missing(catalog: &Catalog, group: &GroupRuntime) -> Result<Vec<Command>, StateError> {
     let tables = group.tables();
     let mut commands = Vec::new();
     for (id, row) in reader::hosted_topics(&*tables)? {
-        // Created here from a newer catalog than this node has: only what is older than it can have been deleted in it.
+        // A topic from a newer catalog version than the local one is unknown here, not deleted.
         let gone = matches!(row, TopicRow::Live { catalog_version, .. } if catalog_version <= catalog.version)
             && catalog.by_id(id).is_none();
         if gone {
@@ -108,28 +109,30 @@ fn missing(catalog: &Catalog, group: &GroupRuntime) -> Result<Vec<Command>, Stat
     Ok(commands)
 }
 
-/// The leader of a data group proposes what its group must know; idempotent by topic id and catalog version.
+/// Proposes catalog changes to a data group that this node leads. Idempotent by topic id and catalog version.
 pub(crate) async fn reconcile(broker: Broker, group: Arc<GroupRuntime>) {
     let mut catalog = broker.subscribe_catalog();
     let mut serving = group.subscribe_serving();
-    // The term and the catalog's version for which nothing was missing: only commands of this task change that.
+    // The term and catalog version that were last found in sync; only this task changes the group's topics.
     let mut complete = None;
     loop {
         catalog.mark_unchanged();
         let (term, known) = (*serving.borrow_and_update(), broker.catalog());
-        let look = term.map(|term| (term, known.version));
-        if look.is_some() && look != complete {
+        let current = term.map(|term| (term, known.version));
+        if current.is_some() && current != complete {
             match missing(&known, &group) {
-                Ok(commands) if commands.is_empty() => complete = look,
+                Ok(commands) if commands.is_empty() => complete = current,
                 Ok(commands) => {
                     for command in commands {
                         if let Err(error) = group.group().propose_command(command.encode(), FlushWish::Now).await {
-                            tracing::debug!(broker_group = %group.id(), %error, "cannot tell the group of the catalog yet");
+                            tracing::debug!(broker_group = %group.id(), %error, "failed to propagate a catalog change; retrying");
                             break;
                         }
                     }
                 }
-                Err(error) => tracing::error!(broker_group = %group.id(), %error, "cannot read the group's topics"),
+                Err(error) => {
+                    tracing::error!(broker_group = %group.id(), %error, "failed to read the broker group's topics")
+                }
             }
         }
         let woken = async {
@@ -138,8 +141,8 @@ pub(crate) async fn reconcile(broker: Broker, group: Arc<GroupRuntime>) {
                 changed = serving.changed() => changed.is_ok(),
             }
         };
-        // A time-out is a look without a reason.
-        if let Ok(false) = tokio::time::timeout(LOOK_INTERVAL, woken).await {
+        // A timeout also triggers a check.
+        if let Ok(false) = tokio::time::timeout(POLL_INTERVAL, woken).await {
             return;
         }
     }

@@ -13,8 +13,7 @@ use crate::fetch::serve;
 use crate::log_start;
 use crate::runtime::storage;
 
-/// Deletes the records before an offset, or before the high watermark; gives the log start offset once it is committed
-/// and applied here.
+/// Deletes the records before an offset or the high watermark. Returns the log start offset once it is applied here.
 pub(crate) async fn delete_before(
     broker: &Broker,
     topic: &TopicRef,
@@ -32,15 +31,15 @@ pub(crate) async fn delete_before(
         let start = reader::log_start(&*runtime.tables(), partition).map_err(storage)?.0;
         return Err(BrokerError::OffsetOutOfRange { found: offset.0, start, end_inclusive: high_watermark.0 });
     }
-    // Everything below the high watermark lies in the log before this command, so apply has no reason to cut it.
+    // All records below the high watermark precede this command in the log, so apply does not clamp the offset.
     let advanced = log_start::advance(&runtime, partition, offset, log_start::LATE_MAX);
     let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0)).max(crate::topics::TIMEOUT_MIN);
     match tokio::time::timeout(timeout, advanced).await {
         Ok(Ok(Response::LogStart { offset })) => Ok(offset),
         Ok(Ok(Response::NoSuchTopic)) => Err(BrokerError::UnknownTopic(place.topic.row.name.clone())),
-        Ok(Ok(other)) => Err(BrokerError::Storage(format!("unexpected answer of the broker group: {other:?}"))),
+        Ok(Ok(other)) => Err(BrokerError::Storage(format!("unexpected response from the broker group: {other:?}"))),
         Ok(Err(ProposeError::NotLeader { .. })) => Err(runtime.not_leader()),
         Ok(Err(ProposeError::Unknown(reason))) => Err(BrokerError::RequestTimedOut(reason)),
-        Err(_) => Err(BrokerError::RequestTimedOut("not everything is deleted yet: ask again".to_owned())),
+        Err(_) => Err(BrokerError::RequestTimedOut("the deletion is incomplete: retry the request".to_owned())),
     }
 }

@@ -1,35 +1,35 @@
-//! Bytes of requests in progress, bounded over all connections of a front end.
+//! Memory pool for in-flight requests, shared by all connections of a front end.
 //!
-//! A request takes its length before more than its beginning is read and gives it back once its answer is computed, or once it is
-//! parked for what may take long (Kafka's fetch, join and sync) and has let go of its frame. One that is larger than three
-//! quarters of the budget takes three quarters: it is admitted with at most the smallest ones beside it, and small requests
-//! that wait for long with their share (RocketMQ's receive) do not keep it out.
+//! A request acquires a permit for its length before its body is read. It releases the permit once its response is
+//! computed, or once it is parked (Kafka's fetch, join and sync) and has dropped its frame. A permit is capped at three
+//! quarters of the pool. An oversized request thus runs alongside small ones only, and long polls that hold small
+//! permits (RocketMQ's receive) cannot starve it.
 
 use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// A front end's budget. Admission is first come, first served.
+/// A front end's memory pool. Permits are granted in FIFO order.
 #[derive(Debug, Clone)]
 pub struct RequestBudget {
     free: Arc<Semaphore>,
-    share_bytes_max: u32,
+    permit_bytes_max: u32,
 }
 
-/// Bytes that a request holds; given back when dropped.
+/// A request's memory permit; released on drop.
 #[derive(Debug)]
 pub struct Admission(#[allow(dead_code, reason = "held for its drop")] OwnedSemaphorePermit);
 
 impl RequestBudget {
-    /// A budget of so many bytes.
+    /// Creates a pool of `bytes`.
     #[must_use]
     pub fn new(bytes: usize) -> Self {
         let bytes = bytes.clamp(4, u32::MAX as usize);
-        let share_bytes_max = u32::try_from(bytes / 4 * 3).expect("three quarters of a number that fits in 32 bits");
-        Self { free: Arc::new(Semaphore::new(bytes)), share_bytes_max }
+        let permit_bytes_max = u32::try_from(bytes / 4 * 3).expect("three quarters of a number that fits in 32 bits");
+        Self { free: Arc::new(Semaphore::new(bytes)), permit_bytes_max }
     }
 
-    /// Waits until a request of so many bytes may be read.
+    /// Waits for a permit to read a request of `request_bytes`.
     ///
     /// # Panics
     /// Never: the semaphore is not closed.
@@ -37,8 +37,8 @@ impl RequestBudget {
     /// # Cancel safety
     /// Nothing is held when the future is dropped; its place in the queue is lost.
     pub async fn admit(&self, request_bytes: usize) -> Admission {
-        let share = u32::try_from(request_bytes).unwrap_or(u32::MAX).min(self.share_bytes_max);
-        Admission(self.free.clone().acquire_many_owned(share).await.expect("the semaphore is never closed"))
+        let permit_bytes = u32::try_from(request_bytes).unwrap_or(u32::MAX).min(self.permit_bytes_max);
+        Admission(self.free.clone().acquire_many_owned(permit_bytes).await.expect("the semaphore is never closed"))
     }
 }
 

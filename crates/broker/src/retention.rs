@@ -1,7 +1,7 @@
-//! Retention: leaders move log start offsets, and every replica deletes the segments that no partition wants any more.
+//! Retention: leaders advance log start offsets, and every replica deletes the segments that no partition needs.
 //!
-//! *What* may go is replicated (`AdvanceLogStart`); *when* it goes is each replica's own. Sealed segments are deleted whole:
-//! one wanted batch keeps its segment. Rewriting of segments comes later.
+//! Log start offsets are replicated (`AdvanceLogStart`); each replica decides when to delete. Only complete sealed
+//! segments are deleted, so one retained batch keeps its segment. Segments are not rewritten yet.
 
 use std::io;
 use std::sync::Arc;
@@ -18,11 +18,11 @@ use crate::log_start;
 use crate::produce::now;
 use crate::runtime::GroupRuntime;
 
-/// After this time the next look goes on with what is left.
+/// After this time, the remaining work is left to the next check.
 const ADVANCE_TIMEOUT: Duration = Duration::from_secs(60);
 const ADVANCED_AT_ONCE: usize = 256;
 
-/// Looks at one broker group again and again.
+/// Periodically applies retention to one broker group.
 pub(crate) async fn run(broker: Broker, runtime: Arc<GroupRuntime>, interval: Duration) {
     let mut tick = tokio::time::interval(interval);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -32,16 +32,16 @@ pub(crate) async fn run(broker: Broker, runtime: Arc<GroupRuntime>, interval: Du
             let (broker, group) = (broker.clone(), runtime.clone());
             match blocking(move || overdue(&broker, &group).map_err(io::Error::other)).await {
                 Ok(log_starts) => advance(&runtime, log_starts).await,
-                Err(error) => tracing::error!(broker_group = %runtime.id(), %error, "cannot look at retention"),
+                Err(error) => tracing::error!(broker_group = %runtime.id(), %error, "failed to check retention"),
             }
         }
-        if let Err(error) = delete_unwanted(&runtime).await {
-            tracing::error!(broker_group = %runtime.id(), %error, "cannot delete old segments");
+        if let Err(error) = delete_obsolete(&runtime).await {
+            tracing::error!(broker_group = %runtime.id(), %error, "failed to delete old segments");
         }
     }
 }
 
-/// Log starts that the topics' retention moves.
+/// The new log start offsets that retention requires.
 fn overdue(broker: &Broker, runtime: &GroupRuntime) -> Result<Vec<(TopicPartition, Offset)>, StateError> {
     let tables = runtime.tables();
     let mut log_starts = Vec::new();
@@ -63,9 +63,9 @@ fn overdue(broker: &Broker, runtime: &GroupRuntime) -> Result<Vec<(TopicPartitio
     Ok(log_starts)
 }
 
-/// Without a quorum there is no answer, and what is unwanted already must go all the same.
+/// Bounded by a timeout, so that obsolete segments are still deleted without a quorum.
 async fn advance(runtime: &GroupRuntime, log_starts: Vec<(TopicPartition, Offset)>) {
-    // Those that are applied together cost the state little more than one.
+    // Advances that are applied together cost little more than one.
     let late_max = log_start::LATE_MAX / log_starts.len().clamp(1, ADVANCED_AT_ONCE);
     let advanced = stream::iter(log_starts).map(Ok).try_for_each_concurrent(ADVANCED_AT_ONCE, |(partition, offset)| {
         log_start::advance(runtime, partition, offset, late_max).map_ok(drop)
@@ -73,27 +73,27 @@ async fn advance(runtime: &GroupRuntime, log_starts: Vec<(TopicPartition, Offset
     match tokio::time::timeout(ADVANCE_TIMEOUT, advanced).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => {
-            tracing::debug!(broker_group = %runtime.id(), %error, "cannot move a log start offset now");
+            tracing::debug!(broker_group = %runtime.id(), %error, "failed to advance a log start offset");
         }
         Err(_) => {
-            tracing::warn!(broker_group = %runtime.id(), "log start offsets cannot be moved in time: nobody commits them, or there is much to delete");
+            tracing::warn!(broker_group = %runtime.id(), "timed out advancing log start offsets: no quorum, or much to delete");
         }
     }
 }
 
-async fn delete_unwanted(runtime: &Arc<GroupRuntime>) -> Result<(), String> {
+async fn delete_obsolete(runtime: &Arc<GroupRuntime>) -> Result<(), String> {
     let (log, group) = (runtime.group().log(), runtime.clone());
     let wanted = blocking(move || reader::first_needed_index(&*group.tables()).map_err(io::Error::other)).await;
     let wanted = wanted.map_err(|error| error.to_string())?;
-    let is_unwanted = |last: Option<LogIndex>| last.is_some_and(|last| last < wanted);
+    let is_obsolete = |last: Option<LogIndex>| last.is_some_and(|last| last < wanted);
     let worth_it =
-        log.segments().iter().any(|segment| segment.role != SegmentRole::Active && is_unwanted(segment.last_inclusive));
+        log.segments().iter().any(|segment| segment.role != SegmentRole::Active && is_obsolete(segment.last_inclusive));
     if !worth_it {
         return Ok(());
     }
     let freed = runtime.group().delete_log_below(wanted).await.map_err(|error| error.to_string())?;
     if freed > 0 {
-        tracing::info!(broker_group = %runtime.id(), bytes = freed, log_index = %wanted, "deleted segments that nothing wants");
+        tracing::info!(broker_group = %runtime.id(), bytes = freed, log_index = %wanted, "deleted obsolete segments");
     }
     Ok(())
 }

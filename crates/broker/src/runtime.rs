@@ -1,4 +1,4 @@
-//! One broker group on this node as the broker uses it: the applied state, the leader's log, who waits for what.
+//! The local replica of a broker group: applied state, leader log and waiting requests.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,7 +23,7 @@ use crate::pop::{PopQueues, Submitted};
 use crate::sequencer_task::{self, SequencerEvent, SequencerHandle, SequencerQueues};
 use crate::wakeups::Wakeups;
 
-/// What was sequenced.
+/// The result of sequencing an item.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Sequenced {
     /// Offset of the first record.
@@ -34,7 +34,7 @@ pub(crate) struct Sequenced {
     pub(crate) lease: Option<AckLease>,
     /// The entry that carries it; `None` when it was applied before.
     pub(crate) entry: Option<(Term, LogIndex)>,
-    /// The slot of a batch that is hidden.
+    /// The slot of a deferred batch.
     pub(crate) hidden_slot: Option<u32>,
 }
 
@@ -54,43 +54,43 @@ pub(crate) struct GroupRuntime {
     group: OnceLock<Arc<BrokerGroup>>,
     leader: Mutex<Option<LeaderLog<Waiter>>>,
     wakeups: Wakeups,
-    /// The term in which this node serves: it leads, and everything of earlier terms is applied.
+    /// The term that this node serves: it is the leader and has applied all earlier terms.
     serving: watch::Sender<Option<Term>>,
-    /// Events of the applied state that other parts follow, by kind.
+    /// Change notifications of the applied state, by kind.
     catalog_changed: watch::Sender<u64>,
     topics_changed: watch::Sender<u64>,
     sequencer: SequencerHandle,
     judge: Mutex<RunJudge>,
     pop: PopQueues,
     hidden: HiddenTimes,
-    /// Batches that were taken ahead of the replicated sequence, since the start.
+    /// Batches accepted ahead of the replicated sequence since startup.
     ahead: AtomicU64,
-    /// How often a batch that cannot be unpacked was passed over, since the start.
+    /// Oversized records skipped since startup.
     unreadable: AtomicU64,
-    /// Committed offsets and idle producers whose time was over while this node led.
+    /// Committed offsets and idle producers that expired while this node was the leader.
     expired_offsets: AtomicU64,
     expired_producers: AtomicU64,
     /// The newest catalog version of a topic that this broker group hosts.
     topics_version: AtomicU64,
-    /// Consumer groups that have committed offsets since their coordinator has asked.
+    /// Consumer groups that have committed offsets since the coordinator last checked.
     committing: Mutex<HashSet<GroupId>>,
-    /// What other nodes said last.
+    /// The latest probe results.
     others: Mutex<Others>,
-    /// Why this replica cannot go on.
+    /// The cause of a fatal replica failure.
     failed: watch::Sender<Option<String>>,
 }
 
-/// What is known of the nodes of a broker group by asking them.
+/// Probe results for the nodes of a broker group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Others {
-    /// How often in a row the leader has not answered, or no quorum has answered him.
+    /// Consecutive probes in which the leader was unreachable or had no quorum.
     pub(crate) leader_missed: u32,
-    /// Whether so many voters are short of disk that the others are no quorum.
+    /// Whether too few voters have free disk space for a quorum.
     pub(crate) are_short_of_disk: bool,
 }
 
 impl GroupRuntime {
-    /// The runtime, and the queues of its sequencer's task and of the one that proposes deliveries.
+    /// Returns the runtime and the queues of its sequencer and pop proposer tasks.
     pub(crate) fn new(
         id: BrokerGroupId,
         node_id: NodeId,
@@ -118,7 +118,7 @@ impl GroupRuntime {
             expired_producers: AtomicU64::new(0),
             topics_version: AtomicU64::new(0),
             committing: Mutex::default(),
-            // Until they are asked, the best is supposed.
+            // Assume healthy peers until the first probe.
             others: Mutex::new(Others { leader_missed: 0, are_short_of_disk: false }),
             failed: watch::channel(None).0,
         });
@@ -178,7 +178,7 @@ impl GroupRuntime {
         &self.wakeups
     }
 
-    /// This node begins to serve a term: everything before is applied. A later run of the same term changes nothing.
+    /// Starts serving a term, once all earlier terms are applied. A later run of the same term is a no-op.
     pub(crate) fn begin_term(&self, term: Term) {
         let mut leader = self.leader.lock();
         if leader.as_ref().is_some_and(|log| log.term() == term) {
@@ -191,13 +191,13 @@ impl GroupRuntime {
         self.wakeups.wake_all();
     }
 
-    /// The term has ended: everyone who waits gets "unknown, retry", never "failed".
+    /// Ends the term. All waiters get a retriable "outcome unknown", never a definite failure.
     pub(crate) fn end_term(&self) {
         self.serving.send_replace(None);
         let ended = self.leader.lock().take();
         if let Some(log) = ended {
             for waiter in log.end() {
-                // The connection may have gone.
+                // The connection may be closed.
                 let _ = waiter.reply.send(Err(outcome_unknown()));
             }
         }
@@ -216,10 +216,10 @@ impl GroupRuntime {
         leadership.is_self && *self.serving.borrow() == Some(leadership.term)
     }
 
-    /// The term in which this node serves, once it does: requests that come before are parked here, and go on in any order.
+    /// Waits until this node serves a term and returns it. Parked requests resume in any order.
     ///
     /// # Errors
-    /// `NotLeader` when this node does not lead, or not soon enough.
+    /// `NotLeader` if this node is not the leader or the deadline passes.
     pub(crate) async fn served_term(&self, deadline: tokio::time::Instant) -> Result<Term, BrokerError> {
         let mut serving = self.serving.subscribe();
         let mut leadership = self.group().leadership();
@@ -246,7 +246,7 @@ impl GroupRuntime {
         if let Some(ends) = log.ends(partition) {
             return Ok(Some(ends));
         }
-        // Nothing was appended in this term: under the lock nothing can be, so that the applied end is the end.
+        // Nothing was appended in this term and the lock prevents appends, so the applied end is the log end.
         let end = reader::log_end(&*self.tables(), partition).map_err(storage)?;
         if let Some(end) = end {
             log.learn(partition, end);
@@ -254,22 +254,21 @@ impl GroupRuntime {
         Ok(end.map(|end| (end, end)))
     }
 
-    /// Where batches go to be sequenced.
     pub(crate) fn sequencer(&self) -> &SequencerHandle {
         &self.sequencer
     }
 
-    /// What consumer groups have taken by single messages.
+    /// The pop state of consumer groups.
     pub(crate) fn pop(&self) -> &PopQueues {
         &self.pop
     }
 
-    /// When something becomes due about hidden batches.
+    /// The timers of deferred messages.
     pub(crate) fn hidden(&self) -> &HiddenTimes {
         &self.hidden
     }
 
-    /// Counts a batch that was taken ahead of the replicated sequence.
+    /// Counts a batch that was accepted ahead of the replicated sequence.
     pub(crate) fn count_ahead(&self) {
         self.ahead.fetch_add(1, Ordering::Relaxed);
     }
@@ -278,7 +277,7 @@ impl GroupRuntime {
         self.ahead.load(Ordering::Relaxed)
     }
 
-    /// Counts a batch that a consumer group passes over because it cannot be unpacked.
+    /// Counts an oversized record that a consumer skipped.
     pub(crate) fn count_unreadable(&self) {
         self.unreadable.fetch_add(1, Ordering::Relaxed);
     }
@@ -313,7 +312,7 @@ impl GroupRuntime {
         std::mem::take(&mut *self.committing.lock())
     }
 
-    /// Only the leader counts, so that the sum over the nodes is true.
+    /// Only the leader counts, so that the sum over all nodes is correct.
     fn count_expired(&self, counter: &AtomicU64, count: usize) {
         if self.serving.borrow().is_some() {
             counter.fetch_add(count as u64, Ordering::Relaxed);
@@ -328,7 +327,7 @@ impl GroupRuntime {
         self.expired_producers.load(Ordering::Relaxed)
     }
 
-    /// This replica cannot go on: the node ends.
+    /// Marks the replica as failed, which stops the node.
     pub(crate) fn fail(&self, reason: String) {
         self.failed.send_replace(Some(reason));
     }
@@ -337,15 +336,15 @@ impl GroupRuntime {
         self.failed.subscribe()
     }
 
-    /// Which of the log's entries count, as the append hook sees it.
+    /// The entry validator of the append hook.
     pub(crate) fn judge(&self) -> &Mutex<RunJudge> {
         &self.judge
     }
 }
 
-/// The answer to a producer whose batch may be kept or not.
+/// The error for a batch that may or may not be kept.
 ///
-/// Not "not leader": clients take that for "certainly not kept", and then send other batches under the same sequences.
+/// `NotLeader` would be wrong: clients treat it as a definite failure and reuse the sequences for other batches.
 pub(crate) fn outcome_unknown() -> BrokerError {
     BrokerError::RequestTimedOut("the leader's term has ended; the batch may have been kept".to_owned())
 }
@@ -364,7 +363,7 @@ impl StateSink for GroupRuntime {
                 });
                 self.topics_version.fetch_max(versions.max().unwrap_or(0), Ordering::Relaxed);
             }
-            Err(error) => tracing::error!(broker_group = %self.id, %error, "cannot read the topics"),
+            Err(error) => tracing::error!(broker_group = %self.id, %error, "failed to read the hosted topics"),
         }
         *self.tables.write() = Some(tables);
         Self::bump(&self.catalog_changed);
@@ -391,7 +390,7 @@ impl StateSink for GroupRuntime {
                 StateEvent::OffsetPulledBack { group, partition, from, to } => {
                     tracing::warn!(
                         consumer_group = %group, %partition, %from, %to,
-                        "pulled back a committed offset that lay beyond the log end after an allowed loss"
+                        "truncated a committed offset that was beyond the log end after an allowed loss"
                     );
                 }
                 StateEvent::HiddenStored { hidden, .. } => self.hidden.stored(*hidden),
@@ -411,7 +410,7 @@ impl StateSink for GroupRuntime {
         }
         if !deleted.is_empty() {
             self.pop.forget_partitions(&deleted);
-            // The task ends with the node.
+            // The send fails only when the node stops.
             let _ = self.sequencer.events.send(SequencerEvent::PartitionsDeleted(deleted));
         }
         if catalog {

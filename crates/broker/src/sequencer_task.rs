@@ -1,7 +1,7 @@
 //! The task that drives a broker group's sequencer, and the one that releases producers by the watermarks.
 //!
 //! ```text
-//!  produce ─▶ requests ─▶ [Sequencer] ─▶ proposals ─▶ Raft ─▶ log.append ─▶ Hook: judge, LeaderLog ─▶ Appended event
+//!  produce ─▶ requests ─▶ [Sequencer] ─▶ proposals ─▶ Raft ─▶ log.append ─▶ Hook: check, LeaderLog ─▶ Appended event
 //!                              ▲  │                                                                        │
 //!                              │  └─ replies: "wait for (term, index, point)" ─▶ LeaderLog ─▶ released by watermarks
 //!                              └──────────────────────────────────────────────────────────────────────────┘
@@ -32,54 +32,54 @@ use crate::api::{AckLease, ItemResult};
 use crate::error::BrokerError;
 use crate::runtime::{GroupRuntime, Sequenced, Waiter, outcome_unknown};
 
-/// Bytes of batches that wait for the task. Requests in progress have a smaller budget at the front ends, so this bounds those
-/// that were given up and still lie here, because the group has no quorum. Each keeps at most about twice its own bytes in memory: see
+/// Byte limit of the task's queue. Front ends have a smaller limit for in-flight requests, so this bounds the abandoned
+/// batches of a group without a quorum. Each holds at most about twice its size: see
 /// [`crate::api::ProducePartition::records`].
 const WAITING_BYTES_MAX: usize = 64 << 20;
-/// What a batch counts at least: its place in the queue.
+/// Minimum size charged per batch, for its queue slot.
 const WAITING_BYTES_MIN: usize = 256;
-/// A refused barrier is tried again after this time: a new leader must first hear from a quorum.
+/// Backoff after a rejected barrier: a new leader must first hear from a quorum.
 const REOPEN_AFTER: Duration = Duration::from_millis(5);
 
-/// Something to be sequenced.
+/// An item to sequence.
 pub(crate) struct SequenceRequest {
-    /// Its waiter is of [`SequencerHandle::waiter`].
+    /// Its waiter id comes from [`SequencerHandle::waiter`].
     pub(crate) item: Item,
     pub(crate) reply: oneshot::Sender<ItemResult<Sequenced>>,
-    /// Its share of the queue, until the sequencer takes it.
+    /// Its queue permit, held until the sequencer takes the item.
     pub(crate) room: OwnedSemaphorePermit,
 }
 
-/// What the task is told by the log and the state.
+/// Events from the log and the state.
 #[derive(Debug)]
 pub(crate) enum SequencerEvent {
-    /// An entry lies in this leader's log, and counts.
+    /// An entry was appended to this leader's log and accepted.
     Appended(EntryHeader, LogIndex),
-    /// An entry lies in this leader's log, and does not count.
+    /// An entry was appended to this leader's log and skipped.
     DoesNotCount(EntryHeader),
-    /// A partition is gone.
+    /// Partitions were deleted.
     PartitionsDeleted(BTreeSet<TopicPartition>),
 }
 
-/// The ends of the task's queues.
+/// The senders of the task's queues.
 pub(crate) struct SequencerHandle {
-    /// Never waits, so that a producer's pipelined batches keep their order; bounded by [`SequencerHandle::room_for`].
+    /// Never blocks, so that pipelined batches keep their order; bounded by [`SequencerHandle::room_for`].
     pub(crate) requests: mpsc::UnboundedSender<SequenceRequest>,
     pub(crate) events: mpsc::UnboundedSender<SequencerEvent>,
     room: Arc<Semaphore>,
-    /// Something had no room: nothing has any until half of the queue is free again. A smaller batch that came later would get in, and its
-    /// producer takes its success for that of all before it.
+    /// Set when a batch is rejected, until half of the queue is free. Otherwise a later, smaller batch could succeed,
+    /// and its producer would assume that all earlier ones did.
     is_full: AtomicBool,
     next_waiter: AtomicU64,
 }
 
 impl SequencerHandle {
-    /// A number that no other waiter has.
+    /// Allocates a unique waiter id.
     pub(crate) fn waiter(&self) -> WaiterId {
         WaiterId(self.next_waiter.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// A share of the queue for a batch; `None` when too much waits already.
+    /// Acquires a queue permit for a batch; `None` if the queue is full.
     pub(crate) fn room_for(&self, batch_bytes: usize) -> Option<OwnedSemaphorePermit> {
         if self.is_full.load(Ordering::Relaxed) {
             if self.room.available_permits() < WAITING_BYTES_MAX / 2 {
@@ -111,7 +111,7 @@ pub(crate) fn queues() -> (SequencerHandle, SequencerQueues) {
     (handle, SequencerQueues { requests: requests_rx, events: events_rx })
 }
 
-/// A producer that is not told yet what to wait for.
+/// A produce request that is not yet sequenced.
 struct Unsequenced {
     reply: oneshot::Sender<ItemResult<Sequenced>>,
     stamps_time: bool,
@@ -132,7 +132,7 @@ struct Task {
     reopen_at: Option<tokio::time::Instant>,
 }
 
-/// Runs as long as the group does.
+/// Runs until the broker group stops.
 pub(crate) async fn run(runtime: Arc<GroupRuntime>, mut queues: SequencerQueues) {
     let mut leadership = runtime.group().leadership();
     let mut applied = runtime.group().applied();
@@ -163,14 +163,14 @@ pub(crate) async fn run(runtime: Arc<GroupRuntime>, mut queues: SequencerQueues)
             () = tokio::time::sleep_until(reopen_at), if task.reopen_at.is_some() => {
                 task.reopen_at = None;
                 let output = task.sequencer.reopen();
-                task.carry_out(output).await;
+                task.execute(output).await;
             }
             request = queues.requests.recv(), if task.sequencer.has_room() => match request {
                 Some(request) => {
                     task.submit(request).await;
-                    // The runtime runs a task that was woken before all others: without this, each message would be an entry of its own.
+                    // Tokio runs a woken task first. Without this yield, each message would get its own entry.
                     tokio::task::yield_now().await;
-                    // Everything that waits goes into the same entries.
+                    // Batch all queued requests into the same entries.
                     while task.sequencer.has_room() && let Ok(more) = queues.requests.try_recv() {
                         task.submit(more).await;
                     }
@@ -178,7 +178,7 @@ pub(crate) async fn run(runtime: Arc<GroupRuntime>, mut queues: SequencerQueues)
                 None => break,
             },
         }
-        // While leadership is handed over what comes waits, and is refused when it is gone: certainly not taken.
+        // During a leadership transfer, requests wait. They are then rejected with a definite failure.
         if !*handing_over.borrow_and_update() {
             task.propose().await;
         }
@@ -194,15 +194,15 @@ impl Task {
         }
         if self.leading.is_some() {
             let output = self.sequencer.stop();
-            self.carry_out(output).await;
+            self.execute(output).await;
             self.runtime.end_term();
             self.reopen_at = None;
         }
         self.leading = leading;
         if let Some(term) = leading {
-            tracing::info!(broker_group = %self.runtime.id(), %term, "leads");
+            tracing::info!(broker_group = %self.runtime.id(), %term, "became leader");
             let output = self.sequencer.start(term, 0);
-            self.carry_out(output).await;
+            self.execute(output).await;
         }
     }
 
@@ -212,7 +212,7 @@ impl Task {
         let stamps_time = matches!(&item, Item::Produce(item) if item.log_append_time.is_some());
         self.waiting.insert(item.waiter(), Unsequenced { reply, stamps_time });
         let output = self.sequencer.submit(item);
-        self.carry_out(output).await;
+        self.execute(output).await;
     }
 
     async fn propose(&mut self) {
@@ -220,7 +220,7 @@ impl Task {
             let tables = self.runtime.tables();
             let output = self.sequencer.propose(&TableState(&*tables));
             let failed = output.failed.is_some();
-            self.carry_out(output).await;
+            self.execute(output).await;
             if failed {
                 return;
             }
@@ -236,7 +236,7 @@ impl Task {
                 return;
             }
         };
-        self.carry_out(output).await;
+        self.execute(output).await;
     }
 
     async fn on_outcome(&mut self, outcome: Outcome) {
@@ -246,7 +246,7 @@ impl Task {
                     self.runtime.begin_term(barrier.term);
                 }
                 let output = self.sequencer.barrier_applied(barrier);
-                self.carry_out(output).await;
+                self.execute(output).await;
             }
             Outcome::Barrier(barrier, false) => {
                 self.sequencer.barrier_refused(barrier);
@@ -255,19 +255,19 @@ impl Task {
             Outcome::Batches(_, true) => {}
             Outcome::Batches(header, false) => {
                 let output = self.sequencer.proposal_refused(header);
-                self.carry_out(output).await;
+                self.execute(output).await;
             }
         }
     }
 
-    /// Carries out what the machine wants, in order.
-    async fn carry_out(&mut self, output: Output) {
+    /// Executes the sequencer's output in order.
+    async fn execute(&mut self, output: Output) {
         for ahead in &output.ahead {
             self.runtime.count_ahead();
             tracing::warn!(
                 broker_group = %self.runtime.id(), partition = %ahead.partition, producer_id = %ahead.producer_id,
                 replicated = ahead.last, found = ahead.found,
-                "took a batch ahead of the producer's replicated sequence: the mode allowed the loss of what is between"
+                "accepted a batch ahead of the producer's replicated sequence: the mode allowed the loss of the batches in between"
             );
         }
         if let Some(error) = &output.failed {
@@ -312,7 +312,7 @@ impl Task {
 
     fn reply(&mut self, reply: Reply) {
         let Some(waiting) = self.waiting.remove(&reply.waiter) else { return };
-        let told = |produced: Produced, entry, lease| Sequenced {
+        let to_sequenced = |produced: Produced, entry, lease| Sequenced {
             base_offset: produced.base_offset,
             log_append_time: waiting.stamps_time.then_some(produced.max_timestamp),
             lease,
@@ -325,14 +325,15 @@ impl Task {
                     AckPoint::Appended | AckPoint::Flushed => Some(AckLease { broker_group: self.runtime.id(), term }),
                     AckPoint::Received | AckPoint::Committed => None,
                 };
-                let waiter = Waiter { reply: waiting.reply, sequenced: told(produced, Some((term, index)), lease) };
+                let waiter =
+                    Waiter { reply: waiting.reply, sequenced: to_sequenced(produced, Some((term, index)), lease) };
                 let mut leader = self.runtime.leader().lock();
                 match leader.as_mut().filter(|log| log.term() == term) {
                     Some(log) => {
                         log.wait(index, ack_point, vec![waiter]);
                         let released = log.release();
                         drop(leader);
-                        answer_all(released);
+                        acknowledge_all(released);
                     }
                     None => {
                         drop(leader);
@@ -341,20 +342,23 @@ impl Task {
                 }
             }
             Answer::Done(produced) => {
-                let _ = waiting.reply.send(Ok(told(produced, None, None)));
+                let _ = waiting.reply.send(Ok(to_sequenced(produced, None, None)));
             }
             Answer::Refused(refusal) => {
-                // A leader that was paused judges by an old state: a final answer would end the producer.
+                // A paused leader may have stale state, and a non-retriable error would be fatal to the producer.
                 let leads = self.leading.is_some_and(|term| self.runtime.group().lease_is_valid(term));
-                let error =
-                    if leads { refused(&self.runtime, refusal) } else { refused_without_lease(&self.runtime, refusal) };
+                let error = if leads {
+                    rejection_error(&self.runtime, refusal)
+                } else {
+                    rejection_error_without_lease(&self.runtime, refusal)
+                };
                 let _ = waiting.reply.send(Err(error));
             }
         }
     }
 }
 
-fn refused(runtime: &GroupRuntime, refusal: ProduceRefusal) -> BrokerError {
+fn rejection_error(runtime: &GroupRuntime, refusal: ProduceRefusal) -> BrokerError {
     match refusal {
         ProduceRefusal::Unknown => outcome_unknown(),
         ProduceRefusal::NotLeading => runtime.not_leader(),
@@ -372,7 +376,7 @@ fn refused(runtime: &GroupRuntime, refusal: ProduceRefusal) -> BrokerError {
     }
 }
 
-fn refused_without_lease(runtime: &GroupRuntime, refusal: ProduceRefusal) -> BrokerError {
+fn rejection_error_without_lease(runtime: &GroupRuntime, refusal: ProduceRefusal) -> BrokerError {
     match refusal {
         ProduceRefusal::Unknown => outcome_unknown(),
         ProduceRefusal::NotLeading
@@ -384,15 +388,15 @@ fn refused_without_lease(runtime: &GroupRuntime, refusal: ProduceRefusal) -> Bro
     }
 }
 
-/// Tells producers that their ack point is reached. A connection that has gone is no error.
-fn answer_all(waiters: Vec<Waiter>) {
+/// Acknowledges producers that have reached their ack point. Ignores closed connections.
+fn acknowledge_all(waiters: Vec<Waiter>) {
     for waiter in waiters {
         let _ = waiter.reply.send(Ok(waiter.sequenced));
     }
 }
 
-/// A leader without a lease looks again after this time.
-const LEASE_LOOK: Duration = Duration::from_millis(20);
+/// Poll interval of a leader without a lease.
+const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Follows the watermarks: releases acks, moves high watermarks, wakes long polls.
 pub(crate) async fn release(runtime: Arc<GroupRuntime>) {
@@ -403,14 +407,14 @@ pub(crate) async fn release(runtime: Arc<GroupRuntime>) {
         let marks = if leased { marks } else { without_lease(marks) };
         let released = runtime.leader().lock().as_mut().map(|log| log.advance(marks));
         if let Some(released) = released {
-            answer_all(released.waiters);
+            acknowledge_all(released.waiters);
             runtime.wakeups().wake(&released.visible);
         }
         let open = if leased || marks.term == 0 {
             watermarks.changed().await.is_ok()
         } else {
-            // A time-out is a look at the lease.
-            tokio::time::timeout(LEASE_LOOK, watermarks.changed()).await.unwrap_or(Ok(())).is_ok()
+            // A timeout rechecks the lease.
+            tokio::time::timeout(LEASE_POLL_INTERVAL, watermarks.changed()).await.unwrap_or(Ok(())).is_ok()
         };
         if !open {
             return;
@@ -418,9 +422,9 @@ pub(crate) async fn release(runtime: Arc<GroupRuntime>) {
     }
 }
 
-/// What a leader may answer that cannot know whether another one has been elected (it was paused or cut off), or whose
-/// followers take no entries: only what a quorum has. Otherwise `async` topics would lose what was acknowledged long after
-/// the lease.
+/// Caps the watermarks at what a quorum has received. Applies to a leader that may be deposed (paused or partitioned)
+/// or whose followers accept no entries. Otherwise `async` topics could lose records acknowledged long after the lease
+/// expired.
 fn without_lease(marks: Watermarks) -> Watermarks {
     Watermarks {
         appended_next: marks.appended_next.min(marks.received_next),
@@ -440,7 +444,7 @@ mod tests {
         assert_eq!(large.len(), 64);
         assert!(handle.room_for(1).is_none(), "not even a small one");
         large.truncate(33);
-        assert!(handle.room_for(1).is_none(), "what came before it had no room");
+        assert!(handle.room_for(1).is_none(), "an earlier batch was rejected");
         large.truncate(32);
         assert!(handle.room_for(1).is_some());
         drop(large);

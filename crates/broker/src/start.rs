@@ -1,4 +1,4 @@
-//! Starts what a broker is made of: the replicas, and the tasks around them.
+//! Broker startup: opens the replicas and spawns their tasks.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -23,7 +23,7 @@ use crate::sequencer_task::SequencerQueues;
 use crate::trace::Traces;
 use crate::{hidden, others, pop, producer_expiry, reconcile, retention, sequencer_task, state_scrub, trace};
 
-/// What exists before the replicas are open.
+/// The components that exist before the replicas are open.
 struct Parts {
     own_id: NodeId,
     data_dir: PathBuf,
@@ -72,8 +72,8 @@ impl Broker {
         Ok(Self::assemble(settings, parts, cluster, handle))
     }
 
-    /// As [`Broker::start`], on the runtime of the caller and with a store of its own: for a simulation, in which nothing may run
-    /// beside.
+    /// Like [`Broker::start`], but on the caller's runtime and with a custom store. For the simulation, which allows no
+    /// other threads.
     ///
     /// # Errors
     /// See [`StartError`].
@@ -127,7 +127,7 @@ impl Broker {
         broker
     }
 
-    /// Everything that goes by age: records, idle producers, committed offsets.
+    /// Spawns the expiry tasks for records, idle producers and committed offsets.
     fn spawn_expiry(&self, runtime: &Arc<GroupRuntime>, handle: &tokio::runtime::Handle) {
         let settings = self.settings();
         let every = |interval_ms: u64| Duration::from_millis(interval_ms.max(1));

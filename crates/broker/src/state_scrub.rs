@@ -1,7 +1,8 @@
-//! Verifies a replica's tables, slowly, and ends a node whose tables are damaged: started again, it copies them from another node.
+//! Rate-limited scrubber for a replica's tables. On corruption the node exits; after a restart it copies the tables
+//! from another node.
 //!
-//! Reads of tables verify what they read as well. Whoever finds damage, the node ends: another one leads, and nothing is served
-//! from what may be wrong.
+//! Ordinary reads also verify data and also stop the node. Another node then becomes leader, and corrupt data is never
+//! served.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,12 +13,12 @@ use tokio::time::sleep;
 
 use crate::runtime::GroupRuntime;
 
-/// What is verified in one go.
+/// Bytes verified per step.
 const CHUNK_BYTES: usize = 64 << 10;
-/// How often it is asked whether a reader has found damage.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// Poll interval for corruption found by readers.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Verifies all tables again and again, as long as the replica lives.
+/// Verifies all tables periodically until the replica stops.
 pub(crate) async fn verify(runtime: Arc<GroupRuntime>) {
     let options = runtime.group().scrub_options();
     if options.bytes_per_second == 0 {
@@ -27,7 +28,7 @@ pub(crate) async fn verify(runtime: Arc<GroupRuntime>) {
     loop {
         if let Err(error) = pass(&runtime, options).await {
             let broker_group = runtime.id();
-            tracing::warn!(%broker_group, %error, "cannot verify the state; the next pass tries again");
+            tracing::warn!(%broker_group, %error, "failed to verify the state; the next pass retries");
         }
         sleep(options.interval()).await;
     }
@@ -37,7 +38,7 @@ async fn pass(runtime: &GroupRuntime, options: ScrubOptions) -> Result<(), State
     for table in TableId::ALL {
         let mut from = Some(Vec::new());
         while let Some(row) = from {
-            // A snapshot may have replaced the tables: then it is others that are verified from here on.
+            // If a snapshot has replaced the tables, the pass continues on the new ones.
             let (bytes, next) = runtime.tables().verify(table, &row, CHUNK_BYTES)?;
             from = next;
             sleep(Duration::from_secs_f64(bytes as f64 / options.bytes_per_second as f64)).await;
@@ -46,14 +47,14 @@ async fn pass(runtime: &GroupRuntime, options: ScrubOptions) -> Result<(), State
     Ok(())
 }
 
-/// Ends the node when its tables were found damaged.
+/// Stops the node when its tables are found corrupt.
 pub(crate) async fn watch(runtime: Arc<GroupRuntime>) {
     loop {
-        sleep(LOOK_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
         if let Some(damage) = runtime.tables().damage() {
             let broker_group = runtime.id();
             return runtime.fail(format!(
-                "the state of broker group {broker_group} is damaged: {damage}. Start the node again: it copies the state from another one"
+                "the state of broker group {broker_group} is corrupt: {damage}. Restart the node to copy the state from another node"
             ));
         }
     }

@@ -1,4 +1,4 @@
-//! Reads a batch as it lies in the log, and verifies it: what is damaged is reported and never served.
+//! Verified reads of stored batches. Corrupt batches are reported and never served.
 
 use std::ops::Range;
 
@@ -13,16 +13,16 @@ use crate::api::ItemResult;
 use crate::error::BrokerError;
 use crate::runtime::{GroupRuntime, storage};
 
-/// Where a batch lies.
+/// The location of a batch.
 #[derive(Debug, Clone)]
 pub(crate) struct StoredBatch {
     pub(crate) index: LogIndex,
     /// Byte range within the entry's body.
     pub(crate) range: Range<u32>,
     pub(crate) base_offset: Offset,
-    /// The epoch of the leader that gave the batch its offset, or that stored it if it is hidden.
+    /// The epoch of the leader that assigned the offset or, for a deferred batch, stored it.
     pub(crate) leader_epoch: LeaderEpoch,
-    /// Whether it was stored as a hidden batch and is visible now. Base offset and leader epoch are then written into it when it is read.
+    /// Whether it is a delivered deferred batch, whose base offset and leader epoch are patched in on read.
     pub(crate) is_reference: bool,
 }
 
@@ -32,15 +32,15 @@ impl StoredBatch {
     }
 }
 
-/// The bytes of one batch. From the tail cache they are a slice without a copy, unless it was hidden.
+/// The bytes of one batch. Reads from the tail cache are zero-copy, except for deferred batches.
 ///
 /// # Errors
-/// `Storage` when they cannot be read, or are not what was written.
+/// `Storage` if the batch is unreadable or corrupt.
 pub(crate) fn read(runtime: &GroupRuntime, partition: TopicPartition, batch: &StoredBatch) -> ItemResult<Bytes> {
     let log = runtime.group().log();
     let index = batch.index;
     let read = log.read_slice(index, batch.range.clone());
-    // What the disk cannot read may be put back, like other damage.
+    // An unreadable entry can be repaired like any other corruption.
     if let Err(LogError::Corrupt { .. }) = read {
         runtime.group().suspect(index);
     }
@@ -52,13 +52,13 @@ pub(crate) fn read(runtime: &GroupRuntime, partition: TopicPartition, batch: &St
         Ok(stored) => Ok(stored.into_bytes()),
         Err(found) => {
             runtime.group().suspect(index);
-            // The whole record carries a checksum of its own: reading it names the file and the position.
+            // The log record has its own checksum: reading it reports the file and position.
             let cause = match log.read_any(index) {
                 Err(error) => error.to_string(),
                 Ok(_) => format!("log entry {index}, bytes {:?}: {found}", batch.range),
             };
             tracing::error!(broker_group = %runtime.id(), %partition, offset = %batch.base_offset, log_index = %index,
-                "a stored batch is damaged and is not served: {cause}");
+                "a stored batch is corrupt and is not served: {cause}");
             Err(BrokerError::Storage(cause))
         }
     }
@@ -80,7 +80,7 @@ fn verify(bytes: Bytes, expected: &StoredBatch) -> Result<RecordBatch, String> {
     Ok(batch)
 }
 
-/// A batch that lies without an offset, with one. Hidden batches are small, so they are copied into one piece.
+/// Patches the offset and epoch into a deferred batch. These are small, so the result is one copied buffer.
 fn placed(batch: &RecordBatch, base_offset: Offset, leader_epoch: LeaderEpoch) -> Bytes {
     let header = patched_header(batch, base_offset, leader_epoch);
     [&header[..], &body_after_header(batch)].concat().into()

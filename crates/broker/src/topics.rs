@@ -1,4 +1,5 @@
-//! Creating, deleting and changing topics: proposed to the system group, answered once every hosting group knows.
+//! Topic creation, deletion and config changes: proposed to the system group, acknowledged once every hosting group has
+//! applied them.
 
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use crate::produce::now;
 use crate::runtime::storage;
 use crate::views;
 
-/// Shortest time that a catalog change is waited for, whatever the client says: it is durable anyhow.
+/// Minimum wait for a catalog change, regardless of the client's timeout; the change is durable either way.
 pub(crate) const TIMEOUT_MIN: Duration = Duration::from_millis(100);
 
 pub(crate) fn deadline(timeout_ms: i32) -> Instant {
@@ -55,14 +56,14 @@ struct Checked {
     config: TopicConfig,
 }
 
-/// An assignment says how many partitions and replicas there are.
+/// With a manual assignment, the partition count and replication factor must be unset.
 fn check_manual(topic: &NewTopic) -> ItemResult<()> {
-    let refused = |what: &str, found: i32| {
+    let rejected = |what: &str, found: i32| {
         Err(BrokerError::InvalidRequest(format!("with assignments {what} must be −1, found {found}")))
     };
     match (topic.partitions, topic.replication_factor) {
-        (Some(count), _) => refused("the number of partitions", count),
-        (None, Some(factor)) => refused("the replication factor", i32::from(factor)),
+        (Some(count), _) => rejected("the number of partitions", count),
+        (None, Some(factor)) => rejected("the replication factor", i32::from(factor)),
         (None, None) if topic.assignments.len() > limits::PARTITIONS_PER_TOPIC_MAX as usize => {
             let (max, found) = (limits::PARTITIONS_PER_TOPIC_MAX, topic.assignments.len());
             Err(BrokerError::InvalidPartitions(format!(
@@ -109,7 +110,7 @@ fn check(broker: &Broker, topic: NewTopic) -> ItemResult<Checked> {
     Ok(Checked { name: topic.name, partitions, assignments, replication_factor: nodes, config })
 }
 
-/// Creates topics, one after the other.
+/// Creates topics sequentially.
 pub(crate) async fn create(
     broker: &Broker,
     topics: Vec<NewTopic>,
@@ -171,26 +172,26 @@ async fn create_one(
             broker.wait_topic(found, true, deadline).await?;
             let version = broker.catalog().by_id(found).map_or(0, |topic| topic.row.version);
             wait_hosted(broker, found, version, deadline).await?;
-            // With this id, whoever led did it and could not say so any more: the command was sent again.
+            // The same id means that this command was applied, lost its response and was resent.
             if found == id { Ok(created(id)) } else { Err(BrokerError::TopicExists(topic.name)) }
         }
         Response::ClusterNotInitialized => Err(BrokerError::RequestTimedOut("the cluster is not ready yet".to_owned())),
         Response::Invalid(reason) => Err(BrokerError::InvalidRequest(reason)),
-        other => Err(BrokerError::Storage(format!("unexpected answer of the catalog: {other:?}"))),
+        other => Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}"))),
     }
 }
 
-/// Partitions go round the data groups, beginning where the topic's name says: one that is deleted and made again lies where it did. In
-/// another broker group its leader epochs could be lower, and librdkafka would not believe in its leaders.
+/// Places partitions round-robin, starting at a hash of the topic's name, so a recreated topic keeps its placement. In
+/// another broker group its leader epochs could be lower, and librdkafka would ignore its leaders.
 pub(crate) fn place(name: &str, partitions: u32, groups: &[BrokerGroupId]) -> Vec<BrokerGroupId> {
     let first = slot_of(name, groups.len()).unwrap_or(0);
     (0..partitions).map(|number| groups[(first + number as usize) % groups.len()]).collect()
 }
 
-/// Waits until this node's replicas of every hosting group know the topic at this version.
+/// Waits until the local replicas of all hosting groups have the topic at this version.
 ///
-/// Until then their leaders may take records for a deleted topic of the same name. So "it is there already" waits, too: whoever asks again
-/// after a time-out takes that for done.
+/// Until then, their leaders may accept records for a deleted topic of the same name. "Already exists" also waits,
+/// because a client that retries after a timeout treats it as success.
 pub(crate) async fn wait_hosted(broker: &Broker, id: TopicId, version: u64, deadline: Instant) -> ItemResult<()> {
     broker.wait_catalog(version, deadline).await?;
     let groups: Vec<BrokerGroupId> = match broker.catalog().by_id(id) {
@@ -207,7 +208,7 @@ pub(crate) async fn wait_hosted(broker: &Broker, id: TopicId, version: u64, dead
             topics.mark_unchanged();
             let known = match reader::hosted_topic(&*runtime.tables(), id).map_err(storage)? {
                 Some(TopicRow::Live { catalog_version, .. }) => catalog_version >= version,
-                // Nothing comes after it.
+                // Deletion is final.
                 Some(TopicRow::Deleted { .. }) => true,
                 None => broker.catalog().by_id(id).is_none(),
             };
@@ -217,7 +218,7 @@ pub(crate) async fn wait_hosted(broker: &Broker, id: TopicId, version: u64, dead
             tokio::time::timeout_at(deadline, topics.changed())
                 .await
                 .map_err(|_| {
-                    BrokerError::RequestTimedOut(format!("broker group {group} does not know the topic yet; it will"))
+                    BrokerError::RequestTimedOut(format!("broker group {group} has not applied the topic change yet"))
                 })?
                 .map_err(storage)?;
         }
@@ -225,7 +226,7 @@ pub(crate) async fn wait_hosted(broker: &Broker, id: TopicId, version: u64, dead
     Ok(())
 }
 
-/// Deletes topics, one after the other.
+/// Deletes topics sequentially.
 pub(crate) async fn delete(broker: &Broker, topics: Vec<TopicRef>, timeout_ms: i32) -> Vec<ItemResult<TopicView>> {
     let deadline = deadline(timeout_ms);
     let mut results = Vec::with_capacity(topics.len());
@@ -246,25 +247,25 @@ async fn delete_one(broker: &Broker, topic: &TopicRef, deadline: Instant) -> Ite
     let command = Command::Catalog(CatalogCommand::DeleteTopic { id: found.id });
     let version = match broker.propose(BrokerGroupId::SYSTEM, &command, FlushWish::Now, deadline).await? {
         Response::TopicChanged { version } => version,
-        // By this call, whose first answer was lost, or by another one.
+        // Deleted by this request, whose first response was lost, or by another one.
         Response::TopicDeleted => {
             broker.wait_topic(found.id, false, deadline).await?;
             if broker.catalog().find(topic).is_ok() {
-                // Whether the client means the new one only the client knows.
-                let sentence = format!("topic {} was deleted, and is there again", found.row.name);
-                return Err(BrokerError::RequestTimedOut(sentence));
+                // Only the client knows whether it means the new topic.
+                let message = format!("topic {} was deleted and recreated", found.row.name);
+                return Err(BrokerError::RequestTimedOut(message));
             }
             let deleted = reader::deleted_topic(&*broker.system().tables(), found.id).map_err(storage)?;
             deleted.map_or(0, |row| row.version)
         }
         Response::NoSuchTopic => return Err(BrokerError::UnknownTopic(found.row.name.clone())),
-        other => return Err(BrokerError::Storage(format!("unexpected answer of the catalog: {other:?}"))),
+        other => return Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}"))),
     };
     wait_hosted(broker, found.id, version, deadline).await?;
     Ok(view)
 }
 
-/// Changes a topic's configs; a change that raced with another one is made again.
+/// Changes a topic's configs; retries after a concurrent change.
 pub(crate) async fn alter(broker: &Broker, name: String, edit: ConfigEdit, validate_only: bool) -> ItemResult<()> {
     if name.is_empty() {
         return Err(BrokerError::InvalidRequest("topics have no default configs: name a topic".to_owned()));
@@ -289,7 +290,7 @@ pub(crate) async fn alter(broker: &Broker, name: String, edit: ConfigEdit, valid
             Response::VersionConflict { found, .. } => broker.wait_topic_version(topic.id, found, deadline).await?,
             Response::NoSuchTopic | Response::TopicDeleted => return Err(BrokerError::UnknownTopic(name)),
             Response::Invalid(reason) => return Err(BrokerError::InvalidConfig(reason)),
-            other => return Err(BrokerError::Storage(format!("unexpected answer of the catalog: {other:?}"))),
+            other => return Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}"))),
         }
     }
 }

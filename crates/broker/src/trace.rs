@@ -1,12 +1,12 @@
-//! What becomes of the messages of topics with `duolog.trace`: a record for each delivery, acknowledgement and dead letter.
+//! Message traces for topics with `duolog.trace`: one record per delivery, acknowledgement and dead letter.
 //!
 //! ```text
-//!  receive, acknowledge, bury ── after the answer is known ─▶ [queue, bounded] ─▶ task ─▶ topic RMQ_SYS_TRACE_TOPIC,
+//!  receive, acknowledge, dead letter ── after the outcome ──▶ [queue, bounded] ─▶ task ─▶ topic RMQ_SYS_TRACE_TOPIC,
 //!                                                              full: dropped               a partition in the same broker group
 //! ```
 //!
-//! Deliberately absent: a promise. A trace is written beside what it tells of, and nobody waits for it: what finds no room, or
-//! cannot be written, is missing, and the log says how much.
+//! Tracing is asynchronous and best-effort. Events are dropped if the queue is full or the write fails, and the count
+//! is logged.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,23 +24,23 @@ use crate::broker::Broker;
 use crate::error::BrokerError;
 use crate::produce::now;
 
-/// RocketMQ keeps three days, too. A trace that a power loss of a quorum takes is missed by nobody.
+/// Three days of retention, as in RocketMQ. Losing traces in a power loss is acceptable.
 const CONFIGS: &[(&str, &str)] = &[("retention.ms", "259200000"), ("duolog.flush", "async")];
-/// Events that wait to be written.
+/// Capacity of the event queue.
 const QUEUE_MAX: usize = 65_536;
-/// Events that are written together.
+/// Maximum events per write.
 const EVENTS_MAX: usize = 1_024;
-/// Records of a batch: so few that the consume queue knows their keys.
+/// Records per batch; few enough for the consume queue to index their keys.
 const BATCH_RECORDS: usize = 8;
 
-/// What became of a message.
+/// A traced event of a message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Fate {
-    /// A consumer got it.
+    /// Delivered to a consumer.
     Delivered { client_id: String, attempt: u32 },
-    /// A consumer has consumed it.
+    /// Acknowledged by a consumer.
     Acknowledged { client_id: String },
-    /// It lies in the dead-letter topic.
+    /// Moved to the dead-letter topic.
     DeadLetter,
 }
 
@@ -53,7 +53,7 @@ pub(crate) struct Event {
     at: TimestampMs,
 }
 
-/// Where events are handed in.
+/// The sender of trace events.
 #[derive(Debug)]
 pub(crate) struct Traces {
     events: mpsc::Sender<Event>,
@@ -66,7 +66,7 @@ impl Traces {
         (Self { events, dropped: AtomicU64::new(0) }, queue)
     }
 
-    fn hand_in(&self, event: Event) {
+    fn enqueue(&self, event: Event) {
         if self.events.try_send(event).is_err() {
             self.dropped.fetch_add(1, Ordering::Relaxed);
         }
@@ -74,7 +74,7 @@ impl Traces {
 }
 
 impl Broker {
-    /// Notes what became of a message, if its topic wants that.
+    /// Records an event if the message's topic is traced.
     pub(crate) fn trace(
         &self,
         group: &GroupId,
@@ -83,31 +83,31 @@ impl Broker {
     ) {
         let is_wanted = self.catalog().by_id(partition.topic).is_some_and(|topic| topic.row.config.is_traced());
         if is_wanted {
-            self.traces().hand_in(Event { partition, offset, group: group.clone(), fate: fate(), at: now() });
+            self.traces().enqueue(Event { partition, offset, group: group.clone(), fate: fate(), at: now() });
         }
     }
 }
 
-/// Writes what was handed in, for ever.
+/// Writes queued events until the node stops.
 pub(crate) async fn run(broker: Broker, mut queue: mpsc::Receiver<Event>) {
     let mut events = Vec::new();
     while queue.recv_many(&mut events, EVENTS_MAX).await > 0 {
         let mut by_group: BTreeMap<BrokerGroupId, Vec<(String, Event)>> = BTreeMap::new();
         for event in events.drain(..) {
             let number = i32::try_from(event.partition.partition).unwrap_or(i32::MAX);
-            // A topic that is gone meanwhile has no traces.
+            // Drop the events of deleted topics.
             if let Ok(place) = broker.locate(&TopicRef::Id(event.partition.topic), number) {
                 by_group.entry(place.group).or_default().push((place.topic.row.name.clone(), event));
             }
         }
         for (group, events) in by_group {
             if let Err(error) = write(&broker, group, &events).await {
-                tracing::warn!(events = events.len(), %error, "traces could not be written; they are missing");
+                tracing::warn!(events = events.len(), %error, "dropped trace events: the write failed");
             }
         }
         let dropped = broker.traces().dropped.swap(0, Ordering::Relaxed);
         if dropped > 0 {
-            tracing::warn!(events = dropped, "traces came faster than they could be written; they are missing");
+            tracing::warn!(events = dropped, "dropped trace events: the queue is full");
         }
     }
 }
@@ -127,7 +127,7 @@ async fn write(broker: &Broker, group: BrokerGroupId, events: &[(String, Event)]
         .map(drop)
 }
 
-/// The key says which message it is, the headers what became of it. See `docs/reference/rocketmq.md`.
+/// The key identifies the message; the headers describe the event. See `docs/reference/rocketmq.md`.
 fn batch(events: &[(String, Event)]) -> Result<Bytes, BuildError> {
     let mut builder = BatchBuilder::new();
     for (topic, event) in events {

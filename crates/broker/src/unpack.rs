@@ -1,7 +1,7 @@
-//! Delayed records of Kafka producers: a batch with one becomes a batch per record, each visible at its own time.
+//! Delayed records from Kafka producers. A batch that contains one is split into single-record batches, each with its
+//! own delivery time.
 //!
-//! The parts keep the producer's sequences, one each. So a batch that comes again is known record by record, wherever the first
-//! attempt ended.
+//! Each part keeps its producer sequence, so a retried batch is deduplicated record by record.
 
 use duolog_record::entry::Hidden;
 use duolog_record::{BatchBuilder, Record, RecordBatch, RecordHeader};
@@ -14,25 +14,25 @@ use crate::hidden::delayed;
 use crate::message_api::DELIVER_AT_HEADER;
 use crate::validator::batch_error;
 
-/// A batch whose records are looked at takes so many bytes at most once it is decompressed …
+/// Maximum decompressed size of a batch that is scanned for delayed records.
 const BYTES_MAX: usize = 32 << 20;
-/// … and has so many records, if one is delayed.
+/// Maximum records in a batch with a delayed record.
 const RECORDS_MAX: i32 = 10_000;
 
-/// A record on its own.
+/// A batch to sequence, possibly split from a larger one.
 #[derive(Debug)]
 pub(crate) struct Part {
     pub(crate) batch: RecordBatch,
-    /// What it waits for, if it does.
+    /// Its deferral, if any.
     pub(crate) hidden: Option<Hidden>,
     /// Its position in the producer's batch, if it was split off one.
     pub(crate) split_position: Option<u32>,
 }
 
-/// The records of a batch one by one, if one has the header for it and the topic takes delayed messages; else the batch stays whole.
+/// Splits a batch if a record has a delivery time and the topic accepts delayed messages; otherwise returns `None`.
 ///
 /// # Errors
-/// `InvalidRecord`: a header is no time, or one that is too far away; or the batch is too large for it.
+/// `InvalidRecord` if a delivery time is malformed or too far ahead, or the batch is too large to split.
 pub(crate) fn unpack(batch: &RecordBatch, config: &TopicConfig, now: TimestampMs) -> ItemResult<Option<Vec<Part>>> {
     if !matches!(config.message_type(), MessageType::Delay | MessageType::Mixed) {
         return Ok(None);
@@ -77,13 +77,13 @@ fn part(batch: &RecordBatch, record: &Record, position: u32, now: TimestampMs) -
     Ok(Part { batch, hidden, split_position: Some(position) })
 }
 
-/// The last header of the name counts, as of all headers.
+/// As with all headers, the last one with the name wins.
 fn deliver_at(headers: &[RecordHeader]) -> Option<&[u8]> {
     let header = headers.iter().rfind(|header| header.key == DELIVER_AT_HEADER)?;
     Some(header.value.as_deref().unwrap_or_default())
 }
 
-/// What a record waits for; nothing, when its time has come already.
+/// The deferral of a record; `None` if it is already due.
 fn hidden(value: &[u8], now: TimestampMs) -> Result<Option<Hidden>, String> {
     let time = std::str::from_utf8(value).ok().and_then(|text| text.parse().ok()).ok_or_else(|| {
         let found = String::from_utf8_lossy(value);
@@ -105,7 +105,7 @@ mod tests {
         TopicConfig::new([("message.type", message_type)]).unwrap()
     }
 
-    /// A record for each, with a time or without.
+    /// One record per item, with an optional delivery time.
     fn batch(times: &[Option<&str>]) -> RecordBatch {
         let mut builder =
             BatchBuilder::new().compression(Compression::Gzip).producer(ProducerId(5), ProducerEpoch(1), i32::MAX);

@@ -19,7 +19,7 @@ pub(crate) fn kafka_rules(config: &TopicConfig, now: TimestampMs) -> ValidationR
     }
 }
 
-/// The rules for a RocketMQ message. The front end applies RocketMQ's size limit, so Kafka's default one does not bind.
+/// The rules for a RocketMQ message. The front end enforces RocketMQ's size limit, so Kafka's default does not apply.
 pub(crate) fn rocketmq_rules(config: &TopicConfig, now: TimestampMs) -> ValidationRules {
     let rules = kafka_rules(config, now);
     // By value, so that a topic does not change when a tool writes back the configs that it was shown.

@@ -1,4 +1,4 @@
-//! Metadata as front ends show it.
+//! Cluster and topic metadata for front ends.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +8,8 @@ use crate::api::{ClusterView, NodeView, PartitionView, TopicView};
 use crate::broker::Broker;
 use crate::catalog::Topic;
 
-/// The cluster as this node sees it. A node that does not answer is listed too: when a broker disappears from metadata,
-/// librdkafka takes what it had sent there for "certainly not kept" and ends its idempotent producer.
+/// The cluster as this node sees it, including unreachable nodes. If a broker disappears from metadata, librdkafka
+/// treats its in-flight batches as definitely failed and stops its idempotent producer.
 pub(crate) fn cluster(broker: &Broker) -> ClusterView {
     let identity = broker.cluster_handle().identity().get();
     let system = broker.system();
@@ -30,7 +30,7 @@ pub(crate) fn cluster(broker: &Broker) -> ClusterView {
 
 /// A topic with its partitions' leaders.
 pub(crate) fn topic(broker: &Broker, topic: &Topic) -> TopicView {
-    // A few broker groups hold the partitions, of which there may be a thousand.
+    // Compute each broker group's view once: there may be a thousand partitions.
     let mut hosts: BTreeMap<BrokerGroupId, PartitionView> = BTreeMap::new();
     let partitions = topic.row.partitions.iter().zip(0_u32..).map(|(group, partition)| {
         let host = hosts.entry(*group).or_insert_with(|| hosted_by(broker, *group));
@@ -40,7 +40,7 @@ pub(crate) fn topic(broker: &Broker, topic: &Topic) -> TopicView {
     TopicView { name: topic.row.name.clone(), id: topic.id, partitions, config: topic.row.config.clone() }
 }
 
-/// Any partition that a broker group holds, with number 0.
+/// A template for the partitions of a broker group, with number 0.
 fn hosted_by(broker: &Broker, group: BrokerGroupId) -> PartitionView {
     let unknown = PartitionView {
         partition: 0,
@@ -52,7 +52,7 @@ fn hosted_by(broker: &Broker, group: BrokerGroupId) -> PartitionView {
     };
     let Ok(runtime) = broker.runtime(group) else { return unknown };
     let leadership = runtime.leadership();
-    // Clients take the first replica for the one that should lead.
+    // Clients treat the first replica as the preferred leader.
     let voters: Vec<NodeId> = runtime.group().voters_by_preference();
     PartitionView {
         leader: leadership.leader,

@@ -1,10 +1,9 @@
-//! The long polls of a broker group: who waits for which partitions.
+//! The long polls of a broker group, indexed by partition so that an entry does not wake every idle consumer.
 //!
-//! A poll registers before it looks, so a change between its look and its wait wakes it. Without an index by partition
-//! every visible entry would wake every idle consumer of the broker group.
+//! A poll registers before it reads, so a change between its read and its wait still wakes it.
 //!
-//! Consumers of a group that share its messages one by one would find what another one has taken: only one of them is woken. Nothing is
-//! lost with it, for a poll that ends wakes the next one.
+//! Members of a pop group compete for messages, so only one is woken. No wakeup is lost, because a poll that ends wakes
+//! the next.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -26,16 +25,16 @@ struct Waiting {
 
 type Poll = (u64, Arc<Notify>);
 
-/// Those of one partition.
+/// The polls of one partition.
 #[derive(Default)]
 struct Polls {
-    /// Each gets all that comes.
+    /// Polls that each get every message.
     readers: Vec<Poll>,
-    /// Each message goes to one of the group. Whoever was woken last is the last.
+    /// Polls that share messages, by group; the most recently woken is last.
     members: HashMap<GroupId, VecDeque<Poll>>,
 }
 
-/// A poll's place; it is given up when this is dropped.
+/// A poll's registration; removed on drop.
 pub(crate) struct Registration {
     waiting: Arc<Mutex<Waiting>>,
     id: u64,
@@ -44,12 +43,12 @@ pub(crate) struct Registration {
 }
 
 impl Wakeups {
-    /// From now on `poll` is notified when one of the partitions changes. One task may wait on `poll`.
+    /// Notifies `poll` whenever one of the partitions changes. Only one task may wait on `poll`.
     pub(crate) fn register(&self, partitions: Vec<TopicPartition>, poll: &Arc<Notify>) -> Registration {
         self.add(partitions, None, poll)
     }
 
-    /// The same for a member of a group that shares what comes: one of them is notified.
+    /// Registers a member of a pop group. Each change notifies one member.
     pub(crate) fn register_member(
         &self,
         partition: TopicPartition,
@@ -74,7 +73,7 @@ impl Wakeups {
         Registration { waiting: self.0.clone(), id, partitions, group }
     }
 
-    /// These partitions have something new.
+    /// Wakes the polls of partitions with new records.
     pub(crate) fn wake(&self, partitions: &[TopicPartition]) {
         let mut waiting = self.0.lock();
         if waiting.polls.is_empty() {
@@ -88,14 +87,14 @@ impl Wakeups {
         }
     }
 
-    /// There may be something for this group.
+    /// Wakes one member of a group.
     pub(crate) fn wake_one(&self, partition: TopicPartition, group: &GroupId) {
         if let Some(polls) = self.0.lock().polls.get_mut(&partition) {
             polls.members.get_mut(group).into_iter().for_each(wake_next);
         }
     }
 
-    /// Something changed for all: a term began or ended, topics came or went.
+    /// Wakes all polls, after a change of term or topics.
     pub(crate) fn wake_all(&self) {
         for polls in self.0.lock().polls.values() {
             polls.readers.iter().chain(polls.members.values().flatten()).for_each(notify);
@@ -104,7 +103,7 @@ impl Wakeups {
 }
 
 fn notify((_, poll): &Poll) {
-    // Kept when the poll is still looking.
+    // The notification is stored if the poll is still reading.
     poll.notify_one();
 }
 
@@ -120,7 +119,7 @@ impl Polls {
         };
         if let Some(members) = self.members.get_mut(group) {
             members.retain(|(known, _)| *known != id);
-            // It may have been woken, and not have looked.
+            // It may have been woken without reading.
             wake_next(members);
             if members.is_empty() {
                 self.members.remove(group);
@@ -173,7 +172,7 @@ mod tests {
         drop(registration);
         wakeups.wake_all();
         assert_eq!((is_woken(&first), is_woken(&second)), (false, true));
-        assert_eq!(wakeups.0.lock().polls.len(), 1, "what nobody waits for is forgotten");
+        assert_eq!(wakeups.0.lock().polls.len(), 1, "partitions without polls are removed");
     }
 
     #[test]
@@ -189,12 +188,12 @@ mod tests {
         assert_eq!(woken(), [true, false, false, true]);
         wakeups.wake_one(partition(0), &group("g"));
         assert_eq!(woken(), [false, true, false, false], "the next one");
-        // It was woken, and its client has gone before it looked.
+        // The poll was woken, but its client disconnected before it read.
         wakeups.wake_one(partition(0), &group("g"));
         members[2] = None;
         assert_eq!(woken(), [true, false, true, false]);
         members.clear();
         wakeups.wake_all();
-        assert_eq!(woken(), [false, true, false, true], "told before it ended, and nobody is left");
+        assert_eq!(woken(), [false, true, false, true], "notified before it ended; no member is left");
     }
 }

@@ -8,19 +8,19 @@ use clap::Args;
 use crate::client::{Address, Client, ClientOptions};
 use crate::output::OutputFormat;
 
-/// How to reach the cluster as a Kafka client.
+/// Connection options of the Kafka client.
 #[derive(Debug, Args)]
 pub struct ConnectionArgs {
-    /// Kafka addresses of one or more nodes: HOST:PORT[,HOST:PORT…]; the others are found through them.
+    /// Kafka addresses of one or more nodes: HOST:PORT[,HOST:PORT…]. The other nodes are discovered from them.
     #[arg(long, value_name = "ADDRESSES", default_value = "127.0.0.1:9092")]
     pub bootstrap: String,
-    /// Seconds until a step that gets no good answer is given up.
+    /// Timeout of each operation in seconds, including retries.
     #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..=3600))]
     pub timeout: u64,
 }
 
 impl ConnectionArgs {
-    /// A client; it connects when it is used.
+    /// Creates a client, which connects on first use.
     ///
     /// # Errors
     /// An address is not HOST:PORT.
@@ -30,7 +30,7 @@ impl ConnectionArgs {
     }
 }
 
-/// How the result is shown.
+/// Output options.
 #[derive(Debug, Clone, Copy, Args)]
 pub struct OutputArgs {
     /// A table for people, or JSON for scripts.

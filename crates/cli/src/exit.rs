@@ -2,23 +2,23 @@
 
 use std::process::ExitCode;
 
-/// How a command ended when nothing went wrong with the command itself.
+/// The outcome of a command that ran without an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exit {
-    /// Everything was done, or everything is well: 0.
+    /// Success, or healthy: 0.
     Success,
-    /// `cluster health`: it works, but less could fail than should be able to. `verify`: not all is well. 1.
+    /// `cluster health`: available with reduced fault tolerance. `verify`: a problem was found. 1.
     Degraded,
-    /// `cluster health`: part of the cluster does not serve: 2.
+    /// `cluster health`: part of the cluster is unavailable: 2.
     Unavailable,
 }
 
 impl Exit {
-    /// Of a command that failed; the reason was printed.
+    /// The command failed, and the reason was printed.
     pub const FAILURE: u8 = 1;
-    /// Of a command line that is not understood: `EX_USAGE` of sysexits.h, apart from what `cluster health` says.
+    /// Invalid command line: `EX_USAGE` of sysexits.h, distinct from the codes of `cluster health`.
     pub const USAGE: u8 = 64;
-    /// Of a node whose config is wrong: `EX_CONFIG` of sysexits.h. Starting it again does not help.
+    /// Invalid node config: `EX_CONFIG` of sysexits.h. A restart does not help.
     pub const CONFIG: u8 = 78;
 }
 

@@ -1,15 +1,16 @@
 //! The commands of `duolog` that talk to a running cluster.
 //!
 //! - `topic`, `produce`, `consume`, `group`, `message`, `acl`: over the Kafka protocol, as any other client, with the client in `client`;
-//! - `cluster`: over the calls between nodes;
+//! - `cluster`: over the inter-node gRPC API;
 //! - `verify`: on the files of a stopped node, or over HTTP;
-//! - `durability`, `transaction`, `user`: over HTTP; [`report`], [`transaction_report`] and [`user_report`] are the forms.
+//! - `durability`, `transaction`, `user`: over HTTP; [`report`], [`transaction_report`] and [`user_report`] hold the
+//!   payload types.
 //!
-//! Each command is a clap type with a `run` that blocks until it is done. What people and scripts rely on (tables, JSON,
-//! exit codes) is described in `docs/reference/cli.md`.
+//! Each command is a clap type with a blocking `run`. `docs/reference/cli.md` describes the tables, JSON output and
+//! exit codes.
 //!
-//! Invariant: everything is printed through [`Out`], so that a reader who goes away (`| head`) ends a command
-//! silently; nothing here panics on what a node answers.
+//! Invariants: all output goes through [`Out`], so a closed pipe (`| head`) ends a command silently. No response from a
+//! node causes a panic.
 
 mod acl;
 mod arguments;

@@ -1,7 +1,7 @@
-//! What commands print: tables for people, JSON for scripts.
+//! Command output: tables for people, JSON for scripts.
 //!
-//! Standard output may be closed by its reader at any time. [`Out`] turns that into [`OutputClosed`], which the binary
-//! takes for a silent end. The type is our own because a broken pipe may also be a connection to a node.
+//! The reader may close standard output at any time. [`Out`] reports that as [`OutputClosed`], on which the binary
+//! exits silently. It is a separate type because a broken pipe may also come from a connection to a node.
 
 use std::io::{self, BufWriter, ErrorKind, Stdout, Write};
 use std::os::fd::AsRawFd;
@@ -10,7 +10,7 @@ use anyhow::Context;
 use clap::ValueEnum;
 use serde::Serialize;
 
-/// The form of a command's output.
+/// The output format of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub enum OutputFormat {
     /// Columns for people.
@@ -20,7 +20,7 @@ pub enum OutputFormat {
     Json,
 }
 
-/// The reader of standard output has gone away.
+/// The reader has closed standard output.
 #[derive(Debug, thiserror::Error)]
 #[error("standard output was closed")]
 pub struct OutputClosed;
@@ -38,45 +38,45 @@ impl Default for Out {
 }
 
 impl Out {
-    /// Writes a line at once.
+    /// Writes a line and flushes.
     ///
     /// # Errors
-    /// [`OutputClosed`], or the output cannot be written; so for every method.
+    /// For every method: [`OutputClosed`], or a write error.
     pub fn line(&mut self, line: &str) -> anyhow::Result<()> {
         self.write(line.as_bytes())?;
         self.write(b"\n")?;
         self.flush()
     }
 
-    /// Writes text at once.
+    /// Writes text and flushes.
     pub fn text(&mut self, text: &str) -> anyhow::Result<()> {
         self.write(text.as_bytes())?;
         self.flush()
     }
 
-    /// Writes a value as readable JSON, with a line end.
+    /// Writes a value as pretty-printed JSON, with a newline.
     pub fn json(&mut self, value: &impl Serialize) -> anyhow::Result<()> {
         self.line(&serde_json::to_string_pretty(value)?)
     }
 
-    /// Writes a table at once.
+    /// Writes a table and flushes.
     pub fn table(&mut self, table: &Table) -> anyhow::Result<()> {
         self.text(&table.to_string())
     }
 
-    /// Puts bytes into the buffer; [`Out::flush`] makes them seen.
+    /// Buffers bytes until [`Out::flush`].
     pub fn write(&mut self, bytes: &[u8]) -> anyhow::Result<()> {
         checked(self.writer.write_all(bytes))
     }
 
-    /// Writes what is in the buffer.
+    /// Flushes the buffer.
     pub fn flush(&mut self) -> anyhow::Result<()> {
         checked(self.writer.flush())
     }
 }
 
 impl Out {
-    /// Notices that the reader has gone away without writing anything, for commands that wait for something to print.
+    /// Detects a closed pipe without writing, for commands that wait for records.
     pub fn check_open(&self) -> anyhow::Result<()> {
         let mut asked = libc::pollfd { fd: self.writer.get_ref().as_raw_fd(), events: 0, revents: 0 };
         // SAFETY: poll writes into the one pollfd, which lives on this stack. It returns at once.
@@ -95,14 +95,14 @@ fn checked(result: io::Result<()>) -> anyhow::Result<()> {
     }
 }
 
-/// On which side of its column a cell stands.
+/// The alignment of a column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Side {
     Left,
     Right,
 }
 
-/// Aligned columns under a head. Cells must not contain line ends.
+/// Aligned columns with headings. Cells must not contain newlines.
 #[derive(Debug)]
 pub struct Table {
     columns: Vec<(&'static str, Side)>,
@@ -110,7 +110,7 @@ pub struct Table {
 }
 
 impl Table {
-    /// A table with the given heads; a head that begins with `>` has its column on the right, as numbers want it.
+    /// Creates a table. A heading that starts with `>` right-aligns its column.
     #[must_use]
     pub fn new(heads: &[&'static str]) -> Self {
         let column = |head: &&'static str| match head.strip_prefix('>') {

@@ -1,8 +1,8 @@
 //! `duolog produce`: lines of standard input as records.
 //!
-//! Lines are read by a thread of their own and sent in rounds: what has arrived by the time the last round was acknowledged goes
-//! out together, a batch per partition, so that a typed line is sent at once and a file in large batches. One round at a time and
-//! a producer id: a batch that is sent again is not stored again.
+//! A separate thread reads the lines, which are sent in rounds. A round contains the lines that arrived before the
+//! previous round was acknowledged, in one batch per partition. So a typed line is sent at once, and a file in large
+//! batches. Retries are idempotent, because only one round is in flight and batches carry a producer id.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, IsTerminal};
@@ -26,11 +26,11 @@ use crate::time::now;
 
 /// Lines that are read ahead.
 const LINES_AHEAD_MAX: usize = 4096;
-/// Most bytes of keys and values of a round.
+/// The maximum size of the keys and values in a round.
 const ROUND_BYTES_MAX: usize = 256 << 10;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_MESSAGE_BYTES_KEY: &str = "max.message.bytes";
-/// What a batch may have beside keys, values and headers, per record.
+/// The per-record allowance for bytes other than keys, values and headers.
 const RECORD_OVERHEAD_BYTES: usize = 96;
 
 /// Produces the lines of standard input.
@@ -40,8 +40,8 @@ const RECORD_OVERHEAD_BYTES: usize = 96;
   printf 'k1:v1\\nk2:v2\\n' | duolog produce payments --key-separator :
   duolog produce payments --partition 0 --header source=import --compression zstd < lines.txt
 
-A record is acknowledged at the ack point of the topic's durability; `duolog durability` says what that means.
-The command fails when a record was not acknowledged, and says how many were.")]
+A record is acknowledged at the ack point of the topic's durability; see `duolog durability`.
+The command fails if a record is not acknowledged, and reports how many were.")]
 pub struct ProduceCommand {
     #[command(flatten)]
     connection: ConnectionArgs,
@@ -49,16 +49,16 @@ pub struct ProduceCommand {
     output: OutputArgs,
     /// Name of the topic; it must exist.
     topic: String,
-    /// What parts the key from the value in a line; without it records have no key.
+    /// The separator between key and value in a line. Without it, records have no key.
     #[arg(long, value_name = "TEXT")]
     key_separator: Option<String>,
     /// A header of every record, as KEY=VALUE; may be repeated.
     #[arg(long = "header", value_name = "KEY=VALUE", num_args = 1)]
     headers: Vec<String>,
-    /// The partition; otherwise by the key as Java clients do, or in turns where there is no key.
+    /// The partition. Default: by key, like the Java client, or round-robin without a key.
     #[arg(long)]
     partition: Option<i32>,
-    /// How batches are compressed.
+    /// The compression codec.
     #[arg(long, value_enum, default_value_t)]
     compression: Codec,
 }
@@ -114,7 +114,7 @@ async fn produce(command: ProduceCommand) -> anyhow::Result<Exit> {
     }
     if acknowledged < sent {
         bail!(
-            "interrupted: {} of {} have no answer and may be stored or not",
+            "interrupted: {} of {} are unacknowledged and may or may not be stored",
             sent - acknowledged,
             count(sent, "record")
         );
@@ -135,10 +135,10 @@ impl Line {
     }
 }
 
-/// Lines of standard input as they come; ends with it, or with an error.
+/// Streams the lines of standard input until its end or an error.
 fn read_lines(separator: Option<Vec<u8>>) -> mpsc::Receiver<anyhow::Result<Line>> {
     let (sender, receiver) = mpsc::channel(LINES_AHEAD_MAX);
-    // A thread and no task: reading a terminal cannot be cancelled, and must not hold up the end of the process.
+    // A thread, not a task: a terminal read cannot be cancelled and must not delay the exit.
     std::thread::spawn(move || {
         let mut input = std::io::stdin().lock();
         for number in 1_u64.. {
@@ -149,7 +149,7 @@ fn read_lines(separator: Option<Vec<u8>>) -> mpsc::Receiver<anyhow::Result<Line>
                 Err(error) => Err(error).context("cannot read standard input"),
             };
             let is_last = line.is_err();
-            // Nobody receives any more: the command has ended.
+            // A closed channel means that the command has ended.
             if sender.blocking_send(line).is_err() || is_last {
                 return;
             }
@@ -182,7 +182,7 @@ struct Producer {
     round_bytes_max: usize,
     /// Next sequence number, by partition.
     sequences: BTreeMap<i32, i32>,
-    /// The partition of records without a key; another one each round.
+    /// The partition of keyless records; advances each round.
     turn: i32,
     sent: u64,
     acknowledged: u64,
@@ -269,7 +269,7 @@ impl Producer {
         line.size_bytes() + headers.sum::<usize>()
     }
 
-    /// Sends a round and waits for all its answers.
+    /// Sends a round and waits for all its acknowledgements.
     async fn send(&mut self, round: Vec<Line>) -> anyhow::Result<()> {
         let timestamp = now()?;
         self.turn = (self.turn + 1) % self.partition_count;
@@ -315,19 +315,19 @@ impl Producer {
     }
 }
 
-/// The topic's own limit, less what the header of a batch takes.
+/// The topic's size limit minus the batch header.
 async fn batch_bytes_max(client: &Client, topic: &str) -> anyhow::Result<usize> {
     let configs = client.configs(Resource::Topic, &[topic], Some(&[MAX_MESSAGE_BYTES_KEY])).await?;
     let value = configs.get(topic).and_then(|configs| configs.first()).and_then(|config| config.value.parse().ok());
     Ok(value.unwrap_or(ROUND_BYTES_MAX).saturating_sub(duolog_record::BATCH_HEADER_BYTES))
 }
 
-/// Sequence numbers begin again at 0 after `i32::MAX`.
+/// Sequence numbers wrap to 0 after `i32::MAX`.
 fn next_sequence(sequence: i32, records: i32) -> i32 {
     sequence.wrapping_add(records) & i32::MAX
 }
 
-/// A count on the terminal, now and then.
+/// A periodic progress count on the terminal.
 struct Progress {
     is_shown: bool,
     last: Instant,

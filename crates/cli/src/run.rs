@@ -1,20 +1,21 @@
-//! Running a command's future: the runtime, Ctrl-C, questions.
+//! Shared command support: the async runtime, Ctrl-C and confirmation prompts.
 
 use std::future::Future;
 use std::io::{self, BufRead, IsTerminal, Write};
 
 use anyhow::Context;
 
-/// Runs a future to its end on a small runtime.
+/// Runs a future to completion on a single-threaded runtime.
 pub(crate) fn block_on<T>(future: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("cannot start")?;
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().build().context("cannot start the async runtime")?;
     let result = runtime.block_on(future);
-    // A thread that still reads standard input must not hold the end up.
+    // A thread blocked on standard input must not delay the exit.
     runtime.shutdown_background();
     result
 }
 
-/// Ready when the user wants to stop: SIGINT or SIGTERM.
+/// Completes on SIGINT or SIGTERM.
 pub(crate) async fn interrupted() {
     use tokio::signal::unix::{SignalKind, signal};
     let (interrupt, terminate) = (signal(SignalKind::interrupt()), signal(SignalKind::terminate()));
@@ -25,21 +26,21 @@ pub(crate) async fn interrupted() {
                 _ = terminate.recv() => {}
             }
         }
-        // Without handlers the signals end the process by themselves.
+        // Without handlers, the signals terminate the process.
         _ => std::future::pending().await,
     }
 }
 
-/// Asks on the terminal and wants `word` as the answer; `--yes` is the way for scripts.
-pub(crate) fn confirm(question: &str, word: &str) -> anyhow::Result<()> {
+/// Prompts the user to type `word`. Scripts use `--yes` instead.
+pub(crate) fn confirm(prompt: &str, word: &str) -> anyhow::Result<()> {
     let stdin = io::stdin();
-    eprint!("{question}\ntype {word:?} to go on: ");
+    eprint!("{prompt}\ntype {word:?} to continue: ");
     io::stderr().flush().ok();
     let mut answer = String::new();
-    stdin.lock().read_line(&mut answer).context("cannot read the answer")?;
+    stdin.lock().read_line(&mut answer).context("cannot read the confirmation")?;
     if answer.trim() == word {
         return Ok(());
     }
-    let hint = if stdin.is_terminal() { "" } else { "; scripts say --yes" };
+    let hint = if stdin.is_terminal() { "" } else { "; use --yes in scripts" };
     anyhow::bail!("nothing was changed: expected {word:?}, found {:?}{hint}", answer.trim())
 }

@@ -7,7 +7,7 @@ use duolog_types::TimestampMs;
 
 const MS_PER_DAY: i64 = 86_400_000;
 
-/// What this machine's clock says.
+/// The current system time.
 pub(crate) fn now() -> anyhow::Result<TimestampMs> {
     Ok(TimestampMs(i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis())?))
 }
@@ -15,7 +15,7 @@ pub(crate) fn now() -> anyhow::Result<TimestampMs> {
 /// Milliseconds since the epoch of `2026-11-23T10:00:00Z`, `2026-11-23T11:00:00.5+01:00` or `1795428000000`.
 ///
 /// # Errors
-/// Neither form, with what was expected.
+/// The text is in neither format.
 pub(crate) fn parse_ms(text: &str) -> anyhow::Result<i64> {
     if let Ok(ms) = text.parse::<i64>() {
         ensure!(ms >= 0, "{text:?}: expected milliseconds since 1970, at least 0");
@@ -51,7 +51,7 @@ fn rfc3339_ms(text: &str) -> Option<i64> {
     (ms >= 0).then_some(ms)
 }
 
-/// Digits after the point, as milliseconds (further digits are cut), and what follows them.
+/// Parses a decimal fraction as milliseconds, dropping further digits. Also returns the remaining text.
 fn fraction(text: &str) -> Option<(i64, &str)> {
     let end = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (digits, rest) = text.split_at(end);
@@ -59,7 +59,7 @@ fn fraction(text: &str) -> Option<(i64, &str)> {
     (!digits.is_empty()).then_some((ms.parse().ok()?, rest))
 }
 
-/// How far a zone is ahead of UTC.
+/// The UTC offset of a zone.
 fn zone_ms(zone: &str) -> Option<i64> {
     let sign = match zone.chars().next()? {
         'Z' | 'z' if zone.len() == 1 => return Some(0),
@@ -99,11 +99,11 @@ fn days_since_epoch(year: i64, month: i64, day: i64) -> i64 {
     let before = year - 1;
     let days_before_year = before * 365 + before / 4 - before / 100 + before / 400;
     let days_before_month: i64 = (1..month).map(|month| days_in_month(year, month)).sum();
-    // 719,162 days lie before 1970 in this count.
+    // This count has 719,162 days before 1970.
     days_before_year + days_before_month + day - 1 - 719_162
 }
 
-/// A time as people read it, in UTC: `2026-11-23T10:00:00.000Z`. What has no year of four digits stays a number.
+/// Formats a time in UTC: `2026-11-23T10:00:00.000Z`. A time outside the supported years stays a number.
 pub(crate) fn format_ms(ms: i64) -> String {
     let (mut day, of_day_ms) = (ms.div_euclid(MS_PER_DAY), ms.rem_euclid(MS_PER_DAY));
     let mut year = 1970 + day.div_euclid(366);

@@ -1,8 +1,8 @@
-//! Archives: committed entries that came with a snapshot, for consumers only. Raft never reads them.
+//! Archives: committed entries received with a snapshot, for consumers only. Raft never reads them.
 //!
-//! `<first index, 20 digits>.archive` has the format of a segment, and a sidecar. It is written under a temporary name,
-//! synced, renamed, and the directory synced: it is there as a whole or not at all. What comes with one snapshot is cut into archives as
-//! long as segments, so that retention can delete the first ones, and gets its names together, at the end.
+//! `<first index, 20 digits>.archive` has the format of a segment, and a sidecar. It is created atomically: written
+//! under a temporary name, synced and renamed, then the directory is synced. The entries of one snapshot are split into
+//! segment-sized archives, so that retention can delete the oldest. All of them are renamed together at the end.
 
 use std::collections::BTreeMap;
 use std::io::IoSlice;
@@ -51,7 +51,7 @@ impl Archive {
     }
 }
 
-/// A sidecar that was not there, or was damaged: to be written once nothing else refuses the log.
+/// A missing or corrupt sidecar. It is written only after all other checks of the log have passed.
 pub(crate) struct MissingSidecar {
     path: PathBuf,
     summary: SegmentSummary,
@@ -65,7 +65,7 @@ impl MissingSidecar {
 }
 
 impl Archives {
-    /// Finds the archives of a directory, and changes nothing.
+    /// Finds the archives of a directory. Read-only.
     pub(crate) fn open(disk: &dyn Disk, dir: &Path, names: &[String]) -> Result<(Self, Vec<MissingSidecar>), LogError> {
         let mut archives = Self::default();
         let mut missing = Vec::new();
@@ -74,7 +74,7 @@ impl Archives {
             let summary = match index_file::read_summary(disk, &path) {
                 Some(summary) => summary,
                 None => {
-                    let sidecar = read_whole(disk, &path)?;
+                    let sidecar = scan_archive(disk, &path)?;
                     let summary = sidecar.summary;
                     missing.push(sidecar);
                     summary
@@ -99,20 +99,20 @@ impl Archives {
         self.files.values()
     }
 
-    /// It could not be deleted.
+    /// Reinserts an archive whose deletion failed.
     pub(crate) fn put_back(&mut self, archive: Archive) {
         self.files.insert(archive.first, archive);
     }
 
-    /// Takes out one archive that lies wholly below `index`.
+    /// Removes one archive that is entirely below `index`.
     pub(crate) fn take_below(&mut self, index: LogIndex) -> Option<Archive> {
         let first = self.files.values().find(|archive| archive.end() <= index)?.first;
         self.files.remove(&first)
     }
 }
 
-/// The file was synced before it got its name, so all of it must be valid.
-fn read_whole(disk: &dyn Disk, path: &Path) -> Result<MissingSidecar, LogError> {
+/// Scans an archive. It was synced before its rename, so all of it must be valid.
+fn scan_archive(disk: &dyn Disk, path: &Path) -> Result<MissingSidecar, LogError> {
     let file = disk.open(path).map_err(|e| LogError::io("open", path, e))?;
     let (segment, first) = scan::read_segment_header(&file, path)
         .map_err(|error| error.unwrap_or_else(|| corrupt(path, 0, Invalid::MissingSegment)))?;
@@ -133,7 +133,7 @@ fn read_whole(disk: &dyn Disk, path: &Path) -> Result<MissingSidecar, LogError> 
     Ok(MissingSidecar { path: path.to_owned(), summary, rows })
 }
 
-/// Writes entries into archives, each as long as a segment. Dropped before [`ArchiveWriter::finish`], it leaves nothing that is ever read.
+/// Writes entries into segment-sized archives. If dropped before [`ArchiveWriter::finish`], it leaves nothing readable.
 pub struct ArchiveWriter {
     shared: Arc<Shared>,
     /// Index of the next entry.
@@ -183,8 +183,8 @@ impl ArchiveWriter {
     /// Makes the archives durable and readable. Blocks for several syncs.
     ///
     /// # Errors
-    /// [`LogError::NoSpace`], [`LogError::Io`]; the archives are not there then. After a crash some of them may be: what they hold is
-    /// committed, and another writer of the same entries replaces them.
+    /// [`LogError::NoSpace`], [`LogError::Io`]; the archives are then not available. Some may exist after a crash.
+    /// Their entries are committed, and another writer of the same entries replaces them.
     pub fn finish(mut self) -> Result<(), LogError> {
         self.complete_file()?;
         let shared = self.shared.clone();
@@ -197,7 +197,8 @@ impl ArchiveWriter {
         let path_of = |archive: &Complete| dir.join(format!("{:020}{SUFFIX}", archive.summary.first.0));
         let _naming = shared.naming_archives.lock();
         self.drop_shorter()?;
-        // An older archive of this name goes, its sidecar first: it must never describe the new one. Nor must that of another writer.
+        // Delete the sidecar of an older archive of this name first, also one from another writer: it must never
+        // describe the new archive.
         for archive in &self.complete {
             remove_if_there(disk, &index_file::path_of(&path_of(archive)))?;
         }
@@ -209,7 +210,7 @@ impl ArchiveWriter {
         for archive in std::mem::take(&mut self.complete) {
             let path = path_of(&archive);
             if let Err(error) = disk.rename(&archive.sidecar, &index_file::path_of(&path)) {
-                tracing::warn!(%error, "no index of an archive; the next start scans it");
+                tracing::warn!(%error, "failed to install the archive index; the next start scans the archive");
             }
             shared.archives.write().add(path, &archive.summary);
         }
@@ -218,7 +219,7 @@ impl ArchiveWriter {
 }
 
 impl ArchiveWriter {
-    /// Gives up what is there already and goes on further there: a snapshot that took long may end after a later one.
+    /// Discards archives for which a longer one already exists. A slow snapshot may finish after a later one.
     fn drop_shorter(&mut self) -> Result<(), LogError> {
         let there = self.shared.archives.read();
         let is_longer_there = |archive: &mut Complete| {
@@ -239,20 +240,20 @@ impl Drop for ArchiveWriter {
         let complete = self.complete.iter().flat_map(|archive| [&archive.file, &archive.sidecar]);
         for path in complete.chain(self.writing.iter().map(|archive| &archive.path)) {
             if let Err(error) = remove_if_there(&*self.shared.disk, path) {
-                tracing::debug!(%error, "an unfinished archive stays until the next start");
+                tracing::debug!(%error, "failed to delete an unfinished archive; the next start deletes it");
             }
         }
     }
 }
 
-/// An archive that is written, under names that are not the last ones.
+/// A fully written archive that still has temporary file names.
 struct Complete {
     summary: SegmentSummary,
     file: PathBuf,
     sidecar: PathBuf,
 }
 
-/// An archive that grows.
+/// The archive being written.
 struct Writing {
     first: LogIndex,
     salt: u64,
@@ -266,7 +267,7 @@ struct Writing {
 }
 
 impl Writing {
-    /// Begins with the header.
+    /// Starts an archive with its header.
     fn new(shared: &Shared, first: LogIndex) -> Self {
         let salt = shared.disk.random_salt();
         let mut writing = Self {
@@ -326,7 +327,7 @@ impl Writing {
         Ok(())
     }
 
-    /// Writes the rest, and the sidecar; neither is flushed.
+    /// Writes the remaining records and the sidecar, without flushing.
     fn complete(&mut self, disk: &dyn Disk) -> Result<Complete, LogError> {
         self.write_buffer(disk)?;
         let summary = SegmentSummary {
@@ -349,5 +350,5 @@ impl Writing {
     }
 }
 
-/// In an archive the flushed position means nothing.
+/// Archives do not use the flushed position.
 const NOTHING_FLUSHED: Extent = Extent { position: Position { sequence: 0, bytes: 0 }, index: None };

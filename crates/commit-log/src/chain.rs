@@ -1,4 +1,4 @@
-//! The chain of segment files as recovery finds it: which segments are part of the log, and where their valid prefix ends.
+//! The chain of segment files during recovery: which segments belong to the log, and where their valid prefix ends.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use crate::options::TornTail;
 use crate::scan::{self, Scan};
 use crate::segment::parse_segment_name;
 
-/// A segment file as it was found.
+/// A segment file found on disk.
 pub(crate) struct Found {
     pub(crate) path: PathBuf,
     pub(crate) sequence: u64,
@@ -30,7 +30,7 @@ impl Found {
 
 pub(crate) enum Content {
     Unread,
-    /// Wholly flushed, by its sidecar.
+    /// Fully flushed, according to its sidecar.
     Indexed(SegmentSummary),
     Scanned(Scan),
 }
@@ -66,7 +66,7 @@ pub(crate) fn find_segments(disk: &dyn Disk, dir: &Path, names: &[String]) -> Re
     Ok(found.into_values().collect())
 }
 
-/// Takes out what a later segment's header says is no longer part of the log.
+/// Separates the segments that a later segment's header supersedes.
 pub(crate) fn split_superseded(found: Vec<Found>) -> (Vec<Found>, Vec<Found>) {
     let follows: Vec<(u64, u64)> = found
         .iter()
@@ -82,8 +82,8 @@ pub(crate) fn split_superseded(found: Vec<Found>) -> (Vec<Found>, Vec<Found>) {
         .partition(|segment| !follows.iter().any(|(after, sequence)| (*after..*sequence).contains(&segment.sequence)))
 }
 
-/// Reads the segments and finds where the valid prefix ends. Those after its end are read too: what they say was
-/// flushed was flushed.
+/// Reads the segments and finds the end of the valid prefix. Later segments are read too, because the flushed positions
+/// in them still hold.
 pub(crate) fn read_prefix(disk: &dyn Disk, live: &mut [Found]) -> Result<Prefix, LogError> {
     let mut prefix = Prefix {
         count: 0,
@@ -99,9 +99,9 @@ pub(crate) fn read_prefix(disk: &dyn Disk, live: &mut [Found]) -> Result<Prefix,
             Some((end.bytes, record.previous_crc))
         });
         let segment = &mut live[at];
-        let whole = prefix.invalid.is_none() && prefix.count == at;
+        let is_intact = prefix.invalid.is_none() && prefix.count == at;
         let Some((header, record)) = &segment.header else {
-            if whole {
+            if is_intact {
                 prefix.invalid = Some(Invalid::MissingSegment);
                 prefix.end = Position { sequence: segment.sequence, bytes: 0 };
             }
@@ -120,14 +120,14 @@ pub(crate) fn read_prefix(disk: &dyn Disk, live: &mut [Found]) -> Result<Prefix,
                 prefix.flushed = prefix.flushed.max(scan.flushed);
                 (scan.end_bytes, scan.last_crc, scan.invalid)
             }
-            Content::Unread => unreachable!("it was read just now"),
+            Content::Unread => unreachable!("the content was read above"),
         };
-        if !whole {
+        if !is_intact {
             continue;
         }
         let follows = at == 0 || header.previous_end == Some(prefix.end) && last_crc == Some(record.previous_crc);
         if !follows {
-            // Something between the last segment and this one is not there.
+            // Data is missing between the previous segment and this one.
             prefix.invalid = Some(Invalid::MissingSegment);
             continue;
         }
@@ -139,8 +139,8 @@ pub(crate) fn read_prefix(disk: &dyn Disk, live: &mut [Found]) -> Result<Prefix,
     Ok(prefix)
 }
 
-/// A sidecar spares reading the segment, if it describes just what the next segment follows: that one's header has the
-/// vote and the purge mark, which the sidecar has not.
+/// Uses the sidecar instead of a scan if it ends exactly where the next segment continues. That segment's header
+/// supplies the vote and the purge mark, which the sidecar lacks.
 fn read_content(
     disk: &dyn Disk,
     segment: &Found,
@@ -199,7 +199,8 @@ pub(crate) fn had_successor(disk: &dyn Disk, segment: &Found) -> bool {
     summary.zip(segment.header.as_ref()).is_some_and(|(summary, (header, _))| summary.salt == header.salt)
 }
 
-/// The position of the last segment whose predecessor was flushed and does not exist. A power loss may take one that was not flushed.
+/// The position of the last segment whose predecessor was flushed but is missing. A power loss may remove an unflushed
+/// one.
 pub(crate) fn after_last_gap(live: &[Found], flushed: Position) -> Option<usize> {
     let is_missing = |at: usize, sequence: u64| sequence != live[at - 1].sequence && sequence <= flushed.sequence;
     (1..live.len()).rev().find(|at| live[*at].predecessor().is_some_and(|sequence| is_missing(*at, sequence)))

@@ -1,4 +1,4 @@
-//! An entry as the log sees it: an opaque body with its place in the Raft log.
+//! The log entry: an opaque body with its Raft log position.
 
 use bytes::Bytes;
 use duolog_types::{FlushWish, LogIndex, Term};
@@ -10,9 +10,9 @@ pub struct LogEntry {
     pub index: LogIndex,
     /// The term of the leader that proposed it.
     pub term: Term,
-    /// What the body is; the log stores it and never looks at it.
+    /// The type of the body. The log stores it without interpreting it.
     pub kind: u8,
-    /// How it wants to be flushed.
+    /// Its flush policy.
     pub flush: FlushWish,
     /// The payload, at most [`BODY_BYTES_MAX`] bytes.
     pub body: Bytes,

@@ -1,4 +1,5 @@
-//! What can go wrong. Corrupt, full and dead are apart, because their remedies are.
+//! Errors of the commit log. Corruption, a full disk and I/O failure are separate variants, because their remedies
+//! differ.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,26 +9,26 @@ use duolog_types::LogIndex;
 
 use crate::missing::ChainGap;
 
-/// An error of the commit log. Cheap to clone: one failure is told to every waiter.
+/// An error of the commit log. Cheap to clone, because every waiter receives the same failure.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum LogError {
-    /// The disk refused. After a failed write or flush the log is dead: every later call answers this error.
+    /// An I/O error. A failed write or flush is fatal: every later call returns this error.
     #[error("cannot {action} {}: {source}", path.display())]
     Io {
-        /// What was tried, as a verb: "write", "flush".
+        /// The failed operation, as a verb: "write", "flush".
         action: &'static str,
         /// The file or directory.
         path: PathBuf,
         /// The operating system's error.
         source: Arc<io::Error>,
     },
-    /// The disk is full. An append that is refused with this has had no effect, and may be tried again.
+    /// The disk is full. The rejected append had no effect and may be retried.
     #[error("no space left on the disk of {}", path.display())]
     NoSpace {
         /// The file or directory that could not grow.
         path: PathBuf,
     },
-    /// A record below the last position known to be flushed is not what was written. Nothing was changed.
+    /// A record below the last known flushed position is corrupt. Nothing was changed.
     #[error(
         "{} is corrupt at byte {position_bytes}: {reason}{}",
         file.display(),
@@ -36,13 +37,13 @@ pub enum LogError {
     Corrupt {
         /// The file.
         file: PathBuf,
-        /// Where the damaged record begins, in bytes from the start of the file.
+        /// The start of the corrupt record, in bytes from the start of the file.
         position_bytes: u64,
-        /// CRC-32C that the record carries, or that the chain asks for; 0 where there is none.
+        /// The CRC-32C stored in the record or required by the chain; 0 if there is none.
         expected_crc: u32,
-        /// CRC-32C of what was read; 0 where there is none.
+        /// The CRC-32C of the bytes read; 0 if there is none.
         found_crc: u32,
-        /// What is wrong, in words.
+        /// A description of the corruption.
         reason: &'static str,
     },
     /// A segment that recovery needs does not exist. Nothing was changed. See [`crate::CommitLog::resume`].
@@ -50,7 +51,7 @@ pub enum LogError {
     SegmentMissing(Arc<ChainGap>),
     /// The segment that was written last does not exist. Nothing was changed.
     #[error(
-        "the newest segment in {} is missing. It holds this replica's vote, which no other node has. Put the file back, replace the \
+        "the newest segment in {} is missing. It holds this replica's vote, which no other node has. Restore the file, replace the \
          node (duolog cluster replace), or restore a backup (duolog restore)",
         dir.display()
     )]
@@ -79,12 +80,12 @@ pub enum LogError {
     /// Raft may neither read nor truncate at or below the purge mark.
     #[error("log index {index} is not above the purge mark {purged}")]
     Purged {
-        /// What was asked for.
+        /// The requested index.
         index: LogIndex,
         /// The purge mark, inclusive.
         purged: LogIndex,
     },
-    /// A byte range that does not lie within the body.
+    /// A byte range exceeds the body.
     #[error("expected a range within {body_bytes} bytes at log index {index}, found {start}..{end}")]
     OutOfRange {
         /// The entry.
@@ -106,7 +107,7 @@ pub enum LogError {
         /// The limit.
         bytes_max: usize,
     },
-    /// The log was closed, or its last handle dropped, before this was done.
+    /// The log was closed, or its last handle dropped, before the operation completed.
     #[error("the commit log is closed")]
     Closed,
 }

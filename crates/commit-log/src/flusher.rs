@@ -1,4 +1,4 @@
-//! The flusher thread: decides when, and makes everything written so far durable with one fdatasync.
+//! The flusher thread. It schedules flushes and makes all written data durable with one fdatasync.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::index_file;
 use crate::shared::{FlushCallback, FlushState, InFlight, SealedSegment, Shared, Urgency, answer, lesser};
 use crate::steps::Step;
 
-/// One flush: what was written when it began, and who waits for it.
+/// One flush: the data written before it started, and its waiters.
 struct Flush {
     sealed: Vec<SealedSegment>,
     active: Arc<dyn DiskFile>,
@@ -33,10 +33,10 @@ pub(crate) fn run(shared: &Shared) {
     }
 }
 
-/// A flush that has begun.
+/// A flush in flight.
 pub(crate) struct Begun(Flush);
 
-/// Takes a flush that is due; else when to look again.
+/// Starts a flush if one is due. Otherwise returns when to poll again.
 pub(crate) fn step(shared: &Shared) -> Result<Begun, Step> {
     let mut state = shared.flush.lock();
     match due(shared, &state) {
@@ -47,7 +47,7 @@ pub(crate) fn step(shared: &Shared) -> Result<Begun, Step> {
     }
 }
 
-/// Syncs its files and tells everybody how it ended.
+/// Syncs the files and notifies the waiters.
 pub(crate) fn finish_step(shared: &Shared, Begun(flush): Begun) {
     match sync(shared, &flush) {
         Ok(()) => finish(shared, flush),
@@ -55,13 +55,13 @@ pub(crate) fn finish_step(shared: &Shared, Begun(flush): Begun) {
     }
 }
 
-/// The log is dead before anybody hears of it: whoever does may ask why.
+/// Marks the log as failed before it notifies the waiters, which may query the failure.
 fn fail(shared: &Shared, flush: Flush, error: LogError) {
     shared.fail(&error);
     answer(flush.callbacks, &Err(error));
 }
 
-/// Waits until a flush is due and takes it. `None` when the log ends.
+/// Waits until a flush is due and starts it. `None` when the log stops.
 fn next(shared: &Shared) -> Option<Flush> {
     let mut state = shared.flush.lock();
     loop {
@@ -78,7 +78,7 @@ fn next(shared: &Shared) -> Option<Flush> {
     }
 }
 
-/// The whole rule of DESIGN.md, section 4, "flushing".
+/// The flush rule: flush now if a limit is reached or a deadline has passed.
 fn due(shared: &Shared, state: &FlushState) -> Option<Urgency> {
     if is_full(shared, state) {
         return Some(Urgency::Now);
@@ -89,7 +89,7 @@ fn due(shared: &Shared, state: &FlushState) -> Option<Urgency> {
     }
 }
 
-/// Whether so much waits for a flush that none of it may wait any longer.
+/// Whether the unflushed bytes or the waiting appends have reached their limit.
 pub(crate) fn is_full(shared: &Shared, state: &FlushState) -> bool {
     let options = &shared.options;
     state.unflushed_bytes >= options.flush_bytes || state.waiting.len() >= options.unanswered_appends_max
@@ -109,8 +109,8 @@ fn begin(state: &mut FlushState) -> Flush {
     }
 }
 
-/// All files side by side: a disk that takes long for a flush takes as long for several. Nothing of any of them counts
-/// before all are flushed, and the directory.
+/// Syncs all files concurrently, because a slow disk takes as long for one flush as for several. No data counts as
+/// flushed until all files and the directory are synced.
 fn sync(shared: &Shared, flush: &Flush) -> Result<(), LogError> {
     let sync_file = |file: &dyn DiskFile, path: &Path| file.sync_data().map_err(|e| LogError::io("flush", path, e));
     if flush.sealed.is_empty() && !flush.dir_changed {
@@ -161,13 +161,13 @@ fn finish(shared: &Shared, flush: Flush) {
     write_sidecars(shared, &flush.sealed);
 }
 
-/// A sidecar only saves time at the next start: without it the segment is scanned.
+/// A sidecar only speeds up the next start. Without it the segment is scanned.
 fn write_sidecars(shared: &Shared, sealed: &[SealedSegment]) {
     for sealed in sealed {
         let Some((summary, rows)) = &sealed.index else { continue };
         match index_file::write(&*shared.disk, &sealed.segment.path, summary, rows) {
             Ok(()) => shared.table.write().indexed(sealed.segment.sequence),
-            Err(error) => tracing::warn!(%error, "no index of a sealed segment; the next start scans it"),
+            Err(error) => tracing::warn!(%error, "failed to write the segment index; the next start scans the segment"),
         }
     }
 }

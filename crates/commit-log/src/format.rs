@@ -1,4 +1,4 @@
-//! The bytes of a record. Little endian; records are padded with zeros to a multiple of 8 bytes.
+//! The on-disk record format. Little endian; records are padded with zeros to a multiple of 8 bytes.
 //!
 //! ```text
 //!  0        4        8   9   10  11  12       16       20       24
@@ -12,13 +12,14 @@
 //!  +-----------------+-----------------+-----------------+-------+-------+
 //! ```
 //!
-//! - The CRC covers the salt of the segment (8 bytes), bytes 8 to 64 of the header and the body. Because the salt is
-//!   random, a record of another file never passes; because the previous record's CRC is in the header, a record never
-//!   passes in another place of its own file. A record can still be verified alone, given the salt.
-//! - `flushed` is the log's flushed position when the record was written: everything before that byte of that segment
-//!   (by sequence number), and every earlier segment, is on disk. `index` is the last entry of it, or all ones for none.
+//! - The CRC covers the segment's salt (8 bytes), bytes 8 to 64 of the header, and the body. The random salt
+//!   invalidates a record from another file. The previous record's CRC in the header invalidates a record at another
+//!   position of the same file. Given the salt, a record can be verified on its own.
+//! - `flushed` is the log's flushed position when the record was written. Everything before that byte of that segment
+//!   (by sequence number) is on disk, as is every earlier segment. `index` is the last flushed entry, or all ones for
+//!   none.
 //! - `fls` is 0 for "now", 1 for "within `flush ms`".
-//! - Version rule: a reader refuses a version above its own; a change of the layout raises it.
+//! - Versioning: a reader rejects a version above its own. A layout change increments the version.
 //!
 //! Each segment begins with a *segment header* record, whose own salt counts as 0, with this body:
 //!
@@ -40,10 +41,10 @@ pub(crate) const MAGIC: [u8; 4] = *b"DLOG";
 pub(crate) const VERSION: u8 = 1;
 const NONE: u64 = u64::MAX;
 
-/// A byte of the log: the order of positions is the order in which the log was written.
+/// A byte position in the log. Positions are ordered by write order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Position {
-    /// Sequence number of the segment: rises by one per segment, is never used twice.
+    /// Sequence number of the segment. It increases by one per segment and is never reused.
     pub(crate) sequence: u64,
     /// Bytes from the start of the segment.
     pub(crate) bytes: u64,
@@ -102,7 +103,7 @@ pub(crate) struct RecordHeader {
     pub(crate) crc: u32,
 }
 
-/// Why bytes are not the record that should be there.
+/// The reason that bytes are not the expected record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Invalid {
     EndOfFile,
@@ -119,14 +120,14 @@ pub(crate) enum Invalid {
 impl Invalid {
     pub(crate) fn reason(self) -> &'static str {
         match self {
-            Self::EndOfFile => "the file ends before the record does",
-            Self::Magic => "no record begins here",
+            Self::EndOfFile => "the record is truncated",
+            Self::Magic => "invalid record magic",
             Self::Version(_) => "unknown format version",
             Self::Field => "a field of the record is out of range",
             Self::Checksum { .. } => "the checksum does not match",
-            Self::Chain { .. } => "the record does not follow the one before it",
-            Self::MissingSegment => "the segment is missing or its header is damaged",
-            Self::MissingRow => "the segment is damaged here, and so is the index that says where its entries lie",
+            Self::Chain { .. } => "the record does not chain to the previous record",
+            Self::MissingSegment => "the segment is missing or its header is corrupt",
+            Self::MissingRow => "both the segment and its index file are corrupt",
             Self::Unreadable => "the disk cannot read it",
         }
     }
@@ -152,7 +153,7 @@ pub(crate) fn record_bytes(body_bytes: usize) -> u64 {
 }
 
 impl RecordHeader {
-    /// A record that carries nothing but its kind and the flushed position.
+    /// A record with only its kind and the flushed position.
     pub(crate) fn plain(kind: RecordKind, flushed: Extent) -> Self {
         Self {
             kind,
@@ -196,7 +197,7 @@ impl RecordHeader {
         (bytes, crc)
     }
 
-    /// Reads a header; whether the checksum holds is another question.
+    /// Decodes a header without verifying the checksum.
     pub(crate) fn decode(bytes: &[u8; RECORD_HEADER_BYTES]) -> Result<Self, Invalid> {
         let u32_at = |at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().expect("4 bytes"));
         let u64_at = |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("8 bytes"));
@@ -229,7 +230,7 @@ impl RecordHeader {
         })
     }
 
-    /// The flushed position, of bytes that may be no header.
+    /// Decodes the flushed position, even from an invalid header.
     pub(crate) fn flushed_of(bytes: &[u8; RECORD_HEADER_BYTES]) -> Extent {
         let u64_at = |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("8 bytes"));
         Extent {
@@ -250,12 +251,13 @@ fn checksum(salt: u64, header: &[u8; RECORD_HEADER_BYTES], body: &[u8]) -> u32 {
     crc32c::crc32c_append(crc, body)
 }
 
-/// The body of a segment's first record. The chain goes on in it: its `previous_crc` is the previous segment's last.
+/// The body of a segment's first record. That record continues the chain: its `previous_crc` is the previous segment's
+/// last CRC.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
     pub(crate) salt: u64,
     pub(crate) sequence: u64,
-    /// Where the log before this segment ends. What lies between that position and this segment is superseded.
+    /// The end of the log before this segment. Data between that position and this segment is superseded.
     pub(crate) previous_end: Option<Position>,
     pub(crate) purged: Option<LogId>,
     pub(crate) vote: Option<Bytes>,

@@ -1,8 +1,9 @@
-//! The sidecar of a sealed segment: log index → file position, so that opening need not read the segment.
+//! The sidecar index of a sealed segment: log index → file position. With it, opening the log need not read the
+//! segment.
 //!
-//! `<segment>.index`, little endian. It is written only after the whole segment is on disk, so a valid sidecar also
-//! says that. It gets its name when it is on disk itself: it says where an entry lay whose record was damaged since. Without it the
-//! segment is scanned.
+//! `<segment>.index`, little endian. It is written only after the entire segment is on disk, so a valid sidecar proves
+//! that too. It is renamed into place only after its own sync, because repair needs it to locate a corrupt record.
+//! Without it the segment is scanned.
 //!
 //! ```text
 //!  0       4      8         12         16     24         32         40         44    48      56      64         72
@@ -29,7 +30,7 @@ const MAGIC: u32 = u32::from_le_bytes(*b"DLIX");
 const VERSION: u32 = 1;
 const NONE: u64 = u64::MAX;
 
-/// Where an entry lies in its segment.
+/// The location of an entry in its segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Row {
     /// Start of the record, bytes from the start of the file.
@@ -38,7 +39,7 @@ pub(crate) struct Row {
     pub(crate) body_bytes: u32,
 }
 
-/// What a segment holds once it is sealed.
+/// The summary of a sealed segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SegmentSummary {
     pub(crate) salt: u64,
@@ -64,7 +65,7 @@ pub(crate) fn write(disk: &dyn Disk, segment: &Path, summary: &SegmentSummary, r
     Ok(())
 }
 
-/// A sidecar's bytes: two parts of its head, and the rows.
+/// Encodes a sidecar: two header parts, and the rows.
 pub(crate) fn encode(summary: &SegmentSummary, rows: &[Row]) -> [Vec<u8>; 3] {
     let mut table = Vec::with_capacity(rows.len() * ROW_BYTES);
     for row in rows {
@@ -89,7 +90,7 @@ pub(crate) fn encode(summary: &SegmentSummary, rows: &[Row]) -> [Vec<u8>; 3] {
     [head, rest, table]
 }
 
-/// The summary, if the sidecar is there and its head is whole.
+/// The summary, if the sidecar exists and its header is intact.
 pub(crate) fn read_summary(disk: &dyn Disk, segment: &Path) -> Option<SegmentSummary> {
     let file = disk.open(&path_of(segment)).ok()?;
     let mut head = [0; HEAD_BYTES];
@@ -98,9 +99,9 @@ pub(crate) fn read_summary(disk: &dyn Disk, segment: &Path) -> Option<SegmentSum
     let u64_at = |at: usize| u64::from_le_bytes(head[at..at + 8].try_into().expect("8 bytes"));
     let valid = u32_at(0) == MAGIC && u32_at(4) == crc32c::crc32c(&head[8..]) && u32_at(8) == VERSION;
     let count = u64_at(56);
-    // The rows are read when they are needed; that they are all there is checked now.
-    let whole = count.checked_mul(ROW_BYTES as u64)?.checked_add(HEAD_BYTES as u64)? == file.len().ok()?;
-    (valid && whole).then(|| SegmentSummary {
+    // The rows are loaded on demand; only their total length is checked now.
+    let is_complete = count.checked_mul(ROW_BYTES as u64)?.checked_add(HEAD_BYTES as u64)? == file.len().ok()?;
+    (valid && is_complete).then(|| SegmentSummary {
         salt: u64_at(16),
         sequence: u64_at(24),
         end_bytes: u64_at(32),
@@ -111,7 +112,7 @@ pub(crate) fn read_summary(disk: &dyn Disk, segment: &Path) -> Option<SegmentSum
     })
 }
 
-/// The rows, if they are whole.
+/// The rows, if they are intact.
 pub(crate) fn read_rows(disk: &dyn Disk, segment: &Path, count: u64) -> Option<Vec<Row>> {
     let file = disk.open(&path_of(segment)).ok()?;
     let mut crc = [0; 4];

@@ -1,4 +1,4 @@
-//! Reads a whole log without changing anything: every record of every file, whatever the sidecars say.
+//! Read-only inspection of a log. Verifies every record of every file, ignoring the sidecars.
 
 use std::path::{Path, PathBuf};
 
@@ -12,37 +12,38 @@ use crate::format::{Invalid, Position, RecordKind};
 use crate::scan::{self, Scan};
 use crate::segment::corrupt;
 
-/// What a file of the log holds.
+/// The inspection result of one file.
 #[derive(Debug, Clone)]
 pub struct FileReport {
     /// The file.
     pub path: PathBuf,
     /// Valid bytes.
     pub bytes: u64,
-    /// Entries in them, and the greatest log index.
+    /// The number of entries in the valid bytes.
     pub entries: u64,
-    /// The last of them.
+    /// The highest log index among them.
     pub last: Option<LogIndex>,
-    /// What is wrong behind them.
+    /// The problem found after the valid bytes.
     pub finding: Option<Finding>,
 }
 
 /// Why the valid part of a file ends before the file does.
 #[derive(Debug, Clone)]
 pub enum Finding {
-    /// It was not known to be flushed: a crash left it, and the next start cuts it off.
+    /// A crash left bytes that are not known to be flushed. The next start truncates them.
     TornTail {
-        /// Bytes from there on that are not zero.
+        /// The size of the tail, without trailing zeros.
         bytes: u64,
     },
-    /// It was flushed: this is damage.
+    /// Flushed bytes are corrupt.
     Damage(LogError),
 }
 
-/// Inspects the files of a broker group's log. Nobody may write to it meanwhile. For missing files see [`crate::find_holes`].
+/// Inspects the files of a broker group's log, which must not be written meanwhile. For missing files see
+/// [`crate::find_holes`].
 ///
 /// # Errors
-/// [`LogError::Io`], [`LogError::UnsupportedVersion`]. Damage is no error here but a finding.
+/// [`LogError::Io`], [`LogError::UnsupportedVersion`]. Corruption is a finding, not an error.
 pub fn inspect(disk: &dyn Disk, dir: &Path) -> Result<Vec<FileReport>, LogError> {
     let names = disk.list(dir).map_err(|error| LogError::io("list", dir, error))?;
     let mut reports = Vec::new();
@@ -63,7 +64,7 @@ pub fn inspect(disk: &dyn Disk, dir: &Path) -> Result<Vec<FileReport>, LogError>
         let follower = next.and_then(|(next, _)| next.previous_end).filter(|end| end.sequence == segment.sequence);
         let limit = follower.map(|end| end.bytes);
         let scan = scan::scan(&segment.file, &segment.path, header, record, limit)?;
-        // What the next segment follows was flushed before that one began.
+        // The data that the next segment continues from was flushed before that segment started.
         flushed = flushed.max(scan.flushed).max(follower.unwrap_or(scan.flushed));
         scans.push(Some(scan));
     }
@@ -78,8 +79,8 @@ pub fn inspect(disk: &dyn Disk, dir: &Path) -> Result<Vec<FileReport>, LogError>
                 finding: Some(Finding::Damage(corrupt(&segment.path, 0, Invalid::MissingSegment))),
             },
             Some(scan) => {
-                let is_damage = position(scan.end_bytes) < flushed;
-                report(&segment.path, &scan, is_damage)
+                let is_corrupt = position(scan.end_bytes) < flushed;
+                report(&segment.path, &scan, is_corrupt)
             }
         };
         reports.push(report);
@@ -87,9 +88,9 @@ pub fn inspect(disk: &dyn Disk, dir: &Path) -> Result<Vec<FileReport>, LogError>
     Ok(reports)
 }
 
-fn report(path: &Path, scan: &Scan, is_damage: bool) -> FileReport {
+fn report(path: &Path, scan: &Scan, is_corrupt: bool) -> FileReport {
     let entries = scan.records.iter().filter(|record| record.header.kind == RecordKind::Entry);
-    let finding = scan.invalid.map(|invalid| match is_damage {
+    let finding = scan.invalid.map(|invalid| match is_corrupt {
         true => Finding::Damage(corrupt(path, scan.end_bytes, invalid)),
         false => Finding::TornTail { bytes: scan.used_bytes - scan.end_bytes },
     });
@@ -102,7 +103,7 @@ fn report(path: &Path, scan: &Scan, is_damage: bool) -> FileReport {
     }
 }
 
-/// An archive was synced before it got its name: all of it must be valid.
+/// An archive was synced before its rename, so all of it must be valid.
 fn inspect_archive(disk: &dyn Disk, path: &Path) -> Result<FileReport, LogError> {
     let file = disk.open(path).map_err(|error| LogError::io("open", path, error))?;
     match scan::read_segment_header(&file, path) {

@@ -1,15 +1,14 @@
 //! The commit log of one broker group: segments, append, group-commit flush, recovery.
 //!
-//! It stores Raft entries with opaque bodies, and knows nothing of openraft, of Kafka or of record batches. Votes,
-//! appends, truncations and the purge mark go through one ordered queue to a *writer* thread; a *flusher* thread makes
-//! them durable, one fdatasync for all that was written before it began. `DESIGN.md`, sections 4 and 5.
+//! It stores Raft entries with opaque bodies, and does not depend on openraft, Kafka or record batches. Votes, appends,
+//! truncations and the purge mark go through one ordered queue to a *writer* thread. A *flusher* thread makes them
+//! durable, with one fdatasync for everything written before it started.
 //!
-//! Invariant: `flushed <= written <= last`, in the order of writing. An entry is never reported flushed before it would
-//! survive a power loss, and whatever was reported flushed is found again by [`CommitLog::open`], or the log refuses to
-//! open.
+//! Invariant: `flushed <= written <= last`, in write order. An entry is reported flushed only once it would survive a
+//! power loss. [`CommitLog::open`] recovers everything that was reported flushed, or fails.
 //!
 //! Deliberately absent: recycled segments, the scrubber, rewriting of sealed segments, the batch table. A log does not
-//! lock its directory: one process opens it once.
+//! lock its directory: the caller must open it only once.
 
 #![warn(missing_docs)]
 

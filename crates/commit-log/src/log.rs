@@ -26,8 +26,8 @@ use crate::steps::LogSteps;
 use crate::tail::Tail;
 use crate::{flusher, writer};
 
-/// The commit log of one broker group. Cheap to clone; when the last handle is dropped the threads stop without a
-/// flush, as in a crash ([`CommitLog::close`] is the other way).
+/// The commit log of one broker group. Cheap to clone. Dropping the last handle stops the threads without a flush, as
+/// in a crash; [`CommitLog::close`] flushes first.
 #[derive(Clone)]
 pub struct CommitLog {
     handle: Arc<Handle>,
@@ -36,13 +36,13 @@ pub struct CommitLog {
 struct Handle {
     shared: Arc<Shared>,
     threads: Mutex<Vec<JoinHandle<()>>>,
-    /// Where there are no threads.
+    /// Set if the log runs without threads.
     steps: Option<LogSteps>,
 }
 
 impl CommitLog {
-    /// Opens the log in `dir`, or begins one there. Everything that was not known to be flushed is rewritten and
-    /// flushed before this returns; a torn tail is cut.
+    /// Opens or creates the log in `dir`. Before returning, it rewrites and flushes all data not known to be flushed,
+    /// and truncates a torn tail.
     ///
     /// # Errors
     /// [`LogError::Corrupt`] when something that was flushed is corrupt; [`LogError::SegmentMissing`] and
@@ -58,8 +58,8 @@ impl CommitLog {
         Self::start(disk, dir, options, observer, opened)
     }
 
-    /// Opens a log that [`CommitLog::open`] refused with [`LogError::SegmentMissing`]. The vote is kept. The segments before the gap
-    /// are detached, and their entries become a hole: see [`CommitLog::holes`].
+    /// Opens a log that [`CommitLog::open`] rejected with [`LogError::SegmentMissing`]. The vote is kept. The segments
+    /// before the gap are detached, and their entries become a hole: see [`CommitLog::holes`].
     ///
     /// # Errors
     /// As [`CommitLog::open`]; [`LogError::SegmentMissing`] if [`Resume::Keep`] does not reach the end of the gap.
@@ -157,13 +157,12 @@ impl CommitLog {
         &self.handle.shared
     }
 
-    /// Appends entries and returns at once: they can be read, and are not yet written. `on_flushed` is called on the
-    /// log's thread when all of them are on disk. Blocks only while [`LogOptions::queue_bytes_max`] are queued.
+    /// Queues entries, which are readable at once, before they are written. `on_flushed` is called on the log's thread
+    /// when all of them are on disk. Blocks only while [`LogOptions::queue_bytes_max`] are queued.
     ///
     /// # Errors
-    /// Nothing has happened, and `on_flushed` was dropped uncalled, after [`LogError::OutOfOrder`],
-    /// [`LogError::TooLarge`] and [`LogError::NoSpace`], which ends by itself once there is space. A dead log answers
-    /// what killed it.
+    /// [`LogError::OutOfOrder`], [`LogError::TooLarge`] and [`LogError::NoSpace`] have no effect and drop `on_flushed`
+    /// uncalled. `NoSpace` clears once there is free space. A failed log returns its fatal error.
     pub fn append(&self, entries: Vec<LogEntry>, on_flushed: Option<FlushCallback>) -> Result<(), LogError> {
         if let Some(entry) = entries.iter().find(|entry| entry.body.len() > BODY_BYTES_MAX) {
             return Err(LogError::TooLarge { what: "body", bytes: entry.body.len(), bytes_max: BODY_BYTES_MAX });
@@ -213,20 +212,20 @@ impl CommitLog {
         Ok(())
     }
 
-    /// The longest that a flush is delayed, in milliseconds, whatever an entry asks for.
+    /// The upper limit of any entry's flush delay, in milliseconds.
     #[must_use]
     pub fn flush_delay_ms_max(&self) -> u32 {
         self.shared().options.flush_delay_ms_max
     }
 
-    /// The nearest deadline that a wish allows.
+    /// The deadline for a flush policy of `ms`, capped by the maximum delay.
     fn within(&self, ms: u32) -> Urgency {
         let ms = ms.min(self.flush_delay_ms_max());
         Urgency::Until(Instant::now() + Duration::from_millis(u64::from(ms)))
     }
 
-    /// Saves the vote and flushes at once; `on_flushed` says when it is on disk. On a dead log, or with a vote over
-    /// [`VOTE_BYTES_MAX`], `on_flushed` gets the error.
+    /// Saves the vote and flushes at once. `on_flushed` is called when it is on disk, or with the error if the log has
+    /// failed or the vote exceeds [`VOTE_BYTES_MAX`].
     pub fn save_vote(&self, vote: Bytes, on_flushed: FlushCallback) {
         if vote.len() > VOTE_BYTES_MAX {
             return on_flushed(Err(LogError::TooLarge { what: "vote", bytes: vote.len(), bytes_max: VOTE_BYTES_MAX }));
@@ -244,11 +243,11 @@ impl CommitLog {
         self.shared().front.lock().vote.clone()
     }
 
-    /// Removes every entry after `index`; `None` removes all above the purge mark. A record of the log, in one queue
-    /// with the appends, durable with the next flush. An index at or after the last entry changes nothing.
+    /// Removes every entry after `index`; `None` removes all above the purge mark. The truncation is a log record,
+    /// ordered with the appends and durable with the next flush. An index at or after the last entry changes nothing.
     ///
     /// # Errors
-    /// [`LogError::Purged`] for an index below the purge mark. A dead log answers what killed it.
+    /// [`LogError::Purged`] for an index below the purge mark. A failed log returns its fatal error.
     pub fn truncate_after(&self, index: Option<LogIndex>) -> Result<(), LogError> {
         let shared = self.shared();
         let urgency = self.within(u32::MAX);
@@ -279,10 +278,10 @@ impl CommitLog {
         Ok(())
     }
 
-    /// Records the purge mark: Raft may no longer read at or below `index`. The entries stay, for
-    /// [`CommitLog::read_any`], until [`CommitLog::delete_segments_below`]. Beyond the last entry the log is empty for
-    /// Raft, and goes on at `index` + 1; an uncommitted tail must have been truncated before. A lower mark than the
-    /// present one changes nothing.
+    /// Records the purge mark: Raft may no longer read at or below `index`. The entries remain available to
+    /// [`CommitLog::read_any`] until [`CommitLog::delete_segments_below`]. A mark beyond the last entry empties the log
+    /// for Raft, which continues at `index` + 1; truncate any uncommitted tail first. A mark below the current one
+    /// changes nothing.
     pub fn purge(&self, index: LogIndex, term: Term) {
         if self.purged().is_some_and(|(_, purged)| index <= purged) {
             return;
@@ -296,7 +295,7 @@ impl CommitLog {
         });
     }
 
-    /// Calls `on_flushed` once everything given to the log so far is on disk; asks for that at once.
+    /// Requests an immediate flush. Calls `on_flushed` once everything submitted so far is on disk.
     pub fn flush(&self, on_flushed: FlushCallback) {
         self.command(0, Urgency::Now, Some(on_flushed), |_| Command::Barrier);
     }
@@ -304,12 +303,12 @@ impl CommitLog {
     /// As [`CommitLog::flush`], and waits.
     ///
     /// # Errors
-    /// What killed the log.
+    /// The log's fatal error.
     pub fn flush_and_wait(&self) -> Result<(), LogError> {
         self.wait_for(|callback| self.flush(callback))
     }
 
-    /// Queues a command; a dead log answers the callback instead.
+    /// Queues a command. On a failed log, passes the error to the callback instead.
     fn command(
         &self,
         bytes: u64,
@@ -331,20 +330,20 @@ impl CommitLog {
         shared.wake();
     }
 
-    /// Last entry in the page cache: a crash of the process keeps it. The purge mark where nothing is above it.
+    /// The last entry in the page cache, which survives a process crash. The purge mark if no entry is above it.
     #[must_use]
     pub fn written(&self) -> Option<LogId> {
         self.shared().flush.lock().written_last
     }
 
-    /// Last entry on disk. The purge mark where nothing is above it.
+    /// The last entry on disk. The purge mark if no entry is above it.
     #[must_use]
     pub fn flushed(&self) -> Option<LogId> {
         self.shared().flush.lock().flushed_last
     }
 
-    /// Whether the entry that the log has at `index` now is on disk. A truncation counts as soon as it is given to the log: what comes
-    /// behind it was not flushed together with what it replaces.
+    /// Whether the current entry at `index` is on disk. A truncation takes effect as soon as it is submitted, so a
+    /// replacement entry does not inherit the flush of the entry it replaces.
     #[must_use]
     pub fn is_flushed(&self, index: LogIndex) -> bool {
         let front = self.shared().front.lock();
@@ -352,8 +351,8 @@ impl CommitLog {
         !is_replaced && self.shared().flush.lock().flushed_last.is_some_and(|(_, flushed)| index <= flushed)
     }
 
-    /// What killed the log; `None` while it lives, and when it was closed. Whoever is answered an error of a failed write or flush finds it
-    /// here.
+    /// The log's fatal error; `None` if it is open or closed. It is set before any caller receives a write or flush
+    /// error.
     #[must_use]
     pub fn failure(&self) -> Option<LogError> {
         match &self.shared().front.lock().phase {
@@ -362,11 +361,11 @@ impl CommitLog {
         }
     }
 
-    /// Flushes, gives back the space that was allocated ahead, and ends the threads. Other handles of this log are
-    /// answered [`LogError::Closed`] from then on. Must not be called from a callback or the observer.
+    /// Flushes, releases the preallocated space, and stops the threads. Other handles then return [`LogError::Closed`].
+    /// Must not be called from a callback or the observer.
     ///
     /// # Errors
-    /// What killed the log.
+    /// The log's fatal error.
     pub fn close(self) -> Result<(), LogError> {
         let shared = self.shared();
         let closed = {
@@ -410,10 +409,10 @@ impl CommitLog {
     }
 }
 
-/// A thread that panics takes the log with it: nothing would be written or flushed any more, and nobody would say so.
+/// Fails the log if its thread panics. Otherwise writes or flushes would stall without an error.
 fn run_or_fail(shared: &Shared, run: Box<dyn FnOnce() + Send>) {
     if panic::catch_unwind(AssertUnwindSafe(run)).is_err() {
-        shared.fail(&LogError::io("go on with", &shared.dir, io::Error::other("a thread of the log panicked")));
+        shared.fail(&LogError::io("keep writing to", &shared.dir, io::Error::other("a commit log thread panicked")));
     }
 }
 
@@ -423,7 +422,7 @@ impl Handle {
         // The last handle may be dropped by a callback, on one of these threads.
         for thread in threads.into_iter().filter(|thread| thread.thread().id() != thread::current().id()) {
             if thread.join().is_err() {
-                tracing::error!(dir = %self.shared.dir.display(), "a thread of the commit log panicked");
+                tracing::error!(dir = %self.shared.dir.display(), "commit log thread panicked");
             }
         }
     }

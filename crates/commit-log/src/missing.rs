@@ -125,7 +125,7 @@ pub fn has_segments(disk: &dyn Disk, dir: &Path) -> Result<bool, LogError> {
 /// As [`CommitLog::holes`], below `end`, for a log that is not open. Changes nothing.
 ///
 /// # Errors
-/// What [`CommitLog::open`] would refuse the log with; [`LogError::NewestSegmentMissing`] also if there is no segment at all.
+/// The errors of [`CommitLog::open`]; [`LogError::NewestSegmentMissing`] also if there is no segment at all.
 pub fn find_holes(disk: &dyn Disk, dir: &Path, end: LogIndex) -> Result<Vec<Hole>, LogError> {
     if !has_segments(disk, dir)? {
         return Err(LogError::NewestSegmentMissing { dir: dir.to_owned() });

@@ -1,4 +1,4 @@
-//! Settings of a log, what it reports, and who listens.
+//! The options, reports and observer of a log.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -14,41 +14,41 @@ use crate::steps::LogSteps;
 /// Settings of one commit log.
 #[derive(Debug, Clone)]
 pub struct LogOptions {
-    /// A segment that would grow beyond this is sealed, and the next one begun. Default 1 GiB.
+    /// A segment that would exceed this size is sealed, and a new one starts. Default 1 GiB.
     pub segment_size_bytes: u64,
-    /// Nor does it hold more records than this: the places of those in the newest segments are kept in memory, and a start reads the last one
-    /// record by record. Default 1,048,576.
+    /// The record limit of a segment. The record positions of the newest segments stay in memory, and startup scans the
+    /// last segment. Default 1,048,576.
     pub segment_records_max: u64,
-    /// This much unflushed is flushed at once. Default 8 MiB.
+    /// This many unflushed bytes trigger a flush. Default 8 MiB.
     pub flush_bytes: u64,
-    /// Upper limit of any deadline, in milliseconds: a quarter of the election time-out. Default 60.
+    /// Upper limit of any flush deadline, in milliseconds: a quarter of the election timeout. Default 60.
     pub flush_delay_ms_max: u32,
-    /// So many appends that wait for their flush are flushed at once. Default 32.
+    /// This many appends waiting for a flush trigger one. Default 32.
     pub unanswered_appends_max: usize,
-    /// The writer waits for a flush while more than this is written and not flushed. It bounds what a recovery
-    /// rewrites. Default 256 MiB.
+    /// The writer waits for a flush while more bytes than this are unflushed. This bounds how much recovery rewrites.
+    /// Default 256 MiB.
     pub unflushed_bytes_max: u64,
-    /// Newest entries kept in memory, in bytes of bodies and headers. What is not yet in the file is kept beyond it.
-    /// Default 16 MiB.
+    /// Size of the cache of the newest entries, in bytes of bodies and headers. Unwritten entries stay cached beyond
+    /// it. Default 16 MiB.
     pub tail_cache_bytes: usize,
-    /// After so many idle milliseconds with everything flushed, a record says how far. Default 10.
+    /// After this idle time with everything flushed, a mark record stores the flushed position. Default 10.
     pub idle_mark_after_ms: u64,
-    /// An append waits while more than this waits for the writer. Default 32 MiB.
+    /// An append blocks while more bytes than this are queued for the writer. Default 32 MiB.
     pub queue_bytes_max: u64,
-    /// Space is allocated ahead in steps of this. Default 64 MiB.
+    /// The preallocation step. Default 64 MiB.
     pub allocation_step_bytes: u64,
-    /// Who runs the writer and the flusher. Default: threads.
+    /// How the writer and the flusher run. Default: threads.
     pub driver: LogDriver,
 }
 
-/// Who runs the writer and the flusher of a log.
+/// How the writer and the flusher of a log run.
 #[derive(Clone, Default)]
 pub enum LogDriver {
     /// A thread each.
     #[default]
     Threads,
-    /// Whoever is given the steps when the log is opened: a simulation, in which no thread may run by itself. An append never waits
-    /// for room then.
+    /// The callback receives the steps when the log opens, and drives them. For simulations, which allow no
+    /// free-running threads. An append then never blocks on a full queue.
     Steps(Arc<dyn Fn(LogSteps) + Send + Sync>),
 }
 
@@ -82,48 +82,48 @@ impl Default for LogOptions {
     }
 }
 
-/// Hears of the log's progress, on the log's threads and in order. Must not block, and must not wait for the log.
+/// Observes the log's progress, in order, on the log's threads. Must not block or wait for the log.
 pub trait LogObserver: Send + Sync + 'static {
-    /// Entries up to `index` are in the page cache: a crash of the process keeps them.
+    /// Entries up to `index` are in the page cache and survive a process crash.
     fn written(&self, term: Term, index: LogIndex);
 
-    /// Entries up to `index` are on disk. Where a truncation overtakes a flush, this is not called for what it cut.
+    /// Entries up to `index` are on disk. Not called for entries that were truncated during the flush.
     fn flushed(&self, term: Term, index: LogIndex);
 
-    /// A write or a flush failed: the log is dead. Called once.
+    /// A write or a flush failed, which is fatal. Called once.
     fn failed(&self, error: &LogError);
 }
 
-/// What opening a log found.
+/// The result of recovery.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Recovered {
-    /// A tail that was never known to be flushed and could not be read: it was cut. `None` also after a crash that left
-    /// no trace of what it lost.
+    /// The truncated tail, which was invalid and not known to be flushed. Also `None` after a crash that lost data
+    /// without a trace.
     pub torn: Option<TornTail>,
     /// The vote saved last.
     pub vote: Option<Bytes>,
     /// The purge mark, inclusive.
     pub purged: Option<LogId>,
-    /// The last entry, or the purge mark where nothing is above it. `None` for an empty log.
+    /// The last entry, or the purge mark if no entry is above it. `None` for an empty log.
     pub last: Option<LogId>,
-    /// Bytes that were not known to be flushed, and were written again and flushed.
+    /// The bytes that were not known to be flushed, and were rewritten and flushed.
     pub rewritten_bytes: u64,
 }
 
-/// The tail that recovery cut.
+/// The tail that recovery truncated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TornTail {
     /// The segment in which the valid part ends.
     pub segment: PathBuf,
     /// Where it ends, in bytes from the start of that segment.
     pub position_bytes: u64,
-    /// Bytes cut, up to the last one that is not zero, in later segments too.
+    /// The truncated bytes up to the last non-zero one, including later segments.
     pub bytes_cut: u64,
-    /// Why the first of them is not a record.
+    /// Why the tail is not a valid record.
     pub reason: &'static str,
 }
 
-/// What a file of the log is.
+/// The role of a log file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SegmentRole {
     /// Being written.
@@ -139,12 +139,12 @@ pub enum SegmentRole {
 pub struct SegmentInfo {
     /// Its path.
     pub path: PathBuf,
-    /// What it is.
+    /// Its role.
     pub role: SegmentRole,
-    /// First log index that is read from it; where it holds none, the next one.
+    /// The first log index read from it, or the next index if it holds no entries.
     pub first: LogIndex,
     /// Last log index that is read from it, inclusive. `None` means that it holds none.
     pub last_inclusive: Option<LogIndex>,
-    /// Bytes up to the end of its last record; for the active segment, what is written so far.
+    /// Bytes up to the end of its last record; for the active segment, the bytes written so far.
     pub size_bytes: u64,
 }

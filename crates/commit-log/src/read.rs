@@ -1,4 +1,4 @@
-//! Reading: for Raft above the purge mark, for consumers everything that is still there.
+//! The read path. Raft reads above the purge mark; consumers read every retained entry.
 
 use std::ops::Range;
 
@@ -15,8 +15,7 @@ use crate::segment::{Segment, check_range};
 use crate::shared::{Front, Phase};
 use crate::whole_file::remove_if_there;
 
-/// Where an entry is.
-enum Place {
+enum Location {
     Memory(LogEntry),
     File(std::sync::Arc<Segment>, Row),
 }
@@ -30,7 +29,7 @@ impl CommitLog {
         (first < front.next_index()).then_some(first)
     }
 
-    /// The last entry, or the purge mark where nothing is above it. `None` for an empty log.
+    /// The last entry, or the purge mark if no entry is above it. `None` for an empty log.
     #[must_use]
     pub fn last(&self) -> Option<LogId> {
         self.shared().front.lock().last
@@ -45,7 +44,7 @@ impl CommitLog {
     /// The term of the entry at `index`, or of the purge mark. `None` where the log has no such entry.
     ///
     /// # Errors
-    /// [`LogError::Io`] and [`LogError::Corrupt`] from reading the index of a sealed segment; what killed a dead log.
+    /// [`LogError::Io`] and [`LogError::Corrupt`] from reading the index of a sealed segment; the log's fatal error.
     pub fn term_of(&self, index: LogIndex) -> Result<Option<Term>, LogError> {
         let front = self.shared().front.lock();
         check_alive(&front)?;
@@ -67,8 +66,8 @@ impl CommitLog {
         found.map(|found| Ok((found.row(&*shared.disk)?.term, index))).transpose()
     }
 
-    /// Reads for Raft: entries of `range` in order, as far as the log has them, at least one if the first is there, and
-    /// no more once their bodies reach `bytes_max`.
+    /// Reads the entries of `range` for Raft, in order, until their bodies reach `bytes_max`. Returns at least one
+    /// entry if the first exists.
     ///
     /// # Errors
     /// [`LogError::Purged`] when the range begins at or below the purge mark; [`LogError::Corrupt`], [`LogError::Io`].
@@ -86,7 +85,7 @@ impl CommitLog {
         let mut entries = Vec::new();
         let mut bytes = 0;
         for index in (range.start.0..end.0).map(LogIndex) {
-            // An entry that a truncation removes meanwhile ends the range.
+            // A concurrent truncation ends the range.
             let Some(entry) = self.read_at(index)? else { break };
             if !entries.is_empty() && bytes + entry.body.len() > bytes_max {
                 break;
@@ -97,11 +96,11 @@ impl CommitLog {
         Ok(entries)
     }
 
-    /// Reads for consumers: also at or below the purge mark, as long as a segment or an archive holds the entry. `None`
-    /// where none does. Whether it is committed is the caller's business.
+    /// Reads an entry for consumers, also at or below the purge mark. `None` if no segment or archive holds it. The
+    /// caller must check that it is committed.
     ///
     /// # Errors
-    /// [`LogError::Corrupt`], [`LogError::Io`]; what killed a dead log.
+    /// [`LogError::Corrupt`], [`LogError::Io`]; the log's fatal error.
     pub fn read_any(&self, index: LogIndex) -> Result<Option<LogEntry>, LogError> {
         match self.read_at(index)? {
             Some(entry) => Ok(Some(entry)),
@@ -109,52 +108,52 @@ impl CommitLog {
         }
     }
 
-    /// As [`CommitLog::read_any`], but only these bytes of the body, and **unverified**: the CRC covers the whole
-    /// record, which is not read. From the tail cache it is a slice without a copy.
+    /// As [`CommitLog::read_any`], but reads only this range of the body, **unverified**: the CRC covers the entire
+    /// record. A read from the tail cache does not copy.
     ///
     /// # Errors
-    /// [`LogError::OutOfRange`] when the range is not within the body; [`LogError::Corrupt`] where the disk has lost it;
-    /// [`LogError::Io`]; what killed a dead log.
+    /// [`LogError::OutOfRange`] if the range exceeds the body; [`LogError::Corrupt`] if the disk has lost the bytes;
+    /// [`LogError::Io`]; the log's fatal error.
     pub fn read_slice(&self, index: LogIndex, range: Range<u32>) -> Result<Option<Bytes>, LogError> {
         let disk = &*self.shared().disk;
-        match self.place(index)? {
-            Some(Place::Memory(entry)) => {
+        match self.locate(index)? {
+            Some(Location::Memory(entry)) => {
                 let body_bytes = u32::try_from(entry.body.len()).expect("checked against BODY_BYTES_MAX");
                 check_range(index, &range, body_bytes)?;
                 Ok(Some(entry.body.slice(range.start as usize..range.end as usize)))
             }
-            Some(Place::File(segment, row)) => if_not_deleted(segment.read_slice(disk, index, row, range)),
+            Some(Location::File(segment, row)) => if_not_deleted(segment.read_slice(disk, index, row, range)),
             None => self.in_archives(index, |segment, row| segment.read_slice(disk, index, row, range.clone())),
         }
     }
 
     fn read_at(&self, index: LogIndex) -> Result<Option<LogEntry>, LogError> {
-        match self.place(index)? {
-            Some(Place::Memory(entry)) => Ok(Some(entry)),
-            Some(Place::File(segment, row)) => if_not_deleted(segment.read_entry(&*self.shared().disk, index, row)),
+        match self.locate(index)? {
+            Some(Location::Memory(entry)) => Ok(Some(entry)),
+            Some(Location::File(segment, row)) => if_not_deleted(segment.read_entry(&*self.shared().disk, index, row)),
             None => Ok(None),
         }
     }
 
-    /// The tail cache holds all that is not in the file; what it does not hold is in the table.
-    fn place(&self, index: LogIndex) -> Result<Option<Place>, LogError> {
+    /// Locates an entry. The tail cache holds every unwritten entry; all others are in the table.
+    fn locate(&self, index: LogIndex) -> Result<Option<Location>, LogError> {
         let shared = self.shared();
         let found = {
             let front = shared.front.lock();
             check_alive(&front)?;
             if let Some(entry) = front.tail.get(index) {
-                return Ok(Some(Place::Memory(entry.clone())));
+                return Ok(Some(Location::Memory(entry.clone())));
             }
-            // A leap of the purge mark may come right behind a truncation: then the last index alone does not tell.
+            // The purge mark may jump ahead right after a truncation, so checking the last index is not enough.
             if index >= front.next_index() || front.truncations.iter().any(|from| index >= *from) {
                 return Ok(None);
             }
-            // Under `front`, so that no truncation comes between.
+            // Hold `front` to exclude a concurrent truncation.
             shared.table.read().find(index)
         };
         let Some(found) = found else { return Ok(None) };
         let row = if_not_deleted(found.row(&*shared.disk))?;
-        Ok(row.map(|row| Place::File(found.segment, row)))
+        Ok(row.map(|row| Location::File(found.segment, row)))
     }
 
     fn in_archives<T>(
@@ -169,8 +168,8 @@ impl CommitLog {
         if_not_deleted(read)
     }
 
-    /// All files: archives by first index, then segments in the order of writing. A segment in which indexes leap is
-    /// listed once for each run.
+    /// All files: archives by first index, then segments in write order. A segment with index gaps is listed once per
+    /// run.
     #[must_use]
     pub fn segments(&self) -> Vec<SegmentInfo> {
         let shared = self.shared();
@@ -198,24 +197,24 @@ impl CommitLog {
         infos
     }
 
-    /// Deletes sealed segments, oldest first, whose last index is below `index` and at or below the purge mark, and
-    /// archives that lie wholly below `index`. Returns the bytes freed. Blocks for a flush and a sync per segment: each
-    /// deletion is durable before the next, so that a gap never looks like retention.
+    /// Deletes sealed segments, oldest first, whose last index is below `index` and at or below the purge mark. Also
+    /// deletes archives entirely below `index`. Returns the bytes freed. Blocks for a flush and one sync per segment:
+    /// each deletion is durable before the next, so that a gap never looks like retention.
     ///
     /// # Errors
-    /// [`LogError::Io`]; what killed a dead log.
+    /// [`LogError::Io`]; the log's fatal error.
     pub fn delete_segments_below(&self, index: LogIndex) -> Result<u64, LogError> {
         let shared = self.shared();
         let disk = &*shared.disk;
         let purged = self.purged();
-        // Only what may go before the flush. The segment that is written now may be sealed meanwhile: what it says of vote and purge mark is
-        // then told by the next one alone. Or one may be emptied by a truncation that a loss of power takes back.
+        // Select the segments before the flush. The active segment may be sealed meanwhile, leaving its vote and purge
+        // mark only in an unflushed successor. Or a truncation that a power loss reverts may empty a segment.
         let below = purged.map(|(_, purged)| index.min(LogIndex(purged.0 + 1)));
         let kept = below.map(|below| shared.table.read().first_kept(below));
         // The mark must outlive the entries.
         self.flush_and_wait()?;
         let remove = |segment: &Segment| {
-            // The sidecar first: alone it would describe nothing.
+            // Delete the sidecar first, so that it is never orphaned.
             remove_if_there(disk, &index_file::path_of(&segment.path))?;
             remove_if_there(disk, &segment.path)?;
             disk.sync_dir(&shared.dir).map_err(|e| LogError::io("flush", &shared.dir, e))
@@ -225,7 +224,7 @@ impl CommitLog {
             loop {
                 let Some(taken) = shared.table.write().take_first_below(below, kept) else { break };
                 if let Err(error) = remove(taken.segment()) {
-                    // It must go before the next one: a gap would look like damage.
+                    // It must be deleted before the next one: a gap would look like corruption.
                     shared.table.write().put_back(taken);
                     return Err(error);
                 }
@@ -245,8 +244,8 @@ impl CommitLog {
         Ok(freed_bytes)
     }
 
-    /// Begins an archive of entries from `first` on. Only [`CommitLog::read_any`] and [`CommitLog::read_slice`] look
-    /// there, and only for what no segment holds.
+    /// Starts an archive of entries from `first` on. Only [`CommitLog::read_any`] and [`CommitLog::read_slice`] read
+    /// archives, and only for entries that no segment holds.
     #[must_use]
     pub fn archive_writer(&self, first: LogIndex) -> ArchiveWriter {
         ArchiveWriter::new(self.shared().clone(), first)

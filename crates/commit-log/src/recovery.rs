@@ -1,4 +1,4 @@
-//! Opening a log after any crash.
+//! Crash recovery, which runs whenever a log is opened.
 //!
 //! ```text
 //!   segment 5 (sealed, sidecar)   segment 6                        segment 7
@@ -7,15 +7,15 @@
 //!                 segment 8 (fresh): header: "I follow segment 6 at F" | tail, rewritten
 //! ```
 //!
-//! F is the greatest position that any record says was flushed, E the end of the valid prefix. E < F is corruption, and
-//! nothing is changed. Else the log goes on in a fresh segment that begins with the records in [F, E): what lay in the
-//! page cache of a dead process may never reach the disk, whatever a later fsync of the same pages says.
+//! F is the highest flushed position that any record reports, and E is the end of the valid prefix. E < F is
+//! corruption, and nothing is changed. Otherwise the log continues in a fresh segment that starts with the records in
+//! [F, E). They are rewritten because a crashed process's page cache may never reach the disk, even if a later fsync of
+//! those pages succeeds.
 //!
-//! Each step leaves one legal state. The fresh segment is written under a temporary name, synced, renamed, and the
-//! directory synced. The rename is the switch: before it, the old tail is the log; from it on, the fresh segment's
-//! header says where the old log ends, so that what lies behind that is never read again, whether it is removed or not.
-//! Only when the rename is durable, leftovers are removed. The fresh segment says of itself that it is flushed up to
-//! the end of the tail.
+//! Each step leaves a valid state. The fresh segment is written under a temporary name, synced and renamed, then the
+//! directory is synced. The rename is the commit point. Before it, the old tail is part of the log. After it, the fresh
+//! segment's header defines the end of the old log, and data beyond that end is never read again. Leftovers are removed
+//! only once the rename is durable. The fresh segment records its own flushed position as the end of the tail.
 //!
 //! For missing files see `missing.rs`.
 
@@ -45,13 +45,13 @@ use crate::table::SegmentTable;
 use crate::whole_file::{TEMPORARY_SUFFIX, remove_if_there, write_whole};
 use crate::writer::ActiveSegment;
 
-/// An opened log, all of it flushed.
+/// An opened, fully flushed log.
 pub(crate) struct Opened {
     pub(crate) recovered: Recovered,
     pub(crate) table: SegmentTable,
     pub(crate) archives: Archives,
     pub(crate) active: ActiveSegment,
-    /// Told by the fresh segment's header.
+    /// As recorded in the fresh segment's header.
     pub(crate) flushed: Extent,
 }
 
@@ -63,7 +63,7 @@ struct Replay {
     purged: Option<LogId>,
 }
 
-/// What recovery found, before it changes anything.
+/// The result of the read-only phase of recovery.
 struct Survey {
     /// The state at F.
     replay: Replay,
@@ -99,10 +99,10 @@ pub(crate) fn open(disk: &Arc<dyn Disk>, dir: &Path, resume: Option<Resume>) -> 
         return Err(survey.into_gap(&**disk, dir, &names)?);
     }
     if let Some(torn) = &survey.torn {
-        tracing::warn!(segment = %torn.segment.display(), torn.position_bytes, torn.bytes_cut, torn.reason, "cut a torn tail");
+        tracing::warn!(segment = %torn.segment.display(), torn.position_bytes, torn.bytes_cut, torn.reason, "truncated a torn log tail");
     }
     let opened = rewrite(disk, dir, survey, archives)?;
-    // Whatever is wrong with the log was said by now: a refusal changes nothing.
+    // All checks have passed by now. A failed check must leave the files unchanged.
     for sidecar in missing_sidecars {
         sidecar.write(&**disk)?;
     }
@@ -112,7 +112,7 @@ pub(crate) fn open(disk: &Arc<dyn Disk>, dir: &Path, resume: Option<Resume>) -> 
     Ok(opened)
 }
 
-/// The segments as [`open`] would find them, or the error with which it would refuse them. Changes nothing.
+/// Returns the segment table that [`open`] would build, or its error. Read-only.
 pub(crate) fn read_table(disk: &dyn Disk, dir: &Path, names: &[String]) -> Result<SegmentTable, LogError> {
     let mut survey = survey(disk, dir, names)?;
     if survey.lacks_unpurged_entries() || !survey.detached.is_empty() {
@@ -210,11 +210,12 @@ impl Survey {
         for segment in live {
             let (header, record) = segment.header.as_ref().expect("the prefix holds only segments with a header");
             let start = Position { sequence: segment.sequence, bytes: record_bytes(record.body_bytes as usize) };
-            // One that got nothing since the last start is not kept: a node may be started again and again.
+            // Drop a segment that stayed empty since the last start, so that repeated restarts do not accumulate
+            // segments.
             let is_kept = prefix.flushed >= start && !(Some(segment.sequence) == last && segment.content.is_empty());
             if !is_kept && tail.is_empty() {
-                // All before this segment is flushed, so its header gives the state there: also that of a segment which was
-                // not read, or is deleted.
+                // Everything before this segment is flushed, so its header has the state at that point, even if earlier
+                // segments were not read or are deleted.
                 (replay.vote, replay.purged) = (header.vote.clone(), header.purged);
                 *base = base.or(Some(record.index));
             }
@@ -326,11 +327,11 @@ fn rewrite(disk: &Arc<dyn Disk>, dir: &Path, survey: Survey, archives: Archives)
     };
     let (active, flushed) = write_fresh(disk, dir, &mut replay, &tail, kept, first, next_sequence)?;
     for (path, file, end_bytes, index) in sealed {
-        file.set_len(end_bytes).map_err(|e| LogError::io("cut", &path, e))?;
+        file.set_len(end_bytes).map_err(|e| LogError::io("truncate", &path, e))?;
         let Some((summary, rows)) = index else { continue };
         match index_file::write(&**disk, &path, &summary, &rows) {
             Ok(()) => replay.table.indexed(summary.sequence),
-            Err(error) => tracing::warn!(%error, "no index of a sealed segment; the next start scans it"),
+            Err(error) => tracing::warn!(%error, "failed to write the segment index; the next start scans the segment"),
         }
     }
     for segment in superseded {
@@ -358,7 +359,7 @@ fn read_tail_record(segment: &Found, scanned: &ScannedRecord) -> Result<TailReco
     let bytes = Bytes::from(bytes);
     let header: &[u8; RECORD_HEADER_BYTES] = bytes[..RECORD_HEADER_BYTES].try_into().expect("the header's length");
     let body = bytes.slice(RECORD_HEADER_BYTES..);
-    // Once more: it gets a new checksum, and the scan may have read what never came to the disk.
+    // Verify again: the record gets a new checksum, and the scan may have read cached data that never reached the disk.
     let salt = segment.header.as_ref().map_or(0, |(header, _)| header.salt);
     scanned.header.verify(header, &body, salt).map_err(|invalid| corrupt(&segment.path, at, invalid))?;
     let scanned = ScannedRecord { vote: scanned.vote.clone(), ..*scanned };
@@ -393,7 +394,7 @@ fn write_fresh(
         replay.apply(&record.scanned, end_bytes);
         end_bytes += record_bytes(record.body.len());
     }
-    // May find that an older segment is damaged: before the first file is changed.
+    // This may detect corruption in an older segment, so it must precede the first file change.
     let index = replay.last(&**disk)?.map(|(_, index)| index);
     let flushed = Extent { position: Position { sequence, bytes: end_bytes }, index };
 

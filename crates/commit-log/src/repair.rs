@@ -1,18 +1,18 @@
-//! Puts a damaged entry of a file back, byte for byte, with the help of another replica.
+//! Byte-exact repair of a corrupt entry from another replica's copy.
 //!
-//! Every replica has the same entry under the same index and term. What this file has beside it is known from elsewhere:
+//! Every replica has the same entry at the same index and term. The file-local header fields have these sources:
 //!
 //! ```text
 //!  CRC of the record        its own header │ the next record, which names it │ the segment's summary, for the last record
 //!  CRC of the record before its own header │ that record
-//!  flushed position         its own header │ the record before or behind │ its own header with one byte changed
+//!  flushed position         its own header │ the previous or next record │ its own header with one byte changed
 //! ```
 //!
-//! A combination counts only if its checksum is the CRC that was asked for. So what is written is what was written once, or nothing
-//! is: a file never gets other bytes than it had.
+//! A combination is accepted only if its checksum equals a candidate CRC. So a repair writes exactly the original
+//! bytes, or nothing.
 //!
-//! A sector that the disk cannot read is written over like any other damage, and most disks then have another one for it. It must lie
-//! wholly in the record: the system reads a page first of which only a part is written.
+//! An unreadable sector is overwritten like any other corruption, and most disks then remap it. The sector must be
+//! entirely within the record, because the kernel reads a page before a partial write.
 
 use std::io::IoSlice;
 use std::sync::Arc;
@@ -29,25 +29,25 @@ use crate::segment::Segment;
 
 /// Header fields from here on are the flushed position.
 const FLUSHED_AT: usize = 40;
-/// Where a header says the CRC of its record, and that of the record before.
+/// Header offsets of the record's CRC and the previous record's CRC.
 const CRC_AT: usize = 4;
 const PREVIOUS_CRC_AT: usize = 20;
 
 type HeaderBytes = [u8; RECORD_HEADER_BYTES];
 
-/// How an attempt to repair an entry ended.
+/// The outcome of a repair.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Repair {
-    /// The entry was damaged and is whole again, durably.
+    /// The entry was corrupt and is durably repaired.
     Repaired,
-    /// It was not damaged, or is not there any more.
+    /// The entry is intact, or no longer exists.
     NotNeeded,
-    /// What lies there cannot be put together from this entry: it is another one, or too much of the record is gone.
+    /// The record cannot be rebuilt: the given entry differs from it, or too much of it is lost.
     Impossible,
 }
 
-/// An entry in a file: where it lies, and what this log knows of it without reading it.
-struct Place {
+/// The location and index data of a stored entry.
+struct Location {
     segment: Arc<Segment>,
     index: LogIndex,
     row: Row,
@@ -56,68 +56,68 @@ struct Place {
 }
 
 impl CommitLog {
-    /// The term that the entry at `index` was written with, as the index beside the file says. `None` where no file holds it.
+    /// The term of the stored entry at `index`, according to the file's index. `None` if no file holds it.
     ///
     /// # Errors
     /// [`LogError::Io`] and [`LogError::Corrupt`] from reading that index.
     pub fn stored_term(&self, index: LogIndex) -> Result<Option<Term>, LogError> {
-        Ok(self.file_place(index)?.map(|place| place.row.term))
+        Ok(self.locate_in_file(index)?.map(|location| location.row.term))
     }
 
-    /// Reads and verifies the entry at `index` in its file, also when it is in the memory; gives the bytes of its record. `None` where
-    /// no file holds it.
+    /// Reads and verifies the entry at `index` from its file, even if it is cached. Returns the record size in bytes,
+    /// or `None` if no file holds it.
     ///
     /// # Errors
-    /// [`LogError::Corrupt`] when it is damaged; [`LogError::Io`].
+    /// [`LogError::Corrupt`] if it is corrupt; [`LogError::Io`].
     pub fn verify_stored(&self, index: LogIndex) -> Result<Option<u64>, LogError> {
-        let Some(place) = self.file_place(index)? else { return Ok(None) };
-        match place.segment.read_entry(&*self.shared().disk, index, place.row) {
+        let Some(location) = self.locate_in_file(index)? else { return Ok(None) };
+        match location.segment.read_entry(&*self.shared().disk, index, location.row) {
             Ok(entry) => Ok(Some(record_bytes(entry.body.len()))),
             Err(error) if error.is_not_found() => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    /// Puts a damaged entry back with `good`, the same entry as another replica has it. Blocks for a read and a flush.
+    /// Repairs a corrupt entry with `good`, another replica's copy. Blocks for a read and a flush.
     ///
     /// # Errors
-    /// [`LogError::Io`] when the file cannot be read or written; nothing is known of the entry then.
+    /// [`LogError::Io`] if the file cannot be read or written. The state of the entry is then unknown.
     pub fn repair(&self, good: &LogEntry) -> Result<Repair, LogError> {
         let disk = &*self.shared().disk;
-        let Some(place) = self.file_place(good.index)? else { return Ok(Repair::NotNeeded) };
-        match place.segment.read_entry(disk, good.index, place.row) {
+        let Some(location) = self.locate_in_file(good.index)? else { return Ok(Repair::NotNeeded) };
+        match location.segment.read_entry(disk, good.index, location.row) {
             Ok(_) => return Ok(Repair::NotNeeded),
             Err(LogError::Corrupt { .. }) => {}
             Err(error) if error.is_not_found() => return Ok(Repair::NotNeeded),
             Err(error) => return Err(error),
         }
-        if good.term != place.row.term || good.body.len() != place.row.body_bytes as usize {
+        if good.term != location.row.term || good.body.len() != location.row.body_bytes as usize {
             return Ok(Repair::Impossible);
         }
-        let path = &place.segment.path;
+        let path = &location.segment.path;
         let io = |action| move |error| LogError::io(action, path, error);
-        // Not the flusher's: the system tells of a write that failed once to each.
+        // Do not share the flusher's handle: the kernel reports a failed write once per handle.
         let file = disk.open(path).map_err(io("open"))?;
-        let Some(header) = place.find_header(&file, good) else { return Ok(Repair::Impossible) };
+        let Some(header) = location.find_header(&file, good) else { return Ok(Repair::Impossible) };
         let slices = [IoSlice::new(&header), IoSlice::new(&good.body)];
-        file.write_all_at(&slices, place.row.position_bytes).map_err(io("write"))?;
+        file.write_all_at(&slices, location.row.position_bytes).map_err(io("write"))?;
         file.sync_data().map_err(io("flush")).inspect_err(|error| {
-            if self.may_hold_unflushed(&place) {
-                // What else is written there may be gone, too.
+            if self.may_hold_unflushed(&location) {
+                // Other unflushed data in this file may be lost too.
                 self.shared().fail(error);
             }
         })?;
-        place.segment.read_entry(disk, good.index, place.row)?;
+        location.segment.read_entry(disk, good.index, location.row)?;
         Ok(Repair::Repaired)
     }
 
-    fn may_hold_unflushed(&self, place: &Place) -> bool {
+    fn may_hold_unflushed(&self, location: &Location) -> bool {
         let shared = self.shared();
-        let is_archive = shared.table.read().find(place.index).is_none();
-        !is_archive && place.segment.sequence >= shared.flush.lock().flushed.position.sequence
+        let is_archive = shared.table.read().find(location.index).is_none();
+        !is_archive && location.segment.sequence >= shared.flush.lock().flushed.position.sequence
     }
 
-    fn file_place(&self, index: LogIndex) -> Result<Option<Place>, LogError> {
+    fn locate_in_file(&self, index: LogIndex) -> Result<Option<Location>, LogError> {
         let shared = self.shared();
         let disk = &*shared.disk;
         let row_of = |at: LogIndex| -> Result<Option<(Arc<Segment>, Row)>, LogError> {
@@ -135,21 +135,21 @@ impl CommitLog {
             Some(before) => row_of(before)?.filter(|(file, _)| Arc::ptr_eq(file, &segment)).map(|(_, row)| row),
             None => None,
         };
-        Ok(Some(Place { segment, index, row, before }))
+        Ok(Some(Location { segment, index, row, before }))
     }
 }
 
-impl Place {
-    /// The header that the record had, if it can be put together.
+impl Location {
+    /// Rebuilds the record's original header, if possible.
     fn find_header(&self, file: &Arc<dyn DiskFile>, good: &LogEntry) -> Option<HeaderBytes> {
-        // What cannot be read tells nothing: neither a bad sector nor what lies behind the end of the file.
+        // A bad sector or a read beyond the end of the file yields no candidate.
         let read = |at: u64| -> Option<HeaderBytes> {
             let mut bytes = [0; RECORD_HEADER_BYTES];
             file.read_exact_at(&mut bytes, at).ok()?;
             Some(bytes)
         };
         let own = read(self.row.position_bytes);
-        // Behind the last record there may be zeros that were allocated.
+        // Preallocated zeros may follow the last record.
         let next_at = self.row.position_bytes + record_bytes(good.body.len());
         let next = read(next_at).filter(|bytes| RecordHeader::decode(bytes).is_ok());
         let before = self.record_before(read);
@@ -189,7 +189,7 @@ impl Place {
         header.encode(&good.body, self.segment.salt, previous_crc)
     }
 
-    /// The header of the record right before this one, if it is whole. Between two entries there may be votes and marks.
+    /// The header of the preceding record, if it is intact. Votes and marks may be stored between two entries.
     fn record_before(&self, read: impl Fn(u64) -> Option<HeaderBytes>) -> Option<HeaderBytes> {
         let mut at = match self.before {
             Some(row) => row.position_bytes,

@@ -1,4 +1,4 @@
-//! Reading a file record by record, and saying where it stops being valid.
+//! The record scanner, which finds the end of a file's valid prefix.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -21,11 +21,11 @@ const WINDOW_BYTES: u64 = 1 << 20;
 pub(crate) struct ScannedRecord {
     pub(crate) position_bytes: u64,
     pub(crate) header: RecordHeader,
-    /// Only of a vote: other bodies are read when they are needed.
+    /// Set only for a vote. Other bodies are read on demand.
     pub(crate) vote: Bytes,
 }
 
-/// What a scan found.
+/// The result of a scan.
 pub(crate) struct Scan {
     /// The records after the segment header.
     pub(crate) records: Vec<ScannedRecord>,
@@ -33,7 +33,7 @@ pub(crate) struct Scan {
     pub(crate) end_bytes: u64,
     /// CRC of the last valid record.
     pub(crate) last_crc: u32,
-    /// What is wrong with the bytes at the end. `None` when only zeros follow, or nothing.
+    /// Why the bytes after the valid prefix are invalid. `None` if there are none, or only zeros.
     pub(crate) invalid: Option<Invalid>,
     /// Length of the file up to its last byte that is not zero.
     pub(crate) used_bytes: u64,
@@ -97,15 +97,15 @@ pub(crate) fn scan(
     }
     scan.used_bytes = scan.end_bytes;
     if scan.invalid.is_some() {
-        look_behind(&mut window, segment, &mut scan)?;
+        scan_after_prefix(&mut window, segment, &mut scan)?;
     }
     Ok(scan)
 }
 
-/// Looks at what lies behind the valid prefix. A record there that passes its CRC with the salt of this file was
-/// written into this file, and segments are never written twice: what it says was flushed was flushed, although the
-/// chain to it is broken. So damage below it is told from a torn tail.
-fn look_behind(window: &mut Window<'_>, segment: &SegmentHeader, scan: &mut Scan) -> Result<(), LogError> {
+/// Scans the bytes after the valid prefix. A record there that passes its CRC with this file's salt was written to this
+/// file, and segments are never overwritten. So its flushed position holds despite the broken chain. This distinguishes
+/// corruption from a torn tail.
+fn scan_after_prefix(window: &mut Window<'_>, segment: &SegmentHeader, scan: &mut Scan) -> Result<(), LogError> {
     let mut at = scan.end_bytes;
     while at < window.len {
         let chunk = window.bytes(at, WINDOW_BYTES.min(window.len - at))?;
@@ -121,7 +121,8 @@ fn look_behind(window: &mut Window<'_>, segment: &SegmentHeader, scan: &mut Scan
             }
         }
         for candidate in candidates {
-            // Clients may have sent what looks like the header of a long record: only what can tell something is read.
+            // Client data may imitate the header of a long record. Read only records with a plausible, higher flushed
+            // position.
             let claims = window.claims(candidate)?;
             let own = Position { sequence: segment.sequence, bytes: candidate };
             if !claims.is_some_and(|flushed| flushed > scan.flushed && flushed <= own) {
@@ -141,12 +142,12 @@ fn look_behind(window: &mut Window<'_>, segment: &SegmentHeader, scan: &mut Scan
     Ok(())
 }
 
-/// What the records of a segment say was flushed whose own header is invalid. Such a segment is either one that no flush
-/// ever reached, and then none of its records claims anything of it; or its header was damaged later.
+/// The flushed position that the records of a segment with an invalid header report. If no flush ever reached the
+/// segment, none of them reports a position within it. Otherwise the header was corrupted later.
 ///
-/// A record counts if its CRC holds with the salt that lies in the damaged header. Should the salt be what is damaged,
-/// no CRC holds, and a record counts if it carries the CRC of the record that ends where it begins. What clients sent may look like
-/// records, of this file or of another one: so only what can be true is verified, and no CRC without a salt.
+/// A record is accepted if its CRC holds with the salt in the corrupt header. If the salt itself is corrupt, no CRC
+/// holds; a record is then accepted if it carries the CRC of the record that ends where it starts. Client data may
+/// imitate records of this or another file, so only plausible positions are verified, and never with a zero salt.
 pub(crate) fn claims_without_header(
     file: &Arc<dyn DiskFile>,
     path: &Path,
@@ -160,7 +161,7 @@ pub(crate) fn claims_without_header(
     }
     let salt = window.bytes(header_bytes, 8)?.try_into().expect("8 bytes");
     let salt = u64::from_le_bytes(salt);
-    // A start stamps what it writes anew with where that ends.
+    // Recovery stamps rewritten records with the end of the rewrite.
     let own_end = Position { sequence, bytes: window.len };
     let mut ends = BTreeSet::new();
     let mut at = 0;
@@ -186,7 +187,7 @@ pub(crate) fn claims_without_header(
     Ok(flushed)
 }
 
-/// The rows of a sealed segment, by reading all of it.
+/// Rebuilds the rows of a sealed segment with a full scan.
 pub(crate) fn rows_of(file: &Arc<dyn DiskFile>, path: &Path) -> Result<Vec<Row>, LogError> {
     let (segment, first) = read_segment_header(file, path)
         .map_err(|error| error.unwrap_or_else(|| corrupt(path, 0, Invalid::MissingSegment)))?;
@@ -266,7 +267,7 @@ impl<'a> Window<'a> {
         Ok(&self.buffer[from..from + usize::try_from(length).expect("within the buffer")])
     }
 
-    /// What a header at `at` says was flushed, if it looks like one.
+    /// The flushed position in the header at `at`, if the bytes decode as one.
     fn claims(&mut self, at: u64) -> Result<Option<Position>, LogError> {
         let header_bytes = RECORD_HEADER_BYTES as u64;
         if at + header_bytes > self.len {
@@ -276,7 +277,7 @@ impl<'a> Window<'a> {
         Ok(RecordHeader::decode(bytes).ok().map(|header| header.flushed.position))
     }
 
-    /// The record at `at`, if its own CRC holds. A segment header brings its own salt, so that 0 is right for it.
+    /// The record at `at`, if its own CRC holds. Use salt 0 for a segment header, which contains the salt.
     fn record(&mut self, at: u64, salt: u64) -> Result<(RecordHeader, Bytes), Stop> {
         let header_bytes = RECORD_HEADER_BYTES as u64;
         if at + header_bytes > self.len {

@@ -37,7 +37,7 @@ impl Segment {
         Self { path, sequence, salt, cache: Mutex::new(Cache { file, rows: None }) }
     }
 
-    /// Closes the file and drops the rows; both come back when they are needed.
+    /// Closes the file and drops the rows. Both are reloaded on demand.
     pub(crate) fn unload(&self) {
         *self.cache.lock() = Cache::default();
     }
@@ -53,7 +53,7 @@ impl Segment {
         Ok(file)
     }
 
-    /// The rows of a sealed segment, from its sidecar; from the segment itself where the sidecar is damaged.
+    /// The rows of a sealed segment, from its sidecar, or from a scan if the sidecar is corrupt.
     pub(crate) fn rows(&self, disk: &dyn Disk, count: u64) -> Result<Rows, LogError> {
         if let Some(rows) = &self.cache.lock().rows {
             return Ok(rows.clone());
@@ -106,8 +106,8 @@ impl Segment {
         Ok(bytes.into())
     }
 
-    /// Reads a part of the record of `row`. What the disk does not give back is damage of that record, like a flipped bit: it may be put
-    /// back, and everything else can be read.
+    /// Reads part of the record of `row`. Unreadable bytes count as corruption of that record only: it can be repaired,
+    /// and other records stay readable.
     fn read_exact(&self, disk: &dyn Disk, bytes: &mut [u8], at_bytes: u64, row: Row) -> Result<(), LogError> {
         self.file(disk)?.read_exact_at(bytes, at_bytes).map_err(|error| match missing(&error) {
             Some(invalid) => corrupt(&self.path, row.position_bytes, invalid),
@@ -116,7 +116,7 @@ impl Segment {
     }
 }
 
-/// Whether a failed read says that the bytes are not there any more, and not only that they cannot be had now.
+/// Classifies a read error as permanent data loss; `None` if it may be transient.
 fn missing(error: &io::Error) -> Option<Invalid> {
     match (error.kind(), error.raw_os_error()) {
         (io::ErrorKind::UnexpectedEof, _) => Some(Invalid::EndOfFile),
@@ -141,8 +141,8 @@ pub(crate) fn corrupt(file: &Path, position_bytes: u64, invalid: Invalid) -> Log
 
 pub(crate) const SEGMENT_SUFFIX: &str = ".segment";
 
-/// `<first log index, 20 digits>-<sequence, 10 digits>.segment`. The sequence number keeps names apart: after a
-/// truncation two segments can begin with the same log index.
+/// `<first log index, 20 digits>-<sequence, 10 digits>.segment`. The sequence number keeps names unique: after a
+/// truncation, two segments can start at the same log index.
 pub(crate) fn segment_path(dir: &Path, first: LogIndex, sequence: u64) -> PathBuf {
     dir.join(format!("{:020}-{sequence:010}{SEGMENT_SUFFIX}", first.0))
 }

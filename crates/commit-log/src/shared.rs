@@ -1,4 +1,4 @@
-//! What the handle, the writer and the flusher share.
+//! The state shared by the handle, the writer and the flusher.
 //!
 //! ```text
 //!  append ─▶ front (queue, tail cache) ─▶ writer: one pwritev ─▶ table, flush state ─▶ written
@@ -29,7 +29,7 @@ use crate::segment::{Rows, Segment};
 use crate::table::SegmentTable;
 use crate::tail::Tail;
 
-/// Called once, when what it waits for is flushed or never will be.
+/// Called once, when the data is flushed or the flush has failed.
 pub type FlushCallback = Box<dyn FnOnce(Result<(), LogError>) + Send>;
 
 pub(crate) struct Shared {
@@ -38,32 +38,31 @@ pub(crate) struct Shared {
     pub(crate) options: LogOptions,
     pub(crate) observer: Arc<dyn LogObserver>,
     pub(crate) front: Mutex<Front>,
-    /// The writer waits here for commands or the end.
+    /// The writer waits here for commands or shutdown.
     pub(crate) work: Condvar,
     /// Appends wait here for the queue to shrink.
     pub(crate) room: Condvar,
     pub(crate) table: RwLock<SegmentTable>,
     pub(crate) archives: RwLock<Archives>,
-    /// Held while archives get their names.
+    /// Held while archives are renamed into place.
     pub(crate) naming_archives: Mutex<()>,
     pub(crate) flush: Mutex<FlushState>,
-    /// The flusher waits here for something due.
+    /// The flusher waits here until a flush is due.
     pub(crate) due: Condvar,
     /// The writer waits here while too much is unflushed.
     pub(crate) flush_done: Condvar,
-    /// Called with every change that a thread would wait for, where there are no threads.
+    /// In a log without threads, called on every change that would wake a thread.
     pub(crate) on_change: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
-/// The log as its callers see it: ahead of the file.
+/// The callers' view of the log, which is ahead of the file.
 pub(crate) struct Front {
     pub(crate) queue: VecDeque<Queued>,
     pub(crate) queue_bytes: u64,
     pub(crate) tail: Tail,
-    /// Where the truncations begin that are queued and not in the table yet: from there on the table still shows entries
-    /// that are gone.
+    /// The start indexes of queued truncations. From there on, the table still shows the removed entries.
     pub(crate) truncations: VecDeque<LogIndex>,
-    /// The last entry, or the purge mark where nothing is above it.
+    /// The last entry, or the purge mark if no entry is above it.
     pub(crate) last: Option<LogId>,
     pub(crate) purged: Option<LogId>,
     pub(crate) vote: Option<Bytes>,
@@ -74,18 +73,18 @@ pub(crate) struct Front {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Space {
     Enough,
-    /// Allocation ahead failed: what is queued still fits, no more entries are taken.
+    /// Preallocation failed. Queued commands still fit, but new entries are rejected.
     Full,
-    /// As full, and somebody asked for more since: the writer tries again.
+    /// Full, and an append was rejected since. The writer retries the allocation.
     Wanted,
 }
 
 #[derive(Debug, Clone)]
 pub(crate) enum Phase {
     Open,
-    /// `close` was called: nothing more is taken.
+    /// `close` was called; new commands are rejected.
     Closing,
-    /// The threads end as soon as they see it.
+    /// The threads exit as soon as they see this.
     Stopped(LogError),
 }
 
@@ -97,7 +96,7 @@ pub(crate) struct Queued {
     pub(crate) on_flushed: Option<FlushCallback>,
 }
 
-/// When a command wants to be flushed.
+/// The flush deadline of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Urgency {
     Now,
@@ -117,12 +116,12 @@ pub(crate) enum Command {
         kept: Option<LogId>,
     },
     Purge(LogId),
-    /// Nothing to write: flush what came before.
+    /// Writes nothing; flushes the preceding commands.
     Barrier,
     Close,
 }
 
-/// What is written and what of it is flushed.
+/// The written and the flushed extent of the log.
 pub(crate) struct FlushState {
     pub(crate) active: Arc<dyn DiskFile>,
     pub(crate) active_path: PathBuf,
@@ -144,18 +143,18 @@ pub(crate) struct FlushState {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum InFlight {
     Idle,
-    /// A flush is under way. `cut` is the lowest last entry that a truncation left meanwhile.
+    /// A flush is in flight. `cut` is the lowest last entry that a truncation left meanwhile.
     Flushing {
         cut: Option<Option<LogId>>,
         bytes: u64,
     },
 }
 
-/// A sealed segment with what its sidecar will hold.
+/// A sealed segment with the contents of its sidecar.
 pub(crate) struct SealedSegment {
     pub(crate) segment: Arc<Segment>,
     pub(crate) file: Arc<dyn DiskFile>,
-    /// `None`: no sidecar, it is scanned at each start.
+    /// `None` means no sidecar: the segment is scanned at each start.
     pub(crate) index: Option<(SegmentSummary, Rows)>,
 }
 
@@ -206,7 +205,7 @@ impl Shared {
         }
     }
 
-    /// Ends the log: both threads stop, every waiter hears of `error`. Only the first call has an effect.
+    /// Stops both threads and passes `error` to every waiter. Only the first call has an effect.
     pub(crate) fn stop(&self, error: &LogError) -> bool {
         let queued = {
             let mut front = self.front.lock();
@@ -231,7 +230,7 @@ impl Shared {
         true
     }
 
-    /// A write or flush failed: the log is dead, and the observer hears it.
+    /// Stops the log after a failed write or flush, and notifies the observer.
     pub(crate) fn fail(&self, error: &LogError) {
         if self.stop(error) {
             tracing::error!(%error, dir = %self.dir.display(), "commit log failed");
@@ -239,7 +238,7 @@ impl Shared {
         }
     }
 
-    /// Why the log ended; `Closed` where it has not.
+    /// The error that stopped the log; `Closed` if it has not stopped.
     pub(crate) fn failure(&self) -> LogError {
         match &self.front.lock().phase {
             Phase::Stopped(error) => error.clone(),

@@ -1,4 +1,4 @@
-//! Records on their way into a file: encoded as one chain, written as slices without copying a body.
+//! Records staged for a write: encoded as one chain, and written as slices without copying the bodies.
 
 use std::io::IoSlice;
 
@@ -36,7 +36,7 @@ impl EncodedRecord {
     }
 }
 
-/// The records as they follow each other in the file.
+/// The records as slices, in file order.
 pub(crate) fn slices(records: &[EncodedRecord]) -> Vec<IoSlice<'_>> {
     let mut slices = Vec::with_capacity(records.len() * 3);
     for record in records {
@@ -48,7 +48,7 @@ pub(crate) fn slices(records: &[EncodedRecord]) -> Vec<IoSlice<'_>> {
     slices
 }
 
-/// What a written record changes in the table of segments.
+/// A written record's change to the segment table.
 #[derive(Debug)]
 pub(crate) enum TableChange {
     Push(LogIndex, Row),

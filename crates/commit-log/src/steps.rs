@@ -1,4 +1,4 @@
-//! A log without threads: whoever drives it takes one step after the other.
+//! Step-by-step execution of a log without threads.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -9,14 +9,14 @@ use crate::flusher::{self, Begun};
 use crate::shared::Shared;
 use crate::writer::Writer;
 
-/// What became of a step.
+/// The outcome of a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// Something was done; there may be more.
+    /// The step did work; there may be more.
     Done,
-    /// There was nothing to do: look again at this time, or after a change.
+    /// There was no work. Poll again at this time, or after a change.
     Wait(Option<Instant>),
-    /// The log has ended.
+    /// The log has stopped.
     Ended,
 }
 
@@ -27,7 +27,7 @@ pub struct LogSteps(Arc<Stepped>);
 struct Stepped {
     shared: Arc<Shared>,
     writer: Mutex<Writer>,
-    /// A flush that is under way.
+    /// The flush in flight.
     flushing: Mutex<Option<Begun>>,
 }
 
@@ -36,20 +36,20 @@ impl LogSteps {
         Self(Arc::new(Stepped { shared, writer: Mutex::new(writer), flushing: Mutex::new(None) }))
     }
 
-    /// `wake` is called with every change, on the caller's thread, and must not call the log. Counts once.
+    /// Registers `wake`, only once. It is called on every change, on the caller's thread, and must not call the log.
     pub fn on_change(&self, wake: impl Fn() + Send + Sync + 'static) {
-        // A second one is a mistake of the driver, which would never be woken.
-        assert!(self.0.shared.on_change.set(Box::new(wake)).is_ok(), "a log is driven by one");
+        // A second registration is a bug in the driver: it would never be woken.
+        assert!(self.0.shared.on_change.set(Box::new(wake)).is_ok(), "a log has only one driver");
     }
 
-    /// Writes what is queued, with one write.
+    /// Writes the queued commands with one write.
     #[must_use]
     pub fn write(&self) -> Step {
         self.0.writer.lock().step()
     }
 
-    /// Begins a flush of what was written so far, if one is due and none is under way. By [`LogSteps::end_flush`] it is durable, and whoever
-    /// waits for it hears of it.
+    /// Starts a flush of the data written so far, if one is due and none is in flight. [`LogSteps::end_flush`] makes
+    /// the data durable and notifies the waiters.
     #[must_use]
     pub fn begin_flush(&self) -> Step {
         match flusher::step(&self.0.shared) {
@@ -61,7 +61,7 @@ impl LogSteps {
         }
     }
 
-    /// The flush that is under way, if there is one, has ended.
+    /// Completes the flush in flight, if any.
     pub fn end_flush(&self) {
         let begun = self.0.flushing.lock().take();
         if let Some(begun) = begun {
@@ -69,7 +69,7 @@ impl LogSteps {
         }
     }
 
-    /// Does whatever can be done now.
+    /// Runs steps until no work is left.
     pub(crate) fn run_dry(&self) {
         loop {
             let written = self.write();

@@ -1,8 +1,9 @@
-//! The table of segments: which file holds which log index.
+//! The segment table, which maps log indexes to files.
 //!
-//! Slots are in the order of writing. Their live ranges are disjoint and rise: a truncation shortens the ranges of all
-//! slots, so an index lives in the newest segment that wrote it. A slot is one run of indexes without a gap. The writer
-//! begins a new segment where indexes leap; only a segment that recovery wrote may hold several runs, each with a slot.
+//! Slots are in write order. Their live ranges are disjoint and ascending: a truncation shortens the ranges of all
+//! slots, so an index is live in the newest segment that wrote it. A slot is one run of indexes without a gap. The
+//! writer starts a new segment at a gap. Only a segment that recovery wrote may hold several runs, each with its own
+//! slot.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -16,17 +17,17 @@ use crate::format::{Invalid, record_bytes};
 use crate::index_file::{Row, SegmentSummary};
 use crate::segment::{Rows, Segment, corrupt};
 
-/// Files that stay open, and their rows loaded.
+/// The maximum number of files that stay open with their rows loaded.
 const LOADED_FILES_MAX: usize = 32;
 /// Rows of all loaded files together, 24 bytes each: a segment of small entries has millions.
 const LOADED_ROWS_MAX: u64 = 4 << 20;
-/// So many files stay loaded in any case, so that a few readers of old entries do not take the rows from each other.
+/// This many files always stay loaded, so that a few readers of old entries do not evict each other's rows.
 const LOADED_FILES_MIN: usize = 4;
 
 #[derive(Default)]
 pub(crate) struct SegmentTable {
     slots: Vec<Slot>,
-    /// With the number of rows of each; the one that was used last is the last.
+    /// The loaded files and their row counts, most recently used last.
     loaded: Mutex<VecDeque<(Weak<Segment>, u64)>>,
 }
 
@@ -44,13 +45,13 @@ pub(crate) struct Slot {
 enum SlotRows {
     /// Being written.
     Active(Vec<Row>),
-    /// Sealed, the sidecar is not there yet.
+    /// Sealed; the sidecar is not written yet.
     Kept(Rows),
     /// Sealed, to be loaded from the sidecar: number of rows.
     Indexed(u64),
 }
 
-/// An index's place.
+/// The location of an entry.
 pub(crate) struct Found {
     pub(crate) segment: Arc<Segment>,
     row: FoundRow,
@@ -68,7 +69,7 @@ impl Found {
             FoundRow::Loaded(row) => Ok(row),
             FoundRow::ToLoad { number, count } => {
                 let rows = self.segment.rows(disk, count)?;
-                // Without its sidecar a damaged segment is known up to the damage.
+                // Without its sidecar, a corrupt segment has rows only up to the corruption.
                 let end = || rows.last().map_or(0, |last| last.position_bytes + record_bytes(last.body_bytes as usize));
                 let missing = || corrupt(&self.segment.path, end(), Invalid::MissingRow);
                 rows.get(number).copied().ok_or_else(missing)
@@ -78,13 +79,13 @@ impl Found {
 }
 
 impl SegmentTable {
-    /// A new active segment, at the end.
+    /// Appends a new active segment.
     pub(crate) fn begin(&mut self, segment: Arc<Segment>, next: LogIndex) {
         let rows = SlotRows::Active(Vec::new());
         self.slots.push(Slot { segment, first: next, end: next, sealed_bytes: 0, rows, cut_from: None });
     }
 
-    /// A sealed segment that is known by its sidecar.
+    /// Adds a sealed segment from its sidecar.
     pub(crate) fn add_indexed(&mut self, segment: Arc<Segment>, summary: &SegmentSummary) {
         if let Some(cut) = summary.cut_from {
             self.cut(cut);
@@ -99,7 +100,7 @@ impl SegmentTable {
         });
     }
 
-    /// A written entry, into the active segment.
+    /// Adds a written entry to the active segment.
     pub(crate) fn push(&mut self, index: LogIndex, row: Row) {
         let slot = self.slots.last_mut().expect("there is an active segment");
         let SlotRows::Active(rows) = &mut slot.rows else { panic!("the last segment is sealed") };
@@ -125,7 +126,7 @@ impl SegmentTable {
         self.push(index, row);
     }
 
-    /// Forgets every entry from `from` on, in every segment.
+    /// Removes every entry from `from` on, in every segment.
     pub(crate) fn cut(&mut self, from: LogIndex) {
         for slot in &mut self.slots {
             slot.first = slot.first.min(from);
@@ -139,8 +140,8 @@ impl SegmentTable {
         }
     }
 
-    /// Ends the active segment; gives what its sidecar is to hold, as of now: a later truncation is a record of a later
-    /// segment, and may be lost without this one. `None` for a segment of several runs: it is scanned at each start.
+    /// Seals the active segment and returns its sidecar contents as of now. A later truncation is a record of a later
+    /// segment and may be lost independently. `None` for a segment of several runs, which is scanned at each start.
     pub(crate) fn seal(&mut self, end_bytes: u64, last_crc: u32) -> Option<(SegmentSummary, Rows)> {
         let runs = self.slots.iter().filter(|slot| Some(slot.segment.sequence) == self.last_sequence()).count();
         let slot = self.slots.last_mut().expect("there is an active segment");
@@ -164,7 +165,7 @@ impl SegmentTable {
         self.slots.last().map(|slot| slot.segment.sequence)
     }
 
-    /// The sidecar of a sealed segment is there: its rows need not stay in memory.
+    /// Records that a sealed segment has its sidecar, so that its rows can be evicted.
     pub(crate) fn indexed(&mut self, sequence: u64) {
         let Some(slot) = self.slots.iter_mut().find(|slot| slot.segment.sequence == sequence) else { return };
         if let SlotRows::Kept(rows) = &slot.rows {
@@ -178,7 +179,7 @@ impl SegmentTable {
 
     pub(crate) fn find(&self, index: LogIndex) -> Option<Found> {
         let after = self.slots.partition_point(|slot| slot.first <= index);
-        // Empty slots may stand between an entry's slot and the next one.
+        // Skip empty slots between an entry's slot and the next one.
         let slot = self.slots[..after].iter().rev().find(|slot| slot.first < slot.end)?;
         if index >= slot.end {
             return None;
@@ -195,7 +196,7 @@ impl SegmentTable {
         Some(Found { segment: slot.segment.clone(), row })
     }
 
-    /// The rows of a file are asked for. Keeps what is loaded bounded: the file that was used longest ago goes.
+    /// Records a use of a file's rows, and evicts the least recently used files beyond the limits.
     pub(crate) fn loaded(&self, segment: &Arc<Segment>, rows: u64) {
         let mut loaded = self.loaded.lock();
         if let Some(at) = loaded.iter().rposition(|(known, _)| known.as_ptr() == Arc::as_ptr(segment)) {
@@ -214,7 +215,7 @@ impl SegmentTable {
         }
     }
 
-    /// First live index of all.
+    /// The first live index.
     pub(crate) fn first(&self) -> Option<LogIndex> {
         self.slots.iter().find(|slot| slot.first < slot.end).map(|slot| slot.first)
     }
@@ -232,12 +233,12 @@ impl SegmentTable {
         &self.slots
     }
 
-    /// Sequence number of the oldest segment that is not sealed or not wholly below `index`.
+    /// Sequence number of the oldest segment that is not sealed or not entirely below `index`.
     pub(crate) fn first_kept(&self, index: LogIndex) -> u64 {
         self.slots.iter().find(|slot| !slot.is_below(index)).map_or(0, |slot| slot.segment.sequence)
     }
 
-    /// Takes the oldest segment out, if it is sealed, wholly below `index`, and its sequence number below `end`.
+    /// Removes the oldest segment if it is sealed, entirely below `index`, and its sequence number is below `end`.
     pub(crate) fn take_first_below(&mut self, index: LogIndex, end: u64) -> Option<Taken> {
         let sequence = self.slots.first()?.segment.sequence;
         if sequence >= end {
@@ -250,13 +251,13 @@ impl SegmentTable {
         Some(Taken(self.slots.drain(..runs).collect()))
     }
 
-    /// It is the oldest one again: its file could not be deleted.
+    /// Reinserts the oldest segment after its deletion failed.
     pub(crate) fn put_back(&mut self, taken: Taken) {
         self.slots.splice(..0, taken.0);
     }
 }
 
-/// A segment that was taken out, with all its runs.
+/// A removed segment, with all its runs.
 pub(crate) struct Taken(Vec<Slot>);
 
 impl Taken {
@@ -298,10 +299,10 @@ mod tests {
             table.loaded(&segment, count);
             (segment, rows)
         };
-        // Each file holds on to its rows for as long as it is loaded.
+        // A file keeps a reference to its rows while it is loaded.
         let is_loaded = |(_, rows): &(Arc<Segment>, Rows)| Arc::strong_count(rows) > 1;
         let mut files: Vec<_> = (0..LOADED_FILES_MIN).map(|_| loaded(LOADED_ROWS_MAX)).collect();
-        assert!(files.iter().all(is_loaded), "so many stay in any case");
+        assert!(files.iter().all(is_loaded), "the minimum always stays loaded");
         // The first one is used again.
         table.loaded(&files[0].0, LOADED_ROWS_MAX);
         files.push(loaded(1));

@@ -1,4 +1,4 @@
-//! The tail cache: the newest entries in memory, bounded in bytes, but never without what is not yet in the file.
+//! The tail cache: the newest entries in memory. It is bounded in bytes, but never evicts unwritten entries.
 
 use std::collections::VecDeque;
 
@@ -7,12 +7,12 @@ use duolog_types::LogIndex;
 use crate::entry::{LogEntry, LogId};
 use crate::format::RECORD_HEADER_BYTES;
 
-/// Invariant: indexes rise. They may leap, after a purge beyond the last entry.
+/// Invariant: indexes ascend. They may have a gap after a purge beyond the last entry.
 pub(crate) struct Tail {
     entries: VecDeque<(u64, LogEntry)>,
     bytes: usize,
     bytes_max: usize,
-    /// Tickets rise with every append. An index is no substitute: after a truncation it is given again.
+    /// Tickets increase with every append. Indexes cannot serve, because they are reused after a truncation.
     next_ticket: u64,
     written_ticket: u64,
 }
@@ -22,7 +22,7 @@ impl Tail {
         Self { entries: VecDeque::new(), bytes: 0, bytes_max, next_ticket: 1, written_ticket: 0 }
     }
 
-    /// Takes an entry and gives its ticket.
+    /// Adds an entry and returns its ticket.
     pub(crate) fn push(&mut self, entry: LogEntry) -> u64 {
         let ticket = self.next_ticket;
         self.next_ticket += 1;
@@ -40,7 +40,7 @@ impl Tail {
         }
     }
 
-    /// Forgets entries from this index on.
+    /// Removes entries from this index on.
     pub(crate) fn truncate_from(&mut self, index: LogIndex) {
         while self.entries.back().is_some_and(|(_, entry)| entry.index >= index) {
             let (_, entry) = self.entries.pop_back().expect("there is a back");
@@ -57,7 +57,7 @@ impl Tail {
         self.get(index).map(|entry| (entry.term, entry.index))
     }
 
-    /// Last ticket given.
+    /// The last ticket issued.
     pub(crate) fn last_ticket(&self) -> u64 {
         self.next_ticket - 1
     }

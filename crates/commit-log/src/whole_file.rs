@@ -1,4 +1,4 @@
-//! Files that are there whole or not at all: they get their name when what they hold is on disk.
+//! Atomic file creation: a file is renamed into place after its contents are on disk.
 
 use std::io::{ErrorKind, IoSlice};
 use std::path::{Path, PathBuf};
@@ -7,10 +7,10 @@ use std::sync::Arc;
 use crate::disk::{Disk, DiskFile};
 use crate::error::LogError;
 
-/// End of a name that is not the last one. Opening a log removes such files.
+/// Suffix of temporary files. Opening a log removes them.
 pub(crate) const TEMPORARY_SUFFIX: &str = ".tmp";
 
-/// Writes and flushes a file under another name, then gives it its own. The new name is not durable yet.
+/// Writes and flushes a temporary file, then renames it to `path`. The rename is not durable yet.
 pub(crate) fn write_whole(disk: &dyn Disk, path: &Path, slices: &[IoSlice<'_>]) -> Result<Arc<dyn DiskFile>, LogError> {
     let temporary = PathBuf::from(format!("{}{TEMPORARY_SUFFIX}", path.display()));
     let io = |action| move |error| LogError::io(action, path, error);

@@ -20,9 +20,9 @@ use crate::shared::{
 use crate::staged::{RecordChain, TableChange, slices};
 use crate::steps::Step;
 
-/// One write takes at most this much, or one command.
+/// The size limit of one write, unless it is a single command.
 const WRITE_BYTES_MAX: u64 = 8 << 20;
-/// Space kept for votes, marks and the like when entries are refused.
+/// Space reserved for votes, marks and similar records while entries are rejected.
 const SPACE_RESERVE_BYTES: u64 = 64 << 10;
 
 /// The end of the active segment.
@@ -31,34 +31,34 @@ pub(crate) struct ActiveSegment {
     pub(crate) segment: Arc<Segment>,
     pub(crate) end_bytes: u64,
     pub(crate) allocated_bytes: u64,
-    /// Bytes of its header: with no more than that it is never sealed.
+    /// The size of its header. A segment with only a header is never sealed.
     pub(crate) header_bytes: u64,
     pub(crate) last_crc: u32,
-    /// Since the log was opened.
+    /// The records written since the log was opened.
     pub(crate) records: u64,
 }
 
 pub(crate) struct Writer {
     shared: Arc<Shared>,
     active: ActiveSegment,
-    /// As of what is written: the next segment begins with them.
+    /// The state as of the last written record, for the next segment's header.
     vote: Option<Bytes>,
     purged: Option<LogId>,
     last: Option<LogId>,
-    /// Whether the active segment holds entries, and the index after them: where indexes leap a new one begins.
+    /// The index after the active segment's last entry, if it has one. An index gap starts a new segment.
     run_end: Option<LogIndex>,
-    /// Greatest flushed position that a written record tells.
-    told: Position,
+    /// The highest flushed position stored in a written record.
+    recorded_flushed: Position,
     busy_at: Instant,
     staged: Staged,
 }
 
-/// What the next pwritev will write, and what follows from it.
+/// The records of the next pwritev, and their effects.
 #[derive(Default)]
 struct Staged {
     records: Vec<crate::staged::EncodedRecord>,
     bytes: u64,
-    /// Of them, those that a flush is wanted for: not of marks.
+    /// The bytes that need a flush, which excludes marks.
     flush_bytes: u64,
     changes: Vec<TableChange>,
     callbacks: Vec<FlushCallback>,
@@ -77,7 +77,7 @@ enum Next {
 }
 
 enum Then {
-    GoOn,
+    Continue,
     Stop,
 }
 
@@ -88,40 +88,40 @@ impl Writer {
         vote: Option<Bytes>,
         purged: Option<LogId>,
         last: Option<LogId>,
-        told: Position,
+        recorded_flushed: Position,
     ) -> Self {
         let run_end = shared.table.read().slots().last().and_then(|slot| slot.last()).map(|last| LogIndex(last.0 + 1));
         let staged = Staged::default();
-        Self { shared, active, vote, purged, last, run_end, told, busy_at: Instant::now(), staged }
+        Self { shared, active, vote, purged, last, run_end, recorded_flushed, busy_at: Instant::now(), staged }
     }
 
     pub(crate) fn run(mut self) {
         loop {
             let next = self.next();
-            if matches!(self.carry_out(next), Then::Stop) {
+            if matches!(self.execute(next), Then::Stop) {
                 return;
             }
         }
     }
 
-    /// Does one thing, if there is one, without waiting.
+    /// Performs one pending action, if any, without waiting.
     pub(crate) fn step(&mut self) -> Step {
-        if self.is_held_up() {
+        if self.is_throttled() {
             return Step::Wait(None);
         }
-        let next = self.look(&mut self.shared.front.lock());
-        match next.map(|next| self.carry_out(next)) {
-            Ok(Then::GoOn) => Step::Done,
+        let next = self.poll(&mut self.shared.front.lock());
+        match next.map(|next| self.execute(next)) {
+            Ok(Then::Continue) => Step::Done,
             Ok(Then::Stop) => Step::Ended,
             Err(due) => Step::Wait(due),
         }
     }
 
-    fn carry_out(&mut self, next: Next) -> Then {
+    fn execute(&mut self, next: Next) -> Then {
         let outcome = match next {
             Next::Write(commands) => self.write(commands),
-            Next::Mark => self.mark().map(|()| Then::GoOn),
-            Next::Allocate => self.allocate_ahead(0).map(|()| Then::GoOn),
+            Next::Mark => self.mark().map(|()| Then::Continue),
+            Next::Allocate => self.allocate_ahead(0).map(|()| Then::Continue),
             Next::Stop => Ok(Then::Stop),
         };
         outcome.unwrap_or_else(|error| {
@@ -135,7 +135,7 @@ impl Writer {
         let shared = &*self.shared;
         let mut front = shared.front.lock();
         loop {
-            match self.look(&mut front) {
+            match self.poll(&mut front) {
                 Ok(next) => return next,
                 Err(Some(due)) => drop(shared.work.wait_until(&mut front, due)),
                 Err(None) => shared.work.wait(&mut front),
@@ -143,8 +143,8 @@ impl Writer {
         }
     }
 
-    /// What is to be done now; else when to look again, if not only after a change.
-    fn look(&self, front: &mut Front) -> Result<Next, Option<Instant>> {
+    /// Returns the next action, or else when to poll again (`None`: only after a change).
+    fn poll(&self, front: &mut Front) -> Result<Next, Option<Instant>> {
         if matches!(front.phase, Phase::Stopped(_)) {
             return Ok(Next::Stop);
         }
@@ -173,9 +173,9 @@ impl Writer {
         };
         let due = self.busy_at + idle;
         if !is_clean {
-            // Nobody says when the flush is done: that would be a waking for each.
+            // Poll instead of being notified, which would cost a wakeup per flush.
             Err(Some(Instant::now() + idle))
-        } else if flushed <= self.told {
+        } else if flushed <= self.recorded_flushed {
             Err(None)
         } else if due <= Instant::now() {
             Ok(Next::Mark)
@@ -205,7 +205,8 @@ impl Writer {
                 return closed.map(|()| Then::Stop);
             }
             let staged = self.stage_command(queued.command, flushed);
-            // Only now: a roll in the middle of the command writes, and what is written may be flushed and answered.
+            // Add the callback only now: a roll in the middle of the command writes, and that write may be flushed and
+            // acknowledged.
             self.staged.callbacks.extend(queued.on_flushed);
             self.staged.urgency = Some(queued.urgency.earliest(self.staged.urgency));
             if let Err(error) = staged {
@@ -214,20 +215,20 @@ impl Writer {
             }
         }
         self.write_staged()?;
-        Ok(Then::GoOn)
+        Ok(Then::Continue)
     }
 
-    /// Bounds what is written and not flushed. Gives the flushed position.
+    /// Waits while too many bytes are unflushed. Returns the flushed position.
     fn wait_for_flusher(&self) -> Extent {
         let mut flush = self.shared.flush.lock();
-        while self.holds_up(&flush) {
+        while self.exceeds_unflushed_limit(&flush) {
             self.shared.flush_done.wait(&mut flush);
         }
         flush.flushed
     }
 
     /// Whether too much is written and not flushed.
-    fn holds_up(&self, flush: &FlushState) -> bool {
+    fn exceeds_unflushed_limit(&self, flush: &FlushState) -> bool {
         let in_flight = match flush.in_flight {
             InFlight::Flushing { bytes, .. } => bytes,
             InFlight::Idle => 0,
@@ -235,8 +236,8 @@ impl Writer {
         !flush.stopped && flush.unflushed_bytes + in_flight > self.shared.options.unflushed_bytes_max
     }
 
-    fn is_held_up(&self) -> bool {
-        self.holds_up(&self.shared.flush.lock())
+    fn is_throttled(&self) -> bool {
+        self.exceeds_unflushed_limit(&self.shared.flush.lock())
     }
 
     fn stage_command(&mut self, command: Command, flushed: Extent) -> Result<(), LogError> {
@@ -249,12 +250,12 @@ impl Writer {
                 self.staged.ticket = ticket;
             }
             Command::Vote(vote) => {
-                self.make_room(vote.len())?;
+                self.roll_if_full(vote.len())?;
                 self.vote = Some(vote.clone());
                 self.stage(plain(RecordKind::Vote), vote);
             }
             Command::Truncate { from, kept } => {
-                self.make_room(0)?;
+                self.roll_if_full(0)?;
                 let header = match kept {
                     Some((term, index)) if index.0 + 1 == from.0 => {
                         RecordHeader { index, term, ..plain(RecordKind::TruncateAfter) }
@@ -266,11 +267,11 @@ impl Writer {
                 self.staged.last_entry = self.staged.last_entry.filter(|(_, index)| *index < from);
                 self.staged.cut = Some(self.staged.cut.map_or(kept, |cut| lesser(cut, kept)));
                 self.last = kept;
-                // An emptied run is begun anew at any index.
+                // An emptied run may restart at any index.
                 self.run_end = self.run_end.map(|end| end.min(from));
             }
             Command::Purge((term, index)) => {
-                self.make_room(0)?;
+                self.roll_if_full(0)?;
                 self.purged = Some((term, index));
                 if self.last.is_none_or(|(_, last)| last < index) {
                     self.last = self.purged;
@@ -287,7 +288,7 @@ impl Writer {
         if self.run_end.is_some_and(|end| end != entry.index) {
             self.roll()?;
         }
-        self.make_room(entry.body.len())?;
+        self.roll_if_full(entry.body.len())?;
         let log_id = (entry.term, entry.index);
         let header = RecordHeader {
             entry_kind: entry.kind,
@@ -305,9 +306,9 @@ impl Writer {
         Ok(())
     }
 
-    /// Begins a new segment where this record would not fit into the active one. On a full disk it does not: the space
-    /// ahead of the active segment is there for what is queued.
-    fn make_room(&mut self, body_bytes: usize) -> Result<(), LogError> {
+    /// Rolls to a new segment if this record does not fit into the active one. On a full disk it does not roll: the
+    /// active segment's preallocated space holds the queued commands.
+    fn roll_if_full(&mut self, body_bytes: usize) -> Result<(), LogError> {
         let end = self.active.end_bytes + self.staged.bytes + record_bytes(body_bytes);
         let holds_records = self.active.end_bytes + self.staged.bytes > self.active.header_bytes;
         let options = &self.shared.options;
@@ -329,7 +330,7 @@ impl Writer {
         let position = self.active.end_bytes + self.staged.bytes;
         let mut chain = RecordChain { salt: self.active.segment.salt, last_crc: self.active.last_crc };
         let bytes = record_bytes(body.len());
-        self.told = self.told.max(header.flushed.position);
+        self.recorded_flushed = self.recorded_flushed.max(header.flushed.position);
         self.staged.flush_bytes += if header.kind == RecordKind::Mark { 0 } else { bytes };
         self.staged.records.push(chain.encode(header, body));
         self.staged.bytes += bytes;
@@ -350,7 +351,7 @@ impl Writer {
         Ok(())
     }
 
-    /// What follows from a write: entries are found in the file, need not stay in memory, and wait for the flusher.
+    /// Publishes a write: its entries become readable from the file and evictable, and wait for the flusher.
     fn publish(&mut self) {
         let staged = std::mem::take(&mut self.staged);
         self.active.end_bytes += staged.bytes;
@@ -361,9 +362,10 @@ impl Writer {
             }
         }
         let cuts = staged.changes.iter().filter(|change| matches!(change, TableChange::Cut(_))).count();
-        let refused = {
-            // Both at once: between the two a truncation would be forgotten before what it cut stops counting as flushed, or what was
-            // flushed behind it would still count as cut, and who was told of the flush would not be told again.
+        let rejected = {
+            // Hold both locks. Otherwise a truncation could leave the queue while its removed entries still count as
+            // flushed. Or entries flushed after it could still count as truncated, and a waiter that was already
+            // notified would not be notified again.
             let mut front = (staged.ticket > 0 || cuts > 0).then(|| self.shared.front.lock());
             let mut flush = self.shared.flush.lock();
             if let Some(front) = &mut front {
@@ -381,7 +383,7 @@ impl Writer {
                     *cut = Some(cut.map_or(kept, |cut| lesser(cut, kept)));
                 }
             }
-            let refused = if flush.stopped {
+            let rejected = if flush.stopped {
                 staged.callbacks
             } else {
                 flush.waiting.extend(staged.callbacks);
@@ -390,16 +392,16 @@ impl Writer {
             if let Some(urgency) = staged.urgency {
                 let known = flush.urgency;
                 flush.urgency = Some(urgency.earliest(known));
-                // The flusher looks again by itself at the time that it knows.
+                // The flusher wakes by itself at a deadline that it already knows.
                 if flush.urgency != known || flusher::is_full(&self.shared, &flush) {
                     self.shared.due.notify_one();
                     self.shared.wake();
                 }
             }
-            refused
+            rejected
         };
-        if !refused.is_empty() {
-            answer(refused, &Err(self.shared.failure()));
+        if !rejected.is_empty() {
+            answer(rejected, &Err(self.shared.failure()));
         }
         if let Some((term, index)) = staged.last_entry {
             self.shared.observer.written(term, index);
@@ -411,8 +413,8 @@ impl Writer {
         Extent { position, index: self.last.map(|(_, index)| index) }
     }
 
-    /// Keeps space ahead for all that may be queued, so that what was taken can be written. When the disk is full,
-    /// entries are refused from now on; only when `bytes` themselves find no space is it an error.
+    /// Preallocates space for a full queue, so that every accepted command can be written. On a full disk, new entries
+    /// are rejected from now on. Fails only if `bytes` themselves do not fit.
     fn allocate_ahead(&mut self, bytes: u64) -> Result<(), LogError> {
         let options = &self.shared.options;
         let needed = self.active.end_bytes + bytes;
@@ -450,8 +452,8 @@ impl Writer {
         done
     }
 
-    /// Seals the active segment and begins the next one. Nothing is synced here: the flusher syncs the old file before
-    /// the new one, then the directory. Without space for the next segment, nothing changes.
+    /// Seals the active segment and starts the next one. The flusher syncs both files and the directory later. Without
+    /// space for the next segment, nothing changes.
     fn roll(&mut self) -> Result<(), LogError> {
         self.write_staged()?;
         let shared = self.shared.clone();
@@ -487,7 +489,7 @@ impl Writer {
             return Err(error);
         }
         let segment = Arc::new(Segment::new(path.clone(), sequence, salt, Some(file.clone())));
-        self.told = self.told.max(flushed.position);
+        self.recorded_flushed = self.recorded_flushed.max(flushed.position);
         let next = ActiveSegment {
             file: file.clone(),
             segment: segment.clone(),
@@ -499,7 +501,7 @@ impl Writer {
         };
         let old = std::mem::replace(&mut self.active, next);
         self.run_end = None;
-        old.file.set_len(old.end_bytes).map_err(|e| LogError::io("cut", &old.segment.path, e))?;
+        old.file.set_len(old.end_bytes).map_err(|e| LogError::io("truncate", &old.segment.path, e))?;
         let index = {
             let mut table = shared.table.write();
             let sealed = table.seal(old.end_bytes, old.last_crc);
@@ -516,11 +518,11 @@ impl Writer {
         Ok(())
     }
 
-    /// Everything is flushed by now: says so, and gives back the space ahead.
+    /// Records that everything is flushed, and releases the preallocated space.
     fn close(&mut self) -> Result<(), LogError> {
         self.mark()?;
         let (file, path) = (&self.active.file, &self.active.segment.path);
-        file.set_len(self.active.end_bytes).map_err(|e| LogError::io("cut", path, e))?;
+        file.set_len(self.active.end_bytes).map_err(|e| LogError::io("truncate", path, e))?;
         file.sync_data().map_err(|e| LogError::io("flush", path, e))
     }
 }

@@ -1,8 +1,8 @@
-//! Record batches, the log entries that carry them, and commands.
+//! Fuzz target for record batches, log entries and commands.
 //!
 //! ```text
 //! byte 0   bits 0 and 1: what follows    0 a producer's batch, 1 a log entry, 2 a command, 3 a run barrier
-//!          bit 7: the CRC of each batch is made right first, or the search would stay before it
+//!          bit 7: fix each batch's CRC first, so that the fuzzer gets past the CRC check
 //! byte 1…  the bytes
 //! ```
 
@@ -25,13 +25,13 @@ pub(crate) const COMMAND: u8 = 2;
 pub(crate) const BARRIER: u8 = 3;
 pub(crate) const FIX_CRC: u8 = 0x80;
 
-/// Records may take this many bytes once decompressed.
+/// The maximum decompressed size of the records.
 const LIMIT: usize = 256 << 10;
 
-/// Parses an input and checks what was promised about it.
+/// Parses an input and checks its invariants.
 ///
 /// # Panics
-/// When a promise is broken.
+/// If an invariant is violated.
 pub fn run(input: &[u8]) {
     let Some((mode, rest)) = input.split_first() else { return };
     let mut bytes = rest.to_vec();
@@ -56,7 +56,7 @@ pub fn run(input: &[u8]) {
     }
 }
 
-/// Makes the CRC of every batch right whose length can be true.
+/// Fixes the CRC of every batch with a plausible length.
 fn fix_crc(mut bytes: &mut [u8]) {
     while let Ok(view) = BatchView::parse(bytes) {
         let size = usize::try_from(view.length()).unwrap_or(0).saturating_add(12);
@@ -69,12 +69,12 @@ fn fix_crc(mut bytes: &mut [u8]) {
     }
 }
 
-/// What validation accepts is valid again, also in another codec; it can be sequenced and comes out of the entry as it went in.
+/// Checks that an accepted batch validates again, even after recompression, and round-trips through a log entry.
 fn produced(bytes: Bytes) {
     if let Ok(batch) = RecordBatch::parse(bytes.clone()) {
-        look_into(&batch);
+        check_readers_agree(&batch);
     }
-    // The input's length selects what the topic demands.
+    // The input's length selects the topic's compression.
     let compression = Compression::from_id((bytes.len() % 8) as u8);
     let rules = ValidationRules { batch_bytes_max: LIMIT, compression, ..ValidationRules::default() };
     let batch = match validate_produced(bytes.clone(), &rules) {
@@ -86,7 +86,7 @@ fn produced(bytes: Bytes) {
     };
     assert_eq!(validate_produced(batch.bytes().clone(), &rules).as_ref(), Ok(&batch));
     assert!(compression.is_some() || batch.record_bytes() == bytes[BATCH_HEADER_BYTES..]);
-    look_into(&batch);
+    check_readers_agree(&batch);
     let header = EntryHeader { run_term: Term(3), run: 1, number: 2 };
     let mut builder = EntryBuilder::new(header);
     for base in [5, 6] {
@@ -111,7 +111,7 @@ fn produced(bytes: Bytes) {
     }
 }
 
-/// The table of a parsed entry describes what it carries, one after the other, to the end of the body.
+/// Checks that an entry's slot table describes its body contiguously, to the end.
 fn entry(bytes: Bytes) {
     let Ok(view) = EntryView::parse(bytes.clone()) else { return };
     assert_eq!((view.body(), view.slots().len()), (&bytes, view.slot_count() as usize));
@@ -125,15 +125,15 @@ fn entry(bytes: Bytes) {
                 (slot.size_bytes() as usize, slot.base_offset),
                 (batch.size_bytes(), batch.view().base_offset())
             );
-            look_into(&batch);
+            check_readers_agree(&batch);
         }
         start = slot.end;
     }
     assert_eq!((start as usize, view.slot(view.slot_count())), (bytes.len(), None));
 }
 
-/// All ways of looking into a batch agree with one another, whatever its bytes are.
-fn look_into(batch: &RecordBatch) {
+/// Checks that all ways of reading a batch agree, for any bytes.
+fn check_readers_agree(batch: &RecordBatch) {
     let view = batch.view();
     let _ = (format!("{view:?}"), view.compression().map(|codec| codec.to_string()), batch.end_offset());
     assert_eq!(view.length() as usize + 12, batch.size_bytes());
@@ -141,7 +141,7 @@ fn look_into(batch: &RecordBatch) {
     let records = match (walked, max_timestamp_record(batch, Offset(i64::MIN))) {
         (Ok(records), Ok(Some(_))) => records,
         (Ok(records), Ok(None)) if records.is_empty() => return,
-        // Only the walk in memory has this limit.
+        // Only the in-memory iterator has this limit.
         (Err(BatchError::OutputTooLarge { .. }), _) | (Err(_), Err(_)) => return,
         (walked, streamed) => panic!("walked {walked:?}, streamed {streamed:?}"),
     };
@@ -166,7 +166,7 @@ fn look_up(batch: &RecordBatch, records: &[Record]) {
     }
 }
 
-/// The broker's changes keep the records and leave a right CRC.
+/// Checks that the broker's header changes preserve the records and a valid CRC.
 fn patch(batch: &RecordBatch, records: &[Record]) {
     let prefix = patched_header(batch, Offset(70), LeaderEpoch(8));
     let moved = RecordBatch::parse([&prefix[..], &body_after_header(batch)].concat().into()).expect("the same length");
@@ -180,13 +180,13 @@ fn patch(batch: &RecordBatch, records: &[Record]) {
     assert_eq!(timestamps, vec![TimestampMs(99); records.len()]);
 }
 
-/// A batch built of the records has the same records.
+/// Checks that a batch rebuilt from the records has the same records.
 fn rebuild(batch: &RecordBatch, records: &[Record]) {
     let mut builder = BatchBuilder::new().base_offset(batch.view().base_offset());
     for record in records {
         let (key, value) = (record.key.as_deref(), record.value.as_deref());
         if builder.push_with_headers(record.timestamp, key, value, &record.headers).is_err() {
-            // Timestamps further apart than a delta can say.
+            // The timestamps are too far apart for a delta.
             return;
         }
     }

@@ -1,4 +1,4 @@
-//! Valid batches of every codec, entries and commands.
+//! Seeds: valid batches in every codec, entries and commands.
 
 use bytes::Bytes;
 use duolog_record::entry::{

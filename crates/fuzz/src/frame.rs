@@ -1,8 +1,8 @@
-//! Frames of the Kafka protocol, against a live server over a broker in memory.
+//! Fuzz target for Kafka protocol frames, against a live server with an in-memory broker.
 //!
-//! An input is what one client writes on one connection, after which it closes its side. Nobody may panic: neither the
-//! frame reader, nor a decoder (the server survives that, but the shapes are there to prevent it), nor a handler or an
-//! encoder. The server must come to its end by itself, and now and then show that it still answers others.
+//! An input is the bytes that one client writes before it closes its side of the connection. The frame reader,
+//! decoders, handlers and encoders must not panic. The server survives a decoder panic, but the request schemas should
+//! prevent it. The server must stop cleanly, and is periodically checked to still serve other clients.
 
 use std::cell::Cell;
 use std::net::{SocketAddr, TcpListener};
@@ -21,16 +21,16 @@ use tokio::time::timeout;
 pub use crate::frame_seeds::seeds;
 use crate::kafka_support::{FakeBroker, frame};
 
-/// Turns that the server gets before the client closes its side, so that answers are written too. More than it needs.
+/// Yields before the client closes its side, so that the server also writes responses. Deliberately generous.
 const TURNS: u32 = 16;
-/// A long poll may hold the answers back; the client does not wait for it.
-const ANSWERS_WAIT: Duration = Duration::from_millis(20);
-const ANSWERS_BYTES_MAX: u64 = 4 << 20;
-/// A server that takes longer hangs.
+/// A long poll may delay the responses; the client does not wait for it.
+const RESPONSES_WAIT: Duration = Duration::from_millis(20);
+const RESPONSES_BYTES_MAX: u64 = 4 << 20;
+/// A server that takes longer is considered hung.
 const LIMIT: Duration = Duration::from_secs(10);
-/// Every so many inputs another client asks for something.
+/// A second client sends a request once per this many inputs.
 const BYSTANDER_EVERY: usize = 64;
-/// A closed connection keeps its pair of ports for a while; with several listeners they do not run out.
+/// A closed connection holds its port pair for a while. Several listeners prevent port exhaustion.
 const LISTENERS: usize = 8;
 
 thread_local! {
@@ -41,7 +41,7 @@ thread_local! {
     };
 }
 
-/// What all inputs share.
+/// State shared by all inputs.
 struct Site {
     runtime: Runtime,
     listeners: [TcpListener; LISTENERS],
@@ -51,7 +51,8 @@ struct Site {
 fn runtime() -> Runtime {
     let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime of one thread can be built");
     let inside = runtime.enter();
-    // Writing to a client that has gone must be an error, as in any Rust program; libFuzzer's `main` leaves it deadly. The handler stays.
+    // libFuzzer's `main` leaves SIGPIPE fatal. Install a permanent handler so that a write to a closed client is an
+    // error.
     drop(signal(SignalKind::pipe()).expect("the signal can be handled"));
     drop(inside);
     runtime
@@ -63,17 +64,17 @@ fn listen() -> TcpListener {
     listener
 }
 
-/// Sends an input to a server of its own.
+/// Sends an input to a new server.
 ///
 /// # Panics
-/// When the server does, or hangs.
+/// If the server panics or hangs.
 pub fn run(input: &[u8]) {
     SITE.with(|site| {
         let number = site.inputs.replace(site.inputs.get() + 1);
         let listener = site.listeners[number % LISTENERS].try_clone().expect("a file descriptor is free");
         let has_bystander = number.is_multiple_of(BYSTANDER_EVERY);
         let exchange = async { timeout(LIMIT, exchange(listener, input, has_bystander)).await };
-        site.runtime.block_on(exchange).expect("the server answers and stops");
+        site.runtime.block_on(exchange).expect("the server responds and stops");
     });
 }
 
@@ -96,7 +97,7 @@ async fn exchange(listener: TcpListener, input: &[u8], has_bystander: bool) {
     let clients = async {
         send(address, input).await;
         if has_bystander {
-            ask(address).await;
+            probe(address).await;
         }
         drop(stop);
     };
@@ -112,14 +113,14 @@ async fn send(address: SocketAddr, input: &[u8]) {
     }
     let _ = stream.shutdown().await;
     let mut answers = Vec::new();
-    let _ = timeout(ANSWERS_WAIT, stream.take(ANSWERS_BYTES_MAX).read_to_end(&mut answers)).await;
+    let _ = timeout(RESPONSES_WAIT, stream.take(RESPONSES_BYTES_MAX).read_to_end(&mut answers)).await;
 }
 
-/// The next client is answered.
-async fn ask(address: SocketAddr) {
+/// Checks that the server responds to another client.
+async fn probe(address: SocketAddr) {
     let mut stream = TcpStream::connect(address).await.expect("the server listens");
     stream.write_all(&frame(0, 77, &ApiVersionsRequest::default())).await.expect("the server reads");
-    let mut answer = [0; 10];
-    stream.read_exact(&mut answer).await.expect("the server answers");
-    assert_eq!(answer[4..], *b"\0\0\0\x4d\0\0", "correlation id and error code");
+    let mut response = [0; 10];
+    stream.read_exact(&mut response).await.expect("the server responds");
+    assert_eq!(response[4..], *b"\0\0\0\x4d\0\0", "correlation id and error code");
 }

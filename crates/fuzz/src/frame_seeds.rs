@@ -1,4 +1,4 @@
-//! A request of every API in every version, and some with more in them.
+//! Seeds: a request for every API and version, and some with more fields set.
 
 use bytes::Bytes;
 use duolog_kafka::supported_apis;

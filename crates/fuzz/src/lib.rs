@@ -1,14 +1,12 @@
-//! Fuzz targets: what must hold for any bytes that a client, the network or a disk hands us.
+//! Fuzz targets for the bytes that come from clients, the network or the disk.
 //!
-//! A target is a function of bytes that panics when a promise is broken. `cargo xtask fuzz` builds each with coverage
-//! counters ([libFuzzer](https://llvm.org/docs/LibFuzzer.html)), lets it search for new paths from the seeds on, and
-//! keeps what it found below the target directory. The tests of this crate run every seed without any of that.
+//! A target is a deterministic function of bytes that panics if an invariant is violated. `cargo xtask fuzz` builds
+//! each with coverage counters ([libFuzzer](https://llvm.org/docs/LibFuzzer.html)), runs it from the seeds, and keeps
+//! the corpus under the target directory. This crate's tests run every seed without libFuzzer.
 //!
-//! - [`frame`]: frames of the Kafka protocol, against a server on a socket;
+//! - [`frame`]: Kafka protocol frames, against a server on a socket;
 //! - [`batch`]: record batches, log entries and commands;
-//! - [`recovery`]: opening a commit log whose files were damaged.
-//!
-//! A target is deterministic: the input that broke it breaks it again.
+//! - [`recovery`]: recovery of a commit log with corrupt files.
 
 pub mod batch;
 mod batch_seeds;
@@ -18,12 +16,12 @@ pub mod recovery;
 mod recovery_scenarios;
 pub mod seeds;
 
-/// The Kafka front end's broker in memory, its server and its encoders.
+/// The Kafka front end's test support: in-memory broker, server and encoders.
 #[path = "../../kafka/tests/integration/support/mod.rs"]
 #[allow(dead_code, unused_imports, reason = "the fuzz targets use a part")]
 mod kafka_support;
 
-/// What the tests of the commit log share.
+/// The commit log's test support.
 #[path = "../../commit-log/tests/integration/common/mod.rs"]
 #[allow(dead_code, reason = "the fuzz targets use a part")]
 mod log_support;

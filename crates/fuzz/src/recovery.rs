@@ -1,4 +1,4 @@
-//! Opening a commit log whose files were damaged.
+//! Fuzz target for the recovery of a commit log with corrupt files.
 //!
 //! ```text
 //! byte 0   which log, see `recovery_scenarios.rs`
@@ -7,9 +7,9 @@
 //!          the other bits: which file
 //! ```
 //!
-//! Whatever was damaged, opening either refuses and leaves every file as it was, or gives one of the states that the log
-//! went through, and no entry that differs from what was written. An entry of a sealed segment may turn out to be
-//! damaged when it is read. One byte alone never takes back what was reported flushed.
+//! For any corruption, opening either fails and leaves every file unchanged, or yields a past state of the log with no
+//! altered entry. An entry in a sealed segment may be reported as corrupt when it is read. A single corrupt byte never
+//! loses data that was reported as flushed.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -24,13 +24,13 @@ use crate::seeds::Seed;
 
 static SCENARIOS: LazyLock<Vec<Scenario>> = LazyLock::new(scenarios);
 
-/// More edits than this say nothing new.
+/// More edits than this add no coverage.
 const EDITS_MAX: usize = 8;
 
-/// Damages a log and opens it, twice.
+/// Corrupts a log and opens it twice.
 ///
 /// # Panics
-/// When a promise is broken.
+/// If an invariant is violated.
 pub fn run(input: &[u8]) {
     let Some((which, edits)) = input.split_first() else { return };
     let scenario = &SCENARIOS[usize::from(*which) % SCENARIOS.len()];
@@ -44,8 +44,8 @@ pub fn run(input: &[u8]) {
     let (log, recovered) = match open_with(&disk, options(1 << 20)) {
         Ok(opened) => opened,
         Err(LogError::Corrupt { .. } | LogError::SegmentMissing(_) | LogError::UnsupportedVersion { .. }) => {
-            assert!(contents(&disk) == before, "a refusal changed files");
-            assert!(!edits.is_empty(), "nothing was damaged");
+            assert!(contents(&disk) == before, "a failed open changed files");
+            assert!(!edits.is_empty(), "nothing was corrupted");
             return;
         }
         Err(error) => panic!("{error}"),
@@ -71,7 +71,7 @@ pub fn run(input: &[u8]) {
     drop(log);
     let (log, recovered) = open_with(&disk, options(1 << 20)).expect("what was recovered opens again");
     assert_eq!(recovered.torn, None);
-    assert!(Found::read(&log).state == found.state, "the second start found something else");
+    assert!(Found::read(&log).state == found.state, "the second open found a different state");
 }
 
 #[derive(Debug, Clone)]
@@ -83,15 +83,15 @@ struct Edit {
 
 #[derive(Debug, Clone, Copy)]
 enum Operation {
-    /// These bits of a byte.
+    /// Flips these bits of a byte.
     Flip(u8),
     Cut,
-    /// So many bytes become zero.
+    /// Zeroes this many bytes.
     Zero(usize),
 }
 
 impl Edit {
-    /// `None`: it would change nothing.
+    /// Parses an edit; `None` if it would change nothing.
     fn read([head, high, low, value]: [u8; 4], scenario: &Scenario) -> Option<Self> {
         let operation = match (head & 3, value) {
             (0..=1, 0) => return None,
@@ -124,7 +124,7 @@ impl Edit {
 /// An opened log.
 struct Found {
     state: State,
-    /// Entries that it has and finds damaged.
+    /// Entries that are present but corrupt.
     unreadable: BTreeSet<u64>,
 }
 
@@ -143,7 +143,7 @@ impl Found {
         Self { state, unreadable }
     }
 
-    /// Whether it is this state, as far as it can be read.
+    /// Whether the log matches `state`, ignoring unreadable entries.
     fn may_be(&self, state: &State) -> bool {
         let mut readable = state.clone();
         readable.entries.retain(|index, _| !self.unreadable.contains(index));
@@ -172,7 +172,7 @@ pub fn seeds() -> Vec<Seed> {
     seeds
 }
 
-/// Every byte of every file, damaged alone.
+/// One input for each byte of each file, which corrupts only that byte.
 #[must_use]
 pub fn single_bytes() -> Vec<Vec<u8>> {
     let mut inputs = Vec::new();

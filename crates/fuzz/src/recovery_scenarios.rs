@@ -1,4 +1,4 @@
-//! Logs whose files the target damages, and every state that each of them went through.
+//! The logs that the recovery target corrupts, with all their past states.
 //!
 //! A scenario is built step by step, each awaited, so that its files are the same in every run.
 
@@ -11,10 +11,10 @@ use duolog_types::{FlushWish, LogIndex, Term};
 
 use crate::log_support::{append_and_wait, entry, open_with};
 
-/// Nothing happens by the clock: neither a flush nor a mark.
+/// Long enough that no timer triggers a flush or a mark.
 const NEVER_MS: u32 = 3_600_000;
 
-/// What a log shows.
+/// The observable state of a log.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct State {
     pub(crate) entries: BTreeMap<u64, LogEntry>,
@@ -27,9 +27,9 @@ pub(crate) struct State {
 pub(crate) struct Scenario {
     pub(crate) disk: SimDisk,
     pub(crate) files: Vec<PathBuf>,
-    /// One per record, the first of an empty log.
+    /// The state after each record, starting with the empty log.
     pub(crate) states: Vec<State>,
-    /// `states[flushed..]`: the last one that was reported flushed, and those after it.
+    /// The index of the last state that was reported as flushed.
     pub(crate) flushed: usize,
 }
 
@@ -94,7 +94,7 @@ impl Recorder {
 
     fn record(&mut self) {
         let next = self.log.last().map_or(0, |(_, index)| index.0 + 1);
-        let read = |index| self.log.read_any(LogIndex(index)).expect("nothing is damaged yet");
+        let read = |index| self.log.read_any(LogIndex(index)).expect("nothing is corrupt yet");
         self.states.push(State {
             entries: (0..next).filter_map(|index| Some((index, read(index)?))).collect(),
             vote: self.log.vote(),
@@ -104,7 +104,7 @@ impl Recorder {
     }
 
     fn flushed(&mut self) {
-        self.log.flush_and_wait().expect("the disk is well");
+        self.log.flush_and_wait().expect("the disk is healthy");
         self.record();
         self.flushed = self.states.len() - 1;
     }
@@ -116,7 +116,7 @@ impl Recorder {
         }
     }
 
-    /// Entries that are written and never flushed.
+    /// Appends entries without flushing them.
     fn late(&mut self, indexes: std::ops::Range<u64>) {
         let term = self.states.last().and_then(|state| state.last).map_or(1, |(term, _)| term.0);
         for index in indexes {
@@ -148,7 +148,7 @@ impl Recorder {
         let Self { disk, log, states, flushed } = self;
         disk.kill();
         drop(log);
-        // The space that was allocated ahead is left out: edits there find nothing.
+        // Omit the preallocated space, where edits have no effect.
         let files = disk.paths();
         for file in &files {
             let mut bytes = disk.file(file);

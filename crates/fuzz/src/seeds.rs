@@ -1,15 +1,15 @@
-//! Inputs to begin with: valid ones, so that the search starts behind the first checks.
+//! Seed inputs. They are valid, so that fuzzing starts past the first checks.
 
 use std::path::Path;
 use std::{env, fs};
 
-/// Names the directory that seeds are written to when a target starts; unset, none are.
+/// The variable that names the directory for a target's seeds. If it is unset, no seeds are written.
 pub const SEEDS_VARIABLE: &str = "DUOLOG_FUZZ_SEEDS";
 
-/// An input and a name that says what it is.
+/// A descriptive name and an input.
 pub type Seed = (String, Vec<u8>);
 
-/// Writes the seeds where [`SEEDS_VARIABLE`] says.
+/// Writes the seeds to the directory in [`SEEDS_VARIABLE`].
 ///
 /// # Panics
 /// When the directory cannot be written.

@@ -1,4 +1,4 @@
-//! The targets hold for their seeds and for what once broke them: without libFuzzer, as any other test.
+//! Runs the fuzz targets on their seeds and regression inputs, without libFuzzer.
 
 use duolog_fuzz::{batch, frame, recovery};
 use duolog_kafka::supported_apis;
@@ -27,7 +27,7 @@ fn recoveries() {
     }
 }
 
-/// Damage to a segment header once took back acknowledged entries.
+/// Regression: a corrupt segment header lost acknowledged entries.
 #[test]
 fn any_byte_of_a_log_may_be_damaged() {
     for input in recovery::single_bytes().iter().step_by(3) {

@@ -1,20 +1,20 @@
-//! Kafka's numbers of an ACL's parts (ResourceType, PatternType, AclOperation, AclPermissionType), both ways.
+//! Conversion between ACLs and Kafka's wire codes (ResourceType, PatternType, AclOperation, AclPermissionType).
 
 use duolog_types::{Acl, AclFilter, AclOperation, AclPatternFilter, AclPermission, AclResourceType, PatternType};
 use kafka_protocol::protocol::StrBytes;
 
 use crate::shape::{Field, INT8, Kind, field};
 
-/// In filters: every value.
+/// Filter code that matches any value.
 const ANY: i8 = 1;
-/// In filters: every pattern that is about the named resource.
+/// Filter code that matches every pattern that applies to the named resource.
 const MATCH: i8 = 2;
 /// Transactional ids, delegation tokens, users.
 const RESOURCES_WITHOUT_ACLS: std::ops::RangeInclusive<i8> = 5..=7;
-/// To create and describe tokens, two-phase commits.
+/// CreateTokens, DescribeTokens and TwoPhaseCommit.
 const OPERATIONS_WITHOUT_ACLS: std::ops::RangeInclusive<i8> = 13..=15;
 
-/// The fields of an ACL or a filter, in the order in which requests have them: those of [`Wire`].
+/// Fields of an ACL or a filter in wire order; see [`Wire`].
 pub(crate) const FIELDS: &[Field] = &[
     field(INT8),
     field(Kind::String),
@@ -25,7 +25,7 @@ pub(crate) const FIELDS: &[Field] = &[
     field(INT8),
 ];
 
-/// The numbers and texts of an ACL or a filter, as requests have them.
+/// Wire form of an ACL or a filter.
 pub(crate) struct Wire<T> {
     pub(crate) resource_type: i8,
     pub(crate) name: T,
@@ -40,10 +40,10 @@ fn named<T>(found: Option<T>, what: &str, number: i8) -> Result<T, String> {
     found.ok_or_else(|| format!("{what} {number} is not supported by this broker"))
 }
 
-/// The ACL of a request.
+/// Decodes an ACL.
 ///
 /// # Errors
-/// A sentence about a number that is none or not supported.
+/// A message that names the unknown or unsupported code.
 pub(crate) fn acl(wire: &Wire<StrBytes>) -> Result<Acl, String> {
     Ok(Acl {
         resource_type: named(AclResourceType::from_number(wire.resource_type), "resource type", wire.resource_type)?,
@@ -56,8 +56,8 @@ pub(crate) fn acl(wire: &Wire<StrBytes>) -> Result<Acl, String> {
     })
 }
 
-/// The filter of a request; `None` when it is about something that Kafka has rules for and this broker has none, such as transactional
-/// ids: it finds nothing.
+/// Decodes a filter. Returns `None` if it can match nothing because it targets Kafka ACLs that this broker lacks, such
+/// as those of transactional ids.
 ///
 /// # Errors
 /// As [`acl`].
@@ -84,7 +84,7 @@ pub(crate) fn filter(wire: &Wire<Option<StrBytes>>) -> Result<Option<AclFilter>,
     }))
 }
 
-/// An ACL as answers have it.
+/// Converts an ACL to its wire form.
 pub(crate) fn wire(acl: &Acl) -> Wire<StrBytes> {
     let text = |text: &str| StrBytes::from_string(text.to_owned());
     Wire {

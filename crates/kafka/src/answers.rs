@@ -1,32 +1,32 @@
-//! Bytes of fetch answers that are computed and not yet written, bounded for each connection and over all of them.
+//! Memory limits for fetch responses that are built but not yet written, per connection and per node.
 //!
-//! - A connection computes one fetch answer at a time: the next one begins when the one before is written. Kafka's clients never
-//!   ask for more; one that does and reads nothing costs one answer, not one for each request.
-//! - The more bytes wait for slow readers, the smaller new answers are: at most half of what is left of the budget. Nobody
-//!   waits for the slow ones; in the worst case everybody gets a batch at a time.
+//! - A connection builds its next fetch response only after the previous one is written. Kafka clients never need more.
+//!   A client that pipelines fetches without reading costs one response, not one per request.
+//! - A new response may use at most half of the remaining budget. Slow readers therefore shrink other clients'
+//!   responses, at worst to one batch, but never block them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Bytes of fetch answers that may wait to be written, over all connections, before new ones become smaller.
+/// Budget for unwritten fetch responses across all connections.
 const UNWRITTEN_BYTES: usize = 128 << 20;
-/// An answer may always have so many bytes.
+/// Lower bound of the response size limit.
 const ANSWER_BYTES_MIN: usize = 64 << 10;
 
-/// What waits to be written, over all connections.
+/// Unwritten response bytes across all connections.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct UnwrittenAnswers(Arc<AtomicUsize>);
 
 impl UnwrittenAnswers {
-    /// Most bytes of a fetch answer that begins now.
+    /// Current size limit for a new fetch response.
     pub(crate) fn answer_bytes_max(&self) -> usize {
         let left = UNWRITTEN_BYTES.saturating_sub(self.0.load(Ordering::Relaxed));
         (left / 2).max(ANSWER_BYTES_MIN)
     }
 
-    /// Counts an answer until the value is dropped.
+    /// Counts a response until the guard is dropped.
     fn count(&self, bytes: usize) -> Counted {
         self.0.fetch_add(bytes, Ordering::Relaxed);
         Counted { all: self.clone(), bytes }
@@ -44,11 +44,11 @@ impl Drop for Counted {
     }
 }
 
-/// The one place for a fetch answer that a connection has.
+/// A connection's single slot for a fetch response.
 #[derive(Debug, Clone)]
 pub(crate) struct FetchPlace(Arc<Semaphore>);
 
-/// The place, taken until the answer is written.
+/// Holds the slot until the response is written.
 pub(crate) struct FetchPlaceTaken {
     #[allow(dead_code, reason = "held for its drop")]
     place: OwnedSemaphorePermit,
@@ -60,7 +60,7 @@ impl FetchPlace {
         Self(Arc::new(Semaphore::new(1)))
     }
 
-    /// Waits until the answers before are written. First come, first served: the order of the first polls.
+    /// Waits until earlier responses are written. Waiters are served in the order of their first poll.
     pub(crate) async fn take(&self) -> FetchPlaceTaken {
         let place = self.0.clone().acquire_owned().await.expect("the semaphore is never closed");
         FetchPlaceTaken { place, counted: None }
@@ -68,7 +68,7 @@ impl FetchPlace {
 }
 
 impl FetchPlaceTaken {
-    /// The answer is computed and has so many bytes.
+    /// Records the size of the built response.
     pub(crate) fn holds(&mut self, all: &UnwrittenAnswers, bytes: usize) {
         self.counted = Some(all.count(bytes));
     }
@@ -90,7 +90,7 @@ mod tests {
         assert_eq!(all.answer_bytes_max(), UNWRITTEN_BYTES / 4);
         let more = all.count(UNWRITTEN_BYTES);
         assert_eq!(all.answer_bytes_max(), ANSWER_BYTES_MIN);
-        assert!(place.take().now_or_never().is_none(), "a second answer of the connection");
+        assert!(place.take().now_or_never().is_none(), "a second response on the connection");
         drop((taken, more));
         assert_eq!(all.answer_bytes_max(), UNWRITTEN_BYTES / 2);
         place.take().await;

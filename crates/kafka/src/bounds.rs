@@ -1,8 +1,7 @@
-//! Keeps an answer in proportion to what there is to tell, whatever its request asks for: a name of a few bytes may stand for
-//! a description of megabytes, and a request may name it a hundred thousand times.
+//! Response size limits. A name of a few bytes can expand to megabytes, and a request can repeat it 100,000 times.
 //!
-//! - What a request names again is not answered again: clients look answers up by name.
-//! - Where many names may add up, an answer has a limit; what comes after it is refused, item by item.
+//! - Duplicate names get one result, because clients look results up by name.
+//! - Once a response reaches its size limit, each remaining item is rejected.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -14,18 +13,18 @@ use kafka_protocol::protocol::{Encodable, StrBytes};
 
 use crate::context::Context;
 
-/// Bytes of an answer after which no more items are told.
+/// Response size after which further items are rejected.
 const ANSWER_BYTES_MAX: usize = 32 << 20;
-/// Items that are computed at a time, and so the most that go beyond the limit.
+/// Items processed concurrently, and therefore the most that can overshoot the limit.
 const ITEMS_AT_A_TIME: usize = 128;
 
-/// Leaves of each name the first item.
+/// Keeps the first item of each name.
 pub(crate) fn each_once<T, K: Ord>(items: &mut Vec<T>, name: impl Fn(&T) -> K) {
     let mut seen = BTreeSet::new();
     items.retain(|item| seen.insert(name(item)));
 }
 
-/// Leaves of each partition the first item, over all topics of a request.
+/// Keeps the first item of each partition, across all topics of a request.
 pub(crate) fn each_partition_once<'a, K: Ord + Clone, P: 'a>(
     topics: impl Iterator<Item = (K, &'a mut Vec<P>)>,
     index: impl Fn(&P) -> i32,
@@ -36,7 +35,7 @@ pub(crate) fn each_partition_once<'a, K: Ord + Clone, P: 'a>(
     }
 }
 
-/// Answers items in order, a few at a time.
+/// Processes items in concurrent chunks and returns the results in order.
 pub(crate) async fn a_few_at_a_time<T, F: Future>(items: Vec<T>, mut answer: impl FnMut(T) -> F) -> Vec<F::Output> {
     let mut answers = Vec::with_capacity(items.len());
     let mut items = items.into_iter();
@@ -49,25 +48,25 @@ pub(crate) async fn a_few_at_a_time<T, F: Future>(items: Vec<T>, mut answer: imp
     }
 }
 
-/// The room that an answer has.
+/// Tracks the size of a response against its limit.
 #[derive(Debug, Default)]
 pub(crate) struct AnswerRoom {
     used_bytes: AtomicUsize,
 }
 
 impl AnswerRoom {
-    /// Kafka's code and a sentence for an item that has no room any more.
+    /// Returns an error code and message once the response is full.
     pub(crate) fn refusal<B>(&self, context: &Context<B>) -> Option<(i16, Option<StrBytes>)> {
         let is_full = self.used_bytes.load(Ordering::Relaxed) >= ANSWER_BYTES_MAX;
         is_full.then(|| {
-            let sentence = format!("the answer has {ANSWER_BYTES_MAX} bytes before this: ask for fewer at a time");
-            context.refusal(ResponseError::InvalidRequest, sentence)
+            let message = format!("response limit of {ANSWER_BYTES_MAX} bytes reached: request fewer items");
+            context.refusal(ResponseError::InvalidRequest, message)
         })
     }
 
-    /// Counts an item that is told.
+    /// Adds an item's encoded size.
     pub(crate) fn count<M: Encodable>(&self, version: i16, item: &M) {
-        // An item that has no size fails again, and for all to see, when the answer is encoded.
+        // If sizing fails here, encoding the response fails too and reports the error.
         self.used_bytes.fetch_add(item.compute_size(version).unwrap_or(0), Ordering::Relaxed);
     }
 }

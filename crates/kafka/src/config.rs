@@ -1,34 +1,33 @@
-//! What an operator may change of the Kafka front end.
+//! Configuration of the Kafka front end.
 
 use duolog_types::limits;
 
-/// Settings of the front end. Every limit that is not here is a constant beside its use.
+/// Front-end settings. Other limits are constants next to their use.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KafkaConfig {
     /// Largest request frame in bytes; a larger one closes the connection. Default 100 MiB (`socket.request.max.bytes`).
     pub frame_bytes_max: usize,
-    /// Bytes of requests in progress, over all connections of the node. Default 32 MiB.
+    /// Bytes of in-flight requests across all connections of the node. Default 32 MiB.
     pub request_budget_bytes: usize,
-    /// Requests of one connection that may await their answers; then it is not read any further. Default 64.
+    /// In-flight requests per connection; reading pauses at the limit. Default 64.
     pub pending_responses_max: usize,
-    /// Connections at a time; further ones are closed at once. Default 10,000.
+    /// Maximum open connections; further ones are closed immediately. Default 10,000.
     pub connections_max: usize,
-    /// Most bytes of one fetch answer, whatever the client asks for. Default 55 MiB (`fetch.max.bytes`).
+    /// Maximum bytes of a fetch response, whatever the client requests. Default 55 MiB (`fetch.max.bytes`).
     pub fetch_bytes_max: i32,
-    /// Fetch sessions (KIP-227) that are remembered at a time. Default 1,000
-    /// (`max.incremental.fetch.session.cache.slots`).
+    /// Maximum cached fetch sessions (KIP-227). Default 1,000 (`max.incremental.fetch.session.cache.slots`).
     pub fetch_sessions_max: usize,
-    /// A connection without requests and pending answers is closed after this many milliseconds. Default ten minutes
+    /// Milliseconds after which a connection without requests or pending responses is closed. Default ten minutes
     /// (`connections.max.idle.ms`).
     pub idle_timeout_ms: u64,
-    /// A frame must arrive whole within this many milliseconds of its first byte, so that half frames do not hold the
-    /// budget. Default two minutes.
+    /// Milliseconds from a frame's first byte to its last, so that partial frames do not hold the budget. Default two
+    /// minutes.
     pub frame_timeout_ms: u64,
-    /// A client that reads nothing for this many milliseconds while an answer waits is closed. Default one minute.
+    /// Milliseconds a client may stall a pending response before it is disconnected. Default one minute.
     pub write_timeout_ms: u64,
-    /// How long a stop waits for pending answers, in milliseconds. Default five seconds.
+    /// Milliseconds that shutdown waits for pending responses. Default five seconds.
     pub shutdown_grace_ms: u64,
-    /// How long Metadata waits for topics that it creates, in milliseconds. Default five seconds.
+    /// Milliseconds that Metadata waits for auto-created topics. Default five seconds.
     pub auto_create_timeout_ms: i32,
 }
 

@@ -1,4 +1,4 @@
-//! One connection: requests in, answers out in the order of the requests.
+//! A client connection. Responses are written in request order.
 //!
 //! ```text
 //!            reader                                bounded queue            writer
@@ -6,15 +6,16 @@
 //! read n+1 ◀───────────────────────┴─ pending: a task of its own ─▶ │ n+1 │ ─▶ await ─▶ write n+1
 //! ```
 //!
-//! - A request's future is polled once before the next request is read: Produce is enqueued in that poll, so the produce
-//!   requests of a connection keep their order without waiting for one another's acknowledgement.
-//! - What is not ready then goes on in a task of its own: a long poll or a slow reader holds back no computation, only the
-//!   writing of later answers. The calls of [`LARGE`] are the exception: one after the other.
-//! - A fetch is computed when the fetch answer before it is written: see `answers`.
-//! - The calls of [`AFTER_COMMITS`] begin when the commits before them are done.
-//! - The queue is bounded; when it is full the connection is not read any further.
-//! - When the connection ends, the tasks of its unanswered requests are aborted, but not those of [`LASTING`]; and commits that the
-//!   broker has not taken then are dropped, unless the member leaves: it may go on over another connection. A produce that was enqueued stays so.
+//! - A request's future is polled once before the next request is read. Produce enqueues in that poll, so a
+//!   connection's produce requests stay ordered without waiting for each other's acknowledgement.
+//! - A pending future moves to its own task. A long poll or slow reader delays only the writing of later responses, not
+//!   their processing. [`LARGE`] requests are the exception: they run one at a time.
+//! - A fetch starts after the previous fetch response is written; see `answers`.
+//! - [`AFTER_COMMITS`] requests start after earlier offset commits finish.
+//! - Reading pauses while the bounded queue is full.
+//! - Closing the connection aborts its in-flight requests, except [`NON_CANCELLABLE`] ones. An enqueued produce stays enqueued.
+//! - Commits that the broker has not accepted by then are dropped, because the member may continue on another
+//!   connection. They are kept if the member left its group.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -43,13 +44,12 @@ use crate::head::{Head, Peer};
 use crate::metrics::KafkaMetrics;
 use crate::response::{Answer, CloseReason};
 
-/// Bytes that one read asks for while frames are small.
+/// Read size for small frames.
 const READ_BUFFER_BYTES: usize = 8 << 10;
-/// How long answers to earlier requests are still written after a request that closes the connection.
+/// Time allowed for writing earlier responses after a request that closes the connection.
 const DRAIN_AFTER_ERROR: Duration = Duration::from_secs(1);
 
-/// Calls whose answers grow with what is stored, or with the cluster: a connection has one of them at a time, however many are asked for and
-/// however slowly they are read.
+/// APIs whose responses grow with the stored data or the cluster. A connection holds one such response at a time.
 const LARGE: [ApiKey; 9] = [
     ApiKey::Metadata,
     ApiKey::OffsetFetch,
@@ -62,57 +62,57 @@ const LARGE: [ApiKey; 9] = [
     ApiKey::DescribeTopicPartitions,
 ];
 
-/// They begin when the commits before them are done: a client finds what it has committed, the last commit counts, and a member that leaves
-/// or joins again loses none.
+/// APIs that wait for earlier commits. A client thus reads its own commits, the last commit wins, and a member that
+/// leaves or rejoins loses none.
 const AFTER_COMMITS: [ApiKey; 4] = [ApiKey::OffsetFetch, ApiKey::OffsetCommit, ApiKey::JoinGroup, ApiKey::LeaveGroup];
 
-/// They are done although nobody waits for the answer: a consumer that closes in a hurry sends its last commit, says that it leaves, and
-/// is gone.
-const LASTING: [ApiKey; 2] = [ApiKey::OffsetCommit, ApiKey::LeaveGroup];
+/// APIs that complete even after a disconnect. A closing consumer may send its last commit and LeaveGroup without
+/// waiting for the responses.
+const NON_CANCELLABLE: [ApiKey; 2] = [ApiKey::OffsetCommit, ApiKey::LeaveGroup];
 
-/// Where a larger request has to wait, nothing behind it is read: what waits takes memory.
+/// A larger request that must wait also pauses reading, because waiting requests hold memory.
 const WAITING_BYTES_MAX: usize = 64 << 10;
 
-/// A place in the queue of answers.
+/// An entry in the response queue.
 enum Slot {
     Ready(Result<Computed, CloseReason>),
     Pending(AbortOnDropHandle<Result<Computed, CloseReason>>),
-    Lasting(JoinHandle<Result<Computed, CloseReason>>),
+    NonCancellable(JoinHandle<Result<Computed, CloseReason>>),
 }
 
 impl Slot {
     async fn computed(self) -> Result<Computed, CloseReason> {
         let ended = match self {
-            Self::Ready(answer) => return answer,
+            Self::Ready(response) => return response,
             Self::Pending(task) => task.await,
-            Self::Lasting(task) => task.await,
+            Self::NonCancellable(task) => task.await,
         };
-        ended.map_err(|error| CloseReason(format!("a handler ended: {error}")))?
+        ended.map_err(|error| CloseReason(format!("request handler failed: {error}")))?
     }
 }
 
-/// An answer, and for a fetch or a call of [`LARGE`] the connection's place for it.
+/// A response. For Fetch and [`LARGE`] APIs it also holds the connection's response slot.
 struct Computed {
-    answer: Answer,
+    response: Answer,
     place: Option<FetchPlaceTaken>,
 }
 
-/// The commits of offsets of a connection that are not done yet.
+/// A connection's in-flight offset commits.
 struct Commits {
-    under_way: Vec<CancellationToken>,
-    connection: Arc<Ending>,
+    in_flight: Vec<CancellationToken>,
+    connection: Arc<CloseState>,
 }
 
-/// How a connection ends.
+/// Close state of a connection.
 #[derive(Default)]
-struct Ending {
+struct CloseState {
     has_ended: CancellationToken,
-    /// The last that a member said is that it leaves its group.
+    /// Whether the last membership request was LeaveGroup.
     has_left: AtomicBool,
 }
 
-impl Ending {
-    /// Resolves when a commit that still waits might take the place of a newer one, which comes over another connection.
+impl CloseState {
+    /// Resolves when a waiting commit could overwrite a newer one from another connection.
     async fn too_late(&self) {
         self.has_ended.cancelled().await;
         if self.has_left.load(Ordering::Relaxed) {
@@ -122,36 +122,36 @@ impl Ending {
 }
 
 impl Commits {
-    /// One begins; it is done when this is dropped.
+    /// Registers a commit, which is in flight until the guard is dropped.
     fn begin(&mut self) -> DropGuard {
-        self.under_way.retain(|done| !done.is_cancelled());
+        self.in_flight.retain(|done| !done.is_cancelled());
         let done = CancellationToken::new();
-        self.under_way.push(done.clone());
+        self.in_flight.push(done.clone());
         done.drop_guard()
     }
 }
 
-/// Why no more requests are read.
+/// Reason why reading stopped.
 enum End {
-    /// The server stops: pending answers are still written.
+    /// The server is shutting down. Pending responses are still written.
     Stopped,
-    /// The client closed the connection or was idle for too long: nobody waits for answers.
+    /// The client disconnected or was idle too long. Pending responses are dropped.
     NoMoreRequests,
 }
 
-/// Why a connection ended before the client ended it.
+/// Reason why a connection failed.
 #[derive(Debug, thiserror::Error)]
 enum ConnectionError {
     #[error(transparent)]
     Frame(#[from] FrameError),
     #[error(transparent)]
     Closed(#[from] CloseReason),
-    #[error("answer could not be written: {0}")]
+    #[error("failed to write response: {0}")]
     Write(io::Error),
 }
 
-/// Serves a connection until the client closes it, breaks the protocol, or `stop` is cancelled; then pending answers are
-/// still written, for as long as the caller lets it run.
+/// Serves a connection until the client closes it, violates the protocol, or `stop` is cancelled. After `stop`, pending
+/// responses are written until the caller drops the future.
 pub(crate) async fn run<B: BrokerApi>(
     context: Context<B>,
     budget: RequestBudget,
@@ -160,23 +160,23 @@ pub(crate) async fn run<B: BrokerApi>(
     stop: CancellationToken,
 ) {
     if let Err(error) = stream.set_nodelay(true) {
-        tracing::debug!(%peer, %error, "TCP_NODELAY could not be set");
+        tracing::debug!(%peer, %error, "failed to set TCP_NODELAY");
     }
     let (input, output) = stream.into_split();
     let (slots, queue) = mpsc::channel(context.config.pending_responses_max.max(1));
-    let unanswered = AtomicUsize::new(0);
-    let ending = Arc::new(Ending::default());
+    let pending_responses = AtomicUsize::new(0);
+    let ending = Arc::new(CloseState::default());
     let _has_ended = ending.has_ended.clone().drop_guard();
-    let commits = Commits { under_way: Vec::new(), connection: ending };
-    let reader = read_requests(&context, &budget, peer.ip(), input, (slots, &unanswered, commits), &stop);
-    let writer = write_answers(&context, output, queue, &unanswered);
+    let commits = Commits { in_flight: Vec::new(), connection: ending };
+    let reader = read_requests(&context, &budget, peer.ip(), input, (slots, &pending_responses, commits), &stop);
+    let writer = write_responses(&context, output, queue, &pending_responses);
     tokio::pin!(reader, writer);
     let result = tokio::select! {
         read = &mut reader => match read {
             Ok(End::Stopped) => writer.await,
             Ok(End::NoMoreRequests) => Ok(()),
             Err(error) => {
-                // Answers to what came before the error are still due, those that come soon.
+                // Still write the responses to earlier requests that finish soon.
                 let _ = timeout(DRAIN_AFTER_ERROR, writer).await;
                 Err(error)
             }
@@ -193,21 +193,21 @@ async fn read_requests<B: BrokerApi, R: AsyncRead + Unpin>(
     budget: &RequestBudget,
     peer: IpAddr,
     input: R,
-    (slots, unanswered, mut commits): (mpsc::Sender<Slot>, &AtomicUsize, Commits),
+    (slots, pending_responses, mut commits): (mpsc::Sender<Slot>, &AtomicUsize, Commits),
     stop: &CancellationToken,
 ) -> Result<End, ConnectionError> {
     let mut reader = BufReader::with_capacity(READ_BUFFER_BYTES, input);
     let fetch_place = FetchPlace::new();
     let peer = Peer::new(peer);
     loop {
-        // Only a place in the queue allows to read: this is where a client that does not read is held.
+        // Backpressure: a client that does not read its responses blocks here.
         let place = tokio::select! {
             place = slots.reserve() => place,
             () = stop.cancelled() => return Ok(End::Stopped),
         };
         let Ok(place) = place else { return Ok(End::NoMoreRequests) };
         let begins = tokio::select! {
-            begins = next_request(context, &mut reader, unanswered) => begins?,
+            begins = next_request(context, &mut reader, pending_responses) => begins?,
             () = stop.cancelled() => return Ok(End::Stopped),
         };
         if !begins {
@@ -218,28 +218,28 @@ async fn read_requests<B: BrokerApi, R: AsyncRead + Unpin>(
             () = stop.cancelled() => return Ok(End::Stopped),
         };
         context.metrics.count_received(4 + frame.bytes.len());
-        unanswered.fetch_add(1, Ordering::Relaxed);
+        pending_responses.fetch_add(1, Ordering::Relaxed);
         place.send(begin(context, &peer, (&fetch_place, &mut commits), frame).await?);
     }
 }
 
-/// Waits for the first byte of a request; `false` at the end of the stream or after too long an idleness.
+/// Waits for the first byte of a request. Returns `false` on end of stream or idle timeout.
 async fn next_request<B: BrokerApi, R: AsyncRead + Unpin>(
     context: &Context<B>,
     reader: &mut BufReader<R>,
-    unanswered: &AtomicUsize,
+    pending_responses: &AtomicUsize,
 ) -> Result<bool, FrameError> {
     loop {
         match timeout(Duration::from_millis(context.config.idle_timeout_ms), frame::next_begins(reader)).await {
             Ok(begins) => return Ok(begins?),
-            // The client waits for us.
-            Err(_) if unanswered.load(Ordering::Relaxed) > 0 => {}
+            // Not idle: the client is waiting for a response.
+            Err(_) if pending_responses.load(Ordering::Relaxed) > 0 => {}
             Err(_) => return Ok(false),
         }
     }
 }
 
-/// Begins a request: its future is polled once, here.
+/// Starts a request and polls its future once.
 async fn begin<B: BrokerApi>(
     context: &Context<B>,
     peer: &Peer,
@@ -254,94 +254,94 @@ async fn begin<B: BrokerApi>(
     let waits = taken.is_none() && (is_large || is(ApiKey::Fetch));
     let fetch_place = fetch_place.clone();
     let place = async move { if waits { Some(fetch_place.take().await) } else { taken } };
-    let mut share = Some(frame.admission);
-    let (api, answer) = dispatch(context, peer, frame.bytes, &mut share)?;
-    let answer = timed(context.metrics.clone(), api, answer);
-    let before = if AFTER_COMMITS.into_iter().any(is) { commits.under_way.clone() } else { Vec::new() };
+    let mut permit = Some(frame.admission);
+    let (api, response) = dispatch(context, peer, frame.bytes, &mut permit)?;
+    let response = timed(context.metrics.clone(), api, response);
+    let before = if AFTER_COMMITS.into_iter().any(is) { commits.in_flight.clone() } else { Vec::new() };
     if is(ApiKey::LeaveGroup) || is(ApiKey::JoinGroup) {
         commits.connection.has_left.store(is(ApiKey::LeaveGroup), Ordering::Relaxed);
     }
     let commit = is(ApiKey::OffsetCommit).then(|| (commits.begin(), commits.connection.clone()));
-    let answer = async move {
-        let answer = async {
+    let response = async move {
+        let response = async {
             for commit in before {
                 commit.cancelled().await;
             }
-            answer.await
+            response.await
         };
-        let Some((_done, connection)) = commit else { return answer.await };
+        let Some((_done, connection)) = commit else { return response.await };
         tokio::select! {
             biased;
-            () = connection.too_late() => Err(CloseReason("the connection has ended".to_owned())),
-            // Dropped, it goes on where the broker has taken it.
-            answer = answer => answer,
+            () = connection.too_late() => Err(CloseReason("offset commit cancelled by disconnect".to_owned())),
+            // A commit that the broker has accepted continues even if this future is dropped.
+            response = response => response,
         }
     };
-    let mut answer = Box::pin(compute(context.clone(), answer, place));
-    // Not constrained by tokio's cooperative budget: with it used up, a broker's channel would give Pending without having
-    // taken the batch, and the order of produces would be lost.
-    Ok(match poll!(unconstrained(&mut answer)) {
-        Poll::Ready(answer) => Slot::Ready(answer),
+    let mut response = Box::pin(compute(context.clone(), response, place));
+    // Bypass tokio's cooperative budget. Once it is used up, a broker channel returns Pending without taking the batch,
+    // which would reorder produce requests.
+    Ok(match poll!(unconstrained(&mut response)) {
+        Poll::Ready(response) => Slot::Ready(response),
         Poll::Pending => {
             let task = tokio::spawn(async move {
-                let answer = answer.await;
-                drop(share);
-                answer
+                let response = response.await;
+                drop(permit);
+                response
             });
-            match LASTING.into_iter().any(is) {
-                true => Slot::Lasting(task),
+            match NON_CANCELLABLE.into_iter().any(is) {
+                true => Slot::NonCancellable(task),
                 false => Slot::Pending(AbortOnDropHandle::new(task)),
             }
         }
     })
 }
 
-/// Counts how long an answer took.
-async fn timed(metrics: Arc<KafkaMetrics>, api: usize, answer: Pending) -> Result<Answer, CloseReason> {
+/// Records the request latency.
+async fn timed(metrics: Arc<KafkaMetrics>, api: usize, response: Pending) -> Result<Answer, CloseReason> {
     let began = Instant::now();
-    let answer = answer.await;
+    let response = response.await;
     metrics.count_took(api, began.elapsed());
-    answer
+    response
 }
 
 async fn compute<B: BrokerApi>(
     context: Context<B>,
-    answer: impl Future<Output = Result<Answer, CloseReason>>,
+    response: impl Future<Output = Result<Answer, CloseReason>>,
     place: impl Future<Output = Option<FetchPlaceTaken>>,
 ) -> Result<Computed, CloseReason> {
     let mut place = place.await;
-    let answer = answer.await?;
-    if let (Some(place), Answer::Frame(pieces)) = (&mut place, &answer) {
+    let response = response.await?;
+    if let (Some(place), Answer::Frame(pieces)) = (&mut place, &response) {
         place.holds(&context.unwritten, pieces.bytes());
     }
-    Ok(Computed { answer, place })
+    Ok(Computed { response, place })
 }
 
-async fn write_answers<B: BrokerApi, W: AsyncWrite + Unpin>(
+async fn write_responses<B: BrokerApi, W: AsyncWrite + Unpin>(
     context: &Context<B>,
     mut output: W,
     mut queue: mpsc::Receiver<Slot>,
-    unanswered: &AtomicUsize,
+    pending_responses: &AtomicUsize,
 ) -> Result<(), ConnectionError> {
     while let Some(slot) = queue.recv().await {
-        let Computed { answer, place } = slot.computed().await?;
-        if let Some(pieces) = answer.now()? {
+        let Computed { response, place } = slot.computed().await?;
+        if let Some(pieces) = response.now()? {
             context.metrics.count_sent(pieces.bytes());
             pieces.write_to(&mut output, context.config.write_timeout_ms).await.map_err(ConnectionError::Write)?;
         }
         drop(place);
-        unanswered.fetch_sub(1, Ordering::Relaxed);
+        pending_responses.fetch_sub(1, Ordering::Relaxed);
     }
     Ok(())
 }
 
 fn log_end<B: BrokerApi>(context: &Context<B>, peer: SocketAddr, error: &ConnectionError) {
     match error {
-        // A client that goes away is everyday life.
+        // Client disconnects are routine.
         ConnectionError::Frame(FrameError::Socket(error)) | ConnectionError::Write(error)
             if error.kind() != io::ErrorKind::TimedOut =>
         {
-            tracing::debug!(%peer, %error, "connection ended");
+            tracing::debug!(%peer, %error, "client disconnected");
         }
         error => {
             context.metrics.connection_broken();

@@ -1,4 +1,4 @@
-//! What every handler gets: the broker, the settings, the counters, the fetch sessions.
+//! State shared by all handlers: broker, config, metrics and fetch sessions.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -34,40 +34,40 @@ impl<B> Context<B> {
         Self(Arc::new(Shared { broker, config, metrics, sessions, unwritten: UnwrittenAnswers::default() }))
     }
 
-    /// Kafka's code and a sentence for an error; counted.
+    /// Maps an error to a Kafka code and message, and counts it.
     pub(crate) fn failure(&self, error: &BrokerError) -> (i16, Option<StrBytes>) {
         self.refusal(errors::response_error(error), error.to_string())
     }
 
-    /// A code of our own with a sentence; counted.
+    /// Returns the code and message of an error raised by the front end, and counts it.
     pub(crate) fn refusal(
         &self,
         code: kafka_protocol::ResponseError,
-        sentence: impl Into<String>,
+        message: impl Into<String>,
     ) -> (i16, Option<StrBytes>) {
         let code = code.code();
         self.metrics.count_error(code);
-        (code, Some(StrBytes::from_string(sentence.into())))
+        (code, Some(StrBytes::from_string(message.into())))
     }
 }
 
 impl<B: BrokerApi> Context<B> {
-    /// The cluster as a client is told of it. Java's AdminClient asks each node for its consumer groups and fails when one is silent, so Java
-    /// hears only of nodes that answer, and of those that lead what else it is told of (ADR 0008). A node without a majority tells of all:
-    /// Java would never ask another one again.
+    /// Returns the cluster view for a client. Java's AdminClient queries every node for its consumer groups and fails
+    /// if one is unreachable. Java clients therefore see only reachable nodes and the leaders that the response refers
+    /// to (ADR 0008). A node that cannot reach a majority lists all nodes, or Java would never query another one.
     pub(crate) fn cluster(&self, caller: &Caller, leads: impl Fn(NodeId) -> bool) -> ClusterView {
         let mut cluster = self.broker.cluster();
         let own = self.broker.node_id();
         let answers = |id| id == own || self.broker.answers(id);
-        let answering = cluster.nodes.iter().filter(|node| answers(node.id)).count();
-        if caller.is_java() && 2 * answering > cluster.nodes.len() {
+        let reachable = cluster.nodes.iter().filter(|node| answers(node.id)).count();
+        if caller.is_java() && 2 * reachable > cluster.nodes.len() {
             let controller = cluster.controller;
             cluster.nodes.retain(|node| answers(node.id) || Some(node.id) == controller || leads(node.id));
         }
         cluster
     }
 
-    /// The group whose state counts for a member of a group: in broadcasting each client has one of its own.
+    /// Returns a member's effective group. In broadcasting mode each client has its own.
     pub(crate) fn member_group(&self, group: &messages::GroupId, caller: &Caller) -> GroupId {
         self.broker.member_group(&group_id(group), &caller.client_id())
     }

@@ -1,7 +1,7 @@
-//! The one table of APIs: which versions are advertised, which are served, how requests look, who answers.
+//! The API table: advertised and served versions, request schemas and handlers.
 //!
-//! To add an API: its file in `api/` with a `SHAPE` and a `handle`, a line in [`TABLE`], an arm in [`route`], and a
-//! sample request in the tests below, which compare every shape with what kafka-protocol writes.
+//! To add an API, add a file in `api/` with `SHAPE` and `handle`, a line in [`TABLE`], an arm in [`route`], and a
+//! sample request to the tests below. The tests compare every schema with what kafka-protocol encodes.
 
 use std::any::Any;
 use std::future::Future;
@@ -30,7 +30,7 @@ use crate::shape::{self, Shape};
 /// An API as ApiVersions advertises it.
 #[derive(Debug, Clone, Copy)]
 pub struct SupportedApi {
-    /// Its key.
+    /// API key.
     pub key: ApiKey,
     /// Lowest version.
     pub version_min: i16,
@@ -43,12 +43,12 @@ pub struct SupportedApi {
 pub(crate) const API_COUNT: usize = TABLE.len();
 
 const TABLE: &[SupportedApi] = &[
-    // librdkafka's feature detection wants Produce from 0; versions 0 to 2 are answered with an error.
+    // librdkafka's feature detection needs Produce from version 0. Versions 0 to 2 return an error.
     api(ApiKey::Produce, 0, 13, &produce::SHAPE),
     api(ApiKey::Fetch, 4, 18, &fetch::SHAPE),
     api(ApiKey::ListOffsets, 1, 10, &list_offsets::SHAPE),
     api(ApiKey::Metadata, 0, 13, &metadata::SHAPE),
-    // kafka-protocol 0.18 has no later requests of these two.
+    // kafka-protocol 0.18 has no later request versions of these two.
     api(ApiKey::OffsetCommit, 2, 9, &offset_commit::SHAPE),
     api(ApiKey::OffsetFetch, 1, 9, &offset_fetch::SHAPE),
     api(ApiKey::FindCoordinator, 0, 6, &find_coordinator::SHAPE),
@@ -89,7 +89,7 @@ const fn api(key: ApiKey, version_min: i16, version_max_inclusive: i16, shape: &
     SupportedApi { key, version_min, version_max_inclusive, shape }
 }
 
-/// Every API that is advertised, and nothing else is.
+/// Returns the advertised APIs.
 #[must_use]
 pub fn supported_apis() -> &'static [SupportedApi] {
     TABLE
@@ -100,25 +100,25 @@ pub(crate) fn api_name(index: usize) -> String {
     format!("{:?}", TABLE[index].key)
 }
 
-/// An answer that is being computed.
+/// A pending response.
 pub(crate) type Pending = Pin<Box<dyn Future<Output = Result<Answer, CloseReason>> + Send>>;
 
-/// Decodes a request and gives the place of its API, for metrics, and the future of its answer. Nothing of the request was done before the future's first poll;
-/// Produce is enqueued within it.
+/// Decodes a request and returns its API index (for metrics) and response future. Processing starts at the future's
+/// first poll, in which Produce is enqueued.
 ///
-/// `share` is the request's share of the budget. A request that may wait for others for long takes it along and gives it back when it has
-/// let go of its frame; that of any other request is to be held until it is answered.
+/// `share` is the request's memory permit. A request that can wait long takes it and releases it after dropping its
+/// frame. For other requests the caller must hold it until the response is built.
 ///
 /// # Errors
-/// Whatever Kafka closes a connection for: an unknown API, a version that is not served, bytes that are no request.
-/// Kafka answers none of them either, since the client could not know in which version to read the answer.
+/// An unknown API, an unsupported version or a malformed request. Like Kafka, the server closes the connection without
+/// a response, since the client could not know the response's version.
 pub(crate) fn dispatch<B: BrokerApi>(
     context: &Context<B>,
     peer: &Peer,
     frame: Bytes,
     share: &mut Option<Admission>,
 ) -> Result<(usize, Pending), CloseReason> {
-    let head = Head::read(&frame).ok_or_else(|| CloseReason("request is shorter than a request head".to_owned()))?;
+    let head = Head::read(&frame).ok_or_else(|| CloseReason("request is shorter than a request header".to_owned()))?;
     let (index, api) = TABLE
         .iter()
         .enumerate()
@@ -126,13 +126,13 @@ pub(crate) fn dispatch<B: BrokerApi>(
         .ok_or_else(|| CloseReason(format!("API key {} is not supported", head.api_key)))?;
     context.metrics.count_request(index);
     if !(api.version_min..=api.version_max_inclusive).contains(&head.version) {
-        return Ok((index, refuse_version(context, head, api)?));
+        return Ok((index, reject_version(context, head, api)?));
     }
     let caller = Caller::read(peer, &frame);
     let body = checked_body(head, api, frame)?;
     let routed = catch_unwind(AssertUnwindSafe(|| route(context, head, api.key, caller, body, share)));
     let pending = routed.unwrap_or_else(|panic| {
-        tracing::error!(api = ?api.key, version = head.version, panic = panic_text(&*panic), "decoding a request panicked");
+        tracing::error!(api = ?api.key, version = head.version, panic = panic_text(&*panic), "request decoder panicked");
         Err(CloseReason(format!("decoding {:?} version {} panicked", api.key, head.version)))
     })?;
     Ok((index, pending))
@@ -158,54 +158,54 @@ fn route<B: BrokerApi>(
             let request = decode(head, body)?;
             Ok(Box::pin(fetch::handle(context, head, request, share.take())))
         }
-        ApiKey::ListOffsets => answer(head, body, |r| list_offsets::handle(context, version, r)),
-        ApiKey::Metadata => answer(head, body, |r| metadata::handle(context, version, caller, r)),
-        ApiKey::FindCoordinator => answer(head, body, |r| find_coordinator::handle(context, version, r)),
-        ApiKey::OffsetCommit => answer(head, body, |r| offset_commit::handle(context, version, caller, r)),
-        ApiKey::OffsetFetch => answer(head, body, |r| offset_fetch::handle(context, version, caller, r)),
-        ApiKey::JoinGroup => answer(head, body, |r| join_group::handle(context, version, caller, r, share.take())),
-        ApiKey::Heartbeat => answer(head, body, |r| heartbeat::handle(context, version, caller, r)),
-        ApiKey::LeaveGroup => answer(head, body, |r| leave_group::handle(context, version, caller, r)),
-        ApiKey::SyncGroup => answer(head, body, |r| sync_group::handle(context, version, caller, r, share.take())),
-        ApiKey::ApiVersions => answer(head, body, |r| api_versions::handle(context, version, caller, r)),
-        ApiKey::CreateTopics => answer(head, body, |r| create_topics::handle(context, version, r)),
-        ApiKey::DeleteTopics => answer(head, body, |r| delete_topics::handle(context, version, r)),
-        ApiKey::InitProducerId => answer(head, body, |r| init_producer_id::handle(context, version, r)),
-        ApiKey::OffsetForLeaderEpoch => answer(head, body, |r| offset_for_leader_epoch::handle(context, version, r)),
-        ApiKey::DescribeAcls => answer(head, body, |r| describe_acls::handle(context, version, r)),
-        ApiKey::CreateAcls => answer(head, body, |r| create_acls::handle(context, version, r)),
-        ApiKey::DeleteAcls => answer(head, body, |r| delete_acls::handle(context, version, r)),
-        ApiKey::DescribeConfigs => answer(head, body, |r| describe_configs::handle(context, version, r)),
+        ApiKey::ListOffsets => respond(head, body, |r| list_offsets::handle(context, version, r)),
+        ApiKey::Metadata => respond(head, body, |r| metadata::handle(context, version, caller, r)),
+        ApiKey::FindCoordinator => respond(head, body, |r| find_coordinator::handle(context, version, r)),
+        ApiKey::OffsetCommit => respond(head, body, |r| offset_commit::handle(context, version, caller, r)),
+        ApiKey::OffsetFetch => respond(head, body, |r| offset_fetch::handle(context, version, caller, r)),
+        ApiKey::JoinGroup => respond(head, body, |r| join_group::handle(context, version, caller, r, share.take())),
+        ApiKey::Heartbeat => respond(head, body, |r| heartbeat::handle(context, version, caller, r)),
+        ApiKey::LeaveGroup => respond(head, body, |r| leave_group::handle(context, version, caller, r)),
+        ApiKey::SyncGroup => respond(head, body, |r| sync_group::handle(context, version, caller, r, share.take())),
+        ApiKey::ApiVersions => respond(head, body, |r| api_versions::handle(context, version, caller, r)),
+        ApiKey::CreateTopics => respond(head, body, |r| create_topics::handle(context, version, r)),
+        ApiKey::DeleteTopics => respond(head, body, |r| delete_topics::handle(context, version, r)),
+        ApiKey::InitProducerId => respond(head, body, |r| init_producer_id::handle(context, version, r)),
+        ApiKey::OffsetForLeaderEpoch => respond(head, body, |r| offset_for_leader_epoch::handle(context, version, r)),
+        ApiKey::DescribeAcls => respond(head, body, |r| describe_acls::handle(context, version, r)),
+        ApiKey::CreateAcls => respond(head, body, |r| create_acls::handle(context, version, r)),
+        ApiKey::DeleteAcls => respond(head, body, |r| delete_acls::handle(context, version, r)),
+        ApiKey::DescribeConfigs => respond(head, body, |r| describe_configs::handle(context, version, r)),
         ApiKey::IncrementalAlterConfigs => {
-            answer(head, body, |r| incremental_alter_configs::handle(context, version, r))
+            respond(head, body, |r| incremental_alter_configs::handle(context, version, r))
         }
-        ApiKey::DescribeCluster => answer(head, body, |r| describe_cluster::handle(context, version, caller, r)),
+        ApiKey::DescribeCluster => respond(head, body, |r| describe_cluster::handle(context, version, caller, r)),
         ApiKey::DescribeTopicPartitions => {
-            answer(head, body, |r| describe_topic_partitions::handle(context, version, r))
+            respond(head, body, |r| describe_topic_partitions::handle(context, version, r))
         }
-        ApiKey::DescribeGroups => answer(head, body, |r| describe_groups::handle(context, version, r)),
-        ApiKey::ListGroups => answer(head, body, |r| list_groups::handle(context, version, r)),
-        ApiKey::DeleteRecords => answer(head, body, |r| delete_records::handle(context, version, r)),
-        ApiKey::AlterConfigs => answer(head, body, |r| alter_configs::handle(context, version, r)),
-        ApiKey::DescribeLogDirs => answer(head, body, |r| describe_log_dirs::handle(context, version, r)),
-        ApiKey::DeleteGroups => answer(head, body, |r| delete_groups::handle(context, version, r)),
-        ApiKey::CreatePartitions => answer(head, body, |r| create_partitions::handle(context, version, r)),
-        ApiKey::ElectLeaders => answer(head, body, |r| elect_leaders::handle(context, version, r)),
+        ApiKey::DescribeGroups => respond(head, body, |r| describe_groups::handle(context, version, r)),
+        ApiKey::ListGroups => respond(head, body, |r| list_groups::handle(context, version, r)),
+        ApiKey::DeleteRecords => respond(head, body, |r| delete_records::handle(context, version, r)),
+        ApiKey::AlterConfigs => respond(head, body, |r| alter_configs::handle(context, version, r)),
+        ApiKey::DescribeLogDirs => respond(head, body, |r| describe_log_dirs::handle(context, version, r)),
+        ApiKey::DeleteGroups => respond(head, body, |r| delete_groups::handle(context, version, r)),
+        ApiKey::CreatePartitions => respond(head, body, |r| create_partitions::handle(context, version, r)),
+        ApiKey::ElectLeaders => respond(head, body, |r| elect_leaders::handle(context, version, r)),
         ApiKey::AlterPartitionReassignments => {
-            answer(head, body, |r| alter_partition_reassignments::handle(context, version, r))
+            respond(head, body, |r| alter_partition_reassignments::handle(context, version, r))
         }
         ApiKey::ListPartitionReassignments => {
-            answer(head, body, |r| list_partition_reassignments::handle(context, version, r))
+            respond(head, body, |r| list_partition_reassignments::handle(context, version, r))
         }
-        ApiKey::OffsetDelete => answer(head, body, |r| offset_delete::handle(context, version, r)),
-        ApiKey::DescribeQuorum => answer(head, body, |r| describe_quorum::handle(context, version, r)),
-        ApiKey::DescribeProducers => answer(head, body, |r| describe_producers::handle(context, version, r)),
-        ApiKey::ListConfigResources => answer(head, body, |r| list_config_resources::handle(context, version, r)),
-        other => Err(CloseReason(format!("{other:?} is in the table of APIs but has no handler"))),
+        ApiKey::OffsetDelete => respond(head, body, |r| offset_delete::handle(context, version, r)),
+        ApiKey::DescribeQuorum => respond(head, body, |r| describe_quorum::handle(context, version, r)),
+        ApiKey::DescribeProducers => respond(head, body, |r| describe_producers::handle(context, version, r)),
+        ApiKey::ListConfigResources => respond(head, body, |r| list_config_resources::handle(context, version, r)),
+        other => Err(CloseReason(format!("{other:?} is in the API table but has no handler"))),
     }
 }
 
-fn answer<R, F>(head: Head, body: Bytes, handle: impl FnOnce(R) -> F) -> Result<Pending, CloseReason>
+fn respond<R, F>(head: Head, body: Bytes, handle: impl FnOnce(R) -> F) -> Result<Pending, CloseReason>
 where
     R: Request,
     F: Future<Output = R::Response> + Send + 'static,
@@ -225,14 +225,14 @@ fn checked_body(head: Head, api: &SupportedApi, frame: Bytes) -> Result<Bytes, C
     Ok(body)
 }
 
-fn refuse_version<B: BrokerApi>(context: &Context<B>, head: Head, api: &SupportedApi) -> Result<Pending, CloseReason> {
+fn reject_version<B: BrokerApi>(context: &Context<B>, head: Head, api: &SupportedApi) -> Result<Pending, CloseReason> {
     match api.key {
         ApiKey::ApiVersions => {
             let response = api_versions::unsupported_version(context);
             Ok(Box::pin(std::future::ready(response::encode(head, 0, &response))))
         }
         _ => Err(CloseReason(format!(
-            "{} is not supported; versions {} to {} are",
+            "{} is not supported (supported: {} to {})",
             described(head),
             api.version_min,
             api.version_max_inclusive
@@ -252,7 +252,7 @@ fn panic_text(panic: &(dyn Any + Send)) -> &str {
         .downcast_ref::<String>()
         .map(String::as_str)
         .or_else(|| panic.downcast_ref::<&str>().copied())
-        .unwrap_or("no text")
+        .unwrap_or("no message")
 }
 
 #[cfg(test)]
@@ -306,8 +306,8 @@ mod tests {
         assert_eq!(documented.collect::<Vec<_>>(), advertised.collect::<Vec<_>>());
     }
 
-    /// The shape takes exactly what kafka-protocol writes, not a byte less; and what it takes of damaged requests never
-    /// makes the decoder panic.
+    /// The schema accepts exactly what kafka-protocol encodes and rejects a truncated body. Corrupt requests that it
+    /// accepts never make the decoder panic.
     fn check<R: Request>(sample: impl Fn(i16) -> R) {
         let api = TABLE.iter().find(|api| api.key as i16 == R::KEY).expect("an API of the table");
         let seed = rand::random();
@@ -321,24 +321,24 @@ mod tests {
             if let Some((_, shorter)) = body.split_last() {
                 assert!(
                     shape::check(api.shape, version, shorter).is_err(),
-                    "{:?} version {version}: too short a shape",
+                    "{:?} version {version}: schema is too short",
                     api.key
                 );
             }
             for _ in 0..MUTATIONS {
-                let mut damaged = body.to_vec();
+                let mut corrupt = body.to_vec();
                 for _ in 0..random.random_range(1..4) {
-                    let length = damaged.len();
+                    let length = corrupt.len();
                     if length > 0 {
-                        damaged[random.random_range(0..length)] =
+                        corrupt[random.random_range(0..length)] =
                             *[0, 1, 2, 0x7f, 0x80, 0xff].get(random.random_range(0..6)).unwrap();
                     }
                 }
-                if shape::check(api.shape, version, &damaged).is_ok() {
-                    let decoded = catch_unwind(|| R::decode(&mut Bytes::from(damaged.clone()), version).is_ok());
+                if shape::check(api.shape, version, &corrupt).is_ok() {
+                    let decoded = catch_unwind(|| R::decode(&mut Bytes::from(corrupt.clone()), version).is_ok());
                     assert!(
                         decoded.is_ok(),
-                        "{:?} version {version}, seed {seed}: {damaged:?} makes the decoder panic",
+                        "{:?} version {version}, seed {seed}: {corrupt:?} makes the decoder panic",
                         api.key
                     );
                 }
@@ -511,7 +511,7 @@ mod tests {
         });
     }
 
-    /// With every tagged field that its version has.
+    /// Includes every tagged field of the version.
     fn fetch_sample(version: i16) -> FetchRequest {
         let mut partition = FetchPartition::default();
         if version >= 17 {

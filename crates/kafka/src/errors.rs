@@ -1,15 +1,15 @@
-//! Broker errors to Kafka's codes: one exhaustive match.
+//! Exhaustive mapping from broker errors to Kafka error codes.
 
 use duolog_broker::BrokerError;
 use duolog_broker::api::GroupError;
 use kafka_protocol::ResponseError;
 
-/// The answer to everything that needs transactions, until there are transactions. It belongs to
-/// transactional requests and is final: librdkafka 2.0.2 ends its producer at once and shows our sentence. A code that may be
-/// tried again, such as COORDINATOR_NOT_AVAILABLE, would let clients wait until they time out.
+/// Error for every request that needs transactions, which are not supported yet. The code is specific to transactions
+/// and fatal: librdkafka 2.0.2 fails the producer immediately and shows the message. A retriable code such as
+/// COORDINATOR_NOT_AVAILABLE would make clients wait until they time out.
 pub(crate) const TRANSACTIONS_REFUSED: ResponseError = ResponseError::TransactionalIdAuthorizationFailed;
 
-/// What [`TRANSACTIONS_REFUSED`] says where there is room for a sentence.
+/// Message for [`TRANSACTIONS_REFUSED`] in responses that can carry one.
 pub(crate) const TRANSACTIONS_REFUSED_SENTENCE: &str =
     "transactions are not supported yet: remove transactional.id from the producer's configuration";
 
@@ -47,15 +47,15 @@ pub(crate) fn response_error(error: &BrokerError) -> ResponseError {
         BrokerError::InvalidReceipt(_) => ResponseError::InvalidRequest,
         BrokerError::EligibleLeadersNotAvailable => ResponseError::EligibleLeadersNotAvailable,
         BrokerError::Storage(_) => ResponseError::KafkaStorageError,
-        // Not to be tried again, and the nearest of Kafka's codes to "this server cannot do that".
+        // Not retriable, and Kafka's closest code to "not implemented".
         BrokerError::Unsupported(_) => ResponseError::UnsupportedVersion,
     }
 }
 
 /// Kafka's code for an error of one partition in Fetch.
 ///
-/// Kafka's brokers never answer LEADER_NOT_AVAILABLE there, and Java's consumer ends on every code that it does not expect
-/// (`FetchCollector.handleInitializeErrors`). NOT_LEADER_OR_FOLLOWER makes it ask for metadata and come back.
+/// Kafka brokers never return LEADER_NOT_AVAILABLE here, and the Java consumer fails on unexpected codes
+/// (`FetchCollector.handleInitializeErrors`). NOT_LEADER_OR_FOLLOWER makes it refresh metadata and retry.
 pub(crate) fn fetch_error(error: &BrokerError) -> ResponseError {
     match response_error(error) {
         ResponseError::LeaderNotAvailable => ResponseError::NotLeaderOrFollower,
@@ -65,9 +65,9 @@ pub(crate) fn fetch_error(error: &BrokerError) -> ResponseError {
 
 /// Kafka's code for an error in SyncGroup.
 ///
-/// While a group is loaded Kafka answers REBALANCE_IN_PROGRESS there (`GroupCoordinatorService.syncGroup`): the rebalance is
-/// lost with the coordinator of before, and the member joins again. Java's consumer throws on COORDINATOR_LOAD_IN_PROGRESS,
-/// which it expects of JoinGroup and of offsets only.
+/// While a group is loading, Kafka returns REBALANCE_IN_PROGRESS here (`GroupCoordinatorService.syncGroup`): the
+/// rebalance was lost with the previous coordinator, so the member rejoins. The Java consumer throws on
+/// COORDINATOR_LOAD_IN_PROGRESS, which it expects only from JoinGroup and offset requests.
 pub(crate) fn sync_error(error: &BrokerError) -> ResponseError {
     match error {
         BrokerError::CoordinatorLoading => ResponseError::RebalanceInProgress,
@@ -77,8 +77,8 @@ pub(crate) fn sync_error(error: &BrokerError) -> ResponseError {
 
 /// Kafka's code for an error in OffsetFetch.
 ///
-/// Java's consumer before 3.9 throws on everything but NOT_COORDINATOR and COORDINATOR_LOAD_IN_PROGRESS there
-/// (`ConsumerCoordinator.OffsetFetchResponseHandler`). With the first it looks for the coordinator and comes back.
+/// Before 3.9 the Java consumer throws on any code but NOT_COORDINATOR and COORDINATOR_LOAD_IN_PROGRESS here
+/// (`ConsumerCoordinator.OffsetFetchResponseHandler`). NOT_COORDINATOR makes it find the coordinator and retry.
 pub(crate) fn offset_fetch_error(error: &BrokerError) -> ResponseError {
     match response_error(error) {
         ResponseError::CoordinatorNotAvailable
@@ -91,7 +91,7 @@ pub(crate) fn offset_fetch_error(error: &BrokerError) -> ResponseError {
 
 /// Kafka's code for an error in InitProducerId.
 ///
-/// Java's older producers end for good on REQUEST_TIMED_OUT, which Kafka's brokers do not answer there for that reason
+/// Older Java producers treat REQUEST_TIMED_OUT as fatal, so Kafka brokers do not return it here
 /// (`RPCProducerIdManager`).
 pub(crate) fn init_producer_error(error: &BrokerError) -> ResponseError {
     match response_error(error) {

@@ -1,19 +1,19 @@
-//! Fetch sessions (KIP-227): a client that asks for the same partitions again and again sends and gets differences only.
+//! Incremental fetch sessions (KIP-227): requests and responses carry only the partitions that changed.
 //!
 //! ```text
 //! client                                      server
-//! id 0, epoch 0, all partitions      ─▶       remembers them;   all partitions ◀─ id n   (0: no room, keep to full ones)
-//! id n, epoch 1, changed, forgotten  ─▶       updates them;     partitions with news ◀─ id n
+//! id 0, epoch 0, all partitions      ─▶       caches them;      all partitions ◀─ id n   (0: cache full, no session)
+//! id n, epoch 1, changed, forgotten  ─▶       updates them;     changed partitions ◀─ id n
 //! id n, epoch 2, …                   ─▶       …                 after i32::MAX comes 1
-//! id n, epoch −1 or 0                ─▶       forgets n; then as a full request, −1 without a new session
+//! id n, epoch −1 or 0                ─▶       deletes n; then as a full request, −1 without a new session
 //! ```
 //!
-//! News are records, an error, a diverging epoch, another high watermark, last stable offset or log start offset. A
-//! partition whose records were given goes to the end of the order in which partitions are filled, so that none starves.
+//! A partition has changed if it has records, an error, a diverging epoch, or a new high watermark, last stable offset
+//! or log start offset. A partition that returned records moves to the end of the fill order, so none starves.
 //!
-//! Room is bounded in sessions and in partitions of all sessions together. When there is none, the session that was used
-//! the longest ago is evicted if that was [`EVICT_AFTER`] ago, else the new client gets none. Kafka also lets larger
-//! sessions and those of followers evict others; here there are no followers that fetch.
+//! The cache limits both sessions and total partitions. When it is full, the least recently used session is evicted if
+//! it has been idle for [`EVICT_AFTER`]. Otherwise the new client gets no session. Kafka also lets larger sessions and
+//! follower sessions evict others; Duolog's followers do not fetch.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -26,41 +26,41 @@ use parking_lot::Mutex;
 
 use crate::metrics::KafkaMetrics;
 
-/// A session that was used more recently is not evicted.
+/// Minimum idle time before a session can be evicted.
 const EVICT_AFTER: Duration = Duration::from_secs(120);
-/// Partitions of all sessions together; about 200 bytes each.
+/// Limit on partitions across all sessions; about 200 bytes each.
 const PARTITIONS_MAX: usize = 1 << 18;
 
 /// No session.
 pub(crate) const NO_SESSION: i32 = 0;
-/// The epoch of a full request that asks for a session.
+/// Epoch of a full request that opens a session.
 const EPOCH_FIRST: i32 = 0;
-/// The epoch of a full request that wants none.
+/// Epoch of a full request without a session.
 const EPOCH_NONE: i32 = -1;
 
-/// What a Fetch request says of sessions.
+/// Session fields of a Fetch request.
 #[derive(Debug, Clone)]
 pub(crate) struct SessionRequest {
     pub(crate) id: i32,
     pub(crate) epoch: i32,
-    /// Whether its version names topics by id; a session must keep to one way.
+    /// Whether the version identifies topics by id. This must not change within a session.
     pub(crate) uses_topic_ids: bool,
     /// All partitions, or those that are new or changed.
     pub(crate) partitions: Vec<FetchPartition>,
-    /// Partitions that leave the session.
+    /// Partitions to remove from the session.
     pub(crate) forgotten: Vec<(TopicRef, i32)>,
 }
 
-/// A request that may be carried out.
+/// A validated fetch.
 #[derive(Debug)]
 pub(crate) struct Turn {
-    /// What is to be fetched, in this order.
+    /// Partitions to fetch, in order.
     pub(crate) partitions: Vec<FetchPartition>,
-    /// To be given back with the results.
+    /// Passed back to `end` with the results.
     pub(crate) kind: Kind,
 }
 
-/// What a request is to the sessions.
+/// How a request uses sessions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Sessionless,
@@ -68,11 +68,11 @@ pub(crate) enum Kind {
     Going { id: i32, epoch: i32 },
 }
 
-/// What the answer says.
+/// Session id and partition selection of a response.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Told {
     pub(crate) session_id: i32,
-    /// Which of the turn's partitions are in the answer.
+    /// Whether each fetched partition is included in the response.
     pub(crate) partitions: Vec<bool>,
 }
 
@@ -87,7 +87,7 @@ pub(crate) struct FetchSessions {
 #[derive(Default)]
 struct Slots {
     sessions: HashMap<i32, Session>,
-    /// Partitions of all of them.
+    /// Total partitions of all sessions.
     partitions: usize,
 }
 
@@ -109,7 +109,7 @@ struct Cached {
     told: Option<Offsets>,
 }
 
-/// What was told of a partition; `None` in its place when it was an error, so that what comes next is news.
+/// Offsets last sent for a partition. They are cleared after an error, so that the next result is always sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Offsets {
     high_watermark: Offset,
@@ -122,11 +122,11 @@ impl FetchSessions {
         Self { sessions_max, partitions_max: PARTITIONS_MAX, metrics, slots: Mutex::default() }
     }
 
-    /// Takes a request in.
+    /// Validates a request and applies it to its session.
     ///
     /// # Errors
-    /// `FetchSessionIdNotFound`, `InvalidFetchSessionEpoch`, `FetchSessionTopicIdError`: the client sends a full request
-    /// then.
+    /// `FetchSessionIdNotFound`, `InvalidFetchSessionEpoch` or `FetchSessionTopicIdError`. The client then sends a full
+    /// request.
     pub(crate) fn begin(&self, request: SessionRequest, now: Instant) -> Result<Turn, ResponseError> {
         let mut slots = self.slots.lock();
         let turn = match request.epoch {
@@ -138,13 +138,14 @@ impl FetchSessions {
                 };
                 Ok(Turn { partitions: request.partitions, kind })
             }
-            _ => slots.go_on(request, now, self.partitions_max),
+            _ => slots.advance(request, now, self.partitions_max),
         };
-        self.show(&slots);
+        self.update_metrics(&slots);
         turn
     }
 
-    /// Decides what the answer tells; `partitions` are the turn's, `results` in their order.
+    /// Selects the partitions to include in the response. `partitions` come from `begin`; `results` are in the same
+    /// order.
     ///
     /// # Errors
     /// As [`FetchSessions::begin`], when the session was evicted or used by another request meanwhile.
@@ -170,17 +171,17 @@ impl FetchSessions {
             return Err(ResponseError::InvalidFetchSessionEpoch);
         }
         session.used = now;
-        let told = partitions.iter().zip(results).map(|(partition, result)| session.tell(partition, result));
+        let told = partitions.iter().zip(results).map(|(partition, result)| session.record_sent(partition, result));
         Ok(Told { session_id: id, partitions: told.collect() })
     }
 
-    /// The new session's id; [`NO_SESSION`] when there is no room.
+    /// Returns the new session's id, or [`NO_SESSION`] if the cache is full.
     fn insert(&self, session: Session, now: Instant) -> i32 {
         let mut slots = self.slots.lock();
         let size = session.partitions.len();
-        let has_room =
+        let has_capacity =
             |slots: &Slots| slots.sessions.len() < self.sessions_max && slots.partitions + size <= self.partitions_max;
-        while !has_room(&slots) {
+        while !has_capacity(&slots) {
             if !slots.evict(now) {
                 return NO_SESSION;
             }
@@ -189,11 +190,11 @@ impl FetchSessions {
         let id = slots.free_id();
         slots.partitions += size;
         slots.sessions.insert(id, session);
-        self.show(&slots);
+        self.update_metrics(&slots);
         id
     }
 
-    fn show(&self, slots: &Slots) {
+    fn update_metrics(&self, slots: &Slots) {
         self.metrics.show_fetch_sessions(slots.sessions.len(), slots.partitions);
     }
 }
@@ -205,7 +206,7 @@ impl Slots {
         }
     }
 
-    fn go_on(&mut self, request: SessionRequest, now: Instant, partitions_max: usize) -> Result<Turn, ResponseError> {
+    fn advance(&mut self, request: SessionRequest, now: Instant, partitions_max: usize) -> Result<Turn, ResponseError> {
         let session = self.sessions.get_mut(&request.id).ok_or(ResponseError::FetchSessionIdNotFound)?;
         if session.epoch != request.epoch {
             return Err(ResponseError::InvalidFetchSessionEpoch);
@@ -231,7 +232,7 @@ impl Slots {
         Ok(Turn { partitions, kind: Kind::Going { id: request.id, epoch } })
     }
 
-    /// Evicts the session that was used the longest ago, if that is long enough.
+    /// Evicts the least recently used session if it has been idle long enough.
     fn evict(&mut self, now: Instant) -> bool {
         let oldest = self.sessions.iter().min_by_key(|(_, session)| session.used);
         let oldest = oldest.filter(|(_, session)| now.duration_since(session.used) >= EVICT_AFTER).map(|(id, _)| *id);
@@ -241,7 +242,7 @@ impl Slots {
         oldest.is_some()
     }
 
-    /// A random id, so that a client of before a restart does not meet another one's session.
+    /// Ids are random, so that a client from before a restart does not hit another client's session.
     fn free_id(&self) -> i32 {
         loop {
             let [a, b, c, d, ..] = *uuid::Uuid::new_v4().as_bytes();
@@ -270,7 +271,7 @@ impl Session {
         };
         session.update(partitions.to_vec(), &[]);
         for (partition, result) in partitions.iter().zip(results) {
-            session.tell(partition, result);
+            session.record_sent(partition, result);
         }
         session
     }
@@ -281,7 +282,7 @@ impl Session {
             match self.partitions.get_mut(&key) {
                 Some(cached) => cached.fetch = fetch,
                 None => {
-                    let place = self.take_place(key.clone());
+                    let place = self.push_back(key.clone());
                     self.partitions.insert(key, Cached { place, fetch, told: None });
                 }
             }
@@ -293,8 +294,8 @@ impl Session {
         }
     }
 
-    /// The last place in the order.
-    fn take_place(&mut self, key: Key) -> u64 {
+    /// Appends a partition to the fill order and returns its position.
+    fn push_back(&mut self, key: Key) -> u64 {
         let place = self.next_place;
         self.next_place += 1;
         self.order.insert(place, key);
@@ -305,8 +306,8 @@ impl Session {
         self.order.values().map(|key| self.partitions[key].fetch.clone()).collect()
     }
 
-    /// Whether the client must be told of a result; notes that it is.
-    fn tell(&mut self, partition: &FetchPartition, result: &Option<ItemResult<Fetched>>) -> bool {
+    /// Returns whether a result must be sent, and records it as sent.
+    fn record_sent(&mut self, partition: &FetchPartition, result: &Option<ItemResult<Fetched>>) -> bool {
         let key = (partition.topic.clone(), partition.partition);
         let Some(cached) = self.partitions.get_mut(&key) else { return true };
         let told = match result {
@@ -318,15 +319,15 @@ impl Session {
             Some(Ok(_) | Err(_)) | None => None,
         };
         let has_records = matches!(result, Some(Ok(fetched)) if fetched.records.iter().any(|piece| !piece.is_empty()));
-        let is_news = has_records || told.is_none() || cached.told != told;
+        let has_changed = has_records || told.is_none() || cached.told != told;
         cached.told = told;
         if has_records {
             let place = cached.place;
             self.order.remove(&place);
-            let place = self.take_place(key.clone());
+            let place = self.push_back(key.clone());
             self.partitions.get_mut(&key).expect("it was found above").place = place;
         }
-        is_news
+        has_changed
     }
 }
 
@@ -400,7 +401,7 @@ mod tests {
         let w = World::new(10);
         let (id, told) = w.turn(request(0, 0, &[(0, 1), (1, 1), (2, 1)]), |_| fetched(5, false)).unwrap();
         assert!(id > 0);
-        assert_eq!(told, [(0, true), (1, true), (2, true)], "a full answer tells everything");
+        assert_eq!(told, [(0, true), (1, true), (2, true)], "a full response has every partition");
         let quiet = w.turn(request(id, 1, &[]), |_| fetched(5, false)).unwrap();
         assert_eq!(quiet, (id, vec![(0, false), (1, false), (2, false)]));
         let moved = w.turn(request(id, 2, &[]), |number| fetched(5 + i64::from(number == 1), false)).unwrap();
@@ -408,7 +409,7 @@ mod tests {
         let records = w.turn(request(id, 3, &[]), |number| fetched(5 + i64::from(number == 1), number == 0)).unwrap();
         assert_eq!(records.1, [(0, true), (1, false), (2, false)]);
         let after = w.turn(request(id, 4, &[(0, 2)]), |number| fetched(5 + i64::from(number == 1), false)).unwrap();
-        assert_eq!(after.1, [(1, false), (2, false), (0, false)], "who got records goes behind the others");
+        assert_eq!(after.1, [(1, false), (2, false), (0, false)], "a partition with records moves to the end");
     }
 
     #[test]
@@ -439,7 +440,7 @@ mod tests {
         assert_eq!(wanted, [(1, 7), (2, 9)]);
         let results = [fetched(5, false), fetched(5, false)];
         let told = w.sessions.end(turn.kind, &turn.partitions, &results, w.now).unwrap();
-        assert_eq!(told.partitions, [false, true], "a new partition is news");
+        assert_eq!(told.partitions, [false, true], "a new partition is sent");
         let mut last = request(id, 2, &[]);
         last.forgotten = vec![(TopicRef::Name("t".to_owned()), 1), (TopicRef::Name("t".to_owned()), 2)];
         assert_eq!(w.turn(last, |_| None), Ok((NO_SESSION, Vec::new())), "an empty session ends");
@@ -450,13 +451,13 @@ mod tests {
     fn what_does_not_fit_the_session_is_refused() {
         let w = World::new(10);
         let id = w.open(&[(0, 1)]);
-        let ask = |request| w.turn(request, |_| fetched(5, false)).unwrap_err();
-        assert_eq!(ask(request(id ^ 1, 1, &[])), ResponseError::FetchSessionIdNotFound);
+        let error_of = |request| w.turn(request, |_| fetched(5, false)).unwrap_err();
+        assert_eq!(error_of(request(id ^ 1, 1, &[])), ResponseError::FetchSessionIdNotFound);
         for epoch in [2, -2, i32::MAX] {
-            assert_eq!(ask(request(id, epoch, &[])), ResponseError::InvalidFetchSessionEpoch, "{epoch}");
+            assert_eq!(error_of(request(id, epoch, &[])), ResponseError::InvalidFetchSessionEpoch, "{epoch}");
         }
         let by_id = SessionRequest { uses_topic_ids: true, ..request(id, 1, &[]) };
-        assert_eq!(ask(by_id), ResponseError::FetchSessionTopicIdError);
+        assert_eq!(error_of(by_id), ResponseError::FetchSessionTopicIdError);
         w.turn(request(id, 1, &[]), |_| fetched(5, false)).unwrap();
         let late = w.sessions.begin(request(id, 2, &[]), w.now).unwrap();
         w.turn(request(id, 3, &[]), |_| fetched(5, false)).unwrap();
@@ -489,7 +490,7 @@ mod tests {
         assert_ne!(third, NO_SESSION);
         assert_eq!(w.turn(request(first, 1, &[]), |_| None), Err(ResponseError::FetchSessionIdNotFound));
         let grown = request(second, 1, &[(1, 1)]);
-        assert_eq!(w.turn(grown, |_| None), Err(ResponseError::FetchSessionIdNotFound), "no room to grow");
+        assert_eq!(w.turn(grown, |_| None), Err(ResponseError::FetchSessionIdNotFound), "no capacity to grow");
         assert_eq!(w.turn(request(third, 1, &[]), |_| fetched(5, false)).map(|(id, _)| id), Ok(third));
         assert_eq!(w.sessions.slots.lock().partitions, 2);
     }

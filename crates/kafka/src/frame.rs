@@ -1,16 +1,16 @@
-//! One request frame off the socket.
+//! Request frame reader.
 //!
 //! ```text
 //! 0        4                      4 + length
 //! ┌────────┬──────────────────────┐
-//! │ length │ head, then body      │   length: i32, big endian, of what follows it
+//! │ length │ header, then body    │   length: i32, big endian, of what follows it
 //! └────────┴──────────────────────┘
 //! ```
 //!
-//! A frame takes its share of the budget when its first bytes are there, all of them if it is small: whoever announces much
-//! and sends nothing holds nothing that others wait for.
+//! A frame acquires its memory permit only after its first bytes arrive, or all of them if it is small. A client that
+//! announces a large frame and sends nothing therefore blocks no other client.
 //!
-//! The frame's bytes lie in one allocation of their own; everything decoded from it is a slice of that allocation.
+//! Each frame has its own allocation. Everything decoded from it is a slice of that allocation.
 
 use std::io;
 use std::time::Duration;
@@ -20,30 +20,30 @@ use duolog_broker::{Admission, RequestBudget};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt};
 use tokio::time::timeout;
 
-/// Bytes of the shortest head: API key, version, correlation id.
+/// Size of the shortest header: API key, version, correlation id.
 pub(crate) const HEAD_BYTES_MIN: usize = 8;
 
-/// Bytes of a frame that are read before it takes its share of the budget: the bound of what a connection holds beside it.
+/// Bytes read before a frame acquires its permit. This bounds a connection's memory outside the budget.
 const UNADMITTED_BYTES_MAX: usize = 32 << 10;
-/// Bytes that are reserved for a frame before it takes its share.
+/// Bytes reserved for a frame before it acquires its permit.
 const RESERVED_BYTES_MAX: usize = 1 << 20;
-/// A frame that holds a share and of which nothing arrives for so long is given up.
+/// A frame that holds a permit fails after this long without data.
 const STALL_MAX: Duration = Duration::from_secs(5);
 
-/// A whole frame and its share of the budget.
+/// A complete frame and its memory permit.
 #[derive(Debug)]
 pub(crate) struct Frame {
-    /// Head and body, without the length.
+    /// Header and body, without the length.
     pub(crate) bytes: Bytes,
-    /// The share, to be held until the answer is computed, or until the request waits for others and needs its frame no more.
+    /// Held until the response is built, or until a waiting request no longer needs its frame.
     pub(crate) admission: Admission,
 }
 
-/// Why no frame could be read.
+/// Frame read errors.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FrameError {
-    /// The length is negative, or too small for a head.
-    #[error("frame length {0} is not possible: at least {HEAD_BYTES_MIN} bytes were expected")]
+    /// The length is negative or too small for a header.
+    #[error("invalid frame length {0}: expected at least {HEAD_BYTES_MIN} bytes")]
     Impossible(i32),
     /// The length exceeds the limit.
     #[error("frame of {found} bytes is larger than the limit of {limit} bytes")]
@@ -53,14 +53,14 @@ pub(crate) enum FrameError {
         /// The limit.
         limit: usize,
     },
-    /// The client closed the connection within a frame.
-    #[error("connection closed within a frame")]
+    /// The client disconnected mid-frame.
+    #[error("connection closed mid-frame")]
     HalfFrame,
-    /// Others may wait for the share of the budget that the frame holds.
-    #[error("nothing of a frame arrived for {} s", STALL_MAX.as_secs())]
+    /// The frame stalled while holding a permit that other requests may need.
+    #[error("frame stalled: no data for {} s", STALL_MAX.as_secs())]
     Stalled,
     /// The frame did not arrive in time.
-    #[error("frame did not arrive whole within {0} ms")]
+    #[error("frame incomplete after {0} ms")]
     TimedOut(u64),
     /// The socket failed.
     #[error("socket: {0}")]
@@ -75,7 +75,7 @@ pub(crate) async fn next_begins<R: AsyncBufRead + Unpin>(reader: &mut R) -> io::
     Ok(!reader.fill_buf().await?.is_empty())
 }
 
-/// Reads a frame whose first byte is there.
+/// Reads a frame whose first byte has arrived.
 pub(crate) async fn read_frame<R: AsyncRead + Unpin>(
     reader: &mut R,
     budget: &RequestBudget,
@@ -92,7 +92,7 @@ pub(crate) async fn read_frame<R: AsyncRead + Unpin>(
     if frame_bytes > frame_bytes_max {
         return Err(FrameError::TooLarge { found: frame_bytes, limit: frame_bytes_max });
     }
-    // What is reserved and not filled costs no memory, and what a usual frame needs is never copied.
+    // Reserved but unfilled capacity costs no memory, and a typical frame is never copied.
     let mut body = BytesMut::with_capacity(frame_bytes.min(RESERVED_BYTES_MAX));
     timeout(limit, fill(reader, &mut body, frame_bytes.min(UNADMITTED_BYTES_MAX), 2 * limit))
         .await
@@ -104,7 +104,7 @@ pub(crate) async fn read_frame<R: AsyncRead + Unpin>(
     Ok(Frame { bytes: body.freeze(), admission })
 }
 
-/// Reads until the body has so many bytes, some of them within every `stall_max`.
+/// Reads until `body` holds `bytes` bytes. Fails if no data arrives for `stall_max`.
 async fn fill<R: AsyncRead + Unpin>(
     reader: &mut R,
     body: &mut BytesMut,
@@ -114,8 +114,8 @@ async fn fill<R: AsyncRead + Unpin>(
     body.reserve(bytes.saturating_sub(body.len()));
     while body.len() < bytes {
         let missing = bytes - body.len();
-        let mut room = (&mut *body).limit(missing);
-        let read = timeout(stall_max, reader.read_buf(&mut room)).await.map_err(|_| FrameError::Stalled)?;
+        let mut spare = (&mut *body).limit(missing);
+        let read = timeout(stall_max, reader.read_buf(&mut spare)).await.map_err(|_| FrameError::Stalled)?;
         if read.map_err(half_frame)? == 0 {
             return Err(FrameError::HalfFrame);
         }
@@ -140,11 +140,11 @@ mod tests {
     async fn whole_frames_pass_and_everything_else_says_why() {
         assert_eq!(read(b"\0\0\0\x08abcdefgh").await, Ok(Bytes::from_static(b"abcdefgh")));
         for (bytes, expected) in [
-            (&b"\xff\xff\xff\xff"[..], "frame length -1 is not possible: at least 8 bytes were expected"),
-            (b"\0\0\0\x07abcdefg", "frame length 7 is not possible: at least 8 bytes were expected"),
+            (&b"\xff\xff\xff\xff"[..], "invalid frame length -1: expected at least 8 bytes"),
+            (b"\0\0\0\x07abcdefg", "invalid frame length 7: expected at least 8 bytes"),
             (b"\0\0\0\x15", "frame of 21 bytes is larger than the limit of 20 bytes"),
-            (b"\0\0", "connection closed within a frame"),
-            (b"\0\0\0\x08abc", "connection closed within a frame"),
+            (b"\0\0", "connection closed mid-frame"),
+            (b"\0\0\0\x08abc", "connection closed mid-frame"),
         ] {
             assert_eq!(read(bytes).await, Err(expected.to_owned()), "{bytes:?}");
         }

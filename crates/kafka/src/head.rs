@@ -1,4 +1,4 @@
-//! A request's head: what it asks for, and whom to answer.
+//! The request header and the identity of the client.
 //!
 //! ```text
 //! 0          2         4                8
@@ -16,7 +16,7 @@ use kafka_protocol::messages::ApiKey;
 
 use crate::shape::{self, ShapeError};
 
-/// What Java's clients call themselves in ApiVersions (KIP-511).
+/// Software name that Java clients send in ApiVersions (KIP-511).
 const JAVA: &str = "apache-kafka-java";
 
 /// The first eight bytes, which every version of every API has.
@@ -27,11 +27,11 @@ pub(crate) struct Head {
     pub(crate) correlation_id: i32,
 }
 
-/// Who is at the other end of a connection.
+/// The client end of a connection.
 #[derive(Debug, Clone)]
 pub(crate) struct Peer {
     address: IpAddr,
-    /// As far as it has said.
+    /// As reported by the client.
     is_java: Arc<AtomicBool>,
 }
 
@@ -41,7 +41,7 @@ impl Peer {
     }
 }
 
-/// Who sent a request, as consumer groups show it.
+/// The sender of a request, as shown in consumer groups.
 #[derive(Debug, Clone)]
 pub(crate) struct Caller {
     peer: Peer,
@@ -49,7 +49,7 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    /// The caller of a frame whose head was checked.
+    /// Reads the caller from a frame with a validated header.
     pub(crate) fn read(peer: &Peer, frame: &Bytes) -> Self {
         let length = frame.get(8..10).map_or(0, |bytes| i16::from_be_bytes([bytes[0], bytes[1]]).max(0) as usize);
         let end = (10 + length).min(frame.len());
@@ -61,12 +61,12 @@ impl Caller {
         String::from_utf8_lossy(&self.client_id).into_owned()
     }
 
-    /// The address, written as Kafka writes it.
+    /// The address in Kafka's format.
     pub(crate) fn host(&self) -> String {
         format!("/{}", self.peer.address.to_canonical())
     }
 
-    /// What the client says that it is holds for its connection.
+    /// Records the client's software name for the rest of the connection.
     pub(crate) fn introduce(&self, software: &str) {
         self.peer.is_java.store(software == JAVA, Ordering::Relaxed);
     }
@@ -88,7 +88,7 @@ impl Head {
         })
     }
 
-    /// Where the body begins, for an API and version that are supported.
+    /// Returns the position of the body. The API and version must be supported.
     pub(crate) fn body_position(self, api: ApiKey, frame: &Bytes) -> Result<usize, ShapeError> {
         let client_id = frame.get(8..10).ok_or(ShapeError::Short { position: 8, missing: 2 })?;
         let client_id_bytes = i16::from_be_bytes([client_id[0], client_id[1]]).max(0) as usize;

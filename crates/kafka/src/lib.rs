@@ -1,5 +1,5 @@
-//! The Kafka front end: TCP frames in, calls of [`duolog_broker::api::BrokerApi`], frames out. It only translates: no
-//! broker rule lives here.
+//! The Kafka front end. It translates TCP frames to and from calls of [`duolog_broker::api::BrokerApi`] and contains no
+//! broker logic.
 //!
 //! ```text
 //! socket ─▶ frame ─▶ head ─▶ dispatch table ─▶ shape check ─▶ kafka-protocol decode ─▶ api/*.rs ─▶ BrokerApi
@@ -7,13 +7,14 @@
 //! socket ◀─ pieces, vectored, in the order of the requests ◀─ encode ◀───────────────────────────────┘
 //! ```
 //!
-//! - [`server`]: listener, connections, clean stop. [`config`]: what an operator may change.
-//! - `connection`, `frame`: order, bounded memory. `bounds`: answers in proportion to what there is to tell.
-//! - `dispatch`: the one table of APIs and versions. `shape`: refuses what would make a decoder allocate too much.
-//! - `fetch_sessions`: what clients that fetch incrementally were told (KIP-227).
-//! - `api`: one file per API. `errors`: broker errors to Kafka's codes. [`metrics`]: counters.
+//! - [`server`]: listener and graceful shutdown. [`config`]: settings.
+//! - `connection`, `frame`: request ordering and memory limits. `bounds`: response size limits.
+//! - `dispatch`: the table of APIs and versions. `shape`: rejects requests that would make the decoder over-allocate.
+//! - `fetch_sessions`: incremental fetch sessions (KIP-227).
+//! - `api`: one file per API. `errors`: error code mapping. [`metrics`]: counters.
 //!
-//! Deliberately absent: quotas, authentication and authorization (ACLs are kept, for the front end that enforces them), TLS, transactions.
+//! Not supported: quotas, authentication, authorization, TLS, transactions. ACLs are stored, but only the RocketMQ
+//! front end enforces them.
 #![warn(missing_docs)]
 
 mod acls;

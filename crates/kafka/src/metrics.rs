@@ -1,4 +1,4 @@
-//! Counters of the Kafka front end, and their Prometheus text.
+//! Prometheus metrics of the Kafka front end.
 
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,30 +10,30 @@ use kafka_protocol::error::ParseResponseErrorCode;
 
 use crate::dispatch::{API_COUNT, api_name};
 
-/// Requests that were dispatched, by API.
+/// Dispatched requests, by API.
 pub const REQUESTS_TOTAL: &str = "duolog_kafka_requests_total";
-/// How long requests took, by API; those that wait for records with their waiting.
+/// Request latency by API, including time spent waiting for records.
 pub const REQUEST_SECONDS: &str = "duolog_kafka_request_seconds";
-/// Errors that were answered, by Kafka's code.
+/// Returned errors, by Kafka error code.
 pub const ERRORS_TOTAL: &str = "duolog_kafka_errors_total";
 /// Bytes of request frames.
 pub const RECEIVED_BYTES_TOTAL: &str = "duolog_kafka_received_bytes_total";
-/// Bytes of answers.
+/// Bytes of responses.
 pub const SENT_BYTES_TOTAL: &str = "duolog_kafka_sent_bytes_total";
-/// Connections that are open.
+/// Open connections.
 pub const CONNECTIONS: &str = "duolog_kafka_connections";
-/// Connections that were accepted.
+/// Accepted connections.
 pub const CONNECTIONS_ACCEPTED_TOTAL: &str = "duolog_kafka_connections_accepted_total";
-/// Connections that were refused because too many were open.
+/// Connections rejected at the connection limit.
 pub const CONNECTIONS_REFUSED_TOTAL: &str = "duolog_kafka_connections_refused_total";
-/// Connections that were closed because of what the client sent or did not do.
+/// Connections closed because of a client error or timeout.
 pub const CONNECTIONS_BROKEN_TOTAL: &str = "duolog_kafka_connections_broken_total";
 
-/// Fetch sessions that are open.
+/// Open fetch sessions.
 pub const FETCH_SESSIONS: &str = "duolog_kafka_fetch_sessions";
 /// Partitions of all fetch sessions.
 pub const FETCH_SESSION_PARTITIONS: &str = "duolog_kafka_fetch_session_partitions";
-/// Fetch sessions that made room for others.
+/// Evicted fetch sessions.
 pub const FETCH_SESSIONS_EVICTED_TOTAL: &str = "duolog_kafka_fetch_sessions_evicted_total";
 
 /// One more than Kafka's largest known error code; larger ones are counted as unknown.
@@ -81,7 +81,7 @@ impl KafkaMetrics {
         add(&self.requests[api_index], 1);
     }
 
-    /// From the end of the request's frame until its answer is known.
+    /// Records the time from the end of the request frame until the response is ready.
     pub(crate) fn count_took(&self, api_index: usize, took: Duration) {
         self.took[api_index].count(took);
     }
@@ -125,7 +125,7 @@ impl KafkaMetrics {
         add(&self.fetch_sessions_evicted, 1);
     }
 
-    /// Connections that are open.
+    /// Number of open connections.
     #[must_use]
     pub fn connections(&self) -> u64 {
         get(&self.connections)
@@ -135,53 +135,48 @@ impl KafkaMetrics {
     #[must_use]
     pub fn render(&self) -> String {
         let mut text = String::new();
-        metric_head(&mut text, REQUESTS_TOTAL, "counter", "Requests that were dispatched, by API.");
+        metric_head(&mut text, REQUESTS_TOTAL, "counter", "Dispatched requests, by API.");
         for (index, requests) in self.requests.iter().enumerate().filter(|(_, n)| get(n) > 0) {
             writeln!(text, "{REQUESTS_TOTAL}{{api=\"{}\"}} {}", api_name(index), get(requests))
-                .expect("a string takes all");
+                .expect("String writes cannot fail");
         }
         metric_head(
             &mut text,
             REQUEST_SECONDS,
             "histogram",
-            "How long requests took, by API; with the time that they waited for records.",
+            "Request latency by API, including time spent waiting for records.",
         );
         for (index, took) in self.took.iter().enumerate() {
             took.render(&mut text, REQUEST_SECONDS, &format!("api=\"{}\"", api_name(index)));
         }
-        metric_head(&mut text, ERRORS_TOTAL, "counter", "Errors that were answered, by Kafka's code.");
+        metric_head(&mut text, ERRORS_TOTAL, "counter", "Returned errors, by Kafka error code.");
         for (index, errors) in self.errors.iter().enumerate().filter(|(_, n)| get(n) > 0) {
             writeln!(text, "{ERRORS_TOTAL}{{code=\"{}\"}} {}", code_name(index), get(errors))
-                .expect("a string takes all");
+                .expect("String writes cannot fail");
         }
         for (name, kind, help, value) in [
             (RECEIVED_BYTES_TOTAL, "counter", "Bytes of request frames.", &self.received_bytes),
-            (SENT_BYTES_TOTAL, "counter", "Bytes of answers.", &self.sent_bytes),
-            (CONNECTIONS, "gauge", "Connections that are open.", &self.connections),
-            (CONNECTIONS_ACCEPTED_TOTAL, "counter", "Connections that were accepted.", &self.connections_accepted),
+            (SENT_BYTES_TOTAL, "counter", "Bytes of responses.", &self.sent_bytes),
+            (CONNECTIONS, "gauge", "Open connections.", &self.connections),
+            (CONNECTIONS_ACCEPTED_TOTAL, "counter", "Accepted connections.", &self.connections_accepted),
             (
                 CONNECTIONS_REFUSED_TOTAL,
                 "counter",
-                "Connections refused because too many were open.",
+                "Connections rejected at the connection limit.",
                 &self.connections_refused,
             ),
             (
                 CONNECTIONS_BROKEN_TOTAL,
                 "counter",
-                "Connections closed for what the client did.",
+                "Connections closed because of a client error or timeout.",
                 &self.connections_broken,
             ),
-            (FETCH_SESSIONS, "gauge", "Fetch sessions that are open.", &self.fetch_sessions),
+            (FETCH_SESSIONS, "gauge", "Open fetch sessions.", &self.fetch_sessions),
             (FETCH_SESSION_PARTITIONS, "gauge", "Partitions of all fetch sessions.", &self.fetch_session_partitions),
-            (
-                FETCH_SESSIONS_EVICTED_TOTAL,
-                "counter",
-                "Fetch sessions that made room for others.",
-                &self.fetch_sessions_evicted,
-            ),
+            (FETCH_SESSIONS_EVICTED_TOTAL, "counter", "Evicted fetch sessions.", &self.fetch_sessions_evicted),
         ] {
             metric_head(&mut text, name, kind, help);
-            writeln!(text, "{name} {}", get(value)).expect("a string takes all");
+            writeln!(text, "{name} {}", get(value)).expect("String writes cannot fail");
         }
         text
     }

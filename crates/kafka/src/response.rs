@@ -1,4 +1,4 @@
-//! An answer as pieces that are written one after the other, so that record payload is never copied.
+//! Responses as buffer lists for vectored writes, so that record payloads are never copied.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -12,16 +12,16 @@ use tokio::time::timeout;
 
 use crate::head::Head;
 
-/// Pieces that one system call takes at most.
+/// Maximum buffers per system call.
 const PIECES_PER_WRITE_MAX: usize = 64;
 
-/// What follows from a request.
+/// The outcome of a request.
 pub(crate) enum Answer {
-    /// These pieces, a whole frame.
+    /// A complete frame.
     Frame(Pieces),
-    /// What it says is decided in the moment in which it is written, when every earlier answer is.
+    /// Built at write time, after all earlier responses are written.
     Late(Box<dyn FnOnce() -> Result<Answer, CloseReason> + Send>),
-    /// Nothing: Produce with acks = 0.
+    /// No response: Produce with acks = 0.
     Silence,
 }
 
@@ -41,17 +41,17 @@ impl Answer {
 #[error("{0}")]
 pub(crate) struct CloseReason(pub(crate) String);
 
-/// A frame in pieces, its length first.
+/// A frame as a list of buffers, starting with its length.
 #[derive(Debug, Default)]
 pub(crate) struct Pieces(VecDeque<Bytes>);
 
 impl Pieces {
-    /// Sets the length in the first four bytes of the first piece and takes the pieces.
+    /// Builds a frame and writes its length into the first four bytes of `first`.
     pub(crate) fn framed(mut first: BytesMut, rest: impl IntoIterator<Item = Bytes>) -> Result<Self, CloseReason> {
         let rest: Vec<Bytes> = rest.into_iter().filter(|piece| !piece.is_empty()).collect();
         let bytes = first.len() - 4 + rest.iter().map(Bytes::len).sum::<usize>();
-        let length =
-            i32::try_from(bytes).map_err(|_| CloseReason(format!("answer of {bytes} bytes does not fit a frame")))?;
+        let length = i32::try_from(bytes)
+            .map_err(|_| CloseReason(format!("response of {bytes} bytes is too large for a frame")))?;
         first[..4].copy_from_slice(&length.to_be_bytes());
         let mut pieces = VecDeque::with_capacity(1 + rest.len());
         pieces.push_back(first.freeze());
@@ -67,7 +67,7 @@ impl Pieces {
     /// Writes everything.
     ///
     /// # Errors
-    /// Of the socket; `TimedOut` when the client reads nothing for `stall_ms_max`.
+    /// Socket errors; `TimedOut` if the client reads nothing for `stall_ms_max`.
     pub(crate) async fn write_to<W: AsyncWrite + Unpin>(mut self, writer: &mut W, stall_ms_max: u64) -> io::Result<()> {
         while !self.0.is_empty() {
             let written = {
@@ -100,12 +100,12 @@ impl Pieces {
     }
 }
 
-/// Room for the length, then the response head.
+/// Starts a frame: a length placeholder, then the response header.
 pub(crate) fn begin(head: Head, header_version: i16) -> BytesMut {
     let mut buffer = BytesMut::with_capacity(256);
     buffer.put_i32(0);
     let header = ResponseHeader::default().with_correlation_id(head.correlation_id);
-    header.encode(&mut buffer, header_version).expect("a response head without tagged fields always encodes");
+    header.encode(&mut buffer, header_version).expect("a response header without tagged fields always encodes");
     buffer
 }
 
@@ -118,7 +118,7 @@ pub(crate) fn encode<M: Encodable + HeaderVersion>(
     let mut buffer = begin(head, M::header_version(version));
     message.encode(&mut buffer, version).map_err(|error| {
         let api = ApiKey::try_from(head.api_key);
-        CloseReason(format!("cannot encode the answer to {api:?} version {version}: {error}"))
+        CloseReason(format!("failed to encode the response to {api:?} version {version}: {error}"))
     })?;
     Ok(Answer::Frame(Pieces::framed(buffer, [])?))
 }

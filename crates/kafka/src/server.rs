@@ -1,4 +1,4 @@
-//! The listener: accepts, limits, and stops cleanly.
+//! The TCP listener, with its connection limit and graceful shutdown.
 
 use std::future::Future;
 use std::io;
@@ -17,10 +17,10 @@ use crate::connection;
 use crate::context::Context;
 use crate::metrics::KafkaMetrics;
 
-/// Pause after an accept that failed, so that a lack of file descriptors does not become a busy loop.
+/// Backoff after a failed accept, so that running out of file descriptors does not cause a busy loop.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// A Kafka front end. Several listeners may be served by one; they share budget and counters.
+/// A Kafka front end. It can serve several listeners, which share its budget and metrics.
 pub struct KafkaServer<B> {
     context: Context<B>,
     budget: RequestBudget,
@@ -37,21 +37,21 @@ pub async fn serve<B: BrokerApi>(
 }
 
 impl<B: BrokerApi> KafkaServer<B> {
-    /// A front end for a broker.
+    /// Creates a front end for a broker.
     #[must_use]
     pub fn new(broker: B, config: KafkaConfig) -> Self {
         let budget = RequestBudget::new(config.request_budget_bytes);
         Self { context: Context::new(broker, config, Arc::new(KafkaMetrics::default())), budget }
     }
 
-    /// Its counters.
+    /// Returns the metrics.
     #[must_use]
     pub fn metrics(&self) -> Arc<KafkaMetrics> {
         self.context.metrics.clone()
     }
 
-    /// Serves until `shutdown` is ready: then accepts and reads no more, writes pending answers for as long as
-    /// [`KafkaConfig::shutdown_grace_ms`], closes all connections and returns.
+    /// Serves until `shutdown` resolves. It then stops accepting and reading, writes pending responses for up to
+    /// [`KafkaConfig::shutdown_grace_ms`], and closes all connections.
     pub async fn serve(&self, listener: TcpListener, shutdown: impl Future<Output = ()>) {
         let stop = CancellationToken::new();
         let abort = CancellationToken::new();
@@ -68,7 +68,7 @@ impl<B: BrokerApi> KafkaServer<B> {
         tracker.close();
         let grace = Duration::from_millis(self.context.config.shutdown_grace_ms);
         if timeout(grace, tracker.wait()).await.is_err() {
-            tracing::info!(connections = tracker.len(), "connections with unanswered requests are closed");
+            tracing::info!(connections = tracker.len(), "closing connections with in-flight requests");
             abort.cancel();
             tracker.wait().await;
         }
@@ -84,7 +84,7 @@ impl<B: BrokerApi> KafkaServer<B> {
         let (stream, peer) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                tracing::warn!(%error, "a connection could not be accepted");
+                tracing::warn!(%error, "failed to accept a connection");
                 sleep(ACCEPT_PAUSE).await;
                 return;
             }
@@ -92,7 +92,7 @@ impl<B: BrokerApi> KafkaServer<B> {
         let metrics = &self.context.metrics;
         if tracker.len() >= self.context.config.connections_max {
             metrics.connection_refused();
-            tracing::warn!(%peer, limit = self.context.config.connections_max, "connection refused: too many are open");
+            tracing::warn!(%peer, limit = self.context.config.connections_max, "rejected connection: connection limit reached");
             return;
         }
         metrics.connection_opened();

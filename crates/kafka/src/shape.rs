@@ -1,20 +1,20 @@
-//! The shape of each request, and a walk that checks a request against it before kafka-protocol decodes it.
+//! Request schemas, and a validator that runs before kafka-protocol decodes a request.
 //!
-//! kafka-protocol's decoder reserves room for as many array elements as the wire says, so that 12 bytes could ask for
-//! hundreds of gigabytes, and an allocation that fails ends the process. The walk refuses a request unless every array
-//! fits in the bytes that are left and all arrays and tagged fields together stay below [`ELEMENTS_MAX`]. It reads lengths
-//! only and skips what they measure, records included, so it costs next to nothing.
+//! kafka-protocol allocates as many array elements as the wire claims. A 12-byte request could claim hundreds of
+//! gigabytes, and a failed allocation aborts the process. The validator requires that every array fits in the remaining
+//! bytes and that array elements and tagged fields total at most [`ELEMENTS_MAX`]. It is cheap because it reads only
+//! lengths and skips the contents, including records.
 //!
-//! Invariant: whatever the walk accepts, the decoder reads at the same positions. A known tagged field must therefore
-//! have exactly the size that it claims.
+//! Invariant: the decoder reads an accepted request at the same positions as the validator. A known tagged field must
+//! therefore have exactly the size that it claims.
 
-/// Most array elements and tagged fields of one request, all arrays together.
+/// Limit on the total of array elements and tagged fields in a request.
 pub(crate) const ELEMENTS_MAX: usize = 200_000;
 
-/// What a field looks like on the wire.
+/// Wire type of a field.
 #[derive(Debug)]
 pub(crate) enum Kind {
-    /// So many bytes.
+    /// A fixed number of bytes.
     Fixed(usize),
     /// A string, nullable or not.
     String,
@@ -24,7 +24,7 @@ pub(crate) enum Kind {
     Array(&'static Kind),
     /// A structure.
     Struct(&'static [Field]),
-    /// A structure behind a byte that says whether it is there: 1 yes, −1 no.
+    /// A structure after a presence byte: 1 present, −1 null.
     NullableStruct(&'static [Field]),
 }
 
@@ -37,12 +37,12 @@ pub(crate) struct Field {
     tag: Option<u32>,
 }
 
-/// A request's shape.
+/// A request schema.
 #[derive(Debug)]
 pub(crate) struct Shape {
     /// First version with compact lengths and tagged fields.
     pub(crate) flexible_from: i16,
-    /// Its fields in order, tagged ones anywhere.
+    /// Fields in wire order. Tagged fields may be listed anywhere.
     pub(crate) fields: &'static [Field],
 }
 
@@ -82,23 +82,23 @@ pub(crate) const INT32: Kind = Kind::Fixed(4);
 pub(crate) const INT64: Kind = Kind::Fixed(8);
 pub(crate) const UUID: Kind = Kind::Fixed(16);
 
-/// Why a request was refused.
+/// Schema validation errors.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ShapeError {
-    /// It ends within a field.
-    #[error("ends within a field: {missing} more bytes were expected at byte {position}")]
+    /// The request ends within a field.
+    #[error("truncated field: expected {missing} more bytes at byte {position}")]
     Short {
-        /// Where.
+        /// Byte position.
         position: usize,
-        /// How many at least.
+        /// Minimum number of missing bytes.
         missing: usize,
     },
-    /// A length that no writer writes.
-    #[error("impossible length {found} at byte {position}")]
+    /// An invalid length.
+    #[error("invalid length {found} at byte {position}")]
     Length {
-        /// Where.
+        /// Byte position.
         position: usize,
-        /// What was found.
+        /// The length read.
         found: i64,
     },
     /// Too many elements.
@@ -106,14 +106,14 @@ pub(crate) enum ShapeError {
     TooManyElements,
 }
 
-/// Checks a body against its shape. Bytes after it are let pass, as Kafka does.
+/// Validates a body against its schema. Trailing bytes are ignored, as in Kafka.
 pub(crate) fn check(shape: &Shape, version: i16, body: &[u8]) -> Result<(), ShapeError> {
     let flexible = version >= shape.flexible_from;
     let mut walk = Walk { bytes: body, position: 0, elements_left: ELEMENTS_MAX, flexible, version };
     walk.fields(shape.fields)
 }
 
-/// Where the tagged fields that begin at `position` end; for request heads.
+/// Returns the end of the tagged fields that start at `position`. Used for request headers.
 pub(crate) fn skip_tagged_fields(bytes: &[u8], position: usize) -> Result<usize, ShapeError> {
     let mut walk = Walk { bytes, position, elements_left: ELEMENTS_MAX, flexible: true, version: 0 };
     walk.tagged_fields(&[])?;
@@ -161,7 +161,7 @@ impl Walk<'_> {
     fn array(&mut self, element: &Kind) -> Result<(), ShapeError> {
         let count = if self.flexible { self.compact_length()? } else { self.int32_length()? };
         let left = self.bytes.len() - self.position;
-        // Every element takes a byte at least, so a count beyond the bytes that are left cannot be true.
+        // Every element takes at least one byte, so the count cannot exceed the remaining bytes.
         if count > left {
             return Err(ShapeError::Short { position: self.position, missing: count - left });
         }
@@ -226,7 +226,7 @@ impl Walk<'_> {
         length(position, i64::from(found))
     }
 
-    /// Compact lengths are one more than they mean; 0 means null.
+    /// A compact length is encoded as length + 1; 0 means null.
     fn compact_length(&mut self) -> Result<usize, ShapeError> {
         Ok((self.uvarint()? as usize).saturating_sub(1))
     }

@@ -1,4 +1,4 @@
-//! Small translations that several APIs share: ids, names, leaders, permissions.
+//! Conversions shared by several APIs: ids, names, leaders, permissions.
 
 use std::collections::BTreeSet;
 use std::time::SystemTime;
@@ -13,10 +13,10 @@ use kafka_protocol::messages::{BrokerId, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
-/// Authorized operations were not asked for.
+/// Authorized operations were not requested.
 pub(crate) const OPERATIONS_NOT_ASKED: i32 = i32::MIN;
-/// Everything that Kafka allows on a topic, as bits of AclOperation: read, write, create, delete, alter, describe,
-/// describe configs, alter configs. There is no authorization yet, so everyone may do everything.
+/// All Kafka operations on a topic, as AclOperation bits: read, write, create, delete, alter, describe, describe
+/// configs, alter configs. There is no authorization yet, so all are allowed.
 pub(crate) const TOPIC_OPERATIONS: i32 = bits(&[3, 4, 5, 6, 7, 8, 10, 11]);
 /// The same for the cluster: create, alter, describe, cluster action, describe configs, alter configs, idempotent write.
 pub(crate) const CLUSTER_OPERATIONS: i32 = bits(&[5, 7, 8, 9, 10, 11, 12]);
@@ -34,7 +34,7 @@ const fn bits(operations: &[u32]) -> i32 {
     bits
 }
 
-/// A node id as Kafka has it; −1 where it does not fit, which means "none".
+/// Converts a node id to a broker id; −1 (none) if it does not fit.
 pub(crate) fn broker_id(id: NodeId) -> BrokerId {
     BrokerId(i32::try_from(id.0).unwrap_or(-1))
 }
@@ -112,8 +112,8 @@ pub(crate) fn instance_id(id: Option<&StrBytes>) -> Option<InstanceId> {
     id.map(|id| InstanceId(id.to_string()))
 }
 
-/// Kafka's rule for topic names: 1 to 249 of letters, digits, dot, underscore and hyphen, but neither `.` nor `..`. The topics of
-/// dead letters have RocketMQ's prefix before that.
+/// Kafka's rule for topic names: 1 to 249 letters, digits, dots, underscores and hyphens, but not `.` or `..`.
+/// Dead-letter topics additionally have RocketMQ's prefix.
 pub(crate) fn is_topic_name(name: &str) -> bool {
     let name = name.strip_prefix(limits::DEAD_LETTER_TOPIC_PREFIX).unwrap_or(name);
     (1..=limits::TOPIC_NAME_BYTES_MAX).contains(&name.len())
@@ -121,7 +121,7 @@ pub(crate) fn is_topic_name(name: &str) -> bool {
         && name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-'))
 }
 
-/// The state of a partition in metadata: no leader is an error that clients ask again for.
+/// A partition's error code in metadata. A missing leader is a retriable error.
 pub(crate) fn partition_error(partition: &PartitionView) -> i16 {
     if partition.leader.is_some() { 0 } else { ResponseError::LeaderNotAvailable.code() }
 }
@@ -131,7 +131,7 @@ pub(crate) fn offline_replicas(partition: &PartitionView) -> Vec<BrokerId> {
     partition.replicas.iter().copied().filter(|id| !partition.in_sync_replicas.contains(id)).map(broker_id).collect()
 }
 
-/// Leader id and epoch that an error tells (KIP-951); `None` when it tells neither.
+/// Leader id and epoch carried by an error (KIP-951); `None` if it has neither.
 pub(crate) fn current_leader(node_id: NodeId, error: &BrokerError) -> Option<(Option<NodeId>, i32)> {
     match error {
         BrokerError::NotLeader { leader, epoch } if leader.is_some() || epoch.is_some() => {
@@ -142,7 +142,7 @@ pub(crate) fn current_leader(node_id: NodeId, error: &BrokerError) -> Option<(Op
     }
 }
 
-/// The nodes that were named as leaders, with their addresses (KIP-951).
+/// Addresses of the given leaders (KIP-951).
 pub(crate) fn endpoints<B: BrokerApi>(broker: &B, leaders: &BTreeSet<NodeId>) -> Vec<NodeView> {
     if leaders.is_empty() {
         return Vec::new();

@@ -1,7 +1,7 @@
 //! One record batch that owns its bytes.
 //!
-//! Invariant: at least a header, magic 2, and exactly as many bytes as the length field says. Nothing else is
-//! promised: [`crate::validate_produced`] checks the CRC and the records.
+//! Invariant: a batch has a header, magic 2, and exactly the size in its length field. Only
+//! [`crate::validate_produced`] checks the CRC and the records.
 
 use bytes::Bytes;
 use duolog_types::Offset;
@@ -14,7 +14,7 @@ use crate::{BATCH_HEADER_BYTES, BatchError, BatchView};
 pub struct RecordBatch(Bytes);
 
 impl RecordBatch {
-    /// Takes exactly one batch.
+    /// Parses exactly one batch.
     ///
     /// # Errors
     /// [`BatchError::Truncated`], [`BatchError::TrailingBytes`], [`BatchError::Length`] or
@@ -45,13 +45,13 @@ impl RecordBatch {
         self.0
     }
 
-    /// Size of the whole batch in bytes: what `max.message.bytes` limits.
+    /// Size of the batch in bytes, as limited by `max.message.bytes`.
     #[must_use]
     pub fn size_bytes(&self) -> usize {
         self.0.len()
     }
 
-    /// The records as they lie in the batch, compressed or not.
+    /// The raw record bytes, which may be compressed.
     #[must_use]
     pub fn record_bytes(&self) -> Bytes {
         self.0.slice(BATCH_HEADER_BYTES..)
@@ -80,9 +80,9 @@ impl std::fmt::Debug for RecordBatch {
     }
 }
 
-/// Size of the batch at the start of `bytes`, once its magic is 2 and all of it is there.
+/// Size of the batch at the start of `bytes`, if it has magic 2 and is complete.
 ///
-/// The magic is judged before the length: formats 0 and 1 have shorter headers.
+/// The magic is checked before the length, because formats 0 and 1 have shorter headers.
 fn framed_size(bytes: &[u8]) -> Result<usize, BatchError> {
     let Some(magic) = bytes.get(MAGIC_AT) else {
         return Err(BatchError::Truncated { expected: BATCH_HEADER_BYTES, found: bytes.len() });

@@ -1,4 +1,4 @@
-//! Building a batch from records: tests, single sends, transaction markers, batches rebuilt on reading.
+//! A batch builder, for tests, single sends, transaction markers and batches rebuilt on read.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use duolog_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
@@ -32,7 +32,7 @@ pub enum BuildError {
     Compress(String),
 }
 
-/// Collects records and makes a batch of them. As Java's producer, the first record's timestamp is the base.
+/// Builds a batch from records. As in the Java producer, the first record's timestamp is the base.
 #[derive(Debug)]
 pub struct BatchBuilder {
     compression: Compression,
@@ -145,7 +145,7 @@ impl BatchBuilder {
     /// Adds a record.
     ///
     /// # Errors
-    /// [`BuildError::TooLarge`] or [`BuildError::Timestamp`]; the builder is as before then.
+    /// [`BuildError::TooLarge`] or [`BuildError::Timestamp`]. The builder is then unchanged.
     pub fn push_with_headers(
         &mut self,
         timestamp: TimestampMs,

@@ -13,7 +13,7 @@ use crate::BatchError;
 /// The codec of a batch's records; the number is Kafka's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Compression {
-    /// As they are.
+    /// Uncompressed.
     None = 0,
     /// RFC 1952.
     Gzip = 1,
@@ -28,7 +28,7 @@ pub enum Compression {
 /// The first eight bytes of snappy-java's stream; version and compatible version follow, four bytes each.
 const XERIAL_MAGIC: &[u8; 8] = b"\x82SNAPPY\0";
 const XERIAL_HEADER_BYTES: usize = 16;
-/// What snappy-java cuts a stream into.
+/// The block size of snappy-java.
 const XERIAL_BLOCK_BYTES: usize = 32 * 1024;
 /// A snappy element of 3 bytes yields at most 64: no block grows more than this.
 const SNAPPY_RATIO_MAX: usize = 22;
@@ -50,7 +50,7 @@ impl Compression {
         Self::ALL.get(usize::from(id)).copied()
     }
 
-    /// The codec that the topic config `compression.type` calls so.
+    /// The codec with this name in the topic config `compression.type`.
     #[must_use]
     pub fn from_config(name: &str) -> Option<Self> {
         match name {
@@ -92,7 +92,7 @@ impl Compression {
                 Self::Snappy => Box::new(SnappyDecoder::new(records)),
                 Self::Lz4 => {
                     check_lz4_descriptor(records)?;
-                    // The decoder would take the end of its input for the end of the frame.
+                    // The decoder would mistake the end of its input for the end of the frame.
                     Box::new(lz4::Decoder::new(records.chain(UnexpectedEnd))?)
                 }
                 Self::Zstd => Box::new(zstd::stream::read::Decoder::with_buffer(records)?),
@@ -143,7 +143,7 @@ impl fmt::Display for Compression {
     }
 }
 
-/// Kafka's `Lz4BlockInputStream` implements a part of the frame format only.
+/// Kafka's `Lz4BlockInputStream` implements only part of the frame format.
 fn check_lz4_descriptor(records: &[u8]) -> io::Result<()> {
     let flags = records.strip_prefix(LZ4_MAGIC).and_then(<[u8]>::first).ok_or_else(|| invalid("not an LZ4 frame"))?;
     if flags & LZ4_INDEPENDENT_BLOCKS == 0 {
@@ -178,7 +178,7 @@ impl<'a> SnappyDecoder<'a> {
         Self { input, is_xerial: input.starts_with(XERIAL_MAGIC), block: io::Cursor::default() }
     }
 
-    /// Takes one block or one stream header off the input.
+    /// Consumes one block or one stream header.
     fn advance(&mut self) -> io::Result<()> {
         let (block, rest) = if !self.is_xerial {
             (self.input, &[][..])
@@ -247,7 +247,7 @@ mod tests {
             let bomb = compressed(codec, &zeros);
             assert_eq!(codec.decompress(&bomb, LIMIT).unwrap(), zeros, "{codec}");
             let expected = match codec {
-                // There is nothing to make larger.
+                // Uncompressed input does not expand.
                 Compression::None => Ok(zeros.clone().into()),
                 _ => Err(BatchError::OutputTooLarge { limit: LIMIT - 1 }),
             };

@@ -1,24 +1,24 @@
-//! What can be wrong with a batch, and what a front end should make of it.
+//! Batch errors and their mapping to protocol error codes.
 
 use std::ops::RangeInclusive;
 
 use crate::Compression;
 
-/// A batch that was refused. `expected` and `found` are in the unit that the message names.
+/// A rejected batch. `expected` and `found` are in the unit that the message names.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
-    /// Fewer bytes than the header or the length field promises.
+    /// Fewer bytes than the header or the length field requires.
     #[error("record batch is truncated: expected {expected} bytes, found {found}")]
     Truncated {
-        /// Bytes that should be there.
+        /// Expected bytes.
         expected: usize,
-        /// Bytes that are there.
+        /// Actual bytes.
         found: usize,
     },
     /// More bytes than the length field says, where exactly one batch was expected.
     #[error("{excess} bytes follow the record batch: send exactly one batch per partition")]
     TrailingBytes {
-        /// Bytes behind the batch.
+        /// Bytes after the batch.
         excess: usize,
     },
     /// The length field is too small for a header.
@@ -36,9 +36,9 @@ pub enum BatchError {
     /// The CRC-32C of attributes to the end of the batch does not match.
     #[error("record batch is corrupt: expected CRC-32C {expected:#010x}, found {found:#010x}")]
     Crc {
-        /// As the header says.
+        /// The CRC in the header.
         expected: u32,
-        /// As computed.
+        /// The computed CRC.
         found: u32,
     },
     /// The compression bits name no codec.
@@ -80,7 +80,7 @@ pub enum BatchError {
     Record {
         /// Position in the batch, from 0.
         index: u32,
-        /// What is wrong.
+        /// The cause.
         what: &'static str,
     },
     /// The batch is larger than the topic allows.
@@ -114,7 +114,7 @@ pub enum BatchError {
     Decompress {
         /// The codec.
         compression: Compression,
-        /// The codec's words.
+        /// The codec's error message.
         what: String,
     },
     /// The records are larger than the caller accepts.
@@ -128,9 +128,9 @@ pub enum BatchError {
 /// The family of a [`BatchError`]: one Kafka error code each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BatchErrorKind {
-    /// CORRUPT_MESSAGE: damaged on the way; the producer may send it again.
+    /// CORRUPT_MESSAGE: corrupted in transit; the producer may retry.
     Corrupt,
-    /// INVALID_RECORD: the producer is wrong.
+    /// INVALID_RECORD: the producer sent an invalid batch.
     Invalid,
     /// INVALID_TIMESTAMP.
     InvalidTimestamp,

@@ -1,6 +1,6 @@
-//! What the records of a batch may hold, in twice 64 bits: whoever wants a few tags, or one message, passes over batches unread.
+//! Two 64-bit Bloom filters per batch, which let a search for tags or for one message skip batches unread.
 //!
-//! Both are Bloom filters. They are stored: neither the hash nor what is looked into may change from the first release on.
+//! The filters are stored, so neither the hash nor the indexed fields may change after the first release.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use duolog_types::Offset;
@@ -11,27 +11,27 @@ use crate::{Compression, Record, RecordBatch, RecordHeader};
 
 /// Name of the record header that holds the tag of a message.
 pub const TAG_HEADER: &str = "TAGS";
-/// Name of the record header that holds the id of a message, as its producer made it.
+/// Name of the record header that holds the producer-assigned message id.
 pub const MESSAGE_ID_HEADER: &str = "UNIQ_KEY";
-/// Name of the record header that holds the keys of a message, with spaces between them.
+/// Name of the record header that holds the space-separated keys of a message.
 pub const KEYS_HEADER: &str = "KEYS";
 
-/// Batches of more records are not looked into: their tags would fill the filter.
+/// Maximum records for indexing tags. More would saturate the filter.
 const RECORDS_MAX: i32 = 64;
-/// The same of ids and keys, of which each record has its own.
+/// Maximum records for indexing ids and keys, which differ for each record.
 const NAMED_RECORDS_MAX: i32 = 16;
-/// Records of a batch that is looked into, in bytes, at most.
+/// Maximum size in bytes of an indexed batch.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
-/// The tags of some records, two bits for each.
+/// A Bloom filter of tags, with two bits per tag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TagFilter(pub u64);
 
-/// The ids and keys of some records, four bits for each: message ids, the words of [`KEYS_HEADER`], and records' keys.
+/// A Bloom filter of message ids, the words of [`KEYS_HEADER`] and record keys, with four bits per name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NameFilter(pub u64);
 
-/// What is known of a batch.
+/// The filters of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BatchFilter {
     /// Its tags.
@@ -53,7 +53,7 @@ impl TagFilter {
         Self(1 << (hash & 63) | 1 << (hash >> 32 & 63))
     }
 
-    /// Whether something with one of these tags may be there: `wanted` is the filter of one tag.
+    /// Whether the tag may be present. `wanted` is the filter of one tag.
     #[must_use]
     pub fn may_hold(self, wanted: Self) -> bool {
         self.0 & wanted.0 == wanted.0
@@ -73,7 +73,7 @@ impl NameFilter {
         Self([0, 16, 32, 48].into_iter().fold(0, |bits, shift| bits | 1 << (hash >> shift & 63)))
     }
 
-    /// Whether something of that name may be there: `wanted` is the filter of one name.
+    /// Whether the name may be present. `wanted` is the filter of one name.
     #[must_use]
     pub fn may_hold(self, wanted: Self) -> bool {
         self.0 & wanted.0 == wanted.0
@@ -81,10 +81,10 @@ impl NameFilter {
 }
 
 impl BatchFilter {
-    /// Nothing is known.
+    /// Matches everything.
     pub const ANY: Self = Self { tags: TagFilter::ANY, names: NameFilter::ANY };
 
-    /// Of a batch; [`BatchFilter::ANY`] for one that is compressed, large, or damaged.
+    /// The filters of a batch; [`BatchFilter::ANY`] if it is compressed, large or corrupt.
     #[must_use]
     pub fn of_batch(batch: &RecordBatch) -> Self {
         let view = batch.view();
@@ -123,7 +123,7 @@ fn add_names(record: &Record, names: &mut NameFilter) {
     }
 }
 
-/// FNV-1a with 64 bits, its high bits folded in: those of short inputs differ little.
+/// 64-bit FNV-1a. The high bits differ little for short inputs, so they are folded in.
 fn fnv(bytes: &[u8]) -> u64 {
     let hash = bytes
         .iter()
@@ -131,8 +131,8 @@ fn fnv(bytes: &[u8]) -> u64 {
     hash ^ hash >> 29
 }
 
-/// A question to a partition's leader that travels as a tagged field of Kafka's ListOffsets: from where on something of a name may lie.
-/// Other brokers do not know the field and pass over it.
+/// A query for the next offset that may hold a name. It is sent to the partition leader as a tagged field of
+/// ListOffsets, which other brokers ignore.
 ///
 /// ```text
 /// from: i64, the offset to begin at │ names: u64, the filter of the name      big endian
@@ -150,7 +150,7 @@ impl NameSearch {
     pub const FIELD: i32 = 10_117;
     const BYTES: usize = 16;
 
-    /// The field.
+    /// Encodes the field.
     #[must_use]
     pub fn encode(self) -> Bytes {
         let mut bytes = BytesMut::with_capacity(Self::BYTES);
@@ -159,11 +159,11 @@ impl NameSearch {
         bytes.freeze()
     }
 
-    /// Reads the field; `None` when it is none.
+    /// Decodes the field; `None` if it is malformed.
     #[must_use]
     pub fn decode(mut bytes: &[u8]) -> Option<Self> {
-        let is_whole = bytes.len() == Self::BYTES;
-        is_whole.then(|| Self { from: Offset(bytes.get_i64()), name: NameFilter(bytes.get_u64()) })
+        let is_complete = bytes.len() == Self::BYTES;
+        is_complete.then(|| Self { from: Offset(bytes.get_i64()), name: NameFilter(bytes.get_u64()) })
     }
 }
 
@@ -227,15 +227,15 @@ mod tests {
         let fewer = of(&many[..=NAMED_RECORDS_MAX as usize]);
         assert_eq!(fewer, BatchFilter { tags: TagFilter::NONE, names: NameFilter::ANY });
         assert_eq!(BatchFilter::of_batch(&batch(Compression::Lz4, &many[..1])), BatchFilter::ANY);
-        let mut damaged = batch(Compression::None, &many[..1]).into_bytes().to_vec();
-        damaged[BATCH_HEADER_BYTES] = 0xff;
-        assert_eq!(BatchFilter::of_batch(&RecordBatch::parse(damaged.into()).unwrap()), BatchFilter::ANY);
+        let mut corrupt = batch(Compression::None, &many[..1]).into_bytes().to_vec();
+        corrupt[BATCH_HEADER_BYTES] = 0xff;
+        assert_eq!(BatchFilter::of_batch(&RecordBatch::parse(corrupt.into()).unwrap()), BatchFilter::ANY);
         assert!(
             TagFilter::ANY.may_hold(TagFilter::of_tag(b"a")) && NameFilter::ANY.may_hold(NameFilter::of_name(b"a"))
         );
     }
 
-    /// They are stored.
+    /// The filters are stored.
     #[test]
     fn the_filter_of_a_tag_or_name_never_changes() {
         assert_eq!(TagFilter::of_tag(b""), TagFilter(0x4_0000_0002));

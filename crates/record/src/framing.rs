@@ -16,9 +16,9 @@ use duolog_types::{Offset, TimestampMs};
 use crate::varint::{decode_i32, decode_i64};
 use crate::{BATCH_HEADER_BYTES, BatchError, BatchView, Compression, RecordBatch, TimestampKind};
 
-/// Bytes that the records of one batch may decompress to. It bounds the time that one batch can cost.
+/// Maximum decompressed size of a batch in bytes. It bounds the processing time per batch.
 pub const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;
-/// Headers of one record: two bytes each may be a hundred in memory.
+/// Maximum headers per record. A header of two bytes can take a hundred in memory.
 const HEADERS_MAX: u32 = 1 << 16;
 /// The buffer between a decoder and the parser: one block of LZ4 as clients write it.
 pub(crate) const STREAM_BUFFER_BYTES: usize = 64 << 10;
@@ -151,7 +151,7 @@ impl<R: BufRead> Iterator for Parser<R> {
     }
 }
 
-/// A stream of record bytes that knows its position. Every method gives `None` at the end of the input or of the record.
+/// A stream of record bytes that tracks its position. Every method returns `None` at the end of the input or record.
 #[derive(Debug)]
 pub(crate) struct Input<R> {
     reader: R,

@@ -1,8 +1,8 @@
-//! The durable records of classic consumer groups: what a fail-over restores.
+//! The durable records of classic consumer groups, which a failover restores.
 //!
-//! The leader's group machine proposes them, every replica's state stores them. A group's snapshot is written whole:
-//! after each completed rebalance, when a static member comes back under a new member id, when a group becomes empty.
-//! Deliberately absent: states between two generations. They live on the leader only, and its members join again.
+//! The leader's group machine proposes them and every replica stores them. A full snapshot is written after each
+//! completed rebalance, when a static member rejoins under a new id, and when a group becomes empty. States between two
+//! generations exist only on the leader; after a failover the members rejoin.
 
 use std::borrow::Borrow;
 
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct GroupId(pub String);
 
-/// Equal, ordered and hashed as its text.
+/// Equality, ordering and hashing match those of the string.
 impl Borrow<str> for GroupId {
     fn borrow(&self) -> &str {
         &self.0
@@ -40,17 +40,17 @@ macro_rules! shown {
 }
 shown!(GroupId, MemberId, InstanceId);
 
-/// One command about a group, as it is replicated.
+/// A replicated group record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GroupRecord {
-    /// Replaces whatever is known of the group.
+    /// Replaces the group's metadata.
     Snapshot(GroupMetadata),
     /// The group is deleted, with its committed offsets.
     Tombstone(GroupId),
 }
 
 impl GroupRecord {
-    /// The group that it is about.
+    /// The record's group.
     #[must_use]
     pub fn group(&self) -> &GroupId {
         match self {
@@ -80,7 +80,7 @@ pub struct GroupMetadata {
     pub generation: i32,
     /// `consumer`, `connect` and the like; `None` before the first member.
     pub protocol_type: Option<String>,
-    /// The assignor that was voted for; `None` without members.
+    /// The selected assignor; `None` without members.
     pub protocol_name: Option<String>,
     /// The member that computes assignments; `None` without members.
     pub leader: Option<MemberId>,
@@ -99,13 +99,13 @@ pub struct GroupMember {
     pub client_id: String,
     /// The address that it joined from.
     pub client_host: String,
-    /// Without a heartbeat for this long it is dropped.
+    /// The member is removed after this long without a heartbeat.
     pub session_timeout_ms: u32,
     /// How long a rebalance waits for it.
     pub rebalance_timeout_ms: u32,
-    /// What it can be assigned by, in its order of preference. All of them, so that a fail-over changes no vote.
+    /// Its protocols in order of preference. All are stored, so that a failover changes no vote.
     pub protocols: Vec<MemberProtocol>,
-    /// What the leader assigned to it; opaque.
+    /// Its assignment from the group leader; opaque.
     pub assignment: Bytes,
 }
 
@@ -118,7 +118,7 @@ pub struct MemberProtocol {
     pub metadata: Bytes,
 }
 
-/// Offsets that a group commits, all or none.
+/// Offsets that a group commits atomically.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OffsetCommit {
     /// The group.
@@ -132,11 +132,11 @@ pub struct OffsetCommit {
 pub struct CommittedOffset {
     /// The next offset to consume.
     pub offset: Offset,
-    /// Leader epoch of the last consumed record, if the client said it.
+    /// Leader epoch of the last consumed record, if the client sent it.
     pub leader_epoch: Option<LeaderEpoch>,
     /// Whether the partition's log showed the epoch to be wrong when it was committed. Such an epoch proves no loss.
     pub is_epoch_stale: bool,
-    /// The client's own words.
+    /// Client-defined metadata.
     pub metadata: String,
     /// The leader's wall clock when it proposed the commit.
     pub commit_timestamp: TimestampMs,

@@ -47,7 +47,7 @@ pub(crate) const CONTROL_BIT: i16 = 1 << 5;
 const DELETE_HORIZON_BIT: i16 = 1 << 6;
 pub(crate) const MAGIC: i8 = 2;
 
-/// Whose clock the timestamps of a batch come from.
+/// The source of a batch's timestamps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TimestampKind {
     /// The producer's; each record has its own.
@@ -56,7 +56,7 @@ pub enum TimestampKind {
     LogAppendTime,
 }
 
-/// The header of a batch, read where it lies. The numbers are as found: only [`crate::validate_produced`] checks them.
+/// A batch header, read in place. Only [`crate::validate_produced`] validates its fields.
 #[derive(Clone, Copy)]
 pub struct BatchView<'a> {
     header: &'a [u8; BATCH_HEADER_BYTES],
@@ -74,7 +74,7 @@ impl<'a> BatchView<'a> {
     }
 
     fn field<const N: usize>(&self, at: usize) -> [u8; N] {
-        self.header[at..at + N].try_into().expect("every field lies in the 61 bytes")
+        self.header[at..at + N].try_into().expect("every field is within the 61 bytes")
     }
 
     /// Offset of the first record.
@@ -101,7 +101,7 @@ impl<'a> BatchView<'a> {
         i8::from_be_bytes(self.field(MAGIC_AT))
     }
 
-    /// The CRC-32C as the header says.
+    /// The CRC-32C in the header.
     #[must_use]
     pub fn crc(&self) -> u32 {
         u32::from_be_bytes(self.field(CRC_AT))
@@ -122,7 +122,7 @@ impl<'a> BatchView<'a> {
         Compression::from_id(id).ok_or(BatchError::UnknownCompression { id })
     }
 
-    /// Whose clock stamped the records.
+    /// The source of the timestamps.
     #[must_use]
     pub fn timestamp_kind(&self) -> TimestampKind {
         match self.attributes() & LOG_APPEND_TIME_BIT {
@@ -155,13 +155,13 @@ impl<'a> BatchView<'a> {
         i32::from_be_bytes(self.field(LAST_OFFSET_DELTA_AT))
     }
 
-    /// What the records' timestamp deltas are added to.
+    /// The base of the records' timestamp deltas.
     #[must_use]
     pub fn base_timestamp(&self) -> TimestampMs {
         TimestampMs(i64::from_be_bytes(self.field(BASE_TIMESTAMP_AT)))
     }
 
-    /// The greatest timestamp, as whoever wrote the header says.
+    /// The greatest timestamp, according to the header.
     #[must_use]
     pub fn max_timestamp(&self) -> TimestampMs {
         TimestampMs(i64::from_be_bytes(self.field(MAX_TIMESTAMP_AT)))
@@ -185,7 +185,7 @@ impl<'a> BatchView<'a> {
         i32::from_be_bytes(self.field(BASE_SEQUENCE_AT))
     }
 
-    /// Number of records, as the header says.
+    /// Number of records, according to the header.
     #[must_use]
     pub fn record_count(&self) -> i32 {
         i32::from_be_bytes(self.field(RECORD_COUNT_AT))

@@ -1,14 +1,14 @@
 //! Kafka's record batch v2, byte for byte the on-disk format, and the log entry that carries batches.
 //!
 //! - [`RecordBatch`], [`BatchView`]: a batch and its header, without copying;
-//! - [`validate_produced`]: what a producer may send;
-//! - [`RecordIter`], [`first_record_at_or_after`], [`max_timestamp_record`]: looking into a batch;
-//! - [`BatchBuilder`]: making one;
+//! - [`validate_produced`]: validation of produced batches;
+//! - [`RecordIter`], [`first_record_at_or_after`], [`max_timestamp_record`]: reading records;
+//! - [`BatchBuilder`]: building a batch;
 //! - [`entry`]: the body of a log entry of kind "batches";
 //! - [`group`]: the records of consumer groups and committed offsets.
 //!
-//! Invariant: no input, however damaged, makes a function here panic or allocate by a length that it claims.
-//! Deliberately absent: message formats 0 and 1 (Kafka 4 dropped them), offset assignment.
+//! Invariant: no input, however corrupt, causes a panic or an allocation sized by an unchecked length.
+//! Not handled here: message formats 0 and 1 (Kafka 4 dropped them), offset assignment.
 
 mod batch;
 mod builder;

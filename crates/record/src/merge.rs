@@ -1,8 +1,8 @@
-//! Batches of one record each that become one batch: single sends that lie side by side in a partition.
+//! Merging of adjacent single-record batches of a partition into one batch.
 //!
 //! ```text
 //! record: length varint ┊ attributes i8 ┊ timestamp delta varlong ┊ offset delta varint ┊ key, value, headers
-//!         └────────────────────── written anew: the head ─────────────────────────────┘   └─ shared: the rest
+//!         └─────────────────────── rewritten: the head ───────────────────────────────┘   └─ shared: the rest
 //! ```
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -12,7 +12,7 @@ use crate::header::{HeaderFields, LENGTH_OVERHEAD_BYTES};
 use crate::varint::{read_i32, read_i64, write_i32, write_i64};
 use crate::{BATCH_HEADER_BYTES, RecordBatch};
 
-/// A merged batch stays small: whoever wants one of its records reads all of it.
+/// Maximum size of a merged batch. It is small because reading one record reads the whole batch.
 const MERGED_BYTES_MAX: usize = 32 << 10;
 /// The longest head: two varints of five bytes, one of ten, and the attributes.
 const HEAD_BYTES_MAX: usize = 21;
@@ -22,16 +22,15 @@ const HEAD_BYTES_MAX: usize = 21;
 struct Single {
     attributes: u8,
     timestamp: i64,
-    /// Key, value and headers, as they came.
+    /// Key, value and headers, unchanged.
     rest: Bytes,
 }
 
 impl Single {
-    /// `None` when the batch is something else than one plain record: several, compressed, of an idempotent producer or of a
-    /// transaction.
+    /// `None` if the batch has several records, or is compressed, idempotent or transactional.
     fn of(batch: &RecordBatch) -> Option<Self> {
         let view = batch.view();
-        // No bit of the attributes: uncompressed, with the producer's time.
+        // No attribute bits: uncompressed, with CreateTime.
         let is_plain = view.record_count() == 1 && view.attributes() == 0 && view.producer_id() == ProducerId::NONE;
         if !is_plain {
             return None;
@@ -66,7 +65,7 @@ impl Piece {
     }
 }
 
-/// Records of several batches of one record, which become one batch.
+/// A batch merged from single-record batches.
 #[derive(Debug)]
 pub(crate) struct MergedBatch {
     pieces: Vec<Piece>,
@@ -77,7 +76,7 @@ pub(crate) struct MergedBatch {
 }
 
 impl MergedBatch {
-    /// Two batches as one; `None` when they have to stay apart.
+    /// Merges two batches; `None` if they cannot be merged.
     pub(crate) fn of(first: &RecordBatch, second: &RecordBatch) -> Option<Self> {
         let single = Single::of(first)?;
         let timestamp = TimestampMs(single.timestamp);
@@ -91,7 +90,7 @@ impl MergedBatch {
         (merged.add(single) && merged.push(second)).then_some(merged)
     }
 
-    /// Whether the batch's record was taken in.
+    /// Adds the batch's record if possible. Returns whether it was added.
     pub(crate) fn push(&mut self, batch: &RecordBatch) -> bool {
         Single::of(batch).is_some_and(|single| self.add(single))
     }

@@ -1,8 +1,8 @@
-//! What the broker writes into a producer's batch: base offset, leader epoch, and log append time.
+//! Patching of a produced batch's base offset, leader epoch and log append time.
 //!
-//! Base offset and leader epoch lie outside the CRC, so a batch is sent to a socket as a patched prefix followed by
-//! the rest of its bytes where they lie. Log append time lies inside and costs a new CRC, but no second copy: the
-//! entry builder stamps it in the copy that it makes anyway.
+//! Base offset and leader epoch are outside the CRC, so a batch is sent as a patched prefix followed by its remaining
+//! bytes, uncopied. Log append time is inside the CRC and requires a new one. The entry builder stamps it in the copy
+//! that it makes anyway.
 
 use bytes::{Bytes, BytesMut};
 use duolog_types::{LeaderEpoch, Offset, TimestampMs};
@@ -40,7 +40,7 @@ pub(crate) fn patch_prefix(batch: &mut [u8], base_offset: Offset, leader_epoch: 
     batch[LEADER_EPOCH_AT..BATCH_PREFIX_BYTES].copy_from_slice(&leader_epoch.0.to_be_bytes());
 }
 
-/// Writes timestamp type and max timestamp into a whole batch and makes its CRC right again.
+/// Writes timestamp type and max timestamp into a complete batch and recomputes its CRC.
 pub(crate) fn patch_timestamp(batch: &mut [u8], kind: TimestampKind, timestamp: TimestampMs) {
     assert!(batch.len() >= BATCH_HEADER_BYTES, "a batch of {} bytes has no header", batch.len());
     let attributes = i16::from_be_bytes([batch[ATTRIBUTES_AT], batch[ATTRIBUTES_AT + 1]]);

@@ -20,7 +20,7 @@ pub struct RecordHeader {
 }
 
 impl RecordHeader {
-    /// A header with a text.
+    /// A header with a text value.
     #[must_use]
     pub fn text(key: &'static str, value: impl Into<String>) -> Self {
         Self { key: Bytes::from_static(key.as_bytes()), value: Some(Bytes::from(value.into())) }
@@ -60,12 +60,12 @@ impl RecordBatch {
         Ok(RecordIter { parser: Parser::new(self.view(), Cursor::new(records.clone())), records })
     }
 
-    /// The records at or after offset `from`, decompressed one at a time, each into memory of its own. It is for a batch that was
-    /// validated, and that may be too large for [`RecordBatch::records`].
+    /// The records at or after offset `from`, each decompressed into its own buffer. Use it for a validated batch that
+    /// may be too large for [`RecordBatch::records`].
     ///
     /// # Errors
     /// [`BatchError::UnknownCompression`] or [`BatchError::Decompress`]. The iterator yields [`BatchError::RecordTooLarge`] in place
-    /// of a record above `record_bytes_max`, and goes on. After any other error it must not be used.
+    /// of a record above `record_bytes_max`, and continues. After any other error it must not be used.
     pub fn stream_records(
         &self,
         from: Offset,
@@ -98,7 +98,7 @@ impl RecordBatch {
 }
 
 impl RecordIter {
-    /// Bytes that all records of the batch share: as long as one of them is kept, so are these.
+    /// Size of the buffer that the batch's records share. Any one record keeps it alive.
     #[must_use]
     pub fn shared_bytes(&self) -> usize {
         self.records.len()

@@ -13,17 +13,17 @@ use crate::header::{ATTRIBUTES_AT, LENGTH_AT, LENGTH_OVERHEAD_BYTES, TRANSACTION
 use crate::patch::{patch_timestamp, set_timestamp};
 use crate::{BATCH_HEADER_BYTES, BatchError, Compression, RecordBatch, TimestampKind};
 
-/// Records that one [`BatchError::Timestamps`] names, at most.
+/// Maximum records listed in one [`BatchError::Timestamps`].
 const REPORTED_RECORDS_MAX: usize = 1_000;
 
-/// What a topic demands of a batch. The default demands nothing.
+/// A topic's constraints on a batch. The default has none.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ValidationRules {
     /// Size of the batch in bytes, before and after recompression: `max.message.bytes`.
     pub batch_bytes_max: usize,
     /// Size of one decompressed record in bytes: `max.decompressed.message.bytes`. Uncompressed batches are exempt.
     pub record_bytes_max: usize,
-    /// The timestamps that a record may have, beside −1 for none. `None` when the leader stamps the batch.
+    /// The allowed record timestamps, besides −1 for none. `None` when the leader stamps the batch.
     pub create_times: Option<RangeInclusive<i64>>,
     /// The codec to store the batch with: `compression.type`. `None` keeps the producer's.
     pub compression: Option<Compression>,
@@ -43,10 +43,10 @@ impl Default for ValidationRules {
     }
 }
 
-/// Validates what a producer sent for one partition, which must be exactly one batch, and returns the batch to store.
+/// Validates a partition's produce data, which must be exactly one batch, and returns the batch to store.
 ///
 /// The returned batch has timestamp type CreateTime, the greatest timestamp of its records in its header, and the codec that
-/// the rules name. Its bytes are shared with `bytes` where all of that was so already.
+/// the rules name. It shares its bytes with `bytes` if nothing had to change.
 ///
 /// # Errors
 /// The first fault; [`BatchError::kind`] selects the error code.
@@ -63,8 +63,8 @@ pub fn validate_produced(bytes: Bytes, rules: &ValidationRules) -> Result<Record
     match rules.compression {
         Some(target) if target != source => recompress(&batch, target, max_timestamp, rules),
         _ if batch.view().max_timestamp() == max_timestamp => Ok(batch),
-        // Retention and look-ups rely on the header. kafka-go 0.4.51 writes the last record's timestamp there, and Sarama
-        // before 2025 none.
+        // Retention and lookups rely on the header. kafka-go 0.4.51 writes the last record's timestamp there, and
+        // Sarama before 2025 writes none.
         _ => Ok(set_timestamp(batch, TimestampKind::CreateTime, max_timestamp)),
     }
 }

@@ -39,12 +39,10 @@ fn decode_u64(mut next_byte: impl FnMut() -> Option<u8>, bytes_max: u32) -> Opti
     None
 }
 
-/// Appends a 32-bit varint.
 pub(crate) fn write_i32(out: &mut Vec<u8>, value: i32) {
     write_i64(out, i64::from(value));
 }
 
-/// Appends a 64-bit varint.
 pub(crate) fn write_i64(out: &mut Vec<u8>, value: i64) {
     let mut raw = ((value << 1) ^ (value >> 63)) as u64;
     while raw >= 0x80 {

@@ -1,6 +1,7 @@
-//! The admin calls: status of the cluster, changes of its members, recovery after an accepted loss.
+//! Admin API: cluster status, membership changes and recovery after an accepted loss.
 //!
-//! Requests and replies are JSON inside one gRPC call, so that scripts can use them and a newer CLI may ask an older node.
+//! Requests and replies are JSON inside one gRPC method, so that scripts can use them and a newer CLI can query an
+//! older node.
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -22,74 +23,74 @@ use crate::type_config::Member;
 use crate::wire::{self, proto};
 use crate::{backup, guarding, membership, network};
 
-/// Longest wait for the catalog.
+/// Timeout for the catalog update.
 const RETIRE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What can be asked of a node.
+/// An admin request to a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "call", rename_all = "snake_case")]
 pub enum AdminRequest {
     /// The cluster as this node sees it.
     Status,
-    /// Let a node copy a broker group that this node leads; it does not vote yet.
+    /// Add a learner to a broker group that this node leads.
     AddLearner {
         /// The broker group.
         broker_group: u32,
-        /// The node; it must be running and waiting.
+        /// The node; it must be running and waiting to join.
         node: u64,
         /// Its addresses and incarnation, as it announced them.
         member: Member,
     },
-    /// Change the voters of a broker group that this node leads; refused when a quorum of the new ones is not ready.
+    /// Change the voters of a broker group that this node leads. Rejected unless a quorum of the new voters is ready.
     ChangeVoters {
         /// The broker group.
         broker_group: u32,
         /// A learner that has caught up.
         add: Option<u64>,
-        /// A member that goes.
+        /// A member to remove.
         remove: Option<u64>,
     },
-    /// Never use the id of a node again.
+    /// Retire a node id permanently.
     Retire {
         /// The node.
         node: u64,
     },
     /// Write a backup of everything that this node has applied.
     Backup {
-        /// A directory of the node's machine, new or empty.
+        /// A new or empty directory on the node's machine.
         path: PathBuf,
-        /// Whether entries behind what was applied count, too, as if they were committed.
+        /// Whether to include unapplied entries as if they were committed.
         #[serde(default)]
         with_uncommitted: bool,
     },
-    /// Lead nothing for as long as another node can, or do so again.
+    /// Start or stop draining. A drained node leads a group only if no other node can.
     Drain {
         /// Whether this node is drained from now on.
         on: bool,
     },
-    /// Whether this node knows a node that waits to be let in.
+    /// Look up a node that is waiting to join.
     Announced {
         /// The waiting node.
         node: u64,
     },
-    /// What would be lost if this node voted again although it is guarded; no line when it is not.
+    /// List the data at risk if this guarded node votes again. Empty if the node is not guarded.
     RecoverPreview,
-    /// Let this node vote again although it is guarded.
+    /// Release the power-loss guard and accept the loss.
     RecoverAcceptLoss,
-    /// Hand a broker group to the voter that it prefers, if this node leads it.
+    /// Transfer leadership of a broker group that this node leads to its preferred leader.
     HandToPreferred {
         /// The broker group.
         broker_group: u32,
     },
 }
 
-/// A node's answer.
+/// The reply to an admin request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "reply", rename_all = "snake_case")]
 pub enum AdminReply {
     /// To `Status`.
     Status(StatusReply),
-    /// What was done.
+    /// The request succeeded.
     Done {
         /// One line per step.
         lines: Vec<String>,
@@ -99,14 +100,14 @@ pub enum AdminReply {
         /// The node, if it is known.
         member: Option<Member>,
     },
-    /// Ask the leader of the broker group.
+    /// Retry at the leader of the broker group.
     NotLeader {
-        /// Who leads it, if known.
+        /// The leader, if known.
         leader: Option<u64>,
     },
-    /// Something went wrong.
+    /// The request failed.
     Failed {
-        /// What, and what to do.
+        /// The cause and the remedy.
         reason: String,
     },
 }
@@ -118,7 +119,7 @@ pub struct StatusReply {
     pub cluster_name: String,
     /// Its id.
     pub cluster_id: Option<String>,
-    /// The node that answered.
+    /// The node that replied.
     pub node_id: u64,
     /// Every broker group.
     pub groups: Vec<GroupStatus>,
@@ -142,21 +143,21 @@ pub struct GroupStatus {
 pub struct ReplicaStatus {
     /// Its node.
     pub node_id: u64,
-    /// Address for calls between nodes.
+    /// Address for inter-node RPCs.
     pub address: String,
     /// Whether it votes.
     pub voter: bool,
-    /// Whether it answered.
+    /// Whether it responded.
     pub reachable: bool,
-    /// Whether the power-loss guard holds.
+    /// Whether the power-loss guard is active.
     pub guarded: bool,
-    /// Whether the node gives its leaderships away.
+    /// Whether the node is drained.
     #[serde(default)]
     pub drained: bool,
-    /// What its disk still allows.
+    /// State of its disk.
     #[serde(default)]
     pub disk: DiskState,
-    /// Its last log index, if it answered.
+    /// Its last log index, if it responded.
     pub last_index: Option<u64>,
     /// Its last flushed log index.
     pub flushed_index: Option<u64>,
@@ -164,22 +165,22 @@ pub struct ReplicaStatus {
     pub applied_next: u64,
 }
 
-/// Asks a node.
+/// Sends an admin request to a node.
 ///
 /// # Errors
-/// It does not answer, or its answer is not understood.
+/// The node is unreachable, or its reply cannot be parsed.
 pub async fn call(address: &str, request: &AdminRequest) -> Result<AdminReply, String> {
     let (host, port) = address.rsplit_once(':').ok_or_else(|| format!("{address:?}: expected HOST:PORT"))?;
-    let port = port.parse().map_err(|_| format!("{address:?}: expected HOST:PORT, {port:?} is no port"))?;
+    let port = port.parse().map_err(|_| format!("{address:?}: expected HOST:PORT, {port:?} is not a valid port"))?;
     let timeout = match request {
-        // It copies everything.
+        // A backup copies all data.
         AdminRequest::Backup { .. } => Duration::from_secs(86_400),
         _ => Duration::from_secs(600),
     };
     call_within(host, port, request, Instant::now() + timeout).await
 }
 
-/// Asks a node, for no longer than until `deadline`.
+/// Sends an admin request with a deadline.
 pub(crate) async fn call_within(
     host: &str,
     grpc_port: u16,
@@ -193,12 +194,12 @@ pub(crate) async fn call_within(
     message.set_timeout(deadline.saturating_duration_since(Instant::now()));
     let reply = client.admin(message).await.map_err(|status| format!("{address} {}", fault(&status)))?;
     serde_json::from_str(&reply.into_inner().json).map_err(|error| {
-        format!("the answer of {address} is not understood ({error}): it runs another version of Duolog than who asks")
+        format!("failed to parse the response of {address} ({error}): it runs a different Duolog version")
     })
 }
 
-/// Why a call has no reply. What the other side says itself has no cause here. Of the rest tonic says little more than "tcp connect error", so
-/// the cause at the bottom is told as well.
+/// Describes a failed RPC. A status sent by the peer has no source. For other errors tonic reports little more than
+/// "tcp connect error", so the root cause is appended.
 fn fault(status: &Status) -> String {
     let mut cause: Option<&(dyn Error + 'static)> = status.source();
     let mut root = None;
@@ -208,28 +209,26 @@ fn fault(status: &Status) -> String {
     }
     match root {
         None if status.code() == Code::Unimplemented => {
-            "does not know the call: is this the port for calls between nodes (listen.grpc)?".to_owned()
+            "does not implement the admin API: is this the inter-node port (listen.grpc)?".to_owned()
         }
-        None => format!("refuses the call: {}", status.message()),
-        Some(root) if root == status.message() => format!("does not answer: {root}"),
-        Some(root) => format!("does not answer: {}: {root}", status.message()),
+        None => format!("rejected the request: {}", status.message()),
+        Some(root) if root == status.message() => format!("is unreachable: {root}"),
+        Some(root) => format!("is unreachable: {}: {root}", status.message()),
     }
 }
 
-/// Answers a call.
+/// Handles a JSON admin request.
 pub(crate) async fn handle(shared: &Arc<Shared>, json: &str) -> String {
     let reply = match serde_json::from_str::<AdminRequest>(json) {
-        Ok(request) => answer(shared, request).await.unwrap_or_else(|reason| AdminReply::Failed { reason }),
+        Ok(request) => dispatch(shared, request).await.unwrap_or_else(|reason| AdminReply::Failed { reason }),
         Err(error) => AdminReply::Failed {
-            reason: format!(
-                "the request is not understood ({error}): the node runs another version of Duolog than who asks"
-            ),
+            reason: format!("failed to parse the request ({error}): the node runs a different Duolog version"),
         },
     };
     serde_json::to_string(&reply).expect("a reply is plain data")
 }
 
-async fn answer(shared: &Arc<Shared>, request: AdminRequest) -> Result<AdminReply, String> {
+async fn dispatch(shared: &Arc<Shared>, request: AdminRequest) -> Result<AdminReply, String> {
     match request {
         AdminRequest::Status => Ok(AdminReply::Status(status(shared).await)),
         AdminRequest::AddLearner { broker_group, node, member } => {
@@ -241,7 +240,7 @@ async fn answer(shared: &Arc<Shared>, request: AdminRequest) -> Result<AdminRepl
         AdminRequest::Retire { node } => retire(shared, NodeId(node)).await,
         AdminRequest::Backup { path, with_uncommitted } => {
             let lines = backup::write(shared, &path, with_uncommitted).await;
-            let lines = lines.map_err(|error| format!("no backup was made: {error}"))?;
+            let lines = lines.map_err(|error| format!("backup failed: {error}"))?;
             Ok(AdminReply::Done { lines })
         }
         AdminRequest::Drain { on } => drain(shared, on).await,
@@ -249,9 +248,9 @@ async fn answer(shared: &Arc<Shared>, request: AdminRequest) -> Result<AdminRepl
             let known = shared.known_member(NodeId(node)).or_else(|| shared.announced_member(NodeId(node)));
             Ok(AdminReply::Announced { member: known })
         }
-        AdminRequest::RecoverPreview => Ok(AdminReply::Done { lines: at_stake(shared).await }),
+        AdminRequest::RecoverPreview => Ok(AdminReply::Done { lines: describe_loss(shared).await }),
         AdminRequest::RecoverAcceptLoss => {
-            let lines = at_stake(shared).await;
+            let lines = describe_loss(shared).await;
             let guarded = shared.guard.guarded();
             shared.guard.release_all().map_err(|error| error.to_string())?;
             for group in guarded.into_iter().filter_map(|id| shared.group(id)) {
@@ -269,7 +268,7 @@ async fn answer(shared: &Arc<Shared>, request: AdminRequest) -> Result<AdminRepl
 }
 
 impl Cluster {
-    /// A broker group as this node sees it, each replica asked for its state; `None` when there is no such group here.
+    /// Queries every replica of a broker group for its status. `None` if this node has no such group.
     pub async fn group_status(&self, group: BrokerGroupId) -> Option<GroupStatus> {
         Some(group_status(self.shared(), self.group(group)?).await)
     }
@@ -284,7 +283,7 @@ async fn status(shared: &Arc<Shared>) -> StatusReply {
     StatusReply { cluster_name: file.cluster_name, cluster_id: file.cluster_id, node_id: file.node_id.0, groups }
 }
 
-/// A broker group; its members are asked side by side.
+/// Queries the members of a broker group concurrently.
 pub(crate) async fn group_status(shared: &Shared, group: &BrokerGroup) -> GroupStatus {
     let leadership = *group.leadership().borrow();
     let members = group.members();
@@ -313,43 +312,43 @@ async fn replica_status(shared: &Shared, group: &BrokerGroup, view: &MemberView)
     }
 }
 
-/// One line per guarded group: what this node has, what the others have, what may be missing.
-async fn at_stake(shared: &Arc<Shared>) -> Vec<String> {
+/// Describes, per guarded group, the local log, the other members' logs and the possible loss.
+async fn describe_loss(shared: &Arc<Shared>) -> Vec<String> {
     let mut lines = Vec::new();
     for group in shared.guard.guarded().into_iter().filter_map(|id| shared.group(id)) {
         let own = group.log().last().map_or(0, |(_, index)| index.0 + 1);
-        let mut silent = BTreeSet::new();
+        let mut unreachable = BTreeSet::new();
         let mut best = own;
         for view in group.members().into_iter().filter(|view| view.voter && view.node_id != shared.node_id()) {
             match shared.ask_status(group.id(), view.node_id, &view.member).await {
                 Some(status) => best = best.max(status.last.map_or(0, |id| id.index + 1)),
                 None => {
-                    silent.insert(view.node_id.0);
+                    unreachable.insert(view.node_id.0);
                 }
             }
         }
         lines.push(format!(
-            "broker group {}: this node lost power and has {own} entries; the members that answer have up to {best}. Members \
-             that do not answer: {silent:?}. Lost for good would be every record of a topic with flush=async that was \
-             acknowledged in the last flush interval before the loss of power and is held by none of those that answer; with \
-             replication=async also what only a silent member holds",
+            "broker group {}: this node lost power and has {own} entries; reachable members have up to {best}. Unreachable \
+             members: {unreachable:?}. Accepting the loss discards each record of a flush=async topic that was \
+             acknowledged in the last flush interval before the power loss and that no reachable member holds. With \
+             replication=async it also discards records that only an unreachable member holds",
             group.id()
         ));
     }
     lines
 }
 
-/// Proposed to the system group, wherever it is led.
+/// Proposes the retirement to the leader of the system group.
 async fn retire(shared: &Shared, node: NodeId) -> Result<AdminReply, String> {
     let command = Command::Catalog(CatalogCommand::RetireNode { node }).encode();
     let deadline = Instant::now() + RETIRE_TIMEOUT;
     let retired = shared.propose(BrokerGroupId::SYSTEM, command, FlushWish::Now, deadline).await;
-    retired.map_err(|error| format!("the id of node {node} cannot be retired: {error}"))?;
-    Ok(AdminReply::Done { lines: vec![format!("the id of node {node} is never used again")] })
+    retired.map_err(|error| format!("failed to retire node id {node}: {error}"))?;
+    Ok(AdminReply::Done { lines: vec![format!("node id {node} is retired and cannot be reused")] })
 }
 
 async fn drain(shared: &Arc<Shared>, on: bool) -> Result<AdminReply, String> {
-    shared.drain.set(on).map_err(|error| format!("the marker of a drained node: {error}"))?;
+    shared.drain.set(on).map_err(|error| format!("failed to update drain.json: {error}"))?;
     if on {
         balance::hand_over_everything(shared).await;
     }
@@ -360,14 +359,14 @@ async fn drain(shared: &Arc<Shared>, on: bool) -> Result<AdminReply, String> {
         .collect();
     let node = shared.node_id();
     let line = match (on, led.is_empty()) {
-        (true, true) => format!("node {node} is drained: it leads nothing"),
+        (true, true) => format!("node {node} is drained: it leads no broker groups"),
         (true, false) => {
             let led = led.join(", ");
             return Err(format!(
-                "node {node} still leads the broker groups {led}: no other node is ready. It gives them away as soon as one is"
+                "node {node} still leads broker groups {led}: no other node is ready. It will transfer leadership as soon as one is"
             ));
         }
-        (false, _) => format!("node {node} leads again what it should, as soon as it has caught up"),
+        (false, _) => format!("node {node} is no longer drained: it resumes leadership once it has caught up"),
     };
     Ok(AdminReply::Done { lines: vec![line] })
 }

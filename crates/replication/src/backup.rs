@@ -1,17 +1,18 @@
-//! Backups: what a cluster held, as files of one node, and a new cluster made of them.
+//! Backup and restore. One node writes the backup, and a restore creates a new cluster from it.
 //!
 //! ```text
-//! backup.json              what is in it; written last: without it there is no backup
+//! backup.json              the manifest; written last, so it marks the backup as complete
 //! groups/<id>/state/       a checkpoint of the state
 //! groups/<id>/entries      committed entries: length u32, CRC-32C u32, message `Entry`; little endian
 //! ```
 //!
-//! A group's state and entries end at the same log index. Data groups come first and the catalog last, so that the catalog knows
-//! every topic that a data group holds.
+//! A group's state and entries end at the same log index. The catalog is copied after the data groups, so that it
+//! contains every topic that they hold.
 //!
-//! A restored node is like one that has just installed a snapshot: the entries are in archives, Raft's log begins above them, with an
-//! entry that names the new members; in the system group another one follows, about producer ids. All nodes are made in one go: cluster id and incarnations are new, so that neither a node
-//! of the old cluster nor one of another restore is ever taken for a member.
+//! A restored node looks as if it had just installed a snapshot. The entries are in archives, and the Raft log starts
+//! above them with a membership entry. In the system group, an entry that skips producer ids follows. All data
+//! directories are created together, with a new cluster id and new incarnations, so nodes of the old cluster or of
+//! another restore are never accepted as members.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Read, Write};
@@ -47,21 +48,21 @@ use crate::wire::{self, proto};
 const BACKUP_VERSION: u32 = 2;
 const MANIFEST: &str = "backup.json";
 const ENTRIES: &str = "entries";
-/// How long repairs that fail are waited for in a broker group, all together.
+/// Total time per broker group to wait for repairs that fail.
 const REPAIRS_LIMIT: Duration = Duration::from_secs(60);
-/// How long a replica that is behind is waited for.
+/// Timeout for a lagging replica to catch up.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(30);
-/// An entry and its frame are no longer.
+/// Maximum size of an entry with its frame.
 const MESSAGE_BYTES_MAX: usize = wire::MESSAGE_BYTES_MAX;
 
-/// What `backup.json` holds.
+/// Contents of `backup.json`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Manifest {
     format_version: u32,
     cluster_name: String,
     cluster_id: Option<String>,
-    /// The node that made it.
+    /// The node that wrote the backup.
     node_id: u64,
     groups: Vec<GroupManifest>,
 }
@@ -70,7 +71,7 @@ struct Manifest {
 #[serde(deny_unknown_fields)]
 struct GroupManifest {
     broker_group: u32,
-    /// Everything up to this log id is in it.
+    /// Last log id in the backup.
     term: u64,
     index: u64,
     entries: u64,
@@ -84,7 +85,7 @@ fn named(path: &Path) -> impl Fn(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
-/// A directory that is not there yet, or is empty.
+/// Creates the directory, or checks that it is empty.
 fn begin(dir: &Path) -> io::Result<()> {
     files::create_dir_all(dir).map_err(named(dir))?;
     match fs::read_dir(dir).map_err(named(dir))?.next() {
@@ -96,11 +97,11 @@ fn begin(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Writes a backup of everything that this node has applied, and with `with_uncommitted` of what its logs hold behind that. Gives a line
-/// per broker group.
+/// Writes a backup of all applied entries, plus the unapplied ones if `with_uncommitted` is set. Returns one report
+/// line per broker group.
 ///
 /// # Errors
-/// The directory is not empty, or something cannot be read or written; uncommitted entries changed meanwhile.
+/// The directory is not empty, I/O failed, or uncommitted entries changed during the backup.
 pub(crate) async fn write(shared: &Arc<Shared>, dir: &Path, with_uncommitted: bool) -> io::Result<Vec<String>> {
     let mut groups: Vec<Arc<BrokerGroup>> = shared.groups().cloned().collect();
     groups.sort_unstable_by_key(|group| (group.id() == BrokerGroupId::SYSTEM, group.id()));
@@ -115,11 +116,11 @@ pub(crate) async fn write(shared: &Arc<Shared>, dir: &Path, with_uncommitted: bo
             node_id: file.node_id.0,
             groups: Vec::new(),
         };
-        // All states before the first entry, which may take long: what one broker group says of another, as committed offsets do, is of the same
-        // time.
+        // Checkpoint all states before the slow copy of the entries. References between broker groups, such as
+        // committed offsets, are then from the same time.
         let mut begun = Vec::new();
         for group in &groups {
-            // What the others hold the catalog must know.
+            // The catalog must contain every topic of the data groups.
             if group.id() == BrokerGroupId::SYSTEM && !with_uncommitted {
                 runtime.block_on(catch_up(&shared, group));
             }
@@ -132,11 +133,11 @@ pub(crate) async fn write(shared: &Arc<Shared>, dir: &Path, with_uncommitted: bo
             let GroupManifest { index, entries, .. } = written;
             let mut line = format!("broker group {id}: up to log index {index}, {entries} entries");
             if with_uncommitted {
-                line += &format!(", {uncommitted} of them behind what this node has applied");
+                line += &format!(", {uncommitted} of them not yet applied on this node");
             }
             if let Some(first) = damaged.first() {
                 line += &format!(
-                    "; without the records of {} damaged ones, from log index {first} on, that no other node gave",
+                    "; without the records of {} corrupt entries, starting at log index {first}, that no other node could provide",
                     damaged.len()
                 );
             }
@@ -149,20 +150,20 @@ pub(crate) async fn write(shared: &Arc<Shared>, dir: &Path, with_uncommitted: bo
     blocking(write).await
 }
 
-/// Waits until this replica has applied what its leader has, if there is one, and for a while.
+/// Waits, with a timeout, until this replica has caught up with its leader, if there is one.
 async fn catch_up(shared: &Shared, group: &BrokerGroup) {
     let caught_up = async {
         let Some((_, last)) = shared.leader_last(group).await else { return };
-        // The watch ends with the node.
+        // The watch closes on shutdown.
         let _ = group.applied().wait_for(|mark| mark.is_some_and(|mark| mark.index >= last.0)).await;
     };
     if tokio::time::timeout(CATCH_UP_LIMIT, caught_up).await.is_err() {
-        tracing::warn!(broker_group = %group.id(), "the backup is made of a replica that is behind its leader");
+        tracing::warn!(broker_group = %group.id(), "backing up a replica that lags behind its leader");
     }
 }
 
-/// A broker group whose state is written.
-struct Begun<'a> {
+/// A broker group whose state has been checkpointed.
+struct Checkpointed<'a> {
     group: &'a BrokerGroup,
     dir: PathBuf,
     first: LogIndex,
@@ -170,11 +171,11 @@ struct Begun<'a> {
     first_needed: LogIndex,
     applied: Option<Mark>,
     last: Mark,
-    /// Where log start offsets are moved meanwhile, the state does not know it: it wants the entries.
+    /// Blocks deletion: the checkpoint needs its entries even if log start offsets advance meanwhile.
     _copying: MutexGuard<'a, ()>,
 }
 
-fn begin_group<'a>(group: &'a Arc<BrokerGroup>, dir: &Path, with_uncommitted: bool) -> io::Result<Begun<'a>> {
+fn begin_group<'a>(group: &'a Arc<BrokerGroup>, dir: &Path, with_uncommitted: bool) -> io::Result<Checkpointed<'a>> {
     let dir = dir.join(group.id().to_string());
     files::create_dir_all(&dir).map_err(named(&dir))?;
     let copying = group.copying.lock();
@@ -186,25 +187,25 @@ fn begin_group<'a>(group: &'a Arc<BrokerGroup>, dir: &Path, with_uncommitted: bo
     let end = group.log().last().map_or(0, |(_, index)| index.0 + 1);
     let last = if with_uncommitted { group.cell.apply_to_copy(&state_dir, end)?.applied() } else { applied };
     let last = last.ok_or_else(|| io::Error::other(format!("broker group {} has applied nothing yet", group.id())))?;
-    Ok(Begun { group, dir, first, first_needed, applied, last, _copying: copying })
+    Ok(Checkpointed { group, dir, first, first_needed, applied, last, _copying: copying })
 }
 
-/// Gives what was written, how many entries of it were not applied, and the damaged ones, which are empty there. With uncommitted entries
-/// there may be nobody else who has them, and what is left is worth having.
+/// Returns the manifest, the number of unapplied entries and the corrupt entries, which are written as blanks. With
+/// `with_uncommitted` this may be the last replica, so a partial backup is better than none.
 fn write_entries(
-    begun: Begun<'_>,
+    begun: Checkpointed<'_>,
     with_uncommitted: bool,
     runtime: &Handle,
 ) -> io::Result<(GroupManifest, u64, Vec<LogIndex>)> {
-    let Begun { group, ref dir, first, first_needed, applied, last, .. } = begun;
+    let Checkpointed { group, ref dir, first, first_needed, applied, last, .. } = begun;
     let log = group.log();
     let path = dir.join(ENTRIES);
     let mut file = BufWriter::new(File::create(&path).map_err(named(&path))?);
-    let (mut entries, mut last_term, mut damaged, mut patience) = (0, None, Vec::new(), REPAIRS_LIMIT);
+    let (mut entries, mut last_term, mut damaged, mut repair_budget) = (0, None, Vec::new(), REPAIRS_LIMIT);
     let stored = group.entries();
     for index in (first.0..=last.index).map(LogIndex) {
         let begun = Instant::now();
-        let read = match patience.is_zero() {
+        let read = match repair_budget.is_zero() {
             true => log.read_any(index).map_err(io::Error::other),
             false => runtime.block_on(stored.read(index)),
         };
@@ -216,11 +217,11 @@ fn write_entries(
         let entry = match read {
             Ok(Some(entry)) => entry,
             Ok(None) => continue,
-            Err(error) if with_uncommitted && is_damage(&error) && is_applied => {
-                patience = patience.saturating_sub(begun.elapsed());
+            Err(error) if with_uncommitted && is_corruption(&error) && is_applied => {
+                repair_budget = repair_budget.saturating_sub(begun.elapsed());
                 damaged.push(index);
                 let term = if index.0 == last.index { Term(last.term) } else { last_term.unwrap_or(Term(0)) };
-                // Not a gap: a node that joins later would take what lies before it for deleted.
+                // Leave no gap: a node that joins later would treat all earlier entries as deleted.
                 empty(index, term)
             }
             Err(error) => return Err(error),
@@ -235,11 +236,12 @@ fn write_entries(
     }
     file.into_inner().map_err(|error| error.into_error())?.sync_all()?;
     files::sync_dir(dir)?;
-    // Only a leader takes entries back, and then what it has is the better backup. Where the last one is deleted, the purge mark has its term.
+    // Only a leader truncates entries, and its log is then the better backup. If the last entry was deleted, the purge
+    // mark has its term.
     let (end, term) = (LogIndex(last.index), Some(Term(last.term)));
     if with_uncommitted && last_term != term && log.term_of(end).map_err(io::Error::other)? != term {
         return Err(io::Error::other(format!(
-            "entries of broker group {} were taken back meanwhile: another node leads, so make a backup of what is committed",
+            "entries of broker group {} were truncated during the backup: another node is the leader, so back up committed entries only",
             group.id()
         )));
     }
@@ -251,21 +253,21 @@ fn write_entries(
     ))
 }
 
-/// What stands for an entry that is lost.
+/// A placeholder for a lost entry.
 fn empty(index: LogIndex, term: Term) -> LogEntry {
     LogEntry { index, term, kind: EntryKind::Blank.to_byte(), flush: FlushWish::Now, body: Bytes::new() }
 }
 
 /// Whether the entry is corrupt or missing. Other errors may be transient.
-fn is_damage(error: &io::Error) -> bool {
+fn is_corruption(error: &io::Error) -> bool {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<LogError>());
     matches!(cause, Some(LogError::Corrupt { .. })) || error.kind() == io::ErrorKind::NotFound
 }
 
-/// Makes the data directories of a new cluster from a backup, `<to>/node-<id>` for each node. Gives a line per node. Blocks.
+/// Creates `<to>/node-<id>` for each node of a new cluster from a backup. Returns one report line per node. Blocks.
 ///
 /// # Errors
-/// The backup is not whole, the nodes cannot be made, or `to` is not empty.
+/// The backup is incomplete or corrupt, a directory cannot be written, or `to` is not empty.
 pub fn restore(
     from: &Path,
     to: &Path,
@@ -296,7 +298,7 @@ pub fn restore(
     let members: std::collections::BTreeMap<u64, _> = nodes.iter().map(member).collect();
     let voters = members.keys().copied().collect();
     let membership = Membership::new(vec![voters], members.clone()).map_err(io::Error::other)?;
-    // All nodes have one log.
+    // All nodes must get identical logs.
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let mut lines = Vec::new();
     for (id, member) in &members {
@@ -320,7 +322,7 @@ pub fn restore(
             incarnation: Incarnation(member.incarnation.clone()),
             restored_from: Some(manifest.cluster_id.clone().unwrap_or_default()),
         };
-        // Last: without it nobody starts on a directory that is not whole.
+        // Written last, so that no node starts on an incomplete directory.
         files::write_json(&dir.join("node.json"), &file)?;
         lines.push(format!("node {id}: {}", dir.display()));
     }
@@ -346,8 +348,8 @@ fn restore_group(
     if found != group.entries {
         return Err(invalid(format!("{}: expected {} entries, found {found}", from.display(), group.entries)));
     }
-    // Above every term that the old cluster may have reached since the backup: clients that live on do not believe in a leader of an older one.
-    // Minutes are some thirty million, far from the greatest leader epoch that Kafka knows.
+    // The term must exceed any that the old cluster reached after the backup, because running clients reject an older
+    // leader epoch. Unix time in minutes is about 30 million, far below Kafka's maximum leader epoch.
     let term = (now.as_secs() / 60).max(group.term + 1);
     log.purge(LogIndex(group.index), Term(group.term));
     let entry =
@@ -358,21 +360,21 @@ fn restore_group(
     }
     log.append(entries, None).map_err(io::Error::other)?;
     let voted_for = membership.voter_ids().min().unwrap_or(0);
-    // The write is in the log's order; the flush at the end makes all of it durable.
+    // The log orders this write, and the final flush makes it durable.
     log.save_vote(encode_vote(&RaftVote::new(term, voted_for)), Box::new(|_| {}));
     log.flush_and_wait().map_err(io::Error::other)?;
     log.close().map_err(io::Error::other)?;
     files::sync_dir(to)
 }
 
-/// The old cluster may have given out more producer ids since the backup, to producers that live on: none of them may be given out again.
+/// Skips the producer ids that the old cluster may have assigned after the backup. Those producers may still run.
 fn skip_producer_ids(now: Duration, term: Term, index: LogIndex) -> LogEntry {
     let next = ProducerId(i64::try_from(now.as_millis()).unwrap_or(i64::MAX / 2));
     let body = Command::Catalog(CatalogCommand::SkipProducerIds { next }).encode();
     LogEntry { index, term, kind: EntryKind::Command.to_byte(), flush: FlushWish::Now, body }
 }
 
-/// Reads the entries into archives, one for each run without a gap.
+/// Reads the entries into archives, one per contiguous range.
 fn restore_entries(log: &CommitLog, path: &Path, group: &GroupManifest) -> io::Result<u64> {
     let mut file = BufReader::new(File::open(path).map_err(named(path))?);
     let mut archive: Option<(ArchiveWriter, LogIndex)> = None;
@@ -380,7 +382,7 @@ fn restore_entries(log: &CommitLog, path: &Path, group: &GroupManifest) -> io::R
     while let Some(entry) = next_entry(&mut file).map_err(named(path))? {
         if entry.index.0 > group.index {
             return Err(invalid(format!(
-                "{}: entry {} is behind the end, {}",
+                "{}: entry {} is past the last index, {}",
                 path.display(),
                 entry.index,
                 group.index
@@ -417,13 +419,13 @@ fn next_entry(file: &mut impl Read) -> io::Result<Option<LogEntry>> {
     let mut message = vec![0; length];
     file.read_exact(&mut message)?;
     if crc32c::crc32c(&message) != number(crc) {
-        return Err(invalid("an entry does not have its checksum: the backup is damaged".to_owned()));
+        return Err(invalid("entry checksum mismatch: the backup is corrupt".to_owned()));
     }
     let entry = proto::Entry::decode(Bytes::from(message)).map_err(io::Error::other)?;
     wire::log_entry_from_wire(entry).map(Some).map_err(|status| invalid(status.message().to_owned()))
 }
 
-/// Copies a directory that has only files, durably.
+/// Durably copies a directory without subdirectories.
 fn copy_flat(from: &Path, to: &Path) -> io::Result<()> {
     files::create_dir_all(to).map_err(named(to))?;
     for entry in fs::read_dir(from).map_err(named(from))? {

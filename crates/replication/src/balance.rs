@@ -1,4 +1,4 @@
-//! Leaders spread over the nodes: each group prefers one voter, and goes back to it when it has caught up.
+//! Leader balancer. Each group has a preferred leader, and leadership returns to it once it has caught up.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,35 +11,35 @@ use crate::cluster::{Cluster, Shared};
 use crate::group::{BrokerGroup, MemberView};
 use crate::wire::proto;
 
-const LOOK_INTERVAL: Duration = Duration::from_secs(2);
-/// A voter this many entries behind does not take over.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// Maximum lag of a leadership transfer target, in entries.
 const LAG_ENTRIES_MAX: u64 = 1_000;
-/// Looks in a row that must find the preferred voter ready: a node that comes and goes takes no leadership.
-const STEADY_LOOKS: u32 = 3;
-/// How often a command asks whether anybody could be elected.
-const ELECTABLE_LOOKS: u32 = 4;
+/// Consecutive checks that must find the preferred leader ready. Keeps leadership away from a flapping node.
+const STEADY_CHECKS: u32 = 3;
+/// Attempts of an admin command to find an electable voter.
+const ELECTABLE_CHECKS: u32 = 4;
 
-/// Runs as long as the node does.
+/// Runs until shutdown.
 pub(crate) async fn run(shared: Arc<Shared>) {
-    let mut tick = tokio::time::interval(LOOK_INTERVAL);
+    let mut tick = tokio::time::interval(CHECK_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut steady = std::collections::BTreeMap::new();
     loop {
         tick.tick().await;
         for group in shared.groups() {
-            let looks = steady.entry(group.id()).or_insert(0);
-            let ready = overdue(&shared, group).await;
-            *looks = if ready.is_empty() { 0 } else { *looks + 1 };
-            if *looks >= STEADY_LOOKS {
-                *looks = 0;
-                tracing::info!(broker_group = %group.id(), to = ?ready, "handing leadership to the preferred node");
+            let checks = steady.entry(group.id()).or_insert(0);
+            let ready = transfer_targets(&shared, group).await;
+            *checks = if ready.is_empty() { 0 } else { *checks + 1 };
+            if *checks >= STEADY_CHECKS {
+                *checks = 0;
+                tracing::info!(broker_group = %group.id(), to = ?ready, "transferring leadership to the preferred leader");
                 group.hand_to_one_of(ready).await;
             }
         }
     }
 }
 
-/// Voters in the order in which a group prefers them: groups go round the voters by id.
+/// Returns the voters in order of leader preference. Groups are assigned round-robin by node id.
 pub(crate) fn by_preference(group: BrokerGroupId, members: &[MemberView]) -> Vec<NodeId> {
     let mut voters: Vec<NodeId> = members.iter().filter(|view| view.voter).map(|view| view.node_id).collect();
     voters.sort_unstable();
@@ -49,23 +49,23 @@ pub(crate) fn by_preference(group: BrokerGroupId, members: &[MemberView]) -> Vec
 }
 
 impl Cluster {
-    /// Hands over everything that this node leads, as far as others are ready to take it: before a planned stop, while clients are still
-    /// answered and told who leads now.
+    /// Transfers leadership of all groups to other ready nodes. Called before a planned shutdown, while clients can
+    /// still be redirected to the new leaders.
     pub async fn hand_over(&self) {
         self.shared().drain.stop();
         hand_over_everything(self.shared()).await;
     }
 
-    /// Whether the node has begun to stop.
+    /// Whether shutdown has started.
     #[must_use]
     pub fn is_stopping(&self) -> bool {
         self.shared().drain.is_stopping()
     }
 
-    /// Hands a broker group to the voter that it prefers: asked of the leader, wherever it is. Returns once it is gone, or after a while.
+    /// Requests a transfer to the preferred leader from the group's current leader. Waits for it, with a timeout.
     ///
     /// # Errors
-    /// Why not, in words.
+    /// The reason why leadership was not transferred.
     pub async fn hand_to_preferred(&self, group: BrokerGroupId, deadline: Instant) -> Result<(), String> {
         let replica = self.group(group).ok_or_else(|| format!("no broker group {group}"))?;
         let leader = replica.leadership().borrow().leader;
@@ -75,58 +75,58 @@ impl Cluster {
         }
         let members = replica.members();
         let member = members.iter().find(|view| view.node_id == leader).map(|view| &view.member);
-        let member = member.ok_or_else(|| format!("node {leader} is no member of broker group {group}"))?;
+        let member = member.ok_or_else(|| format!("node {leader} is not a member of broker group {group}"))?;
         let request = AdminRequest::HandToPreferred { broker_group: group.0 };
         let call = admin::call_within(&member.host, member.grpc_port, &request, deadline);
         match call.await? {
             AdminReply::Failed { reason } => Err(reason),
-            AdminReply::NotLeader { .. } => Err(format!("node {leader} does not lead broker group {group} any more")),
+            AdminReply::NotLeader { .. } => Err(format!("node {leader} no longer leads broker group {group}")),
             AdminReply::Done { .. } | AdminReply::Status(_) | AdminReply::Announced { .. } => Ok(()),
         }
     }
 }
 
-/// Hands a group that this node leads to the voter that it prefers; returns once it is gone, or after a while.
+/// Transfers a group that this node leads to its preferred leader. Waits for the transfer, with a timeout.
 ///
 /// # Errors
-/// Why not, in words.
+/// The reason why leadership was not transferred.
 pub(crate) async fn hand_to_preferred(shared: &Shared, group: &BrokerGroup) -> Result<(), String> {
     let members = group.members();
     let preferred = by_preference(group.id(), &members).first().copied();
     let preferred = preferred.ok_or_else(|| format!("broker group {} has no voters yet", group.id()))?;
     if !group.leadership().borrow().is_self {
-        return Err(format!("node {} does not lead broker group {} any more", shared.node_id(), group.id()));
+        return Err(format!("node {} no longer leads broker group {}", shared.node_id(), group.id()));
     }
     if preferred == shared.node_id() {
         return Ok(());
     }
     if !is_ready(shared, group, &members, preferred).await {
         return Err(format!(
-            "node {preferred} does not answer, is drained, has not caught up in all broker groups, or its disk is nearly full: broker group {} stays",
+            "node {preferred} is unreachable, drained, lagging or low on disk space: broker group {} keeps its leader",
             group.id()
         ));
     }
     if !can_be_elected(shared, group, &members, preferred).await {
         return Err(format!(
-            "disks are so slow at the moment that node {preferred} may not be elected to lead broker group {}",
+            "disk flushes are currently too slow to elect node {preferred} as leader of broker group {}",
             group.id()
         ));
     }
     group.transfer_leadership(preferred).await
 }
 
-/// The preferred voter, if this node leads in its place and it is ready to take over. Of a node that is drained, or whose disk hangs, whoever
-/// is ready, the best first.
-async fn overdue(shared: &Shared, group: &BrokerGroup) -> Vec<NodeId> {
+/// Returns the preferred leader if it is ready to take over from this node. If this node is drained or its disk is
+/// stalled, returns all ready voters, best first.
+async fn transfer_targets(shared: &Shared, group: &BrokerGroup) -> Vec<NodeId> {
     if !group.leadership().borrow().is_self {
         return Vec::new();
     }
     let members = group.members();
-    let gives_way = shared.drain.wants_none() || group.is_held_up().await;
-    let (mut ready, mut without_room) = (Vec::new(), Vec::new());
+    let must_step_down = shared.drain.wants_none() || group.is_held_up().await;
+    let (mut ready, mut low_on_space) = (Vec::new(), Vec::new());
     for voter in by_preference(group.id(), &members) {
         if voter == shared.node_id() {
-            if gives_way {
+            if must_step_down {
                 continue;
             }
             return Vec::new();
@@ -135,24 +135,24 @@ async fn overdue(shared: &Shared, group: &BrokerGroup) -> Vec<NodeId> {
             Some(status) if status.drained => {}
             Some(status) if status.disk() == proto::DiskState::Writable => {
                 ready.push(voter);
-                if !gives_way {
+                if !must_step_down {
                     break;
                 }
             }
-            // It comes back, or gets room: until then this node goes on, unless it should lead nothing.
-            _ if !gives_way => return Vec::new(),
-            Some(_) => without_room.push(voter),
+            // Keep leading until the preferred leader is reachable and has free space, unless this node must step down.
+            _ if !must_step_down => return Vec::new(),
+            Some(_) => low_on_space.push(voter),
             None => {}
         }
     }
-    if !gives_way
+    if !must_step_down
         && let Some(preferred) = ready.first()
         && !has_caught_up(shared, *preferred).await
     {
         return Vec::new();
     }
-    ready.extend(without_room);
-    // A leader that works is not given up for one that may never be elected.
+    ready.extend(low_on_space);
+    // Do not give up a working leader for a node that may never be elected.
     if !ready.is_empty() {
         let electable = electable(shared, group, &members).await;
         ready.retain(|node| electable.contains(node));
@@ -160,8 +160,8 @@ async fn overdue(shared: &Shared, group: &BrokerGroup) -> Vec<NodeId> {
     ready
 }
 
-/// Whether a voter has caught up in all broker groups, as far as this node can tell: a leader must know the topics, and what its consumer
-/// groups read elsewhere.
+/// Whether a voter has caught up in all broker groups, as seen from this node. A leader needs the topics, and the state
+/// of the partitions that its consumer groups read in other broker groups.
 async fn has_caught_up(shared: &Shared, node: NodeId) -> bool {
     for group in shared.groups() {
         let own_next = group.applied().borrow().map_or(0, |mark| mark.index + 1);
@@ -177,7 +177,8 @@ async fn can_be_elected(shared: &Shared, group: &BrokerGroup, members: &[MemberV
     electable(shared, group, members).await.contains(&node)
 }
 
-/// The voters whose votes would be on disk in time; none when these are no majority, since nobody could be elected.
+/// Returns the voters that can persist a vote in time. Empty if they are not a majority, since no election could
+/// succeed.
 pub(crate) async fn electable(shared: &Shared, group: &BrokerGroup, members: &[MemberView]) -> Vec<NodeId> {
     let voters: Vec<&MemberView> = members.iter().filter(|view| view.voter).collect();
     let asked = voters.iter().map(|view| shared.flushes_in_time(group, view.node_id, &view.member));
@@ -187,9 +188,9 @@ pub(crate) async fn electable(shared: &Shared, group: &BrokerGroup, members: &[M
     if 2 * in_time.len() > voters.len() { in_time } else { Vec::new() }
 }
 
-/// The same of a cluster whose disks may be busy for a moment.
+/// Like [`electable`], but retries in case the disks are briefly busy.
 async fn soon_electable(shared: &Shared, group: &BrokerGroup, members: &[MemberView]) -> Vec<NodeId> {
-    for _ in 1..ELECTABLE_LOOKS {
+    for _ in 1..ELECTABLE_CHECKS {
         let electable = electable(shared, group, members).await;
         if !electable.is_empty() {
             return electable;
@@ -198,14 +199,14 @@ async fn soon_electable(shared: &Shared, group: &BrokerGroup, members: &[MemberV
     electable(shared, group, members).await
 }
 
-/// Whether a voter could lead now, wants to, and has room for records.
+/// Whether a voter has caught up, is not drained and has free disk space.
 async fn is_ready(shared: &Shared, group: &BrokerGroup, members: &[MemberView], node: NodeId) -> bool {
     let status = status_if_ready(shared, group, members, node).await;
     status.is_some_and(|status| !status.drained && status.disk() == proto::DiskState::Writable)
         && has_caught_up(shared, node).await
 }
 
-/// A member's state, if it answers, has caught up and may vote.
+/// Returns a member's status if it is reachable, has caught up and may vote.
 pub(crate) async fn status_if_ready(
     shared: &Shared,
     group: &BrokerGroup,
@@ -216,13 +217,13 @@ pub(crate) async fn status_if_ready(
     let status = shared.ask_status(group.id(), node, &view.member).await?;
     let own_last = group.log().last().map_or(0, |(_, index)| index.0);
     let its_last = status.flushed.map_or(0, |id| id.index);
-    // A leader writes its own log whatever its disk says.
+    // A leader appends to its own log regardless of its disk state.
     let takes_entries = node == shared.node_id() || status.disk() != proto::DiskState::Exhausted;
     (!status.guarded && takes_entries && its_last + LAG_ENTRIES_MAX >= own_last).then_some(status)
 }
 
-/// Before a planned stop, or for a drained node: every group that this node leads goes to a voter that has the whole log, if one has room for
-/// records.
+/// Transfers every group that this node leads to a voter with the complete log, preferably one with free disk space.
+/// Used for planned shutdown and for draining.
 pub(crate) async fn hand_over_everything(shared: &Arc<Shared>) {
     for group in shared.groups() {
         if !group.leadership().borrow().is_self {
@@ -237,14 +238,14 @@ pub(crate) async fn hand_over_everything(shared: &Arc<Shared>) {
                 ready.push((is_last_choice, !has_caught_up(shared, view.node_id).await, view.node_id));
             }
         }
-        // Who stops is no leader in any case; else one that works is not given up for nobody.
+        // Unless this node is stopping, do not give up a working leader for a node that cannot be elected.
         if !shared.drain.is_stopping() && !ready.is_empty() {
             let electable = soon_electable(shared, group, &members).await;
             ready.retain(|(.., node)| electable.contains(node));
         }
-        // Those with room for more records first, and of them those that know everything.
+        // Prefer nodes with free disk space, then nodes that have caught up in all groups.
         ready.sort_unstable();
-        // Without success the others elect a leader after the lease.
+        // If the transfer fails, the other nodes elect a leader after the lease expires.
         group.hand_to_one_of(ready.into_iter().map(|(.., to)| to)).await;
     }
 }

@@ -1,13 +1,14 @@
-//! What waits for a disk, beside the tasks of the runtime.
+//! Helper that keeps blocking disk I/O off the async runtime.
 
 use std::io;
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-/// Runs what blocks on a thread of its own; in place on a runtime of one thread, that of a simulation, in which nothing runs beside.
+/// Runs `run` on a blocking thread. On a single-threaded runtime it runs inline, because a simulation allows no other
+/// threads.
 ///
 /// # Errors
-/// Those of `run`; or it panicked.
+/// `run` failed or panicked.
 pub async fn blocking<T: Send + 'static>(run: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
     match Handle::current().runtime_flavor() {
         RuntimeFlavor::CurrentThread => run(),

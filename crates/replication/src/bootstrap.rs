@@ -1,10 +1,11 @@
-//! How a cluster begins, and how a new node waits to be let in.
+//! Cluster bootstrap, and the wait of a new node until it is added.
 //!
-//! Explicit: the lowest listed node initializes every group, and only when *every* listed node answers "empty directory,
-//! same cluster name". A node with an empty directory never initializes a cluster while a configured peer has data.
+//! The listed node with the lowest id initializes every group, and only when *every* listed node reports an empty
+//! directory and the same cluster name. A node with an empty directory never initializes a cluster while a configured
+//! peer has data.
 //!
-//! The groups begin one after the other. The first may lead before the last has begun, so who is stopped in between finds a cluster that
-//! is there. What was begun is therefore written down before, and gone on with by the same data directory.
+//! Groups are initialized one by one, so a node that stops midway restarts into an existing cluster. The initial
+//! membership is therefore persisted first, and the same data directory resumes the initialization.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,16 +24,16 @@ use crate::{files, network, retired};
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1_000);
-/// In the data directory: with which members this node has begun to initialize the cluster. Goes when every group has begun.
-const BEGUN_FILE: &str = "initializing.json";
+/// File in the data directory with the initial membership. Deleted once every group is initialized.
+const INITIALIZING_FILE: &str = "initializing.json";
 
-/// The members that a cluster begins with, by node id.
+/// The initial members, by node id.
 type Founders = BTreeMap<u64, Member>;
 
-/// Runs until this node takes part in a cluster.
+/// Runs until this node has joined a cluster.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut tick = tokio::time::interval(PROBE_INTERVAL);
-    let mut told = String::new();
+    let mut last_reason = String::new();
     loop {
         tick.tick().await;
         if !shared.groups().any(|group| is_empty(group)) {
@@ -40,15 +41,15 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         }
         let outcome = step(&shared).await;
         if let Err(waiting) = outcome
-            && waiting != told
+            && waiting != last_reason
         {
-            tracing::info!(reason = %waiting, "waiting to take part in a cluster");
-            told = waiting;
+            tracing::info!(reason = %waiting, "waiting to form or join a cluster");
+            last_reason = waiting;
         }
     }
 }
 
-/// Whether a group has not begun, as far as this node knows.
+/// Whether the local replica is uninitialized.
 fn is_empty(group: &BrokerGroup) -> bool {
     group.log().vote().is_none() && group.log().last().is_none()
 }
@@ -60,15 +61,15 @@ async fn probe(shared: &Shared, node: &NodeAddress) -> Result<proto::ProbeReply,
     shared.probe(&node.host, node.grpc_port).await.map_err(|reason| format!("node {}: {reason}", node.id))
 }
 
-/// One look around. `Err` says what is waited for.
+/// Runs one bootstrap attempt. `Err` is the reason to keep waiting.
 async fn step(shared: &Arc<Shared>) -> Result<(), String> {
     if let Some(founders) = unfinished(shared)? {
-        tracing::info!("goes on initializing the cluster: some broker groups have not begun");
-        return begin_groups(shared, &founders).await;
+        tracing::info!("resuming cluster initialization: some broker groups are not initialized");
+        return initialize_groups(shared, &founders).await;
     }
     let mut replies = BTreeMap::new();
-    // Where another node was when the config was written: they can let this one in, but begin nothing with it.
-    let mut strangers = Vec::new();
+    // Nodes that respond with a different id than configured. They can add this node, but cannot bootstrap with it.
+    let mut mismatched = Vec::new();
     let mut unreachable = None;
     for node in &shared.options.nodes {
         match probe(shared, node).await {
@@ -79,7 +80,7 @@ async fn step(shared: &Arc<Shared>) -> Result<(), String> {
                 let (host, port, found) = (&node.host, node.grpc_port, reply.node_id);
                 unreachable =
                     Some(format!("{host}:{port} is node {found}, but [[nodes]] lists it as node {}", node.id));
-                strangers.push(reply);
+                mismatched.push(reply);
             }
             Err(reason) => unreachable = Some(reason),
         }
@@ -93,48 +94,50 @@ async fn step(shared: &Arc<Shared>) -> Result<(), String> {
             ));
         }
     }
-    strangers.retain(|reply| reply.cluster_name == own.cluster_name);
-    let others = replies.values().chain(&strangers);
+    mismatched.retain(|reply| reply.cluster_name == own.cluster_name);
+    let others = replies.values().chain(&mismatched);
     if let Some(member) = others.into_iter().find(|reply| reply.initialized && reply.node_id != own.node_id.0) {
         return join(shared, member);
     }
     if shared.options.nodes.iter().map(|node| node.id).min() != Some(shared.node_id()) {
-        return Err("the node with the lowest id initializes the cluster".to_owned());
+        return Err("the node with the lowest id has not initialized the cluster yet".to_owned());
     }
     if let Some(reason) = unreachable {
         return Err(reason);
     }
     if shared.is_initialized() {
-        return Err("broker groups of this node have lost their data, and others have not; restore groups/, or put a new node in the place of \
-                    this one"
-            .to_owned());
+        return Err(
+            "some broker groups of this node have lost their data; restore groups/, or replace this node with a \
+                    new one"
+                .to_owned(),
+        );
     }
     initialize(shared, &replies).await
 }
 
-/// A cluster exists: this node is a member that was not reached yet, or waits to be let in, or must not return.
+/// Handles an existing cluster: this node is a member not yet contacted, is waiting to be added, or must not rejoin.
 fn join(shared: &Arc<Shared>, peer: &proto::ProbeReply) -> Result<(), String> {
     let own = shared.identity.get();
     shared.check_not_retired(peer)?;
     let (ours, theirs) = (shared.options.broker_groups, peer.broker_groups);
     if ours != theirs {
-        return Err(format!("broker_groups = {ours}, but the cluster has {theirs}: check node.toml, and start again"));
+        return Err(format!("broker_groups = {ours}, but the cluster has {theirs}: correct node.toml and restart"));
     }
     if let Some(known) = peer.members.iter().find(|member| member.node_id == own.node_id.0)
         && known.incarnation != own.incarnation.0
         && !shared.is_initialized()
     {
         shared.fail(retired::emptied(&own, known));
-        return Err("refused by the cluster".to_owned());
+        return Err("rejected by the cluster".to_owned());
     }
     if !peer.cluster_id.is_empty() && own.cluster_id.is_none() {
         shared.identity.adopt(&peer.cluster_id)?;
     }
     if peer.members.iter().any(|member| member.node_id == own.node_id.0) {
-        Err("a member of the cluster; waiting for its leaders".to_owned())
+        Err("already a member; waiting for the leaders to contact this node".to_owned())
     } else {
         Err(format!(
-            "not a member yet; let it in with: duolog cluster add-node --id {id}, or in the place of another node: duolog cluster \
+            "not a member yet; add this node with: duolog cluster add-node --id {id}, or replace another node with: duolog cluster \
              replace --old OLD_ID --new {id}",
             id = own.node_id
         ))
@@ -145,7 +148,7 @@ async fn initialize(shared: &Arc<Shared>, replies: &BTreeMap<NodeId, proto::Prob
     let ours = shared.options.broker_groups;
     if let Some(other) = replies.values().find(|reply| reply.broker_groups != ours) {
         let (node, theirs) = (other.node_id, other.broker_groups);
-        return Err(format!("broker_groups = {ours}, but node {node} has {theirs}: make them equal, and start again"));
+        return Err(format!("broker_groups = {ours}, but node {node} has {theirs}: set the same value and restart"));
     }
     let known = replies.values().map(|reply| reply.cluster_id.clone()).find(|id| !id.is_empty());
     let cluster_id = known.unwrap_or_else(|| uuid::Uuid::new_v4().to_string());
@@ -158,31 +161,31 @@ async fn initialize(shared: &Arc<Shared>, replies: &BTreeMap<NodeId, proto::Prob
         let incarnation = replies.get(&node.id).map(|reply| reply.incarnation.clone()).unwrap_or_default();
         founders.insert(node.id.0, node.member(incarnation));
     }
-    files::write_json(&begun_file(shared), &founders).map_err(|error| error.to_string())?;
-    begin_groups(shared, &founders).await?;
+    files::write_json(&initializing_file(shared), &founders).map_err(|error| error.to_string())?;
+    initialize_groups(shared, &founders).await?;
     tracing::info!(%cluster_id, nodes = founders.len(), "initialized the cluster");
     Ok(())
 }
 
-fn begun_file(shared: &Shared) -> PathBuf {
-    shared.options.data_dir.join(BEGUN_FILE)
+fn initializing_file(shared: &Shared) -> PathBuf {
+    shared.options.data_dir.join(INITIALIZING_FILE)
 }
 
-/// With whom this node has begun to initialize the cluster, if it has not come to the end of it. What it wrote down counts only if the system
-/// group, which is the first, has begun so and is as it was.
+/// Returns the initial members of an interrupted bootstrap. The file is valid only if the system group, which is
+/// initialized first, still has these members.
 fn unfinished(shared: &Shared) -> Result<Option<Founders>, String> {
     let Some(system) = shared.group(BrokerGroupId::SYSTEM) else { return Ok(None) };
     let members: Founders = system.members().into_iter().map(|view| (view.node_id.0, view.member)).collect();
     if members.is_empty() {
         return Ok(None);
     }
-    let begun: Option<Founders> = files::read_json(&begun_file(shared)).map_err(|error| error.to_string())?;
+    let begun: Option<Founders> = files::read_json(&initializing_file(shared)).map_err(|error| error.to_string())?;
     // Others may have joined meanwhile.
     Ok(begun.filter(|founders| founders.iter().all(|(id, founder)| members.get(id) == Some(founder))))
 }
 
-/// Begins every group that has not begun.
-async fn begin_groups(shared: &Shared, founders: &Founders) -> Result<(), String> {
+/// Initializes every uninitialized group.
+async fn initialize_groups(shared: &Shared, founders: &Founders) -> Result<(), String> {
     for (begun, group) in shared.groups().enumerate() {
         if shared.hooks.groups_begun_max == Some(begun) {
             std::future::pending::<()>().await;
@@ -191,7 +194,7 @@ async fn begin_groups(shared: &Shared, founders: &Founders) -> Result<(), String
             group.raft.initialize(founders.clone()).await.map_err(|error| error.to_string())?;
         }
     }
-    match std::fs::remove_file(begun_file(shared)) {
+    match std::fs::remove_file(initializing_file(shared)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.to_string()),
         Ok(()) | Err(_) => Ok(()),
     }
@@ -204,5 +207,9 @@ async fn adopt(shared: &Shared, node: &NodeAddress, cluster_id: &str) -> Result<
     let mut request = Request::new(message);
     request.set_timeout(PROBE_TIMEOUT);
     let reply = client.adopt(request).await.map_err(|status| status.message().to_owned())?.into_inner();
-    if reply.refused.is_empty() { Ok(()) } else { Err(format!("node {} refused: {}", node.id, reply.refused)) }
+    if reply.refused.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("node {} rejected the cluster id: {}", node.id, reply.refused))
+    }
 }

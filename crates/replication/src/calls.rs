@@ -1,4 +1,4 @@
-//! Calls of this node to the members of a broker group: their status, and commands for their leader.
+//! RPC client for the members of a broker group: status queries, and proposals forwarded to the leader.
 
 use std::time::{Duration, Instant};
 
@@ -12,15 +12,15 @@ use crate::network::{self, Client};
 use crate::type_config::{CommandResponse, Member};
 use crate::wire::{self, proto};
 
-/// A node that takes longer to say what it is counts as silent.
+/// A node that does not respond to a probe in this time is unreachable.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1_000);
-/// The same for the state of one of its replicas.
+/// Timeout of a replica status query.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Asks a node what it is, and tells it who asks, if it is to know.
+/// Queries a node's identity, and optionally announces the caller.
 ///
 /// # Errors
-/// It does not answer.
+/// The node is unreachable.
 pub(crate) async fn probe(mut client: Client, announced: Option<proto::Member>) -> Result<proto::ProbeReply, Status> {
     let mut request = Request::new(proto::ProbeRequest { announced });
     request.set_timeout(PROBE_TIMEOUT);
@@ -28,7 +28,7 @@ pub(crate) async fn probe(mut client: Client, announced: Option<proto::Member>) 
 }
 
 impl Shared {
-    /// Asks a member for the state of its replica.
+    /// Queries a member's replica status.
     pub(crate) async fn ask_status(
         &self,
         group: BrokerGroupId,
@@ -42,7 +42,7 @@ impl Shared {
         self.ask_replica(request, (node, member), STATUS_TIMEOUT).await
     }
 
-    /// Whether a member would vote, and its vote be on its disk in time.
+    /// Whether a member may vote and can persist its vote in time.
     pub(crate) async fn flushes_in_time(&self, group: &BrokerGroup, node: NodeId, member: &Member) -> bool {
         if node == self.node_id() {
             return !group.guard.is_guarded(group.id()) && group.flushes_in_time().await;
@@ -67,15 +67,15 @@ impl Shared {
         client.replica_status(request).await.ok().map(tonic::Response::into_inner)
     }
 
-    /// Asks a node what it is, and tells it who this node is.
+    /// Queries a node's identity and announces this node.
     ///
     /// # Errors
-    /// It does not answer.
+    /// The node is unreachable.
     pub(crate) async fn probe(&self, host: &str, grpc_port: u16) -> Result<proto::ProbeReply, String> {
         let announced = Some(wire::member_to_wire(self.node_id(), self.own_member()));
         let client = network::connect(host, grpc_port, self.hooks.net.clone())?;
         let reply = probe(client, announced).await;
-        reply.map_err(|status| format!("{host}:{grpc_port} does not answer: {}", status.message()))
+        reply.map_err(|status| format!("{host}:{grpc_port} is unreachable: {}", status.message()))
     }
 
     pub(crate) async fn propose(
@@ -87,14 +87,17 @@ impl Shared {
     ) -> Result<(LogIndex, CommandResponse), ProposeError> {
         let group = self.group(group_id).ok_or_else(|| ProposeError::Unknown(format!("no broker group {group_id}")))?;
         let mut leadership = group.leadership();
-        // Every command is idempotent or is answered by what is there already: a retry is safe, also of one that was appended in a term
-        // that ended. It may undo an opposite change that somebody else made between the two, as if it had come after that one.
-        let refused = |_| ProposeError::NotLeader { leader: None };
+        // Retries are safe, even after an append in a term that has ended: every command is idempotent or returns the
+        // existing result. A retry may undo an opposite change made between the attempts, as if it had been ordered
+        // after that change.
+        let not_leader = |_| ProposeError::NotLeader { leader: None };
         loop {
             let current = *leadership.borrow_and_update();
             let attempt = async {
                 match current.leader {
-                    Some(_) if current.is_self => group.propose_command(command.clone(), flush).await.map_err(refused),
+                    Some(_) if current.is_self => {
+                        group.propose_command(command.clone(), flush).await.map_err(not_leader)
+                    }
                     Some(leader) => self.propose_at(&group, leader, command.clone(), flush).await,
                     None => Err(ProposeError::NotLeader { leader: None }),
                 }
@@ -102,15 +105,15 @@ impl Shared {
             match tokio::time::timeout_at(deadline.into(), attempt).await {
                 Ok(Err(ProposeError::NotLeader { .. })) => {}
                 Ok(result) => return result,
-                Err(_) => return Err(ProposeError::Unknown("no answer in time".to_owned())),
+                Err(_) => return Err(ProposeError::Unknown("timed out waiting for a response".to_owned())),
             }
             if Instant::now() >= deadline {
-                return Err(ProposeError::Unknown("no leader in time".to_owned()));
+                return Err(ProposeError::Unknown("timed out waiting for a leader".to_owned()));
             }
             // Wait for another leader, or for this one's first quorum.
             if let Ok(Err(_)) = tokio::time::timeout(Duration::from_millis(20), leadership.changed()).await {
-                // Nothing will change any more, and so this would not wait.
-                return Err(ProposeError::Unknown("this node stops".to_owned()));
+                // The channel is closed, so retrying would spin.
+                return Err(ProposeError::Unknown("this node is shutting down".to_owned()));
             }
         }
     }
@@ -122,8 +125,8 @@ impl Shared {
         command: Bytes,
         flush: FlushWish,
     ) -> Result<(LogIndex, CommandResponse), ProposeError> {
-        let refused = || ProposeError::NotLeader { leader: None };
-        let member = group.members().into_iter().find(|view| view.node_id == leader).ok_or_else(refused)?.member;
+        let not_leader = || ProposeError::NotLeader { leader: None };
+        let member = group.members().into_iter().find(|view| view.node_id == leader).ok_or_else(not_leader)?.member;
         let mut client = self.hooks.connect(leader, &member).map_err(ProposeError::Unknown)?;
         let message = proto::ProposeRequest { group: group.id().0, command, flush: wire::flush_to_wire(flush) };
         let mut request = Request::new(message);
@@ -132,16 +135,18 @@ impl Shared {
             Ok(reply) => {
                 let reply = reply.into_inner();
                 match reply.kind {
-                    Some(proto::propose_reply::Kind::Response(json)) => serde_json::from_slice(&json)
-                        .map(|response| (LogIndex(reply.index), response))
-                        .map_err(|error| ProposeError::Unknown(format!("answer of node {leader}: {error}"))),
-                    Some(proto::propose_reply::Kind::NotLeader(_)) | None => Err(refused()),
+                    Some(proto::propose_reply::Kind::Response(json)) => {
+                        serde_json::from_slice(&json).map(|response| (LogIndex(reply.index), response)).map_err(
+                            |error| ProposeError::Unknown(format!("invalid response from node {leader}: {error}")),
+                        )
+                    }
+                    Some(proto::propose_reply::Kind::NotLeader(_)) | None => Err(not_leader()),
                 }
             }
-            // A connection that breaks under a call is `Unknown` or `Cancelled` to tonic; a leader that lost its term answers `Unknown` as
-            // well.
+            // tonic reports a connection that breaks mid-request as `Unknown` or `Cancelled`. A deposed leader also
+            // returns `Unknown`.
             Err(status) => match status.code() {
-                tonic::Code::Unavailable | tonic::Code::Unknown | tonic::Code::Cancelled => Err(refused()),
+                tonic::Code::Unavailable | tonic::Code::Unknown | tonic::Code::Cancelled => Err(not_leader()),
                 _ => Err(ProposeError::Unknown(status.message().to_owned())),
             },
         }

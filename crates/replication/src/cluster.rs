@@ -1,4 +1,4 @@
-//! A node's part in the cluster: its broker groups, the calls between nodes, start and stop.
+//! The replication layer of one node: its broker groups, inter-node RPCs, startup and shutdown.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -30,14 +30,14 @@ use crate::type_config::{CommandResponse, Member, RaftLogId};
 use crate::wire::{self, proto};
 use crate::{balance, bootstrap, files, group_count, guarding, known_members, retired, service};
 
-/// Raft's times, in milliseconds. Fixed when a node starts.
+/// Raft timeouts, in milliseconds. Fixed at startup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RaftTimes {
-    /// Between two heartbeats.
+    /// Heartbeat interval.
     pub heartbeat_interval_ms: u64,
-    /// Shortest election time-out; also the leader's lease.
+    /// Minimum election timeout; also the length of the leader lease.
     pub election_timeout_min_ms: u64,
-    /// Longest election time-out.
+    /// Maximum election timeout.
     pub election_timeout_max_ms: u64,
 }
 
@@ -46,15 +46,15 @@ pub struct RaftTimes {
 pub struct NodeAddress {
     /// Its id.
     pub id: NodeId,
-    /// Host for calls between nodes and for clients.
+    /// Host for inter-node RPCs and for clients.
     pub host: String,
-    /// Port for calls between nodes.
+    /// Port for inter-node RPCs.
     pub grpc_port: u16,
     /// Port of the Kafka front end.
     pub kafka_port: u16,
     /// Port of the RocketMQ front end; 0 when it has none.
     pub rocketmq_port: u16,
-    /// Port of HTTP; 0 when it is not known to others.
+    /// HTTP port; 0 if not advertised.
     pub http_port: u16,
 }
 
@@ -72,7 +72,7 @@ impl NodeAddress {
     }
 }
 
-/// What a node's part in the cluster is started with.
+/// Options for [`Cluster::start`].
 pub struct ClusterOptions {
     /// Name of the cluster.
     pub cluster_name: String,
@@ -84,7 +84,7 @@ pub struct ClusterOptions {
     pub broker_groups: u32,
     /// Where the boot id is read.
     pub boot_id_path: PathBuf,
-    /// Where calls between nodes are accepted.
+    /// Listen address for inter-node RPCs.
     pub grpc_listen: SocketAddr,
     /// All configured nodes, this one included.
     pub nodes: Vec<NodeAddress>,
@@ -92,23 +92,23 @@ pub struct ClusterOptions {
     pub log: LogOptions,
     /// The file layer.
     pub disk: Arc<dyn Disk>,
-    /// With fewer free bytes on the disk of the data directory the node is read-only.
+    /// The node is read-only while the data directory's disk has fewer free bytes.
     pub disk_free_bytes_min: u64,
-    /// How the log is verified.
+    /// Scrubber options.
     pub scrub: ScrubOptions,
-    /// Raft's times.
+    /// Raft timeouts.
     pub times: RaftTimes,
     /// Test only: do not send *received* marks.
     pub drop_received_marks: bool,
 }
 
-/// Why a node cannot take part.
+/// A startup failure.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// Another process uses the data directory.
     #[error("{0} is in use by another process; stop it first, or choose another data_dir")]
     InUse(PathBuf),
-    /// The data directory belongs elsewhere.
+    /// The data directory belongs to another node or cluster, or cannot be used.
     #[error(transparent)]
     Identity(#[from] IdentityError),
     /// This node is not in its own list of nodes.
@@ -116,7 +116,7 @@ pub enum StartError {
     NotListed(NodeId),
     /// The data directory has more broker groups than the config.
     #[error(
-        "broker_groups = {configured}, but the data directory has {found}: the number never changes; correct node.toml"
+        "broker_groups = {configured}, but the data directory has {found}: the number cannot be changed; correct node.toml"
     )]
     GroupCount {
         /// In the data directory.
@@ -124,27 +124,27 @@ pub enum StartError {
         /// In the config.
         configured: u32,
     },
-    /// The address for calls between nodes.
+    /// The inter-node address cannot be bound.
     #[error(
-        "cannot listen on {address} (listen.grpc in node.toml): is another process using it, or is it no address of this machine?"
+        "cannot listen on {address} (listen.grpc in node.toml): check that the port is free and the address is local"
     )]
     Listen {
         /// The address.
         address: SocketAddr,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
-    /// The disk, the log or the state.
+    /// An I/O error in the data directory, the log or the state.
     #[error("{context}")]
     Io {
-        /// What was tried.
+        /// The failed operation.
         context: String,
-        /// Why it failed.
+        /// The cause.
         source: io::Error,
     },
 }
 
-/// What the tasks and the service of a node share.
+/// State shared by the node's background tasks and its gRPC service.
 pub(crate) struct Shared {
     pub(crate) identity: Arc<Identity>,
     pub(crate) guard: Arc<Guard>,
@@ -162,7 +162,7 @@ pub(crate) struct Shared {
     fatal: watch::Sender<Option<String>>,
 }
 
-/// A node's part in the cluster.
+/// The replication layer of one node.
 pub struct Cluster {
     shared: Arc<Shared>,
     runtime: Mutex<Option<Runtime>>,
@@ -173,10 +173,10 @@ pub(crate) fn context(what: impl Into<String>) -> impl FnOnce(io::Error) -> Star
     move |source| StartError::Io { context: what.into(), source }
 }
 
-/// Takes a data directory for this process alone, until the file is dropped.
+/// Locks a data directory until the returned file is dropped.
 ///
 /// # Errors
-/// Another process has it, or it cannot be made or opened.
+/// Another process holds the lock, or the directory cannot be created or opened.
 pub fn lock_data_dir(data_dir: &Path) -> Result<File, StartError> {
     files::create_dir_all(data_dir)
         .map_err(context(format!("cannot create {} (data_dir in node.toml)", data_dir.display())))?;
@@ -186,16 +186,16 @@ pub fn lock_data_dir(data_dir: &Path) -> Result<File, StartError> {
         .truncate(false)
         .write(true)
         .open(&path)
-        .map_err(context(format!("opening {}", path.display())))?;
+        .map_err(context(format!("failed to open {}", path.display())))?;
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(std::fs::TryLockError::WouldBlock) => Err(StartError::InUse(data_dir.to_owned())),
-        Err(std::fs::TryLockError::Error(source)) => Err(context(format!("locking {}", path.display()))(source)),
+        Err(std::fs::TryLockError::Error(source)) => Err(context(format!("failed to lock {}", path.display()))(source)),
     }
 }
 
 impl Cluster {
-    /// Recovers every broker group and starts to take part. Blocks while logs are recovered.
+    /// Recovers every broker group and starts Raft. Blocks during log recovery.
     ///
     /// # Errors
     /// See [`StartError`].
@@ -223,13 +223,13 @@ impl Cluster {
             .thread_name("raft")
             .enable_all()
             .build()
-            .map_err(context("starting the Raft runtime"))?;
+            .map_err(context("failed to start the Raft runtime"))?;
         let cluster = runtime.block_on(Self::join_here(options, factory, tap, hooks))?;
         *cluster.runtime.lock() = Some(runtime);
         Ok(cluster)
     }
 
-    /// As [`Cluster::start`], on the runtime of the caller: for a simulation, in which nothing may run beside.
+    /// Like [`Cluster::start`], but on the caller's runtime, for single-threaded simulations.
     ///
     /// # Errors
     /// See [`StartError`].
@@ -247,17 +247,17 @@ impl Cluster {
         group_count::check(&options)?;
         let identity = Arc::new(Identity::open(&options.data_dir, &options.cluster_name, options.node_id)?);
         let ids: Vec<BrokerGroupId> = (0..options.broker_groups).map(BrokerGroupId).collect();
-        let guard =
-            Guard::open(&options.data_dir, &options.boot_id_path, &ids).map_err(context("the power-loss guard"))?;
+        let guard = Guard::open(&options.data_dir, &options.boot_id_path, &ids)
+            .map_err(context("failed to open the power-loss guard"))?;
         let guard = Arc::new(guard);
-        let drain = Drain::open(&options.data_dir).map_err(context("the marker of a drained node"))?;
+        let drain = Drain::open(&options.data_dir).map_err(context("failed to read the drain marker"))?;
         let groups = recover(&options, &ids, (identity.clone(), guard.clone()), factory, tap, &hooks).await?;
         let watcher = disk_space::Watcher {
             disk: options.disk.clone(),
             data_dir: options.data_dir.clone(),
             free_bytes_min: options.disk_free_bytes_min,
         };
-        let space = watcher.look(DiskState::Writable).map_err(context("looking at the disk's free space"))?;
+        let space = watcher.look(DiskState::Writable).map_err(context("failed to check free disk space"))?;
         let (space_tx, disk_space) = watch::channel(space);
         tokio::spawn(watcher.run(space_tx));
         let had_data = groups.values().any(|group| group.log().vote().is_some() || group.log().last().is_some());
@@ -277,7 +277,7 @@ impl Cluster {
             fatal: watch::channel(None).0,
             options,
         });
-        // The cores run before anybody can call them.
+        // Start the Raft cores before accepting RPCs.
         for group in shared.groups.values() {
             group.raft.run();
             tokio::spawn(watch_failure(shared.clone(), group.clone()));
@@ -306,7 +306,7 @@ impl Cluster {
         &self.shared.identity
     }
 
-    /// The disk of the data directory, as it was seen last.
+    /// The latest disk usage of the data directory.
     #[must_use]
     pub fn disk_space(&self) -> DiskSpace {
         self.shared.disk_space()
@@ -318,7 +318,7 @@ impl Cluster {
         &self.shared.guard
     }
 
-    /// Whether the node gives its leaderships away.
+    /// Whether the node is drained.
     #[must_use]
     pub fn is_drained(&self) -> bool {
         self.shared.drain.is_on()
@@ -335,18 +335,19 @@ impl Cluster {
         self.shared.groups.get(&id)
     }
 
-    /// The node cannot go on; the first reason counts.
+    /// Reports a fatal error. Only the first reason is kept.
     pub fn fail(&self, reason: String) {
         self.shared.fail(reason);
     }
 
-    /// Set when the node must stop: a failed disk, or an identity that the cluster refuses.
+    /// Watches for a fatal error, such as a disk failure or an identity that the cluster rejects.
     #[must_use]
     pub fn fatal(&self) -> watch::Receiver<Option<String>> {
         self.shared.fatal.subscribe()
     }
 
-    /// Proposes a command to the leader of a broker group, wherever it is, until it is applied there or `deadline` passes.
+    /// Proposes a command to the leader of a broker group. Retries until the leader has applied it or `deadline`
+    /// passes.
     ///
     /// # Errors
     /// [`ProposeError::Unknown`] when the outcome is not known by the deadline.
@@ -360,13 +361,13 @@ impl Cluster {
         self.shared.propose(group, command, flush, deadline).await
     }
 
-    /// The last log id of a broker group's leader, with the leader's term: asked wherever it is, under a valid lease. `None`
-    /// when no leader answers.
+    /// Queries the leader of a broker group for its term and last log index. `None` unless a leader with a valid lease
+    /// responds.
     pub async fn leader_last(&self, group: BrokerGroupId) -> Option<(Term, LogIndex)> {
         self.shared.leader_last(self.group(group)?).await
     }
 
-    /// Members of the system group that answer now, with what their disks allow.
+    /// Returns the reachable members of the system group and their disk states.
     pub async fn reachable(&self) -> BTreeMap<NodeId, DiskState> {
         let Some(group) = self.shared.group(BrokerGroupId::SYSTEM) else { return BTreeMap::new() };
         let shared = &self.shared;
@@ -377,10 +378,10 @@ impl Cluster {
         futures_util::future::join_all(asked).await.into_iter().flatten().collect()
     }
 
-    /// Hands over leadership, flushes everything, and marks the stop as clean. Blocks; a second call does nothing.
+    /// Transfers leadership, flushes all data and records a clean shutdown. Blocks. A second call does nothing.
     ///
     /// # Errors
-    /// Something could not be flushed: the next start counts as one after a crash.
+    /// A flush failed. The next start is treated as a start after a crash.
     pub fn stop(&self) -> io::Result<()> {
         let Some(runtime) = self.take_runtime() else { return Ok(()) };
         let result = runtime.block_on(self.stop_here());
@@ -388,10 +389,10 @@ impl Cluster {
         result
     }
 
-    /// As [`Cluster::stop`], on the runtime of the caller, whose tasks then go with it: for a simulation.
+    /// Like [`Cluster::stop`], but on the caller's runtime, for simulations. The tasks end with that runtime.
     ///
     /// # Errors
-    /// Something could not be flushed.
+    /// A flush failed.
     #[doc(hidden)]
     pub async fn stop_here(&self) -> io::Result<()> {
         self.shared.drain.stop();
@@ -411,7 +412,7 @@ impl Drop for Cluster {
     }
 }
 
-/// Opens every broker group. Recovery waits for disks, so they recover side by side.
+/// Opens all broker groups concurrently, because recovery is I/O-bound.
 async fn recover(
     options: &ClusterOptions,
     ids: &[BrokerGroupId],
@@ -424,7 +425,7 @@ async fn recover(
     let mut opening = Vec::new();
     for id in ids.iter().copied() {
         let dir = options.data_dir.join("groups").join(id.to_string());
-        files::create_dir_all(&dir).map_err(context(format!("creating {}", dir.display())))?;
+        files::create_dir_all(&dir).map_err(context(format!("failed to create {}", dir.display())))?;
         let group_options = GroupOptions {
             id,
             node_id: options.node_id,
@@ -445,20 +446,20 @@ async fn recover(
         };
         let opened = tokio::spawn(async move {
             let group = BrokerGroup::open(&dir, group_options).await;
-            group.map_err(context(format!("broker group {id} in {}", dir.display())))
+            group.map_err(context(format!("failed to open broker group {id} in {}", dir.display())))
         });
         opening.push((id, opened));
     }
     let mut groups = BTreeMap::new();
     for (id, opened) in opening {
-        let group = opened.await.map_err(|panic| context("recovery")(io::Error::other(panic)))??;
+        let group = opened.await.map_err(|panic| context("log recovery failed")(io::Error::other(panic)))??;
         guarding::let_stand(&group, false);
         groups.insert(id, group);
     }
     Ok(groups)
 }
 
-/// The first failed write or flush ends the node; it counts as a power loss.
+/// Stops the node on the first failed write or flush, which is treated as a power loss.
 async fn watch_failure(shared: Arc<Shared>, group: Arc<BrokerGroup>) {
     let mut failed = group.progress.failed.clone();
     if let Ok(reason) = failed.wait_for(Option::is_some).await {
@@ -468,10 +469,10 @@ async fn watch_failure(shared: Arc<Shared>, group: Arc<BrokerGroup>) {
     }
 }
 
-/// A Raft core that has stopped by itself (a full disk, damaged state) leaves a replica that does nothing: the node ends.
+/// Stops the node if a Raft core fails, for example on a full disk or a corrupt state.
 async fn watch_core(shared: Arc<Shared>, group: Arc<BrokerGroup>) {
     if let Some(reason) = group.core_failure().await {
-        // It may hear of a failed write or flush first, and the process ends with the first reason.
+        // This task may see an I/O error before `watch_failure`, and the process exits on the first reason.
         if group.log().failure().is_some() {
             shared.guard.mark_io_error();
         }
@@ -496,7 +497,7 @@ impl Shared {
         self.options.node_id
     }
 
-    /// The node cannot go on.
+    /// Reports a fatal error.
     pub(crate) fn fail(&self, reason: String) {
         self.fatal.send_if_modified(|current| {
             let first = current.is_none();
@@ -507,7 +508,7 @@ impl Shared {
         });
     }
 
-    /// Whether a lease that this node granted before its restart may still hold.
+    /// Whether a lease that this node granted before its restart may still be valid.
     pub(crate) fn lease_of_earlier_life_may_hold(&self) -> bool {
         self.had_data && self.started.elapsed() < Duration::from_millis(self.options.times.election_timeout_max_ms)
     }
@@ -586,7 +587,7 @@ impl Shared {
         &self.heard
     }
 
-    /// Whether a guarded node may help this candidate: its log is at least that of every member, each heard lately.
+    /// Whether a guarded node may vote for this candidate: every voter responded recently, and none has a newer log.
     pub(crate) fn guarded_may_grant(&self, group: BrokerGroupId, candidate_last: Option<&RaftLogId>) -> bool {
         let members = self.groups.get(&group).map(|group| group.members()).unwrap_or_default();
         self.heard.lock().candidate_has_everything(group, &members, candidate_last)

@@ -1,4 +1,4 @@
-//! How full a node's disk is. Below the low-water mark the node is read-only, so that it never meets a full disk:
+//! Disk space monitor. Below the low-water mark the node is read-only, so that the disk never fills up:
 //!
 //! ```text
 //!  free bytes   ── much ──│ mark + ¼ ──│ mark ──────────│ mark / 2 ─────── 0
@@ -6,8 +6,8 @@
 //!                         │  writing   │  produce here  │  more entries either
 //! ```
 //!
-//! Reads, offset commits, retention and deletions go on: they are small, or make room. A follower that refuses entries and
-//! snapshots falls behind and catches up later; the others go on as long as they are a quorum.
+//! Reads, offset commits, retention and deletions continue, because they are small or free space. A follower that
+//! rejects entries and snapshots catches up later. The other replicas continue as long as they form a quorum.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,32 +17,32 @@ use duolog_commit_log::{Disk, DiskUsage};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// What a node's disk still allows.
+/// The writes that a node accepts, given its free disk space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DiskState {
-    /// Everything.
+    /// All writes are accepted.
     #[default]
     Writable,
-    /// No new records by produce requests that this node leads.
+    /// Produce requests are rejected.
     ReadOnly,
-    /// No entries and snapshots of other leaders either.
+    /// Entries and snapshots from other leaders are also rejected.
     Exhausted,
 }
 
-/// A node's disk as it was seen last.
+/// The latest disk usage of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskSpace {
-    /// Of the file system of the data directory.
+    /// Usage of the data directory's file system.
     pub usage: DiskUsage,
-    /// What follows from it.
+    /// The resulting state.
     pub state: DiskState,
 }
 
-/// The state after a look at the disk; `before` makes the way back longer than the way in.
-fn judge(before: DiskState, free_bytes: u64, free_bytes_min: u64) -> DiskState {
+/// Computes the next state, with hysteresis.
+fn next_state(before: DiskState, free_bytes: u64, free_bytes_min: u64) -> DiskState {
     let back_bytes = free_bytes_min + free_bytes_min / 4;
     if free_bytes < free_bytes_min / 2 {
         DiskState::Exhausted
@@ -53,7 +53,7 @@ fn judge(before: DiskState, free_bytes: u64, free_bytes_min: u64) -> DiskState {
     }
 }
 
-/// Looks at the disk again and again.
+/// Polls the disk usage.
 pub(crate) struct Watcher {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) data_dir: PathBuf,
@@ -61,14 +61,14 @@ pub(crate) struct Watcher {
 }
 
 impl Watcher {
-    /// The first look.
+    /// Checks the disk usage once.
     pub(crate) fn look(&self, before: DiskState) -> std::io::Result<DiskSpace> {
         let usage = self.disk.usage(&self.data_dir)?;
-        Ok(DiskSpace { usage, state: judge(before, usage.free_bytes, self.free_bytes_min) })
+        Ok(DiskSpace { usage, state: next_state(before, usage.free_bytes, self.free_bytes_min) })
     }
 
     pub(crate) async fn run(self, space: watch::Sender<DiskSpace>) {
-        let mut tick = tokio::time::interval(LOOK_EVERY);
+        let mut tick = tokio::time::interval(POLL_INTERVAL);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         while !space.is_closed() {
             tick.tick().await;
@@ -79,7 +79,7 @@ impl Watcher {
                     space.send_replace(now);
                 }
                 Err(error) => {
-                    tracing::error!(%error, dir = %self.data_dir.display(), "cannot see how full the disk is")
+                    tracing::error!(%error, dir = %self.data_dir.display(), "failed to check free disk space")
                 }
             }
         }
@@ -89,11 +89,11 @@ impl Watcher {
         let (free_bytes, free_bytes_min, dir) = (now.usage.free_bytes, self.free_bytes_min, self.data_dir.display());
         match now.state {
             state if state == before => {}
-            DiskState::Writable => tracing::info!(%dir, free_bytes, "the disk has room again: records are taken"),
+            DiskState::Writable => tracing::info!(%dir, free_bytes, "disk space recovered: accepting records again"),
             DiskState::ReadOnly => tracing::error!(%dir, free_bytes, free_bytes_min,
-                "the disk is nearly full: this node takes no more records until there is room; reads go on"),
+                "the disk is nearly full: rejecting produce requests until space is freed (log.disk_free_bytes_min); reads continue"),
             DiskState::Exhausted => tracing::error!(%dir, free_bytes, free_bytes_min,
-                "the disk is full: this node takes no more entries of other leaders until there is room; reads go on"),
+                "the disk is full: replication to this node is paused until space is freed (log.disk_free_bytes_min); reads continue"),
         }
     }
 }
@@ -117,7 +117,7 @@ mod tests {
             (Exhausted, 1_250, Writable),
             (Writable, 0, Exhausted),
         ] {
-            assert_eq!(judge(before, free_bytes, 1_000), after, "{before:?} with {free_bytes} free");
+            assert_eq!(next_state(before, free_bytes, 1_000), after, "{before:?} with {free_bytes} free");
         }
     }
 }

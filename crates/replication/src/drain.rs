@@ -1,4 +1,4 @@
-//! A drained node leads nothing for as long as another one can: for maintenance. The marker is a file, so a restart keeps it.
+//! Drain flag for maintenance. A drained node leads a group only if no other node can. The flag survives restarts.
 
 use std::fs;
 use std::io;
@@ -27,7 +27,7 @@ impl Drain {
         self.is_on.load(Ordering::Relaxed)
     }
 
-    /// The node is about to stop: what it hands over must not come back.
+    /// Marks the node as stopping, so that transferred leadership does not return.
     pub(crate) fn stop(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
     }
@@ -36,12 +36,12 @@ impl Drain {
         self.is_stopping.load(Ordering::Relaxed)
     }
 
-    /// Whether this node should lead nothing.
+    /// Whether this node should avoid leadership.
     pub(crate) fn wants_none(&self) -> bool {
         self.is_on() || self.is_stopping()
     }
 
-    /// Counts once it is on disk.
+    /// Persists the flag, then applies it.
     pub(crate) fn set(&self, on: bool) -> io::Result<()> {
         if on {
             files::write_json(&self.path, &true)?;

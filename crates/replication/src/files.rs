@@ -1,4 +1,4 @@
-//! Small files that are replaced whole: written beside, fsynced, renamed, and the directory fsynced. And directories.
+//! File helpers. Small files are replaced atomically: write a temporary file, fsync, rename, fsync the directory.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -11,22 +11,19 @@ use serde::de::DeserializeOwned;
 /// Reads a JSON file; `None` when there is none.
 ///
 /// # Errors
-/// It cannot be read or is not what was expected; the error names the file.
+/// The file cannot be read or parsed. The error names the file.
 pub fn read_json<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
     match std::fs::read(path) {
         Ok(bytes) => serde_json::from_slice(&bytes)
             .map(Some)
-            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, cannot_be_understood(path, &error))),
+            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, parse_error(path, &error))),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(io::Error::new(error.kind(), format!("{}: {error}", path.display()))),
     }
 }
 
-fn cannot_be_understood(path: &Path, error: &serde_json::Error) -> String {
-    format!(
-        "{} cannot be understood: {error}; restore the file as it was, or move the data directory away",
-        path.display()
-    )
+fn parse_error(path: &Path, error: &serde_json::Error) -> String {
+    format!("{} cannot be parsed: {error}; restore the original file, or move the data directory away", path.display())
 }
 
 /// Replaces a JSON file; it is on disk when this returns.
@@ -43,8 +40,8 @@ pub fn write_json<T: Serialize>(path: &Path, value: &T) -> io::Result<()> {
     sync_dir(path.parent().unwrap_or(Path::new(".")))
 }
 
-/// Creates a directory, and its parents where they are missing. Their names are on disk when this returns: without that a loss of power
-/// may take the directory with everything in it, however often its files were flushed.
+/// Creates a directory and its missing parents, durably. Otherwise a power loss could lose the directory even though
+/// its files were flushed.
 ///
 /// # Errors
 /// A directory cannot be created or flushed.

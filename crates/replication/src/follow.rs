@@ -1,4 +1,4 @@
-//! What a replica knows of its group while it runs: who leads, and on the leader the four watermarks.
+//! Progress tracker of a replica: the current leader and, on the leader, the four watermarks.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::marks::ReceivedMarks;
 use crate::testing::Early;
 use crate::watermarks::{Mark, Watermarks, quorum_received_next};
 
-/// Follows openraft, the log and the marks, and publishes leadership and watermarks.
+/// Watches openraft, the log and the received marks, and publishes leadership and watermarks.
 pub(crate) struct Follow {
     pub(crate) node_id: NodeId,
     pub(crate) raft: GroupRaft,
@@ -36,7 +36,7 @@ impl Follow {
             let (leadership, configurations) = {
                 let metrics = server.borrow_watched();
                 let is_self = metrics.state == ServerState::Leader && metrics.current_leader == Some(self.node_id.0);
-                // A node that led before its restart remembers its own vote, but does not lead.
+                // A restarted leader still has its own vote, but is no longer the leader.
                 let leader = metrics.current_leader.map(NodeId).filter(|id| is_self || *id != self.node_id);
                 let leadership = Leadership { term: Term(metrics.vote.leader_id.term), leader, is_self };
                 (leadership, metrics.membership_config.get_joint_config().clone())
@@ -45,14 +45,14 @@ impl Follow {
                 self.lease.lead(leadership.term.0, &configurations);
             }
             if *self.leadership.borrow() != leadership {
-                // Marks of an earlier term would not count anyhow; a new stream begins with the current one.
+                // Marks of an earlier term are ignored anyway, and a new stream starts with the current mark.
                 if self.leadership.borrow().term != leadership.term {
                     self.marks.reset();
                 }
                 self.leadership.send_replace(leadership);
             }
             self.publish(leadership, &configurations, commit.get().map_or(0, |id| id.index + 1));
-            // The watermarks are the leader's alone: nobody else is woken for each entry.
+            // Only the leader has watermarks, so followers do not wake up for each entry.
             let open = tokio::select! {
                 changed = server.changed() => changed.is_ok(),
                 changed = commit.changed(), if leadership.is_self => changed.is_ok(),
@@ -91,7 +91,7 @@ impl Follow {
             committed_next,
         };
         self.watermarks.send_if_modified(|current| {
-            let next = if current.term == new.term { never_back(*current, new) } else { new };
+            let next = if current.term == new.term { monotonic(*current, new) } else { new };
             let modified = *current != next;
             *current = next;
             modified
@@ -99,8 +99,8 @@ impl Follow {
     }
 }
 
-/// Within a term no watermark goes back.
-fn never_back(old: Watermarks, new: Watermarks) -> Watermarks {
+/// Keeps the watermarks monotonic within a term.
+fn monotonic(old: Watermarks, new: Watermarks) -> Watermarks {
     Watermarks {
         term: new.term,
         appended_next: old.appended_next.max(new.appended_next),

@@ -1,4 +1,4 @@
-//! One replica of a broker group: its log, its Raft core, its state, and what its leader knows.
+//! One replica of a broker group: its log, Raft core, state and replication progress.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -38,7 +38,7 @@ use crate::{RaftTimes, heartbeat, missing_files, rebuild, snapshot};
 
 pub(crate) type GroupRaft = Raft<TypeConfig, StateMachine>;
 
-/// Who leads a broker group, as this node knows it.
+/// This node's view of a broker group's leadership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Leadership {
     /// The term of the newest vote that this node knows.
@@ -49,16 +49,16 @@ pub struct Leadership {
     pub is_self: bool,
 }
 
-/// Why a proposal has no response.
+/// A failed proposal.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// It was refused before it was appended: retry, at the leader.
+    /// Rejected before it was appended. Retry at the leader.
     #[error("not the leader; leader: {leader:?}")]
     NotLeader {
         /// The leader, if known.
         leader: Option<NodeId>,
     },
-    /// It may have happened or not.
+    /// The proposal may or may not be committed.
     #[error("outcome unknown: {0}")]
     Unknown(String),
 }
@@ -74,7 +74,7 @@ pub struct MemberView {
     pub voter: bool,
 }
 
-/// What a group is opened with.
+/// Options for opening a replica.
 pub(crate) struct GroupOptions {
     pub(crate) id: BrokerGroupId,
     pub(crate) node_id: NodeId,
@@ -87,7 +87,7 @@ pub(crate) struct GroupOptions {
     pub(crate) identity: Arc<Identity>,
     pub(crate) guard: Arc<Guard>,
     pub(crate) hooks: Hooks,
-    /// Configured nodes, whom the scrubber asks before members are known.
+    /// Nodes that the scrubber queries until the membership is known.
     pub(crate) nodes: Vec<(NodeId, Member)>,
     pub(crate) scrub: ScrubOptions,
 }
@@ -111,16 +111,16 @@ pub struct BrokerGroup {
     laggards: Mutex<Laggards>,
     /// See [`GroupNetwork::purging`].
     purging: watch::Sender<u64>,
-    /// Held while the log is copied from its beginning: nothing is deleted meanwhile.
+    /// Blocks segment deletion while the log is copied from its start.
     pub(crate) copying: Arc<Mutex<()>>,
     pub(crate) scrub: Arc<Scrub>,
     pub(crate) handing_over: watch::Sender<bool>,
-    /// One transfer of leadership at a time.
+    /// Serializes leadership transfers.
     pub(crate) transfer: tokio::sync::Mutex<()>,
     early: Early,
 }
 
-/// openraft's configuration: what `RAFT.md` of the project's notes found to be necessary, see `docs/adr/0002-openraft.md`.
+/// Builds the openraft configuration. `docs/adr/0002-openraft.md` explains the settings.
 pub(crate) fn raft_config(cluster_name: &str, times: RaftTimes, hooks: &Hooks) -> Result<Config, String> {
     let mut config = Config {
         cluster_name: cluster_name.to_owned(),
@@ -129,12 +129,12 @@ pub(crate) fn raft_config(cluster_name: &str, times: RaftTimes, hooks: &Hooks) -
         enable_heartbeat: false,
         election_timeout_min: times.election_timeout_min_ms,
         election_timeout_max: times.election_timeout_max_ms,
-        // A leader that restarts as leader of the same term may lack entries that a quorum committed in it.
+        // A leader restored in the same term may lack entries that a quorum committed in that term.
         enable_leader_restore: Some(false),
         enable_pre_vote: Some(true),
-        // Segments are deleted by retention, snapshots are made when it is near.
+        // Retention deletes segments and triggers the snapshots.
         snapshot_policy: SnapshotPolicy::Never,
-        // A snapshot is no permission to purge: that is given by `purge_log` alone, never above the slowest voter.
+        // A snapshot must not trigger a purge. Only `purge_log` purges, and never past the slowest voter.
         max_in_snapshot_log_to_keep: u64::MAX,
         replication_lag_threshold: u64::MAX / 2,
         max_payload_entries: 1_024,
@@ -151,7 +151,7 @@ pub(crate) fn raft_config(cluster_name: &str, times: RaftTimes, hooks: &Hooks) -
     config.validate().map_err(|error| error.to_string())
 }
 
-/// Refuses to start with settings that lose acknowledged writes.
+/// Rejects settings that can lose acknowledged writes.
 pub(crate) fn check_raft_config(config: &Config) -> Result<(), String> {
     if config.enable_leader_restore != Some(false) {
         return Err(
@@ -159,14 +159,14 @@ pub(crate) fn check_raft_config(config: &Config) -> Result<(), String> {
         );
     }
     if config.enable_pre_vote != Some(true) {
-        return Err("enable_pre_vote must be on: without it a returning node disturbs a healthy leader".to_owned());
+        return Err("enable_pre_vote must be on: without it a rejoining node disrupts a healthy leader".to_owned());
     }
     if config.snapshot_policy != SnapshotPolicy::Never {
-        return Err("snapshot_policy must be Never: retention decides when the log may go".to_owned());
+        return Err("snapshot_policy must be Never: retention decides when the log is purged".to_owned());
     }
     if config.max_in_snapshot_log_to_keep != u64::MAX {
         return Err(
-            "max_in_snapshot_log_to_keep must be unlimited: retention decides how much of the log may go".to_owned()
+            "max_in_snapshot_log_to_keep must be unlimited: retention decides how much of the log is purged".to_owned()
         );
     }
     Ok(())
@@ -180,7 +180,7 @@ impl BrokerGroup {
         let (observer, progress) = ProgressObserver::new();
         let (log, recovered) = missing_files::open_log(dir, &options, observer.clone()).await?;
         if let Some(torn) = &recovered.torn {
-            tracing::warn!(broker_group = %options.id, ?torn, "cut a torn tail off the log");
+            tracing::warn!(broker_group = %options.id, ?torn, "truncated an incomplete write at the end of the log");
         }
         let cell = rebuild::open_state(dir, &log, &options).await?;
         observer.recovered(log.last().map(|(term, index)| Mark { term: term.0, index: index.0 }));
@@ -219,7 +219,7 @@ impl BrokerGroup {
         )
         .await
         .map_err(io::Error::other)?;
-        // Nobody else sets it.
+        // This is the only writer.
         let _ = peers.raft.set(raft.clone());
         let (watermarks_tx, watermarks) = watch::channel(Watermarks::default());
         let (leadership_tx, leadership) = watch::channel(Leadership::default());
@@ -263,7 +263,7 @@ impl BrokerGroup {
         }))
     }
 
-    /// What a test plants.
+    /// The bugs injected by a test.
     #[doc(hidden)]
     #[must_use]
     pub fn early(&self) -> Early {
@@ -282,24 +282,24 @@ impl BrokerGroup {
         &self.log
     }
 
-    /// A reader found this entry of the log damaged: it is put back from another replica, soon.
+    /// Reports a corrupt log entry. The scrubber repairs it from another replica in the background.
     pub fn suspect(&self, index: LogIndex) {
         self.scrub.suspect(index);
     }
 
-    /// What the scrubber of the log has done.
+    /// The scrubber's counters.
     #[must_use]
     pub fn scrub_counts(&self) -> &ScrubCounts {
         &self.scrub.counts
     }
 
-    /// How the scrubber goes about; its rate is this group's share.
+    /// The scrubber's options, with this group's share of the read rate.
     #[must_use]
     pub fn scrub_options(&self) -> ScrubOptions {
         self.scrub.options
     }
 
-    /// What recovery found when the node started.
+    /// The result of log recovery at startup.
     #[must_use]
     pub fn recovered(&self) -> &Recovered {
         &self.recovered
@@ -311,7 +311,7 @@ impl BrokerGroup {
         self.watermarks.clone()
     }
 
-    /// Watches who leads.
+    /// Watches leadership changes.
     #[must_use]
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.leadership.clone()
@@ -323,14 +323,14 @@ impl BrokerGroup {
         self.cell.applied()
     }
 
-    /// Snapshots that were installed since the start.
+    /// Number of snapshots installed since startup.
     #[must_use]
     pub fn installed_snapshots(&self) -> u64 {
         self.cell.installed_snapshots()
     }
 
-    /// Whether everything that this replica's log held at the start was decided and, if it was committed, is applied: from
-    /// then on its state is not older than what it knew before.
+    /// Whether every entry that was in the log at startup is either applied or truncated. From then on, the state is at
+    /// least as new as before the restart.
     #[must_use]
     pub fn has_caught_up(&self) -> bool {
         *self.caught_up.borrow()
@@ -346,15 +346,16 @@ impl BrokerGroup {
         Entries::new(self.cell.clone(), self.scrub.clone())
     }
 
-    /// Waits until the Raft core stops; why, unless it was asked to.
+    /// Waits until the Raft core stops. Returns the cause, or `None` after a requested shutdown.
     pub(crate) async fn core_failure(&self) -> Option<String> {
-        // They change seldom, and end with the core; those that say why change with every entry.
+        // Server metrics rarely change and close with the core. The full metrics have the cause, but change with every
+        // entry.
         let mut seldom = self.raft.server_metrics();
         while seldom.changed().await.is_ok() {}
         match &self.raft.metrics().borrow_watched().running_state {
             Err(openraft::errors::Fatal::Stopped) => None,
             Err(other) => Some(other.to_string()),
-            // A core that ends says why; one that panicked cannot.
+            // A failed core reports its error, unless it panicked.
             Ok(()) => Some("it panicked".to_owned()),
         }
     }
@@ -365,7 +366,7 @@ impl BrokerGroup {
         members_of(&self.raft)
     }
 
-    /// The voters; two sets while they are being changed, the new one last: then a quorum of each is needed.
+    /// The voter sets. A joint configuration has two, the new one last, and needs a quorum of each.
     #[must_use]
     pub fn voter_sets(&self) -> Vec<BTreeSet<NodeId>> {
         let metrics = self.raft.server_metrics();
@@ -373,7 +374,7 @@ impl BrokerGroup {
         sets.into_iter().map(|set| set.into_iter().map(NodeId).collect()).collect()
     }
 
-    /// How many voters there are, counting old and new ones while they are being changed.
+    /// Number of voters, old and new ones in a joint configuration.
     #[must_use]
     pub fn voter_count(&self) -> usize {
         self.raft.server_metrics().borrow_watched().membership_config.membership().voter_ids().count()
@@ -410,15 +411,15 @@ impl BrokerGroup {
         crate::balance::by_preference(self.id, &self.members())
     }
 
-    /// Whether this node leads `term` and a quorum has confirmed it within the shortest election time-out, so that no other
-    /// leader can have been elected.
+    /// Whether this node leads `term` and a quorum has confirmed it within the minimum election timeout. If so, no
+    /// other leader can have been elected.
     #[must_use]
     pub fn lease_is_valid(&self, term: Term) -> bool {
         self.has_support(term, Support::Follows)
     }
 
-    /// As [`BrokerGroup::lease_is_valid`], by a quorum that has room for entries: only then may an entry be acknowledged before a quorum
-    /// has it.
+    /// Like [`BrokerGroup::lease_is_valid`], but the quorum must also have free disk space. Required to acknowledge an
+    /// entry before a quorum has it.
     #[must_use]
     pub fn can_replicate(&self, term: Term) -> bool {
         self.has_support(term, Support::TakesEntries)
@@ -432,8 +433,8 @@ impl BrokerGroup {
                 || self.early.leases)
     }
 
-    /// Proposes an entry as leader of `term`: refused when the term has ended. The receiver gets the response once the entry
-    /// is applied, or why there is none.
+    /// Proposes an entry as leader of `term`. It is rejected if the term has ended. The receiver yields the response
+    /// once the entry is applied, or an error.
     ///
     /// # Errors
     /// The Raft core has stopped.
@@ -473,9 +474,9 @@ impl BrokerGroup {
         }
     }
 
-    /// Makes the applied state durable and moves Raft's purge mark up to `wanted`: never above what the state holds durably,
-    /// nor, on the leader, above the log of the slowest voter that is waited for (see `laggards`). openraft takes the snapshot
-    /// in the background, so the mark may only move with the next call.
+    /// Makes the applied state durable and advances Raft's purge mark towards `wanted`. The mark never passes the
+    /// durable state nor, on the leader, the slowest voter that is not lagging (see `laggards`). openraft takes the
+    /// snapshot in the background, so the mark may not move until the next call.
     ///
     /// # Errors
     /// The state cannot be written, or the Raft core has stopped.
@@ -492,11 +493,11 @@ impl BrokerGroup {
         Ok(())
     }
 
-    /// Deletes files of the log in which nothing from `wanted` on lies, once Raft needs them no more; gives the bytes freed. None while a
-    /// backup is made: its state may want them.
+    /// Deletes the log files entirely below `wanted` that Raft no longer needs, and returns the bytes freed. Deletes
+    /// nothing during a backup, which may need them.
     ///
     /// # Errors
-    /// As of [`BrokerGroup::release_log_below`]; a file cannot be deleted.
+    /// [`BrokerGroup::release_log_below`] failed, or a file cannot be deleted.
     pub async fn delete_log_below(&self, wanted: LogIndex) -> io::Result<u64> {
         self.release_log_below(wanted).await?;
         let (log, copying) = (self.log.clone(), self.copying.clone());
@@ -507,7 +508,7 @@ impl BrokerGroup {
         .await
     }
 
-    /// The smallest index that a voter which is waited for is known to have, on the leader.
+    /// On the leader, the lowest match index of the voters that hold back the purge mark.
     fn slowest_voter_index(&self) -> Option<u64> {
         let voters: Vec<u64> = {
             let metrics = self.raft.data_metrics();
@@ -542,9 +543,9 @@ impl BrokerGroup {
     }
 }
 
-/// The state restarts behind the log; it has caught up once a commit of the cluster that covers the log is applied.
+/// After a restart the state lags the log. It has caught up once it has applied a commit that covers the log.
 async fn watch_recovery(raft: GroupRaft, caught_up: watch::Sender<bool>) {
-    // In one go: what it begins with is where the log ended at the start.
+    // Wait only once: the target is the end of the log when the call starts.
     tokio::select! {
         recovered = raft.wait_for_recovery(None) => if recovered.is_ok() {
             caught_up.send_replace(true);
@@ -564,7 +565,7 @@ pub(crate) fn members_of(raft: &GroupRaft) -> Vec<MemberView> {
         .collect()
 }
 
-/// What a proposal's receiver got.
+/// Converts openraft's write result.
 ///
 /// # Errors
 /// See [`ProposeError`].
@@ -573,7 +574,7 @@ pub fn outcome(result: ClientWriteResult<TypeConfig>) -> Result<(LogIndex, Comma
         Ok(response) => Ok((LogIndex(response.log_id.index), response.data)),
         Err(ClientWriteError::ForwardToLeader(forward)) => Err(ProposeError::NotLeader {
             leader: match forward.reason {
-                // This node leads, but must first hear from a quorum.
+                // This node is the leader, but its lease has expired.
                 ForwardReason::LeaseExpired => None,
                 ForwardReason::NotLeader | ForwardReason::LeadershipTransfer => forward.leader_id.map(NodeId),
             },
@@ -582,7 +583,7 @@ pub fn outcome(result: ClientWriteResult<TypeConfig>) -> Result<(LogIndex, Comma
     }
 }
 
-/// As [`outcome`], for openraft's calls that wait themselves.
+/// Like [`outcome`], for openraft methods that await the result themselves.
 pub(crate) fn raft_error(error: &RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> ProposeError {
     match error {
         RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => {

@@ -1,4 +1,4 @@
-//! The power-loss guard: a node that may have lost what it had received does not help to elect a leader without it.
+//! The power-loss guard. A node that may have lost acknowledged entries must not help elect a leader that lacks them.
 //!
 //! State, local and fsynced, in `guard.json`:
 //!
@@ -8,8 +8,8 @@
 //!   guarded ── flushed up to the last index of the latest leader heard ──▶ free; the new boot id is recorded with the last group
 //! ```
 //!
-//! `exposed` is set before the node's first *received* mark for an entry that waits for its flush, or before it counts
-//! itself as leader for one. The clean marker is removed before the first append.
+//! `exposed` is set before the node first acknowledges an unflushed entry, as a follower with a *received* mark or as
+//! the leader. The clean marker is removed before the first append.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -20,20 +20,20 @@ use serde::{Deserialize, Serialize};
 
 use crate::files;
 
-/// Says that the node was stopped by an IO error, where `guard.json` could not.
+/// Marker file that records an I/O error when `guard.json` cannot be written.
 const IO_ERROR_MARKER: &str = "guard.io-error";
 
-/// What `guard.json` holds.
+/// Contents of `guard.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct GuardFile {
-    /// Boot in which `exposed` was last true of this node.
+    /// The boot in which the node was last exposed.
     boot_id: Option<String>,
-    /// Whether the node answered for entries that were not flushed.
+    /// Whether the node acknowledged unflushed entries.
     exposed: bool,
-    /// Whether the node was stopped cleanly: everything flushed.
+    /// Whether the node shut down cleanly, with everything flushed.
     clean: bool,
-    /// Whether the node was stopped by an IO error: counts as a power loss.
+    /// Whether an I/O error stopped the node. Treated as a power loss.
     io_error: bool,
     /// Broker groups in which the node does not vote yet.
     guarded: BTreeSet<u32>,
@@ -47,10 +47,10 @@ pub struct Guard {
 }
 
 impl Guard {
-    /// Reads the state, decides, and writes `guarded` and "not clean" before Raft may start.
+    /// Loads the state, determines the guarded groups and clears the clean marker. Must run before Raft starts.
     ///
     /// # Errors
-    /// The file cannot be read, is not understood, or cannot be written.
+    /// The file cannot be read, parsed or written.
     pub fn open(data_dir: &Path, boot_id_path: &Path, groups: &[BrokerGroupId]) -> std::io::Result<Self> {
         let path = data_dir.join("guard.json");
         let boot_id = read_boot_id(boot_id_path);
@@ -66,10 +66,10 @@ impl Guard {
                 recorded_boot = ?file.boot_id,
                 boot = ?boot_id,
                 io_error = file.io_error,
-                "this node may have lost what it had received; it does not vote until it has caught up with a leader"
+                "power-loss guard active: unflushed entries may have been lost; this node will not vote until it has caught up with a leader"
             );
         }
-        // Only a clean stop proves that everything was flushed: until then the node stays exposed.
+        // The node stays exposed until a clean shutdown proves that everything was flushed.
         file.exposed &= !file.clean;
         file.clean = false;
         file.io_error = false;
@@ -83,7 +83,7 @@ impl Guard {
         Ok(Self { path, boot_id, file: Mutex::new(file) })
     }
 
-    /// The boot that this process runs in, or a word that never equals another.
+    /// The current boot id, or a placeholder if it is unreadable.
     #[must_use]
     pub fn boot(&self) -> String {
         self.boot_id.clone().unwrap_or_else(|| "unreadable".to_owned())
@@ -101,16 +101,16 @@ impl Guard {
         self.file.lock().guarded.iter().map(|id| BrokerGroupId(*id)).collect()
     }
 
-    /// Whether the node has answered, or is about to, for an entry that it has not flushed.
+    /// Whether the node has acknowledged, or is about to acknowledge, an unflushed entry.
     #[must_use]
     pub fn is_exposed(&self) -> bool {
         self.file.lock().exposed
     }
 
-    /// Called before the node answers for an entry that it has not flushed.
+    /// Must be called before the node acknowledges an unflushed entry.
     ///
     /// # Errors
-    /// The file cannot be written; then the answer must not be given.
+    /// The file cannot be written. The entry must not be acknowledged.
     pub fn expose(&self) -> std::io::Result<()> {
         let mut file = self.file.lock();
         if file.exposed {
@@ -122,7 +122,7 @@ impl Guard {
         Ok(())
     }
 
-    /// The node has flushed all that a leader of the group had: it may vote again.
+    /// Lets the node vote again in a group, once it has flushed the leader's log.
     ///
     /// # Errors
     /// The file cannot be written; the group stays guarded.
@@ -140,7 +140,7 @@ impl Guard {
         Ok(())
     }
 
-    /// An operator accepts the loss: every group may vote again.
+    /// Releases every group, after an operator has accepted the loss.
     ///
     /// # Errors
     /// The file cannot be written.
@@ -151,7 +151,7 @@ impl Guard {
         Ok(())
     }
 
-    /// Everything is flushed and nothing will be appended: the next start needs no guard.
+    /// Records a clean shutdown. Everything must be flushed, and nothing may be appended afterwards.
     ///
     /// # Errors
     /// The file cannot be written.
@@ -161,16 +161,16 @@ impl Guard {
         files::write_json(&self.path, &*file)
     }
 
-    /// A write or flush failed: the next start counts as one after a power loss.
+    /// Records a failed write or flush. The next start treats it as a power loss.
     pub fn mark_io_error(&self) {
         let mut file = self.file.lock();
         file.io_error = true;
         file.exposed = true;
         if let Err(error) = files::write_json(&self.path, &*file) {
-            // The disk that failed is that of the guard. A name needs no flush and next to no room: this boot knows it, and another boot is
-            // guarded anyway.
+            // The guard's file is on the failed disk. An empty marker needs almost no space and no flush: it is visible
+            // within this boot, and a new boot is guarded anyway.
             let marked = std::fs::File::create(self.path.with_file_name(IO_ERROR_MARKER));
-            tracing::error!(%error, marker = ?marked.map(drop), "cannot record the IO error in guard.json");
+            tracing::error!(%error, marker = ?marked.map(drop), "failed to record the I/O error in guard.json");
         }
     }
 }
@@ -180,7 +180,7 @@ fn read_boot_id(path: &Path) -> Option<String> {
         Ok(text) if !text.trim().is_empty() => Some(text.trim().to_owned()),
         Ok(_) => None,
         Err(error) => {
-            tracing::warn!(path = %path.display(), %error, "cannot read the boot id; every start counts as one after a power loss");
+            tracing::warn!(path = %path.display(), %error, "failed to read the boot id (boot_id_path); every unclean shutdown will be treated as a power loss");
             None
         }
     }
@@ -243,7 +243,7 @@ mod tests {
         first.expose().unwrap();
         let path = machine.dir.path().join("guard.json");
         let before = std::fs::read(&path).unwrap();
-        // Nothing can be put in the place of a directory.
+        // A file cannot be renamed over a directory.
         std::fs::remove_file(&path).unwrap();
         std::fs::create_dir(&path).unwrap();
         first.mark_io_error();
@@ -254,7 +254,7 @@ mod tests {
         assert_eq!(second.guarded(), GROUPS);
         GROUPS.iter().for_each(|group| second.release(*group).unwrap());
         drop(second);
-        assert!(machine.start("a").guarded().is_empty(), "it is told once");
+        assert!(machine.start("a").guarded().is_empty(), "the marker applies only once");
     }
 
     #[test]

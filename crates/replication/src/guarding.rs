@@ -1,4 +1,5 @@
-//! How a guarded node becomes free again: it catches up with a leader, or every member has been heard.
+//! Release of the power-loss guard. A guarded node votes again once it has caught up with a leader, or for a candidate
+//! with the newest log once every voter has responded.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,11 +13,11 @@ use crate::type_config::{RaftLogId, term_of};
 use crate::watermarks::Mark;
 use crate::wire::proto;
 
-const ASK_INTERVAL: Duration = Duration::from_millis(100);
-/// What was heard longer ago does not count.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Maximum age of a member's reported log id.
 const HEARD_VALID: Duration = Duration::from_secs(2);
 
-/// Last log ids of the members, heard in this boot.
+/// The last log ids that the members reported since startup.
 #[derive(Debug, Default)]
 pub(crate) struct Heard(BTreeMap<(BrokerGroupId, NodeId), (Option<Mark>, Instant)>);
 
@@ -25,7 +26,7 @@ impl Heard {
         self.0.insert((group, node), (last, Instant::now()));
     }
 
-    /// Whether the candidate's log is at least that of every member, each heard lately.
+    /// Whether every voter responded recently, and none has a newer log than the candidate.
     pub(crate) fn candidate_has_everything(
         &self,
         group: BrokerGroupId,
@@ -42,17 +43,17 @@ impl Heard {
     }
 }
 
-/// What a guarded replica must have flushed: the last entry of the latest leader as it was when this node heard that it
-/// leads. It stays while that leader does: under load a leader is always a little ahead.
+/// The entry that a guarded replica must flush: the latest leader's last entry when this node first saw it lead. The
+/// goal is fixed for the term, because under load the leader is always slightly ahead.
 #[derive(Debug, Clone, Copy)]
 struct Goal {
     leader_term: u64,
     last: Option<Mark>,
 }
 
-/// Lets a replica stand for election that is not guarded, or that has everything the others have.
+/// Lets a replica stand for election if it is not guarded or has the newest log.
 ///
-/// The guard is asked once more at the end: whoever releases it meanwhile and then calls this is not undone.
+/// The guard is checked again at the end, so that a concurrent release is not undone.
 pub(crate) fn let_stand(group: &BrokerGroup, has_everything: bool) {
     let is_guarded = || group.guard.is_guarded(group.id());
     let stands = has_everything || !is_guarded();
@@ -65,7 +66,7 @@ pub(crate) fn let_stand(group: &BrokerGroup, has_everything: bool) {
 /// Runs until no group is guarded.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut goals = BTreeMap::new();
-    let mut tick = tokio::time::interval(ASK_INTERVAL);
+    let mut tick = tokio::time::interval(POLL_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         let guarded = shared.guard.guarded();
@@ -76,7 +77,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         for id in guarded {
             let Some(group) = shared.group(id) else { continue };
             if let Err(error) = step(&shared, &group, &mut goals).await {
-                tracing::error!(broker_group = %id, %error, "cannot record that the guard is released");
+                tracing::error!(broker_group = %id, %error, "failed to persist the release of the power-loss guard");
             }
         }
     }
@@ -109,7 +110,8 @@ async fn step(
             release_when_flushed(shared, group, *goal)
         }
         None => {
-            // Nobody leads. This node may stand only if no member has more: then nothing that it lost was kept elsewhere.
+            // There is no leader. This node may stand only if no member has a newer log, so no member holds an entry
+            // that it lost.
             let own = group.log().last().map(|(term, index)| crate::type_config::raft_log_id(term.0, index.0));
             let complete = shared.heard().lock().candidate_has_everything(group.id(), &members, own.as_ref());
             let_stand(group, complete);
@@ -118,7 +120,7 @@ async fn step(
     }
 }
 
-/// Free once everything up to the leader's last entry, as it answered, is on this node's disk.
+/// Releases the guard once the goal is flushed locally.
 fn release_when_flushed(shared: &Shared, group: &BrokerGroup, goal: Goal) -> std::io::Result<()> {
     let follows = group.leadership().borrow().term.0 == goal.leader_term;
     let flushed = *group.progress.flushed.borrow();
@@ -127,7 +129,7 @@ fn release_when_flushed(shared: &Shared, group: &BrokerGroup, goal: Goal) -> std
     if follows && caught_up {
         shared.guard.release(group.id())?;
         let_stand(group, true);
-        tracing::info!(broker_group = %group.id(), "caught up with the leader; this node votes again");
+        tracing::info!(broker_group = %group.id(), "power-loss guard released: caught up with the leader, voting again");
     }
     Ok(())
 }

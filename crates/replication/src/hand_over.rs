@@ -1,4 +1,4 @@
-//! Handing leadership to another voter, without an unknown outcome for those who wait.
+//! Leadership transfer that avoids unknown outcomes for in-flight requests.
 
 use std::time::Duration;
 
@@ -10,43 +10,43 @@ use crate::group::BrokerGroup;
 use crate::log_store::flushed;
 use crate::watermarks::Watermarks;
 
-/// Before leadership is handed over: time for what is on its way to the log, and for what is in the log to be committed.
+/// Time before a transfer for in-flight proposals to reach the log (minimum) and to commit (maximum).
 const DRAIN_MIN: Duration = Duration::from_millis(10);
 const DRAIN_MAX: Duration = Duration::from_millis(500);
-/// Longest wait for the other node to have the last entries.
-const COPY_MAX: Duration = Duration::from_millis(500);
-/// Longest wait for the other node to take over.
-const HAND_OVER_MAX: Duration = Duration::from_secs(1);
+/// Timeout for the target to replicate the last entries.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
+/// Timeout for the target to take over.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A disk that needs longer for a flush hangs.
-const HELD_UP: Duration = Duration::from_millis(1_500);
+/// A disk is considered stalled if a flush takes longer.
+const STALL_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 impl BrokerGroup {
-    /// Hands leadership to another voter, if this node leads; returns once it is gone, or after a while.
+    /// Transfers leadership to another voter if this node is the leader. Waits for the transfer, with a timeout.
     ///
-    /// First what was proposed is committed, while the sequencer proposes nothing new ([`BrokerGroup::handing_over`]): who waits
-    /// for it is answered, and the rest can be refused as certainly not taken.
+    /// The sequencer pauses ([`BrokerGroup::handing_over`]) while pending proposals commit. Those are acknowledged, and
+    /// later requests can be rejected as definitely not written.
     ///
     /// # Errors
-    /// In words: the other voter does not have the whole log in time, and this node leads on. Or the Raft core has stopped.
+    /// The target did not catch up in time, so this node stays the leader. Or the Raft core has stopped.
     pub async fn transfer_leadership(&self, to: NodeId) -> Result<(), String> {
         let _transfer = self.transfer.lock().await;
         if !self.leadership.borrow().is_self {
             return Ok(());
         }
-        let behind = || format!("node {to} does not have the whole log yet");
-        // First without holding up producers.
-        if !self.await_copy(to).await {
+        let behind = || format!("node {to} has not caught up with the log yet");
+        // Let the target catch up before pausing producers.
+        if !self.wait_replicated(to).await {
             return Err(behind());
         }
-        let _handing_over = HandingOver::begin(&self.handing_over);
-        // What is on its way to the log arrives there.
+        let _handing_over = TransferGuard::begin(&self.handing_over);
+        // Let in-flight proposals reach the log.
         tokio::time::sleep(DRAIN_MIN).await;
         let mut watermarks = self.watermarks.clone();
         let is_drained = |marks: &Watermarks| marks.term == 0 || marks.committed_next >= marks.appended_next;
-        // What is not committed in time is answered with "unknown".
+        // Proposals that do not commit in time get an unknown outcome.
         let _ = tokio::time::timeout(DRAIN_MAX, watermarks.wait_for(is_drained)).await;
-        let has_copy = self.await_copy(to).await;
+        let has_copy = self.wait_replicated(to).await;
         if !self.leadership.borrow().is_self {
             return Ok(());
         }
@@ -57,42 +57,43 @@ impl BrokerGroup {
         let begun = self.raft.trigger().transfer_leader(to.0).await;
         begun.map_err(|fatal| fatal.to_string())?;
         let mut leadership = self.leadership.clone();
-        // From here on there is no way back: the core proposes nothing more and waits for another leader, whoever that will be.
-        let _ = tokio::time::timeout(HAND_OVER_MAX, leadership.wait_for(|now| !now.is_self)).await;
+        // The transfer cannot be cancelled now: the core rejects proposals until any other node is the leader.
+        let _ = tokio::time::timeout(TRANSFER_TIMEOUT, leadership.wait_for(|now| !now.is_self)).await;
         Ok(())
     }
 
-    /// Whether votes would be on disk in time, as far as this node's own disk tells. openraft drops a vote that takes longer than the
-    /// shortest election time-out: where all disks are so slow a leader can go on, but nobody can follow it.
+    /// Whether this node's disk can persist a vote in time. openraft drops a vote that takes longer than the minimum
+    /// election timeout. If all disks are that slow, a leader can continue, but no successor can be elected.
     pub(crate) async fn flushes_in_time(&self) -> bool {
         matches!(tokio::time::timeout(self.flush_limit(), flushed(self.log())).await, Ok(Ok(())))
     }
 
-    /// Whether something waits for this node's disk, which hangs: what is committed is not applied here then. One that is only slow, because of
-    /// what a leader does, would be given up again and again.
+    /// Whether a flush is stalled, which blocks applying committed entries. A disk that is only slow from the leader's
+    /// load must not count, or leadership would keep moving.
     pub(crate) async fn is_held_up(&self) -> bool {
         let is_idle = self.log().last() == self.log().flushed();
-        !is_idle && tokio::time::timeout(HELD_UP, flushed(self.log())).await.is_err()
+        !is_idle && tokio::time::timeout(STALL_TIMEOUT, flushed(self.log())).await.is_err()
     }
 
-    /// How long a flush may take for that.
+    /// Maximum flush time for [`BrokerGroup::flushes_in_time`].
     pub(crate) fn flush_limit(&self) -> Duration {
         self.lease_length / 2
     }
 
-    /// Hands leadership to the first of these that has the whole log in time; `None` when none has: this node leads on.
+    /// Transfers leadership to the first of `nodes` that catches up in time. `None` if this node stays the leader.
     pub(crate) async fn hand_to_one_of(&self, nodes: impl IntoIterator<Item = NodeId>) -> Option<NodeId> {
         for to in nodes {
             match self.transfer_leadership(to).await {
                 Ok(()) => return Some(to),
-                Err(error) => tracing::warn!(broker_group = %self.id(), %to, %error, "cannot hand over leadership"),
+                Err(error) => tracing::warn!(broker_group = %self.id(), %to, %error, "failed to transfer leadership"),
             }
         }
         None
     }
 
-    /// Waits until a follower has what is in this leader's log now; whether it has. It gets what comes meanwhile in the last moment.
-    async fn await_copy(&self, to: NodeId) -> bool {
+    /// Waits until a follower has the leader's current log; `false` on timeout. Later entries are sent just before the
+    /// transfer.
+    async fn wait_replicated(&self, to: NodeId) -> bool {
         let last = self.log().last().map(|(_, index)| index.0);
         let mut metrics = self.raft.data_metrics();
         let has_all = async {
@@ -107,27 +108,27 @@ impl BrokerGroup {
                 }
             }
         };
-        tokio::time::timeout(COPY_MAX, has_all).await.is_ok()
+        tokio::time::timeout(CATCH_UP_TIMEOUT, has_all).await.is_ok()
     }
 
-    /// Whether leadership is about to be handed over: batches should wait.
+    /// Watches whether a leadership transfer is in progress. Batches should wait during one.
     #[must_use]
     pub fn handing_over(&self) -> watch::Receiver<bool> {
         self.handing_over.subscribe()
     }
 }
 
-/// Says that leadership is being handed over, until it is dropped.
-struct HandingOver<'a>(&'a watch::Sender<bool>);
+/// Guard that marks a leadership transfer as in progress.
+struct TransferGuard<'a>(&'a watch::Sender<bool>);
 
-impl<'a> HandingOver<'a> {
+impl<'a> TransferGuard<'a> {
     fn begin(sender: &'a watch::Sender<bool>) -> Self {
         sender.send_replace(true);
         Self(sender)
     }
 }
 
-impl Drop for HandingOver<'_> {
+impl Drop for TransferGuard<'_> {
     fn drop(&mut self) {
         self.0.send_replace(false);
     }

@@ -1,7 +1,7 @@
-//! Who a node is: cluster, node id, incarnation of its data directory. Every call between nodes carries it.
+//! Node identity: cluster, node id and incarnation of the data directory. Every inter-node RPC carries it.
 //!
-//! Invariant: a data directory gets its incarnation once; a directory that was emptied gets another one and is refused
-//! under its old node id, because it has forgotten what it acknowledged.
+//! Invariant: a data directory's incarnation never changes. A wiped directory gets a new one and is rejected under its
+//! old node id, because it has lost acknowledged entries.
 
 use std::path::{Path, PathBuf};
 
@@ -16,7 +16,7 @@ use crate::files;
 /// Version of the data directory's layout.
 pub const FORMAT_VERSION: u32 = 2;
 
-/// What `node.json` holds.
+/// Contents of `node.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeFile {
@@ -30,7 +30,7 @@ pub struct NodeFile {
     pub node_id: NodeId,
     /// The directory's incarnation.
     pub incarnation: Incarnation,
-    /// Id of the cluster whose backup the directory was made of; the nodes of that one may be around.
+    /// Id of the cluster whose backup this directory was restored from. That cluster may still be running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_from: Option<String>,
 }
@@ -85,7 +85,7 @@ const FROM_INCARNATION: &str = "duolog-from-incarnation";
 const TO: &str = "duolog-to";
 const TO_INCARNATION: &str = "duolog-to-incarnation";
 
-/// Who called, as the metadata of a call says.
+/// The sender of an RPC, from its metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Caller {
     /// The calling node.
@@ -134,7 +134,7 @@ impl Identity {
         Ok(Self { path, file: RwLock::new(file) })
     }
 
-    /// A copy of what is known.
+    /// A copy of the identity.
     #[must_use]
     pub fn get(&self) -> NodeFile {
         self.file.read().clone()
@@ -146,7 +146,7 @@ impl Identity {
         self.file.read().node_id
     }
 
-    /// Takes the id of the cluster that is being initialized, or checks that it is the known one.
+    /// Stores the id of the cluster being initialized, or checks that it matches the stored id.
     ///
     /// # Errors
     /// Another cluster id is known already, or the file cannot be written.
@@ -165,7 +165,7 @@ impl Identity {
         }
     }
 
-    /// Adds this node's identity, and whom it means to reach, to a call.
+    /// Adds the identities of the sender and the target to a request.
     pub fn sign<T>(&self, request: &mut Request<T>, to: NodeId, to_incarnation: &str) {
         let file = self.file.read();
         let metadata = request.metadata_mut();
@@ -181,10 +181,10 @@ impl Identity {
         put(TO_INCARNATION, to_incarnation);
     }
 
-    /// Checks that a call is meant for this node and comes from this cluster.
+    /// Checks that a request targets this node and comes from this cluster.
     ///
     /// # Errors
-    /// `failed_precondition` that says what was expected, what was found, and what to do.
+    /// `failed_precondition` with the mismatch and the remedy.
     pub fn verify(&self, metadata: &MetadataMap) -> Result<Caller, Status> {
         let text = |key: &str| metadata.get(key).and_then(|v| v.to_str().ok()).unwrap_or("").to_owned();
         let file = self.file.read();
@@ -192,40 +192,40 @@ impl Identity {
         let known = file.cluster_id.as_deref().unwrap_or("");
         if cluster != known {
             return Err(Status::failed_precondition(format!(
-                "call from cluster {cluster:?}, but node {} belongs to cluster {known:?}; check the nodes' addresses",
+                "request from cluster {cluster:?}, but node {} belongs to cluster {known:?}; check the nodes' addresses",
                 file.node_id
             )));
         }
         let to = text(TO);
         if to != file.node_id.to_string() {
             return Err(Status::failed_precondition(format!(
-                "call for node {to}, but this is node {}; check the list of nodes in node.toml",
+                "request for node {to}, but this is node {}; check the list of nodes in node.toml",
                 file.node_id
             )));
         }
         let to_incarnation = text(TO_INCARNATION);
         if !to_incarnation.is_empty() && to_incarnation != file.incarnation.0 {
             return Err(Status::failed_precondition(format!(
-                "call for node {to} with incarnation {to_incarnation}, but its data directory has incarnation {}: the \
-                 directory was emptied or exchanged. Give the node a new id and run `duolog cluster replace --old {to} --new ID`",
+                "request for node {to} with incarnation {to_incarnation}, but its data directory has incarnation {}: the \
+                 directory was wiped or replaced. Give the node a new id and run `duolog cluster replace --old {to} --new ID`",
                 file.incarnation
             )));
         }
         let node_id =
-            text(FROM).parse().map_err(|_| Status::invalid_argument("a call between nodes names its sender"))?;
+            text(FROM).parse().map_err(|_| Status::invalid_argument("inter-node request has no valid sender id"))?;
         Ok(Caller { node_id: NodeId(node_id), incarnation: text(FROM_INCARNATION) })
     }
 }
 
-/// Checks a caller against the member that is known under its id.
+/// Checks a caller's incarnation against the membership.
 ///
 /// # Errors
-/// `failed_precondition` that says what to do.
+/// `failed_precondition` with the remedy.
 pub fn verify_member(caller: &Caller, known_incarnation: Option<&str>) -> Result<(), Status> {
     match known_incarnation {
         Some(known) if known != caller.incarnation => Err(Status::failed_precondition(format!(
-            "node {} calls with incarnation {}, but the cluster knows it as {known}: its data directory was emptied or \
-             exchanged. It must not return under its old identity: give it a new id and run `duolog cluster replace --old {} --new ID`",
+            "node {} has incarnation {}, but the cluster knows it as {known}: its data directory was wiped or \
+             replaced. It must not rejoin under its old identity: give it a new id and run `duolog cluster replace --old {} --new ID`",
             caller.node_id, caller.incarnation, caller.node_id
         ))),
         _ => Ok(()),
@@ -275,6 +275,6 @@ mod tests {
         verify_member(&caller, None).unwrap();
         verify_member(&caller, Some("new")).unwrap();
         let refused = verify_member(&caller, Some("old")).unwrap_err();
-        assert!(refused.message().contains("must not return under its old identity"));
+        assert!(refused.message().contains("must not rejoin under its old identity"));
     }
 }

@@ -1,5 +1,5 @@
-//! Who the members were when this node ran last, and where. Its config may be older than they are, and a replica whose state or log is damaged
-//! has to ask somebody before it knows anything else.
+//! Cache of the last known members and their addresses. The config may be outdated, and a replica with a corrupt state
+//! or log must contact peers before it can read the membership.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use crate::files;
 use crate::type_config::Member;
 use crate::wire::{member_from_wire, proto};
 
-/// In the data directory. Only a hint: without it the configured nodes are asked.
+/// File in the data directory. Only a hint: without it, the configured nodes are used.
 const FILE: &str = "members.json";
 
 /// By node id.
@@ -21,12 +21,12 @@ fn path(data_dir: &Path) -> PathBuf {
     data_dir.join(FILE)
 }
 
-/// Whom to ask until the state says who the members are: those that were known last, then the configured nodes.
+/// Returns the peers to use until the membership is loaded: the last known members, then the configured nodes.
 pub(crate) fn to_ask(options: &ClusterOptions) -> Vec<(NodeId, Member)> {
     let known: Members = match files::read_json(&path(&options.data_dir)) {
         Ok(known) => known.unwrap_or_default(),
         Err(error) => {
-            tracing::warn!(%error, "the last known members cannot be read: the configured nodes are asked");
+            tracing::warn!(%error, "failed to read the last known members; using the configured nodes");
             Members::new()
         }
     };
@@ -35,7 +35,7 @@ pub(crate) fn to_ask(options: &ClusterOptions) -> Vec<(NodeId, Member)> {
     known.into_iter().map(|(id, member)| (NodeId(id), member)).chain(configured).collect()
 }
 
-/// Writes them down where they have changed since.
+/// Persists the members if they have changed.
 pub(crate) fn keep(shared: &Shared, kept: &mut Members) {
     let Some(system) = shared.group(BrokerGroupId::SYSTEM) else { return };
     let now: Members = system.members().into_iter().map(|view| (view.node_id.0, view.member)).collect();
@@ -44,7 +44,7 @@ pub(crate) fn keep(shared: &Shared, kept: &mut Members) {
     }
     match files::write_json(&path(&shared.options.data_dir), &now) {
         Ok(()) => *kept = now,
-        Err(error) => tracing::warn!(%error, "cannot write down who the members are"),
+        Err(error) => tracing::warn!(%error, "failed to write members.json"),
     }
 }
 

@@ -1,4 +1,5 @@
-//! Which voters hold back the purge mark: those that are neither 16 GiB nor an hour behind. The others get a snapshot.
+//! Replica lag tracking. A voter holds back the purge mark until it is 16 GiB or an hour behind; then it gets a
+//! snapshot.
 //!
 //! ```text
 //!   leader's last index, sampled:  ── an hour ago ── … ── a minute ago ── now
@@ -8,13 +9,13 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-/// A voter with more bytes of log before it than this is not waited for.
+/// Maximum lag, in bytes, of a voter that holds back the purge mark.
 const BEHIND_BYTES_MAX: u64 = 16 << 30;
-/// Nor is one that lacks what the leader had so long ago.
+/// Maximum lag in time.
 const BEHIND_TIME_MAX: Duration = Duration::from_secs(3_600);
 const SAMPLE_EVERY: Duration = Duration::from_secs(60);
 
-/// What the leader's log held, and when; a sample of at least an hour's age is first, once there is one.
+/// Samples of the leader's last index. The first is at least an hour old, once such a sample exists.
 #[derive(Debug)]
 pub(crate) struct Laggards {
     behind_bytes_max: u64,
@@ -32,9 +33,9 @@ impl Laggards {
         Self { behind_bytes_max, samples: VecDeque::new() }
     }
 
-    /// The smallest index that a voter which is waited for has; `None` when nobody is waited for.
+    /// Returns the lowest index of the voters within the lag limits, or `None` if there are none.
     ///
-    /// `behind_bytes` gives the bytes of log above an index.
+    /// `behind_bytes` returns the size of the log above an index.
     pub(crate) fn slowest(
         &mut self,
         voters: impl IntoIterator<Item = u64>,

@@ -1,20 +1,22 @@
-//! Until when a leader knows that no other one can have been elected.
+//! The leader lease: the period in which no other leader can have been elected.
 //!
 //! ```text
-//!  leader    ── call sent at t ──▶            ◀── answer ──      valid until t + shortest election time-out
-//!  follower                   ▲ refuses votes for the longest election time-out from here
+//!  leader    ── request sent at t ──▶         ◀── response ──    valid until t + minimum election timeout
+//!  follower                   ▲ rejects votes for the maximum election timeout from here
 //! ```
 //!
-//! A follower's answer confirms the leader as of the moment in which *the call that it answers* was sent, whenever the answer
-//! is read: after a pause of the process old answers still lie in the sockets. So every answer is matched with its own call here.
-//! openraft's own lease is not used: it matches answers with calls by log id, and takes an old answer for one to a later call
-//! without entries.
+//! A response confirms the leader as of the time when *its request* was sent, not when the response is read. After a
+//! process pause, old responses are still in the sockets, so this module matches every response with its own request.
+//! openraft's lease is not used: it matches by log id, and can attribute an old response to a later request without
+//! entries.
 //!
-//! A follower with a full disk confirms its leader, which so goes on serving reads, but takes no entries. What is acknowledged before a
-//! quorum has it needs a quorum that will: see [`Support`].
+//! A follower with a full disk rejects entries but still confirms its leader, which keeps serving reads. Acknowledging
+//! an entry before a quorum has it requires a quorum that accepts entries: see [`Support`].
 //!
-//! Invariants: the leader's own confirmation always counts; the quorum is that of every effective configuration; a leader that
-//! has begun to hand over has no lease for the rest of its term, since votes for its successor ignore leases.
+//! Invariants:
+//! - The leader always confirms itself.
+//! - Every effective configuration needs a quorum.
+//! - A leadership transfer ends the lease for the rest of the term, because votes for the successor ignore leases.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,12 +26,12 @@ use tokio::time::Instant;
 
 use crate::watermarks::quorum_of;
 
-/// What a follower's answer says, and what a leader needs of a quorum.
+/// The level of confirmation in a follower's response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Support {
-    /// It votes for nobody else.
+    /// The follower votes for no other node.
     Follows,
-    /// It follows, and has room for entries.
+    /// The follower also has disk space for entries.
     TakesEntries,
 }
 
@@ -38,15 +40,15 @@ pub(crate) enum Support {
 enum Confirmed {
     #[default]
     Never,
-    /// By calls that were sent then or later.
+    /// By requests sent at or after this time.
     At(Instant),
     /// The leader is a quorum by itself.
     Always,
 }
 
-/// The answers that gave one kind of [`Support`].
+/// The responses that gave one kind of [`Support`].
 #[derive(Debug, Default)]
-struct Answers {
+struct Responses {
     sent_at: BTreeMap<u64, Instant>,
     quorum: Confirmed,
 }
@@ -56,11 +58,11 @@ struct Inner {
     term: u64,
     handing_over: bool,
     configurations: Vec<BTreeSet<u64>>,
-    following: Answers,
-    taking_entries: Answers,
+    following: Responses,
+    taking_entries: Responses,
 }
 
-/// The lease of a leader; without meaning while its node does not lead.
+/// The leader lease. Meaningless while this node is not the leader.
 #[derive(Debug)]
 pub(crate) struct Lease {
     own: u64,
@@ -72,7 +74,7 @@ impl Lease {
         Self { own, inner: Mutex::new(Inner::default()) }
     }
 
-    /// This node leads `term` with these voters; more than one set while the membership changes.
+    /// Records that this node leads `term` with these voters. A joint configuration has more than one set.
     pub(crate) fn lead(&self, term: u64, configurations: &[BTreeSet<u64>]) {
         let mut inner = self.inner.lock();
         if inner.enter(term) && inner.configurations != configurations {
@@ -81,7 +83,7 @@ impl Lease {
         }
     }
 
-    /// `node` follows this node as leader of `term`: it answered a call that was sent at `sent_at`.
+    /// Records that `node` confirmed the leader of `term` in response to a request sent at `sent_at`.
     pub(crate) fn confirmed(&self, term: u64, node: u64, sent_at: Instant, support: Support) {
         let mut inner = self.inner.lock();
         if inner.enter(term) {
@@ -93,7 +95,7 @@ impl Lease {
         }
     }
 
-    /// From now on a successor may be elected at any moment.
+    /// Gives up the lease: a successor may now be elected at any time.
     pub(crate) fn hand_over(&self, term: u64) {
         let mut inner = self.inner.lock();
         if inner.enter(term) {
@@ -104,13 +106,13 @@ impl Lease {
     /// Whether a quorum gave this support to the leader of `term` less than `length` before `now`.
     pub(crate) fn is_valid(&self, term: u64, now: Instant, length: Duration, support: Support) -> bool {
         let inner = self.inner.lock();
-        let answers = match support {
+        let responses = match support {
             Support::Follows => &inner.following,
             Support::TakesEntries => &inner.taking_entries,
         };
         inner.term == term
             && !inner.handing_over
-            && match answers.quorum {
+            && match responses.quorum {
                 Confirmed::Never => false,
                 Confirmed::At(at) => now.saturating_duration_since(at) < length,
                 Confirmed::Always => true,
@@ -119,7 +121,7 @@ impl Lease {
 }
 
 impl Inner {
-    /// Forgets earlier terms; `false` if `term` is one.
+    /// Advances to `term` and discards earlier state. Returns `false` if `term` is stale.
     fn enter(&mut self, term: u64) -> bool {
         if term > self.term {
             let configurations = std::mem::take(&mut self.configurations);
@@ -129,8 +131,8 @@ impl Inner {
     }
 
     fn count(&mut self, own: u64) {
-        for answers in [&mut self.following, &mut self.taking_entries] {
-            answers.quorum = quorum_of(&self.configurations, |id| match answers.sent_at.get(&id) {
+        for responses in [&mut self.following, &mut self.taking_entries] {
+            responses.quorum = quorum_of(&self.configurations, |id| match responses.sent_at.get(&id) {
                 _ if id == own => Confirmed::Always,
                 Some(at) => Confirmed::At(*at),
                 None => Confirmed::Never,
@@ -139,7 +141,7 @@ impl Inner {
     }
 }
 
-impl Answers {
+impl Responses {
     fn note(&mut self, node: u64, sent_at: Instant) {
         let latest = self.sent_at.entry(node).or_insert(sent_at);
         *latest = (*latest).max(sent_at);
@@ -167,14 +169,14 @@ mod tests {
     #[test]
     fn a_lease_begins_with_a_quorum_and_counts_from_the_sending() {
         let (lease, start) = leading(&[&[0, 1, 2]]);
-        assert!(!lease.is_valid(7, start, LENGTH, Follows), "nobody has confirmed it yet");
+        assert!(!lease.is_valid(7, start, LENGTH, Follows), "no follower has confirmed it yet");
         lease.confirmed(7, 1, start, Follows);
         assert!(lease.is_valid(7, start + ms(249), LENGTH, Follows));
         assert!(!lease.is_valid(7, start + ms(250), LENGTH, Follows));
         lease.confirmed(7, 2, start + ms(200), Follows);
         assert!(lease.is_valid(7, start + ms(449), LENGTH, Follows));
         lease.confirmed(7, 2, start, Follows);
-        assert!(lease.is_valid(7, start + ms(449), LENGTH, Follows), "an older answer takes nothing back");
+        assert!(lease.is_valid(7, start + ms(449), LENGTH, Follows), "an older response does not shorten the lease");
     }
 
     #[test]
@@ -189,11 +191,11 @@ mod tests {
     #[test]
     fn the_leaders_own_voice_counts_and_a_learners_does_not() {
         let (lease, start) = leading(&[&[0]]);
-        assert!(lease.is_valid(7, start + ms(100_000), LENGTH, Follows), "a sole voter needs nobody");
+        assert!(lease.is_valid(7, start + ms(100_000), LENGTH, Follows), "a sole voter needs no confirmation");
         let (lease, start) = leading(&[&[0, 1, 2, 3]]);
         lease.confirmed(7, 9, start, Follows);
         lease.confirmed(7, 1, start, Follows);
-        assert!(!lease.is_valid(7, start, LENGTH, Follows), "two of four are no majority");
+        assert!(!lease.is_valid(7, start, LENGTH, Follows), "two of four are not a majority");
         lease.confirmed(7, 2, start, Follows);
         assert!(lease.is_valid(7, start, LENGTH, Follows));
     }
@@ -229,7 +231,7 @@ mod tests {
         assert!(!lease.is_valid(7, start, LENGTH, Follows));
         assert!(!lease.is_valid(8, start, LENGTH, Follows));
         lease.confirmed(7, 1, start, Follows);
-        assert!(!lease.is_valid(8, start, LENGTH, Follows), "an answer to an earlier term's call");
+        assert!(!lease.is_valid(8, start, LENGTH, Follows), "a response from an earlier term");
         lease.confirmed(8, 1, start, Follows);
         assert!(lease.is_valid(8, start, LENGTH, Follows));
     }

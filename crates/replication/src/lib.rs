@@ -1,13 +1,13 @@
-//! Replication: openraft behind our own words. Only this crate names openraft.
+//! Raft replication, built on openraft. No other crate uses openraft directly.
 //!
 //! ```text
 //!  propose ─▶ Raft core ─▶ LogStore ─▶ CommitLog ──▶ written ──▶ received marks ─┐
-//!                 │                        └───────▶ flushed ──▶ Raft's answers ─┤──▶ Watermarks (Follow)
+//!                 │                        └───────▶ flushed ──▶ Raft responses ─┤──▶ Watermarks (Follow)
 //!                 └─▶ StateMachine ─▶ ReplicatedState (applied only when flushed here)
 //! ```
 //!
-//! A node runs one [`BrokerGroup`] replica per broker group, on a runtime of its own. What must hold, and the test that
-//! shows it, is listed in `docs/adr/0002-openraft.md`.
+//! A node runs one [`BrokerGroup`] replica per broker group, on a dedicated runtime. `docs/adr/0002-openraft.md` lists
+//! the invariants and their tests.
 #![warn(missing_docs)]
 
 pub mod admin;

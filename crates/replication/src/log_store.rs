@@ -1,7 +1,7 @@
 //! openraft's log storage on the commit log.
 //!
-//! Votes, appends, truncations and purge marks go through the log's one ordered queue. `IOFlushed` is called only after
-//! fdatasync. Nothing here waits for a disk but the vote.
+//! Votes, appends, truncations and purge marks share the log's ordered queue. `IOFlushed` is called only after
+//! fdatasync. Only saving a vote waits for the disk.
 
 use std::fmt::Debug;
 use std::io;
@@ -22,20 +22,20 @@ use crate::scrub::Scrub;
 use crate::type_config::{RaftEntry, RaftLogId, RaftMembership, RaftVote, TypeConfig, raft_log_id, term_of};
 use crate::watermarks::Mark;
 
-/// Bytes of entries that one read for replication returns; one larger entry is returned alone.
+/// Maximum bytes per replication read. A larger entry is returned alone.
 const READ_BYTES_MAX: usize = 1 << 20;
-/// Damage is looked for in so many entries: those of one read of openraft are fewer.
+/// Maximum entries scanned for corruption. One openraft read covers fewer.
 const READ_ENTRIES_MAX: u64 = 1 << 16;
-/// How often a read that found damage begins anew because nothing is damaged.
-const HEALED_MAX: u32 = 3;
+/// Maximum retries of a failed read when no corrupt entry is found.
+const READ_RETRIES_MAX: u32 = 3;
 
-/// Sees every entry of this replica in log order, in the moment in which it is appended.
+/// Listener that sees every entry of this replica in log order, as it is appended.
 pub trait EntryTap: Send + Sync + 'static {
-    /// An entry was appended (not written yet). Entries of all kinds, of leader and follower.
+    /// An entry was appended but not yet written. Called for all entry kinds, on leaders and followers.
     fn entry_appended(&self, term: Term, index: LogIndex, kind: EntryKind, body: &Bytes);
-    /// Entries after this index were taken out again.
+    /// The entries after this index were truncated.
     fn truncated_after(&self, index: Option<LogIndex>);
-    /// Whether something in the entry may be answered before it is flushed: then the power-loss guard must know first.
+    /// Whether the entry may be acknowledged before it is flushed. If so, the power-loss guard must record that first.
     fn is_answered_unflushed(&self, kind: EntryKind, body: &Bytes) -> bool;
 }
 
@@ -66,7 +66,7 @@ impl ProgressObserver {
         (Arc::new(Self { written, flushed, failed }), progress)
     }
 
-    /// What recovery found counts as written and flushed: it was rewritten and flushed.
+    /// Marks the recovered entries as written and flushed. Recovery has rewritten and flushed them.
     pub(crate) fn recovered(&self, last: Option<Mark>) {
         self.written.send_replace(last);
         self.flushed.send_replace(last);
@@ -101,8 +101,8 @@ impl LogStore {
         Self { log, tap, guard, scrub }
     }
 
-    /// The first damaged entry of those that one read may cover.
-    fn first_damaged(&self, start: u64, end: u64) -> Option<LogIndex> {
+    /// The first corrupt entry in the range of one read.
+    fn first_corrupt(&self, start: u64, end: u64) -> Option<LogIndex> {
         (start..end.min(start + READ_ENTRIES_MAX)).map(LogIndex).find(|index| self.log.verify_stored(*index).is_err())
     }
 }
@@ -116,7 +116,7 @@ fn io_error(error: LogError) -> io::Error {
     io::Error::other(error)
 }
 
-/// The vote as the log keeps it: term, node id, committed.
+/// Encodes a vote for the log: term, node id, committed.
 pub(crate) fn encode_vote(vote: &RaftVote) -> Bytes {
     let mut bytes = Vec::with_capacity(17);
     bytes.extend_from_slice(&vote.leader_id.term.to_le_bytes());
@@ -136,7 +136,8 @@ pub(crate) fn decode_vote(bytes: &[u8]) -> Result<RaftVote, String> {
     })
 }
 
-/// An openraft entry as the log keeps it. Membership is JSON: rare, small, readable by every version.
+/// Converts an openraft entry to a log entry. Memberships are rare and small, so they use JSON, which every version can
+/// read.
 pub(crate) fn to_log_entry(entry: &RaftEntry) -> LogEntry {
     let (kind, flush, body) = match &entry.payload {
         EntryPayload::Blank => (EntryKind::Blank, FlushWish::Now, Bytes::new()),
@@ -189,12 +190,12 @@ fn half_open(range: &impl RangeBounds<u64>) -> (u64, u64) {
 }
 
 impl LogStore {
-    /// Waits for the repair of what is damaged: openraft ends a node whose log cannot be read.
+    /// Reads entries and waits for the repair of corrupt ones, because a read error is fatal to openraft.
     async fn read(&self, start: u64, end: u64, bytes_max: usize) -> Result<Vec<RaftEntry>, io::Error> {
         if start >= end {
             return Ok(Vec::new());
         }
-        let mut healed = 0;
+        let mut retries = 0;
         loop {
             let error = match self.log.read(LogIndex(start)..LogIndex(end), bytes_max) {
                 Ok(entries) => return entries.into_iter().map(from_log_entry).collect(),
@@ -203,10 +204,10 @@ impl LogStore {
             if !matches!(error, LogError::Corrupt { .. }) {
                 return Err(io_error(error));
             }
-            match self.first_damaged(start, end) {
+            match self.first_corrupt(start, end) {
                 Some(index) if self.scrub.repaired(index).await => {}
-                // A repair has just ended, or the disk could not be read once.
-                None if healed < HEALED_MAX => healed += 1,
+                // A repair has just completed, or the read error was transient.
+                None if retries < READ_RETRIES_MAX => retries += 1,
                 _ => return Err(io_error(error)),
             }
         }
@@ -222,7 +223,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         self.read(start, end, usize::MAX).await
     }
 
-    /// Committed entries for apply, read in pieces so that a long recovery does not fill the memory.
+    /// Streams committed entries in chunks, to bound memory during a long recovery.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = Result<RaftEntry, io::Error>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
@@ -257,8 +258,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<RaftEntry>, io::Error> {
         match self.read(start, end, READ_BYTES_MAX).await {
-            // Purged as soon as the follower's stream had broken, while its sender was reading yet. openraft takes it for a heartbeat; an error
-            // would end this node.
+            // The follower's stream broke and the log was purged during this read. openraft treats an empty result as a
+            // heartbeat, while an error would be fatal.
             Err(error) if is_purged(&error) => Ok(Vec::new()),
             read => read,
         }
@@ -269,17 +270,17 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 }
 
-/// Takes out what lies behind `keep`, durably.
+/// Durably truncates the entries after `keep`.
 pub(crate) async fn truncate_durably(log: &CommitLog, keep: Option<LogIndex>) -> io::Result<()> {
     log.truncate_after(keep).map_err(io::Error::other)?;
     flushed(log).await
 }
 
-/// Resolves once everything that the log was given so far is on disk.
+/// Resolves once all earlier writes to the log are on disk.
 pub(crate) async fn flushed(log: &CommitLog) -> io::Result<()> {
     let (sender, receiver) = oneshot::channel();
     log.flush(Box::new(move |result| {
-        // Nobody listens when the node is stopping, or when it took too long.
+        // The receiver is dropped on shutdown or timeout.
         let _ = sender.send(result);
     }));
     receiver.await.map_err(io::Error::other)?.map_err(io::Error::other)
@@ -303,7 +304,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.log.save_vote(
             encode_vote(vote),
             Box::new(move |result| {
-                // The core has gone when nobody listens.
+                // The receiver is dropped if the core has stopped.
                 let _ = sender.send(result);
             }),
         );
@@ -325,7 +326,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             log_entries.push(log_entry);
         }
         if unflushed {
-            // Before any answer for an entry that waits for its flush: the leader's own count and the follower's mark.
+            // Must precede any acknowledgement of an unflushed entry: the leader's own count or the follower's mark.
             self.guard.expose()?;
         }
         self.log
@@ -342,7 +343,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.log.truncate_after(index).map_err(io_error)
     }
 
-    /// Records the mark only: retention deletes segments, and readers that serve consumers go on below it.
+    /// Records only the mark. Retention deletes the segments, and consumers can still read below the mark.
     async fn purge(&mut self, log_id: RaftLogId) -> Result<(), io::Error> {
         self.log.purge(LogIndex(log_id.index), Term(term_of(&log_id)));
         Ok(())
@@ -414,7 +415,7 @@ mod tests {
         let mut store = store_on(disk, LogOptions { tail_cache_bytes: 1, ..LogOptions::default() }, &[10, 20, 30]);
         hook.0.store(true, Ordering::Relaxed);
         assert_eq!(sizes(&mut store, 0, 2).await, [10, 20]);
-        assert!(!hook.0.load(Ordering::Relaxed), "a read was refused");
+        assert!(!hook.0.load(Ordering::Relaxed), "a read failed");
     }
 
     #[tokio::test]
@@ -425,7 +426,7 @@ mod tests {
             (0, 9, vec![300 * KIB; 3]),
             (0, 2, vec![300 * KIB; 2]),
             (3, 9, vec![300 * KIB]),
-            // At least one, however large; and nothing with it.
+            // An oversized entry is returned alone.
             (4, 9, vec![5_000 * KIB]),
             (5, 9, vec![10]),
             (6, 9, vec![READ_BYTES_MAX]),
@@ -433,7 +434,7 @@ mod tests {
         ] {
             assert_eq!(sizes(&mut store, start, end).await, expected, "{start}..{end}");
         }
-        // One after the other they are the whole log.
+        // Consecutive reads cover the whole log.
         let mut next = 0;
         while next < 9 {
             next += sizes(&mut store, next, 9).await.len() as u64;

@@ -1,4 +1,4 @@
-//! The *received* marks of the followers, as their append streams bring them to the leader.
+//! The followers' *received* marks, reported to the leader on the append streams.
 
 use std::collections::BTreeMap;
 
@@ -18,12 +18,12 @@ impl ReceivedMarks {
         Self { marks: Mutex::new(BTreeMap::new()), changed: watch::channel(()).0 }
     }
 
-    /// A follower told what it has received, or has flushed, which implies it.
+    /// Records a follower's received position. A flushed position also counts as received.
     pub(crate) fn update(&self, node: u64, mark: Mark) {
         let is_news = {
             let mut marks = self.marks.lock();
             let known = marks.get(&node).copied();
-            // Within a term a log only grows: a flush answer that is behind the mark says nothing new.
+            // Within a term a log only grows, so ignore a flush response behind the mark.
             let new = known.filter(|known| known.term == mark.term).map_or(mark, |known| known.max(mark));
             marks.insert(node, new);
             known != Some(new)
@@ -33,7 +33,7 @@ impl ReceivedMarks {
         }
     }
 
-    /// A new term: what followers said to an earlier leader's stream is asked for anew.
+    /// Clears the marks for a new term. Followers report them again on the new streams.
     pub(crate) fn reset(&self) {
         self.marks.lock().clear();
     }

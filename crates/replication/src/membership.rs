@@ -1,13 +1,13 @@
-//! Changes of a broker group's members, each a step that its leader takes and that may be asked for again.
+//! Membership changes of a broker group. The leader runs each step, and every step is idempotent.
 //!
 //! ```text
 //!  add-node:     add a learner ──▶ it catches up ──▶ make it a voter
-//!  remove-node:  retire the id ──▶ (the leader hands over, if it is the one that goes) ──▶ take it out
-//!  replace:      both: one change of voters puts the new one in the place of the old one
+//!  remove-node:  retire the id ──▶ (transfer leadership, if it is the leader) ──▶ remove it
+//!  replace:      both: one membership change swaps the old voter for the new one
 //! ```
 //!
-//! Invariant: the voters that a change leads to could elect a leader at once: a majority of them answers, has caught up and is not
-//! guarded. Otherwise the change itself could not be committed, and the group would stand still.
+//! Invariant: the resulting voters can elect a leader immediately: a majority is reachable, caught up and not guarded.
+//! Otherwise the change could not commit, and the group would stall.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ fn done(line: String) -> AdminReply {
     AdminReply::Done { lines: vec![line] }
 }
 
-/// The group, if this node leads it; otherwise who should be asked.
+/// Returns the group if this node leads it, or else a redirect to the leader.
 fn led(shared: &Shared, id: BrokerGroupId) -> Result<Arc<BrokerGroup>, AdminReply> {
     let failed = |reason| AdminReply::Failed { reason };
     let group = shared.group(id).ok_or_else(|| failed(format!("there is no broker group {id}")))?;
@@ -40,42 +40,40 @@ fn led(shared: &Shared, id: BrokerGroupId) -> Result<Arc<BrokerGroup>, AdminRepl
     }
 }
 
-/// How long a change that was made already may take until it is committed.
-const COMMIT_PATIENCE: Duration = Duration::from_secs(5);
+/// Timeout for an earlier change to commit.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// "It is so already" holds once the effective membership is committed: until then the next leader may know nothing of it.
+/// Log id of the effective membership. "Already done" is true only once it commits; until then a new leader may lack
+/// it.
 struct Effective(Option<RaftLogId>);
 
 impl Effective {
-    /// To be called before the members are looked at.
+    /// Must be called before the members are read.
     fn of(group: &BrokerGroup) -> Self {
         Self(*group.raft.server_metrics().borrow_watched().membership_config.log_id())
     }
 
-    /// Gives the line once the membership is committed.
+    /// Replies with `line` once the membership is committed.
     async fn confirm(self, group: &BrokerGroup, line: String) -> AdminReply {
-        let wait = group.raft.wait(Some(COMMIT_PATIENCE));
+        let wait = group.raft.wait(Some(COMMIT_TIMEOUT));
         let committed = wait.committed_index_at_least(self.0.map(|id| id.index), "the membership is committed").await;
         match committed {
             Ok(_) if Self::of(group).0 == self.0 => done(line),
             _ => AdminReply::Failed {
-                reason: format!(
-                    "broker group {}: another change of its members is not committed yet; ask again",
-                    group.id()
-                ),
+                reason: format!("broker group {}: another membership change is not committed yet; retry", group.id()),
             },
         }
     }
 }
 
-fn refused(id: BrokerGroupId, what: &str, error: &ProposeError) -> AdminReply {
+fn error_reply(id: BrokerGroupId, what: &str, error: &ProposeError) -> AdminReply {
     match error {
         ProposeError::NotLeader { leader } => AdminReply::NotLeader { leader: leader.map(|node| node.0) },
         ProposeError::Unknown(reason) => AdminReply::Failed { reason: format!("broker group {id}: {what}: {reason}") },
     }
 }
 
-/// Lets a node copy the group; it does not vote yet.
+/// Adds a node to the group as a learner.
 pub(crate) async fn add_learner(shared: &Shared, id: BrokerGroupId, node: NodeId, member: Member) -> AdminReply {
     let group = match led(shared, id) {
         Ok(group) => group,
@@ -83,34 +81,34 @@ pub(crate) async fn add_learner(shared: &Shared, id: BrokerGroupId, node: NodeId
     };
     if shared.retired_nodes().contains(&node) {
         let reason =
-            format!("node {node} was removed from the cluster, and an id is never used again: choose a new one");
+            format!("node {node} was removed from the cluster, and node ids cannot be reused: choose a new one");
         return AdminReply::Failed { reason };
     }
     let effective = Effective::of(&group);
     match group.members().into_iter().find(|view| view.node_id == node) {
         Some(view) if view.member.incarnation != member.incarnation => {
-            let reason = format!("node {node} is a member already, with another data directory; choose a new id");
+            let reason = format!("node {node} is already a member, with a different data directory; choose a new id");
             AdminReply::Failed { reason }
         }
-        Some(_) => effective.confirm(&group, format!("broker group {id}: node {node} is a member already")).await,
-        None => match is_still(shared, node, &member).await {
+        Some(_) => effective.confirm(&group, format!("broker group {id}: node {node} is already a member")).await,
+        None => match check_identity(shared, node, &member).await {
             Ok(()) => match group.raft.add_learner(node.0, member, false).await {
-                Ok(_) => done(format!("broker group {id}: node {node} copies what it lacks")),
-                Err(error) => refused(id, &format!("adding node {node}"), &raft_error(&error)),
+                Ok(_) => done(format!("broker group {id}: node {node} added as a learner")),
+                Err(error) => error_reply(id, &format!("failed to add node {node}"), &raft_error(&error)),
             },
             Err(reason) => AdminReply::Failed { reason: format!("broker group {id}: {reason}: nothing was changed") },
         },
     }
 }
 
-/// Asks a node whether it is what it announced: once it is let in, it may never have another data directory.
-async fn is_still(shared: &Shared, node: NodeId, announced: &Member) -> Result<(), String> {
-    let silent =
-        |reason: &str| format!("node {node} does not answer at {announced} ({reason}); it must run to be let in");
-    let client = shared.hooks.connect(node, announced).map_err(|reason| silent(&reason))?;
-    let reply = calls::probe(client, None).await.map_err(|status| silent(status.message()))?;
+/// Checks that a node still has the identity that it announced. A member's data directory can never change.
+async fn check_identity(shared: &Shared, node: NodeId, announced: &Member) -> Result<(), String> {
+    let unreachable =
+        |reason: &str| format!("node {node} is unreachable at {announced} ({reason}); it must be running to join");
+    let client = shared.hooks.connect(node, announced).map_err(|reason| unreachable(&reason))?;
+    let reply = calls::probe(client, None).await.map_err(|status| unreachable(status.message()))?;
     if reply.node_id != node.0 {
-        return Err(format!("at {announced} is node {}, and not node {node}: check [[nodes]]", reply.node_id));
+        return Err(format!("{announced} is node {}, not node {node}: check [[nodes]]", reply.node_id));
     }
     let own = shared.identity.get();
     let is_of_other = !reply.cluster_id.is_empty() && Some(&reply.cluster_id) != own.cluster_id.as_ref();
@@ -122,14 +120,14 @@ async fn is_still(shared: &Shared, node: NodeId, announced: &Member) -> Result<(
     }
     if reply.incarnation != announced.incarnation {
         return Err(format!(
-            "node {node} has another data directory by now (incarnation {}, it had announced {}); run the command again",
+            "node {node} now has a different data directory (incarnation {}, announced {}); run the command again",
             reply.incarnation, announced.incarnation
         ));
     }
     Ok(())
 }
 
-/// Makes a learner a voter, takes a member out, or both at once.
+/// Promotes a learner, removes a member, or does both at once.
 pub(crate) async fn change(
     shared: &Shared,
     id: BrokerGroupId,
@@ -155,18 +153,18 @@ async fn try_change(
     if let Some(node) = add
         && view(node).is_none()
     {
-        return Err(failed(format!("node {node} is no member yet: it must be a learner first")));
+        return Err(failed(format!("node {node} is not a member yet: it must be a learner first")));
     }
     let sets = group.voter_sets();
     let voters = sets.last().cloned().unwrap_or_default();
     let wanted: BTreeSet<NodeId> = voters.iter().copied().chain(add).filter(|node| Some(*node) != remove).collect();
-    // Whoever was interrupted in the middle of a change has left two sets of voters: it goes on from where it was, and ends.
-    let is_between = sets.len() > 1;
+    // An interrupted change leaves a joint configuration. Resume and complete it.
+    let is_joint = sets.len() > 1;
     let learner = remove.filter(|node| view(*node).is_some() && !sets.iter().any(|set| set.contains(node)));
-    if is_between || wanted == voters && learner.is_none() {
+    if is_joint || wanted == voters && learner.is_none() {
         let line = format!("broker group {id}: its voters are {} already", list(&voters));
         let confirmed = effective.confirm(&group, line).await;
-        if !is_between || !matches!(confirmed, AdminReply::Done { .. }) {
+        if !is_joint || !matches!(confirmed, AdminReply::Done { .. }) {
             return Ok(confirmed);
         }
     }
@@ -174,18 +172,18 @@ async fn try_change(
     let quorum = wanted.len() / 2 + 1;
     if ready.len() < quorum || add.is_some_and(|node| !ready.contains(&node)) {
         return Err(failed(format!(
-            "with the voters {} a quorum is {quorum}, but only {} answer and have caught up: nothing was changed",
+            "voters {} need a quorum of {quorum}, but the reachable, caught-up voters are {}: nothing was changed",
             list(&wanted),
             list(&ready)
         )));
     }
-    // Also by a change that somebody else had begun.
+    // This also covers a removal by an earlier, interrupted change.
     if !wanted.contains(&group.node_id()) {
         let ready = ready.intersection(&voters).copied();
         return Err(hand_over(shared, &group, &members, ready).await);
     }
     let mut changes = Vec::new();
-    if wanted != voters || is_between {
+    if wanted != voters || is_joint {
         changes.push(ChangeMembers::ReplaceAllVoters(wanted.iter().map(|node| node.0).collect()));
     }
     if let Some(learner) = learner {
@@ -200,12 +198,12 @@ async fn try_change(
     });
     if !is_early {
         let changed = changing.await.map_err(|error| failed(error.to_string()))?;
-        changed.map_err(|error| refused(id, "changing its members", &raft_error(&error)))?;
+        changed.map_err(|error| error_reply(id, "failed to change the membership", &raft_error(&error)))?;
     }
     Ok(done(format!("broker group {id}: its voters are {}", list(&wanted))))
 }
 
-/// Those that answer, have caught up and may vote.
+/// Returns the nodes that are reachable, have caught up and may vote.
 async fn ready(
     shared: &Shared,
     group: &BrokerGroup,
@@ -219,7 +217,7 @@ async fn ready(
     futures_util::future::join_all(asked).await.into_iter().flatten().collect()
 }
 
-/// A leader does not take itself out: another one leads first, and is asked then.
+/// Transfers leadership and redirects the request, because a leader does not remove itself.
 async fn hand_over(
     shared: &Shared,
     group: &BrokerGroup,
@@ -229,12 +227,12 @@ async fn hand_over(
     let own = group.node_id();
     let mut others: Vec<NodeId> = ready.filter(|node| *node != own).collect();
     if others.is_empty() {
-        let reason = format!("nobody can lead broker group {} instead of node {own}", group.id());
+        let reason = format!("no other node can take over broker group {} from node {own}", group.id());
         return AdminReply::Failed { reason };
     }
     let electable = balance::electable(shared, group, members).await;
     others.retain(|node| electable.contains(node));
-    // While none of them has everything, or nobody could be elected, this node leads on, and whoever wants the change asks again.
+    // If no other voter has caught up or is electable, this node stays the leader and the caller retries.
     let leader = group.hand_to_one_of(others).await.unwrap_or(own);
     AdminReply::NotLeader { leader: Some(leader.0) }
 }

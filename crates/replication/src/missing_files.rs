@@ -62,14 +62,14 @@ async fn wait_for_resume(gap: Arc<ChainGap>, options: &GroupOptions) -> io::Resu
     let mut sources = Sources::new(options);
     if sources.is_empty() {
         return Err(io::Error::other(format!(
-            "{error}. There is no other node to copy it from: put the file back, or restore a backup (duolog restore)"
+            "{error}. There is no other node to copy it from: restore the file, or restore a backup (duolog restore)"
         )));
     }
-    tracing::warn!(broker_group = %options.id, %error, "a log segment is missing; its entries are copied from another node");
+    tracing::warn!(broker_group = %options.id, %error, "a log segment is missing; copying its entries from another node");
     loop {
         let mut last_failure = String::new();
         for (node, member) in sources.iter() {
-            match ask_resume(&gap, options, (node, member)).await {
+            match query_resume(&gap, options, (node, member)).await {
                 Ok(resume) => return Ok(resume),
                 Err(reason) => last_failure = format!("node {node}: {reason}"),
             }
@@ -78,7 +78,7 @@ async fn wait_for_resume(gap: Arc<ChainGap>, options: &GroupOptions) -> io::Resu
     }
 }
 
-async fn ask_resume(gap: &ChainGap, options: &GroupOptions, node: (NodeId, &Member)) -> Result<Resume, String> {
+async fn query_resume(gap: &ChainGap, options: &GroupOptions, node: (NodeId, &Member)) -> Result<Resume, String> {
     let message = |status: tonic::Status| status.message().to_owned();
     let mut peer = Peer::new(&options.hooks, &options.identity, options.id, node)?;
     let applied = peer.applied().await.map_err(message)?.ok_or("it has applied nothing yet")?;
@@ -103,7 +103,7 @@ async fn ask_resume(gap: &ChainGap, options: &GroupOptions, node: (NodeId, &Memb
 
 /// Copies the needed entries that the log lacks from other replicas, and ends when none is missing.
 pub(crate) async fn fill_holes(shared: Arc<Shared>, group: Arc<BrokerGroup>) {
-    // Until then the state may be older than the deletions of retention.
+    // Until then, the state may not reflect the deletions by retention.
     if !group.wait_caught_up().await {
         return;
     }
@@ -113,12 +113,12 @@ pub(crate) async fn fill_holes(shared: Arc<Shared>, group: Arc<BrokerGroup>) {
         let holes = match needed_holes(&group).await {
             Ok(holes) if holes.is_empty() => break,
             Ok(holes) => holes,
-            Err(error) => return tracing::warn!(%broker_group, %error, "cannot check the log for missing files"),
+            Err(error) => return tracing::warn!(%broker_group, %error, "failed to check the log for missing files"),
         };
         let mut failures = Vec::new();
         for hole in holes {
             if is_first_attempt {
-                tracing::warn!(%broker_group, %hole, "a log file is missing; its entries are copied from another node");
+                tracing::warn!(%broker_group, %hole, "a log file is missing; copying its entries from another node");
             }
             if let Err(reason) = fill(&shared, &group, &hole).await {
                 failures.push((hole, reason));
@@ -133,8 +133,8 @@ pub(crate) async fn fill_holes(shared: Arc<Shared>, group: Arc<BrokerGroup>) {
             for (hole, reason) in failures {
                 tracing::error!(
                     %broker_group, %hole, reason,
-                    "cannot restore missing log entries, and their records are not served. If no other node has them, stop this node \
-                     and put the files back, or restore a backup (duolog restore)"
+                    "failed to restore missing log entries; their records are not served. If no other node has them, stop this node \
+                     and restore the files, or restore a backup (duolog restore)"
                 );
             }
         }
@@ -142,14 +142,14 @@ pub(crate) async fn fill_holes(shared: Arc<Shared>, group: Arc<BrokerGroup>) {
     }
     let log = group.log().clone();
     if let Err(error) = blocking(move || log.remove_leftovers().map_err(io::Error::other)).await {
-        tracing::warn!(%broker_group, %error, "cannot delete unused log files");
+        tracing::warn!(%broker_group, %error, "failed to delete unused log files");
     }
 }
 
 async fn needed_holes(group: &BrokerGroup) -> io::Result<Vec<Hole>> {
     let (log, cell) = (group.log().clone(), group.cell.clone());
     blocking(move || {
-        // In this order: what retention deletes in between is not needed.
+        // Read in this order, so that entries that retention deletes in between are not reported as needed.
         let holes = log.holes().map_err(io::Error::other)?;
         let first_needed = cell.first_needed()?;
         Ok(holes.into_iter().filter_map(|hole| hole.needed_from(first_needed)).collect())
@@ -179,7 +179,7 @@ async fn copy(shared: &Shared, group: &BrokerGroup, mut peer: Peer<'_>, range: R
     let mut archive = group.log().archive_writer(range.start);
     let mut count = 0;
     let receive = async {
-        let timed_out = |_| "it does not respond".to_owned();
+        let timed_out = |_| "request timed out".to_owned();
         let message = |status: tonic::Status| status.message().to_owned();
         let request =
             peer.request(proto::FetchEntriesRequest { group: group.id().0, from: range.start.0, end: range.end.0 });

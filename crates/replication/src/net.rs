@@ -1,4 +1,4 @@
-//! How nodes reach each other: TCP, or the network of a simulation.
+//! Inter-node transport: TCP or a simulated network.
 
 use std::io;
 use std::net::SocketAddr;
@@ -19,7 +19,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 /// A connection between two nodes.
 pub struct Connection(pub Box<dyn Stream>);
 
-/// Connections that others begin.
+/// Incoming connections.
 pub type Incoming = BoxStream<'static, io::Result<Connection>>;
 
 /// A network that is not TCP.
@@ -33,8 +33,8 @@ pub trait Net: Send + Sync {
 /// Accepts TCP connections.
 pub(crate) async fn listen_tcp(address: SocketAddr) -> io::Result<Incoming> {
     let listener = tokio::net::TcpListener::bind(address).await?;
-    // The server builder's own setting is not used for a listener that is handed in. With Nagle's algorithm a follower's answers
-    // wait for the leader's delayed acknowledgement: 40 ms.
+    // The server builder's setting does not apply to an external listener. With Nagle's algorithm, a follower's
+    // responses wait 40 ms for the leader's delayed ACK.
     let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
     Ok(incoming.map(|stream| Ok(Connection(Box::new(stream?)))).boxed())
 }

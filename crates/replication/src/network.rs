@@ -38,11 +38,11 @@ use crate::type_config::{Member, RaftLogId, RaftVote, TypeConfig, term_of};
 use crate::watermarks::Mark;
 use crate::wire::{self, proto};
 
-/// Requests that wait between openraft's request stream and the connection; each holds up to 1 MiB.
+/// Requests queued between openraft's request stream and the connection. Each holds up to 1 MiB.
 const QUEUED_REQUESTS_MAX: usize = 4;
-/// HTTP/2 windows: with less, one round trip per window would limit a stream.
+/// HTTP/2 window size. A smaller window would limit throughput to one window per round trip.
 const WINDOW_BYTES: u32 = 8 << 20;
-/// Setting up a stream or a control call.
+/// Timeout for stream setup and control RPCs.
 const CONTROL_TIMEOUT: Duration = Duration::from_millis(1_000);
 
 pub(crate) type Client = proto::cluster_client::ClusterClient<Channel>;
@@ -56,7 +56,7 @@ pub(crate) fn connect(host: &str, grpc_port: u16, net: Option<Arc<dyn Net>>) -> 
         .tcp_nodelay(true)
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
-        // A peer that vanished without a reset is noticed; a paused one is not given up within an election or two.
+        // Detects a peer that vanished without a reset, but tolerates a pause of one or two elections.
         .http2_keep_alive_interval(Duration::from_secs(2))
         .keep_alive_timeout(Duration::from_secs(5))
         .keep_alive_while_idle(true);
@@ -72,7 +72,7 @@ pub(crate) fn connect(host: &str, grpc_port: u16, net: Option<Arc<dyn Net>>) -> 
         .max_encoding_message_size(wire::MESSAGE_BYTES_MAX))
 }
 
-/// What all connections of a broker group share.
+/// State shared by all connections of a broker group.
 pub(crate) struct GroupNetwork {
     pub(crate) group: u32,
     pub(crate) identity: Arc<Identity>,
@@ -81,14 +81,14 @@ pub(crate) struct GroupNetwork {
     pub(crate) snapshots: Arc<dyn SnapshotSource>,
     pub(crate) scrub: Arc<Scrub>,
     pub(crate) hooks: Hooks,
-    /// Raft's log is to be purged up to here. openraft waits until nobody is sent anything of it: whoever is behind, and hangs or is slow, gets a
-    /// snapshot instead.
+    /// The requested purge index. openraft defers a purge while it replicates from that range, so a stalled or slow
+    /// follower is switched to a snapshot.
     pub(crate) purging: watch::Sender<u64>,
 }
 
 impl GroupNetwork {
-    /// Decodes an answer of `node`. Whoever does not name a higher vote follows the leader of `term`.
-    fn answered_by(
+    /// Decodes a response from `node`. Any response without a higher vote confirms the leader of `term`.
+    fn decode_response(
         &self,
         node: u64,
         answer: &proto::AppendAnswer,
@@ -107,7 +107,7 @@ impl GroupNetwork {
     }
 }
 
-/// Makes connections to members.
+/// Creates connections to members.
 #[derive(Clone)]
 pub(crate) struct PeerFactory(pub(crate) Arc<GroupNetwork>);
 
@@ -177,7 +177,7 @@ impl Peer {
     }
 }
 
-/// Ends the sender with its response stream: it holds a lock that the next session needs.
+/// Aborts the sender task with its response stream. The task holds a lock that the next session needs.
 struct AbortOnDrop(tokio::task::JoinHandle<()>);
 
 impl Drop for AbortOnDrop {
@@ -186,31 +186,31 @@ impl Drop for AbortOnDrop {
     }
 }
 
-/// A request that was sent and not answered yet.
+/// An in-flight request.
 struct Sent {
     prev: Option<RaftLogId>,
     last: Option<RaftLogId>,
     term: u64,
-    /// Before it was sent, whatever that means for a process that is paused.
+    /// Taken before sending, so that a process pause cannot extend the lease.
     at: Instant,
 }
 
-/// Requests in the order in which they were sent, which is that of the answers.
-type Unanswered = Arc<Mutex<VecDeque<Sent>>>;
+/// In-flight requests in send order, which is also the response order.
+type InFlight = Arc<Mutex<VecDeque<Sent>>>;
 
 struct Session {
     frames: tonic::Streaming<proto::AppendReply>,
-    unanswered: Unanswered,
+    in_flight: InFlight,
     shared: Arc<GroupNetwork>,
     target: u64,
-    /// The last entry that the follower has, as far as it has said.
+    /// The last index that the follower acknowledged.
     acknowledged: u64,
     purging: watch::Receiver<u64>,
     ended: bool,
     _sender: AbortOnDrop,
 }
 
-/// Resolves when the log is to be purged above what a follower has. Only news counts: what was asked for before may be done long since.
+/// Resolves when a purge past the follower's log is requested. Ignores earlier requests, which may have completed.
 async fn left_behind(purging: &mut watch::Receiver<u64>, acknowledged: u64) {
     while purging.changed().await.is_ok() {
         if *purging.borrow_and_update() > acknowledged {
@@ -221,7 +221,7 @@ async fn left_behind(purging: &mut watch::Receiver<u64>, acknowledged: u64) {
 }
 
 impl Session {
-    /// The next answer; *received* marks on the way are taken note of.
+    /// Returns the next response, and records any *received* marks before it.
     async fn next(&mut self) -> Option<Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>> {
         if self.ended {
             return None;
@@ -230,7 +230,7 @@ impl Session {
             let reply = tokio::select! {
                 reply = self.frames.message() => reply,
                 () = left_behind(&mut self.purging, self.acknowledged) => {
-                    let reason = format!("node {} is so far behind that it gets a snapshot", self.target);
+                    let reason = format!("node {} is behind the purge mark and needs a snapshot", self.target);
                     Err(Status::aborted(reason))
                 }
             };
@@ -246,21 +246,21 @@ impl Session {
                 Some(proto::append_reply::Kind::Received(id)) => {
                     self.shared.marks.update(self.target, Mark { term: id.term, index: id.index });
                 }
-                Some(proto::append_reply::Kind::Answer(answer)) => return Some(self.answered(&answer)),
+                Some(proto::append_reply::Kind::Answer(answer)) => return Some(self.on_response(&answer)),
                 None => {}
             }
         }
     }
 
-    fn answered(
+    fn on_response(
         &mut self,
         answer: &proto::AppendAnswer,
     ) -> Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>> {
-        let Some(Sent { prev, last, term, at }) = self.unanswered.lock().pop_front() else {
+        let Some(Sent { prev, last, term, at }) = self.in_flight.lock().pop_front() else {
             self.ended = true;
-            return Err(RPCError::Network(NetworkError::from_string("an answer without a request")));
+            return Err(RPCError::Network(NetworkError::from_string("response without a matching request")));
         };
-        let response = self.shared.answered_by(self.target, answer, term, at)?;
+        let response = self.shared.decode_response(self.target, answer, term, at)?;
         let partial = matches!(response, AppendEntriesResponse::PartialSuccess(_));
         let result = response.into_stream_result(prev, last);
         if let Ok(Some(flushed)) = &result {
@@ -272,13 +272,13 @@ impl Session {
     }
 }
 
-async fn send_requests<S>(group: u32, mut input: S, sender: mpsc::Sender<proto::AppendRequest>, unanswered: Unanswered)
+async fn send_requests<S>(group: u32, mut input: S, sender: mpsc::Sender<proto::AppendRequest>, in_flight: InFlight)
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
 {
     while let Some(request) = input.next().await {
         let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
-        unanswered.lock().push_back(Sent {
+        in_flight.lock().push_back(Sent {
             prev: request.prev_log_id,
             last,
             term: request.vote.leader_id.term,
@@ -293,7 +293,7 @@ where
 impl RaftNetworkV2<TypeConfig> for Peer {
     type SnapshotData = SnapshotHandle;
 
-    /// One AppendEntries as a call: heartbeats only.
+    /// Unary AppendEntries, used only for heartbeats.
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
@@ -302,7 +302,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let request = self.timed(wire::append_to_wire(self.shared.group, &rpc), option.hard_ttl());
         let sent_at = Instant::now();
         let answer = self.client()?.heartbeat(request).await.map_err(|status| rpc_error(&status))?;
-        self.shared.answered_by(self.target, answer.get_ref(), rpc.vote.leader_id.term, sent_at)
+        self.shared.decode_response(self.target, answer.get_ref(), rpc.vote.leader_id.term, sent_at)
     }
 
     fn stream_append<'s, S>(
@@ -321,23 +321,23 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         }
         Box::pin(async move {
             let purging = self.shared.purging.subscribe();
-            // openraft waits out its backoff inside of the request stream, so nothing is tried before the first request.
+            // openraft backs off inside the request stream, so do not connect before the first request.
             let Some(first) = input.next().await else { return Ok(futures_util::stream::empty().boxed()) };
             let acknowledged = first.prev_log_id.map_or(0, |id| id.index);
             let input = futures_util::stream::iter([first]).chain(input);
             let mut client = self.client()?;
-            let unanswered = Unanswered::default();
+            let in_flight = InFlight::default();
             let (sender, receiver) = mpsc::channel(QUEUED_REQUESTS_MAX);
-            let sending = tokio::spawn(send_requests(self.shared.group, input, sender, unanswered.clone()));
+            let sending = tokio::spawn(send_requests(self.shared.group, input, sender, in_flight.clone()));
             let sending = AbortOnDrop(sending);
             let request = self.sign(ReceiverStream::new(receiver));
             let response = tokio::time::timeout(CONTROL_TIMEOUT, client.append(request))
                 .await
-                .map_err(|_| RPCError::Unreachable(Unreachable::from_string("no answer to a new append stream")))?
+                .map_err(|_| RPCError::Unreachable(Unreachable::from_string("timed out opening an append stream")))?
                 .map_err(|status| rpc_error(&status))?;
             let session = Session {
                 frames: response.into_inner(),
-                unanswered,
+                in_flight,
                 shared: self.shared.clone(),
                 target: self.target,
                 acknowledged,
@@ -363,7 +363,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         wire::vote_reply_from_wire(reply.get_ref()).map_err(|status| rpc_error(&status))
     }
 
-    /// An error when the peer cannot be reached: openraft's default would grant.
+    /// Fails if the peer is unreachable. openraft's default would grant the vote.
     async fn pre_vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,

@@ -1,4 +1,4 @@
-//! Other nodes, from which a replica copies what is corrupt or missing.
+//! Client for copying corrupt or missing data from other replicas.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,11 +19,11 @@ use crate::watermarks::Mark;
 use crate::wire::{member_from_wire, proto};
 use crate::{calls, retired};
 
-/// An entry may be large.
-const ASK_TIMEOUT: Duration = Duration::from_secs(5);
+/// Request timeout. It allows for large entries.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after a round in which no node could help.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
-/// Time between two warnings of a node that waits.
+/// Interval between warnings while waiting for a source.
 const WARN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A node that has a replica of a broker group.
@@ -36,10 +36,10 @@ pub(crate) struct Peer<'a> {
 }
 
 impl<'a> Peer<'a> {
-    /// A connection that is made when it is used.
+    /// Creates a lazily connected client.
     ///
     /// # Errors
-    /// Its address is none.
+    /// The address is invalid.
     pub(crate) fn new(
         hooks: &Hooks,
         identity: &'a Arc<Identity>,
@@ -49,7 +49,7 @@ impl<'a> Peer<'a> {
         Ok(Self { client: hooks.connect(node, member)?, group, identity, node, member })
     }
 
-    /// A signed call.
+    /// Builds a request with the identity metadata.
     pub(crate) fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         self.identity.sign(&mut request, self.node, &self.member.incarnation);
@@ -58,24 +58,24 @@ impl<'a> Peer<'a> {
 
     fn timed<T>(&self, message: T) -> Request<T> {
         let mut request = self.request(message);
-        request.set_timeout(ASK_TIMEOUT);
+        request.set_timeout(REQUEST_TIMEOUT);
         request
     }
 
-    /// The last entry that it has applied.
+    /// The peer's last applied entry.
     ///
     /// # Errors
-    /// It does not answer.
+    /// The peer is unreachable.
     pub(crate) async fn applied(&mut self) -> Result<Option<Mark>, Status> {
         let request = self.timed(proto::ReplicaStatusRequest { group: self.group.0, with_flush: false });
         let applied = self.client.replica_status(request).await?.into_inner().applied;
         Ok(applied.map(|id| Mark { term: id.term, index: id.index }))
     }
 
-    /// An entry that it has applied, or why it has none to give.
+    /// Reads an applied entry from the peer. The reply says whether an absent entry was deleted.
     ///
     /// # Errors
-    /// It does not answer.
+    /// The peer is unreachable.
     pub(crate) async fn entry(&mut self, index: u64) -> Result<proto::ReadEntryReply, Status> {
         let request = self.timed(proto::ReadEntryRequest { group: self.group.0, index });
         Ok(self.client.read_entry(request).await?.into_inner())
@@ -104,10 +104,10 @@ impl<'a> Sources<'a> {
         self.nodes.iter().map(|(node, member)| (*node, member))
     }
 
-    /// Called when no node could provide `what`: learns of new members, and pauses.
+    /// Discovers new members and backs off. Called when no node could provide `what`.
     ///
     /// # Errors
-    /// This node was removed from the cluster, so that no node will ever help it.
+    /// This node was removed from the cluster, so no node will serve it.
     pub(crate) async fn next_round(&mut self, what: &str, last_failure: &str) -> io::Result<()> {
         let probes = self.nodes.iter().map(|(node, member)| self.probe(*node, member));
         let replies = join_all(probes).await;
@@ -126,7 +126,7 @@ impl<'a> Sources<'a> {
             self.warned_at = Instant::now();
             tracing::warn!(
                 broker_group = %self.options.id, last_failure,
-                "waits for a node to copy {what} from. If there is none any more, put a new node in the place of this one: duolog \
+                "waiting for a node that can provide {what}. If no such node remains, replace this node: duolog \
                  cluster replace"
             );
         }

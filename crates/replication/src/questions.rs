@@ -1,8 +1,8 @@
-//! Questions to clients of other nodes. A client is connected to the nodes that it knows, which need not be those that have to
-//! ask it something: these pass the question on, between nodes and never over a port for clients, so that nobody else can make a node
-//! ask its clients.
+//! Relay for requests to clients of other nodes, such as transaction checks. A client may not be connected to the node
+//! that must contact it. The relay uses only the inter-node port, so that outsiders cannot make a node send requests to
+//! its clients.
 //!
-//! What a question says is the front end's matter. Nothing is kept: it was handed to a client, or it was not.
+//! Only the front end interprets the payload. Nothing is stored: a request is either delivered to a client or dropped.
 
 use std::time::Duration;
 
@@ -17,35 +17,34 @@ use crate::cluster::{Cluster, Shared};
 use crate::group::MemberView;
 use crate::wire::proto;
 
-/// Questions that wait for the front end; further ones are not asked.
-const QUESTIONS_MAX: usize = 256;
-/// Longest wait for another node.
+/// Capacity of the queue to the front end. Further requests are dropped.
+const QUEUE_CAPACITY: usize = 256;
+/// Timeout of a relay RPC.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A question of another node.
+/// A request relayed by another node.
 #[derive(Debug)]
 pub struct Question {
-    /// One of the clients that publish to this topic is asked.
+    /// The request goes to one producer of this topic.
     pub topic: String,
-    /// In the front end's words. Empty: is there such a client?
+    /// Payload, defined by the front end. If empty, the request only checks whether such a producer is connected.
     pub question: Bytes,
-    /// Whether a client took it.
+    /// Whether a client received the request.
     pub asked: oneshot::Sender<bool>,
 }
 
-/// Where questions of other nodes go.
+/// The queue of relayed requests.
 #[derive(Default)]
 pub(crate) struct Questions(Mutex<Option<mpsc::Sender<Question>>>);
 
 impl Questions {
-    /// From now on they come out here.
     fn subscribe(&self) -> mpsc::Receiver<Question> {
-        let (sender, receiver) = mpsc::channel(QUESTIONS_MAX);
+        let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
         *self.0.lock() = Some(sender);
         receiver
     }
 
-    /// Hands a question to the front end. Whether a client was asked.
+    /// Passes a request to the front end. Returns whether a client received it.
     pub(crate) async fn pass(&self, request: proto::AskRequest) -> bool {
         let Some(sender) = self.0.lock().clone() else { return false };
         let (asked, answer) = oneshot::channel();
@@ -55,13 +54,13 @@ impl Questions {
 }
 
 impl Cluster {
-    /// Where questions of other nodes come out from now on.
+    /// Subscribes to relayed requests, replacing any earlier subscriber.
     #[must_use]
     pub fn questions(&self) -> mpsc::Receiver<Question> {
         self.shared().questions.subscribe()
     }
 
-    /// The other nodes to which a client is connected that publishes to a topic, as far as they answer.
+    /// Returns the other reachable nodes to which a producer of the topic is connected.
     pub async fn nodes_with_publishers(&self, topic: &str) -> Vec<NodeId> {
         let shared = self.shared();
         let asked = others(shared).into_iter().map(|other| async move {
@@ -71,7 +70,7 @@ impl Cluster {
         join_all(asked).await.into_iter().flatten().collect()
     }
 
-    /// Asks one of the clients of another node that publish to a topic. Whether there was one.
+    /// Relays a request to a producer of the topic on another node. Returns whether there was one.
     pub async fn ask(&self, node: NodeId, topic: &str, question: Bytes) -> bool {
         let shared = self.shared();
         match others(shared).into_iter().find(|other| other.node_id == node) {

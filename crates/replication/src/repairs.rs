@@ -1,13 +1,13 @@
-//! Entries that seem to be damaged: which of them to look for at other nodes now, and who waits for them.
+//! Repair scheduler for suspected corrupt entries. It tracks the searches on other nodes and their waiters.
 //!
 //! ```text
-//!  suspect ─▶ sought ─┬─▶ whole: forgotten
-//!               ▲     └─▶ hopeless: rests ──▶ sought again when it is suspected after that, or when somebody waits
+//!  suspect ─▶ search ─┬─▶ intact: removed
+//!               ▲     └─▶ failed: backoff ──▶ search again on the next report, or if there is a waiter
 //!               └──────────────────────────────────────────────────────────────────┘
 //! ```
 //!
-//! An entry that no other node can give is met again and again, by consumers, by Raft, by each pass of the scrubber. Those that can be
-//! put back must not wait behind it.
+//! Consumers, Raft and each scrubber pass keep hitting an entry that no node can provide. It must not delay the entries
+//! that can be repaired.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,13 +16,14 @@ use duolog_types::LogIndex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// A hopeless entry is left alone for so long. Much shorter than Raft's reader waits: for it there are several searches.
-const REST: Duration = Duration::from_secs(2);
+/// Backoff after a failed search. Much shorter than the timeout of Raft's reader, which therefore spans several
+/// searches.
+const BACKOFF: Duration = Duration::from_secs(2);
 
-/// Hears that the entry is whole.
+/// Notified when the entry is intact.
 pub(crate) type Waiter = oneshot::Sender<()>;
 
-/// The entries under repair, and the hopeless ones.
+/// The entries under repair, including those whose search failed.
 #[derive(Default)]
 pub(crate) struct Repairs {
     cases: BTreeMap<LogIndex, Case>,
@@ -30,48 +31,48 @@ pub(crate) struct Repairs {
 
 struct Case {
     waiters: Vec<Waiter>,
-    /// `None` while it is sought.
-    rests_until: Option<Instant>,
+    /// End of the backoff; `None` during a search.
+    backoff_until: Option<Instant>,
     is_hopeless: bool,
 }
 
 impl Repairs {
-    /// An entry seems to be damaged. Whether to seek it now; if so, [`Repairs::ended`] must follow.
+    /// Records a suspected entry. Returns whether to search for it now; if so, [`Repairs::ended`] must follow.
     pub(crate) fn suspect(&mut self, index: LogIndex, waiter: Option<Waiter>, now: Instant) -> bool {
-        let new = || Case { waiters: Vec::new(), rests_until: Some(now), is_hopeless: false };
+        let new = || Case { waiters: Vec::new(), backoff_until: Some(now), is_hopeless: false };
         let case = self.cases.entry(index).or_insert_with(new);
         case.waiters.extend(waiter);
-        let is_due = case.rests_until.is_some_and(|until| until <= now);
+        let is_due = case.backoff_until.is_some_and(|until| until <= now);
         if is_due {
-            case.rests_until = None;
+            case.backoff_until = None;
         }
         is_due
     }
 
-    /// Whether the entry was sought in vain before.
+    /// Whether an earlier search for the entry failed.
     pub(crate) fn is_hopeless(&self, index: LogIndex) -> bool {
         self.cases.get(&index).is_some_and(|case| case.is_hopeless)
     }
 
-    /// The entry whose rest ends first of those that somebody waits for, and when.
+    /// The entry with waiters whose backoff ends first, and that time.
     pub(crate) fn next_due(&self) -> Option<(Instant, LogIndex)> {
         let is_awaited = |case: &Case| case.waiters.iter().any(|waiter| !waiter.is_closed());
         let awaited = self.cases.iter().filter(|(_, case)| is_awaited(case));
-        awaited.filter_map(|(index, case)| Some((case.rests_until?, *index))).min()
+        awaited.filter_map(|(index, case)| Some((case.backoff_until?, *index))).min()
     }
 
-    /// The search has ended. Everybody who waits hears that the entry is whole now, or gone; where it is neither, they wait for the next
-    /// search: the node that has it may only be out of reach.
-    pub(crate) fn ended(&mut self, index: LogIndex, is_whole: bool, now: Instant) {
+    /// Ends a search. Waiters are notified if the entry is intact or deleted. Otherwise they wait for the next search,
+    /// because the node that has the entry may be temporarily unreachable.
+    pub(crate) fn ended(&mut self, index: LogIndex, is_intact: bool, now: Instant) {
         let Some(mut case) = self.cases.remove(&index) else { return };
-        if is_whole {
+        if is_intact {
             for waiter in case.waiters {
-                // It may have given up.
+                // The waiter may have timed out.
                 let _ = waiter.send(());
             }
         } else {
             case.waiters.retain(|waiter| !waiter.is_closed());
-            self.cases.insert(index, Case { rests_until: Some(now + REST), is_hopeless: true, ..case });
+            self.cases.insert(index, Case { backoff_until: Some(now + BACKOFF), is_hopeless: true, ..case });
         }
     }
 }
@@ -96,11 +97,11 @@ mod tests {
         let (second, mut second_hears) = waiter();
         assert!(!repairs.suspect(ENTRY, Some(first), now));
         assert!(!repairs.suspect(ENTRY, Some(second), now));
-        assert!(repairs.suspect(LogIndex(8), None, now), "another one is sought beside it");
-        assert_eq!(repairs.next_due(), None, "it is under way");
+        assert!(repairs.suspect(LogIndex(8), None, now), "another entry is searched concurrently");
+        assert_eq!(repairs.next_due(), None, "the search is in flight");
         repairs.ended(ENTRY, true, now);
         assert_eq!((first_hears.try_recv(), second_hears.try_recv()), (Ok(()), Ok(())));
-        assert!(repairs.suspect(ENTRY, None, now), "damaged once more");
+        assert!(repairs.suspect(ENTRY, None, now), "corrupt again");
     }
 
     #[test]
@@ -110,17 +111,17 @@ mod tests {
         assert!(!repairs.is_hopeless(ENTRY));
         repairs.ended(ENTRY, false, now);
         assert!(repairs.is_hopeless(ENTRY));
-        let later = now + REST;
+        let later = now + BACKOFF;
         assert!(!repairs.suspect(ENTRY, None, later - Duration::from_millis(1)));
-        assert_eq!(repairs.next_due(), None, "nobody waits");
+        assert_eq!(repairs.next_due(), None, "no waiters");
         assert!(repairs.suspect(ENTRY, None, later));
         let (waiter, mut hears) = waiter();
         assert!(!repairs.suspect(ENTRY, Some(waiter), later));
         repairs.ended(ENTRY, false, later);
-        assert_eq!(hears.try_recv(), Err(TryRecvError::Empty), "its holder may only be out of reach");
-        assert_eq!(repairs.next_due(), Some((later + REST, ENTRY)), "somebody waits: once it has rested");
-        assert!(repairs.suspect(ENTRY, None, later + REST));
-        repairs.ended(ENTRY, true, later + REST);
+        assert_eq!(hears.try_recv(), Err(TryRecvError::Empty), "its holder may be temporarily unreachable");
+        assert_eq!(repairs.next_due(), Some((later + BACKOFF, ENTRY)), "due after the backoff");
+        assert!(repairs.suspect(ENTRY, None, later + BACKOFF));
+        repairs.ended(ENTRY, true, later + BACKOFF);
         assert_eq!(hears.try_recv(), Ok(()));
         assert!(!repairs.is_hopeless(ENTRY));
     }

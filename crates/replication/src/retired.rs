@@ -1,7 +1,7 @@
-//! Nodes that left the cluster for good: who they are, and how such a node finds out that it is one.
+//! Detection of this node's permanent removal from the cluster.
 //!
-//! A node that was removed may not get the entry that removes it, and a follower that hears nobody cannot tell a removal from a
-//! partition. So every node asks the others now and then.
+//! A removed node may never receive the entry that removes it, and a follower cannot distinguish removal from a network
+//! partition. Every node therefore polls its peers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,18 +14,18 @@ use crate::identity::NodeFile;
 use crate::known_members;
 use crate::wire::{member_to_wire, proto};
 
-const ASK_INTERVAL: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Shared {
-    /// Nodes that left for good, as this node's replica of the catalog knows them.
+    /// The retired node ids in the local replica of the catalog.
     pub(crate) fn retired_nodes(&self) -> Vec<NodeId> {
         self.group(BrokerGroupId::SYSTEM).map(|group| group.cell.retired_nodes()).unwrap_or_default()
     }
 
-    /// Ends this node if a peer says that it has left.
+    /// Stops this node if a peer reports it as removed.
     ///
     /// # Errors
-    /// It has; what to do.
+    /// The node was removed. The message includes the remedy.
     pub(crate) fn check_not_retired(&self, peer: &proto::ProbeReply) -> Result<(), String> {
         match removal(&self.identity.get(), peer) {
             None => Ok(()),
@@ -37,14 +37,14 @@ impl Shared {
     }
 }
 
-/// Why a node must end: a peer says that it has left. With what to do.
+/// Returns the fatal error message if a peer reports this node as removed.
 pub(crate) fn removal(own: &NodeFile, peer: &proto::ProbeReply) -> Option<String> {
     let is_of_cluster = own.cluster_id.as_ref().is_none_or(|id| *id == peer.cluster_id);
     let is_member = peer.members.iter().any(|member| member.node_id == own.node_id.0);
     let has_left = is_of_cluster && !is_member && peer.retired.contains(&own.node_id.0);
     has_left.then(|| {
         format!(
-            "node {id} was removed from the cluster, as node {peer} says, and an id is never used again. To let this machine in as \
+            "node {id} was removed from the cluster (reported by node {peer}), and node ids cannot be reused. To add this machine as \
              another node: give it a new node_id and an empty data_dir, start it, and run: duolog cluster add-node --id NEW_ID",
             id = own.node_id,
             peer = peer.node_id,
@@ -52,11 +52,11 @@ pub(crate) fn removal(own: &NodeFile, peer: &proto::ProbeReply) -> Option<String
     })
 }
 
-/// What a node is told whose data directory is not the one that it joined with.
+/// The error message for a node whose data directory is not the one that it joined with.
 pub(crate) fn emptied(own: &NodeFile, known: &proto::Member) -> String {
     format!(
-        "the cluster knows node {id} with another data directory (incarnation {known}, this one is {own}): it was emptied or \
-         exchanged, and must not return under its old identity, because it has forgotten what it acknowledged. Give this \
+        "the cluster knows node {id} with a different data directory (incarnation {known}, found {own}): it was wiped or \
+         replaced. The node must not rejoin under its old identity, because it has lost acknowledged entries. Give this \
          node a new node_id and an empty data_dir, start it, and run: duolog cluster replace --old {id} --new NEW_ID",
         id = own.node_id,
         known = known.incarnation,
@@ -64,9 +64,10 @@ pub(crate) fn emptied(own: &NodeFile, known: &proto::Member) -> String {
     )
 }
 
-/// Why a node must end that has begun a cluster all alone: it was a member of another one, which goes on. So it happens where the config
-/// names nobody else, and the disk is empty. A restored cluster has its members' places on purpose.
-fn doubled(shared: &Shared, peer: &proto::ProbeReply) -> Option<String> {
+/// Returns the fatal error message if this node bootstrapped a single-node cluster while it is a member of another
+/// running cluster. That happens when the disk is empty and the config lists no other node. Restored clusters are
+/// exempt, because they reuse addresses on purpose.
+fn duplicate_cluster(shared: &Shared, peer: &proto::ProbeReply) -> Option<String> {
     let own = shared.identity.get();
     let is_alone = shared.group(BrokerGroupId::SYSTEM).is_some_and(|group| group.members().len() == 1)
         && own.restored_from.is_none();
@@ -81,16 +82,16 @@ fn doubled(shared: &Shared, peer: &proto::ProbeReply) -> Option<String> {
     Some(emptied(&own, known))
 }
 
-/// Asks one peer after the other, as long as the node runs.
+/// Polls the peers round-robin until shutdown.
 pub(crate) async fn watch(shared: Arc<Shared>) {
-    let mut tick = tokio::time::interval(ASK_INTERVAL);
+    let mut tick = tokio::time::interval(POLL_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut kept = known_members::Members::new();
     for turn in 0.. {
         tick.tick().await;
         known_members::keep(&shared, &mut kept);
         let peers = peers(&shared);
-        // A node that was never let in is told by `bootstrap`.
+        // `bootstrap` handles a node that has never joined.
         if peers.is_empty() || !shared.is_initialized() {
             continue;
         }
@@ -99,14 +100,14 @@ pub(crate) async fn watch(shared: Arc<Shared>) {
         if shared.check_not_retired(&reply).is_err() {
             return;
         }
-        if let Some(reason) = doubled(&shared, &reply) {
+        if let Some(reason) = duplicate_cluster(&shared, &reply) {
             shared.fail(reason);
             return;
         }
     }
 }
 
-/// Where the others are: the configured ones, those that this node knew as members, and whoever has asked it.
+/// Addresses of the configured nodes, the known members and the nodes that have probed this node.
 fn peers(shared: &Shared) -> Vec<(String, u16)> {
     let configured = shared.options.nodes.iter().map(|node| (node.id, node.host.clone(), node.grpc_port));
     let members = shared.groups().flat_map(|group| group.members());

@@ -1,15 +1,15 @@
-//! The scrubber: reads what lies in sealed files, slowly, and puts damaged entries back from another replica.
+//! The scrubber: verifies sealed log files at a limited rate and repairs corrupt entries from another replica.
 //!
 //! ```text
-//!  every so often: sealed segments, archives ──▶ verify each entry ──┐
-//!  a reader meets a damaged entry ───────────────────────────────────┴─▶ suspect ──▶ ask the others ──▶ CommitLog::repair
+//!  periodic passes: sealed segments, archives ──▶ verify each entry ─┐
+//!  a reader finds a corrupt entry ───────────────────────────────────┴─▶ suspect ──▶ query the peers ──▶ CommitLog::repair
 //! ```
 //!
-//! What the disk cannot read is damage of the entries there, like a flipped bit. An entry that nobody can give is told once and rests (see
-//! `repairs.rs`); the pass and other repairs go on.
+//! A disk read error is treated like any other corruption. An entry that no node can provide is logged once and retried
+//! with backoff (see `repairs.rs`). The pass and other repairs continue.
 //!
-//! Service goes on meanwhile: a consumer that meets a damaged entry is refused and tries again; Raft's own reader waits for the repair,
-//! since openraft ends a node whose log cannot be read.
+//! The node keeps serving. A consumer that reads a corrupt entry gets an error and retries. Raft's reader waits for the
+//! repair, because a read error is fatal to openraft.
 
 use std::io;
 use std::ops::Range;
@@ -35,12 +35,12 @@ use crate::testing::Hooks;
 use crate::type_config::Member;
 use crate::wire;
 
-/// How the scrubber goes about.
+/// Scrubber options.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ScrubOptions {
-    /// What a node reads in a second, all broker groups together; 0: only what readers find damaged is repaired.
+    /// Read rate across all broker groups. With 0, only corruption that readers find is repaired.
     pub bytes_per_second: u64,
-    /// From the end of a pass over everything to the next one, in milliseconds.
+    /// Time between passes, in milliseconds.
     pub interval_ms: u64,
 }
 
@@ -51,33 +51,33 @@ impl Default for ScrubOptions {
 }
 
 impl ScrubOptions {
-    /// From the end of a pass to the next one.
+    /// Time between passes.
     #[must_use]
     pub fn interval(&self) -> Duration {
         Duration::from_millis(self.interval_ms)
     }
 
-    /// From a start to the first pass.
+    /// Delay from startup to the first pass.
     #[must_use]
     pub fn first_pass(&self) -> Duration {
         self.interval().min(FIRST_PASS_MAX)
     }
 }
 
-/// Longest wait between a start and the first pass.
+/// Maximum delay from startup to the first pass.
 const FIRST_PASS_MAX: Duration = Duration::from_secs(60);
-/// What is verified in one go.
+/// Limits of one verification step.
 const CHUNK_BYTES: u64 = 256 << 10;
 const CHUNK_ENTRIES: usize = 256;
 /// Longest wait of Raft's reader for a repair.
 const REPAIR_WAIT: Duration = Duration::from_secs(10);
 
-/// Searches for damaged entries at other nodes that go on at once.
+/// Maximum concurrent searches on other nodes.
 const SEARCHES_MAX: usize = 4;
 
 type Suspect = (LogIndex, Option<Waiter>);
 
-/// What the readers of a group's log tell its scrubber, and what it has done.
+/// Handle to a group's scrubber: the queue of suspected entries, and the counters.
 pub(crate) struct Scrub {
     pub(crate) options: ScrubOptions,
     suspects: mpsc::UnboundedSender<Suspect>,
@@ -85,7 +85,7 @@ pub(crate) struct Scrub {
     pub(crate) counts: ScrubCounts,
 }
 
-/// Counters since the start.
+/// Scrubber counters since startup.
 #[derive(Debug, Default)]
 pub struct ScrubCounts {
     verified_bytes: AtomicU64,
@@ -99,12 +99,12 @@ impl ScrubCounts {
         self.verified_bytes.load(Ordering::Relaxed)
     }
 
-    /// Entries that were found damaged.
+    /// Corrupt entries found.
     pub fn damaged(&self) -> u64 {
         self.damaged.load(Ordering::Relaxed)
     }
 
-    /// Entries that were put back.
+    /// Entries repaired.
     pub fn repaired(&self) -> u64 {
         self.repaired.load(Ordering::Relaxed)
     }
@@ -116,13 +116,13 @@ impl Scrub {
         Self { options, suspects, queue: Mutex::new(Some(queue)), counts: ScrubCounts::default() }
     }
 
-    /// An entry seems to be damaged.
+    /// Reports a suspected corrupt entry.
     pub(crate) fn suspect(&self, index: LogIndex) {
-        // Without a scrubber the node is stopping.
+        // The scrubber is gone only during shutdown.
         let _ = self.suspects.send((index, None));
     }
 
-    /// Whether a damaged entry was put back; waits for that.
+    /// Waits for the repair of a corrupt entry. Returns whether it succeeded.
     pub(crate) async fn repaired(&self, index: LogIndex) -> bool {
         let (reply, repaired) = oneshot::channel();
         let _ = self.suspects.send((index, Some(reply)));
@@ -130,7 +130,7 @@ impl Scrub {
     }
 }
 
-/// Whom a broker group's scrubber asks: members, or, while the group is being opened, the configured nodes.
+/// The scrubber's peers: the members, or the configured nodes while the group is being opened.
 pub(crate) struct Peers {
     pub(crate) configured: Vec<(NodeId, Member)>,
     pub(crate) raft: OnceLock<GroupRaft>,
@@ -157,23 +157,23 @@ pub(crate) struct Scrubber {
     pub(crate) scrub: Arc<Scrub>,
 }
 
-/// What is known of an entry that seems to be damaged.
+/// The result of a search for a suspected entry.
 struct Search {
     index: LogIndex,
-    /// Why it cannot be read; `None`: it is whole, or gone.
+    /// The read error; `None` if the entry is intact or deleted.
     damage: Option<io::Error>,
-    /// The entry, and the node that gave it.
+    /// An intact copy, and the node that provided it.
     good: Option<(NodeId, LogEntry)>,
 }
 
 impl Scrubber {
-    /// Runs as long as the group does; from before its Raft core is built, which reads the log.
+    /// Runs for the lifetime of the group. Must start before the Raft core is built, which reads the log.
     pub(crate) async fn run(self) {
         let Some(suspects) = self.scrub.queue.lock().take() else { return };
-        tokio::join!(self.verify_all(), self.mend_all(suspects));
+        tokio::join!(self.verify_all(), self.repair_all(suspects));
     }
 
-    /// Verifies everything that lies in sealed files, again and again.
+    /// Periodically verifies all sealed files.
     async fn verify_all(&self) {
         let options = self.scrub.options;
         if options.bytes_per_second == 0 {
@@ -188,7 +188,7 @@ impl Scrubber {
         }
     }
 
-    /// Verifies the entries of a file, slowly. Damaged ones are put back meanwhile, if they can be.
+    /// Verifies the entries of a file at the configured rate, and queues corrupt ones for repair.
     async fn verify_file(&self, mut range: Range<u64>) {
         while !range.is_empty() {
             let (log, from) = (self.log.clone(), range.clone());
@@ -196,7 +196,7 @@ impl Scrubber {
                 Ok(verified) => verified,
                 Err(error) => {
                     let broker_group = self.group;
-                    tracing::warn!(%broker_group, %error, "cannot verify a file of the log; goes on with the next one");
+                    tracing::warn!(%broker_group, %error, "failed to verify a log file; skipping it");
                     return;
                 }
             };
@@ -205,14 +205,14 @@ impl Scrubber {
                 self.scrub.suspect(index);
             }
             range.start = next;
-            // How long a damaged entry is, is not known.
+            // The size of a corrupt entry is unknown.
             let read_bytes = if damaged.is_some() { CHUNK_BYTES } else { bytes };
             sleep(Duration::from_secs_f64(read_bytes as f64 / self.scrub.options.bytes_per_second as f64)).await;
         }
     }
 
-    /// Puts back what is suspected and damaged. Searches go on side by side: one may have to wait for a node that does not answer.
-    async fn mend_all(&self, mut suspects: mpsc::UnboundedReceiver<Suspect>) {
+    /// Repairs suspected entries. Searches run concurrently, because one may wait for an unreachable node.
+    async fn repair_all(&self, mut suspects: mpsc::UnboundedReceiver<Suspect>) {
         let mut repairs = Repairs::default();
         let mut searches: FuturesUnordered<BoxFuture<'_, Search>> = FuturesUnordered::new();
         loop {
@@ -222,15 +222,15 @@ impl Scrubber {
                 biased;
                 Some(search) = searches.next(), if !searches.is_empty() => {
                     let index = search.index;
-                    let is_whole = self.mend(search, repairs.is_hopeless(index)).await;
-                    repairs.ended(index, is_whole, Instant::now());
+                    let is_intact = self.repair(search, repairs.is_hopeless(index)).await;
+                    repairs.ended(index, is_intact, Instant::now());
                     continue;
                 }
                 suspect = suspects.recv(), if is_free => match suspect {
                     Some(suspect) => suspect,
                     None => return,
                 },
-                index = rested(due), if is_free => (index, None),
+                index = backoff_elapsed(due), if is_free => (index, None),
             };
             if repairs.suspect(index, waiter, Instant::now()) {
                 searches.push(self.search(index, repairs.is_hopeless(index)).boxed());
@@ -238,25 +238,26 @@ impl Scrubber {
         }
     }
 
-    /// Looks at an entry, and for it at the other nodes if it is damaged. What they have applied is committed, so it is the same at all.
+    /// Verifies an entry and, if it is corrupt, fetches it from the peers. Applied entries are identical on all
+    /// replicas.
     async fn search(&self, index: LogIndex, is_hopeless: bool) -> Search {
         let log = self.log.clone();
         let verified = blocking(move || log.verify_stored(index).map_err(io::Error::other)).await;
         let Err(damage) = verified else { return Search { index, damage: None, good: None } };
         if !is_hopeless {
             self.scrub.counts.damaged.fetch_add(1, Ordering::Relaxed);
-            tracing::warn!(broker_group = %self.group, log_index = %index, %damage, "an entry of the log is damaged");
+            tracing::warn!(broker_group = %self.group, log_index = %index, %damage, "found a corrupt log entry");
         }
-        // All at once: one that does not answer must not use up the time of who waits.
+        // Query all peers at once, so that an unreachable one does not use up the waiters' timeout.
         let peers = self.peers.without(self.node_id).into_iter();
-        let ask = |(node, member)| async move { self.ask(node, &member, index).await.map(|entry| (node, entry)) };
-        let answers: FuturesUnordered<_> = peers.map(ask).collect();
-        let good = answers.filter_map(std::future::ready).next().await;
+        let fetch = |(node, member)| async move { self.fetch(node, &member, index).await.map(|entry| (node, entry)) };
+        let responses: FuturesUnordered<_> = peers.map(fetch).collect();
+        let good = responses.filter_map(std::future::ready).next().await;
         Search { index, damage: Some(damage), good }
     }
 
-    /// Puts an entry back that was found at another node. Whether it is whole now, or gone; told once where it is not.
-    async fn mend(&self, Search { index, damage, good }: Search, is_hopeless: bool) -> bool {
+    /// Repairs an entry with a peer's copy. Returns whether it is now intact or deleted. Logs only the first failure.
+    async fn repair(&self, Search { index, damage, good }: Search, is_hopeless: bool) -> bool {
         let Some(damage) = damage else { return true };
         let (broker_group, log_index) = (self.group, index);
         if let Some((node, entry)) = good {
@@ -264,34 +265,36 @@ impl Scrubber {
             match blocking(move || log.repair(&entry).map_err(io::Error::other)).await {
                 Ok(Repair::Repaired) => {
                     self.scrub.counts.repaired.fetch_add(1, Ordering::Relaxed);
-                    tracing::info!(%broker_group, %log_index, from = %node, "the damaged entry is whole again");
+                    tracing::info!(%broker_group, %log_index, from = %node, "repaired a corrupt log entry");
                     return true;
                 }
                 Ok(Repair::NotNeeded) => return true,
-                Err(error) if !is_hopeless => tracing::warn!(%broker_group, %log_index, %error, "a repair failed"),
+                Err(error) if !is_hopeless => {
+                    tracing::warn!(%broker_group, %log_index, %error, "failed to write the repaired log entry")
+                }
                 Ok(Repair::Impossible) | Err(_) => {}
             }
         }
         if !is_hopeless {
             tracing::error!(
                 %broker_group, %log_index, %damage,
-                "a damaged entry of the log could not be put back from another node: no other node that answers has it, or too \
-                 much of the file is gone, or the disk does not take it. It is not served. If the others are whole, put a new node in \
-                 the place of this one: duolog cluster replace"
+                "failed to repair a corrupt log entry: no reachable node has it, too \
+                 much of the file is lost, or the disk write failed. The entry is not served. If the other replicas are intact, \
+                 replace this node: duolog cluster replace"
             );
         }
         false
     }
 
-    /// The entry as another node has it.
-    async fn ask(&self, node: NodeId, member: &Member, index: LogIndex) -> Option<LogEntry> {
+    /// Reads the entry from a peer.
+    async fn fetch(&self, node: NodeId, member: &Member, index: LogIndex) -> Option<LogEntry> {
         let mut peer = Peer::new(&self.hooks, &self.identity, self.group, (node, member)).ok()?;
         wire::log_entry_from_wire(peer.entry(index.0).await.ok()?.entry?).ok()
     }
 }
 
-/// Resolves when an entry that somebody waits for has rested.
-async fn rested(due: Option<(Instant, LogIndex)>) -> LogIndex {
+/// Resolves when the backoff of an awaited entry ends.
+async fn backoff_elapsed(due: Option<(Instant, LogIndex)>) -> LogIndex {
     match due {
         Some((at, index)) => {
             sleep_until(at).await;
@@ -301,13 +304,13 @@ async fn rested(due: Option<(Instant, LogIndex)>) -> LogIndex {
     }
 }
 
-/// Log indexes of the files that do not change any more.
+/// Index ranges of the sealed files.
 fn sealed(log: &CommitLog) -> Vec<Range<u64>> {
     let segments = log.segments().into_iter().filter(|segment| segment.role != SegmentRole::Active);
     segments.filter_map(|segment| Some(segment.first.0..segment.last_inclusive?.0 + 1)).collect()
 }
 
-/// Bytes that were verified, where to go on, and a damaged entry.
+/// Returns the bytes verified, the next index and the corrupt entry, if any.
 fn verify(log: &CommitLog, range: &Range<u64>) -> io::Result<(u64, u64, Option<LogIndex>)> {
     let mut bytes = 0;
     for index in range.clone().take(CHUNK_ENTRIES) {

@@ -1,4 +1,4 @@
-//! The node's side of the calls between nodes.
+//! The gRPC server for inter-node RPCs.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -25,12 +25,12 @@ use crate::type_config::{RaftVote, TypeConfig};
 use crate::watermarks::Mark;
 use crate::wire::{self, proto};
 
-/// Bytes of appends that wait for Raft's answer on one stream; further requests wait in the connection.
-const UNANSWERED_BYTES_MAX: usize = 16 << 20;
+/// Maximum bytes of in-flight appends per stream. Further requests wait in the connection.
+const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
 
-/// Calls on one connection that were given up before this node had looked at them.
+/// Maximum requests per connection that the client reset before this node accepted them.
 const RESET_CALLS_MAX: usize = 10_000;
-/// A connection whose other end does not answer a ping, sent this often, in this time is given up.
+/// HTTP/2 keepalive. A connection is closed if a ping is not acknowledged within the timeout.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -46,34 +46,37 @@ impl ClusterService {
         })
     }
 
-    /// Checks who calls, against the membership that this node knows.
+    /// Checks the caller's identity against the local membership.
     fn verify<T>(&self, request: &Request<T>) -> Result<Caller, Status> {
         let caller = self.0.identity.verify(request.metadata())?;
         let known = self.0.known_incarnation(caller.node_id);
         verify_member(&caller, known.as_deref())?;
         if known.is_none() && self.0.retired_nodes().contains(&caller.node_id) {
-            let left = format!("node {} was removed from the cluster, and an id is never used again", caller.node_id);
+            let left = format!("node {} was removed from the cluster, and node ids cannot be reused", caller.node_id);
             return Err(Status::failed_precondition(left));
         }
         Ok(caller)
     }
 
-    /// A node that may have lost what it acknowledged, or that has just forgotten a lease, does not vote.
+    /// Rejects votes while the node may have lost acknowledged entries, or a lease from before its restart may be
+    /// valid.
     fn may_vote(&self, group: &BrokerGroup, request: &VoteRequest<TypeConfig>) -> Result<(), Status> {
         if self.0.lease_of_earlier_life_may_hold() {
-            return Err(Status::unavailable("this node has just started: an earlier vote's lease may still hold"));
+            return Err(Status::unavailable(
+                "this node has just started: a lease from before the restart may still be valid",
+            ));
         }
         if group.guard.is_guarded(group.id()) && !self.0.guarded_may_grant(group.id(), request.last_log_id.as_ref()) {
-            return Err(Status::unavailable("this node is guarded after a loss of power and does not vote yet"));
+            return Err(Status::unavailable("this node is guarded after a power loss and cannot vote yet"));
         }
         Ok(())
     }
 }
 
-/// Takes calls from now on.
+/// Starts the gRPC server.
 ///
 /// # Errors
-/// The address cannot be listened on.
+/// The address cannot be bound.
 pub(crate) async fn listen(shared: Arc<Shared>) -> Result<(), StartError> {
     let address = shared.options.grpc_listen;
     let incoming = match &shared.hooks.net {
@@ -85,10 +88,11 @@ pub(crate) async fn listen(shared: Arc<Shared>) -> Result<(), StartError> {
         .max_decoding_message_size(wire::MESSAGE_BYTES_MAX)
         .max_encoding_message_size(wire::MESSAGE_BYTES_MAX);
     let server = tonic::transport::Server::builder()
-        // A call that takes too long is reset. A node that was held up finds more of those than HTTP/2 servers allow strangers, and would
-        // end the connections with all that is under way on them: the others would take it for dead once more.
+        // Clients reset requests that time out. After a pause, a node finds more resets than HTTP/2 servers allow by
+        // default. It would close the connections with all in-flight requests, and its peers would consider it dead
+        // again.
         .http2_max_pending_accept_reset_streams(Some(RESET_CALLS_MAX))
-        // Whoever receives a snapshot has nothing to send, so it would wait for ever for a sender that is gone without a word.
+        // A snapshot receiver sends nothing, so without pings it would wait forever for a sender that has vanished.
         .http2_keepalive_interval(Some(PING_INTERVAL))
         .http2_keepalive_timeout(Some(PING_TIMEOUT))
         .initial_stream_window_size(8 << 20)
@@ -97,13 +101,13 @@ pub(crate) async fn listen(shared: Arc<Shared>) -> Result<(), StartError> {
         .serve_with_incoming(incoming);
     tokio::spawn(async move {
         if let Err(error) = server.await {
-            tracing::error!(%error, "the service for calls between nodes has ended");
+            tracing::error!(%error, "inter-node gRPC server failed");
         }
     });
     Ok(())
 }
 
-/// Answers the requests of one append stream in order, and sends the *received* marks as the log is written.
+/// Handles the requests of one append stream in order, and sends *received* marks as the log is written.
 async fn follow(
     shared: Arc<Shared>,
     group: Arc<BrokerGroup>,
@@ -130,13 +134,13 @@ async fn follow(
             }
             Some(answer) = pending.next(), if !pending.is_empty() => answer.map(|(response, bytes)| {
                 pending_bytes -= bytes;
-                proto::append_reply::Kind::Answer(answer_of(&shared, &response))
+                proto::append_reply::Kind::Answer(encode_response(&shared, &response))
             }),
-            request = next_request(&mut first, &mut inbound), if pending_bytes < UNANSWERED_BYTES_MAX => match request {
+            request = next_request(&mut first, &mut inbound), if pending_bytes < IN_FLIGHT_BYTES_MAX => match request {
                 Ok(Some(request)) => {
                     let bytes: usize = request.entries.iter().map(|entry| entry.body.len()).sum();
                     pending_bytes += bytes;
-                    match room_for(&shared, &request).and_then(|()| accept(&group, request, bytes)) {
+                    match check_space_for(&shared, &request).and_then(|()| accept(&group, request, bytes)) {
                         Ok(answer) => {
                             pending.push_back(answer);
                             continue;
@@ -144,12 +148,12 @@ async fn follow(
                         Err(status) => Err(status),
                     }
                 }
-                // The leader has ended the session; what it sent is still being flushed.
+                // The leader has closed the stream. Its entries may still be flushing.
                 Ok(None) if pending.is_empty() => return,
                 Ok(None) => {
                     while let Some(answer) = pending.next().await {
                         let reply = answer.map(|(response, _)| proto::AppendReply {
-                            kind: Some(proto::append_reply::Kind::Answer(answer_of(&shared, &response))),
+                            kind: Some(proto::append_reply::Kind::Answer(encode_response(&shared, &response))),
                         });
                         if replies.send(reply).await.is_err() {
                             return;
@@ -178,23 +182,23 @@ async fn next_request(
     }
 }
 
-/// Entries and snapshots are refused before the disk is full: the leader tries again, and the others go on.
-fn has_room(shared: &Shared) -> Result<(), Status> {
+/// Rejects entries and snapshots before the disk is full. The leader retries, and the other replicas continue.
+fn check_disk_space(shared: &Shared) -> Result<(), Status> {
     match shared.disk_space().state {
         DiskState::Exhausted => Err(Status::resource_exhausted("the disk of this node is full")),
         DiskState::ReadOnly | DiskState::Writable => Ok(()),
     }
 }
 
-fn answer_of(shared: &Shared, response: &AppendEntriesResponse<TypeConfig>) -> proto::AppendAnswer {
-    proto::AppendAnswer { refuses_entries: has_room(shared).is_err(), ..wire::answer_to_wire(response) }
+fn encode_response(shared: &Shared, response: &AppendEntriesResponse<TypeConfig>) -> proto::AppendAnswer {
+    proto::AppendAnswer { refuses_entries: check_disk_space(shared).is_err(), ..wire::answer_to_wire(response) }
 }
 
-fn room_for(shared: &Shared, request: &proto::AppendRequest) -> Result<(), Status> {
-    if request.entries.is_empty() { Ok(()) } else { has_room(shared) }
+fn check_space_for(shared: &Shared, request: &proto::AppendRequest) -> Result<(), Status> {
+    if request.entries.is_empty() { Ok(()) } else { check_disk_space(shared) }
 }
 
-/// Hands a request to Raft at once, so that the order is kept; its answer comes after the flush.
+/// Submits a request to Raft immediately, to preserve the order. The response follows the flush.
 fn accept(
     group: &Arc<BrokerGroup>,
     request: proto::AppendRequest,
@@ -215,12 +219,12 @@ fn accept(
     }
 }
 
-/// Resolves once the Raft core has processed what was sent to it before, if it follows the leader of `vote`.
+/// Waits until the Raft core has processed all earlier messages. Returns whether it follows the leader of `vote`.
 async fn processed_under(group: &BrokerGroup, vote: RaftVote) -> bool {
     let (sender, receiver) = oneshot::channel();
-    // The core saves a vote, flushed, before it takes the next message.
+    // The core flushes a vote before it handles the next message.
     let look = move |state: &openraft::RaftState<TypeConfig>| {
-        // The real answer may have come first; then nobody listens.
+        // The receiver is dropped if Raft's own response came first.
         let _ = sender.send(*state.vote_ref() == vote);
     };
     group.raft.external_request(look).await.is_ok() && receiver.await.unwrap_or(false)
@@ -235,8 +239,8 @@ impl proto::cluster_server::Cluster for ClusterService {
         request: Request<Streaming<proto::AppendRequest>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
         self.verify(&request)?;
-        // Refused as a whole: a leader that is refused single requests tries again without a pause.
-        has_room(&self.0)?;
+        // Reject the whole stream, because a leader retries individually rejected requests without backoff.
+        check_disk_space(&self.0)?;
         let shared = self.0.clone();
         let mut inbound = request.into_inner();
         let (replies, stream) = mpsc::channel(64);
@@ -245,7 +249,7 @@ impl proto::cluster_server::Cluster for ClusterService {
             match shared.group(BrokerGroupId(first.group)) {
                 Some(group) => follow(shared.clone(), group, Some(first), inbound, replies).await,
                 None => {
-                    // The caller may have gone already.
+                    // The caller may have disconnected.
                     let _ = replies.send(Err(Status::not_found(format!("no broker group {}", first.group)))).await;
                 }
             }
@@ -253,7 +257,8 @@ impl proto::cluster_server::Cluster for ClusterService {
         Ok(Response::new(Box::pin(ReceiverStream::new(stream))))
     }
 
-    /// Answered as soon as the core has processed it: a slow disk is not a dead node. A refusal comes from Raft itself.
+    /// Responds as soon as the core has processed the heartbeat, so that a slow disk does not look like a dead node.
+    /// Rejections come from Raft.
     async fn heartbeat(&self, request: Request<proto::AppendRequest>) -> Result<Response<proto::AppendAnswer>, Status> {
         self.verify(&request)?;
         let request = request.into_inner();
@@ -272,7 +277,7 @@ impl proto::cluster_server::Cluster for ClusterService {
             response = &mut real => response.map_err(|error| Status::unavailable(error.to_string()))?,
             () = early => AppendEntriesResponse::Success,
         };
-        Ok(Response::new(answer_of(&self.0, &response)))
+        Ok(Response::new(encode_response(&self.0, &response)))
     }
 
     async fn vote(&self, request: Request<proto::VoteRequest>) -> Result<Response<proto::VoteReply>, Status> {
@@ -300,7 +305,7 @@ impl proto::cluster_server::Cluster for ClusterService {
         self.verify(&request)?;
         let group = self.group(request.get_ref().group)?;
         if group.guard.is_guarded(group.id()) {
-            let refused = "this node is guarded after a loss of power and stands for no election".to_owned();
+            let refused = "this node is guarded after a power loss and cannot stand for election".to_owned();
             return Ok(Response::new(proto::TransferReply { refused }));
         }
         let request = wire::transfer_from_wire(request.get_ref())?;
@@ -321,8 +326,8 @@ impl proto::cluster_server::Cluster for ClusterService {
         snapshot::check_first_index(&header, applied_next(&group))?;
         let scratch = self.0.group_dir(group.id()).join("snapshot");
         let shared = self.0.clone();
-        // Looked at with every chunk: the disk may fill up while a large state comes.
-        let stream = stream.map(move |chunk| has_room(&shared).and(chunk));
+        // Checked for every chunk, because the disk may fill up during a large transfer.
+        let stream = stream.map(move |chunk| check_disk_space(&shared).and(chunk));
         let arrived = snapshot::receive(header, stream, &scratch, group.log()).await?;
         let snapshot = Snapshot { meta: arrived.meta, snapshot: SnapshotHandle::Received(Scratch(arrived.dir)) };
         let installed = group.raft.install_full_snapshot(arrived.vote, snapshot).await;
@@ -438,7 +443,7 @@ fn applied_next(group: &BrokerGroup) -> u64 {
     group.applied().borrow().map_or(0, |mark| mark.index + 1)
 }
 
-/// The vote that a replica knows now.
+/// The replica's current vote.
 pub(crate) fn current_vote(group: &BrokerGroup) -> RaftVote {
     group.raft.server_metrics().borrow_watched().vote
 }

@@ -1,11 +1,13 @@
-//! Sending and receiving a snapshot: a checkpoint of the state as files, then the committed entries that the receiver lacks.
+//! Snapshot transfer: the files of a state checkpoint, then the committed entries that the receiver lacks.
 //!
-//! Entries go into an archive segment of the receiver's log: they are committed, so they may be read by consumers at once,
-//! and Raft never looks at them. Files, archive and directories are on disk before openraft is told to install.
+//! The entries go into an archive segment of the receiver's log. They are committed, so consumers may read them
+//! immediately, and Raft never reads them. Files, archive and directories are durable before openraft installs the
+//! snapshot.
 //!
-//! A sender that cannot go on ends the stream as one does that is ready. So the last chunk says that it is the last, and what comes without
-//! it is thrown away. Retention goes on at the sender meanwhile: when it has deleted what comes next, the receiver is told, and its archive
-//! begins anew behind that. An absent entry that the sender's state still needs fails the transfer, so that a hole does not spread.
+//! A failed sender closes the stream just like a successful one. An end marker therefore follows the data, and a
+//! snapshot without it is discarded. If retention deletes the next entries during the transfer, the sender reports it
+//! and the receiver restarts its archive after them. An absent entry that the sender's state still needs fails the
+//! transfer, so that a hole does not spread.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -33,37 +35,37 @@ use crate::wire::{self, proto};
 
 /// Bytes of one chunk of a file.
 const CHUNK_BYTES: usize = 1 << 20;
-/// One chunk may leave every so often: about 100 MiB a second.
+/// Minimum interval between chunks. Limits a transfer to about 100 MiB/s.
 const CHUNK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// What openraft holds as "the snapshot".
+/// The snapshot data that openraft holds.
 #[derive(Debug)]
 pub enum SnapshotHandle {
-    /// This replica's own durable state; files are made when they are sent.
+    /// This replica's durable state. Files are created only when it is sent.
     Own,
-    /// A checkpoint that was received into this directory. It goes with whoever has it last, unless it was moved away.
+    /// A received checkpoint. Its directory is deleted on drop, unless it was moved.
     Received(Scratch),
 }
 
-/// The point that a checkpoint stands for.
+/// The log position and membership of a checkpoint.
 pub(crate) struct SnapshotPoint {
     pub(crate) last: Mark,
     pub(crate) membership: Bytes,
 }
 
-/// Where snapshots come from.
+/// The source of outgoing snapshots.
 pub(crate) trait SnapshotSource: Send + Sync {
-    /// Writes a checkpoint into a new directory. It has everything up to `committed`, which this replica may not know to be so.
+    /// Writes a checkpoint into a new directory. It covers `committed`, even if this replica has not seen that commit.
     fn materialize(&self, dir: &Path, committed: Option<Mark>) -> io::Result<SnapshotPoint>;
     /// See [`crate::StateFiles::first_needed`]. Blocks.
     fn first_needed(&self) -> io::Result<LogIndex>;
-    /// The log whose entries go with it.
+    /// The log that supplies the snapshot's entries.
     fn log(&self) -> CommitLog;
-    /// A directory for files under way.
+    /// Directory for temporary files.
     fn scratch_dir(&self) -> PathBuf;
 }
 
-/// One snapshot on its way to one member.
+/// An outgoing snapshot for one member.
 pub(crate) struct Transfer {
     pub(crate) client: proto::cluster_client::ClusterClient<tonic::transport::Channel>,
     pub(crate) group: u32,
@@ -75,7 +77,7 @@ pub(crate) struct Transfer {
     pub(crate) scrub: Arc<Scrub>,
 }
 
-/// A directory that goes with its owner.
+/// A directory that is deleted on drop.
 #[derive(Debug)]
 pub struct Scratch(pub(crate) PathBuf);
 
@@ -84,7 +86,7 @@ impl Drop for Scratch {
         if let Err(error) = std::fs::remove_dir_all(&self.0)
             && error.kind() != io::ErrorKind::NotFound
         {
-            tracing::warn!(path = %self.0.display(), %error, "cannot remove a snapshot's directory");
+            tracing::warn!(path = %self.0.display(), %error, "failed to remove a snapshot directory");
         }
     }
 }
@@ -96,14 +98,14 @@ pub(crate) async fn send(mut transfer: Transfer) -> Result<RaftVote, String> {
     let status = transfer.client.replica_status(request).await.map_err(|s| s.message().to_owned())?.into_inner();
 
     if status.disk() == proto::DiskState::Exhausted {
-        return Err("the disk of that node is full".to_owned());
+        return Err("the disk of the target node is full".to_owned());
     }
 
     let (scratch, point) = materialize(transfer.source.clone(), None).await.map_err(|error| error.to_string())?;
     tracing::info!(broker_group = transfer.group, to = %transfer.target, log_index = point.last.index, "sending a snapshot");
 
     let (sender, receiver) = mpsc::channel(4);
-    // A request carries no error: where it breaks off, it just ends.
+    // A request stream cannot carry an error, so it just ends.
     let chunks = tokio_stream::StreamExt::map_while(ReceiverStream::new(receiver), Result::ok);
     let mut request = Request::new(chunks);
     transfer.identity.sign(&mut request, transfer.target, &transfer.target_incarnation);
@@ -114,17 +116,17 @@ pub(crate) async fn send(mut transfer: Transfer) -> Result<RaftVote, String> {
         (Ok(reply), Ok(())) => {
             wire::vote_from_wire(reply.into_inner().vote.as_ref()).map_err(|status| status.message().to_owned())
         }
-        // The receiver ended it, and says why.
+        // The receiver aborted the transfer, and its status has the cause.
         (Err(status), Ok(())) => Err(status.message().to_owned()),
         (Err(status), Err(error)) if error.kind() == io::ErrorKind::BrokenPipe => Err(status.message().to_owned()),
         (_, Err(error)) => Err(error.to_string()),
     }
 }
 
-/// Writes a checkpoint into a directory that goes when nobody needs it any more.
+/// Writes a checkpoint into a temporary directory.
 async fn materialize(source: Arc<dyn SnapshotSource>, committed: Option<Mark>) -> io::Result<(Scratch, SnapshotPoint)> {
     let scratch = Scratch(source.scratch_dir().join(format!("outgoing-{}", uuid::Uuid::new_v4())));
-    // Whoever waits may be gone before it is written: so the directory's owner goes along.
+    // The caller may be cancelled during the write, so the closure owns the directory.
     let write = move || {
         if let Some(parent) = scratch.0.parent() {
             std::fs::create_dir_all(parent)?;
@@ -135,8 +137,8 @@ async fn materialize(source: Arc<dyn SnapshotSource>, committed: Option<Mark>) -
     blocking(write).await
 }
 
-/// The state of this replica for one whose own is damaged, with everything up to `committed` and the entries from `entries_from` on. Broken
-/// off, it ends with an error.
+/// Streams the state to a replica whose own state is corrupt. The state covers `committed`, and the entries start at
+/// `entries_from`. An interrupted stream ends with an error.
 pub(crate) async fn serve(
     source: Arc<dyn SnapshotSource>,
     scrub: Arc<Scrub>,
@@ -150,8 +152,8 @@ pub(crate) async fn serve(
     let header = header(group, &vote, point, entries_from);
     tokio::spawn(async move {
         if let Err(error) = feed(sender.clone(), header, scratch.0.clone(), entries).await {
-            tracing::warn!(broker_group = group, %error, "a state was not sent to its end");
-            // The receiver may have ended it.
+            tracing::warn!(broker_group = group, %error, "failed to send the state to another node");
+            // The receiver may have closed the stream.
             let _ = sender.send(Err(Status::unavailable(error.to_string()))).await;
         }
     });
@@ -170,10 +172,10 @@ async fn put(sender: &Chunks, kind: proto::snapshot_chunk::Kind) -> io::Result<(
     sender
         .send(Ok(proto::SnapshotChunk { kind: Some(kind) }))
         .await
-        .map_err(|_| io::Error::new(io::ErrorKind::BrokenPipe, "the receiver ended the snapshot"))
+        .map_err(|_| io::Error::new(io::ErrorKind::BrokenPipe, "the receiver aborted the snapshot transfer"))
 }
 
-/// Sends everything, the end included. [`io::ErrorKind::BrokenPipe`] means that the receiver ended it.
+/// Sends the snapshot and the end marker. [`io::ErrorKind::BrokenPipe`] means that the receiver aborted.
 async fn feed(sender: Chunks, header: proto::SnapshotHeader, dir: PathBuf, entries: Entries) -> io::Result<()> {
     use proto::snapshot_chunk::Kind;
     let (mut next, end) = (LogIndex(header.first_index), LogIndex(header.last.map_or(0, |last| last.index + 1)));
@@ -181,7 +183,8 @@ async fn feed(sender: Chunks, header: proto::SnapshotHeader, dir: PathBuf, entri
     let mut pace = tokio::time::interval(CHUNK_INTERVAL);
     for entry in std::fs::read_dir(&dir)? {
         let entry = entry?;
-        let name = entry.file_name().into_string().map_err(|name| io::Error::other(format!("file name {name:?}")))?;
+        let name =
+            entry.file_name().into_string().map_err(|name| io::Error::other(format!("invalid file name {name:?}")))?;
         let mut file = File::open(entry.path())?;
         loop {
             let mut data = vec![0; CHUNK_BYTES];
@@ -205,7 +208,7 @@ async fn feed(sender: Chunks, header: proto::SnapshotHeader, dir: PathBuf, entri
             if first_needed < stored {
                 return Err(entries::missing(first_needed.max(next)));
             }
-            // What retention has deleted here is not needed there, nor is anything before it.
+            // The receiver needs neither the entries that retention deleted nor any earlier ones.
             if std::mem::take(&mut has_sent) {
                 put(&sender, Kind::Gone(proto::SnapshotGone {})).await?;
             }
@@ -235,20 +238,20 @@ fn read_full(file: &mut File, buffer: &mut [u8]) -> io::Result<usize> {
     Ok(filled)
 }
 
-/// A snapshot that has arrived and is on disk, ready to be installed.
+/// A received snapshot that is durable and ready to install.
 pub(crate) struct Arrived {
     pub(crate) vote: RaftVote,
     pub(crate) meta: SnapshotMeta<CommittedLeaderId, u64, Member>,
     pub(crate) dir: PathBuf,
 }
 
-/// Reads a snapshot's header: which group it is for.
+/// Reads a snapshot's header, which names the group.
 pub(crate) async fn receive_header(
     stream: &mut Streaming<proto::SnapshotChunk>,
 ) -> Result<proto::SnapshotHeader, Status> {
     match stream.message().await?.and_then(|chunk| chunk.kind) {
         Some(proto::snapshot_chunk::Kind::Header(header)) => Ok(header),
-        _ => Err(Status::invalid_argument("a snapshot begins with its header")),
+        _ => Err(Status::invalid_argument("snapshot does not start with a header")),
     }
 }
 
@@ -259,7 +262,7 @@ pub(crate) fn check_first_index(header: &proto::SnapshotHeader, applied_next: u6
         return Ok(());
     }
     Err(Status::failed_precondition(format!(
-        "the snapshot brings entries from log index {}, but this node needs them from {applied_next}",
+        "the snapshot has entries from log index {}, but this node needs them from {applied_next}",
         header.first_index
     )))
 }
@@ -267,7 +270,7 @@ pub(crate) fn check_first_index(header: &proto::SnapshotHeader, applied_next: u6
 /// Receives files and entries and makes them durable.
 ///
 /// # Errors
-/// Nothing is kept of a stream that ends before its end is said, nor of one whose entries do not reach up to where its state stands.
+/// The end marker is missing, or the entries end before the state's position. Nothing is kept.
 pub(crate) async fn receive(
     header: proto::SnapshotHeader,
     mut stream: impl Stream<Item = Result<proto::SnapshotChunk, Status>> + Unpin,
@@ -275,16 +278,16 @@ pub(crate) async fn receive(
     log: &CommitLog,
 ) -> Result<Arrived, Status> {
     use proto::snapshot_chunk::Kind;
-    let internal = |error: io::Error| Status::internal(format!("receiving a snapshot: {error}"));
+    let internal = |error: io::Error| Status::internal(format!("failed to receive a snapshot: {error}"));
     let dir = scratch_dir.join(format!("incoming-{}", uuid::Uuid::new_v4()));
     std::fs::create_dir_all(&dir).map_err(internal)?;
     let scratch = Scratch(dir);
-    let last = header.last.ok_or_else(|| Status::invalid_argument("a snapshot names its last log id"))?;
+    let last = header.last.ok_or_else(|| Status::invalid_argument("snapshot header has no last log id"))?;
     let mut open: Option<(String, File)> = None;
     let mut archive = Archive { log, writer: None, last: None };
     loop {
         let Some(chunk) = stream.try_next().await? else {
-            return Err(Status::data_loss("the snapshot broke off before its end"));
+            return Err(Status::data_loss("the snapshot stream ended prematurely"));
         };
         match chunk.kind {
             Some(Kind::File(chunk)) => {
@@ -297,7 +300,9 @@ pub(crate) async fn receive(
             }
             Some(Kind::Gone(_)) => archive = Archive { log, writer: None, last: None },
             Some(Kind::End(_)) => break,
-            Some(Kind::Header(_)) | None => return Err(Status::invalid_argument("a snapshot has one header")),
+            Some(Kind::Header(_)) | None => {
+                return Err(Status::invalid_argument("unexpected chunk in snapshot stream"));
+            }
         }
     }
     if let Some((name, _)) = open {
@@ -312,12 +317,12 @@ pub(crate) async fn receive(
         meta: SnapshotMeta { last_log_id: Some(wire::log_id_from_wire(&last)), last_membership },
         dir: scratch.0.clone(),
     };
-    // The directory belongs to the installation from here on.
+    // The installation now owns the directory.
     std::mem::forget(scratch);
     Ok(arrived)
 }
 
-/// The entries of a snapshot on their way into an archive of the log; there is none without an entry.
+/// Writes a snapshot's entries into a log archive. The first entry creates the archive.
 struct Archive<'a> {
     log: &'a CommitLog,
     writer: Option<ArchiveWriter>,
@@ -332,12 +337,12 @@ impl Archive<'_> {
         Ok(())
     }
 
-    /// Retention may have deleted all entries at the sender, or those at the beginning, never those at the end alone: where it did so
-    /// meanwhile, the archive was begun anew.
+    /// Checks that the entries reach `end`. Retention deletes all entries or a prefix, never only a suffix, and a
+    /// deletion during the transfer restarts the archive.
     fn check_reaches(&self, end: Mark) -> Result<(), Status> {
         match self.last {
             Some(last) if last != end => {
-                Err(Status::data_loss(format!("the state stands at {end:?}, the entries end with {last:?}")))
+                Err(Status::data_loss(format!("the state is at {end:?}, but the entries end at {last:?}")))
             }
             Some(_) | None => Ok(()),
         }
@@ -349,24 +354,27 @@ impl Archive<'_> {
     }
 }
 
-/// Gives the file when this was its last chunk: it is still to be synced.
+/// Writes a chunk. After the last chunk, returns the file, which the caller must sync.
 fn write_chunk(dir: &Path, open: &mut Option<(String, File)>, chunk: &proto::FileChunk) -> io::Result<Option<File>> {
     let plain = !chunk.name.is_empty() && !chunk.name.contains(['/', '\\']) && chunk.name != "." && chunk.name != "..";
     if !plain {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, format!("file name {:?} in a snapshot", chunk.name)));
+        return Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("invalid file name {:?} in a snapshot", chunk.name),
+        ));
     }
     let (name, file) = match open {
         Some(pair) => pair,
         None => open.insert((chunk.name.clone(), File::create(dir.join(&chunk.name))?)),
     };
     if *name != chunk.name {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, format!("file {name} was not finished")));
+        return Err(io::Error::new(io::ErrorKind::InvalidData, format!("file {name} is incomplete")));
     }
     file.write_all(&chunk.data)?;
     Ok(if chunk.last { open.take().map(|(_, file)| file) } else { None })
 }
 
-/// Removes what an interrupted transfer left behind; called before Raft starts.
+/// Removes the leftovers of interrupted transfers. Called before Raft starts.
 pub(crate) fn clean_scratch(scratch_dir: &Path) -> io::Result<()> {
     match std::fs::remove_dir_all(scratch_dir) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),

@@ -1,6 +1,6 @@
-//! The state of a replica behind [`ReplicatedState`], and the directory that it lies in.
+//! A replica's [`ReplicatedState`] and its directory.
 //!
-//! Invariant: the switch to another state is one rename of `CURRENT`.
+//! Invariant: switching to another state is one atomic rename of `CURRENT`.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -31,26 +31,26 @@ pub trait ReplicatedState: Send + 'static {
     fn applied(&self) -> Option<Mark>;
     /// The last membership entry that was applied: its position and its JSON.
     fn membership(&self) -> Option<(Mark, Vec<u8>)>;
-    /// Nodes that left the cluster for good; only the system group's state knows any.
+    /// Retired node ids. Only the system group's state has any.
     fn retired_nodes(&self) -> Vec<NodeId>;
     /// Applies entries in log order, all or none; one response per entry.
     ///
     /// # Errors
-    /// The state is damaged or cannot be written: the replica stops.
+    /// The state is corrupt or cannot be written. The replica stops.
     fn apply(&mut self, run: &[AppliedEntry]) -> io::Result<Vec<CommandResponse>>;
-    /// A handle that writes it to the disk.
+    /// A handle for writing the state to disk.
     fn files(&self) -> Arc<dyn StateFiles>;
 }
 
-/// Writes a replica's state to its disk, which may take long: entries are applied meanwhile.
+/// Writes a replica's state to disk. This can be slow, so entries are applied concurrently.
 pub trait StateFiles: Send + Sync {
-    /// Makes durable what was applied before the call, or more, and says up to where.
+    /// Makes at least the entries applied before the call durable, and returns the durable position.
     ///
     /// # Errors
     /// It cannot be written.
     fn make_durable(&self) -> io::Result<Option<Mark>>;
-    /// Writes a consistent, durable copy into a directory that does not exist yet, and says where the copy stands: not before what was
-    /// applied before the call.
+    /// Writes a consistent, durable copy into a new directory, and returns its position. The copy covers at least the
+    /// entries applied before the call.
     ///
     /// # Errors
     /// It cannot be written.
@@ -64,21 +64,22 @@ pub trait StateFiles: Send + Sync {
 
 /// Opens the state of a replica in a directory; called again when a snapshot replaced it.
 pub trait StateFactory: Send + Sync + 'static {
-    /// Opens it, empty when the directory is.
+    /// Opens the state. An empty directory yields an empty state.
     ///
     /// # Errors
-    /// [`io::ErrorKind::InvalidData`] when it is damaged: then it is copied from another replica. Others, among them a newer version.
+    /// [`io::ErrorKind::InvalidData`] if the state is corrupt; it is then copied from another replica. Other errors
+    /// include a newer format version.
     fn open(&self, group: BrokerGroupId, dir: &Path) -> io::Result<Box<dyn ReplicatedState>>;
-    /// Opens a copy of a replica's state that nobody reads, to apply more to it.
+    /// Opens a private copy of a replica's state, to apply more entries to it.
     ///
     /// # Errors
-    /// As of [`StateFactory::open`].
+    /// See [`StateFactory::open`].
     fn open_copy(&self, group: BrokerGroupId, dir: &Path) -> io::Result<Box<dyn ReplicatedState>>;
 }
 
 struct Inner {
     state: Box<dyn ReplicatedState>,
-    /// The point that the last snapshot (a durable state, not files) stands for.
+    /// Metadata of the last snapshot, which is a durable state, not a set of files.
     snapshot: Option<SnapshotMeta<CommittedLeaderId, u64, Member>>,
 }
 
@@ -96,17 +97,17 @@ fn membership(state: &dyn ReplicatedState) -> io::Result<StoredMembership> {
     Ok(StoredMembership::new(Some(raft_log_id(mark.term, mark.index)), membership))
 }
 
-/// A replica's state and where it lies; shared by openraft's worker and the snapshot sender.
+/// A replica's state and its directory. Shared by openraft's worker and the snapshot sender.
 pub(crate) struct StateCell {
     group: BrokerGroupId,
     /// `groups/<id>`.
     dir: PathBuf,
     log: CommitLog,
     factory: Arc<dyn StateFactory>,
-    /// Held for moments only: whoever applies entries waits for it on a worker of Raft's runtime.
+    /// Must be held only briefly: applying entries waits for it on a worker of the Raft runtime.
     inner: Mutex<Inner>,
-    /// Held while the state's files are written or replaced, by whoever may block; taken before `inner`. A state must not be replaced under
-    /// a flush: its directory goes.
+    /// Held by blocking threads while the state's files are written or replaced. Lock it before `inner`. Replacing a
+    /// state deletes its directory, so that must not happen during a flush.
     writing: Mutex<()>,
     applied: watch::Sender<Option<Mark>>,
     installed_snapshots: AtomicU64,
@@ -126,11 +127,11 @@ impl StateCell {
         Ok(Self::with(state, group, dir, log, factory))
     }
 
-    /// Puts a state that was copied into the place of a damaged one, and opens it.
+    /// Replaces a corrupt state with a received copy, and opens it.
     ///
     /// # Errors
-    /// As of [`StateFactory::open`]; [`io::ErrorKind::InvalidData`] when the state does not stand where it was said to: then the damaged one
-    /// stays.
+    /// See [`StateFactory::open`]. [`io::ErrorKind::InvalidData`] if the copy is not at the announced position; the
+    /// corrupt state is then kept.
     pub(crate) fn replace_damaged(
         group: BrokerGroupId,
         dir: &Path,
@@ -139,7 +140,7 @@ impl StateCell {
         received: &Received,
     ) -> io::Result<Arc<Self>> {
         let state_dir = dir.join("state");
-        let (old, new) = move_beside(&state_dir, &received.dir)?;
+        let (old, new) = stage_received(&state_dir, &received.dir)?;
         let state = open_received(&*factory, group, &new, received.last)?;
         write_current(&state_dir, &new)?;
         remove_old(&old);
@@ -171,23 +172,23 @@ impl StateCell {
         self.applied.subscribe()
     }
 
-    /// Nodes that left the cluster for good, as this replica's state knows them.
+    /// The retired node ids in this replica's state.
     pub(crate) fn retired_nodes(&self) -> Vec<NodeId> {
         self.inner.lock().state.retired_nodes()
     }
 
-    /// Snapshots that were installed since the start.
+    /// Number of snapshots installed since startup.
     pub(crate) fn installed_snapshots(&self) -> u64 {
         self.installed_snapshots.load(Ordering::Relaxed)
     }
 
-    /// Writes a copy into a directory that does not exist yet, and says what it has applied. Blocks.
+    /// Writes a copy into a new directory, and returns its last applied entry. Blocks.
     pub(crate) fn copy_to(&self, dir: &Path) -> io::Result<Option<Mark>> {
         let _writing = self.writing.lock();
         self.files().checkpoint(dir)
     }
 
-    /// Applies to what [`StateCell::copy_to`] wrote the log's entries behind it, up to before `end`. Gives the copy, which is durable. Blocks.
+    /// Applies the log entries below `end` to a copy from [`StateCell::copy_to`]. Returns the durable copy. Blocks.
     pub(crate) fn apply_to_copy(&self, dir: &Path, end: u64) -> io::Result<Box<dyn ReplicatedState>> {
         let mut state = self.factory.open_copy(self.group, dir)?;
         let mut next = state.applied().map_or(0, |mark| mark.index + 1);
@@ -210,7 +211,7 @@ impl StateCell {
         Ok(state)
     }
 
-    /// Makes the state durable and says up to where. Blocks.
+    /// Makes the state durable, and returns the durable position. Blocks.
     pub(crate) fn make_durable(&self) -> io::Result<Option<Mark>> {
         let _writing = self.writing.lock();
         self.files().make_durable()
@@ -220,7 +221,7 @@ impl StateCell {
         self.inner.lock().state.files()
     }
 
-    /// Makes the state durable, and calls what was applied before a snapshot. Blocks.
+    /// Makes the state durable, and records the position before the flush as the snapshot. Blocks.
     pub(crate) fn take_snapshot(&self) -> io::Result<SnapshotMeta<CommittedLeaderId, u64, Member>> {
         let _writing = self.writing.lock();
         let (files, (last_log_id, last_membership)) = {
@@ -250,7 +251,7 @@ impl StateCell {
         Ok(responses)
     }
 
-    /// Puts the state of a snapshot, which was received into a directory, into the place of the current one.
+    /// Replaces the current state with a received snapshot.
     pub(crate) async fn install(
         self: &Arc<Self>,
         meta: &SnapshotMeta<CommittedLeaderId, u64, Member>,
@@ -262,7 +263,7 @@ impl StateCell {
         let received = Received { dir: scratch.0.clone(), last: Some(mark) };
         let cell = self.clone();
         let switch = move || {
-            // Whoever waits may be gone: the directory must not go before it is moved away.
+            // The caller may be cancelled, and the directory must survive until it is moved.
             let _scratch = scratch;
             cell.switch_to(&received)
         };
@@ -273,8 +274,8 @@ impl StateCell {
         Ok(())
     }
 
-    /// What this replica does not share with a snapshot must never be read as committed: take it out, durably, before the
-    /// switch. Entries that were applied stay.
+    /// Durably truncates the unapplied entries before the switch, unless the log matches the snapshot. Otherwise they
+    /// could be read as committed.
     async fn discard_unapplied(&self, last: &RaftLogId) -> io::Result<()> {
         let known = self.log.term_of(LogIndex(last.index)).map_err(io::Error::other)?;
         if known == Some(Term(term_of(last))) {
@@ -292,7 +293,7 @@ impl StateCell {
     fn switch_to(&self, received: &Received) -> io::Result<()> {
         let _writing = self.writing.lock();
         let state_dir = self.dir.join("state");
-        let (old, new) = move_beside(&state_dir, &received.dir)?;
+        let (old, new) = stage_received(&state_dir, &received.dir)?;
         let state = open_received(&*self.factory, self.group, &new, received.last)?;
         write_current(&state_dir, &new)?;
         let applied = state.applied();
@@ -307,28 +308,28 @@ impl StateCell {
 /// A state that came from another replica.
 pub(crate) struct Received {
     pub(crate) dir: PathBuf,
-    /// The last entry that it has applied, as its sender said; `None` for an empty state.
+    /// Its last applied entry according to the sender; `None` for an empty state.
     pub(crate) last: Option<Mark>,
 }
 
-/// Opens a received state. Before `CURRENT` names it, it is the last chance to see that it is not what the log goes on from.
+/// Opens a received state and checks its position. This is the last check before `CURRENT` points to it.
 fn open_received(
     factory: &dyn StateFactory,
     group: BrokerGroupId,
     dir: &Path,
-    said: Option<Mark>,
+    expected: Option<Mark>,
 ) -> io::Result<Box<dyn ReplicatedState>> {
     let state = factory.open(group, dir)?;
     let applied = state.applied();
-    if applied != said {
-        let reason = format!("the received state in {} stands at {applied:?}, expected {said:?}", dir.display());
+    if applied != expected {
+        let reason = format!("the received state in {} is at {applied:?}, expected {expected:?}", dir.display());
         return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
     }
     Ok(state)
 }
 
-/// Moves a received state beside the current one; gives the directories of both.
-fn move_beside(state_dir: &Path, received: &Path) -> io::Result<(PathBuf, PathBuf)> {
+/// Moves a received state next to the current one. Returns both directories.
+fn stage_received(state_dir: &Path, received: &Path) -> io::Result<(PathBuf, PathBuf)> {
     let old = current_dir(state_dir)?;
     let new = state_dir.join(format!("db-{}", generation(&old) + 1));
     if new.exists() {
@@ -350,7 +351,7 @@ fn current_dir(state_dir: &Path) -> io::Result<PathBuf> {
         Ok(name) => Ok(state_dir.join(name.trim())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let first = state_dir.join("db-1");
-            // The store would make it, and flush what is in it, but not its name.
+            // The store would create the directory and flush its contents, but not its directory entry.
             files::create_dir_all(&first)?;
             write_current(state_dir, &first)?;
             Ok(first)
@@ -362,16 +363,16 @@ fn current_dir(state_dir: &Path) -> io::Result<PathBuf> {
 /// Removes a state that was replaced.
 fn remove_old(dir: &Path) {
     if let Err(error) = std::fs::remove_dir_all(dir) {
-        tracing::warn!(path = %dir.display(), %error, "a replaced state stays until the next start");
+        tracing::warn!(path = %dir.display(), %error, "failed to remove an obsolete state directory; retrying at the next start");
     }
 }
 
-/// Removes what `CURRENT` does not name: a state that was replaced when the process ended, or one that never took its place.
+/// Removes the states that `CURRENT` does not name. An interrupted switch leaves them behind.
 fn remove_replaced(state_dir: &Path, current: &Path) -> io::Result<()> {
     for entry in std::fs::read_dir(state_dir)? {
         let path = entry?.path();
         if path != current && generation(&path) > 0 {
-            tracing::info!(path = %path.display(), "removing a state that was replaced");
+            tracing::info!(path = %path.display(), "removing an obsolete state directory");
             std::fs::remove_dir_all(&path)?;
         }
     }
@@ -407,7 +408,7 @@ impl SnapshotSource for StateCell {
             if membership.log_id().as_ref().is_none_or(|log_id| log_id.index <= last.index) {
                 return Ok(SnapshotPoint { last, membership: wire::stored_membership_to_bytes(&membership) });
             }
-            // The members have changed since the copy was made, and what they were is not known any more.
+            // The membership changed after the checkpoint, and the earlier one is no longer known.
             std::fs::remove_dir_all(dir)?;
         }
     }
@@ -451,10 +452,10 @@ mod tests {
         assert_eq!(left, ["CURRENT", "db-2"]);
     }
 
-    /// A state that stands where the file `applied` in its directory says: term and index.
-    struct Standing(Option<Mark>, Arc<Slow>);
+    /// A state whose position (term and index) comes from the file `applied` in its directory.
+    struct FixedState(Option<Mark>, Arc<Slow>);
 
-    impl ReplicatedState for Standing {
+    impl ReplicatedState for FixedState {
         fn applied(&self) -> Option<Mark> {
             self.0
         }
@@ -472,7 +473,7 @@ mod tests {
         }
     }
 
-    /// Takes its time: until the test has met both barriers.
+    /// Blocks each write until the test has passed both barriers.
     struct Slow {
         begun: Barrier,
         may_end: Barrier,
@@ -510,7 +511,7 @@ mod tests {
     impl StateFactory for Opener {
         fn open(&self, _: BrokerGroupId, dir: &Path) -> io::Result<Box<dyn ReplicatedState>> {
             let applied: Option<(u64, u64)> = files::read_json(&dir.join("applied"))?;
-            Ok(Box::new(Standing(applied.map(|(term, index)| Mark { term, index }), self.0.clone())))
+            Ok(Box::new(FixedState(applied.map(|(term, index)| Mark { term, index }), self.0.clone())))
         }
         fn open_copy(&self, group: BrokerGroupId, dir: &Path) -> io::Result<Box<dyn ReplicatedState>> {
             self.open(group, dir)
@@ -538,15 +539,15 @@ mod tests {
         let cell = StateCell::open(GROUP, dir.path(), log.clone(), Arc::new(opener.clone())).unwrap();
         let state_dir = dir.path().join("state");
         let before = current_dir(&state_dir).unwrap();
-        for said in [None, Some(Mark { term: 2, index: 6 }), Some(Mark { term: 1, index: 5 })] {
-            let refused = cell.switch_to(&received(dir.path(), (2, 5), said)).unwrap_err();
-            assert_eq!(refused.kind(), io::ErrorKind::InvalidData, "{said:?}: {refused}");
-            let received = received(dir.path(), (2, 5), said);
+        for expected in [None, Some(Mark { term: 2, index: 6 }), Some(Mark { term: 1, index: 5 })] {
+            let refused = cell.switch_to(&received(dir.path(), (2, 5), expected)).unwrap_err();
+            assert_eq!(refused.kind(), io::ErrorKind::InvalidData, "{expected:?}: {refused}");
+            let received = received(dir.path(), (2, 5), expected);
             let replaced =
                 StateCell::replace_damaged(GROUP, dir.path(), log.clone(), Arc::new(opener.clone()), &received);
-            assert!(replaced.is_err_and(|refused| refused.kind() == io::ErrorKind::InvalidData), "{said:?}");
-            assert_eq!(current_dir(&state_dir).unwrap(), before, "{said:?}");
-            assert_eq!(*cell.applied().borrow(), None, "{said:?}");
+            assert!(replaced.is_err_and(|refused| refused.kind() == io::ErrorKind::InvalidData), "{expected:?}");
+            assert_eq!(current_dir(&state_dir).unwrap(), before, "{expected:?}");
+            assert_eq!(*cell.applied().borrow(), None, "{expected:?}");
         }
         let mark = Mark { term: 2, index: 5 };
         cell.switch_to(&received(dir.path(), (2, 5), Some(mark))).unwrap();

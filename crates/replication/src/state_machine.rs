@@ -22,11 +22,11 @@ use crate::testing::Early;
 use crate::type_config::{CommittedLeaderId, Member, RaftLogId, StoredMembership, TypeConfig, term_of};
 use crate::watermarks::Mark;
 
-/// Most entries and bytes of one applied run.
+/// Maximum entries and bytes of one applied run.
 pub(crate) const RUN_ENTRIES_MAX: usize = 256;
 pub(crate) const RUN_BYTES_MAX: usize = 4 << 20;
 
-/// What openraft drives.
+/// The state machine that openraft drives.
 pub(crate) struct StateMachine {
     cell: Arc<StateCell>,
     log: CommitLog,
@@ -39,7 +39,8 @@ impl StateMachine {
         Self { log: cell.log(), cell, progress, early }
     }
 
-    /// Asks the log whenever it was flushed: what it told last may be of entries that were truncated since.
+    /// Rechecks the log after every flush, because the last reported mark may refer to entries that were truncated
+    /// since.
     async fn wait_flushed(&mut self, index: LogIndex) -> io::Result<()> {
         let log = &self.log;
         self.progress
@@ -57,9 +58,9 @@ impl StateMachine {
             self.wait_flushed(LogIndex(last.index)).await?;
         }
         let entries: Vec<AppliedEntry> = run.iter().map(|(entry, _)| applied_entry(entry)).collect();
-        // Here, and not on a thread for what blocks: rows go into RocksDB's memory, which takes less time than the way there and back.
+        // Apply inline: writing to RocksDB's memtable is faster than a round trip to a blocking thread.
         let applied = catch_unwind(AssertUnwindSafe(|| self.cell.apply(&entries, last)));
-        // openraft would notice that its worker is gone only when there is something to apply again.
+        // Otherwise openraft would notice the dead worker only at the next apply.
         let panicked = |_| io::Error::other(format!("applying the entries up to log index {} panicked", last.index));
         let responses = applied.map_err(panicked)??;
         for ((_, responder), response) in run.drain(..).zip(responses) {
@@ -135,7 +136,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 }
 
-/// Makes the state durable and calls that a snapshot: files are made only when a follower needs them.
+/// Takes a snapshot by making the state durable. Files are created only when a follower needs them.
 pub(crate) struct SnapshotBuilder {
     cell: Arc<StateCell>,
 }

@@ -1,4 +1,4 @@
-//! What the tests reach into. A running broker uses none of it: [`Hooks::default`] changes nothing.
+//! Test hooks. A production broker uses [`Hooks::default`], which changes nothing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,44 +16,44 @@ use crate::snapshot::{self, Transfer};
 use crate::type_config::Member;
 use crate::wire::proto;
 
-/// Where a member is called.
+/// Maps a member to its address.
 pub type AddressOf = Arc<dyn Fn(NodeId) -> (String, u16) + Send + Sync>;
 
-/// What a test changes of a node.
+/// A test's overrides for a node.
 #[derive(Clone, Default)]
 pub struct Hooks {
-    /// Members are called here, at the test's own proxies, instead of at the addresses that the membership records.
+    /// Routes RPCs through the test's proxies instead of the addresses in the membership.
     pub address_of: Option<AddressOf>,
     /// The network between nodes, when it is not TCP.
     pub net: Option<Arc<dyn Net>>,
     /// Changes openraft's configuration before it is checked.
     pub configure: Option<fn(&mut Config)>,
-    /// Starts with a configuration that the check would refuse.
+    /// Skips the validation of openraft's configuration.
     pub skip_config_check: bool,
-    /// Called by a node whose state is damaged, between comparing its log with that of another node and copying the state from there.
+    /// Called during state recovery, after the logs are compared and before the state is copied.
     pub before_copy: Option<Arc<dyn Fn() + Send + Sync>>,
-    /// A node that initializes the cluster stands still when so many broker groups have begun, as one does that is killed then.
+    /// Halts bootstrap after this many broker groups, to simulate a crash.
     pub groups_begun_max: Option<usize>,
-    /// A voter with more bytes of log before it is not waited for.
+    /// Overrides the maximum lag, in bytes, of a voter that holds back the purge mark.
     pub behind_bytes_max: Option<u64>,
-    /// Bugs.
+    /// Injected bugs.
     pub early: Early,
 }
 
-/// What a node does too early: bugs that a simulation plants, to see that they are found.
+/// Bugs that a simulation injects to prove that it detects them. Each makes a node act too early.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Early {
-    /// What the leader has written counts as committed when producers are answered.
+    /// Records are acknowledged as committed once the leader has written them.
     pub acks: bool,
     /// Committed entries are applied before they are flushed here.
     pub apply: bool,
-    /// Commits of offsets are answered when they are proposed.
+    /// Offset commits are acknowledged when they are proposed.
     pub offset_commits: bool,
-    /// Deliveries of single messages and their acknowledgements are answered when they are proposed.
+    /// Message deliveries and acks are confirmed when they are proposed.
     pub deliveries: bool,
-    /// A leader answers although no quorum has confirmed it lately.
+    /// A leader serves requests without a valid lease.
     pub leases: bool,
-    /// Changes of the members are answered when they are proposed.
+    /// Membership changes are acknowledged when they are proposed.
     pub changes: bool,
 }
 
@@ -69,39 +69,39 @@ impl Hooks {
     }
 }
 
-/// Ends a node as kill -9 does: nothing is handed over, flushed or marked, and every task is gone when this returns. What
-/// is left of its threads ends when the node is dropped.
+/// Simulates `kill -9`: no leadership transfer, flush or clean marker. All tasks have stopped on return. The remaining
+/// threads exit when the node is dropped.
 pub fn kill(node: &Cluster) {
     if let Some(runtime) = node.take_runtime() {
         runtime.shutdown_timeout(Duration::from_secs(5));
     }
 }
 
-/// What `node` answers to an admin call, without a connection.
+/// Sends an admin request to `node` in process.
 ///
 /// # Errors
-/// Its answer is not understood.
+/// The reply cannot be parsed.
 pub async fn admin(node: &Cluster, request: &AdminRequest) -> Result<AdminReply, String> {
     let json = serde_json::to_string(request).map_err(|error| error.to_string())?;
     serde_json::from_str(&admin::handle(node.shared(), &json).await).map_err(|error| error.to_string())
 }
 
-/// A way into an election.
+/// An election RPC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ballot {
-    /// Asks whether a vote would be granted.
+    /// A pre-vote request.
     PreVote,
-    /// Asks for a vote, as a candidate to whom leadership was transferred: leases do not count.
+    /// A vote request after a leadership transfer, which ignores leases.
     Vote,
-    /// Tells a node to stand, as the leader of the term.
+    /// A leadership transfer request from the leader of the term.
     Transfer,
 }
 
-/// Calls `to` as `from` would, with some of the metadata that says who calls whom replaced. Gives what each kind of call was
-/// refused with; `None` for one that was taken.
+/// Sends each kind of RPC from `from` to `to`, with some identity metadata replaced. Returns each RPC's error, or
+/// `None` if it was accepted.
 ///
 /// # Errors
-/// `to` is no member that `from` knows.
+/// `from` does not know `to` as a member.
 pub async fn pretend(
     from: &Cluster,
     group: BrokerGroupId,
@@ -152,7 +152,7 @@ pub async fn pretend(
 /// Sends a snapshot of `from` to `to`, whether it needs one or not.
 ///
 /// # Errors
-/// `to` is no member that `from` knows, or it did not take the snapshot.
+/// `from` does not know `to` as a member, or `to` rejected the snapshot.
 pub async fn send_snapshot(from: &Cluster, group: BrokerGroupId, to: NodeId) -> Result<(), String> {
     let shared = from.shared();
     let replica = shared.group(group).ok_or("no such broker group")?;
@@ -170,10 +170,10 @@ pub async fn send_snapshot(from: &Cluster, group: BrokerGroupId, to: NodeId) -> 
     snapshot::send(transfer).await.map(drop)
 }
 
-/// Asks `to` in the name of `from`, whose log counts. `Err` is why there was no answer of Raft itself.
+/// Sends an election RPC to `to` with the identity and last log id of `from`. Returns Raft's decision.
 ///
 /// # Errors
-/// The call was refused, or `to` cannot be reached.
+/// The request was rejected before it reached Raft, or `to` is unreachable.
 pub async fn ask(from: &Cluster, group: BrokerGroupId, to: NodeId, term: u64, ballot: Ballot) -> Result<bool, String> {
     let shared = from.shared();
     let replica = shared.group(group).ok_or("no such broker group")?;

@@ -1,6 +1,4 @@
-//! How openraft is configured: one leader per term, so that the term alone is Kafka's leader epoch.
-//!
-//! Only this crate names openraft.
+//! openraft type configuration. There is one leader per term, so the term serves as Kafka's leader epoch.
 
 use std::fmt;
 
@@ -31,19 +29,19 @@ pub(crate) type RaftMembership = openraft::Membership<u64, Member>;
 /// A member of a broker group as the membership records it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub struct Member {
-    /// Host for calls between nodes.
+    /// Host for inter-node RPCs.
     pub host: String,
-    /// Port for calls between nodes.
+    /// Port for inter-node RPCs.
     pub grpc_port: u16,
     /// Port of the Kafka front end, for clients' metadata.
     pub kafka_port: u16,
     /// Port of the RocketMQ front end; 0 when it has none, or joined before it was recorded.
     #[serde(default)]
     pub rocketmq_port: u16,
-    /// Port of HTTP; 0 as above.
+    /// HTTP port; 0 if unknown.
     #[serde(default)]
     pub http_port: u16,
-    /// Incarnation of the node's data directory: a directory that was emptied is another member.
+    /// Incarnation of the node's data directory. A wiped directory is a different member.
     pub incarnation: String,
 }
 
@@ -53,12 +51,12 @@ impl fmt::Display for Member {
     }
 }
 
-/// What is proposed to a broker group. A clone is a few reference counts; serde never touches the payload.
+/// A proposal to a broker group. Cloning is cheap, and serde never touches the payload.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Proposal {
-    /// What the body is.
+    /// The kind of the body.
     pub kind: EntryKind,
-    /// How the entry wants to be flushed.
+    /// The entry's flush policy.
     pub flush: FlushWish,
     /// The entry's body.
     pub body: Bytes,
@@ -76,7 +74,7 @@ impl fmt::Display for Proposal {
     }
 }
 
-/// openraft's `serde` feature asks for these bounds for its own message types, which we do not use for entries.
+/// Required by openraft's `serde` feature for its own message types, which do not carry our entries.
 impl Serialize for Proposal {
     fn serialize<S: Serializer>(&self, _: S) -> Result<S::Ok, S::Error> {
         Err(serde::ser::Error::custom("a proposal is never serialized: entries have a format of their own"))
@@ -89,7 +87,7 @@ impl<'de> Deserialize<'de> for Proposal {
     }
 }
 
-/// The answer of the state machine to one entry.
+/// The state machine's response to one entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommandResponse(pub Response);
 
@@ -99,7 +97,7 @@ impl fmt::Display for CommandResponse {
     }
 }
 
-/// A position as openraft has it.
+/// Builds an openraft log id.
 pub(crate) fn raft_log_id(term: u64, index: u64) -> RaftLogId {
     RaftLogId::new(CommittedLeaderId::new(term), index)
 }

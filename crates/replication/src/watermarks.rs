@@ -6,13 +6,14 @@
 //!   received  ≥ committed       on the disks of a quorum
 //! ```
 //!
-//! Invariants: a watermark never goes back within a term; `received` counts a mark only if its term is the leader's own
-//! (Raft §5.4.2: an entry of an earlier term says nothing until an entry of this term follows it); the quorum is that of the
-//! effective membership, joint configurations included, learners never.
+//! Invariants:
+//! - Watermarks are monotonic within a term.
+//! - `received` counts only marks of the leader's term (Raft §5.4.2).
+//! - Quorums use the effective membership, including joint configurations and excluding learners.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How far the log of the leader has come, as the *next* log index: everything below it has reached the point.
+/// The leader's log progress. Each watermark is the *next* log index: all entries below it have reached that stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Watermarks {
     /// The leader's term; 0 when this node does not lead.
@@ -36,14 +37,14 @@ pub struct Mark {
     pub index: u64,
 }
 
-/// What a majority of the voters of every configuration has reached at least; `T::default()` where there is none.
+/// The highest value that a majority of every configuration has reached; `T::default()` if there is none.
 ///
-/// More than one configuration while the membership changes. Who is in none, a learner, does not count.
+/// There is more than one configuration during a membership change. Learners do not count.
 pub(crate) fn quorum_of<T: Ord + Copy + Default>(configurations: &[BTreeSet<u64>], reached: impl Fn(u64) -> T) -> T {
     let of_voters = |voters: &BTreeSet<u64>| {
         let mut values: Vec<T> = voters.iter().map(|id| reached(*id)).collect();
         values.sort_unstable_by(|a, b| b.cmp(a));
-        // The majority's smallest: with three voters the second largest.
+        // The smallest value of the majority: with three voters, the second largest.
         values.get(voters.len() / 2).copied().unwrap_or_default()
     };
     configurations.iter().map(of_voters).min().unwrap_or_default()

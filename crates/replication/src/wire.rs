@@ -1,4 +1,4 @@
-//! Between openraft's messages and the node-to-node interface.
+//! Conversions between openraft's messages and the inter-node protobuf types.
 
 use bytes::Bytes;
 use duolog_commit_log::LogEntry;
@@ -32,7 +32,7 @@ pub(crate) fn vote_to_wire(vote: &RaftVote) -> proto::Vote {
 }
 
 pub(crate) fn vote_from_wire(vote: Option<&proto::Vote>) -> Result<RaftVote, Status> {
-    let vote = vote.ok_or_else(|| Status::invalid_argument("the call has no vote"))?;
+    let vote = vote.ok_or_else(|| Status::invalid_argument("the request has no vote"))?;
     Ok(if vote.committed {
         RaftVote::new_committed(vote.term, vote.node_id)
     } else {
@@ -84,7 +84,7 @@ pub(crate) fn log_entry_from_wire(entry: proto::Entry) -> Result<LogEntry, Statu
     Ok(LogEntry {
         index: LogIndex(entry.index),
         term: Term(entry.term),
-        kind: u8::try_from(entry.kind).map_err(|_| Status::invalid_argument("an entry's kind is a byte"))?,
+        kind: u8::try_from(entry.kind).map_err(|_| Status::invalid_argument("entry kind is out of range"))?,
         flush: flush_from_wire(entry.flush),
         body: entry.body,
     })
@@ -189,7 +189,7 @@ pub(crate) fn transfer_from_wire(
     ))
 }
 
-/// A member, as calls between nodes carry it.
+/// Encodes a member.
 pub(crate) fn member_to_wire(node: NodeId, member: Member) -> proto::Member {
     proto::Member {
         node_id: node.0,
@@ -202,7 +202,7 @@ pub(crate) fn member_to_wire(node: NodeId, member: Member) -> proto::Member {
     }
 }
 
-/// The inverse of [`member_to_wire`]; what is no port is 0.
+/// The inverse of [`member_to_wire`]. Invalid ports become 0.
 pub(crate) fn member_from_wire(member: &proto::Member) -> Member {
     let port = |number| u16::try_from(number).unwrap_or(0);
     Member {

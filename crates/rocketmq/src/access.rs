@@ -1,7 +1,7 @@
-//! Who makes a call, and whether it may: the signature first, then the ACLs of what the call is about.
+//! Request authentication (signature) and authorization (ACLs).
 //!
-//! Every node checks every call, those that another node has sent on too: they carry what the client said. The mark of such a call
-//! gives no right to anything.
+//! Every node checks every request. Forwarded requests carry the client's credentials and are checked too; the
+//! forwarding marker grants no permissions.
 
 use std::time::{Duration, Instant};
 
@@ -17,13 +17,13 @@ use crate::proto::Code;
 use crate::signature::{DATE_TIME, Signature, SignedAt};
 use crate::time::now;
 
-/// Stands in for the secret of a user that does not exist, so that it takes as long to refuse.
+/// Dummy secret for unknown users, so that rejecting them takes the same time.
 const NO_SECRET: &str = "no user has this secret: it has blanks";
 
-/// A call that took longer has waited: users and rights may have changed.
+/// A request that ran longer is checked again, because users and permissions may have changed.
 const WAITED_MIN: Duration = Duration::from_secs(1);
 
-/// Something that a call needs: one of these operations.
+/// A required permission: any one of these operations on a resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Need {
     pub(crate) any_of: &'static [AclOperation],
@@ -31,14 +31,14 @@ pub(crate) struct Need {
     pub(crate) name: String,
 }
 
-/// What a call needs, so that it may be made.
+/// A request type with required permissions.
 pub(crate) trait Guarded {
     /// # Errors
-    /// A name or a handle cannot be read.
+    /// A name or a handle is malformed.
     fn needs<B: MessageApi>(&self, context: &Context<B>) -> Result<Vec<Need>, Refusal>;
 }
 
-/// Refuses a call without a client id, without a good signature, or without the rights that it needs.
+/// Rejects a request that lacks a client id, a valid signature or a required permission.
 pub(crate) fn admit<B: MessageApi>(
     context: &Context<B>,
     caller: &Caller,
@@ -49,7 +49,7 @@ pub(crate) fn admit<B: MessageApi>(
     authorize(context, caller, || request.needs(context))
 }
 
-/// Refuses to a call what it has waited for, when its user or a right is gone meanwhile.
+/// Rejects a long-running request if its user or a permission was revoked while it waited.
 pub(crate) fn admit_again<B: MessageApi>(
     context: &Context<B>,
     caller: &Caller,
@@ -63,8 +63,8 @@ pub(crate) fn admit_again<B: MessageApi>(
     authorize(context, caller, || request.needs(context))
 }
 
-/// Whether the headers of a call prove who makes it, where calls have to. While this node cannot know, they count as if they did: the call is
-/// refused later, and told to try again.
+/// Whether the headers authenticate the request, or authentication is off. Also true while this node cannot check yet;
+/// the request is then rejected later with a retriable error.
 pub(crate) fn is_signed<B: MessageApi>(context: &Context<B>, headers: &HeaderMap) -> bool {
     if !context.config.access.authentication_enabled {
         return true;
@@ -76,7 +76,7 @@ pub(crate) fn is_signed<B: MessageApi>(context: &Context<B>, headers: &HeaderMap
     }
 }
 
-/// Refuses a call that does not prove who makes it.
+/// Validates the request's signature and its age.
 pub(crate) fn authenticate<B: MessageApi>(context: &Context<B>, caller: &Caller) -> Result<(), Refusal> {
     identify(context, caller)?;
     match caller.date_time() {
@@ -85,29 +85,29 @@ pub(crate) fn authenticate<B: MessageApi>(context: &Context<B>, caller: &Caller)
     }
 }
 
-/// The same for a stream that began a while ago: its signature may be old.
+/// Validates the signature but not its age, for long-lived streams.
 pub(crate) fn identify<B: MessageApi>(context: &Context<B>, caller: &Caller) -> Result<(), Refusal> {
     if !context.config.access.authentication_enabled {
         return Ok(());
     }
-    let refuse = |sentence: String| Err(Refusal::new(Code::Unauthorized, sentence));
+    let reject = |message: String| Err(Refusal::new(Code::Unauthorized, message));
     let Some(authorization) = caller.authorization() else {
-        return refuse("the call is not signed: give the client an access key and a secret".to_owned());
+        return reject("the request is not signed: configure an access key and a secret in the client".to_owned());
     };
     let Some(date_time) = caller.date_time() else {
-        return refuse(format!("the call has no metadata {DATE_TIME}"));
+        return reject(format!("the request has no metadata {DATE_TIME}"));
     };
     let signature = match Signature::parse(authorization) {
         Ok(signature) => signature,
-        Err(why) => return refuse(format!("metadata authorization: {why}")),
+        Err(why) => return reject(format!("metadata authorization: {why}")),
     };
     let user = context.broker.user(signature.access_key)?;
     let secret = user.as_ref().map_or(NO_SECRET, |user| user.secret.reveal());
     if !signature.is_of(secret, date_time) || user.is_none() {
-        return refuse(format!("user {:?}: it does not exist, or its secret is another one", signature.access_key));
+        return reject(format!("user {:?}: unknown user or wrong secret", signature.access_key));
     }
     if user.is_some_and(|user| user.status == UserStatus::Disabled) {
-        return refuse(format!("user {:?} is disabled", signature.access_key));
+        return reject(format!("user {:?} is disabled", signature.access_key));
     }
     Ok(())
 }
@@ -122,13 +122,13 @@ fn check_age<B: MessageApi>(context: &Context<B>, date_time: &str) -> Result<(),
     if signed_at.is_some_and(|at| at.is_recent(now().0, age_ms_max, access.any_time_zone)) {
         return Ok(());
     }
-    let sentence = format!(
-        "{DATE_TIME} {date_time:?}: expected a time within {age_ms_max} ms of this node's; compare the clocks, and the time zones"
+    let message = format!(
+        "{DATE_TIME} {date_time:?}: expected a time within {age_ms_max} ms of this node's clock; check clocks and time zones"
     );
-    Err(Refusal::new(Code::Unauthorized, sentence))
+    Err(Refusal::new(Code::Unauthorized, message))
 }
 
-/// Refuses a call of a user who lacks one of the rights that it needs. To be asked after [`authenticate`].
+/// Rejects a request whose user lacks a required permission. Call it after [`authenticate`].
 pub(crate) fn authorize<B: MessageApi>(
     context: &Context<B>,
     caller: &Caller,
@@ -142,7 +142,7 @@ pub(crate) fn authorize<B: MessageApi>(
         .and_then(|text| Signature::parse(text).ok())
         .map_or("", |signature| signature.access_key);
     for need in needs()? {
-        let may = |operation: &AclOperation| {
+        let is_permitted = |operation: &AclOperation| {
             context.broker.is_allowed(&Access {
                 user,
                 host: &caller.host,
@@ -153,15 +153,15 @@ pub(crate) fn authorize<B: MessageApi>(
         };
         let mut is_allowed = false;
         for operation in need.any_of {
-            is_allowed = is_allowed || may(operation)?;
+            is_allowed = is_allowed || is_permitted(operation)?;
         }
         if !is_allowed {
             let wanted: Vec<String> =
                 need.any_of.iter().map(|operation| format!("{operation:?}").to_uppercase()).collect();
             let what = format!("{:?}", need.resource_type).to_lowercase();
-            let sentence =
+            let message =
                 format!("user {user:?} at {} lacks {} on {what} {:?}", caller.host, wanted.join(" or "), need.name);
-            return Err(Refusal::new(Code::Forbidden, sentence));
+            return Err(Refusal::new(Code::Forbidden, message));
         }
     }
     Ok(())

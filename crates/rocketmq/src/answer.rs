@@ -1,28 +1,28 @@
-//! What all answers of one message have in common: a status.
+//! The status field that all unary responses share.
 
 use crate::errors::Refusal;
 use crate::proto::{self, Code, Status};
 
-/// An answer with a status of its own.
+/// A response with a top-level status.
 pub(crate) trait Answer: Default + Send + 'static {
     fn status(&self) -> Option<&Status>;
 
     fn set_status(&mut self, status: Status);
 
-    /// The answer to a call that was refused as a whole.
+    /// Builds the response to a rejected request.
     fn refused(refusal: &Refusal) -> Self {
         let mut answer = Self::default();
         answer.set_status(refusal.status());
         answer
     }
 
-    /// Its code, also for statuses that are missing or newer than this version.
+    /// The status code; `Unspecified` if it is missing or unknown.
     fn code(&self) -> Code {
         self.status().and_then(|status| Code::try_from(status.code).ok()).unwrap_or(Code::Unspecified)
     }
 }
 
-macro_rules! answers {
+macro_rules! impl_response {
     ($($name:ident),* $(,)?) => {$(
         impl Answer for proto::$name {
             fn status(&self) -> Option<&Status> {
@@ -36,7 +36,7 @@ macro_rules! answers {
     )*};
 }
 
-answers! {
+impl_response! {
     QueryRouteResponse,
     HeartbeatResponse,
     SendMessageResponse,

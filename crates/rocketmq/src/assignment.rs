@@ -1,16 +1,16 @@
-//! Which queues of a topic each consumer of a group asks, by the group's strategy. Pure: every node that knows the same consumers
-//! comes to the same result, so none has to remember anything.
+//! Queue allocation strategies for consumer groups. The functions are pure: nodes that know the same consumers compute
+//! the same result, so no state is stored.
 
 use std::ops::Range;
 
 use duolog_types::AssignmentStrategy;
 
-/// Places of a consumer on the ring of hashes.
-const RING_PLACES: u32 = 16;
+/// Virtual nodes per consumer on the hash ring.
+const VIRTUAL_NODES: u32 = 16;
 
-/// The numbers of the queues, of `queues` in all, that `consumer` asks. `consumers` are ordered and each there once.
+/// Returns the ids, out of `0..queues`, allocated to `consumer`. `consumers` must be sorted and unique.
 ///
-/// `Shared` gives all.
+/// `Shared` returns all queues.
 pub(crate) fn assigned(
     strategy: AssignmentStrategy,
     queues: usize,
@@ -20,7 +20,7 @@ pub(crate) fn assigned(
     let Some(own) = consumers.iter().position(|other| other == consumer) else { return Vec::new() };
     let is_own: Box<dyn FnMut(&usize) -> bool> = match strategy {
         AssignmentStrategy::Shared => Box::new(|_| true),
-        // Without rooms everything lies in the same one.
+        // Without configured machine rooms, everything is in the same room.
         AssignmentStrategy::Averaging | AssignmentStrategy::MachineRoom => {
             let part = part(queues, consumers.len(), own);
             Box::new(move |queue| part.contains(queue))
@@ -38,23 +38,23 @@ pub(crate) fn assigned(
     (0..queues).filter(is_own).collect()
 }
 
-/// The part of `count` that belongs to the consumer `own` of `consumers`: neighbours, as many for each, give or take one.
+/// Returns consumer `own`'s contiguous range of `count` items. Range sizes differ by at most one.
 fn part(count: usize, consumers: usize, own: usize) -> Range<usize> {
     let (each, more) = (count / consumers, count % consumers);
     let first = own * each + own.min(more);
     first..first + each + usize::from(own < more)
 }
 
-/// The numbers of the queues that the consumer `own` asks when each lies in a machine room, or in none: those of its own room, shared with
-/// the others there, and its share of those in whose room no consumer is. `rooms` are those of the queues' leaders, `consumers` those of the
-/// consumers.
+/// Machine-room allocation for consumer `own`. It shares the queues of its room with the other consumers there. Queues
+/// in no room, or in a room without consumers, are shared by all. `rooms` holds the room of each queue's leader,
+/// `consumers` the room of each consumer.
 pub(crate) fn nearby(rooms: &[Option<usize>], consumers: &[Option<usize>], own: usize) -> Vec<usize> {
-    let is_manned = |room: &Option<usize>| room.is_some() && consumers.contains(room);
+    let has_consumer = |room: &Option<usize>| room.is_some() && consumers.contains(room);
     let in_room = |room: &Option<usize>| room.is_some() && *room == consumers[own];
     let queues = |is_it: &dyn Fn(&Option<usize>) -> bool| -> Vec<usize> {
         rooms.iter().enumerate().filter(|(_, room)| is_it(room)).map(|(queue, _)| queue).collect()
     };
-    let (near, others) = (queues(&in_room), queues(&|room| !is_manned(room)));
+    let (near, others) = (queues(&in_room), queues(&|room| !has_consumer(room)));
     let neighbours = consumers.iter().filter(|room| in_room(room)).count().max(1);
     let place = consumers[..own].iter().filter(|room| in_room(room)).count();
     let near = &near[part(near.len(), neighbours, place)];
@@ -62,14 +62,14 @@ pub(crate) fn nearby(rooms: &[Option<usize>], consumers: &[Option<usize>], own: 
     near.iter().chain(far).copied().collect()
 }
 
-/// A ring on which each consumer has some places, and a queue belongs to the next one.
+/// Consistent hash ring. A queue belongs to the next virtual node.
 struct Ring(Vec<(u64, usize)>);
 
 impl Ring {
     fn new(consumers: &[String]) -> Self {
         let place = |own: usize, number: u32| (hash(consumers[own].as_bytes(), u64::from(number)), own);
         let mut ring: Vec<_> =
-            (0..consumers.len()).flat_map(|own| (0..RING_PLACES).map(move |number| place(own, number))).collect();
+            (0..consumers.len()).flat_map(|own| (0..VIRTUAL_NODES).map(move |number| place(own, number))).collect();
         ring.sort_unstable();
         Self(ring)
     }
@@ -81,8 +81,8 @@ impl Ring {
     }
 }
 
-/// The owner of each queue: the consumer that ranks highest for it and has room. Each has as many as the others, give or take one, and
-/// when a consumer comes or goes few queues move that need not.
+/// Gives each queue to its highest-ranked consumer with spare capacity. Counts differ by at most one, and a membership
+/// change moves few queues unnecessarily.
 fn sticky(queues: usize, consumers: &[String]) -> Vec<usize> {
     let mut ranked: Vec<(u64, usize, usize)> = (0..queues)
         .flat_map(|queue| {
@@ -94,17 +94,17 @@ fn sticky(queues: usize, consumers: &[String]) -> Vec<usize> {
     let mut counts = vec![0; consumers.len()];
     let mut owners = vec![None; queues];
     for (_, queue, own) in ranked {
-        let has_room = counts[own] < each || (counts[own] == each && more > 0);
-        if owners[queue].is_none() && has_room {
+        let has_capacity = counts[own] < each || (counts[own] == each && more > 0);
+        if owners[queue].is_none() && has_capacity {
             more -= usize::from(counts[own] == each);
             counts[own] += 1;
             owners[queue] = Some(own);
         }
     }
-    owners.into_iter().map(|owner| owner.expect("there is room for every queue")).collect()
+    owners.into_iter().map(|owner| owner.expect("capacity covers every queue")).collect()
 }
 
-/// FNV-1a, and then mixed: names that differ in their last letter must not lie side by side.
+/// FNV-1a with a final mix, so that names that differ only in the last character hash far apart.
 fn hash(name: &[u8], number: u64) -> u64 {
     let bytes = name.iter().chain(number.to_le_bytes().iter()).copied().collect::<Vec<u8>>();
     let hash = bytes
@@ -174,7 +174,7 @@ mod tests {
         for (strategy, moves_max) in [(AssignmentStrategy::Sticky, 12), (AssignmentStrategy::ConsistentHashing, 0)] {
             let (old, new) = (owners(strategy, 100, &before), owners(strategy, 100, &after));
             let moved = old.iter().zip(&new).filter(|(old, new)| **old != gone && old != new).count();
-            assert!(moved <= moves_max, "{strategy:?}: {moved} queues moved that need not");
+            assert!(moved <= moves_max, "{strategy:?}: {moved} queues moved unnecessarily");
         }
     }
 
@@ -185,7 +185,7 @@ mod tests {
         let of = |consumers: &[Option<usize>]| -> Vec<Vec<usize>> {
             (0..consumers.len()).map(|own| nearby(&queues, consumers, own)).collect()
         };
-        // Nobody is in the south, and one queue is nowhere: these are for all.
+        // South has no consumer and one queue has no room: all consumers share these queues.
         assert_eq!(of(&[east, west, east]), [vec![0, 2, 3], vec![1, 4, 5], vec![6, 7]]);
         assert_eq!(of(&[None, west]), [vec![0, 2, 3], vec![1, 4, 5, 6, 7]]);
         assert_eq!(of(&[None]), [(0..8).collect::<Vec<_>>()]);

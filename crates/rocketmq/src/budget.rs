@@ -1,21 +1,22 @@
-//! Bytes of requests in progress, bounded over all connections: what HTTP/2 brings of a call is passed on to who decodes it only when
-//! the budget has room for the whole message, and when it has not too many [elements](crate::elements).
+//! Memory budget for in-flight requests across all connections. A message reaches the decoder only if the budget has
+//! capacity for all of it and it is within the [element limits](crate::elements).
 //!
 //! ```text
-//! DATA frames ─▶ length of the message (5 bytes, gRPC) ─▶ its first 16 KiB, or all of it ─▶ share of the budget ─▶ the rest
+//! DATA frames ─▶ length of the message (5 bytes, gRPC) ─▶ its first 16 KiB, or all of it ─▶ permit from budget  ─▶ the rest
 //!                                                                                          └─ waits; the client is held by
 //!                                                                                             HTTP/2's windows
 //! ```
 //!
-//! - A message takes its whole length at once, so that no two calls wait for each other's rest. Whoever announces much and sends
-//!   nothing holds nothing, and who stops before a call's message is whole and the call's end is said is given up.
-//! - What waits fills the window of its connection, which calls with a share need for their rest. So a wait is shorter than the time
-//!   after which those are given up.
-//! - A call whose headers do not prove who makes it, where they have to, takes no share: its first frame is enough to refuse it, and the
-//!   rest is not read.
-//! - The share is given back when the call ends; on the stream of Telemetry, when the message has been read.
-//! - Calls that other nodes have sent on have a budget of their own: a call that waits for another node keeps its share, and two nodes
-//!   must not wait for each other. Who forges the mark finds a bound all the same.
+//! - A message acquires one permit for its full length, so partly read requests cannot deadlock each other. A client
+//!   that announces a large message and sends nothing holds no permit. A request that stalls before its message and end
+//!   of stream have arrived is aborted.
+//! - Waiting requests fill the connection's flow-control window, which requests with a permit need for their remaining
+//!   bytes. The wait limit is therefore shorter than the stall timeout.
+//! - A request that fails authentication takes no permit. It is rejected after its first frame, and the rest is not
+//!   read.
+//! - The permit is released when the request ends or, on the Telemetry stream, when the message has been read.
+//! - Forwarded requests have a separate budget. A request keeps its permit while it waits for another node, so a shared
+//!   budget could deadlock two nodes. A forged forwarding marker is still subject to this second budget.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -38,19 +39,19 @@ use crate::config::RocketmqConfig;
 use crate::elements::{Shape, Walk};
 use crate::metrics::RocketmqMetrics;
 
-/// Before a message: whether it is compressed, and its length.
+/// gRPC message prefix: compression flag and length.
 const PREFIX_BYTES: usize = 5;
-/// Bytes of a message that are passed on before it takes its share.
+/// Bytes of a message that are passed on before it acquires its permit.
 const UNADMITTED_BYTES_MAX: usize = 16 << 10;
-/// A message must be whole within so many times the longest stall: that is two minutes, in which the largest comes over a slow line.
+/// Time limit for a message, in stall timeouts. The default of two minutes fits the largest message on a slow link.
 const STALLS_MAX: u32 = 24;
-/// The end of the path of the one call whose client sends many messages.
+/// Path suffix of the only client-streaming RPC.
 const STREAM_PATH_END: &str = "/Telemetry";
 
-/// Whether the headers of a call prove who makes it, where they have to.
+/// Checks whether the headers authenticate the request, if authentication is on.
 type IsSigned = Arc<dyn Fn(&http::HeaderMap) -> bool + Send + Sync>;
 
-/// The budgets of a front end; a clone is a handle.
+/// A front end's budgets. Clones share them.
 #[derive(Clone)]
 pub(crate) struct Budgets {
     clients: RequestBudget,
@@ -78,7 +79,7 @@ impl Budgets {
     }
 }
 
-/// A service whose requests take their share of a budget.
+/// A service whose requests acquire permits from a budget.
 #[derive(Clone)]
 pub(crate) struct Budgeted<S> {
     service: S,
@@ -113,13 +114,13 @@ where
         let is_signed = (self.budgets.is_signed)(request.headers());
         let path = request.uri().path();
         let (is_stream, shape) = (path.ends_with(STREAM_PATH_END), Shape::of_path(path));
-        let shares = Arc::new(Shares::new(self.budgets.metrics.clone()));
+        let permits = Arc::new(Permits::new(self.budgets.metrics.clone()));
         let budget = if is_forwarded { &self.budgets.nodes } else { &self.budgets.clients };
         let request = request.map(|body| BudgetedBody {
             inner: body,
             budget: budget.clone(),
             metrics: self.budgets.metrics.clone(),
-            shares: shares.clone(),
+            permits: permits.clone(),
             messages: Messages::new(self.budgets.message_bytes_max, shape),
             is_stream,
             is_signed,
@@ -128,64 +129,63 @@ where
             stall_max: self.budgets.stall_max,
             stall: None,
         });
-        let answer = self.service.call(request);
+        let response = self.service.call(request);
         Box::pin(async move {
-            let answer = answer.await;
-            shares.release();
-            answer
+            let response = response.await;
+            permits.release();
+            response
         })
     }
 }
 
-/// What a call holds of its budget.
-struct Shares {
+/// The permits that a request holds.
+struct Permits {
     held: Mutex<Vec<(Admission, usize)>>,
     metrics: Arc<RocketmqMetrics>,
 }
 
-impl Shares {
+impl Permits {
     fn new(metrics: Arc<RocketmqMetrics>) -> Self {
         Self { held: Mutex::new(Vec::new()), metrics }
     }
 
-    fn hold(&self, share: Admission, bytes: usize) {
+    fn hold(&self, permit: Admission, bytes: usize) {
         self.metrics.request_began(bytes);
-        self.held.lock().push((share, bytes));
+        self.held.lock().push((permit, bytes));
     }
 
-    /// Gives everything back.
     fn release(&self) {
-        for (share, bytes) in self.held.lock().drain(..) {
+        for (permit, bytes) in self.held.lock().drain(..) {
             self.metrics.request_ended(bytes);
-            drop(share);
+            drop(permit);
         }
     }
 }
 
-impl Drop for Shares {
+impl Drop for Permits {
     fn drop(&mut self) {
         self.release();
     }
 }
 
-/// Gives nothing when there was no room for too long.
+/// Resolves to `None` if the wait for a permit times out.
 type Admitting = Pin<Box<dyn Future<Output = Option<Admission>> + Send>>;
 
-/// The body of a request. Of a call with one message more than one is refused.
+/// A request body. A unary request with more than one message is rejected.
 pub(crate) struct BudgetedBody<T> {
     inner: T,
     budget: RequestBudget,
     metrics: Arc<RocketmqMetrics>,
-    shares: Arc<Shares>,
+    permits: Arc<Permits>,
     messages: Messages,
     is_stream: bool,
     is_signed: bool,
-    /// A frame that waits for its share, and how many bytes that is.
+    /// A frame that waits for its permit, and the permit's size.
     waiting: Option<(Frame<Bytes>, Admitting, usize)>,
-    /// When the message began.
+    /// Start time of the current message.
     began: Instant,
     stall_max: Duration,
-    /// Runs while the client has to send more.
+    /// Runs while the client owes more data.
     stall: Option<Pin<Box<Sleep>>>,
 }
 
@@ -199,16 +199,16 @@ where
     fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let this = &mut *self;
         if let Some((_, admitting, bytes)) = &mut this.waiting {
-            let (share, bytes) = (ready!(admitting.as_mut().poll(context)), *bytes);
+            let (permit, bytes) = (ready!(admitting.as_mut().poll(context)), *bytes);
             let frame = this.waiting.take().map(|(frame, ..)| frame);
-            return Poll::Ready(frame.map(|frame| this.admitted(share, bytes, frame)));
+            return Poll::Ready(frame.map(|frame| this.admitted(permit, bytes, frame)));
         }
-        // What was passed on before has been read when more is wanted.
+        // Being polled again means that the previous message has been consumed.
         if this.is_stream && this.messages.is_between() {
-            this.shares.release();
+            this.permits.release();
             this.began = Instant::now();
         }
-        // Enough of it was read to refuse it.
+        // Enough was read to reject the request.
         if !this.is_signed && (this.messages.begun > 0 || !this.messages.is_between()) {
             return Poll::Ready(None);
         }
@@ -220,15 +220,15 @@ where
         this.stall = None;
         let bytes = match frame.data_ref().map_or(Ok(0), |data| this.messages.read(data)) {
             Ok(bytes) => bytes,
-            Err(refused) => return Poll::Ready(Some(Err(refused))),
+            Err(status) => return Poll::Ready(Some(Err(status))),
         };
         if this.messages.begun > 1 && !this.is_stream {
-            return Poll::Ready(Some(Err(Status::invalid_argument("a call with one message has several"))));
+            return Poll::Ready(Some(Err(Status::invalid_argument("unary request has more than one message"))));
         }
         if !this.is_signed {
-            // In the place of a message whose rest is still to come an empty one is refused.
-            let is_whole = this.messages.is_between();
-            let frame = if is_whole { frame } else { Frame::data(Bytes::from_static(&[0; PREFIX_BYTES])) };
+            // Substitute an empty message for the incomplete one, so that the handler rejects it.
+            let is_complete = this.messages.is_between();
+            let frame = if is_complete { frame } else { Frame::data(Bytes::from_static(&[0; PREFIX_BYTES])) };
             return Poll::Ready(Some(Ok(frame)));
         }
         if bytes == 0 {
@@ -237,7 +237,7 @@ where
         let (budget, wait_max) = (this.budget.clone(), this.stall_max / 2);
         let mut admitting: Admitting = Box::pin(async move { timeout(wait_max, budget.admit(bytes)).await.ok() });
         match admitting.as_mut().poll(context) {
-            Poll::Ready(share) => Poll::Ready(Some(this.admitted(share, bytes, frame))),
+            Poll::Ready(permit) => Poll::Ready(Some(this.admitted(permit, bytes, frame))),
             Poll::Pending => {
                 this.waiting = Some((frame, admitting, bytes));
                 Poll::Pending
@@ -257,37 +257,37 @@ where
 impl<T> BudgetedBody<T> {
     fn admitted(
         &mut self,
-        share: Option<Admission>,
+        permit: Option<Admission>,
         bytes: usize,
         frame: Frame<Bytes>,
     ) -> Result<Frame<Bytes>, Status> {
-        let Some(share) = share else {
+        let Some(permit) = permit else {
             self.metrics.request_crowded_out();
-            let sentence = "too many bytes of requests are in progress at this node, expected fewer or smaller ones";
-            return Err(Status::resource_exhausted(sentence));
+            let reason = "the node's request memory budget is exhausted: send fewer or smaller requests";
+            return Err(Status::resource_exhausted(reason));
         };
-        self.shares.hold(share, bytes);
+        self.permits.hold(permit, bytes);
         Ok(frame)
     }
 
-    /// Nothing has come: gives the call up when that takes too long, or the whole message does. Only Telemetry may be silent, and only
-    /// between its messages.
+    /// Aborts the request on a stall or when the message exceeds its time limit. Only Telemetry may be idle, and only
+    /// between messages.
     fn poll_stall(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         if self.is_stream && self.messages.is_between() {
             return Poll::Pending;
         }
-        let (stall_max, whole_max) = (self.stall_max, STALLS_MAX * self.stall_max);
-        let end = self.began + whole_max;
+        let (stall_max, total_max) = (self.stall_max, STALLS_MAX * self.stall_max);
+        let end = self.began + total_max;
         let stall = self.stall.get_or_insert_with(|| Box::pin(sleep_until(end.min(Instant::now() + stall_max))));
         ready!(stall.as_mut().poll(context));
         self.metrics.request_stalled();
-        let (stall_ms, whole_ms) = (stall_max.as_millis(), whole_max.as_millis());
-        let sentence = format!("nothing more of the request came for {stall_ms} ms, or not all of it in {whole_ms} ms");
-        Poll::Ready(Some(Err(Status::deadline_exceeded(sentence))))
+        let (stall_ms, total_ms) = (stall_max.as_millis(), total_max.as_millis());
+        let reason = format!("request timed out: no data for {stall_ms} ms, or incomplete after {total_ms} ms");
+        Poll::Ready(Some(Err(Status::deadline_exceeded(reason))))
     }
 }
 
-/// Where in gRPC's messages a stream of bytes is.
+/// Tracks gRPC message boundaries in a byte stream.
 #[derive(Debug, PartialEq, Eq)]
 struct Messages {
     bytes_max: usize,
@@ -295,10 +295,10 @@ struct Messages {
     prefix: [u8; PREFIX_BYTES],
     /// Bytes of the prefix that were read.
     prefix_read: usize,
-    /// Of the message: its length, and what was read of it.
+    /// Length of the current message, and bytes read of it.
     length: usize,
     read: usize,
-    has_share: bool,
+    has_permit: bool,
     walk: Walk,
     /// Messages of which at least the prefix was read.
     begun: usize,
@@ -313,20 +313,20 @@ impl Messages {
             prefix_read: 0,
             length: 0,
             read: 0,
-            has_share: false,
+            has_permit: false,
             walk: Walk::new(Shape::Plain, 0),
             begun: 0,
         }
     }
 
-    /// Whether the last message is whole and the next one has not begun.
+    /// Whether the stream is between two messages.
     fn is_between(&self) -> bool {
         self.prefix_read == 0
     }
 
-    /// Reads on. Gives the bytes of the messages that must take their share before these bytes are passed on: those that are whole
-    /// now, and one of which there is enough. One that is too large takes none: it is refused by who decodes it, as is one that is
-    /// compressed.
+    /// Consumes bytes and returns the permit size needed before they are passed on. It covers messages that are now
+    /// complete or past `UNADMITTED_BYTES_MAX`. An oversized message takes no permit. The decoder rejects oversized and
+    /// compressed messages.
     ///
     /// # Errors
     /// As [`Walk::read`].
@@ -351,13 +351,13 @@ impl Messages {
             self.walk.read(now)?;
             self.read += now.len();
             bytes = rest;
-            let is_whole = self.read == self.length;
-            let is_enough = is_whole || self.read > UNADMITTED_BYTES_MAX;
-            if is_enough && !self.has_share && self.length <= self.bytes_max {
-                self.has_share = true;
+            let is_complete = self.read == self.length;
+            let is_enough = is_complete || self.read > UNADMITTED_BYTES_MAX;
+            if is_enough && !self.has_permit && self.length <= self.bytes_max {
+                self.has_permit = true;
                 wanted += PREFIX_BYTES + self.length;
             }
-            if is_whole {
+            if is_complete {
                 *self = Self { begun: self.begun, ..Self::new(self.bytes_max, self.shape) };
             }
         }
@@ -376,7 +376,7 @@ mod tests {
         bytes
     }
 
-    /// What is wanted at each frame when the bytes come in frames of this size.
+    /// Permit sizes requested when the bytes arrive in frames of this size.
     fn wanted(bytes: &[u8], frame_bytes: usize) -> (Vec<usize>, Messages) {
         let mut messages = Messages::new(1 << 20, Shape::Plain);
         let wanted = bytes.chunks(frame_bytes).map(|frame| messages.read(frame).unwrap());
@@ -403,6 +403,6 @@ mod tests {
         assert_eq!(messages.read(&message(500_000)[..UNADMITTED_BYTES_MAX]).unwrap(), 0);
         assert!(!messages.is_between());
         let mut messages = Messages::new(1 << 20, Shape::SendMessage);
-        assert_eq!(messages.read(&message((1 << 20) + 1)).unwrap(), 0, "too large: it is refused");
+        assert_eq!(messages.read(&message((1 << 20) + 1)).unwrap(), 0, "too large: it is rejected");
     }
 }

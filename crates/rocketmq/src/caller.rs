@@ -1,4 +1,4 @@
-//! Who makes a call, as its metadata says.
+//! The client identity and deadline of a request, read from its gRPC metadata.
 
 use std::time::Duration;
 
@@ -11,37 +11,37 @@ use crate::proto::Code;
 use crate::signature::{DATE_TIME, Signature};
 use crate::stream::Peer;
 
-/// Names the client; every call has it.
+/// Identifies the client; required on every request.
 const CLIENT_ID: &str = "x-mq-client-id";
-/// Longest id: clients make it of a host's name and some numbers.
+/// Maximum id length. Clients build the id from a host name and a few numbers.
 const CLIENT_ID_BYTES_MAX: usize = 255;
-/// What a client has told of itself begins with this.
+/// Prefix of client-supplied metadata.
 const CLIENT_PREFIX: &str = "x-mq-";
 const AUTHORIZATION: &str = "authorization";
 const TIMEOUT: &str = "grpc-timeout";
-/// Set on calls that come from another node: they are not sent any further.
+/// Marks a forwarded request, which is never forwarded again.
 pub(crate) const FORWARDED: &str = "x-duolog-forwarded";
-/// Set on such a call about a message that its consumer never got.
+/// Marks a forwarded request that releases a message its consumer never received.
 const NOT_TAKEN: &str = "x-duolog-not-taken";
-/// An answer must leave this much before the client's deadline.
+/// A response must be sent this long before the client's deadline.
 const MARGIN: Duration = Duration::from_millis(100);
 
-/// A client, and how long it waits.
+/// A client and its deadline.
 #[derive(Debug, Clone)]
 pub(crate) struct Caller {
-    /// Its name: with users that of the user and of the client, so that no user can pass for the clients of another.
+    /// The client id. With authentication it is prefixed by the user name, so a user cannot impersonate another's
+    /// clients.
     pub(crate) client_id: String,
-    /// The IP address that the call came from: the client's, or that of the node that has sent it on.
+    /// Source IP address: the client's or the forwarding node's.
     pub(crate) host: String,
-    /// Whether another node has sent the call here.
+    /// Whether another node forwarded the request.
     pub(crate) is_forwarded: bool,
-    /// Whether the call gives a message back that its consumer never got.
+    /// Whether the request releases a message that its consumer never received.
     pub(crate) gives_back: bool,
-    /// The connection that the call came over.
+    /// The connection that carried the request.
     pub(crate) connection: Option<ConnectionId>,
-    /// When the client gives up, if it said so.
+    /// The client's deadline, if it sent one.
     deadline: Option<Instant>,
-    /// All that came with the call.
     metadata: MetadataMap,
 }
 
@@ -59,9 +59,9 @@ impl Caller {
         }
     }
 
-    /// Who makes this call, and what it asks for. `has_users` says that calls are signed.
+    /// Splits a gRPC request into caller and message. `has_users` means that authentication is on.
     pub(crate) fn of_call<R>(request: tonic::Request<R>, has_users: bool) -> (Self, R) {
-        let (metadata, extensions, asked) = request.into_parts();
+        let (metadata, extensions, body) = request.into_parts();
         let peer = extensions.get::<Peer>();
         let mut caller = Self::of(metadata);
         caller.host = peer.map(|peer| peer.address.ip().to_canonical().to_string()).unwrap_or_default();
@@ -72,15 +72,15 @@ impl Caller {
             let name = signature.map(|signature| format!("{}/{}", signature.access_key, caller.client_id));
             caller.client_id = name.unwrap_or(caller.client_id);
         }
-        (caller, asked)
+        (caller, body)
     }
 
-    /// What the client proves itself with, not checked yet.
+    /// The client's credentials, not yet verified.
     pub(crate) fn authorization(&self) -> Option<&str> {
         self.text(AUTHORIZATION)
     }
 
-    /// The text that it has signed.
+    /// The signed timestamp.
     pub(crate) fn date_time(&self) -> Option<&str> {
         self.text(DATE_TIME)
     }
@@ -89,37 +89,37 @@ impl Caller {
         self.metadata.get(name).and_then(|value| value.to_str().ok())
     }
 
-    /// Refuses a client that does not say who it is.
+    /// Rejects a missing or oversized client id.
     pub(crate) fn check(&self) -> Result<(), Refusal> {
         match self.text(CLIENT_ID).unwrap_or_default().len() {
-            0 => Err(Refusal::new(Code::ClientIdRequired, format!("the call has no metadata {CLIENT_ID}"))),
+            0 => Err(Refusal::new(Code::ClientIdRequired, format!("the request has no metadata {CLIENT_ID}"))),
             1..=CLIENT_ID_BYTES_MAX => Ok(()),
             bytes => {
-                let sentence = format!("{CLIENT_ID} has {bytes} bytes: expected at most {CLIENT_ID_BYTES_MAX}");
-                Err(Refusal::new(Code::BadRequest, sentence))
+                let message = format!("{CLIENT_ID} has {bytes} bytes: expected at most {CLIENT_ID_BYTES_MAX}");
+                Err(Refusal::new(Code::BadRequest, message))
             }
         }
     }
 
-    /// The end of what may be waited for: in `wait`, or before the client gives up.
+    /// Returns `wait` from now, or just before the client's deadline if that is earlier.
     pub(crate) fn deadline(&self, wait: Duration) -> Instant {
         let ours = Instant::now() + wait;
         self.deadline.and_then(|theirs| theirs.checked_sub(MARGIN)).map_or(ours, |theirs| theirs.min(ours))
     }
 
-    /// How long the client still waits, if it said so.
+    /// Time until the client's deadline, if it sent one.
     pub(crate) fn left(&self) -> Option<Duration> {
         self.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()))
     }
 
-    /// The same client, which did not take a message and may wait no more.
+    /// The same caller without a deadline, for releasing an undelivered message.
     pub(crate) fn giving_back(&self) -> Self {
         Self { deadline: None, gives_back: true, ..self.clone() }
     }
 
-    /// The metadata of the same call to another node.
+    /// Metadata for forwarding the request.
     pub(crate) fn forwarded(&self) -> MetadataMap {
-        let mut metadata = own_words(&self.metadata);
+        let mut metadata = client_metadata(&self.metadata);
         metadata.insert(FORWARDED, MetadataValue::from_static("1"));
         if self.gives_back {
             metadata.insert(NOT_TAKEN, MetadataValue::from_static("1"));
@@ -128,8 +128,8 @@ impl Caller {
     }
 }
 
-/// What the client itself has said.
-fn own_words(metadata: &MetadataMap) -> MetadataMap {
+/// Copies the client-supplied metadata.
+fn client_metadata(metadata: &MetadataMap) -> MetadataMap {
     let mut own = MetadataMap::new();
     for entry in metadata.iter() {
         if let KeyAndValueRef::Ascii(key, value) = entry
@@ -141,7 +141,7 @@ fn own_words(metadata: &MetadataMap) -> MetadataMap {
     own
 }
 
-/// gRPC's way to write a time-out: at most eight digits and a unit.
+/// Parses a gRPC timeout: at most eight digits and a unit.
 fn timeout(text: &str) -> Option<Duration> {
     let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     let number: u64 = number.parse().ok().filter(|_| number.len() <= 8)?;
@@ -188,7 +188,7 @@ mod tests {
         let there = Caller::of(forwarded);
         assert!(there.is_forwarded && !there.gives_back);
         assert!(Caller::of(caller.giving_back().forwarded()).gives_back);
-        // Only another node may say so.
+        // The marker counts only on forwarded requests.
         let mut own = MetadataMap::new();
         own.insert(NOT_TAKEN, "1".parse().unwrap());
         assert!(!Caller::of(own).gives_back);

@@ -1,4 +1,4 @@
-//! What of a message is the client's fault, with the protocol's codes.
+//! Validation of sent messages, with the protocol's error codes.
 
 use std::collections::HashSet;
 use std::sync::LazyLock;
@@ -9,16 +9,16 @@ use crate::digest;
 use crate::errors::Refusal;
 use crate::proto::{self, Code, Message, SystemProperties};
 
-/// Largest body, as clients are told in their settings.
+/// Maximum body size, as announced in client settings.
 pub(crate) const BODY_BYTES_MAX: usize = 4 << 20;
-/// User properties of a message, names and values together.
+/// Maximum total size of a message's user property names and values.
 const PROPERTIES_BYTES_MAX: usize = 16 << 10;
 const PROPERTIES_MAX: usize = 128;
 const MESSAGE_ID_BYTES_MAX: usize = 255;
 const MESSAGE_GROUP_BYTES_MAX: usize = 64;
 
-/// Names that a user property cannot have: `MessageConst.STRING_HASH_SET` of RocketMQ 5.5.0. A producer that sets `DELAY` or
-/// `TIMER_DELAY_SEC` must learn that this delays nothing.
+/// Reserved property names: `MessageConst.STRING_HASH_SET` of RocketMQ 5.5.0. A producer that sets `DELAY` or
+/// `TIMER_DELAY_SEC` must get an error, because they delay nothing.
 const SYSTEM_PROPERTIES: &str = "1ST_POP_TIME ARRIVE_TIME BORN_TIMESTAMP BUYER_ID CLUSTER CONSUME_START_TIME CORRECTION_FLAG \
     CORRELATION_ID DELAY DLQ_ORIGIN_MESSAGE_ID DLQ_ORIGIN_TOPIC DUP_INFO EXTEND_UNIQ_INFO INNER_MULTI_QUEUE_OFFSET INSTANCE_ID KEYS \
     MAX_OFFSET MAX_RECONSUME_TIMES MIN_OFFSET MQ2_FLAG MSG_REGION MSG_TYPE ORIGIN_GROUP ORIGIN_MESSAGE_ID PGROUP POP_CK POP_CK_OFFSET \
@@ -26,10 +26,10 @@ const SYSTEM_PROPERTIES: &str = "1ST_POP_TIME ARRIVE_TIME BORN_TIMESTAMP BUYER_I
     TIMER_DELAY_SEC TIMER_DELIVER_MS TIMER_DEL_UNIQKEY TIMER_DEQUEUE_MS TIMER_ENQUEUE_MS TIMER_OUT_MS TIMER_ROLL_TIMES TRACE_ON \
     TRANSFER_FLAG TRAN_MSG TRAN_PREPARED_QUEUE_OFFSET TTL UNIQ_KEY WAIT _SYS_MSG_PRIORITY_ __BORNHOST __CRC32# __LITE_TOPIC";
 
-/// A message's kind as the protocol has it.
+/// The protocol's message type.
 pub(crate) type Kind = proto::MessageType;
 
-/// Kinds that a topic takes.
+/// Message types that a topic accepts.
 pub(crate) fn accepted(topic: MessageType) -> &'static [Kind] {
     match topic {
         MessageType::Normal => &[Kind::Normal],
@@ -41,7 +41,7 @@ pub(crate) fn accepted(topic: MessageType) -> &'static [Kind] {
     }
 }
 
-/// Checks a normalized message for a topic of this type, and gives its kind.
+/// Validates a normalized message against the topic type and returns its kind.
 pub(crate) fn message(message: &Message, topic: MessageType) -> Result<Kind, Refusal> {
     let system = message.system_properties.as_ref();
     let system = system.ok_or_else(|| Refusal::new(Code::BadRequest, "the message has no system properties"))?;
@@ -57,8 +57,8 @@ fn body(message: &Message, system: &SystemProperties) -> Result<(), Refusal> {
         return Err(Refusal::new(Code::MessageBodyEmpty, "the message has no body"));
     }
     if found > BODY_BYTES_MAX {
-        let sentence = format!("the body has {found} bytes: expected at most {BODY_BYTES_MAX}");
-        return Err(Refusal::new(Code::MessageBodyTooLarge, sentence));
+        let reason = format!("the body has {found} bytes: expected at most {BODY_BYTES_MAX}");
+        return Err(Refusal::new(Code::MessageBodyTooLarge, reason));
     }
     digest::check(&message.body, system.body_digest.as_ref())
 }
@@ -72,17 +72,17 @@ fn names(system: &SystemProperties) -> Result<(), Refusal> {
         ));
     }
     if let Some(tag) = system.tag.as_ref().filter(|tag| is_blank(tag) || tag.contains('|')) {
-        let sentence = format!("tag {tag:?}: expected a word without '|' and without control characters");
-        return Err(Refusal::new(Code::IllegalMessageTag, sentence));
+        let reason = format!("tag {tag:?}: expected a word without '|' and without control characters");
+        return Err(Refusal::new(Code::IllegalMessageTag, reason));
     }
     if let Some(key) = system.keys.iter().find(|key| is_blank(key)) {
-        let sentence = format!("key {key:?}: expected a word without control characters");
-        return Err(Refusal::new(Code::IllegalMessageKey, sentence));
+        let reason = format!("key {key:?}: expected a word without control characters");
+        return Err(Refusal::new(Code::IllegalMessageKey, reason));
     }
     let group = system.message_group.as_ref();
     if let Some(group) = group.filter(|group| is_blank(group) || group.len() > MESSAGE_GROUP_BYTES_MAX) {
-        let sentence = format!("message group {group:?}: expected 1 to {MESSAGE_GROUP_BYTES_MAX} bytes");
-        return Err(Refusal::new(Code::IllegalMessageGroup, sentence));
+        let reason = format!("message group {group:?}: expected 1 to {MESSAGE_GROUP_BYTES_MAX} bytes");
+        return Err(Refusal::new(Code::IllegalMessageGroup, reason));
     }
     Ok(())
 }
@@ -92,28 +92,28 @@ fn properties(message: &Message) -> Result<(), Refusal> {
     let properties = &message.user_properties;
     let bytes: usize = properties.iter().map(|(name, value)| name.len() + value.len()).sum();
     if bytes > PROPERTIES_BYTES_MAX || properties.len() > PROPERTIES_MAX {
-        let sentence = format!(
+        let reason = format!(
             "the message has {} properties of {bytes} bytes: expected at most {PROPERTIES_MAX} of {PROPERTIES_BYTES_MAX} bytes",
             properties.len()
         );
-        return Err(Refusal::new(Code::MessagePropertiesTooLarge, sentence));
+        return Err(Refusal::new(Code::MessagePropertiesTooLarge, reason));
     }
-    let illegal = |sentence| Err(Refusal::new(Code::IllegalMessagePropertyKey, sentence));
+    let illegal = |reason| Err(Refusal::new(Code::IllegalMessagePropertyKey, reason));
     if let Some(name) =
         properties.keys().find(|name| name.chars().any(char::is_control) || RESERVED.contains(name.as_str()))
     {
         return illegal(format!(
-            "property {name:?}: the name has control characters, or is that of a system property: choose another one"
+            "property {name:?}: the name has control characters or is reserved: choose another one"
         ));
     }
-    // RocketMQ has no code of its own for values.
+    // RocketMQ has no separate code for values.
     if let Some((name, _)) = properties.iter().find(|(_, value)| value.chars().any(char::is_control)) {
         return illegal(format!("property {name:?}: its value has control characters"));
     }
     Ok(())
 }
 
-/// As in RocketMQ, the properties decide. Of the types that a client declares only TRANSACTION counts.
+/// As in RocketMQ, the properties determine the type. The declared type matters only if it is TRANSACTION.
 fn kind(system: &SystemProperties, topic: MessageType) -> Result<Kind, Refusal> {
     let conflict = |what: String| Refusal::new(Code::MessagePropertyConflictWithType, what);
     let kind = match (system.message_type() == Kind::Transaction, system.delivery_timestamp.is_some()) {
@@ -126,13 +126,13 @@ fn kind(system: &SystemProperties, topic: MessageType) -> Result<Kind, Refusal> 
         _ => Kind::Normal,
     };
     if let Some(priority) = system.priority.filter(|priority| *priority < 0) {
-        return Err(Refusal::new(Code::BadRequest, format!("priority {priority}: expected a number from 0 on")));
+        return Err(Refusal::new(Code::BadRequest, format!("priority {priority}: expected 0 or greater")));
     }
     if accepted(topic).contains(&kind) {
         return Ok(kind);
     }
     let names: Vec<&str> = accepted(topic).iter().map(Kind::as_str_name).collect();
-    Err(conflict(format!("a message of type {}: the topic takes {}", kind.as_str_name(), names.join(", "))))
+    Err(conflict(format!("message type {} is not allowed: the topic accepts {}", kind.as_str_name(), names.join(", "))))
 }
 
 fn is_blank(text: &str) -> bool {

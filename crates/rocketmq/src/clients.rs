@@ -1,6 +1,6 @@
-//! The clients that are connected to this node: what they are, when they were last heard of, and how to tell them something.
+//! Registry of the clients connected to this node: type, last activity and telemetry streams.
 //!
-//! Deliberately absent: clients of other nodes. A client connects to every node that leads a queue of its topics.
+//! Clients of other nodes are not tracked. A client connects to every node that leads a queue of its topics.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -16,30 +16,29 @@ use crate::errors::Refusal;
 use crate::proto::settings::PubSub;
 use crate::proto::{ClientType, Code, Settings, TelemetryCommand};
 
-/// What is sent over a client's telemetry stream.
+/// Sender half of a client's telemetry stream.
 pub(crate) type Commands = Sender<Result<TelemetryCommand, tonic::Status>>;
 
-/// Topics of one producer that are remembered.
+/// Maximum topics tracked per client.
 const TOPICS_MAX: usize = 10_000;
 
-/// The registry.
 pub(crate) struct Clients {
-    known: Mutex<Known>,
+    known: Mutex<Registry>,
     clients_max: usize,
     expiration: Duration,
 }
 
 #[derive(Default)]
-struct Known {
+struct Registry {
     clients: HashMap<String, Client>,
-    /// How many each user has.
+    /// Client count per user.
     of_user: HashMap<String, usize>,
 }
 
-/// What a client's settings say that it does; its rights were checked for that.
+/// The role in a client's settings, for which it was authorized.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Role {
-    /// It has told nothing yet.
+    /// No settings received yet.
     Unknown,
     Publishes,
     Subscribes,
@@ -48,7 +47,7 @@ enum Role {
 /// A telemetry stream.
 struct Stream {
     number: u64,
-    /// Who has opened it.
+    /// The caller that opened the stream.
     caller: Arc<Caller>,
     commands: Commands,
 }
@@ -57,15 +56,15 @@ struct Client {
     seen: Instant,
     kind: ClientType,
     role: Role,
-    /// What a producer publishes to, or a consumer subscribes to.
+    /// Topics that the client publishes or subscribes to.
     topics: HashSet<String>,
-    /// Whether it has sent half messages: then it can say how they end.
-    sends_halves: bool,
-    /// What a consumer has told, if it did.
+    /// Whether it has sent half messages, and so can resolve transaction checks.
+    sends_half_messages: bool,
+    /// Maximum delivery attempts from a consumer's settings.
     attempts_max: Option<u32>,
-    /// The group of a consumer, and the topics that it subscribes to.
+    /// A consumer's group.
     group: Option<GroupId>,
-    /// Telemetry streams, the newest last: a client has one for each address that it knows this node by.
+    /// Telemetry streams, newest last. A client opens one per address of this node.
     streams: Vec<Stream>,
     next_stream: u64,
 }
@@ -77,7 +76,7 @@ impl Client {
             kind: ClientType::Unspecified,
             role: Role::Unknown,
             topics: HashSet::new(),
-            sends_halves: false,
+            sends_half_messages: false,
             attempts_max: None,
             group: None,
             streams: Vec::new(),
@@ -89,8 +88,8 @@ impl Client {
         self.role == Role::Publishes && self.topics.contains(topic)
     }
 
-    fn plays(&mut self, role: Role) {
-        // What it subscribes to is told anew each time, and is never what it publishes to.
+    fn set_role(&mut self, role: Role) {
+        // Settings always list all subscriptions, and these must never count as published topics.
         if [self.role, role].contains(&Role::Subscribes) {
             self.topics.clear();
         }
@@ -109,10 +108,10 @@ impl Clients {
         Self { known: Mutex::default(), clients_max, expiration }
     }
 
-    /// A client was heard of.
+    /// Records client activity.
     ///
     /// # Errors
-    /// There are too many, or too many of its user.
+    /// The client limit of the node or of the user is reached.
     pub(crate) fn heard(&self, id: &str, kind: ClientType) -> Result<(), Refusal> {
         self.change(id, |client| {
             if kind != ClientType::Unspecified {
@@ -121,7 +120,7 @@ impl Clients {
         })
     }
 
-    /// A client has described itself; `topics` are those that it publishes or subscribes to, as its settings say.
+    /// Records a client's settings. `topics` are those that it publishes or subscribes to.
     ///
     /// # Errors
     /// As [`Clients::heard`].
@@ -135,20 +134,21 @@ impl Clients {
         self.change(id, |client| {
             client.kind = settings.client_type();
             match settings.pub_sub {
-                Some(PubSub::Publishing(_)) => client.plays(Role::Publishes),
-                Some(PubSub::Subscription(_)) => client.plays(Role::Subscribes),
+                Some(PubSub::Publishing(_)) => client.set_role(Role::Publishes),
+                Some(PubSub::Subscription(_)) => client.set_role(Role::Subscribes),
                 None => {}
             }
             client.group = group;
             topics.into_iter().for_each(|topic| client.add(topic));
             if let Some(PubSub::Subscription(_)) = settings.pub_sub {
-                let told = settings.backoff_policy.as_ref().and_then(|policy| u32::try_from(policy.max_attempts).ok());
-                client.attempts_max = told.filter(|attempts| *attempts > 0);
+                let requested =
+                    settings.backoff_policy.as_ref().and_then(|policy| u32::try_from(policy.max_attempts).ok());
+                client.attempts_max = requested.filter(|attempts| *attempts > 0);
             }
         })
     }
 
-    /// A client has a telemetry stream. Gives the stream's number.
+    /// Registers a telemetry stream and returns its number.
     ///
     /// # Errors
     /// As [`Clients::heard`].
@@ -161,7 +161,7 @@ impl Clients {
         })
     }
 
-    /// A telemetry stream has ended.
+    /// Unregisters a telemetry stream.
     pub(crate) fn detach(&self, id: &str, stream: u64) {
         if let Some(client) = self.known.lock().clients.get_mut(id) {
             client.streams.retain(|open| open.number != stream);
@@ -169,37 +169,37 @@ impl Clients {
         }
     }
 
-    /// A producer that is known sends transactional messages to a topic.
+    /// Records that a known producer sends transactional messages to a topic.
     pub(crate) fn publishes(&self, id: &str, topic: &str) {
         if let Some(client) = self.known.lock().clients.get_mut(id)
             && client.role != Role::Subscribes
         {
-            client.sends_halves = true;
+            client.sends_half_messages = true;
             if !client.topics.contains(topic) {
                 client.add(topic.to_owned());
             }
         }
     }
 
-    /// A client ends.
+    /// Removes a client that terminated.
     pub(crate) fn remove(&self, id: &str) {
         let known = &mut *self.known.lock();
         if known.clients.remove(id).is_some() {
-            forget(&mut known.of_user, id);
+            uncount(&mut known.of_user, id);
         }
     }
 
-    /// How often a message is delivered to a consumer at most, if it has told.
+    /// Maximum delivery attempts from a consumer's settings, if any.
     pub(crate) fn attempts_max(&self, id: &str) -> Option<u32> {
         self.known.lock().clients.get(id)?.attempts_max
     }
 
-    /// Whether a client is known to receive without an assignment of queues.
+    /// Whether the client is a known simple consumer, which receives without a queue assignment.
     pub(crate) fn is_simple_consumer(&self, id: &str) -> bool {
         self.kind(id) == Some(ClientType::SimpleConsumer)
     }
 
-    /// Whether a client is known to ask each node by itself, as its assignment says.
+    /// Whether the client is a known push consumer, which polls each node in its assignment.
     pub(crate) fn is_push_consumer(&self, id: &str) -> bool {
         self.kind(id) == Some(ClientType::PushConsumer)
     }
@@ -208,7 +208,7 @@ impl Clients {
         self.known.lock().clients.get(id).map(|client| client.kind)
     }
 
-    /// The consumers of a group that subscribe to a topic and are connected, in order; the caller counts in any case.
+    /// A group's connected consumers of a topic, sorted. Always includes the caller.
     pub(crate) fn consumers(&self, group: &GroupId, topic: &str, caller: &str) -> Vec<String> {
         let known = self.known.lock();
         let is_one = |client: &Client| {
@@ -219,19 +219,19 @@ impl Clients {
         consumers.into_iter().collect()
     }
 
-    /// The address that a client's newest telemetry stream comes from.
+    /// Source address of the client's newest telemetry stream.
     pub(crate) fn host(&self, id: &str) -> Option<String> {
         self.known.lock().clients.get(id)?.streams.last().map(|stream| stream.caller.host.clone())
     }
 
-    /// Whether there is a producer of a topic that could be asked how a transaction ends. `may` says whether who opened a stream may know.
+    /// Whether a producer of the topic can receive a transaction check. `may` authorizes a stream's caller.
     pub(crate) fn has_producer(&self, topic: &str, may: impl Fn(&Caller) -> bool) -> bool {
         let mut streams = self.streams_of_producers(topic, 0).into_iter();
         streams.any(|(caller, commands)| !commands.is_closed() && may(&caller))
     }
 
-    /// Sends a command to one of the producers of a topic, to another one in each turn. Whether there was one that took it. `may` as for
-    /// [`Clients::has_producer`].
+    /// Sends a command to one producer of the topic, rotating with `turn`. Returns whether it was queued. `may` is as
+    /// in [`Clients::has_producer`].
     pub(crate) fn ask_producer(
         &self,
         topic: &str,
@@ -243,37 +243,38 @@ impl Clients {
         streams.any(|(caller, commands)| may(&caller) && commands.try_send(Ok(command.clone())).is_ok())
     }
 
-    /// The streams of a topic's producers, beginning with another producer in each turn, and of each producer with the newest. Who has sent half
-    /// messages comes before the others. They are copies: rights take their time and are looked at without the lock, for which every call waits.
+    /// Returns the streams of a topic's producers, rotated by `turn`, with each producer's newest stream first. On even
+    /// turns, producers that have sent half messages come first. The streams are cloned so that slow authorization runs
+    /// outside the lock, which every request needs.
     fn streams_of_producers(&self, topic: &str, turn: u64) -> Vec<(Arc<Caller>, Commands)> {
         let known = self.known.lock();
         let mut producers: Vec<(&String, &Client)> =
             known.clients.iter().filter(|(_, client)| client.is_producer_of(topic)).collect();
         producers.sort_by_key(|(id, _)| *id);
-        // In every other turn: who has sent its half messages through another node may know, too.
+        // Odd turns do not prefer them: a producer that sent its half messages through another node may know the
+        // outcome too.
         let first = (turn as usize / 2).checked_rem(producers.len()).unwrap_or(0);
         producers.rotate_left(first);
         if turn.is_multiple_of(2) {
-            producers.sort_by_key(|(_, client)| !client.sends_halves);
+            producers.sort_by_key(|(_, client)| !client.sends_half_messages);
         }
         let streams = producers.iter().flat_map(|(_, client)| client.streams.iter().rev());
         streams.map(|stream| (stream.caller.clone(), stream.commands.clone())).collect()
     }
 
-    /// Forgets who has been silent for too long. A client with an open stream is not silent.
+    /// Expires inactive clients. A client with an open stream never expires.
     pub(crate) fn expire(&self) {
-        let Known { clients, of_user } = &mut *self.known.lock();
+        let Registry { clients, of_user } = &mut *self.known.lock();
         clients.retain(|id, client| {
             client.streams.retain(|stream| !stream.commands.is_closed());
             let stays = !client.streams.is_empty() || client.seen.elapsed() < self.expiration;
             if !stays {
-                forget(of_user, id);
+                uncount(of_user, id);
             }
             stays
         });
     }
 
-    /// How many there are.
     pub(crate) fn count(&self) -> usize {
         self.known.lock().clients.len()
     }
@@ -281,7 +282,7 @@ impl Clients {
     fn change<T>(&self, id: &str, change: impl FnOnce(&mut Client) -> T) -> Result<T, Refusal> {
         let known = &mut *self.known.lock();
         if !known.clients.contains_key(id) {
-            self.check_room(known, id)?;
+            self.check_capacity(known, id)?;
             if let Some(user) = user_of(id) {
                 *known.of_user.entry(user.to_owned()).or_default() += 1;
             }
@@ -291,23 +292,23 @@ impl Clients {
         Ok(change(client))
     }
 
-    /// A user has half of the places at most, so that it cannot shut out all others.
-    fn check_room(&self, known: &Known, id: &str) -> Result<(), Refusal> {
-        let refuse = |sentence: String| Err(Refusal::new(Code::TooManyRequests, sentence));
+    /// One user may take at most half of the capacity, so that it cannot lock out all others.
+    fn check_capacity(&self, known: &Registry, id: &str) -> Result<(), Refusal> {
+        let reject = |message: String| Err(Refusal::new(Code::TooManyRequests, message));
         let count = known.clients.len();
         if count >= self.clients_max {
-            return refuse(format!("this node knows {count} clients, which is its limit"));
+            return reject(format!("this node has reached its limit of {count} clients"));
         }
         let (Some(user), half) = (user_of(id), self.clients_max.div_ceil(2)) else { return Ok(()) };
         if known.of_user.get(user).is_some_and(|count| *count >= half) {
-            return refuse(format!("this node knows {half} clients of user {user:?}, which is the limit"));
+            return reject(format!("user {user:?} has reached its limit of {half} clients on this node"));
         }
         Ok(())
     }
 }
 
-/// A client is gone.
-fn forget(of_user: &mut HashMap<String, usize>, id: &str) {
+/// Decrements the client count of the id's user.
+fn uncount(of_user: &mut HashMap<String, usize>, id: &str) {
     if let Some(user) = user_of(id)
         && let Some(count) = of_user.get_mut(user)
     {
@@ -318,7 +319,7 @@ fn forget(of_user: &mut HashMap<String, usize>, id: &str) {
     }
 }
 
-/// With users an id begins with the user's name: see [`Caller::client_id`].
+/// With authentication an id starts with the user name; see [`Caller::client_id`].
 fn user_of(id: &str) -> Option<&str> {
     id.split_once('/').map(|(user, _)| user)
 }
@@ -352,7 +353,7 @@ mod tests {
         settings
     }
 
-    /// What producers "a" and "b" of topic "t" are asked.
+    /// Connects producers "a" and "b" of topic "t" and returns their command streams.
     fn two_producers(clients: &Clients) -> Vec<mpsc::Receiver<Result<TelemetryCommand, tonic::Status>>> {
         let connect = |id| {
             let (sender, receiver) = mpsc::channel(4);

@@ -1,4 +1,4 @@
-//! What an operator may change of the RocketMQ front end.
+//! Configuration of the RocketMQ front end.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use crate::tls::{self, TlsError};
 /// A node with a RocketMQ front end.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RocketmqNode {
-    /// Its id.
+    /// Node id.
     pub id: NodeId,
     /// Host name or address for clients and for other nodes.
     pub host: String,
@@ -18,27 +18,28 @@ pub struct RocketmqNode {
     pub port: u16,
 }
 
-/// Files of the operator's certificate, in PEM.
+/// PEM files of a configured certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CertificateFiles {
-    /// The node's certificate, then those between it and the authority's.
+    /// The node's certificate, followed by any intermediate certificates.
     pub chain: PathBuf,
     /// Its private key.
     pub key: PathBuf,
 }
 
-/// What clients must prove.
+/// Authentication and authorization settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AccessConfig {
-    /// Whether every call must be signed by a user. Default no.
+    /// Whether every request must be signed by a user. Default false.
     pub authentication_enabled: bool,
-    /// Whether ACLs decide what a user may do; only with authentication. Default no: every user may do everything.
+    /// Whether ACLs are enforced; requires authentication. Default false: every user may do everything.
     pub authorization_enabled: bool,
-    /// How far the time of a signature may be from this node's, in milliseconds; 0 means any distance. Default 15 minutes.
+    /// Maximum difference between a signature's time and this node's clock, in milliseconds; 0 means no limit. Default
+    /// 15 minutes.
     pub signature_age_ms_max: u64,
-    /// Whether a time that may be local time is good when it is right in some time zone. Default yes.
+    /// Whether to accept a signature time that may be local time if it is current in any time zone. Default true.
     pub any_time_zone: bool,
-    /// Between two looks at whether the user of an open Telemetry stream may still have it, in milliseconds. Default five seconds.
+    /// Milliseconds between permission checks of an open Telemetry stream. Default five seconds.
     pub stream_check_interval_ms: u64,
 }
 
@@ -46,7 +47,7 @@ impl AccessConfig {
     pub(crate) fn stream_check_interval(&self) -> Duration {
         match self.authentication_enabled {
             true => Duration::from_millis(self.stream_check_interval_ms.max(1)),
-            // Nothing to look at.
+            // Nothing to check.
             false => Duration::from_secs(24 * 3_600),
         }
     }
@@ -64,37 +65,37 @@ impl Default for AccessConfig {
     }
 }
 
-/// Settings of the front end. Every limit that is not here is a constant beside its use.
+/// Front-end settings. Other limits are constants next to their use.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RocketmqConfig {
-    /// Where the nodes of the cluster, this one included, serve RocketMQ clients.
+    /// RocketMQ addresses of the cluster's nodes, including this one.
     pub nodes: Vec<RocketmqNode>,
-    /// Connections at a time; further ones are closed at once. Default 10,000.
+    /// Maximum open connections; further ones are closed immediately. Default 10,000.
     pub connections_max: usize,
-    /// Calls in progress on one connection; clients wait with further ones. Default 2,048.
+    /// In-flight requests per connection; clients queue further ones. Default 2,048.
     pub streams_max: u32,
-    /// Largest request or answer in bytes. Default 16 MiB.
+    /// Maximum request or response size in bytes. Default 16 MiB.
     pub message_bytes_max: usize,
-    /// A connection must have begun to speak HTTP/2 within this many milliseconds. Default ten seconds.
+    /// Milliseconds within which a connection must start HTTP/2. Default ten seconds.
     pub handshake_timeout_ms: u64,
-    /// How long a call is tried again while there is no leader, in milliseconds, when the client does not want its answer earlier.
-    /// Default three seconds.
+    /// Milliseconds to retry a request while there is no leader, capped by the client's deadline. Default three
+    /// seconds.
     pub retry_ms: u64,
-    /// A client that is silent for this many milliseconds is forgotten. Default two minutes.
+    /// Milliseconds of inactivity after which a client expires. Default two minutes.
     pub client_expiration_ms: u64,
-    /// Clients that are remembered at a time. Default 100,000.
+    /// Maximum registered clients. Default 100,000.
     pub clients_max: usize,
-    /// How long a stop waits for pending answers, in milliseconds. Default five seconds.
+    /// Milliseconds that shutdown waits for pending responses. Default five seconds.
     pub shutdown_grace_ms: u64,
-    /// Users and rights.
+    /// Access control.
     pub access: AccessConfig,
-    /// The certificate; without it one is made at start.
+    /// The TLS certificate. Without one, a self-signed certificate is generated at startup.
     pub certificate: Option<CertificateFiles>,
-    /// Requests of all connections that are being read or answered, in bytes; calls that other nodes send on have as much of their
-    /// own. Default 64 MiB.
+    /// Bytes of in-flight requests across all connections. Forwarded requests have a second budget of this size.
+    /// Default 64 MiB.
     pub request_budget_bytes: usize,
-    /// A request of which nothing more arrives is given up after this many milliseconds, one that is not whole after 24 times as many, and
-    /// one for which there is no room after half of them. Default five seconds.
+    /// Milliseconds without data after which a request is aborted. A request must also be complete within 24 times this
+    /// value, and waits at most half of it for memory. Default five seconds.
     pub request_stall_ms_max: u64,
 }
 
@@ -119,10 +120,10 @@ impl Default for RocketmqConfig {
 }
 
 impl RocketmqConfig {
-    /// Refuses files of a certificate that cannot be used, so that a node can say so before it does anything else.
+    /// Validates the certificate files, so that a node can fail early at startup.
     ///
     /// # Errors
-    /// Names the file and what is wrong with it.
+    /// The error names the file and the cause.
     pub fn check_certificate(&self) -> Result<(), TlsError> {
         self.certificate.as_ref().map_or(Ok(()), |files| tls::acceptor([], Some(files)).map(drop))
     }

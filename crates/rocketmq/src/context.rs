@@ -1,4 +1,4 @@
-//! What every handler gets: the broker, the settings, the counters, the clients, the other nodes.
+//! State shared by all handlers: broker, config, metrics, clients and peers.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -24,11 +24,11 @@ pub(crate) struct Shared<B> {
     pub(crate) metrics: Arc<RocketmqMetrics>,
     pub(crate) clients: Clients,
     pub(crate) peers: Peers,
-    /// Answers that are not read to their end yet.
+    /// Responses that clients have not fully read yet.
     pub(crate) answers: Arc<Answers>,
-    /// The address that clients know this node by.
+    /// This node's advertised address.
     pub(crate) own_address: String,
-    /// Cancelled when the front end stops: long polls and telemetry end.
+    /// Cancelled on shutdown, which ends long polls and telemetry streams.
     pub(crate) stop: CancellationToken,
     turn: AtomicU32,
 }
@@ -51,7 +51,7 @@ impl<B: MessageApi> Context<B> {
     }
 }
 
-/// Members that joined after this node's config was written said themselves where they are.
+/// Looks up the advertised address of a node that joined after this node's config was written.
 fn look_up(broker: impl MessageApi) -> LookUp {
     Box::new(move |id| {
         let member = broker.cluster().nodes.into_iter().find(|node| node.id == id)?;
@@ -60,12 +60,12 @@ fn look_up(broker: impl MessageApi) -> LookUp {
 }
 
 impl<B> Shared<B> {
-    /// How long a call is tried again while there is no leader.
+    /// How long a request is retried while there is no leader.
     pub(crate) fn retry(&self) -> Duration {
         Duration::from_millis(self.config.retry_ms)
     }
 
-    /// A number that is another one each time.
+    /// Returns the next round-robin counter value.
     pub(crate) fn next_turn(&self) -> u32 {
         self.turn.fetch_add(1, Ordering::Relaxed)
     }

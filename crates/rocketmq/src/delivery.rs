@@ -1,6 +1,6 @@
-//! The answer to ReceiveMessage: a status, the messages, and when they were sent. What the client does not take, because it is gone,
-//! waits no more or does not read, becomes visible again: with automatic renewal it would otherwise stay invisible as long as the client
-//! lives.
+//! The ReceiveMessage response stream: a status, the messages and the delivery timestamp. Messages become visible again
+//! if the client disconnects, times out or stops reading. With auto-renewal they would otherwise stay invisible for the
+//! client's lifetime.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,16 +18,16 @@ use crate::proto::{ChangeInvisibleDurationRequest, Message, ReceiveMessageRespon
 use crate::time::{now, to_duration, to_timestamp};
 use crate::unread::Unread;
 
-/// The items that the client has not got yet.
+/// The items not yet sent to the client.
 pub(crate) struct Delivery<B: MessageApi> {
     receiver: Arc<Receiver<B>>,
     status: Option<Status>,
     messages: Unread<Message>,
-    /// Whether the time is still to come: Python's push consumer cannot do without it.
+    /// Whether the delivery timestamp is still to be sent. The Python push consumer requires it.
     wants_time: bool,
 }
 
-/// Who is answered.
+/// The recipient of the response.
 struct Receiver<B> {
     context: Context<B>,
     caller: Caller,
@@ -84,11 +84,11 @@ impl<B: MessageApi> Drop for Delivery<B> {
 }
 
 impl<B: MessageApi> Receiver<B> {
-    /// Makes messages visible again that were not taken, without waiting for it.
+    /// Makes undelivered messages visible again, in the background.
     fn give_back(&self, left: Vec<Message>) {
         let runtime = tokio::runtime::Handle::try_current();
         let (false, Ok(runtime)) = (left.is_empty(), runtime) else { return };
-        tracing::debug!(messages = left.len(), client_id = self.caller.client_id, "messages were not taken");
+        tracing::debug!(messages = left.len(), client_id = self.caller.client_id, "releasing undelivered messages");
         runtime.spawn(give_back(self.context.clone(), self.caller.giving_back(), self.group.clone(), left));
     }
 }
@@ -99,7 +99,8 @@ async fn give_back<B: MessageApi>(
     group: Option<Resource>,
     messages: Vec<Message>,
 ) {
-    // From the last one on: the client may ask once more for the others, and they follow nothing that is gone.
+    // Release in reverse order. If the client retries meanwhile, the messages that it still holds have no released
+    // predecessor.
     for message in messages.into_iter().rev() {
         let system = message.system_properties.unwrap_or_default();
         let request = ChangeInvisibleDurationRequest {
@@ -111,7 +112,7 @@ async fn give_back<B: MessageApi>(
             ..ChangeInvisibleDurationRequest::default()
         };
         if let Err(refusal) = change_invisible_duration::change(context.clone(), caller.clone(), request).await {
-            tracing::debug!(?refusal, "a message that was not taken stays invisible for its time");
+            tracing::debug!(?refusal, "failed to release an undelivered message; it stays invisible");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Messages as people are shown them, apart from any call.
+//! Message details for display, independent of any request.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::mapping::{Place, to_message};
 use crate::proto::Resource;
 use crate::time::from_timestamp;
 
-/// What RocketMQ's clients say of a message.
+/// A message's RocketMQ attributes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MessageParts {
     /// Its id.
@@ -22,15 +22,15 @@ pub struct MessageParts {
     pub keys: Vec<String>,
     /// Its message group.
     pub message_group: Option<String>,
-    /// When its producer made it, in milliseconds since the epoch.
+    /// Creation time at the producer, in milliseconds since the epoch.
     pub born_ms: Option<i64>,
-    /// The producer's host, as it says.
+    /// The producer's self-reported host.
     pub born_host: String,
     /// User properties.
     pub properties: BTreeMap<String, String>,
 }
 
-/// The parts of a record, whoever wrote it.
+/// Extracts the attributes of a record written through either protocol.
 #[must_use]
 pub fn parts_of(record: &Record, partition: TopicPartition, is_fifo: bool) -> MessageParts {
     let topic = Resource::default();
@@ -47,13 +47,13 @@ pub fn parts_of(record: &Record, partition: TopicPartition, is_fifo: bool) -> Me
     }
 }
 
-/// The transaction's id, as its producer knows it.
+/// Returns the transaction id that the producer received.
 #[must_use]
 pub fn transaction_id(handle: &HiddenHandle, message_id: &str) -> String {
     handles::write_hidden(handle, message_id)
 }
 
-/// The half message that a transaction's id names; `None` when it is no such id.
+/// Parses a transaction id into its half message's handle; `None` if it is malformed.
 #[must_use]
 pub fn read_transaction_id(text: &str) -> Option<HiddenHandle> {
     handles::read_hidden(text).ok().map(|(handle, _)| handle)

@@ -1,4 +1,4 @@
-//! Digests of bodies: what clients send is compared, what they get is made.
+//! Body digests: verified on send, generated on delivery.
 
 use md5::Md5;
 use sha1::Sha1;
@@ -7,14 +7,14 @@ use sha1::digest::Digest as _;
 use crate::errors::Refusal;
 use crate::proto::{Code, Digest, DigestType};
 
-/// The digest that goes with a delivered body: MD5 in upper-case hexadecimal, as clients expect it.
+/// Digest of a delivered body: MD5 in upper-case hexadecimal, as clients expect.
 pub(crate) fn of(body: &[u8]) -> Digest {
     Digest { r#type: DigestType::Md5.into(), checksum: hex(&Md5::digest(body)) }
 }
 
-/// Compares a body with the digest that its producer gave, if it did.
+/// Verifies a body against the producer's digest, if there is one.
 ///
-/// Clients write CRC-32 as hexadecimal with and without leading zeros, or in decimal; all count.
+/// Clients write CRC-32 in hexadecimal, with or without leading zeros, or in decimal. All forms are accepted.
 pub(crate) fn check(body: &[u8], digest: Option<&Digest>) -> Result<(), Refusal> {
     let Some(digest) = digest.filter(|digest| !digest.checksum.is_empty()) else { return Ok(()) };
     let given = digest.checksum.trim();

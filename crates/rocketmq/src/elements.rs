@@ -1,26 +1,27 @@
-//! Elements of a request, counted while its bytes come in and before they are decoded: two bytes on the wire may become a message of
-//! some hundred in memory.
+//! Element limits for requests, enforced on the incoming bytes before decoding. Two bytes on the wire can decode to
+//! hundreds in memory.
 //!
 //! ```text
 //! tag of a field ─▶ its length ─┬─▶ a message that may hold elements: its fields, in the same way
-//!                               └─▶ anything else: passed over
+//!                               └─▶ anything else: skipped
 //! ```
 //!
-//! Where the walk loses its way the request is refused: what it passes over unseen must not be decoded.
+//! A request that the scanner cannot parse is rejected, because unscanned bytes must not reach the decoder.
 
 use tonic::Status;
 
-/// Messages, entries, topics, subscriptions and addresses of a request at most: clients send one message, or one batch of receipts.
+/// Limit on a request's messages, entries, topics, subscriptions and addresses. Clients send one message or one batch
+/// of receipt handles.
 const ELEMENTS_MAX: usize = 1_024;
-/// User properties and keys of all messages of a request at most.
+/// Limit on user properties and keys across all messages of a request.
 const PROPERTIES_MAX: usize = 16_384;
-/// Of a number in Protocol Buffers' encoding.
+/// Maximum length of a protobuf varint.
 const VARINT_BYTES_MAX: u32 = 10;
 
-/// A message of the protocol, as far as elements may be in it.
+/// A protobuf message type that may contain elements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Shape {
-    /// Without elements, or nothing of this protocol.
+    /// A type without elements, or an unknown one.
     Plain,
     SendMessage,
     AckMessage,
@@ -50,16 +51,16 @@ pub(crate) enum Shape {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Field {
     One(Shape),
-    /// One of many.
+    /// An item of a repeated field.
     Element(Shape),
-    /// One of the many properties or keys of a message.
+    /// A property or key of a message.
     Property,
-    /// Small numbers: each byte may be one.
+    /// Packed small integers; each byte may be one element.
     Numbers,
 }
 
 impl Shape {
-    /// The request of a call.
+    /// The request type of an RPC path.
     pub(crate) fn of_path(path: &str) -> Self {
         match path.rsplit('/').next() {
             Some("SendMessage") => Self::SendMessage,
@@ -104,7 +105,7 @@ impl Shape {
     }
 }
 
-/// What the next number says.
+/// Meaning of the next varint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Next {
     Tag,
@@ -112,17 +113,17 @@ enum Next {
     LengthOf(Field),
 }
 
-/// A walk through one request.
+/// Incremental scanner for one request.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Walk {
-    /// Bytes that were read or passed over.
+    /// Bytes read or skipped.
     position: usize,
-    /// The messages around this position, the innermost last, with the positions at which they end. At most as deep as the shapes are.
-    around: Vec<(Shape, usize)>,
-    /// Bytes from this position on that are passed over.
-    passing: usize,
+    /// Enclosing messages and their end positions, innermost last. The schema bounds the depth.
+    enclosing: Vec<(Shape, usize)>,
+    /// Bytes still to skip.
+    skipping: usize,
     next: Next,
-    /// Of a number: what was read of it.
+    /// The partly read varint.
     number: u64,
     number_bytes: u32,
     elements: usize,
@@ -130,12 +131,12 @@ pub(crate) struct Walk {
 }
 
 impl Walk {
-    /// Begins before the first byte of a request with this length in bytes.
+    /// Creates a scanner for a request of `length` bytes.
     pub(crate) fn new(shape: Shape, length: usize) -> Self {
         let mut walk = Self {
             position: 0,
-            around: Vec::new(),
-            passing: 0,
+            enclosing: Vec::new(),
+            skipping: 0,
             next: Next::Tag,
             number: 0,
             number_bytes: 0,
@@ -146,15 +147,15 @@ impl Walk {
         walk
     }
 
-    /// Goes on through these bytes, which lie within the request.
+    /// Scans the next bytes of the request.
     ///
     /// # Errors
-    /// There are too many elements, or the request is none of the protocol.
+    /// The request has too many elements or is malformed.
     pub(crate) fn read(&mut self, mut bytes: &[u8]) -> Result<(), Status> {
         while let [byte, rest @ ..] = bytes {
-            if self.passing > 0 {
-                let now = self.passing.min(bytes.len());
-                (self.passing, self.position) = (self.passing - now, self.position + now);
+            if self.skipping > 0 {
+                let now = self.skipping.min(bytes.len());
+                (self.skipping, self.position) = (self.skipping - now, self.position + now);
                 bytes = &bytes[now..];
             } else {
                 self.position += 1;
@@ -168,13 +169,13 @@ impl Walk {
         Ok(())
     }
 
-    /// Gives the number when this is its last byte.
+    /// Returns the varint once its last byte is read.
     fn read_number(&mut self, byte: u8) -> Result<Option<u64>, Status> {
         self.number |= u64::from(byte & 0x7f) << (7 * self.number_bytes);
         self.number_bytes += 1;
-        // Of the last byte only one bit fits.
+        // Only one bit of the last byte fits in 64 bits.
         if self.number_bytes == VARINT_BYTES_MAX && byte > 1 {
-            return Err(self.lost("a number has more than 64 bits"));
+            return Err(self.malformed("a varint has more than 64 bits"));
         }
         if byte & 0x80 != 0 {
             return Ok(None);
@@ -213,13 +214,13 @@ impl Walk {
         }
     }
 
-    /// A tag is the field's number and three bits that say how its value is written.
+    /// A tag is the field number plus a three-bit wire type.
     fn read_tag(&mut self, tag: u64) -> Result<(), Status> {
         let number = u32::try_from(tag).unwrap_or(0) >> 3;
         if number == 0 {
-            return Err(self.lost("there is no such field"));
+            return Err(self.malformed("invalid field number"));
         }
-        let field = self.around.last().map_or(Field::One(Shape::Plain), |(shape, _)| shape.field(number));
+        let field = self.enclosing.last().map_or(Field::One(Shape::Plain), |(shape, _)| shape.field(number));
         match tag & 7 {
             0 => {
                 self.next = Next::Value;
@@ -227,39 +228,39 @@ impl Walk {
                     self.count_elements(1)?;
                 }
             }
-            1 => self.passing = self.within(8)?,
+            1 => self.skipping = self.within(8)?,
             2 => self.next = Next::LengthOf(field),
-            5 => self.passing = self.within(4)?,
-            // Groups, which this version of Protocol Buffers has not.
-            _ => return Err(self.lost("a value is written in no known way")),
+            5 => self.skipping = self.within(4)?,
+            // Groups, which proto3 does not have.
+            _ => return Err(self.malformed("unknown wire type")),
         }
         Ok(())
     }
 
-    /// A length that stays within the message around it.
+    /// Checks that a length fits in the enclosing message.
     fn within(&self, length: u64) -> Result<usize, Status> {
-        let left = self.around.last().map_or(0, |(_, end)| end - self.position);
+        let left = self.enclosing.last().map_or(0, |(_, end)| end - self.position);
         let length = usize::try_from(length).unwrap_or(usize::MAX);
         if length > left {
-            return Err(self.lost(&format!("a value of {length} bytes, where {left} are left")));
+            return Err(self.malformed(&format!("a value of {length} bytes, where {left} are left")));
         }
         Ok(length)
     }
 
     fn enter(&mut self, shape: Shape, length: usize) {
         match shape {
-            Shape::Plain => self.passing = length,
-            shape => self.around.push((shape, self.position + length)),
+            Shape::Plain => self.skipping = length,
+            shape => self.enclosing.push((shape, self.position + length)),
         }
     }
 
     /// Leaves the messages that end here.
     fn leave(&mut self) -> Result<(), Status> {
-        while self.around.last().is_some_and(|(_, end)| *end == self.position) {
+        while self.enclosing.last().is_some_and(|(_, end)| *end == self.position) {
             if self.next != Next::Tag || self.number_bytes > 0 {
-                return Err(self.lost("a message ends in the midst of a field"));
+                return Err(self.malformed("a message ends mid-field"));
             }
-            self.around.pop();
+            self.enclosing.pop();
         }
         Ok(())
     }
@@ -267,24 +268,24 @@ impl Walk {
     fn count_elements(&mut self, count: usize) -> Result<(), Status> {
         self.elements = self.elements.saturating_add(count);
         let what = "messages, entries, topics, subscriptions or addresses";
-        refuse_more_than(ELEMENTS_MAX, self.elements, what)
+        check_limit(ELEMENTS_MAX, self.elements, what)
     }
 
     fn count_property(&mut self) -> Result<(), Status> {
         self.properties += 1;
-        refuse_more_than(PROPERTIES_MAX, self.properties, "properties and keys")
+        check_limit(PROPERTIES_MAX, self.properties, "properties and keys")
     }
 
-    fn lost(&self, why: &str) -> Status {
-        let sentence = format!("the request is none of the protocol: {why}, before byte {}", self.position);
-        Status::invalid_argument(sentence)
+    fn malformed(&self, why: &str) -> Status {
+        let reason = format!("malformed request: {why}, before byte {}", self.position);
+        Status::invalid_argument(reason)
     }
 }
 
-fn refuse_more_than(limit: usize, found: usize, what: &str) -> Result<(), Status> {
+fn check_limit(limit: usize, found: usize, what: &str) -> Result<(), Status> {
     if found > limit {
-        let sentence = format!("the request has too many {what}: expected at most {limit}, found {found} or more");
-        return Err(Status::invalid_argument(sentence));
+        let reason = format!("the request has too many {what}: expected at most {limit}, found {found} or more");
+        return Err(Status::invalid_argument(reason));
     }
     Ok(())
 }
@@ -299,12 +300,16 @@ mod tests {
     use crate::proto::telemetry_command::Command;
     use crate::proto::*;
 
-    /// How a walk ends, which must not depend on how the bytes come.
+    /// Returns the scan result and asserts that it does not depend on the framing.
     fn walk(shape: Shape, bytes: &[u8]) -> Result<(), (Code, String)> {
         let in_frames_of = |size: usize| -> Result<(), Status> {
             let mut walk = Walk::new(shape, bytes.len());
             bytes.chunks(size).try_for_each(|frame| walk.read(frame))?;
-            assert_eq!((walk.position, walk.around.len(), walk.passing), (bytes.len(), 0, 0), "it is read to its end");
+            assert_eq!(
+                (walk.position, walk.enclosing.len(), walk.skipping),
+                (bytes.len(), 0, 0),
+                "it is read to its end"
+            );
             Ok(())
         };
         let ended = |size| in_frames_of(size).map_err(|status| (status.code(), status.message().to_owned()));
@@ -324,7 +329,7 @@ mod tests {
         (Shape::Telemetry, command.encode_to_vec())
     }
 
-    /// Requests with so many elements, in each place where elements may be.
+    /// Requests with `count` elements, one for each place where elements can occur.
     fn requests(count: usize) -> Vec<(Shape, Vec<u8>)> {
         let queue = || {
             let broker = Broker { endpoints: Some(endpoints(count)), ..Broker::default() };
@@ -383,11 +388,11 @@ mod tests {
             assert_eq!(walk(shape, &bytes), Ok(()), "{shape:?}");
         }
         for (shape, bytes) in requests(ELEMENTS_MAX + 1) {
-            let (code, sentence) = walk(shape, &bytes).unwrap_err();
+            let (code, reason) = walk(shape, &bytes).unwrap_err();
             assert_eq!(code, Code::InvalidArgument, "{shape:?}");
-            assert!(sentence.contains("expected at most 1024, found 1025"), "{sentence}");
+            assert!(reason.contains("expected at most 1024, found 1025"), "{reason}");
         }
-        // Not packed: tag and number by turns.
+        // Unpacked encoding: tags and values alternate.
         let mut queue = [0x28_u8, 1].repeat(ELEMENTS_MAX + 1);
         assert!(walk(Shape::MessageQueue, &queue).is_err());
         queue.truncate(2 * ELEMENTS_MAX);
@@ -423,23 +428,23 @@ mod tests {
         let many = [0x12_u8, 0].repeat(PROPERTIES_MAX);
         let hidden_in_group = [&[0x7b][..], &many[..], &[0x7c][..]].concat();
         for (bytes, why) in [
-            // A message of two bytes with system properties of many more.
+            // A two-byte message whose system properties claim many more bytes.
             ([&[0x0a, 2, 0x1a, 0x7f][..], &many[..]].concat(), "a value of 127 bytes, where 0 are left"),
-            (vec![0x0a, 3, 0x1a, 0x80, 0x80, 0x01], "in the midst of a field"),
+            (vec![0x0a, 3, 0x1a, 0x80, 0x80, 0x01], "ends mid-field"),
             (vec![0x0a, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01], "where 0 are left"),
             (vec![0x0a, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x02], "more than 64 bits"),
             (vec![0xff; 11], "more than 64 bits"),
-            (vec![0x80, 0x80, 0x80, 0x80, 0x90, 0x01, 0], "no such field"),
-            (vec![0x02, 0], "no such field"),
-            (vec![0x0a], "in the midst of a field"),
-            (vec![0x08], "in the midst of a field"),
+            (vec![0x80, 0x80, 0x80, 0x80, 0x90, 0x01, 0], "invalid field number"),
+            (vec![0x02, 0], "invalid field number"),
+            (vec![0x0a], "ends mid-field"),
+            (vec![0x08], "ends mid-field"),
             (vec![0x09, 1, 2, 3], "a value of 8 bytes, where 3 are left"),
             (vec![0x0d, 1, 2, 3], "a value of 4 bytes, where 3 are left"),
-            (hidden_in_group, "in no known way"),
+            (hidden_in_group, "unknown wire type"),
         ] {
-            let (code, sentence) = walk(Shape::SendMessage, &bytes).unwrap_err();
+            let (code, reason) = walk(Shape::SendMessage, &bytes).unwrap_err();
             assert_eq!(code, Code::InvalidArgument);
-            assert!(sentence.contains(why), "{sentence}, expected {why}");
+            assert!(reason.contains(why), "{reason}, expected {why}");
         }
     }
 
@@ -448,7 +453,7 @@ mod tests {
         let bytes = [0x78, 0xff, 0x01, 0x79, 1, 2, 3, 4, 5, 6, 7, 8, 0x7d, 1, 2, 3, 4, 0x7a, 2, 0xff, 0xff, 0x0a, 0];
         assert_eq!(walk(Shape::SendMessage, &bytes), Ok(()));
         assert!(SendMessageRequest::decode(&bytes[..]).is_ok_and(|request| request.messages.len() == 1));
-        assert_eq!(walk(Shape::Plain, &[0xff; 20]), Ok(()), "nothing of the protocol");
+        assert_eq!(walk(Shape::Plain, &[0xff; 20]), Ok(()), "unknown types are not scanned");
         assert_eq!(Shape::of_path("/apache.rocketmq.v2.MessagingService/Heartbeat"), Shape::Plain);
     }
 }

@@ -1,21 +1,21 @@
-//! Why a call or a part of it was refused: broker errors to the protocol's codes in one exhaustive match.
+//! Request errors, and the exhaustive mapping from broker errors to protocol codes.
 
 use duolog_broker::BrokerError;
 
 use crate::proto::{Code, Status};
 
-/// A refusal.
+/// The error of a request or of one of its entries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Refusal {
-    /// By the broker.
+    /// Raised by the broker.
     Broker(BrokerError),
-    /// By this front end or by that of another node.
+    /// Raised by this front end or by another node's.
     Own(Code, String),
 }
 
 impl Refusal {
-    pub(crate) fn new(code: Code, sentence: impl Into<String>) -> Self {
-        Self::Own(code, sentence.into())
+    pub(crate) fn new(code: Code, reason: impl Into<String>) -> Self {
+        Self::Own(code, reason.into())
     }
 
     pub(crate) fn code(&self) -> Code {
@@ -25,21 +25,22 @@ impl Refusal {
         }
     }
 
-    /// Whether there is no leader at the moment, so that the call did not happen and may be tried again.
+    /// Whether the request had no effect because there is currently no leader, and so can be retried.
     pub(crate) fn is_transient(&self) -> bool {
         self.code() == Code::HaNotAvailable
     }
 
-    /// The same with this code when it is about a receipt: calls name receipts differently.
+    /// Replaces the code of a receipt handle error. Each RPC has its own code for an invalid handle.
     pub(crate) fn with_receipt_code(self, code: Code) -> Self {
         match self {
-            Self::Broker(BrokerError::InvalidReceipt(sentence)) => Self::Own(code, sentence),
-            Self::Own(Code::InvalidReceiptHandle, sentence) => Self::Own(code, sentence),
+            Self::Broker(BrokerError::InvalidReceipt(reason)) => Self::Own(code, reason),
+            Self::Own(Code::InvalidReceiptHandle, reason) => Self::Own(code, reason),
             other => other,
         }
     }
 
-    /// The same about a receipt. Its topic may be gone, and a receipt with it: for any other code clients acknowledge again for ever.
+    /// Reports a deleted topic as an invalid receipt handle. On any other code clients retry the acknowledgement
+    /// forever.
     pub(crate) fn about_receipt(self) -> Self {
         match self {
             Self::Broker(BrokerError::UnknownTopicId(_) | BrokerError::UnknownPartition { .. }) => {
@@ -52,7 +53,7 @@ impl Refusal {
     pub(crate) fn status(&self) -> Status {
         let message = match self {
             Self::Broker(error) => error.to_string(),
-            Self::Own(_, sentence) => sentence.clone(),
+            Self::Own(_, reason) => reason.clone(),
         };
         Status { code: self.code().into(), message }
     }
@@ -64,22 +65,23 @@ impl From<BrokerError> for Refusal {
     }
 }
 
-/// The status of success.
+/// The OK status.
 pub(crate) fn ok() -> Status {
     Status { code: Code::Ok.into(), message: Code::Ok.as_str_name().to_owned() }
 }
 
-/// The status of a call with several results: theirs when they agree.
+/// Overall status of a batch request: the entries' status if they agree, otherwise `MultipleResults`.
 pub(crate) fn overall<'a>(results: impl Iterator<Item = Option<&'a Status>>) -> Status {
     let mut results = results.flatten();
     let Some(first) = results.next() else { return ok() };
     if results.all(|other| other.code == first.code) {
         return first.clone();
     }
-    Status { code: Code::MultipleResults.into(), message: "the entries ended differently".to_owned() }
+    Status { code: Code::MultipleResults.into(), message: "the entries have different results".to_owned() }
 }
 
-/// The protocol's code for an error. `HaNotAvailable` is kept for what did not happen because there is no leader here.
+/// Maps an error to its protocol code. `HaNotAvailable` is reserved for requests that had no effect for lack of a
+/// leader.
 fn code_of(error: &BrokerError) -> Code {
     match error {
         BrokerError::UnknownTopic(_) | BrokerError::UnknownTopicId(_) => Code::TopicNotFound,
@@ -108,7 +110,7 @@ fn code_of(error: &BrokerError) -> Code {
         | BrokerError::Group(_) => Code::BadRequest,
         BrokerError::RequestTimedOut(_) => Code::MasterPersistenceTimeout,
         BrokerError::Unsupported(_) => Code::NotImplemented,
-        // None of these can come of what this front end asks for, but for the disk.
+        // Except for storage errors, requests of this front end cannot cause these.
         BrokerError::FencedLeaderEpoch { .. }
         | BrokerError::UnknownLeaderEpoch { .. }
         | BrokerError::OutOfOrderSequence { .. }

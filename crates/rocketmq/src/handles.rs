@@ -1,11 +1,11 @@
-//! Receipts and names of hidden messages as text that clients give back. Opaque for them, URL-safe base64 of
+//! Encoding of receipt handles and deferred message handles. They are opaque to clients: URL-safe base64 of
 //!
 //! ```text
-//! receipt: 'R' │ topic id 16 │ partition u32 │ offset i64 │ delivery u128
-//! hidden:  'H' │ topic id 16 │ partition u32 │ index u64  │ slot u32 │ term u64 │ message id, UTF-8, to the end
+//! receipt:  'R' │ topic id 16 │ partition u32 │ offset i64 │ delivery u128
+//! deferred: 'H' │ topic id 16 │ partition u32 │ index u64  │ slot u32 │ term u64 │ message id, UTF-8, to the end
 //! ```
 //!
-//! Numbers are big-endian. The first byte is also the version: a new form gets a new letter.
+//! Numbers are big-endian. The first byte is also the version: a new format gets a new letter.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -20,7 +20,7 @@ const RECEIPT: u8 = b'R';
 const RECEIPT_BYTES: usize = 1 + 20 + 8 + 16;
 const HIDDEN: u8 = b'H';
 const HIDDEN_BYTES_MIN: usize = 1 + 20 + 8 + 4 + 8;
-/// Longer texts are not looked at.
+/// Longer handles are rejected without decoding.
 const TEXT_BYTES_MAX: usize = 1_024;
 
 pub(crate) fn write_receipt(receipt: &Receipt) -> String {
@@ -34,7 +34,7 @@ pub(crate) fn write_receipt(receipt: &Receipt) -> String {
 
 pub(crate) fn read_receipt(text: &str) -> Result<Receipt, Refusal> {
     let bytes = decode(text).filter(|bytes| bytes.len() == RECEIPT_BYTES && bytes[0] == RECEIPT);
-    let bytes = bytes.ok_or_else(|| no_handle(text))?;
+    let bytes = bytes.ok_or_else(|| invalid_handle(text))?;
     let mut rest = &bytes[1..];
     let partition = get_partition(&mut rest);
     Ok(Receipt { partition, offset: Offset(rest.get_i64()), delivery: DeliveryId(rest.get_u128()) })
@@ -54,12 +54,12 @@ pub(crate) fn write_hidden(handle: &HiddenHandle, message_id: &str) -> String {
 
 pub(crate) fn read_hidden(text: &str) -> Result<(HiddenHandle, String), Refusal> {
     let bytes = decode(text).filter(|bytes| bytes.len() >= HIDDEN_BYTES_MIN && bytes[0] == HIDDEN);
-    let bytes = bytes.ok_or_else(|| no_handle(text))?;
+    let bytes = bytes.ok_or_else(|| invalid_handle(text))?;
     let mut rest = &bytes[1..];
     let partition = get_partition(&mut rest);
     let (index, slot, term) = (LogIndex(rest.get_u64()), rest.get_u32(), Term(rest.get_u64()));
     let handle = HiddenHandle { partition, index, slot, term };
-    let message_id = String::from_utf8(rest.to_vec()).map_err(|_| no_handle(text))?;
+    let message_id = String::from_utf8(rest.to_vec()).map_err(|_| invalid_handle(text))?;
     Ok((handle, message_id))
 }
 
@@ -70,9 +70,9 @@ fn decode(text: &str) -> Option<Vec<u8>> {
     URL_SAFE_NO_PAD.decode(text).ok()
 }
 
-fn no_handle(text: &str) -> Refusal {
+fn invalid_handle(text: &str) -> Refusal {
     let shown: String = text.chars().take(80).collect();
-    Refusal::new(Code::InvalidReceiptHandle, format!("{shown:?} is no handle of this broker"))
+    Refusal::new(Code::InvalidReceiptHandle, format!("{shown:?} is not a valid handle"))
 }
 
 fn put_partition(bytes: &mut Vec<u8>, partition: TopicPartition) {

@@ -1,23 +1,23 @@
-//! The RocketMQ 5 front end: gRPC calls of `apache.rocketmq.v2.MessagingService` in, calls of
-//! [`duolog_broker::message_api::MessageApi`] out. It only translates: no broker rule lives here.
+//! The RocketMQ 5 front end. It translates gRPC requests of `apache.rocketmq.v2.MessagingService` to calls of
+//! [`duolog_broker::message_api::MessageApi`] and contains no broker logic.
 //!
 //! ```text
 //! socket ─▶ first byte: TLS or not ─▶ HTTP/2 preface ─▶ tonic ─▶ service ─▶ api/*.rs ─┬─▶ MessageApi (this node leads)
-//!                                                                                     └─▶ the same call to the leader's node
+//!                                                                                     └─▶ forwarded to the leader's node
 //! ```
 //!
-//! - [`server`]: listener, connections, clean stop. `stream`: plaintext and TLS on one port. [`config`]: what an operator may change.
-//! - `service`: the protocol's trait. `api`: one file per call. `caller`: what a call's metadata says.
-//! - `access`, `signature`, `needs`: who makes a call, and which rights it needs. `budget`, `elements`: bytes of requests, and what is
-//!   repeated in them, bounded.
-//! - `place`, `peers`: which node leads, the same call to it, and what is tried again during a fail-over.
-//! - `mapping`: messages and records. `handles`: receipts and names of hidden messages as text. `check`: what may be sent.
-//! - `delivery`: messages that a client does not take come back. `unread`: answers that nobody reads are given up.
-//! - `clients`, `settings`, `orphans`: who is connected here, what clients are told, half messages whose producers are asked.
-//! - `assignment`: which queues each consumer asks. `describe`: messages for people.
-//! - `errors`: broker errors to the protocol's codes. [`metrics`]: counters.
+//! - [`server`]: listener and graceful shutdown. `stream`: plaintext and TLS on one port. [`config`]: settings.
+//! - `service`: the gRPC service. `api`: one file per RPC. `caller`: request metadata.
+//! - `access`, `signature`, `needs`: authentication and authorization. `budget`, `elements`: request size and element
+//!   limits.
+//! - `place`, `peers`: routing to the leader, forwarding, and retries during failover.
+//! - `mapping`: conversion between messages and records. `handles`: handle encoding. `check`: message validation.
+//! - `delivery`: releases undelivered messages. `unread`: limits on unread responses.
+//! - `clients`, `settings`, `orphans`: client registry, client settings, transaction checks.
+//! - `assignment`: queue allocation. `describe`: message details for display.
+//! - `errors`: error code mapping. [`metrics`]: counters.
 //!
-//! Deliberately absent: certificates of clients, lite topics.
+//! Not supported: client certificates, lite topics.
 #![warn(missing_docs)]
 
 mod access;

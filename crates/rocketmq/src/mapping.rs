@@ -1,10 +1,10 @@
-//! Messages and records: what a RocketMQ producer sends, any consumer gets, and the other way round. `docs/reference/rocketmq.md` has the
-//! table.
+//! Conversion between RocketMQ messages and records, so that consumers of either protocol can read both.
+//! `docs/reference/rocketmq.md` has the table.
 //!
-//! - The key is the message group, else the first of the message's keys, else null. The value is the body.
-//! - Everything else that the protocol says of a message is in headers of our own names ([`duolog_broker::properties`]); user properties are headers of
-//!   their own name.
-//! - A record that a Kafka client wrote has none of these headers: `to_message` makes a message of it all the same.
+//! - The key is the message group, else the message's first key, else null. The value is the body.
+//! - Other system properties are stored in reserved headers ([`duolog_broker::properties`]). User properties become
+//!   headers of the same name.
+//! - `to_message` also converts records from Kafka clients, which have no reserved headers.
 
 mod to_message;
 mod to_record;

@@ -1,4 +1,4 @@
-//! Counters of the RocketMQ front end, and their Prometheus text.
+//! Prometheus metrics of the RocketMQ front end.
 
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,40 +8,40 @@ use duolog_broker::{Histogram, metric_head};
 
 use crate::proto::Code;
 
-/// Calls that came, by name; those of other nodes included.
+/// Received requests by RPC, including forwarded ones.
 pub const REQUESTS_TOTAL: &str = "duolog_rocketmq_requests_total";
-/// How long calls took, by name; those that wait for messages with their waiting.
+/// Request latency by RPC, including time spent waiting for messages.
 pub const REQUEST_SECONDS: &str = "duolog_rocketmq_request_seconds";
-/// Statuses that were answered, by the protocol's code.
+/// Responses, by status code.
 pub const ANSWERS_TOTAL: &str = "duolog_rocketmq_answers_total";
-/// Messages that were stored by this node.
+/// Messages stored by this node.
 pub const SENT_MESSAGES_TOTAL: &str = "duolog_rocketmq_sent_messages_total";
-/// Messages that were delivered by this node.
+/// Messages delivered by this node.
 pub const DELIVERED_MESSAGES_TOTAL: &str = "duolog_rocketmq_delivered_messages_total";
-/// Calls that were sent on to the leader's node.
+/// Requests forwarded to the leader.
 pub const FORWARDED_TOTAL: &str = "duolog_rocketmq_forwarded_requests_total";
-/// Questions to producers about half messages.
+/// Transaction checks sent to producers.
 pub const CHECKS_TOTAL: &str = "duolog_rocketmq_transaction_checks_total";
-/// Clients that are known.
+/// Registered clients.
 pub const CLIENTS: &str = "duolog_rocketmq_clients";
-/// Connections that are open.
+/// Open connections.
 pub const CONNECTIONS: &str = "duolog_rocketmq_connections";
-/// Connections that were accepted.
+/// Accepted connections.
 pub const CONNECTIONS_ACCEPTED_TOTAL: &str = "duolog_rocketmq_connections_accepted_total";
-/// Connections that were refused because too many were open.
+/// Connections rejected at the connection limit.
 pub const CONNECTIONS_REFUSED_TOTAL: &str = "duolog_rocketmq_connections_refused_total";
-/// Connections that did not begin as HTTP/2, with or without TLS.
+/// Connections that failed the TLS or HTTP/2 handshake.
 pub const CONNECTIONS_BROKEN_TOTAL: &str = "duolog_rocketmq_connections_broken_total";
-/// Bytes of requests that are being read or answered, of clients and of other nodes.
+/// Bytes of in-flight requests from clients and other nodes.
 pub const REQUESTS_BYTES: &str = "duolog_rocketmq_requests_bytes";
-/// Requests that were given up because nothing more of them arrived.
+/// Requests aborted because they stalled.
 pub const REQUESTS_STALLED_TOTAL: &str = "duolog_rocketmq_requests_stalled_total";
-/// Requests that were refused because there was no room for them for too long.
+/// Requests that timed out waiting for memory.
 pub const REQUESTS_CROWDED_OUT_TOTAL: &str = "duolog_rocketmq_requests_crowded_out_total";
 
 macro_rules! calls {
     ($($name:ident),* $(,)?) => {
-        /// The calls of the protocol.
+        /// The protocol's RPCs.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub(crate) enum Call { $($name),* }
 
@@ -55,7 +55,7 @@ calls! {
     ChangeInvisibleDuration, RecallMessage, SyncLiteSubscription,
 }
 
-/// Codes that this front end answers; others are counted under the first.
+/// Codes that this front end returns. Others are counted under the first.
 const CODES: [Code; 34] = [
     Code::Unspecified,
     Code::Ok,
@@ -140,7 +140,7 @@ impl RocketmqMetrics {
         add(&self.requests[call as usize], 1);
     }
 
-    /// From the request's arrival until its answer is known.
+    /// Records the time from the request's arrival until the response is ready.
     pub(crate) fn count_took(&self, call: Call, took: Duration) {
         self.took[call as usize].count(took);
     }
@@ -203,29 +203,29 @@ impl RocketmqMetrics {
         add(&self.requests_crowded_out, 1);
     }
 
-    /// Bytes of requests that are being read or answered.
+    /// Bytes of in-flight requests.
     #[must_use]
     pub fn requests_bytes(&self) -> u64 {
         get(&self.requests_bytes)
     }
 
-    /// Connections that are open.
+    /// Number of open connections.
     #[must_use]
     pub fn connections(&self) -> u64 {
         get(&self.connections)
     }
 
-    /// Calls that were sent on to the leader's node.
+    /// Number of requests forwarded to the leader.
     #[must_use]
     pub fn forwarded(&self) -> u64 {
         get(&self.forwarded)
     }
 
-    /// All counters as Prometheus text. Calls and codes that never occurred are left out.
+    /// Renders all metrics as Prometheus text. RPCs and codes that never occurred are omitted.
     #[must_use]
     pub fn render(&self) -> String {
         let mut text = String::new();
-        metric_head(&mut text, REQUESTS_TOTAL, "counter", "Calls that came, by name.");
+        metric_head(&mut text, REQUESTS_TOTAL, "counter", "Received requests, by RPC.");
         for (call, requests) in CALLS.iter().zip(&self.requests).filter(|(_, n)| get(n) > 0) {
             line(&mut text, REQUESTS_TOTAL, &format!("{{call=\"{call:?}\"}}"), requests);
         }
@@ -233,33 +233,38 @@ impl RocketmqMetrics {
             &mut text,
             REQUEST_SECONDS,
             "histogram",
-            "How long calls took, by name; with the time that they waited for messages.",
+            "Request latency by RPC, including time spent waiting for messages.",
         );
         for (call, took) in CALLS.iter().zip(&self.took) {
             took.render(&mut text, REQUEST_SECONDS, &format!("call=\"{call:?}\""));
         }
-        metric_head(&mut text, ANSWERS_TOTAL, "counter", "Statuses that were answered, by the protocol's code.");
+        metric_head(&mut text, ANSWERS_TOTAL, "counter", "Responses, by status code.");
         for (code, answers) in CODES.iter().zip(&self.answers).filter(|(_, n)| get(n) > 0) {
             line(&mut text, ANSWERS_TOTAL, &format!("{{code=\"{}\"}}", code.as_str_name()), answers);
         }
         for (name, kind, help, value) in [
-            (SENT_MESSAGES_TOTAL, "counter", "Messages that were stored by this node.", &self.sent_messages),
+            (SENT_MESSAGES_TOTAL, "counter", "Messages stored by this node.", &self.sent_messages),
             (DELIVERED_MESSAGES_TOTAL, "counter", "Messages delivered by this node.", &self.delivered_messages),
-            (FORWARDED_TOTAL, "counter", "Calls that were sent on to the leader's node.", &self.forwarded),
-            (CHECKS_TOTAL, "counter", "Questions to producers about half messages.", &self.checks),
-            (CLIENTS, "gauge", "Clients that are known.", &self.clients),
-            (CONNECTIONS, "gauge", "Connections that are open.", &self.connections),
-            (CONNECTIONS_ACCEPTED_TOTAL, "counter", "Connections that were accepted.", &self.connections_accepted),
+            (FORWARDED_TOTAL, "counter", "Requests forwarded to the leader.", &self.forwarded),
+            (CHECKS_TOTAL, "counter", "Transaction checks sent to producers.", &self.checks),
+            (CLIENTS, "gauge", "Registered clients.", &self.clients),
+            (CONNECTIONS, "gauge", "Open connections.", &self.connections),
+            (CONNECTIONS_ACCEPTED_TOTAL, "counter", "Accepted connections.", &self.connections_accepted),
             (
                 CONNECTIONS_REFUSED_TOTAL,
                 "counter",
-                "Connections refused: too many were open.",
+                "Connections rejected at the connection limit.",
                 &self.connections_refused,
             ),
-            (CONNECTIONS_BROKEN_TOTAL, "counter", "Connections that did not speak HTTP/2.", &self.connections_broken),
-            (REQUESTS_BYTES, "gauge", "Bytes of requests being read or answered.", &self.requests_bytes),
-            (REQUESTS_STALLED_TOTAL, "counter", "Requests given up half-sent.", &self.requests_stalled),
-            (REQUESTS_CROWDED_OUT_TOTAL, "counter", "Requests without room for too long.", &self.requests_crowded_out),
+            (CONNECTIONS_BROKEN_TOTAL, "counter", "Connections that failed the handshake.", &self.connections_broken),
+            (REQUESTS_BYTES, "gauge", "Bytes of in-flight requests.", &self.requests_bytes),
+            (REQUESTS_STALLED_TOTAL, "counter", "Requests aborted because they stalled.", &self.requests_stalled),
+            (
+                REQUESTS_CROWDED_OUT_TOTAL,
+                "counter",
+                "Requests rejected for lack of memory.",
+                &self.requests_crowded_out,
+            ),
         ] {
             metric_head(&mut text, name, kind, help);
             line(&mut text, name, "", value);
@@ -269,7 +274,7 @@ impl RocketmqMetrics {
 }
 
 fn line(text: &mut String, name: &str, labels: &str, value: &AtomicU64) {
-    writeln!(text, "{name}{labels} {}", get(value)).expect("a string takes all");
+    writeln!(text, "{name}{labels} {}", get(value)).expect("String writes cannot fail");
 }
 
 fn add(counter: &AtomicU64, n: u64) {

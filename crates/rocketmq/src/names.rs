@@ -1,4 +1,4 @@
-//! Names of topics and consumer groups as requests give them. The namespace of a resource is ignored, as by RocketMQ 5.5.0.
+//! Validation of topic and consumer group names. Resource namespaces are ignored, as in RocketMQ 5.5.0.
 
 use duolog_broker::message_api::Consumer;
 use duolog_record::group::GroupId;
@@ -8,7 +8,7 @@ use crate::caller::Caller;
 use crate::errors::Refusal;
 use crate::proto::{Code, Resource};
 
-/// Longest name of a consumer group: with a prefix it names the topic of the group's dead letters.
+/// Maximum group name length. With a prefix, the name must also be a valid dead-letter topic name.
 const GROUP_NAME_BYTES_MAX: usize = limits::TOPIC_NAME_BYTES_MAX - limits::DEAD_LETTER_TOPIC_PREFIX.len();
 
 /// The topic's name.
@@ -16,19 +16,18 @@ pub(crate) fn topic(resource: Option<&Resource>) -> Result<String, Refusal> {
     name(resource, "topic", limits::TOPIC_NAME_BYTES_MAX).map_err(|why| Refusal::new(Code::IllegalTopic, why))
 }
 
-/// The consumer group. One whose dead letters could have no topic is refused at once, not when the first of them is to be stored.
+/// Returns the consumer group. A name that is invalid for a dead-letter topic is rejected now, not at the first dead
+/// letter.
 pub(crate) fn group(resource: Option<&Resource>) -> Result<GroupId, Refusal> {
     let illegal = |why: String| Refusal::new(Code::IllegalConsumerGroup, why);
     let name = name(resource, "consumer group", GROUP_NAME_BYTES_MAX).map_err(illegal)?;
     if name == "." || name == ".." {
-        return Err(illegal(format!(
-            "consumer group {name:?} could have no topic for dead letters: expected another name"
-        )));
+        return Err(illegal(format!("consumer group {name:?} cannot have a dead-letter topic: expected another name")));
     }
     Ok(GroupId(name))
 }
 
-/// The consumer that makes a call.
+/// The consumer that sent a request.
 pub(crate) fn consumer(group: Option<&Resource>, caller: &Caller) -> Result<Consumer, Refusal> {
     Ok(Consumer { group: self::group(group)?, client_id: caller.client_id.clone() })
 }

@@ -1,8 +1,8 @@
-//! The rights that each call needs, as RocketMQ 5.5 asks for them: who sends writes the topic, who consumes reads the topic and the
-//! group.
+//! Permissions required per RPC, as in RocketMQ 5.5. Producers need WRITE on the topic. Consumers need READ on the
+//! topic and the group.
 //!
-//! A receipt or the name of a hidden message says itself which topic it belongs to, so that topic counts as well as the one that the
-//! request names.
+//! Receipt handles and deferred message handles identify their own topic. That topic is checked in addition to the one
+//! named in the request.
 
 use duolog_broker::BrokerError;
 use duolog_broker::api::TopicRef;
@@ -31,7 +31,7 @@ fn topic(any_of: &'static [AclOperation], resource: Option<&Resource>) -> Result
     Ok(Need { any_of, resource_type: AclResourceType::Topic, name: names::topic(resource)? })
 }
 
-/// Who publishes to a topic, and so may know its half messages.
+/// Permission to publish to a topic, which also allows receiving its transaction checks.
 pub(crate) fn publishing(topic: &str) -> Need {
     Need { any_of: PUB, resource_type: AclResourceType::Topic, name: topic.to_owned() }
 }
@@ -45,7 +45,8 @@ fn if_named(named: Option<&Resource>) -> Needs {
     named.into_iter().filter(|named| !named.name.is_empty()).map(|named| group(Some(named))).collect()
 }
 
-/// The topic that a handle belongs to. One that is gone needs no right: who handles the call refuses it so that clients do not try again.
+/// Permission for a handle's topic. A deleted topic needs none: the handler rejects the request with a code that
+/// clients do not retry.
 fn topic_of<B: MessageApi>(
     context: &Context<B>,
     any_of: &'static [AclOperation],
@@ -62,7 +63,8 @@ fn queue(queue: Option<&MessageQueue>) -> Result<Need, Refusal> {
     topic(SUB, queue.and_then(|queue| queue.topic.as_ref()))
 }
 
-/// Who consumes: the group, the topic that is named, and those of the receipts. What is no receipt is refused later.
+/// Consumer permissions: the group, the named topic and the receipt handles' topics. Malformed handles are rejected
+/// later.
 fn consuming<'a, B: MessageApi>(
     context: &Context<B>,
     group: Option<&Resource>,
@@ -83,7 +85,7 @@ fn consuming<'a, B: MessageApi>(
     Ok(needs)
 }
 
-/// Who ends or recalls what was sent.
+/// Permissions to end a transaction or recall a message.
 fn sent<B: MessageApi>(context: &Context<B>, named: Option<&Resource>, handle: &str) -> Needs {
     let mut needs = Vec::new();
     if named.is_some() {
@@ -132,7 +134,7 @@ guarded! {
         let receipt = std::iter::once(request.receipt_handle.as_str());
         consuming(context, request.group.as_ref(), request.topic.as_ref(), receipt)
     };
-    Settings: |told, _context| match &told.pub_sub {
+    Settings: |settings, _context| match &settings.pub_sub {
         Some(PubSub::Publishing(publishing)) => publishing.topics.iter().map(|named| topic(PUB, Some(named))).collect(),
         Some(PubSub::Subscription(subscription)) => {
             let groups = subscription.group.iter().map(|named| group(Some(named)));

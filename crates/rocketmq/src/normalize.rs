@@ -1,13 +1,13 @@
-//! Brings a message into the form in which RocketMQ 5.5.0 stores it, before it is checked.
+//! Normalizes a message, before validation, to the form that RocketMQ 5.5.0 stores.
 //!
-//! An empty field or property counts as missing. Some user properties stand for system properties.
+//! An empty field or property is treated as missing. Some user properties are aliases of system properties.
 
 use duolog_broker::properties::{CHECK_IMMUNITY, SHARDING_KEY, TRACE_CONTEXT};
 
 use crate::check::Kind;
 use crate::proto::Message;
 
-/// `caller_host` is the address from which the message came. Idempotent: a node that gets a forwarded message changes nothing.
+/// `caller_host` is the sender's address. Idempotent, so a forwarded message does not change again.
 pub(crate) fn normalize(message: &mut Message, caller_host: &str) {
     let Message { user_properties: properties, system_properties: Some(system), .. } = message else { return };
     properties.retain(|name, value| !name.is_empty() && !value.is_empty());

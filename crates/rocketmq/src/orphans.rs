@@ -1,7 +1,7 @@
-//! Asks producers how the transactions end that they left open, and forgets clients that are silent.
+//! Background tasks for transaction checks and client expiry.
 //!
-//! A producer that is connected here is asked first, else one that is connected to another node: that node passes the question on.
-//! A question has the message in it, so only who may publish to the topic at that time is asked.
+//! A check goes to a local producer if there is one. Otherwise another node relays it to one of its producers. A check
+//! contains the message, so only producers that currently may publish to the topic receive it.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -38,13 +38,13 @@ pub(crate) async fn run<B: MessageApi>(context: Context<B>) {
         context.clients.expire();
         context.metrics.show_clients(context.clients.count());
         tokio::select! {
-            () = look(&context) => {}
+            () = send_due_checks(&context) => {}
             () = context.stop.cancelled() => return,
         }
     }
 }
 
-/// Asks the clients of this node what other nodes have to ask, until the front end stops.
+/// Relays other nodes' transaction checks to local producers until the front end stops.
 pub(crate) async fn relay<B: MessageApi>(context: Context<B>) {
     let mut questions = context.broker.questions();
     loop {
@@ -55,25 +55,25 @@ pub(crate) async fn relay<B: MessageApi>(context: Context<B>) {
         let Some(Question { topic, question, asked }) = question else { return };
         let was_asked = match TelemetryCommand::decode(question.clone()) {
             Ok(_) if question.is_empty() => {
-                context.clients.has_producer(&topic, |caller| may_know(&context, caller, &topic))
+                context.clients.has_producer(&topic, |caller| is_authorized(&context, caller, &topic))
             }
-            Ok(command) => ask_here(&context, &topic, context.next_turn().into(), &command),
-            // A node of another version.
+            Ok(command) => check_locally(&context, &topic, context.next_turn().into(), &command),
+            // Sent by a node with another version.
             Err(_) => false,
         };
-        // The other node may have given up waiting.
+        // The other node may have timed out.
         let _ = asked.send(was_asked);
     }
 }
 
-async fn look<B: MessageApi>(context: &Context<B>) {
+async fn send_due_checks<B: MessageApi>(context: &Context<B>) {
     let mut elsewhere: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
     let mut asked = Vec::new();
     for orphan in context.broker.orphans().await {
         let command = question(context, &orphan);
-        // Of its own: with turns that all have in common, one message could be asked of the same producer each time.
+        // Rotate per message. With a shared counter, a message could reach the same producer every time.
         let turn = orphan.handle.index.0 + u64::from(orphan.checks);
-        if ask_here(context, &orphan.topic, turn, &command) {
+        if check_locally(context, &orphan.topic, turn, &command) {
             asked.push((orphan.handle, orphan.checks));
             continue;
         }
@@ -81,10 +81,10 @@ async fn look<B: MessageApi>(context: &Context<B>) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => new.insert(context.broker.nodes_with_publishers(&orphan.topic).await),
         };
-        if ask_elsewhere(context, nodes, &orphan.topic, turn, command.encode_to_vec().into()).await {
+        if check_remotely(context, nodes, &orphan.topic, turn, command.encode_to_vec().into()).await {
             asked.push((orphan.handle, orphan.checks));
         } else {
-            tracing::debug!(topic = orphan.topic, checks = orphan.checks, "no producer can say how a transaction ends");
+            tracing::debug!(topic = orphan.topic, checks = orphan.checks, "no producer for transaction check");
         }
     }
     if !asked.is_empty() {
@@ -93,20 +93,20 @@ async fn look<B: MessageApi>(context: &Context<B>) {
     }
 }
 
-/// Whether a producer may have the half messages of a topic. Its rights may have gone since it told that it publishes there.
-fn may_know<B: MessageApi>(context: &Context<B>, caller: &Caller, topic: &str) -> bool {
+/// Whether a producer may see the topic's half messages. Its permissions may have been revoked since it registered.
+fn is_authorized<B: MessageApi>(context: &Context<B>, caller: &Caller, topic: &str) -> bool {
     let admitted = identify(context, caller);
     admitted.and_then(|()| authorize(context, caller, || Ok(vec![needs::publishing(topic)]))).is_ok()
 }
 
-/// Asks one of the producers that are connected to this node, another one in each turn.
-fn ask_here<B: MessageApi>(context: &Context<B>, topic: &str, turn: u64, command: &TelemetryCommand) -> bool {
-    let may = |caller: &Caller| may_know(context, caller, topic);
+/// Sends a check to a local producer, rotating with `turn`.
+fn check_locally<B: MessageApi>(context: &Context<B>, topic: &str, turn: u64, command: &TelemetryCommand) -> bool {
+    let may = |caller: &Caller| is_authorized(context, caller, topic);
     context.clients.ask_producer(topic, turn, command, may)
 }
 
-/// Asks through one of the nodes; another one comes first in each turn.
-async fn ask_elsewhere<B: MessageApi>(
+/// Sends a check through another node, rotating with `turn`.
+async fn check_remotely<B: MessageApi>(
     context: &Context<B>,
     nodes: &[NodeId],
     topic: &str,

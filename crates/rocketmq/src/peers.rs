@@ -1,4 +1,4 @@
-//! The other nodes' front ends: where they are, and the same call to one of them.
+//! Addresses of the other nodes' front ends, and request forwarding to them.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -25,20 +25,19 @@ use crate::proto::{
     ReceiveMessageRequest, ReceiveMessageResponse, Status, pull_message_response,
 };
 
-/// Longest wait for a connection to another node.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// A connection whose other side does not answer is given up after these.
+/// Keep-alive settings that detect an unreachable peer.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
-/// The least time that a forwarded call gets.
+/// Minimum timeout of a forwarded request.
 const TIMEOUT_MIN: Duration = Duration::from_millis(50);
 
 type Client = MessagingServiceClient<Channel>;
 
-/// Where a member of the cluster serves RocketMQ clients, if it does.
+/// Looks up a node's RocketMQ address, if it has one.
 pub(crate) type LookUp = Box<dyn Fn(NodeId) -> Option<RocketmqNode> + Send + Sync>;
 
-/// The nodes that serve RocketMQ clients, this one included: those of the config, and those that joined later.
+/// The nodes that serve RocketMQ clients, including this one: configured nodes and those that joined later.
 pub(crate) struct Peers {
     nodes: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
     look_up: LookUp,
@@ -49,7 +48,7 @@ pub(crate) struct Peers {
 struct Peer {
     node: RocketmqNode,
     calls: OnceLock<Channel>,
-    /// Long polls have a connection of their own: they must not take the places of other calls.
+    /// Long polls use a separate connection, so that they cannot exhaust the streams of other requests.
     polls: OnceLock<Channel>,
 }
 
@@ -59,7 +58,7 @@ impl Peer {
     }
 }
 
-/// A call with one answer that may be made on another node.
+/// A unary request that can be forwarded.
 pub(crate) trait Forward: Clone + Send + Sync + Sized + 'static {
     type Answer: Answer;
 
@@ -111,10 +110,10 @@ impl Peers {
         Some(self.nodes.write().entry(node).or_insert(found).clone())
     }
 
-    /// The address for clients of what a node leads. `None` when it serves no RocketMQ clients.
+    /// A node's address for clients. `None` if it serves no RocketMQ clients.
     ///
-    /// One address, although every node takes every call: Java's client would choose among several at random, and Python's sends
-    /// all of them as the name of the server, which HTTP/2 here refuses.
+    /// Only one address is returned, although every node accepts every request. Given several, the Java client picks
+    /// one at random. The Python client sends all of them as the authority, which the HTTP/2 server rejects.
     pub(crate) fn endpoints(&self, leader: NodeId) -> Option<Endpoints> {
         let peer = self.peer(leader)?;
         let node = &peer.node;
@@ -122,10 +121,10 @@ impl Peers {
         Some(Endpoints { scheme: scheme(&node.host).into(), addresses: vec![address] })
     }
 
-    /// Makes a call on another node.
+    /// Forwards a request to another node.
     ///
     /// # Errors
-    /// What that node refuses as a whole because it does not lead, or that it does not answer; both are transient.
+    /// The node rejects the request because it is not the leader, or it does not respond.
     pub(crate) async fn forward<R: Forward>(
         &self,
         node: NodeId,
@@ -136,7 +135,7 @@ impl Peers {
         let mut client = self.client(node, |peer| &peer.calls)?;
         self.metrics.count_forwarded();
         let answer = R::call(&mut client, forwarded(caller, request, deadline)).await;
-        let answer = answer.map_err(|status| no_answer(node, &status))?.into_inner();
+        let answer = answer.map_err(|status| forward_error(node, &status))?.into_inner();
         match answer.status() {
             Some(status) if answer.code() == Code::HaNotAvailable => {
                 Err(Refusal::new(Code::HaNotAvailable, status.message.clone()))
@@ -148,7 +147,7 @@ impl Peers {
     /// Receives messages on another node.
     ///
     /// # Errors
-    /// As [`Peers::forward`], and every other refusal of that node.
+    /// As [`Peers::forward`], and any other error that the node returns.
     pub(crate) async fn receive(
         &self,
         node: NodeId,
@@ -158,14 +157,14 @@ impl Peers {
     ) -> Result<Vec<Message>, Refusal> {
         let mut client = self.polls(node)?;
         self.metrics.count_forwarded();
-        let lost = |status: tonic::Status| no_answer(node, &status);
+        let lost = |status: tonic::Status| forward_error(node, &status);
         let items = client.receive_message(forwarded(caller, request, deadline)).await;
         let mut items = items.map_err(lost)?.into_inner();
         let mut messages = Vec::new();
         while let Some(ReceiveMessageResponse { content }) = items.message().await.map_err(lost)? {
             match content {
                 Some(Content::Message(message)) => messages.push(message),
-                Some(Content::Status(status)) if !is_answer(&status) => {
+                Some(Content::Status(status)) if !is_success(&status) => {
                     return Err(Refusal::new(Code::try_from(status.code).unwrap_or_default(), status.message));
                 }
                 Some(Content::Status(_) | Content::DeliveryTimestamp(_)) | None => {}
@@ -174,7 +173,7 @@ impl Peers {
         Ok(messages)
     }
 
-    /// Pulls messages on another node; gives the answer's items.
+    /// Pulls messages on another node and returns the response's items.
     ///
     /// # Errors
     /// As [`Peers::receive`].
@@ -187,12 +186,12 @@ impl Peers {
     ) -> Result<Vec<pull_message_response::Content>, Refusal> {
         let mut client = self.polls(node)?;
         self.metrics.count_forwarded();
-        let lost = |status: tonic::Status| no_answer(node, &status);
+        let lost = |status: tonic::Status| forward_error(node, &status);
         let mut items = client.pull_message(forwarded(caller, request, deadline)).await.map_err(lost)?.into_inner();
         let mut contents = Vec::new();
         while let Some(PullMessageResponse { content }) = items.message().await.map_err(lost)? {
             match content {
-                Some(pull_message_response::Content::Status(status)) if !is_answer(&status) => {
+                Some(pull_message_response::Content::Status(status)) if !is_success(&status) => {
                     return Err(Refusal::new(Code::try_from(status.code).unwrap_or_default(), status.message));
                 }
                 content => contents.extend(content),
@@ -201,15 +200,16 @@ impl Peers {
         Ok(contents)
     }
 
-    /// For answers with messages: a record may be larger than any message that a client may send, once it is unpacked.
+    /// Client for responses with messages. It has no size limit, because a decompressed record can exceed the request
+    /// limit.
     fn polls(&self, node: NodeId) -> Result<Client, Refusal> {
         Ok(self.client(node, |peer| &peer.polls)?.max_decoding_message_size(usize::MAX))
     }
 
     fn client(&self, node: NodeId, place: impl Fn(&Peer) -> &OnceLock<Channel>) -> Result<Client, Refusal> {
         let Some(peer) = self.peer(node) else {
-            let sentence = format!("node {node} leads, but it serves no RocketMQ clients, as far as this node knows");
-            return Err(Refusal::new(Code::InternalServerError, sentence));
+            let reason = format!("node {node} is the leader but has no known RocketMQ address");
+            return Err(Refusal::new(Code::InternalServerError, reason));
         };
         let channel = match place(&peer).get() {
             Some(channel) => channel.clone(),
@@ -223,8 +223,8 @@ impl Peers {
     }
 }
 
-/// Whether the call was done, with messages or without.
-fn is_answer(status: &Status) -> bool {
+/// Whether the request succeeded, with or without messages.
+fn is_success(status: &Status) -> bool {
     matches!(Code::try_from(status.code), Ok(Code::Ok | Code::MessageNotFound))
 }
 
@@ -259,21 +259,21 @@ fn forwarded<R>(caller: &Caller, request: R, deadline: Instant) -> tonic::Reques
     request
 }
 
-/// A node that cannot be reached may be about to lose its leadership. One that is too slow, or whose connection broke or fell silent
-/// during the call, may have done what was asked: that is not tried again here.
-fn no_answer(node: NodeId, status: &tonic::Status) -> Refusal {
+/// An unreachable node may be about to lose leadership, so the error is transient. After a timeout or a broken
+/// connection the request may have taken effect, so it is not retried here.
+fn forward_error(node: NodeId, status: &tonic::Status) -> Refusal {
     let (code, then) = match status.code() {
         GrpcCode::Unavailable if is_unreachable(status) => (Code::HaNotAvailable, ""),
         GrpcCode::Unavailable | GrpcCode::DeadlineExceeded | GrpcCode::Cancelled | GrpcCode::Unknown => {
-            (Code::ProxyTimeout, "; it may have happened")
+            (Code::ProxyTimeout, "; the request may have taken effect")
         }
         GrpcCode::ResourceExhausted => (Code::TooManyRequests, ""),
         _ => (Code::InternalServerError, ""),
     };
-    Refusal::new(code, format!("node {node}, which leads, did not answer: {}{then}", status.message()))
+    Refusal::new(code, format!("node {node} (leader) did not respond: {}{then}", status.message()))
 }
 
-/// Whether there was no connection that could have carried the call.
+/// Whether connecting failed, so that the request was never sent.
 fn is_unreachable(status: &tonic::Status) -> bool {
     std::iter::successors(status.source(), |error| (*error).source()).any(|error| error.is::<ConnectError>())
 }
@@ -288,10 +288,10 @@ mod tests {
         let node = RocketmqNode { id: NodeId(1), host: closed.ip().to_string(), port: closed.port() };
         let mut client = MessagingServiceClient::new(endpoint(&node).unwrap().connect_lazy());
         let refused = client.send_message(proto::SendMessageRequest::default()).await.unwrap_err();
-        assert_eq!(no_answer(node.id, &refused).code(), Code::HaNotAvailable);
-        // As when its connection has answered no ping.
+        assert_eq!(forward_error(node.id, &refused).code(), Code::HaNotAvailable);
+        // As after a keep-alive timeout.
         let silent = tonic::Status::unavailable("keep-alive timed out");
-        assert_eq!(no_answer(node.id, &silent).code(), Code::ProxyTimeout);
+        assert_eq!(forward_error(node.id, &silent).code(), Code::ProxyTimeout);
     }
 
     fn peers(hosts: &[&str]) -> Peers {

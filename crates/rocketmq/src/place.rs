@@ -1,12 +1,12 @@
-//! Which node a call belongs to, and what is tried again while nobody leads.
+//! Request routing to the leader, with retries while there is none.
 //!
 //! ```text
 //! items ─┬─ led here ────▶ broker ───┐
-//!        ├─ led by 1 ────▶ node 1 ───┼─▶ results in order; what did not happen for lack of a leader: again, after a pause,
+//!        ├─ led by 1 ────▶ node 1 ───┼─▶ results in order; items without a leader are retried with backoff
 //!        └─ led by 2 ────▶ node 2 ───┘   until the deadline
 //! ```
 //!
-//! A call that another node has sent here is done here or refused; that node tries again.
+//! A forwarded request is handled locally or rejected. The forwarding node retries it.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -24,31 +24,31 @@ use crate::context::Context;
 use crate::errors::Refusal;
 use crate::peers::Forward;
 
-/// Pauses while there is no leader: from the first, twice as long each time, up to the longest.
+/// Exponential backoff bounds while there is no leader.
 const PAUSE_FIRST: Duration = Duration::from_millis(20);
 const PAUSE_LONGEST: Duration = Duration::from_millis(200);
 
-/// Where something is done.
+/// The node that handles a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Leader {
     Here,
     There(NodeId),
 }
 
-/// The pauses of a call.
+/// Retry backoff of a request.
 pub(crate) struct Patience {
     deadline: Instant,
     pause: Duration,
 }
 
 impl Patience {
-    /// A forwarded call has none.
+    /// A forwarded request gets no retries.
     pub(crate) fn new(caller: &Caller, deadline: Instant) -> Self {
         let deadline = if caller.is_forwarded { Instant::now() } else { deadline };
         Self { deadline, pause: PAUSE_FIRST }
     }
 
-    /// Waits before the next attempt; `false` when there is no time for one.
+    /// Waits before the next attempt. Returns `false` if the deadline allows none.
     pub(crate) async fn wait(&mut self) -> bool {
         if Instant::now() + self.pause >= self.deadline {
             return false;
@@ -59,7 +59,7 @@ impl Patience {
     }
 }
 
-/// Who leads a partition.
+/// Returns a partition's leader.
 pub(crate) fn leader_of<B: MessageApi>(
     context: &Context<B>,
     caller: &Caller,
@@ -72,7 +72,7 @@ pub(crate) fn leader_of<B: MessageApi>(
     leader.map(|node| node_of(context, node)).ok_or_else(|| BrokerError::LeaderNotAvailable.into())
 }
 
-/// A node as seen from this one.
+/// Classifies a node as local or remote.
 pub(crate) fn node_of<B: MessageApi>(context: &Context<B>, node: NodeId) -> Leader {
     if node == context.broker.node_id() { Leader::Here } else { Leader::There(node) }
 }
@@ -85,8 +85,8 @@ pub(crate) fn partition_view(topic: &TopicView, partition: u32) -> Result<&Parti
     })
 }
 
-/// Does something about partitions where they are led: `here` by the broker, `there` by the same call to another node. Both give
-/// the results of their items in order.
+/// Routes items to their partition leaders: `here` handles them locally and `there` forwards them. Both must return
+/// results in item order.
 pub(crate) async fn scatter<B, I, O, H, HF, T, TF>(
     context: &Context<B>,
     caller: &Caller,
@@ -106,7 +106,7 @@ where
 {
     let mut results: Vec<Option<Result<O, Refusal>>> = items.iter().map(|_| None).collect();
     let mut pending: Vec<usize> = (0..items.len()).collect();
-    let mut patience = Patience::new(caller, deadline);
+    let mut backoff = Patience::new(caller, deadline);
     loop {
         let mut led: BTreeMap<Leader, Vec<usize>> = BTreeMap::new();
         for at in pending {
@@ -135,15 +135,15 @@ where
             None => false,
         };
         pending = (0..items.len()).filter(is_pending).collect();
-        if pending.is_empty() || !patience.wait().await {
+        if pending.is_empty() || !backoff.wait().await {
             break;
         }
     }
-    let missing = || Err(BrokerError::RequestTimedOut("an entry was not answered".to_owned()).into());
+    let missing = || Err(BrokerError::RequestTimedOut("an entry has no result".to_owned()).into());
     results.into_iter().map(|result| result.unwrap_or_else(missing)).collect()
 }
 
-/// Does something about one partition where it is led: `here`, or by the same request to another node.
+/// Runs `here` if this node leads the partition, and otherwise forwards the request.
 pub(crate) async fn at_leader<B, R, H, HF>(
     context: &Context<B>,
     caller: &Caller,
@@ -160,7 +160,7 @@ where
     at_node(context, caller, || leader_of(context, caller, partition), request, here).await
 }
 
-/// Does something about a consumer group's offsets where they are coordinated: `here`, or by the same request to another node.
+/// Runs `here` if this node coordinates the group, and otherwise forwards the request.
 pub(crate) async fn at_coordinator<B, R, H, HF>(
     context: &Context<B>,
     caller: &Caller,
@@ -195,7 +195,7 @@ where
     HF: Future<Output = Result<R::Answer, Refusal>>,
 {
     let deadline = caller.deadline(context.retry());
-    let mut patience = Patience::new(caller, deadline);
+    let mut backoff = Patience::new(caller, deadline);
     loop {
         let result = match find() {
             Ok(Leader::Here) => here().await,
@@ -203,7 +203,7 @@ where
             Err(refusal) => Err(refusal),
         };
         match result {
-            Err(refusal) if refusal.is_transient() && patience.wait().await => {}
+            Err(refusal) if refusal.is_transient() && backoff.wait().await => {}
             result => return result,
         }
     }

@@ -1,4 +1,4 @@
-//! The listener: accepts, limits, and stops cleanly.
+//! The gRPC listener, with its connection limit and graceful shutdown.
 
 use std::future::Future;
 use std::io;
@@ -30,17 +30,17 @@ use crate::unread;
 
 pub use crate::tls::TlsError;
 
-/// Pause after an accept that failed, so that a lack of file descriptors does not become a busy loop.
+/// Backoff after a failed accept, so that running out of file descriptors does not cause a busy loop.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// A client whose machine is gone is noticed after these.
+/// Keep-alive settings that detect an unreachable client.
 const PING_INTERVAL: Duration = Duration::from_secs(60);
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
-/// What a client may send ahead of being read: of a call, and of a connection.
+/// HTTP/2 flow-control windows per stream and per connection.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
-/// Bytes of a call's metadata.
+/// Maximum size of a request's metadata.
 const METADATA_BYTES_MAX: u32 = 16 << 10;
-/// Connections that have begun and wait to be served.
+/// Connections that finished the handshake and wait to be served.
 const BEGUN_MAX: usize = 64;
 
 /// A RocketMQ front end.
@@ -50,10 +50,10 @@ pub struct RocketmqServer<B> {
 }
 
 impl<B: MessageApi> RocketmqServer<B> {
-    /// A front end for a broker.
+    /// Creates a front end for a broker.
     ///
     /// # Errors
-    /// TLS cannot be offered.
+    /// TLS setup failed.
     pub fn new(broker: B, config: RocketmqConfig) -> Result<Self, TlsError> {
         let own_id = broker.node_id();
         let own_host = config.nodes.iter().find(|node| node.id == own_id).map(|node| node.host.clone());
@@ -61,22 +61,22 @@ impl<B: MessageApi> RocketmqServer<B> {
         Ok(Self { context: Context::new(broker, own_id, config), tls })
     }
 
-    /// Its counters.
+    /// Returns the metrics.
     #[must_use]
     pub fn metrics(&self) -> Arc<RocketmqMetrics> {
         self.context.metrics.clone()
     }
 
-    /// Serves until `shutdown` is ready: then accepts no more, ends long polls and telemetry, waits for other calls for as long as
-    /// [`RocketmqConfig::shutdown_grace_ms`], closes all connections and returns. May be called once.
+    /// Serves until `shutdown` resolves. It then stops accepting, ends long polls and telemetry, waits up to
+    /// [`RocketmqConfig::shutdown_grace_ms`] for other requests, and closes all connections. Call it at most once.
     pub async fn serve(&self, listener: TcpListener, shutdown: impl Future<Output = ()>) {
         let (begun, incoming) = mpsc::channel(BEGUN_MAX);
         let (abort, beginning) = (CancellationToken::new(), TaskTracker::new());
         let stop = self.context.stop.clone();
-        let mut serving = tokio::spawn(speak(self.context.clone(), incoming));
-        let asking = tokio::spawn(orphans::run(self.context.clone()));
+        let mut serving = tokio::spawn(serve_http2(self.context.clone(), incoming));
+        let checking = tokio::spawn(orphans::run(self.context.clone()));
         let relaying = tokio::spawn(orphans::relay(self.context.clone()));
-        let looking = tokio::spawn(unread::run(self.context.answers.clone(), stop.clone()));
+        let sweeping = tokio::spawn(unread::run(self.context.answers.clone(), stop.clone()));
         tokio::pin!(shutdown);
         loop {
             tokio::select! {
@@ -89,16 +89,16 @@ impl<B: MessageApi> RocketmqServer<B> {
         let grace = Duration::from_millis(self.context.config.shutdown_grace_ms);
         if timeout(grace, &mut serving).await.is_err() {
             let connections = self.context.metrics.connections();
-            tracing::info!(connections, "RocketMQ connections with unanswered calls are closed");
+            tracing::info!(connections, "closing RocketMQ connections with in-flight requests");
         }
         abort.cancel();
         beginning.close();
         beginning.wait().await;
         if !serving.is_finished() {
-            // Every connection ends with an error now.
+            // All connections now fail.
             let _ = serving.await;
         }
-        let _ = (asking.await, relaying.await, looking.await);
+        let _ = (checking.await, relaying.await, sweeping.await);
     }
 
     async fn admit(
@@ -111,7 +111,7 @@ impl<B: MessageApi> RocketmqServer<B> {
         let (tcp, peer) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                tracing::warn!(%error, "a RocketMQ connection could not be accepted");
+                tracing::warn!(%error, "failed to accept a RocketMQ connection");
                 sleep(ACCEPT_PAUSE).await;
                 return;
             }
@@ -119,7 +119,7 @@ impl<B: MessageApi> RocketmqServer<B> {
         let (metrics, config) = (&self.context.metrics, &self.context.config);
         if metrics.connections() >= config.connections_max as u64 {
             metrics.connection_refused();
-            tracing::warn!(%peer, limit = config.connections_max, "connection refused: too many are open");
+            tracing::warn!(%peer, limit = config.connections_max, "rejected connection: connection limit reached");
             return;
         }
         let open = OpenConnection::new(metrics.clone());
@@ -128,7 +128,7 @@ impl<B: MessageApi> RocketmqServer<B> {
         beginning.spawn(async move {
             let begins = async {
                 match stream::begin(tcp, &tls, limit, open, abort.clone()).await {
-                    // When nobody takes it, the front end has stopped.
+                    // Sending fails only if the front end has stopped.
                     Ok(connection) => drop(begun.send(Ok(connection)).await),
                     Err(HandshakeError::Silent) => {}
                     Err(error) => {
@@ -145,16 +145,16 @@ impl<B: MessageApi> RocketmqServer<B> {
     }
 }
 
-/// Speaks HTTP/2 on all connections until the front end stops and they have ended.
-async fn speak<B: MessageApi>(context: Context<B>, incoming: mpsc::Receiver<io::Result<Connection>>) {
+/// Serves HTTP/2 until the front end stops and all connections have closed.
+async fn serve_http2<B: MessageApi>(context: Context<B>, incoming: mpsc::Receiver<io::Result<Connection>>) {
     let stop = context.stop.clone();
     let bytes_max = context.config.message_bytes_max;
     let streams_max = context.config.streams_max;
-    let asked = context.clone();
-    let budgets = Budgets::new(&context.config, context.metrics.clone(), move |headers| is_signed(&asked, headers));
+    let auth = context.clone();
+    let budgets = Budgets::new(&context.config, context.metrics.clone(), move |headers| is_signed(&auth, headers));
     let service = MessagingServiceServer::new(Service::new(context))
         .max_decoding_message_size(bytes_max)
-        // An answer may hold several of the largest messages.
+        // A response may hold several maximum-size messages.
         .max_encoding_message_size(usize::MAX);
     let served = Server::builder()
         .max_concurrent_streams(streams_max)
@@ -167,6 +167,6 @@ async fn speak<B: MessageApi>(context: Context<B>, incoming: mpsc::Receiver<io::
         .serve_with_incoming_shutdown(ReceiverStream::new(incoming), stop.cancelled_owned())
         .await;
     if let Err(error) = served {
-        tracing::error!(%error, "the RocketMQ front end has ended");
+        tracing::error!(%error, "RocketMQ front end failed");
     }
 }

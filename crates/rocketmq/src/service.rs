@@ -1,4 +1,4 @@
-//! The protocol's trait: counts, refuses calls of clients that do not say who they are or may not make them, hands over to `api`.
+//! The gRPC service: records metrics, authenticates and authorizes requests, and dispatches them to `api`.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -36,7 +36,8 @@ impl<B: MessageApi> Service<B> {
         Caller::of_call(request, self.context.config.access.authentication_enabled)
     }
 
-    /// Answers a call with one answer. Every outcome is a status in it: clients take gRPC's own errors for a broken connection.
+    /// Handles a unary request. Errors go in the response status, because clients treat gRPC errors as a broken
+    /// connection.
     async fn answer<R, A, F>(
         &self,
         call: Call,
@@ -64,8 +65,8 @@ impl<B: MessageApi> Service<B> {
         Ok(Response::new(answer))
     }
 
-    /// Answers a call that is not implemented.
-    async fn refuse<R: Guarded, A: Answer>(
+    /// Rejects an RPC that is not implemented.
+    async fn reject<R: Guarded, A: Answer>(
         &self,
         call: Call,
         request: Request<R>,
@@ -108,15 +109,15 @@ impl<B: MessageApi> MessagingService for Service<B> {
         let (began, metrics) = (Instant::now(), &self.context.metrics);
         metrics.count_request(Call::ReceiveMessage);
         let (caller, request) = self.caller(request);
-        let asked = request.clone();
+        let original = request.clone();
         let received = match admit(&self.context, &caller, &request) {
             Ok(()) => api::receive_message::handle(self.context.clone(), caller.clone(), request).await,
             Err(refusal) => Err(refusal),
         };
-        let received = match (received, admit_again(&self.context, &caller, &asked, began)) {
+        let received = match (received, admit_again(&self.context, &caller, &original, began)) {
             (Ok(messages), Err(refusal)) => {
-                // What nobody takes comes back, for others.
-                drop(Delivery::new(self.context.clone(), caller.clone(), asked.group.clone(), ok(), messages));
+                // Dropping the delivery releases the messages to other consumers.
+                drop(Delivery::new(self.context.clone(), caller.clone(), original.group.clone(), ok(), messages));
                 Err(refusal)
             }
             (received, _) => received,
@@ -128,7 +129,7 @@ impl<B: MessageApi> MessagingService for Service<B> {
         };
         metrics.count_answer(status.code());
         metrics.count_took(Call::ReceiveMessage, began.elapsed());
-        let delivery = Delivery::new(self.context.clone(), caller, asked.group, status, messages);
+        let delivery = Delivery::new(self.context.clone(), caller, original.group, status, messages);
         Ok(Response::new(Box::pin(delivery)))
     }
 
@@ -152,13 +153,13 @@ impl<B: MessageApi> MessagingService for Service<B> {
         let (began, metrics) = (Instant::now(), &self.context.metrics);
         metrics.count_request(Call::PullMessage);
         let (caller, request) = self.caller(request);
-        let asked = request.clone();
+        let original = request.clone();
         let pulled = match admit(&self.context, &caller, &request) {
             Ok(()) => api::pull_message::handle(self.context.clone(), caller.clone(), request).await,
             Err(refusal) => Err(refusal),
         };
         let pulled = pulled.and_then(|contents| {
-            admit_again(&self.context, &caller, &asked, began)?;
+            admit_again(&self.context, &caller, &original, began)?;
             Ok(contents)
         });
         metrics.count_answer(pulled.as_ref().map_or_else(Refusal::code, |_| Code::Ok));
@@ -223,7 +224,7 @@ impl<B: MessageApi> MessagingService for Service<B> {
         let receipt_handle = request.get_ref().receipt_handle.clone();
         let mut answer: Response<ChangeInvisibleDurationResponse> =
             self.answer(Call::ChangeInvisibleDuration, request, api::change_invisible_duration::handle).await?;
-        // Clients take the receipt of every answer for the newest: after a refusal it still is the old one.
+        // Clients adopt the receipt handle of every response, so an error must return the old one.
         if answer.get_ref().receipt_handle.is_empty() {
             answer.get_mut().receipt_handle = receipt_handle;
         }
@@ -241,6 +242,6 @@ impl<B: MessageApi> MessagingService for Service<B> {
         &self,
         request: Request<SyncLiteSubscriptionRequest>,
     ) -> Result<Response<SyncLiteSubscriptionResponse>, Status> {
-        self.refuse(Call::SyncLiteSubscription, request, "SyncLiteSubscription").await
+        self.reject(Call::SyncLiteSubscription, request, "SyncLiteSubscription").await
     }
 }

@@ -1,4 +1,4 @@
-//! What clients are told about how to behave: their own settings, with the server's part filled in.
+//! Client settings negotiation: the client's own settings with the server's values filled in.
 
 use duolog_broker::api::TopicView;
 use duolog_types::{ConsumptionOrder, GroupConfig, MessageType};
@@ -9,18 +9,18 @@ use crate::proto::settings::PubSub;
 use crate::proto::{CustomizedBackoff, ExponentialBackoff, Language, Metric, RetryPolicy, Settings};
 use crate::time::to_duration;
 
-/// Deliveries of a message before it becomes a dead letter, for consumers that say nothing else.
+/// Default number of delivery attempts before a message becomes a dead letter.
 const ATTEMPTS_MAX: u32 = 17;
-/// Messages of one answer at most.
+/// Maximum messages per response.
 pub(crate) const RECEIVE_BATCH_MAX: u32 = 32;
-/// How long consumers wait for a first message.
+/// Long-poll timeout for consumers.
 pub(crate) const POLL_MS: u64 = 20_000;
 
 const SEND_ATTEMPTS_MAX: i32 = 3;
 const SEND_BACKOFF_FIRST_MS: u64 = 10;
 const SEND_BACKOFF_LAST_MS: u64 = 1_000;
 const SEND_BACKOFF_FACTOR: f32 = 2.0;
-/// The answer to a client's settings. `is_fifo`: whether all topics that it subscribes to deliver in order.
+/// Builds the reply to a client's settings. `is_fifo` selects ordered consumption for all of its topics.
 pub(crate) fn answer(mut settings: Settings, is_fifo: bool, group: &GroupConfig) -> Settings {
     match &mut settings.pub_sub {
         Some(PubSub::Publishing(publishing)) => {
@@ -55,7 +55,8 @@ fn send_policy() -> RetryPolicy {
 
 fn consume_policy(group: &GroupConfig, attempts_max: u32, is_node_js: bool) -> RetryPolicy {
     let strategy = match group.retry_policy() {
-        // Its client learns from no other policy how often it may try: in order it would do so once.
+        // The Node.js client reads max attempts only from an exponential policy. Otherwise it tries FIFO messages only
+        // once.
         duolog_types::RetryPolicy::Customized(delays) if is_node_js => {
             Strategy::ExponentialBackoff(ExponentialBackoff {
                 initial: delays.first().copied().map(to_duration),
@@ -77,12 +78,12 @@ fn consume_policy(group: &GroupConfig, attempts_max: u32, is_node_js: bool) -> R
     RetryPolicy { max_attempts: i32::try_from(attempts_max).unwrap_or(i32::MAX), strategy: Some(strategy) }
 }
 
-/// Deliveries of a message before it becomes a dead letter: what the group's configs say, else what the consumer has told.
+/// Delivery attempts before a message becomes a dead letter: the group's config, else the consumer's setting.
 pub(crate) fn attempts_max(group: &GroupConfig, told: Option<u32>) -> u32 {
     group.attempts_max().or(told).unwrap_or(ATTEMPTS_MAX)
 }
 
-/// Whether a group gets the messages of a topic's message groups in order, each partition being asked by itself.
+/// Whether a group consumes a topic's message groups in order, polling each partition separately.
 pub(crate) fn is_in_order(group: &GroupConfig, topic: &TopicView) -> bool {
     match group.order() {
         ConsumptionOrder::Topic => topic.config.message_type() == MessageType::Fifo,
@@ -104,7 +105,7 @@ mod tests {
         asked.set_client_type(ClientType::Producer);
         let told = answer(asked, false, &GroupConfig::default());
         assert_eq!(told.client_type(), ClientType::Producer);
-        let Some(PubSub::Publishing(publishing)) = told.pub_sub else { panic!("the case must be the same") };
+        let Some(PubSub::Publishing(publishing)) = told.pub_sub else { panic!("the variant must not change") };
         assert_eq!((publishing.topics, publishing.max_body_size), (topics, 4 << 20));
         let policy = told.backoff_policy.unwrap();
         assert!(matches!(policy.strategy, Some(Strategy::ExponentialBackoff(_))));
@@ -115,7 +116,7 @@ mod tests {
     fn a_consumer_learns_order_and_backoff() {
         let asked = Settings { pub_sub: Some(PubSub::Subscription(Subscription::default())), ..Settings::default() };
         let told = answer(asked.clone(), true, &GroupConfig::default());
-        let Some(PubSub::Subscription(subscription)) = told.pub_sub else { panic!("the case must be the same") };
+        let Some(PubSub::Subscription(subscription)) = told.pub_sub else { panic!("the variant must not change") };
         assert_eq!((subscription.fifo, subscription.receive_batch_size), (Some(true), Some(32)));
         assert_eq!(told.backoff_policy.as_ref().unwrap().max_attempts, 17);
         assert!(matches!(told.backoff_policy.unwrap().strategy, Some(Strategy::CustomizedBackoff(_))));
@@ -126,7 +127,7 @@ mod tests {
         assert_eq!(answer(own.clone(), false, &GroupConfig::default()).backoff_policy.unwrap().max_attempts, 3);
         let group = GroupConfig::new([("retry.max.times", "1"), ("retry.policy", "exponential")]).unwrap();
         let policy = answer(own, false, &group).backoff_policy.unwrap();
-        assert_eq!(policy.max_attempts, 2, "the group's word counts for more");
+        assert_eq!(policy.max_attempts, 2, "the group config takes precedence");
         assert!(matches!(policy.strategy, Some(Strategy::ExponentialBackoff(_))));
     }
 }

@@ -1,30 +1,31 @@
-//! What a client proves itself with: the metadata `authorization` and `x-mq-date-time` of RocketMQ's clients.
+//! Request signatures of RocketMQ clients: the metadata `authorization` and `x-mq-date-time`.
 //!
 //! ```text
 //! authorization:  MQv2-HMAC-SHA1 Credential=ACCESS_KEY[/…], SignedHeaders=x-mq-date-time, Signature=HEX
-//! HEX             HMAC-SHA1 (RFC 2104) of the text of x-mq-date-time, with the secret as the key; in either case of letters
+//! HEX             HMAC-SHA1 (RFC 2104) of the text of x-mq-date-time, with the secret as the key; upper or lower case
 //! x-mq-date-time  20261126T233000Z, or RFC 3339 (Rust)
 //! ```
 //!
-//! The signature covers nothing but the time: whoever overhears a call may repeat it and others until it is too old. TLS keeps it secret.
+//! The signature covers only the time, so an eavesdropper can reuse it for any request until it expires. TLS prevents
+//! that.
 //!
-//! Clients for Java and Python write their *local* time and a Z behind it.
+//! The Java and Python clients write their *local* time followed by a Z.
 
 use ring::hmac;
 
-/// The one algorithm.
+/// The only supported algorithm.
 const ALGORITHM: &str = "MQv2-HMAC-SHA1";
-/// The one header that is signed.
+/// The only signed header.
 pub(crate) const DATE_TIME: &str = "x-mq-date-time";
 const SHA1_BYTES: usize = 20;
 const MINUTE_MS: i64 = 60_000;
-/// Time zones differ from UTC by a multiple of this…
+/// UTC offsets are multiples of this step.
 const ZONE_STEP_MS: i64 = 15 * MINUTE_MS;
-/// …from twelve hours less to fourteen hours more.
+/// UTC offsets range from −12 to +14 hours.
 const ZONE_MIN_MS: i64 = -12 * 60 * MINUTE_MS;
 const ZONE_MAX_MS: i64 = 14 * 60 * MINUTE_MS;
 
-/// A call's proof, not checked yet.
+/// A parsed signature, not yet verified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Signature<'a> {
     /// The user's name.
@@ -36,7 +37,7 @@ impl<'a> Signature<'a> {
     /// Reads the metadata `authorization`.
     ///
     /// # Errors
-    /// A sentence that says what is wrong.
+    /// A message that describes the problem.
     pub(crate) fn parse(text: &'a str) -> Result<Self, String> {
         let (algorithm, rest) = text.split_once(' ').ok_or("expected an algorithm and its parts".to_owned())?;
         if algorithm != ALGORITHM {
@@ -51,7 +52,7 @@ impl<'a> Signature<'a> {
                 _ => {}
             }
         }
-        // Behind a slash some clients name a region and a service.
+        // Some clients append a region and a service after a slash.
         let access_key = credential.and_then(|credential| credential.split('/').next()).unwrap_or_default();
         if access_key.is_empty() {
             return Err("expected Credential=ACCESS_KEY".to_owned());
@@ -63,7 +64,7 @@ impl<'a> Signature<'a> {
         Ok(Self { access_key, bytes })
     }
 
-    /// Whether it was made with this secret. Takes as long for a wrong one as for the right one.
+    /// Verifies the signature against a secret in constant time.
     pub(crate) fn is_of(&self, secret: &str, date_time: &str) -> bool {
         let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret.as_bytes());
         hmac::verify(&key, date_time.as_bytes(), &self.bytes).is_ok()
@@ -77,17 +78,17 @@ fn from_hex(text: &str) -> Option<[u8; SHA1_BYTES]> {
     if digits.len() == 2 * SHA1_BYTES { bytes.try_into().ok() } else { None }
 }
 
-/// When a call was signed.
+/// The time at which a request was signed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SignedAt {
     /// Milliseconds since the epoch, if the time is UTC.
     utc_ms: i64,
-    /// Whether the text may be local time all the same.
+    /// Whether the text may actually be local time.
     may_be_local: bool,
 }
 
 impl SignedAt {
-    /// Reads either form; `None` when it is none.
+    /// Parses either format; `None` if the text is malformed.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let compact = text.len() == 16 && text.as_bytes()[8] == b'T' && text.ends_with('Z');
         if compact && text.is_ascii() {
@@ -103,11 +104,12 @@ impl SignedAt {
         Some(Self { utc_ms: local_ms - zone_ms(zone)?, may_be_local: false })
     }
 
-    /// Whether it lies within `age_ms_max` of now; with `any_zone` in some time zone, when it may be local time.
+    /// Whether the time is within `age_ms_max` of now. With `any_zone`, a possibly local time may match in any time
+    /// zone.
     pub(crate) fn is_recent(self, now_ms: i64, age_ms_max: i64, any_zone: bool) -> bool {
         let age_ms = now_ms.saturating_sub(self.utc_ms);
         let ahead_ms = match any_zone && self.may_be_local {
-            // The zone that makes it most recent.
+            // Pick the zone that brings it closest to now.
             true => {
                 let steps = (-age_ms).saturating_add(ZONE_STEP_MS / 2).div_euclid(ZONE_STEP_MS);
                 steps.saturating_mul(ZONE_STEP_MS).clamp(ZONE_MIN_MS, ZONE_MAX_MS)
@@ -154,7 +156,7 @@ const DAYS_TO_1970: i64 = 719_468;
 mod tests {
     use super::*;
 
-    /// The secret `12345678` and the time `20231227T194619Z`; made with OpenSSL.
+    /// Signature of the time `20231227T194619Z` with the secret `12345678`, computed with OpenSSL.
     const HEX: &str = "b78a646b41b898e9a4b565927a888b247ea32e86";
 
     fn text(hex: &str) -> String {
@@ -225,7 +227,7 @@ mod tests {
     fn a_time_is_recent_in_utc_or_in_some_time_zone() {
         const NOW: i64 = 1_703_706_379_000;
         let minutes = |minutes: i64| SignedAt { utc_ms: NOW - minutes * MINUTE_MS, may_be_local: true };
-        // Age in minutes; whether it is recent to UTC's minute; to the minute of any zone.
+        // Age in minutes; whether it is within a minute in UTC; whether it is in any zone.
         for (age, utc, any) in [
             (0, true, true),
             (1, true, true),

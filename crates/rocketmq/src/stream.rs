@@ -1,5 +1,5 @@
-//! A connection from its first byte on: plaintext or TLS, then HTTP/2's preface, which is read here and given again to who speaks
-//! HTTP/2. So nothing else than HTTP/2 gets any further, and a peer that says nothing holds a connection only for a while.
+//! Connection handshake: detects plaintext or TLS, then validates the HTTP/2 preface and replays it to the HTTP/2
+//! server. Other protocols are rejected here, and an idle peer times out.
 
 use std::io;
 use std::net::SocketAddr;
@@ -20,19 +20,19 @@ use tonic::transport::server::Connected;
 
 use crate::metrics::RocketmqMetrics;
 
-/// What every HTTP/2 connection begins with (RFC 9113, 3.4).
+/// The HTTP/2 connection preface (RFC 9113, 3.4).
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// The first byte of TLS: the record type of a handshake.
 const TLS_HANDSHAKE: u8 = 0x16;
 
-/// Why a connection did not get any further.
+/// Handshake errors.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HandshakeError {
-    #[error("the peer closed before it said anything")]
+    #[error("the peer closed without sending data")]
     Silent,
-    #[error("the peer did not begin to speak HTTP/2 within {0:?}")]
+    #[error("the peer did not start HTTP/2 within {0:?}")]
     TooSlow(Duration),
-    #[error("expected HTTP/2, with TLS or without, found {0:?}")]
+    #[error("expected HTTP/2, with or without TLS, found {0:?}")]
     NoHttp2(String),
     #[error(transparent)]
     Socket(#[from] io::Error),
@@ -59,29 +59,28 @@ enum Transport {
     Tls(Box<TlsStream<TcpStream>>),
 }
 
-/// A connection that speaks HTTP/2.
+/// A connection that has completed the handshake.
 pub(crate) struct Connection {
     transport: Transport,
-    /// What of the preface was not given again yet.
+    /// The part of the preface not yet replayed.
     preface: &'static [u8],
     peer: Peer,
     abort: Pin<Box<WaitForCancellationFutureOwned>>,
-    /// Since the last flush: see [`Connection::poll_turn`].
-    has_given_way: bool,
+    /// Whether the task has yielded since the last flush; see [`Connection::poll_turn`].
+    has_yielded: bool,
     _open: OpenConnection,
 }
 
-/// Where a connection comes from, and which one it is; every call on it can ask.
+/// A connection's remote address and id, available to each of its requests.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Peer {
     pub(crate) address: SocketAddr,
     pub(crate) connection: ConnectionId,
 }
 
-/// Of the next connection.
 static NEXT_ID: AtomicU64 = AtomicU64::new(0);
 
-/// Begins a connection; `abort` ends it at any time.
+/// Performs the handshake. `abort` closes the connection at any time.
 pub(crate) async fn begin(
     tcp: TcpStream,
     tls: &TlsAcceptor,
@@ -93,7 +92,7 @@ pub(crate) async fn begin(
     let peer = Peer { address: tcp.peer_addr()?, connection: ConnectionId(NEXT_ID.fetch_add(1, Ordering::Relaxed)) };
     let transport = timeout(limit, handshake(tcp, tls)).await.map_err(|_| HandshakeError::TooSlow(limit))??;
     let abort = Box::pin(abort.cancelled_owned());
-    Ok(Connection { transport, preface: PREFACE, peer, abort, has_given_way: false, _open: open })
+    Ok(Connection { transport, preface: PREFACE, peer, abort, has_yielded: false, _open: open })
 }
 
 async fn handshake(mut tcp: TcpStream, tls: &TlsAcceptor) -> Result<Transport, HandshakeError> {
@@ -110,18 +109,18 @@ async fn handshake(mut tcp: TcpStream, tls: &TlsAcceptor) -> Result<Transport, H
     Ok(Transport::Plain(tcp))
 }
 
-/// Reads the preface, no byte more, and no more than is right.
+/// Reads exactly the preface and fails as soon as the bytes differ.
 async fn read_preface(stream: &mut (impl AsyncRead + Unpin)) -> Result<(), HandshakeError> {
     let mut found = [0; PREFACE.len()];
     let mut length = 0;
     while length < PREFACE.len() {
         let read = stream.read(&mut found[length..]).await?;
         length += read;
-        let is_right = PREFACE.starts_with(&found[..length]);
+        let is_valid = PREFACE.starts_with(&found[..length]);
         if read == 0 && length == 0 {
             return Err(HandshakeError::Silent);
         }
-        if read == 0 || !is_right {
+        if read == 0 || !is_valid {
             return Err(HandshakeError::NoHttp2(found[..length].escape_ascii().to_string()));
         }
     }
@@ -144,10 +143,10 @@ impl Connection {
         }
     }
 
-    /// Before the first write after a flush all other tasks that are ready get a turn. The runtime runs a connection that an answer has
-    /// woken before everything else, so each answer would be written by itself, although many calls are answered at the same moment.
+    /// Yields once before the first write after a flush, so that concurrent responses are batched. The runtime runs a
+    /// just-woken connection before other tasks, so each response would otherwise get its own write.
     fn poll_turn(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        if std::mem::replace(&mut self.has_given_way, true) {
+        if std::mem::replace(&mut self.has_yielded, true) {
             return Poll::Ready(());
         }
         context.waker().wake_by_ref();
@@ -186,7 +185,7 @@ impl AsyncWrite for Connection {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.has_given_way = false;
+        self.has_yielded = false;
         match &mut self.transport {
             Transport::Plain(stream) => Pin::new(stream).poll_flush(context),
             Transport::Tls(stream) => Pin::new(stream).poll_flush(context),

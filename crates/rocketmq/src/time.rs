@@ -1,4 +1,4 @@
-//! The protocol's times and ours.
+//! Conversions of protobuf timestamps and durations.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -14,14 +14,14 @@ pub(crate) fn now() -> TimestampMs {
     TimestampMs(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }
 
-/// A time in milliseconds; the rest is cut off. What is out of range becomes the nearest that is not.
+/// Truncates to milliseconds and saturates out-of-range values.
 pub(crate) fn from_timestamp(time: &Timestamp) -> TimestampMs {
     TimestampMs(time.seconds.saturating_mul(MS_PER_S).saturating_add(i64::from(time.nanos / NANOS_PER_MS)))
 }
 
 pub(crate) fn to_timestamp(time: TimestampMs) -> Timestamp {
     let nanos = i32::try_from(time.0.rem_euclid(MS_PER_S)).unwrap_or(0) * NANOS_PER_MS;
-    // Protobuf knows the years 1 to 9999. Java's client throws away a whole answer with another one in it.
+    // Protobuf allows the years 1 to 9999. The Java client discards a whole response that contains any other year.
     let seconds = time.0.div_euclid(MS_PER_S).clamp(-62_135_596_800, 253_402_300_799);
     Timestamp { seconds, nanos }
 }

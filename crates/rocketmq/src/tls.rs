@@ -1,5 +1,5 @@
-//! TLS with the operator's certificate, or with one that is made at start: that one is good for clients that accept any. The operator's files are
-//! read again from time to time, for certificates are renewed while servers run.
+//! TLS with a configured certificate, or with a self-signed one for clients that skip verification. Configured files
+//! are reloaded periodically, because certificates are renewed while the server runs.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,42 +16,42 @@ use tokio_rustls::rustls::{self, ServerConfig};
 
 use crate::config::CertificateFiles;
 
-/// The protocol that is spoken over TLS, as ALPN names it.
+/// ALPN name of HTTP/2.
 const HTTP2: &[u8] = b"h2";
 
-/// Between two looks at the operator's files.
-const LOOK_INTERVAL: Duration = Duration::from_secs(60);
+/// Interval between reloads of the certificate files.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(60);
 
 const CHAIN: &str = "certificate chain";
 const KEY: &str = "private key";
 
-/// TLS that cannot be offered.
+/// TLS setup errors.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// No certificate.
-    #[error("a self-signed certificate for {names:?} cannot be made: {cause}")]
+    /// Generating a self-signed certificate failed.
+    #[error("failed to generate a self-signed certificate for {names:?}: {cause}")]
     Certificate {
-        /// The hosts that it is for.
+        /// The certificate's host names.
         names: Vec<String>,
-        /// Why.
+        /// The cause.
         cause: rcgen::Error,
     },
-    /// A file of the operator's cannot be used.
+    /// A configured file is unusable.
     #[error("{what} {}: {why}", path.display())]
     File {
-        /// What it should hold.
+        /// The expected content.
         what: &'static str,
-        /// Where it is.
+        /// The file's path.
         path: PathBuf,
-        /// Why it cannot be used.
+        /// The cause.
         why: String,
     },
-    /// The library refused.
-    #[error("TLS cannot be set up: {0}")]
+    /// rustls rejected the configuration.
+    #[error("failed to set up TLS: {0}")]
     Setup(#[from] rustls::Error),
 }
 
-/// Takes TLS connections, with this certificate or else with a new one for these hosts.
+/// Builds a TLS acceptor with the configured certificate, or with a self-signed one for `hosts`.
 pub(crate) fn acceptor(
     hosts: impl IntoIterator<Item = String>,
     files: Option<&CertificateFiles>,
@@ -60,7 +60,7 @@ pub(crate) fn acceptor(
         .with_safe_default_protocol_versions()?
         .with_no_client_auth();
     let mut config = match files {
-        Some(files) => builder.with_cert_resolver(Arc::new(OperatorsCertificate::new(files.clone(), LOOK_INTERVAL)?)),
+        Some(files) => builder.with_cert_resolver(Arc::new(ReloadingCertificate::new(files.clone(), RELOAD_INTERVAL)?)),
         None => {
             let (chain, key) = self_signed(hosts)?;
             builder.with_single_cert(chain, key)?
@@ -70,15 +70,15 @@ pub(crate) fn acceptor(
     Ok(TlsAcceptor::from(Arc::new(config)))
 }
 
-/// The operator's certificate as its files were last seen to be good.
+/// The last valid certificate loaded from the configured files.
 #[derive(Debug)]
-struct OperatorsCertificate {
+struct ReloadingCertificate {
     files: CertificateFiles,
     interval: Duration,
     last: Mutex<(Instant, Arc<CertifiedKey>)>,
 }
 
-impl OperatorsCertificate {
+impl ReloadingCertificate {
     fn new(files: CertificateFiles, interval: Duration) -> Result<Self, TlsError> {
         let last = Mutex::new((Instant::now(), Arc::new(read(&files)?)));
         Ok(Self { files, interval, last })
@@ -86,23 +86,23 @@ impl OperatorsCertificate {
 
     fn current(&self) -> Arc<CertifiedKey> {
         let mut last = self.last.lock();
-        let (looked_at, key) = &mut *last;
-        if looked_at.elapsed() >= self.interval {
-            *looked_at = Instant::now();
+        let (loaded_at, key) = &mut *last;
+        if loaded_at.elapsed() >= self.interval {
+            *loaded_at = Instant::now();
             match read(&self.files) {
                 Ok(new) if new.cert != key.cert => {
-                    tracing::info!(path = %self.files.chain.display(), "a new certificate is used from now on");
+                    tracing::info!(path = %self.files.chain.display(), "loaded new TLS certificate");
                     *key = Arc::new(new);
                 }
                 Ok(_) => {}
-                Err(error) => tracing::warn!(%error, "the certificate's files are no good: the last good one is used"),
+                Err(error) => tracing::warn!(%error, "failed to reload TLS certificate; keeping the current one"),
             }
         }
         key.clone()
     }
 }
 
-impl ResolvesServerCert for OperatorsCertificate {
+impl ResolvesServerCert for ReloadingCertificate {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(self.current())
     }
@@ -111,7 +111,7 @@ impl ResolvesServerCert for OperatorsCertificate {
 fn read(files: &CertificateFiles) -> Result<CertifiedKey, TlsError> {
     let (chain, key) = (read_chain(&files.chain)?, read_key(&files.key)?);
     CertifiedKey::from_der(chain, key, &ring::default_provider()).map_err(|why| {
-        let why = format!("does not go with the certificate in {}: {why}", files.chain.display());
+        let why = format!("does not match the certificate in {}: {why}", files.chain.display());
         TlsError::File { what: KEY, path: files.key.clone(), why }
     })
 }
@@ -128,25 +128,25 @@ fn self_signed(hosts: impl IntoIterator<Item = String>) -> Result<Pair, TlsError
 }
 
 fn read_chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let refuse = |why: String| TlsError::File { what: CHAIN, path: path.to_owned(), why };
-    let read = CertificateDer::pem_file_iter(path).map_err(|error| refuse(reason(&error)))?;
-    let chain: Vec<_> = read.collect::<Result<_, _>>().map_err(|error| refuse(reason(&error)))?;
+    let reject = |why: String| TlsError::File { what: CHAIN, path: path.to_owned(), why };
+    let read = CertificateDer::pem_file_iter(path).map_err(|error| reject(reason(&error)))?;
+    let chain: Vec<_> = read.collect::<Result<_, _>>().map_err(|error| reject(reason(&error)))?;
     if chain.is_empty() {
-        return Err(refuse("there is no CERTIFICATE in it".to_owned()));
+        return Err(reject("contains no CERTIFICATE".to_owned()));
     }
     Ok(chain)
 }
 
 fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
-    let refuse = |why| TlsError::File { what: KEY, path: path.to_owned(), why };
-    PrivateKeyDer::from_pem_file(path).map_err(|error| refuse(reason(&error)))
+    let reject = |why| TlsError::File { what: KEY, path: path.to_owned(), why };
+    PrivateKeyDer::from_pem_file(path).map_err(|error| reject(reason(&error)))
 }
 
 fn reason(error: &pem::Error) -> String {
     match error {
-        pem::Error::NoItemsFound => "there is none in it, in PEM".to_owned(),
+        pem::Error::NoItemsFound => "no PEM item found".to_owned(),
         pem::Error::Io(error) => format!("cannot be read: {error}"),
-        other => format!("is no PEM: {other}"),
+        other => format!("invalid PEM: {other}"),
     }
 }
 
@@ -183,11 +183,11 @@ mod tests {
             (CertificateFiles { chain, key }, own.cert.der().clone())
         };
         let (paths, first) = write("a");
-        let used = OperatorsCertificate::new(paths, Duration::ZERO).unwrap();
+        let used = ReloadingCertificate::new(paths, Duration::ZERO).unwrap();
         assert_eq!(used.current().cert, [first]);
         let (_, second) = write("b");
         assert_eq!(used.current().cert, std::slice::from_ref(&second));
-        // Only one of the two is there yet.
+        // Only one of the two files has been replaced so far.
         files.write("key.pem", "no PEM\n");
         assert_eq!(used.current().cert, [second]);
     }
@@ -210,9 +210,9 @@ mod tests {
             (&missing, &key, "none.pem", "cannot be read"),
             (&chain, &missing, "none.pem", "cannot be read"),
             (&nothing, &key, "nothing.pem", "no CERTIFICATE"),
-            (&chain, &nothing, "nothing.pem", "none in it"),
-            (&broken, &key, "broken.pem", "no PEM"),
-            (&chain, &another, "another.pem", "does not go with"),
+            (&chain, &nothing, "nothing.pem", "no PEM item"),
+            (&broken, &key, "broken.pem", "invalid PEM"),
+            (&chain, &another, "another.pem", "does not match"),
         ] {
             let error = of(chain, key).unwrap_err().to_string();
             assert!(error.contains(name) && error.contains(expected), "{error}");

@@ -1,11 +1,11 @@
-//! Items of an answer that its client has not taken yet. Who takes none for too long gets no more of them: so clients that ask and do
-//! not read fill the memory only for a while.
+//! Limits on responses that clients have not read yet. A response that makes no progress for too long is aborted, so a
+//! client that never reads holds memory only temporarily.
 //!
-//! One task looks at all open answers now and then. An answer that is read at once costs an entry in a map, and no task and no timer.
+//! One task periodically scans all open responses. A promptly read response costs one map entry, and no task or timer.
 //!
-//! Meanwhile their bytes are counted: a host that has more of them to read than is left for all gets no new messages. So no host takes much
-//! more than half of the room, and who reads what it gets is always served. Of such a host, which may be a proxy, clients that have read
-//! everything are served as long as an eighth is left.
+//! Unread bytes are also accounted. A host gets no new messages while its unread bytes exceed the remaining budget. No
+//! host can therefore take much more than half of the budget, and a host that keeps up is always served. Because a host
+//! may be a proxy, its clients without unread bytes are still served while an eighth of the budget is free.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,18 +20,18 @@ use tonic::Status;
 
 use crate::caller::Caller;
 
-/// How long a client may take none of its items: the largest message comes through within it over a slow line.
+/// How long a response may make no progress. It allows for the largest message on a slow link.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
-/// Looks within that time. It is over by so much at most when the last of them sees it.
-const LOOKS: u32 = 4;
+/// Scans per timeout period. A timeout is detected at most one scan interval late.
+const SCANS: u32 = 4;
 
-/// Bytes of messages in open answers, over all hosts.
+/// Budget for message bytes in open responses, across all hosts.
 const BYTES_MAX: usize = 256 << 20;
-/// Between two looks whether there is room, and how many there are.
-const ROOM_PAUSE: Duration = Duration::from_millis(50);
-const ROOM_LOOKS: u32 = 20;
+/// Interval and number of capacity checks.
+const CAPACITY_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+const CAPACITY_CHECKS: u32 = 20;
 
-/// The open answers of a front end.
+/// A front end's open responses.
 pub(crate) struct Answers {
     patience: Duration,
     bytes: Mutex<Bytes>,
@@ -39,7 +39,7 @@ pub(crate) struct Answers {
     next: AtomicU64,
 }
 
-/// Bytes of messages in open answers.
+/// Message bytes in open responses.
 #[derive(Default)]
 struct Bytes {
     all: usize,
@@ -50,23 +50,23 @@ struct Bytes {
 /// A host, or one of its clients.
 type Reader = (String, Option<String>);
 
-/// Bytes of an answer, counted until this is dropped.
+/// Accounts a response's bytes until dropped.
 pub(crate) struct Counted {
     answers: Arc<Answers>,
     readers: [Reader; 2],
     bytes: usize,
 }
 
-/// An answer, whatever its items are.
+/// A type-erased open response.
 trait Watched: Send + Sync {
-    /// Gives up what is left when nothing was taken for as long as `patience`.
-    fn look(&self, now: Instant, patience: Duration);
+    /// Aborts the response if no item was read for `patience`.
+    fn scan(&self, now: Instant, patience: Duration);
 }
 
-/// The items, in order.
+/// A response's remaining items, in order.
 pub(crate) struct Unread<T> {
     answer: Arc<Answer<T>>,
-    /// Where it is looked at, and under which number; `None` when it never had items.
+    /// The registry and this response's key; `None` if it never had items.
     watched: Option<(Arc<Answers>, u64)>,
 }
 
@@ -74,11 +74,11 @@ struct Answer<T>(Mutex<Left<T>>);
 
 struct Left<T> {
     items: IntoIter<T>,
-    /// How many there were when something was last seen to be taken, and when that was.
+    /// Item count and time at the last observed progress.
     seen: (usize, Instant),
     give_up: Option<Box<dyn FnOnce(Vec<T>) + Send>>,
-    /// Set until the client is told that it was too slow.
-    is_given_up: bool,
+    /// Set until the timeout has been reported to the client.
+    is_aborted: bool,
 }
 
 impl Answers {
@@ -94,18 +94,18 @@ impl Answers {
         of_host <= left || of_client == 0 && left > BYTES_MAX / 8
     }
 
-    /// The same after a short wait, if it has to be.
+    /// Like `has_room`, but waits briefly for capacity.
     pub(crate) async fn has_room_soon(&self, caller: &Caller) -> bool {
-        for _ in 0..ROOM_LOOKS {
+        for _ in 0..CAPACITY_CHECKS {
             if self.has_room(caller) {
                 return true;
             }
-            sleep(ROOM_PAUSE).await;
+            sleep(CAPACITY_CHECK_INTERVAL).await;
         }
         false
     }
 
-    /// Counts an answer to a client.
+    /// Accounts a response to a client.
     pub(crate) fn count(self: &Arc<Self>, caller: &Caller, bytes: usize) -> Counted {
         let readers = readers(caller);
         let mut counted = self.bytes.lock();
@@ -116,11 +116,11 @@ impl Answers {
         Counted { answers: self.clone(), readers, bytes }
     }
 
-    fn look(&self, now: Instant) {
-        // Not under the lock: what is given up takes other ones.
+    fn scan(&self, now: Instant) {
+        // Scan outside the lock, because aborting a response takes other locks.
         let open: Vec<Arc<dyn Watched>> = self.open.lock().values().filter_map(Weak::upgrade).collect();
         for answer in open {
-            answer.look(now, self.patience);
+            answer.scan(now, self.patience);
         }
     }
 }
@@ -144,23 +144,23 @@ fn readers(caller: &Caller) -> [Reader; 2] {
     [(caller.host.clone(), None), (caller.host.clone(), Some(caller.client_id.clone()))]
 }
 
-/// Looks at all open answers until the front end stops.
+/// Scans the open responses until the front end stops.
 pub(crate) async fn run(answers: Arc<Answers>, stop: CancellationToken) {
-    let mut ticks = interval(answers.patience / LOOKS);
+    let mut ticks = interval(answers.patience / SCANS);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            _ = ticks.tick() => answers.look(Instant::now()),
+            _ = ticks.tick() => answers.scan(Instant::now()),
             () = stop.cancelled() => return,
         }
     }
 }
 
 impl<T: Send + 'static> Unread<T> {
-    /// `give_up` gets what is left when the client has taken nothing for too long.
+    /// `give_up` receives the remaining items if the client reads nothing for too long.
     pub(crate) fn new(answers: &Arc<Answers>, items: Vec<T>, give_up: impl FnOnce(Vec<T>) + Send + 'static) -> Self {
         let seen = (items.len(), Instant::now());
-        let left = Left { items: items.into_iter(), seen, give_up: Some(Box::new(give_up)), is_given_up: false };
+        let left = Left { items: items.into_iter(), seen, give_up: Some(Box::new(give_up)), is_aborted: false };
         let answer = Arc::new(Answer(Mutex::new(left)));
         let watched = (seen.0 > 0).then(|| {
             let number = answers.next.fetch_add(1, Ordering::Relaxed);
@@ -174,16 +174,16 @@ impl<T: Send + 'static> Unread<T> {
     /// The next item.
     ///
     /// # Errors
-    /// Once, when the rest was given up.
+    /// Returned once after the response was aborted.
     pub(crate) fn next(&self) -> Result<Option<T>, Status> {
         let mut left = self.answer.0.lock();
-        if std::mem::take(&mut left.is_given_up) {
-            return Err(Status::deadline_exceeded("the answer was not read in time: what was left of it is given up"));
+        if std::mem::take(&mut left.is_aborted) {
+            return Err(Status::deadline_exceeded("response aborted: the client did not read it in time"));
         }
         Ok(left.items.next())
     }
 
-    /// All that is left.
+    /// Takes all remaining items.
     pub(crate) fn take(&self) -> Vec<T> {
         self.answer.0.lock().items.by_ref().collect()
     }
@@ -198,7 +198,7 @@ impl<T> Drop for Unread<T> {
 }
 
 impl<T: Send> Watched for Answer<T> {
-    fn look(&self, now: Instant, patience: Duration) {
+    fn scan(&self, now: Instant, patience: Duration) {
         let mut left = self.0.lock();
         let (before, since) = left.seen;
         let count = left.items.len();
@@ -210,7 +210,7 @@ impl<T: Send> Watched for Answer<T> {
             return;
         }
         let Some(give_up) = left.give_up.take() else { return };
-        left.is_given_up = true;
+        left.is_aborted = true;
         let rest: Vec<T> = left.items.by_ref().collect();
         drop(left);
         give_up(rest);
@@ -232,26 +232,26 @@ mod tests {
         let unread = Unread::new(&answers, vec![1, 2, 3], |rest| give_up.send(rest).unwrap());
         assert_eq!(unread.next().unwrap(), Some(1));
         let stop = CancellationToken::new();
-        let looking = tokio::spawn(run(answers, stop.clone()));
+        let scanning = tokio::spawn(run(answers, stop.clone()));
         assert_eq!(given_up.await.unwrap(), [2, 3]);
         assert_eq!(unread.next().unwrap_err().code(), Code::DeadlineExceeded);
-        assert_eq!(unread.next().unwrap(), None, "it is told once");
+        assert_eq!(unread.next().unwrap(), None, "the error is reported once");
         stop.cancel();
-        looking.await.unwrap();
+        scanning.await.unwrap();
     }
 
     #[test]
     fn who_takes_what_there_is_loses_nothing() {
         let answers = Arc::new(Answers::new(PATIENCE));
-        let unread = Unread::new(&answers, vec![1, 2, 3], |_| panic!("nobody was slow"));
+        let unread = Unread::new(&answers, vec![1, 2, 3], |_| panic!("the reader was not slow"));
         let begun = Instant::now();
         assert_eq!(unread.next().unwrap(), Some(1));
-        answers.look(begun + 2 * PATIENCE);
+        answers.scan(begun + 2 * PATIENCE);
         assert_eq!(unread.next().unwrap(), Some(2), "one was taken since");
-        answers.look(begun + 3 * PATIENCE);
-        answers.look(begun + 4 * PATIENCE - Duration::from_millis(1));
+        answers.scan(begun + 3 * PATIENCE);
+        answers.scan(begun + 4 * PATIENCE - Duration::from_millis(1));
         assert_eq!(unread.take(), [3]);
-        answers.look(begun + 9 * PATIENCE);
+        answers.scan(begun + 9 * PATIENCE);
         assert_eq!(unread.next().unwrap(), None);
     }
 
@@ -293,10 +293,10 @@ mod tests {
         assert_eq!(answers.open.lock().len(), 2);
         drop(dropped);
         assert_eq!(answers.open.lock().len(), 1);
-        answers.look(begun + PATIENCE / 2);
-        assert!(given_up.lock().is_empty(), "its time is not over");
+        answers.scan(begun + PATIENCE / 2);
+        assert!(given_up.lock().is_empty(), "not timed out yet");
         for _ in 0..2 {
-            answers.look(begun + 2 * PATIENCE);
+            answers.scan(begun + 2 * PATIENCE);
             assert_eq!(*given_up.lock(), [1], "once");
         }
         drop(kept);

@@ -1,6 +1,6 @@
-//! `duolog chaos`: hands over to the program `duolog-chaos`, which lies beside this one.
+//! `duolog chaos`: a launcher for the `duolog-chaos` executable.
 //!
-//! A program of its own, because it needs Kafka's C client, which a broker should not carry.
+//! It is a separate executable so that the broker does not link Kafka's C client.
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
@@ -13,7 +13,7 @@ use duolog_cli::Exit;
 
 const PROGRAM: &str = "duolog-chaos";
 
-/// Hurts a throw-away cluster under load and checks what clients saw; or checks your own cluster under load.
+/// Injects faults into a temporary cluster under load and checks the client history, or checks your own cluster.
 #[derive(Debug, Args)]
 #[command(
     disable_help_flag = true,
@@ -30,18 +30,18 @@ pub struct ChaosCommand {
 }
 
 impl ChaosCommand {
-    /// Becomes `duolog-chaos`; returns only if that cannot be done.
+    /// Replaces this process with `duolog-chaos`. Returns only on failure.
     pub fn run(self) -> anyhow::Result<Exit> {
-        let own = std::env::current_exe().context("cannot find out where this program is")?;
+        let own = std::env::current_exe().context("failed to locate the current executable")?;
         let beside = own.parent().unwrap_or(Path::new(".")).join(PROGRAM);
         let Some(program) = find(&beside, std::env::var_os("PATH")) else {
             bail!(
-                "duolog chaos is the program {PROGRAM}: expected it at {} or in PATH, found it in neither; copy it there, or build it with \
+                "{PROGRAM} not found at {} or in PATH; copy it there, or build it with \
                  `cargo build --release --workspace --bin {PROGRAM}`",
                 beside.display()
             );
         };
-        // Nodes of the throw-away cluster run this very binary, unless the options say otherwise.
+        // By default, the nodes of the temporary cluster run this binary.
         let error = Command::new(&program).env("DUOLOG_BINARY", &own).args(self.options).exec();
         Err(error).with_context(|| format!("cannot run {}", program.display()))
     }

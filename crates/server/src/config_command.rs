@@ -1,4 +1,4 @@
-//! `duolog config`: doc and check.
+//! The `duolog config doc` and `duolog config check` commands.
 
 use std::path::PathBuf;
 
@@ -15,14 +15,14 @@ pub enum ConfigCommand {
   duolog config doc
   duolog config doc | grep flush")]
     Doc,
-    /// Checks a config file, and shows what the environment sets over it.
+    /// Validates a config file and shows the environment overrides.
     #[command(after_help = "Examples:
   duolog config check node.toml
   DUOLOG_NODE_ID=2 duolog config check node.toml --output json")]
     Check {
-        /// The file.
+        /// Path of the config file.
         file: PathBuf,
-        /// A table for people, or JSON for scripts.
+        /// Output format.
         #[arg(long, value_enum, value_name = "FORMAT", default_value_t)]
         output: OutputFormat,
     },

@@ -1,5 +1,5 @@
-//! Connections of the HTTP port: bounded in number and in time, so that whoever sends half a request, or connects and says
-//! nothing, neither takes the process's files nor keeps others out for good.
+//! HTTP listener that limits the number and lifetime of connections. Idle or slow clients can neither exhaust file
+//! descriptors nor lock out other clients.
 
 use std::io;
 use std::net::SocketAddr;
@@ -16,20 +16,20 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, Sleep, sleep};
 
-/// A connection ends after this time, or when an answer that takes longer is there; clients connect again.
+/// Connection lifetime. It is extended while a long-running request is in flight.
 const LIFETIME: Duration = Duration::from_secs(60);
-/// Pause after an accept that failed, so that a lack of files does not become a busy loop.
+/// Backoff after a failed accept. Prevents a busy loop when file descriptors run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Accepts connections, and closes those that are too many.
+/// A listener that closes connections above the limit.
 pub struct LimitedListener {
     listener: TcpListener,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 impl LimitedListener {
     pub fn new(listener: TcpListener, connections_max: usize) -> Self {
-        Self { listener, places: Arc::new(Semaphore::new(connections_max)) }
+        Self { listener, permits: Arc::new(Semaphore::new(connections_max)) }
     }
 }
 
@@ -40,18 +40,18 @@ impl Listener for LimitedListener {
     async fn accept(&mut self) -> (LimitedStream, SocketAddr) {
         loop {
             match self.listener.accept().await {
-                Ok((stream, peer)) => match self.places.clone().try_acquire_owned() {
-                    Ok(place) => {
+                Ok((stream, peer)) => match self.permits.clone().try_acquire_owned() {
+                    Ok(permit) => {
                         let end = Box::pin(sleep(LIFETIME));
                         return (
-                            LimitedStream { stream, end, long_answers: LongAnswers::default(), _place: place },
+                            LimitedStream { stream, end, long_answers: LongAnswers::default(), _permit: permit },
                             peer,
                         );
                     }
-                    Err(_) => tracing::debug!(%peer, "HTTP connection refused: too many are open"),
+                    Err(_) => tracing::debug!(%peer, "rejected HTTP connection: connection limit reached"),
                 },
                 Err(error) => {
-                    tracing::warn!(%error, "an HTTP connection could not be accepted");
+                    tracing::warn!(%error, "failed to accept HTTP connection");
                     sleep(ACCEPT_PAUSE).await;
                 }
             }
@@ -63,19 +63,19 @@ impl Listener for LimitedListener {
     }
 }
 
-/// How many answers are being made for a connection that may take longer than it lasts.
+/// Number of in-flight requests on a connection that may outlast its lifetime.
 #[derive(Clone, Default)]
 pub struct LongAnswers(Arc<AtomicUsize>);
 
 impl LongAnswers {
-    /// The connection lasts for as long as this is held.
+    /// Keeps the connection open until the returned guard is dropped.
     pub fn begin(&self) -> LongAnswer {
         self.0.fetch_add(1, Ordering::Relaxed);
         LongAnswer(self.0.clone())
     }
 }
 
-/// An answer that is being made.
+/// Guard for one long-running request.
 pub struct LongAnswer(Arc<AtomicUsize>);
 
 impl Drop for LongAnswer {
@@ -90,12 +90,12 @@ impl Connected<IncomingStream<'_, LimitedListener>> for LongAnswers {
     }
 }
 
-/// A connection that ends by itself.
+/// A connection that closes when its lifetime expires.
 pub struct LimitedStream {
     stream: TcpStream,
     end: Pin<Box<Sleep>>,
     long_answers: LongAnswers,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl LimitedStream {

@@ -1,4 +1,4 @@
-//! The `duolog` binary: a node, and the commands that talk to one.
+//! The `duolog` binary: the broker node and the command-line tools.
 
 mod chaos_command;
 mod config;
@@ -22,7 +22,7 @@ use duolog_cli::{
     OutputClosed, ProduceCommand, TopicCommand, TransactionCommand, UserCommand, VerifyCommand,
 };
 
-/// A message broker for Kafka and RocketMQ clients, with a durability per topic.
+/// A message broker for Kafka and RocketMQ clients, with per-topic durability.
 #[derive(Parser)]
 #[command(
     name = "duolog",
@@ -36,7 +36,7 @@ use duolog_cli::{
   duolog durability --watch
   duolog cluster health
 
-Exit codes: 0 done, 1 failed, 64 wrong usage; `cluster health` has its own. docs/reference/cli.md describes every command."
+Exit codes: 0 success, 1 failure, 64 usage error; `cluster health` has its own. docs/reference/cli.md describes every command."
 )]
 struct Cli {
     #[command(subcommand)]
@@ -51,9 +51,9 @@ enum Command {
   DUOLOG_NODE_ID=2 DUOLOG_LISTEN_KAFKA=0.0.0.0:9092 duolog start --config node.toml
   RUST_LOG=debug duolog start --config node.toml
 
-Every key may come from the environment, which goes before the file: docs/reference/config.md.")]
+Environment variables override the keys in the file: see docs/reference/config.md.")]
     Start {
-        /// The node's config file; see docs/reference/config.md.
+        /// Path of the node's config file; see docs/reference/config.md.
         #[arg(long)]
         config: PathBuf,
     },
@@ -70,7 +70,7 @@ Every key may come from the environment, which goes before the file: docs/refere
     /// The cluster: status, health, members, backup, recovery after an accepted loss.
     #[command(subcommand)]
     Cluster(ClusterCommand),
-    /// What each topic promises, and what could be lost right now.
+    /// Shows each topic's durability guarantee and the data currently at risk.
     Durability(DurabilityCommand),
     /// Single messages: query by id or key, trace, resend.
     #[command(subcommand)]
@@ -78,22 +78,22 @@ Every key may come from the environment, which goes before the file: docs/refere
     /// Half messages whose transactions are stuck: list, describe, commit, rollback.
     #[command(subcommand)]
     Transaction(TransactionCommand),
-    /// Users, as which RocketMQ clients sign their calls: create, list, describe, alter, delete.
+    /// Users that authenticate RocketMQ clients: create, list, describe, alter, delete.
     #[command(subcommand)]
     User(UserCommand),
-    /// Access control lists: what users may do: create, list, delete.
+    /// Access control lists (ACLs): create, list, delete.
     #[command(subcommand)]
     Acl(AclCommand),
-    /// Makes a new cluster from a backup.
+    /// Creates a new cluster from a backup.
     Restore(restore_command::RestoreCommand),
     /// Verifies a stopped node's data directory, or compares the replicas of a running cluster.
     Verify(VerifyCommand),
-    /// Hurts a throw-away cluster under load and checks what clients saw; or checks your own cluster under load.
+    /// Injects faults into a temporary cluster under load and checks the client history, or checks your own cluster.
     Chaos(chaos_command::ChaosCommand),
-    /// The config file.
+    /// Configuration: doc, check.
     #[command(subcommand)]
     Config(config_command::ConfigCommand),
-    /// Prints a script that completes commands and options in a shell.
+    /// Prints a shell completion script.
     #[command(after_help = "Examples:
   source <(duolog completion bash)
   duolog completion zsh > \"${fpath[1]}/_duolog\"
@@ -107,11 +107,11 @@ Every key may come from the environment, which goes before the file: docs/refere
 fn main() -> ExitCode {
     let command = match Cli::try_parse() {
         Ok(cli) => cli.command,
-        Err(error) => return refuse_usage(&error),
+        Err(error) => return print_usage(&error),
     };
     match run(command) {
         Ok(exit) => exit.into(),
-        // Whoever read our output has seen enough.
+        // The reader closed the pipe.
         Err(error) if error.is::<OutputClosed>() => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("duolog: {error:#}");
@@ -147,9 +147,9 @@ fn run(command: Command) -> anyhow::Result<Exit> {
     }
 }
 
-/// Prints help and version, or what is wrong with the command line.
-fn refuse_usage(error: &clap::Error) -> ExitCode {
-    // Nobody may be listening.
+/// Prints the help, the version or a usage error.
+fn print_usage(error: &clap::Error) -> ExitCode {
+    // The output may be closed.
     let _ = error.print();
     match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => ExitCode::SUCCESS,
@@ -175,7 +175,6 @@ mod tests {
         Cli::command().debug_assert();
     }
 
-    /// Every command that does something shows how.
     #[test]
     fn every_help_has_examples() {
         fn check(command: &clap::Command, path: &str) {

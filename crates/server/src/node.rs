@@ -1,4 +1,4 @@
-//! Runs a node: wires the parts, serves until a signal or a failure, stops cleanly.
+//! Node lifecycle: startup, serving until a signal or a fatal error, and clean shutdown.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -23,23 +23,23 @@ use crate::http_listener::LimitedListener;
 use crate::open_files::{self, ConnectionLimits};
 use crate::{http, private_files, testing};
 
-/// How long clients are not let in after a start, until the node knows its topics, groups and users again. Kafka's brokers do the same, so
-/// clients take a topic that is missing for one that is gone; and what a node finds may be as old as its last start. Without a quorum there is
-/// an end to it: then they hear why.
-const KNOWN_LIMIT: Duration = Duration::from_secs(5);
-/// Connections that the kernel keeps until they are accepted.
-const CONNECTIONS_WAITING_MAX: u32 = 1_024;
-/// What is logged without `RUST_LOG`.
+/// Longest time that the client ports stay closed while the node loads topics, groups and users. Until then its
+/// metadata may be as old as its previous start. Kafka brokers also wait, so clients treat an unknown topic as deleted.
+/// Without a quorum the ports open after this timeout, and clients get an error.
+const METADATA_LOAD_TIMEOUT: Duration = Duration::from_secs(5);
+/// Listen backlog.
+const LISTEN_BACKLOG: u32 = 1_024;
+/// Log filter if `RUST_LOG` is not set.
 const LOG_FILTER: &str =
     "info,openraft=error,openraft::raft::raft_inner=off,openraft::core::heartbeat=off,h2=warn,hyper=warn,tonic=warn";
 
-/// Runs until a signal asks to stop, or the node cannot go on.
+/// Runs the node until a shutdown signal or a fatal error.
 pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     let Loaded { config, environment, warnings } = loaded;
     log_to_stdout(config.logging.format);
     open_files::raise_limit();
     for FromEnvironment { key, variable, .. } in environment {
-        tracing::info!(key, variable, "config from the environment");
+        tracing::info!(key, variable, "config key set by environment variable");
     }
     for warning in warnings.into_iter().chain(private_files::warning(&config.data_dir)) {
         tracing::warn!("{warning}");
@@ -54,14 +54,14 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     let broker = Broker::start(settings(&config), cluster_options(&config), runtime.handle()).map_err(start_error)?;
     let result = runtime.block_on(serve(&config, broker.clone(), (kafka, rocketmq), (&stage, http)));
     let result = match result {
-        Ok(()) => broker.stop().context("stopping").inspect(|()| tracing::info!("stopped cleanly")),
-        // Nothing may be promised any more: end at once, without flushing.
+        Ok(()) => broker.stop().context("failed to shut down cleanly").inspect(|()| tracing::info!("stopped cleanly")),
+        // The node can no longer keep its guarantees: exit immediately, without flushing.
         Err(error) => {
-            tracing::error!(reason = %error, "this node cannot go on");
+            tracing::error!(reason = %error, "fatal error, exiting");
             Err(error)
         }
     };
-    // What an operator has asked for may take minutes: nobody waits for it.
+    // Admin requests may take minutes, so do not wait for them.
     runtime.shutdown_background();
     result
 }
@@ -75,8 +75,8 @@ fn log_to_stdout(format: LogFormat) {
     }
 }
 
-/// The addresses of a node, taken before it recovers: one that cannot be had is told at once. Nobody can connect before [`listen`], so that
-/// clients go on to the next node instead of waiting for this one.
+/// The node's sockets. They are bound before recovery so that an unavailable address fails fast. Connections are
+/// refused until [`listen`], so clients try the next node instead of waiting.
 struct Addresses {
     kafka: TcpSocket,
     rocketmq: Option<TcpSocket>,
@@ -88,8 +88,8 @@ impl Addresses {
         let bind = |what: &str, address: SocketAddr| {
             let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
             socket.set_reuseaddr(true)?;
-            socket.bind(address).with_context(|| format!("cannot listen on {address} (listen.{what} in node.toml): is another process using it, or is it no address of this machine?"))?;
-            // Without it others could take the address until somebody listens there.
+            socket.bind(address).with_context(|| format!("cannot listen on {address} (listen.{what} in node.toml): check that the port is free and the address is local"))?;
+            // Otherwise another process could bind the address before `listen`.
             socket.set_reuseaddr(false)?;
             anyhow::Ok(socket)
         };
@@ -101,15 +101,14 @@ impl Addresses {
     }
 }
 
-/// Takes connections from now on.
 fn listen(socket: TcpSocket) -> anyhow::Result<TcpListener> {
     let address = socket.local_addr()?;
-    // So that the next start does not wait for connections of this one to be forgotten.
+    // Lets the next start bind while connections of this process are in TIME_WAIT.
     socket.set_reuseaddr(true)?;
-    socket.listen(CONNECTIONS_WAITING_MAX).with_context(|| format!("cannot listen on {address}"))
+    socket.listen(LISTEN_BACKLOG).with_context(|| format!("cannot listen on {address}"))
 }
 
-/// What the config causes does not get better by another start.
+/// Marks configuration errors, which a restart cannot fix.
 fn start_error(error: StartError) -> anyhow::Error {
     match error {
         StartError::NotListed(_) | StartError::GroupCount { .. } => config::Invalid(error.into()).into(),
@@ -133,19 +132,19 @@ async fn serve(
     let kafka = KafkaServer::new(broker.clone(), kafka_config);
     let rocketmq = match rocketmq_socket {
         Some(socket) => {
-            // Only a certificate that cannot be used refuses it.
+            // Fails only for an unusable certificate.
             let server = RocketmqServer::new(broker.clone(), rocketmq_config(config, limits))
                 .map_err(|error| config::Invalid(error.into()))?;
             Some((server, socket))
         }
         None => None,
     };
-    let lets_in = Arc::new(AtomicBool::new(false));
+    let is_accepting = Arc::new(AtomicBool::new(false));
     let metrics = http::FrontEndMetrics {
         kafka: kafka.metrics(),
         rocketmq: rocketmq.as_ref().map(|(rocketmq, _)| rocketmq.metrics()),
     };
-    stage.open(config, broker.clone(), metrics, lets_in.clone());
+    stage.open(config, broker.clone(), metrics, is_accepting.clone());
     let shutdown = || {
         let mut stopped = stopped.clone();
         async move {
@@ -158,7 +157,7 @@ async fn serve(
     let known = broker.clone();
     serving.spawn(async move {
         tokio::select! {
-            () = known.wait_whole(KNOWN_LIMIT) => {}
+            () = known.wait_whole(METADATA_LOAD_TIMEOUT) => {}
             () = stops => {}
         }
         drop(known);
@@ -167,7 +166,7 @@ async fn serve(
             Some((server, socket)) => Some((server, listen(socket)?)),
             None => None,
         };
-        lets_in.store(true, Ordering::Relaxed);
+        is_accepting.store(true, Ordering::Relaxed);
         let serve_rocketmq = async {
             if let Some((server, listener)) = rocketmq {
                 server.serve(listener, rocketmq_shutdown).await;
@@ -190,13 +189,13 @@ async fn serve(
         Some(Ok(Err(error))) = serving.join_next() => Err(error),
     };
     if outcome.is_ok() {
-        // First: nobody is refused by a leader that is still one, and long polls end by themselves.
+        // Transfer leadership first, so that no current leader rejects requests and long polls complete.
         broker.hand_over().await;
     }
     stop.send_replace(true);
     http.abort();
     if outcome.is_ok() {
-        // Connections that do not end in time are cut.
+        // Connections that are still open after the timeout are dropped.
         let _ = tokio::time::timeout(Duration::from_secs(5), serving.join_all()).await;
     }
     outcome
@@ -252,7 +251,7 @@ fn settings(config: &NodeConfig) -> Settings {
     }
 }
 
-/// The node's configs as Kafka names them. None of them can be changed while the node runs.
+/// The node's configs under their Kafka names. All are read-only at runtime.
 fn broker_configs(config: &NodeConfig) -> Vec<BrokerConfigValue> {
     const MS_PER_MINUTE: u64 = 60_000;
     let (broker, default) = (&config.broker, crate::config::Broker::default());
@@ -310,7 +309,7 @@ pub fn cluster_options(config: &NodeConfig) -> ClusterOptions {
     let log = LogOptions {
         segment_size_bytes: config.log.segment_size_bytes,
         flush_bytes: config.log.flush_bytes,
-        // openraft answers only after a flush, and the leader's lease must not lapse.
+        // openraft acknowledges only after a flush, and the leader lease must not expire meanwhile.
         flush_delay_ms_max: u32::try_from(config.raft.election_timeout_min_ms / 4).unwrap_or(u32::MAX),
         tail_cache_bytes: config.memory.log_tail_bytes / groups,
         allocation_step_bytes: config.log.segment_size_bytes.min(64 << 20),

@@ -1,15 +1,15 @@
-//! How many connections the process may have without running out of files: logs and RocksDB must always get theirs, else a
-//! flood of connections would end the node.
+//! Connection limits derived from the open file limit. They reserve file descriptors for the logs and RocksDB, so that
+//! a connection flood cannot crash the node.
 
-/// Connections of each kind at most, however many files there may be.
+/// Upper bounds, regardless of the open file limit.
 const KAFKA_CONNECTIONS_MAX: usize = 10_000;
 const ROCKETMQ_CONNECTIONS_MAX: usize = 10_000;
 const HTTP_CONNECTIONS_MAX: usize = 256;
 
-/// Raises the soft limit of open files to the hard one. The soft one is low for programs that still use `select`.
+/// Raises the soft open file limit to the hard limit. The soft limit is low only for programs that use `select`.
 pub fn raise_limit() {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: both calls read or write only what they are given.
+    // SAFETY: both calls access only the struct passed to them.
     unsafe {
         if libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) == 0 && limit.rlim_cur < limit.rlim_max {
             limit.rlim_cur = limit.rlim_max;
@@ -18,7 +18,7 @@ pub fn raise_limit() {
     }
 }
 
-/// Connections that may be open at a time.
+/// Maximum concurrent connections per listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConnectionLimits {
     pub kafka: usize,
@@ -27,8 +27,7 @@ pub struct ConnectionLimits {
 }
 
 impl ConnectionLimits {
-    /// From the limit of the process: half of the files are for Kafka's connections, a quarter for those of RocketMQ, an
-    /// eighth for those of HTTP.
+    /// Splits the open file limit: half for Kafka, a quarter for RocketMQ and an eighth for HTTP.
     pub fn of_this_process() -> Self {
         let limits = std::fs::read_to_string("/proc/self/limits").unwrap_or_default();
         let files = files_max(&limits);
@@ -38,7 +37,7 @@ impl ConnectionLimits {
                 open_files_max = files,
                 kafka_connections_max = connections.kafka,
                 rocketmq_connections_max = connections.rocketmq,
-                "this process may open few files, so it takes few connections; raise the hard limit with `ulimit -n` or LimitNOFILE"
+                "connection limits reduced because the open file limit is low; raise the hard limit with `ulimit -n` or LimitNOFILE"
             );
         }
         connections
@@ -53,7 +52,7 @@ impl ConnectionLimits {
     }
 }
 
-/// The soft limit in `/proc/self/limits`; `None` when there is none.
+/// Parses the soft limit from `/proc/self/limits`; `None` if unlimited.
 fn files_max(limits: &str) -> Option<usize> {
     let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?;
     line.split_whitespace().next()?.parse().ok()

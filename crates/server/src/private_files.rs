@@ -1,19 +1,19 @@
-//! Data directories, backups and what is made of them hold every message and the secrets of users: only their owner may read them.
+//! Owner-only file permissions. Data directories and backups contain all messages and user secrets.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-/// What nobody but the owner may do.
+/// Permission bits of the group and others.
 const OTHERS: u32 = 0o077;
 
-/// Files and directories that this process makes from now on are the owner's alone.
+/// Restricts the files and directories that this process creates to their owner.
 pub fn make_private() {
     let mask = OTHERS as libc::mode_t;
-    // SAFETY: umask takes any value, has no memory to share, and cannot fail.
+    // SAFETY: umask accepts any value, accesses no memory and cannot fail.
     unsafe { libc::umask(mask) };
 }
 
-/// A sentence about a directory that others may read; one that an older node made, or an operator.
+/// Returns a warning if other users can access the directory. An older version or an operator may have created it.
 pub fn warning(directory: &Path) -> Option<String> {
     let mode = std::fs::metadata(directory).ok()?.permissions().mode() & 0o777;
     let path = directory.display();

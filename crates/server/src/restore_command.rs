@@ -1,4 +1,4 @@
-//! `duolog restore`: a new cluster from a backup.
+//! `duolog restore`: creates a new cluster from a backup.
 
 use std::path::PathBuf;
 
@@ -12,17 +12,17 @@ use crate::node;
 #[command(after_help = "Examples:
   duolog restore --from /backups/2026-11-27 --to /var/lib/duolog-restored --config node.toml
 
-Makes the data directories of all nodes that the config lists, DIR/node-ID each; cluster_name, broker_groups and [[nodes]] are taken from
-it. Copy each one to its machine as data_dir, then start all nodes. The restored cluster has an id of its own and knows nothing of the
-old one's nodes; clients find everything up to the backup.")]
+Creates one data directory, DIR/node-ID, for each node in the config. Reads cluster_name, broker_groups and [[nodes]] from the config.
+Copy each directory to its machine as data_dir, then start all nodes. The restored cluster has a new cluster id and does not contact
+the old nodes. It contains all data up to the backup.")]
 pub struct RestoreCommand {
-    /// The backup: a directory that `duolog cluster backup` wrote.
+    /// Backup directory written by `duolog cluster backup`.
     #[arg(long, value_name = "DIR")]
     from: PathBuf,
-    /// Where the data directories are made: new or empty.
+    /// Parent of the new data directories; must be new or empty.
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
-    /// The config of any node of the new cluster.
+    /// Config file of any node of the new cluster.
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
 }
@@ -41,7 +41,7 @@ impl RestoreCommand {
         );
         let mut out = Out::default();
         made?.iter().try_for_each(|line| out.line(line))?;
-        out.line("done: give each node its directory as data_dir, and start all of them")?;
+        out.line("done: copy each directory to its node's data_dir, then start all nodes")?;
         Ok(Exit::Success)
     }
 }

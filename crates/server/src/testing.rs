@@ -1,4 +1,4 @@
-//! The disk of a node whose config asks for a test's faults.
+//! Disk fault injection, enabled by the `[testing]` config keys.
 
 use std::fs;
 use std::io;
@@ -9,11 +9,11 @@ use duolog_commit_log::{Disk, DiskFile, DiskHook, DiskUsage, HookedDisk, RealDis
 
 use crate::config::Testing;
 
-/// The operating system's disk, with the faults where there are any.
+/// Returns the real disk, wrapped with the configured faults.
 pub fn disk(faults: &Testing) -> Arc<dyn Disk> {
     let real: Arc<dyn Disk> = Arc::new(RealDisk);
     if faults.skip_flush {
-        tracing::warn!("testing.skip_flush is on: acknowledged records are lost with the power");
+        tracing::warn!("testing.skip_flush is on: a power loss will lose acknowledged records");
     }
     if *faults == (Testing { drop_received_marks: faults.drop_received_marks, ..Testing::default() }) {
         return real;

@@ -1,4 +1,4 @@
-//! The nodes as clients see them: whoever leads is asked.
+//! The clients' view of the simulated cluster.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -18,12 +18,12 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::node::{SimNode, Standing};
 
-/// A client that gets no answer in this time asks again.
+/// A client retries if no response arrives in this time.
 const CALL_TIMEOUT: Duration = Duration::from_millis(3_000);
-/// Before another node is asked.
+/// The backoff before trying another node.
 pub const PAUSE: Duration = Duration::from_millis(20);
 
-/// All nodes.
+/// The nodes and topics of a simulation.
 #[derive(Clone)]
 pub struct SimCluster {
     pub nodes: Arc<Vec<Arc<SimNode>>>,
@@ -31,22 +31,22 @@ pub struct SimCluster {
     pub message_topics: Arc<Vec<MessageTopic>>,
 }
 
-/// Why an attempt was not the last one.
+/// The reason why an attempt failed.
 #[derive(Debug)]
 pub enum Failure {
-    /// It certainly did not happen.
+    /// The request certainly had no effect.
     Refused,
-    /// It may have happened.
+    /// The request may have taken effect.
     Unknown(String),
-    /// The broker says that there is no sense in trying again.
+    /// The broker returned a non-retriable error.
     Final(BrokerError),
 }
 
-/// What a partition's leader has from an offset on.
+/// The result of a fetch from a partition's leader.
 pub struct Read {
-    /// Where the log left the one that the reader knows.
+    /// The point at which the log diverges from the reader's.
     pub diverging: Option<EpochEnd>,
-    /// With the leader epoch of each. Empty at the end.
+    /// The records with their leader epochs. Empty at the end of the log.
     pub records: Vec<(Record, LeaderEpoch)>,
     pub high_watermark: i64,
     pub log_start_offset: i64,
@@ -79,23 +79,23 @@ impl SimCluster {
             Ok(Some(Ok(answer))) => Ok(answer),
             Ok(Some(Err(error))) => Err(failure(error)),
             Ok(None) => Err(Failure::Unknown("the node is down".to_owned())),
-            Err(_) => Err(Failure::Unknown("no answer in time".to_owned())),
+            Err(_) => Err(Failure::Unknown("request timed out".to_owned())),
         }
     }
 
-    /// The node after this one, of those that are there.
+    /// The next node that is present.
     pub fn after(&self, node: usize) -> usize {
         let all = 1..=self.nodes.len();
         let next = all.map(|step| (node + step) % self.nodes.len()).find(|next| self.nodes[*next].is_present());
-        next.expect("some node is there")
+        next.expect("some node is present")
     }
 
-    /// Sends a batch to a node, once; gives where it lies.
+    /// Sends a batch to a node once and returns its base offset.
     pub async fn produce(&self, node: usize, place: Place, records: Bytes) -> Result<Offset, Failure> {
         self.produce_to(node, self.topic_name(place), place.partition, records).await
     }
 
-    /// The same for any topic.
+    /// Like `produce`, for any topic.
     pub async fn produce_to(
         &self,
         node: usize,
@@ -108,7 +108,7 @@ impl SimCluster {
             let partition = ProducePartition { topic, partition, records };
             let produced: Produced =
                 broker.produce(vec![partition], Acks::All { timeout_ms: 2_000 }).await.remove(0)?;
-            // Nothing waits between this and the acknowledgement.
+            // No await may come between this and the acknowledgement.
             broker.confirm(produced)
         });
         produced.await.map(|produced| produced.base_offset)
@@ -119,7 +119,7 @@ impl SimCluster {
         self.read_topic(node, self.topic_name(place), place.partition, from).await
     }
 
-    /// The same for whoever knows the epoch of the record before.
+    /// Like `read`, with the leader epoch of the previous record.
     pub async fn read_after(
         &self,
         node: usize,
@@ -172,7 +172,7 @@ impl SimCluster {
         Ok(Read { records, high_watermark, log_start_offset, diverging: fetched.diverging })
     }
 
-    /// Creates the topics, wherever that is possible.
+    /// Creates the topics, trying one node after another.
     pub async fn create_topics(&self) {
         let of_modes =
             self.topics.iter().map(|topic| new_topic(&topic.name, topic.partition_count, topic.mode(), None));

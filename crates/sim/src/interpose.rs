@@ -1,10 +1,9 @@
-//! The sources of chance and time of a process, as a simulated machine has them: `getrandom` and `clock_gettime` of the C library
-//! are replaced for the thread of a simulation. So nothing has to be told what clock or what dice to use: hash maps, UUIDs,
-//! election time-outs, and every `Instant::now()` of any crate follow the seed.
+//! Replaces `getrandom` and `clock_gettime` of the C library on the simulation's thread.
 //!
-//! Each node has a clock on the wall of its own, which may be wrong. Whose it is follows from the runtime that asks.
+//! No crate needs an injected clock or random generator: hash maps, UUIDs, election timeouts and every `Instant::now()`
+//! follow the seed. Other threads use the real functions.
 //!
-//! A thread that takes no part in a simulation gets the real ones.
+//! Each node has its own wall clock, which may be wrong. The calling runtime identifies the node.
 #![allow(unsafe_code, reason = "two functions of the C library are replaced")]
 
 use std::cell::{Cell, RefCell};
@@ -22,22 +21,22 @@ const EPOCH_S: i64 = 1_767_225_600;
 
 thread_local! {
     static RANDOM: Cell<Option<u64>> = const { Cell::new(None) };
-    /// Nanoseconds since the beginning.
+    /// Nanoseconds since the start.
     static NOW: Cell<u64> = const { Cell::new(0) };
-    /// The node whose tasks a runtime runs; the newest runtimes at the end.
+    /// The node of each runtime, newest last.
     static RUNTIMES: RefCell<Vec<(Id, u32)>> = const { RefCell::new(Vec::new()) };
-    /// Of nodes whose clock is wrong: the clock, and when it was set.
+    /// For each node with a wrong clock: the clock and the time at which it was set.
     static WALL_CLOCKS: RefCell<BTreeMap<u32, (WallClock, u64)>> = const { RefCell::new(BTreeMap::new()) };
 }
 
-/// How wrong a clock on the wall is.
+/// The error of a wall clock.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct WallClock {
-    /// From now on.
+    /// The initial offset.
     pub offset_ns: i64,
-    /// Gains so many parts in a million.
+    /// The drift in parts per million.
     pub drift_ppm: i64,
-    /// It is never off by more.
+    /// The maximum offset.
     pub max_ns: i64,
 }
 
@@ -48,7 +47,7 @@ impl WallClock {
     }
 }
 
-/// From now on this thread belongs to the simulation of a seed.
+/// Assigns this thread to the simulation of `seed`.
 pub fn begin(seed: u64) {
     RANDOM.set(Some(seed));
     NOW.set(0);
@@ -59,7 +58,7 @@ pub fn set_now(elapsed: Duration) {
     NOW.set(u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX));
 }
 
-/// The current runtime is that of a node.
+/// Assigns the current runtime to `node`.
 pub fn enter(node: u32) {
     let id = Handle::current().id();
     RUNTIMES.with_borrow_mut(|runtimes| {
@@ -68,18 +67,18 @@ pub fn enter(node: u32) {
     });
 }
 
-/// The node whose task is running, if it is one's.
+/// The node of the running task, if any.
 pub fn current_node() -> Option<u32> {
     let id = Handle::try_current().ok()?.id();
     RUNTIMES.with_borrow(|runtimes| runtimes.iter().find(|(known, _)| *known == id).map(|(_, node)| *node))
 }
 
-/// A node's clock on the wall is wrong from now on.
+/// Sets the error of a node's wall clock.
 pub fn set_wall_clock(node: u32, clock: WallClock) {
     WALL_CLOCKS.with_borrow_mut(|clocks| clocks.insert(node, (clock, NOW.get())));
 }
 
-/// What the clock on the wall of whoever asks is off by.
+/// The wall clock offset of the calling node.
 fn wall_offset_ns() -> i64 {
     let is_any_wrong = WALL_CLOCKS.with_borrow(|clocks| !clocks.is_empty());
     let Some(node) = is_any_wrong.then(current_node).flatten() else { return 0 };
@@ -105,14 +104,14 @@ fn fill(bytes: &mut [u8]) {
 /// As getrandom(2).
 ///
 /// # Safety
-/// `buffer` has room for `length` bytes.
+/// `buffer` must be valid for writes of `length` bytes.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn getrandom(buffer: *mut c_void, length: size_t, flags: c_uint) -> ssize_t {
     if !is_simulated() {
-        // SAFETY: the caller's promise.
+        // SAFETY: guaranteed by the caller.
         return unsafe { libc::syscall(libc::SYS_getrandom, buffer, length, flags) } as ssize_t;
     }
-    // SAFETY: the caller's promise.
+    // SAFETY: guaranteed by the caller.
     fill(unsafe { std::slice::from_raw_parts_mut(buffer.cast(), length) });
     length as ssize_t
 }
@@ -120,20 +119,20 @@ pub unsafe extern "C" fn getrandom(buffer: *mut c_void, length: size_t, flags: c
 /// As clock_gettime(2).
 ///
 /// # Safety
-/// `time` can be written.
+/// `time` must be valid for writes.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn clock_gettime(clock: clockid_t, time: *mut timespec) -> c_int {
     if !is_simulated() {
-        // SAFETY: the caller's promise.
+        // SAFETY: guaranteed by the caller.
         return unsafe { libc::syscall(libc::SYS_clock_gettime, clock, time) } as c_int;
     }
     let mut now = NOW.get();
     if matches!(clock, libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE) {
-        // Nothing begins before the simulation has run for longer than a clock may be wrong.
+        // Faults start only after the simulated time exceeds the maximum offset.
         now = now.saturating_add_signed(wall_offset_ns());
     }
     let (seconds, nanos) = ((now / 1_000_000_000).cast_signed(), (now % 1_000_000_000).cast_signed());
-    // SAFETY: the caller's promise.
+    // SAFETY: guaranteed by the caller.
     unsafe { *time = timespec { tv_sec: EPOCH_S + seconds, tv_nsec: nanos } };
     0
 }

@@ -1,4 +1,4 @@
-//! Drives the commit logs of a node: a write at once, a flush after the time that its disk takes.
+//! Drives a node's commit logs: writes complete immediately, flushes after a simulated latency.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,7 +17,7 @@ const FLUSH_MS: std::ops::Range<u64> = 0..4;
 const SLOW_FLUSH_MS: std::ops::Range<u64> = 4..80;
 const SLOW_ONE_IN: u64 = 20;
 
-/// How much longer each flush of a node's disk takes, for as long as its disk is slow; clones share it.
+/// The extra flush latency of a node's slow disk. Clones share the value.
 #[derive(Debug, Clone, Default)]
 pub struct Slowness(Arc<AtomicU64>);
 
@@ -31,7 +31,7 @@ impl Slowness {
     }
 }
 
-/// The logs of one node.
+/// Creates the driver for one node's logs.
 pub fn driver(random: Random, slowness: Slowness) -> LogDriver {
     let random = Mutex::new(random);
     LogDriver::Steps(Arc::new(move |steps| {
@@ -67,7 +67,7 @@ async fn drive(steps: LogSteps, mut random: Random, slowness: Slowness) {
             }
             wake_at = earliest(wake_at, Some(end));
         }
-        // The clock stands still within a tick of the simulation: nobody may wait for less.
+        // The clock does not advance within a tick, so no wait may be shorter.
         let wait = wake_at.map(|at| at.saturating_duration_since(Instant::now()).max(TICK));
         tokio::select! {
             biased;

@@ -1,4 +1,4 @@
-//! The machine of a node: its sockets, as a kernel has them. They go on while the process stands still.
+//! The machine of a node: its kernel sockets, which keep working while the process is paused.
 
 use std::io;
 use std::net::SocketAddr;
@@ -16,10 +16,10 @@ use turmoil::net::{TcpListener, TcpStream};
 use crate::net::Links;
 use crate::node::{host, node_of_host};
 
-/// What a socket holds in each direction.
+/// The socket buffer size in each direction.
 const PIPE_BYTES: usize = 1 << 16;
 
-/// What a process asks of its machine.
+/// A request from a process to its machine.
 enum Call {
     Listen {
         address: SocketAddr,
@@ -33,7 +33,7 @@ enum Call {
     },
 }
 
-/// The way from a process to its machine, and the machine's end of it.
+/// Both ends of the channel from a process to its machine.
 #[derive(Clone)]
 pub struct Machine {
     calls: mpsc::UnboundedSender<Call>,
@@ -46,14 +46,14 @@ impl Machine {
         Self { calls, taken: Arc::new(Mutex::new(Some(taken))) }
     }
 
-    /// Serves the process, on the machine, until it is down.
+    /// Serves the process's requests until the machine goes down.
     pub async fn run(self) -> turmoil::Result {
         let mut calls = self.taken.lock().take().expect("a machine runs once");
         while let Some(call) = calls.recv().await {
             match call {
                 Call::Listen { address, accepted, answer } => match TcpListener::bind(address).await {
                     Ok(listener) => {
-                        // Nobody listens any more when the process has ended.
+                        // The receiver is gone if the process has exited.
                         let _ = answer.send(Ok(()));
                         drop(spawn_local(accept(listener, accepted)));
                     }
@@ -68,7 +68,7 @@ impl Machine {
         std::future::pending().await
     }
 
-    /// Connections that others begin, each with who does.
+    /// Returns the incoming connections, each with its source node.
     pub async fn listen(&self, address: SocketAddr, links: Links, own: u32) -> io::Result<Incoming> {
         let ((accepted, incoming), (answer, answered)) = (mpsc::unbounded_channel(), oneshot::channel());
         self.ask(Call::Listen { address, accepted, answer }, answered).await?;
@@ -97,7 +97,7 @@ impl Machine {
 async fn accept(listener: TcpListener, accepted: mpsc::UnboundedSender<(DuplexStream, u32)>) {
     while let Ok((stream, from)) = listener.accept().await {
         let name = turmoil::reverse_lookup(from.ip()).unwrap_or_default();
-        // Only nodes call nodes.
+        // Only nodes connect to nodes.
         let peer = node_of_host(&name).expect("the host of a node");
         if accepted.send((pipe(stream), peer)).is_err() {
             return;
@@ -109,7 +109,7 @@ async fn accept(listener: TcpListener, accepted: mpsc::UnboundedSender<(DuplexSt
 fn pipe(mut stream: TcpStream) -> DuplexStream {
     let (process, mut machine) = duplex(PIPE_BYTES);
     drop(spawn_local(async move {
-        // Either end may go; the other one sees that it is closed.
+        // If either end is dropped, the other sees a closed connection.
         let _ = copy_bidirectional(&mut stream, &mut machine).await;
     }));
     process

@@ -1,7 +1,7 @@
-//! `duolog-sim`: a whole cluster in one thread, under virtual time, with faults, from one seed.
+//! `duolog-sim`: deterministic simulation of a cluster with faults, on one thread in virtual time.
 //!
 //! ```text
-//!  workload ─▶ Broker ×3 ─▶ sequencer, openraft, apply, commit log ─▶ SimDisk      every clock and every dice: interpose.rs
+//!  workload ─▶ Broker ×3 ─▶ sequencer, openraft, apply, commit log ─▶ SimDisk      clocks and randomness: interpose.rs
 //!                 └────────── gRPC over simulated links (turmoil) ──────┘          verdict: the checkers of the chaos tests
 //! ```
 
@@ -41,40 +41,40 @@ use crate::pace::Pace;
 use crate::plant::Plant;
 use crate::world::{Outcome, Plan};
 
-/// Without a step of the simulation in this time, nothing will come any more.
-const STANDSTILL: Duration = Duration::from_secs(60);
+/// A simulation without a step for this long is stuck.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Simulates clusters, one per seed, and says which seeds broke a promise.
+/// Simulates one cluster per seed and reports the seeds that violate a guarantee.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// How many seeds, from the first one on. Default: 100, or one when a seed is given.
+    /// The number of seeds. Default: 100, or 1 with `--seed`.
     #[arg(long)]
     seeds: Option<u64>,
-    /// The first seed; a seed repeats its run, bit for bit. Default: by the clock.
+    /// The first seed. Each seed is one deterministic run. Default: derived from the clock.
     #[arg(long)]
     seed: Option<u64>,
-    /// Runs the seeds of `seeds.txt` first, each at every pace.
+    /// Run the regression seeds in `seeds.txt` first, each at every pace.
     #[arg(long)]
     known: bool,
     /// Simulated seconds with load and faults.
     #[arg(long, default_value_t = 20)]
     load_s: u64,
-    /// How much producers send. Default: by the seed, each in turn.
+    /// The load level of the producers. Default: rotates with the seed.
     #[arg(long)]
     pace: Option<Pace>,
-    /// The history of a seed that failed is written into this directory.
+    /// Write the history of each failed seed to this directory.
     #[arg(long)]
     histories: Option<PathBuf>,
-    /// Plants a bug, and stops at the first seed that finds it.
+    /// Inject a bug, and stop at the first seed that finds it.
     #[arg(long)]
     plant: Option<Plant>,
-    /// Seeds that run at the same time. Default: one per processor.
+    /// The number of seeds to run in parallel. Default: one per processor.
     #[arg(long)]
     jobs: Option<usize>,
-    /// Shows what the nodes log.
+    /// Show the nodes' logs.
     #[arg(long)]
     logs: bool,
-    /// This process is the simulation of one seed: nothing of another one is in it.
+    /// Simulate one seed in this process.
     #[arg(long, hide = true)]
     alone: bool,
 }
@@ -86,7 +86,7 @@ impl Arguments {
     }
 }
 
-/// The options that run a plan again.
+/// The options that reproduce a plan.
 fn options(plan: Plan) -> String {
     fn name(value: impl ValueEnum) -> String {
         value.to_possible_value().expect("no value is skipped").get_name().to_owned()
@@ -100,7 +100,7 @@ fn main() -> Result<ExitCode> {
     if arguments.alone { simulate(&arguments) } else { run(&arguments) }
 }
 
-/// All seeds, each in a process of its own: libraries count in static variables.
+/// Runs each seed in its own process, because libraries keep counters in static variables.
 fn run(arguments: &Arguments) -> Result<ExitCode> {
     let by_clock = || SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs() << 20);
     let first = arguments.seed.unwrap_or_else(by_clock);
@@ -117,7 +117,7 @@ fn run(arguments: &Arguments) -> Result<ExitCode> {
         loop {
             let plan = plans.get(next.fetch_add(1, Ordering::Relaxed) as usize);
             let Some(plan) = plan.copied().filter(|_| !is_found.load(Ordering::Relaxed)) else { return Ok(failed) };
-            let (has_passed, text) = in_a_process(arguments, plan)?;
+            let (has_passed, text) = run_in_child(arguments, plan)?;
             add(&mut sums.lock(), counted(&text));
             if !has_passed {
                 failed.push(plan.seed);
@@ -138,7 +138,7 @@ fn run(arguments: &Arguments) -> Result<ExitCode> {
     failed.sort_unstable();
     if let Some(plant) = arguments.plant {
         match failed.first() {
-            Some(seed) => println!("{plant:?} was found with seed {seed}, the {}. that was tried", seed - first + 1),
+            Some(seed) => println!("{plant:?} was found with seed {seed} (attempt {})", seed - first + 1),
             None => println!("{plant:?} was not found by {count} seeds from {first}"),
         }
         return Ok(if failed.is_empty() { ExitCode::FAILURE } else { ExitCode::SUCCESS });
@@ -155,7 +155,7 @@ fn run(arguments: &Arguments) -> Result<ExitCode> {
     Ok(if failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Seeds that failed once.
+/// The regression seeds.
 fn known_seeds() -> Result<Vec<u64>> {
     let lines = include_str!("../seeds.txt").lines().filter(|line| !line.starts_with('#') && !line.is_empty());
     lines
@@ -163,7 +163,7 @@ fn known_seeds() -> Result<Vec<u64>> {
         .collect()
 }
 
-/// The order of what is counted stays.
+/// Adds the counts to `sums`, preserving their order.
 fn add<'a>(sums: &mut Vec<(String, u64)>, counted: impl Iterator<Item = (&'a str, u64)>) {
     for (what, count) in counted {
         match sums.iter_mut().find(|(known, _)| known == what) {
@@ -173,9 +173,9 @@ fn add<'a>(sums: &mut Vec<(String, u64)>, counted: impl Iterator<Item = (&'a str
     }
 }
 
-/// Whether a seed passed, and what its process printed.
-fn in_a_process(arguments: &Arguments, plan: Plan) -> Result<(bool, String)> {
-    let mut command = Command::new(std::env::current_exe().context("the path of this program")?);
+/// Runs a seed in a child process. Returns whether it passed, and its output.
+fn run_in_child(arguments: &Arguments, plan: Plan) -> Result<(bool, String)> {
+    let mut command = Command::new(std::env::current_exe().context("cannot determine the path of this program")?);
     command.arg("--alone").args(options(plan).split(' '));
     if let Some(directory) = &arguments.histories {
         command.arg("--histories").arg(std::path::absolute(directory)?);
@@ -184,7 +184,7 @@ fn in_a_process(arguments: &Arguments, plan: Plan) -> Result<(bool, String)> {
         command.arg("--logs");
     }
     command.stderr(if arguments.logs { std::process::Stdio::inherit() } else { std::process::Stdio::piped() });
-    let output = command.output().context("a process for a seed")?;
+    let output = command.output().context("cannot start the process of a seed")?;
     let mut text = String::from_utf8_lossy(&output.stdout).into_owned();
     if !matches!(output.status.code(), Some(0 | 1)) {
         text += &format!("seed {}: {}\n{}", plan.seed, output.status, String::from_utf8_lossy(&output.stderr));
@@ -192,14 +192,14 @@ fn in_a_process(arguments: &Arguments, plan: Plan) -> Result<(bool, String)> {
     Ok((output.status.success(), text))
 }
 
-/// What a failed seed printed with the shortest load with which it fails, found by halving: what happens under load is the same, however
-/// long that lasts.
+/// Bisects for the shortest load with which a seed fails, and returns that run's output. A shorter load is a prefix of
+/// a longer one.
 fn shortest(arguments: &Arguments, plan: Plan, mut text: String) -> Result<String> {
     let lasting = |load_s| Plan { load: Duration::from_secs(load_s), ..plan };
     let (mut passes_s, mut fails_s) = (0, plan.load.as_secs());
     while fails_s - passes_s > 1 {
         let load_s = passes_s.midpoint(fails_s);
-        match in_a_process(arguments, lasting(load_s))? {
+        match run_in_child(arguments, lasting(load_s))? {
             (true, _) => passes_s = load_s,
             (false, of_shorter) => (fails_s, text) = (load_s, of_shorter),
         }
@@ -209,7 +209,7 @@ fn shortest(arguments: &Arguments, plan: Plan, mut text: String) -> Result<Strin
 
 const COUNTED: &str = "  - ";
 
-/// What a seed's process has counted.
+/// Parses the counts in a seed's output.
 fn counted(text: &str) -> impl Iterator<Item = (&str, u64)> {
     text.lines().filter_map(|line| {
         let (what, count) = line.strip_prefix(COUNTED)?.rsplit_once(": ")?;
@@ -217,7 +217,7 @@ fn counted(text: &str) -> impl Iterator<Item = (&str, u64)> {
     })
 }
 
-/// What happened, so that a run in which nothing did is noticed.
+/// Activity counts, which reveal a run that exercised nothing.
 fn counts(outcome: &Outcome) -> Vec<(&'static str, u64)> {
     let Findings { topics, messages: of_messages, kills, .. } = &outcome.findings;
     let of = |count: fn(&MessageCounts) -> u64| of_messages.iter().map(count).sum::<u64>();
@@ -228,22 +228,22 @@ fn counts(outcome: &Outcome) -> Vec<(&'static str, u64)> {
         ("records acknowledged", topics.iter().map(|counts| counts.acked).sum()),
         ("records lost as allowed", topics.iter().map(|counts| counts.lost_allowed).sum()),
         ("assignments", events(|event| matches!(event, Event::Assigned { .. })) as u64),
-        ("commits of offsets", events(|event| matches!(event, Event::CommitAcked { .. })) as u64),
-        ("commits with unknown fate", events(|event| matches!(event, Event::CommitUnknown { .. })) as u64),
+        ("offset commits", events(|event| matches!(event, Event::CommitAcked { .. })) as u64),
+        ("commits with unknown outcome", events(|event| matches!(event, Event::CommitUnknown { .. })) as u64),
         ("committed offsets read", events(|event| matches!(event, Event::CommittedRead { .. })) as u64),
         ("messages acknowledged", of(|counts| counts.acked)),
-        ("messages with unknown fate", of(|counts| counts.open)),
+        ("messages with unknown outcome", of(|counts| counts.open)),
         ("messages delivered", of(|counts| counts.delivered)),
-        ("deliveries again", of(|counts| counts.redelivered)),
+        ("redeliveries", of(|counts| counts.redelivered)),
         (
             "changed invisible times",
             events(|event| matches!(event, Event::Message(MessageEvent::Moved { outcome: messages::Outcome::Ok, .. })))
                 as u64,
         ),
-        ("messages settled", of(|counts| counts.settled)),
+        ("consumer acknowledgements", of(|counts| counts.settled)),
         ("transactions committed", of(|counts| counts.committed)),
         ("transactions rolled back", of(|counts| counts.rolled_back)),
-        ("of these after a question", of(|counts| counts.asked)),
+        ("of these after a check", of(|counts| counts.asked)),
         ("delayed messages", of(|counts| counts.delayed)),
         ("recalls", of(|counts| counts.recalled)),
         ("late recalls", of(|counts| counts.recalled_late)),
@@ -253,43 +253,44 @@ fn counts(outcome: &Outcome) -> Vec<(&'static str, u64)> {
     counts
 }
 
-/// One seed, in this process.
+/// Simulates one seed in this process.
 fn simulate(arguments: &Arguments) -> Result<ExitCode> {
     if arguments.logs {
         tracing_subscriber::fmt().with_writer(std::io::stderr).init();
     }
     note_panics();
-    let seed = arguments.seed.context("--alone goes with a seed")?;
+    let seed = arguments.seed.context("--alone requires --seed")?;
     let plan = arguments.plan(seed);
-    let home = tempfile::Builder::new().prefix("duolog-sim-").tempdir_in(scratch()).context("a directory in memory")?;
-    // Paths get into errors, and so into the history: the directory's name, which is another one each time, must not.
-    std::env::set_current_dir(home.path()).context("a directory in memory")?;
-    // Only this thread gets the simulation's clock and chance.
+    let home =
+        tempfile::Builder::new().prefix("duolog-sim-").tempdir_in(scratch()).context("cannot create a directory")?;
+    // Paths appear in errors and thus in the history, so use relative paths that omit the random directory name.
+    std::env::set_current_dir(home.path()).context("cannot enter the temporary directory")?;
+    // Only this thread gets the simulated clock and randomness.
     let (sender, ended) = mpsc::channel();
     let simulation = move || {
-        // Nobody waits any more for one that stood still.
+        // The receiver is gone if the simulation was reported as stuck.
         let _ = sender.send(world::run(plan, Path::new(".")));
     };
     let thread = std::thread::Builder::new().name(format!("seed-{seed}")).spawn(simulation);
-    let thread = thread.context("a thread for a seed")?;
+    let thread = thread.context("cannot start the simulation thread")?;
     let Some(mut outcome) = await_outcome(&ended) else {
         if !thread.is_finished() {
-            println!("seed {seed} FAILED: time stands still after {} steps: a task never waits", world::steps());
-            // The thread goes on for ever.
+            println!("seed {seed} FAILED: stuck after {} steps: a task never yields", world::steps());
+            // The thread would never finish.
             std::process::exit(1);
         }
         anyhow::bail!("seed {seed} panicked");
     };
     outcome.errors.extend(std::mem::take(&mut *PANICS.lock()));
     let has_passed = outcome.findings.violations.is_empty() && outcome.errors.is_empty();
-    tell(&outcome, has_passed);
+    print_outcome(&outcome, has_passed);
     if let Some(directory) = arguments.histories.as_ref().filter(|_| !has_passed) {
-        keep(directory, &outcome.history)?;
+        save_history(directory, &outcome.history)?;
     }
     Ok(if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// What has panicked: a task that is gone, with a node that goes on without it.
+/// Panics of tasks. A node may keep running after one of its tasks has panicked.
 static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 fn note_panics() {
@@ -301,11 +302,11 @@ fn note_panics() {
     }));
 }
 
-/// The outcome of a simulation that makes progress; `None` for one that does not, or has panicked.
+/// Waits for the outcome. Returns `None` if the simulation is stuck or has panicked.
 fn await_outcome(ended: &mpsc::Receiver<Outcome>) -> Option<Outcome> {
     let mut steps = world::steps();
     loop {
-        match ended.recv_timeout(STANDSTILL) {
+        match ended.recv_timeout(STALL_TIMEOUT) {
             Ok(outcome) => return Some(outcome),
             Err(mpsc::RecvTimeoutError::Timeout) if world::steps() != steps => steps = world::steps(),
             Err(_) => return None,
@@ -313,13 +314,13 @@ fn await_outcome(ended: &mpsc::Receiver<Outcome>) -> Option<Outcome> {
     }
 }
 
-/// Small files of nodes lie in memory.
+/// The directory for the nodes' small files, in memory if possible.
 fn scratch() -> &'static Path {
     let memory = Path::new("/dev/shm");
     if memory.is_dir() { memory } else { Path::new("/tmp") }
 }
 
-fn tell(outcome: &Outcome, has_passed: bool) {
+fn print_outcome(outcome: &Outcome, has_passed: bool) {
     let Outcome { history, findings, errors, told, .. } = outcome;
     println!(
         "seed {} {}: {} events with digest {:016x}",
@@ -342,19 +343,19 @@ fn tell(outcome: &Outcome, has_passed: bool) {
     }
 }
 
-/// Two runs of a seed have the same.
+/// A digest that is equal for two runs of a seed.
 fn digest(history: &History) -> u64 {
     let mut bytes = Vec::new();
     history.write(&mut bytes).expect("writing to memory");
     fnv1a(&bytes)
 }
 
-fn keep(directory: &Path, history: &History) -> Result<()> {
+fn save_history(directory: &Path, history: &History) -> Result<()> {
     std::fs::create_dir_all(directory)?;
     let path = directory.join(format!("seed-{}.jsonl", history.run.seed));
     let mut file = std::io::BufWriter::new(std::fs::File::create(&path)?);
     history.write(&mut file)?;
     file.flush()?;
-    println!("  its history: {}", path.display());
+    println!("  history: {}", path.display());
     Ok(())
 }

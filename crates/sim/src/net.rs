@@ -1,7 +1,7 @@
-//! The network between the nodes: turmoil's TCP, and above it links that can hold what is sent in one direction, and reset.
+//! The network between the nodes: turmoil's TCP, plus links that can hold data in one direction or reset connections.
 //!
-//! What is held arrives later, as with segments that TCP sends again. What turmoil itself drops (`partition`) never arrives: its TCP
-//! sends nothing again, so a connection that lost a segment is dead without anybody being told, as behind a firewall that forgets.
+//! Held data arrives later, like retransmitted segments. Data that turmoil drops (`partition`) never arrives, because
+//! its TCP does not retransmit. Such a connection is silently dead, as behind a firewall that has dropped its state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -18,17 +18,17 @@ use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use crate::machine::Machine;
 use crate::node::node_of_host;
 
-/// What the world does to the links; clones share it.
+/// The state of all links. Clones share it.
 #[derive(Clone, Default)]
 pub struct Links(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
-    /// (from, to): nothing arrives.
+    /// The held directions, as (from, to).
     held: BTreeSet<(u32, u32)>,
     /// How often the connections of a pair were reset.
     resets: BTreeMap<(u32, u32), u64>,
-    /// Of those who read, by connection.
+    /// The wakers of blocked readers, by connection.
     readers: BTreeMap<u64, Waker>,
     next_connection: u64,
 }
@@ -48,19 +48,19 @@ impl State {
 }
 
 impl Links {
-    /// What `from` sends to `to` waits from now on.
+    /// Starts holding the data that `from` sends to `to`.
     pub fn hold(&self, from: u32, to: u32) {
         self.0.lock().held.insert((from, to));
     }
 
-    /// It arrives.
+    /// Delivers the held data.
     pub fn release(&self, from: u32, to: u32) {
         let mut state = self.0.lock();
         state.held.remove(&(from, to));
         state.wake();
     }
 
-    /// All connections between two nodes are reset.
+    /// Resets all connections between two nodes.
     pub fn reset(&self, a: u32, b: u32) {
         let mut state = self.0.lock();
         *state.resets.entry(pair(a, b)).or_default() += 1;
@@ -127,7 +127,7 @@ struct LinkedStream {
     own: u32,
     peer: u32,
     number: u64,
-    /// Resets of the pair when it began.
+    /// The pair's reset count when the connection was opened.
     born: u64,
 }
 

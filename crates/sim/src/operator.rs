@@ -1,5 +1,5 @@
-//! Whoever changes the members of the cluster: the steps of `duolog cluster add-node`, `remove-node` and `replace`, with the same calls.
-//! A command may be interrupted at any moment, and is then run again.
+//! The simulated operator. It sends the same requests as `duolog cluster add-node`, `remove-node` and `replace`. A
+//! command may be interrupted at any moment and is then rerun.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -13,20 +13,20 @@ use crate::cluster::SimCluster;
 use crate::node::BROKER_GROUPS;
 use crate::random::Random;
 
-/// How long a node may take to answer a call.
+/// The timeout of a request to a node.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a broker group may be without a leader, or a node silent, before a command gives up.
-const PATIENCE: Duration = Duration::from_secs(20);
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-/// A node this many entries behind has caught up: the leader checks it again.
+/// A command fails if a broker group has no leader, or a node is unreachable, for this long.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A node at most this many entries behind counts as caught up. The leader verifies it.
 const LAG_ENTRIES_MAX: u64 = 1_000;
-/// Between two runs of a command.
-const AGAIN: Duration = Duration::from_millis(300);
-/// So many runs of a command may be interrupted, each after this time.
+/// The backoff between runs of a command.
+const RETRY_BACKOFF: Duration = Duration::from_millis(300);
+/// The maximum number of interruptions of a command.
 const INTERRUPTIONS_MAX: u64 = 3;
 const INTERRUPTED_AFTER_MS: std::ops::Range<u64> = 50..3_000;
 
-/// A change of the members.
+/// A membership change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change {
     Join { new: u32 },
@@ -34,7 +34,7 @@ pub enum Change {
     Replace { old: u32, new: u32 },
 }
 
-/// Runs a command until it has succeeded, which it says.
+/// Reruns a command until it succeeds, then sets `is_done`.
 pub async fn run(cluster: SimCluster, change: Change, mut random: Random, is_done: Rc<Cell<bool>>) -> turmoil::Result {
     let operator = Operator { cluster };
     let interruptions = random.below(INTERRUPTIONS_MAX + 1);
@@ -42,10 +42,10 @@ pub async fn run(cluster: SimCluster, change: Change, mut random: Random, is_don
         let limit = if turn < interruptions { random.ms(INTERRUPTED_AFTER_MS) } else { Duration::MAX };
         match timeout(limit, operator.command(change)).await {
             Ok(Ok(())) => break,
-            Ok(Err(reason)) => tracing::info!(target: "faults", ?change, reason, "a change of the members failed"),
-            Err(_) => tracing::info!(target: "faults", ?change, "a change of the members was interrupted"),
+            Ok(Err(reason)) => tracing::info!(target: "faults", ?change, reason, "membership change failed"),
+            Err(_) => tracing::info!(target: "faults", ?change, "membership change was interrupted"),
         }
-        sleep(AGAIN).await;
+        sleep(RETRY_BACKOFF).await;
     }
     is_done.set(true);
     Ok(())
@@ -79,13 +79,13 @@ impl Operator {
         match timeout(CALL_TIMEOUT, call).await {
             Ok(Some(answer)) => answer,
             Ok(None) => Err("the node is down".to_owned()),
-            Err(_) => Err("no answer in time".to_owned()),
+            Err(_) => Err("request timed out".to_owned()),
         }
     }
 
-    /// What the first node answers that answers what is wanted.
+    /// Tries the nodes in turn and returns the first response that `wanted` accepts.
     async fn ask_any<T>(&self, request: &AdminRequest, wanted: impl Fn(AdminReply) -> Option<T>) -> Result<T, String> {
-        let mut last = "nobody was asked".to_owned();
+        let mut last = "no node was queried".to_owned();
         for node in 0..self.cluster.nodes.len() {
             match self.ask(node, request.clone()).await.map(|reply| (wanted(reply.clone()), reply)) {
                 Ok((Some(answer), _)) => return Ok(answer),
@@ -96,7 +96,7 @@ impl Operator {
         Err(format!("{request:?}: {last}"))
     }
 
-    /// A broker group now, as the node sees it that knows the newest term: one that has left it knows no leader, or an old one.
+    /// The status of a broker group from the node with the newest term. A removed node knows no leader or a stale one.
     async fn group(&self, id: u32) -> Result<GroupStatus, String> {
         let mut known = Vec::new();
         for node in 0..self.cluster.nodes.len() {
@@ -116,9 +116,9 @@ impl Operator {
         self.ask_any(&AdminRequest::Announced { node: u64::from(node) }, member).await
     }
 
-    /// Asks the leader of a broker group until it has done it or says why not.
+    /// Retries a request at the broker group's leader until it succeeds or is rejected.
     async fn at_leader(&self, group: u32, request: &AdminRequest) -> Result<(), String> {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + COMMAND_TIMEOUT;
         let mut last = "it has no leader".to_owned();
         while Instant::now() < end {
             let leader = self.group(group).await.map(|group| group.leader);
@@ -132,13 +132,13 @@ impl Operator {
                 Ok(None) => {}
                 Err(reason) => last = reason,
             }
-            sleep(LOOK_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
         Err(format!("broker group {group} was not changed: {last}"))
     }
 
     async fn catch_up(&self, group: u32, node: u32) -> Result<(), String> {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + COMMAND_TIMEOUT;
         while Instant::now() < end {
             if let Ok(group) = self.group(group).await {
                 let entries = |index: Option<u64>| index.map_or(0, |index| index + 1);
@@ -151,9 +151,9 @@ impl Operator {
                     return Ok(());
                 }
             }
-            sleep(LOOK_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
-        Err(format!("node {node} does not catch up in broker group {group}"))
+        Err(format!("node {node} did not catch up in broker group {group}"))
     }
 
     async fn retire(&self, node: u32) -> Result<(), String> {
@@ -173,7 +173,7 @@ impl Operator {
         Ok(())
     }
 
-    /// The system group comes last: a node that is still in it is still a member.
+    /// Changes the system group last, because it defines cluster membership.
     async fn change(&self, add: Option<u32>, remove: Option<u32>) -> Result<(), String> {
         for broker_group in (1..BROKER_GROUPS).chain([0]) {
             let (add, remove) = (add.map(u64::from), remove.map(u64::from));
@@ -183,26 +183,26 @@ impl Operator {
     }
 }
 
-/// The voters of each broker group as its leader knows them; `None` where nobody leads for a long time.
+/// The voters of each broker group according to its leader; `None` if no leader appears in time.
 pub async fn voters(cluster: &SimCluster) -> Vec<Option<Vec<u32>>> {
     let operator = Operator { cluster: cluster.clone() };
     let mut voters = Vec::new();
     for id in 0..BROKER_GROUPS {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + COMMAND_TIMEOUT;
         let mut known = None;
         while known.is_none() && Instant::now() < end {
             if let Ok(Some(leader)) = operator.group(id).await.map(|group| group.leader) {
                 known =
                     operator.ask(leader as usize, AdminRequest::Status).await.ok().and_then(|of| voters_of(&of, id));
             }
-            sleep(LOOK_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
         voters.push(known);
     }
     voters
 }
 
-/// Only the leader's own word counts.
+/// Accepts only the leader's own status.
 fn voters_of(reply: &AdminReply, id: u32) -> Option<Vec<u32>> {
     let AdminReply::Status(status) = reply else { return None };
     let group = status.groups.iter().find(|group| group.id == id && group.leader == Some(status.node_id))?;

@@ -1,34 +1,34 @@
-//! How much the producers of a seed send. The faults are the same at every pace.
+//! The load level of a seed's producers. The faults are the same at every level.
 //!
-//! Load hides what only the next write sets right: a wake-up that was lost, an entry that nobody flushes or commits. And it takes most of a
-//! seed's processor time, so that with less of it more faults are tried in an hour.
+//! Load hides bugs that the next write repairs, such as a lost wake-up or an entry that is never flushed or committed.
+//! Load also uses most of a seed's CPU time, so lighter load tests more faults per hour.
 
 use clap::ValueEnum;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Pace {
-    /// Some entries of each broker group are always under way.
+    /// Each broker group always has entries in flight.
     Busy,
     /// Pauses are four times as long.
     Light,
-    /// Sixteen times: a partition often rests for longer than an election takes.
+    /// Pauses are sixteen times as long. A partition is often idle for longer than an election.
     Sparse,
 }
 
 impl Pace {
     pub const ALL: [Self; 3] = [Self::Busy, Self::Light, Self::Sparse];
 
-    /// Seeds take turns.
+    /// Rotates the level with the seed.
     pub fn of(seed: u64) -> Self {
         Self::ALL[(seed % Self::ALL.len() as u64) as usize]
     }
 
-    /// What fills as soon at this pace as so many bytes do at the busy one.
+    /// Scales a size so that it fills as quickly at this level as `bytes` does at `Busy`.
     pub fn shrink(self, bytes: u64) -> u64 {
         bytes / u64::from(self.divisor())
     }
 
-    /// A busy producer sends about so many times as much.
+    /// The approximate ratio of the `Busy` rate to this level's rate.
     pub fn divisor(self) -> u32 {
         match self {
             Self::Busy => 1,

@@ -1,12 +1,12 @@
-//! The process of a node, apart from its machine: a runtime of its own, which the world lets go on for a moment at a time, or pauses.
+//! A node's process, separate from its machine: a runtime that the world steps or pauses.
 //!
 //! ```text
-//!   process (this runtime, may stand still)        machine (a host of turmoil, goes on while it is up)
+//!   process (this runtime, may be paused)          machine (a turmoil host, runs while it is up)
 //!   broker, Raft, logs, ... ── Net ── pipes ────── sockets ── network
 //! ```
 //!
-//! A process that is paused (SIGSTOP) runs nothing; its machine goes on to take what others send, as much as a socket holds. When it
-//! goes on, all its clocks have leapt.
+//! A paused process (SIGSTOP) runs nothing, while its machine receives data until the socket buffers are full. All its
+//! clocks jump forward when it resumes.
 
 use std::future::Future;
 use std::time::Duration;
@@ -15,18 +15,18 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::task::LocalSet;
 use tokio::time::{advance, sleep};
 
-/// Its tasks end when it is dropped.
+/// A simulated process. Dropping it cancels its tasks.
 pub struct Process {
-    // Dropped before the tasks that are bound to the thread, as turmoil does it.
+    // Dropped before the thread-local tasks, as in turmoil.
     runtime: Runtime,
     local: LocalSet,
     name: String,
-    /// Since when it stands still, on the simulation's clock.
+    /// The simulated time at which the process was paused.
     paused_at: Option<Duration>,
 }
 
 impl Process {
-    /// Begins with a task.
+    /// Starts a process that runs `task`.
     pub fn start(name: String, task: impl Future<Output = ()> + 'static) -> Self {
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build().expect("a runtime");
         let local = LocalSet::new();
@@ -36,7 +36,7 @@ impl Process {
         Self { runtime, local, name, paused_at: None }
     }
 
-    /// Goes on for a while, unless it is paused.
+    /// Runs the process for `time`, unless it is paused.
     pub fn go_on(&self, time: Duration) {
         if self.paused_at.is_none() {
             let _span = tracing::info_span!("node", name = self.name).entered();
@@ -48,12 +48,12 @@ impl Process {
         self.paused_at.is_some()
     }
 
-    /// Nothing of it runs until it is resumed.
+    /// Pauses all tasks.
     pub fn pause(&mut self, now: Duration) {
         self.paused_at = Some(now);
     }
 
-    /// Its timers find that all the time has passed.
+    /// Resumes the process and advances its timers by the length of the pause.
     pub fn resume(&mut self, now: Duration) {
         if let Some(paused_at) = self.paused_at.take() {
             self.runtime.block_on(self.local.run_until(advance(now - paused_at)));

@@ -1,4 +1,4 @@
-//! Numbers that follow a seed: SplitMix64.
+//! A seeded random number generator: SplitMix64.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -11,12 +11,12 @@ impl Random {
         Self(seed)
     }
 
-    /// Where it goes on.
+    /// The current state.
     pub fn state(&self) -> u64 {
         self.0
     }
 
-    /// Numbers of its own, for a part of the simulation that must not be disturbed by others.
+    /// Creates an independent generator, so that other parts of the simulation do not affect its sequence.
     pub fn fork(&mut self) -> Self {
         Self(self.next())
     }

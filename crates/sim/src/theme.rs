@@ -1,4 +1,4 @@
-//! What the topics of a seed are like, which decides what may be done to the cluster.
+//! The topic setup of a seed, which determines the allowed faults.
 
 use duolog_chaos::history::{Sync, Topic};
 
@@ -6,15 +6,15 @@ use crate::random::Random;
 
 const PARTITIONS: i32 = 2;
 
-/// What a seed is about, apart from its faults.
+/// The scenario of a seed, apart from its faults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Theme {
     /// A topic of each mode, and messages of each kind: one machine at a time may lose power.
     Modes,
-    /// Records are deleted while they are read and written: logs are cut, and who is behind gets a snapshot. No messages, for whose sake
-    /// nothing is deleted.
+    /// Records are deleted during reads and writes, so logs are purged and lagging replicas get snapshots. There are no
+    /// RocketMQ messages, because they would prevent the purge.
     Deletions,
-    /// Everything is promised against any loss of power, also that of all machines at once.
+    /// All data must survive any power loss, even of all machines at once.
     Power,
 }
 
@@ -37,7 +37,7 @@ impl Theme {
         let topic = |(number, (replication, flush)): (usize, (Sync, Sync))| {
             let (replication, flush) = match self {
                 Self::Modes => (replication, flush),
-                // What was read is what is deleted: it cannot be lost and written anew.
+                // Consumed records are deleted, so they must not be lost and rewritten.
                 Self::Deletions => (Sync::Sync, flush),
                 Self::Power => (Sync::Sync, Sync::Sync),
             };

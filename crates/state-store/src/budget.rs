@@ -1,4 +1,4 @@
-//! The memory that all RocksDBs of a node share.
+//! The memory budget shared by a node's RocksDB instances.
 
 use rocksdb::{Cache, WriteBufferManager};
 
@@ -12,12 +12,12 @@ pub struct StoreBudget {
 }
 
 impl StoreBudget {
-    /// Write buffers of a node, in bytes, unless configured otherwise.
+    /// Default write buffer budget of a node, in bytes.
     pub const WRITE_BUFFER_BYTES: usize = 48 << 20;
-    /// Block cache of a node, in bytes, unless configured otherwise.
+    /// Default block cache size of a node, in bytes.
     pub const BLOCK_CACHE_BYTES: usize = 32 << 20;
 
-    /// A budget of its own.
+    /// Creates an independent budget.
     #[must_use]
     pub fn new(write_buffer_bytes: usize, block_cache_bytes: usize) -> Self {
         Self {

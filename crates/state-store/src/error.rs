@@ -5,40 +5,40 @@ use std::path::{Path, PathBuf};
 
 use duolog_state::StateError;
 
-/// The store failed. The replica stops; it is never repaired by guessing.
+/// A store failure. The replica stops; the store never guesses at a repair.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The files are damaged. The replica must be built again from another one.
+    /// The files are corrupt. The replica must be rebuilt from another one.
     #[error("{path}: state store is corrupt ({operation}): {reason}")]
     Corrupt {
         /// The directory.
         path: PathBuf,
-        /// What was being done.
+        /// The failed operation.
         operation: &'static str,
-        /// What RocksDB says: file, position, expected and found checksum.
+        /// RocksDB's message: file, position, expected and found checksum.
         reason: String,
     },
-    /// RocksDB failed otherwise: no space, no permission, another process has the directory open.
+    /// Another RocksDB failure: disk full, permission denied, or the directory is open in another process.
     #[error("{path}: state store failed ({operation}): {reason}")]
     Failed {
         /// The directory.
         path: PathBuf,
-        /// What was being done.
+        /// The failed operation.
         operation: &'static str,
-        /// What RocksDB says.
+        /// RocksDB's message.
         reason: String,
     },
-    /// A file operation around RocksDB failed.
+    /// A file operation outside RocksDB failed.
     #[error("{path}: {operation}: {source}")]
     Io {
         /// The file or directory.
         path: PathBuf,
-        /// What was being done.
+        /// The failed operation.
         operation: &'static str,
         /// The cause.
         source: io::Error,
     },
-    /// The files are readable, and what they hold cannot be decoded.
+    /// The files are readable, but their content cannot be decoded.
     #[error("{path}: {source}")]
     State {
         /// The directory.
@@ -62,15 +62,15 @@ impl StoreError {
     }
 }
 
-/// Whether the disk does not give back what was written: another start would meet the same sector. RocksDB says so in words only (`IOError` in
-/// its `env/io_posix.cc`). A write that fails says nothing about what is there.
+/// Whether the error is a failed disk read, which a restart would hit again. RocksDB reports it only as text (`IOError`
+/// in `env/io_posix.cc`). A failed write does not imply that stored data is bad.
 pub(crate) fn is_unreadable(reason: &str) -> bool {
     let is_read = reason.contains("While pread") || reason.contains("While reading file");
     is_read && reason.ends_with("Input/output error")
 }
 
 impl From<StoreError> for io::Error {
-    /// Damage is [`io::ErrorKind::InvalidData`].
+    /// Corruption maps to [`io::ErrorKind::InvalidData`].
     fn from(error: StoreError) -> Self {
         StateError::from(error).into()
     }

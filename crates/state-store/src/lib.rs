@@ -1,7 +1,8 @@
-//! The tables of a broker group's state on disk: RocksDB behind the traits of `duolog-state`.
+//! The RocksDB implementation of the `duolog-state` table traits.
 //!
-//! One RocksDB per broker group, one column family per table, **no write-ahead log**: the commit log is it. One atomic
-//! `WriteBatch` per applied run, and `atomic_flush`, so that what is on disk is always the state at one applied index.
+//! Each broker group has one RocksDB, with one column family per table and **no write-ahead log**: the commit log
+//! serves as one. Each applied run is one atomic `WriteBatch`, and `atomic_flush` is on, so the disk always holds the
+//! state at one applied index.
 //!
 //! ```text
 //!  apply ──▶ WriteBatch ──▶ memtables of all tables ──(budget full | flush | close)──▶ SST files + one MANIFEST edit
@@ -9,7 +10,7 @@
 //!                              applied (visible)                                durable_applied (survives a kill)
 //! ```
 //!
-//! Deliberately absent: what a table means (`duolog-state`), when to take a checkpoint (`duolog-replication`).
+//! Not handled here: the meaning of tables (`duolog-state`), checkpoint scheduling (`duolog-replication`).
 #![warn(missing_docs)]
 
 mod budget;

@@ -1,4 +1,4 @@
-//! How RocksDB is set up, and why.
+//! RocksDB options.
 
 use duolog_state::TableId;
 use rocksdb::{BlockBasedOptions, ColumnFamilyDescriptor, DBCompressionType, Options};
@@ -7,8 +7,8 @@ use crate::StoreBudget;
 
 /// Largest memtable of one table; the node's budget flushes earlier when several groups are busy.
 const WRITE_BUFFER_BYTES: usize = 16 << 20;
-/// A memtable grows in pieces of this size. The budget counts whole pieces: with RocksDB's default of 1 MiB the twelve
-/// tables of four groups would take 48 MiB of it with a row each.
+/// The memtable allocation unit. The budget counts whole blocks: with RocksDB's default of 1 MiB, twelve tables of four
+/// groups would use 48 MiB with one row each.
 const ARENA_BLOCK_BYTES: usize = 64 << 10;
 const OPEN_FILES_MAX: i32 = 256;
 const BACKGROUND_JOBS: i32 = 2;
@@ -17,7 +17,7 @@ pub(crate) fn database(budget: &StoreBudget) -> Options {
     let mut options = Options::default();
     options.create_if_missing(true);
     options.create_missing_column_families(true);
-    // Tables become durable together or not at all: there is no write-ahead log that could join them again.
+    // Tables must become durable together, because no write-ahead log can reconcile them.
     options.set_atomic_flush(true);
     options.set_write_buffer_manager(budget.write_buffers());
     options.set_max_background_jobs(BACKGROUND_JOBS);
@@ -42,8 +42,8 @@ fn table_options(budget: &StoreBudget) -> Options {
     // Index and filter blocks count against the budget as well.
     blocks.set_cache_index_and_filter_blocks(true);
     blocks.set_pin_l0_filter_and_index_blocks_in_cache(true);
-    // Whole keys: `get` of producers, offsets and topics. The consume queue is read by seeks around a key, which a
-    // prefix filter does not help (a partition that is asked for exists), so there is no prefix extractor.
+    // Whole-key filters serve `get` of producers, offsets and topics. There is no prefix extractor: the consume queue
+    // is read by seeks in partitions that exist, which a prefix filter does not speed up.
     blocks.set_bloom_filter(10.0, false);
     let mut options = Options::default();
     options.set_block_based_table_factory(&blocks);

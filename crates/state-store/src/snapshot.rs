@@ -1,4 +1,4 @@
-//! A state at one moment, for reads that must not see a mixture of several.
+//! Point-in-time snapshots for consistent reads.
 
 use duolog_state::rows::Applied;
 use duolog_state::tables::Row;
@@ -18,7 +18,7 @@ impl<'a> RocksSnapshot<'a> {
         Self { store, snapshot: store.db().snapshot() }
     }
 
-    /// The applied position and the hash of the state there: what replicas compare.
+    /// The applied position and the state hash at it, for comparing replicas.
     ///
     /// # Errors
     /// When the tables fail.

@@ -1,5 +1,5 @@
-//! [`RocksTables`]: the writer's handle of a group's tables; [`RocksFiles`]: that of who writes them to the disk meanwhile;
-//! [`RocksReader`]: everybody else's.
+//! Handles to a broker group's tables: [`RocksTables`] for the writer, [`RocksFiles`] for background flushes and
+//! checkpoints, and [`RocksReader`] for readers.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -15,19 +15,18 @@ use crate::error::is_unreadable;
 use crate::snapshot::RocksSnapshot;
 use crate::{StoreBudget, StoreError, options};
 
-/// The tables of one broker group. There is one writer; [`RocksTables::reader`] gives handles for reading.
+/// The tables of one broker group. There is one writer; [`RocksTables::reader`] returns read handles.
 pub struct RocksTables {
     reader: RocksReader,
 }
 
-/// Reads the newest state. Cloning is cheap; the database is closed (and what is in memory flushed) when the last
-/// handle is dropped.
+/// Reads the latest state. Cloning is cheap. Dropping the last handle flushes and closes the database.
 #[derive(Clone)]
 pub struct RocksReader {
     store: Arc<Store>,
 }
 
-/// Writes the tables to the disk, beside the writer.
+/// Flushes and checkpoints the tables concurrently with the writer.
 pub struct RocksFiles(RocksTables);
 
 pub(crate) struct Store {
@@ -37,23 +36,23 @@ pub(crate) struct Store {
     is_read_only: bool,
 }
 
-/// Lies beside files that were found damaged, and says how: they are not opened again.
+/// Marker file with the cause of a detected corruption. Marked tables are not opened again.
 const DAMAGED: &str = "DAMAGED";
-/// The same of files that could not be read once, and were whole later: a line each.
+/// File with one line per read error after which the tables were verified as intact.
 const DOUBTED: &str = "DOUBTED";
 
 impl RocksTables {
     /// Opens the tables in a directory of their own, or creates them.
     ///
     /// # Errors
-    /// `Corrupt`, also when damage was found earlier and is there; `Failed`, among others when another process has them open.
+    /// `Corrupt`, including corruption marked earlier; `Failed`, for example if another process has the tables open.
     pub fn open(path: &Path, budget: &StoreBudget) -> Result<Self, StoreError> {
         let found = fs::read_to_string(path.join(DAMAGED)).ok();
-        let is_doubted = |reason: &String| {
+        let is_repeated = |reason: &String| {
             fs::read_to_string(path.join(DOUBTED))
                 .is_ok_and(|doubted| doubted.lines().any(|line| line == reason.trim_end()))
         };
-        if let Some(reason) = found.clone().filter(|reason| !is_unreadable(reason) || is_doubted(reason)) {
+        if let Some(reason) = found.clone().filter(|reason| !is_unreadable(reason) || is_repeated(reason)) {
             return Err(StoreError::Corrupt { path: path.to_owned(), operation: "open", reason });
         }
         let db = DB::open_cf_descriptors(&options::database(budget), path, options::tables(budget))
@@ -61,23 +60,23 @@ impl RocksTables {
         let store = Store { db, path: path.to_owned(), damage: OnceLock::new(), is_read_only: false };
         let tables = Self { reader: RocksReader { store: Arc::new(store) } };
         if let Some(reason) = found {
-            tables.look_again(&reason)?;
+            tables.verify_after_read_error(&reason)?;
         }
         Ok(tables)
     }
 
-    /// A disk that could not be read has given back nothing wrong. If it can be read now, all of it, the files are whole; the same place
-    /// is forgiven once, since a look does not come to what was deleted.
-    fn look_again(&self, reason: &str) -> Result<(), StoreError> {
+    /// Clears the marker after a read error if all tables are readable now, since a failed read returned no wrong data.
+    /// Each location is cleared only once, because the scan does not reach deleted rows.
+    fn verify_after_read_error(&self, reason: &str) -> Result<(), StoreError> {
         for table in TableId::ALL {
             self.reader.verify(table, &[], usize::MAX)?;
         }
         let (mark, doubted) = (self.path().join(DAMAGED), self.path().join(DOUBTED));
         let earlier = fs::read_to_string(&doubted).unwrap_or_default();
-        // In this order: a kill in between must not leave a place that is forgiven no more.
+        // Remove the marker first. Otherwise a crash in between would make this error look like a repeat.
         fs::remove_file(&mark)
             .and_then(|()| fs::write(&doubted, format!("{earlier}{}\n", reason.trim_end())))
-            .map_err(|error| StoreError::io(&mark, "put aside", error))
+            .map_err(|error| StoreError::io(&mark, "clear the corruption marker", error))
     }
 
     /// A handle for reading.
@@ -86,14 +85,14 @@ impl RocksTables {
         self.reader.clone()
     }
 
-    /// A handle for what takes long.
+    /// A handle for slow file operations.
     #[must_use]
     pub fn files(&self) -> RocksFiles {
         RocksFiles(Self { reader: self.reader.clone() })
     }
 
-    /// The applied position that is on disk: what this directory holds after a kill at this moment. The log must not be
-    /// purged above it. `None` when nothing is.
+    /// The applied position on disk, which would survive a kill now; `None` if there is none. The log must not be
+    /// purged above it.
     ///
     /// Read with `ReadTier::Persisted`, which skips the memtables: the row comes from an SST file that a synced
     /// MANIFEST names, and as flushes are atomic every other table is on disk up to the same position. Flushes by the
@@ -115,10 +114,10 @@ impl RocksTables {
             .map_err(|source| StoreError::State { path: store.path.clone(), source })
     }
 
-    /// Makes everything that was written durable, all tables at once; returns when it is.
+    /// Makes all writes durable, atomically across tables, and waits for completion.
     ///
     /// # Errors
-    /// `Failed`: the disk refused; the replica must stop.
+    /// `Failed` on a disk error; the replica must stop.
     pub fn flush(&self) -> Result<(), StoreError> {
         let store = &self.reader.store;
         let handles = TableId::ALL.map(|table| store.handle(table));
@@ -144,7 +143,7 @@ impl RocksTables {
         applied_of(directory)
     }
 
-    /// The state of this moment, for `state_hash` and other long reads.
+    /// A snapshot for `state_hash` and other long reads.
     #[must_use]
     pub fn snapshot(&self) -> RocksSnapshot<'_> {
         self.reader.snapshot()
@@ -158,10 +157,10 @@ impl RocksTables {
 }
 
 impl RocksFiles {
-    /// Makes everything durable that was written before the call, and says up to where.
+    /// Makes all earlier writes durable and returns the durable position.
     ///
     /// # Errors
-    /// As of [`RocksTables::flush`] and [`RocksTables::durable_applied`].
+    /// As [`RocksTables::flush`] and [`RocksTables::durable_applied`].
     pub fn make_durable(&self) -> Result<Option<Applied>, StoreError> {
         self.0.flush()?;
         self.0.durable_applied()
@@ -177,7 +176,7 @@ impl RocksFiles {
 }
 
 impl RocksReader {
-    /// Opens the tables of a replica that does not run, and changes nothing.
+    /// Opens the tables of a stopped replica without modifying them.
     ///
     /// # Errors
     /// `Corrupt`, `Failed`.
@@ -189,20 +188,21 @@ impl RocksReader {
         Ok(Self { store: Arc::new(store) })
     }
 
-    /// The state of this moment. A snapshot keeps old rows on disk; drop it soon.
+    /// A snapshot of the current state. It keeps old rows on disk, so drop it soon.
     #[must_use]
     pub fn snapshot(&self) -> RocksSnapshot<'_> {
         RocksSnapshot::new(&self.store)
     }
 
-    /// What was found damaged since the tables were opened.
+    /// The corruption detected since the tables were opened, if any.
     #[must_use]
     pub fn damage(&self) -> Option<&str> {
         self.store.damage.get().map(String::as_str)
     }
 
-    /// Reads rows of a table from `from` on, up to about `bytes_max`, so that their checksums are verified: of what is not in the
-    /// cache, and without putting it there. Gives the bytes that were read, and where to go on; `None` at the table's end.
+    /// Verifies checksums by reading about `bytes_max` bytes of a table, starting at `from`. Cached blocks are not
+    /// verified, and the cache is not filled. Returns the bytes read and the key to resume at (`None` at the table's
+    /// end).
     ///
     /// # Errors
     /// `Corrupt`, `Failed`.
@@ -244,7 +244,7 @@ impl Store {
             && self.damage.set(reason.clone()).is_ok()
             && !self.is_read_only
         {
-            // A directory that cannot be written is opened once more, and found damaged once more.
+            // If the marker cannot be written, the next open detects the corruption again.
             let mark = self.path.join(DAMAGED);
             let _ = fs::write(&mark, reason).and_then(|()| File::open(&mark)?.sync_all());
         }

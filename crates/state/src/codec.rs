@@ -1,19 +1,19 @@
-//! The one module that names bincode: how values of tables and bodies of commands are written.
+//! The encoding of table values and command bodies. No other module uses bincode.
 //!
 //! ```text
 //! byte 0      version of the type
 //! byte 1..    bincode 2, config::standard() (variable-length integers, little endian), through serde
 //! ```
 //!
-//! A rolling upgrade reads an older version by a branch on the version byte in [`decode`]'s caller; a version that is
-//! unknown is an error that names what was found and what was expected. Bytes after the value are an error too.
+//! For a rolling upgrade, the caller of [`decode`] branches on the version byte to read an older version. An unknown
+//! version is an error, and so are trailing bytes.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::StateError;
 
-/// No value takes more memory than this: a damaged length must not allocate without bound.
+/// Memory limit per value, so that a corrupt length cannot cause an unbounded allocation.
 const VALUE_BYTES_MAX: usize = 256 << 20;
 
 /// A type that is stored or replicated.
@@ -24,10 +24,10 @@ pub trait Versioned: Serialize + DeserializeOwned {
     const VERSION: u8;
 }
 
-/// Encodes a value behind its version byte.
+/// Encodes a value after its version byte.
 ///
 /// # Panics
-/// When serde refuses the value: none of our types does.
+/// If serde rejects the value, which none of our types causes.
 #[must_use]
 pub fn encode<T: Versioned>(value: &T) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(48);

@@ -1,10 +1,10 @@
-//! What stops a replica. Whatever a client can cause is a [`crate::Response`] instead.
+//! Fatal errors of a replica. An error that a client can cause is a [`crate::Response`] instead.
 
 use std::io;
 
 use duolog_types::{LogIndex, Term};
 
-/// The replica cannot go on: its log or its tables are not what they must be. Never retried, never guessed around.
+/// The log or the tables are unusable and the replica must stop. These errors are never retried or worked around.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StateError {
     /// A value carries a version that this build does not read.
@@ -22,17 +22,17 @@ pub enum StateError {
     Undecodable {
         /// The type of the value.
         what: &'static str,
-        /// What the codec says.
+        /// The codec's error message.
         reason: String,
     },
-    /// A row's key does not have the shape of its table.
+    /// A row's key does not match its table's key layout.
     #[error("table {table}: key of {found} bytes, expected {expected}")]
     BadKey {
         /// The table's name.
         table: &'static str,
         /// Length that was found.
         found: usize,
-        /// Shape that was expected.
+        /// The expected layout.
         expected: &'static str,
     },
     /// An entry does not follow the last applied one.
@@ -58,22 +58,22 @@ pub enum StateError {
     BadEntry {
         /// Index of the entry.
         index: LogIndex,
-        /// What is wrong with it.
+        /// The cause.
         reason: String,
     },
     /// The tables failed; the text names the path.
     #[error("state tables: {0}")]
     Storage(String),
-    /// The tables are damaged; the text names the path.
-    #[error("state tables are damaged: {0}")]
+    /// The tables are corrupt; the text names the path.
+    #[error("state tables are corrupt: {0}")]
     Damaged(String),
-    /// An earlier apply failed; this replica applies nothing more until it is opened again.
+    /// An earlier apply failed. The replica applies nothing until it is reopened.
     #[error("this replica's state machine stopped after an earlier error")]
     Stopped,
 }
 
 impl StateError {
-    /// Whether what is stored is not what was written once. A newer version, a full disk and a bad entry are no damage.
+    /// Whether stored data is corrupt. A newer version, a full disk and a bad entry are not corruption.
     #[must_use]
     pub fn is_damage(&self) -> bool {
         matches!(self, Self::Damaged(_) | Self::Undecodable { .. } | Self::BadKey { .. })
@@ -81,7 +81,7 @@ impl StateError {
 }
 
 impl From<StateError> for io::Error {
-    /// Damage is [`io::ErrorKind::InvalidData`].
+    /// Corruption maps to [`io::ErrorKind::InvalidData`].
     fn from(error: StateError) -> Self {
         let kind = if error.is_damage() { io::ErrorKind::InvalidData } else { io::ErrorKind::Other };
         Self::new(kind, error)

@@ -1,13 +1,13 @@
-//! What an applied run changed, for the caches of the broker. Local to a node, never stored.
+//! Change events for the broker's caches. They are node-local and never stored.
 
 use duolog_record::entry::{Address, Hidden};
 use duolog_record::group::GroupId;
 use duolog_types::{LogIndex, Offset, TopicId, TopicPartition};
 
-/// One change, in the order of the log.
+/// One change. Events are emitted in log order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StateEvent {
-    /// The catalog has this version now.
+    /// The catalog version changed.
     CatalogChanged {
         /// The version.
         version: u64,
@@ -29,7 +29,7 @@ pub enum StateEvent {
         /// The topic's version in the catalog.
         catalog_version: u64,
     },
-    /// A batch is part of its partition.
+    /// A batch was added to its partition.
     BatchApplied {
         /// The partition.
         partition: TopicPartition,
@@ -42,13 +42,13 @@ pub enum StateEvent {
         /// Its slot in the entry.
         slot: u32,
     },
-    /// A hidden batch was stored.
+    /// A deferred message was stored.
     HiddenStored {
-        /// The partition that it is for.
+        /// The message's partition.
         partition: TopicPartition,
-        /// Where it lies.
+        /// The message's location in the log.
         address: Address,
-        /// What it waits for.
+        /// Its kind and due time.
         hidden: Hidden,
     },
     /// The log start offset of a partition moved.
@@ -68,36 +68,36 @@ pub enum StateEvent {
         /// The group.
         group: GroupId,
     },
-    /// Offsets of a group were committed, pulled back or deleted.
+    /// Offsets of a group were committed, truncated or deleted.
     OffsetsChanged {
         /// The group.
         group: GroupId,
         /// The partitions.
         partitions: Vec<TopicPartition>,
     },
-    /// The time of committed offsets was over; for the metrics.
+    /// Committed offsets expired; for metrics.
     OffsetsExpired {
         /// The group.
         group: GroupId,
-        /// How many.
+        /// The number of offsets.
         count: usize,
     },
-    /// Idempotent producers were forgotten; for the metrics.
+    /// Idempotent producers expired; for metrics.
     ProducersForgotten {
         /// The partition.
         partition: TopicPartition,
-        /// How many.
+        /// The number of producers.
         count: usize,
     },
-    /// A committed offset was pulled back; to be reported.
+    /// A committed offset was truncated, which must be reported.
     OffsetPulledBack {
         /// The group.
         group: GroupId,
         /// The partition.
         partition: TopicPartition,
-        /// The committed offset before.
+        /// The old committed offset.
         from: Offset,
-        /// The committed offset now.
+        /// The new committed offset.
         to: Offset,
     },
 }

@@ -4,7 +4,7 @@ use crate::StateError;
 use crate::reader::for_each;
 use crate::tables::{TableId, TableReader};
 
-/// FNV-1a, 64 bits, over all tables in the order of [`TableId::ALL`] and all rows in key order. Each row counts as
+/// FNV-1a, 64 bits, over all tables in the order of [`TableId::ALL`] and all rows in key order. Each row is hashed as
 /// table id, key length (u32, big endian), key, value length, value. Equal states give equal hashes on every machine.
 ///
 /// Read it from a snapshot: the hash of live tables mixes several states.

@@ -1,4 +1,4 @@
-//! Keys of the tables. Big endian, so that they sort as their numbers do.
+//! Table keys. Numbers are big endian, so keys sort numerically.
 //!
 //! ```text
 //! meta            "applied" | "membership" | "run"
@@ -11,20 +11,20 @@
 //!                 'g' group id              configs of a consumer group
 //!                 'u' user name             user
 //!                 'a' lengths, ACL          ACL; see `access.rs`
-//!                 'x' node id u64           node that left for good
-//! topics          't' topic id[16]          topic here
-//!                 'p' tp[20]                partition here
+//!                 'x' node id u64           decommissioned node
+//! topics          't' topic id[16]          hosted topic
+//!                 'p' tp[20]                hosted partition
 //! consume_queue   tp[20] base offset u64    batch
-//! time_index      tp[20] timestamp u64*     first batch whose running maximum is that
+//! time_index      tp[20] timestamp u64*     first batch with that running maximum
 //! leader_epochs   tp[20] term u64           first offset
 //! producers       tp[20] producer id u64    producer
 //! groups          group id                  group
 //! offsets         length u16, group id, tp[20]   committed offset
 //! pop             tp[20] length u16, group id, 'c'                 cursor
 //!                 tp[20] length u16, group id, 'd' delivery u128   delivery
-//! hidden_messages tp[20] index u64 slot u32 hidden batch
-//! references      tp[20] offset u64         the hidden batch that became visible there
-//! timers          'd' | 'h' | 'x' time u64* index u64 slot u32   partition of the hidden batch
+//! hidden_messages tp[20] index u64 slot u32 deferred message
+//! references      tp[20] offset u64         the deferred message that became visible there
+//! timers          'd' | 'h' | 'x' time u64* index u64 slot u32   partition of the deferred message
 //!
 //! tp = topic id[16] partition u32;   * = sign bit flipped, so that negative timestamps sort first
 //! ```
@@ -64,7 +64,7 @@ pub fn catalog_topic(id: TopicId) -> Vec<u8> {
     tagged(b't', &id.0)
 }
 
-/// Catalog: a node that left for good.
+/// Catalog: a decommissioned node.
 #[must_use]
 pub fn retired_node(node: NodeId) -> Vec<u8> {
     tagged(b'x', &node.0.to_be_bytes())
@@ -94,7 +94,7 @@ pub fn topic(id: TopicId) -> Vec<u8> {
     tagged(b't', &id.0)
 }
 
-/// Topics: a partition here.
+/// Topics: a hosted partition.
 #[must_use]
 pub fn topic_partition(tp: TopicPartition) -> Vec<u8> {
     tagged(b'p', &partition(tp))
@@ -162,7 +162,7 @@ pub fn group(id: &GroupId) -> Vec<u8> {
 /// Offsets: the prefix of all offsets of a group.
 ///
 /// # Panics
-/// When the id is longer than 65,535 bytes: a Kafka string cannot be.
+/// If the id is longer than 65,535 bytes, which a Kafka string cannot be.
 #[must_use]
 pub fn group_offsets(id: &GroupId) -> Vec<u8> {
     let length = u16::try_from(id.0.len()).expect("a Kafka string has at most 32,767 bytes");
@@ -183,7 +183,7 @@ pub fn committed_offset(id: &GroupId, tp: TopicPartition) -> Vec<u8> {
 /// Pop: the prefix of all rows of a group in a partition.
 ///
 /// # Panics
-/// When the id is longer than 65,535 bytes: a group's name cannot be.
+/// If the id is longer than 65,535 bytes, which a group name cannot be.
 #[must_use]
 pub fn pop_group(tp: TopicPartition, id: &GroupId) -> Vec<u8> {
     let length = u16::try_from(id.0.len()).expect("a group's name has at most 32,767 bytes");
@@ -217,7 +217,7 @@ pub fn pop_delivery(tp: TopicPartition, id: &GroupId, delivery: DeliveryId) -> V
     key
 }
 
-/// The group and, of a delivery's row, the delivery of a key of the pop table.
+/// Splits a pop key into partition, group and, for a delivery row, the delivery id.
 #[must_use]
 pub fn split_pop(key: &[u8]) -> Option<(TopicPartition, GroupId, Option<DeliveryId>)> {
     let (tp, rest) = key.split_at_checked(PARTITION_BYTES)?;
@@ -231,7 +231,7 @@ pub fn split_pop(key: &[u8]) -> Option<(TopicPartition, GroupId, Option<Delivery
     Some((parse_partition(tp)?, GroupId(String::from_utf8(id.to_vec()).ok()?), delivery))
 }
 
-/// The group of a key that [`committed_offset`] made.
+/// The group in a [`committed_offset`] key.
 #[must_use]
 pub fn group_of_offset(key: &[u8]) -> Option<GroupId> {
     let (length, rest) = key.split_at_checked(2)?;
@@ -253,7 +253,7 @@ pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
     None
 }
 
-/// The partition and the number of a key that [`batch`], [`time`], [`epoch`], [`producer`] or [`reference`] made.
+/// Splits a [`batch`], [`time`], [`epoch`], [`producer`] or [`reference`] key into partition and number.
 ///
 /// # Errors
 /// `BadKey`.
@@ -264,13 +264,13 @@ pub fn split(table: crate::TableId, key: &[u8]) -> Result<(TopicPartition, u64),
     Ok((parse_partition(prefix).ok_or_else(bad)?, number))
 }
 
-/// The timestamp of a key that [`time`] made, from the number that [`split`] gave.
+/// The timestamp in a [`time`] key, from the number that [`split`] returned.
 #[must_use]
 pub fn timestamp_of(number: u64) -> TimestampMs {
     TimestampMs((number ^ SIGN_BIT).cast_signed())
 }
 
-/// The partition of exactly 20 bytes.
+/// Parses a partition from exactly 20 bytes.
 #[must_use]
 pub fn parse_partition(bytes: &[u8]) -> Option<TopicPartition> {
     let (topic, partition) = bytes.split_at_checked(16)?;

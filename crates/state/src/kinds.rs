@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use duolog_types::{LogIndex, Term};
 
-/// What an entry of the log carries. The number is part of the log's format: never reuse one.
+/// The kind of a log entry. The numbers are part of the log format and must never be reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum EntryKind {
-    /// Nothing: a new leader's first entry.
+    /// A new leader's first entry, which is empty.
     Blank = 0,
     /// A membership of the Raft group; opaque here.
     Membership = 1,
@@ -47,7 +47,7 @@ pub struct AppliedEntry {
     pub index: LogIndex,
     /// Its term.
     pub term: Term,
-    /// What the body is.
+    /// The kind of the body.
     pub kind: EntryKind,
     /// The body.
     pub body: Bytes,

@@ -1,8 +1,8 @@
-//! The replicated state machine of one broker group, and the traits of the tables that it lives in.
+//! The replicated state machine of one broker group, and the traits of its tables.
 //!
-//! The system group (group 0) holds the catalog; a data group holds partitions, producers, consumer groups and committed
-//! offsets. Apply is a pure function of the log: no clock, no randomness, no local configuration, no look into another
-//! group's state (the crate's `clippy.toml` bans what would break that).
+//! The system group (group 0) holds the catalog. A data group holds partitions, producers, consumer groups and
+//! committed offsets. Apply is a pure function of the log: it uses no clock, randomness, local configuration or state
+//! of another group. The crate's `clippy.toml` enforces this.
 //!
 //! ```text
 //!  log ──▶ [AppliedEntry] ──▶ Machine::apply ──▶ Overlay ──▶ one atomic WriteSet ──▶ TableWriter (memory, RocksDB)
@@ -10,7 +10,7 @@
 //!                                  └─▶ Response per entry, StateEvents          reader::* (over any TableReader)
 //! ```
 //!
-//! Deliberately absent: the log itself, leadership, what is in flight (the sequencer in `duolog-coordinator` knows that).
+//! Not handled here: the log, leadership, and entries in flight (see the sequencer in `duolog-coordinator`).
 #![warn(missing_docs)]
 
 mod apply;

@@ -30,18 +30,18 @@ pub struct Applied {
 /// The last applied membership of the Raft group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MembershipRow {
-    /// The entry that brought it.
+    /// The entry that carried it.
     pub position: Applied,
     /// The entry's body; opaque.
     pub body: Vec<u8>,
 }
 
-/// The cluster, as the first `InitCluster` named it.
+/// The cluster, as defined by the first `InitCluster`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterRow {
     /// Its id.
     pub cluster_id: String,
-    /// The nodes of the bootstrap.
+    /// The bootstrap nodes.
     pub nodes: Vec<ClusterNode>,
     /// The data groups, ascending.
     pub data_groups: Vec<BrokerGroupId>,
@@ -68,7 +68,7 @@ pub struct CatalogTopic {
     pub version: u64,
 }
 
-/// A deleted topic in the catalog: its id is never used again, and data groups that missed the deletion find it here.
+/// A topic tombstone. It prevents reuse of the id, and data groups that missed the deletion find it here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeletedTopic {
     /// Catalog version of the deletion.
@@ -93,7 +93,7 @@ pub struct CatalogUser {
     pub version: u64,
 }
 
-/// A node that left the cluster for good.
+/// A decommissioned node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetiredNodeRow(pub NodeId);
 
@@ -101,7 +101,7 @@ pub struct RetiredNodeRow(pub NodeId);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AclRow(pub Acl);
 
-/// The topic id that a name stands for.
+/// The topic id for a name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NameRow(pub TopicId);
 
@@ -117,17 +117,17 @@ pub enum TopicRow {
         /// Its explicit configs.
         config: TopicConfig,
     },
-    /// It was deleted, for ever.
+    /// It was deleted permanently.
     Deleted {
         /// Catalog version of the deletion.
         catalog_version: u64,
     },
 }
 
-/// Where a partition's log starts, and what rows that went can no longer say.
+/// A partition's log start, and its tail at the time of the last deletion.
 ///
-/// The log end offset is the end of the last consume-queue row; `floor` holds what that row said when the log start
-/// moved, so that the end never goes back when no row is left.
+/// The log end offset is the end of the last consume queue row. `floor` preserves it when the log start moves, so that
+/// the log end never goes back when no row is left.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct PartitionRow {
     /// The first offset that is kept.
@@ -136,12 +136,12 @@ pub struct PartitionRow {
     pub floor: Tail,
 }
 
-/// What the end of a partition says; `end` is the log end offset.
+/// The end of a partition; `end` is the log end offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tail {
     /// The offset after the last record.
     pub end: Offset,
-    /// Bytes of all batches ever, up to the end.
+    /// Total bytes of all batches ever appended.
     pub position_bytes: u64,
     /// The greatest timestamp of all records ever; −1 when none had one.
     pub max_timestamp: TimestampMs,
@@ -153,14 +153,14 @@ impl Default for Tail {
     }
 }
 
-/// A batch in the consume queue: where it lies, and what retention and look-ups by time need.
+/// A consume queue row: a batch's location, and the data for retention and timestamp lookups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BatchRow {
     /// The entry that carries it.
     pub index: LogIndex,
     /// Its slot in the entry.
     pub slot: u32,
-    /// Its first byte within the entry's body, so that a read needs no look at the batch table.
+    /// Its first byte within the entry's body, so that a read does not need the batch table.
     pub start: u32,
     /// Its term: the leader epoch.
     pub term: Term,
@@ -172,7 +172,7 @@ pub struct BatchRow {
     pub position_bytes: u64,
     /// Its greatest timestamp; −1 when it has none.
     pub max_timestamp: TimestampMs,
-    /// When it arrived at the leader, if it has no timestamp. Retention goes by that.
+    /// Its arrival time at the leader, if it has no timestamp. Retention uses it.
     pub arrival: Option<TimestampMs>,
     /// The greatest timestamp of the partition up to and including it.
     pub running_max_timestamp: TimestampMs,
@@ -180,13 +180,13 @@ pub struct BatchRow {
     pub durability: Durability,
     /// Flags of the batch table, and [`BatchRow::REFERENCE`].
     pub flags: u8,
-    /// What its records may hold.
+    /// Bloom filters of its tags, ids and keys.
     pub filter: BatchFilter,
 }
 
 impl BatchRow {
-    /// The flag of a hidden batch that became visible: index, slot, start and size are those of the payload, which carries
-    /// no offset and another leader epoch, and the greatest timestamp is the time at which it became visible.
+    /// Marks a deferred message that became visible. Index, slot, start and size refer to the payload, which has no
+    /// offset and a different leader epoch. The greatest timestamp is the time at which it became visible.
     pub const REFERENCE: u8 = 1;
 
     /// Whether the row is a reference.
@@ -201,7 +201,7 @@ impl BatchRow {
 pub struct TimeRow {
     /// Base offset of the batch.
     pub base_offset: Offset,
-    /// Bytes of the partition before the batch; rows keep a distance.
+    /// Bytes of the partition before the batch, used to space the rows.
     pub position_bytes: u64,
 }
 
@@ -234,7 +234,7 @@ pub struct ProducerBatch {
     pub max_timestamp: TimestampMs,
 }
 
-/// A consumer group. Version 1 of its row: with members, or written by a build that did not note when it became empty.
+/// A consumer group, row version 1: it has members, or the writing build did not record when it became empty.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupRow(pub GroupMetadata);
 
@@ -275,21 +275,21 @@ impl StoredGroup {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OffsetRow(pub CommittedOffset);
 
-/// How far a consumer group has taken single messages of a partition: every offset below was delivered or passed over.
+/// A group's pop cursor in a partition. Every offset below it was delivered or skipped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PopCursorRow {
-    /// The first offset that nobody was offered.
+    /// The first offset that has not been offered.
     pub offset: Offset,
-    /// When the group was here last, by the leader's clock: moved on, set back, or known to be alive.
+    /// The group's last activity (progress, seek or keep-alive), by the leader's clock.
     pub at: TimestampMs,
 }
 
 /// Messages that were delivered together and are not acknowledged yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeliveryRow {
-    /// From then on they are delivered again, by the leader's clock.
+    /// The redelivery time, by the leader's clock.
     pub due: TimestampMs,
-    /// The consumer that keeps them as long as it lives; `None` when only the time counts.
+    /// The consumer whose heartbeats renew the delivery; `None` for a fixed timeout.
     pub keeper: Option<String>,
     /// The messages, by offset; at least one.
     pub messages: Vec<PendingMessage>,
@@ -300,7 +300,7 @@ pub struct DeliveryRow {
 pub struct PendingMessage {
     /// Its offset.
     pub offset: Offset,
-    /// How many times it was delivered: 0 when it waits for an earlier one of its message group.
+    /// The delivery count; 0 while it is held behind an earlier message of its message group.
     pub attempts: u32,
     /// Hash of its message group, in a FIFO delivery.
     pub order: Option<u64>,

@@ -1,17 +1,17 @@
-//! Which entries of the sequencer count: the one judge, for apply and for the leader's append hook (DESIGN 3.2).
+//! The validator that accepts or skips sequencer entries. Apply and the leader's append hook both use it (ADR 0006).
 //!
 //! A *run* is (term, n). Its leader opens it with a barrier and numbers its entries 0, 1, 2 …
 //!
 //! ```text
 //! log:   barrier(t=3,n=0)   #0   #1   #3   barrier(t=3,n=1)   #0   barrier(t=3,n=0)   #1
-//! judge: opens run          ✓    ✓    ✗    opens run          ✓    ✗ older             ✓
-//!                                     └ #2 was refused by Raft: the rest of the run does not count
+//! check: opens run          ✓    ✓    ✗    opens run          ✓    ✗ older             ✓
+//!                                     └ Raft rejected #2: the rest of the run is skipped
 //! ```
 //!
-//! An entry counts only if its run's term is the entry's own term, its run is the open one, its number is the next one,
-//! and every base offset equals the log end offset. Slots that take no offsets (hidden batches and their closes) do not
-//! touch log ends. A slot for a partition that is unknown or deleted here is void by itself and spoils nothing. The
-//! judgement depends on nothing but the log.
+//! An entry is accepted only if its run's term is the entry's term, its run is the open one, its number is the next
+//! one, and every base offset equals the log end offset. Slots without offsets (deferred messages and closes) do not
+//! affect log ends. A slot for an unknown or deleted partition is skipped without affecting the rest. The result
+//! depends only on the log.
 
 use std::collections::BTreeMap;
 
@@ -48,20 +48,20 @@ impl RunBarrier {
     }
 }
 
-/// The open run. `next_number` entries of it have counted.
+/// The open run, of which `next_number` entries are accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenRun {
     /// Its barrier.
     pub barrier: RunBarrier,
-    /// The number of the next entry that may count.
+    /// The number that the next entry must have.
     pub next_number: u64,
 }
 versioned!(RunBarrier = 1, OpenRun = 1);
 
-/// Why an entry does not count.
+/// Why an entry is skipped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refusal {
-    /// The entry's term is not its run's: another leader's proposal that came through late.
+    /// The entry's term is not its run's: it is a late proposal of another leader.
     OtherTerm,
     /// Its run is not the open one.
     RunNotOpen,
@@ -69,7 +69,7 @@ pub enum Refusal {
     WrongNumber {
         /// The number of the entry.
         found: u64,
-        /// The number that could count.
+        /// The expected number.
         expected: u64,
     },
     /// A base offset is not the log end offset.
@@ -83,19 +83,19 @@ pub enum Refusal {
     },
 }
 
-/// What the judge says of an entry of kind `Batches`.
+/// The result of validating an entry of kind `Batches`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
-    /// It counts, apart from these slots (mostly none).
+    /// The entry is accepted, except for these slots (usually none).
     Counts {
         /// Slots whose partition is unknown or deleted here, ascending.
         void_slots: Vec<u32>,
     },
-    /// It does not count.
+    /// The entry is skipped.
     Refused(Refusal),
 }
 
-/// The log end offsets that the judge compares with and moves.
+/// The log end offsets that the validator checks and advances.
 pub trait LogEnds {
     /// The log end offset; `None` when the partition is unknown or deleted here.
     ///
@@ -103,18 +103,18 @@ pub trait LogEnds {
     /// When the tables fail.
     fn log_end(&mut self, partition: TopicPartition) -> Result<Option<Offset>, StateError>;
 
-    /// An entry that counts moved the log end offset.
+    /// Advances the log end offset after an accepted entry.
     fn advance(&mut self, partition: TopicPartition, end: Offset);
 }
 
-/// The judge. Its only state is the open run.
+/// The entry validator. Its only state is the open run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RunJudge {
     open: Option<OpenRun>,
 }
 
 impl RunJudge {
-    /// A judge that goes on where another one stood.
+    /// Creates a validator that resumes from an open run.
     #[must_use]
     pub fn new(open: Option<OpenRun>) -> Self {
         Self { open }
@@ -126,7 +126,7 @@ impl RunJudge {
         self.open
     }
 
-    /// Judges a barrier in an entry of term `entry_term`; whether it opens its run.
+    /// Validates a barrier in an entry of term `entry_term`. Returns whether it opens its run.
     pub fn barrier(&mut self, entry_term: Term, barrier: RunBarrier) -> bool {
         let opens = barrier.term == entry_term && self.open.is_none_or(|open| barrier > open.barrier);
         if opens {
@@ -135,10 +135,10 @@ impl RunJudge {
         opens
     }
 
-    /// Judges an entry of kind `Batches`; when it counts, moves the run and the log ends.
+    /// Validates an entry of kind `Batches`. If it is accepted, advances the run and the log ends.
     ///
     /// # Errors
-    /// When `ends` fails; then nothing was moved.
+    /// If `ends` fails. Nothing is advanced then.
     pub fn batches(
         &mut self,
         entry_term: Term,
@@ -176,7 +176,7 @@ impl RunJudge {
 
 type Checked = (BTreeMap<TopicPartition, Offset>, Vec<u32>);
 
-/// Follows the entry's batches per partition without moving anything yet.
+/// Checks the entry's base offsets per partition without advancing anything.
 fn check_offsets(
     slots: impl Iterator<Item = Slot>,
     ends: &mut impl LogEnds,
@@ -191,7 +191,7 @@ fn check_offsets(
         match end {
             None => void_slots.push(number),
             Some(_) if !slot.takes_offsets() => {}
-            // The sequencer never makes one; it would share its base offset with the next batch.
+            // The sequencer never creates an empty slot; it would share its base offset with the next batch.
             Some(_) if slot.record_count == 0 => void_slots.push(number),
             Some(end) if end != slot.base_offset => {
                 return Ok(Err(Refusal::WrongOffset { slot: number, found: slot.base_offset, expected: end }));
@@ -204,10 +204,10 @@ fn check_offsets(
     Ok(Ok((moved, void_slots)))
 }
 
-/// Log ends of entries that are appended and not yet applied, over a look-up of the applied ones.
+/// Log ends of entries that are appended and not yet applied, layered over the applied log ends.
 ///
-/// Made when the run's barrier is applied: then nothing of an earlier run is in flight, so at the first use of a
-/// partition the applied log end offset is exact, and from then on this map follows every entry of the run.
+/// It is created when the run's barrier is applied, so no earlier run has entries in flight. The applied log end is
+/// therefore exact at a partition's first use, and this map tracks every entry after that.
 pub struct PendingEnds<F> {
     pending: BTreeMap<TopicPartition, Offset>,
     applied: F,
@@ -222,7 +222,7 @@ where
         Self { pending: BTreeMap::new(), applied }
     }
 
-    /// Forgets a partition that was deleted.
+    /// Removes a deleted partition.
     pub fn forget(&mut self, partition: TopicPartition) {
         self.pending.remove(&partition);
     }
@@ -236,7 +236,7 @@ where
         if let Some(end) = self.pending.get(&partition) {
             return Ok(Some(*end));
         }
-        // A partition that is unknown now may be created later, so only a known end is remembered.
+        // An unknown partition may be created later, so the miss is not cached.
         (self.applied)(partition)
     }
 
@@ -286,7 +286,7 @@ mod tests {
         RunBarrier { term: Term(term), run }
     }
 
-    fn counts() -> Verdict {
+    fn accepted() -> Verdict {
         Verdict::Counts { void_slots: Vec::new() }
     }
 
@@ -295,8 +295,8 @@ mod tests {
         let (mut judge, mut ends) = (RunJudge::default(), ends());
         assert!(judge.barrier(Term(3), barrier(3, 0)));
         for (entry, expected) in [
-            (header(3, 0, 0), counts()),
-            (header(3, 0, 1), counts()),
+            (header(3, 0, 0), accepted()),
+            (header(3, 0, 1), accepted()),
             (header(3, 0, 3), Verdict::Refused(Refusal::WrongNumber { found: 3, expected: 2 })),
             (header(3, 0, 1), Verdict::Refused(Refusal::WrongNumber { found: 1, expected: 2 })),
             (header(3, 1, 2), Verdict::Refused(Refusal::RunNotOpen)),
@@ -327,13 +327,13 @@ mod tests {
     fn base_offsets_follow_the_log_end_within_and_between_entries() {
         let (mut judge, mut ends) = (RunJudge::default(), ends());
         judge.barrier(Term(1), barrier(1, 0));
-        let mut judged = |number, slots: Vec<Slot>| {
+        let mut validate = |number, slots: Vec<Slot>| {
             judge.batches(Term(1), header(1, 0, number), slots.into_iter(), &mut ends).unwrap()
         };
-        assert_eq!(judged(0, vec![slot(0, 0, 2), slot(1, 0, 1), slot(0, 2, 3)]), counts());
+        assert_eq!(validate(0, vec![slot(0, 0, 2), slot(1, 0, 1), slot(0, 2, 3)]), accepted());
         let refusal = Refusal::WrongOffset { slot: 1, found: Offset(4), expected: Offset(5) };
-        assert_eq!(judged(1, vec![slot(1, 1, 1), slot(0, 4, 1)]), Verdict::Refused(refusal));
-        assert_eq!(judged(1, vec![slot(1, 1, 1), slot(0, 5, 1)]), counts());
+        assert_eq!(validate(1, vec![slot(1, 1, 1), slot(0, 4, 1)]), Verdict::Refused(refusal));
+        assert_eq!(validate(1, vec![slot(1, 1, 1), slot(0, 5, 1)]), accepted());
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Arithmetic of Kafka's producer sequence numbers: 0 ..= i32::MAX, then 0 again.
 
-/// The sequence `count` records further (`DefaultRecordBatch.incrementSequence`).
+/// The sequence `count` records later (`DefaultRecordBatch.incrementSequence`).
 #[must_use]
 pub fn advance(sequence: i32, count: u32) -> i32 {
     let sum = (i64::from(sequence) + i64::from(count)) % MODULUS;
@@ -13,14 +13,14 @@ pub fn last_of(base_sequence: i32, record_count: u32) -> i32 {
     advance(base_sequence, record_count.saturating_sub(1))
 }
 
-/// How many steps forward lead from `from` to `to`, going through the wrap-around: 0 ..= 2^31 − 1.
+/// The forward distance from `from` to `to`, with wrap-around: 0 ..= 2^31 − 1.
 #[must_use]
 pub fn distance(from: i32, to: i32) -> u32 {
     let steps = (i64::from(to) - i64::from(from)).rem_euclid(MODULUS);
     u32::try_from(steps).expect("a remainder of 2^31 fits u32")
 }
 
-/// Whether `sequence` lies before `reference`: closer going backwards than forwards.
+/// Whether `sequence` is before `reference`, taking the shorter way around the wrap.
 #[must_use]
 pub fn is_before(sequence: i32, reference: i32) -> bool {
     sequence != reference && distance(sequence, reference) < distance(reference, sequence)

@@ -1,38 +1,38 @@
-//! Configs by name, of topics and of consumer groups: what a key takes, and how a refusal is told.
+//! Named topic and group configs: value types, validation and errors.
 
 use std::ops::RangeInclusive;
 
-/// A config that was refused: which key, what was found, what was expected.
+/// A rejected config.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
-    /// The key is not known.
+    /// The key is unknown.
     #[error("unknown {what} config {key}{}", suggestion(.nearest))]
     UnknownKey {
-        /// What it was to configure.
+        /// The kind of resource: topic or group.
         what: &'static str,
         /// The key as given.
         key: String,
-        /// A known key that looks alike.
+        /// A similar known key.
         nearest: Option<&'static str>,
     },
-    /// The value is not one that the key takes.
+    /// The value is invalid for the key.
     #[error("invalid value {value:?} for {key}: expected {expected}")]
     InvalidValue {
         /// The key.
         key: &'static str,
         /// The value as given.
         value: String,
-        /// What the key takes.
+        /// The accepted values.
         expected: &'static str,
     },
-    /// Two configs cannot both hold.
+    /// Two configs conflict.
     #[error("{first} contradicts {second}: {remedy}")]
     Contradiction {
         /// One key and its value.
         first: String,
         /// The other key and its value.
         second: String,
-        /// What to do.
+        /// How to resolve the conflict.
         remedy: &'static str,
     },
 }
@@ -41,7 +41,7 @@ fn suggestion(nearest: &Option<&'static str>) -> String {
     nearest.map(|key| format!("; did you mean {key}?")).unwrap_or_default()
 }
 
-/// What a value must look like.
+/// The syntax of a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// An integer in min..=max.
@@ -56,7 +56,7 @@ pub(crate) enum Kind {
     Factor,
     /// true or false, in any case.
     Boolean,
-    /// false, in any case: a feature that does not exist here.
+    /// false, in any case: for an unsupported feature.
     False,
     /// A gzip level: 1..=9, or −1 for the default.
     GzipLevel,
@@ -64,9 +64,9 @@ pub(crate) enum Kind {
     Replicas,
     /// A comma-separated list of these words; it may be empty.
     ListOf(&'static [&'static str]),
-    /// A comma-separated list of at most 32 times in milliseconds, of half a day at most.
+    /// A comma-separated list of at most 32 delays in milliseconds, each at most 12 hours.
     Delays,
-    /// Machine rooms with what lies in them.
+    /// Machine rooms and their hosts.
     Rooms,
 }
 
@@ -74,7 +74,7 @@ pub(crate) const MINUS_ONE_OR_MORE: Kind = Kind::Integer { min: -1, max: i64::MA
 pub(crate) const NOT_NEGATIVE: Kind = Kind::Integer { min: 0, max: i64::MAX };
 
 impl Kind {
-    /// The value as it is stored and described, which is how Kafka prints it; `None` when it is not of this kind.
+    /// The value as Kafka prints it, used for storing and describing; `None` if it is invalid.
     fn normalize(self, value: &str) -> Option<String> {
         let integer =
             |range: RangeInclusive<i64>| value.parse().ok().filter(|n| range.contains(n)).map(|n| n.to_string());
@@ -120,9 +120,9 @@ pub struct ConfigKey {
     pub name: &'static str,
     /// Value when it is not set.
     pub default: &'static str,
-    /// One sentence for people.
+    /// Description for users.
     pub doc: &'static str,
-    /// What an accepted value looks like, for error messages.
+    /// The accepted values, for error messages.
     pub expected: &'static str,
     pub(crate) kind: Kind,
 }
@@ -149,7 +149,7 @@ impl ConfigKey {
     }
 }
 
-/// The known configs of a kind of thing.
+/// The known configs of a resource type.
 pub(crate) struct ConfigKeys {
     pub(crate) what: &'static str,
     pub(crate) keys: &'static [ConfigKey],
@@ -182,13 +182,13 @@ pub enum ConfigSource {
     Default,
 }
 
-/// One config as it is described.
+/// A config as DescribeConfigs reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigValue {
     /// The key and its documentation.
     pub key: &'static ConfigKey,
     /// The effective value.
     pub value: String,
-    /// Where it comes from.
+    /// The source of the value.
     pub source: ConfigSource,
 }

@@ -1,6 +1,6 @@
-//! The durability of a topic, and what follows from it: when a producer is answered, when consumers may see.
+//! Topic durability modes, with their ack points and visibility points.
 //!
-//! This is the one file that decides it; the contract is the table of `docs/concepts/durability.md`.
+//! No other file defines them. The contract is the table in `docs/concepts/durability.md`.
 
 use std::fmt;
 
@@ -12,7 +12,7 @@ pub enum ReplicationMode {
     /// The acknowledgement waits for a quorum.
     #[default]
     Sync,
-    /// The acknowledgement waits for the leader alone.
+    /// The acknowledgement waits for the leader only.
     Async,
 }
 
@@ -22,16 +22,16 @@ pub enum FlushMode {
     /// The acknowledgement waits for fdatasync.
     #[default]
     Sync,
-    /// The acknowledgement waits for the page cache only; the flush comes within `flush.ms`.
+    /// The acknowledgement waits for the page cache only; the flush follows within `flush.ms`.
     Async,
 }
 
 /// Durability of a topic: replication × flush. The default is the strictest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Durability {
-    /// Whether a quorum is waited for.
+    /// The replication mode.
     pub replication: ReplicationMode,
-    /// Whether the disk is waited for.
+    /// The flush mode.
     pub flush: FlushMode,
 }
 
@@ -57,17 +57,17 @@ pub enum VisibilityPoint {
     Committed,
 }
 
-/// How an entry wants to be flushed; it travels with the entry, so that followers need no topic configuration.
+/// The flush policy of an entry. It is replicated with the entry, so followers need no topic config.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum FlushWish {
-    /// At once.
+    /// Flush immediately.
     Now,
-    /// At the latest this many milliseconds after the append.
+    /// Flush within this many milliseconds of the append.
     WithinMs(u32),
 }
 
 impl FlushWish {
-    /// The stricter of two wishes: the entry that carries both batches asks for it.
+    /// The stricter of two policies, for an entry that carries both batches.
     #[must_use]
     pub fn strictest(self, other: Self) -> Self {
         self.min(other)
@@ -83,7 +83,7 @@ impl Durability {
         Self { replication: ReplicationMode::Async, flush: FlushMode::Async },
     ];
 
-    /// When a producer is answered.
+    /// When a producer is acknowledged.
     #[must_use]
     pub fn ack_point(self) -> AckPoint {
         match (self.replication, self.flush) {
@@ -94,7 +94,7 @@ impl Durability {
         }
     }
 
-    /// When consumers may see a record. Never earlier than what the loss of one node could take back.
+    /// When a record becomes visible to consumers. The loss of one node never removes a visible record.
     #[must_use]
     pub fn visibility_point(self) -> VisibilityPoint {
         match self.flush {

@@ -1,6 +1,6 @@
-//! Configs of consumer groups: how RocketMQ clients of a group get its messages.
+//! Consumer group configs, which control delivery to RocketMQ clients.
 //!
-//! Invariant: a [`GroupConfig`] holds only keys and values that were checked, so everything derived from it is total.
+//! Invariant: a [`GroupConfig`] holds only validated keys and values, so its accessors cannot fail.
 
 use std::collections::BTreeMap;
 
@@ -9,19 +9,19 @@ use serde::{Deserialize, Serialize};
 use crate::config::{ConfigError, ConfigKey, ConfigKeys, ConfigSource, ConfigValue, Kind};
 use crate::{Rooms, TimestampMs};
 
-/// Every config of a consumer group that is accepted, in the order in which it is described.
+/// All accepted consumer group configs, in describe order.
 pub const GROUP_CONFIG_KEYS: &[ConfigKey] = &[
     ConfigKey {
         name: "assignment.rooms",
         default: "",
-        doc: "With assignment.strategy=machine-room, the machine rooms and what lies in each: addresses, networks and host names of nodes and consumers.",
+        doc: "With assignment.strategy=machine-room, the machine rooms and their members: addresses, networks and host names of nodes and consumers.",
         expected: "rooms as east=10.1.0.0/16,node-1.example; west=10.2.0.0/16",
         kind: Kind::Rooms,
     },
     ConfigKey {
         name: "assignment.strategy",
         default: "shared",
-        doc: "Which queues RocketMQ's push consumers ask: shared lets all ask for any message of a node; the others give each queue to one consumer.",
+        doc: "How queues are allocated to RocketMQ push consumers. With shared, every consumer polls a node for any message. The other strategies give each queue to one consumer.",
         expected: "shared, averaging, averaging-by-circle, consistent-hashing, sticky or machine-room",
         kind: Kind::OneOf(&[
             "shared",
@@ -42,22 +42,22 @@ pub const GROUP_CONFIG_KEYS: &[ConfigKey] = &[
     ConfigKey {
         name: "consumption.order",
         default: "topic",
-        doc: "Which messages are delivered in order: with topic those of one message group, in topics of type FIFO and MIXED; with fifo all of one queue, as in an ordered group of RocketMQ; with concurrent none.",
+        doc: "The delivery order. topic orders each message group in FIFO and MIXED topics. fifo orders each queue, like an ordered RocketMQ group. concurrent does not order.",
         expected: "topic, fifo or concurrent",
         kind: Kind::OneOf(&["topic", "fifo", "concurrent"]),
     },
     ConfigKey {
         name: "consumption.start",
         default: "first",
-        doc: "Where a group begins in a topic of which it has consumed nothing: at the first record that is kept, at the end, or at a time in milliseconds since the epoch. Partitions that are added later are read from their first record.",
+        doc: "Where a group starts in a topic that it has never consumed: at the earliest retained record, at the end, or at a time in milliseconds since the epoch. Partitions added later are read from their first record.",
         expected: "first, last or milliseconds since the epoch",
         kind: Kind::OneOfOrInteger(&["first", "last"]),
     },
     ConfigKey {
         name: "retry.customized.next.ms",
         default: "1000,5000,10000,30000,60000,120000,180000,240000,300000,360000,420000,480000,540000,600000,1200000,1800000,3600000,7200000",
-        doc: "With retry.policy=customized, when a message whose consumption failed is delivered again, per attempt.",
-        expected: "at most 32 numbers of milliseconds up to 43200000 with commas between them",
+        doc: "With retry.policy=customized, the redelivery delay after each failed attempt.",
+        expected: "at most 32 comma-separated delays from 1 to 43200000 milliseconds",
         kind: Kind::Delays,
     },
     ConfigKey {
@@ -77,21 +77,21 @@ pub const GROUP_CONFIG_KEYS: &[ConfigKey] = &[
     ConfigKey {
         name: "retry.exponential.multiplier",
         default: "2",
-        doc: "With retry.policy=exponential, by how much each delay is longer than the one before.",
+        doc: "With retry.policy=exponential, the factor by which each delay grows.",
         expected: "a number from 1 to 100",
         kind: Kind::Factor,
     },
     ConfigKey {
         name: "retry.max.times",
         default: "16",
-        doc: "How often a message is delivered again before it becomes a dead letter.",
+        doc: "Maximum redeliveries of a message before it goes to the dead-letter topic.",
         expected: "an integer from 0 to 10000",
         kind: Kind::Integer { min: 0, max: 10_000 },
     },
     ConfigKey {
         name: "retry.policy",
         default: "customized",
-        doc: "How the delays between deliveries of a message grow.",
+        doc: "The backoff between deliveries of a message.",
         expected: "customized or exponential",
         kind: Kind::OneOf(&["customized", "exponential"]),
     },
@@ -104,27 +104,27 @@ const KEYS: ConfigKeys = ConfigKeys { what: "group", keys: GROUP_CONFIG_KEYS };
 /// Whether consumers share messages (`consumption.mode`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConsumptionMode {
-    /// Each message goes to one of them.
+    /// Each message goes to one consumer.
     Clustering,
-    /// Each message goes to all of them.
+    /// Each message goes to all consumers.
     Broadcasting,
 }
 
-/// In which order messages are delivered (`consumption.order`).
+/// The delivery order (`consumption.order`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConsumptionOrder {
-    /// As the topic's type says.
+    /// Determined by the topic's message type.
     Topic,
-    /// All messages of a queue one after the other.
+    /// All messages of a queue in order.
     Fifo,
     /// In any order.
     Concurrent,
 }
 
-/// Where a group begins (`consumption.start`).
+/// Where a group starts consuming (`consumption.start`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConsumptionStart {
-    /// At the first record that is kept.
+    /// At the earliest retained record.
     First,
     /// At the end.
     Last,
@@ -132,41 +132,41 @@ pub enum ConsumptionStart {
     At(TimestampMs),
 }
 
-/// Which queues a push consumer asks (`assignment.strategy`).
+/// The queue allocation strategy for push consumers (`assignment.strategy`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AssignmentStrategy {
-    /// All consumers ask every node for any message.
+    /// All consumers poll every node for any message.
     Shared,
-    /// Neighbouring queues, as many for each.
+    /// An equal range of adjacent queues per consumer.
     Averaging,
-    /// Queues in turn.
+    /// Round robin.
     AveragingByCircle,
-    /// By a ring of hashes.
+    /// A hash ring.
     ConsistentHashing,
-    /// As many for each, and as few as possible move.
+    /// An equal number per consumer, moving as few queues as possible.
     Sticky,
-    /// Queues of each machine room's nodes by averaging among the consumers there; where there are none, among all.
+    /// The queues of a machine room's nodes are averaged over its consumers, or over all consumers if it has none.
     MachineRoom,
 }
 
-/// How delays between deliveries grow (`retry.policy`).
+/// The backoff between deliveries (`retry.policy`).
 #[derive(Debug, Clone, PartialEq)]
 pub enum RetryPolicy {
-    /// These, in milliseconds; the last one counts for all further attempts.
+    /// Delays in milliseconds; the last one applies to all further attempts.
     Customized(Vec<u64>),
-    /// Each longer than the one before.
+    /// Exponential backoff.
     Exponential {
-        /// The first, in milliseconds.
+        /// The first delay, in milliseconds.
         initial_ms: u64,
-        /// The longest, in milliseconds.
+        /// The longest delay, in milliseconds.
         max_ms: u64,
-        /// By how much.
+        /// The growth factor.
         multiplier: f32,
     },
 }
 
 impl RetryPolicy {
-    /// How long after the `attempt`-th delivery, from 1 on, a message is delivered again, in milliseconds.
+    /// The redelivery delay in milliseconds after delivery `attempt`, counted from 1.
     #[must_use]
     #[expect(
         clippy::cast_possible_truncation,
@@ -189,17 +189,17 @@ impl RetryPolicy {
     }
 }
 
-/// The explicit configs of a consumer group, all checked.
+/// The validated explicit configs of a consumer group.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct GroupConfig {
     explicit: BTreeMap<String, String>,
 }
 
 impl GroupConfig {
-    /// Checks and takes explicit configs.
+    /// Validates explicit configs.
     ///
     /// # Errors
-    /// An unknown key, or a value that the key does not take.
+    /// An unknown key or an invalid value.
     pub fn new<I, K, V>(configs: I) -> Result<Self, ConfigError>
     where
         I: IntoIterator<Item = (K, V)>,
@@ -215,7 +215,7 @@ impl GroupConfig {
         Ok(Self { explicit })
     }
 
-    /// This config with some keys set (`Some`) or back at their default (`None`).
+    /// This config with some keys set (`Some`) or reset to their default (`None`).
     ///
     /// # Errors
     /// As [`GroupConfig::new`]; a key to delete must be known too.
@@ -261,7 +261,7 @@ impl GroupConfig {
         }
     }
 
-    /// In which order messages of one message group are delivered.
+    /// The delivery order within a message group.
     #[must_use]
     pub fn order(&self) -> ConsumptionOrder {
         match self.value("consumption.order") {
@@ -271,7 +271,7 @@ impl GroupConfig {
         }
     }
 
-    /// Where the group begins.
+    /// Where the group starts consuming.
     #[must_use]
     pub fn start(&self) -> ConsumptionStart {
         match self.value("consumption.start") {
@@ -281,7 +281,7 @@ impl GroupConfig {
         }
     }
 
-    /// Which queues a push consumer asks.
+    /// The queue allocation strategy for push consumers.
     #[must_use]
     pub fn strategy(&self) -> AssignmentStrategy {
         match self.value("assignment.strategy") {
@@ -300,7 +300,7 @@ impl GroupConfig {
         Rooms::parse(self.value("assignment.rooms")).expect("checked to be rooms")
     }
 
-    /// How delays between deliveries grow.
+    /// The backoff between deliveries.
     #[must_use]
     pub fn retry_policy(&self) -> RetryPolicy {
         let ms = |value: &str| value.trim().parse().expect("checked to be a positive integer");
@@ -314,7 +314,7 @@ impl GroupConfig {
         }
     }
 
-    /// Deliveries of a message before it becomes a dead letter, if the group says so.
+    /// Maximum deliveries of a message before it is dead-lettered, if configured.
     #[must_use]
     pub fn attempts_max(&self) -> Option<u32> {
         let times = self.explicit.get("retry.max.times")?;

@@ -1,4 +1,4 @@
-//! Ids, offsets and positions. Newtypes without `From` between them, so that none is taken for another.
+//! Ids, offsets and positions. These newtypes have no `From` conversions between them, so they cannot be confused.
 
 use std::fmt;
 
@@ -31,7 +31,7 @@ number!(
     LogIndex(u64)
 );
 number!(
-    /// Raft term. The record that a partition is led in term t carries leader epoch t.
+    /// Raft term. A record written by the leader of term t carries leader epoch t.
     Term(u64)
 );
 number!(
@@ -43,7 +43,7 @@ number!(
     Offset(i64)
 );
 number!(
-    /// Id of an idempotent producer, from blocks of the catalog. −1 means none.
+    /// Id of an idempotent producer, allocated in blocks by the catalog. −1 means none.
     ProducerId(i64)
 );
 number!(
@@ -71,7 +71,7 @@ impl BrokerGroupId {
 }
 
 impl Offset {
-    /// The offset `count` records further.
+    /// This offset plus `count` records.
     #[must_use]
     pub fn plus(self, count: i64) -> Self {
         Self(self.0 + count)
@@ -79,7 +79,7 @@ impl Offset {
 }
 
 impl ProducerId {
-    /// Of a batch without idempotence.
+    /// The id in a non-idempotent batch.
     pub const NONE: Self = Self(-1);
 }
 
@@ -87,7 +87,7 @@ impl Term {
     /// The term as a Kafka leader epoch.
     ///
     /// # Panics
-    /// When the term exceeds `i32::MAX`: two thousand million elections cannot happen, so the state is corrupt.
+    /// If the term exceeds `i32::MAX`. Two billion elections cannot happen, so the state is corrupt.
     #[must_use]
     pub fn leader_epoch(self) -> LeaderEpoch {
         LeaderEpoch(i32::try_from(self.0).expect("a Raft term fits Kafka's 32-bit leader epoch"))
@@ -137,7 +137,7 @@ impl fmt::Debug for TopicPartition {
     }
 }
 
-/// Identity of a data directory: a new one for every directory that was ever initialized.
+/// Identity of a data directory, generated each time a directory is initialized.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Incarnation(pub String);
 

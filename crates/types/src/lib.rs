@@ -1,6 +1,6 @@
-//! Vocabulary of the whole workspace: ids, offsets, durability, configs of topics and groups, users and ACLs, limits.
+//! Shared types: ids, offsets, durability, topic and group configs, users, ACLs and limits.
 //!
-//! Nothing here does IO, reads a clock or draws random numbers. The words are those of `docs/concepts/glossary.md`.
+//! This crate uses no IO, clock or randomness. Its terms are defined in `docs/concepts/glossary.md`.
 
 mod access;
 mod config;

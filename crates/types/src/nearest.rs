@@ -1,7 +1,7 @@
-//! "Did you mean …?": the known word that looks most like an unknown one.
+//! "Did you mean …?" suggestions.
 
-/// The known word that fewest edits (letters put in, taken out, or replaced) make out of `word`; `None` when that takes more than
-/// `edits_max`. Of several the first in the alphabet.
+/// The known word with the smallest edit distance to `word`; `None` if that exceeds `edits_max`. Ties go to the first
+/// in alphabetical order.
 pub fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>, edits_max: usize) -> Option<&'a str> {
     let candidates = known.into_iter().map(|known| (edit_distance(known, word), known));
     candidates.filter(|(distance, _)| *distance <= edits_max).min().map(|(_, known)| known)

@@ -1,20 +1,20 @@
-//! Which partition a record goes to when its producer does not say, as the clients of either protocol choose it. So a request
-//! reaches the node that leads the partition at once.
+//! The default partitioners of Kafka and RocketMQ clients, for records without a partition. Choosing as the clients do
+//! means that a request arrives at the partition leader without forwarding.
 
 use std::hash::Hasher;
 
 use siphasher::sip::SipHasher24;
 
-/// The partition of a key, as Kafka's default partitioner chooses it. Of no partitions: 0.
+/// The partition of a key, as in Kafka's default partitioner; 0 if there are no partitions.
 #[must_use]
 pub fn partition_of_key(key: &[u8], partitions: u32) -> u32 {
     (murmur2(key) & 0x7fff_ffff) % partitions.max(1)
 }
 
-/// The partition of a message group, as RocketMQ's clients choose it. Of no partitions: 0.
+/// The partition of a message group, as in RocketMQ clients; 0 if there are no partitions.
 #[must_use]
 pub fn partition_of_message_group(group: &str, partitions: u32) -> u32 {
-    // Clients take the hash for a signed number, and the remainder that is not negative.
+    // Clients treat the hash as signed and take the non-negative remainder.
     let hash = siphash(group.as_bytes()).cast_signed();
     u32::try_from(hash.rem_euclid(i64::from(partitions.max(1)))).unwrap_or(0)
 }
@@ -67,7 +67,7 @@ mod tests {
         }
     }
 
-    /// Values of the function's reference tests: of no bytes, of one zero, of bytes 0 to 14.
+    /// SipHash reference vectors for the empty input, one zero byte, and bytes 0 to 14.
     #[test]
     fn the_hash_of_message_groups_is_siphash() {
         let bytes: Vec<u8> = (0..15).collect();

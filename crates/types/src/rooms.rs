@@ -1,66 +1,66 @@
-//! Machine rooms: which hosts lie in which one (`assignment.rooms`), where neither clients nor nodes can tell.
+//! The mapping of hosts to machine rooms (`assignment.rooms`). Neither clients nor nodes report their room.
 
 use std::net::IpAddr;
 
-/// Some machine rooms, in order.
+/// An ordered list of machine rooms.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Rooms(Vec<Vec<Place>>);
+pub struct Rooms(Vec<Vec<Member>>);
 
-/// What lies in a room.
+/// A member of a room.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Place {
-    /// All addresses that begin with the same bits.
+enum Member {
+    /// All addresses with a common prefix.
     Network { first: u128, prefix_bits: u32 },
-    /// A host by its name.
+    /// A host name.
     Host(String),
 }
 
 impl Rooms {
-    /// Reads `room=place,place; room=place`, where a place is an address, a network as `10.1.0.0/16` or a host name. `None` for
-    /// anything else; the empty text has no rooms.
+    /// Parses `room=member,member; room=member`, where a member is an address, a network such as `10.1.0.0/16` or a
+    /// host name. Returns `None` for invalid text. Empty text has no rooms.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let rooms = text.split(';').map(str::trim).filter(|room| !room.is_empty());
-        rooms.map(places).collect::<Option<Vec<_>>>().map(Self)
+        rooms.map(members).collect::<Option<Vec<_>>>().map(Self)
     }
 
-    /// The number of the room that a host lies in, by its address or name: the first one that has it.
+    /// The index of the first room that contains the host, given by address or name.
     #[must_use]
     pub fn room_of(&self, host: &str) -> Option<usize> {
         let address = host.parse().ok().map(bits);
-        let is_in = |place: &Place| match place {
-            Place::Network { first, prefix_bits } => {
-                address.is_some_and(|address| is_same(*first, address, *prefix_bits))
+        let is_in = |member: &Member| match member {
+            Member::Network { first, prefix_bits } => {
+                address.is_some_and(|address| has_same_prefix(*first, address, *prefix_bits))
             }
-            Place::Host(name) => name.eq_ignore_ascii_case(host),
+            Member::Host(name) => name.eq_ignore_ascii_case(host),
         };
-        self.0.iter().position(|places| places.iter().any(is_in))
+        self.0.iter().position(|members| members.iter().any(is_in))
     }
 }
 
-fn places(room: &str) -> Option<Vec<Place>> {
-    let (name, places) = room.split_once('=')?;
+fn members(room: &str) -> Option<Vec<Member>> {
+    let (name, members) = room.split_once('=')?;
     (!name.trim().is_empty()).then_some(())?;
-    places.split(',').map(|place| place_of(place.trim())).collect()
+    members.split(',').map(|member| parse_member(member.trim())).collect()
 }
 
-fn place_of(text: &str) -> Option<Place> {
+fn parse_member(text: &str) -> Option<Member> {
     if let Ok(address) = text.parse::<IpAddr>() {
-        return Some(Place::Network { first: bits(address), prefix_bits: 128 });
+        return Some(Member::Network { first: bits(address), prefix_bits: 128 });
     }
     if let Some((address, prefix_bits)) = text.split_once('/') {
         let address: IpAddr = address.parse().ok()?;
         let prefix_bits: u32 = prefix_bits.parse().ok()?;
-        // As those of an address of IPv6.
+        // Convert to the prefix length of the IPv4-mapped IPv6 address.
         let prefix_bits = if address.is_ipv4() { prefix_bits.checked_add(96)? } else { prefix_bits };
-        return (prefix_bits <= 128).then_some(Place::Network { first: bits(address), prefix_bits });
+        return (prefix_bits <= 128).then_some(Member::Network { first: bits(address), prefix_bits });
     }
     let is_of_name = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '.' | '-' | '_');
     let is_name = !text.is_empty() && text.chars().all(is_of_name);
-    is_name.then(|| Place::Host(text.to_owned()))
+    is_name.then(|| Member::Host(text.to_owned()))
 }
 
-/// An address of IPv4 as the one of IPv6 that stands for it.
+/// The address as IPv6 bits; IPv4 addresses are mapped.
 fn bits(address: IpAddr) -> u128 {
     match address {
         IpAddr::V4(address) => address.to_ipv6_mapped().to_bits(),
@@ -68,7 +68,7 @@ fn bits(address: IpAddr) -> u128 {
     }
 }
 
-fn is_same(one: u128, other: u128, prefix_bits: u32) -> bool {
+fn has_same_prefix(one: u128, other: u128, prefix_bits: u32) -> bool {
     (one ^ other).checked_shr(128 - prefix_bits).unwrap_or(0) == 0
 }
 

@@ -1,7 +1,7 @@
-//! Calls of cargo, all with the same features and the same target directory.
+//! Cargo invocations, all with the same features and target directory.
 //!
-//! Every build selects `--workspace`, even where only one binary is wanted: cargo unites the features of what is selected,
-//! and another selection would compile dependencies again.
+//! Every build selects `--workspace`, even for one binary. Cargo unifies the features of the selected packages, so
+//! another selection would recompile dependencies.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,13 +12,13 @@ use anyhow::{Context, Result, ensure};
 pub const SERVER: &str = "duolog";
 /// The program behind `duolog chaos`.
 pub const CHAOS_RUNNER: &str = "duolog-chaos";
-/// The simulation is a workspace of its own: it needs a feature of tokio that must not get into the server.
+/// The simulation has its own workspace: it needs a tokio feature that the server must not enable.
 pub const SIM_MANIFEST: &str = "crates/sim/Cargo.toml";
 
-/// The repository that `cargo xtask` was called in: the binary may have been built in another one.
+/// The checkout that `cargo xtask` runs in. The binary may have been built in another one.
 pub fn root() -> PathBuf {
     let manifest = env::var_os("CARGO_MANIFEST_DIR").unwrap_or_else(|| env!("CARGO_MANIFEST_DIR").into());
-    Path::new(&manifest).ancestors().nth(2).expect("xtask lies in crates/xtask of the repository").to_path_buf()
+    Path::new(&manifest).ancestors().nth(2).expect("xtask is in crates/xtask of the repository").to_path_buf()
 }
 
 /// `$CARGO_TARGET_DIR`, else `duolog/target` in the user's cache directory, so that all checkouts share the dependencies.
@@ -43,10 +43,10 @@ pub fn user_dir(variable: &str, below_home: &str) -> Result<PathBuf> {
     Ok(Path::new(&home).join(below_home))
 }
 
-/// Lets the target directory serve this checkout.
+/// Prepares the shared target directory for this checkout.
 ///
-/// Cargo tells what is stale by modification times relative to the workspace, so what another checkout built could pass
-/// for ours: where the last user was another one, the workspace's own crates are removed. The dependencies stay.
+/// Cargo detects stale artifacts by modification time and workspace-relative path, so it could reuse those of another
+/// checkout. If another checkout built last, the workspace crates are cleaned. Dependencies are kept.
 fn adopt_target_dir() -> Result<()> {
     let (root, marker) = (root(), target_dir()?.join("last-checkout"));
     let root = root.to_str().with_context(|| format!("{} is not UTF-8", root.display()))?;
@@ -71,11 +71,11 @@ fn members() -> Result<Vec<String>> {
     let output = cargo_command()?.args(["metadata", "--no-deps", "--format-version", "1"]).output()?;
     ensure!(output.status.success(), "`cargo metadata` failed: {}", String::from_utf8_lossy(&output.stderr));
     let metadata: serde_json::Value = serde_json::from_slice(&output.stdout)?;
-    let packages = metadata["packages"].as_array().context("`cargo metadata` names no packages")?;
+    let packages = metadata["packages"].as_array().context("`cargo metadata` lists no packages")?;
     Ok(packages.iter().filter_map(|package| package["name"].as_str()).map(str::to_string).collect())
 }
 
-/// Runs cargo in the repository, its output shown.
+/// Runs cargo in the repository and shows its output.
 pub fn cargo(arguments: &[&str]) -> Result<()> {
     let status = build_command()?.args(arguments).status().context("cannot run cargo")?;
     ensure!(status.success(), "`cargo {}` failed ({status})", arguments.join(" "));
@@ -91,7 +91,7 @@ pub fn build_command() -> Result<Command> {
 pub fn cargo_command() -> Result<Command> {
     let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.current_dir(root()).env("CARGO_TARGET_DIR", target_dir()?);
-    // `cargo run` describes xtask to us; a build script must not take that for itself.
+    // `cargo run` sets these for xtask. Build scripts must not inherit them.
     for (name, _) in env::vars_os() {
         let text = name.to_string_lossy();
         if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
@@ -101,7 +101,7 @@ pub fn cargo_command() -> Result<Command> {
     Ok(command)
 }
 
-/// How our own crates are compiled.
+/// The cargo profile of a build.
 #[derive(Clone, Copy)]
 pub enum Profile {
     /// Not optimized: compiles in seconds. The tests use it.
@@ -112,7 +112,7 @@ pub enum Profile {
 /// Builds a binary of the workspace and returns its path.
 pub fn binary(name: &str, profile: Profile) -> Result<PathBuf> {
     let (option, dir) = match profile {
-        // With the tests selected, cargo unites the same features as for `test`, and reuses that binary.
+        // With `--tests`, cargo unifies the same features as for `test` and reuses that binary.
         Profile::Dev => ("--tests", "debug"),
         Profile::Release => ("--release", "release"),
     };
@@ -127,15 +127,15 @@ pub fn server() -> Result<PathBuf> {
 
 /// Builds the fuzz targets and returns their directory.
 ///
-/// Cargo keeps what was built through a wrapper apart from the rest, and calls the wrapper for our own crates only: the
-/// dependencies are those of the tests.
+/// Cargo stores artifacts built through a wrapper separately and applies the wrapper to workspace crates only. The
+/// dependencies are shared with the tests.
 pub fn fuzz_targets() -> Result<PathBuf> {
     let mut command = build_command()?;
     command.env("RUSTC_WORKSPACE_WRAPPER", root().join("crates/fuzz/instrument.sh"));
     command.args(["build", "--workspace", "--features", "duolog-fuzz/libfuzzer"]);
     command.args(["--bin", "fuzz_frame", "--bin", "fuzz_batch", "--bin", "fuzz_recovery"]);
     let status = command.status().context("cannot run cargo")?;
-    ensure!(status.success(), "the fuzz targets could not be built ({status})");
+    ensure!(status.success(), "failed to build the fuzz targets ({status})");
     Ok(target_dir()?.join("debug"))
 }
 

@@ -10,22 +10,22 @@ use crate::{build, native};
 
 #[derive(Args)]
 pub struct Options {
-    /// How long load and faults last: `60s`, `10m`.
+    /// The duration of load and faults: `60s`, `10m`.
     #[arg(long, default_value = "60s")]
     duration: String,
-    /// Decides which faults happen. Default: a new one, which is printed.
+    /// The seed of the fault schedule. Default: a new seed, which is printed.
     #[arg(long)]
     seed: Option<u64>,
-    /// One JSON object per line, the last a summary.
+    /// Print one JSON object per line; the last is a summary.
     #[arg(long)]
     json: bool,
-    /// The faults to choose from, by name, separated by commas. Default: all.
+    /// Comma-separated names of the faults to inject. Default: all.
     #[arg(long)]
     faults: Option<String>,
-    /// Writes the outcome as one HTML file with plots.
+    /// Write an HTML report with plots to this file.
     #[arg(long)]
     report: Option<String>,
-    /// 1 or 3.
+    /// The number of nodes: 1 or 3.
     #[arg(long, default_value_t = 3)]
     nodes: u32,
     /// More options of the runner, after `--`; see `cargo xtask chaos -- --help`.
@@ -46,7 +46,7 @@ pub fn run(options: &Options) -> Result<()> {
     let status = command.status().with_context(|| format!("cannot run {}", runner.display()))?;
     match status.code() {
         Some(0) => Ok(()),
-        Some(1) => bail!("chaos: the run was violated or inconclusive"),
-        _ => bail!("chaos: the run could not be done ({status})"),
+        Some(1) => bail!("chaos: the run found a violation or was inconclusive"),
+        _ => bail!("chaos: the runner failed ({status})"),
     }
 }

@@ -14,22 +14,22 @@ pub struct Options {
     /// What to run: PART or PART/TEST. Default: everything. The parts are differential, kafka-cases, kafka-python, kafkajs,
     /// kafka-tools, rocketmq-cases, rocketmq-java, rocketmq-python and rocketmq-classic.
     parts: Vec<String>,
-    /// Run the suites and cases against the real Kafka and the real RocketMQ instead of Duolog.
+    /// Run the suites and cases against Apache Kafka and Apache RocketMQ instead of Duolog.
     #[arg(long, conflicts_with_all = ["binary", "nodes"])]
     peer: bool,
-    /// The Duolog binary to test, instead of one built now.
+    /// The Duolog binary to test. Default: build one.
     #[arg(long)]
     binary: Option<PathBuf>,
-    /// Duolog's nodes: 1 or 3. The differential test always uses one.
+    /// The number of Duolog nodes: 1 or 3. The differential test always uses one.
     #[arg(long, default_value_t = 1)]
     nodes: u16,
     /// The brokers listen on this port and the 500 above it.
     #[arg(long, default_value_t = 17_000)]
     port_base: u16,
-    /// A Kafka that is already running, instead of one started now.
+    /// The address of a running Kafka. Default: start one.
     #[arg(long, value_name = "HOST:PORT")]
     kafka: Option<String>,
-    /// The gRPC endpoint of a RocketMQ that is already running, instead of one started now.
+    /// The gRPC endpoint of a running RocketMQ. Default: start one.
     #[arg(long, value_name = "HOST:PORT", requires_all = ["name_server", "peer"])]
     rocketmq: Option<String>,
     /// The name server of that RocketMQ.

@@ -1,4 +1,4 @@
-//! `docs/reference/config.md` is what the server prints about its own configuration.
+//! `docs`: generates `docs/reference/config.md` from `duolog config doc`.
 
 use std::fs;
 use std::path::PathBuf;
@@ -17,7 +17,7 @@ pub fn regenerate() -> Result<()> {
     Ok(())
 }
 
-/// Fails when the page exists and is not what the server prints.
+/// Fails if the page exists and is stale.
 pub fn check_config_page() -> Result<()> {
     let Ok(page) = fs::read_to_string(config_page()) else {
         return Ok(());

@@ -1,12 +1,12 @@
-//! `fuzz`: builds the fuzz targets with coverage counters, and lets each search for a while.
+//! `fuzz`: builds the fuzz targets with coverage counters and runs each for a fixed time.
 //!
 //! Below the target directory, per target:
 //!
 //! ```text
-//! fuzz/<target>/seeds     written anew by the target when it starts
-//! fuzz/<target>/corpus    inputs that reach something new; kept for the next time
-//! fuzz/<target>/crashes   inputs that broke a promise; tried first until they no longer do
-//! fuzz/<target>/log       what libFuzzer said
+//! fuzz/<target>/seeds     rewritten by the target at startup
+//! fuzz/<target>/corpus    inputs that add coverage; kept between runs
+//! fuzz/<target>/crashes   failing inputs; replayed first until they pass
+//! fuzz/<target>/log       libFuzzer's output
 //! ```
 
 use std::fs::{self, File};
@@ -19,23 +19,23 @@ use clap::{Args, ValueEnum};
 
 use crate::{build, native};
 
-/// Tells a target where its seeds go; the same word as in `crates/fuzz/src/seeds.rs`.
+/// The variable that names a target's seed directory. Must match `crates/fuzz/src/seeds.rs`.
 const SEEDS_VARIABLE: &str = "DUOLOG_FUZZ_SEEDS";
-/// Inputs are no longer than this: enough for several requests, batches or edits.
+/// Enough for several requests, batches or edits.
 const INPUT_BYTES_MAX: u32 = 4096;
-/// A process that grows beyond this has allocated by a length that an input claims.
+/// A process that exceeds this has trusted a length field of its input.
 const MEMORY_MIB_MAX: u32 = 2048;
-/// One input may take this long.
+/// The timeout for one input.
 const INPUT_SECONDS_MAX: u32 = 20;
-/// The seeds alone reach more edges of the control flow than this. Fewer: the counters are missing.
+/// The seeds alone cover more edges than this. A lower count means that the instrumentation is missing.
 const EDGES_MIN: u64 = 500;
 
 #[derive(Args)]
 pub struct Options {
-    /// Only this one; all, one after the other, without it.
+    /// The target to run. Default: all, in sequence.
     #[arg(long)]
     target: Option<Target>,
-    /// How long each searches.
+    /// The duration per target.
     #[arg(long, default_value_t = 60)]
     seconds: u32,
 }
@@ -46,7 +46,7 @@ pub enum Target {
     Frame,
     /// Record batches, log entries and commands.
     Batch,
-    /// Opening a commit log whose files were damaged.
+    /// Recovery of a commit log with corrupt files.
     Recovery,
 }
 
@@ -62,7 +62,7 @@ impl Target {
 
 pub fn run(options: &Options) -> Result<()> {
     native::ensure()?;
-    ensure!(options.seconds > 0, "--seconds 0 would search without an end");
+    ensure!(options.seconds > 0, "--seconds must be at least 1");
     let binaries = build::fuzz_targets()?;
     let chosen = options.target.as_ref().map_or(Target::value_variants(), std::slice::from_ref);
     for target in chosen {
@@ -74,7 +74,7 @@ pub fn run(options: &Options) -> Result<()> {
     Ok(())
 }
 
-/// Runs one target; gives its summary.
+/// Runs one target and returns its summary.
 fn search(binary: &Path, directory: &Path, seconds: u32) -> Result<String> {
     let [seeds, corpus, crashes] = ["seeds", "corpus", "crashes"].map(|name| directory.join(name));
     if seeds.exists() {
@@ -91,7 +91,7 @@ fn search(binary: &Path, directory: &Path, seconds: u32) -> Result<String> {
     command.arg(format!("-max_total_time={seconds}")).arg(format!("-max_len={INPUT_BYTES_MAX}"));
     command.arg(format!("-rss_limit_mb={MEMORY_MIB_MAX}")).arg(format!("-timeout={INPUT_SECONDS_MAX}"));
     command.arg("-print_final_stats=1").arg(format!("-artifact_prefix={}/", crashes.display()));
-    // What is new goes into the first directory.
+    // libFuzzer writes new inputs to the first directory.
     let status = command
         .args([&corpus, &crashes, &seeds])
         .status()
@@ -101,11 +101,11 @@ fn search(binary: &Path, directory: &Path, seconds: u32) -> Result<String> {
         let why = reason(&text);
         let found = match newest_since(&crashes, begun)? {
             Some(input) => format!("input: {0}\n  replay: {1} {0}", input.display(), binary.display()),
-            None => "it left no input".to_owned(),
+            None => "no input was saved".to_owned(),
         };
         bail!("{} failed ({status})\n  {why}\n  {found}\n  log: {}", binary.display(), log_path.display());
     }
-    let figures = Figures::read(&text).with_context(|| format!("no figures in {}", log_path.display()))?;
+    let figures = Figures::read(&text).with_context(|| format!("no statistics in {}", log_path.display()))?;
     ensure!(figures.executions > 0, "nothing was executed; see {}", log_path.display());
     ensure!(
         figures.edges >= EDGES_MIN,
@@ -113,12 +113,12 @@ fn search(binary: &Path, directory: &Path, seconds: u32) -> Result<String> {
         figures.edges
     );
     Ok(format!(
-        "{} executions, {} a second, {} edges, {} features, {} inputs in the corpus",
+        "{} executions, {} per second, {} edges, {} features, {} inputs in the corpus",
         figures.executions, figures.executions_per_second, figures.edges, figures.features, figures.corpus
     ))
 }
 
-/// The panic, or what ended the process without one.
+/// Extracts the panic or other cause of the crash.
 fn reason(log: &str) -> String {
     let ends = ["panicked at", "memory allocation of", "ERROR: libFuzzer"];
     let find = |end: &str| {
@@ -140,14 +140,14 @@ fn newest_since(dir: &Path, begun: SystemTime) -> Result<Option<PathBuf>> {
     Ok(newest.map(|(_, path)| path))
 }
 
-/// What libFuzzer reports at its end.
+/// libFuzzer's final statistics.
 #[derive(Debug, PartialEq)]
 struct Figures {
     executions: u64,
     executions_per_second: u64,
-    /// Edges of the control flow that were taken.
+    /// Covered control-flow edges.
     edges: u64,
-    /// Edges, told apart by how often they were taken, and comparisons.
+    /// Edges distinguished by hit count, and comparisons.
     features: u64,
     corpus: u64,
 }

@@ -28,13 +28,13 @@ const TOPICS: [(&str, &str, &str); 4] = [
 
 #[derive(Args)]
 pub struct UpOptions {
-    /// 1 or 3.
+    /// The number of nodes: 1 or 3.
     #[arg(long, default_value_t = 3)]
     nodes: u16,
     /// Delete the data of earlier runs first.
     #[arg(long)]
     fresh: bool,
-    /// Return when every node answers, and print the process ids.
+    /// Return when every node is ready, and print the process ids.
     #[arg(long)]
     detach: bool,
     #[command(flatten)]
@@ -49,17 +49,21 @@ pub struct DownOptions {
 
 #[derive(Args)]
 struct Place {
-    /// Where the nodes keep data, configuration and logs. Default: duolog/up in the user's data directory.
+    /// The directory for data, configuration and logs. Default: duolog/up in the user's data directory.
     #[arg(long)]
     data_dir: Option<PathBuf>,
 }
 
 pub fn up(options: &UpOptions) -> Result<()> {
-    ensure!(matches!(options.nodes, 1 | 3), "--nodes is 1 or 3, not {}", options.nodes);
+    ensure!(matches!(options.nodes, 1 | 3), "--nodes must be 1 or 3, not {}", options.nodes);
     let dir = options.place.dir()?;
     let all = nodes_in(&dir, NODE_COUNT_MAX);
     let running = all.iter().filter(|node| node.pid().is_some()).count();
-    ensure!(!options.fresh || running == 0, "a cluster runs in {}: stop it first (cargo xtask down)", dir.display());
+    ensure!(
+        !options.fresh || running == 0,
+        "a cluster is running in {}: stop it first (cargo xtask down)",
+        dir.display()
+    );
     if options.fresh && dir.exists() {
         fs::remove_dir_all(&dir).with_context(|| format!("cannot delete {}", dir.display()))?;
     }
@@ -86,7 +90,7 @@ pub fn up(options: &UpOptions) -> Result<()> {
         return Err(error);
     }
     print_endpoints(&nodes)?;
-    // After the start, so that the cluster can be used meanwhile.
+    // Built after the start, so that the cluster is usable in the meantime.
     println!("the cluster is ready; building the program behind `duolog chaos`");
     if let Err(error) = build::binary(build::CHAOS_RUNNER, Profile::Release) {
         eprintln!("`duolog chaos` is not available: {error:#}. Run `cargo xtask chaos` to build it.");
@@ -95,15 +99,15 @@ pub fn up(options: &UpOptions) -> Result<()> {
         println!("stop with: cargo xtask down");
         return Ok(());
     }
-    println!("stop with Ctrl-C; the data stays in {}", dir.display());
-    stay(&nodes)
+    println!("stop with Ctrl-C; the data is kept in {}", dir.display());
+    supervise(&nodes)
 }
 
 pub fn down(options: &DownOptions) -> Result<()> {
     let dir = options.place.dir()?;
     match process::stop(&nodes_in(&dir, NODE_COUNT_MAX), STOP_LIMIT)? {
-        0 => println!("nothing runs in {}", dir.display()),
-        count => println!("stopped {count} nodes; the data stays in {}", dir.display()),
+        0 => println!("no node is running in {}", dir.display()),
+        count => println!("stopped {count} nodes; the data is kept in {}", dir.display()),
     }
     Ok(())
 }
@@ -123,7 +127,7 @@ fn nodes_in(dir: &Path, node_count: u16) -> Vec<NodeFiles> {
     (0..node_count).map(|id| NodeFiles { dir: dir.join(format!("node-{id}")) }).collect()
 }
 
-/// A cluster keeps its size: its data names its members.
+/// A cluster cannot be resized, because its data records its members.
 fn check_node_count(dir: &Path, node_count: u16) -> Result<()> {
     let file = dir.join("node-count");
     match fs::read_to_string(&file) {
@@ -150,13 +154,13 @@ fn wait_ready(nodes: &[NodeFiles]) -> Result<()> {
             ensure!(!interrupt::is_wanted(), "interrupted");
             ensure!(
                 node.pid().is_some(),
-                "node {id} ended; the end of {}:\n{}",
+                "node {id} exited; last lines of {}:\n{}",
                 node.log().display(),
                 node.last_log_lines(20)
             );
             ensure!(
                 begin.elapsed() < READY_LIMIT,
-                "node {id} is not ready after {} s; the end of {}:\n{}",
+                "node {id} is not ready after {} s; last lines of {}:\n{}",
                 READY_LIMIT.as_secs(),
                 node.log().display(),
                 node.last_log_lines(20)
@@ -185,7 +189,7 @@ fn print_endpoints(nodes: &[NodeFiles]) -> Result<()> {
     let bootstrap = node_config::bootstrap(nodes.len() as u16);
     println!();
     for (id, node) in (0..).zip(nodes) {
-        let pid = node.pid().with_context(|| format!("node {id} ended; see {}", node.log().display()))?;
+        let pid = node.pid().with_context(|| format!("node {id} exited; see {}", node.log().display()))?;
         let (kafka, rocketmq) = (node_config::kafka_port(id), node_config::rocketmq_port(id));
         let http = node_config::http_port(id);
         println!(
@@ -193,19 +197,19 @@ fn print_endpoints(nodes: &[NodeFiles]) -> Result<()> {
         );
     }
     let names: Vec<&str> = TOPICS.iter().map(|(name, ..)| *name).collect();
-    let victim = nodes[nodes.len() / 2].pid().context("a node ended")?;
+    let victim = nodes[nodes.len() / 2].pid().context("a node exited")?;
     println!(
         "\ntopics (replication-flush): {}\n\ntry:\n  \
          seq 1 1000 | kcat -P -b {bootstrap} -t sync-sync\n  \
          kcat -b {bootstrap} -G my-group sync-sync\n  \
-         kill -9 {victim}    # and go on; `cargo xtask up --detach` starts it again\n",
+         kill -9 {victim}    # then continue; `cargo xtask up --detach` restarts the node\n",
         names.join(" ")
     );
     Ok(())
 }
 
-/// Waits for Ctrl-C, and tells when a node ends meanwhile.
-fn stay(nodes: &[NodeFiles]) -> Result<()> {
+/// Waits for Ctrl-C and reports nodes that exit in the meantime.
+fn supervise(nodes: &[NodeFiles]) -> Result<()> {
     let mut ran = vec![true; nodes.len()];
     while !interrupt::is_wanted() {
         sleep(Duration::from_millis(200));
@@ -213,18 +217,15 @@ fn stay(nodes: &[NodeFiles]) -> Result<()> {
         for (id, (node, ran)) in nodes.iter().zip(&mut ran).enumerate() {
             let runs = node.pid().is_some();
             if *ran && !runs {
-                println!(
-                    "node {id} ended; start it again with `cargo xtask up --detach` (log: {})",
-                    node.log().display()
-                );
+                println!("node {id} exited; restart it with `cargo xtask up --detach` (log: {})", node.log().display());
             }
             if !*ran && runs {
-                println!("node {id} runs again");
+                println!("node {id} is running again");
             }
             *ran = runs;
         }
         if ran.iter().all(|runs| !runs) {
-            println!("no node runs any more");
+            println!("all nodes have exited");
             return Ok(());
         }
     }

@@ -1,4 +1,4 @@
-//! `cargo xtask`: the project's own commands.
+//! `cargo xtask`: development commands.
 
 mod bench;
 mod build;
@@ -23,7 +23,7 @@ use anyhow::Result;
 use clap::{Parser, Subcommand};
 
 #[derive(Parser)]
-#[command(name = "cargo xtask", about = "Duolog's own commands")]
+#[command(name = "cargo xtask", about = "Duolog's development commands")]
 struct Options {
     #[command(subcommand)]
     command: Command,
@@ -31,27 +31,27 @@ struct Options {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Build Duolog and run a cluster on this machine; data stays for the next time.
+    /// Build Duolog and run a local cluster. Data is kept between runs.
     Up(local::UpOptions),
     /// Stop the cluster that `up` started.
     Down(local::DownOptions),
     /// Build the optimized programs and print their paths. With ROCKSDB_COMPILE=1 they run on other machines too.
     Build,
-    /// All fast tests.
+    /// Run all fast tests.
     Test(test::Options),
-    /// Format, clippy, dependencies, layering, and the project's own rules.
+    /// Check formatting, clippy, dependencies, layering and the project's rules.
     Lint,
-    /// Hurt real nodes under load, then check what clients saw.
+    /// Inject faults into real nodes under load, then check the client history.
     Chaos(chaos::Options),
-    /// Simulate clusters in virtual time, one per seed, with faults; a seed repeats its run bit for bit.
+    /// Simulate clusters with faults in virtual time. Each seed is one deterministic run.
     Sim(sim::Options),
-    /// The long checks: every known seed and 300 new ones, five minutes of chaos, three minutes of fuzzing.
+    /// Run the long checks: all known seeds and 300 new ones, five minutes of chaos, three minutes of fuzzing.
     Soak,
-    /// Search for inputs that break a parser or the recovery of the log.
+    /// Fuzz the parsers and log recovery.
     Fuzz(fuzz::Options),
-    /// Measure against the real Kafka and the real RocketMQ on the same machine.
+    /// Benchmark against Apache Kafka and Apache RocketMQ on this machine.
     Bench(bench::Options),
-    /// Test with real clients, and compare with the real Kafka and the real RocketMQ.
+    /// Test with real clients, and compare with Apache Kafka and Apache RocketMQ.
     Conformance(conformance::Options),
     /// Regenerate docs/reference/config.md from the server.
     Docs,

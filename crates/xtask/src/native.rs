@@ -1,4 +1,4 @@
-//! What a build needs beside Rust: a C++ compiler and libclang (RocksDB), make (librdkafka, for chaos tests only).
+//! Native build dependencies: a C++ compiler and libclang (RocksDB), and make (librdkafka, for chaos tests only).
 
 use std::env;
 use std::fs;
@@ -9,36 +9,36 @@ use anyhow::{Result, bail, ensure};
 
 use crate::rocksdb;
 
-struct Need {
+struct Dependency {
     what: &'static str,
     apt_package: &'static str,
-    is_there: fn() -> bool,
+    is_installed: fn() -> bool,
 }
 
-const NEEDS: [Need; 3] = [
-    Need {
+const DEPENDENCIES: [Dependency; 3] = [
+    Dependency {
         what: "a C++ compiler",
         apt_package: "g++",
-        is_there: || env::var_os("CXX").is_some() || ["c++", "g++", "clang++"].iter().any(|name| is_on_path(name)),
+        is_installed: || env::var_os("CXX").is_some() || ["c++", "g++", "clang++"].iter().any(|name| is_on_path(name)),
     },
-    Need { what: "libclang", apt_package: "libclang-dev", is_there: has_libclang },
-    Need { what: "make", apt_package: "make", is_there: || is_on_path("make") },
+    Dependency { what: "libclang", apt_package: "libclang-dev", is_installed: has_libclang },
+    Dependency { what: "make", apt_package: "make", is_installed: || is_on_path("make") },
 ];
 
-/// Makes the machine ready to build.
+/// Prepares the machine for a build.
 pub fn ensure() -> Result<()> {
     install_tools()?;
     rocksdb::configure()
 }
 
-/// Installs what is missing where it may, otherwise says the one command.
+/// Installs missing tools if permitted. Otherwise the error contains the install command.
 fn install_tools() -> Result<()> {
-    let missing: Vec<&Need> = NEEDS.iter().filter(|need| !(need.is_there)()).collect();
+    let missing: Vec<&Dependency> = DEPENDENCIES.iter().filter(|tool| !(tool.is_installed)()).collect();
     if missing.is_empty() {
         return Ok(());
     }
-    let what: Vec<&str> = missing.iter().map(|need| need.what).collect();
-    let packages: Vec<&str> = missing.iter().map(|need| need.apt_package).collect();
+    let what: Vec<&str> = missing.iter().map(|tool| tool.what).collect();
+    let packages: Vec<&str> = missing.iter().map(|tool| tool.apt_package).collect();
     let command = format!("apt-get update && apt-get install --yes --no-install-recommends {}", packages.join(" "));
     if !is_on_path("apt-get") {
         bail!("missing: {}. Install it with your package manager (on Debian or Ubuntu: {command})", what.join(", "));
@@ -62,7 +62,7 @@ pub fn is_on_path(program: &str) -> bool {
     env::split_paths(&path).any(|dir| dir.join(program).is_file())
 }
 
-/// The places where bindgen looks, roughly.
+/// Approximates bindgen's search for libclang.
 fn has_libclang() -> bool {
     if let Some(dir) = env::var_os("LIBCLANG_PATH") {
         return Path::new(&dir).exists();

@@ -1,4 +1,4 @@
-//! `node.toml` of a cluster on loopback. The server refuses keys that it does not know, so this is a contract.
+//! `node.toml` for a cluster on loopback. The server rejects unknown keys, so the keys must match its own.
 
 use std::fs;
 
@@ -10,7 +10,7 @@ use crate::process::NodeFiles;
 /// System group and three data groups.
 const BROKER_GROUPS: u32 = 4;
 
-/// Node i is this many ports away from node 0.
+/// The port distance between consecutive nodes.
 const PORT_STEP: u16 = 100;
 
 pub fn kafka_port(node: u16) -> u16 {

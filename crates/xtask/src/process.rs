@@ -1,7 +1,7 @@
-//! Node processes that outlive xtask: started in a session of their own, found again by a pid file.
+//! Node processes that outlive xtask. Each runs in its own session and has a pid file.
 //!
-//! A pid file may outlive its process and the id may be given to another one, so a process counts as ours only when its
-//! command line names our configuration file.
+//! A pid file may be stale and its id reused, so a process matches only if its command line names the node's
+//! configuration file.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::process::CommandExt;
@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-/// How a node is started: `duolog start --config node.toml`. The chaos runner has the same words.
+/// The arguments that start a node: `duolog start --config node.toml`. The chaos runner uses the same.
 const SERVE: [&str; 2] = ["start", "--config"];
 
-/// Where one node keeps everything.
+/// The files of one node.
 #[derive(Debug, Clone)]
 pub struct NodeFiles {
     pub dir: PathBuf,
@@ -38,7 +38,7 @@ impl NodeFiles {
         self.dir.join("pid")
     }
 
-    /// The node's process, if it runs.
+    /// The node's process id, if it is running.
     pub fn pid(&self) -> Option<u32> {
         let pid: u32 = fs::read_to_string(self.pid_file()).ok()?.trim().parse().ok()?;
         // A zombie's command line is empty.
@@ -75,7 +75,7 @@ impl NodeFiles {
     }
 }
 
-/// SIGTERM to all that run, SIGKILL to those that are left after `limit`. Returns how many ran.
+/// Sends SIGTERM to the running nodes, then SIGKILL after `limit`. Returns how many were running.
 pub fn stop(nodes: &[NodeFiles], limit: Duration) -> Result<usize> {
     let running = || nodes.iter().filter_map(NodeFiles::pid).collect::<Vec<_>>();
     let first = running();
@@ -88,7 +88,7 @@ pub fn stop(nodes: &[NodeFiles], limit: Duration) -> Result<usize> {
         sleep(Duration::from_millis(50));
     }
     for pid in running() {
-        eprintln!("process {pid} did not end within {} s of SIGTERM: SIGKILL", limit.as_secs());
+        eprintln!("process {pid} did not exit within {} s of SIGTERM; sending SIGKILL", limit.as_secs());
         signal(pid, libc::SIGKILL)?;
     }
     while !running().is_empty() {
@@ -96,7 +96,7 @@ pub fn stop(nodes: &[NodeFiles], limit: Duration) -> Result<usize> {
         sleep(Duration::from_millis(50));
     }
     for node in nodes {
-        // Absent where the node never started.
+        // The file is absent if the node never started.
         let _ = fs::remove_file(node.pid_file());
     }
     Ok(first.len())
@@ -106,12 +106,12 @@ pub fn signal(pid: u32, signal: libc::c_int) -> Result<()> {
     // SAFETY: kill has no memory effects; the caller took the id from `NodeFiles::pid`.
     let result = unsafe { libc::kill(pid as libc::pid_t, signal) };
     let error = std::io::Error::last_os_error();
-    // It may have ended since it was looked up.
+    // The process may have exited since the lookup.
     ensure!(result == 0 || error.raw_os_error() == Some(libc::ESRCH), "cannot signal process {pid}: {error}");
     Ok(())
 }
 
-/// Collects ended children, so that they do not stay as zombies.
+/// Reaps exited children.
 pub fn reap() {
     // SAFETY: a null status pointer is allowed.
     while unsafe { libc::waitpid(-1, std::ptr::null_mut(), libc::WNOHANG) } > 0 {}

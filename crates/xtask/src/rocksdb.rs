@@ -16,9 +16,9 @@ const SYSTEM_DIRS: [&str; 5] =
 
 /// Points cargo at a library of exactly the version that the `rocksdb` crate binds. Without one, cargo compiles RocksDB.
 ///
-/// `ROCKSDB_COMPILE` and `ROCKSDB_LIB_DIR` are the crate's own variables. Where one is set, it decides.
+/// `ROCKSDB_COMPILE` and `ROCKSDB_LIB_DIR` are the crate's own variables and take precedence.
 pub fn configure() -> Result<()> {
-    forget_inherited_library_dir();
+    unset_inherited_library_dir();
     let is_chosen = ["ROCKSDB_COMPILE", "ROCKSDB_LIB_DIR"].iter().any(|name| env::var_os(name).is_some());
     let library_dir = if is_chosen { None } else { find_or_fetch()? };
     let (file, text) = (config_file(), library_dir.as_deref().map(cargo_config).unwrap_or_default());
@@ -32,8 +32,9 @@ fn config_file() -> PathBuf {
     build::root().join(".cargo/rocksdb.toml")
 }
 
-/// Cargo passes `ROCKSDB_LIB_DIR` from the file of an earlier run on to xtask. That is not the user's choice, and may be stale.
-fn forget_inherited_library_dir() {
+/// Unsets a `ROCKSDB_LIB_DIR` that cargo passed on from an earlier run's file. The user did not set it, and it may be
+/// stale.
+fn unset_inherited_library_dir() {
     let written = fs::read_to_string(config_file()).unwrap_or_default();
     if env::var("ROCKSDB_LIB_DIR").is_ok_and(|dir| written.contains(&format!("ROCKSDB_LIB_DIR = {dir:?}"))) {
         // SAFETY: every command prepares the build before it starts a thread.
@@ -43,7 +44,7 @@ fn forget_inherited_library_dir() {
 
 fn find_or_fetch() -> Result<Option<PathBuf>> {
     let lock_file = fs::read_to_string(build::root().join("Cargo.lock")).context("cannot read Cargo.lock")?;
-    let version = bound_version(&lock_file).context("Cargo.lock names no version of librocksdb-sys")?;
+    let version = bound_version(&lock_file).context("Cargo.lock has no version of librocksdb-sys")?;
     let prefix = build::cache_dir()?.join(format!("rocksdb-{version}"));
     let find = || {
         let mut dirs = SYSTEM_DIRS.iter().map(PathBuf::from).chain([prefix.join("lib")]);
@@ -64,7 +65,7 @@ fn find_or_fetch() -> Result<Option<PathBuf>> {
     let found = find();
     if found.is_none() && !build::target_dir()?.exists() {
         eprintln!(
-            "no prebuilt RocksDB {version}: compiling it takes about 15 minutes. With micromamba installed it is fetched."
+            "no prebuilt RocksDB {version}: compiling it takes about 15 minutes. Install micromamba to download it instead."
         );
     }
     Ok(found)

@@ -9,13 +9,13 @@ use crate::{build, native};
 
 #[derive(Args)]
 pub struct Options {
-    /// How many seeds. Default: 100, or one when a seed is given.
+    /// The number of seeds. Default: 100, or 1 with `--seed`.
     #[arg(long)]
     seeds: Option<u64>,
-    /// The first seed. Default: by the clock.
+    /// The first seed. Default: derived from the clock.
     #[arg(long)]
     seed: Option<u64>,
-    /// Run the seeds that failed once first, each at every pace.
+    /// Run the regression seeds first, each at every `--pace`.
     #[arg(long)]
     known: bool,
     /// More options of the simulation, after `--`; see `cargo xtask sim -- --help`.
@@ -33,7 +33,7 @@ pub fn run(options: &Options) -> Result<()> {
     let status = command.status().with_context(|| format!("cannot run {}", runner.display()))?;
     match status.code() {
         Some(0) => Ok(()),
-        Some(1) => bail!("sim: a seed broke a promise"),
-        _ => bail!("sim: the seeds could not be run ({status})"),
+        Some(1) => bail!("sim: a seed violated a guarantee"),
+        _ => bail!("sim: failed to run the seeds ({status})"),
     }
 }

@@ -1,6 +1,6 @@
-//! `test`: builds the test binaries and runs them side by side.
+//! `test`: builds the test binaries and runs them in parallel.
 //!
-//! `cargo test` runs one binary after another. Most of our tests wait for timers, disks and other processes, so that leaves the
+//! `cargo test` runs one binary at a time. Most tests wait for timers, disks and other processes, which leaves the
 //! processors idle.
 
 use std::path::{Path, PathBuf};
@@ -17,12 +17,12 @@ use crate::{build, native};
 
 /// How many test binaries run at once. Each runs as many tests as there are processors.
 const BINARIES_AT_ONCE: usize = 2;
-/// The packages with the longest runs. They start first, so that the others fill the time beside them.
+/// The slowest packages. They start first, so that the others overlap with them.
 const SLOWEST: [&str; 3] = ["server", "replication", "broker"];
 
 #[derive(Args)]
 pub struct Options {
-    /// Only the tests of this directory's package: `broker`, `kafka`, `chaos-tests`, `sim`. May be repeated.
+    /// Test only the package in this directory: `broker`, `kafka`, `chaos-tests`, `sim`. May be repeated.
     #[arg(short, long)]
     package: Vec<String>,
     /// Passed on to every test binary: parts of test names, `--nocapture`, `--exact`.
@@ -95,7 +95,7 @@ impl TestBinary {
         self.package_dir.file_name().and_then(|name| name.to_str()).unwrap_or_default()
     }
 
-    /// Prints one line for a run that passed, and all output of a run that failed or was not to be captured.
+    /// Runs the binary. Prints one line on success, and all output on failure or with `--nocapture`.
     fn run(&self, arguments: &[String]) -> Result<()> {
         let (name, begin) = (format!("{} ({})", self.package(), self.target), Instant::now());
         let mut command = Command::new(&self.executable);

@@ -1,5 +1,5 @@
-//! A message whose acknowledgement was answered OK is never delivered again: not by a call that began after the answer. And only its newest receipt
-//! is good: whoever was too slow acknowledges nothing that another consumer has.
+//! Checks that a receive request sent after a successful acknowledgement never delivers the message again. Also checks
+//! that only the newest receipt handle is valid, so a slow consumer cannot acknowledge another consumer's delivery.
 
 use super::view::{Delivery, MessageView};
 use crate::check::Findings;
@@ -13,7 +13,7 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
         for delivery in deliveries.iter().map(|at| view.deliveries[*at]) {
             if delivery.asked_ms > settled_ms {
                 let text = format!(
-                    "{} was delivered at {} ms (attempt {}, asked for at {} ms), though acknowledged at {settled_ms} ms",
+                    "{} was delivered at {} ms (attempt {}, requested at {} ms), though acknowledged at {settled_ms} ms",
                     delivery.value, delivery.time_ms, delivery.attempt, delivery.asked_ms
                 );
                 findings.at_spot("message_after_ack", view, *spot, text);
@@ -25,12 +25,12 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
 fn check_receipts(view: &MessageView, spot: Spot, deliveries: &[usize], findings: &mut Findings) {
     for settle in view.settles_at(spot).iter().filter(|settle| *settle.outcome == Outcome::Ok) {
         let all = || deliveries.iter().map(|at| view.deliveries[*at]);
-        // One that was moved in time has another receipt since.
+        // A delivery whose invisible time was changed has a new receipt handle.
         let Some(own) = all().find(|delivery| delivery.receipt == settle.receipt) else { continue };
         let is_newer = |delivery: &Delivery| delivery.attempt > own.attempt && delivery.time_ms < settle.asked_ms;
         if let Some(newer) = all().find(is_newer) {
             let text = format!(
-                "{} was acknowledged at {} ms by the receipt of attempt {}, though attempt {} was delivered at {} ms",
+                "{} was acknowledged at {} ms with the receipt handle of attempt {}, though attempt {} was delivered at {} ms",
                 own.value, settle.time_ms, own.attempt, newer.attempt, newer.time_ms
             );
             findings.at_spot("message_after_ack", view, spot, text);

@@ -1,4 +1,4 @@
-//! A message comes again with a greater attempt number, and the first time with 1 or more.
+//! Checks that delivery attempt numbers are at least 1 and increase with each redelivery.
 
 use super::view::MessageView;
 use crate::check::Findings;
@@ -12,7 +12,7 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
                 let text = format!("{} was delivered with attempt {}", delivery.value, delivery.attempt);
                 findings.at_spot("message_attempts", view, *spot, text);
             }
-            // One receipt is one delivery, even if it is answered twice.
+            // One receipt handle is one delivery, even if two responses contain it.
             let earlier = before.iter().map(|at| view.deliveries[*at]).find(|earlier| {
                 earlier.receipt != delivery.receipt
                     && earlier.time_ms < delivery.asked_ms

@@ -1,5 +1,5 @@
-//! What consumers get is what was sent: to this topic, whole, and not what the broker had refused. A message stays what and where
-//! it is.
+//! Checks that every delivered message was sent to its topic, is intact and was not rejected, and that its content and
+//! offset never change.
 
 use std::collections::BTreeMap;
 
@@ -15,23 +15,23 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
     for (time_ms, spot, value, by) in view.given() {
         let before = *first.entry(spot).or_insert(value);
         if before != value {
-            let text = format!("{by} was given {value} at {time_ms} ms, though it is {before}");
+            let text = format!("{by} received {value} at {time_ms} ms, but the offset holds {before}");
             findings.at_spot(PROPERTY, view, spot, text);
         }
     }
     for (spot, value) in &first {
         if view.whole.contains(&spot.topic) && !view.finals.contains_key(spot) {
-            findings.at_spot(PROPERTY, view, *spot, format!("{value} was given to a consumer and is gone"));
+            findings.at_spot(PROPERTY, view, *spot, format!("{value} was delivered and is lost"));
         }
         match view.sends.get(value) {
             Some(sends) if sends.topic != spot.topic => {
                 findings.at_spot(PROPERTY, view, *spot, format!("{value} was sent to another topic"));
             }
             Some(sends) if !sends.may_exist() => {
-                findings.at_spot(PROPERTY, view, *spot, format!("{value} was refused and is there nevertheless"));
+                findings.at_spot(PROPERTY, view, *spot, format!("{value} was rejected but is stored"));
             }
             Some(_) => {}
-            None => findings.at_spot(PROPERTY, view, *spot, format!("holds {value}, which nobody sent")),
+            None => findings.at_spot(PROPERTY, view, *spot, format!("holds {value}, which was never sent")),
         }
     }
 }

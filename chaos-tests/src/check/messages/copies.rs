@@ -1,4 +1,4 @@
-//! Each member of a topic's broadcasting group is given every message, as it is kept, and nothing else.
+//! Checks that each member of a broadcasting group receives exactly the stored messages.
 
 use std::collections::BTreeSet;
 
@@ -17,14 +17,14 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
                 let kept = view.finals.get(spot);
                 if kept != Some(value) {
                     let kept = text::or(kept, "nothing");
-                    let text = format!("member {member} was given {value}, and what is kept there is {kept}");
+                    let text = format!("member {member} received {value}, but the offset holds {kept}");
                     findings.at_spot(PROPERTY, view, *spot, text);
                 }
             }
             let given: BTreeSet<_> = copies.iter().map(|(spot, _)| spot).collect();
             for (spot, value) in view.finals.iter().filter(|(spot, _)| spot.topic == topic) {
                 if !given.contains(spot) {
-                    findings.at_spot(PROPERTY, view, *spot, format!("member {member} was never given {value}"));
+                    findings.at_spot(PROPERTY, view, *spot, format!("member {member} never received {value}"));
                 }
             }
         }

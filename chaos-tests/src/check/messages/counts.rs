@@ -1,4 +1,4 @@
-//! What was done in each topic of RocketMQ clients, for the report.
+//! Per-topic statistics of the RocketMQ clients, for the report.
 
 use std::collections::BTreeSet;
 
@@ -13,17 +13,17 @@ use crate::history::messages::{End, Form, Outcome};
 pub struct MessageCounts {
     /// Messages whose send was acknowledged.
     pub acked: u64,
-    /// Attempts to send whose fate is unknown.
+    /// Send attempts with an unknown outcome.
     pub open: u64,
-    /// Attempts to send that were refused.
+    /// Rejected send attempts.
     pub refused: u64,
-    /// Distinct messages that consumers were given.
+    /// Distinct messages delivered.
     pub delivered: u64,
-    /// Deliveries of one that was delivered before.
+    /// Redeliveries.
     pub redelivered: u64,
-    /// Messages whose acknowledgement was answered OK.
+    /// Messages that a consumer acknowledged successfully.
     pub settled: u64,
-    /// Transactions whose end was answered OK, and those among them that the broker had asked for.
+    /// Transactions that were committed successfully. `asked` counts those ended after a transaction check.
     pub committed: u64,
     pub rolled_back: u64,
     pub asked: u64,
@@ -32,7 +32,7 @@ pub struct MessageCounts {
     /// Recalls that came too late.
     pub recalled_late: u64,
     pub dead_letters: u64,
-    /// Longest time of the load without an acknowledged send.
+    /// The longest time under load without an acknowledged send.
     pub longest_no_ack_ms: u64,
 }
 

@@ -1,4 +1,4 @@
-//! What nobody acknowledges becomes a dead letter with the same contents. What was acknowledged does not.
+//! Checks that unacknowledged messages become dead letters with the same content, and that acknowledged ones do not.
 
 use super::view::MessageView;
 use crate::check::Findings;
@@ -12,17 +12,17 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
         let spots = view.spots.get(value).map_or(&[][..], Vec::as_slice);
         for spot in spots.iter().filter(|spot| !view.dead_letters.contains_key(spot)) {
             let deliveries = view.deliveries_at.get(spot).map_or(0, Vec::len);
-            let text = format!("{value}, delivered {deliveries} times and never acknowledged, is no dead letter");
+            let text = format!("{value}, delivered {deliveries} times and never acknowledged, is not a dead letter");
             findings.at_spot(PROPERTY, view, *spot, text);
         }
         if spots.is_empty() && sends.acked_ms().is_some() && !view.dead_letters.values().any(|letter| letter == value) {
-            findings.of_message(PROPERTY, view, sends.topic, format!("{value} is no dead letter"));
+            findings.of_message(PROPERTY, view, sends.topic, format!("{value} is not a dead letter"));
         }
     }
     for (spot, letter) in &view.dead_letters {
         if view.whole.contains(&spot.topic) && view.finals.get(spot) != Some(letter) {
             let stored = text::or(view.finals.get(spot), "nothing");
-            let text = format!("the dead letter {letter} says that it comes from here, where {stored} is stored");
+            let text = format!("the dead letter {letter} names this offset as its origin, where {stored} is stored");
             findings.at_spot(PROPERTY, view, *spot, text);
         }
         if let Some(settle) = view.settles_at(*spot).iter().find(|settle| *settle.outcome == Outcome::Ok) {

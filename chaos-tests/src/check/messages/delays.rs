@@ -1,5 +1,6 @@
-//! A delayed message is given to nobody before its time, unless a node's clock was wrong since it was sent (what was made visible stays so),
-//! and is there in the end unless its recall may have happened.
+//! Checks that a delayed message is not delivered early, and is eventually stored unless it may have been recalled.
+//!
+//! Early delivery is allowed if a node's clock was wrong after the send, because a visible message stays visible.
 
 use super::view::MessageView;
 use crate::check::Findings;
@@ -7,7 +8,7 @@ use crate::history::messages::{Form, Outcome};
 
 const PROPERTY: &str = "message_delays";
 
-/// The broker counts in whole milliseconds, the history in others.
+/// The broker and the history round to milliseconds on different clocks.
 const ROUNDING_MS: u64 = 2;
 
 pub fn check(view: &MessageView, findings: &mut Findings) {
@@ -17,7 +18,7 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
             && time_ms + ROUNDING_MS < due_ms
             && !view.clock_may_be_wrong_within(sent_ms.min(time_ms)..=time_ms)
         {
-            let text = format!("{by} was given {value} at {time_ms} ms, {} ms too early", due_ms - time_ms);
+            let text = format!("{by} received {value} at {time_ms} ms, {} ms too early", due_ms - time_ms);
             findings.at_spot(PROPERTY, view, spot, text);
         }
     }
@@ -27,7 +28,7 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
         let recalls = view.recalls.get(value).map_or(&[][..], Vec::as_slice);
         let may_be_recalled = recalls.iter().any(|recall| !matches!(recall.outcome, Outcome::Refused(_)));
         if view.whole.contains(&sends.topic) && !may_be_recalled && !view.spots.contains_key(value) {
-            let text = format!("{value}, acknowledged at {acked_ms} ms and due at {due_ms} ms, never came");
+            let text = format!("{value}, acknowledged at {acked_ms} ms and due at {due_ms} ms, was never delivered");
             findings.of_message(PROPERTY, view, sends.topic, text);
         }
     }
@@ -40,8 +41,8 @@ mod tests {
     use crate::history::Fault;
     use crate::history::messages::{Form, MessageEvent};
 
-    /// The first delayed message comes 10 ms too early; when it was sent, and when it is due.
-    fn come_early(plant: &mut Plant, by_kafka: bool) -> (u64, u64) {
+    /// Delivers the first delayed message 10 ms early. Returns its send time and due time.
+    fn deliver_early(plant: &mut Plant, by_kafka: bool) -> (u64, u64) {
         let (of, value) = plant.first_final(DELAY);
         let (sent_ms, due_ms) = plant.find_message(|event| match event {
             MessageEvent::Sent { value: sent, time_ms, form: Form::Delayed { due_ms }, .. } if *sent == value => {
@@ -57,7 +58,7 @@ mod tests {
     fn a_message_before_its_time() {
         for by_kafka in [true, false] {
             let mut plant = Plant::clean();
-            let (_, due_ms) = come_early(&mut plant, by_kafka);
+            let (_, due_ms) = deliver_early(&mut plant, by_kafka);
             finds(&plant, "message_delays");
             plant.fault_of_leader(due_ms - 50, Fault::Clock);
             passes(&plant);
@@ -68,7 +69,7 @@ mod tests {
     fn a_message_that_a_wrong_clock_made_visible_stays_so() {
         let clock_wrong_from = |choose: fn((u64, u64)) -> u64| {
             let mut plant = Plant::clean();
-            let begin_ms = choose(come_early(&mut plant, false));
+            let begin_ms = choose(deliver_early(&mut plant, false));
             plant.fault_of_leader(begin_ms, Fault::Clock);
             plant
         };

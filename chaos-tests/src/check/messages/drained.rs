@@ -1,4 +1,5 @@
-//! After the faults everything is delivered and ended within the limit, and can be read.
+//! Checks that after the faults all messages are delivered and all transactions end in time, and all topics are
+//! readable.
 
 use super::view::MessageView;
 use crate::check::Findings;
@@ -9,11 +10,10 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
     match view.drained {
         Some((_, 0)) => {}
         Some((waited_ms, owed)) => {
-            let text =
-                format!("{owed} messages or ends of transactions are owed {waited_ms} ms after the faults ended");
+            let text = format!("{owed} messages or transactions are outstanding {waited_ms} ms after the faults ended");
             findings.of_cluster(PROPERTY, text);
         }
-        None => findings.of_cluster(PROPERTY, "nobody knows whether everything was delivered".to_string()),
+        None => findings.of_cluster(PROPERTY, "the history has no result of the drain phase".to_string()),
     }
     for topic in (0..view.topics.len() as u16).filter(|topic| !view.whole.contains(topic)) {
         findings.of_message(PROPERTY, view, topic, "could not be read to its end".to_string());

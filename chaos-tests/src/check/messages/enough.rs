@@ -1,4 +1,4 @@
-//! Did enough happen with messages to prove anything? Each kind of thing at least once, and sends at a rate.
+//! Checks that the run exercised each RocketMQ feature at least once and sustained a minimum send rate.
 
 use std::collections::BTreeSet;
 
@@ -27,12 +27,12 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
             }
         };
         match of_topic.kind {
-            Kind::Normal | Kind::Fifo | Kind::Filtered => need(counts.redelivered, "message came again"),
-            Kind::Delay => need(counts.recalled, "message was taken back"),
+            Kind::Normal | Kind::Fifo | Kind::Filtered => need(counts.redelivered, "message was redelivered"),
+            Kind::Delay => need(counts.recalled, "message was recalled"),
             Kind::Transaction => {
                 need(counts.committed, "commit");
                 need(counts.rolled_back, "rollback");
-                need(counts.asked, "transaction was asked about");
+                need(counts.asked, "transaction was checked");
             }
             Kind::Letters => need(counts.dead_letters, "dead letter"),
         }
@@ -65,6 +65,6 @@ mod tests {
         let mut plant = Plant::clean();
         plant.retain_messages(|event| !matches!(event, MessageEvent::Recalled { .. }));
         let findings = check(&plant.history);
-        assert!(findings.inconclusive.iter().any(|reason| reason.contains("taken back")), "{findings:?}");
+        assert!(findings.inconclusive.iter().any(|reason| reason.contains("recalled")), "{findings:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! A consumer group is given only what its filter asks for.
+//! Checks that a consumer group receives only messages that match its filter.
 
 use super::view::MessageView;
 use crate::check::Findings;
@@ -8,7 +8,7 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
     for given in &view.deliveries {
         if !view.topics[usize::from(given.spot.topic)].wants(given.value) {
             let text = format!(
-                "{} with {} was delivered at {} ms to a group that does not want it",
+                "{} with {} was delivered at {} ms to a group whose filter excludes it",
                 given.value,
                 tag(given.value),
                 given.time_ms

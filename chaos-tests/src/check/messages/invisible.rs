@@ -1,14 +1,14 @@
-//! A delivered message is invisible to others for its time, or for the time to which its consumer has changed that, unless a node's clock
-//! was wrong at one of its deliveries.
+//! Checks that a delivered message is not redelivered within its invisible time, as last changed by its consumer. The
+//! check does not apply if a node's clock was wrong at one of the deliveries.
 //!
-//! The broker delivers somewhere between question and answer, so the time counts from the question of the earlier delivery, or of the
-//! change, to the answer of the later one. A change whose fate is unknown leaves both times possible.
+//! The broker delivers between request and response. The time is therefore measured from the request of the earlier
+//! delivery or change to the response of the later delivery. A change with an unknown outcome allows both times.
 
 use super::view::{Delivery, MessageView};
 use crate::check::Findings;
 use crate::history::messages::Outcome;
 
-/// The broker counts in whole milliseconds, the history in others.
+/// The broker and the history round to milliseconds on different clocks.
 const ROUNDING_MS: u64 = 2;
 
 pub fn check(view: &MessageView, findings: &mut Findings) {
@@ -32,7 +32,7 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
     }
 }
 
-/// Before this time the message was surely invisible.
+/// Returns the time until which the message was certainly invisible.
 fn until_ms(view: &MessageView, delivery: &Delivery) -> u64 {
     let mut until_ms = delivery.asked_ms + delivery.invisible_ms;
     let mut receipt = delivery.receipt;
@@ -78,7 +78,7 @@ mod tests {
     #[test]
     fn a_changed_invisible_time() {
         let (longer_ms, shorter_ms) = (3 * INVISIBLE_MS, INVISIBLE_MS / 4);
-        let open = || Outcome::Open("no answer".to_string());
+        let open = || Outcome::Open("no response".to_string());
         let refused = || Outcome::Refused("a bad receipt".to_string());
         for (moved_to_ms, outcome, later_ms, is_early) in [
             (longer_ms, Outcome::Ok, 2 * INVISIBLE_MS, true),

@@ -1,5 +1,5 @@
-//! No message that was promised vanishes: it is kept where its producer was told, each message that its group wants is delivered, and
-//! each delivery ends with an acknowledgement that may have happened, another delivery, or a dead letter.
+//! Checks that no acknowledged message is lost. It is stored at the acknowledged offset and delivered if it matches the
+//! group's filter. Each delivery ends in a possibly successful acknowledgement, a redelivery or a dead letter.
 
 use super::view::MessageView;
 use crate::check::Findings;
@@ -11,13 +11,13 @@ const PROPERTY: &str = "message_lost";
 
 pub fn check(view: &MessageView, findings: &mut Findings) {
     for (value, sends) in &view.sends {
-        // What is hidden at first has checkers of its own.
+        // Half and delayed messages have their own checkers.
         let is_visible = matches!(sends.form, Form::Plain | Form::Ordered { .. } | Form::Doomed);
         if is_visible && view.whole.contains(&sends.topic) {
             check_kept(view, findings, *value);
         }
     }
-    // A dead letter may be one because the answers with all its deliveries were lost.
+    // A message may be a dead letter because the responses of all its deliveries were lost.
     for (spot, value) in view.finals.iter().filter(|(spot, _)| !view.dead_letters.contains_key(spot)) {
         match view.deliveries_at.get(spot) {
             None if !view.topics[usize::from(spot.topic)].wants(*value) => {}
@@ -25,7 +25,7 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
             Some(deliveries) if !view.may_be_settled(*spot) => {
                 let last = view.deliveries[*deliveries.last().expect("an index only of deliveries")];
                 let text = format!(
-                    "{value} was delivered last at {} ms (attempt {}), is not acknowledged, and never came again",
+                    "{value} was last delivered at {} ms (attempt {}), but was neither acknowledged nor redelivered",
                     last.time_ms, last.attempt
                 );
                 findings.at_spot(PROPERTY, view, *spot, text);
@@ -40,7 +40,7 @@ fn check_kept(view: &MessageView, findings: &mut Findings, value: Value) {
     let Some(acked_ms) = sends.acked_ms() else { return };
     let spots = view.spots.get(&value).map_or(&[][..], Vec::as_slice);
     if spots.is_empty() {
-        findings.of_message(PROPERTY, view, sends.topic, format!("{value}, acknowledged at {acked_ms} ms, is gone"));
+        findings.of_message(PROPERTY, view, sends.topic, format!("{value}, acknowledged at {acked_ms} ms, is lost"));
     }
     for offset in sends.attempts.iter().filter_map(|attempt| attempt.offset) {
         if !spots.is_empty() && !spots.iter().any(|spot| spot.offset == offset) {

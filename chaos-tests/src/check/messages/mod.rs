@@ -1,4 +1,4 @@
-//! The properties of single messages: what RocketMQ clients were promised. One file per property, as for the others.
+//! Checkers for the guarantees to RocketMQ clients, one file per property.
 
 mod after_ack;
 mod attempts;

@@ -1,11 +1,12 @@
-//! Messages of one message group are kept and delivered in the order of sending.
+//! Checks that the messages of a message group are stored and delivered in send order.
 //!
 //! ```text
-//!   log        1 2 3 3 4        a send that is tried again may be kept twice
-//!   delivered  1 │ 2 3 3 │ 4    a message only when all before it are acknowledged, or before it in the same answer
+//!   log        1 2 3 3 4        a retried send may be stored twice
+//!   delivered  1 │ 2 3 3 │ 4    earlier messages are acknowledged, or precede it in the same response
 //! ```
 //!
-//! An acknowledgement that was not answered may have happened. If a later message follows, it has: then the earlier one never comes again.
+//! An acknowledgement without a response may have succeeded. Delivery of a later message proves that it did, so the
+//! earlier message must not be redelivered.
 
 use std::collections::BTreeMap;
 
@@ -17,17 +18,17 @@ use crate::text;
 
 const PROPERTY: &str = "message_order";
 
-/// A kept message of a group.
-struct Kept {
+/// A stored message of a message group.
+struct Stored {
     spot: Spot,
     value: Value,
-    /// When the first acknowledgement was asked for that may have happened; never: the greatest number.
+    /// The request time of the first acknowledgement that may have succeeded; `u64::MAX` if there is none.
     settled_ms: u64,
-    /// The greatest `settled_ms` of all before it.
+    /// The greatest `settled_ms` of the preceding messages.
     free_ms: u64,
-    /// When the call was begun that it came with last.
+    /// The request time of its last delivery.
     asked_ms: u64,
-    /// The greatest `asked_ms` of all before it.
+    /// The greatest `asked_ms` of the preceding messages.
     earlier_asked_ms: u64,
 }
 
@@ -60,28 +61,28 @@ fn order_of(view: &MessageView, value: Value) -> Option<u32> {
 }
 
 /// The messages of each group, by their offsets.
-fn groups(view: &MessageView, last_asked: &BTreeMap<Spot, u64>) -> BTreeMap<(u16, u32), Vec<Kept>> {
-    let mut groups: BTreeMap<(u16, u32), Vec<Kept>> = BTreeMap::new();
+fn groups(view: &MessageView, last_asked: &BTreeMap<Spot, u64>) -> BTreeMap<(u16, u32), Vec<Stored>> {
+    let mut groups: BTreeMap<(u16, u32), Vec<Stored>> = BTreeMap::new();
     for (&spot, &value) in &view.finals {
         let Some(order) = order_of(view, value) else { continue };
         let settles = view.settles_at(spot).iter();
         let settles = settles.filter(|settle| !matches!(settle.outcome, Outcome::Refused(_)));
         let settled_ms = settles.map(|settle| settle.asked_ms).min().unwrap_or(u64::MAX);
         let kept = groups.entry((spot.topic, order)).or_default();
-        let free_ms = kept.last().map_or(0, |last: &Kept| last.free_ms.max(last.settled_ms));
+        let free_ms = kept.last().map_or(0, |last: &Stored| last.free_ms.max(last.settled_ms));
         let earlier_asked_ms = kept.last().map_or(0, |last| last.earlier_asked_ms.max(last.asked_ms));
         let asked_ms = last_asked.get(&spot).copied().unwrap_or(0);
-        kept.push(Kept { spot, value, settled_ms, free_ms, asked_ms, earlier_asked_ms });
+        kept.push(Stored { spot, value, settled_ms, free_ms, asked_ms, earlier_asked_ms });
     }
     groups
 }
 
-/// A message's first place lies behind those of all before it; a second place is explained by a send that was tried again.
-fn check_log(view: &MessageView, findings: &mut Findings, kept: &[Kept]) {
-    let mut greatest: Option<&Kept> = None;
+/// Checks that a message's first copy follows all earlier messages. A retried send explains a second copy.
+fn check_log(view: &MessageView, findings: &mut Findings, kept: &[Stored]) {
+    let mut greatest: Option<&Stored> = None;
     for (at, one) in kept.iter().enumerate() {
         if let Some(other) = kept.iter().find(|other| other.spot.partition != one.spot.partition) {
-            let text = format!("{} is of the same message group as {} at {}", one.value, other.value, other.spot);
+            let text = format!("{} is in the same message group as {} at {}", one.value, other.value, other.spot);
             findings.at_spot(PROPERTY, view, one.spot, text);
             return;
         }
@@ -92,9 +93,9 @@ fn check_log(view: &MessageView, findings: &mut Findings, kept: &[Kept]) {
         if !is_adjacent && !is_behind && !is_late_retry {
             let before =
                 text::or(greatest.map(|greatest| format!("{} at {}", greatest.value, greatest.spot)), "nothing");
-            findings.at_spot(PROPERTY, view, one.spot, format!("{} lies behind {before}", one.value));
+            findings.at_spot(PROPERTY, view, one.spot, format!("{} is stored after {before}", one.value));
         }
-        // A message whose fate its producer never learned may come whenever it likes.
+        // A message with an unknown send outcome may be stored at any position.
         if is_behind && view.sends[&one.value].acked_ms().is_some() {
             greatest = Some(one);
         }
@@ -104,17 +105,17 @@ fn check_log(view: &MessageView, findings: &mut Findings, kept: &[Kept]) {
 fn check_delivery(
     view: &MessageView,
     findings: &mut Findings,
-    kept: &[Kept],
+    kept: &[Stored],
     delivery: Delivery,
     before_in_answer: &[Spot],
 ) {
     let Some(at) = kept.iter().position(|kept| kept.spot == delivery.spot) else { return };
     if kept[at].earlier_asked_ms > delivery.time_ms {
         let comes_again =
-            |earlier: &&Kept| earlier.asked_ms > delivery.time_ms && !before_in_answer.contains(&earlier.spot);
+            |earlier: &&Stored| earlier.asked_ms > delivery.time_ms && !before_in_answer.contains(&earlier.spot);
         if let Some(earlier) = kept[..at].iter().find(comes_again) {
             let text = format!(
-                "{} came again after {}, which follows it, was delivered at {} ms",
+                "{} was redelivered after {}, which follows it, was delivered at {} ms",
                 earlier.value, delivery.value, delivery.time_ms
             );
             findings.at_spot(PROPERTY, view, earlier.spot, text);
@@ -128,7 +129,7 @@ fn check_delivery(
         .find(|earlier| earlier.settled_ms > delivery.time_ms && !before_in_answer.contains(&earlier.spot));
     if let Some(earlier) = blocking {
         let text = format!(
-            "{} was delivered at {} ms, though {} at offset {} was neither acknowledged nor before it in the answer",
+            "{} was delivered at {} ms, though {} at offset {} was neither acknowledged nor before it in the response",
             delivery.value, delivery.time_ms, earlier.value, earlier.spot.offset
         );
         findings.at_spot(PROPERTY, view, delivery.spot, text);
@@ -164,7 +165,7 @@ mod tests {
         finds(&plant, "message_order");
     }
 
-    /// Whether the first was acknowledged is not known; that the second follows says so.
+    /// The outcome of the first acknowledgement is unknown, but delivery of the second message proves it.
     #[test]
     fn a_message_comes_again_after_the_one_that_follows_it() {
         let mut plant = Plant::clean();

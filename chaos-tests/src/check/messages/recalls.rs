@@ -1,4 +1,4 @@
-//! A recall that was answered OK takes the message back for good; one that came too late leaves it (`delays` asks that it is there).
+//! Checks that a successfully recalled message is never stored. `delays` checks that a late recall leaves the message.
 
 use super::view::MessageView;
 use crate::check::Findings;
@@ -10,7 +10,7 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
     for (value, recalls) in &view.recalls {
         let Some(recall) = recalls.iter().find(|recall| *recall.outcome == Outcome::Ok) else { continue };
         for spot in view.spots.get(value).into_iter().flatten() {
-            let text = format!("{value} was taken back at {} ms and is there nevertheless", recall.time_ms);
+            let text = format!("{value} was recalled at {} ms but is stored", recall.time_ms);
             findings.at_spot(PROPERTY, view, *spot, text);
         }
     }

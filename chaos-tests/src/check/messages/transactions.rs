@@ -1,8 +1,8 @@
-//! A half message is seen by nobody before its commit is asked for, and never when it is not; a committed one is there once per commit.
-//! Every promised half message comes to an end: the broker asks when the producer says nothing.
+//! Checks that a half message is invisible until its commit is requested, and is stored once per commit. Also checks
+//! that every acknowledged half message ends, through a transaction check if the producer does not end it.
 //!
-//! A broker that loses its leader while it stores a half message may store it twice, and asks for each. So a message may be there as
-//! often as transactions of it were committed, and must be there as often as that was answered OK.
+//! After a leader change, the broker may store a half message twice and check each copy. The number of stored copies
+//! must be between the number of successful commits and the number of possible commits.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +21,7 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
         let committed_ms = commits.map(|ended| ended.asked_ms).min();
         if committed_ms.is_none_or(|committed_ms| time_ms < committed_ms) {
             let commit = committed_ms.map_or("never".to_string(), |time_ms| format!("at {time_ms} ms"));
-            let text = format!("{by} was given {value} at {time_ms} ms, whose commit was asked for {commit}");
+            let text = format!("{by} received {value} at {time_ms} ms; commit requested: {commit}");
             findings.at_spot(PROPERTY, view, spot, text);
         }
     }
@@ -37,8 +37,12 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
                 );
                 findings.of_message(PROPERTY, view, sends.topic, text);
             } else if !ends.iter().any(|ended| *ended.outcome == Outcome::Ok) {
-                let whom = if asked { "nobody was asked" } else { "its producer got no answer and nobody was asked" };
-                let text = format!("the half message {value}, acknowledged at {acked_ms} ms, never ended: {whom}");
+                let cause = if asked {
+                    "no transaction check arrived"
+                } else {
+                    "its producer got no response and no transaction check arrived"
+                };
+                let text = format!("the half message {value}, acknowledged at {acked_ms} ms, never ended: {cause}");
                 findings.of_message(PROPERTY, view, sends.topic, text);
             }
         }
@@ -52,7 +56,7 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
             let spots = view.spots.get(value).map_or(&[][..], Vec::as_slice);
             if !(least..=most).contains(&spots.len()) {
                 let text = format!(
-                    "{value} is at {}; {least} commits of it were answered OK, {most} may have happened",
+                    "{value} is at {}; {least} commits succeeded, {most} may have succeeded",
                     text::list(spots, "no offset")
                 );
                 findings.of_message(PROPERTY, view, sends.topic, text);

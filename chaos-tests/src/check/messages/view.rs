@@ -1,4 +1,4 @@
-//! A history of single messages, indexed the ways that the checkers ask for.
+//! The RocketMQ events of a history, indexed for the checkers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,32 +8,32 @@ use crate::history::{Event, Fault, History, Run, Value};
 pub struct MessageView<'a> {
     pub run: &'a Run,
     pub topics: &'a [MessageTopic],
-    /// All attempts to send a value together.
+    /// All send attempts, by value.
     pub sends: BTreeMap<Value, Sends<'a>>,
-    /// In the order of recording.
+    /// In recording order.
     pub deliveries: Vec<Delivery>,
     /// Indexes into `deliveries`.
     pub deliveries_at: BTreeMap<Spot, Vec<usize>>,
     pub settles: BTreeMap<Spot, Vec<Settle<'a>>>,
-    /// In the order of recording.
+    /// In recording order.
     pub moves: BTreeMap<Spot, Vec<Move<'a>>>,
     pub ends: BTreeMap<Value, Vec<Ended<'a>>>,
     pub recalls: BTreeMap<Value, Vec<Recall<'a>>>,
-    /// What Kafka's reader was given during the run.
+    /// The records that the Kafka reader received during the run.
     pub reads: Vec<Read>,
-    /// What each member of a topic's broadcasting group was given.
+    /// The messages that each member of a topic's broadcasting group received.
     pub copies: BTreeMap<(u16, u32), Vec<(Spot, Value)>>,
-    /// The read of all at the end.
+    /// The records of the final read.
     pub finals: BTreeMap<Spot, Value>,
-    /// Where a value is in that read.
+    /// The positions of each value in the final read.
     pub spots: BTreeMap<Value, Vec<Spot>>,
-    /// Topics of which that read is whole.
+    /// Topics whose final read is complete.
     pub whole: BTreeSet<u16>,
-    /// Where a dead letter says that it comes from, and what it holds.
+    /// The value of each dead letter, by its reported origin.
     pub dead_letters: BTreeMap<Spot, Value>,
-    /// (how long it took, what was owed then).
+    /// (duration of the drain phase, outstanding items at its end).
     pub drained: Option<(u64, u64)>,
-    /// When a node's wall clock was wrong.
+    /// The periods in which a node's wall clock was wrong.
     wrong_clocks: Vec<std::ops::Range<u64>>,
 }
 
@@ -97,7 +97,7 @@ pub struct Read {
 }
 
 impl Sends<'_> {
-    /// When the first attempt was answered.
+    /// The time at which the first attempt finished.
     pub fn first_ms(&self) -> u64 {
         self.attempts.iter().map(|attempt| attempt.time_ms).min().unwrap_or(0)
     }
@@ -106,7 +106,7 @@ impl Sends<'_> {
         self.attempts.iter().find(|attempt| *attempt.outcome == Outcome::Ok).map(|attempt| attempt.time_ms)
     }
 
-    /// The broker may have it.
+    /// Whether the broker may have stored the message.
     pub fn may_exist(&self) -> bool {
         self.attempts.iter().any(|attempt| !matches!(attempt.outcome, Outcome::Refused(_)))
     }
@@ -116,7 +116,7 @@ impl Sends<'_> {
     }
 }
 
-/// What a leader decided by a wrong clock arrives a little later.
+/// A decision based on a wrong clock may reach the client this much later.
 const LATE_MS: u64 = 2_000;
 
 fn wrong_clocks(history: &History) -> Vec<std::ops::Range<u64>> {
@@ -135,7 +135,7 @@ fn wrong_clocks(history: &History) -> Vec<std::ops::Range<u64>> {
 }
 
 impl<'a> MessageView<'a> {
-    /// Whether what was decided within a time may go by a wrong wall clock: delays and invisible times do.
+    /// Whether a wall clock may have been wrong in this period. Delays and invisible times depend on it.
     pub fn clock_may_be_wrong_within(&self, times_ms: std::ops::RangeInclusive<u64>) -> bool {
         let overlaps = |range: &std::ops::Range<u64>| range.start <= *times_ms.end() && *times_ms.start() < range.end;
         self.wrong_clocks.iter().any(overlaps)
@@ -174,7 +174,7 @@ impl<'a> MessageView<'a> {
         view
     }
 
-    /// A message may be settled: somebody acknowledged it, and that was not refused.
+    /// Whether the message has an acknowledgement that was not rejected.
     pub fn may_be_settled(&self, spot: Spot) -> bool {
         self.settles_at(spot).iter().any(|settle| !matches!(settle.outcome, Outcome::Refused(_)))
     }
@@ -183,7 +183,7 @@ impl<'a> MessageView<'a> {
         self.settles.get(&spot).map_or(&[], Vec::as_slice)
     }
 
-    /// Everything that some consumer, of RocketMQ or Kafka, was given, with when and by whom.
+    /// Every message that a RocketMQ or Kafka consumer received, with the time and the kind of consumer.
     pub fn given(&self) -> impl Iterator<Item = (u64, Spot, Value, &'static str)> + '_ {
         let deliveries =
             self.deliveries.iter().map(|given| (given.time_ms, given.spot, given.value, "a RocketMQ consumer"));

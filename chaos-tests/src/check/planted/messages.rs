@@ -1,8 +1,13 @@
-//! The single messages of the clean history, and ways to spoil them.
+//! Test fixture: the RocketMQ events of the clean history, and mutations of them.
 //!
-//! One topic of each kind with two partitions and a message every 150 ms. Each is sent, delivered and acknowledged within a few
-//! milliseconds, but: some come twice; every eighth delayed one is taken back; every fourth transaction is rolled back, and every third
-//! is asked about; every second letter dies after three deliveries; of filtered ones a third is delivered.
+//! Each kind has one topic with two partitions and a message every 150 ms. A message is sent, delivered and
+//! acknowledged within a few milliseconds, with these exceptions:
+//!
+//! - Some messages are delivered twice.
+//! - Every eighth delayed message is recalled.
+//! - Every fourth transaction is rolled back, and every third is checked.
+//! - Every second message of the letters topic becomes a dead letter after three deliveries.
+//! - A third of the filtered messages is delivered.
 
 use super::Plant;
 use crate::history::messages::{End, Form, Kind, MessageEvent, MessageTopic, Outcome, Spot};
@@ -21,7 +26,7 @@ const COUNT: u64 = 64;
 const EVERY_MS: u64 = 150;
 const DELAY_MS: u64 = 1_000;
 const LETTER_ATTEMPTS: i32 = 3;
-/// After everything else.
+/// A time after all other events.
 const LATE_MS: u64 = 90_000;
 
 pub fn refused() -> Outcome {
@@ -32,7 +37,7 @@ pub fn open() -> Outcome {
     Outcome::Open("timed out".into())
 }
 
-/// Where an event is about one place.
+/// Returns the position that an event refers to, if any.
 pub fn spot_of(event: &MessageEvent) -> Option<Spot> {
     let mut event = event.clone();
     spot_in(&mut event).copied()
@@ -72,8 +77,8 @@ pub fn topics() -> Vec<MessageTopic> {
     kinds.map(topic).into()
 }
 
-/// One message's life in the making.
-struct Life {
+/// The message whose events are being generated.
+struct Subject {
     topic: u16,
     value: Value,
     spot: Spot,
@@ -89,10 +94,10 @@ impl Plant {
                 let spot = Spot { topic, partition: partition as i32, offset };
                 // The producer's number is the message group.
                 let producer = 100 * u32::from(topic) + 1_000 + partition as u32;
-                let life = Life { topic, value: Value::Sent { producer, sequence: i / 2 }, spot };
-                if self.live(&life, i, i * EVERY_MS) {
+                let subject = Subject { topic, value: Value::Sent { producer, sequence: i / 2 }, spot };
+                if self.generate(&subject, i, i * EVERY_MS) {
                     ends[partition as usize] += 1;
-                    self.push_message(MessageEvent::FinalRecord { spot, value: life.value });
+                    self.push_message(MessageEvent::FinalRecord { spot, value: subject.value });
                 }
             }
             for (partition, high_watermark) in (0..).zip(ends) {
@@ -102,27 +107,27 @@ impl Plant {
         self.push_message(MessageEvent::Drained { waited_ms: 9_000, owed: 0 });
     }
 
-    /// Whether the message becomes visible.
-    fn live(&mut self, life: &Life, i: u64, at_ms: u64) -> bool {
-        let Life { topic, value, spot } = *life;
+    /// Generates the events of a message. Returns whether it becomes visible.
+    fn generate(&mut self, subject: &Subject, i: u64, at_ms: u64) -> bool {
+        let Subject { topic, value, spot } = *subject;
         match topic {
             NORMAL | ORDERED => {
                 let order = 100 * u32::from(topic) + 1_000 + spot.partition as u32;
-                self.sent(life, at_ms, if topic == NORMAL { Form::Plain } else { Form::Ordered { order } });
-                // Nothing comes after the last one of a message group.
+                self.sent(subject, at_ms, if topic == NORMAL { Form::Plain } else { Form::Ordered { order } });
+                // Only the last message of a message group is withheld, because none follows it.
                 let is_withheld = if topic == NORMAL { i % 16 == 3 } else { i + 2 >= COUNT };
                 for member in 0..if topic == NORMAL { 2 } else { 0 } {
                     self.push_message(MessageEvent::Copied { time_ms: at_ms + 10, member, spot, value });
                 }
-                self.delivered(life, at_ms + 10, 1, INVISIBLE_MS);
+                self.delivered(subject, at_ms + 10, 1, INVISIBLE_MS);
                 if is_withheld {
-                    self.delivered(life, at_ms + 20 + INVISIBLE_MS, 2, INVISIBLE_MS);
+                    self.delivered(subject, at_ms + 20 + INVISIBLE_MS, 2, INVISIBLE_MS);
                 }
-                self.settled(life, at_ms + if is_withheld { 25 + INVISIBLE_MS } else { 15 });
+                self.settled(subject, at_ms + if is_withheld { 25 + INVISIBLE_MS } else { 15 });
             }
             DELAY => {
                 let due_ms = at_ms + DELAY_MS;
-                self.sent(life, at_ms, Form::Delayed { due_ms });
+                self.sent(subject, at_ms, Form::Delayed { due_ms });
                 let recall =
                     |time_ms, outcome| MessageEvent::Recalled { asked_ms: time_ms - 5, time_ms, topic, value, outcome };
                 if i % 8 == 1 {
@@ -133,13 +138,13 @@ impl Plant {
                     self.push_message(recall(due_ms + 10, refused()));
                 }
                 self.push_message(MessageEvent::Read { time_ms: due_ms + 5, spot, value });
-                self.delivered(life, due_ms + 10, 1, INVISIBLE_MS);
-                self.settled(life, due_ms + 15);
+                self.delivered(subject, due_ms + 10, 1, INVISIBLE_MS);
+                self.settled(subject, due_ms + 15);
             }
             TRANSACTION => {
                 let end = if i.is_multiple_of(4) { End::RollBack } else { End::Commit };
                 let asked = i.is_multiple_of(3);
-                self.sent(life, at_ms, Form::Half { end, asked });
+                self.sent(subject, at_ms, Form::Half { end, asked });
                 let asked_ms = at_ms + if asked { 1_500 } else { 10 };
                 let (time_ms, outcome) = (asked_ms + 5, Outcome::Ok);
                 let ended =
@@ -149,45 +154,45 @@ impl Plant {
                     return false;
                 }
                 self.push_message(MessageEvent::Read { time_ms: time_ms + 5, spot, value });
-                self.delivered(life, time_ms + 10, 1, INVISIBLE_MS);
-                self.settled(life, time_ms + 15);
+                self.delivered(subject, time_ms + 10, 1, INVISIBLE_MS);
+                self.settled(subject, time_ms + 15);
             }
             FILTERED => {
-                self.sent(life, at_ms, Form::Plain);
+                self.sent(subject, at_ms, Form::Plain);
                 if self.history.message_topics[usize::from(topic)].wants(value) {
                     let attempts = if i < 4 { 2 } else { 1 };
                     for attempt in 1..=attempts {
-                        self.delivered(life, at_ms + (10 + INVISIBLE_MS) * attempt as u64, attempt, INVISIBLE_MS);
+                        self.delivered(subject, at_ms + (10 + INVISIBLE_MS) * attempt as u64, attempt, INVISIBLE_MS);
                     }
-                    self.settled(life, at_ms + 15 + (10 + INVISIBLE_MS) * attempts as u64);
+                    self.settled(subject, at_ms + 15 + (10 + INVISIBLE_MS) * attempts as u64);
                 }
             }
             _ if i.is_multiple_of(2) => {
-                self.sent(life, at_ms, Form::Doomed);
+                self.sent(subject, at_ms, Form::Doomed);
                 for attempt in 1..=LETTER_ATTEMPTS {
-                    self.delivered(life, at_ms + 1_010 * attempt as u64, attempt, 1_000);
+                    self.delivered(subject, at_ms + 1_010 * attempt as u64, attempt, 1_000);
                 }
                 self.push_message(MessageEvent::DeadLetter { origin: spot, value });
             }
             _ => {
-                self.sent(life, at_ms, Form::Plain);
-                self.delivered(life, at_ms + 10, 1, 1_000);
-                self.settled(life, at_ms + 15);
+                self.sent(subject, at_ms, Form::Plain);
+                self.delivered(subject, at_ms + 10, 1, 1_000);
+                self.settled(subject, at_ms + 15);
             }
         }
         true
     }
 
-    fn sent(&mut self, life: &Life, at_ms: u64, form: Form) {
-        let Life { topic, value, spot } = *life;
+    fn sent(&mut self, subject: &Subject, at_ms: u64, form: Form) {
+        let Subject { topic, value, spot } = *subject;
         let is_visible = !matches!(form, Form::Delayed { .. } | Form::Half { .. });
         let offset = is_visible.then_some(spot.offset);
         let (asked_ms, time_ms, outcome) = (at_ms, at_ms + 5, Outcome::Ok);
         self.push_message(MessageEvent::Sent { asked_ms, time_ms, topic, value, form, outcome, offset });
     }
 
-    fn delivered(&mut self, life: &Life, time_ms: u64, attempt: i32, invisible_ms: u64) {
-        let Life { value, spot, .. } = *life;
+    fn delivered(&mut self, subject: &Subject, time_ms: u64, attempt: i32, invisible_ms: u64) {
+        let Subject { value, spot, .. } = *subject;
         let number = self.history.events.len() as u64;
         let (asked_ms, call, receipt) = (time_ms - 4, number, number);
         self.push_message(MessageEvent::Delivered {
@@ -203,8 +208,8 @@ impl Plant {
         });
     }
 
-    fn settled(&mut self, life: &Life, time_ms: u64) {
-        let (spot, asked_ms) = (life.spot, time_ms - 4);
+    fn settled(&mut self, subject: &Subject, time_ms: u64) {
+        let (spot, asked_ms) = (subject.spot, time_ms - 4);
         let receipt = self.history.events.iter().rev().find_map(|event| match event {
             Event::Message(MessageEvent::Delivered { spot: at, receipt, .. }) if *at == spot => Some(*receipt),
             _ => None,
@@ -213,7 +218,7 @@ impl Plant {
         self.push_message(MessageEvent::Settled { asked_ms, time_ms, spot, receipt, outcome: Outcome::Ok });
     }
 
-    // ---- looking
+    // ---- queries
 
     pub fn find_message<T>(&self, find: impl Fn(&MessageEvent) -> Option<T>) -> T {
         let mut messages = self.history.events.iter().filter_map(|event| match event {
@@ -244,7 +249,7 @@ impl Plant {
         })
     }
 
-    /// The message's first consumer changes how long it is invisible, as soon as it has it.
+    /// Makes the message's first consumer change the invisible time right after delivery.
     pub fn move_first(&mut self, at: Spot, invisible_ms: u64, outcome: Outcome) {
         let asked_ms = self.asked_ms(at);
         let receipt = self.find_message(|event| match *event {
@@ -255,7 +260,7 @@ impl Plant {
         self.push_message(MessageEvent::Moved { asked_ms, time_ms, spot: at, receipt, invisible_ms, outcome, next });
     }
 
-    /// When the call began that was given the message first.
+    /// The request time of the message's first delivery.
     pub fn asked_ms(&self, at: Spot) -> u64 {
         self.find_message(|event| match *event {
             MessageEvent::Delivered { spot, asked_ms, .. } if spot == at => Some(asked_ms),
@@ -263,7 +268,7 @@ impl Plant {
         })
     }
 
-    /// Two that follow each other.
+    /// Two consecutive messages of one message group.
     pub fn two_of_a_message_group(&self) -> (Spot, Spot) {
         let (first, _) = self.first_final(ORDERED);
         (first, Spot { offset: first.offset + 1, ..first })
@@ -277,7 +282,7 @@ impl Plant {
         MessageEvent::Sent { asked_ms: 1, time_ms: 2, topic, value, form, outcome, offset: None }
     }
 
-    // ---- spoiling
+    // ---- mutations
 
     pub fn push_message(&mut self, event: MessageEvent) {
         self.history.events.push(Event::Message(event));
@@ -295,13 +300,13 @@ impl Plant {
         self.history.events.remove(at.expect("the clean history has this event"));
     }
 
-    /// `change` says whether it has changed the event.
+    /// Changes one event. `change` returns whether it changed its argument.
     pub fn change_first(&mut self, mut change: impl FnMut(&mut MessageEvent) -> bool) {
         let is_changed = self.messages_mut().any(&mut change);
         assert!(is_changed, "the clean history has this event");
     }
 
-    /// The message was seen first at another time, by a Kafka reader or by a consumer of single messages.
+    /// Changes the time at which a Kafka reader or a RocketMQ consumer first saw the message.
     pub fn move_first_sight(&mut self, of: Spot, by_kafka: bool, seen_ms: u64) {
         self.change_first(|event| match event {
             MessageEvent::Read { spot, time_ms, .. } if by_kafka && *spot == of => {
@@ -335,7 +340,7 @@ impl Plant {
         });
     }
 
-    /// One answer gives both, the first one first or not.
+    /// Delivers both messages in one response, in order or reversed.
     pub fn deliver_together(&mut self, first: Spot, second: Spot, is_ordered: bool) {
         let time_ms = self.asked_ms(first) + 1;
         self.retain_messages(
@@ -356,7 +361,7 @@ impl Plant {
         }
     }
 
-    /// The message is there once more, at the end of its partition, delivered and acknowledged late.
+    /// Stores another copy at the end of the partition, which is delivered and acknowledged late.
     pub fn keep_again(&mut self, of: Spot) {
         let value = self.value_at(of);
         let places = self.history.events.iter().filter_map(|event| match event {
@@ -365,10 +370,10 @@ impl Plant {
         });
         let of_partition = places.filter(|spot| (spot.topic, spot.partition) == (of.topic, of.partition));
         let offset = of_partition.map(|spot| spot.offset).max().map_or(0, |last| last + 1);
-        let life = Life { topic: of.topic, value, spot: Spot { offset, ..of } };
-        self.delivered(&life, LATE_MS, 1, INVISIBLE_MS);
-        self.settled(&life, LATE_MS + 5);
-        self.push_message(MessageEvent::FinalRecord { spot: life.spot, value });
+        let subject = Subject { topic: of.topic, value, spot: Spot { offset, ..of } };
+        self.delivered(&subject, LATE_MS, 1, INVISIBLE_MS);
+        self.settled(&subject, LATE_MS + 5);
+        self.push_message(MessageEvent::FinalRecord { spot: subject.spot, value });
     }
 
     pub fn refuse_recalls(&mut self) {
@@ -379,7 +384,7 @@ impl Plant {
         }
     }
 
-    /// An acknowledged send per second.
+    /// Slows the topic down to one acknowledged send per second.
     pub fn slow_down_sends(&mut self, of: u16) {
         let mut next_ms = 0;
         for event in self.messages_mut() {

@@ -1,4 +1,4 @@
-//! The run as one HTML file that needs nothing else: plots on one time line, a table per mode, what was found.
+//! A self-contained HTML report: plots on one timeline, a table per mode, and the findings.
 
 mod plot;
 mod series;
@@ -39,7 +39,7 @@ pub fn page(history: &History, findings: &Findings, remarks: &Remarks) -> String
     section(&mut html, "Acknowledged per second", &plot::throughput(&timeline, &scale));
     section(
         &mut html,
-        "Time to the acknowledgement: median, and dashed the 99th percentile",
+        "Acknowledgement latency: median (solid) and 99th percentile (dashed)",
         &plot::latency(&timeline, &scale),
     );
     let title = format!("No acknowledgement for {GAP_MS_MIN} ms or longer");
@@ -55,24 +55,24 @@ fn head(history: &History, findings: &Findings) -> String {
     let run = &history.run;
     let verdict = match findings.verdict() {
         Verdict::Passed => "<span class='good'>passed</span>",
-        Verdict::Inconclusive => "<span class='bad'>inconclusive, which fails</span>",
+        Verdict::Inconclusive => "<span class='bad'>inconclusive (counts as failed)</span>",
         Verdict::Violated => "<span class='bad'>violated</span>",
     };
     let faults = history.events.iter().filter(|event| matches!(event, Event::FaultBegan { .. })).count();
     let what = match run.without_faults {
         true => "no faults".to_string(),
-        false => format!("{} nodes, {faults} faults of nodes", run.node_count),
+        false => format!("{} nodes, {faults} node faults", run.node_count),
     };
     let (seconds, seed) = ((run.load_end_ms - run.load_begin_ms) / 1_000, run.seed);
     format!(
         "<h1>Duolog chaos: {verdict}</h1>\n<p>{seconds} s of load, {what}, seed {seed}. \
-         Hold the pointer over a line or a bar to see its numbers.</p>\n"
+         Hover over a line or a bar to see its numbers.</p>\n"
     )
 }
 
 fn modes(history: &History, findings: &Findings) -> String {
-    let mut html = String::from("<h2>Kafka clients: promised and observed</h2>\n<table>\n");
-    html += "<tr><th>replication/flush<th>promised under these faults<th>acknowledged<th>seen<th>lost, allowed<th>lost, not allowed\
+    let mut html = String::from("<h2>Kafka clients: guarantees and results</h2>\n<table>\n");
+    html += "<tr><th>replication/flush<th>guarantee under these faults<th>acknowledged<th>seen<th>lost, allowed<th>lost, not allowed\
         <th>duplicates<th>longest without ack<th>verdict\n";
     for (index, (topic, counts)) in history.topics.iter().zip(&findings.topics).enumerate() {
         let _ = writeln!(
@@ -97,7 +97,7 @@ fn messages(history: &History, findings: &Findings) -> String {
         return String::new();
     }
     let mut html = String::from("<h2>RocketMQ clients</h2>\n<table>\n");
-    html += "<tr><th>topic<th>acknowledged<th>fate unknown<th>refused<th>delivered<th>again<th>settled<th>longest without ack<th>besides<th>verdict\n";
+    html += "<tr><th>topic<th>acknowledged<th>unknown<th>rejected<th>delivered<th>redelivered<th>consumer acks<th>longest without ack<th>details<th>verdict\n";
     for (topic, counts) in history.message_topics.iter().zip(&findings.messages) {
         let prefix = format!("topic {}:", topic.name);
         let broken = findings.violations.iter().filter(|violation| violation.text.starts_with(&prefix)).count();
@@ -121,8 +121,8 @@ fn messages(history: &History, findings: &Findings) -> String {
 
 fn verdict_cell(violations: usize) -> String {
     match violations {
-        0 => "<span class='good'>kept</span>".to_string(),
-        count => format!("<span class='bad'>broken ({count})</span>"),
+        0 => "<span class='good'>ok</span>".to_string(),
+        count => format!("<span class='bad'>violated ({count})</span>"),
     }
 }
 
@@ -144,12 +144,7 @@ fn legend(timeline: &Timeline) -> String {
 fn lists(history: &History, findings: &Findings, remarks: &Remarks) -> String {
     let mut html = String::new();
     list(&mut html, "Violations", findings.violations.len(), shown(findings).map(|found| describe(history, found)));
-    list(
-        &mut html,
-        "Why the run proves too little",
-        findings.inconclusive.len(),
-        findings.inconclusive.iter().cloned(),
-    );
+    list(&mut html, "Why the run is inconclusive", findings.inconclusive.len(), findings.inconclusive.iter().cloned());
     list(&mut html, "Notes", remarks.notes.len(), remarks.notes.iter().cloned());
     let lines = remarks.error_lines.iter().take(super::SHOWN_PER_PROPERTY);
     let lines = lines.map(|(node, line)| format!("node {node}: {line}"));
@@ -199,7 +194,7 @@ mod tests {
         plant.append_duplicate(SYNC, 0, 1);
         plant.history.topics[0].name = "<b>".to_string();
         let html = of(&plant);
-        assert!(html.contains("violated") && html.contains("broken (2)"), "{html}");
+        assert!(html.contains("violated</span>") && html.contains("violated (2)"), "{html}");
         assert!(html.contains("topic &lt;b&gt;") && !html.contains("<b>"), "{html}");
     }
 }

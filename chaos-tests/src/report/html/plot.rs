@@ -1,4 +1,4 @@
-//! Inline SVG: panels one above the other on one time line.
+//! Inline SVG panels, stacked on one timeline.
 
 use std::fmt::Write;
 
@@ -11,7 +11,7 @@ const RIGHT: f64 = 20.0;
 const PANEL: f64 = 150.0;
 const ROW: f64 = 18.0;
 
-/// The scale of the time line.
+/// The scale of the timeline.
 pub struct Scale {
     end_ms: u64,
 }
@@ -25,7 +25,7 @@ impl Scale {
         LEFT + (WIDTH - LEFT - RIGHT) * time_ms as f64 / self.end_ms as f64
     }
 
-    /// Marks at a round number of seconds, ten at most.
+    /// At most ten ticks, at round numbers of seconds.
     fn ticks_s(&self) -> impl Iterator<Item = u64> + use<> {
         let seconds = self.end_ms / 1_000;
         let steps = [1, 2, 5, 10, 20, 30, 60, 120, 300, 600, 1_800, 3_600, 7_200];
@@ -71,7 +71,7 @@ pub fn throughput(timeline: &Timeline, scale: &Scale) -> String {
     close(svg)
 }
 
-/// Milliseconds from the hand-over to the acknowledgement, on a logarithmic scale.
+/// Milliseconds from send to acknowledgement, on a logarithmic scale.
 pub fn latency(timeline: &Timeline, scale: &Scale) -> String {
     const DECADES: f64 = 5.0;
     let y = |value_ms: u64| PANEL * (1.0 - (value_ms.max(1) as f64).log10() / DECADES);
@@ -150,7 +150,7 @@ fn label(svg: &mut String, row: usize, text: &str) {
 
 fn bar(svg: &mut String, scale: &Scale, row: usize, (begin_ms, end_ms): (u64, u64), color: &str, title: &str) {
     let (x, y) = (scale.x(begin_ms), ROW * row as f64 + 3.0);
-    // A fault of no length is still seen.
+    // Keep a zero-length fault visible.
     let width = (scale.x(end_ms) - x).max(2.0);
     let _ = writeln!(
         svg,

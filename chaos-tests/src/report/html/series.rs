@@ -1,15 +1,15 @@
-//! What the plots show, second by second, computed from a history.
+//! The per-second series of the plots, computed from a history.
 
 use std::collections::BTreeMap;
 
 use crate::history::messages::{MessageEvent, Outcome};
 use crate::history::{Event, Fault, History, Place};
 
-/// Shorter times without an acknowledgement are no unavailability: the client's own waits are as long.
+/// Shorter gaps do not count as unavailability, because the client's own backoff is as long.
 pub const GAP_MS_MIN: u64 = 500;
 
 pub struct Timeline {
-    /// The latest time of an acknowledgement or a fault: then comes the final read.
+    /// The time of the last acknowledgement or fault, before the final read.
     pub end_ms: u64,
     pub lines: Vec<Line>,
     pub bands: Vec<Band>,
@@ -20,9 +20,9 @@ pub struct Line {
     pub name: String,
     /// Per second from the run's start.
     pub acked: Vec<u32>,
-    /// Per second, median and 99th percentile in milliseconds; None without an acknowledgement that says when it was sent.
+    /// The median and 99th percentile per second, in milliseconds. `None` if no acknowledgement has a send time.
     pub latency: Vec<Option<(u64, u64)>>,
-    /// Half-open times of the load without an acknowledgement, of [`GAP_MS_MIN`] and more.
+    /// Half-open periods under load without an acknowledgement, of at least [`GAP_MS_MIN`].
     pub gaps: Vec<(u64, u64)>,
 }
 
@@ -100,7 +100,7 @@ fn bands(history: &History, end_ms: u64) -> Vec<Band> {
                 let (node, fault, begin_ms, leads, detail) = (*node, *fault, *time_ms, leads.len(), detail.clone());
                 bands.push(Band { node, fault, begin_ms, end_ms, leads, detail });
             }
-            // One end ends all that hurts the node.
+            // One event ends all faults of the node.
             Event::FaultEnded { time_ms, node } => {
                 for index in open.remove(node).into_iter().flatten() {
                     bands[index].end_ms = *time_ms;

@@ -1,4 +1,4 @@
-//! A RocketMQ client: it calls any node that answers, goes to the next one upon an error, and keeps a telemetry stream to each node.
+//! A RocketMQ client. It fails over to the next node on an error and keeps a telemetry stream to each node.
 
 use std::time::Duration;
 
@@ -15,21 +15,21 @@ use crate::history::messages::Outcome;
 
 pub type Stub = MessagingServiceClient<Channel>;
 
-/// Where questions about open transactions go.
+/// The channel for transaction checks.
 pub type Questions = mpsc::UnboundedSender<RecoverOrphanedTransactionCommand>;
 
 const CONNECT_LIMIT: Duration = Duration::from_secs(1);
-/// The broker waits three seconds for a leader, then it answers.
+/// The broker waits up to three seconds for a leader before it responds.
 pub const CALL_LIMIT: Duration = Duration::from_secs(4);
-/// Before a stream is opened again, or a call is tried again.
+/// The backoff before reopening a stream or retrying a request.
 pub const PAUSE: Duration = Duration::from_millis(200);
 
 pub struct Client {
     id: String,
     nodes: Vec<Node>,
-    /// The node that is called.
+    /// The index of the node in use.
     current: usize,
-    /// The telemetry streams; they end with the client.
+    /// The telemetry streams. Dropped with the client.
     streams: JoinSet<()>,
 }
 
@@ -38,12 +38,12 @@ struct Node {
     stub: Option<Stub>,
 }
 
-/// A call without an answer.
+/// A request without a response.
 #[derive(Debug)]
 pub enum Failure {
-    /// No node took it.
+    /// No node accepted the request.
     NotSent,
-    /// It may have happened.
+    /// The request may have taken effect.
     Lost(String),
 }
 
@@ -63,19 +63,19 @@ impl std::fmt::Display for Failure {
 }
 
 impl Client {
-    /// `first`: which node is called first.
+    /// `first` selects the node to use first.
     pub fn new(id: String, ports: &[u16], first: usize) -> Client {
         let nodes = ports.iter().map(|port| Node { port: *port, stub: None }).collect();
         Client { id, nodes, current: first % ports.len(), streams: JoinSet::new() }
     }
 
-    /// Tells each node these settings, again whenever it has forgotten.
+    /// Sends the settings to each node, and resends them after a reconnect.
     pub fn describe(&mut self, settings: &Settings, questions: Option<&Questions>) {
         for node in &self.nodes {
             let (id, port, settings, questions) = (self.id.clone(), node.port, settings.clone(), questions.cloned());
             self.streams.spawn(async move {
                 loop {
-                    // A stream that breaks is opened again: the node was killed.
+                    // The stream breaks when the node is killed. Reopen it.
                     let _ = follow(&id, port, &settings, questions.as_ref()).await;
                     tokio::time::sleep(PAUSE).await;
                 }
@@ -83,10 +83,10 @@ impl Client {
         }
     }
 
-    /// One attempt of a call, at one node.
+    /// Sends one request to one node.
     ///
     /// # Errors
-    /// There is no answer. The next attempt goes to the next node.
+    /// No response arrived. The next attempt uses the next node.
     pub async fn call<R, A, F>(
         &mut self,
         request: R,
@@ -104,14 +104,14 @@ impl Client {
         let failure = match tokio::time::timeout(limit, call(stub, request)).await {
             Ok(Ok(answer)) => return Ok(answer.into_inner()),
             Ok(Err(status)) => Failure::of(&status),
-            Err(_) => Failure::Lost(format!("no answer in {} ms", limit.as_millis())),
+            Err(_) => Failure::Lost(format!("no response in {} ms", limit.as_millis())),
         };
         self.nodes[self.current].stub = None;
         self.turn();
         Err(failure)
     }
 
-    /// From now on the next node is called.
+    /// Switches to the next node.
     pub fn turn(&mut self) {
         self.current = (self.current + 1) % self.nodes.len();
     }
@@ -125,7 +125,7 @@ impl Client {
     }
 }
 
-/// How an answered call or its part ended.
+/// Converts the status of a response or of one of its entries.
 pub fn outcome(status: Option<&Status>) -> Outcome {
     let unknown = Status::default();
     let status = status.unwrap_or(&unknown);
@@ -138,7 +138,7 @@ pub fn outcome(status: Option<&Status>) -> Outcome {
     }
 }
 
-/// A refusal that may come of an earlier attempt, which used the handle up.
+/// Treats a rejection as an unknown outcome, because an earlier attempt may have consumed the handle.
 pub fn perhaps_done(outcome: Outcome) -> Outcome {
     match outcome {
         Outcome::Refused(text) => Outcome::Open(text),
@@ -159,7 +159,7 @@ fn named<R>(id: &str, request: R, limit: Duration) -> Request<R> {
     request
 }
 
-/// One stream, as long as it lasts.
+/// Runs one telemetry stream until it closes.
 async fn follow(id: &str, port: u16, settings: &Settings, questions: Option<&Questions>) -> Option<()> {
     let mut stub = connect(port).await?;
     let (to_node, commands) = mpsc::channel(4);

@@ -1,4 +1,4 @@
-//! Values as messages. Everything about a message is a function of its value, so that whatever changes is noticed.
+//! Conversion between values and messages. Every field derives from the value, so any change is detected.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -11,7 +11,7 @@ use crate::history::{Value, fnv1a};
 /// The user property that every message has.
 const PROPERTY: &str = "sequence";
 
-/// The message of a value, without what its kind asks for.
+/// The message for a value, without type-specific properties.
 pub fn message(topic: &str, value: Value) -> Message {
     let (sequence, tag) = (sequence(value), tag(value));
     let system = SystemProperties {
@@ -31,14 +31,14 @@ pub fn message(topic: &str, value: Value) -> Message {
     }
 }
 
-/// The same message as one that the broker must refuse: its digest is another body's.
+/// Gives the message a wrong body digest, which the broker must reject.
 pub fn spoil(mut message: Message) -> Message {
     let digest = Digest { r#type: DigestType::Sha1.into(), checksum: "0".repeat(40) };
     message.system_properties.get_or_insert_default().body_digest = Some(digest);
     message
 }
 
-/// The value of a delivered message. One that is not whole is foreign.
+/// The value of a delivered message. An altered message is foreign.
 pub fn value(message: &Message) -> Value {
     let value = Value::of_payload(&message.body);
     let Value::Sent { .. } = value else { return value };
@@ -60,18 +60,18 @@ pub fn value_of_record<'a>(payload: &[u8], header: impl Fn(&str) -> Option<&'a [
     if is_whole { value } else { foreign(payload) }
 }
 
-/// A number below 100 that is always the same for a value and a question.
-pub fn percent(value: Value, question: &str) -> u64 {
-    fnv1a(format!("{question} of {}", id(value)).as_bytes()) / 7 % 100
+/// A deterministic number below 100 for a value and a label.
+pub fn percent(value: Value, label: &str) -> u64 {
+    fnv1a(format!("{label} of {}", id(value)).as_bytes()) / 7 % 100
 }
 
-/// How the transaction of a value ends, and whether its producer waits until it is asked.
+/// The resolution of a value's transaction, and whether its producer waits for a transaction check.
 pub fn decided(value: Value) -> (End, bool) {
     let end = if percent(value, "end") < 60 { End::Commit } else { End::RollBack };
     (end, percent(value, "asked") < 30)
 }
 
-/// Whether a letter is never acknowledged.
+/// Whether a message of the letters topic is never acknowledged.
 pub fn is_doomed(value: Value) -> bool {
     percent(value, "doomed") < 50
 }
@@ -114,7 +114,7 @@ fn sequence(value: Value) -> u64 {
     }
 }
 
-/// What a body is called whose message is not whole.
+/// The value of an altered message.
 fn foreign(body: &[u8]) -> Value {
     Value::Foreign { digest: fnv1a(body) }
 }

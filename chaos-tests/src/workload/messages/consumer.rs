@@ -1,9 +1,9 @@
-//! A member of a topic's consumer group: receives, records, acknowledges. Some acknowledgements are withheld on purpose during the
-//! load, so that messages come again.
+//! A member of a topic's consumer group: receives, records and acknowledges messages. Under load it withholds some
+//! acknowledgements to cause redeliveries.
 //!
-//! The first member of a group is a simple consumer, which takes what any node has. The others are as push consumers: in a FIFO topic
-//! they ask for one partition after the other, and they repeat a lost call under the same attempt id. Members of a broadcasting
-//! group are the same in all that, but each gets every message.
+//! The first member acts as a simple consumer and receives from any partition. The others act as push consumers: they
+//! poll a FIFO topic partition by partition, and retry a lost request with the same attempt id. Members of a
+//! broadcasting group behave the same, but each receives every message.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -25,19 +25,19 @@ use duolog_rocketmq::proto::{
 const BATCH: i32 = 16;
 const POLL: Duration = Duration::from_secs(2);
 const POLL_OF_ONE: Duration = Duration::from_millis(300);
-/// The broker waits three seconds more for a leader.
+/// Includes the three seconds that the broker may wait for a leader.
 const RECEIVE_LIMIT: Duration = Duration::from_secs(6);
 const INVISIBLE: Duration = Duration::from_secs(5);
 const INVISIBLE_LETTER: Duration = Duration::from_secs(2);
-/// Deliveries before a letter is dead.
+/// Deliveries before a message of the letters topic becomes a dead letter.
 const LETTER_ATTEMPTS_MAX: i32 = 3;
 const WITHHELD_PERCENT: u64 = 5;
-/// After so many deliveries nothing is withheld: no message but letters shall become a dead letter.
+/// Nothing is withheld after this many deliveries, so that only the letters topic has dead letters.
 const WITHHELD_ATTEMPTS_MAX: i32 = 3;
 const ACKS_MAX: u32 = 3;
 
-/// The broker pauses at least so long before it tries a call again on its own. A call that took less was tried once, so when it was
-/// refused the receipt was bad from the start; else the broker's own first attempt may have used it up.
+/// The broker's minimum backoff before an internal retry. A faster request was tried once, so a rejection means that
+/// the receipt handle was invalid. In a slower request, the broker's first attempt may have consumed the handle.
 const TRIED_ONCE: Duration = Duration::from_millis(20);
 
 /// A delivered message that is to be acknowledged.
@@ -58,14 +58,14 @@ struct Consumer {
 
 #[derive(Clone, Copy)]
 enum Role {
-    /// Shares the messages with others. The number is unique in the run.
+    /// A member that shares the messages with others. The number is unique in the run.
     Reader(u32),
     /// The member of the broadcasting group.
     Copier(u32),
 }
 
 impl Role {
-    /// What an acknowledgement pays.
+    /// The ledger item that an acknowledgement resolves.
     fn debt(self) -> Debt {
         match self {
             Role::Reader(_) => Debt::Message,
@@ -108,7 +108,7 @@ async fn consume(mut consumer: Consumer, is_push: bool) {
 }
 
 impl Consumer {
-    /// What was given and is to be acknowledged, and whether the answer was lost.
+    /// Returns the messages to acknowledge, and whether the response was lost.
     async fn receive(&mut self, queue: i32, attempt_id: Option<String>) -> (Vec<Held>, bool) {
         let Self { context, client, topic, group, role } = self;
         let of_topic = context.topic(*topic);
@@ -186,14 +186,14 @@ impl Consumer {
                 tokio::time::sleep(PAUSE).await;
             }
         }
-        // Open to the end: if it did not happen, the message comes again.
+        // The outcome is still unknown. If the acknowledgement failed, the message is redelivered.
         for held in held {
             context.ledger.pay(role.debt(), held.value);
         }
     }
 }
 
-/// What all messages of an answer have in common.
+/// The fields common to all messages of a response.
 struct Given {
     asked_ms: u64,
     role: Role,
@@ -202,7 +202,7 @@ struct Given {
     invisible: Duration,
 }
 
-/// Records a delivery; gives what is to be acknowledged.
+/// Records a delivery and returns it if it is to be acknowledged.
 fn take(context: &Context, given: &Given, message: &Message) -> Option<Held> {
     let system = message.system_properties.clone().unwrap_or_default();
     let value = codec::value(message);
@@ -233,10 +233,10 @@ fn take(context: &Context, given: &Given, message: &Message) -> Option<Held> {
     (!is_doomed && !is_withheld).then_some(Held { spot, value, message_id: system.message_id, receipt_handle })
 }
 
-/// One call: `each` gets the messages as they come.
+/// Sends one receive request and calls `each` for every message.
 ///
 /// # Errors
-/// The answer did not come, or not to its end; there was a pause.
+/// The response was missing or incomplete. The backoff has already elapsed.
 pub async fn receive(
     client: &mut Client,
     request: ReceiveMessageRequest,
@@ -248,11 +248,11 @@ pub async fn receive(
     while let Ok(answer) = &mut result {
         match tokio::time::timeout(CALL_LIMIT, answer.message()).await {
             Ok(Ok(Some(ReceiveMessageResponse { content: Some(Content::Message(message)) }))) => each(message),
-            // The other parts say nothing that is needed here.
+            // The other parts of the response are not needed.
             Ok(Ok(Some(_))) => {}
             Ok(Ok(None)) => return Ok(()),
             Ok(Err(status)) => result = Err(Failure::of(&status)),
-            Err(_) => result = Err(Failure::Lost(format!("no more of the answer in {} ms", CALL_LIMIT.as_millis()))),
+            Err(_) => result = Err(Failure::Lost(format!("the response stalled for {} ms", CALL_LIMIT.as_millis()))),
         }
     }
     client.turn();
@@ -260,7 +260,7 @@ pub async fn receive(
     result.map(|_| ())
 }
 
-/// The entry's own status, else the whole answer's.
+/// The entry's status, or else that of the response.
 fn status(answer: &AckMessageResponse, at: usize) -> Option<&Status> {
     answer.entries.get(at).and_then(|entry| entry.status.as_ref()).or(answer.status.as_ref())
 }

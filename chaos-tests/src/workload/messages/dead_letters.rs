@@ -1,4 +1,4 @@
-//! The reader of a group's dead letters: one more RocketMQ consumer, with a group of its own.
+//! The reader of a group's dead letters: a RocketMQ consumer with its own group.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ const POLL: Duration = Duration::from_secs(1);
 const INVISIBLE: Duration = Duration::from_secs(10);
 const GROUP: &str = "readers-of-dead-letters";
 
-/// The topic is there as soon as the first message has died.
+/// Reads the dead-letter topic, which is created with the first dead letter.
 pub async fn read(context: Arc<Context>, topic: u16) {
     let name = format!("%DLQ%{}", context.topic(topic).group);
     let mut client = Client::new(format!("reader of dead letters {topic}"), &context.ports, usize::from(topic));
@@ -36,7 +36,7 @@ pub async fn read(context: Arc<Context>, topic: u16) {
             attempt_id: None,
         };
         let mut entries = Vec::new();
-        // What is lost comes again.
+        // The messages of a lost response are redelivered.
         let _ = receive(&mut client, request, |message| entries.extend(take(&context, topic, &message))).await;
         if entries.is_empty() {
             tokio::time::sleep(PAUSE).await;
@@ -49,11 +49,11 @@ pub async fn read(context: Arc<Context>, topic: u16) {
     }
 }
 
-/// Records a dead letter with where it says that it comes from.
+/// Records a dead letter with its reported origin.
 fn take(context: &Context, topic: u16, message: &Message) -> Option<AckMessageEntry> {
     let text = |name: &str| message.user_properties.get(name).map(String::as_str);
     let number = |name: &str| text(name).and_then(|text| text.parse().ok()).unwrap_or(-1_i64);
-    // A letter of another topic has no place in this one.
+    // A dead letter from another topic has no offset in this one.
     let letter = message.system_properties.as_ref().and_then(|system| system.dead_letter_queue.as_ref());
     let is_ours = letter.is_some_and(|letter| letter.topic == context.topic(topic).name);
     let offset = if is_ours { number("DLQ_ORIGIN_OFFSET") } else { -1 };

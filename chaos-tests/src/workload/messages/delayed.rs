@@ -1,4 +1,4 @@
-//! Producers of delayed messages, some of which are taken back: most before their time, some when it has come.
+//! Producers of delayed messages. Some messages are recalled, most of them before they are due.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
@@ -20,12 +20,12 @@ const PER_SECOND: u64 = 7;
 const DELAY_MS_MIN: u64 = 1_000;
 const DELAY_MS_PER_PERCENT: u64 = 50;
 const RECALLED_PERCENT: u64 = 20;
-/// Of those that are recalled, so many are when their time has come.
+/// The percentage of recalls that are sent when the message is due.
 const LATE_PERCENT: u64 = 25;
-/// A recall whose fate is unknown is asked for again so often.
+/// The maximum attempts for a recall with an unknown outcome.
 const RECALLS_MAX: u32 = 4;
 
-/// A recall to come.
+/// A scheduled recall.
 struct Recall {
     at: Instant,
     handle: String,
@@ -50,7 +50,7 @@ async fn produce(context: Arc<Context>, topic: u16, producer: u32, recalls: mpsc
         let value = Value::Sent { producer, sequence };
         sequence += 1;
         let delay = Duration::from_millis(DELAY_MS_MIN + DELAY_MS_PER_PERCENT * codec::percent(value, "delay"));
-        // The history's clock is read first: its due time is not later than the broker's.
+        // Read the history's clock first, so that its due time is not later than the broker's.
         let (due_ms, now) = (context.now_ms() + delay.as_millis() as u64, Instant::now());
         let mut message = codec::message(&context.topic(topic).name, value);
         let system = message.system_properties.get_or_insert_default();
@@ -59,18 +59,18 @@ async fn produce(context: Arc<Context>, topic: u16, producer: u32, recalls: mpsc
         let sent = send(&context, &mut client, (topic, value, Form::Delayed { due_ms }), message).await;
         if let Attempt::Acked(entry) = sent {
             context.ledger.owe(Debt::Message, value);
-            // A message whose time has come already has no handle.
+            // A message that is already due has no recall handle.
             if codec::percent(value, "recall") < RECALLED_PERCENT && !entry.recall_handle.is_empty() {
                 let is_late = codec::percent(value, "late") < LATE_PERCENT;
                 let at = now + if is_late { delay } else { delay * codec::percent(value, "when") as u32 / 100 };
-                // The other task lives longer than this one.
+                // The receiving task outlives this one.
                 let _ = recalls.send(Recall { at, handle: entry.recall_handle, value });
             }
         }
     }
 }
 
-/// Ends when the producers have ended and nothing is left.
+/// Runs until the producers have stopped and no recall is pending.
 async fn recall_all(context: Arc<Context>, topic: u16, mut wanted: mpsc::UnboundedReceiver<Recall>) {
     let mut client = Client::new(format!("recaller-{topic}"), &context.ports, usize::from(topic) + 1);
     let mut waiting: Vec<Recall> = Vec::new();
@@ -110,7 +110,7 @@ async fn recall(context: &Context, client: &mut Client, topic: u16, Recall { han
             }
         };
         let is_known = !matches!(answered, Outcome::Open(_));
-        // A message can be taken back once.
+        // A message can be recalled only once.
         let outcome = if is_first { answered } else { perhaps_done(answered) };
         if !matches!(outcome, Outcome::Refused(_)) {
             context.ledger.pay(Debt::Message, value);

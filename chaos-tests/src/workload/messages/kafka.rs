@@ -1,4 +1,4 @@
-//! What Kafka clients see of the topics of RocketMQ clients: a reader during the run, and a read of all at its end.
+//! Kafka readers of the RocketMQ topics: a tail reader during the run, and the final read.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -16,17 +16,17 @@ use crate::recorder::wait_until;
 use crate::workload::{Shared, Stop};
 
 const POLL: Duration = Duration::from_millis(100);
-/// Without a record for so long, a topic counts as unreadable.
+/// A topic is unreadable if no record arrives for this long.
 const SILENCE_LIMIT: Duration = Duration::from_secs(20);
 
-/// Follows a topic from the start until told to stop.
+/// Follows a topic from the start until stopped.
 pub fn follow(shared: &Shared, topic: u16, stop: &Stop) -> Result<()> {
     let of_topic = &shared.message_topics[usize::from(topic)];
     let consumer: BaseConsumer = client::reader(&shared.bootstrap).create()?;
     let starts: BTreeMap<i32, i64> = (0..of_topic.partition_count).map(|partition| (partition, 0)).collect();
     assign(&consumer, &of_topic.name, &starts)?;
     while !stop.is_wanted() {
-        // Errors (a broker is away, time-outs) are repeated by the client itself.
+        // The client retries errors such as timeouts or an unavailable broker.
         if let Some(Ok(message)) = consumer.poll(POLL) {
             let spot = Spot { topic, partition: message.partition(), offset: message.offset() };
             let (time_ms, value) = (shared.recorder.now_ms(), value(&message));
@@ -66,7 +66,7 @@ fn read_all(
             answer.is_some()
         });
         let (start, end) =
-            answer.with_context(|| format!("nobody tells the offsets of {topic} partition {partition}"))?;
+            answer.with_context(|| format!("cannot query the offsets of {topic} partition {partition}"))?;
         next.insert(partition, start);
         ends.insert(partition, end);
     }

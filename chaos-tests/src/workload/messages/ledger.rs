@@ -1,4 +1,4 @@
-//! What the broker still owes to the clients, so that a run knows when it may end. It judges nothing: checkers have the history.
+//! The outstanding work of the broker, which determines when a run can end. The checkers do not use it.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
@@ -8,13 +8,13 @@ use crate::history::Value;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Debt {
-    /// A message was promised, and nobody has acknowledged it.
+    /// A stored message that no consumer has acknowledged.
     Message,
-    /// A half message was promised, and its transaction has no end.
+    /// A stored half message whose transaction has not ended.
     End,
-    /// A message that nobody acknowledges was promised, and is no dead letter.
+    /// A stored message that must become a dead letter and has not yet.
     Letter,
-    /// A message was promised, and this member of the broadcasting group has not acknowledged it.
+    /// A stored message that this member of the broadcasting group has not acknowledged.
     Copy(u32),
 }
 
@@ -22,7 +22,7 @@ pub struct Ledger(Mutex<Inner>);
 
 struct Inner {
     owed: BTreeSet<(Debt, Value)>,
-    /// Also those that were paid before they were owed: a consumer may be faster than the producer's answer.
+    /// Includes items resolved before they were added: a delivery may precede the producer's response.
     paid: BTreeSet<(Debt, Value)>,
     delivered_at: Instant,
     paid_at: Instant,
@@ -54,17 +54,17 @@ impl Ledger {
         inner.paid.insert((debt, value));
     }
 
-    /// A consumer was given something.
+    /// Notes a delivery.
     pub fn delivered(&self) {
         self.lock().delivered_at = Instant::now();
     }
 
-    /// How long consumers were given nothing.
+    /// The time since the last delivery.
     pub fn silence(&self) -> Duration {
         self.lock().delivered_at.elapsed()
     }
 
-    /// How long nothing that was owed was paid.
+    /// The time since an outstanding item was last resolved.
     pub fn stands_still(&self) -> Duration {
         self.lock().paid_at.elapsed()
     }

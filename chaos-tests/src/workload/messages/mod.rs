@@ -1,12 +1,12 @@
-//! RocketMQ clients of a run, beside the Kafka ones, on topics of their own.
+//! The RocketMQ clients of a run. They use separate topics from the Kafka clients.
 //!
 //! ```text
 //!   Load ────────────────────▶ Drain ─────────────────────▶ Over
-//!   producers, consumers,      consumers and answers go on,  all end
-//!   acks withheld on purpose   until nothing is owed
+//!   producers, consumers,      consumers and checks go on,   all stop
+//!   acks withheld on purpose   until nothing is outstanding
 //! ```
 //!
-//! All are tasks of one thread. Each call is recorded with an exactly known outcome: done, surely not done, or open.
+//! All clients are tasks on one thread. Each request is recorded as successful, rejected or unknown.
 
 mod client;
 pub mod codec;
@@ -36,20 +36,20 @@ use crate::history::messages::{Kind, MessageEvent, MessageTopic};
 use crate::recorder::wait_until;
 use ledger::Ledger;
 
-/// How long the broker may give nothing to anybody, after the faults, while something is owed. A half message is asked about every 30 s, so
-/// one whose question was lost in the last fault needs that long. On a machine with few cores more is owed after an hour than
-/// consumers can take within any short time, so the time in all is another matter.
+/// The longest time without progress after the faults. A half message is checked every 30 s, so a check lost in the
+/// last fault delays it by that much. The total time has a separate limit, because a long run on few cores leaves a
+/// large backlog.
 const STANDSTILL_MAX: Duration = Duration::from_secs(60);
-/// How long it may take in all.
+/// The limit for the entire drain phase.
 const DRAIN_LIMIT: Duration = Duration::from_secs(900);
-/// Longer than any message is invisible: after this silence nothing comes any more.
+/// Longer than any invisible time, so no redelivery follows this much idle time.
 const SILENCE: Duration = Duration::from_secs(8);
-/// How long producers may take, after the load, to learn how their last messages ended.
+/// The time for producers to learn the outcomes of their last messages after the load.
 const PRODUCERS_LIMIT: Duration = Duration::from_secs(45);
 
 const CONSUMERS_PER_TOPIC: usize = 2;
-/// Clients that say how transactions end. With one, questions that came again would fill its time while nodes are down.
-const ANSWERERS: usize = 8;
+/// Clients that respond to transaction checks. A single one would be saturated by repeated checks while nodes are down.
+const CHECK_RESPONDERS: usize = 8;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
@@ -58,7 +58,7 @@ enum Phase {
     Over,
 }
 
-/// What all tasks share.
+/// State shared by all tasks.
 struct Context {
     shared: Arc<Shared>,
     /// The nodes' ports for RocketMQ.
@@ -85,19 +85,19 @@ impl Context {
         *self.phase.borrow()
     }
 
-    /// A number that nobody else of the run has.
+    /// Returns a number that is unique in the run.
     fn number(&self) -> u64 {
         self.next_number.fetch_add(1, Ordering::Relaxed)
     }
 }
 
-/// The clients at work.
+/// The running RocketMQ clients.
 pub struct Messages {
     context: Arc<Context>,
     phase: watch::Sender<Phase>,
     thread: JoinHandle<()>,
     producers_ended: std::sync::mpsc::Receiver<()>,
-    /// Kafka clients that follow topics whose messages are hidden at first.
+    /// Kafka readers of the topics with half or delayed messages.
     readers: Threads,
 }
 
@@ -126,16 +126,17 @@ impl Messages {
         Ok(Messages { context, phase, thread, producers_ended, readers })
     }
 
-    /// The producers end; consumers acknowledge all that they get from now on.
+    /// Stops the producers. Consumers acknowledge every message from now on.
     pub fn end_load(&self) {
         // The thread has a receiver as long as it runs.
         let _ = self.phase.send(Phase::Drain);
     }
 
-    /// After [`Messages::end_load`] and with all nodes up: waits until nothing is owed any more, and ends the clients.
+    /// Waits until nothing is outstanding and stops the clients. Call it after [`Messages::end_load`], with all nodes
+    /// up.
     pub fn drain(self) -> Result<()> {
         let Messages { context, phase, thread, producers_ended, readers } = self;
-        producers_ended.recv_timeout(PRODUCERS_LIMIT).context("producers of messages do not end")?;
+        producers_ended.recv_timeout(PRODUCERS_LIMIT).context("the RocketMQ producers did not stop")?;
         let begin = Instant::now();
         wait_until(DRAIN_LIMIT, || {
             let is_paid = context.ledger.owed() == 0 && context.ledger.silence() >= SILENCE;
@@ -145,12 +146,12 @@ impl Messages {
         let owed = context.ledger.owed();
         context.record(MessageEvent::Drained { waited_ms, owed });
         let _ = phase.send(Phase::Over);
-        thread.join().map_err(|_| anyhow!("the clients of messages panicked"))?;
+        thread.join().map_err(|_| anyhow!("the RocketMQ clients panicked"))?;
         readers.join()
     }
 }
 
-/// Reads all topics by Kafka, from the start to the end.
+/// Performs the final read of all topics with a Kafka client.
 pub fn read_back(shared: &Shared) -> Result<()> {
     (0..shared.message_topics.len() as u16).try_for_each(|topic| kafka::read_back(shared, topic))
 }
@@ -176,12 +177,12 @@ async fn run(context: Arc<Context>, producers_ended: std::sync::mpsc::Sender<()>
         }
     }
     let asked = Arc::new(tokio::sync::Mutex::new(asked));
-    for number in 0..ANSWERERS {
+    for number in 0..CHECK_RESPONDERS {
         others.spawn(transactions::answer(Arc::clone(&context), number, questions.clone(), Arc::clone(&asked)));
     }
     drop(questions);
     while producers.join_next().await.is_some() {}
-    // Nobody listens when the run has failed meanwhile.
+    // The receiver is gone if the run has failed.
     let _ = producers_ended.send(());
     let mut phase = context.phase.clone();
     let _ = phase.wait_for(|phase| *phase == Phase::Over).await;

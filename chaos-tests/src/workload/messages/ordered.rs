@@ -1,5 +1,5 @@
-//! Producers of ordered messages, one per message group. Each message is sent until its fate is known, and only then the next one, so
-//! that the order is known.
+//! Producers of ordered messages, one per message group. Each message is retried until its outcome is known before the
+//! next is sent, so the order is known.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,8 +16,8 @@ use crate::history::messages::{Form, Kind};
 
 const ORDERS_PER_TOPIC: u32 = 8;
 const PER_SECOND: u64 = 5;
-/// A message without a fate after this is left alone, and its producer ends.
-const PATIENCE: Duration = Duration::from_secs(40);
+/// The producer stops if a message's outcome is still unknown after this time.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(40);
 
 pub fn spawn(context: &Arc<Context>, topic: u16, producers: &mut JoinSet<()>) {
     for i in 0..ORDERS_PER_TOPIC {
@@ -48,7 +48,7 @@ async fn produce(context: Arc<Context>, topic: u16, producer: u32) {
                     break;
                 }
                 Attempt::Refused => break,
-                Attempt::Open if begin.elapsed() < PATIENCE => {}
+                Attempt::Open if begin.elapsed() < RETRY_TIMEOUT => {}
                 Attempt::Open => return,
             }
         }

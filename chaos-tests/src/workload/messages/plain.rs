@@ -1,5 +1,5 @@
-//! Producers of normal messages. An attempt whose fate is unknown is left alone. Some messages are damaged on purpose: the broker
-//! must refuse them. Of letters, some are never acknowledged.
+//! Producers of normal messages. An attempt with an unknown outcome is not retried. Some messages are deliberately
+//! corrupt and must be rejected. Some messages of the letters topic are never acknowledged.
 
 use std::sync::Arc;
 

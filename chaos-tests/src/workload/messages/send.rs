@@ -1,4 +1,4 @@
-//! One attempt to send one message, and the pace of producers.
+//! A single send attempt, and rate limiting for producers.
 
 use std::time::Duration;
 
@@ -10,11 +10,11 @@ use super::{Context, Phase};
 use crate::history::Value;
 use crate::history::messages::{Form, MessageEvent, Outcome};
 
-/// What a producer does next.
+/// The result of a send attempt.
 pub enum Attempt {
     Acked(SendResultEntry),
     Refused,
-    /// Nothing was sent, or nobody knows; there was a pause.
+    /// The message was not sent, or the outcome is unknown. The backoff has already elapsed.
     Open,
 }
 
@@ -53,14 +53,14 @@ pub async fn send(
     }
 }
 
-/// So many per second; what was missed is not made up for.
+/// A rate limiter that does not catch up on missed ticks.
 pub fn pace(per_second: u64) -> Interval {
     let mut pace = interval(Duration::from_millis(1_000 / per_second));
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
     pace
 }
 
-/// Whether producers go on.
+/// Whether producers should continue.
 pub fn goes_on(context: &Context) -> bool {
     context.phase() == Phase::Load
 }

@@ -1,4 +1,4 @@
-//! The topics of RocketMQ clients: each kind of message in the modes that promise to survive kills.
+//! The topics of RocketMQ clients: each message type in the modes that guarantee no loss on kills.
 
 use crate::history::Sync;
 use crate::history::messages::{Kind, MessageTopic};
@@ -6,7 +6,8 @@ use crate::workload::topics::PARTITION_COUNT;
 
 const BROADCAST_MEMBERS: u32 = 2;
 
-/// Both with synchronous replication; letters and filtered messages in one of them, and a broadcasting group beside the other at another.
+/// Each type uses both modes with synchronous replication. The letters topic, the filtered topic and the broadcasting
+/// group use one mode each.
 pub fn all() -> Vec<MessageTopic> {
     let mut topics = Vec::new();
     for kind in [Kind::Normal, Kind::Fifo, Kind::Delay, Kind::Transaction] {

@@ -1,7 +1,7 @@
-//! Producers of half messages. Some end their transactions at once; some go away and leave that to whoever the broker asks.
+//! Producers of half messages. Some end their transactions immediately; others leave them to a transaction check.
 //!
-//! A producer lives for a few seconds, then another one takes its place under a new name and with new connections. Whoever is asked
-//! answers as was decided: that depends on the message alone.
+//! Each producer is replaced after a few seconds by one with a new name and new connections. The resolution depends
+//! only on the message, so any producer can respond to a check.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -25,13 +25,13 @@ use crate::history::{Value, fnv1a};
 const PRODUCERS_PER_TOPIC: u32 = 4;
 const PER_SECOND: u64 = 5;
 const LIFE: Duration = Duration::from_secs(5);
-/// When the broker asks first.
-const ASK_AFTER: Duration = Duration::from_millis(1_500);
+/// The delay before the first transaction check.
+const CHECK_AFTER: Duration = Duration::from_millis(1_500);
 /// How long an EndTransaction request with an unknown outcome is retried after the load has ended. Under load it is retried without
 /// limit: the broker does not check a transaction that an unacknowledged request has ended.
-const PATIENCE: Duration = Duration::from_secs(30);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A transaction that is to end.
+/// An open transaction.
 struct Open {
     topic: u16,
     value: Value,
@@ -68,7 +68,7 @@ async fn one(context: &Context, client: &mut Client, topic: u16, value: Value) {
     let (end, asked) = codec::decided(value);
     let mut message = codec::message(&context.topic(topic).name, value);
     let system = message.system_properties.get_or_insert_default();
-    system.orphaned_transaction_recovery_duration = Some(codec::duration(ASK_AFTER));
+    system.orphaned_transaction_recovery_duration = Some(codec::duration(CHECK_AFTER));
     system.set_message_type(codec::kind_of(Kind::Transaction));
     let message_id = system.message_id.clone();
     let sent = send(context, client, (topic, value, Form::Half { end, asked }), message).await;
@@ -80,7 +80,7 @@ async fn one(context: &Context, client: &mut Client, topic: u16, value: Value) {
     }
 }
 
-/// Answers questions until the run is over, as one more producer of several.
+/// Responds to transaction checks until the run is over, as one of several producers.
 pub async fn answer(
     context: Arc<Context>,
     number: usize,
@@ -108,15 +108,15 @@ pub async fn answer(
     }
 }
 
-/// Ends a transaction as was decided. It may be asked for again and again.
+/// Ends a transaction with its predetermined resolution. The request may be repeated.
 async fn finish(context: &Context, client: &mut Client, open: Open) {
     let Open { topic, value, asked, .. } = open;
     let (end, _) = codec::decided(value);
     let transaction = fnv1a(open.transaction_id.as_bytes());
-    let mut deadline = Instant::now() + PATIENCE;
+    let mut deadline = Instant::now() + RETRY_TIMEOUT;
     while context.phase() != Phase::Over {
         if goes_on(context) {
-            deadline = Instant::now() + PATIENCE;
+            deadline = Instant::now() + RETRY_TIMEOUT;
         } else if Instant::now() >= deadline {
             return;
         }

@@ -1,4 +1,4 @@
-//! Changes of ACLs.
+//! ACL creation and deletion.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,9 +22,9 @@ pub(super) async fn create(broker: &Broker, acls: Vec<Acl>) -> Vec<ItemResult<()
     checked.into_iter().map(|result| result.and_then(|()| created.clone())).collect()
 }
 
-/// What several filters find is given to the first of them.
+/// An ACL that matches several filters is reported for the first one.
 pub(super) async fn delete(broker: &Broker, filters: Vec<AclFilter>) -> Vec<ItemResult<Vec<Acl>>> {
-    // What this node does not know yet would stay.
+    // Catch up first, or ACLs unknown to this node would survive.
     if let Err(error) = broker.catch_up_catalog(Instant::now() + TIMEOUT).await {
         return filters.iter().map(|_| Err(error.clone())).collect();
     }
@@ -46,7 +46,7 @@ async fn change(broker: &Broker, acls: Vec<Acl>, command: impl Fn(Vec<Acl>) -> C
         match broker.propose(BrokerGroupId::SYSTEM, &command, FlushWish::Now, deadline).await? {
             Response::AccessChanged { version: now } => version = now,
             Response::Invalid(reason) => return Err(BrokerError::InvalidRequest(reason)),
-            other => return Err(BrokerError::Storage(format!("unexpected answer of the catalog: {other:?}"))),
+            other => return Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}"))),
         }
     }
     broker.wait_catalog(version, deadline).await

@@ -1,4 +1,4 @@
-//! The first super user of a cluster, from the node's config.
+//! The bootstrap super user of a cluster, taken from the node's config.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::broker::Broker;
 const TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// The user that is made when there is none.
+/// The user that is created when the cluster has no users.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FirstUser {
     /// Its name.
@@ -21,7 +21,7 @@ pub struct FirstUser {
     pub secret: Secret,
 }
 
-/// Creates the user once the catalog is there, unless it has users. Every node tries; the first one wins.
+/// Creates the user once the catalog is ready, unless users exist. Every node tries; the first one wins.
 pub(crate) async fn create(broker: Broker, first: FirstUser) {
     let user = User { secret: first.secret, user_type: UserType::Super, status: UserStatus::Enabled };
     let command = Command::Catalog(CatalogCommand::InitUser { name: first.name.clone(), user });
@@ -33,15 +33,15 @@ pub(crate) async fn create(broker: Broker, first: FirstUser) {
             let deadline = Instant::now() + TIMEOUT;
             match broker.propose(BrokerGroupId::SYSTEM, &command, FlushWish::Now, deadline).await {
                 Ok(Response::AccessChanged { .. }) => {
-                    tracing::info!(user = first.name, "the first super user was created");
+                    tracing::info!(user = first.name, "created the first super user");
                     return;
                 }
                 Ok(Response::Unchanged) => return,
                 Ok(other) => {
-                    tracing::error!(user = first.name, answer = ?other, "the first super user cannot be created");
+                    tracing::error!(user = first.name, response = ?other, "failed to create the first super user");
                     return;
                 }
-                Err(error) => tracing::debug!(%error, "the first super user could not be created yet"),
+                Err(error) => tracing::debug!(%error, "failed to create the first super user; retrying"),
             }
         }
         sleep(PAUSE).await;

@@ -1,7 +1,6 @@
-//! Users and ACLs: what front ends ask, and changes of both, which lie in the catalog.
+//! Users and ACLs: authorization queries and changes. Both are stored in the catalog.
 //!
-//! Everything is decided by this node's replica of the catalog. A node that has just started may not know yet what it knew before:
-//! then nobody is refused for good.
+//! The local catalog replica decides. Until it has caught up after a restart, denials are retriable errors.
 
 mod acls;
 mod first_user;
@@ -19,30 +18,30 @@ use crate::api::ItemResult;
 use crate::broker::Broker;
 use crate::error::BrokerError;
 
-/// Who may do what, as front ends ask it.
+/// Authentication and authorization for front ends.
 pub trait AccessApi {
-    /// A user with its secret, for who checks what a client proves itself with; `None` when there is none.
+    /// Returns a user with its secret, to verify client credentials; `None` if it does not exist.
     ///
     /// # Errors
-    /// `LeaderNotAvailable`: this node does not know all users yet.
+    /// `LeaderNotAvailable` while this node is loading users.
     fn user(&self, name: &str) -> ItemResult<Option<User>>;
 
-    /// Whether a user may do something: ACLs decide, unless it is a super user.
+    /// Whether a user is authorized. Super users bypass ACLs.
     ///
     /// # Errors
-    /// `LeaderNotAvailable`: this node does not know all users and ACLs yet.
+    /// `LeaderNotAvailable` while this node is loading users and ACLs.
     fn is_allowed(&self, access: &Access<'_>) -> ItemResult<bool>;
 
-    /// The ACLs that a filter finds; a node that has just started waits a moment until it knows them again.
+    /// The ACLs that match a filter. After a restart, waits briefly for the catalog to load.
     fn acls(&self, filter: &AclFilter) -> impl Future<Output = Vec<Acl>> + Send;
 
-    /// Adds ACLs; answered once this node has them. Results in order.
+    /// Adds ACLs and returns once this node has applied them. Results in order.
     ///
     /// # Errors
     /// `InvalidRequest`.
     fn create_acls(&self, acls: Vec<Acl>) -> impl Future<Output = Vec<ItemResult<()>>> + Send;
 
-    /// Deletes the ACLs that each filter finds; answered once this node has done so. Gives what was deleted, in order.
+    /// Deletes the ACLs that match each filter. Returns them, in order, once this node has applied the deletion.
     fn delete_acls(&self, filters: Vec<AclFilter>) -> impl Future<Output = Vec<ItemResult<Vec<Acl>>>> + Send;
 }
 

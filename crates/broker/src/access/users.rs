@@ -1,4 +1,4 @@
-//! Changes of users, which operators make.
+//! User administration.
 
 use std::time::Duration;
 
@@ -13,14 +13,14 @@ use crate::error::BrokerError;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What of a user is changed; `None` leaves it.
+/// Changes to a user; `None` leaves a field unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct UserEdit {
     /// Its secret.
     pub secret: Option<Secret>,
-    /// Whether ACLs count for it.
+    /// Whether ACLs apply to it.
     pub user_type: Option<UserType>,
-    /// Whether it is let in.
+    /// Whether it may authenticate.
     pub status: Option<UserStatus>,
 }
 
@@ -28,26 +28,26 @@ pub struct UserEdit {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UserError {
     /// There is no such user.
-    #[error("there is no user {0:?}")]
+    #[error("user {0:?} does not exist")]
     Unknown(String),
-    /// There is one already.
-    #[error("there is a user {0:?} already")]
+    /// The user already exists.
+    #[error("user {0:?} already exists")]
     Exists(String),
-    /// A name or secret that cannot be.
+    /// An invalid name or secret.
     #[error("{0}")]
     Invalid(String),
-    /// The catalog was not reached.
+    /// The catalog is unavailable.
     #[error(transparent)]
     Broker(#[from] BrokerError),
 }
 
 impl Broker {
-    /// All users, by name; a node that has just started waits a moment until it knows them again.
+    /// All users, by name. After a restart, waits briefly for the catalog to load.
     pub async fn users(&self) -> Vec<(String, User)> {
         self.whole_catalog().await.users().map(|(name, row)| (name.clone(), row.user.clone())).collect()
     }
 
-    /// Creates a user; answered once this node knows it.
+    /// Creates a user and returns once this node has applied the change.
     ///
     /// # Errors
     /// `Exists`, `Invalid`, `Broker`.
@@ -56,18 +56,18 @@ impl Broker {
             .and_then(|()| user.secret.check())
             .map_err(|error| UserError::Invalid(error.to_string()))?;
         let deadline = Instant::now() + TIMEOUT;
-        let was_there = self.catalog().user(name).is_some();
+        let existed = self.catalog().user(name).is_some();
         let command = CatalogCommand::PutUser { name: name.to_owned(), user: user.clone(), expected_version: 0 };
         if let Changed::Conflict { found } = self.change_user(command, deadline).await? {
             self.wait_catalog(found, deadline).await?;
-            // By this call, whose first answer was lost.
-            let is_made = !was_there && self.catalog().user(name).is_some_and(|row| row.user == user);
-            return if is_made { Ok(()) } else { Err(UserError::Exists(name.to_owned())) };
+            // This request may have created the user and lost its first response.
+            let is_created = !existed && self.catalog().user(name).is_some_and(|row| row.user == user);
+            return if is_created { Ok(()) } else { Err(UserError::Exists(name.to_owned())) };
         }
         Ok(())
     }
 
-    /// Changes a user; a change that raced with another one is made again.
+    /// Changes a user; retries after a concurrent change.
     ///
     /// # Errors
     /// `Unknown`, `Invalid`, `Broker`.
@@ -94,7 +94,7 @@ impl Broker {
         }
     }
 
-    /// Deletes a user with its ACLs; answered once this node has done so.
+    /// Deletes a user and its ACLs, and returns once this node has applied the change.
     ///
     /// # Errors
     /// `Unknown`, `Broker`.
@@ -102,7 +102,7 @@ impl Broker {
         let (deadline, catalog) = (Instant::now() + TIMEOUT, self.catalog());
         let command = CatalogCommand::DeleteUser { name: name.to_owned() };
         match self.change_user(command, deadline).await {
-            // By this call, whose first answer was lost, or by another one at the same time.
+            // Deleted by this request, whose first response was lost, or by a concurrent one.
             Err(UserError::Unknown(_)) if catalog.user(name).is_some() => {
                 let version = |catalog: &Catalog| catalog.user(name).map(|row| row.version);
                 loop {
@@ -131,7 +131,7 @@ impl Broker {
             Response::VersionConflict { found, .. } => Ok(Changed::Conflict { found }),
             Response::NoSuchUser => Err(UserError::Unknown(name)),
             Response::Invalid(reason) => Err(UserError::Invalid(reason)),
-            other => Err(BrokerError::Storage(format!("unexpected answer of the catalog: {other:?}")).into()),
+            other => Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}")).into()),
         }
     }
 }

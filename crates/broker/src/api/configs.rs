@@ -1,24 +1,24 @@
-//! Configs and changes of them, as front ends name them.
+//! Config types of the broker API.
 
-/// A change of one config, as IncrementalAlterConfigs has it.
+/// A change to one config, as in IncrementalAlterConfigs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConfigChange {
     /// Set to a value.
     Set(String, String),
-    /// Back to the default.
+    /// Reset to the default.
     Delete(String),
-    /// Add words to a list.
+    /// Append items to a list.
     Append(String, String),
-    /// Take words out of a list.
+    /// Remove items from a list.
     Subtract(String, String),
 }
 
-/// What becomes of the explicit configs of a topic or a consumer group.
+/// An edit of the explicit configs of a topic or consumer group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConfigEdit {
-    /// Some are changed.
+    /// Incremental changes.
     Changes(Vec<ConfigChange>),
-    /// These take the place of all.
+    /// Replaces all configs.
     Replacement(Vec<(String, String)>),
 }
 
@@ -27,8 +27,8 @@ pub enum ConfigEdit {
 pub struct BrokerConfigValue {
     /// Kafka's name.
     pub name: &'static str,
-    /// The value in force.
+    /// The effective value.
     pub value: String,
-    /// The value when the configuration file says nothing; `None` when it has to.
+    /// The default value; `None` if the setting is required.
     pub default: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! What front ends ask about consumer groups beside the coordinator's own types.
+//! Consumer group types of the broker API, in addition to the coordinator's own.
 
 use duolog_record::group::{CommittedOffset, GroupId, InstanceId, MemberId};
 use duolog_types::{LeaderEpoch, Offset};
@@ -6,12 +6,12 @@ use duolog_types::{LeaderEpoch, Offset};
 use super::TopicRef;
 use crate::error::BrokerError;
 
-/// A refused JoinGroup.
+/// A rejected JoinGroup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinRefusal {
-    /// Why.
+    /// The cause.
     pub error: BrokerError,
-    /// The member id to answer with: the given one, a new one to join again with (KIP-394), or none.
+    /// The member id for the response: the request's, a new one to rejoin with (KIP-394), or none.
     pub member_id: Option<MemberId>,
 }
 
@@ -22,7 +22,7 @@ pub struct OffsetCommits {
     pub group: GroupId,
     /// `None` for a client that does not use group management.
     pub member_id: Option<MemberId>,
-    /// Of a static member.
+    /// Set for a static member.
     pub instance_id: Option<InstanceId>,
     /// −1 for a client that does not use group management.
     pub generation: i32,
@@ -41,16 +41,16 @@ pub struct PartitionOffset {
     pub partition: i32,
     /// The next offset to consume.
     pub offset: Offset,
-    /// Leader epoch of the last consumed record, if the client says it.
+    /// Leader epoch of the last consumed record, if the client sent it.
     pub leader_epoch: Option<LeaderEpoch>,
-    /// The client's own words.
+    /// Opaque client metadata.
     pub metadata: String,
 }
 
 /// A partition's committed offset.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupOffset {
-    /// The topic as it was asked for, or by name when all were.
+    /// The topic as requested, or by name if all topics were requested.
     pub topic: TopicRef,
     /// The partition.
     pub partition: i32,

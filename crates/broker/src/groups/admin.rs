@@ -1,4 +1,4 @@
-//! What administrators ask of coordinators: list, describe and delete consumer groups, delete committed offsets.
+//! Consumer group administration: list, describe and delete groups, and delete committed offsets.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::api::{ItemResult, TopicRef};
 use crate::broker::Broker;
 use crate::error::BrokerError;
 
-/// Every group that this node coordinates, by broker group and id; those of other nodes are theirs to list.
+/// The groups that this node coordinates, by broker group and id.
 pub(crate) async fn list(broker: &Broker) -> ItemResult<Vec<GroupListing>> {
     let mut groups = Vec::new();
     for (_, coordinator) in broker.coordinators() {
@@ -24,17 +24,17 @@ pub(crate) async fn list(broker: &Broker) -> ItemResult<Vec<GroupListing>> {
     Ok(groups)
 }
 
-/// A group as it is now; `None` when there is none.
+/// Describes a group; `None` if it does not exist.
 pub(crate) async fn describe(broker: &Broker, group: GroupId) -> ItemResult<Option<GroupDescription>> {
     coordinator(broker, &group)?.look(move |machine| machine.describe(&group)).await
 }
 
-/// Deletes a group with its committed offsets; answered once that is committed.
+/// Deletes a group and its committed offsets. Returns once the deletion is committed.
 pub(crate) async fn delete(broker: &Broker, group: GroupId) -> ItemResult<()> {
     let coordinator = coordinator(broker, &group)?;
     match coordinator.ask(|reply_to| Event::Delete { reply_to, group }).await? {
         ReplyBody::Delete(result) => Ok(result?),
-        other => unreachable!("a DeleteGroups is answered as one, found {other:?}"),
+        other => unreachable!("expected a DeleteGroups response, found {other:?}"),
     }
 }
 
@@ -53,13 +53,13 @@ pub(crate) async fn delete_offsets(
     let request = OffsetDeleteRequest { group, partitions: named.into_iter().map(|(at, name)| (name, at)).collect() };
     let results = match coordinator.ask(|reply_to| Event::DeleteOffsets { reply_to, request }).await? {
         ReplyBody::DeleteOffsets(results) => results?.into_iter().collect::<BTreeMap<_, _>>(),
-        other => unreachable!("an OffsetDelete is answered as one, found {other:?}"),
+        other => unreachable!("expected an OffsetDelete response, found {other:?}"),
     };
-    let answer = |place: ItemResult<TopicPartition>| {
+    let result_of = |place: ItemResult<TopicPartition>| {
         let place = place?;
         // The topic was deleted in between.
         let unknown = || BrokerError::UnknownTopicId(place.topic);
         Ok((*results.get(&place).ok_or_else(unknown)?)?)
     };
-    Ok(located.into_iter().map(answer).collect())
+    Ok(located.into_iter().map(result_of).collect())
 }

@@ -1,4 +1,4 @@
-//! OffsetCommit: topics become ids, and each partition gets its own answer.
+//! OffsetCommit: resolves topics to ids and returns one result per partition.
 
 use std::collections::BTreeMap;
 
@@ -17,25 +17,25 @@ use crate::produce::now;
 
 /// Commits offsets; one result per partition, in order.
 pub(crate) async fn commit(broker: &Broker, request: OffsetCommits) -> Vec<ItemResult<()>> {
-    // First: a node that does not coordinate the group says so, whatever it knows of the topics.
+    // Coordinator errors take precedence over topic errors.
     let serving = async { coordinator(broker, &request.group)?.serving().await };
     if let Err(error) = serving.await {
         return vec![Err(error); request.partitions.len()];
     }
     let located: Vec<ItemResult<Located>> =
         request.partitions.iter().map(|wanted| locate(broker, &wanted.topic, wanted.partition)).collect();
-    let answer = commit_located(broker, request, &located).await;
+    let response = commit_located(broker, request, &located).await;
     located
         .into_iter()
         .map(|place| {
             let place = place?.partition;
-            let results = answer.as_ref().map_err(Clone::clone)?;
+            let results = response.as_ref().map_err(Clone::clone)?;
             results.get(&place).expect("one result per partition that was committed").clone()
         })
         .collect()
 }
 
-/// Whether the partition's log shows a commit's leader epoch to be wrong. An epoch is trusted where that cannot be told.
+/// Whether the partition's log proves a commit's leader epoch wrong. Without proof, the epoch is trusted.
 async fn is_epoch_stale(
     broker: &Broker,
     coordinator: &Coordinator,
@@ -49,7 +49,8 @@ async fn is_epoch_stale(
         return true;
     }
     // A recreated topic has the epochs of the deleted one, and a consumer may commit its old position to it. That offset was never in this
-    // log. Telling it from one that this replica has not applied yet takes a round trip, so only a group's first commits pay for it.
+    // log. Telling it from an offset not yet applied here takes a round trip, so only a group's first commits are
+    // checked.
     let is_beyond_end =
         || reader::log_end(&*hosting.tables(), place.partition).is_ok_and(|end| end < Some(wanted.offset));
     let previous = || reader::committed_offset(&*coordinator.runtime.tables(), group, place.partition).ok().flatten();
@@ -75,7 +76,7 @@ async fn commit_located(
         let is_epoch_stale = is_epoch_stale(broker, &coordinator, &request.group, place, &wanted, deadline).await;
         let partition = place.partition;
         let (offset, leader_epoch, metadata) = (wanted.offset, wanted.leader_epoch, wanted.metadata);
-        // Of several commits of a partition the last one counts.
+        // The last commit of a partition wins.
         commits.insert(partition, PartitionCommit { partition, offset, leader_epoch, is_epoch_stale, metadata });
     }
     if commits.is_empty() {
@@ -94,6 +95,6 @@ async fn commit_located(
         ReplyBody::CommitOffsets(results) => {
             Ok(results?.into_iter().map(|(partition, result)| (partition, result.map_err(Into::into))).collect())
         }
-        other => unreachable!("an OffsetCommit is answered as one, found {other:?}"),
+        other => unreachable!("expected an OffsetCommit response, found {other:?}"),
     }
 }

@@ -1,8 +1,8 @@
 //! The task that owns a broker group's [`GroupMachine`] and its clock.
 //!
-//! Invariant: a machine lives as long as a term that this node serves. It begins with what is applied, and proposes as the
-//! leader of that term only, so nothing of an earlier machine can follow in the log. Proposals are handed to Raft in the
-//! machine's order; their outcomes come back in the order of the log. The task never waits for an outcome.
+//! Invariant: a machine lives for one term that this node serves. It starts from the applied state and proposes only as
+//! the leader of that term, so no proposal of an earlier machine can follow in the log. Proposals reach Raft in the
+//! machine's order, and outcomes return in log order. The task never blocks on an outcome.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -26,26 +26,26 @@ use tokio::time::Instant;
 use crate::produce::now;
 use crate::runtime::GroupRuntime;
 
-/// Proposals whose outcome is not known; further requests wait in the queue.
+/// Maximum proposals in flight; further requests wait in the queue.
 const PROPOSALS_MAX: usize = 4_096;
 /// Largest command, so that one group cannot fill a log's budget.
 const COMMAND_BYTES_MAX: usize = 4 << 20;
 /// After this time a proposal's outcome counts as unknown; Kafka's `offsets.commit.timeout.ms`.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(5);
-/// Between two looks for groups that the machine does not know.
+/// Interval of the scan for groups that the machine does not know.
 const LEARN_INTERVAL: Duration = Duration::from_secs(2);
 /// When to wake up if the machine has no deadline.
 const NO_DEADLINE: Duration = Duration::from_secs(3_600);
 
 /// A request to the machine.
 pub(super) enum GroupRequest {
-    /// An event that is answered.
+    /// An event that gets a response.
     Ask { event: Box<dyn FnOnce(RequestId) -> Event + Send>, reply: oneshot::Sender<ReplyBody> },
-    /// A look at the machine between two events, and perhaps an event that follows from it at once.
+    /// Inspects the machine between two events, and may emit an event atomically.
     Look(Look),
 }
 
-/// What looks at a machine.
+/// A closure that inspects a machine.
 pub(super) type Look = Box<dyn FnOnce(&GroupMachine) -> Option<Event> + Send>;
 
 /// How a proposal ended.
@@ -55,19 +55,19 @@ struct Outcome {
     result: Result<(), ProposalFailure>,
 }
 
-/// The machine's clock. It stands while the node has no lease: heartbeats are refused then, and when it goes on leading, the members are as
-/// alive as before.
+/// The machine's clock. It pauses while the node has no lease: heartbeats are rejected then, and members must not
+/// expire because of that.
 #[derive(Default)]
 struct Clock {
     now_ms: u64,
-    looked_ms: u64,
+    last_read_ms: u64,
 }
 
 impl Clock {
-    /// The time since the last look counts, if the node has a lease now.
-    fn look(&mut self, process_ms: u64, has_lease: bool) -> u64 {
-        let passed_ms = process_ms.saturating_sub(self.looked_ms);
-        self.looked_ms = process_ms;
+    /// Advances by the time since the last reading if the node has a lease now.
+    fn advance(&mut self, process_ms: u64, has_lease: bool) -> u64 {
+        let passed_ms = process_ms.saturating_sub(self.last_read_ms);
+        self.last_read_ms = process_ms;
         if has_lease {
             self.now_ms += passed_ms;
         }
@@ -78,7 +78,7 @@ impl Clock {
 struct Driver {
     runtime: Arc<GroupRuntime>,
     clock: Clock,
-    /// At the last look for groups.
+    /// As of the last scan for groups.
     had_lease: bool,
     config: GroupConfig,
     machine: GroupMachine,
@@ -90,7 +90,7 @@ struct Driver {
     outcomes: FuturesOrdered<BoxFuture<'static, Outcome>>,
 }
 
-/// Runs as long as the node does.
+/// Runs until the node stops.
 pub(super) async fn run(runtime: Arc<GroupRuntime>, config: GroupConfig, mut requests: mpsc::Receiver<GroupRequest>) {
     let mut serving = runtime.subscribe_serving();
     let mut ticks = tokio::time::interval(LEARN_INTERVAL);
@@ -107,8 +107,8 @@ pub(super) async fn run(runtime: Arc<GroupRuntime>, config: GroupConfig, mut req
         next_request: 0,
         outcomes: FuturesOrdered::new(),
     };
-    // The machine's deadline has come, and so many requests that came before are to be taken first: after a stall, a member whose
-    // heartbeat waits here is alive. Those that come later wait, so that no flood keeps the machine from its deadline.
+    // Number of requests to process before a due tick. After a stall, a member with a queued heartbeat is still alive.
+    // Later requests wait, so that a flood cannot starve the tick.
     let mut before_tick: Option<usize> = None;
     loop {
         let term = *serving.borrow_and_update();
@@ -123,18 +123,18 @@ pub(super) async fn run(runtime: Arc<GroupRuntime>, config: GroupConfig, mut req
             changed = serving.changed() => if changed.is_err() { return },
             Some(outcome) = driver.outcomes.next(), if !driver.outcomes.is_empty() => driver.on_outcome(outcome).await,
             () = tokio::time::sleep_until(deadline), if before_tick.is_none() => {
-                // Connections that a stall has held up too hand over what has arrived for them.
+                // Let connections that also stalled enqueue their requests.
                 tokio::task::yield_now().await;
                 before_tick = Some(requests.len());
             }
             _ = ticks.tick() => {
                 driver.learn();
-                driver.refuse_without_lease();
+                driver.reject_without_lease();
             }
             request = requests.recv(), if driver.outcomes.len() < PROPOSALS_MAX => {
                 let Some(request) = request else { return };
                 before_tick = before_tick.map(|waiting| waiting.saturating_sub(1));
-                // A request may overtake the news that its sender has waited for.
+                // A request may arrive before the term change that its sender waited for.
                 let term = *serving.borrow_and_update();
                 driver.follow(term).await;
                 driver.submit(request).await;
@@ -150,7 +150,7 @@ impl Driver {
         }
         if self.term.is_some() {
             self.on(Event::Resign).await;
-            // Everyone who waited was answered.
+            // All pending requests have received a response.
             self.outcomes.clear();
             self.term = None;
         }
@@ -158,19 +158,19 @@ impl Driver {
         self.machine = GroupMachine::new(self.config.clone());
         match load(&*self.runtime.tables()) {
             Ok(commands) => {
-                tracing::info!(broker_group = %self.runtime.id(), %term, consumer_groups = commands.len(), "coordinates");
+                tracing::info!(broker_group = %self.runtime.id(), %term, consumer_groups = commands.len(), "became coordinator");
                 commands.iter().for_each(|command| self.machine.replay(command));
                 self.term = Some(term);
                 self.on(Event::Lead).await;
             }
-            // Tried again at the next wake-up; until then the machine refuses as one that does not lead.
-            Err(error) => tracing::error!(broker_group = %self.runtime.id(), %error, "cannot read the consumer groups"),
+            // Retried at the next wakeup. Until then the machine rejects requests as a non-leader.
+            Err(error) => tracing::error!(broker_group = %self.runtime.id(), %error, "failed to load consumer groups"),
         }
     }
 
-    /// Nobody is answered by a machine whose clock stands: whoever waits is told that this node does not coordinate, and looks for the one that
-    /// does. Not for a lease that is away for a moment.
-    fn refuse_without_lease(&mut self) {
+    /// Fails pending requests with `NotCoordinator` while the clock is paused, so that clients find the new
+    /// coordinator. Tolerates a brief loss of the lease.
+    fn reject_without_lease(&mut self) {
         let has_lease = self.has_lease();
         if !has_lease && !self.had_lease {
             self.waiting.clear();
@@ -178,12 +178,12 @@ impl Driver {
         self.had_lease = has_lease;
     }
 
-    /// Also while it does not lead: its clock goes on.
+    /// Also true on a follower, so that its clock keeps running.
     fn has_lease(&self) -> bool {
         self.term.is_none_or(|term| self.runtime.group().lease_is_valid(term))
     }
 
-    /// Groups of single messages commit offsets without the machine's doing.
+    /// Discovers RocketMQ groups, which commit offsets without going through the machine.
     fn learn(&mut self) {
         let committing = self.runtime.take_committing();
         if self.term.is_none() {
@@ -193,16 +193,16 @@ impl Driver {
         for group in committing {
             match reader::has_offsets(&*tables, &group) {
                 Ok(true) => self.machine.learn(group),
-                // It was deleted since.
+                // The group has since been deleted.
                 Ok(false) => {}
-                Err(error) => tracing::error!(consumer_group = %group, %error, "cannot read committed offsets"),
+                Err(error) => tracing::error!(consumer_group = %group, %error, "failed to read committed offsets"),
             }
         }
     }
 
     fn now_ms(&mut self) -> u64 {
         let has_lease = self.has_lease();
-        self.clock.look(self.runtime.now_ms(), has_lease)
+        self.clock.advance(self.runtime.now_ms(), has_lease)
     }
 
     fn deadline(&mut self) -> Instant {
@@ -246,7 +246,7 @@ impl Driver {
         self.deadline_ms = next_deadline_ms;
         for Reply { to, body } in replies {
             if let Some(reply) = self.waiting.remove(&to) {
-                // The connection may have gone.
+                // The connection may be closed.
                 let _ = reply.send(body);
             }
         }
@@ -255,7 +255,7 @@ impl Driver {
         }
     }
 
-    /// Hands a proposal to Raft, behind all earlier ones.
+    /// Submits a proposal to Raft, after all earlier ones.
     async fn propose(&mut self, Proposal { id, command }: Proposal) {
         let term = self.term.expect("the machine proposes only while it leads");
         let body = entry(command.clone(), now()).encode();
@@ -281,7 +281,7 @@ impl Driver {
     }
 }
 
-/// What a new machine must know: every group that is applied, those that have nothing but committed offsets included.
+/// Loads all applied groups for a new machine, including those with only committed offsets.
 fn load(tables: &dyn TableReader) -> Result<Vec<GroupCommand>, StateError> {
     let known = reader::groups_with_offsets(tables)?;
     let offsets = known.into_iter().map(|group| GroupCommand::Offsets(OffsetCommit { group, offsets: Vec::new() }));
@@ -289,7 +289,7 @@ fn load(tables: &dyn TableReader) -> Result<Vec<GroupCommand>, StateError> {
     Ok(offsets.chain(snapshots).collect())
 }
 
-/// A snapshot without members is written when the last one has gone, so its time is now.
+/// An empty snapshot is written when the last member leaves, so the group is empty as of now.
 fn entry(command: GroupCommand, now: TimestampMs) -> Command {
     Command::Groups(match command {
         GroupCommand::Group(GroupRecord::Snapshot(metadata)) if metadata.state == GroupState::Empty => {
@@ -317,6 +317,9 @@ mod tests {
     fn the_clock_stands_while_there_is_no_lease() {
         let mut clock = Clock::default();
         let times = [(100, true), (150, true), (9_000, false), (60_000, false), (60_100, true)];
-        assert_eq!(times.map(|(process_ms, has_lease)| clock.look(process_ms, has_lease)), [100, 150, 150, 150, 250]);
+        assert_eq!(
+            times.map(|(process_ms, has_lease)| clock.advance(process_ms, has_lease)),
+            [100, 150, 150, 150, 250]
+        );
     }
 }

@@ -1,8 +1,8 @@
-//! Committed offsets expire: the coordinator's leader looks, stamps its time, and proposes what goes.
+//! Expiry of committed offsets. The coordinator scans them by its own clock and proposes the deletions.
 //!
-//! Each group is judged within one step of the machine's driver, so no request comes between the look and the proposal;
-//! groups with a proposal in flight are left for the next look. Offsets of deleted topics go as soon as this node's catalog
-//! shows a deletion, everything else with the next look.
+//! Each group is checked in one driver step, so no request comes between the check and the proposal. Groups with a
+//! proposal in flight wait for the next scan. Offsets of a deleted topic are removed as soon as the local catalog shows
+//! the deletion.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,8 +17,8 @@ use crate::broker::Broker;
 use crate::catalog::Catalog;
 use crate::produce::now;
 
-/// What a look needs besides the machine.
-struct Look {
+/// The inputs of a scan, besides the machine.
+struct ScanContext {
     catalog: Arc<Catalog>,
     system: Arc<dyn TableReader>,
     own: Arc<dyn TableReader>,
@@ -27,7 +27,7 @@ struct Look {
     is_periodic: bool,
 }
 
-/// Runs as long as the node does.
+/// Runs until the node stops.
 pub(crate) async fn expire(broker: Broker, coordinator: Arc<Coordinator>, interval: Duration, retention_ms: i64) {
     let mut tick = tokio::time::interval(interval);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -49,16 +49,16 @@ pub(crate) async fn expire(broker: Broker, coordinator: Arc<Coordinator>, interv
             }
         };
         if coordinator.runtime.subscribe_serving().borrow().is_some() {
-            look(&broker, &coordinator, retention_ms, is_periodic).await;
+            scan(&broker, &coordinator, retention_ms, is_periodic).await;
         }
     }
 }
 
-async fn look(broker: &Broker, coordinator: &Coordinator, retention_ms: i64, is_periodic: bool) {
+async fn scan(broker: &Broker, coordinator: &Coordinator, retention_ms: i64, is_periodic: bool) {
     let listed = coordinator.look(|machine| machine.list().map(|listing| listing.group).collect::<Vec<_>>()).await;
-    // Whoever coordinates now looks for himself.
+    // The new coordinator runs its own scan.
     let Ok(groups) = listed else { return };
-    let look = Arc::new(Look {
+    let context = Arc::new(ScanContext {
         catalog: broker.catalog(),
         system: broker.system().tables(),
         own: coordinator.runtime.tables(),
@@ -66,11 +66,11 @@ async fn look(broker: &Broker, coordinator: &Coordinator, retention_ms: i64, is_
         is_periodic,
     });
     for group in groups {
-        let look = look.clone();
-        let step = move |machine: &GroupMachine| match look.judge(machine, &group) {
+        let context = context.clone();
+        let step = move |machine: &GroupMachine| match context.check(machine, &group) {
             Ok(event) => event,
             Err(error) => {
-                tracing::error!(consumer_group = %group, %error, "cannot read committed offsets that may have expired");
+                tracing::error!(consumer_group = %group, %error, "failed to scan for expired offsets");
                 None
             }
         };
@@ -80,8 +80,8 @@ async fn look(broker: &Broker, coordinator: &Coordinator, retention_ms: i64, is_
     }
 }
 
-impl Look {
-    fn judge(&self, machine: &GroupMachine, group: &GroupId) -> Result<Option<Event>, StateError> {
+impl ScanContext {
+    fn check(&self, machine: &GroupMachine, group: &GroupId) -> Result<Option<Event>, StateError> {
         let mut offsets = Vec::new();
         for (partition, committed) in reader::committed_offsets(&*self.own, group)? {
             let topic = match known(&self.catalog, &*self.system, partition.topic)? {
@@ -98,7 +98,7 @@ impl Look {
         }
         let now = now();
         let empty_since = match reader::stored_group(&*self.own, group)? {
-            // If it is empty here, the state was not told: then it is not known to have been so for long.
+            // If the machine has the group as empty, that is not stored yet, so assume that it just became empty.
             Some(stored) if stored.metadata.state == GroupState::Stable => Some(now),
             Some(stored) => stored.empty_since,
             None => None,
@@ -111,7 +111,7 @@ impl Look {
     }
 }
 
-/// Only the catalog's own word counts for a deletion: this node's replica of it may be behind.
+/// A topic counts as deleted only if the catalog records the deletion, because the local replica may lag.
 pub(super) fn known(catalog: &Catalog, system: &dyn TableReader, id: TopicId) -> Result<Known, StateError> {
     if let Some(topic) = catalog.by_id(id) {
         return Ok(Known::Live(topic.row.name.clone()));
@@ -120,7 +120,7 @@ pub(super) fn known(catalog: &Catalog, system: &dyn TableReader, id: TopicId) ->
     Ok(if is_deleted { Known::Deleted } else { Known::NotYet })
 }
 
-/// What this node's replica of the catalog says of a topic id.
+/// The status of a topic id in the local catalog replica.
 pub(super) enum Known {
     Live(String),
     Deleted,

@@ -1,4 +1,4 @@
-//! OffsetFetch: from the applied state, after the loss check.
+//! OffsetFetch: reads the applied state and checks for log truncation.
 
 use duolog_record::group::{CommittedOffset, GroupId};
 use duolog_state::{TableReader, reader};
@@ -17,9 +17,9 @@ pub(super) struct Found {
     pub(super) committed: CommittedOffset,
 }
 
-/// "Nothing is committed" sends a consumer to the start or to the end. A coordinator whose catalog is behind must not say so of a topic that
-/// was made since, perhaps under the name of an older one, or of new partitions: the group may have committed offsets of them with another
-/// coordinator.
+/// Fails if the group has offsets for a partition that the local catalog lacks: a new or recreated topic, or added
+/// partitions, committed through another coordinator. Reporting "no committed offset" would reset the consumer to the
+/// start or the end.
 fn check_catalog(broker: &Broker, tables: &dyn TableReader, group: &GroupId) -> ItemResult<()> {
     let (catalog, system) = (broker.catalog(), broker.system().tables());
     for partition in reader::committed_offsets(tables, group).map_err(storage)?.into_keys() {
@@ -34,7 +34,7 @@ fn check_catalog(broker: &Broker, tables: &dyn TableReader, group: &GroupId) -> 
     Ok(())
 }
 
-/// Committed offsets of the wanted partitions, in order; `None` means all of the group, by topic id and partition.
+/// Committed offsets of the requested partitions, in order; `None` means all, by topic id and partition.
 pub(crate) async fn fetch(
     broker: &Broker,
     group: GroupId,
@@ -52,21 +52,21 @@ pub(crate) async fn fetch(
             .map(|at| (TopicRef::Id(at.topic), i32::try_from(at.partition).expect("topics have few enough partitions")))
             .collect(),
     };
-    let mut answers = Vec::with_capacity(wanted.len());
+    let mut responses = Vec::with_capacity(wanted.len());
     let mut found = Vec::new();
     let mut is_short = false;
     for (topic, partition) in wanted {
         let place = match locate(broker, &topic, partition) {
             Ok(place) => place,
             Err(BrokerError::CoordinatorLoading) => return Err(BrokerError::CoordinatorLoading),
-            // A topic that is gone.
+            // The topic was deleted.
             Err(_) if all => {
                 is_short = true;
                 continue;
             }
             // As in Kafka, nothing is committed for a partition that does not exist.
             Err(_) => {
-                answers.push((GroupOffset { topic, partition, committed: None }, None));
+                responses.push((GroupOffset { topic, partition, committed: None }, None));
                 continue;
             }
         };
@@ -76,14 +76,15 @@ pub(crate) async fn fetch(
             found.len() - 1
         });
         let topic = if all { TopicRef::Name(place.topic.row.name.clone()) } else { topic };
-        answers.push((GroupOffset { topic, partition, committed: None }, index));
+        responses.push((GroupOffset { topic, partition, committed: None }, index));
     }
-    if is_short || answers.iter().any(|(_, committed)| committed.is_none()) {
+    if is_short || responses.iter().any(|(_, committed)| committed.is_none()) {
         check_catalog(broker, &*tables, &group)?;
     }
     loss::check(broker, &coordinator, term, &group, &mut found).await?;
-    let filled = answers
-        .into_iter()
-        .map(|(answer, index)| GroupOffset { committed: index.map(|index| found[index].committed.clone()), ..answer });
+    let filled = responses.into_iter().map(|(response, index)| GroupOffset {
+        committed: index.map(|index| found[index].committed.clone()),
+        ..response
+    });
     Ok(filled.collect())
 }

@@ -1,12 +1,12 @@
-//! Truncation of committed offsets. After a loss that a topic's mode allowed, a committed offset may point past lost records, and a
-//! consumer that began there would skip what is written next. So before an offset is first given out in a term of its partition, and
-//! whenever it looks lost here, it is compared with the log of the partition's leader.
+//! Truncation of committed offsets. After a loss that the topic's mode allows, a committed offset may point past lost
+//! records, and a consumer starting there would skip new ones. An offset is therefore compared with the partition
+//! leader's log before it is first returned in a partition term, and whenever it appears lost locally.
 //!
 //! Only leader epochs prove a loss: the commit names an epoch that has ended, and that epoch ends before the offset. Every other
 //! offset is returned as it was committed, also one beyond the log end. The consumer then gets OFFSET_OUT_OF_RANGE, as in Kafka.
 //!
-//! No call of its own: the leader is asked for its last log id, and this node's replica for the rest once it has applied
-//! that far. What a consumer has seen lies at or below that id, or is lost.
+//! The check has no RPC of its own. It queries the leader's last log id and reads the local replica once that id is
+//! applied. Any record that a consumer has seen is at or below that id, or is lost.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::Ordering;
@@ -28,10 +28,10 @@ use crate::error::BrokerError;
 use crate::fetch::PARK_MAX;
 use crate::runtime::{GroupRuntime, storage};
 
-/// So many are remembered: above it all are forgotten, and checked again when they are asked for. Groups come and go.
+/// Cache capacity. A full cache is cleared, and offsets are checked again on demand.
 const CHECKED_MAX: usize = 100_000;
 
-/// The partition's term in which each committed offset was found to be good; forgotten with the coordinator's term.
+/// The partition term in which each committed offset was validated. Cleared when the coordinator's term changes.
 #[derive(Default)]
 pub(super) struct CheckedOffsets(Mutex<Checked>);
 
@@ -60,7 +60,7 @@ impl CheckedOffsets {
     }
 }
 
-/// Checks what was not checked yet, and replaces what was pulled back.
+/// Validates unchecked offsets and replaces those that get truncated.
 pub(super) async fn check(
     broker: &Broker,
     coordinator: &Coordinator,
@@ -74,7 +74,7 @@ pub(super) async fn check(
         let hosting = broker.runtime(offset.host)?;
         let partition_term = hosting.leadership().term;
         check_hosted(&*hosting.tables(), offset.partition)?;
-        // What a consumer had read before the loss it may commit after the check.
+        // A consumer may commit, after the check, an offset that it read before the loss.
         let beyond = beyond_end(&*hosting.tables(), offset.partition, &offset.committed, partition_term);
         if beyond.map_err(storage)?.is_some()
             || !coordinator.checked.contains(term, group, offset.partition, partition_term)
@@ -98,7 +98,7 @@ pub(super) async fn check(
                     to,
                     to_leader_epoch,
                 };
-                offset.committed = pull_back_offset(coordinator, term, pull_back).await?;
+                offset.committed = truncate_offset(coordinator, term, pull_back).await?;
             }
             coordinator.checked.insert(term, group, offset.partition, partition_term);
         }
@@ -106,7 +106,7 @@ pub(super) async fn check(
     Ok(())
 }
 
-/// A topic that is deleted here, and known to this node's catalog, may be there again under its name: the catalog will know.
+/// A topic that is deleted here but still in the local catalog may have been recreated: wait for the catalog.
 fn check_hosted(tables: &dyn TableReader, partition: TopicPartition) -> ItemResult<()> {
     if reader::partition_row(tables, partition).map_err(storage)?.is_some() {
         return Ok(());
@@ -117,7 +117,7 @@ fn check_hosted(tables: &dyn TableReader, partition: TopicPartition) -> ItemResu
     }
 }
 
-/// From where the leader of a partition goes on for a RocketMQ group that has committed this. It is never beyond the log end.
+/// The offset at which the partition leader resumes a RocketMQ group. Never beyond the log end.
 pub(crate) fn place_at_leader(
     runtime: &GroupRuntime,
     partition: TopicPartition,
@@ -139,11 +139,11 @@ pub(super) fn is_epoch_stale(
     epoch: LeaderEpoch,
 ) -> Result<bool, StateError> {
     let before = reader::epoch_of(tables, partition, Offset(committed.0.saturating_sub(1)))?;
-    // No record is of epoch 0: Raft's terms begin at 1.
+    // No record has epoch 0: Raft terms start at 1.
     Ok(epoch < before.unwrap_or(LeaderEpoch(1)))
 }
 
-/// Where a committed offset must go back to, with the leader epoch of the record before; `None` when it is good.
+/// The offset to truncate to, with the leader epoch of the preceding record; `None` if the offset is valid.
 fn beyond_end(
     tables: &dyn TableReader,
     partition: TopicPartition,
@@ -170,8 +170,8 @@ fn compare(
     Ok(Some((to, before)))
 }
 
-/// Proposes it, and gives what is committed afterwards: the group may have committed something else in between.
-async fn pull_back_offset(coordinator: &Coordinator, term: Term, pull_back: PullBack) -> ItemResult<CommittedOffset> {
+/// Proposes the truncation and returns the resulting offset, which a concurrent commit may have changed.
+async fn truncate_offset(coordinator: &Coordinator, term: Term, pull_back: PullBack) -> ItemResult<CommittedOffset> {
     let (group, partition) = (pull_back.group.clone(), pull_back.partition);
     let body = Command::Groups(GroupCommand::PullBackOffset(pull_back)).encode();
     let proposal = duolog_replication::Proposal { kind: EntryKind::Command, flush: FlushWish::Now, body };
@@ -187,7 +187,7 @@ async fn pull_back_offset(coordinator: &Coordinator, term: Term, pull_back: Pull
 
 #[cfg(test)]
 mod tests {
-    //! A partition of two terms: the records 0 to 9 are of term 1, 10 to 14 of term 3. Where must a consumer go on?
+    //! A partition with records 0 to 9 in term 1 and 10 to 14 in term 3.
 
     use duolog_record::BatchBuilder;
     use duolog_record::entry::{BatchMeta, EntryBuilder, EntryHeader};
@@ -249,7 +249,7 @@ mod tests {
             // The leader has written nothing of term 4 yet.
             (15, Some(4), None),
             (16, Some(4), None),
-            // Nobody but a newer leader knows.
+            // Only a newer leader can check this.
             (99, Some(5), None),
             (5, Some(0), None),
             (15, None, None),
@@ -276,9 +276,9 @@ mod tests {
             (11, 1, false),
             (11, 2, false),
             (11, 3, true),
-            // As a consumer that begins at the end has it.
+            // A consumer that starts at the log end commits this.
             (15, 4, true),
-            // Nothing lies before it, or nothing is known of that.
+            // The preceding record is missing or unknown.
             (0, 1, true),
             (i64::MIN, 1, true),
             (0, 0, false),
@@ -301,7 +301,7 @@ mod tests {
         assert!(!checked.contains(Term(2), &other, TP, Term(7)));
         checked.insert(Term(3), &other, TP, Term(7));
         assert!(!checked.contains(Term(3), &group, TP, Term(7)));
-        // A late answer of an earlier term changes nothing.
+        // A late response from an earlier term changes nothing.
         checked.insert(Term(2), &group, TP, Term(7));
         assert!(checked.contains(Term(3), &other, TP, Term(7)));
     }

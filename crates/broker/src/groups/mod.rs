@@ -1,4 +1,4 @@
-//! Consumer groups: which broker group coordinates one, and what front ends ask of its coordinator.
+//! Consumer group coordination: routes requests to the coordinating broker group.
 //!
 //! ```text
 //! JoinGroup … OffsetCommit ─▶ [Driver: GroupMachine] ─▶ proposals ─▶ Raft ─▶ applied tables
@@ -6,8 +6,7 @@
 //! OffsetFetch ◀── loss check, by the log of the partition's leader ◀──────────────┘
 //! ```
 //!
-//! Everything is answered under a valid lease only, and by a new leader only once everything of earlier terms is applied;
-//! until then requests are parked here.
+//! Requests are served only under a valid lease. A new leader parks them until it has applied all earlier terms.
 
 mod admin;
 mod commit;
@@ -44,12 +43,12 @@ use crate::fetch::PARK_MAX;
 use crate::request_budget::Admission;
 use crate::runtime::GroupRuntime;
 
-/// Requests that wait for a driver.
+/// Capacity of a driver's request queue.
 const REQUESTS_MAX: usize = 4_096;
 /// Longest id of a consumer group: what a Kafka string of any version can hold.
 pub(crate) const GROUP_ID_BYTES_MAX: usize = 32_767;
 
-/// The coordinator of the consumer groups that hash to one broker group; of use where this node leads it.
+/// The coordinator of the consumer groups that hash to one broker group. Active only on its leader.
 pub(crate) struct Coordinator {
     runtime: Arc<GroupRuntime>,
     requests: mpsc::Sender<GroupRequest>,
@@ -65,7 +64,7 @@ impl Coordinator {
         Arc::new(Self { runtime, requests, checked: CheckedOffsets::default(), pulled_back: AtomicU64::new(0) })
     }
 
-    /// Committed offsets that this node has pulled back after a loss, since its start.
+    /// The number of committed offsets that this node has truncated since it started.
     pub(crate) fn pulled_back(&self) -> u64 {
         self.pulled_back.load(Ordering::Relaxed)
     }
@@ -81,26 +80,26 @@ impl Coordinator {
 
     async fn ask(&self, event: impl FnOnce(RequestId) -> Event + Send + 'static) -> ItemResult<ReplyBody> {
         self.serving().await?;
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let request = GroupRequest::Ask { event: Box::new(event), reply };
         self.requests.send(request).await.map_err(|_| BrokerError::NotCoordinator)?;
-        answer.await.map_err(|_| BrokerError::NotCoordinator)
+        response.await.map_err(|_| BrokerError::NotCoordinator)
     }
 
-    /// What `look` sees between two events, if this node coordinates.
+    /// Runs `look` on the machine between two events, if this node is the coordinator.
     async fn look<T: Send + 'static>(&self, look: impl FnOnce(&GroupMachine) -> T + Send + 'static) -> ItemResult<T> {
         self.serving().await?;
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         self.step(move |machine| {
-            // Without an answer the caller is told that this node does not coordinate.
+            // Dropping the sender makes the caller return `NotCoordinator`.
             let _ = if machine.leads() { reply.send(look(machine)) } else { Ok(()) };
             None
         })
         .await?;
-        answer.await.map_err(|_| BrokerError::NotCoordinator)
+        response.await.map_err(|_| BrokerError::NotCoordinator)
     }
 
-    /// Looks at the machine between two events, and lets an event follow from that at once.
+    /// Inspects the machine between two events and atomically applies the returned event.
     async fn step(&self, step: impl FnOnce(&GroupMachine) -> Option<Event> + Send + 'static) -> ItemResult<()> {
         self.requests.send(GroupRequest::Look(Box::new(step))).await.map_err(|_| BrokerError::NotCoordinator)
     }
@@ -114,7 +113,7 @@ fn coordinator(broker: &Broker, group: &GroupId) -> ItemResult<Arc<Coordinator>>
     broker.coordinator(broker.coordinating_group(&group.0)?)
 }
 
-/// Finds a partition. A node that does not know its topics again yet does not coordinate yet.
+/// Finds a partition. While the catalog is loading, the coordinator also reports that it is loading.
 fn locate(broker: &Broker, topic: &TopicRef, partition: i32) -> ItemResult<Located> {
     broker.locate(topic, partition).map_err(|error| match error {
         BrokerError::LeaderNotAvailable => BrokerError::CoordinatorLoading,
@@ -122,17 +121,17 @@ fn locate(broker: &Broker, topic: &TopicRef, partition: i32) -> ItemResult<Locat
     })
 }
 
-/// JoinGroup; the answer comes when the group's next generation begins.
+/// JoinGroup; returns when the group's next generation begins.
 pub(crate) async fn join(
     broker: &Broker,
     request: JoinRequest,
     share: Option<Admission>,
 ) -> Result<JoinReply, JoinRefusal> {
     let member_id = request.member_id.clone();
-    let refused = |error| JoinRefusal { error, member_id };
+    let rejected = |error| JoinRefusal { error, member_id };
     let coordinator = match coordinator(broker, &request.group) {
         Ok(coordinator) => coordinator,
-        Err(error) => return Err(refused(error)),
+        Err(error) => return Err(rejected(error)),
     };
     let request = JoinRequest { uuid: uuid::Uuid::new_v4().to_string(), ..request };
     let event = |reply_to| {
@@ -143,12 +142,12 @@ pub(crate) async fn join(
         Ok(ReplyBody::Join(result)) => {
             result.map_err(|refusal| JoinRefusal { error: refusal.error.into(), member_id: refusal.member_id })
         }
-        Ok(other) => unreachable!("a JoinGroup is answered as one, found {other:?}"),
-        Err(error) => Err(refused(error)),
+        Ok(other) => unreachable!("expected a JoinGroup response, found {other:?}"),
+        Err(error) => Err(rejected(error)),
     }
 }
 
-/// SyncGroup; the answer comes when the leader's assignments are committed.
+/// SyncGroup; returns when the leader's assignments are committed.
 pub(crate) async fn sync(broker: &Broker, request: SyncRequest, share: Option<Admission>) -> ItemResult<SyncReply> {
     let coordinator = coordinator(broker, &request.group)?;
     let event = |reply_to| {
@@ -157,16 +156,15 @@ pub(crate) async fn sync(broker: &Broker, request: SyncRequest, share: Option<Ad
     };
     match coordinator.ask(event).await? {
         ReplyBody::Sync(result) => Ok(result?),
-        other => unreachable!("a SyncGroup is answered as one, found {other:?}"),
+        other => unreachable!("expected a SyncGroup response, found {other:?}"),
     }
 }
 
-/// Heartbeat.
 pub(crate) async fn heartbeat(broker: &Broker, request: HeartbeatRequest) -> ItemResult<()> {
     let coordinator = coordinator(broker, &request.group)?;
     match coordinator.ask(|reply_to| Event::Heartbeat { reply_to, request }).await? {
         ReplyBody::Heartbeat(result) => Ok(result?),
-        other => unreachable!("a Heartbeat is answered as one, found {other:?}"),
+        other => unreachable!("expected a Heartbeat response, found {other:?}"),
     }
 }
 
@@ -175,6 +173,6 @@ pub(crate) async fn leave(broker: &Broker, request: LeaveRequest) -> ItemResult<
     let coordinator = coordinator(broker, &request.group)?;
     match coordinator.ask(|reply_to| Event::Leave { reply_to, request }).await? {
         ReplyBody::Leave(results) => Ok(results?.into_iter().map(|result| Ok(result?)).collect()),
-        other => unreachable!("a LeaveGroup is answered as one, found {other:?}"),
+        other => unreachable!("expected a LeaveGroup response, found {other:?}"),
     }
 }

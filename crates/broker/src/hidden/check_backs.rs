@@ -1,12 +1,13 @@
-//! Half messages whose transactions have not ended in time: their producers are asked, and given up in the end.
+//! Transaction checks: queries the producers of overdue half messages, and eventually rolls the messages back.
 //!
 //! ```text
-//! due ─▶ claim: nobody else looks for a producer for a while ─▶ asked ─▶ counted: again in 30 s
-//!                                                            └▶ nobody there: again when the claim ends
+//! due ─▶ claim: other scans skip the message for a short time ─▶ sent ─▶ counted: again in 30 s
+//!                                                             └▶ no producer: again when the claim expires
 //! ```
 //!
-//! As RocketMQ: asked every `transactionCheckInterval` (30 s), `transactionCheckMax` (15) times. Unlike RocketMQ, only questions
-//! that a producer got count; a message whose producers are all away ends by its age, which is RocketMQ's `fileReservedTime`.
+//! As in RocketMQ, a message is checked every `transactionCheckInterval` (30 s), `transactionCheckMax` (15) times.
+//! Unlike RocketMQ, only checks that reach a producer count. Without producers, a message expires by age (RocketMQ's
+//! `fileReservedTime`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,23 +33,23 @@ use crate::message_api::{HiddenHandle, Orphan, STORE_TIME_HEADER};
 use crate::produce::now;
 use crate::runtime::{GroupRuntime, storage};
 
-/// Between two questions about a message.
+/// Interval between two checks of a message.
 const CHECK_INTERVAL_MS: i64 = 30_000;
-/// How long a claim holds, and so the time until the next look for a producer.
+/// Duration of a claim, and so the delay before the next search for a producer.
 const CLAIM_MS: i64 = 10_000;
-/// A message is given up when it is older.
+/// An older message is rolled back.
 pub(super) const AGE_MS_MAX: i64 = 72 * 3_600_000;
-/// Questions about a message.
+/// Maximum checks per message.
 const CHECKS_MAX: u32 = 15;
-/// Longest time between two looks at a message that cannot be read. Its age is not known; with each look twice as long after the one before, up
-/// to this, it is given up after three days.
+/// Maximum backoff for an unreadable message. Its age is unknown; doubling the interval up to this limit rolls it back
+/// after three days.
 const UNREADABLE_MS_MAX: i64 = 14 * 3_600_000;
-/// A claim or a count that is applied later does no harm: both are void once the message was claimed or counted again.
+/// A late claim or count is harmless: it is skipped once the message was claimed or counted again.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Messages of one look at a broker group, at most.
-const ORPHANS_MAX: usize = 128;
-/// Their bytes, roughly.
-const ORPHAN_BYTES_MAX: usize = 8 << 20;
+/// Maximum messages per scan of a broker group.
+const SCAN_MESSAGES_MAX: usize = 128;
+/// Approximate byte limit per scan.
+const SCAN_BYTES_MAX: usize = 8 << 20;
 
 /// A half message that is due.
 struct Due {
@@ -59,17 +60,17 @@ struct Due {
 
 /// See [`crate::message_api::MessageApi::orphans`].
 pub(crate) async fn orphans(broker: &Broker) -> Vec<Orphan> {
-    // Side by side: a broker group without a quorum must not hold up the others.
-    let look = |runtime: &Arc<GroupRuntime>| {
+    // Concurrently, so that a broker group without a quorum does not block the others.
+    let scan_group = |runtime: &Arc<GroupRuntime>| {
         let runtime = runtime.clone();
         async move {
             of_group(broker, &runtime).await.unwrap_or_else(|error| {
-                tracing::debug!(broker_group = %runtime.id(), %error, "cannot look for half messages now");
+                tracing::debug!(broker_group = %runtime.id(), %error, "failed to scan for half messages");
                 Vec::new()
             })
         }
     };
-    join_all(broker.runtimes().map(look)).await.into_iter().flatten().collect()
+    join_all(broker.runtimes().map(scan_group)).await.into_iter().flatten().collect()
 }
 
 async fn of_group(broker: &Broker, runtime: &Arc<GroupRuntime>) -> ItemResult<Vec<Orphan>> {
@@ -92,19 +93,19 @@ async fn of_group(broker: &Broker, runtime: &Arc<GroupRuntime>) -> ItemResult<Ve
             Ok(record) => orphans.extend(orphan(broker, &due, record)),
             Err(error) => {
                 let HiddenHandle { partition, index, .. } = due.handle;
-                tracing::error!(%partition, log_index = %index, %error, "cannot read a half message");
+                tracing::error!(%partition, log_index = %index, %error, "failed to read a half message");
                 let again_in_ms = (CHECK_INTERVAL_MS << due.checks).min(UNREADABLE_MS_MAX);
                 unreadable.push(check(due.handle, due.checks, now, again_in_ms));
             }
         }
     }
     join_all(too_old.iter().map(|due| give_up(broker, due))).await;
-    // Nobody can be asked about them, but they end some time.
+    // Unreadable messages cannot be checked, but counting them makes them expire.
     count(runtime, unreadable).await?;
     Ok(orphans)
 }
 
-/// When a front end took a message.
+/// The time at which a front end received the message.
 fn stored_at(record: &Record) -> TimestampMs {
     let header = record.headers.iter().find(|header| header.key == STORE_TIME_HEADER.as_bytes());
     let text = header.and_then(|header| std::str::from_utf8(header.value.as_deref()?).ok());
@@ -116,7 +117,7 @@ pub(crate) async fn asked(broker: &Broker, asked: &[(HiddenHandle, u32)]) {
     let now = now();
     let mut by_group: BTreeMap<BrokerGroupId, Vec<CheckBack>> = BTreeMap::new();
     for (handle, checks) in asked.iter().copied() {
-        // A topic that is gone has taken its half messages with it.
+        // Deleting a topic also deletes its half messages.
         if let Ok(place) = locate(broker, &handle) {
             by_group.entry(place.group).or_default().push(check(handle, checks, now, CHECK_INTERVAL_MS));
         }
@@ -124,15 +125,15 @@ pub(crate) async fn asked(broker: &Broker, asked: &[(HiddenHandle, u32)]) {
     for (group, due) in by_group {
         let counted = async { count(&*broker.runtime(group)?, due).await };
         if let Err(error) = counted.await {
-            tracing::debug!(broker_group = %group, %error, "questions to producers are not counted");
+            tracing::debug!(broker_group = %group, %error, "failed to record transaction checks");
         }
     }
 }
 
-/// Half messages whose time has come, the oldest first, as many as one look may take.
+/// Due half messages, oldest first, up to the limits of one scan.
 fn due(runtime: &GroupRuntime, now: TimestampMs) -> ItemResult<Vec<Due>> {
     let tables = runtime.tables();
-    let read = |from| reader::timers_from(&*tables, TimerKind::CheckBack, from, ORPHANS_MAX);
+    let read = |from| reader::timers_from(&*tables, TimerKind::CheckBack, from, SCAN_MESSAGES_MAX);
     let timers = runtime.hidden().check_backs.scan(read).map_err(storage)?;
     let mut due = Vec::new();
     let mut bytes = 0;
@@ -141,7 +142,7 @@ fn due(runtime: &GroupRuntime, now: TimestampMs) -> ItemResult<Vec<Due>> {
         let Some(row) = row else { continue };
         let HiddenState::Half { checks, .. } = row.state else { continue };
         bytes += row.size_bytes as usize;
-        if bytes > ORPHAN_BYTES_MAX && !due.is_empty() {
+        if bytes > SCAN_BYTES_MAX && !due.is_empty() {
             break;
         }
         let (partition, address) = (timer.partition, timer.address);
@@ -155,8 +156,8 @@ async fn give_up(broker: &Broker, due: &Due) {
     let HiddenHandle { partition, index, .. } = due.handle;
     match end_hidden(broker, due.handle, HiddenEnd::GiveUp).await {
         Ok(()) => tracing::warn!(%partition, log_index = %index, checks = due.checks,
-            "rolled back a half message whose producer never answered"),
-        Err(error) => tracing::debug!(%partition, log_index = %index, %error, "cannot give a half message up now"),
+            "rolled back a half message whose producer never responded"),
+        Err(error) => tracing::debug!(%partition, log_index = %index, %error, "failed to roll back a half message"),
     }
 }
 
@@ -169,7 +170,7 @@ async fn count(runtime: &GroupRuntime, due: Vec<CheckBack>) -> ItemResult<()> {
     propose(runtime, due, |due| HiddenCommand::CheckBack { due }).await.map(drop)
 }
 
-/// Which of them have changed.
+/// Returns the positions in `due` that were updated.
 async fn propose(
     runtime: &GroupRuntime,
     due: Vec<CheckBack>,
@@ -181,16 +182,16 @@ async fn propose(
     let next = due.iter().map(|check| check.next).min();
     let command = Command::Hidden(command(due));
     let proposed = timeout(PROPOSE_TIMEOUT, runtime.group().propose_command(command.encode(), FlushWish::Now)).await;
-    // The clock may have been set back since the last look.
+    // The clock may have been set back since the last scan.
     next.into_iter().for_each(|next| runtime.hidden().check_backs.told(next));
     let proposed = proposed.map_err(|_| BrokerError::RequestTimedOut("no quorum in time".to_owned()))?;
     match proposed.map_err(|error| BrokerError::RequestTimedOut(error.to_string()))? {
         (_, CommandResponse(Response::CheckBacks { counted })) => Ok(counted),
-        (_, other) => Err(BrokerError::Storage(format!("unexpected answer of the broker group: {other}"))),
+        (_, other) => Err(BrokerError::Storage(format!("unexpected response from the broker group: {other}"))),
     }
 }
 
-/// `None` when its topic is gone.
+/// `None` if the topic was deleted.
 fn orphan(broker: &Broker, due: &Due, record: Record) -> Option<Orphan> {
     let topic = broker.catalog().by_id(due.handle.partition.topic)?.row.name.clone();
     Some(Orphan { handle: due.handle, topic, record, checks: due.checks })

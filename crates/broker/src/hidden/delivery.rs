@@ -1,7 +1,7 @@
-//! Delivers delayed messages: the leader sleeps until the first one is due and submits a reference for each that is.
+//! Delivery of delayed messages. The leader sleeps until one is due, then submits a reference for each due message.
 //!
-//! Never early: a message is submitted when the leader's clock has passed its time. A message is not submitted again
-//! before its reference is applied or has failed; that it is not delivered twice is the sequencer's care.
+//! Delivery is never early by the leader's clock. A message is not resubmitted until its reference is applied or has
+//! failed. The sequencer prevents duplicate delivery.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,18 +25,18 @@ use crate::message_api::HiddenHandle;
 use crate::produce::now;
 use crate::runtime::{GroupRuntime, Sequenced, storage};
 
-/// Messages that are submitted and whose references are not applied, at most.
+/// Maximum submitted references that are not yet applied.
 const SUBMITTED_MAX: usize = 1_024;
-/// Timers that are read at first; more when all of them are due.
+/// Initial number of timers to read; grows if all are due.
 const PAGE: usize = 64;
-/// The least time between two looks of which the first one has submitted something: what becomes due meanwhile is one entry.
-const GATHERED: Duration = Duration::from_millis(10);
-/// A delivery that failed is tried again after this time.
+/// Minimum pause after a scan that submitted messages, so that those due meanwhile share one entry.
+const LINGER: Duration = Duration::from_millis(10);
+/// Backoff after a failed delivery.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
-/// Longest sleep, so that a clock that was set is noticed.
+/// Longest sleep, so that clock adjustments are noticed.
 const SLEEP_MAX_MS: i64 = 1_000;
 
-/// Runs as long as the broker group does.
+/// Runs until the broker group stops.
 pub(crate) async fn deliver(broker: Broker, runtime: Arc<GroupRuntime>) {
     let mut serving = runtime.subscribe_serving();
     let mut task = Task {
@@ -49,7 +49,7 @@ pub(crate) async fn deliver(broker: Broker, runtime: Arc<GroupRuntime>) {
     };
     loop {
         task.follow(*serving.borrow_and_update());
-        let sleep = task.look();
+        let sleep = task.poll_due();
         tokio::select! {
             changed = serving.changed() => if changed.is_err() { return },
             Some(address) = task.ends.next(), if !task.ends.is_empty() => task.ended(address),
@@ -66,7 +66,7 @@ struct Task {
     term: Option<Term>,
     submitted: BTreeSet<Address>,
     quiet_until: Instant,
-    /// One per submitted message: ready when its reference is applied, or when it may be tried again.
+    /// One future per submitted message; ready when its reference is applied or a retry is due.
     ends: FuturesUnordered<BoxFuture<'static, Address>>,
 }
 
@@ -79,7 +79,7 @@ impl Task {
         }
     }
 
-    /// One has ended, and all that have ended with it.
+    /// Removes a finished delivery and all others that are ready.
     fn ended(&mut self, address: Address) {
         self.submitted.remove(&address);
         while let Some(Some(address)) = self.ends.next().now_or_never() {
@@ -87,8 +87,8 @@ impl Task {
         }
     }
 
-    /// Submits what is due; how long there is nothing more to do.
-    fn look(&mut self) -> Duration {
+    /// Submits the due messages and returns the time to sleep.
+    fn poll_due(&mut self) -> Duration {
         if self.term.is_none() {
             return Duration::ZERO;
         }
@@ -101,31 +101,31 @@ impl Task {
         match self.submit_due() {
             Ok(next) => {
                 if self.submitted.len() > before {
-                    self.quiet_until = begun + GATHERED;
+                    self.quiet_until = begun + LINGER;
                 }
                 self.runtime.hidden().fall_asleep(next);
                 let sleep_ms = next.0.saturating_sub(now().0).clamp(1, SLEEP_MAX_MS);
                 Duration::from_millis(sleep_ms.unsigned_abs())
             }
             Err(error) => {
-                tracing::error!(broker_group = %self.runtime.id(), %error, "cannot look for delayed messages");
+                tracing::error!(broker_group = %self.runtime.id(), %error, "failed to scan for delayed messages");
                 RETRY_AFTER
             }
         }
     }
 
-    /// The time of the first message that is not due yet.
+    /// Returns the time of the first message that is not yet due.
     fn submit_due(&mut self) -> ItemResult<TimestampMs> {
         let tables = self.runtime.tables();
         let now = now();
-        // Those that are submitted come first.
+        // The timers of submitted messages come first.
         let read = |from| due(&*tables, from, now, self.submitted.len() + PAGE);
         let timers = self.runtime.hidden().deliveries.scan(read).map_err(storage)?;
         for timer in timers {
             if timer.time > now {
                 return Ok(timer.time);
             }
-            // With all places taken the next one that ends brings us back.
+            // At the limit, the next completion triggers another scan.
             if self.submitted.len() < SUBMITTED_MAX && !self.submitted.contains(&timer.address) {
                 self.submit(&timer)?;
             }
@@ -135,25 +135,25 @@ impl Task {
 
     fn submit(&mut self, timer: &Timer) -> ItemResult<()> {
         let (partition, address) = (timer.partition, timer.address);
-        // Recalled a moment ago.
+        // The message was just recalled.
         let Some(row) = reader::hidden(&*self.runtime.tables(), partition, address).map_err(storage)? else {
             return Ok(());
         };
         let handle = HiddenHandle { partition, index: address.index, term: row.term, slot: address.slot };
-        let answer = locate(&self.broker, &handle)
+        let response = locate(&self.broker, &handle)
             .and_then(|place| submit_end(&self.runtime, &place, &handle, HiddenEnd::Deliver));
         let runtime = self.runtime.clone();
         self.submitted.insert(address);
         self.ends.push(Box::pin(async move {
-            let sequenced = match answer {
-                Ok(answer) => answer.await.unwrap_or_else(|_| Err(runtime.not_leader())),
+            let sequenced = match response {
+                Ok(response) => response.await.unwrap_or_else(|_| Err(runtime.not_leader())),
                 Err(error) => Err(error),
             };
             match sequenced {
                 Ok(sequenced) => applied(&runtime, sequenced).await,
-                // Most of them were recalled, or the term has ended.
+                // Usually the message was recalled or the term ended.
                 Err(error) => {
-                    tracing::debug!(broker_group = %runtime.id(), %partition, %error, "a delayed message was not delivered");
+                    tracing::debug!(broker_group = %runtime.id(), %partition, %error, "failed to deliver a delayed message");
                     tokio::time::sleep(RETRY_AFTER).await;
                 }
             }
@@ -163,7 +163,7 @@ impl Task {
     }
 }
 
-/// The first timers, up to one that is not due yet, as far as there is room for them; `page` are read at first.
+/// Reads timers up to the first that is not due, within the submission limit. `page` is the initial read size.
 fn due(
     tables: &dyn TableReader,
     from: (TimestampMs, Address),
@@ -181,10 +181,10 @@ fn due(
     }
 }
 
-/// Waits until the reference is applied. When the term ends before, the task forgets it.
+/// Waits until the reference is applied. The task drops this future if the term ends first.
 async fn applied(runtime: &GroupRuntime, sequenced: Sequenced) {
     if let Some((_, index)) = sequenced.entry {
-        // The watch ends with the node.
+        // The watch closes when the node stops.
         let _ = runtime.group().applied().wait_for(|mark| mark.is_some_and(|mark| mark.index >= index.0)).await;
     }
 }

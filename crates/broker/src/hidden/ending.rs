@@ -1,4 +1,4 @@
-//! Ends of hidden messages that somebody asks for.
+//! Commit, rollback and recall of deferred messages.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,13 +17,13 @@ use crate::message_api::{HiddenHandle, Resolution};
 use crate::produce::{Answer, now, submit, wait};
 use crate::runtime::{GroupRuntime, outcome_unknown, storage};
 
-/// Longest time until an end is acknowledged.
+/// Timeout for the acknowledgement.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long an end without a delivery is remembered, for those who ask again.
-const REMEMBERED_MS: i64 = 3_600_000;
-/// How long a message is kept whose producer never answered, so that it can be looked at.
+/// How long an outcome without delivery is retained, for retried requests.
+const OUTCOME_KEPT_MS: i64 = 3_600_000;
+/// How long a message whose producer never responded is retained for inspection.
 const GIVEN_UP_KEPT_MS: i64 = 72 * 3_600_000;
-/// What an end counts in the sequencer's queue.
+/// The size charged to the sequencer's queue per request.
 const END_BYTES: usize = 256;
 
 /// See [`crate::message_api::MessageApi::end_transaction`].
@@ -51,32 +51,32 @@ pub(crate) async fn recall(broker: &Broker, handle: HiddenHandle) -> ItemResult<
 pub(super) async fn end_hidden(broker: &Broker, handle: HiddenHandle, end: HiddenEnd) -> ItemResult<()> {
     let deadline = Instant::now() + END_TIMEOUT;
     if broker.catalog().by_id(handle.partition.topic).is_none() {
-        // Its messages are gone with it, or it is newer than this node's catalog.
+        // The topic was either deleted with its messages or is newer than the local catalog.
         broker.catch_up_catalog(deadline).await?;
     }
     let place = locate(broker, &handle)?;
     let runtime = broker.runtime(place.group)?;
     wait_applied(&runtime, &handle, deadline).await?;
-    // With the configs of now.
+    // Locate again to get the current configs.
     let place = locate(broker, &handle)?;
-    let answer = submit_end(&runtime, &place, &handle, end)?;
-    match wait(&runtime, answer, deadline).await?.lease {
+    let response = submit_end(&runtime, &place, &handle, end)?;
+    match wait(&runtime, response, deadline).await?.lease {
         Some(lease) if !runtime.group().can_replicate(lease.term) => Err(outcome_unknown()),
         Some(_) | None => Ok(()),
     }
 }
 
-/// The place that the handle's partition has in the catalog.
+/// Looks up the handle's partition in the catalog.
 pub(super) fn locate(broker: &Broker, handle: &HiddenHandle) -> ItemResult<Located> {
     let number = i32::try_from(handle.partition.partition).map_err(|_| no_such_message())?;
     broker.locate(&TopicRef::Id(handle.partition.topic), number).map_err(|error| match error {
-        // Its messages are gone with it.
+        // Its messages were deleted with it.
         BrokerError::UnknownTopicId(_) | BrokerError::UnknownPartition { .. } => no_such_message(),
         other => other,
     })
 }
 
-/// Hands the end of a hidden message whose entry is applied to the sequencer.
+/// Submits the outcome of an applied deferred message to the sequencer.
 pub(super) fn submit_end(
     runtime: &Arc<GroupRuntime>,
     place: &Located,
@@ -84,7 +84,7 @@ pub(super) fn submit_end(
     end: HiddenEnd,
 ) -> ItemResult<Answer> {
     let ((durability, flush), now) = (place.durability(), now());
-    let kept_ms = if end == HiddenEnd::GiveUp { GIVEN_UP_KEPT_MS } else { REMEMBERED_MS };
+    let kept_ms = if end == HiddenEnd::GiveUp { GIVEN_UP_KEPT_MS } else { OUTCOME_KEPT_MS };
     let item = EndItem {
         waiter: runtime.sequencer().waiter(),
         partition: handle.partition,
@@ -100,7 +100,7 @@ pub(super) fn submit_end(
     submit(runtime, item.into(), END_BYTES)
 }
 
-/// A message may be acknowledged before it is applied, and only what is applied can be ended.
+/// A message may be acknowledged before it is applied, but can be resolved only afterwards.
 async fn wait_applied(runtime: &Arc<GroupRuntime>, handle: &HiddenHandle, deadline: Instant) -> ItemResult<()> {
     let term = runtime.served_term(Instant::now() + PARK_MAX).await?;
     let mut applied = runtime.group().applied();
@@ -108,7 +108,7 @@ async fn wait_applied(runtime: &Arc<GroupRuntime>, handle: &HiddenHandle, deadli
     if is_applied(handle.index) {
         return Ok(());
     }
-    // Everything of earlier terms is applied, so what is not applied is this term's, and in this leader's log.
+    // All earlier terms are applied, so an unapplied message must be in this term and in this leader's log.
     let last = runtime.group().log().last().map(|(_, index)| index);
     if handle.term != term || last.is_none_or(|last| last < handle.index) {
         return if runtime.group().lease_is_valid(term) { Err(no_such_message()) } else { Err(runtime.not_leader()) };

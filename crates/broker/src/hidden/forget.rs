@@ -1,4 +1,4 @@
-//! Forgets hidden messages that never became visible, when the time is over for which they are remembered.
+//! Cleanup of deferred messages that never became visible, after their retention time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,23 +12,22 @@ use duolog_types::{FlushWish, TimestampMs};
 use crate::produce::now;
 use crate::runtime::GroupRuntime;
 
-/// Between two looks.
-const LOOK_INTERVAL: Duration = Duration::from_secs(10);
+const SCAN_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Runs as long as the broker group does.
+/// Runs until the broker group stops.
 pub(crate) async fn forget(runtime: Arc<GroupRuntime>) {
-    let mut tick = tokio::time::interval(LOOK_INTERVAL);
+    let mut tick = tokio::time::interval(SCAN_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tick.tick().await;
-        // One command does not forget all at once.
+        // One command deletes a limited number.
         while runtime.subscribe_serving().borrow().is_some() {
             let now = now();
-            match is_any_over(&runtime, now) {
+            match is_any_expired(&runtime, now) {
                 Ok(true) if propose(&runtime, now).await => {}
                 Ok(_) => break,
                 Err(error) => {
-                    tracing::error!(broker_group = %runtime.id(), %error, "cannot look for what may be forgotten");
+                    tracing::error!(broker_group = %runtime.id(), %error, "failed to scan for expired half and delayed messages");
                     break;
                 }
             }
@@ -36,18 +35,18 @@ pub(crate) async fn forget(runtime: Arc<GroupRuntime>) {
     }
 }
 
-fn is_any_over(runtime: &GroupRuntime, now: TimestampMs) -> Result<bool, StateError> {
+fn is_any_expired(runtime: &GroupRuntime, now: TimestampMs) -> Result<bool, StateError> {
     let first = reader::timers(&*runtime.tables(), TimerKind::Expiry, TimestampMs(i64::MIN), 1)?;
     Ok(first.first().is_some_and(|timer| timer.time <= now))
 }
 
-/// Whether something was forgotten.
+/// Returns whether anything was deleted.
 async fn propose(runtime: &GroupRuntime, now: TimestampMs) -> bool {
     let command = Command::Hidden(HiddenCommand::Forget { now });
     match runtime.group().propose_command(command.encode(), FlushWish::Now).await {
         Ok((_, CommandResponse(response))) => response == Response::Ok,
         Err(error) => {
-            tracing::debug!(broker_group = %runtime.id(), %error, "cannot forget hidden messages now");
+            tracing::debug!(broker_group = %runtime.id(), %error, "failed to delete expired half and delayed messages");
             false
         }
     }

@@ -1,13 +1,13 @@
-//! Half and delayed messages: stored where they stay, and seen by nobody until a reference points to them.
+//! Deferred (half and delayed) messages. They are stored once and stay invisible until a reference points to them.
 //!
 //! ```text
-//!  send ──▶ [sequencer] ──▶ hidden slot ──▶ apply: row, timer ──┬─ deliver, when its time has come ─┐
+//!  send ──▶ [sequencer] ──▶ hidden slot ──▶ apply: row, timer ──┬─ deliver, when it is due ─────────┐
 //!                 ▲                                             ├─ end_transaction, recall ─────────┤
-//!                 │                                             └─ orphans: asked too often ────────┤
+//!                 │                                             └─ too many transaction checks ─────┤
 //!                 └───────────────────── reference or close, one per message ◀──────────────────────┘
 //! ```
 //!
-//! Nothing here is remembered beyond a term but by the replicated state: a new leader goes on from its rows.
+//! Only the replicated state outlives a term: a new leader resumes from its rows.
 
 mod check_backs;
 mod delivery;
@@ -35,13 +35,13 @@ pub(crate) use send::send;
 pub(crate) use times::HiddenTimes;
 pub use transactions::{Transaction, TransactionState};
 
-/// A record may take so many bytes once it is decompressed.
+/// Maximum decompressed size of a record.
 const RECORD_BYTES_MAX: usize = 64 << 20;
 
-/// What a delayed message waits for; nothing, when its time has come already.
+/// The deferral of a delayed message; `None` if it is already due.
 ///
 /// # Errors
-/// The time is too far away: a sentence.
+/// The delay exceeds the limit.
 pub(crate) fn delayed(time: TimestampMs, now: TimestampMs) -> Result<Option<Hidden>, String> {
     let (max, found) = (limits::DELAY_MS_MAX, time.0.saturating_sub(now.0));
     if found > max {
@@ -50,12 +50,12 @@ pub(crate) fn delayed(time: TimestampMs, now: TimestampMs) -> Result<Option<Hidd
     Ok((found > 0).then_some(Hidden { reason: HiddenReason::Delayed, time }))
 }
 
-/// The record of a hidden batch.
+/// The record of a deferred batch.
 fn record(runtime: &GroupRuntime, handle: HiddenHandle, row: &HiddenRow) -> ItemResult<Record> {
     let range = row.start..row.start + row.size_bytes;
     let leader_epoch = row.term.leader_epoch();
     let batch = StoredBatch { index: handle.index, range, base_offset: NO_OFFSET, leader_epoch, is_reference: false };
     let batch = RecordBatch::parse(stored::read(runtime, handle.partition, &batch)?).map_err(storage)?;
     let first = batch.records(RECORD_BYTES_MAX).map_err(storage)?.next();
-    first.ok_or_else(|| storage("a hidden message without a record"))?.map_err(storage)
+    first.ok_or_else(|| storage("a half or delayed message has no record"))?.map_err(storage)
 }

@@ -1,4 +1,4 @@
-//! Sending single messages: visible at once, or hidden.
+//! The send path for single messages, immediate or deferred.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use crate::runtime::Sequenced;
 use crate::unpack::Part;
 use crate::validator::rocketmq_rules;
 
-/// Stores messages; all are handed to their sequencers in the first poll, in order.
+/// Stores messages. The first poll submits all of them to their sequencers, in order.
 pub(crate) async fn send(broker: &Broker, messages: Vec<SendMessage>, timeout_ms: i32) -> Vec<ItemResult<Sent>> {
     join_all(messages.into_iter().map(|message| send_one(broker, message, timeout_ms))).await
 }
@@ -32,8 +32,8 @@ async fn send_one(broker: &Broker, message: SendMessage, timeout_ms: i32) -> Ite
     let batch = checked(broker, &runtime, message.batch, &rocketmq_rules(&place.topic.row.config, now()))?;
     check_single(&batch)?;
     let extra_replicas = ExtraReplicas::required(broker, &place, &runtime)?;
-    let answer = hand_over(&place, &runtime, Part { batch, hidden, split_position: None }, Acks::All { timeout_ms })?;
-    let Sequenced { base_offset, lease, entry, hidden_slot, .. } = wait(&runtime, answer, deadline).await?;
+    let response = hand_over(&place, &runtime, Part { batch, hidden, split_position: None }, Acks::All { timeout_ms })?;
+    let Sequenced { base_offset, lease, entry, hidden_slot, .. } = wait(&runtime, response, deadline).await?;
     extra_replicas.wait(&runtime, entry, deadline).await?;
     let partition = place.partition;
     let handle = entry.zip(hidden_slot).map(|((term, index), slot)| HiddenHandle { partition, index, term, slot });
@@ -41,12 +41,12 @@ async fn send_one(broker: &Broker, message: SendMessage, timeout_ms: i32) -> Ite
     Ok(Sent { partition, offset, handle, lease })
 }
 
-/// What the message waits for; nothing, when its time has come already.
+/// The deferral of a message; `None` if it is already due.
 fn hidden(delivery: Delivery, now: TimestampMs) -> ItemResult<Option<Hidden>> {
     match delivery {
         Delivery::Now => Ok(None),
         Delivery::At(time) => delayed(time, now).map_err(BrokerError::InvalidRecord),
-        // One whose first question lay further ahead would end after its age has passed, or never, and keep the log until then.
+        // A later first check would let the message outlive the maximum age and pin the log.
         Delivery::OnCommit { check_at } => {
             let time = check_at.min(TimestampMs(now.0.saturating_add(AGE_MS_MAX)));
             Ok(Some(Hidden { reason: HiddenReason::Half, time }))
@@ -58,8 +58,8 @@ fn check_single(batch: &RecordBatch) -> ItemResult<()> {
     let view = batch.view();
     match (view.record_count(), view.producer_id()) {
         (1, ProducerId::NONE) => Ok(()),
-        (1, _) => Err(BrokerError::InvalidRecord("a message of an idempotent producer".to_owned())),
-        (found, _) => Err(BrokerError::InvalidRecord(format!("a message is one record, found {found}"))),
+        (1, _) => Err(BrokerError::InvalidRecord("a single message must not have a producer id".to_owned())),
+        (found, _) => Err(BrokerError::InvalidRecord(format!("a message must be one record, found {found}"))),
     }
 }
 

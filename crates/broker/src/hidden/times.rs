@@ -1,7 +1,7 @@
-//! When something becomes due about the hidden batches of a broker group.
+//! Timers of a broker group's deferred messages.
 //!
-//! Timers are rows that are deleted at the front all the time, and a scan from the very front would walk over all that
-//! was deleted and not compacted yet. So it begins at a time below which nothing is left.
+//! Timer rows are constantly deleted at the front, so a scan from the start would traverse uncompacted tombstones.
+//! Scans therefore start at a lower bound.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -12,11 +12,11 @@ use duolog_types::TimestampMs;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// What the tasks of a leader are told of hidden batches that were stored.
+/// Notifies the leader's tasks of stored deferred messages.
 pub(crate) struct HiddenTimes {
     pub(super) deliveries: LowTime,
     pub(super) check_backs: LowTime,
-    /// Until when the delivery task sleeps; `i64::MAX` while it is awake.
+    /// The wakeup time of the delivery task; `i64::MAX` while it is awake.
     sleeps_until: AtomicI64,
     earlier: Notify,
 }
@@ -33,13 +33,13 @@ impl Default for HiddenTimes {
 }
 
 impl HiddenTimes {
-    /// This node begins to lead: nothing is known of the rows.
+    /// Resets the lower bounds when this node becomes leader.
     pub(crate) fn begin_term(&self) {
         self.deliveries.told(TimestampMs(i64::MIN));
         self.check_backs.told(TimestampMs(i64::MIN));
     }
 
-    /// A hidden batch has its row now.
+    /// Notes that a deferred message has been applied.
     pub(crate) fn stored(&self, hidden: Hidden) {
         match hidden.reason {
             HiddenReason::Half => self.check_backs.told(hidden.time),
@@ -52,25 +52,25 @@ impl HiddenTimes {
         }
     }
 
-    /// The delivery task is about to look: from now on it wants to hear of everything.
+    /// Called before a delivery scan: every new timer now triggers a wakeup.
     pub(super) fn wake_up(&self) {
         self.sleeps_until.store(i64::MAX, Ordering::SeqCst);
     }
 
-    /// The delivery task has looked: only what comes before this time is news.
+    /// Called after a delivery scan: only timers before `until` trigger a wakeup.
     pub(super) fn fall_asleep(&self, until: TimestampMs) {
         self.sleeps_until.store(until.0, Ordering::SeqCst);
     }
 
-    /// Something earlier was stored since the task woke up.
+    /// Waits until an earlier timer is stored.
     pub(super) async fn earlier(&self) {
         self.earlier.notified().await;
     }
 }
 
-/// A time below which there is no timer of a kind.
+/// A lower bound for the timers of one kind.
 pub(super) struct LowTime {
-    /// The least time of all that was stored since the last scan began.
+    /// The earliest time stored since the last scan began.
     told: AtomicI64,
     /// The first timer that the last scan found.
     known: Mutex<(TimestampMs, Address)>,
@@ -83,12 +83,12 @@ impl Default for LowTime {
 }
 
 impl LowTime {
-    /// A timer has this time now.
+    /// Notes a new timer.
     pub(super) fn told(&self, time: TimestampMs) {
         self.told.fetch_min(time.0, Ordering::SeqCst);
     }
 
-    /// The first timers: `read` reads them from a time on. What is stored during the scan counts for the next one.
+    /// Reads the first timers, passing the lower bound to `read`. The next scan covers timers stored during this one.
     pub(super) fn scan(
         &self,
         read: impl FnOnce((TimestampMs, Address)) -> Result<Vec<Timer>, StateError>,
@@ -114,7 +114,7 @@ mod tests {
         Timer { time: TimestampMs(time), partition, address: Address { index: LogIndex(1), slot: 0 } }
     }
 
-    /// Where a scan that finds these begins.
+    /// Returns the start time of a scan that finds `found`.
     fn scan(low: &LowTime, found: &[i64]) -> i64 {
         let mut from = TimestampMs(0);
         low.scan(|(time, _)| {
@@ -156,7 +156,7 @@ mod tests {
         let delayed = |time| Hidden { reason: HiddenReason::Delayed, time: TimestampMs(time) };
         let is_woken = || times.earlier().now_or_never().is_some();
         times.stored(delayed(500));
-        assert!(is_woken(), "while it is awake it hears of all");
+        assert!(is_woken(), "every timer notifies a task that is awake");
         times.fall_asleep(TimestampMs(100));
         times.stored(delayed(100));
         times.stored(Hidden { reason: HiddenReason::Half, time: TimestampMs(1) });

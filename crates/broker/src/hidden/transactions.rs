@@ -1,5 +1,4 @@
-//! Half messages for operators: those whose transactions are open, and those that ended without becoming visible, as long as they are
-//! remembered.
+//! Inspection of half messages: open transactions, and rolled-back ones until they expire.
 
 use std::sync::Arc;
 
@@ -19,34 +18,34 @@ use crate::runtime::{GroupRuntime, storage};
 /// A half message that is not visible.
 #[derive(Debug, Clone)]
 pub struct Transaction {
-    /// Names it.
+    /// Its handle.
     pub handle: HiddenHandle,
     /// The topic's name.
     pub topic: String,
-    /// What has become of it.
+    /// Its state.
     pub state: TransactionState,
     /// The message.
     pub record: Record,
 }
 
-/// What has become of a half message.
+/// The state of a half message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TransactionState {
-    /// Nothing yet.
+    /// The transaction is open.
     Open {
-        /// How often its producer was asked.
+        /// The number of transaction checks so far.
         checks: u32,
-        /// When it is asked next.
+        /// The time of the next check.
         next_check: TimestampMs,
     },
-    /// Its producer never answered.
+    /// Its producer never responded.
     GivenUp {
-        /// When it is forgotten.
+        /// When it expires.
         kept_until: TimestampMs,
     },
     /// It was rolled back.
     RolledBack {
-        /// When it is forgotten.
+        /// When it expires.
         kept_until: TimestampMs,
     },
 }
@@ -63,8 +62,8 @@ impl TransactionState {
 }
 
 impl Broker {
-    /// At most `limit` half messages of partitions that this node leads, of one topic or all, as `show` says them. One that cannot be read is
-    /// left out. It reads from the disk: not for a thread that others need.
+    /// Maps up to `limit` half messages with `show`, for one or all topics, from partitions that this node leads. Skips
+    /// unreadable messages. Blocks on disk reads.
     ///
     /// # Errors
     /// `UnknownTopic`; `Storage`.
@@ -80,16 +79,16 @@ impl Broker {
         };
         let mut shown = Vec::new();
         for runtime in self.runtimes().filter(|runtime| runtime.subscribe_serving().borrow().is_some()) {
-            let room = limit - shown.len();
+            let remaining = limit - shown.len();
             let places = match wanted {
-                Some(topic) => waiting_of(runtime, topic, room)?,
-                None => waiting(runtime, room)?,
+                Some(topic) => waiting_of(runtime, topic, remaining)?,
+                None => waiting(runtime, remaining)?,
             };
             for (partition, address) in places {
                 match self.transaction_at(runtime, partition, address) {
                     Ok(found) => shown.extend(found.as_ref().map(&show)),
                     Err(error) => {
-                        tracing::warn!(%partition, log_index = %address.index, %error, "cannot read a half message to list it");
+                        tracing::warn!(%partition, log_index = %address.index, %error, "failed to read a half message for listing");
                     }
                 }
             }
@@ -127,7 +126,7 @@ impl Broker {
     }
 }
 
-/// What waits for a check-back, the oldest first, then what waits to be forgotten.
+/// Messages awaiting a transaction check, oldest first, then those awaiting expiry.
 fn waiting(runtime: &GroupRuntime, limit: usize) -> ItemResult<Vec<(TopicPartition, Address)>> {
     let mut places = Vec::new();
     for kind in [TimerKind::CheckBack, TimerKind::Expiry] {
@@ -137,7 +136,7 @@ fn waiting(runtime: &GroupRuntime, limit: usize) -> ItemResult<Vec<(TopicPartiti
     Ok(places)
 }
 
-/// The same of one topic, by partition.
+/// Like `waiting`, for one topic, by partition.
 fn waiting_of(runtime: &GroupRuntime, topic: TopicId, limit: usize) -> ItemResult<Vec<(TopicPartition, Address)>> {
     let mut left = limit;
     let is_wanted = |row: &HiddenRow| {

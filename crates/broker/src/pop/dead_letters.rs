@@ -1,6 +1,6 @@
-//! Dead letters: messages that were delivered as often as is allowed go to a topic of their group.
+//! Dead letters: messages that exceed their delivery attempts move to their group's dead-letter topic.
 //!
-//! First the dead letter is stored, then the message is settled: in between it may be stored twice, but never lost.
+//! The dead letter is stored before the message is settled, so it may be duplicated but is never lost.
 
 use bytes::Bytes;
 use duolog_record::group::GroupId;
@@ -20,7 +20,7 @@ use crate::produce::{now, produce_own};
 use crate::properties::ORIGIN_TOPIC_HEADER;
 use crate::trace::Fate;
 
-/// Dead-letter topics in the catalog, of which every node keeps all in memory: whoever may read a topic can name ever new groups.
+/// Maximum dead-letter topics. Every node keeps them in memory, and any reader of a topic can invent new groups.
 const TOPICS_MAX: usize = 10_000;
 
 /// See [`crate::message_api::MessageApi::dead_letter`].
@@ -32,28 +32,28 @@ pub(crate) async fn dead_letter(broker: &Broker, group: &GroupId, receipt: Recei
     let (high_watermark, _) = runtime.ends(receipt.partition)?.ok_or(BrokerError::LeaderNotAvailable)?;
     let record = records::at(&runtime, receipt.partition, receipt.offset, high_watermark)?;
     match record {
-        Some(record) => bury(broker, group, receipt, record).await,
-        // Its time was over meanwhile.
+        Some(record) => move_to_dead_letters(broker, group, receipt, record).await,
+        // Retention has deleted the record.
         None => settle(broker, group, receipt.partition, &[receipt]).await.map(drop),
     }
 }
 
-/// Buries a message without waiting for it. When it fails the message comes due again.
+/// Dead-letters a message in the background. On failure the message becomes due again.
 pub(super) fn bury_later(broker: &Broker, group: GroupId, receipt: Receipt, record: Record) {
     let broker = broker.clone();
     tokio::spawn(async move {
-        if let Err(error) = bury(&broker, &group, receipt, record).await {
+        if let Err(error) = move_to_dead_letters(&broker, &group, receipt, record).await {
             tracing::warn!(consumer_group = %group, partition = %receipt.partition, offset = %receipt.offset, %error,
-                "a dead letter could not be stored; it is tried again");
+                "failed to store a dead letter; will retry");
         }
     });
 }
 
-async fn bury(broker: &Broker, group: &GroupId, receipt: Receipt, record: Record) -> ItemResult<()> {
+async fn move_to_dead_letters(broker: &Broker, group: &GroupId, receipt: Receipt, record: Record) -> ItemResult<()> {
     let (origin, _) = place_of(broker, receipt.partition)?;
     let (name, _) = consumers::configured(&broker.catalog(), group);
     let topic = dead_letter_topic(&name);
-    check_room(&broker.catalog(), &topic)?;
+    check_capacity(&broker.catalog(), &topic)?;
     let partition = partition_beside(broker, &topic, &[], origin.group).await?;
     let records = letter(&origin.topic.row.name, receipt, record, now())?;
     let produce = ProducePartition { topic: TopicRef::Name(topic), partition, records };
@@ -63,8 +63,8 @@ async fn bury(broker: &Broker, group: &GroupId, receipt: Receipt, record: Record
     Ok(())
 }
 
-/// The catalog has room for a topic that it has already, and for so many others. Burials at the same time may exceed that by a few.
-fn check_room(catalog: &Catalog, topic: &str) -> ItemResult<()> {
+/// Limits the number of dead-letter topics. Concurrent requests may exceed the limit slightly.
+fn check_capacity(catalog: &Catalog, topic: &str) -> ItemResult<()> {
     if catalog.find(&TopicRef::Name(topic.to_owned())).is_ok() {
         return Ok(());
     }
@@ -72,21 +72,22 @@ fn check_room(catalog: &Catalog, topic: &str) -> ItemResult<()> {
     if names.filter(|name| name.starts_with(limits::DEAD_LETTER_TOPIC_PREFIX)).count() < TOPICS_MAX {
         return Ok(());
     }
-    let sentence = format!(
-        "there are {TOPICS_MAX} dead-letter topics already, which is the most: {topic} is made when one of another group is deleted \
+    let message = format!(
+        "cannot create {topic}: the limit of {TOPICS_MAX} dead-letter topics is reached; delete one of another group \
          (duolog topic delete)"
     );
-    Err(BrokerError::InvalidRequest(sentence))
+    Err(BrokerError::InvalidRequest(message))
 }
 
-/// The record with where it comes from, as a record of now: its time to be kept begins anew. When it was made stays in a header.
+/// Builds the dead letter, with origin headers. Its timestamp is now, which restarts retention; a header keeps the born
+/// time.
 fn letter(topic: &str, receipt: Receipt, record: Record, now: TimestampMs) -> ItemResult<Bytes> {
     let mut headers = record.headers;
-    let tells_born = headers.iter().any(|header| header.key == BORN_TIME_HEADER.as_bytes());
+    let has_born_time = headers.iter().any(|header| header.key == BORN_TIME_HEADER.as_bytes());
     headers.push(RecordHeader::text(ORIGIN_TOPIC_HEADER, topic));
     headers.push(RecordHeader::text("DLQ_ORIGIN_PARTITION", receipt.partition.partition.to_string()));
     headers.push(RecordHeader::text("DLQ_ORIGIN_OFFSET", receipt.offset.to_string()));
-    if !tells_born {
+    if !has_born_time {
         headers.push(RecordHeader::text(BORN_TIME_HEADER, record.timestamp.0.to_string()));
     }
     let invalid = |error: BuildError| BrokerError::InvalidRecord(error.to_string());
@@ -119,9 +120,9 @@ mod tests {
     fn a_full_catalog_takes_no_new_dead_letter_topic_and_keeps_the_others() {
         let letters = |number: usize| dead_letter_topic(&GroupId(number.to_string()));
         let full = catalog((0..TOPICS_MAX).map(letters));
-        assert_eq!(check_room(&full, &letters(0)), Ok(()));
-        assert!(matches!(check_room(&full, &letters(TOPICS_MAX)), Err(BrokerError::InvalidRequest(_))));
+        assert_eq!(check_capacity(&full, &letters(0)), Ok(()));
+        assert!(matches!(check_capacity(&full, &letters(TOPICS_MAX)), Err(BrokerError::InvalidRequest(_))));
         let nearly = catalog((1..TOPICS_MAX).map(letters).chain(["t".to_owned()]));
-        assert_eq!(check_room(&nearly, &letters(0)), Ok(()));
+        assert_eq!(check_capacity(&nearly, &letters(0)), Ok(()));
     }
 }

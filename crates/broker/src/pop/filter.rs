@@ -1,4 +1,4 @@
-//! Which messages a consumer wants.
+//! Tag and SQL92 message filters.
 
 use std::collections::HashSet;
 
@@ -11,12 +11,12 @@ use crate::message_api::{Filter, TAG_HEADER};
 use crate::properties;
 use crate::sql::Condition;
 
-/// Most tags of a filter.
+/// Maximum tags per filter.
 const TAGS_MAX: usize = 100_000;
-/// Longest text of a condition. Each request parses it.
+/// Maximum length of a condition, which every request parses.
 const CONDITION_BYTES_MAX: usize = 2 << 20;
 
-/// A filter that was checked.
+/// A validated filter.
 pub(super) enum Compiled {
     All,
     /// The tags, and their distinct Bloom filters: there are at most 2,080 of those.
@@ -26,11 +26,11 @@ pub(super) enum Compiled {
 
 impl Compiled {
     pub(super) fn new(filter: &Filter) -> ItemResult<Self> {
-        let refused = |sentence| Err(BrokerError::InvalidRequest(sentence));
+        let rejected = |message| Err(BrokerError::InvalidRequest(message));
         match filter {
             Filter::All => Ok(Self::All),
             Filter::Tags(tags) if tags.len() > TAGS_MAX => {
-                refused(format!("a filter of {} tags: expected at most {TAGS_MAX}", tags.len()))
+                rejected(format!("a filter of {} tags: expected at most {TAGS_MAX}", tags.len()))
             }
             Filter::Tags(tags) => {
                 let mut blooms: Vec<TagFilter> = tags.iter().map(|tag| TagFilter::of_tag(tag.as_bytes())).collect();
@@ -39,16 +39,16 @@ impl Compiled {
                 Ok(Self::Tags(tags.iter().cloned().collect(), blooms))
             }
             Filter::Sql(text) if text.len() > CONDITION_BYTES_MAX => {
-                refused(format!("a filter expression of {} bytes: expected at most {CONDITION_BYTES_MAX}", text.len()))
+                rejected(format!("a filter expression of {} bytes: expected at most {CONDITION_BYTES_MAX}", text.len()))
             }
             Filter::Sql(text) => match Condition::parse(text) {
                 Ok(condition) => Ok(Self::Sql(condition)),
-                Err(error) => refused(format!("filter expression \"{text:.200}\": {error}")),
+                Err(error) => rejected(format!("filter expression \"{text:.200}\": {error}")),
             },
         }
     }
 
-    /// Whether it may want something of a batch whose records have such tags.
+    /// Whether a batch with these tags may contain a match.
     pub(super) fn may_want(&self, tags: TagFilter) -> bool {
         match self {
             Self::All | Self::Sql(_) => true,
@@ -56,7 +56,7 @@ impl Compiled {
         }
     }
 
-    /// Whether it wants a record of a topic with this config.
+    /// Whether a record of a topic with this config matches.
     pub(super) fn wants(&self, topic: &TopicConfig, record: &Record) -> bool {
         match self {
             Self::All => true,

@@ -1,12 +1,12 @@
-//! Single messages for consumer groups: receive, acknowledge, make visible again, dead letters.
+//! Pop consumption: receive, acknowledge, change invisible time, dead letters.
 //!
 //! ```text
-//!  receive ─▶ lock the queue ─▶ due again, then new records ─▶ delivery ─▶ PopUpdate ─▶ proposer ─▶ Raft ─▶ answered
+//!  receive ─▶ lock the queue ─▶ due again, then new records ─▶ delivery ─▶ PopUpdate ─▶ proposer ─▶ Raft ─▶ response
 //!               (group, partition)   read from the log                    (in order)    coalesces    when applied
 //! ```
 //!
-//! A message is given to a consumer only when its delivery is committed: a leader that is lost takes no delivery with it, and
-//! one that only thought that it led delivers nothing.
+//! A consumer gets a message only after its delivery is committed. A leader failure therefore loses no delivery, and a
+//! deposed leader delivers nothing.
 
 mod dead_letters;
 mod filter;
@@ -41,7 +41,7 @@ pub(crate) use receive::receive;
 pub(crate) use settle::{acknowledge, attempts, change_invisible, give_back, release, renew, suspend};
 pub(crate) use start::missed_from;
 
-/// Where a partition of a receipt is.
+/// Looks up a receipt's partition.
 fn place_of(broker: &Broker, partition: TopicPartition) -> ItemResult<(Located, Arc<GroupRuntime>)> {
     let number = i32::try_from(partition.partition).unwrap_or(i32::MAX);
     let located = broker.locate(&TopicRef::Id(partition.topic), number)?;
@@ -55,7 +55,6 @@ fn after(ms: u64) -> TimestampMs {
 
 fn bad_receipt() -> BrokerError {
     BrokerError::InvalidReceipt(
-        "the receipt is not good any more: the message was delivered again, or has got a newer receipt, since"
-            .to_owned(),
+        "the receipt is no longer valid: the message was redelivered or has a newer receipt".to_owned(),
     )
 }

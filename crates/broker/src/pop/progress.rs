@@ -1,14 +1,14 @@
-//! How far groups have come, as committed offsets: so every tool for Kafka's groups shows the lag of RocketMQ's, and can set them to
-//! another offset.
+//! Sync of pop progress with committed offsets. Kafka's group tools can thus show the lag of RocketMQ groups and reset
+//! their offsets.
 //!
 //! ```text
 //!              every few seconds
 //! queue ── first message that is not settled ──▶ coordinator: committed offset, marked as ours
 //!   ▲                                                 │
-//!   └──────── seek ◀── committed by somebody else ◀───┘
+//!   └──────── seek ◀── committed externally ◀─────────┘
 //! ```
 //!
-//! While Kafka's consumers are members of the group, the committed offsets are theirs: nothing is published, nothing sought.
+//! While a group has Kafka members, they own its committed offsets, and the sync is off in both directions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,20 +32,20 @@ use crate::produce::now;
 use crate::runtime::{GroupRuntime, storage};
 
 const TIMEOUT: Duration = Duration::from_secs(4);
-/// Between two looks while a group is on its way to another offset: until that is published, the next leader goes there once more.
+/// Poll interval during a seek. Until the seek is published, a new leader would repeat it.
 const SEEK_INTERVAL: Duration = Duration::from_millis(200);
-/// A group that is used says so at least this often, and four times before it would be forgotten.
+/// An active group refreshes its offsets at least this often, and at least four times per retention period.
 const ALIVE_MS: i64 = 3_600_000;
-/// Between two looks for consumers of broadcasting groups that are gone for good.
+/// Interval of the scan for expired consumers of broadcasting groups.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(600);
-/// The metadata of what is committed here.
+/// The metadata of offsets that this module commits.
 const MARK: &str = "duolog.pop";
-/// A commit may be news although its time is that much before the group was here last: the clock of who coordinates the group is another
-/// one, and a leader that was lost may have gone on for a while without having seen the commit.
+/// A commit up to this much older than the group's last activity may still be new. The coordinator has a different
+/// clock, and a deposed leader may have continued without seeing the commit.
 const GRACE_MS: i64 = 10_000;
 
-/// Whether somebody else has committed an offset since the group was here last. What was published here after it would have taken its
-/// place.
+/// Whether an offset was committed externally since the group's last activity. A later publication would have replaced
+/// it.
 pub(super) fn is_foreign(committed: &CommittedOffset, seen: TimestampMs) -> bool {
     committed.metadata != MARK && committed.commit_timestamp.0 > seen.0.saturating_sub(GRACE_MS)
 }
@@ -55,34 +55,34 @@ pub(super) fn own_commit(offset: Offset, commit_timestamp: TimestampMs) -> Commi
     CommittedOffset::new(offset, MARK.to_owned(), commit_timestamp)
 }
 
-/// Whether Kafka's consumers are members of a group.
+/// Whether a group has Kafka members.
 pub(super) fn has_members(broker: &Broker, group: &GroupId) -> ItemResult<bool> {
     let coordinator = broker.runtime(broker.coordinating_group(&group.0)?)?;
     let stored = reader::stored_group(&*coordinator.tables(), group).map_err(storage)?;
     Ok(stored.is_some_and(|stored| !stored.metadata.members.is_empty()))
 }
 
-/// What a queue has told.
+/// The offset sync state of a queue.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Told {
-    /// The progress that was published last, if any was.
+    /// The last published progress, if any.
     offset: Option<Offset>,
-    /// When the group was here last before this queue was loaded. Not the time of loading: what this node's replica of the coordinating
-    /// broker group learns later may have been committed before.
+    /// The group's last activity before the queue was loaded. The load time would be wrong: the local replica of the
+    /// coordinating group may apply an earlier commit later.
     since: TimestampMs,
-    /// The commit of somebody else that the queue went to last.
+    /// The last external commit that the queue followed.
     followed: Option<(Offset, TimestampMs)>,
-    /// When the queue said last that it is alive.
+    /// The time of the last refresh.
     alive: TimestampMs,
 }
 
 impl Told {
-    /// Of a queue that was just loaded; `followed` is the commit that it begins at, if it does.
+    /// The state of a newly loaded queue; `followed` is the commit that it starts at, if any.
     pub(super) fn nothing(since: TimestampMs, followed: Option<&CommittedOffset>) -> Self {
         Self { offset: None, since, followed: followed.map(place_and_time), alive: now() }
     }
 
-    fn is_news(&self, committed: &CommittedOffset) -> bool {
+    fn is_new_commit(&self, committed: &CommittedOffset) -> bool {
         is_foreign(committed, self.since) && self.followed != Some(place_and_time(committed))
     }
 }
@@ -91,7 +91,7 @@ fn place_and_time(committed: &CommittedOffset) -> (Offset, TimestampMs) {
     (committed.offset, committed.commit_timestamp)
 }
 
-/// Runs as long as the node does.
+/// Runs until the node stops.
 pub(crate) async fn publish(broker: Broker, runtime: Arc<GroupRuntime>) {
     let mut tick = interval(Duration::from_millis(broker.settings().consumer_offset_interval_ms.max(1)));
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -104,14 +104,14 @@ pub(crate) async fn publish(broker: Broker, runtime: Arc<GroupRuntime>) {
         for handle in runtime.pop().all(term) {
             let mut queue = handle.lock().await;
             let (group, partition) = (queue.pop.group().clone(), queue.pop.partition());
-            match look(&broker, &runtime, &mut queue) {
+            match sync_queue(&broker, &runtime, &mut queue) {
                 Ok(Some((seen, offset))) => {
                     drop(queue);
                     commits.entry(group).or_default().push(Published { partition, seen, offset, handle });
                 }
                 Ok(None) => is_seeking |= queue.seeking.is_some(),
                 Err(error) => {
-                    tracing::debug!(consumer_group = %group, %partition, %error, "cannot publish how far a group is");
+                    tracing::debug!(consumer_group = %group, %partition, %error, "failed to sync consumer group progress");
                 }
             }
         }
@@ -123,8 +123,8 @@ pub(crate) async fn publish(broker: Broker, runtime: Arc<GroupRuntime>) {
         }
         if Instant::now() >= expiry {
             expiry = Instant::now() + EXPIRY_INTERVAL;
-            if let Err(error) = forget_idle(&broker, &runtime).await {
-                tracing::error!(broker_group = %runtime.id(), %error, "cannot look for consumers that are gone");
+            if let Err(error) = expire_idle(&broker, &runtime).await {
+                tracing::error!(broker_group = %runtime.id(), %error, "failed to scan for idle consumers");
             }
         }
     }
@@ -132,21 +132,21 @@ pub(crate) async fn publish(broker: Broker, runtime: Arc<GroupRuntime>) {
 
 struct Published {
     partition: TopicPartition,
-    /// What was committed when the group was looked at.
+    /// The committed offset at the time of the scan.
     seen: Option<CommittedOffset>,
     offset: Offset,
     handle: QueueHandle,
 }
 
-/// Seeks where somebody else has committed an offset; gives what is committed, and the progress, when that is news.
-fn look(
+/// Seeks to an external commit. Returns the committed offset and the progress if there is progress to publish.
+fn sync_queue(
     broker: &Broker,
     runtime: &GroupRuntime,
     queue: &mut Queue,
 ) -> ItemResult<Option<(Option<CommittedOffset>, Offset)>> {
-    // What somebody else has committed stays until the group went there: should that fail, the queue is loaded anew and follows it.
-    if let Some(answer) = &mut queue.seeking {
-        if !matches!(answer.try_recv(), Ok(Ok(()))) {
+    // Keep an external commit until the seek completes. If the seek fails, the reloaded queue follows the commit again.
+    if let Some(response) = &mut queue.seeking {
+        if !matches!(response.try_recv(), Ok(Ok(()))) {
             return Ok(None);
         }
         queue.seeking = None;
@@ -156,10 +156,10 @@ fn look(
         return Ok(None);
     }
     let seen = committed(broker, &group, partition)?;
-    // A clock that was ahead may have been set right since.
+    // A fast clock may have been corrected.
     queue.told.since = queue.told.since.min(now());
-    if let Some(sought) = seen.as_ref().filter(|found| queue.told.is_news(found)) {
-        tracing::info!(consumer_group = %group, %partition, offset = %sought.offset, "a group is set to another offset");
+    if let Some(sought) = seen.as_ref().filter(|found| queue.told.is_new_commit(found)) {
+        tracing::info!(consumer_group = %group, %partition, offset = %sought.offset, "resetting a consumer group to an externally committed offset");
         let update = queue.pop.seek(place_at_leader(runtime, partition, sought)?, now());
         queue.told = Told::nothing(queue.told.since, Some(sought));
         queue.seeking = Some(submit(runtime, queue, update));
@@ -171,7 +171,7 @@ fn look(
         queue.told.alive = now();
         let update = queue.pop.touch(now());
         drop(submit(runtime, queue, update));
-        // Committed anew, so that it does not expire while the group waits for messages.
+        // Commit again, so that the offset does not expire while the group waits for messages.
         return Ok(Some((seen, queue.pop.progress())));
     }
     let progress = queue.pop.progress();
@@ -179,18 +179,18 @@ fn look(
         return Ok(None);
     }
     if queue.pop.has_moved() {
-        // What is published must not go back with the next leader.
+        // Published progress must not regress under the next leader.
         let update = queue.pop.touch(now());
         drop(submit(runtime, queue, update));
     }
     Ok(Some((seen, progress)))
 }
 
-/// When it fails, the queue is loaded anew, and looked at again.
+/// On failure the queue is reloaded and scanned again.
 fn submit(runtime: &GroupRuntime, queue: &Queue, update: PopUpdate) -> oneshot::Receiver<ItemResult<()>> {
-    let answer = runtime.pop().submit(queue, update);
+    let response = runtime.pop().submit(queue, update);
     runtime.wakeups().wake_one(queue.pop.partition(), queue.pop.group());
-    answer
+    response
 }
 
 async fn commit(broker: &Broker, group: GroupId, published: Vec<Published>) {
@@ -204,7 +204,7 @@ async fn commit(broker: &Broker, group: GroupId, published: Vec<Published>) {
     let command = Command::Groups(GroupCommand::PublishProgress { group: group.clone(), progress });
     let Ok(coordinator) = broker.coordinating_group(&group.0) else { return };
     match broker.propose(coordinator, &command, FlushWish::Now, Instant::now() + TIMEOUT).await {
-        // Somebody else has committed an offset, or this one's first answer was lost: looked at again later.
+        // An external commit won, or the first response was lost. The next scan retries.
         Ok(Response::Unchanged) => {}
         Ok(_) => {
             for at in published {
@@ -212,13 +212,13 @@ async fn commit(broker: &Broker, group: GroupId, published: Vec<Published>) {
             }
         }
         Err(error) => {
-            tracing::debug!(consumer_group = %group, %error, "how far a group is could not be published; again later");
+            tracing::debug!(consumer_group = %group, %error, "failed to publish consumer group progress; will retry");
         }
     }
 }
 
-/// Forgets the consumers of broadcasting groups that nobody has heard of for as long as committed offsets are kept.
-async fn forget_idle(broker: &Broker, runtime: &GroupRuntime) -> ItemResult<()> {
+/// Deletes the consumers of broadcasting groups that have been idle for the offset retention time.
+async fn expire_idle(broker: &Broker, runtime: &GroupRuntime) -> ItemResult<()> {
     let before = now().0.saturating_sub(i64::try_from(broker.settings().offsets_retention_ms).unwrap_or(i64::MAX));
     let catalog = broker.catalog();
     let tables = runtime.tables();
@@ -235,7 +235,7 @@ async fn forget_idle(broker: &Broker, runtime: &GroupRuntime) -> ItemResult<()> 
         }
     }
     for (group, partition) in idle {
-        tracing::info!(consumer_group = %group, %partition, "a consumer of a broadcasting group is forgotten");
+        tracing::info!(consumer_group = %group, %partition, "expiring an idle consumer of a broadcasting group");
         let Led { runtime, handle } = led(broker, &group, partition).await?;
         runtime.pop().forget(&mut *handle.lock().await).await?;
     }
@@ -261,20 +261,20 @@ mod tests {
     fn a_commit_of_somebody_else_is_news_once() {
         let last_here = 1_000_000;
         let told = Told::nothing(TimestampMs(last_here), None);
-        for (at, metadata, is_news) in [
-            // This node learns of it long after it has loaded the queue.
+        for (at, metadata, is_new_commit) in [
+            // This node sees the commit long after loading the queue.
             (last_here + 1, "", true),
             (last_here + 3_600_000, "a tool's", true),
-            // By another clock, or behind the back of the leader before.
+            // Clock skew, or a commit that the previous leader missed.
             (last_here - GRACE_MS + 1, "", true),
             (last_here - GRACE_MS, "", false),
             (last_here + 1, MARK, false),
         ] {
-            assert_eq!(told.is_news(&committed(7, at, metadata)), is_news, "{at} {metadata:?}");
+            assert_eq!(told.is_new_commit(&committed(7, at, metadata)), is_new_commit, "{at} {metadata:?}");
         }
         let sought = committed(7, last_here + 1, "");
         let told = Told::nothing(told.since, Some(&sought));
-        assert!(!told.is_news(&sought), "it was followed");
-        assert!(told.is_news(&committed(7, last_here + 2, "")), "the same offset once more");
+        assert!(!told.is_new_commit(&sought), "it was followed");
+        assert!(told.is_new_commit(&committed(7, last_here + 2, "")), "the same offset once more");
     }
 }

@@ -1,7 +1,7 @@
-//! The task that proposes changes of queues: what waits goes into one entry, in order.
+//! The task that proposes queue updates, batched in order.
 //!
-//! One entry is under way at a time. What comes meanwhile gathers for the next: an entry costs a flush on every replica, however little is
-//! in it.
+//! One entry is in flight at a time. Later updates accumulate for the next one, because every entry costs a flush on
+//! each replica.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,30 +19,30 @@ use crate::api::ItemResult;
 use crate::error::BrokerError;
 use crate::runtime::GroupRuntime;
 
-/// Changes in one entry, at most; a change has at most as many messages.
+/// Maximum updates per entry; an update has at most as many messages.
 const UPDATES_MAX: usize = 1_024;
-/// What was refused because the leader had no lease is proposed again for so long.
-const REFUSED_MAX: Duration = Duration::from_secs(2);
-const REFUSED_PAUSE: Duration = Duration::from_millis(20);
+/// How long a proposal is retried while the leader has no lease.
+const RETRY_MAX: Duration = Duration::from_secs(2);
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 type Replies = Vec<oneshot::Sender<ItemResult<()>>>;
 
-/// Runs as long as the node does.
+/// Runs until the node stops.
 pub(crate) async fn run(runtime: Arc<GroupRuntime>, mut submitted: mpsc::UnboundedReceiver<Submitted>) {
     let mut left_over = None;
     while let Some(first) = next(&mut left_over, &mut submitted).await {
         let life = first.life;
         let (updates, replies) = gather(first, &mut left_over, &mut submitted);
-        // What ends without having been applied ends its life: nothing that was decided after it may be proposed.
+        // A failed update ends its queue epoch: no update decided after it may be proposed.
         let is_applied = runtime.pop().is_alive(life) && propose(&runtime, life, updates).await;
         end(&runtime, life, replies, is_applied);
     }
 }
 
-/// Whether the changes are applied. When the term ends before, nobody waits to learn what has become of them.
+/// Returns whether the updates were applied; `false` as soon as the term ends.
 async fn propose(runtime: &GroupRuntime, life: Life, updates: Vec<PopUpdate>) -> bool {
     let body = Command::Pop(updates).encode();
-    let refused_until = Instant::now() + REFUSED_MAX;
+    let retry_until = Instant::now() + RETRY_MAX;
     loop {
         let proposal = Proposal { kind: EntryKind::Command, flush: FlushWish::Now, body: body.clone() };
         let Ok(receiver) = runtime.group().propose_as(life.term, proposal).await else { return false };
@@ -56,9 +56,9 @@ async fn propose(runtime: &GroupRuntime, life: Life, updates: Vec<PopUpdate>) ->
             _ = serving.wait_for(|serving| *serving != Some(life.term)) => return false,
         };
         match applied {
-            // The leader has not heard of a quorum for a moment, and leads on. With the queues would go what they know of their consumers.
-            Ok(Err(ProposeError::NotLeader { leader: None })) if Instant::now() < refused_until => {
-                sleep(REFUSED_PAUSE).await;
+            // The leader briefly lost its lease. Retry, because dropping the queues would lose their consumer state.
+            Ok(Err(ProposeError::NotLeader { leader: None })) if Instant::now() < retry_until => {
+                sleep(RETRY_PAUSE).await;
             }
             applied => return matches!(applied, Ok(Ok(_))),
         }
@@ -67,7 +67,7 @@ async fn propose(runtime: &GroupRuntime, life: Life, updates: Vec<PopUpdate>) ->
 
 fn end(runtime: &GroupRuntime, life: Life, replies: Replies, is_applied: bool) {
     runtime.pop().ended(life, replies.len(), is_applied);
-    answer(runtime, replies, is_applied);
+    respond(runtime, replies, is_applied);
 }
 
 async fn next(
@@ -80,7 +80,7 @@ async fn next(
     }
 }
 
-/// What waits behind the first change, of the same life.
+/// Collects the queued updates with the same epoch as the first.
 fn gather(
     first: Submitted,
     left_over: &mut Option<Submitted>,
@@ -104,15 +104,15 @@ fn gather(
     (updates, replies)
 }
 
-fn answer(runtime: &GroupRuntime, replies: Replies, is_applied: bool) {
+fn respond(runtime: &GroupRuntime, replies: Replies, is_applied: bool) {
     for reply in replies {
         let result = if is_applied { Ok(()) } else { Err(unknown(runtime)) };
-        // Nobody may be waiting any more.
+        // The receiver may be gone.
         let _ = reply.send(result);
     }
 }
 
-/// It may have happened: a consumer that asks again gets the messages when their time is up.
+/// The outcome is unknown: a consumer that retries gets the messages after their invisible time.
 fn unknown(runtime: &GroupRuntime) -> BrokerError {
     match runtime.not_leader() {
         BrokerError::NotLeader { leader: Some(leader), epoch } => {

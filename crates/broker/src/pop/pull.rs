@@ -1,4 +1,4 @@
-//! Pull: a consumer that keeps its own offsets reads a partition, filtered by the broker. Nothing is delivered, nothing remembered.
+//! Pull: a stateless, filtered read for consumers that manage their own offsets.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +38,7 @@ pub(crate) async fn pull(broker: &Broker, pull: Pull) -> ItemResult<Pulled> {
         let is_at_end = pulled.next_offset >= served.high_watermark || pulled.next_offset == next_offset;
         next_offset = pulled.next_offset;
         if is_at_end {
-            // Either something changed or it is time: both are looked at above.
+            // The loop handles both a wakeup and a timeout.
             let _ = tokio::time::timeout_at(deadline, poll.notified()).await;
         } else {
             tokio::task::yield_now().await;
@@ -76,7 +76,7 @@ fn read(
         let (reached, found) = match records::wanted(runtime, partition, (from, high_watermark), wanted) {
             Ok(found) => found,
             Err(error) if pulled.records.is_empty() => return Err(error),
-            // What lies before the damage is good.
+            // Return the records before the corruption.
             Err(_) => break,
         };
         pulled.next_offset = reached;

@@ -17,36 +17,36 @@ use crate::broker::Broker;
 use crate::error::BrokerError;
 use crate::runtime::GroupRuntime;
 
-/// Answers that are remembered for a retry with the same id, per queue, as long as something of them is out; looked through when there are
-/// twice as many as the last time, from the first number on.
+/// Bounds of the per-queue response cache for retries with the same attempt id. A response is kept while any of its
+/// messages is in flight. The cache is pruned when it has doubled, starting at the lower bound.
 const ATTEMPTS_REMEMBERED: std::ops::RangeInclusive<usize> = 64..=1_024;
 
-/// The life of a set of queues: it ends with the term, or when a change of one of them has failed.
+/// The epoch of a set of queues. It ends with the term or when an update fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Life {
     pub(crate) term: Term,
     number: u64,
 }
 
-/// A change on its way to the log.
+/// An update waiting to be proposed.
 pub(crate) struct Submitted {
     pub(crate) life: Life,
     pub(crate) update: PopUpdate,
     pub(crate) reply: oneshot::Sender<ItemResult<()>>,
 }
 
-/// What one consumer group has taken of one partition, with what only the leader remembers.
+/// The pop state of one consumer group in one partition, plus leader-only state.
 pub(crate) struct Queue {
     pub(crate) pop: PopQueue,
     life: Life,
     answered: VecDeque<(String, DeliveryId)>,
-    /// So many answers are looked through.
-    crowd: usize,
-    /// What was told of its progress.
+    /// The cache size that triggers pruning.
+    prune_at: usize,
+    /// The offset sync state.
     pub(super) told: Told,
-    /// The answer to a change that takes the group where somebody else has set it.
+    /// The pending result of a seek to an external commit.
     pub(super) seeking: Option<oneshot::Receiver<ItemResult<()>>>,
-    /// Whether a consumer has asked since the queue was touched last.
+    /// Whether a consumer has polled since the last refresh.
     pub(super) is_used: bool,
 }
 
@@ -56,32 +56,32 @@ impl Queue {
             pop,
             life,
             answered: VecDeque::new(),
-            crowd: *ATTEMPTS_REMEMBERED.start(),
+            prune_at: *ATTEMPTS_REMEMBERED.start(),
             told,
             seeking,
             is_used: false,
         }
     }
 
-    /// The delivery that a request with this id was answered with.
+    /// The delivery that was returned for this attempt id.
     pub(crate) fn answered(&self, attempt_id: &str) -> Option<DeliveryId> {
         self.answered.iter().find(|(known, _)| known == attempt_id).map(|(_, delivery)| *delivery)
     }
 
-    /// The consumer does not want a delivery, or a part of it: no retry gets it.
+    /// Evicts a delivery that the consumer rejected in whole or in part, so that no retry gets it.
     pub(super) fn forget_answer(&mut self, delivery: DeliveryId) {
         self.answered.retain(|(_, known)| *known != delivery);
     }
 
-    /// A request with this id was answered with this delivery, whatever it was answered with before.
+    /// Caches the delivery for an attempt id, replacing any earlier one.
     pub(crate) fn remember(&mut self, attempt_id: String, delivery: DeliveryId) {
         self.answered.retain(|(known, _)| *known != attempt_id);
-        if self.answered.len() >= self.crowd {
+        if self.answered.len() >= self.prune_at {
             self.answered.retain(|(_, known)| !self.pop.delivery(*known).is_empty());
             if self.answered.len() >= *ATTEMPTS_REMEMBERED.end() {
                 self.answered.pop_front();
             }
-            self.crowd = (2 * self.answered.len()).clamp(*ATTEMPTS_REMEMBERED.start(), *ATTEMPTS_REMEMBERED.end());
+            self.prune_at = (2 * self.answered.len()).clamp(*ATTEMPTS_REMEMBERED.start(), *ATTEMPTS_REMEMBERED.end());
         }
         self.answered.push_back((attempt_id, delivery));
     }
@@ -91,9 +91,9 @@ pub(crate) type QueueHandle = Arc<tokio::sync::Mutex<Queue>>;
 
 /// All queues of a broker group. They live for a term at most.
 ///
-/// A queue runs ahead of the applied state by what is proposed. When a proposal fails without an end of the term (a full disk),
-/// nothing that rests on it may follow: a later change would move the cursor past what was never delivered. So the life of all
-/// queues ends; what they have not proposed yet is refused, and they are loaded anew once nothing is under way any more.
+/// A queue runs ahead of the applied state by its proposed updates. If a proposal fails within a term (a full disk), no
+/// dependent update may follow, or the cursor would pass undelivered messages. The epoch of all queues therefore ends:
+/// unproposed updates are rejected, and the queues are reloaded once nothing is in flight.
 pub(crate) struct PopQueues {
     inner: Mutex<Inner>,
     submit: mpsc::UnboundedSender<Submitted>,
@@ -103,10 +103,10 @@ pub(crate) struct PopQueues {
 struct Inner {
     life: Option<Life>,
     queues: HashMap<(GroupId, TopicPartition), QueueHandle>,
-    /// Changes of this and earlier lives of the term that were handed to Raft or wait for it.
-    under_way: usize,
+    /// Updates of all epochs of this term that are queued or in flight.
+    in_flight: usize,
     has_failed: bool,
-    /// Of this life, including what is proposed and not applied yet.
+    /// Receipts settled in this epoch, including unapplied ones.
     settled: Settled,
 }
 
@@ -118,14 +118,14 @@ impl Inner {
         update: PopUpdate,
         reply: oneshot::Sender<ItemResult<()>>,
     ) {
-        self.under_way += 1;
-        // A closed channel drops the reply, which the waiter sees: the node ends.
+        self.in_flight += 1;
+        // If the node is stopping, the closed channel drops the reply and the waiter sees that.
         let _ = submit.send(Submitted { life, update, reply });
     }
 }
 
 impl PopQueues {
-    /// The queues, and where their changes come out.
+    /// Returns the queues and the receiver of their updates.
     pub(crate) fn new() -> (Self, mpsc::UnboundedReceiver<Submitted>) {
         let (submit, submitted) = mpsc::unbounded_channel();
         (Self { inner: Mutex::new(Inner::default()), submit }, submitted)
@@ -138,7 +138,7 @@ impl PopQueues {
         if is_current { inner.queues.get(&(group.clone(), partition)).cloned() } else { None }
     }
 
-    /// The queue of a group in a partition that this node serves in `term`; loaded, if need be: see [`start::queue`].
+    /// The queue of a group in a partition that this node serves in `term`, loaded on demand: see [`start::queue`].
     pub(super) fn queue(
         &self,
         broker: &Broker,
@@ -152,7 +152,7 @@ impl PopQueues {
             return Err(runtime.not_leader());
         }
         if inner.life.is_none_or(|life| life.term < term) {
-            // Everything of earlier terms is applied, or never will be.
+            // Entries of earlier terms are either applied or lost.
             *inner = Inner { life: Some(Life { term, number: 0 }), ..Inner::default() };
         }
         if inner.has_failed {
@@ -163,11 +163,11 @@ impl PopQueues {
             return Ok(queue.clone());
         }
         let (pop, told, first) = start::load(broker, runtime, group, partition)?;
-        // When it fails, the life of the queue ends.
+        // A failure ends the queue's epoch.
         let seeking = first.map(|update| {
-            let (reply, answer) = oneshot::channel();
+            let (reply, response) = oneshot::channel();
             inner.send(&self.submit, life, update, reply);
-            answer
+            response
         });
         let queue = Arc::new(tokio::sync::Mutex::new(Queue::new(pop, life, told, seeking)));
         inner.queues.insert((group.clone(), partition), queue.clone());
@@ -181,15 +181,15 @@ impl PopQueues {
         if is_current { inner.queues.values().cloned().collect() } else { Vec::new() }
     }
 
-    /// Hands a change of a queue to the proposer. The queue is locked, so that changes come in their order; the answer is waited for
-    /// without.
+    /// Submits an update to the proposer. Call it with the queue locked, to keep updates in order; await the result
+    /// unlocked.
     pub(crate) fn submit(&self, queue: &Queue, update: PopUpdate) -> oneshot::Receiver<ItemResult<()>> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let mut inner = self.inner.lock();
         if inner.life == Some(queue.life) {
             inner.send(&self.submit, queue.life, update, reply);
         }
-        answer
+        response
     }
 
     /// Remembers receipts that a locked queue has just settled.
@@ -205,30 +205,30 @@ impl PopQueues {
         self.inner.lock().settled.contains(receipt)
     }
 
-    /// Whether changes of this life may still be proposed.
+    /// Whether updates of this epoch may still be proposed.
     pub(crate) fn is_alive(&self, life: Life) -> bool {
         self.inner.lock().life == Some(life)
     }
 
-    /// Changes were applied, or failed.
+    /// Records that updates were applied or have failed.
     pub(crate) fn ended(&self, life: Life, count: usize, is_applied: bool) {
         let mut inner = self.inner.lock();
         if inner.life.is_none_or(|current| current.term != life.term) {
             return;
         }
-        inner.under_way = inner.under_way.saturating_sub(count);
+        inner.in_flight = inner.in_flight.saturating_sub(count);
         if !is_applied && inner.life == Some(life) {
             inner.queues.clear();
             inner.settled = Settled::default();
             inner.has_failed = true;
             inner.life = Some(Life { number: life.number + 1, ..life });
         }
-        if inner.under_way == 0 {
+        if inner.in_flight == 0 {
             inner.has_failed = false;
         }
     }
 
-    /// Forgets a group in a partition. Whoever has this queue yet is refused, and begins anew when he comes again.
+    /// Deletes a group's state in a partition. Current holders of the queue are rejected and start fresh on retry.
     pub(super) async fn forget(&self, queue: &mut Queue) -> ItemResult<()> {
         let (group, partition) = (queue.pop.group().clone(), queue.pop.partition());
         let mut update = PopUpdate::new(group.clone(), partition);
@@ -265,7 +265,7 @@ mod tests {
     #[test]
     fn the_last_answer_to_an_attempt_is_remembered_as_long_as_it_is_out() {
         let mut queue = queue(Life { term: Term(3), number: 0 });
-        let answer = |queue: &mut Queue, attempt: &str, id: u128| {
+        let response = |queue: &mut Queue, attempt: &str, id: u128| {
             let mut taking = queue.pop.take(TimestampMs(1), 1, 9);
             let offset = queue.pop.cursor();
             queue.pop.offer(&mut taking, offset, None, true);
@@ -274,17 +274,17 @@ mod tests {
             queue.remember(attempt.to_owned(), DeliveryId(id));
             (DeliveryId(id), offset)
         };
-        answer(&mut queue, "again", 10);
-        let last = answer(&mut queue, "again", 11);
+        response(&mut queue, "again", 10);
+        let last = response(&mut queue, "again", 11);
         for id in 100..5_000 {
             assert_eq!(queue.answered("again"), Some(last.0), "{id}");
-            let settled = answer(&mut queue, &id.to_string(), id);
+            let settled = response(&mut queue, &id.to_string(), id);
             queue.pop.settle(&[settled]);
         }
         assert!(queue.answered.len() <= 2 * ATTEMPTS_REMEMBERED.start(), "{}", queue.answered.len());
         queue.pop.settle(&[last]);
         for id in 5_000..5_100 {
-            answer(&mut queue, &id.to_string(), id);
+            response(&mut queue, &id.to_string(), id);
         }
         assert_eq!(queue.answered("again"), None);
     }
@@ -307,14 +307,13 @@ mod tests {
             queues.submit(queue, update)
         };
         let (mut one, mut two) = (take(&mut queue, 10), take(&mut queue, 20));
-        let handed_over: Vec<Life> =
-            std::iter::from_fn(|| submitted.try_recv().ok()).map(|change| change.life).collect();
-        assert_eq!(handed_over, [first, first]);
+        let epochs: Vec<Life> = std::iter::from_fn(|| submitted.try_recv().ok()).map(|change| change.life).collect();
+        assert_eq!(epochs, [first, first]);
         queues.ended(first, 1, false);
         assert!(!queues.is_alive(first), "the second one must not be proposed");
         let mut three = take(&mut queue, 30);
-        assert!(submitted.try_recv().is_err() && three.try_recv().is_err(), "a change of a dead queue goes nowhere");
-        assert!(queues.inner.lock().has_failed, "something is under way yet");
+        assert!(submitted.try_recv().is_err() && three.try_recv().is_err(), "an update of a stale queue is dropped");
+        assert!(queues.inner.lock().has_failed, "an update is still in flight");
         queues.ended(first, 1, false);
         let inner = queues.inner.lock();
         assert_eq!((inner.has_failed, inner.life), (false, Some(Life { term: Term(3), number: 1 })));

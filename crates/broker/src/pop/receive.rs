@@ -1,4 +1,4 @@
-//! Receive: what is due again first, then what nobody was offered yet.
+//! Receive: redeliveries first, then new messages.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -30,17 +30,17 @@ use crate::produce::now;
 use crate::runtime::{GroupRuntime, storage};
 use crate::wakeups::Registration;
 
-/// Messages of one answer, at most.
+/// Maximum messages per response.
 const COUNT_MAX: usize = 1_024;
-/// Deliveries that are out in a queue, at most; nothing new is offered then. A message that has failed is a delivery of its own, for as long as
-/// it waits for the next one, and takes some hundred bytes of memory.
+/// Maximum in-flight deliveries per queue; at the limit no new messages are offered. Each failed message awaiting
+/// redelivery is its own delivery and takes a few hundred bytes.
 const DELIVERIES_MAX: usize = 1_000_000;
-/// A message that is on its way to the dead-letter topic, or cannot be read, is tried again after this time.
-const ASIDE_MS: u64 = 10_000;
-/// Longest sleep between two looks, so that nothing is missed for long.
+/// Retry delay for a message that is unreadable or moving to the dead-letter topic.
+const RETRY_MS: u64 = 10_000;
+/// Longest sleep between polls, which bounds the cost of a missed wakeup.
 const SLEEP_MAX: Duration = Duration::from_secs(5);
 
-/// Where the next request begins, so that no partition is always last.
+/// The starting position of the next request, so that no partition is always last.
 static TURN: AtomicUsize = AtomicUsize::new(0);
 
 type Place = (Located, Arc<GroupRuntime>);
@@ -56,9 +56,9 @@ pub(crate) async fn receive(broker: &Broker, request: Receive) -> ItemResult<Vec
     let mut registrations: Vec<Registration> = Vec::new();
     let mut undelivered = Undelivered::new(broker, &group);
     loop {
-        let mut places = in_turn(places(broker, &request)?);
+        let mut places = poll_order(places(broker, &request)?);
         if registrations.is_empty() {
-            answered_first(&mut places, &group, &request);
+            retried_first(&mut places, &group, &request);
         }
         let mut look = Look {
             delivered: Vec::new(),
@@ -69,7 +69,7 @@ pub(crate) async fn receive(broker: &Broker, request: Receive) -> ItemResult<Vec
         };
         let mut failed = Vec::new();
         for place in &places {
-            // A partition that cannot be read holds up no other.
+            // An unreadable partition does not block the others.
             failed.extend(look_at(broker, place, &consumer, &mut look, &mut undelivered).await.err());
             if look.delivered.len() >= count_max(&request) || look.held_bytes >= UNPACKED_BYTES_MAX {
                 break;
@@ -98,7 +98,7 @@ pub(crate) async fn receive(broker: &Broker, request: Receive) -> ItemResult<Vec
         }
         let sleep = look.next_due.map_or(SLEEP_MAX, |due| until(due).min(SLEEP_MAX));
         let wake_at = deadline.min(Instant::now() + sleep);
-        // Either something changed or it is time: both are looked at above.
+        // The loop handles both a wakeup and a timeout.
         let _ = tokio::time::timeout_at(wake_at, poll.notified()).await;
     }
 }
@@ -130,8 +130,8 @@ fn places(broker: &Broker, request: &Receive) -> ItemResult<Vec<Place>> {
     if led.is_empty() { Err(broker.runtime(first.group)?.not_leader()) } else { Ok(led) }
 }
 
-/// The partitions as they are looked at: where messages have priorities the highest first, else another one first each time.
-fn in_turn(mut places: Vec<Place>) -> Vec<Place> {
+/// The poll order: highest priority first for priority topics, otherwise round-robin.
+fn poll_order(mut places: Vec<Place>) -> Vec<Place> {
     match places.first().map(|(located, _)| located.topic.row.config.message_type()) {
         Some(MessageType::Priority) => places.sort_by_key(|(located, _)| Reverse(located.partition)),
         _ => {
@@ -142,9 +142,9 @@ fn in_turn(mut places: Vec<Place>) -> Vec<Place> {
     places
 }
 
-/// The partitions of an answer that was lost come first: should others fill this one, nobody would ask for them again. One that is in use has just
-/// been asked.
-fn answered_first(places: &mut [Place], group: &GroupId, request: &Receive) {
+/// Moves the partitions of a lost response to the front: if others filled this response, no retry would fetch them. A
+/// locked queue has just been polled.
+fn retried_first(places: &mut [Place], group: &GroupId, request: &Receive) {
     let Some(attempt_id) = request.attempt_id.as_deref().filter(|_| places.len() > 1) else { return };
     places.sort_by_key(|(located, runtime)| {
         let queue = runtime.pop().find(runtime.leadership().term, group, located.partition);
@@ -153,25 +153,25 @@ fn answered_first(places: &mut [Place], group: &GroupId, request: &Receive) {
     });
 }
 
-/// Who takes, and what.
+/// The parameters of a pop request.
 struct Taker<'a> {
-    /// The group whose state counts.
+    /// The group that holds the state.
     group: &'a GroupId,
     order: ConsumptionOrder,
     request: &'a Receive,
     filter: &'a Compiled,
 }
 
-/// What a look at all partitions has found.
+/// The result of polling all partitions.
 struct Look {
     delivered: Vec<DeliveredMessage>,
-    /// When something is due again.
+    /// The time of the next redelivery.
     next_due: Option<TimestampMs>,
-    /// Whether a partition was not looked through to its end.
+    /// Whether a partition was not scanned to its end.
     has_more: bool,
-    /// What the records take that were read.
+    /// Memory held by the records read.
     held_bytes: usize,
-    /// How long it waits for the coordinator of a group that begins, in all partitions together.
+    /// The deadline, shared by all partitions, for waiting on a new group's coordinator.
     parked_until: Instant,
 }
 
@@ -188,10 +188,10 @@ async fn look_at(
     let handle = start::queue(broker, runtime, &served, (group, located), look.parked_until).await?;
     let mut queue = handle.lock().await;
     queue.is_used = true;
-    // Under the lock: whoever had it before may have taken, and given back, what was not there when this look began.
+    // Read under the lock: the previous holder may have acquired and released messages that are newer than this poll.
     let (high_watermark, _) = runtime.ends(partition)?.ok_or_else(|| runtime.not_leader())?;
-    if let Some(again) = answered_before(&queue, request) {
-        // What cannot be read is left to its time, as for any other consumer: this one would ask in vain for ever.
+    if let Some(again) = previous_delivery(&queue, request) {
+        // Unreadable messages wait out their invisible time, or this consumer would retry forever.
         let messages = read_again(runtime, &queue, partition, high_watermark, again).unwrap_or_default();
         if let Some((delivery, messages)) = messages {
             let update = queue.pop.answer_again(again, delivery, after(request.invisible_ms));
@@ -211,11 +211,11 @@ async fn look_at(
     let (room, now) = (count_max(request) - look.delivered.len(), now());
     let mut taking = queue.pop.take(now, room, request.attempts_max.max(1));
     let mut found = Found::new();
-    // In their order: what is too much stays behind what is delivered.
+    // In order, so that any excess stays behind the delivered messages.
     let due_again: Vec<Offset> = taking.exhausted().chain(taking.taken().map(|taken| taken.offset)).collect();
     for offset in due_again {
         if offset < log_start {
-            // Deleted since, though the batch may be there yet.
+            // The record was deleted, although its batch may still exist.
             queue.pop.drop_taken(&mut taking, offset);
             look.has_more = true;
             continue;
@@ -229,12 +229,12 @@ async fn look_at(
                 look.held_bytes += records::size_bytes(&record);
                 found.insert(offset, record);
             }
-            // It is gone, or the filter has changed since it was delivered.
+            // The record was deleted, or the filter has changed since its delivery.
             Ok(_) => {
                 queue.pop.drop_taken(&mut taking, offset);
                 look.has_more = true;
             }
-            // It may be put back from another node.
+            // It may be repaired from another node.
             Err(_) => {
                 taking.miss(offset);
                 look.has_more = true;
@@ -243,7 +243,7 @@ async fn look_at(
     }
     queue.pop.pass_over(log_start);
     let places = (&mut taking, &mut found);
-    // Whatever could be read is delivered; an error that leaves nothing is told.
+    // Deliver the readable records; report the error only if there are none.
     let error = fill((located, runtime), taker, &mut queue, places, (high_watermark, look)).err();
     look.has_more |= look.held_bytes >= UNPACKED_BYTES_MAX;
     let is_full = !taking.has_room() || look.held_bytes >= UNPACKED_BYTES_MAX;
@@ -252,7 +252,7 @@ async fn look_at(
     let [delivery, aside, given_back] = rand::random::<[u128; 3]>().map(DeliveryId);
     let keeper = request.auto_renew.then(|| request.consumer.client_id.clone());
     let out = (delivery, after(request.invisible_ms), keeper);
-    let update = queue.pop.deliver(taking, out, (aside, after(ASIDE_MS)), given_back);
+    let update = queue.pop.deliver(taking, out, (aside, after(RETRY_MS)), given_back);
     look.next_due = look.next_due.into_iter().chain(queue.pop.next_due(now)).min();
     let Some(update) = update else {
         return error.map_or(Ok(()), Err);
@@ -291,7 +291,7 @@ fn answered(queue: &mut Queue, delivery: DeliveryId, request: &Receive) {
 
 type Found = HashMap<Offset, Record>;
 
-/// Offers records from the cursor on until the delivery is full, and notes when it stops before the end for other reasons.
+/// Offers records from the cursor until the delivery is full. Sets `has_more` if a byte limit stops the scan.
 fn fill(
     (located, runtime): (&Located, &GroupRuntime),
     taker: &Taker<'_>,
@@ -301,7 +301,7 @@ fn fill(
 ) -> ItemResult<()> {
     let mut scanned = 0;
     if queue.pop.deliveries().len() >= DELIVERIES_MAX {
-        // What comes again makes room.
+        // Redeliveries free capacity.
         return Ok(());
     }
     if taker.order == ConsumptionOrder::Fifo && queue.pop.waits(taking, Some(QUEUE_ORDER)) {
@@ -330,21 +330,21 @@ fn fill(
             }
         }
         if queue.pop.cursor() == from {
-            // Nothing is left there: the rest is not kept any more, or holds no records.
+            // The remaining range is deleted or has no records.
             break;
         }
     }
     Ok(())
 }
 
-/// The delivery that a request with the same id was answered with, as long as it is out and its turn.
-fn answered_before(queue: &Queue, request: &Receive) -> Option<DeliveryId> {
+/// The delivery returned for the same attempt id, if it is still in flight and next in order.
+fn previous_delivery(queue: &Queue, request: &Receive) -> Option<DeliveryId> {
     let delivery = queue.answered(request.attempt_id.as_deref()?)?;
     queue.pop.may_answer_again(delivery).then_some(delivery)
 }
 
-/// The messages of an answer that was lost, in a delivery of another name: the lost answer's receipts must be worth nothing, for
-/// whoever finds that it was not taken gives its messages back. `None` when nothing of it is kept.
+/// Rereads the messages of a lost response under a new delivery id. The old receipts must become invalid, because
+/// detecting the loss releases their messages. `None` if all were deleted.
 fn read_again(
     runtime: &GroupRuntime,
     queue: &Queue,

@@ -16,25 +16,25 @@ use crate::fetch::{Amount, read_batches};
 use crate::properties::{CHECK_TIMES, is_transactional, message_group};
 use crate::runtime::{GroupRuntime, storage};
 
-/// Read at a time.
+/// Bytes per read.
 pub(super) const READ_BYTES: usize = 256 << 10;
-/// Read for one look at a partition, at most: a filter may want one message in a million.
+/// Maximum bytes per poll of a partition; a filter may match one message in a million.
 pub(super) const SCAN_BYTES_MAX: usize = 8 << 20;
-/// Rows of the consume queue that are looked at for tags at a time.
+/// Consume queue rows per tag scan.
 const ROWS: usize = 1_024;
-/// Batches that are read at a time, at least: a batch may hold one record.
+/// Minimum batches per read; a batch may hold a single record.
 const BATCHES_MIN: usize = 16;
-/// The same where a filter may want few of their records.
+/// Minimum batches per read with a filter.
 const BATCHES_MIN_FILTERED: usize = 64;
-/// Bytes of records that are held at a time: no more are read when there are so many. What is packed well would fill the memory.
+/// Limit on decompressed record bytes in memory; highly compressed data would exhaust it otherwise.
 pub(super) const UNPACKED_BYTES_MAX: usize = 32 << 20;
-/// Records of a batch that is no larger after decompression share its memory, as those that are read together do.
+/// Records of a batch up to this decompressed size share its buffer.
 const SHARED_BYTES_MAX: usize = READ_BYTES;
-/// Bytes of a record of a compressed batch after decompression, at most.
+/// Maximum decompressed size of a record.
 const RECORD_BYTES_MAX: usize = 64 << 20;
 
-/// Passes over what the filter wants nothing of, and reads on from there, below the high watermark, for somebody who has room for so many
-/// records. Gives the offset that was reached, and what lies there.
+/// Skips batches that the filter excludes, then reads below the high watermark for a caller that needs `room` records.
+/// Returns the offset reached and the records there.
 pub(super) fn wanted(
     runtime: &GroupRuntime,
     partition: TopicPartition,
@@ -47,13 +47,13 @@ pub(super) fn wanted(
     }
     let batches_min = if matches!(filter, Compiled::All) { BATCHES_MIN } else { BATCHES_MIN_FILTERED };
     let found = from(runtime, partition, (reached, high_watermark), (high_watermark, room.max(batches_min)))?;
-    // Where no batch has records, what follows them is next.
+    // If no batch has records, continue after them.
     let reached = if found.records.is_empty() { found.end } else { reached };
     Ok((reached, found.records))
 }
 
-/// The first offset from `offset` on, up to the high watermark, at which a batch lies that the filter may want something of. What
-/// is passed over was not read: the consume queue says which tags a batch has.
+/// The offset of the first batch that may match the filter, from `offset` up to the high watermark. Uses the tags in
+/// the consume queue and reads no batch.
 fn wanted_from(
     runtime: &GroupRuntime,
     partition: TopicPartition,
@@ -73,10 +73,10 @@ fn wanted_from(
     Ok(reached.max(offset))
 }
 
-/// What lies in a range.
+/// The records in a range.
 struct Found {
     records: Vec<Record>,
-    /// End of the last batch that was read; where there is none, the beginning of the range.
+    /// End of the last batch read, or the start of the range if there is none.
     end: Offset,
 }
 
@@ -90,9 +90,9 @@ fn from(
     let (offset, _) = range;
     let amount = Amount { bytes_max: READ_BYTES, batches_max, at_least_one: true };
     let mut found = Found { records: Vec::new(), end: offset };
-    let mut unpacked_bytes = 0;
+    let mut decoded_bytes = 0;
     for bytes in read_batches(runtime, partition, range, amount)?.records {
-        if unpacked_bytes > UNPACKED_BYTES_MAX {
+        if decoded_bytes > UNPACKED_BYTES_MAX {
             break;
         }
         let batch = RecordBatch::parse(bytes).map_err(storage)?;
@@ -104,8 +104,8 @@ fn from(
             let offset = batch.view().base_offset().plus(i64::from(index));
             tracing::warn!(%partition, %offset, size_bytes, "skipped a record that is too large for RocketMQ consumers");
         };
-        let (mut records, bytes) = unpacked(&batch, (offset, end), skip).map_err(storage)?;
-        unpacked_bytes += bytes + skipped_bytes;
+        let (mut records, bytes) = decode_records(&batch, (offset, end), skip).map_err(storage)?;
+        decoded_bytes += bytes + skipped_bytes;
         found.records.append(&mut records);
     }
     for record in found.records.iter_mut().filter(|record| is_transactional(record)) {
@@ -114,7 +114,7 @@ fn from(
     Ok(found)
 }
 
-/// Gives a record memory of its own: it may be the only one of a large batch that is kept.
+/// Copies a record's data, so that it does not keep a large batch alive.
 fn detach(record: &mut Record) {
     let copy = |bytes: &mut Option<Bytes>| *bytes = bytes.as_deref().map(Bytes::copy_from_slice);
     copy(&mut record.key);
@@ -125,7 +125,7 @@ fn detach(record: &mut Record) {
     }
 }
 
-/// What a record takes.
+/// The memory size of a record.
 pub(super) fn size_bytes(record: &Record) -> usize {
     let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
     let header_bytes = |header: &RecordHeader| size_of::<RecordHeader>() + header.key.len() + length(&header.value);
@@ -133,7 +133,7 @@ pub(super) fn size_bytes(record: &Record) -> usize {
     size_of::<Record>() + length(&record.key) + length(&record.value) + headers.sum::<usize>()
 }
 
-/// One record; `None` when it is not kept any more. An error beyond the high watermark: it may be there yet.
+/// Reads one record; `None` if it was deleted. Fails at or beyond the high watermark, where it may still appear.
 pub(super) fn at(
     runtime: &GroupRuntime,
     partition: TopicPartition,
@@ -149,9 +149,9 @@ pub(super) fn at(
     Ok(record)
 }
 
-/// The records of a batch in a range, no more than are held at a time, and what they take. `skip` gets the position and size of each
-/// record that is too large.
-fn unpacked(
+/// Decodes a batch's records in a range, up to the memory limit, and returns them with their size. `skip` gets the
+/// position and size of each oversized record.
+fn decode_records(
     batch: &RecordBatch,
     (from, end): (Offset, Offset),
     mut skip: impl FnMut(u32, usize),
@@ -194,7 +194,7 @@ fn unpacked(
     Ok((wanted, bytes))
 }
 
-/// Names the records that this one is delivered in order with; `None` when its order does not matter.
+/// The ordering key of a record; `None` if it is unordered.
 pub(super) fn order(config: &TopicConfig, wanted: ConsumptionOrder, record: &Record) -> Option<u64> {
     match wanted {
         ConsumptionOrder::Fifo => Some(QUEUE_ORDER),
@@ -207,7 +207,7 @@ pub(super) fn order(config: &TopicConfig, wanted: ConsumptionOrder, record: &Rec
     }
 }
 
-/// Adds to a committed half message how often its producer was asked about it.
+/// Adds the number of transaction checks to a committed half message.
 fn add_check_times(runtime: &GroupRuntime, partition: TopicPartition, record: &mut Record) -> ItemResult<()> {
     let tables = runtime.tables();
     let offsets = record.offset..Offset(record.offset.0 + 1);
@@ -227,7 +227,7 @@ mod tests {
 
     use super::*;
 
-    /// What is gone counts as consumed.
+    /// A missing record would count as consumed.
     #[test]
     fn what_is_not_visible_yet_is_not_gone() {
         let (runtime, ..) = GroupRuntime::new(BrokerGroupId(1), NodeId(0));

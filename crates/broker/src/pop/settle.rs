@@ -1,4 +1,4 @@
-//! Acknowledging, and moving deliveries in time.
+//! Acknowledgements and changes of the invisible time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,11 +18,11 @@ use crate::message_api::Receipt;
 use crate::produce::now;
 use crate::runtime::GroupRuntime;
 
-/// A consumer that lives keeps its messages for this time, from its last sign of life.
+/// A live consumer keeps its messages for this long after its last heartbeat.
 const KEEP_MS: i64 = 60_000;
-/// Only what would be due within this time is prolonged, so that a sign of life costs little.
+/// Only deliveries due within this time are renewed, which keeps heartbeats cheap.
 const KEEP_BELOW_MS: i64 = 40_000;
-/// What a consumer had that ended comes again after this time: its last acknowledgements may be on their way.
+/// Redelivery delay after a consumer stops; its last acknowledgements may be in flight.
 const RELEASE_MS: u64 = 1_000;
 
 /// See [`crate::message_api::MessageApi::acknowledge`].
@@ -46,7 +46,7 @@ pub(crate) async fn acknowledge(broker: &Broker, group: &GroupId, receipts: &[Re
     results
 }
 
-/// Settles messages of one partition; which of the receipts were good, once that is committed.
+/// Settles messages of one partition. Once that is committed, returns which receipts were valid.
 pub(super) async fn settle(
     broker: &Broker,
     group: &GroupId,
@@ -95,7 +95,7 @@ pub(crate) async fn change_invisible(
         queue.forget_answer(receipt.delivery);
         queue.pop.move_message(at, new, after(invisible_ms))
     };
-    deliver_anew(broker, group, receipt, change).await
+    move_to_new_delivery(broker, group, receipt, change).await
 }
 
 /// See [`crate::message_api::MessageApi::suspend`].
@@ -109,16 +109,16 @@ pub(crate) async fn suspend(
         queue.forget_answer(receipt.delivery);
         queue.pop.suspend(at, new, after(invisible_ms))
     };
-    deliver_anew(broker, group, receipt, change).await
+    move_to_new_delivery(broker, group, receipt, change).await
 }
 
 /// See [`crate::message_api::MessageApi::give_back`].
 pub(crate) async fn give_back(broker: &Broker, group: &GroupId, receipt: Receipt) -> ItemResult<Receipt> {
-    deliver_anew(broker, group, receipt, |queue, at, new| queue.pop.give_back(at, new, now())).await
+    move_to_new_delivery(broker, group, receipt, |queue, at, new| queue.pop.give_back(at, new, now())).await
 }
 
-/// Gives a message that is out a delivery of its own.
-async fn deliver_anew(
+/// Moves an in-flight message to its own delivery.
+async fn move_to_new_delivery(
     broker: &Broker,
     group: &GroupId,
     receipt: Receipt,
@@ -128,7 +128,7 @@ async fn deliver_anew(
     let delivery = DeliveryId(rand::random());
     let mut queue = handle.lock().await;
     if !queue.pop.is_out(receipt.delivery, receipt.offset) {
-        // A renewal may cross the acknowledgement of its message. Nothing is left to change then.
+        // A renewal may race with the acknowledgement of its message and is then a no-op.
         let was_settled = runtime.pop().was_settled((receipt.delivery, receipt.offset));
         drop(queue);
         let is_done = was_settled && settle(broker, group, receipt.partition, &[receipt]).await? == [true];
@@ -138,7 +138,7 @@ async fn deliver_anew(
     let applied = runtime.pop().submit(&queue, update.ok_or_else(bad_receipt)?);
     drop(queue);
     applied.await.map_err(|_| runtime.not_leader())??;
-    // Whoever waits learns the new time.
+    // Wake a waiting poll to pick up the new due time.
     runtime.wakeups().wake_one(receipt.partition, group);
     Ok(Receipt { delivery, ..receipt })
 }
@@ -158,7 +158,7 @@ pub(crate) async fn release(broker: &Broker, client_id: &str) {
     let release = |queue: &mut PopQueue, runtime: &GroupRuntime| {
         let update = queue.release(client_id, due);
         if !update.is_empty() {
-            // Whoever waits learns the new time.
+            // Wake a waiting poll to pick up the new due time.
             runtime.wakeups().wake_one(queue.partition(), queue.group());
         }
         update
@@ -166,20 +166,20 @@ pub(crate) async fn release(broker: &Broker, client_id: &str) {
     change_all(broker, release).await;
 }
 
-/// Changes all queues that this node leads. What cannot be committed is left as it is.
+/// Updates all queues that this node leads. Ignores updates that fail to commit.
 async fn change_all(broker: &Broker, change: impl Fn(&mut PopQueue, &GroupRuntime) -> PopUpdate) {
     for runtime in broker.runtimes() {
         let Some(term) = *runtime.subscribe_serving().borrow() else { continue };
-        let mut under_way = Vec::new();
+        let mut in_flight = Vec::new();
         for handle in runtime.pop().all(term) {
             let mut queue = handle.lock().await;
             let update = change(&mut queue.pop, runtime);
             if !update.is_empty() {
-                under_way.push(runtime.pop().submit(&queue, update));
+                in_flight.push(runtime.pop().submit(&queue, update));
             }
         }
-        for applied in under_way {
-            // A sign of life is followed by others before the time is up; what a consumer had that ended comes later then.
+        for applied in in_flight {
+            // A failed renewal is retried by the next heartbeat; a failed release only delays redelivery.
             let _ = applied.await;
         }
     }

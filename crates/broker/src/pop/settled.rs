@@ -1,10 +1,10 @@
-//! The receipts that were settled last. A consumer that repeats an acknowledgement is told that it succeeded, as in RocketMQ.
+//! Cache of recently settled receipts, so that a repeated acknowledgement succeeds, as in RocketMQ.
 
 use std::collections::HashSet;
 
 use duolog_types::{DeliveryId, Offset};
 
-/// At least so many receipts are remembered per broker group, and at most twice as many. Each takes some 20 bytes.
+/// A broker group caches between one and two generations of receipts, about 20 bytes each.
 const GENERATION: usize = 100_000;
 
 /// Two generations of receipts: when the newer one is full, the older one is dropped.

@@ -1,8 +1,8 @@
-//! Where a group stands in a partition when its queue is loaded.
+//! The start position of a group in a partition when its queue is loaded.
 //!
-//! `consumption.start` applies once per group and topic. The first node that is asked commits a start offset for every partition, also for
-//! those that other nodes lead, in one command. From then on a partition without an offset is one that was added later: the group reads it
-//! from its first offset.
+//! `consumption.start` applies once per group and topic. The first node to get a request commits start offsets for all
+//! partitions in one command, including those with other leaders. A partition without an offset was therefore added
+//! later and is read from its first offset.
 
 use std::collections::BTreeSet;
 
@@ -41,7 +41,7 @@ pub(super) async fn queue(
         return Ok(queue);
     }
     if reader::pop_cursor(&*runtime.tables(), partition, group).map_err(storage)?.is_none() {
-        // It begins where it has committed. Were this node's replica behind, it would begin elsewhere, and tell its coordinator so.
+        // The group starts at its committed offset. A lagging replica would pick another offset and publish it.
         let coordinator = broker.coordinating_group(&group.0)?;
         catch_up(broker, coordinator, deadline).await?;
         let (_, config) = consumers::configured(&broker.catalog(), group);
@@ -50,7 +50,7 @@ pub(super) async fn queue(
             && !has_offsets(broker, group, partition.topic)?
         {
             begin_topic(broker, group, &located.topic, config.start(), deadline).await?;
-            // Whichever node has committed the start offsets, this one reads them from its replica.
+            // Any node may have committed the start offsets; read them from the local replica.
             catch_up(broker, coordinator, deadline).await?;
         }
     }
@@ -83,7 +83,7 @@ fn has_offsets(broker: &Broker, group: &GroupId, topic: TopicId) -> ItemResult<b
     Ok(offsets.keys().any(|partition| partition.topic == topic))
 }
 
-/// Commits where a group starts in each partition of a topic, unless it has begun the topic before.
+/// Commits a group's start offset in each partition of a topic, unless it has consumed the topic before.
 async fn begin_topic(
     broker: &Broker,
     group: &GroupId,
@@ -107,13 +107,13 @@ async fn begin_topic(
         let offset = start_offset(&runtime, partition, start)?;
         progress.push(Progress { partition, seen: None, now: progress::own_commit(offset, now()) });
     }
-    // It changes nothing when another node was faster.
+    // A no-op if another node was faster.
     let command = Command::Groups(GroupCommand::PublishProgress { group: group.clone(), progress });
     let committed = broker.propose(broker.coordinating_group(&group.0)?, &command, FlushWish::Now, deadline).await;
     committed.map(drop).map_err(|_| BrokerError::LeaderNotAvailable)
 }
 
-/// By the applied state of this node's replica, which need not be the leader.
+/// Uses the applied state of the local replica, which need not be the leader.
 fn start_offset(runtime: &GroupRuntime, partition: TopicPartition, start: ConsumptionStart) -> ItemResult<Offset> {
     let end = reader::log_end(&*runtime.tables(), partition).map_err(storage)?.unwrap_or_default();
     match start {
@@ -123,8 +123,8 @@ fn start_offset(runtime: &GroupRuntime, partition: TopicPartition, start: Consum
     }
 }
 
-/// A queue as it goes on, what it has told, and what has to be replicated before anything else: where the group begins, or that somebody
-/// has set it to another offset since.
+/// Loads a queue and its offset sync state. Also returns the update to replicate first: the group's start, or a seek to
+/// an external commit.
 pub(super) fn load(
     broker: &Broker,
     runtime: &GroupRuntime,
@@ -155,7 +155,7 @@ pub(super) fn load(
     Ok((queue, Told::nothing(seen, sought.as_ref()), update))
 }
 
-/// What this node's replica of the coordinating broker group says.
+/// The committed offset in the local replica of the coordinating broker group.
 pub(super) fn committed(
     broker: &Broker,
     group: &GroupId,

@@ -1,4 +1,4 @@
-//! Deliveries whose consumer may be gone before it has them.
+//! Drop guard for deliveries whose request is cancelled before the response.
 
 use duolog_record::group::GroupId;
 
@@ -6,15 +6,15 @@ use super::settle::{change_invisible, give_back};
 use crate::broker::Broker;
 use crate::message_api::Receipt;
 
-/// Messages that were taken for an answer that is not given yet. When the request is dropped meanwhile, because its client waits no more,
-/// they become visible again: with automatic renewal they would otherwise stay out as long as the client lives.
+/// Messages acquired for a pending response. If the request is dropped they are released; automatic renewal would
+/// otherwise keep them invisible as long as the client lives.
 ///
-/// At once, unless they were in an answer before: its client may have that one, and this request may have been on its way for longer than the
-/// client waited. Then they stay out for the time that was asked for.
+/// Messages of an earlier response stay invisible for the requested time instead: the client may have that response,
+/// and this request may have outlived the client's timeout.
 pub(super) struct Undelivered<'a> {
     broker: &'a Broker,
     group: &'a GroupId,
-    /// With the milliseconds for which they stay out, if they were in an answer before.
+    /// Each with its invisible time in milliseconds if it was in an earlier response.
     receipts: Vec<(Receipt, Option<u64>)>,
 }
 
@@ -27,12 +27,12 @@ impl<'a> Undelivered<'a> {
         self.receipts.extend(receipts.map(|receipt| (receipt, None)));
     }
 
-    /// Of messages that were in an answer before.
+    /// Adds messages that were in an earlier response.
     pub(super) fn extend_again(&mut self, receipts: impl Iterator<Item = Receipt>, invisible_ms: u64) {
         self.receipts.extend(receipts.map(|receipt| (receipt, Some(invisible_ms))));
     }
 
-    /// The answer is given, or they are not out at all.
+    /// Disarms the guard: the response is being returned, or nothing is in flight.
     pub(super) fn forget(&mut self) {
         self.receipts.clear();
     }
@@ -44,14 +44,14 @@ impl Drop for Undelivered<'_> {
         let (false, Ok(runtime)) = (receipts.is_empty(), tokio::runtime::Handle::try_current()) else { return };
         let (broker, group) = (self.broker.clone(), self.group.clone());
         runtime.spawn(async move {
-            // From the last one on: what is left follows nothing that is gone.
+            // In reverse, so that no remaining message follows a released one.
             for (receipt, invisible_ms) in receipts.into_iter().rev() {
                 let moved = match invisible_ms {
                     Some(ms) => change_invisible(&broker, &group, receipt, ms).await,
                     None => give_back(&broker, &group, receipt).await,
                 };
                 if let Err(error) = moved {
-                    tracing::debug!(consumer_group = %group, %error, "a message that nobody got stays out for its time");
+                    tracing::debug!(consumer_group = %group, %error, "failed to release an undelivered message");
                 }
             }
         });

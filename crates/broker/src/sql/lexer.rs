@@ -1,4 +1,4 @@
-//! Tokens of a condition, one at a time: text behind the end of a condition is never read.
+//! On-demand lexer for conditions: text after the end of a condition is never read.
 
 use std::fmt;
 
@@ -13,7 +13,7 @@ pub(super) enum Token<'a> {
     Integer(&'a str),
     /// A number with a decimal point or an exponent.
     Float(&'a str),
-    /// What is between the quotes. A quote in it is still doubled.
+    /// The text between the quotes, with inner quotes still doubled.
     Text(&'a str),
     End,
 }
@@ -33,7 +33,7 @@ const KEYWORDS: [&str; 12] =
 /// An operator of two characters comes before its first character.
 const OPERATORS: [&str; 11] = ["<>", "<=", ">=", "=", "<", ">", "(", ")", ",", "-", "+"];
 
-/// The first token of `text`, and the text behind it.
+/// The first token of `text` and the remaining text.
 pub(super) fn next(text: &str) -> Result<(Token<'_>, &str), String> {
     let text = skip_blanks(text);
     let Some(first) = text.chars().next() else { return Ok((Token::End, text)) };
@@ -56,7 +56,7 @@ pub(super) fn next(text: &str) -> Result<(Token<'_>, &str), String> {
     }
 }
 
-/// Skips white space and comments. A comment that does not end is none.
+/// Skips white space and comments. An unterminated comment is not a comment.
 fn skip_blanks(mut text: &str) -> &str {
     loop {
         text = text.trim_start_matches([' ', '\t', '\n', '\r', '\x0c']);
@@ -79,7 +79,7 @@ fn quoted(inner: &str) -> Result<(Token<'_>, &str), String> {
         }
         from = quote + 2;
     }
-    let end = end.ok_or_else(|| format!("expected a closing quote behind '{inner:.64}"))?;
+    let end = end.ok_or_else(|| format!("expected a closing quote after '{inner:.64}"))?;
     Ok((Token::Text(&inner[..end]), &inner[end + 1..]))
 }
 

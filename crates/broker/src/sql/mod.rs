@@ -25,7 +25,7 @@ pub(crate) struct Condition(Vec<eval::Step>);
 
 impl Condition {
     /// # Errors
-    /// What was expected and what was found.
+    /// A message with the expected and the actual token.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         parser::parse(text).map(Self)
     }

@@ -9,7 +9,7 @@ const ZEROS: [u32; 37] = [
     0xa8d0, 0xa900, 0xa9d0, 0xa9f0, 0xaa50, 0xabf0, 0xff10,
 ];
 
-/// A number. Its type decides how a property is read that it is compared with.
+/// A number. Its type determines how a property is parsed for comparison.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Number {
     /// Written as an integer that fits 32 bits.

@@ -7,12 +7,13 @@ use super::eval::Step;
 use super::lexer::{self, Token};
 use super::number::Number;
 
-/// Most parentheses and prefix operators around one operand: the parser calls itself for each. Parentheses that open in a row count once.
+/// Maximum nesting of parentheses and prefix operators; the parser recurses for each. Consecutive opening parentheses
+/// count once.
 pub(super) const DEPTH_MAX: usize = 256;
-/// Most operands and operators. A list behind `IN` counts as one.
+/// Maximum operands and operators. An `IN` list counts as one.
 pub(super) const STEPS_MAX: usize = 65_536;
 
-/// What is known of an operand before it is evaluated.
+/// The static type of an operand.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Operand {
     Condition,
@@ -182,7 +183,8 @@ impl Parser<'_> {
         self.leave(prefix, inner)
     }
 
-    /// What is behind an opening parenthesis. Programs build conditions as `(((a) OR b) OR c)`, of any length: that takes a loop, not recursion.
+    /// Parses the text after an opening parenthesis. Generated conditions like `(((a) OR b) OR c)` can have any length,
+    /// so this loops instead of recursing.
     fn parenthesized(&mut self) -> Parsed {
         let mut open = 0_usize;
         while self.accept("(")? {
@@ -306,7 +308,7 @@ fn integer(digits: &str) -> Parsed<Number> {
 
 fn float(digits: &str) -> Parsed<Number> {
     let value = digits.parse().ok().filter(|value: &f64| value.is_finite() && *value > 0.0);
-    let refused =
+    let rejected =
         || format!("{digits:.64} is out of range: a number with a decimal point or an exponent is finite and not zero");
-    value.map(Number::Double).ok_or_else(refused)
+    value.map(Number::Double).ok_or_else(rejected)
 }

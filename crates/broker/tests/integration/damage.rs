@@ -1,4 +1,4 @@
-//! What the disk cannot read is refused, and the scrubber is told, as with other damage.
+//! A disk read error fails the request and is reported to the scrubber, like other corruption.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ fn a_batch_that_the_disk_cannot_read_is_refused_and_suspected() {
     let wanted = ProducePartition { topic: topic(), partition: 0, records };
     let produced = node.runtime.block_on(node.broker.produce(vec![wanted], Acks::All { timeout_ms: 30_000 }));
     assert!(produced[0].is_ok(), "{produced:?}");
-    // Raft reads it to apply it, and would end.
+    // Wait for apply first: a read error there would stop the node.
     let group = node.broker.replica(BrokerGroupId::SYSTEM).unwrap();
     until("applied", || {
         group.applied().borrow().map(|mark| mark.index) == group.log().last().map(|(_, index)| index.0)
@@ -59,7 +59,7 @@ fn a_batch_that_the_disk_cannot_read_is_refused_and_suspected() {
     let refused = node.runtime.block_on(node.broker.fetch(fetch)).remove(0).unwrap_err();
     assert!(
         begun.elapsed() >= Duration::from_secs(1),
-        "it may be repaired meanwhile, and Java's consumer makes no pause"
+        "it may be repaired meanwhile, and the Java consumer does not back off"
     );
     assert!(
         matches!(&refused, BrokerError::Storage(cause) if cause.contains("the disk cannot read it")),

@@ -1,4 +1,4 @@
-//! How much a fetch gives of what lies ready, and when it waits.
+//! Fetch size limits and waiting.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ fn topic() -> TopicRef {
     TopicRef::Name("t".to_owned())
 }
 
-/// Each of a producer of its own: the broker makes one batch of single records that lie side by side, unless somebody numbers them.
+/// Each batch has its own producer, because the broker merges adjacent single records without sequences.
 fn batch(producer: usize) -> Bytes {
     let mut builder = BatchBuilder::new().producer(ProducerId(producer as i64), ProducerEpoch(0), 0);
     builder.push(TimestampMs(1), None, Some(b"a small record")).unwrap();
@@ -29,7 +29,7 @@ async fn one(node: &Node, producer: usize) {
     assert!(produced[0].is_ok(), "{produced:?}");
 }
 
-/// From the start. Nothing else comes by itself, so whoever waits does so for longer than this test does.
+/// Fetches from the start. No more records arrive, so a fetch that waits would outlast the test.
 fn request(bytes_min: usize, bytes_max: usize) -> Fetch {
     let partition = FetchPartition {
         topic: topic(),
@@ -45,7 +45,7 @@ fn request(bytes_min: usize, bytes_max: usize) -> Fetch {
 
 async fn fetch(node: &Node, bytes_min: usize, bytes_max: usize) -> usize {
     let fetched = timeout(PATIENCE, node.broker.fetch(request(bytes_min, bytes_max))).await;
-    fetched.expect("enough lies ready").remove(0).unwrap().records.len()
+    fetched.expect("enough bytes are available").remove(0).unwrap().records.len()
 }
 
 #[test]
@@ -55,16 +55,16 @@ fn whatever_lies_ready_is_given_up_to_the_limits() {
     node.create_topic_of("t", 1, &[]);
     node.runtime.block_on(join_all((0..BATCHES).map(|producer| one(&node, producer))));
     node.stop();
-    // The next leader has nothing in memory.
+    // The new leader has an empty tail.
     copy_dir(dir.path(), copy.path());
     let node = Node::start(copy.path());
     let size = batch(0).len();
     node.runtime.block_on(async {
         assert_eq!(fetch(&node, BATCHES * size, 1 << 20).await, BATCHES);
         assert_eq!(fetch(&node, 1, 10 * size).await, 10);
-        // The eleventh batch does not fit as a whole: there will never be more for this request.
+        // The eleventh batch does not fit, so waiting cannot add bytes.
         assert_eq!(fetch(&node, 11 * size - 1, 11 * size - 1).await, 10);
-        // What is not there is waited for.
+        // The fetch waits for missing bytes.
         let one_more = async {
             sleep(Duration::from_millis(50)).await;
             one(&node, BATCHES).await

@@ -1,4 +1,4 @@
-//! Consumer groups of a real node that stops and comes back: log, Raft and state on disk, called where front ends call.
+//! Consumer groups on a real node, across restarts.
 
 use std::time::Duration;
 
@@ -150,7 +150,7 @@ fn a_group_outlives_its_coordinator_without_a_rebalance() {
     assert_eq!((joined.generation, &joined.leader, joined.members.len()), (1, &joined.member_id, 1));
     assert!(joined.member_id.0.starts_with("client-"), "{joined:?}");
     assert_eq!(node.sync("g", &joined, b"mine"), Bytes::from_static(b"mine"));
-    // The same partition twice: the later one counts.
+    // The same partition twice: the later commit wins.
     let commits = [("t", 0, 5), ("no", 0, 1), ("t", 2, 1), ("t", 0, 0), ("t", 1, 0)];
     let unknown = |partition| BrokerError::UnknownPartition { topic: "t".to_owned(), partition };
     let expected = [Ok(()), Err(BrokerError::UnknownTopic("no".to_owned())), Err(unknown(2)), Ok(()), Ok(())];
@@ -159,7 +159,7 @@ fn a_group_outlives_its_coordinator_without_a_rebalance() {
     assert_eq!(node.commit_offsets("alone", None, &[("t", 1, 0)]), [Ok(())]);
     node.stop();
 
-    // A process opens a state once in its life, so the node goes on in a copy of its directory.
+    // A process can open a state only once, so restart from a copy of the directory.
     let copy = tempfile::tempdir().unwrap();
     copy_dir(dir.path(), copy.path());
     let node = Node::start(copy.path());
@@ -178,15 +178,15 @@ fn a_group_outlives_its_coordinator_without_a_rebalance() {
     node.stop();
 }
 
-/// What serves clients runs on this thread, and so stalls with it: afterwards the member's request has arrived and its deadline has
-/// come. Timers are looked at after each task, so that the deadline has come before the request is taken.
+/// The client-facing tasks run on this thread and stall with it. After the stall, the member's request is queued and
+/// its deadline has passed. Timers are polled after each task, so the deadline fires before the request is handled.
 #[test]
 fn a_request_that_came_during_a_stall_is_heard_before_a_deadline_that_came_too() {
     const REBALANCE_TIMEOUT_MS: u32 = 500;
     let dir = tempfile::tempdir().unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().event_interval(1).enable_all().build().unwrap();
     let node = Node::start_on(runtime, dir.path(), |_, _| {});
-    // Whoever has joined and does not sync within this time is dropped.
+    // A member that does not sync within this time is removed.
     let request = JoinRequest { rebalance_timeout_ms: REBALANCE_TIMEOUT_MS, ..join_of("g") };
     let joined = node.runtime.block_on(node.broker.join_group(request, None)).unwrap();
     std::thread::sleep(2 * Duration::from_millis(u64::from(REBALANCE_TIMEOUT_MS)));
@@ -206,10 +206,10 @@ fn a_join_that_waits_for_other_members_gives_back_its_share_of_the_budget() {
     let budget = RequestBudget::new(1_000);
     let share = node.runtime.block_on(budget.admit(700));
     let broker = node.broker.clone();
-    // The member that is there has not joined again yet.
+    // The existing member has not rejoined yet.
     let waits = node.runtime.spawn(async move { broker.join_group(join_of("g"), Some(share)).await });
     let admitted = node.runtime.block_on(async { tokio::time::timeout(PATIENCE, budget.admit(700)).await });
-    assert!(admitted.is_ok(), "the share is still held");
+    assert!(admitted.is_ok(), "the permit is still held");
     assert!(!waits.is_finished());
     node.stop();
 }
@@ -253,7 +253,7 @@ fn an_offset_beyond_the_end_of_its_leader_epoch_is_truncated_when_it_is_first_fe
     node.stop();
 }
 
-/// Sarama 1.41 and kafka-go send it with every offset.
+/// Sarama 1.41 and kafka-go send epoch 0 with every offset.
 #[test]
 fn epoch_0_pulls_nothing_back() {
     let dir = tempfile::tempdir().unwrap();
@@ -268,14 +268,14 @@ fn epoch_0_pulls_nothing_back() {
     node.stop();
 }
 
-/// A consumer that heard "nothing is committed" would begin at the end, or anew.
+/// "No committed offset" would reset the consumer to the end or the start.
 #[test]
 fn a_coordinator_that_does_not_know_the_partition_yet_does_not_say_that_nothing_is_committed() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     node.create_topic("t", &[]);
     let topic = node.broker.topic(&TopicRef::Name("t".to_owned())).unwrap().id;
-    // As another coordinator has taken it, whose catalog had more partitions.
+    // As if committed through another coordinator, whose catalog had more partitions.
     let partition = TopicPartition { topic, partition: 100 };
     let committed = CommittedOffset {
         is_epoch_stale: false,
@@ -301,7 +301,7 @@ fn a_coordinator_that_does_not_know_the_partition_yet_does_not_say_that_nothing_
     node.stop();
 }
 
-/// Several broker groups hold the partitions and coordinate the groups: no lag is told twice, and none is missing.
+/// With several broker groups, each lag is reported exactly once.
 #[test]
 fn lag_is_told_of_every_committed_offset_until_its_group_goes() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! The broker through its own interface, without a front end.
+//! Integration tests of the broker API, without a front end.
 
 mod common;
 mod damage;

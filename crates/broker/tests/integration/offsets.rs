@@ -27,7 +27,7 @@ impl Node {
         assert!(produced[0].is_ok(), "{produced:?}");
     }
 
-    /// Gives the new log start.
+    /// Returns the new log start.
     fn delete_before(&self, offset: Option<i64>) -> i64 {
         let deleted = self.broker.delete_records(topic(), 0, offset.map(Offset), 30_000);
         self.runtime.block_on(deleted).unwrap().0
@@ -52,12 +52,12 @@ fn a_look_up_by_time_finds_only_what_is_kept() {
     node.produce_batch(batch(&[30, 10, 20]));
     assert_eq!((node.at_or_after(15), node.look_up(OffsetQuery::MaxTimestamp)), ((0, 30), (0, 30)));
 
-    // The batch stays whole, its first record is gone.
+    // The batch remains, but its first record is deleted.
     assert_eq!(node.delete_before(Some(1)), 1);
     assert_eq!((node.at_or_after(15), node.at_or_after(25)), ((2, 20), NOT_FOUND));
     assert_eq!(node.look_up(OffsetQuery::MaxTimestamp), (2, 20));
 
-    // Neither what was deleted nor a header that says too much hides what lies behind it.
+    // Neither deleted records nor an overstated header timestamp hide later records.
     node.produce_batch(set_timestamp(batch(&[5]), TimestampKind::CreateTime, TimestampMs(50)));
     node.produce_batch(batch(&[25]));
     assert_eq!((node.at_or_after(25), node.at_or_after(40)), ((4, 25), NOT_FOUND));

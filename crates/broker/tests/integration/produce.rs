@@ -60,7 +60,7 @@ fn only_min_insync_replicas_1_lets_acks_choose_the_replication() {
     node.create_topic("default", &[]);
     node.create_topic("one", &[("min.insync.replicas", "1")]);
     node.create_topic("async", &[("duolog.replication", "async")]);
-    // An acknowledgement before a quorum has the batch rests on the leader's lease.
+    // An acknowledgement without a quorum relies on the leader's lease.
     let is_early =
         |topic, acks| produce(&node, topic, batch(BatchBuilder::new(), &[1], 1), acks).unwrap().lease.is_some();
     let found = ["default", "one", "async"].map(|topic| [is_early(topic, Acks::Leader), is_early(topic, ALL)]);

@@ -92,7 +92,7 @@ fn topic() -> TopicRef {
     TopicRef::Name("t".to_owned())
 }
 
-/// A consumer that is given later records instead never learns that it has missed some.
+/// A consumer that got later records instead would never notice the gap.
 #[test]
 fn a_fetch_that_the_log_start_overtakes_is_out_of_range() {
     let dir = tempfile::tempdir().unwrap();
@@ -132,7 +132,7 @@ fn a_fetch_that_the_log_start_overtakes_is_out_of_range() {
     assert!(matches!(fetched, Err(BrokerError::OffsetOutOfRange { found: 0, start: 2, .. })), "{fetched:?}");
 }
 
-/// A disk that reports no free space once it is told to.
+/// A disk that can be switched to report no free space.
 #[derive(Default)]
 struct Space {
     is_full: AtomicBool,
@@ -144,7 +144,7 @@ impl DiskHook for Space {
     }
 }
 
-/// A follower with a full disk still confirms its leader's lease, but it does not take the records.
+/// A follower with a full disk still confirms its leader's lease but accepts no records.
 #[test]
 fn an_early_acknowledgement_is_not_confirmed_while_no_quorum_takes_entries() {
     let dir = tempfile::tempdir().unwrap();

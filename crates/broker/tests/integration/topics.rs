@@ -1,4 +1,4 @@
-//! Where the partitions of a topic lie, and from when on they are said to be there.
+//! Partition placement, and when partitions are reported to exist.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ impl Node {
     }
 }
 
-/// In another broker group the leader epoch could be lower, and librdkafka takes that for old news.
+/// In another broker group the leader epoch could be lower, which librdkafka treats as stale.
 #[test]
 fn a_topic_that_is_made_again_lies_where_it_did() {
     let dir = tempfile::tempdir().unwrap();
@@ -32,8 +32,9 @@ fn a_topic_that_is_made_again_lies_where_it_did() {
     node.stop();
 }
 
-/// Asks for topic `t` to have so many partitions, and once more as soon as the catalog has them. Gives the second answer, a refusal, which
-/// must not come before the hosting groups have the change: until then they could take records for a deleted topic of that name.
+/// Requests a partition count for topic `t`, and again once the catalog has it. Returns the second response, a
+/// rejection. It must wait for the hosting groups, which could otherwise accept records for a deleted topic of that
+/// name.
 fn ask_twice(
     prepare: impl FnOnce(&Node),
     partitions: usize,

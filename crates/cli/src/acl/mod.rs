@@ -1,4 +1,4 @@
-//! `duolog acl`: create, list, delete. The same rules that `kafka-acls` shows.
+//! `duolog acl`: create, list, delete. Manages the same ACLs as `kafka-acls`.
 
 use anyhow::ensure;
 use clap::{Args, Subcommand};
@@ -9,12 +9,12 @@ use crate::exit::Exit;
 use crate::output::{Out, OutputFormat, Table, count};
 use crate::run::{block_on, confirm};
 
-/// Commands about access control lists.
+/// Manages access control lists (ACLs).
 #[derive(Debug, Subcommand)]
 pub enum AclCommand {
-    /// Allows or denies something. Without a rule nothing is allowed, and a rule that denies counts for more than any other.
+    /// Creates allow or deny rules. Access is denied by default, and a deny rule overrides any allow rule.
     Create(CreateCommand),
-    /// Shows rules.
+    /// Lists rules.
     List(ListCommand),
     /// Deletes rules.
     Delete(DeleteCommand),
@@ -36,7 +36,7 @@ pub struct CreateCommand {
     /// The user; `*` means every user.
     #[arg(long)]
     user: String,
-    /// What it is about: read, write, describe, create, delete, alter, … or all.
+    /// The operations: read, write, describe, create, delete, alter, … or all.
     #[arg(long, required = true, value_delimiter = ',')]
     operation: Vec<AclOperation>,
     /// Topics; `*` means all.
@@ -45,16 +45,16 @@ pub struct CreateCommand {
     /// Consumer groups; `*` means all.
     #[arg(long)]
     group: Vec<String>,
-    /// The cluster.
+    /// Apply the rule to the cluster resource.
     #[arg(long)]
     cluster: bool,
-    /// Names are beginnings of names.
+    /// Treat the names as prefixes.
     #[arg(long)]
     prefixed: bool,
     /// Deny instead of allow.
     #[arg(long)]
     deny: bool,
-    /// IP address of clients that it holds for; `*` means all.
+    /// The client IP address that the rule applies to; `*` means all.
     #[arg(long, default_value = "*")]
     host: String,
 }
@@ -64,7 +64,7 @@ struct FilterArgs {
     /// Only rules that name this user.
     #[arg(long)]
     user: Option<String>,
-    /// Only rules for this topic, by the name as it stands in the rule.
+    /// Only rules with exactly this topic name.
     #[arg(long, conflicts_with_all = ["group", "cluster"])]
     topic: Option<String>,
     /// Only rules for this consumer group.
@@ -73,7 +73,7 @@ struct FilterArgs {
     /// Only rules for the cluster.
     #[arg(long)]
     cluster: bool,
-    /// Rules that are about the topic or group, those with `*` and with beginnings of its name included.
+    /// Include wildcard and prefixed rules that match the topic or group.
     #[arg(long)]
     matching: bool,
     /// Only rules for this operation.
@@ -106,7 +106,7 @@ pub struct DeleteCommand {
     output: OutputArgs,
     #[command(flatten)]
     filter: FilterArgs,
-    /// Do not ask.
+    /// Do not ask for confirmation.
     #[arg(long)]
     yes: bool,
 }
@@ -115,7 +115,7 @@ impl AclCommand {
     /// Runs the command.
     ///
     /// # Errors
-    /// It was not done; the error says what was wrong, what was expected and what to do.
+    /// The command failed. The error names the cause and the remedy.
     pub fn run(self) -> anyhow::Result<Exit> {
         match self {
             Self::Create(command) => block_on(create(command))?,
@@ -127,13 +127,13 @@ impl AclCommand {
 }
 
 impl CreateCommand {
-    /// A rule per operation and resource.
+    /// One rule per operation and resource.
     fn acls(&self) -> anyhow::Result<Vec<Acl>> {
         let topics = self.topic.iter().map(|name| (AclResourceType::Topic, name.as_str()));
         let groups = self.group.iter().map(|name| (AclResourceType::Group, name.as_str()));
         let cluster = self.cluster.then_some((AclResourceType::Cluster, Acl::CLUSTER_NAME));
         let resources: Vec<_> = topics.chain(groups).chain(cluster).collect();
-        ensure!(!resources.is_empty(), "expected --topic, --group or --cluster: what is the rule about?");
+        ensure!(!resources.is_empty(), "no resource given: expected --topic, --group or --cluster");
         let mut acls = Vec::new();
         for operation in &self.operation {
             for (resource_type, name) in &resources {
@@ -192,13 +192,13 @@ async fn delete(command: DeleteCommand) -> anyhow::Result<()> {
     let filter = command.filter.filter();
     ensure!(
         filter != AclFilter { pattern: filter.pattern, ..AclFilter::default() },
-        "expected --user, --topic, --group, --cluster or --operation: which rules?"
+        "no filter given: expected --user, --topic, --group, --cluster or --operation"
     );
     let client = command.connection.client()?;
     if !command.yes {
         let found = client.acls(&filter).await?;
         eprint!("{}", table(&found));
-        confirm(&format!("deletes {}", count(found.len() as u64, "rule")), "delete")?;
+        confirm(&format!("this deletes {}", count(found.len() as u64, "rule")), "delete")?;
     }
     let deleted = client.delete_acls(&filter).await?;
     show(command.output, &deleted, "deleted")

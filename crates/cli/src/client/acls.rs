@@ -1,4 +1,4 @@
-//! Access control lists. Every node takes these calls.
+//! ACL requests. Any node accepts them.
 
 use duolog_types::{Acl, AclFilter, AclOperation, AclPatternFilter, AclPermission, AclResourceType, PatternType};
 use kafka_protocol::messages::create_acls_request::AclCreation;
@@ -12,15 +12,15 @@ const DESCRIBE_ACLS: Api = api("DescribeAcls", 1, 3);
 const CREATE_ACLS: Api = api("CreateAcls", 1, 3);
 const DELETE_ACLS: Api = api("DeleteAcls", 1, 3);
 
-/// Kafka's numbers in filters: everything, and what is about a resource.
+/// Kafka's codes of the filter values ANY and MATCH.
 const ANY: i8 = 1;
 const MATCH: i8 = 2;
 
 impl Client {
-    /// Adds ACLs; those that are there stay.
+    /// Adds ACLs and keeps the existing ones.
     ///
     /// # Errors
-    /// The node refuses, or no node answers; so for every call here.
+    /// For every request here: the node rejects it, or no node is reachable.
     pub async fn create_acls(&self, acls: &[Acl]) -> Result<(), ClientError> {
         let creation = |acl: &Acl| {
             AclCreation::default()
@@ -35,13 +35,13 @@ impl Client {
         let request = |_version| CreateAclsRequest::default().with_creations(acls.iter().map(creation).collect());
         let response = self.call_any(CREATE_ACLS, self.timeout(), request).await?;
         for (acl, result) in acls.iter().zip(&response.results) {
-            let what = || format!("the ACL of {} on {:?} was not created", acl.principal, acl.name);
+            let what = || format!("failed to create the ACL of {} on {:?}", acl.principal, acl.name);
             check(what, result.error_code, result.error_message.as_ref())?;
         }
         Ok(())
     }
 
-    /// The ACLs that a filter finds. What this build does not know is left out.
+    /// Returns the ACLs that match a filter. Skips those with values unknown to this build.
     pub async fn acls(&self, filter: &AclFilter) -> Result<Vec<Acl>, ClientError> {
         let request = |_version| {
             DescribeAclsRequest::default()
@@ -54,7 +54,7 @@ impl Client {
                 .with_permission_type(number(filter.permission.map(AclPermission::number)))
         };
         let response = self.call_any(DESCRIBE_ACLS, self.attempt(), request).await?;
-        check(|| "the ACLs were not listed".to_owned(), response.error_code, response.error_message.as_ref())?;
+        check(|| "failed to list ACLs".to_owned(), response.error_code, response.error_message.as_ref())?;
         let mut acls = Vec::new();
         for resource in &response.resources {
             for rule in &resource.acls {
@@ -67,7 +67,7 @@ impl Client {
         Ok(acls)
     }
 
-    /// Deletes the ACLs that a filter finds, and gives them.
+    /// Deletes and returns the ACLs that match a filter.
     pub async fn delete_acls(&self, filter: &AclFilter) -> Result<Vec<Acl>, ClientError> {
         let request = |_version| {
             let filter = DeleteAclsFilter::default()
@@ -82,7 +82,7 @@ impl Client {
         };
         let response = self.call_any(DELETE_ACLS, self.timeout(), request).await?;
         let Some(result) = response.filter_results.first() else { return Ok(Vec::new()) };
-        check(|| "the ACLs were not deleted".to_owned(), result.error_code, result.error_message.as_ref())?;
+        check(|| "failed to delete ACLs".to_owned(), result.error_code, result.error_message.as_ref())?;
         let deleted = result.matching_acls.iter().filter_map(|rule| {
             acl(
                 [rule.resource_type, rule.pattern_type, rule.operation, rule.permission_type],

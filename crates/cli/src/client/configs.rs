@@ -1,4 +1,4 @@
-//! Configs of topics and of consumer groups. Every node takes these calls.
+//! Requests for topic and consumer group configs. Any node accepts them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,10 +15,10 @@ const INCREMENTAL_ALTER_CONFIGS: Api = api("IncrementalAlterConfigs", 0, 1);
 
 const OPERATION_SET: i8 = 0;
 const OPERATION_DELETE: i8 = 1;
-/// Kafka's ConfigSource of what was set on a topic or a group itself.
+/// Kafka's ConfigSource codes of configs set on a topic or on a group.
 const EXPLICIT: [i8; 2] = [1, 8];
 
-/// What has configs.
+/// A kind of resource that has configs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Resource {
     /// A topic.
@@ -44,7 +44,7 @@ impl Resource {
     }
 }
 
-/// Where a config's value comes from.
+/// The source of a config value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConfigOrigin {
     /// Set on the topic or group.
@@ -60,16 +60,16 @@ pub struct ConfigEntry {
     pub name: String,
     /// The effective value.
     pub value: String,
-    /// Where it comes from.
+    /// The source of the value.
     pub origin: ConfigOrigin,
 }
 
 /// A change of one config.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConfigChange {
-    /// Set it.
+    /// Sets a key to a value.
     Set(String, String),
-    /// Back to the default.
+    /// Resets a key to its default.
     Delete(String),
 }
 
@@ -77,16 +77,16 @@ impl fmt::Display for ConfigChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Set(key, value) => write!(f, "{key}={value}"),
-            Self::Delete(key) => write!(f, "{key} at its default"),
+            Self::Delete(key) => write!(f, "{key} reset to default"),
         }
     }
 }
 
 impl Client {
-    /// Configs of topics or groups, by name; all of them, or those with the given names. Topics that are unknown are left out.
+    /// Returns the configs of each topic or group: all, or only `names`. Skips unknown topics.
     ///
     /// # Errors
-    /// The node refuses, or no node answers; so for every call here.
+    /// For every request here: the node rejects it, or no node is reachable.
     pub async fn configs(
         &self,
         resource: Resource,
@@ -111,7 +111,7 @@ impl Client {
         Ok(known.map(|r| (r.resource_name.to_string(), r.configs.iter().map(config_entry).collect())).collect())
     }
 
-    /// Changes configs of a topic or a group, all or none.
+    /// Changes configs of a topic or a group atomically.
     pub async fn alter_configs(
         &self,
         resource: Resource,
@@ -128,7 +128,7 @@ impl Client {
         let response = self.call_any(INCREMENTAL_ALTER_CONFIGS, self.timeout(), request).await?;
         let Some(result) = response.responses.first() else { return Ok(()) };
         check(
-            || format!("{} {name:?} was not changed", resource.noun()),
+            || format!("failed to alter {} {name:?}", resource.noun()),
             result.error_code,
             result.error_message.as_ref(),
         )

@@ -11,8 +11,8 @@ use tokio::net::TcpStream;
 
 use super::{Address, Api, ClientError};
 
-/// An answer that claims more is none.
-const ANSWER_BYTES_MAX: usize = 256 << 20;
+/// A response that declares a larger size is invalid.
+const RESPONSE_BYTES_MAX: usize = 256 << 20;
 const API_VERSIONS_VERSION: i16 = 0;
 const CLIENT_ID: &str = "duolog-cli";
 
@@ -21,7 +21,7 @@ pub(super) struct Connection {
     address: Address,
     stream: TcpStream,
     next_correlation_id: i32,
-    /// Lowest and highest version of each API that the node offers, by key.
+    /// Lowest and highest version that the node supports, by API key.
     offered: BTreeMap<i16, (i16, i16)>,
 }
 
@@ -32,7 +32,7 @@ impl Connection {
         let stream = match connecting.await {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) => return Err(reason(error.to_string())),
-            Err(_) => return Err(reason(format!("not connected within {} ms", limit.as_millis()))),
+            Err(_) => return Err(reason(format!("timed out after {} ms", limit.as_millis()))),
         };
         stream.set_nodelay(true).map_err(|error| reason(error.to_string()))?;
         let mut connection =
@@ -45,7 +45,7 @@ impl Connection {
         Ok(connection)
     }
 
-    /// The highest version that both sides speak.
+    /// The highest version that both sides support.
     pub(super) fn version<R: Request>(&self, api: Api) -> Result<i16, ClientError> {
         let (min, max) = (R::VERSIONS.min.max(api.version_min), R::VERSIONS.max.min(api.version_max_inclusive));
         let not_offered = |found| ClientError::NotOffered { address: self.address.clone(), api: api.name, found };
@@ -57,7 +57,7 @@ impl Connection {
         Ok(version)
     }
 
-    /// Sends a request and reads its answer. After an error, or when it is dropped, the connection must not be used again.
+    /// Sends a request and reads its response. The connection must not be reused after an error or a cancellation.
     pub(super) async fn exchange<R: Request>(
         &mut self,
         api: &'static str,
@@ -89,38 +89,38 @@ impl Connection {
         frame.put_u32(0);
         header.encode(&mut frame, R::header_version(version)).map_err(|error| error.to_string())?;
         request.encode(&mut frame, version).map_err(|error| error.to_string())?;
-        let length = u32::try_from(frame.len() - 4).map_err(|_| "it is longer than 4 GiB".to_owned())?;
+        let length = u32::try_from(frame.len() - 4).map_err(|_| "the request exceeds 4 GiB".to_owned())?;
         frame[..4].copy_from_slice(&length.to_be_bytes());
         Ok(frame)
     }
 
     async fn round_trip<R: Request>(&mut self, id: i32, version: i16, frame: &[u8]) -> Result<R::Response, String> {
-        let io = |error: std::io::Error| format!("the connection ended ({error})");
+        let io = |error: std::io::Error| format!("connection closed ({error})");
         self.stream.write_all(frame).await.map_err(io)?;
         let length = self.stream.read_u32().await.map_err(io)? as usize;
-        if length > ANSWER_BYTES_MAX {
-            return Err(format!("the answer claims {length} bytes, at most {ANSWER_BYTES_MAX} were expected"));
+        if length > RESPONSE_BYTES_MAX {
+            return Err(format!("response size of {length} bytes exceeds the limit of {RESPONSE_BYTES_MAX}"));
         }
-        // Grows with what arrives, not with what is claimed.
+        // Allocate as bytes arrive, not from the declared length.
         let mut answer = Vec::new();
         let read = (&mut self.stream).take(length as u64).read_to_end(&mut answer).await.map_err(io)?;
         if read < length {
-            return Err(format!("the connection ended after {read} of {length} bytes"));
+            return Err(format!("connection closed after {read} of {length} bytes"));
         }
         decode::<R>(id, version, answer.into())
     }
 }
 
 fn decode<R: Request>(id: i32, version: i16, mut answer: Bytes) -> Result<R::Response, String> {
-    let wrong = |error: &dyn std::fmt::Display| format!("the answer is not understood: {error}");
+    let wrong = |error: &dyn std::fmt::Display| format!("malformed response: {error}");
     let header_version = R::Response::header_version(version);
     let header = ResponseHeader::decode(&mut answer, header_version).map_err(|error| wrong(&error))?;
     if header.correlation_id != id {
-        return Err(format!("expected the answer to request {id}, found one to {}", header.correlation_id));
+        return Err(format!("expected correlation id {id}, found {}", header.correlation_id));
     }
     let response = R::Response::decode(&mut answer, version).map_err(|error| wrong(&error))?;
     if answer.has_remaining() {
-        return Err(wrong(&format!("{} bytes are left over", answer.remaining())));
+        return Err(wrong(&format!("{} trailing bytes", answer.remaining())));
     }
     Ok(response)
 }

@@ -1,74 +1,74 @@
-//! What can go wrong between the client and a node.
+//! Errors of the Kafka client.
 
 use kafka_protocol::ResponseError;
 
 use super::Address;
 
-/// A call that had no good end. Each variant says whom was asked; Kafka's codes are apart, since some mean "try again".
+/// A failed request. Kafka error codes have their own variant, because some are retriable.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// No connection.
+    /// The connection attempt failed.
     #[error("cannot connect to {address}: {reason}; is a node running there, and is this its Kafka port?")]
     Connect {
-        /// Who was asked.
+        /// The node.
         address: Address,
-        /// Why not.
+        /// The cause.
         reason: String,
     },
-    /// The connection ended, or its bytes are no answer.
+    /// The connection closed, or the response is malformed.
     #[error("{api} at {address}: {reason}")]
     Broken {
-        /// Who was asked.
+        /// The node.
         address: Address,
-        /// What was asked.
+        /// The API name.
         api: &'static str,
-        /// What happened.
+        /// The cause.
         reason: String,
     },
-    /// No answer in time.
-    #[error("{api} at {address}: no answer within {limit_ms} ms")]
+    /// The request timed out.
+    #[error("{api} at {address}: no response within {limit_ms} ms")]
     TimedOut {
-        /// Who was asked.
+        /// The node.
         address: Address,
-        /// What was asked.
+        /// The API name.
         api: &'static str,
-        /// How long.
+        /// The timeout.
         limit_ms: u128,
     },
-    /// The node does not know the API, or none of the versions that this client speaks.
+    /// The node does not support the API in any version that this client implements.
     #[error(
-        "the node at {address} does not offer {api}{found}: it runs another version of Duolog than this command; upgrade the node, or use its own `duolog`"
+        "the node at {address} does not support {api}{found}: its Duolog version differs from this command's; upgrade the node, or use its `duolog` binary"
     )]
     NotOffered {
-        /// Who was asked.
+        /// The node.
         address: Address,
-        /// What was asked.
+        /// The API name.
         api: &'static str,
-        /// The versions that it offers and those that were expected, or nothing.
+        /// The expected and the supported versions; empty if the API is unknown.
         found: String,
     },
-    /// A request that cannot be written in the version that the node speaks.
-    #[error("{api} cannot be asked of {address}: {reason}")]
+    /// The request cannot be encoded in the negotiated version.
+    #[error("cannot encode the {api} request for {address}: {reason}")]
     Request {
-        /// Who was to be asked.
+        /// The node.
         address: Address,
-        /// What.
+        /// The API name.
         api: &'static str,
-        /// Why not.
+        /// The cause.
         reason: String,
     },
-    /// The node answered with one of Kafka's codes.
+    /// The node returned a Kafka error code.
     #[error("{what}: {sentence} ({code})")]
     Refused {
-        /// What was asked for.
+        /// The operation or resource.
         what: String,
         /// Kafka's code.
         code: ResponseError,
-        /// The node's own sentence, or what the code means.
+        /// The node's error message, or a description of the code.
         sentence: String,
     },
-    /// No node leads a partition, or coordinates a group, for now.
-    #[error("{what} has no leader at the moment; `duolog cluster health` says why")]
+    /// A partition currently has no leader, or a group no coordinator.
+    #[error("{what} currently has no leader; run `duolog cluster health` for the cause")]
     NoLeader {
         /// The partition or the group.
         what: String,
@@ -76,13 +76,13 @@ pub enum ClientError {
 }
 
 impl ClientError {
-    /// An error code with what it was about; `message` is the node's own sentence.
+    /// Builds the error for a Kafka error code; `message` is the node's error message.
     pub(crate) fn refused(what: impl Into<String>, code: ResponseError, message: Option<&str>) -> Self {
         let sentence = message.filter(|message| !message.is_empty()).unwrap_or_else(|| meaning(code)).to_owned();
         Self::Refused { what: what.into(), code, sentence }
     }
 
-    /// Whether another attempt, maybe at another node, can end better.
+    /// Whether a retry, possibly at another node, can succeed.
     pub(crate) fn is_retriable(&self) -> bool {
         match self {
             Self::Connect { .. } | Self::Broken { .. } | Self::TimedOut { .. } | Self::NoLeader { .. } => true,
@@ -91,7 +91,7 @@ impl ClientError {
         }
     }
 
-    /// Whether what was asked for may have been done all the same.
+    /// Whether the request may have taken effect despite the error.
     pub(crate) fn may_be_done(&self) -> bool {
         match self {
             Self::Broken { .. } | Self::TimedOut { .. } => true,
@@ -111,32 +111,30 @@ impl ClientError {
     }
 }
 
-/// A sentence for the codes that a user meets.
+/// Describes the error codes that users commonly see.
 fn meaning(code: ResponseError) -> &'static str {
     match code {
-        ResponseError::UnknownTopicOrPartition => {
-            "there is no such topic or partition; `duolog topic list` shows all topics"
-        }
-        ResponseError::TopicAlreadyExists => "the topic exists already",
+        ResponseError::UnknownTopicOrPartition => "unknown topic or partition; `duolog topic list` shows all topics",
+        ResponseError::TopicAlreadyExists => "the topic already exists",
         ResponseError::InvalidTopicException => {
-            "not a topic name: expected 1 to 249 of letters, digits, '.', '_' and '-'"
+            "invalid topic name: expected 1 to 249 letters, digits, '.', '_' and '-'"
         }
         ResponseError::OffsetOutOfRange => "the offset is not between the log start offset and the log end offset",
         ResponseError::NotLeaderOrFollower | ResponseError::LeaderNotAvailable => {
-            "the partition has no leader at the moment"
+            "the partition currently has no leader"
         }
         ResponseError::NotCoordinator
         | ResponseError::CoordinatorNotAvailable
-        | ResponseError::CoordinatorLoadInProgress => "the consumer group has no coordinator at the moment",
-        ResponseError::RequestTimedOut => "not done in time; it may be done later",
+        | ResponseError::CoordinatorLoadInProgress => "the consumer group currently has no coordinator",
+        ResponseError::RequestTimedOut => "the request timed out and may still complete",
         ResponseError::MessageTooLarge => "the batch is larger than the topic's max.message.bytes",
         ResponseError::NonEmptyGroup => "the consumer group has members; stop them first",
-        ResponseError::GroupIdNotFound => "there is no such consumer group; `duolog group list` shows all groups",
-        ResponseError::InvalidGroupId => "not a group id: expected at least one character",
-        ResponseError::UnknownMemberId => "the consumer group has members, or this member is not one any more",
+        ResponseError::GroupIdNotFound => "unknown consumer group; `duolog group list` shows all groups",
+        ResponseError::InvalidGroupId => "invalid group id: expected at least one character",
+        ResponseError::UnknownMemberId => "the consumer group has members, or this member was removed from it",
         ResponseError::InconsistentGroupProtocol => {
             "the members of the consumer group do not use the assignment strategy \"range\""
         }
-        _ => "the node refused",
+        _ => "the node rejected the request",
     }
 }

@@ -1,4 +1,4 @@
-//! Calls about consumer groups: each goes to the group's coordinator. Listing asks every node.
+//! Consumer group requests. Each goes to the group's coordinator, except ListGroups, which goes to every node.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -37,9 +37,9 @@ const KEY_TYPE_GROUP: i8 = 0;
 pub struct GroupListing {
     /// Its id.
     pub group: String,
-    /// Its state by Kafka's name; `None` where the node does not tell.
+    /// Its Kafka state name; `None` if the node does not report it.
     pub state: Option<String>,
-    /// `consumer`, or what its members call themselves.
+    /// The protocol type of its members, usually `consumer`.
     pub protocol_type: String,
 }
 
@@ -48,7 +48,7 @@ pub struct GroupListing {
 pub struct GroupDescription {
     /// Its id.
     pub group: String,
-    /// Its state by Kafka's name.
+    /// Its Kafka state name.
     pub state: String,
     /// The assignment strategy that its members agreed on.
     pub strategy: String,
@@ -59,33 +59,33 @@ pub struct GroupDescription {
 /// A member of a consumer group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupMember {
-    /// Given by the coordinator.
+    /// Assigned by the coordinator.
     pub member_id: String,
-    /// The client's own name.
+    /// Chosen by the client.
     pub client_id: String,
-    /// Where it connected from.
+    /// The host it connected from.
     pub client_host: String,
-    /// Its assignment, in the consumer protocol's form.
+    /// Its assignment, encoded in the consumer protocol.
     pub assignment: Bytes,
 }
 
-/// A member's place in a generation.
+/// A member's id and generation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberState {
-    /// Given by the coordinator; empty before the first join.
+    /// Assigned by the coordinator; empty before the first join.
     pub member_id: String,
-    /// Of the last join; −1 before.
+    /// The generation of the last join; −1 before the first.
     pub generation: i32,
 }
 
-/// A joined generation.
+/// The result of JoinGroup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Joined {
-    /// The place in it.
+    /// This member's id and generation.
     pub state: MemberState,
-    /// With the leader alone: every member's id and its subscription, in the consumer protocol's form.
+    /// Only for the group leader: each member's id and encoded subscription.
     pub members: Vec<(String, Bytes)>,
-    /// Whether this member is the leader, who assigns.
+    /// Whether this member is the group leader, which assigns partitions.
     pub leads: bool,
 }
 
@@ -101,19 +101,20 @@ pub struct OffsetToCommit {
 }
 
 impl Client {
-    /// Every consumer group of the nodes that answer, by id; and why others do not: what those coordinate is missing.
+    /// Returns the consumer groups of all reachable nodes, sorted by id, and the errors of the other nodes, whose
+    /// groups are missing.
     ///
     /// # Errors
-    /// No node answers, or one does not offer the call.
+    /// No node is reachable, or one does not support the request.
     pub async fn list_groups(&self) -> Result<(Vec<GroupListing>, Vec<ClientError>), ClientError> {
         let mut groups = BTreeMap::new();
-        let (mut silent, mut answers) = (Vec::new(), 0);
+        let (mut failures, mut answers) = (Vec::new(), 0);
         for (node, _) in self.nodes().await? {
             let request = |_version| ListGroupsRequest::default();
             let response = match self.call_node(node, LIST_GROUPS, self.attempt(), request).await {
                 Ok(response) => response,
                 Err(error) if error.is_retriable() => {
-                    silent.push(error);
+                    failures.push(error);
                     continue;
                 }
                 Err(error) => return Err(error),
@@ -128,24 +129,24 @@ impl Client {
                 groups.insert(group, listing);
             }
         }
-        match silent.pop() {
+        match failures.pop() {
             Some(error) if answers == 0 => Err(error),
-            last => Ok((groups.into_values().collect(), silent.into_iter().chain(last).collect())),
+            last => Ok((groups.into_values().collect(), failures.into_iter().chain(last).collect())),
         }
     }
 
     /// One consumer group. An unknown one is described as dead and empty, as Kafka does.
     ///
     /// # Errors
-    /// No coordinator within the time-out, or it refuses; so for every call below.
+    /// For every request below: no coordinator is found within the timeout, or it rejects the request.
     pub async fn describe_group(&self, group: &str) -> Result<GroupDescription, ClientError> {
         let request = |_version: i16| DescribeGroupsRequest::default().with_groups(vec![GroupId(text(group))]);
         self.with_retries(async || {
             let response = self.at_coordinator(group, DESCRIBE_GROUPS, self.attempt(), request).await?;
             let Some(described) = response.groups.into_iter().next() else {
-                return Err(ClientError::refused(words(group), ResponseError::GroupIdNotFound, None));
+                return Err(ClientError::refused(group_label(group), ResponseError::GroupIdNotFound, None));
             };
-            self.checked(group, described.error_code)?;
+            self.check_coordinator_error(group, described.error_code)?;
             let member =
                 |member: kafka_protocol::messages::describe_groups_response::DescribedGroupMember| GroupMember {
                     member_id: member.member_id.to_string(),
@@ -170,10 +171,10 @@ impl Client {
         self.with_retries(async || {
             let answer = self.at_coordinator(group, DELETE_GROUPS, self.timeout(), request).await;
             let answer = answer.and_then(|response| {
-                self.checked(group, response.results.first().map_or(0, |result| result.error_code))
+                self.check_coordinator_error(group, response.results.first().map_or(0, |result| result.error_code))
             });
             match answer {
-                // By the attempt whose answer was lost.
+                // An earlier attempt, whose response was lost, deleted the group.
                 Err(error) if may_be_done && error.code() == Some(ResponseError::GroupIdNotFound) => Ok(()),
                 answer => answer.inspect_err(|error| may_be_done |= error.may_be_done()),
             }
@@ -187,11 +188,11 @@ impl Client {
             |_version: i16| OffsetFetchRequest::default().with_group_id(GroupId(text(group))).with_topics(None);
         self.with_retries(async || {
             let response = self.at_coordinator(group, OFFSET_FETCH, self.attempt(), request).await?;
-            self.checked(group, response.error_code)?;
+            self.check_coordinator_error(group, response.error_code)?;
             let mut committed = BTreeMap::new();
             for topic in response.topics {
                 for partition in topic.partitions.iter().filter(|partition| partition.committed_offset >= 0) {
-                    self.checked(group, partition.error_code)?;
+                    self.check_coordinator_error(group, partition.error_code)?;
                     committed.insert((topic.name.to_string(), partition.partition_index), partition.committed_offset);
                 }
             }
@@ -200,7 +201,7 @@ impl Client {
         .await
     }
 
-    /// Commits offsets. `None` is for somebody who is no member, which only an empty group takes.
+    /// Commits offsets. Only an empty group accepts a commit without a `member`.
     pub async fn commit(
         &self,
         group: &str,
@@ -230,12 +231,12 @@ impl Client {
         self.with_retries(async || {
             let response = self.at_coordinator(group, OFFSET_COMMIT, self.attempt(), request).await?;
             let codes = response.topics.iter().flat_map(|topic| topic.partitions.iter().map(|p| p.error_code));
-            codes.into_iter().try_for_each(|code| self.checked(group, code))
+            codes.into_iter().try_for_each(|code| self.check_coordinator_error(group, code))
         })
         .await
     }
 
-    /// Joins a group; answered when its next generation begins, which may take `rebalance_timeout`.
+    /// Joins a group. Returns when the next generation starts, which may take `rebalance_timeout`.
     ///
     /// # Errors
     /// MEMBER_ID_REQUIRED is handled here.
@@ -267,14 +268,14 @@ impl Client {
                 member.member_id = response.member_id.to_string();
                 continue;
             }
-            self.checked(group, response.error_code)?;
+            self.check_coordinator_error(group, response.error_code)?;
             *member = MemberState { member_id: response.member_id.to_string(), generation: response.generation_id };
             let members = response.members.into_iter().map(|m| (m.member_id.to_string(), m.metadata)).collect();
             return Ok(Joined { state: member.clone(), members, leads: response.leader == response.member_id });
         }
     }
 
-    /// Gives this member's assignment; the leader brings those of all.
+    /// Returns this member's assignment. The group leader supplies the assignments of all members.
     pub async fn sync(
         &self,
         group: &str,
@@ -295,7 +296,7 @@ impl Client {
         };
         let limit = self.timeout() + rebalance_timeout;
         let response = self.at_coordinator(group, SYNC_GROUP, limit, request).await?;
-        self.checked(group, response.error_code)?;
+        self.check_coordinator_error(group, response.error_code)?;
         Ok(response.assignment)
     }
 
@@ -309,10 +310,10 @@ impl Client {
                 .with_group_instance_id(None)
         };
         let response = self.at_coordinator(group, HEARTBEAT, self.attempt(), request).await?;
-        self.checked(group, response.error_code)
+        self.check_coordinator_error(group, response.error_code)
     }
 
-    /// Takes a member out of its group.
+    /// Removes a member from its group.
     pub async fn leave(&self, group: &str, member: &MemberState) -> Result<(), ClientError> {
         let request = |_version: i16| {
             let identity =
@@ -320,10 +321,10 @@ impl Client {
             LeaveGroupRequest::default().with_group_id(GroupId(text(group))).with_members(vec![identity])
         };
         let response = self.at_coordinator(group, LEAVE_GROUP, self.attempt(), request).await?;
-        self.checked(group, response.error_code)
+        self.check_coordinator_error(group, response.error_code)
     }
 
-    /// Asks the coordinator once. One that does not answer is looked up anew at the next call.
+    /// Sends one request to the coordinator. After a failure, the next request looks the coordinator up again.
     async fn at_coordinator<R: Request>(
         &self,
         group: &str,
@@ -348,7 +349,7 @@ impl Client {
             let request =
                 |_version| FindCoordinatorRequest::default().with_key(text(group)).with_key_type(KEY_TYPE_GROUP);
             let response = self.call_any(FIND_COORDINATOR, self.attempt(), request).await?;
-            check(|| words(group), response.error_code, response.error_message.as_ref())?;
+            check(|| group_label(group), response.error_code, response.error_message.as_ref())?;
             let node = response.node_id.0;
             if !self.nodes.lock().contains_key(&node) {
                 self.nodes().await?;
@@ -359,9 +360,9 @@ impl Client {
         .await
     }
 
-    /// An error code of the coordinator; one that says "not me" makes the next call look for it.
-    fn checked(&self, group: &str, code: i16) -> Result<(), ClientError> {
-        let result = check(|| words(group), code, None);
+    /// Checks the coordinator's error code. A retriable error invalidates the cached coordinator.
+    fn check_coordinator_error(&self, group: &str, code: i16) -> Result<(), ClientError> {
+        let result = check(|| group_label(group), code, None);
         if result.as_ref().is_err_and(ClientError::is_retriable) {
             self.coordinators.lock().remove(group);
         }
@@ -369,7 +370,7 @@ impl Client {
     }
 }
 
-fn words(group: &str) -> String {
+fn group_label(group: &str) -> String {
     format!("consumer group {group:?}")
 }
 

@@ -9,7 +9,7 @@ use super::{Address, Api, Client, ClientError, api, check, once_known, text};
 
 const METADATA: Api = api("Metadata", 4, 12);
 
-/// A topic as a node knows it.
+/// The metadata of a topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicInfo {
     /// Its name.
@@ -31,7 +31,7 @@ pub struct PartitionInfo {
     pub leader_epoch: i32,
     /// Nodes that hold it.
     pub replicas: Vec<i32>,
-    /// Those of them that answer.
+    /// The reachable replicas.
     pub in_sync_replicas: Vec<i32>,
 }
 
@@ -39,7 +39,7 @@ impl Client {
     /// All topics, by name.
     ///
     /// # Errors
-    /// No node answers; so for every call here.
+    /// For every request here: no node is reachable.
     pub async fn all_topics(&self) -> Result<Vec<TopicInfo>, ClientError> {
         let response = self.metadata(None).await?;
         let mut topics = response.topics.iter().map(topic_info).collect::<Result<Vec<_>, _>>()?;
@@ -47,16 +47,16 @@ impl Client {
         Ok(topics)
     }
 
-    /// One topic; it is not created by asking.
+    /// Returns one topic, without auto-creating it.
     ///
     /// # Errors
-    /// `Refused` with UNKNOWN_TOPIC_OR_PARTITION when there is none.
+    /// `Refused` with UNKNOWN_TOPIC_OR_PARTITION if it does not exist.
     pub async fn topic(&self, name: &str) -> Result<TopicInfo, ClientError> {
         once_known(self.timeout(), async || {
             let response = self.metadata(Some(&[name.to_owned()])).await?;
             match response.topics.first() {
                 Some(topic) => topic_info(topic),
-                None => Err(ClientError::refused(topic_words(name), ResponseError::UnknownTopicOrPartition, None)),
+                None => Err(ClientError::refused(topic_label(name), ResponseError::UnknownTopicOrPartition, None)),
             }
         })
         .await
@@ -88,13 +88,13 @@ impl Client {
     }
 }
 
-fn topic_words(name: &str) -> String {
+fn topic_label(name: &str) -> String {
     format!("topic {name:?}")
 }
 
 fn topic_info(topic: &MetadataResponseTopic) -> Result<TopicInfo, ClientError> {
     let name = topic.name.as_ref().map(|name| name.to_string()).unwrap_or_default();
-    check(|| topic_words(&name), topic.error_code, None)?;
+    check(|| topic_label(&name), topic.error_code, None)?;
     let ids = |nodes: &[BrokerId]| nodes.iter().map(|node| node.0).collect();
     let mut partitions: Vec<PartitionInfo> = topic
         .partitions

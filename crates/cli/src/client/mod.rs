@@ -1,12 +1,12 @@
-//! A small asynchronous Kafka client: what the commands need and no more.
+//! A minimal asynchronous Kafka client for the commands.
 //!
 //! - `connection.rs`: one connection, correlation, versions;
-//! - this file: nodes, routing, repetition;
-//! - `metadata.rs`, `topics.rs`, `offsets.rs`, `records.rs`, `groups.rs`: the calls, by what they are about.
+//! - this file: nodes, routing, retries;
+//! - `metadata.rs`, `topics.rs`, `offsets.rs`, `records.rs`, `groups.rs`: the requests, by resource.
 //!
-//! A [`Client`] starts from a bootstrap list and learns the other nodes from Metadata. Calls about a partition go to its
-//! leader, calls about a consumer group to its coordinator; both are looked up again when a node says that it is not the one,
-//! or does not answer, until the time-out of the step.
+//! A [`Client`] starts from a bootstrap list and discovers the other nodes through Metadata. Partition requests go to
+//! the leader, and consumer group requests to the coordinator. If that node has lost the role or is unreachable, the
+//! client looks it up again until the operation times out.
 //!
 //! Deliberately absent: pipelining (one request per connection at a time), fetch sessions, TLS, older record formats.
 
@@ -42,7 +42,7 @@ pub use records::{FetchFrom, FetchedPartition};
 
 const BACKOFF: Duration = Duration::from_millis(100);
 const ATTEMPT_MIN: Duration = Duration::from_secs(1);
-/// A node that does not even take a connection in this time is asked again later, after the others.
+/// After this connect timeout the client tries the other nodes first.
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 
 /// Host and port.
@@ -61,7 +61,7 @@ impl FromStr for Address {
         let parsed = text.rsplit_once(':').and_then(|(host, port)| {
             let host = host.trim_start_matches('[').trim_end_matches(']');
             let port = port.parse().ok().filter(|port| *port > 0)?;
-            // A list where one is wanted, or a URL.
+            // Reject address lists and URLs.
             let is_host = !host.is_empty() && !host.contains([',', '/', ' ']);
             is_host.then(|| Self { host: host.to_owned(), port })
         });
@@ -79,14 +79,14 @@ impl fmt::Display for Address {
     }
 }
 
-/// How the client behaves.
+/// Client settings.
 #[derive(Debug, Clone, Copy)]
 pub struct ClientOptions {
-    /// How long one step (with all its repetitions) may take.
+    /// Timeout of one operation, including retries.
     pub timeout: Duration,
 }
 
-/// An API as this client speaks it: the versions whose fields it fills and reads.
+/// A Kafka API and the versions of it that this client implements.
 #[derive(Debug, Clone, Copy)]
 struct Api {
     name: &'static str,
@@ -98,7 +98,7 @@ const fn api(name: &'static str, version_min: i16, version_max_inclusive: i16) -
     Api { name, version_min, version_max_inclusive }
 }
 
-/// A client of one cluster. Calls may run side by side.
+/// A client of one cluster. Requests may run concurrently.
 #[derive(Debug)]
 pub struct Client {
     bootstrap: Vec<Address>,
@@ -111,11 +111,11 @@ pub struct Client {
     coordinators: Mutex<BTreeMap<String, i32>>,
 }
 
-/// At most one connection; taken out while it is used, so that a call that is dropped closes it.
+/// Holds at most one connection. It is taken out while in use, so that a cancelled request closes it.
 type Slot = tokio::sync::Mutex<Option<Connection>>;
 
 impl Client {
-    /// A client that connects when it is used.
+    /// Creates a client, which connects on first use.
     #[must_use]
     pub fn new(bootstrap: Vec<Address>, options: ClientOptions) -> Self {
         Self {
@@ -128,23 +128,23 @@ impl Client {
         }
     }
 
-    /// The time-out of a step.
+    /// The timeout of an operation.
     #[must_use]
     pub fn timeout(&self) -> Duration {
         self.options.timeout
     }
 
-    /// The time-out of one attempt: a node that has stopped to answer must leave time to ask another one.
+    /// The timeout of one attempt. An unresponsive node must leave time to try another.
     fn attempt(&self) -> Duration {
         (self.options.timeout / 3).max(ATTEMPT_MIN).min(self.options.timeout)
     }
 
-    /// The time-out of a step for requests that carry one; shorter, so that the node's own answer still arrives.
+    /// The timeout sent in requests. It is shorter than the operation's, so that the node's response still arrives.
     fn timeout_ms(&self) -> i32 {
         i32::try_from(self.options.timeout.as_millis() * 3 / 4).unwrap_or(i32::MAX)
     }
 
-    /// Asks the node at an address. `request` is made for the version that both sides speak.
+    /// Sends a request to an address. `request` builds it for the negotiated version.
     async fn call_at<R: Request>(
         &self,
         address: &Address,
@@ -170,7 +170,7 @@ impl Client {
         Ok(response)
     }
 
-    /// Asks a node by its id.
+    /// Sends a request to a node by id.
     async fn call_node<R: Request>(
         &self,
         node: i32,
@@ -179,12 +179,13 @@ impl Client {
         request: impl FnOnce(i16) -> R,
     ) -> Result<R::Response, ClientError> {
         let address = self.nodes.lock().get(&node).cloned();
-        let address = address
-            .ok_or_else(|| ClientError::NoLeader { what: format!("node {node}, named as leader, is unknown: it") })?;
+        let address = address.ok_or_else(|| ClientError::NoLeader {
+            what: format!("leader node {node} is unknown: the partition or group"),
+        })?;
         self.call_at(&address, api, limit, request).await
     }
 
-    /// Asks any node that answers: those of the bootstrap list first, in their order.
+    /// Sends a request to the first reachable node, starting with the bootstrap list in order.
     async fn call_any<R: Request>(
         &self,
         api: Api,
@@ -194,8 +195,7 @@ impl Client {
         self.change_any(api, limit, request).await.map(|(response, _)| response)
     }
 
-    /// The same for a change. Also says whether it may have been made before it was answered: a node's answer was lost, and the next one was
-    /// asked.
+    /// Like `call_any`. Also returns whether an earlier node, whose response was lost, may have applied the change.
     async fn change_any<R: Request>(
         &self,
         api: Api,
@@ -204,25 +204,25 @@ impl Client {
     ) -> Result<(R::Response, bool), ClientError> {
         let mut candidates = self.bootstrap.clone();
         candidates.extend(self.nodes.lock().values().filter(|address| !self.bootstrap.contains(address)).cloned());
-        let (mut told, mut may_be_made) = (None, false);
+        let (mut reported, mut may_be_made) = (None, false);
         for address in candidates {
             match self.call_at(&address, api, limit, &request).await {
                 Ok(response) => return Ok((response, may_be_made)),
                 Err(error) if error.is_retriable() => {
-                    // The first one is told that leaves it open whether it was done, if there is one.
+                    // Prefer to report the first error that leaves the outcome unknown.
                     let is_open = !matches!(error, ClientError::Connect { .. });
-                    if told.is_none() || is_open && !may_be_made {
-                        told = Some(error);
+                    if reported.is_none() || is_open && !may_be_made {
+                        reported = Some(error);
                     }
                     may_be_made |= is_open;
                 }
                 Err(error) => return Err(error),
             }
         }
-        Err(told.expect("the bootstrap list is not empty"))
+        Err(reported.expect("the bootstrap list is not empty"))
     }
 
-    /// Repeats a step that failed for a reason that passes, until the time-out. The last error is the result's.
+    /// Retries an operation on retriable errors until the timeout, then returns the last error.
     async fn with_retries<T>(&self, mut step: impl AsyncFnMut() -> Result<T, ClientError>) -> Result<T, ClientError> {
         let end = Instant::now() + self.options.timeout;
         loop {
@@ -236,7 +236,7 @@ impl Client {
     }
 }
 
-/// Repeats a step while the node that answers has just started and does not know its topics again.
+/// Retries an operation while a restarted node is still loading its topic metadata.
 async fn once_known<T>(
     limit: Duration,
     mut step: impl AsyncFnMut() -> Result<T, ClientError>,
@@ -252,7 +252,7 @@ async fn once_known<T>(
     }
 }
 
-/// An error code as a result.
+/// Converts an error code to a result.
 fn check(what: impl FnOnce() -> String, code: i16, message: Option<&StrBytes>) -> Result<(), ClientError> {
     match ResponseError::try_from_code(code) {
         None => Ok(()),

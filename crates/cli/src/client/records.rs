@@ -19,7 +19,7 @@ const INIT_PRODUCER_ID: Api = api("InitProducerId", 0, 4);
 
 const ACKS_ALL: i16 = -1;
 const FETCH_BYTES_MAX: i32 = 16 << 20;
-/// Of a partition, for whoever reads on.
+/// The per-partition limit for sequential reads.
 pub(crate) const FETCH_PARTITION_BYTES_MAX: i32 = 2 << 20;
 
 /// A batch that was acknowledged.
@@ -34,26 +34,26 @@ pub struct Appended {
 pub struct FetchFrom {
     /// The partition.
     pub partition: i32,
-    /// The first offset that is wanted.
+    /// The first offset to fetch.
     pub offset: i64,
-    /// So many bytes at most, but one batch at least.
+    /// The size limit. At least one batch is returned.
     pub bytes_max: i32,
 }
 
-/// What a fetch gave for one partition.
+/// The fetch result of one partition.
 #[derive(Debug)]
 pub struct FetchedPartition {
     /// The partition.
     pub partition: i32,
-    /// The record batches as they are stored, or why there are none. A batch may begin before the offset that was asked for.
+    /// The stored record batches, or the partition's error. A batch may start before the requested offset.
     pub batches: Result<Vec<RecordBatch>, ClientError>,
 }
 
 impl Client {
-    /// A producer id, so that a batch that is sent again is not stored again.
+    /// Obtains a producer id for idempotent writes.
     ///
     /// # Errors
-    /// No node answers.
+    /// No node is reachable.
     pub async fn init_producer_id(&self) -> Result<(ProducerId, ProducerEpoch), ClientError> {
         self.with_retries(async || {
             let request = |_version| {
@@ -64,17 +64,17 @@ impl Client {
                     .with_producer_epoch(-1)
             };
             let response = self.call_any(INIT_PRODUCER_ID, self.attempt(), request).await?;
-            check(|| "a producer id".to_owned(), response.error_code, None)?;
+            check(|| "failed to obtain a producer id".to_owned(), response.error_code, None)?;
             Ok((ProducerId(response.producer_id.0), ProducerEpoch(response.producer_epoch)))
         })
         .await
     }
 
-    /// Appends a batch to a partition; answered at the ack point of the topic's durability. Sent again, to whoever leads,
-    /// until it is acknowledged or refused for good.
+    /// Appends a batch and returns at the ack point of the topic's durability. Retries at the current leader until the
+    /// batch is acknowledged or permanently rejected.
     ///
     /// # Errors
-    /// Refused, or not acknowledged within the time-out: then it may be stored or not.
+    /// The batch is rejected, or not acknowledged within the timeout. After a timeout it may or may not be stored.
     pub async fn append(&self, topic: &str, partition: i32, batch: &RecordBatch) -> Result<Appended, ClientError> {
         self.with_retries(async || {
             let result = self.append_once(topic, partition, batch).await;
@@ -96,15 +96,17 @@ impl Client {
         };
         let response = self.call_node(leader, PRODUCE, self.attempt(), request).await?;
         let answer = response.responses.first().and_then(|topic| topic.partition_responses.first());
-        let Some(answer) = answer else { return Err(ClientError::NoLeader { what: words(topic, partition) }) };
-        check(|| words(topic, partition), answer.error_code, answer.error_message.as_ref())?;
+        let Some(answer) = answer else {
+            return Err(ClientError::NoLeader { what: partition_label(topic, partition) });
+        };
+        check(|| partition_label(topic, partition), answer.error_code, answer.error_message.as_ref())?;
         Ok(Appended { base_offset: answer.base_offset })
     }
 
-    /// Record batches of partitions with one leader, waiting for the first as long as `wait`. Asked once.
+    /// Fetches batches from one leader, without retries. Waits up to `wait` for the first batch.
     ///
     /// # Errors
-    /// The leader does not answer.
+    /// The leader is unreachable.
     pub async fn fetch(
         &self,
         leader: i32,
@@ -136,8 +138,8 @@ impl Client {
         check(|| format!("topic {topic:?}"), response.error_code, None)?;
         let partitions = response.responses.into_iter().flat_map(|topic| topic.partitions);
         let fetched = partitions.map(|data| {
-            let batches = check(|| words(topic, data.partition_index), data.error_code, None)
-                .and_then(|()| whole_batches(topic, data.partition_index, data.records.unwrap_or_default()));
+            let batches = check(|| partition_label(topic, data.partition_index), data.error_code, None)
+                .and_then(|()| complete_batches(topic, data.partition_index, data.records.unwrap_or_default()));
             FetchedPartition { partition: data.partition_index, batches }
         });
         Ok(fetched.collect())
@@ -146,7 +148,7 @@ impl Client {
     /// The leaders of a topic's partitions; those without one are left out.
     ///
     /// # Errors
-    /// The topic is unknown, or no node answers.
+    /// The topic is unknown, or no node is reachable.
     pub async fn leaders(&self, topic: &str) -> Result<BTreeMap<i32, i32>, ClientError> {
         let info = self.topic(topic).await?;
         Ok(info.partitions.iter().filter_map(|p| Some((p.partition, p.leader?))).collect())
@@ -160,26 +162,26 @@ impl Client {
         let info = self.topic(topic).await?;
         let known = info.partitions.iter().find(|known| known.partition == partition);
         let known = known.ok_or_else(|| {
-            let sentence = format!("the topic has partitions 0 to {}", info.partitions.len().saturating_sub(1));
-            // Not UNKNOWN_TOPIC_OR_PARTITION: that may pass, this does not.
-            ClientError::refused(words(topic, partition), ResponseError::InvalidPartitions, Some(&sentence))
+            let message = format!("the topic has partitions 0 to {}", info.partitions.len().saturating_sub(1));
+            // Not UNKNOWN_TOPIC_OR_PARTITION, which is retriable.
+            ClientError::refused(partition_label(topic, partition), ResponseError::InvalidPartitions, Some(&message))
         })?;
-        let leader = known.leader.ok_or_else(|| ClientError::NoLeader { what: words(topic, partition) })?;
+        let leader = known.leader.ok_or_else(|| ClientError::NoLeader { what: partition_label(topic, partition) })?;
         self.leaders.lock().insert(key, leader);
         Ok(leader)
     }
 }
 
-fn words(topic: &str, partition: i32) -> String {
+fn partition_label(topic: &str, partition: i32) -> String {
     format!("partition {partition} of topic {topic:?}")
 }
 
-/// The batches of a fetch. The last one may be cut where the answer was full; it comes whole with the next fetch.
-fn whole_batches(topic: &str, partition: i32, mut records: Bytes) -> Result<Vec<RecordBatch>, ClientError> {
+/// Parses the fetched batches. A full response may truncate the last one; the next fetch returns it complete.
+fn complete_batches(topic: &str, partition: i32, mut records: Bytes) -> Result<Vec<RecordBatch>, ClientError> {
     let corrupt = |error: duolog_record::BatchError| {
-        let sentence = format!("a record batch that came is damaged: {error}");
-        // KAFKA_STORAGE_ERROR passes for retriable; this does not pass.
-        ClientError::refused(words(topic, partition), ResponseError::InvalidRecord, Some(&sentence))
+        let message = format!("fetched a corrupt record batch: {error}");
+        // Not KAFKA_STORAGE_ERROR, which is retriable.
+        ClientError::refused(partition_label(topic, partition), ResponseError::InvalidRecord, Some(&message))
     };
     let mut batches = Vec::new();
     while let Some(length) = records.get(8..12) {

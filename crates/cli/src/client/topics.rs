@@ -1,4 +1,4 @@
-//! Creating and deleting topics. Every node takes these calls.
+//! Requests that create and delete topics. Any node accepts them.
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
@@ -13,10 +13,10 @@ const DELETE_TOPICS: Api = api("DeleteTopics", 6, 6);
 const CREATE_PARTITIONS: Api = api("CreatePartitions", 0, 3);
 
 impl Client {
-    /// Creates a topic; `None` means the cluster's default number of partitions. Gives the number of partitions.
+    /// Creates a topic and returns its partition count. `None` selects the cluster's default count.
     ///
     /// # Errors
-    /// The node refuses, or no node answers; so for every call here.
+    /// For every request here: the node rejects it, or no node is reachable.
     pub async fn create_topic(
         &self,
         name: &str,
@@ -37,14 +37,14 @@ impl Client {
         let (response, may_be_made) = self.change_any(CREATE_TOPICS, self.timeout(), request).await?;
         let Some(result) = response.topics.first() else { return Ok(partitions.unwrap_or(-1)) };
         let what = || match may_be_made {
-            true => format!("topic {name:?}: a node did not answer and may have created it; the next one said"),
-            false => format!("topic {name:?} was not created"),
+            true => format!("topic {name:?}: a node did not respond and may have created it; the retry failed"),
+            false => format!("failed to create topic {name:?}"),
         };
         check(what, result.error_code, result.error_message.as_ref())?;
         Ok(result.num_partitions)
     }
 
-    /// Deletes a topic with all its records. By its id: a repetition must not meet one that was created anew under the name.
+    /// Deletes a topic and its records. Uses the topic id, so that a retry cannot delete a new topic of the same name.
     pub async fn delete_topic(&self, name: &str) -> Result<(), ClientError> {
         let id = self.topic(name).await?.id.parse().expect("a UUID's own text");
         let request = |_version| {
@@ -56,7 +56,7 @@ impl Client {
             let (response, is_open) = self.change_any(DELETE_TOPICS, self.timeout(), request).await?;
             may_be_made |= is_open;
             let Some(result) = response.responses.first() else { return Ok(()) };
-            let what = || format!("topic {name:?} was not deleted");
+            let what = || format!("failed to delete topic {name:?}");
             match check(what, result.error_code, result.error_message.as_ref()) {
                 Err(error) if may_be_made && error.code() == Some(ResponseError::UnknownTopicId) => Ok(()),
                 result => result,
@@ -65,7 +65,7 @@ impl Client {
         .await
     }
 
-    /// Gives a topic more partitions: `count` in all.
+    /// Increases a topic's partition count to `count`.
     pub async fn create_partitions(&self, name: &str, count: i32) -> Result<(), ClientError> {
         let request = |_version| {
             let topic = CreatePartitionsTopic::default()
@@ -79,7 +79,7 @@ impl Client {
             let (response, is_open) = self.change_any(CREATE_PARTITIONS, self.timeout(), request).await?;
             may_be_made |= is_open;
             let Some(result) = response.results.first() else { return Ok(()) };
-            let what = || format!("topic {name:?} did not get {count} partitions");
+            let what = || format!("failed to grow topic {name:?} to {count} partitions");
             match check(what, result.error_code, result.error_message.as_ref()) {
                 Err(_) if may_be_made && self.topic(name).await?.partitions.len() == count as usize => Ok(()),
                 result => result,

@@ -10,12 +10,12 @@ use super::steps::{Steps, fewest_voters, worth};
   duolog start --config new-node.toml &      # node_id = 3, an empty data_dir, itself and the other nodes in [[nodes]]
   duolog cluster add-node --id 3
 
-The node copies every broker group beside the load, and votes once it has caught up. Interrupted, the command goes on where it
-stopped when it is run again.")]
+The node replicates every broker group while the cluster serves clients, and becomes a voter once it has caught up. If the
+command is interrupted, run it again to resume.")]
 pub struct AddNodeCommand {
     #[command(flatten)]
     node: NodeArgs,
-    /// The node that comes: started, under an id that was never used.
+    /// Id of the new node. The node must be running, and the id must never have been used.
     #[arg(long)]
     id: u64,
 }
@@ -29,8 +29,8 @@ pub async fn run(command: AddNodeCommand) -> anyhow::Result<()> {
     if !votes_everywhere {
         steps.join(id).await?;
     }
-    // Asked for in any case: a change that was interrupted is ended by that.
+    // Always requested, because this completes an interrupted change.
     steps.change(Some(id), None).await?;
     let status = steps.status().await?;
-    steps.say(&format!("done: node {id} votes in every broker group. {}", worth(fewest_voters(&status, None))))
+    steps.say(&format!("done: node {id} is a voter in every broker group. {}", worth(fewest_voters(&status, None))))
 }

@@ -6,25 +6,25 @@ use anyhow::bail;
 use clap::Args;
 use duolog_replication::admin::{AdminReply, AdminRequest};
 
-use super::{NodeArgs, ask, first_that_answers, unexpected};
+use super::{NodeArgs, ask, first_reachable, unexpected};
 use crate::output::Out;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   duolog cluster backup --to /backups/2026-11-27
   duolog cluster backup --node 10.0.0.1:7070,10.0.0.2:7070 --to /backups/2026-11-27
-  duolog cluster backup --node 10.0.0.2:7070 --to /backups/last --with-uncommitted    # the other nodes are gone for good
+  duolog cluster backup --node 10.0.0.2:7070 --to /backups/last --with-uncommitted    # the other nodes are permanently lost
 
-The first node of the list that answers writes all that it has applied into a directory of its own machine: records, topics, committed
-offsets, half and delayed messages, users. Service goes on. `duolog restore` makes a new cluster of it.")]
+The first reachable node in the list writes its applied data to a directory on its own machine: records, topics, committed
+offsets, half and delayed messages, users. The cluster keeps serving. `duolog restore` creates a new cluster from the backup.")]
 pub struct BackupCommand {
     #[command(flatten)]
     node: NodeArgs,
-    /// A directory of the node's machine, new or empty; an absolute path.
+    /// Absolute path of a new or empty directory on the node's machine.
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
-    /// Also what the node's logs hold without its knowing that a majority has it: all of it, acknowledged or not. For a node whose
-    /// majority is gone for good.
+    /// Include log entries that are not known to be committed, acknowledged or not. Use it after permanent loss of the
+    /// majority.
     #[arg(long)]
     with_uncommitted: bool,
 }
@@ -32,10 +32,10 @@ pub struct BackupCommand {
 pub async fn run(command: BackupCommand) -> anyhow::Result<()> {
     let BackupCommand { node, to, with_uncommitted } = command;
     if !to.is_absolute() {
-        bail!("--to {}: expected an absolute path, since another process writes there", to.display());
+        bail!("--to {}: expected an absolute path, because the node writes the backup, not this command", to.display());
     }
-    // Only who is silent is passed over: a node that has begun leaves a directory that is not empty, and may be on the same machine.
-    let (address, _) = first_that_answers(&node.nodes).await?;
+    // Skip only unreachable nodes. A failed backup leaves a non-empty directory, which the next node may share.
+    let (address, _) = first_reachable(&node.nodes).await?;
     let request = AdminRequest::Backup { path: to.clone(), with_uncommitted };
     let AdminReply::Done { lines } = ask(address, &request).await? else {
         return Err(unexpected(address));

@@ -10,18 +10,18 @@ use crate::output::Out;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  duolog cluster drain --id 2            # before maintenance: clients go elsewhere, nothing waits for an election
+  duolog cluster drain --id 2            # before maintenance: clients move without waiting for an election
   duolog cluster drain --id 2 --undo     # afterwards
 
-A drained node copies and votes as before, and still takes calls; it leads nothing for as long as another node can. A restart keeps it
-drained.")]
+A drained node still replicates, votes and accepts requests. It becomes leader only if no other node can. It stays
+drained across restarts.")]
 pub struct DrainCommand {
     #[command(flatten)]
     node: NodeArgs,
-    /// The node that gives its leaderships away.
+    /// Id of the node to drain.
     #[arg(long)]
     id: u64,
-    /// It leads again what it should.
+    /// Undo the drain, so that the node becomes leader again where it is preferred.
     #[arg(long)]
     undo: bool,
 }
@@ -30,7 +30,7 @@ pub async fn run(command: DrainCommand) -> anyhow::Result<()> {
     let DrainCommand { node, id, undo } = command;
     let status = fetch_status(&node.nodes).await?;
     let address = address_of(&status, id)
-        .with_context(|| format!("node {id} is no member of the cluster; see: duolog cluster status"))?;
+        .with_context(|| format!("node {id} is not a member of the cluster; see: duolog cluster status"))?;
     let AdminReply::Done { lines } = ask(&address, &AdminRequest::Drain { on: !undo }).await? else {
         return Err(unexpected(&address));
     };

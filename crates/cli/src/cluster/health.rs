@@ -1,4 +1,4 @@
-//! `duolog cluster health`: one word, the reasons, and an exit code for scripts and probes.
+//! `duolog cluster health`: a status, its reasons, and an exit code for scripts and probes.
 
 use clap::Args;
 use duolog_replication::DiskState;
@@ -13,12 +13,12 @@ use crate::output::{Out, OutputFormat};
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   duolog cluster health
-  duolog cluster health --node 10.0.0.1:7070,10.0.0.2:7070 || page-somebody
+  duolog cluster health --node 10.0.0.1:7070,10.0.0.2:7070 || page-oncall
 
 Exit codes:
-  0  healthy: every broker group has a leader, every voter answers, has caught up and has room on its disk, no node is guarded
-  1  degraded: everything is served, but a node is silent, behind, guarded or short of disk; the loss of another one could stop something
-  2  unavailable: a broker group has no leader, no quorum, or takes no more records because disks are full; or no node answers")]
+  0  healthy: every broker group has a leader, every voter is reachable, caught up and has free disk space, no node is guarded
+  1  degraded: all groups are available, but a node is unreachable, lagging, guarded or low on disk; another failure may cause an outage
+  2  unavailable: a broker group has no leader, no quorum, or is read-only because disks are full; or no node is reachable")]
 pub struct HealthCommand {
     #[command(flatten)]
     node: NodeArgs,
@@ -26,7 +26,7 @@ pub struct HealthCommand {
     output: OutputArgs,
 }
 
-/// A voter this many entries behind its leader has not caught up: under load all are a little behind.
+/// The lag at which a voter counts as behind. Under load every voter lags slightly.
 const BEHIND_ENTRIES_MIN: u64 = 10_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,7 +56,7 @@ impl Health {
 
 pub async fn run(command: HealthCommand) -> anyhow::Result<Exit> {
     let (health, reasons) = match fetch_status(&command.node.nodes).await {
-        Ok(status) => judge(&status),
+        Ok(status) => evaluate(&status),
         Err(error) => (Health::Unavailable, vec![format!("{error:#}")]),
     };
     let mut out = Out::default();
@@ -72,8 +72,8 @@ pub async fn run(command: HealthCommand) -> anyhow::Result<Exit> {
     Ok(health.exit())
 }
 
-/// The worst of all broker groups, and what is not well.
-fn judge(status: &StatusReply) -> (Health, Vec<String>) {
+/// Returns the worst health of all broker groups, and the reasons.
+fn evaluate(status: &StatusReply) -> (Health, Vec<String>) {
     let findings: Vec<(Health, String)> = status.groups.iter().flat_map(findings).collect();
     let worst = findings.iter().map(|(health, _)| *health).max().unwrap_or(Health::Healthy);
     (worst, findings.into_iter().map(|(_, reason)| reason).collect())
@@ -82,17 +82,18 @@ fn judge(status: &StatusReply) -> (Health, Vec<String>) {
 fn findings(group: &GroupStatus) -> Vec<(Health, String)> {
     let id = group.id;
     let voters: Vec<&ReplicaStatus> = group.replicas.iter().filter(|replica| replica.voter).collect();
-    let answering = voters.iter().filter(|replica| replica.reachable).count();
+    let reachable = voters.iter().filter(|replica| replica.reachable).count();
     let quorum = voters.len() / 2 + 1;
     let mut findings = Vec::new();
-    if answering < quorum {
-        let reason = format!("broker group {id}: {answering} of {} voters answer, {quorum} are needed", voters.len());
+    if reachable < quorum {
+        let reason =
+            format!("broker group {id}: {reachable} of {} voters are reachable, {quorum} are needed", voters.len());
         findings.push((Health::Unavailable, reason));
     }
-    let with_room = voters.iter().filter(|replica| replica.reachable && replica.disk == DiskState::Writable).count();
-    if with_room < answering && with_room < quorum && answering >= quorum {
+    let writable = voters.iter().filter(|replica| replica.reachable && replica.disk == DiskState::Writable).count();
+    if writable < reachable && writable < quorum && reachable >= quorum {
         let reason = format!(
-            "broker group {id} takes no more records: {with_room} of {} voters have room on their disks, {quorum} are needed",
+            "broker group {id} is read-only: {writable} of {} voters have free disk space, {quorum} are needed",
             voters.len()
         );
         findings.push((Health::Unavailable, reason));
@@ -102,7 +103,7 @@ fn findings(group: &GroupStatus) -> Vec<(Health, String)> {
     match group.leader {
         None => findings.push((Health::Unavailable, format!("broker group {id} has no leader"))),
         Some(leader) if voters.iter().any(|replica| replica.node_id == leader && !replica.reachable) => {
-            let reason = format!("broker group {id} has no leader that answers: node {leader} was the last one");
+            let reason = format!("broker group {id} has no reachable leader: node {leader} was the last leader");
             findings.push((Health::Unavailable, reason));
         }
         Some(_) => {}
@@ -110,7 +111,7 @@ fn findings(group: &GroupStatus) -> Vec<(Health, String)> {
     for replica in voters {
         let (node, address) = (replica.node_id, &replica.address);
         if !replica.reachable {
-            findings.push((Health::Degraded, format!("broker group {id}: node {node} ({address}) does not answer")));
+            findings.push((Health::Degraded, format!("broker group {id}: node {node} ({address}) is unreachable")));
         }
         if replica.guarded {
             let reason = format!(
@@ -129,17 +130,15 @@ fn findings(group: &GroupStatus) -> Vec<(Health, String)> {
     findings
 }
 
-/// Nobody can produce through a leader that is short of disk; a follower that is can still follow, or falls behind.
+/// A leader that is low on disk space rejects writes. A follower keeps replicating until its disk is full.
 fn disk_finding(group: &GroupStatus, replica: &ReplicaStatus) -> Option<(Health, String)> {
     let (id, node, address) = (group.id, replica.node_id, &replica.address);
     let is_leader = group.leader == Some(node);
     let (health, what) = match (replica.disk, is_leader) {
         (DiskState::Writable, _) => return None,
-        (DiskState::ReadOnly | DiskState::Exhausted, true) => {
-            (Health::Unavailable, "leads it and takes no more records")
-        }
-        (DiskState::ReadOnly, false) => (Health::Degraded, "follows, and would take no records as its leader"),
-        (DiskState::Exhausted, false) => (Health::Degraded, "takes no entries from its leader any more"),
+        (DiskState::ReadOnly | DiskState::Exhausted, true) => (Health::Unavailable, "is the leader and rejects writes"),
+        (DiskState::ReadOnly, false) => (Health::Degraded, "is a follower, and would reject writes as leader"),
+        (DiskState::Exhausted, false) => (Health::Degraded, "has stopped replicating from the leader"),
     };
     let how = if replica.disk == DiskState::Exhausted { "full" } else { "nearly full" };
     Some((health, format!("broker group {id}: the disk of node {node} ({address}) is {how}: it {what}")))
@@ -170,7 +169,7 @@ pub(super) mod tests {
 
     fn check(groups: Vec<GroupStatus>, expected: Health, words: &[&str]) {
         let status = StatusReply { cluster_name: "c".into(), cluster_id: None, node_id: 0, groups };
-        let (health, reasons) = judge(&status);
+        let (health, reasons) = evaluate(&status);
         assert_eq!(health, expected, "{reasons:?}");
         assert_eq!(reasons.len(), words.len(), "{reasons:?}");
         for (reason, word) in reasons.iter().zip(words) {
@@ -178,7 +177,7 @@ pub(super) mod tests {
         }
     }
 
-    fn silent(node_id: u64) -> ReplicaStatus {
+    fn unreachable_replica(node_id: u64) -> ReplicaStatus {
         ReplicaStatus { reachable: false, ..replica(node_id) }
     }
 
@@ -188,9 +187,9 @@ pub(super) mod tests {
         check(vec![group(0, Some(1), all()), group(1, Some(0), all())], Health::Healthy, &[]);
         check(vec![group(0, Some(0), vec![replica(0)])], Health::Healthy, &[]);
         check(
-            vec![group(0, Some(0), vec![replica(0), replica(1), silent(2)])],
+            vec![group(0, Some(0), vec![replica(0), replica(1), unreachable_replica(2)])],
             Health::Degraded,
-            &["node 2 (host-2:7070) does not answer"],
+            &["node 2 (host-2:7070) is unreachable"],
         );
         let guarded = ReplicaStatus { guarded: true, ..replica(1) };
         check(vec![group(0, Some(0), vec![replica(0), guarded, replica(2)])], Health::Degraded, &["node 1"]);
@@ -200,14 +199,14 @@ pub(super) mod tests {
             &["broker group 1 has no leader"],
         );
         check(
-            vec![group(0, Some(2), vec![replica(0), replica(1), silent(2)])],
+            vec![group(0, Some(2), vec![replica(0), replica(1), unreachable_replica(2)])],
             Health::Unavailable,
-            &["node 2 was the last one", "does not answer"],
+            &["node 2 was the last leader", "is unreachable"],
         );
         check(
-            vec![group(0, Some(0), vec![replica(0), silent(1), silent(2)])],
+            vec![group(0, Some(0), vec![replica(0), unreachable_replica(1), unreachable_replica(2)])],
             Health::Unavailable,
-            &["1 of 3 voters answer, 2 are needed", "node 1", "node 2"],
+            &["1 of 3 voters are reachable, 2 are needed", "node 1", "node 2"],
         );
     }
 
@@ -217,19 +216,23 @@ pub(super) mod tests {
             let replicas = vec![replica(0), ReplicaStatus { disk, ..replica(1) }, replica(2)];
             vec![group(0, Some(leader), replicas)]
         };
-        check(with(DiskState::ReadOnly, 0), Health::Degraded, &["node 1 (host-1:7070) is nearly full: it follows"]);
-        check(with(DiskState::Exhausted, 0), Health::Degraded, &["is full: it takes no entries"]);
+        check(
+            with(DiskState::ReadOnly, 0),
+            Health::Degraded,
+            &["node 1 (host-1:7070) is nearly full: it is a follower"],
+        );
+        check(with(DiskState::Exhausted, 0), Health::Degraded, &["is full: it has stopped replicating"]);
         check(
             with(DiskState::ReadOnly, 1),
             Health::Unavailable,
-            &["is nearly full: it leads it and takes no more records"],
+            &["is nearly full: it is the leader and rejects writes"],
         );
-        check(with(DiskState::Exhausted, 1), Health::Unavailable, &["is full: it leads it"]);
+        check(with(DiskState::Exhausted, 1), Health::Unavailable, &["is full: it is the leader"]);
         let full = |id| ReplicaStatus { disk: DiskState::Exhausted, ..replica(id) };
         check(
             vec![group(0, Some(0), vec![replica(0), full(1), full(2)])],
             Health::Unavailable,
-            &["1 of 3 voters have room on their disks, 2 are needed", "node 1", "node 2"],
+            &["1 of 3 voters have free disk space, 2 are needed", "node 1", "node 2"],
         );
     }
 
@@ -243,7 +246,7 @@ pub(super) mod tests {
 
     #[test]
     fn learners_do_not_count() {
-        let learner = ReplicaStatus { voter: false, ..silent(3) };
+        let learner = ReplicaStatus { voter: false, ..unreachable_replica(3) };
         check(vec![group(0, Some(0), vec![replica(0), learner])], Health::Healthy, &[]);
     }
 }

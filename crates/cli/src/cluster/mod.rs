@@ -1,4 +1,4 @@
-//! `duolog cluster`: status, health, members, recovery, over the calls between nodes.
+//! `duolog cluster`: status, health, membership and recovery, over the inter-node gRPC API.
 
 mod add_node;
 mod backup;
@@ -18,24 +18,24 @@ use crate::client::Address;
 use crate::exit::Exit;
 use crate::run;
 
-/// Commands about the cluster.
+/// Manages the cluster.
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
-    /// Shows every broker group: its leader, its replicas, how far they are.
+    /// Shows the leader, the replicas and the replication progress of every broker group.
     Status(status::StatusCommand),
-    /// Says whether the cluster is well. Exit code 0: healthy, 1: degraded, 2: unavailable.
+    /// Checks cluster health. Exit code 0: healthy, 1: degraded, 2: unavailable.
     Health(health::HealthCommand),
-    /// Lets a new node in. Start it first, under a new id.
+    /// Adds a node. Start it first, with a new id.
     AddNode(add_node::AddNodeCommand),
-    /// Takes a node out for good, running or dead.
+    /// Permanently removes a node, running or not.
     RemoveNode(remove_node::RemoveNodeCommand),
-    /// Moves all leaderships off a node and keeps them off, for maintenance.
+    /// Transfers all leaderships away from a node and keeps them away, for maintenance.
     Drain(drain::DrainCommand),
-    /// Puts a new node in the place of one whose disk was lost. Start the new node first, under a new id.
+    /// Replaces a node whose disk was lost. Start the new node first, with a new id.
     Replace(replace::ReplaceCommand),
-    /// Writes all that the cluster holds into a directory of one node's machine.
+    /// Backs up the cluster to a directory on one node's machine.
     Backup(backup::BackupCommand),
-    /// Lets a node vote again that lost power and cannot catch up, because the others are gone for good.
+    /// Releases the power-loss guard of a node that cannot catch up because the other nodes are permanently lost.
     Recover(recover::RecoverCommand),
 }
 
@@ -43,7 +43,7 @@ impl ClusterCommand {
     /// Runs the command.
     ///
     /// # Errors
-    /// It was not done; the error says what was wrong, what was expected and what to do.
+    /// The command failed. The error names the cause and the remedy.
     pub fn run(self) -> anyhow::Result<Exit> {
         match self {
             Self::Status(command) => run::block_on(status::run(command))?,
@@ -59,10 +59,10 @@ impl ClusterCommand {
     }
 }
 
-/// Whom to ask.
+/// The nodes to contact.
 #[derive(Debug, Args)]
 struct NodeArgs {
-    /// Addresses for calls between nodes (gRPC) of one or more nodes: HOST:PORT[,HOST:PORT…]; the first that answers is asked.
+    /// Inter-node (gRPC) addresses of one or more nodes: HOST:PORT[,HOST:PORT…]. The first reachable node is used.
     #[arg(
         long = "node",
         value_name = "ADDRESSES",
@@ -73,7 +73,7 @@ struct NodeArgs {
     nodes: Vec<String>,
 }
 
-/// HOST:PORT. What is none is wrong usage: `cluster health` must not take it for a cluster that is down.
+/// Parses HOST:PORT. An invalid address is a usage error, so that `cluster health` does not report it as an outage.
 fn node_address(text: &str) -> anyhow::Result<String> {
     Ok(text.trim().parse::<Address>()?.to_string())
 }
@@ -85,25 +85,25 @@ async fn ask(node: &str, request: &AdminRequest) -> anyhow::Result<AdminReply> {
     }
 }
 
-/// A reply to another question than was asked.
+/// The error for a response that does not match the request.
 fn unexpected(node: &str) -> anyhow::Error {
-    anyhow::anyhow!("{node} answers something else than was asked: it runs another version of Duolog than this command")
+    anyhow::anyhow!("unexpected response from {node}: its Duolog version differs from this command's")
 }
 
-/// The first node that answers, and the cluster as it sees it.
-async fn first_that_answers(nodes: &[String]) -> anyhow::Result<(&str, StatusReply)> {
-    let mut silent = Vec::new();
+/// Returns the first reachable node and its view of the cluster.
+async fn first_reachable(nodes: &[String]) -> anyhow::Result<(&str, StatusReply)> {
+    let mut errors = Vec::new();
     for node in nodes {
         match ask(node, &AdminRequest::Status).await {
             Ok(AdminReply::Status(status)) => return Ok((node.as_str(), status)),
             Ok(_) => return Err(unexpected(node)),
-            Err(error) => silent.push(format!("{error:#}")),
+            Err(error) => errors.push(format!("{error:#}")),
         }
     }
-    bail!("no node answers; is one running there, and is this its gRPC port (listen.grpc)? {}", silent.join("; "))
+    bail!("no node is reachable; is one running there, and is this its gRPC port (listen.grpc)? {}", errors.join("; "))
 }
 
-/// The cluster as the first node sees it that answers.
+/// Returns the cluster status from the first reachable node.
 async fn fetch_status(nodes: &[String]) -> anyhow::Result<StatusReply> {
-    Ok(first_that_answers(nodes).await?.1)
+    Ok(first_reachable(nodes).await?.1)
 }

@@ -3,22 +3,22 @@
 use clap::Args;
 use duolog_replication::admin::{AdminReply, AdminRequest};
 
-use super::{ask, first_that_answers, node_address, unexpected};
+use super::{ask, first_reachable, node_address, unexpected};
 use crate::output::Out;
 use crate::run::confirm;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  duolog cluster recover --node 10.0.0.1:7070                  # says what is at stake, changes nothing
-  duolog cluster recover --node 10.0.0.1:7070 --accept-loss    # asks, then lets the node vote again")]
+  duolog cluster recover --node 10.0.0.1:7070                  # dry run: reports the possible data loss
+  duolog cluster recover --node 10.0.0.1:7070 --accept-loss    # confirms, then lets the node vote again")]
 pub struct RecoverCommand {
-    /// The guarded node's address for calls between nodes.
+    /// Inter-node (gRPC) address of the guarded node.
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:7070", value_parser = node_address)]
     node: String,
-    /// Accept the loss that is printed.
+    /// Accept the reported data loss.
     #[arg(long)]
     accept_loss: bool,
-    /// Do not ask.
+    /// Do not ask for confirmation.
     #[arg(long)]
     yes: bool,
 }
@@ -26,8 +26,8 @@ pub struct RecoverCommand {
 pub async fn run(command: RecoverCommand) -> anyhow::Result<()> {
     let RecoverCommand { node, accept_loss, yes } = command;
     let mut out = Out::default();
-    // Whoever is not there is told of with what to do about it.
-    first_that_answers(std::slice::from_ref(&node)).await?;
+    // Reports an unreachable node with a hint.
+    first_reachable(std::slice::from_ref(&node)).await?;
     let AdminReply::Done { lines } = ask(&node, &AdminRequest::RecoverPreview).await? else {
         return Err(unexpected(&node));
     };
@@ -41,8 +41,8 @@ pub async fn run(command: RecoverCommand) -> anyhow::Result<()> {
         return out.line("nothing was changed; with --accept-loss the node votes again and this loss is accepted");
     }
     if !yes {
-        confirm("the loss above is accepted, for good", "accept")?;
+        confirm("this permanently accepts the data loss above", "accept")?;
     }
     ask(&node, &AdminRequest::RecoverAcceptLoss).await?;
-    out.line("the node votes again; other guarded nodes (duolog cluster status) need the same")
+    out.line("the node votes again; repeat this for other guarded nodes (duolog cluster status)")
 }

@@ -6,22 +6,22 @@ use clap::Args;
 use super::NodeArgs;
 use super::steps::{Steps, fewest_voters, is_member, worth};
 
-/// With fewer voters no node can be lost.
+/// Fewer voters tolerate no node failure.
 const VOTERS_MIN: usize = 3;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   duolog cluster remove-node --id 3
 
-The node may run or be dead. What it leads is handed over first. Its process ends by itself; its id is never used again, so a machine
-that comes back needs a new id and an empty data_dir (duolog cluster add-node).")]
+The node may be running or down. Its leaderships are transferred first, and its process exits. Its id is never reused: a machine
+that rejoins needs a new id and an empty data_dir (duolog cluster add-node).")]
 pub struct RemoveNodeCommand {
     #[command(flatten)]
     node: NodeArgs,
-    /// The node that goes.
+    /// Id of the node to remove.
     #[arg(long)]
     id: u64,
-    /// Even if fewer than three voters remain, so that the loss of another one stops everything.
+    /// Proceed even if fewer than three voters remain, so that one more failure stops the cluster.
     #[arg(long)]
     force: bool,
 }
@@ -31,20 +31,20 @@ pub async fn run(command: RemoveNodeCommand) -> anyhow::Result<()> {
     let mut steps = Steps::new(node.nodes);
     let status = steps.status().await?;
     if !is_member(&status, id) {
-        bail!("node {id} is no member of the cluster; see: duolog cluster status");
+        bail!("node {id} is not a member of the cluster; see: duolog cluster status");
     }
     let remain = fewest_voters(&status, Some(id));
     if remain == 0 {
-        bail!("node {id} is the only one; nothing would remain");
+        bail!("cannot remove node {id}: it is the only voter");
     }
     if remain < VOTERS_MIN && !force {
         bail!(
-            "{} would remain. Let another node in first (duolog cluster add-node, or replace), or say --force",
+            "too few voters would remain ({}). Add a node first (duolog cluster add-node, or replace), or use --force",
             worth(remain)
         );
     }
     steps.retire(id).await?;
     steps.change(None, Some(id)).await?;
     let status = steps.status().await?;
-    steps.say(&format!("done: node {id} is no member any more. {}", worth(fewest_voters(&status, None))))
+    steps.say(&format!("done: node {id} was removed. {}", worth(fewest_voters(&status, None))))
 }

@@ -11,15 +11,15 @@ use super::steps::{Steps, is_member};
   duolog start --config new-node.toml &      # node_id = 3, an empty data_dir, itself and the other nodes in [[nodes]]
   duolog cluster replace --old 2 --new 3
 
-The new node copies every broker group beside the load, then takes the place of the old one, which may be dead. Interrupted, the
-command goes on where it stopped when it is run again.")]
+The new node replicates every broker group while the cluster serves clients, then replaces the old node, which may be down. If the
+command is interrupted, run it again to resume.")]
 pub struct ReplaceCommand {
     #[command(flatten)]
     node: NodeArgs,
-    /// The node that goes.
+    /// Id of the node to remove.
     #[arg(long)]
     old: u64,
-    /// The node that comes.
+    /// Id of the node to add.
     #[arg(long)]
     new: u64,
 }
@@ -28,17 +28,17 @@ pub async fn run(command: ReplaceCommand) -> anyhow::Result<()> {
     let ReplaceCommand { node, old, new } = command;
     if old == new {
         bail!(
-            "--old {old} and --new {new}: expected two ids; a node whose disk was emptied comes back under a new one"
+            "--old {old} and --new {new}: expected different ids; a node whose disk was wiped must rejoin with a new id"
         );
     }
     let mut steps = Steps::new(node.nodes);
     let status = steps.status().await?;
     if !is_member(&status, old) {
-        let hint = if is_member(&status, new) { format!(", and node {new} is one") } else { String::new() };
-        bail!("node {old} is no member of the cluster{hint}; see: duolog cluster status");
+        let hint = if is_member(&status, new) { format!(", but node {new} is") } else { String::new() };
+        bail!("node {old} is not a member of the cluster{hint}; see: duolog cluster status");
     }
     steps.join(new).await?;
     steps.retire(old).await?;
     steps.change(Some(new), Some(old)).await?;
-    steps.say(&format!("done: node {new} is in the place of node {old}"))
+    steps.say(&format!("done: node {new} replaced node {old}"))
 }

@@ -29,7 +29,7 @@ pub async fn run(command: StatusCommand) -> anyhow::Result<()> {
         return out.json(&status);
     }
     let id = status.cluster_id.as_deref().unwrap_or("not initialized yet");
-    out.line(&format!("cluster {} ({id}), as node {} sees it", status.cluster_name, status.node_id))?;
+    out.line(&format!("cluster {} ({id}), as seen by node {}", status.cluster_name, status.node_id))?;
     let mut table = Table::new(&["GROUP", "TERM", "NODE", "ADDRESS", "ROLE", ">LAST", ">FLUSHED", ">APPLIED"]);
     for group in &status.groups {
         for replica in &group.replicas {
@@ -48,10 +48,10 @@ pub async fn run(command: StatusCommand) -> anyhow::Result<()> {
     out.table(&table)
 }
 
-/// What a replica is in its broker group, whether the power-loss guard holds, and whether its node is drained or short of disk.
+/// Formats a replica's role, with its power-loss guard, drain and disk state.
 fn role(group: &GroupStatus, replica: &ReplicaStatus) -> String {
     let role = match (replica.reachable, group.leader == Some(replica.node_id), replica.voter) {
-        (false, ..) => return "silent".to_owned(),
+        (false, ..) => return "unreachable".to_owned(),
         (_, true, _) => "leader",
         (_, _, true) => "follower",
         (_, _, false) => "learner",
@@ -82,7 +82,7 @@ mod tests {
             (ReplicaStatus { drained: true, ..replica(2) }, "follower, drained"),
             (ReplicaStatus { disk: DiskState::ReadOnly, ..replica(2) }, "follower, disk nearly full"),
             (ReplicaStatus { voter: false, ..replica(3) }, "learner"),
-            (ReplicaStatus { reachable: false, ..replica(1) }, "silent"),
+            (ReplicaStatus { reachable: false, ..replica(1) }, "unreachable"),
         ] {
             assert_eq!(role(&group, &replica), expected);
         }

@@ -1,5 +1,5 @@
-//! Changes of the cluster's members, step by step. Each step is asked of the leader of a broker group, wherever it is, and may be
-//! asked for again: a command that was interrupted goes on where it stopped when it is run again.
+//! The steps of a membership change. Each step is an idempotent request to the current leader of a broker group, so an
+//! interrupted command resumes when it is run again.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -11,16 +11,16 @@ use duolog_replication::admin::{self, AdminReply, AdminRequest, GroupStatus, Rep
 use super::{ask, fetch_status, unexpected};
 use crate::output::Out;
 
-/// How long a broker group may be without a leader, or a node silent, before the command gives up.
-const PATIENCE: Duration = Duration::from_secs(60);
-const LOOK_INTERVAL: Duration = Duration::from_millis(300);
+/// How long a broker group may lack a leader, or a node be unreachable, before the command fails.
+const TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
-/// A node this many entries behind has caught up: the leader checks it again.
+/// A node within this many entries of the leader has caught up. The leader checks this again.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 
-/// The cluster, as it is being changed.
+/// A membership change in progress.
 pub(super) struct Steps {
-    /// Whom to ask; grows as members become known.
+    /// The nodes to contact; grows as members are discovered.
     nodes: Vec<String>,
     out: Out,
 }
@@ -34,12 +34,12 @@ impl Steps {
         self.out.line(line)
     }
 
-    /// The cluster now: each broker group as its leader sees it, or, while no node says that it leads it, as the node that knows the
-    /// newest term. A node that has left a group knows it as it was.
+    /// Returns the status of each broker group from its leader, or else from the node with the highest term. A node
+    /// that has left a group has a stale view of it.
     pub(super) async fn status(&mut self) -> anyhow::Result<StatusReply> {
         let (mut known, mut failed): (Option<StatusReply>, _) = (None, None);
         let (mut weights, mut number) = (BTreeMap::new(), 0);
-        // More nodes become known on the way.
+        // The loop discovers more nodes.
         while let Some(address) = self.nodes.get(number).cloned() {
             number += 1;
             let status = match fetch_status(&[address]).await {
@@ -51,7 +51,7 @@ impl Steps {
             };
             let first = known.as_ref().and_then(|known| known.cluster_id.as_ref());
             if first.is_some() && status.cluster_id.is_some() && first != status.cluster_id.as_ref() {
-                // The address of a node that is gone may be another cluster's by now.
+                // Another cluster may have taken over the address of a removed node.
                 continue;
             }
             for replica in status.groups.iter().flat_map(|group| &group.replicas) {
@@ -68,7 +68,7 @@ impl Steps {
                     newest.groups.push(group);
                 }
             }
-            if weights.values().all(|(_, is_told_by_leader, _)| *is_told_by_leader) {
+            if weights.values().all(|(_, is_from_leader, _)| *is_from_leader) {
                 break;
             }
         }
@@ -79,7 +79,7 @@ impl Steps {
         }
     }
 
-    /// A node that was started and waits to be let in.
+    /// Finds a started node that is waiting to join.
     pub(super) async fn announced(&mut self, node: u64) -> anyhow::Result<Member> {
         for address in self.nodes.clone() {
             let reply = admin::call(&address, &AdminRequest::Announced { node }).await;
@@ -88,14 +88,14 @@ impl Steps {
             }
         }
         bail!(
-            "no node knows node {node}: start it first, with node_id = {node}, an empty data_dir, and itself and the other nodes in \
+            "node {node} is unknown to the cluster: start it first, with node_id = {node}, an empty data_dir, and itself and the other nodes in \
              [[nodes]]"
         )
     }
 
-    /// Asks the leader of a broker group, and says what it did.
+    /// Sends a request to the leader of a broker group and prints the result.
     pub(super) async fn at_leader(&mut self, group: u32, request: &AdminRequest) -> anyhow::Result<()> {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         let mut last = "it has no leader".to_owned();
         while Instant::now() < end {
             let status = self.status().await?;
@@ -105,19 +105,19 @@ impl Steps {
                         return lines.iter().try_for_each(|line| self.say(line));
                     }
                     Ok(AdminReply::Failed { reason }) => bail!("{address}: {reason}"),
-                    Ok(AdminReply::NotLeader { .. }) => last = format!("{address} hands it over"),
+                    Ok(AdminReply::NotLeader { .. }) => last = format!("{address} is not its leader"),
                     Ok(_) => return Err(unexpected(&address)),
                     Err(reason) => last = reason,
                 }
             }
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        bail!("broker group {group} was not changed within {} s: {last}. Run the command again", PATIENCE.as_secs())
+        bail!("broker group {group} was not changed within {} s: {last}. Run the command again", TIMEOUT.as_secs())
     }
 
-    /// Waits until a learner has what the leader has, and says how far it is.
+    /// Waits until a learner has caught up with the leader, and prints its progress.
     pub(super) async fn catch_up(&mut self, group: u32, node: u64) -> anyhow::Result<()> {
-        let (mut told, mut heard) = (Instant::now(), Instant::now());
+        let (mut printed_at, mut reached_at) = (Instant::now(), Instant::now());
         loop {
             let status = self.status().await?;
             let group_status = group_of(&status, group)?;
@@ -127,28 +127,28 @@ impl Steps {
                 of(group_status.leader).filter(|leader| leader.reachable).map(|leader| entries(leader.last_index));
             let replica = of(Some(node)).filter(|replica| replica.reachable);
             if let (Some(goal), Some(replica)) = (goal, replica) {
-                heard = Instant::now();
+                reached_at = Instant::now();
                 let has = entries(replica.flushed_index);
                 if has + LAG_ENTRIES_MAX >= goal {
                     return Ok(());
                 }
-                if told.elapsed() >= PROGRESS_INTERVAL {
-                    told = Instant::now();
+                if printed_at.elapsed() >= PROGRESS_INTERVAL {
+                    printed_at = Instant::now();
                     self.say(&format!("broker group {group}: node {node} has {has} of {goal} entries"))?;
                 }
             }
-            if heard.elapsed() >= PATIENCE {
+            if reached_at.elapsed() >= TIMEOUT {
                 bail!(
-                    "node {node}, or the leader of broker group {group}, has been silent for {} s. Run the command again when both are \
-                     there: it goes on where it stopped",
-                    PATIENCE.as_secs()
+                    "node {node}, or the leader of broker group {group}, has been unreachable for {} s. When both are \
+                     reachable, run the command again to resume",
+                    TIMEOUT.as_secs()
                 );
             }
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// An id is never used again.
+    /// Retires a node id, so that it is never reused.
     pub(super) async fn retire(&mut self, node: u64) -> anyhow::Result<()> {
         let mut first_error = None;
         for address in self.nodes.clone() {
@@ -160,15 +160,15 @@ impl Steps {
                 }
             }
         }
-        Err(first_error.context("no node was asked")?)
+        Err(first_error.context("no node to contact")?)
     }
 
-    /// Lets a node copy every broker group, and waits until it has.
+    /// Adds a node as a learner to every broker group, and waits until it has caught up.
     pub(super) async fn join(&mut self, node: u64) -> anyhow::Result<()> {
         let member = self.announced(node).await?;
-        self.say(&format!("node {node} waits at {member}"))?;
+        self.say(&format!("node {node} is waiting to join at {member}"))?;
         let groups = group_ids(&self.status().await?);
-        // All at once: they are copied side by side.
+        // Add it to all groups first, so that they replicate concurrently.
         for group in &groups {
             let request = AdminRequest::AddLearner { broker_group: *group, node, member: member.clone() };
             self.at_leader(*group, &request).await?;
@@ -179,7 +179,7 @@ impl Steps {
         Ok(())
     }
 
-    /// Changes the voters of every broker group. The system group comes last: a node that is still in it is still a member.
+    /// Changes the voters of every broker group. The system group comes last, because it defines cluster membership.
     pub(super) async fn change(&mut self, add: Option<u64>, remove: Option<u64>) -> anyhow::Result<()> {
         let mut groups = group_ids(&self.status().await?);
         groups.sort_unstable_by_key(|group| (*group == 0, *group));
@@ -199,23 +199,23 @@ fn group_of(status: &StatusReply, id: u32) -> anyhow::Result<&GroupStatus> {
     group.with_context(|| format!("node {} has no broker group {id}; check broker_groups in node.toml", status.node_id))
 }
 
-/// Where a member takes calls of other nodes and of this command.
+/// The inter-node address of a member.
 pub(super) fn address_of(status: &StatusReply, node: u64) -> Option<String> {
     let mut replicas = status.groups.iter().flat_map(|group| &group.replicas);
     replicas.find(|replica| replica.node_id == node).map(|replica| replica.address.clone())
 }
 
-/// What a number of voters is worth.
+/// Describes the fault tolerance of a number of voters.
 pub(super) fn worth(voters: usize) -> String {
     if voters < 2 {
-        return "one voter: its loss stops everything".to_owned();
+        return "one voter: no failure is tolerated".to_owned();
     }
     let quorum = voters / 2 + 1;
     let spare = voters - quorum;
-    format!("{voters} voters: a quorum is {quorum}, so the loss of {spare} at a time is survived")
+    format!("{voters} voters: a quorum is {quorum}, so {spare} may fail at a time")
 }
 
-/// Voters of the broker group that has the fewest, a node that is about to leave not counted.
+/// The lowest voter count of any broker group, excluding `leaving`.
 pub(super) fn fewest_voters(status: &StatusReply, leaving: Option<u64>) -> usize {
     let counts = |replica: &&ReplicaStatus| replica.voter && Some(replica.node_id) != leaving;
     let voters = |group: &GroupStatus| group.replicas.iter().filter(counts).count();
@@ -233,9 +233,9 @@ mod tests {
 
     #[test]
     fn voters_are_worth_what_raft_says() {
-        assert_eq!(worth(3), "3 voters: a quorum is 2, so the loss of 1 at a time is survived");
-        assert_eq!(worth(4), "4 voters: a quorum is 3, so the loss of 1 at a time is survived");
-        assert_eq!(worth(5), "5 voters: a quorum is 3, so the loss of 2 at a time is survived");
-        assert_eq!(worth(1), "one voter: its loss stops everything");
+        assert_eq!(worth(3), "3 voters: a quorum is 2, so 1 may fail at a time");
+        assert_eq!(worth(4), "4 voters: a quorum is 3, so 1 may fail at a time");
+        assert_eq!(worth(5), "5 voters: a quorum is 3, so 2 may fail at a time");
+        assert_eq!(worth(1), "one voter: no failure is tolerated");
     }
 }

@@ -1,8 +1,9 @@
-//! Kafka's range strategy: per topic, members in the order of their ids get neighbouring partitions, the first ones one more.
+//! Kafka's range assignor. Per topic, members sorted by id get consecutive partitions; the first members get the
+//! remainder.
 
 use std::collections::BTreeMap;
 
-/// Who gets what: member id → topic → partitions. Every member has a place, also with nothing.
+/// Returns the assignment: member id → topic → partitions. Every member has an entry, even an empty one.
 ///
 /// `subscriptions` are the topics of each member, `partition_counts` those topics that exist.
 pub(super) fn range(

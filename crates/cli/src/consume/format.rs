@@ -1,15 +1,15 @@
-//! What is printed of a record: kcat's letters, or JSON.
+//! Record output formats: kcat's format specifiers, or JSON.
 
 use anyhow::{Context, bail};
 use duolog_record::Record;
 use serde_json::{Value, json};
 
-/// How records look.
+/// The output format of records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Format {
-    /// By pieces.
+    /// A parsed format string.
     Text(Vec<Piece>),
-    /// A JSON object and a line end.
+    /// One JSON object per line.
     Json,
 }
 
@@ -28,10 +28,10 @@ pub(super) enum Piece {
 }
 
 impl Format {
-    /// Reads `%k=%v\n` and the like.
+    /// Parses a format string such as `%k=%v\n`.
     ///
     /// # Errors
-    /// A letter that has no meaning, or an unfinished one at the end.
+    /// An unknown or incomplete specifier.
     pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
         let mut pieces = Vec::new();
         let mut literal = Vec::new();
@@ -87,7 +87,7 @@ fn piece(letter: char) -> anyhow::Result<Piece> {
         'v' | 's' => Piece::Value,
         'S' => Piece::ValueLength,
         'h' => Piece::Headers,
-        other => bail!("%{other} has no meaning: expected one of %t %p %o %T %k %K %v %s %S %h %%"),
+        other => bail!("%{other} is not supported: expected one of %t %p %o %T %k %K %v %s %S %h %%"),
     })
 }
 
@@ -98,7 +98,7 @@ fn escape(letter: char) -> anyhow::Result<u8> {
         't' => b'\t',
         '0' => 0,
         '\\' => b'\\',
-        other => bail!("\\{other} has no meaning: expected one of \\n \\r \\t \\0 \\\\"),
+        other => bail!("\\{other} is not supported: expected one of \\n \\r \\t \\0 \\\\"),
     })
 }
 
@@ -136,7 +136,7 @@ fn json_of(topic: &str, partition: i32, record: &Record) -> Value {
     })
 }
 
-/// Text as text; other bytes as `{"hex": "…"}`, so that nothing is lost.
+/// Encodes UTF-8 as a string, and other bytes losslessly as `{"hex": "…"}`.
 fn bytes_of(bytes: Option<&[u8]>) -> Value {
     match bytes.map(|bytes| std::str::from_utf8(bytes).map_err(|_| bytes)) {
         None => Value::Null,
@@ -188,7 +188,7 @@ mod tests {
     #[test]
     fn what_has_no_meaning_is_named() {
         for (format, expected) in
-            [("%q", "%q has no meaning"), ("%", "at the end"), ("\\x", "\\x has no"), ("\\", "at the end")]
+            [("%q", "%q is not supported"), ("%", "at the end"), ("\\x", "\\x is not"), ("\\", "at the end")]
         {
             let error = Format::parse(format).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");

@@ -1,11 +1,11 @@
-//! Consuming as a member of a consumer group of the classic protocol, with the range strategy.
+//! Consumer group membership, with the classic protocol and the range assignor.
 //!
 //! ```text
 //! join ─▶ sync ─▶ positions ─▶ poll, print, heartbeat, commit ─┬─ done or interrupted ─▶ commit, leave
 //!  ▲                                                           │
 //!  └──────────── commit ◀── the group rebalances ◀─────────────┘
 //! ```
-//! Only what was printed and flushed is committed.
+//! Offsets are committed only for records that were printed and flushed.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -20,9 +20,9 @@ use super::{assignor, known, protocol};
 use crate::client::{Asked, Client, ClientError, Joined, MemberState, OffsetToCommit};
 use crate::run;
 
-/// Longer than a round of fetches with a leader that does not answer: no heartbeat is sent meanwhile.
+/// Longer than a fetch round with an unresponsive leader, during which no heartbeat is sent.
 const SESSION_TIMEOUT_MIN: Duration = Duration::from_secs(45);
-/// If this process is killed, nobody reads its partitions for so long.
+/// If this process is killed, its partitions are not consumed for this long.
 const SESSION_TIMEOUT_MAX: Duration = Duration::from_secs(300);
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(30);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
@@ -35,11 +35,11 @@ struct Member<'a> {
     group: &'a str,
     from_beginning: bool,
     state: MemberState,
-    /// Printed and flushed: the next offset by partition, of this generation.
+    /// The next offset after the printed and flushed records of this generation, by partition.
     printed: BTreeMap<i32, i64>,
-    /// What is committed, as far as this member knows.
+    /// The last known committed offsets.
     committed: BTreeMap<i32, i64>,
-    /// Since when it has been no member that the coordinator hears.
+    /// The start of the current series of failures.
     failing_since: Option<Instant>,
 }
 
@@ -57,7 +57,7 @@ pub(super) async fn consume(
     from_beginning: bool,
     printer: &mut Printer,
 ) -> anyhow::Result<()> {
-    // An unknown topic is an error; a group would wait for it for ever.
+    // Fail on an unknown topic; the group would wait for it forever.
     client.topic(topic).await?;
     let state = MemberState { member_id: String::new(), generation: -1 };
     let (printed, committed) = (BTreeMap::new(), BTreeMap::new());
@@ -80,9 +80,10 @@ impl Member<'_> {
                 Ok(Ended::Done) => break,
                 Ok(Ended::Rebalance) => self.failing_since = None,
                 Err(error) => {
-                    let passes = error.downcast_ref::<ClientError>().is_some_and(|error| self.may_join_again(error));
+                    let is_retriable =
+                        error.downcast_ref::<ClientError>().is_some_and(|error| self.may_join_again(error));
                     let since = *self.failing_since.get_or_insert_with(Instant::now);
-                    if !passes || since.elapsed() > self.client.timeout() {
+                    if !is_retriable || since.elapsed() > self.client.timeout() {
                         return Err(error);
                     }
                     tokio::time::sleep(BACKOFF).await;
@@ -92,7 +93,7 @@ impl Member<'_> {
         Ok(())
     }
 
-    /// Whether joining again can help. A member id that the coordinator has forgotten is given up.
+    /// Whether rejoining can help. Resets a member id that the coordinator no longer knows.
     fn may_join_again(&mut self, error: &ClientError) -> bool {
         match error.code() {
             Some(ResponseError::UnknownMemberId) => {
@@ -104,7 +105,7 @@ impl Member<'_> {
         }
     }
 
-    /// One generation, from its beginning to its end.
+    /// Runs one generation.
     async fn generation(&mut self, printer: &mut Printer) -> anyhow::Result<Ended> {
         (self.printed, self.committed) = (BTreeMap::new(), BTreeMap::new());
         let subscription = protocol::subscription(&[self.topic]);
@@ -117,7 +118,7 @@ impl Member<'_> {
         let committed = self.client.committed(self.group).await?;
         let positions = self.positions(&partitions, &committed).await?;
         self.printed.clone_from(&positions);
-        // Where nothing is committed yet the first commit says where this member began.
+        // For partitions without a committed offset, the first commit records the start position.
         self.committed =
             committed.into_iter().filter(|((topic, _), _)| topic == self.topic).map(|((_, p), o)| (p, o)).collect();
         let mut reader = Reader::new(self.client, self.topic, positions);
@@ -126,7 +127,7 @@ impl Member<'_> {
             let polled = reader.poll(printer).await;
             self.printed.clone_from(reader.positions());
             if let Err(error) = polled {
-                // What came of other partitions is printed and must not come again.
+                // Commit the records already printed from other partitions, to avoid duplicates.
                 let _ = self.commit().await;
                 return Err(error);
             }
@@ -151,11 +152,11 @@ impl Member<'_> {
         Ok(Ended::Done)
     }
 
-    /// The leader's work: everybody's share.
+    /// Computes the assignments of all members. Runs on the group leader.
     async fn assign(&self, joined: &Joined) -> anyhow::Result<Vec<(String, Bytes)>> {
         let mut subscriptions = BTreeMap::new();
         for (member, metadata) in &joined.members {
-            // A subscription that is not understood gets nothing, so that the others can go on.
+            // A member with a malformed subscription gets no partitions, so that the others can proceed.
             subscriptions.insert(member.clone(), protocol::subscribed_topics(metadata.clone()).unwrap_or_default());
         }
         let mut counts = BTreeMap::new();
@@ -204,12 +205,12 @@ impl Member<'_> {
             return Ok(());
         }
         let committed = self.commit().await;
-        // The session would end by itself.
+        // If this fails, the session expires.
         let _ = self.client.leave(self.group, &self.state).await;
         match committed {
-            // The group went on without this member: whoever has the partitions now prints the records again.
+            // The group rebalanced without this member. The new owner of the partitions consumes the records again.
             Err(error) if error.code().is_some() => {
-                eprintln!("duolog: the last offsets were not committed: {error}");
+                eprintln!("duolog: failed to commit the last offsets: {error}");
                 Ok(())
             }
             other => Ok(other?),

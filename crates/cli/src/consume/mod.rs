@@ -1,6 +1,6 @@
-//! `duolog consume`: records of a topic, as text or JSON, alone or as a member of a consumer group.
+//! `duolog consume`: prints a topic's records as text or JSON, standalone or in a consumer group.
 //!
-//! - `format.rs`: what a record looks like; `printer.rs`: how many are printed, and how far;
+//! - `format.rs`: record formats; `printer.rs`: output and the record limit;
 //! - `reader.rs`: fetching from all leaders;
 //! - `member.rs`: membership of a consumer group; `protocol.rs` and `assignor.rs`: its messages and the range strategy.
 
@@ -38,14 +38,14 @@ pub(crate) use reader::{Reader, Sink};
 In --format: %t topic, %p partition, %o offset, %T timestamp in ms, %k key, %K its length (-1: none), %v or %s value,
 %S its length, %h headers as k=v,k=v, %% a percent sign, and \\n \\r \\t \\0 \\\\ as usual.
 
-Without --group it starts at the end of the topic and commits nothing. With --group it takes its share of the partitions,
-goes on at the committed offsets, and commits what it has printed. Ctrl-C ends it.")]
+Without --group it starts at the end of the topic and commits nothing. With --group it consumes its assigned partitions,
+resumes at the committed offsets, and commits the offsets of printed records. Ctrl-C stops it.")]
 pub struct ConsumeCommand {
     #[command(flatten)]
     connection: ConnectionArgs,
     /// Name of the topic.
     topic: String,
-    /// Start at the first record; with --group only where nothing is committed.
+    /// Start at the first record; with --group, only in partitions without a committed offset.
     #[arg(long, conflicts_with = "offset")]
     from_beginning: bool,
     /// Start at this offset of each partition.
@@ -54,16 +54,16 @@ pub struct ConsumeCommand {
     /// Only these partitions: N[,N…].
     #[arg(long = "partition", value_name = "PARTITIONS", value_delimiter = ',', conflicts_with = "group")]
     partitions: Vec<i32>,
-    /// End after this many records.
+    /// Exit after this many records.
     #[arg(long, value_name = "N")]
     max_records: Option<u64>,
-    /// End where the topic ended when the command began.
+    /// Exit at the end offsets that the topic had when the command started.
     #[arg(long, conflicts_with = "group")]
     until_end: bool,
-    /// Be a member of this consumer group.
+    /// Join this consumer group.
     #[arg(long)]
     group: Option<String>,
-    /// What is printed of each record; see below.
+    /// Format string for each record; see below.
     #[arg(long, default_value = "%v\\n", conflicts_with = "output")]
     format: String,
     /// Text by --format, or one line of JSON per record.
@@ -71,7 +71,7 @@ pub struct ConsumeCommand {
     output: RecordOutput,
 }
 
-/// The form of records.
+/// The output format of records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 enum RecordOutput {
     /// By `--format`.
@@ -82,7 +82,7 @@ enum RecordOutput {
 }
 
 impl ConsumeCommand {
-    /// Runs the command until it has its records, or is interrupted.
+    /// Runs the command until it reaches its limit or is interrupted.
     ///
     /// # Errors
     /// The topic is unknown or cannot be read any more.
@@ -113,7 +113,7 @@ async fn consume(command: ConsumeCommand) -> anyhow::Result<Exit> {
     Ok(Exit::Success)
 }
 
-/// Without a group.
+/// Consumes without a group.
 async fn alone(client: &Client, command: &ConsumeCommand, printer: &mut Printer) -> anyhow::Result<()> {
     let latest = known(client.offsets(&command.topic, Asked::Latest).await?);
     let wanted = wanted_partitions(&command.topic, &latest, &command.partitions)?;
@@ -155,7 +155,7 @@ fn wanted_partitions(topic: &str, known: &BTreeMap<i32, i64>, asked: &[i32]) -> 
     Ok(asked.to_vec())
 }
 
-/// The same offset in each partition, where it lies in all of them.
+/// Checks that `offset` is within each wanted partition, and returns the start positions.
 fn check_offset(
     offset: i64,
     wanted: &[i32],

@@ -1,4 +1,4 @@
-//! Printing records, up to a number of them.
+//! Record output, with an optional limit on the count.
 
 use duolog_record::RecordBatch;
 
@@ -6,7 +6,7 @@ use super::format::Format;
 use super::reader::Sink;
 use crate::output::Out;
 
-/// What one batch of a fetch may grow to.
+/// The maximum decompressed size of a fetched batch.
 pub(crate) const RECORDS_BYTES_MAX: usize = 128 << 20;
 
 /// Prints records of one topic.
@@ -14,7 +14,7 @@ pub(super) struct Printer {
     out: Out,
     topic: String,
     format: Format,
-    /// How many may still come; `None` means any number.
+    /// The number of records left to print; `None` means unlimited.
     left: Option<u64>,
 }
 
@@ -25,14 +25,14 @@ impl Printer {
 }
 
 impl Sink for Printer {
-    /// Whether all that may be printed is.
+    /// Whether the limit is reached.
     fn is_done(&self) -> bool {
         self.left == Some(0)
     }
 
-    /// Prints the records of a batch from `position` on; gives the position behind the last one.
+    /// Prints the records of a batch from `position` on, and returns the next position.
     fn take(&mut self, partition: i32, batch: &RecordBatch, position: i64) -> anyhow::Result<i64> {
-        // Markers of transactions are not for consumers.
+        // Skip transaction markers.
         if batch.view().is_control() {
             return Ok(position.max(batch.end_offset().0));
         }
@@ -53,7 +53,7 @@ impl Sink for Printer {
         Ok(position.max(batch.end_offset().0))
     }
 
-    /// Makes what was printed seen. Fails when nobody reads any more, also if there was nothing to print.
+    /// Flushes the output. Fails if the reader has closed it, even if nothing was printed.
     fn flush(&mut self) -> anyhow::Result<()> {
         self.out.flush()?;
         self.out.check_open()

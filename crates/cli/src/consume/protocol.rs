@@ -1,18 +1,18 @@
-//! What members of a consumer group tell each other through the coordinator: Kafka's ConsumerProtocol, version 0.
+//! Kafka's ConsumerProtocol, version 0: the messages that group members exchange through the coordinator.
 //!
 //! ```text
 //! subscription   version i16 │ count i32 { topic: length i16, bytes } │ user data: length i32 (−1: none), bytes │ …
 //! assignment     version i16 │ count i32 { topic: length i16, bytes │ count i32 { partition i32 } } │ user data │ …
 //! ```
-//! Later versions only add fields at the end, so that the beginning is read of any version. Bytes of other clients are
-//! not trusted: lengths are checked, and nothing is allocated by a length that is claimed.
+//! Later versions only append fields, so the prefix of any version can be decoded. Input from other clients is
+//! untrusted: lengths are checked, and no allocation is sized by a declared length.
 
 use std::collections::BTreeMap;
 
 use anyhow::{Context, ensure};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-/// The assignment strategy that this client knows, by Kafka's name.
+/// The only assignment strategy that this client implements.
 pub(crate) const STRATEGY: &str = "range";
 
 const VERSION: i16 = 0;
@@ -33,10 +33,10 @@ pub(super) fn subscription(topics: &[&str]) -> Bytes {
 /// The topics of a subscription.
 ///
 /// # Errors
-/// The bytes are no subscription.
+/// The subscription is malformed.
 pub(super) fn subscribed_topics(mut bytes: Bytes) -> anyhow::Result<Vec<String>> {
-    let count = head(&mut bytes).context("not a subscription")?;
-    (0..count).map(|_| take_string(&mut bytes).context("not a subscription")).collect()
+    let count = head(&mut bytes).context("malformed subscription")?;
+    (0..count).map(|_| take_string(&mut bytes).context("malformed subscription")).collect()
 }
 
 /// An assignment of partitions, by topic.
@@ -55,46 +55,46 @@ pub(super) fn assignment(partitions: &BTreeMap<String, Vec<i32>>) -> Bytes {
     out.freeze()
 }
 
-/// The partitions of an assignment, by topic. No bytes are an empty one, as members have it before the first.
+/// The partitions of an assignment, by topic. Empty input is the empty assignment that a new member has.
 ///
 /// # Errors
-/// The bytes are no assignment.
+/// The assignment is malformed.
 pub(crate) fn assigned_partitions(mut bytes: Bytes) -> anyhow::Result<BTreeMap<String, Vec<i32>>> {
     let mut assigned = BTreeMap::new();
     if bytes.is_empty() {
         return Ok(assigned);
     }
-    let count = head(&mut bytes).context("not an assignment")?;
+    let count = head(&mut bytes).context("malformed assignment")?;
     for _ in 0..count {
-        let topic = take_string(&mut bytes).context("not an assignment")?;
+        let topic = take_string(&mut bytes).context("malformed assignment")?;
         let partitions: anyhow::Result<Vec<i32>> = (0..take_i32(&mut bytes)?).map(|_| take_i32(&mut bytes)).collect();
-        assigned.insert(topic, partitions.context("not an assignment")?);
+        assigned.insert(topic, partitions.context("malformed assignment")?);
     }
     Ok(assigned)
 }
 
 fn head(bytes: &mut Bytes) -> anyhow::Result<i32> {
-    ensure!(bytes.remaining() >= 2, "it is cut");
+    ensure!(bytes.remaining() >= 2, "truncated input");
     let version = bytes.get_i16();
     ensure!(version >= 0, "version {version}: expected 0 or more");
     take_i32(bytes)
 }
 
 fn take_i32(bytes: &mut Bytes) -> anyhow::Result<i32> {
-    ensure!(bytes.remaining() >= 4, "it is cut");
+    ensure!(bytes.remaining() >= 4, "truncated input");
     Ok(bytes.get_i32())
 }
 
 fn take_string(bytes: &mut Bytes) -> anyhow::Result<String> {
-    ensure!(bytes.remaining() >= 2, "it is cut");
+    ensure!(bytes.remaining() >= 2, "truncated input");
     let length = bytes.get_i16();
     let length = usize::try_from(length).with_context(|| format!("a name of {length} bytes"))?;
-    ensure!(bytes.remaining() >= length, "it is cut");
+    ensure!(bytes.remaining() >= length, "truncated input");
     Ok(String::from_utf8(bytes.split_to(length).to_vec())?)
 }
 
 fn put_string(out: &mut BytesMut, text: &str) {
-    // Names of topics have at most 249 bytes; a longer one is cut and then names no topic.
+    // Topic names have at most 249 bytes, so a truncated name matches no topic.
     let bytes = &text.as_bytes()[..text.len().min(i16::MAX as usize)];
     out.put_i16(bytes.len() as i16);
     out.put_slice(bytes);

@@ -1,4 +1,4 @@
-//! Fetching a topic's partitions from their leaders, round after round.
+//! The fetch loop, which reads a topic's partitions from their leaders in rounds.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -9,19 +9,20 @@ use kafka_protocol::ResponseError;
 
 use crate::client::{Asked, Client, ClientError, FETCH_PARTITION_BYTES_MAX, FetchFrom, FetchedPartition};
 
-/// How long a leader waits for records. With several leaders a record that is there waits as long for the others.
+/// How long a leader waits for records. With several leaders, an available record may be delayed this long by the
+/// others.
 const WAIT: Duration = Duration::from_millis(250);
 const BACKOFF: Duration = Duration::from_millis(100);
 
-/// What records are read for.
+/// The receiver of fetched records.
 pub(crate) trait Sink {
-    /// Whether it wants no more.
+    /// Whether the sink needs no more records.
     fn is_done(&self) -> bool;
 
-    /// Takes the records of a batch from an offset on; gives the next offset.
+    /// Consumes the records of a batch from an offset on, and returns the next offset.
     fn take(&mut self, partition: i32, batch: &RecordBatch, from: i64) -> anyhow::Result<i64>;
 
-    /// A round is over.
+    /// Called at the end of each round.
     fn flush(&mut self) -> anyhow::Result<()>;
 }
 
@@ -29,13 +30,13 @@ pub(crate) trait Sink {
 pub(crate) struct Reader<'a> {
     client: &'a Client,
     topic: &'a str,
-    /// The next offset to hand over, by partition.
+    /// The next offset to deliver, by partition.
     positions: BTreeMap<i32, i64>,
-    /// Of a partition in one fetch.
+    /// The per-partition limit of one fetch.
     bytes_max: i32,
     /// By partition; empty when they must be looked up.
     leaders: BTreeMap<i32, i32>,
-    /// Since when nothing was read because of errors.
+    /// The start of the current series of failed rounds.
     failing_since: Option<Instant>,
 }
 
@@ -45,34 +46,34 @@ impl<'a> Reader<'a> {
         Self { client, topic, positions, bytes_max, leaders: BTreeMap::new(), failing_since: None }
     }
 
-    /// Goes on elsewhere, with so many bytes of a partition in one fetch at most.
+    /// Sets the positions and the per-partition fetch limit.
     pub(crate) fn seek(&mut self, positions: BTreeMap<i32, i64>, bytes_max: i32) {
         (self.positions, self.bytes_max) = (positions, bytes_max);
     }
 
-    /// Whether the last round had an error that may pass.
+    /// Whether the last round had a retriable error.
     pub(crate) fn is_failing(&self) -> bool {
         self.failing_since.is_some()
     }
 
-    /// The next offset of each partition: everything before it was taken and flushed.
+    /// The next offset of each partition. All earlier records were delivered and flushed.
     pub(crate) fn positions(&self) -> &BTreeMap<i32, i64> {
         &self.positions
     }
 
-    /// One fetch from every leader; hands over and flushes what came. Leaders that move are looked up again.
+    /// Fetches once from every leader, then delivers and flushes the records. Follows leader changes.
     ///
     /// # Errors
-    /// The topic is gone, output fails, or there was no good answer for the client's time-out.
+    /// The topic was deleted, the output fails, or retriable errors outlast the client's timeout.
     pub(crate) async fn poll(&mut self, sink: &mut impl Sink) -> anyhow::Result<()> {
         if self.positions.is_empty() {
             tokio::time::sleep(WAIT).await;
             return sink.flush();
         }
         if let Err(error) = self.round(sink).await {
-            let passes = error.downcast_ref::<ClientError>().is_some_and(ClientError::is_retriable);
+            let is_retriable = error.downcast_ref::<ClientError>().is_some_and(ClientError::is_retriable);
             let since = *self.failing_since.get_or_insert_with(Instant::now);
-            if !passes || since.elapsed() > self.client.timeout() {
+            if !is_retriable || since.elapsed() > self.client.timeout() {
                 return Err(error);
             }
             self.leaders.clear();
@@ -120,7 +121,7 @@ impl<'a> Reader<'a> {
         Ok(result?)
     }
 
-    /// Hands over what came of a partition. The inner error is the partition's own.
+    /// Delivers the fetched records of a partition. The inner error affects only that partition.
     async fn take(
         &self,
         fetched: FetchedPartition,
@@ -139,14 +140,14 @@ impl<'a> Reader<'a> {
                 Ok(Ok(()))
             }
             Err(error) if error.code() == Some(ResponseError::OffsetOutOfRange) => {
-                // An error of this partition alone: what others gave is taken.
+                // The records of other partitions are still delivered.
                 Ok(self.back_in_range(fetched.partition, *position).await.map(|back| *position = back))
             }
             Err(error) => Ok(Err(error)),
         }
     }
 
-    /// What was to be read next is not there: retention took it, or a loss that the topic's durability allows.
+    /// Resets an out-of-range position. The cause is retention, or a data loss that the topic's durability allows.
     async fn back_in_range(&self, partition: i32, position: i64) -> Result<i64, ClientError> {
         let of = |found: BTreeMap<i32, Option<i64>>| found.get(&partition).copied().flatten().unwrap_or(0);
         let earliest = of(self.client.offsets(self.topic, Asked::Earliest).await?);
@@ -154,7 +155,7 @@ impl<'a> Reader<'a> {
         let back = position.clamp(earliest, latest.max(earliest));
         if back != position {
             eprintln!(
-                "duolog: partition {partition} of topic {:?} has no offset {position} any more; going on at {back}",
+                "duolog: partition {partition} of topic {:?} no longer has offset {position}; resuming at {back}",
                 self.topic
             );
         }

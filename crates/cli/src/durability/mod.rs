@@ -1,7 +1,7 @@
-//! `duolog durability`: per topic its mode, what an acknowledgement means, and what could be lost right now.
+//! `duolog durability`: each topic's mode, its guarantees, and the data currently at risk.
 //!
-//! - `report.rs`: what a node answers;
-//! - `view.rs`: the nodes' answers put together; `promise.rs`: the contract in words.
+//! - `report.rs`: a node's response;
+//! - `view.rs`: the merged responses; `promise.rs`: the guarantees as text.
 
 mod promise;
 pub mod report;
@@ -26,22 +26,22 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// ANSI: cursor to the top left, erase the screen.
 const CLEAR: &str = "\x1b[H\x1b[2J";
 
-/// Shows what each topic promises, and what could be lost right now.
+/// Shows each topic's durability guarantees and the data currently at risk.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   duolog durability
   duolog durability payments orders --watch
   duolog durability --http 10.0.0.1:8090 --output json | jq '.topics[] | {topic, exposure}'
 
-Exposure is what producers were told to be safe and would be lost: with the leader (no quorum has received it), or with the power
-of all machines (no quorum has flushed it; an upper limit).")]
+Exposure is acknowledged data that would be lost if the leader failed (no quorum has received it), or if all machines lost
+power (no quorum has flushed it; an upper bound).")]
 pub struct DurabilityCommand {
     /// Only these topics.
     topics: Vec<String>,
-    /// HTTP addresses of one or more nodes: HOST:PORT[,HOST:PORT…]; the others are found through their configs.
+    /// HTTP addresses of one or more nodes: HOST:PORT[,HOST:PORT…]. The other nodes are discovered from them.
     #[arg(long, value_name = "ADDRESSES", default_value = "127.0.0.1:8090")]
     http: String,
-    /// Draw again each second, until Ctrl-C. JSON is one line each time.
+    /// Refresh every second until Ctrl-C. JSON output is one line per refresh.
     #[arg(long)]
     watch: bool,
     #[command(flatten)]
@@ -52,7 +52,7 @@ impl DurabilityCommand {
     /// Runs the command.
     ///
     /// # Errors
-    /// No node answers, or a topic is unknown.
+    /// No node is reachable, or a topic is unknown.
     pub fn run(self) -> anyhow::Result<Exit> {
         run::block_on(async {
             tokio::select! {
@@ -71,7 +71,7 @@ async fn show(command: DurabilityCommand) -> anyhow::Result<()> {
     let mut interval = tokio::time::interval(WATCH_INTERVAL);
     loop {
         interval.tick().await;
-        let view = look(&http, &command.topics).await?;
+        let view = fetch_view(&http, &command.topics).await?;
         match (command.output.output, command.watch) {
             (OutputFormat::Json, true) => out.line(&serde_json::to_string(&view)?)?,
             (OutputFormat::Json, false) => out.json(&view)?,
@@ -83,7 +83,7 @@ async fn show(command: DurabilityCommand) -> anyhow::Result<()> {
     }
 }
 
-async fn look(http: &[Address], topics: &[String]) -> anyhow::Result<View> {
+async fn fetch_view(http: &[Address], topics: &[String]) -> anyhow::Result<View> {
     let (reports, silent) = ask_all::<NodeReport>(http, "/durability").await?;
     View::new(reports.into_values().collect(), silent, topics)
 }

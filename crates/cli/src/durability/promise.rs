@@ -1,12 +1,12 @@
-//! What a durability promises, in words: the table of `docs/concepts/durability.md`.
+//! The guarantees of each durability mode as text: the table of `docs/concepts/durability.md`.
 
 use duolog_types::{AckPoint, Durability, FlushMode, ReplicationMode};
 use serde::Serialize;
 
-/// Promises about the loss of one machine need as many.
+/// The replica count that guarantees about the loss of one machine require.
 pub(super) const REPLICAS_FOR_PROMISES: usize = 3;
 
-/// When a producer is answered, and what its record then survives.
+/// When a record is acknowledged, and which failures it then survives.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct Promise {
     pub(super) ack_point: &'static str,
@@ -18,10 +18,10 @@ pub(super) struct Promise {
 }
 
 const KEPT: &str = "kept";
-const TAIL: &str = "what only a lost leader had may be lost";
+const TAIL: &str = "unreplicated records may be lost";
 const INTERVAL: &str = "the last flush interval may be lost";
 
-/// With three replicas or more.
+/// The guarantees with three or more replicas.
 pub(super) fn promise(durability: Durability) -> Promise {
     let (ack_point, answered_when) = match durability.ack_point() {
         AckPoint::Committed => ("committed", "on the disks of a quorum"),
@@ -47,16 +47,16 @@ pub(super) fn promise(durability: Durability) -> Promise {
     }
 }
 
-/// What is left of the promises with fewer replicas.
+/// Describes the weaker guarantees with fewer replicas.
 pub(super) fn note(replicas: usize) -> Option<String> {
     let left = match replicas {
         0 => return None,
-        1 => "with its machine everything is lost, and its page cache with the power",
-        2 => "while one of them is away nothing is acknowledged by a quorum and nobody can be elected",
+        1 => "losing its machine loses all data, and a power loss loses unflushed data",
+        2 => "while one is down, there is no quorum for acknowledgements or elections",
         _ => return None,
     };
     Some(format!(
-        "promises about the loss of one machine need {REPLICAS_FOR_PROMISES} replicas, this topic has {replicas}: {left}"
+        "guarantees about the loss of one machine need {REPLICAS_FOR_PROMISES} replicas, this topic has {replicas}: {left}"
     ))
 }
 

@@ -1,13 +1,13 @@
-//! What a node answers to `GET /durability`: the form that the server writes and the command reads.
+//! The response to `GET /durability`, shared by the server and the command.
 //!
-//! Rules for change: fields are only added, with a default, so that a newer command understands an older node.
+//! Compatibility: only add fields, each with a default, so that a newer command can read an older node's response.
 
 use serde::{Deserialize, Serialize};
 
-/// The topics as one node sees them, with the exposure of what it leads.
+/// One node's view of the topics, with the exposure of the partitions it leads.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeReport {
-    /// The node that answers.
+    /// The responding node.
     pub node_id: u64,
     /// The members of the cluster whose HTTP port is known.
     pub nodes: Vec<NodeHttp>,
@@ -15,7 +15,7 @@ pub struct NodeReport {
     pub topics: Vec<TopicReport>,
 }
 
-/// Where a node answers HTTP.
+/// A node's HTTP address.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeHttp {
     /// Its id.
@@ -39,18 +39,18 @@ pub struct TopicReport {
     pub replicas: usize,
     /// Its partitions.
     pub partitions: usize,
-    /// Those of them that the node leads; the exposures are theirs.
+    /// The partitions that the node leads. The exposures cover only these.
     pub partitions_led: usize,
-    /// Acknowledged, and lost with the node.
+    /// Acknowledged data that is lost if the node is lost.
     pub leader_loss: Exposure,
-    /// Acknowledged, and lost with the power of all machines.
+    /// Acknowledged data that is lost if all machines lose power.
     pub power_loss: Exposure,
 }
 
 /// Records that were acknowledged and would be lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Exposure {
-    /// How many.
+    /// The record count.
     pub records: u64,
     /// Bytes of their record batches.
     pub bytes: u64,
@@ -59,7 +59,7 @@ pub struct Exposure {
 }
 
 impl Exposure {
-    /// This and that of other partitions.
+    /// Adds the exposure of other partitions.
     #[must_use]
     pub fn plus(self, other: Self) -> Self {
         Self {

@@ -1,4 +1,4 @@
-//! The answers of all nodes as one view: sums over the leaders, words, tables.
+//! The merged reports of all nodes: sums over the leaders, and their tables.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -11,11 +11,11 @@ use super::promise::{Promise, note, promise};
 use super::report::{Exposure, NodeReport};
 use crate::output::{Table, list};
 
-/// All topics with their promises and exposures.
+/// All topics with their guarantees and exposures.
 #[derive(Debug, Serialize)]
 pub(super) struct View {
     topics: Vec<TopicView>,
-    /// Nodes that do not answer, and why; what they lead is missing.
+    /// The errors of unreachable nodes. The partitions they lead are missing.
     silent: Vec<String>,
 }
 
@@ -26,15 +26,15 @@ struct TopicView {
     flush_ms: Option<u32>,
     replicas: usize,
     partitions: usize,
-    /// Partitions whose leader has answered: the exposure is theirs.
+    /// Partitions whose leader responded. The exposure covers only these.
     partitions_seen: usize,
-    /// None: a mode that this command does not know.
+    /// `None` for a mode unknown to this command.
     promise: Option<Promise>,
     note: Option<String>,
     exposure: Losses,
-    /// Of each leader by itself.
+    /// The exposure per leader.
     leaders: Vec<LeaderView>,
-    /// Losses that would take something right now.
+    /// The failures that would lose data right now.
     lost_with: Vec<String>,
 }
 
@@ -53,13 +53,13 @@ struct LeaderView {
 }
 
 const ACKS_NOTE: &str =
-    "min.insync.replicas=1: this holds for acks=all; batches with acks=0 or acks=1 are replicated asynchronously";
+    "min.insync.replicas=1: this applies to acks=all; batches with acks=0 or acks=1 are replicated asynchronously";
 
 impl View {
-    /// Puts answers together; of all topics, or of those that are asked for.
+    /// Merges the reports, for the `asked` topics or, if there are none, for all.
     ///
     /// # Errors
-    /// A topic that is asked for is unknown to every node.
+    /// A requested topic is unknown to every node.
     pub(super) fn new(reports: Vec<NodeReport>, silent: Vec<String>, asked: &[String]) -> anyhow::Result<Self> {
         let mut topics: BTreeMap<String, TopicView> = BTreeMap::new();
         for report in reports {
@@ -86,7 +86,7 @@ impl View {
             }
         }
         for name in asked {
-            ensure!(topics.contains_key(name), "topic {name:?}: there is none; `duolog topic list` shows all topics");
+            ensure!(topics.contains_key(name), "topic {name:?} does not exist; `duolog topic list` shows all topics");
         }
         topics.retain(|name, _| asked.is_empty() || asked.contains(name));
         let topics = topics.into_values().map(TopicView::with_losses).collect();
@@ -125,7 +125,7 @@ impl fmt::Display for View {
                 let missing = topic.partitions - topic.partitions_seen.min(topic.partitions);
                 writeln!(
                     f,
-                    "{}: the leaders of {missing} of {} partitions have not answered, so its exposure is not whole",
+                    "{}: the leaders of {missing} of {} partitions did not respond, so the exposure is incomplete",
                     topic.topic, topic.partitions
                 )?;
             }
@@ -162,7 +162,7 @@ impl View {
     fn promise_table(&self) -> Table {
         let mut table = Table::new(&[
             "DURABILITY",
-            "ANSWERED WHEN",
+            "ACKNOWLEDGED WHEN",
             "KILL -9 OF A MINORITY",
             "ONE MACHINE LOSES POWER",
             "ALL MACHINES LOSE POWER",
@@ -219,8 +219,7 @@ mod tests {
         assert_eq!((topic.exposure.leader_loss, topic.exposure.power_loss), (exposure(2, 9), exposure(12, 30)));
         assert_eq!(topic.lost_with, ["node 1", "the power of all machines"]);
         let text = view.to_string();
-        for expected in ["node 1,the power of all machines", "1 of 4 partitions have not answered", "appended: in the"]
-        {
+        for expected in ["node 1,the power of all machines", "1 of 4 partitions did not respond", "appended: in the"] {
             assert!(text.contains(expected), "{text}");
         }
         let json = serde_json::to_value(&view).unwrap();

@@ -19,7 +19,7 @@ pub struct DeleteCommand {
     /// Ids of the groups.
     #[arg(required = true)]
     groups: Vec<String>,
-    /// Do not ask.
+    /// Do not ask for confirmation.
     #[arg(long)]
     yes: bool,
 }
@@ -27,8 +27,8 @@ pub struct DeleteCommand {
 pub async fn run(command: DeleteCommand) -> anyhow::Result<()> {
     let client = command.connection.client()?;
     if !command.yes {
-        let question = format!("deletes {} with all committed offsets, for good", command.groups.join(", "));
-        confirm(&question, "delete")?;
+        let prompt = format!("this permanently deletes {} and all committed offsets", command.groups.join(", "));
+        confirm(&prompt, "delete")?;
     }
     let mut out = Out::default();
     for group in &command.groups {

@@ -30,7 +30,7 @@ struct Description {
     group: String,
     state: String,
     strategy: String,
-    /// What was set; everything else is at its default.
+    /// The explicitly set configs.
     configs: BTreeMap<String, String>,
     members: Vec<MemberRow>,
     offsets: Vec<OffsetRow>,
@@ -113,7 +113,7 @@ async fn describe(client: &Client, group: &str) -> anyhow::Result<Description> {
     let configs = explicit_configs(client, group).await?;
     ensure!(
         described.state != DEAD || !committed.is_empty() || !configs.is_empty(),
-        "consumer group {group:?}: there is none; `duolog group list` shows all groups"
+        "consumer group {group:?} does not exist; `duolog group list` shows all groups"
     );
     let members: Vec<MemberRow> = described.members.iter().map(member_row).collect();
     let assigned = |member: &MemberRow| {
@@ -156,7 +156,7 @@ fn offset_row(
     }
 }
 
-/// The ends of the partitions' logs; of a topic that is gone, or a partition without leader, there is none.
+/// Returns the high watermarks. Skips deleted topics and partitions without a leader.
 async fn high_watermarks(
     client: &Client,
     keys: &BTreeSet<(String, i32)>,
@@ -173,7 +173,7 @@ fn member_row(member: &GroupMember) -> MemberRow {
         member_id: member.member_id.clone(),
         client_id: member.client_id.clone(),
         host: member.client_host.clone(),
-        // Of a group that is no consumer's the bytes mean something else.
+        // Groups of other protocol types encode assignments differently.
         partitions: assigned_partitions(member.assignment.clone()).unwrap_or_default(),
     }
 }

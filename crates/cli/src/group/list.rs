@@ -18,9 +18,9 @@ pub struct ListCommand {
 }
 
 pub async fn run(command: ListCommand) -> anyhow::Result<()> {
-    let (groups, silent) = command.connection.client()?.list_groups().await?;
-    for error in silent {
-        eprintln!("duolog: consumer groups that this node coordinates are missing: {error}");
+    let (groups, errors) = command.connection.client()?.list_groups().await?;
+    for error in errors {
+        eprintln!("duolog: the list omits the consumer groups of an unreachable coordinator: {error}");
     }
     let mut out = Out::default();
     if command.output.output == OutputFormat::Json {

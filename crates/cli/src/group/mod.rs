@@ -11,16 +11,16 @@ use clap::Subcommand;
 use crate::exit::Exit;
 use crate::run;
 
-/// Commands about consumer groups.
+/// Manages consumer groups.
 #[derive(Debug, Subcommand)]
 pub enum GroupCommand {
-    /// Shows every consumer group.
+    /// Lists all consumer groups.
     List(list::ListCommand),
-    /// Shows a consumer group: its members, and per partition what is committed and how far behind it is.
+    /// Shows a consumer group's members, and its committed offset and lag per partition.
     Describe(describe::DescribeCommand),
-    /// Changes configs of a consumer group: how RocketMQ clients share its messages, where it begins, what follows a failure.
+    /// Changes consumer group configs for RocketMQ clients: consumption mode, start position, retries.
     Alter(alter::AlterCommand),
-    /// Moves the committed offsets of a group without members. Shows what would be done; `--execute` does it.
+    /// Resets the committed offsets of a group without members. This is a dry run without `--execute`.
     Seek(seek::SeekCommand),
     /// Deletes consumer groups without members, with their committed offsets.
     Delete(delete::DeleteCommand),
@@ -30,7 +30,7 @@ impl GroupCommand {
     /// Runs the command.
     ///
     /// # Errors
-    /// It was not done; the error says what was wrong, what was expected and what to do.
+    /// The command failed. The error names the cause and the remedy.
     pub fn run(self) -> anyhow::Result<Exit> {
         match self {
             Self::List(command) => run::block_on(list::run(command))?,

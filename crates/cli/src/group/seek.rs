@@ -21,8 +21,8 @@ use crate::time;
   duolog group seek billing --topic payments --to-time 2026-11-23T10:00:00Z --execute
   duolog group seek billing --topic payments --partition 0 --by -100 --execute
 
-Without --execute nothing is changed. Offsets beyond either end of a partition are moved to that end. The group must not have
-members: they would go on where they are, and commit over it."
+Without --execute nothing is changed. Offsets beyond either end of a partition are clamped to that end. The group must not have
+members: their commits would overwrite the new offsets."
 )]
 pub struct SeekCommand {
     #[command(flatten)]
@@ -31,13 +31,13 @@ pub struct SeekCommand {
     output: OutputArgs,
     /// Id of the group.
     group: String,
-    /// Only this topic; otherwise all for which the group has committed offsets. May be repeated.
+    /// Only this topic; may be repeated. Default: all topics for which the group has committed offsets.
     #[arg(long = "topic", value_name = "TOPIC")]
     topics: Vec<String>,
     /// Only these partitions: N[,N…]; needs one --topic.
     #[arg(long = "partition", value_name = "PARTITIONS", value_delimiter = ',')]
     partitions: Vec<i32>,
-    /// To the first record that is kept.
+    /// To the earliest offset.
     #[arg(long)]
     to_earliest: bool,
     /// To the end: only later records are consumed.
@@ -46,10 +46,10 @@ pub struct SeekCommand {
     /// To this offset.
     #[arg(long, value_name = "OFFSET")]
     to_offset: Option<i64>,
-    /// To the first record of this time or later: RFC 3339, or milliseconds since 1970. To the end when there is none.
+    /// To the first record at or after this time, or to the end if there is none: RFC 3339, or milliseconds since 1970.
     #[arg(long, value_name = "TIME")]
     to_time: Option<String>,
-    /// From the committed offset this many records on, or back when it is negative.
+    /// Shift the committed offset by this many records; a negative number moves it back.
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     by: Option<i64>,
     /// Commit the new offsets.
@@ -57,7 +57,6 @@ pub struct SeekCommand {
     execute: bool,
 }
 
-/// Where to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Target {
     Earliest,
@@ -83,13 +82,13 @@ impl SeekCommand {
     }
 }
 
-/// What is known of a partition.
+/// The offsets of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Known {
+struct PartitionOffsets {
     committed: Option<i64>,
     earliest: i64,
     latest: i64,
-    /// The first offset at the wanted time, if that is asked for and there is one.
+    /// The first offset at or after the target time, if any.
     at_time: Option<i64>,
 }
 
@@ -109,14 +108,14 @@ pub async fn run(command: SeekCommand) -> anyhow::Result<()> {
         command.topics.len()
     );
     let client = command.connection.client()?;
-    refuse_members(&client, &command.group).await?;
+    ensure_no_members(&client, &command.group).await?;
     let rows = rows(&client, &command, target).await?;
     if command.execute {
         let offset = |row: &Row| OffsetToCommit { topic: row.topic.clone(), partition: row.partition, offset: row.new };
         let offsets: Vec<OffsetToCommit> = rows.iter().map(offset).collect();
         client.commit(&command.group, None, &offsets).await.map_err(|error| {
-            let fate = if error.is_retriable() { "offsets may have been changed" } else { "no offset was changed" };
-            anyhow::Error::from(error).context(fate)
+            let outcome = if error.is_retriable() { "offsets may have been changed" } else { "no offset was changed" };
+            anyhow::Error::from(error).context(outcome)
         })?;
     }
     let mut out = Out::default();
@@ -136,15 +135,15 @@ pub async fn run(command: SeekCommand) -> anyhow::Result<()> {
     }
 }
 
-async fn refuse_members(client: &Client, group: &str) -> anyhow::Result<()> {
+async fn ensure_no_members(client: &Client, group: &str) -> anyhow::Result<()> {
     let described = client.describe_group(group).await?;
     ensure!(
         described.members.is_empty(),
-        "consumer group {group:?} has {} (state {}): stop them first, since they would commit over the new offsets",
+        "consumer group {group:?} has {} (state {}): stop them first, or their commits would overwrite the new offsets",
         count(described.members.len() as u64, "member"),
         described.state
     );
-    // A group that only has offsets is "Empty"; one that never was may be given offsets before its first member comes.
+    // A group with only offsets is "Empty". A nonexistent group may get offsets before its first member joins.
     if described.state == DEAD {
         eprintln!("duolog: consumer group {group:?} does not exist yet");
     }
@@ -159,7 +158,7 @@ async fn rows(client: &Client, command: &SeekCommand, target: Target) -> anyhow:
     };
     ensure!(
         !topics.is_empty(),
-        "consumer group {:?} has no committed offsets: say with --topic for which topic it shall get some",
+        "consumer group {:?} has no committed offsets: specify a topic with --topic",
         command.group
     );
     let mut rows = Vec::new();
@@ -169,7 +168,7 @@ async fn rows(client: &Client, command: &SeekCommand, target: Target) -> anyhow:
             ensure!(known.contains_key(wanted), "--partition {wanted}: topic {topic:?} has {} partitions", known.len());
         }
         let is_wanted = |partition: &i32| match command.partitions.is_empty() {
-            // Without --topic only what the group has consumed is moved.
+            // Without --topic, only partitions with a committed offset are reset.
             true => !command.topics.is_empty() || committed.contains_key(&(topic.clone(), *partition)),
             false => command.partitions.contains(partition),
         };
@@ -186,7 +185,7 @@ async fn known(
     topic: &str,
     target: Target,
     committed: &BTreeMap<(String, i32), i64>,
-) -> anyhow::Result<BTreeMap<i32, Known>> {
+) -> anyhow::Result<BTreeMap<i32, PartitionOffsets>> {
     let earliest = client.offsets(topic, Asked::Earliest).await?;
     let latest = client.offsets(topic, Asked::Latest).await?;
     let at_time = match target {
@@ -195,7 +194,7 @@ async fn known(
     };
     let of = |offsets: &BTreeMap<i32, Option<i64>>, partition| offsets.get(&partition).copied().flatten();
     let partition = |partition: i32| {
-        let known = Known {
+        let known = PartitionOffsets {
             committed: committed.get(&(topic.to_owned(), partition)).copied(),
             earliest: of(&earliest, partition).unwrap_or(0),
             latest: of(&latest, partition).unwrap_or(0),
@@ -206,8 +205,8 @@ async fn known(
     Ok(latest.keys().copied().map(partition).collect())
 }
 
-/// The offset to commit: never before what is kept, never beyond the end.
-fn new_offset(target: Target, known: Known) -> anyhow::Result<i64> {
+/// The offset to commit, clamped to the partition's range.
+fn new_offset(target: Target, known: PartitionOffsets) -> anyhow::Result<i64> {
     let wanted = match target {
         Target::Earliest => known.earliest,
         Target::Latest => known.latest,
@@ -225,7 +224,8 @@ fn new_offset(target: Target, known: Known) -> anyhow::Result<i64> {
 mod tests {
     use super::*;
 
-    const KNOWN: Known = Known { committed: Some(50), earliest: 10, latest: 100, at_time: Some(70) };
+    const KNOWN: PartitionOffsets =
+        PartitionOffsets { committed: Some(50), earliest: 10, latest: 100, at_time: Some(70) };
 
     #[test]
     fn every_target_and_both_ends() {
@@ -236,13 +236,13 @@ mod tests {
             (Target::Offset(0), KNOWN, 10),
             (Target::Offset(i64::MAX), KNOWN, 100),
             (Target::Time(1), KNOWN, 70),
-            (Target::Time(1), Known { at_time: None, ..KNOWN }, 100),
+            (Target::Time(1), PartitionOffsets { at_time: None, ..KNOWN }, 100),
             (Target::By(7), KNOWN, 57),
             (Target::By(-7), KNOWN, 43),
             (Target::By(-1000), KNOWN, 10),
             (Target::By(i64::MAX), KNOWN, 100),
             (Target::By(i64::MIN), KNOWN, 10),
-            (Target::Latest, Known { committed: None, earliest: 0, latest: 0, at_time: None }, 0),
+            (Target::Latest, PartitionOffsets { committed: None, earliest: 0, latest: 0, at_time: None }, 0),
         ] {
             assert_eq!(new_offset(target, known).unwrap(), expected, "{target:?} {known:?}");
         }
@@ -250,7 +250,7 @@ mod tests {
 
     #[test]
     fn a_shift_needs_something_to_shift() {
-        let error = new_offset(Target::By(1), Known { committed: None, ..KNOWN }).unwrap_err().to_string();
+        let error = new_offset(Target::By(1), PartitionOffsets { committed: None, ..KNOWN }).unwrap_err().to_string();
         assert!(error.contains("nothing is committed") && error.contains("--to-earliest"), "{error}");
     }
 }

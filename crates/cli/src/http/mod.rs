@@ -1,4 +1,4 @@
-//! GET and POST over HTTP/1.1, once per connection, and the same to every node: all that commands need.
+//! A minimal HTTP/1.1 client: GET and POST with one request per connection, and fan-out to all nodes.
 
 mod nodes;
 
@@ -15,26 +15,26 @@ use crate::client::Address;
 pub(crate) use nodes::{NodeAnswer, ask_all};
 
 const LIMIT: Duration = Duration::from_secs(5);
-/// For changes: a node tries for up to 30 s.
+/// The timeout of changes, which a node retries for up to 30 s.
 const CHANGE_LIMIT: Duration = Duration::from_secs(35);
-const ANSWER_BYTES_MAX: u64 = 64 << 20;
+const RESPONSE_BYTES_MAX: u64 = 64 << 20;
 
-/// A node's answer.
+/// An HTTP response.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Answer {
     pub(crate) status: u16,
     pub(crate) body: String,
 }
 
-/// The body of a 200.
+/// Returns the body of a 200 response.
 ///
 /// # Errors
-/// No answer, another status, or no HTTP.
+/// The node is unreachable, the status is not 200, or the response is not HTTP.
 pub(crate) async fn get(address: &Address, path: &str) -> anyhow::Result<String> {
     get_within(address, path, LIMIT).await
 }
 
-/// The same, of what takes a node long.
+/// Like [`get`], with a custom timeout for slow requests.
 ///
 /// # Errors
 /// As [`get`].
@@ -43,21 +43,21 @@ pub(crate) async fn get_within(address: &Address, path: &str, limit: Duration) -
     match status {
         200 => Ok(body),
         404 if body.is_empty() => {
-            bail!("{address}: the node does not offer {path}: it runs another version of Duolog than this command")
+            bail!("{address}: the node does not support {path}: its Duolog version differs from this command's")
         }
         other => bail!("{address}: {} (status {other})", body.trim()),
     }
 }
 
-/// Whatever the node answers.
+/// Returns the response, regardless of its status.
 ///
 /// # Errors
-/// No answer, or no HTTP.
+/// The node is unreachable, or the response is not HTTP.
 pub(crate) async fn call(address: &Address, method: &str, path: &str) -> anyhow::Result<Answer> {
     call_with(address, method, path, "").await
 }
 
-/// The same with a body.
+/// Like [`call`], with a request body.
 ///
 /// # Errors
 /// As [`call`].
@@ -72,9 +72,9 @@ async fn exchange_within(
     body: &str,
     limit: Duration,
 ) -> anyhow::Result<Answer> {
-    let answer = timeout(limit, exchange(address, method, path, body)).await;
-    let answer = answer.with_context(|| format!("{address}: no answer within {limit:?}"))??;
-    parse(&answer).with_context(|| format!("{method} {path} at {address}"))
+    let response = timeout(limit, exchange(address, method, path, body)).await;
+    let response = response.with_context(|| format!("{address}: no response within {limit:?}"))??;
+    parse(&response).with_context(|| format!("{method} {path} at {address}"))
 }
 
 async fn exchange(address: &Address, method: &str, path: &str, body: &str) -> anyhow::Result<String> {
@@ -88,14 +88,14 @@ async fn exchange(address: &Address, method: &str, path: &str, body: &str) -> an
         "{method} {path} HTTP/1.1\r\nHost: {address}\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n{body}"
     );
     stream.write_all(request.as_bytes()).await.with_context(|| address.to_string())?;
-    let mut answer = Vec::new();
-    stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer).await.with_context(|| address.to_string())?;
-    String::from_utf8(answer).with_context(|| format!("the answer of {address} is no text"))
+    let mut response = Vec::new();
+    stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response).await.with_context(|| address.to_string())?;
+    String::from_utf8(response).with_context(|| format!("the response of {address} is not UTF-8"))
 }
 
-fn parse(answer: &str) -> anyhow::Result<Answer> {
+fn parse(response: &str) -> anyhow::Result<Answer> {
     let (head, body) =
-        answer.split_once("\r\n\r\n").context("expected HTTP, found something else; is this the HTTP port?")?;
+        response.split_once("\r\n\r\n").context("expected HTTP, found something else; is this the HTTP port?")?;
     let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
     let status = status.context("expected HTTP, found something else; is this the HTTP port?")?;
     let length = head.lines().find_map(|line| {
@@ -103,7 +103,7 @@ fn parse(answer: &str) -> anyhow::Result<Answer> {
         name.eq_ignore_ascii_case("content-length").then(|| value.trim().parse::<usize>().ok())?
     });
     if let Some(length) = length {
-        ensure!(body.len() == length, "the answer was cut after {} of {length} bytes", body.len());
+        ensure!(body.len() == length, "the response was truncated after {} of {length} bytes", body.len());
     }
     Ok(Answer { status, body: body.to_owned() })
 }
@@ -117,12 +117,12 @@ mod tests {
         let of = |status, body: &str| Answer { status, body: body.to_owned() };
         assert_eq!(parse("HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok").unwrap(), of(200, "ok"));
         assert_eq!(parse("HTTP/1.1 500 x\r\n\r\nbroken").unwrap(), of(500, "broken"));
-        for (answer, expected) in [
-            ("HTTP/1.1 200 OK\r\ncontent-length: 3\r\n\r\nok", "cut after 2 of 3"),
+        for (response, expected) in [
+            ("HTTP/1.1 200 OK\r\ncontent-length: 3\r\n\r\nok", "truncated after 2 of 3"),
             ("HTTP/1.1\r\n\r\n", "expected HTTP"),
             ("\0\0\0\x10", "expected HTTP"),
         ] {
-            let error = parse(answer).unwrap_err().to_string();
+            let error = parse(response).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
     }

@@ -1,4 +1,4 @@
-//! The same question to every node: those that are given, then those that they know.
+//! Fan-out of a request to the given nodes, then to the nodes discovered from their responses.
 
 use std::collections::BTreeMap;
 
@@ -10,52 +10,53 @@ use super::get;
 use crate::client::Address;
 use crate::durability::report::NodeHttp;
 
-/// What a node answers about itself, and which others it knows.
+/// A response that identifies its node and lists the known nodes.
 pub(crate) trait NodeAnswer: DeserializeOwned {
     fn node_id(&self) -> u64;
 
     fn nodes(&self) -> &[NodeHttp];
 }
 
-/// The answers by node, and why others gave none.
+/// Returns the responses by node, and the errors of the other nodes.
 ///
 /// # Errors
-/// No node answers.
+/// No node is reachable.
 pub(crate) async fn ask_all<A: NodeAnswer>(
     http: &[Address],
     path: &str,
 ) -> anyhow::Result<(BTreeMap<u64, A>, Vec<String>)> {
-    let mut answers: BTreeMap<u64, A> = BTreeMap::new();
-    let mut silent = Vec::new();
-    for answer in join_all(http.iter().map(|address| ask::<A>(address, path))).await {
-        match answer {
-            Ok(answer) => drop(answers.insert(answer.node_id(), answer)),
-            Err(error) => silent.push(format!("{error:#}")),
+    let mut responses: BTreeMap<u64, A> = BTreeMap::new();
+    let mut errors = Vec::new();
+    for response in join_all(http.iter().map(|address| query::<A>(address, path))).await {
+        match response {
+            Ok(response) => drop(responses.insert(response.node_id(), response)),
+            Err(error) => errors.push(format!("{error:#}")),
         }
     }
-    let known: BTreeMap<u64, String> = answers
+    let known: BTreeMap<u64, String> = responses
         .values()
-        .flat_map(|answer| answer.nodes().iter().map(|node| (node.node_id, node.http.clone())))
+        .flat_map(|response| response.nodes().iter().map(|node| (node.node_id, node.http.clone())))
         .collect();
-    let rest: Vec<(u64, String)> = known.into_iter().filter(|(node, _)| !answers.contains_key(node)).collect();
-    let late = join_all(rest.iter().map(async |(node, address)| (*node, ask_text::<A>(address, path).await))).await;
-    for (node, answer) in late {
-        match answer {
-            Ok(answer) => drop(answers.insert(answer.node_id(), answer)),
-            Err(error) => silent.push(format!("node {node}: {error:#}")),
+    let rest: Vec<(u64, String)> = known.into_iter().filter(|(node, _)| !responses.contains_key(node)).collect();
+    let late =
+        join_all(rest.iter().map(async |(node, address)| (*node, query_unparsed::<A>(address, path).await))).await;
+    for (node, response) in late {
+        match response {
+            Ok(response) => drop(responses.insert(response.node_id(), response)),
+            Err(error) => errors.push(format!("node {node}: {error:#}")),
         }
     }
-    if answers.is_empty() {
-        bail!("no node answers: {}", silent.join("; "));
+    if responses.is_empty() {
+        bail!("no node is reachable: {}", errors.join("; "));
     }
-    Ok((answers, silent))
+    Ok((responses, errors))
 }
 
-async fn ask_text<A: NodeAnswer>(address: &str, path: &str) -> anyhow::Result<A> {
-    ask(&address.parse()?, path).await
+async fn query_unparsed<A: NodeAnswer>(address: &str, path: &str) -> anyhow::Result<A> {
+    query(&address.parse()?, path).await
 }
 
-async fn ask<A: NodeAnswer>(address: &Address, path: &str) -> anyhow::Result<A> {
+async fn query<A: NodeAnswer>(address: &Address, path: &str) -> anyhow::Result<A> {
     let body = get(address, path).await?;
-    serde_json::from_str(&body).with_context(|| format!("the answer of {address} to GET {path}"))
+    serde_json::from_str(&body).with_context(|| format!("invalid response from {address} to GET {path}"))
 }

@@ -1,7 +1,8 @@
-//! `duolog message`: query by id or key, trace, resend. Over the Kafka protocol, so messages of every kind of client are found.
+//! `duolog message`: query by id or key, trace, resend. Uses the Kafka protocol, and finds messages of both kinds of
+//! client.
 //!
-//! The leaders know which batches may hold an id or key, so a search reads few of them. An id of a RocketMQ client says when it was made,
-//! which makes its search short.
+//! Leaders know which batches may contain an id or key, so a search reads few batches. A RocketMQ message id contains
+//! its creation time, which narrows the search.
 
 mod parts;
 mod search;
@@ -25,22 +26,22 @@ use crate::time::{format_ms, now, parse_ms};
 use parts::{BORN_TIME, FIFO, Message, Wanted, header, made_ms};
 use search::{Found, Range, record_at, search};
 
-/// A message may be stored some time before and after its id was made: clocks differ, and delayed and half messages become visible
-/// later, with the timestamp of that.
+/// A message's timestamp may precede its id's creation time because of clock skew. Delayed and half messages get the
+/// later timestamp at which they become visible.
 const BEFORE_ID_MS: i64 = 600_000;
-/// Events of one message that are shown, at most.
+/// The maximum number of events shown for a message.
 const EVENTS_MAX: usize = 1_000;
 const ORIGIN_PREFIX: &str = "DLQ_ORIGIN_";
 const ORIGIN_TOPIC: &str = "DLQ_ORIGIN_TOPIC";
 
-/// Commands about single messages.
+/// Finds, traces and resends messages.
 #[derive(Debug, Subcommand)]
 pub enum MessageCommand {
     /// Finds messages of a topic by id or key.
     Query(QueryCommand),
-    /// Shows one message: who sent it, where it lies, which consumer groups are past it, and who got and acknowledged it.
+    /// Shows a message's producer, location and deliveries, and which consumer groups have consumed it.
     Trace(TraceCommand),
-    /// Sends a message once more, to its topic or another one; a dead letter goes back to where it came from.
+    /// Resends a message to its own or another topic. A dead letter returns to its original topic.
     Resend(ResendCommand),
 }
 
@@ -48,17 +49,17 @@ pub enum MessageCommand {
 struct SearchArgs {
     /// The topic.
     topic: String,
-    /// The id that a RocketMQ client gave to the message.
+    /// The message id assigned by a RocketMQ client.
     #[arg(long, required_unless_present = "key", value_parser = NonEmptyStringValueParser::new())]
     id: Option<String>,
     /// A key of the message, its message group, or the key of a Kafka record.
     #[arg(long, conflicts_with = "id", value_parser = NonEmptyStringValueParser::new())]
     key: Option<String>,
-    /// Only what is stored from this time on: RFC 3339, or milliseconds since 1970. Default: ten minutes before the id was made; all that
-    /// is kept when a key is looked for.
+    /// Search from this time: RFC 3339, or milliseconds since 1970. Default: ten minutes before the id was created, or
+    /// the earliest offset for a key.
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
-    /// Only what has a timestamp up to this time.
+    /// Only messages with a timestamp up to this time.
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
 }
@@ -68,7 +69,7 @@ struct SearchArgs {
   duolog message query orders --id 01A1B2C3D4E5F60007055A3B0000000001
   duolog message query orders --key customer-7 --since 2026-11-23T10:00:00Z --max 100 --output json
 
-Exit code 0: found. 1: there is no such message, or it could not be looked for.")]
+Exit code 0: found. 1: there is no such message, or the search failed.")]
 pub struct QueryCommand {
     #[command(flatten)]
     connection: ConnectionArgs,
@@ -76,7 +77,7 @@ pub struct QueryCommand {
     output: OutputArgs,
     #[command(flatten)]
     search: SearchArgs,
-    /// Messages at most.
+    /// The maximum number of messages.
     #[arg(long, default_value_t = 32, value_parser = clap::value_parser!(u32).range(1..))]
     max: u32,
 }
@@ -102,7 +103,7 @@ pub struct ResendCommand {
     connection: ConnectionArgs,
     #[command(flatten)]
     output: OutputArgs,
-    /// The topic in which the message lies.
+    /// The topic that contains the message.
     topic: String,
     /// Its partition.
     #[arg(long)]
@@ -110,7 +111,7 @@ pub struct ResendCommand {
     /// Its offset.
     #[arg(long)]
     offset: i64,
-    /// Where it goes. Default: a dead letter to the topic that it came from, everything else to its own.
+    /// The target topic. Default: the original topic for a dead letter, otherwise the message's own topic.
     #[arg(long)]
     to: Option<String>,
 }
@@ -157,8 +158,8 @@ impl SearchArgs {
         search(client, &self.topic, wanted, range, limit).await
     }
 
-    /// Nothing was found: what was looked for and where, and what may be the reason.
-    fn nothing(&self, searched: u64) -> anyhow::Error {
+    /// The error for an empty result, with the query and a likely reason.
+    fn not_found(&self, searched: u64) -> anyhow::Error {
         let (what, wanted) = match (&self.id, &self.key) {
             (Some(id), _) => ("id", id.as_str()),
             (None, key) => ("key", key.as_deref().unwrap_or_default()),
@@ -166,25 +167,21 @@ impl SearchArgs {
         let made = self.id.as_deref().and_then(made_ms);
         let reason = match (made, &self.id) {
             _ if self.since.is_some() || self.until.is_some() => {
-                "nothing before --since or after --until was looked at".to_owned()
+                "nothing before --since or after --until was searched".to_owned()
             }
             (Some(made), _) => {
                 let from = format_ms(made - BEFORE_ID_MS);
                 format!(
-                    "nothing before {from} was looked at, as the id says when it was made: --since TIME begins earlier"
+                    "nothing before {from} was searched, based on the id's creation time; use --since TIME to start earlier"
                 )
             }
             (None, Some(_)) => {
-                "is it whole? Ids of RocketMQ 5 clients have 34 hexadecimal digits, of which the first are 01"
-                    .to_owned()
+                "check that the id is complete: RocketMQ 5 ids have 34 hexadecimal digits and start with 01".to_owned()
             }
-            (None, None) => "keys are compared whole, and upper and lower case are told apart".to_owned(),
+            (None, None) => "keys must match exactly and are case-sensitive".to_owned(),
         };
         let searched = count(searched, "record");
-        anyhow!(
-            "topic {:?} has no message with the {what} {wanted:?} in {searched} that may have it; {reason}",
-            self.topic
-        )
+        anyhow!("topic {:?} has no message with the {what} {wanted:?} ({searched} searched); {reason}", self.topic)
     }
 }
 
@@ -196,7 +193,7 @@ async fn query(command: QueryCommand) -> anyhow::Result<()> {
         out.json(&found.messages)?;
     }
     if found.messages.is_empty() {
-        return Err(command.search.nothing(found.searched));
+        return Err(command.search.not_found(found.searched));
     }
     if is_json {
         return Ok(());
@@ -218,19 +215,19 @@ async fn query(command: QueryCommand) -> anyhow::Result<()> {
     out.line(&format!("{messages} in {searched} of topic {}", command.search.topic))
 }
 
-/// A consumer group and the message.
+/// A consumer group's progress relative to the message.
 #[derive(Debug, Serialize)]
 struct GroupRow {
     group: String,
     committed: i64,
-    /// Whether the group has consumed everything up to and with the message.
+    /// Whether the group has consumed all messages up to and including this one.
     is_past: bool,
 }
 
 async fn trace(command: TraceCommand) -> anyhow::Result<()> {
     let client = command.connection.client()?;
     let found = command.search.search(&client, 1).await?;
-    let message = found.messages.into_iter().next().ok_or_else(|| command.search.nothing(found.searched))?;
+    let message = found.messages.into_iter().next().ok_or_else(|| command.search.not_found(found.searched))?;
     let leader = client.leaders(&message.topic).await?.get(&message.partition).copied();
     let groups = groups(&client, &message).await?;
     let events = events(&client, &message).await?;
@@ -238,15 +235,15 @@ async fn trace(command: TraceCommand) -> anyhow::Result<()> {
     if command.output.output == OutputFormat::Json {
         return out.json(&json!({ "message": message, "leader": leader, "groups": groups, "events": events }));
     }
-    let mut table = Table::new(&["WHAT", "VALUE"]);
+    let mut table = Table::new(&["FIELD", "VALUE"]);
     let mut line = |what: &str, value: String| table.row(vec![what.to_owned(), value]);
     let at = |time: Option<i64>| time.map(format_ms);
     line("message id", or_dash(message.message_id.as_ref()));
-    line("lies in", format!("topic {}, partition {}, offset {}", message.topic, message.partition, message.offset));
-    line("led by node", or_dash(leader));
+    line("stored in", format!("topic {}, partition {}, offset {}", message.topic, message.partition, message.offset));
+    line("leader node", or_dash(leader));
     line("timestamp", format_ms(message.timestamp_ms));
     line("sent by", or_dash(message.born_host.as_ref()));
-    line("taken by", format!("{} at {}", or_dash(message.store_host.as_ref()), or_dash(at(message.store_ms))));
+    line("received by", format!("{} at {}", or_dash(message.store_host.as_ref()), or_dash(at(message.store_ms))));
     line("key, keys, tag", {
         let (key, tag) = (or_dash(message.key.as_ref()), or_dash(message.tag.as_ref()));
         format!("{key}; {}; {tag}", message.keys.join(" "))
@@ -258,7 +255,7 @@ async fn trace(command: TraceCommand) -> anyhow::Result<()> {
         line(&what, value);
     }
     for row in &groups {
-        let how = if row.is_past { "has consumed it" } else { "has not settled everything up to it" };
+        let how = if row.is_past { "has consumed it" } else { "has not committed past it" };
         line(&format!("group {}", row.group), format!("{how}, is at offset {}", row.committed));
     }
     line("body", format!("{} bytes", message.body_bytes));
@@ -266,7 +263,7 @@ async fn trace(command: TraceCommand) -> anyhow::Result<()> {
     message.body.map_or(Ok(()), |body| out.line(&body))
 }
 
-/// What became of a message, as its leaders noted it.
+/// A trace event that a leader recorded for a message.
 #[derive(Debug, Serialize)]
 struct Event {
     time_ms: i64,
@@ -274,7 +271,7 @@ struct Event {
     event: String,
     group: Option<String>,
     client: Option<String>,
-    /// How many times the message was delivered then.
+    /// The delivery count at that time.
     attempt: Option<String>,
 }
 
@@ -300,7 +297,7 @@ impl Event {
     }
 }
 
-/// What was noted about the message, by time; nothing, when its topic has no `duolog.trace`.
+/// Returns the message's trace events in time order. There are none unless its topic has `duolog.trace`.
 async fn events(client: &Client, message: &Message) -> anyhow::Result<Vec<Event>> {
     match client.topic(TRACE_TOPIC).await {
         Ok(_) => {}
@@ -315,7 +312,7 @@ async fn events(client: &Client, message: &Message) -> anyhow::Result<Vec<Event>
     Ok(events)
 }
 
-/// All groups that have committed something for the message's partition.
+/// Returns the groups that have a committed offset in the message's partition.
 async fn groups(client: &Client, message: &Message) -> anyhow::Result<Vec<GroupRow>> {
     let (listed, silent) = client.list_groups().await?;
     if let Some(error) = silent.first() {
@@ -337,26 +334,27 @@ async fn resend(command: ResendCommand) -> anyhow::Result<()> {
     let record = record_at(&client, topic, *partition, *offset).await?;
     let origin = header(&record, ORIGIN_TOPIC).filter(|_| topic.starts_with(limits::DEAD_LETTER_TOPIC_PREFIX));
     let to = command.to.clone().or(origin).unwrap_or_else(|| topic.clone());
-    let target =
-        client.topic(&to).await.with_context(|| format!("it would go to topic {to:?}; --to names another one"))?;
+    let target = client
+        .topic(&to)
+        .await
+        .with_context(|| format!("cannot resend to topic {to:?}; use --to to choose another"))?;
     let partitions = u32::try_from(target.partitions.len()).unwrap_or(u32::MAX);
     ensure!(partitions > 0, "topic {to:?} has no partitions");
     let target = partition_for(&record, partition.unsigned_abs(), partitions).cast_signed();
     let producer = client.init_producer_id().await?;
-    let appended = client.append(&to, target, &again(&record, producer, now()?)?).await?;
+    let appended = client.append(&to, target, &copy_batch(&record, producer, now()?)?).await?;
     let mut out = Out::default();
     match command.output.output {
-        OutputFormat::Json => {
-            out.json(&json!({ "topic": to, "partition": target, "offset": appended.base_offset }))
-        }
+        OutputFormat::Json => out.json(&json!({ "topic": to, "partition": target, "offset": appended.base_offset })),
         OutputFormat::Table => out.line(&format!(
-            "sent to topic {to}, partition {target}, offset {}; the message at offset {offset} of {topic} stays where it is",
+            "sent to topic {to}, partition {target}, offset {}; the message at offset {offset} of {topic} is unchanged",
             appended.base_offset
         )),
     }
 }
 
-/// Where a producer of the record's kind would put it; a record without a key keeps its partition's number, as far as there is one.
+/// The partition that the original kind of producer would choose. A keyless record keeps its partition number modulo
+/// the count.
 fn partition_for(record: &Record, partition: u32, partitions: u32) -> u32 {
     let group = record.key.as_deref().filter(|_| header(record, FIFO).is_some());
     match (group.and_then(|group| std::str::from_utf8(group).ok()), &record.key) {
@@ -366,9 +364,9 @@ fn partition_for(record: &Record, partition: u32, partitions: u32) -> u32 {
     }
 }
 
-/// The same message, without what says where a dead letter came from. Of a producer, so that it is stored once however often it is sent.
-/// Its time to be kept begins anew; a header says when it was made.
-fn again(
+/// Copies a message without the dead-letter origin headers. The producer id makes retries idempotent. Retention starts
+/// again, and a header keeps the creation time.
+fn copy_batch(
     record: &Record,
     (id, epoch): (ProducerId, ProducerEpoch),
     now: TimestampMs,
@@ -393,7 +391,7 @@ mod tests {
     fn what_is_sent_again_is_as_old_as_its_sending_and_tells_when_it_was_made() {
         for (headers, born) in [(vec![], "1"), (vec![RecordHeader::text(BORN_TIME, "5")], "5")] {
             let dead = Record { offset: Offset(3), timestamp: TimestampMs(1), key: None, value: None, headers };
-            let batch = again(&dead, (ProducerId(1), ProducerEpoch(0)), TimestampMs(7)).unwrap();
+            let batch = copy_batch(&dead, (ProducerId(1), ProducerEpoch(0)), TimestampMs(7)).unwrap();
             let sent = batch.records(usize::MAX).unwrap().next().unwrap().unwrap();
             assert_eq!((sent.timestamp, sent.headers), (TimestampMs(7), vec![RecordHeader::text(BORN_TIME, born)]));
         }
@@ -410,15 +408,12 @@ mod tests {
             until: None,
         };
         for (search, expected) in [
-            (search(Some(&id), None, None), "--since TIME begins earlier"),
+            (search(Some(&id), None, None), "--since TIME to start earlier"),
             (search(Some(&id), None, Some("1")), "nothing before --since"),
             (search(Some("01A"), None, None), "34 hexadecimal digits"),
-            (
-                search(None, Some("k"), None),
-                "with the key \"k\" in 7 records that may have it; keys are compared whole",
-            ),
+            (search(None, Some("k"), None), "with the key \"k\" (7 records searched); keys must match exactly"),
         ] {
-            let said = search.nothing(7).to_string();
+            let said = search.not_found(7).to_string();
             assert!(said.contains("topic \"orders\" has no message") && said.contains(expected), "{said}");
         }
     }

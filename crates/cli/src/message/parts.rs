@@ -1,22 +1,22 @@
-//! What RocketMQ's clients say of a message, in a record's headers. The table is in `docs/reference/rocketmq.md`.
+//! RocketMQ message fields in record headers. `docs/reference/rocketmq.md` has the mapping.
 
 use std::collections::BTreeMap;
 
 use duolog_record::{KEYS_HEADER as KEYS, MESSAGE_ID_HEADER as MESSAGE_ID, NameFilter, Record, TAG_HEADER as TAG};
 use serde::Serialize;
 
-/// There when the key is a message group.
+/// Present if the key is a message group.
 pub(super) const FIFO: &str = "__FIFO";
 const BORN_HOST: &str = "__BORN_HOST";
 pub(super) const BORN_TIME: &str = "__BORN_TIME";
 const STORE_HOST: &str = "__STORE_HOST";
 const STORE_TIME: &str = "__STORE_TIME";
-/// Beginnings of the names that are no user properties.
+/// Prefixes of header names that are not user properties.
 const OWN: [&str; 6] = [MESSAGE_ID, KEYS, TAG, "__", "duolog.", "DLQ_ORIGIN_"];
-/// Comes before the name of a user property that is also the name of one of the broker's headers.
+/// Prefix of a user property whose name collides with a broker header.
 const ESCAPED: &str = "duolog.property.";
 
-/// A message that lies somewhere.
+/// A stored message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct Message {
     pub(super) topic: String,
@@ -31,12 +31,12 @@ pub(super) struct Message {
     pub(super) tag: Option<String>,
     pub(super) born_host: Option<String>,
     pub(super) born_ms: Option<i64>,
-    /// The node that took it, and when.
+    /// The node that received it, and when.
     pub(super) store_host: Option<String>,
     pub(super) store_ms: Option<i64>,
     pub(super) properties: BTreeMap<String, String>,
     pub(super) body_bytes: usize,
-    /// When it is text.
+    /// `None` unless the body is UTF-8.
     pub(super) body: Option<String>,
 }
 
@@ -79,7 +79,7 @@ pub(super) fn header(record: &Record, name: &str) -> Option<String> {
     std::str::from_utf8(header.value.as_deref()?).ok().map(str::to_owned)
 }
 
-/// What is looked for.
+/// The search criterion.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Wanted {
     /// A message id.
@@ -89,7 +89,7 @@ pub(super) enum Wanted {
 }
 
 impl Wanted {
-    /// Where it may lie.
+    /// The filter for batches that may contain a match.
     pub(super) fn filter(&self) -> NameFilter {
         let (Self::Id(name) | Self::Key(name)) = self;
         NameFilter::of_name(name.as_bytes())
@@ -106,7 +106,7 @@ impl Wanted {
     }
 }
 
-/// When the message of an id was made, in milliseconds: RocketMQ's clients write seconds since 2021 into it.
+/// The creation time of a message id, in milliseconds. RocketMQ clients encode it as seconds since 2021.
 pub(super) fn made_ms(id: &str) -> Option<i64> {
     /// The first of January 2021, UTC.
     const ORIGIN_MS: i64 = 1_609_459_200_000;

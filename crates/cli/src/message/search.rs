@@ -1,5 +1,5 @@
-//! Searching a topic: all partitions from a time on, up to their ends of now. Leaders say where something of the id or key may lie; the
-//! rest is not read.
+//! Topic search, from a start time to the current end of each partition. Only batches that the leaders report as
+//! possible matches are read.
 
 use std::collections::BTreeMap;
 
@@ -10,25 +10,25 @@ use super::parts::{Message, Wanted};
 use crate::client::{Asked, Client, FETCH_PARTITION_BYTES_MAX};
 use crate::consume::{RECORDS_BYTES_MAX, Reader, Sink};
 
-/// Read where something may lie, after others were passed over.
+/// The fetch size at a candidate batch after others were skipped.
 const CANDIDATE_BYTES: i32 = 16 << 10;
 
-/// Where is searched.
+/// The time range of a search.
 pub(super) struct Range {
-    /// Milliseconds since the epoch; `None` begins at the first record that is kept.
+    /// Milliseconds since the epoch; `None` starts at the earliest offset.
     pub(super) since_ms: Option<i64>,
     /// Records with a later timestamp are left out.
     pub(super) until_ms: Option<i64>,
 }
 
-/// What was found.
+/// The search result.
 pub(super) struct Found {
     topic: String,
     wanted: Wanted,
     until_ms: Option<i64>,
     limit: usize,
     pub(super) messages: Vec<Message>,
-    /// Records that were looked at.
+    /// The number of records examined.
     pub(super) searched: u64,
 }
 
@@ -42,7 +42,7 @@ impl Sink for Found {
             for record in batch.records(RECORDS_BYTES_MAX)? {
                 let record = record?;
                 if record.offset.0 >= from && !self.is_done() {
-                    self.look_at(partition, &record);
+                    self.examine(partition, &record);
                 }
             }
         }
@@ -55,7 +55,7 @@ impl Sink for Found {
 }
 
 impl Found {
-    fn look_at(&mut self, partition: i32, record: &Record) {
+    fn examine(&mut self, partition: i32, record: &Record) {
         self.searched += 1;
         let is_in_time = self.until_ms.is_none_or(|until| record.timestamp.0 <= until);
         if is_in_time && self.wanted.is(record) {
@@ -81,12 +81,12 @@ pub(super) async fn search(
     let name = wanted.filter();
     let mut found =
         Found { topic: topic.to_owned(), wanted, until_ms: range.until_ms, limit, messages: Vec::new(), searched: 0 };
-    // One for all turns: it knows since when there has been no good answer.
+    // One reader for all rounds, because it tracks how long errors have lasted.
     let mut reader = Reader::new(client, topic, BTreeMap::new());
     while !found.is_done() {
         let before = positions;
         positions = client.may_hold(topic, &before, name).await?;
-        // Where nothing is passed over nothing is known, and much is read.
+        // If nothing was skipped, the filters do not help here, so fetch more.
         let bytes_max = if positions == before { FETCH_PARTITION_BYTES_MAX } else { CANDIDATE_BYTES };
         positions.retain(|partition, next| is_before_end(partition, *next));
         if positions.is_empty() {
@@ -102,22 +102,22 @@ pub(super) async fn search(
 /// The record at an offset.
 ///
 /// # Errors
-/// There is none; what there is.
+/// No record has that offset. The error names the valid range.
 pub(super) async fn record_at(client: &Client, topic: &str, partition: i32, offset: i64) -> anyhow::Result<Record> {
     let (first, end) = (client.offsets(topic, Asked::Earliest).await?, client.offsets(topic, Asked::Latest).await?);
-    check_place(topic, (partition, offset), &first, &end)?;
+    check_offset(topic, (partition, offset), &first, &end)?;
     let mut reader = Reader::new(client, topic, BTreeMap::from([(partition, offset)]));
     let mut one = One { offset, record: None };
     while one.record.is_none() && reader.positions().values().all(|next| *next <= offset) {
         reader.poll(&mut one).await?;
     }
     one.record.with_context(|| {
-        format!("partition {partition} of topic {topic:?} has no record of a client at offset {offset}; look with: duolog consume")
+        format!("partition {partition} of topic {topic:?} has no client record at offset {offset}; inspect it with: duolog consume")
     })
 }
 
-/// Whether an offset is kept, by the first offset of each partition and the one after its last.
-fn check_place(
+/// Checks that an offset is within its partition's start and end offsets.
+fn check_offset(
     topic: &str,
     (partition, offset): (i32, i64),
     first: &BTreeMap<i32, Option<i64>>,
@@ -172,7 +172,7 @@ mod tests {
     fn an_offset_that_is_not_kept_is_refused_with_what_is() {
         let first = BTreeMap::from([(0, Some(5)), (1, Some(0))]);
         let end = BTreeMap::from([(0, Some(9)), (1, Some(0))]);
-        let said = |place| check_place("t", place, &first, &end).map_err(|error| error.to_string());
+        let said = |place| check_offset("t", place, &first, &end).map_err(|error| error.to_string());
         assert_eq!((said((0, 5)), said((0, 8))), (Ok(()), Ok(())));
         for (place, expected) in [
             ((2, 5), "--partition 2: topic \"t\" has partitions 0 to 1"),

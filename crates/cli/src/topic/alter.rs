@@ -21,17 +21,17 @@ pub struct AlterCommand {
     output: OutputArgs,
     /// Name of the topic.
     name: String,
-    /// Replication and flush. Holds for later records; takes nothing back from earlier ones. Deletes a min.insync.replicas or
-    /// flush.messages that says otherwise.
+    /// Replication and flush mode of future records; earlier records keep their guarantees. Deletes a conflicting
+    /// min.insync.replicas or flush.messages.
     #[arg(long, value_enum, value_name = "REPLICATION/FLUSH")]
     durability: Option<Mode>,
     /// A topic config to set, as KEY=VALUE; may be repeated.
     #[arg(long = "config", value_name = "KEY=VALUE", num_args = 1)]
     configs: Vec<String>,
-    /// A topic config to set back to its default; may be repeated.
+    /// A topic config to reset to its default; may be repeated.
     #[arg(long = "delete-config", value_name = "KEY", num_args = 1)]
     delete_configs: Vec<String>,
-    /// The new number of partitions; never fewer than now.
+    /// The new number of partitions; it can only increase.
     #[arg(long)]
     partitions: Option<i32>,
 }
@@ -56,10 +56,10 @@ pub async fn run(command: AlterCommand) -> anyhow::Result<()> {
         done.push(format!("{partitions} partitions"));
     }
     if !changes.is_empty() {
-        let so_far = if done.is_empty() { String::new() } else { format!("; {} were made", done.join(", ")) };
+        let so_far = if done.is_empty() { String::new() } else { format!("; the topic now has {}", done.join(", ")) };
         client.alter_configs(Resource::Topic, name, &changes).await.map_err(|error| {
-            let fate = if error.may_be_done() { "configs may have been changed" } else { "configs are as before" };
-            anyhow::Error::from(error).context(format!("{fate}{so_far}"))
+            let outcome = if error.may_be_done() { "configs may have been changed" } else { "configs are unchanged" };
+            anyhow::Error::from(error).context(format!("{outcome}{so_far}"))
         })?;
         done.extend(changes.iter().map(ToString::to_string));
     }
@@ -70,7 +70,7 @@ pub async fn run(command: AlterCommand) -> anyhow::Result<()> {
     }
 }
 
-/// Deletions of the topic's Kafka configs that `mode` replaces, but for those that the command changes itself.
+/// Returns deletions of the Kafka configs that `mode` replaces, except those that the command changes itself.
 async fn superseded(
     client: &Client,
     name: &str,
@@ -97,7 +97,7 @@ async fn add_partitions(client: &Client, name: &str, partitions: i32) -> anyhow:
     let now = client.topic(name).await?.partitions.len();
     ensure!(
         usize::try_from(partitions).is_ok_and(|wanted| wanted > now),
-        "--partitions {partitions}: topic {name:?} has {now} partitions, expected more; partitions cannot be taken away"
+        "--partitions {partitions}: topic {name:?} has {now} partitions, expected more; partitions cannot be removed"
     );
     Ok(client.create_partitions(name, partitions).await?)
 }

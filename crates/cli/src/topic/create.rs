@@ -18,18 +18,18 @@ pub struct CreateCommand {
     connection: ConnectionArgs,
     #[command(flatten)]
     output: OutputArgs,
-    /// Name of the topic: 1 to 249 of letters, digits, '.', '_' and '-'.
+    /// Name of the topic: 1 to 249 letters, digits, '.', '_' and '-'.
     name: String,
-    /// Number of partitions; the cluster's default otherwise.
+    /// Number of partitions. Default: the cluster's default.
     #[arg(long, allow_negative_numbers = true)]
     partitions: Option<i32>,
-    /// Replication and flush: when a producer is answered, and what its records survive; sync/sync otherwise.
+    /// Replication and flush mode: when records are acknowledged, and which failures they survive. Default: sync/sync.
     #[arg(long, value_enum, value_name = "REPLICATION/FLUSH")]
     durability: Option<Mode>,
     /// A topic config as KEY=VALUE; may be repeated. docs/reference/config.md lists all keys.
     #[arg(long = "config", value_name = "KEY=VALUE", num_args = 1)]
     configs: Vec<String>,
-    /// Do not complain when the topic is there already.
+    /// Succeed if the topic already exists.
     #[arg(long)]
     if_not_exists: bool,
 }
@@ -38,7 +38,7 @@ pub async fn run(command: CreateCommand) -> anyhow::Result<()> {
     let mut configs = with_durability(pairs("--config", &command.configs)?, command.durability)?;
     let client = command.connection.client()?;
     let name = &command.name;
-    // Kafka refuses such a name, so the broker accepts it only for a topic that has a RocketMQ message type.
+    // Kafka rejects such a name, so the broker accepts it only for a topic with a RocketMQ message type.
     if name.contains(duolog_types::limits::ROCKETMQ_NAME_CHARACTERS)
         && !configs.iter().any(|(key, _)| key == "message.type")
     {
@@ -55,6 +55,6 @@ pub async fn run(command: CreateCommand) -> anyhow::Result<()> {
     match (command.output.output, created) {
         (OutputFormat::Json, _) => out.json(&json!({"topic": name, "partitions": partitions, "created": created})),
         (OutputFormat::Table, true) => out.line(&format!("created topic {name} with {partitions} partitions")),
-        (OutputFormat::Table, false) => out.line(&format!("topic {name} is there already")),
+        (OutputFormat::Table, false) => out.line(&format!("topic {name} already exists")),
     }
 }

@@ -19,7 +19,7 @@ pub struct DeleteCommand {
     /// Names of the topics.
     #[arg(required = true)]
     names: Vec<String>,
-    /// Do not ask.
+    /// Do not ask for confirmation.
     #[arg(long)]
     yes: bool,
 }
@@ -31,8 +31,8 @@ pub async fn run(command: DeleteCommand) -> anyhow::Result<()> {
         client.topic(name).await?;
     }
     if !command.yes {
-        let question = format!("deletes {} with all records, for good", command.names.join(", "));
-        confirm(&question, "delete")?;
+        let prompt = format!("this permanently deletes {} and all records", command.names.join(", "));
+        confirm(&prompt, "delete")?;
     }
     let mut out = Out::default();
     for name in &command.names {

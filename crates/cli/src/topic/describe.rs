@@ -20,7 +20,7 @@ pub struct DescribeCommand {
     output: OutputArgs,
     /// Name of the topic.
     name: String,
-    /// Show the configs that have their default too; JSON always has all.
+    /// Also show configs with default values. JSON always includes them.
     #[arg(long)]
     all_configs: bool,
 }
@@ -70,7 +70,7 @@ pub async fn run(command: DescribeCommand) -> anyhow::Result<()> {
     }
     out.line("")?;
     if shown.is_empty() {
-        return out.line("every config has its default; --all-configs shows them");
+        return out.line("all configs have default values; --all-configs shows them");
     }
     out.table(&configs)
 }

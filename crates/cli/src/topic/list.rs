@@ -25,7 +25,7 @@ struct Row {
     partitions: usize,
     replicas: usize,
     durability: Option<String>,
-    /// Records that are kept; none when a partition has no leader at the moment.
+    /// The retained records; `None` if a partition has no leader.
     records: Option<i64>,
 }
 

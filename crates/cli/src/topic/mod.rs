@@ -13,16 +13,16 @@ use crate::client::ConfigEntry;
 use crate::exit::Exit;
 use crate::run;
 
-/// Commands about topics.
+/// Manages topics.
 #[derive(Debug, Subcommand)]
 pub enum TopicCommand {
     /// Creates a topic.
     Create(create::CreateCommand),
-    /// Shows every topic: partitions, durability, records.
+    /// Lists all topics with their partitions, durability and record counts.
     List(list::ListCommand),
     /// Shows one topic: its partitions with leaders and offsets, and its configs.
     Describe(describe::DescribeCommand),
-    /// Changes a topic while it is used: its configs, its durability, its number of partitions.
+    /// Changes the configs, durability or partition count of a live topic.
     Alter(alter::AlterCommand),
     /// Deletes a topic with all its records.
     Delete(delete::DeleteCommand),
@@ -32,7 +32,7 @@ impl TopicCommand {
     /// Runs the command.
     ///
     /// # Errors
-    /// It was not done; the error says what was wrong, what was expected and what to do.
+    /// The command failed. The error names the cause and the remedy.
     pub fn run(self) -> anyhow::Result<Exit> {
         match self {
             Self::Create(command) => run::block_on(create::run(command))?,
@@ -48,7 +48,7 @@ impl TopicCommand {
 const REPLICATION_KEY: &str = "duolog.replication";
 const FLUSH_KEY: &str = "duolog.flush";
 
-/// Replication and flush in one word.
+/// The replication and flush mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Mode {
     /// On the disks of a quorum.
@@ -78,21 +78,21 @@ impl Mode {
     }
 }
 
-/// `--config` pairs, and those that `--durability` stands for.
+/// The `--config` pairs plus those implied by `--durability`.
 fn with_durability(
     mut configs: Vec<(String, String)>,
     durability: Option<Mode>,
 ) -> anyhow::Result<Vec<(String, String)>> {
     for (key, value) in durability.into_iter().flat_map(Mode::configs) {
         if let Some((_, other)) = configs.iter().find(|(known, _)| *known == key) {
-            anyhow::bail!("--config {key}={other} and --durability both say {key}: expected one of them");
+            anyhow::bail!("--config {key}={other} and --durability both set {key}: expected one of them");
         }
         configs.push((key, value));
     }
     Ok(configs)
 }
 
-/// The durability that a topic's effective configs say.
+/// The durability according to a topic's effective configs.
 fn durability_of(configs: &[ConfigEntry]) -> Option<String> {
     let value = |key| configs.iter().find(|config| config.name == key).map(|config| config.value.as_str());
     let shown = format!("{}/{}", value(REPLICATION_KEY)?, value(FLUSH_KEY)?);

@@ -1,4 +1,4 @@
-//! `duolog transaction`: half messages that are stuck: list, describe, commit, rollback.
+//! `duolog transaction`: list, describe, commit and roll back stuck half messages.
 
 pub mod report;
 
@@ -21,22 +21,22 @@ use report::{State, TransactionDetails, TransactionReport, TransactionRow};
 /// HTTP's "misdirected request": the node does not lead the partition.
 const NOT_LEADER: u16 = 421;
 
-/// Commands about half messages, whose transactions have not ended.
+/// Manages the half messages of unfinished transactions.
 #[derive(Debug, Subcommand)]
 pub enum TransactionCommand {
-    /// Shows half messages that are not visible: open ones, given-up ones, and for a while what was rolled back.
+    /// Lists invisible half messages: open, given up, and recently rolled back.
     List(ListCommand),
     /// Shows a half message with its properties and body.
     Describe(DescribeCommand),
-    /// Commits an open transaction: consumers get its message.
+    /// Commits an open transaction, so that its message is delivered.
     Commit(EndCommand),
-    /// Rolls an open transaction back: nobody ever gets its message.
+    /// Rolls back an open transaction, so that its message is never delivered.
     Rollback(EndCommand),
 }
 
 #[derive(Debug, Args)]
 struct HttpArgs {
-    /// HTTP addresses of one or more nodes: HOST:PORT[,HOST:PORT…]; the others are found through their configs.
+    /// HTTP addresses of one or more nodes: HOST:PORT[,HOST:PORT…]. The other nodes are discovered from them.
     #[arg(long, value_name = "ADDRESSES", default_value = "127.0.0.1:8090")]
     http: String,
 }
@@ -78,7 +78,7 @@ pub struct DescribeCommand {
   duolog transaction commit SAcHBwcHBwcHBwcHBwcHBwcAAAAD...
   duolog transaction rollback SAcHBwcHBwcHBwcHBwcHBwcAAAAD... --yes
 
-It is for good: a producer that ends it otherwise later is refused.")]
+The outcome is final: a later, conflicting request from the producer is rejected.")]
 pub struct EndCommand {
     #[command(flatten)]
     http: HttpArgs,
@@ -87,7 +87,7 @@ pub struct EndCommand {
     /// Ids of the transactions.
     #[arg(required = true)]
     ids: Vec<String>,
-    /// Do not ask.
+    /// Do not ask for confirmation.
     #[arg(long)]
     yes: bool,
 }
@@ -96,7 +96,7 @@ impl TransactionCommand {
     /// Runs the command.
     ///
     /// # Errors
-    /// No node answers, or a transaction is unknown or ended otherwise.
+    /// No node is reachable, or a transaction is unknown or has ended with the opposite outcome.
     pub fn run(self) -> anyhow::Result<Exit> {
         match self {
             Self::List(command) => block_on(list(command))?,
@@ -127,7 +127,7 @@ async fn list(command: ListCommand) -> anyhow::Result<()> {
         }
         None => "/transactions".to_owned(),
     };
-    let (reports, silent) = ask_all::<TransactionReport>(&command.http.addresses()?, &path).await?;
+    let (reports, errors) = ask_all::<TransactionReport>(&command.http.addresses()?, &path).await?;
     let rows: Vec<TransactionRow> = reports.into_values().flat_map(|report| report.transactions).collect();
     let mut out = Out::default();
     if command.output.output == OutputFormat::Json {
@@ -138,8 +138,8 @@ async fn list(command: ListCommand) -> anyhow::Result<()> {
         out.table(&table)?;
         out.line(&count(rows.len() as u64, "transaction"))?;
     }
-    // What a silent node leads is missing, and a script must not take the rest for all.
-    ensure!(silent.is_empty(), "not every node answers: {}", silent.join("; "));
+    // The partitions of an unreachable leader are missing. A script must not mistake the list for complete.
+    ensure!(errors.is_empty(), "incomplete list, some nodes are unreachable: {}", errors.join("; "));
     Ok(())
 }
 
@@ -156,13 +156,13 @@ fn cells(row: &TransactionRow) -> Vec<String> {
 async fn describe(command: DescribeCommand) -> anyhow::Result<()> {
     let body =
         at_leader(&command.http.addresses()?, "GET", &format!("/transactions/{}", checked(&command.id)?)).await?;
-    let details: TransactionDetails = serde_json::from_str(&body).context("the node's answer")?;
+    let details: TransactionDetails = serde_json::from_str(&body).context("invalid response from the node")?;
     let mut out = Out::default();
     if command.output.output == OutputFormat::Json {
         return out.json(&details);
     }
     let row = &details.transaction;
-    let mut table = Table::new(&["WHAT", "VALUE"]);
+    let mut table = Table::new(&["FIELD", "VALUE"]);
     let mut line = |what: &str, value: String| table.row(vec![what.to_owned(), value]);
     let [.., state, checks, until, born, id] = <[String; 7]>::try_from(cells(row)).expect("a cell per column");
     line("id", id);
@@ -184,7 +184,7 @@ async fn end(command: EndCommand, verb: &str, done: &str) -> anyhow::Result<()> 
     let http = command.http.addresses()?;
     let ids = command.ids.iter().map(|id| checked(id)).collect::<anyhow::Result<Vec<&str>>>()?;
     if !command.yes {
-        confirm(&format!("ends {} for good", count(ids.len() as u64, "transaction")), verb)?;
+        confirm(&format!("this irreversibly ends {}", count(ids.len() as u64, "transaction")), verb)?;
     }
     let mut out = Out::default();
     for id in &ids {
@@ -199,22 +199,22 @@ async fn end(command: EndCommand, verb: &str, done: &str) -> anyhow::Result<()> 
     }
 }
 
-/// An id is base64 for addresses.
+/// Checks that an id is URL-safe base64.
 fn checked(id: &str) -> anyhow::Result<&str> {
     let is_legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
     ensure!(
         !id.is_empty() && id.chars().all(is_legal),
-        "{id:?} is no id of a transaction: `duolog transaction list` shows them"
+        "{id:?} is not a transaction id: `duolog transaction list` shows them"
     );
     Ok(id)
 }
 
-/// The body of the answer of the one node that leads the transaction's partition.
+/// Returns the response body from the leader of the transaction's partition.
 async fn at_leader(http: &[Address], method: &str, path: &str) -> anyhow::Result<String> {
-    let (reports, silent) = ask_all::<TransactionReport>(http, "/transactions?limit=0").await?;
+    let (reports, errors) = ask_all::<TransactionReport>(http, "/transactions?limit=0").await?;
     let known = reports.values().flat_map(|report| report.nodes.iter().map(|node| node.http.clone()));
     let addresses: BTreeSet<String> = http.iter().map(ToString::to_string).chain(known).collect();
-    let mut others = silent;
+    let mut others = errors;
     for address in addresses {
         match http::call(&address.parse()?, method, path).await {
             Ok(Answer { status: 200, body }) => return Ok(body),
@@ -223,7 +223,7 @@ async fn at_leader(http: &[Address], method: &str, path: &str) -> anyhow::Result
             Err(error) => others.push(format!("{error:#}")),
         }
     }
-    bail!("no node that answers leads the transaction's partition: {}", others.join("; "))
+    bail!("no reachable node leads the transaction's partition: {}", others.join("; "))
 }
 
 #[cfg(test)]
@@ -234,7 +234,7 @@ mod tests {
     fn an_id_never_reaches_into_the_path() {
         assert_eq!(checked("SAb_-9").unwrap(), "SAb_-9");
         for bad in ["", "a/b", "a b", "..", "ä", "a?x"] {
-            assert!(checked(bad).unwrap_err().to_string().contains("is no id"), "{bad}");
+            assert!(checked(bad).unwrap_err().to_string().contains("is not a transaction id"), "{bad}");
         }
     }
 

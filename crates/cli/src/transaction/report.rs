@@ -1,6 +1,6 @@
-//! What a node answers about half messages: the form that the server writes and the commands read.
+//! The HTTP responses about half messages, shared by the server and the commands.
 //!
-//! Rules for change: fields are only added, with a default, so that a newer command understands an older node.
+//! Compatibility: only add fields, each with a default, so that a newer command can read an older node's response.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +11,11 @@ use crate::durability::report::NodeHttp;
 /// `GET /transactions`: half messages of the partitions that the node leads.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransactionReport {
-    /// The node that answers.
+    /// The responding node.
     pub node_id: u64,
     /// All nodes of its config whose HTTP port is known.
     pub nodes: Vec<NodeHttp>,
-    /// The oldest check-back first.
+    /// Sorted by the time of the transaction check, oldest first.
     pub transactions: Vec<TransactionRow>,
 }
 
@@ -30,32 +30,32 @@ pub struct TransactionRow {
     pub partition: u32,
     /// The message's id.
     pub message_id: String,
-    /// When the producer made it, in milliseconds since the epoch.
+    /// When the producer created it, in milliseconds since the epoch.
     pub born_ms: Option<i64>,
-    /// What has become of it.
+    /// Its state.
     #[serde(flatten)]
     pub state: State,
 }
 
-/// What has become of a half message. Times are milliseconds since the epoch.
+/// The state of a half message. Times are milliseconds since the epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "state", rename_all = "kebab-case")]
 pub enum State {
-    /// Nothing yet.
+    /// Neither committed nor rolled back.
     Open {
-        /// How often its producer was asked.
+        /// The number of transaction checks so far.
         checks: u32,
-        /// When it is asked next.
+        /// The time of the next transaction check.
         next_check_ms: i64,
     },
-    /// Its producer never answered.
+    /// Its producer never resolved it.
     GivenUp {
-        /// When it is forgotten.
+        /// When it expires.
         kept_until_ms: i64,
     },
     /// It was rolled back.
     RolledBack {
-        /// When it is forgotten.
+        /// When it expires.
         kept_until_ms: i64,
     },
 }
@@ -70,12 +70,12 @@ pub struct TransactionDetails {
     pub keys: Vec<String>,
     /// Its tag.
     pub tag: Option<String>,
-    /// The producer's host, as it says.
+    /// The host reported by the producer.
     pub born_host: String,
     /// User properties.
     pub properties: BTreeMap<String, String>,
     /// Size of the body.
     pub body_bytes: usize,
-    /// The body, when it is text.
+    /// The body, if it is UTF-8.
     pub body: Option<String>,
 }

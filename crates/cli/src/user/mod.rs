@@ -18,19 +18,19 @@ use crate::output::{Out, OutputFormat, Table, count};
 use crate::run::{block_on, confirm};
 use report::{UserChange, UserReport, UserRow};
 
-/// A file with a secret is a line.
+/// A secret file holds one line.
 const SECRET_FILE_BYTES_MAX: u64 = 4_096;
 
-/// Commands about users, as which RocketMQ clients sign their calls.
+/// Manages the users whose credentials RocketMQ clients sign requests with.
 #[derive(Debug, Subcommand)]
 pub enum UserCommand {
     /// Creates a user. Its name is the client's access key.
     Create(CreateCommand),
-    /// Shows every user. Secrets are never shown.
+    /// Lists all users. Secrets are never shown.
     List(ListCommand),
     /// Shows a user.
     Describe(DescribeCommand),
-    /// Changes a user: its secret, its type, whether it is let in.
+    /// Changes a user's secret, type or status.
     Alter(AlterCommand),
     /// Deletes users, with the ACLs that name them.
     Delete(DeleteCommand),
@@ -38,7 +38,7 @@ pub enum UserCommand {
 
 #[derive(Debug, Args)]
 struct HttpArgs {
-    /// HTTP addresses of one or more nodes: HOST:PORT[,HOST:PORT…]; the first that answers is enough.
+    /// HTTP addresses of one or more nodes: HOST:PORT[,HOST:PORT…]. The first reachable node is used.
     #[arg(long, value_name = "ADDRESSES", default_value = "127.0.0.1:8090")]
     http: String,
 }
@@ -46,29 +46,29 @@ struct HttpArgs {
 #[derive(Debug, Args)]
 #[group(multiple = false)]
 struct SecretArgs {
-    /// File with the secret, or `-` for standard input; blanks and line ends around it do not count.
+    /// File with the secret, or `-` for standard input. Surrounding whitespace is ignored.
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
-    /// The secret itself; others on this machine may see it while the command runs.
+    /// The secret itself. Other users of this machine may see it while the command runs.
     #[arg(long, value_name = "TEXT")]
     secret: Option<String>,
 }
 
-/// Whether ACLs count for a user.
+/// Whether ACLs apply to a user.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum TypeWord {
-    /// They do.
+    /// ACLs apply.
     Normal,
-    /// It may do everything.
+    /// Has all permissions.
     Super,
 }
 
-/// Whether a user is let in.
+/// Whether a user can authenticate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum StatusWord {
-    /// Yes.
+    /// Can authenticate.
     Enabled,
-    /// No.
+    /// Is rejected.
     Disabled,
 }
 
@@ -86,10 +86,10 @@ pub struct CreateCommand {
     name: String,
     #[command(flatten)]
     secret: SecretArgs,
-    /// Whether ACLs count for it.
+    /// Whether ACLs apply to the user.
     #[arg(long = "type", value_enum, default_value = "normal")]
     user_type: TypeWord,
-    /// Whether it is let in.
+    /// Whether the user can authenticate.
     #[arg(long, value_enum, default_value = "enabled")]
     status: StatusWord,
 }
@@ -123,7 +123,7 @@ pub struct DescribeCommand {
   duolog user alter billing --secret-file new.secret
   duolog user alter billing --status disabled
 
-It holds at once, for clients that are connected, too.")]
+The change takes effect immediately, also for connected clients.")]
 pub struct AlterCommand {
     #[command(flatten)]
     http: HttpArgs,
@@ -133,10 +133,10 @@ pub struct AlterCommand {
     name: String,
     #[command(flatten)]
     secret: SecretArgs,
-    /// Whether ACLs count for it.
+    /// Whether ACLs apply to the user.
     #[arg(long = "type", value_enum)]
     user_type: Option<TypeWord>,
-    /// Whether it is let in.
+    /// Whether the user can authenticate.
     #[arg(long, value_enum)]
     status: Option<StatusWord>,
 }
@@ -153,7 +153,7 @@ pub struct DeleteCommand {
     /// Names of the users.
     #[arg(required = true)]
     names: Vec<String>,
-    /// Do not ask.
+    /// Do not ask for confirmation.
     #[arg(long)]
     yes: bool,
 }
@@ -162,7 +162,7 @@ impl UserCommand {
     /// Runs the command.
     ///
     /// # Errors
-    /// No node answers, or it refuses.
+    /// No node is reachable, or the node rejects the request.
     pub fn run(self) -> anyhow::Result<Exit> {
         match self {
             Self::Create(command) => block_on(create(command))?,
@@ -216,7 +216,7 @@ fn read_file(path: &Path) -> anyhow::Result<String> {
 
 async fn create(command: CreateCommand) -> anyhow::Result<()> {
     check_user_name(&command.name)?;
-    let secret = command.secret.read()?.context("a new user needs a secret: give --secret-file FILE")?;
+    let secret = command.secret.read()?.context("a new user needs a secret: use --secret-file FILE")?;
     let change = UserChange {
         secret: Some(secret),
         user_type: Some(command.user_type.user_type()),
@@ -233,7 +233,7 @@ async fn alter(command: AlterCommand) -> anyhow::Result<()> {
         user_type: command.user_type.map(TypeWord::user_type),
         status: command.status.map(StatusWord::status),
     };
-    ensure!(change != UserChange::default(), "nothing to change: give --secret-file, --type or --status");
+    ensure!(change != UserChange::default(), "nothing to change: use --secret-file, --type or --status");
     post(&command.http, &command.name, "alter", &change).await?;
     done(command.output, "altered", &[command.name])
 }
@@ -241,7 +241,7 @@ async fn alter(command: AlterCommand) -> anyhow::Result<()> {
 async fn delete(command: DeleteCommand) -> anyhow::Result<()> {
     command.names.iter().try_for_each(|name| check_user_name(name))?;
     if !command.yes {
-        confirm(&format!("deletes {} with all ACLs that name them", command.names.join(", ")), "delete")?;
+        confirm(&format!("this deletes {} and all ACLs that name them", command.names.join(", ")), "delete")?;
     }
     for name in &command.names {
         post(&command.http, name, "delete", &UserChange::default()).await?;
@@ -295,7 +295,7 @@ fn done(output: OutputArgs, what: &str, names: &[String]) -> anyhow::Result<()> 
 
 async fn users(http: &HttpArgs) -> anyhow::Result<Vec<UserRow>> {
     let body = at_any(http, "GET", "/users", "").await?;
-    let report: UserReport = serde_json::from_str(&body).context("the node's answer")?;
+    let report: UserReport = serde_json::from_str(&body).context("invalid response from the node")?;
     Ok(report.users)
 }
 
@@ -304,21 +304,21 @@ async fn post(http: &HttpArgs, name: &str, verb: &str, change: &UserChange) -> a
     at_any(http, "POST", &format!("/users/{name}/{verb}"), &body).await.map(drop)
 }
 
-/// The body of the answer of the first node that answers: every node takes these calls.
+/// Returns the response body from the first reachable node. Any node accepts these requests.
 async fn at_any(http: &HttpArgs, method: &str, path: &str, body: &str) -> anyhow::Result<String> {
     let addresses: Vec<Address> = addresses(&http.http).with_context(|| format!("--http {:?}", http.http))?;
-    let mut silent = Vec::new();
+    let mut errors = Vec::new();
     for address in &addresses {
         match http::call_with(address, method, path, body).await {
             Ok(Answer { status: 200, body }) => return Ok(body),
             Ok(Answer { status: 404, body }) if body.is_empty() => {
-                bail!("{address} does not offer {path}: it runs another version of Duolog than this command")
+                bail!("{address} does not support {path}: its Duolog version differs from this command's")
             }
             Ok(Answer { status, body }) => bail!("{} (status {status} of {address})", body.trim()),
-            Err(error) => silent.push(format!("{error:#}")),
+            Err(error) => errors.push(format!("{error:#}")),
         }
     }
-    bail!("no node answers: {}", silent.join("; "))
+    bail!("no node is reachable: {}", errors.join("; "))
 }
 
 #[cfg(test)]

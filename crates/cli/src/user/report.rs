@@ -1,6 +1,6 @@
-//! What a node answers about users, and what it is told: the forms that the server and the commands share. No answer has a secret.
+//! The HTTP requests and responses about users, shared by the server and the commands. No response contains a secret.
 //!
-//! Rules for change: fields are only added, with a default, so that a newer command understands an older node.
+//! Compatibility: only add fields, each with a default, so that a newer command can read an older node's response.
 
 use duolog_types::{Secret, UserStatus, UserType};
 use serde::{Deserialize, Serialize};
@@ -10,11 +10,11 @@ use crate::durability::report::NodeHttp;
 /// `GET /users`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UserReport {
-    /// The node that answers.
+    /// The responding node.
     pub node_id: u64,
     /// All nodes of its config whose HTTP port is known.
     pub nodes: Vec<NodeHttp>,
-    /// By name.
+    /// Sorted by name.
     pub users: Vec<UserRow>,
 }
 
@@ -23,27 +23,27 @@ pub struct UserReport {
 pub struct UserRow {
     /// Its name: the access key.
     pub name: String,
-    /// Whether ACLs count for it.
+    /// Whether ACLs apply to it.
     #[serde(rename = "type")]
     pub user_type: UserType,
-    /// Whether it is let in.
+    /// Whether it can authenticate.
     pub status: UserStatus,
     /// How many ACLs name it.
     #[serde(default)]
     pub acls: usize,
 }
 
-/// `POST /users/{name}/create` and `/alter`: what is set.
+/// `POST /users/{name}/create` and `/alter`: the fields to set.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct UserChange {
     /// The secret; a new user must have one.
     #[serde(default)]
     pub secret: Option<Secret>,
-    /// Whether ACLs count for it; a new user is normal.
+    /// Whether ACLs apply to it. A new user defaults to normal.
     #[serde(default, rename = "type")]
     pub user_type: Option<UserType>,
-    /// Whether it is let in; a new user is.
+    /// Whether it can authenticate. A new user defaults to enabled.
     #[serde(default)]
     pub status: Option<UserStatus>,
 }

@@ -1,4 +1,4 @@
-//! A data directory: every record of its logs, and the states.
+//! Offline verification of a data directory: every log record and the state stores.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use crate::output::{Out, Table, or_dash};
 
-/// A cache for reading once.
+/// A small cache, because each block is read once.
 const CACHE_BYTES: usize = 8 << 20;
 
 #[derive(Debug, Serialize)]
@@ -30,7 +30,7 @@ struct GroupReport {
     files: Vec<LogFile>,
     /// Parts of the log that are absent although retention did not delete them, one message each.
     missing: Vec<String>,
-    /// Applied log index and hash of the state, or why there is none.
+    /// The applied log index and hash of the state, or the error from reading it.
     state: Result<State, String>,
 }
 
@@ -48,14 +48,14 @@ struct LogFile {
     entries: u64,
     last_index: Option<u64>,
     bytes: u64,
-    /// Flushed bytes that are not what was written.
+    /// The corruption found in flushed bytes.
     damage: Option<String>,
-    /// Bytes that a crash left behind the last whole record; the next start cuts them off.
+    /// Bytes that a crash left after the last complete record. The next start truncates them.
     torn_bytes: Option<u64>,
 }
 
 /// # Errors
-/// The directory is none of a node, or is in use, or cannot be read.
+/// The directory is not a data directory, is in use, or cannot be read.
 pub(super) fn verify(dir: &Path) -> anyhow::Result<DataReport> {
     ensure!(dir.is_dir(), "--data-dir {}: expected the data_dir of a node's config, found no directory", dir.display());
     let node: Option<NodeFile> = files::read_json(&dir.join("node.json"))?;
@@ -64,7 +64,7 @@ pub(super) fn verify(dir: &Path) -> anyhow::Result<DataReport> {
     })?;
     let _lock = lock_data_dir(dir).map_err(|error| match error {
         StartError::InUse(dir) => anyhow!(
-            "--data-dir {}: expected that of a node that is stopped, but a process uses it; replicas of nodes that run are compared \
+            "--data-dir {}: the directory is in use by another process; stop the node, or compare running replicas \
              with --http",
             dir.display()
         ),
@@ -87,10 +87,15 @@ pub(super) fn verify(dir: &Path) -> anyhow::Result<DataReport> {
         let dir = groups_dir.join(id.to_string());
         groups.push(verify_group(id, &dir).with_context(|| format!("broker group {id}"))?);
     }
-    let is_well = |group: &GroupReport| {
+    let is_intact = |group: &GroupReport| {
         group.state.is_ok() && group.missing.is_empty() && group.files.iter().all(|file| file.damage.is_none())
     };
-    Ok(DataReport { is_whole: groups.iter().all(is_well), cluster: node.cluster_name, node_id: node.node_id.0, groups })
+    Ok(DataReport {
+        is_whole: groups.iter().all(is_intact),
+        cluster: node.cluster_name,
+        node_id: node.node_id.0,
+        groups,
+    })
 }
 
 fn verify_group(broker_group: u32, dir: &Path) -> Result<GroupReport, LogError> {
@@ -108,7 +113,7 @@ fn verify_group(broker_group: u32, dir: &Path) -> Result<GroupReport, LogError> 
             needed.map(|hole| hole.to_string()).collect()
         }
         Err(LogError::Corrupt { .. }) if files.iter().any(|file| file.damage.is_some()) => Vec::new(),
-        // Without a finding in any file, `Corrupt` means a segment that was cut off between two records.
+        // Without a finding in any file, `Corrupt` means a segment that was truncated between two records.
         Err(
             error @ (LogError::Corrupt { .. } | LogError::SegmentMissing(_) | LogError::NewestSegmentMissing { .. }),
         ) => {
@@ -150,7 +155,7 @@ fn state_of(dir: &Path) -> anyhow::Result<State> {
 }
 
 /// # Errors
-/// Nobody reads.
+/// Standard output is closed.
 pub(super) fn show(out: &mut Out, report: &DataReport) -> anyhow::Result<()> {
     out.line(&format!("node {} of cluster {}", report.node_id, report.cluster))?;
     let mut table = Table::new(&["GROUP", "FILES", ">ENTRIES", ">LAST", ">BYTES", ">APPLIED", "STATE HASH", "VERDICT"]);
@@ -162,9 +167,9 @@ pub(super) fn show(out: &mut Out, report: &DataReport) -> anyhow::Result<()> {
         };
         let verdict = match (damaged, &group.state) {
             (0, _) if !group.missing.is_empty() => "ENTRIES MISSING".to_owned(),
-            (0, Ok(_)) => "whole".to_owned(),
-            (0, Err(_)) => "STATE DAMAGED".to_owned(),
-            (files, _) => format!("{files} FILES DAMAGED"),
+            (0, Ok(_)) => "intact".to_owned(),
+            (0, Err(_)) => "STATE CORRUPT".to_owned(),
+            (files, _) => format!("{files} FILES CORRUPT"),
         };
         table.row(vec![
             group.broker_group.to_string(),
@@ -187,7 +192,7 @@ pub(super) fn show(out: &mut Out, report: &DataReport) -> anyhow::Result<()> {
             if let Some(bytes) = file.torn_bytes {
                 let name = file.file.display();
                 out.line(&format!(
-                    "broker group {id}: {name} ends with {bytes} bytes of a torn write; the next start cuts them off"
+                    "broker group {id}: {name} ends with {bytes} bytes of a torn write; the next start truncates them"
                 ))?;
             }
         }
@@ -201,7 +206,7 @@ pub(super) fn show(out: &mut Out, report: &DataReport) -> anyhow::Result<()> {
     if !report.is_whole {
         out.line(
             "A running node restores corrupt entries of sealed segments and missing files from another node. If the node does not \
-             start, put a new one in its place: duolog cluster replace. A cluster of one node needs a backup: duolog restore",
+             start, replace it: duolog cluster replace. A cluster of one node needs a backup: duolog restore",
         )?;
     }
     Ok(())

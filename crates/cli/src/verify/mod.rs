@@ -16,17 +16,17 @@ use crate::run;
 /// The options.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  duolog verify --data-dir /var/lib/duolog           # every byte of a node that is stopped; nothing is changed
+  duolog verify --data-dir /var/lib/duolog           # every byte of a stopped node; read-only
   duolog verify --http 10.0.0.1:8090                 # the states of all replicas of a running cluster
   duolog verify --http 10.0.0.1:8090 --output json
 
-Exit code 0: all is well. 1: corrupt or missing files, or replicas that differ; the lines say what and where.
-A running node verifies its own log all the time: log.scrub_bytes_per_second in docs/reference/config.md.")]
+Exit code 0: no problems. 1: corrupt or missing files, or replicas that differ; the output has the details.
+A running node verifies its own log continuously: see log.scrub_bytes_per_second in docs/reference/config.md.")]
 pub struct VerifyCommand {
-    /// The data directory of a stopped node: each record of its log, and its state.
+    /// Verify the log records and the state in this data directory of a stopped node.
     #[arg(long, value_name = "DIR", conflicts_with = "http", required_unless_present = "http")]
     data_dir: Option<PathBuf>,
-    /// HTTP addresses of one or more nodes: the states of all replicas are compared.
+    /// Compare the states of all replicas, through these HTTP addresses of one or more nodes.
     #[arg(long, value_name = "ADDRESSES")]
     http: Option<String>,
     #[command(flatten)]
@@ -37,11 +37,11 @@ impl VerifyCommand {
     /// Runs the command.
     ///
     /// # Errors
-    /// It could not be verified. What is wrong with the data is no error but a line, and exit code 1.
+    /// The verification could not run. Problems in the data are not errors: they are printed, and the exit code is 1.
     pub fn run(self) -> anyhow::Result<Exit> {
         let mut out = Out::default();
         let json = self.output.output == OutputFormat::Json;
-        let is_well = match (&self.data_dir, &self.http) {
+        let is_ok = match (&self.data_dir, &self.http) {
             (Some(dir), _) => {
                 let report = data::verify(dir)?;
                 if json {
@@ -61,8 +61,8 @@ impl VerifyCommand {
                 }
                 report.are_equal
             }
-            (None, None) => unreachable!("clap wants one of them"),
+            (None, None) => unreachable!("clap requires one of them"),
         };
-        Ok(if is_well { Exit::Success } else { Exit::Degraded })
+        Ok(if is_ok { Exit::Success } else { Exit::Degraded })
     }
 }

@@ -1,4 +1,4 @@
-//! The states of all replicas: equal at the same applied index, or something is wrong.
+//! Online comparison of replica states, which must be equal at the same applied index.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,10 +12,10 @@ use crate::durability::report::NodeReport;
 use crate::http::{ask_all, get_within};
 use crate::output::{Out, Table, list};
 
-/// Under load replicas are seldom at the same index when they are asked.
-const LOOKS: usize = 20;
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
-/// A node reads its whole state for an answer: about a second for a million rows.
+/// Under load, replicas are rarely at the same index in any one poll.
+const POLLS: usize = 20;
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// A node reads its entire state to hash it: about one second per million rows.
 const HASH_LIMIT: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Serialize)]
@@ -23,7 +23,7 @@ pub(super) struct ReplicasReport {
     pub(super) are_equal: bool,
     /// Nodes that were compared.
     nodes: BTreeSet<u64>,
-    /// Why others were not.
+    /// The errors of the other nodes.
     silent: Vec<String>,
     groups: Vec<GroupReport>,
 }
@@ -33,7 +33,7 @@ struct GroupReport {
     broker_group: u32,
     /// The applied log index at which most nodes were compared; `None` when no two were ever at the same one.
     applied_index: Option<u64>,
-    /// The hash of each node there.
+    /// Each node's hash at that index.
     hashes: BTreeMap<u64, String>,
     are_equal: bool,
 }
@@ -54,45 +54,47 @@ struct StateHash {
 type Seen = BTreeMap<u32, BTreeMap<u64, BTreeMap<u64, String>>>;
 
 /// # Errors
-/// No node answers, or those that do know no members.
+/// No node is reachable, or the reachable nodes know no members.
 pub(super) async fn compare(http: &[Address]) -> anyhow::Result<ReplicasReport> {
-    let (answers, mut silent) = ask_all::<NodeReport>(http, "/durability").await?;
-    let known: BTreeMap<u64, String> =
-        answers.values().flat_map(|node| node.nodes.iter().map(|known| (known.node_id, known.http.clone()))).collect();
+    let (responses, mut silent) = ask_all::<NodeReport>(http, "/durability").await?;
+    let known: BTreeMap<u64, String> = responses
+        .values()
+        .flat_map(|node| node.nodes.iter().map(|known| (known.node_id, known.http.clone())))
+        .collect();
     let mut nodes = Vec::new();
-    for (node, address) in known.into_iter().filter(|(node, _)| answers.contains_key(node)) {
+    for (node, address) in known.into_iter().filter(|(node, _)| responses.contains_key(node)) {
         nodes.push((node, address.parse::<Address>().with_context(|| format!("node {node}: {address:?}"))?));
     }
     ensure!(
         !nodes.is_empty(),
-        "node {} answers, but knows no member whose HTTP port is known (http_port in [[nodes]]): is it in a cluster yet? `duolog cluster \
-         status` says so",
-        list(answers.keys())
+        "node {} is reachable, but knows no member with an HTTP port (http_port in [[nodes]]); check that it has joined with `duolog cluster \
+         status`",
+        list(responses.keys())
     );
     let mut seen = Seen::new();
-    for _ in 0..LOOKS {
-        let looks = nodes.iter().map(async |(node, address)| (*node, look(address).await));
-        for (node, hashes) in join_all(looks).await {
+    for _ in 0..POLLS {
+        let polls = nodes.iter().map(async |(node, address)| (*node, fetch_hashes(address).await));
+        for (node, hashes) in join_all(polls).await {
             match hashes {
                 Ok(hashes) => note(&mut seen, node, hashes),
                 Err(error) => silent.push(format!("node {node}: {error:#}")),
             }
         }
-        let groups = judge(&seen);
+        let groups = group_reports(&seen);
         if !silent.is_empty() || groups.iter().all(|group| !group.are_equal || group.hashes.len() == nodes.len()) {
             break;
         }
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
-    let groups = judge(&seen);
+    let groups = group_reports(&seen);
     let are_equal =
         silent.is_empty() && groups.iter().all(|group| group.are_equal && group.hashes.len() == nodes.len());
     Ok(ReplicasReport { are_equal, nodes: nodes.into_iter().map(|(node, _)| node).collect(), silent, groups })
 }
 
-async fn look(address: &Address) -> anyhow::Result<StateHashes> {
+async fn fetch_hashes(address: &Address) -> anyhow::Result<StateHashes> {
     let text = get_within(address, "/debug/state-hash", HASH_LIMIT).await?;
-    serde_json::from_str(&text).with_context(|| format!("the answer of {address}"))
+    serde_json::from_str(&text).with_context(|| format!("invalid response from {address}"))
 }
 
 fn note(seen: &mut Seen, node: u64, hashes: StateHashes) {
@@ -101,8 +103,8 @@ fn note(seen: &mut Seen, node: u64, hashes: StateHashes) {
     }
 }
 
-/// Per group the index at which replicas differ, or else that at which most were seen.
-fn judge(seen: &Seen) -> Vec<GroupReport> {
+/// Selects per group the index at which replicas differ, or else the one at which most were seen.
+fn group_reports(seen: &Seen) -> Vec<GroupReport> {
     let report = |(group, by_index): (&u32, &BTreeMap<u64, BTreeMap<u64, String>>)| {
         let differ = |hashes: &BTreeMap<u64, String>| hashes.values().collect::<BTreeSet<_>>().len() > 1;
         let different = by_index.iter().find(|(_, hashes)| differ(hashes));
@@ -119,7 +121,7 @@ fn judge(seen: &Seen) -> Vec<GroupReport> {
 }
 
 /// # Errors
-/// Nobody reads.
+/// Standard output is closed.
 pub(super) fn show(out: &mut Out, report: &ReplicasReport) -> anyhow::Result<()> {
     let mut table = Table::new(&["GROUP", ">APPLIED", "NODES", "STATE HASH", "VERDICT"]);
     for group in &report.groups {
@@ -152,7 +154,7 @@ mod tests {
             let hash = StateHash { applied: Some(*index), hash: (*hash).to_owned() };
             note(&mut seen, *node, StateHashes { groups: [(0, hash)].into() });
         }
-        judge(&seen)
+        group_reports(&seen)
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Another disk with a hook: for tests of what must not, and what must, wait for a write or a flush, or of a full disk.
+//! A disk wrapper with hooks, to test what waits for a write or a flush, and to simulate a full disk.
 
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use super::{Disk, DiskFile, DiskUsage};
 
-/// What a test does to a disk. Each method does by default what the disk itself does.
+/// Test hooks for a disk. The default methods keep the disk's behaviour.
 pub trait DiskHook: Send + Sync {
     /// Called after each read, with what was read.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// File system errors.
     fn after_read(&self, _: &mut [u8]) -> io::Result<()> {
         Ok(())
     }
@@ -19,10 +19,10 @@ pub trait DiskHook: Send + Sync {
     /// Called before each write.
     fn before_write(&self) {}
 
-    /// Called in the place of [`DiskFile::sync_data`].
+    /// Replaces [`DiskFile::sync_data`].
     ///
     /// # Errors
-    /// Those of the file system.
+    /// File system errors.
     fn flush(&self, file: &dyn DiskFile) -> io::Result<()> {
         file.sync_data()
     }
@@ -30,12 +30,12 @@ pub trait DiskHook: Send + Sync {
     /// Called before a file is removed.
     ///
     /// # Errors
-    /// It stays.
+    /// An error prevents the removal.
     fn before_remove(&self, _: &Path) -> io::Result<()> {
         Ok(())
     }
 
-    /// What the disk says of its space.
+    /// Overrides the reported disk usage.
     fn usage(&self, real: DiskUsage) -> DiskUsage {
         real
     }

@@ -1,4 +1,4 @@
-//! The file layer: everything the log asks of a file system, so that simulation can stand in for it.
+//! The file system abstraction of the log, which the simulation replaces.
 
 mod hooked;
 mod random;
@@ -13,49 +13,49 @@ pub use hooked::{DiskHook, HookedDisk};
 pub use real::RealDisk;
 pub use sim::SimDisk;
 
-/// A file system. What it holds after a power loss is only what was synced: a file's bytes and length by
-/// [`DiskFile::sync_data`], its name by [`Disk::sync_dir`] of its directory.
+/// A file system. Only synced data is guaranteed to survive a power loss: a file's bytes and length after
+/// [`DiskFile::sync_data`], and its name after [`Disk::sync_dir`] on its directory.
 pub trait Disk: Send + Sync {
-    /// Creates `dir` and what is missing above it, durably.
+    /// Durably creates `dir` and its missing parents.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// File system errors.
     fn create_dir_all(&self, dir: &Path) -> io::Result<()>;
 
-    /// Creates an empty file; one that is there already is emptied.
+    /// Creates an empty file, or truncates an existing one.
     ///
     /// # Errors
-    /// Those of the file system; [`io::ErrorKind::StorageFull`] when it is full.
+    /// File system errors; [`io::ErrorKind::StorageFull`] when it is full.
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
 
     /// Opens an existing file for reading and writing.
     ///
     /// # Errors
-    /// [`io::ErrorKind::NotFound`] and those of the file system.
+    /// [`io::ErrorKind::NotFound`] and other file system errors.
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
 
     /// Names of the files in `dir`, in no order.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// File system errors.
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
 
     /// Renames atomically; a file of the new name is replaced.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// File system errors.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
-    /// Removes a file. Handles that are open stay readable.
+    /// Removes a file. Open handles stay readable.
     ///
     /// # Errors
-    /// [`io::ErrorKind::NotFound`] and those of the file system.
+    /// [`io::ErrorKind::NotFound`] and other file system errors.
     fn remove(&self, path: &Path) -> io::Result<()>;
 
     /// Makes creations, renames and removals in `dir` durable.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// File system errors.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
 
     /// A random number, for the salt of a segment.
@@ -64,62 +64,62 @@ pub trait Disk: Send + Sync {
     /// Space of the file system that holds `dir`.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// File system errors.
     fn usage(&self, dir: &Path) -> io::Result<DiskUsage>;
 }
 
 /// Space of a file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct DiskUsage {
-    /// All of it.
+    /// The total capacity.
     pub total_bytes: u64,
-    /// What this process may still use.
+    /// The space available to this process.
     pub free_bytes: u64,
 }
 
-/// An open file. Reads and writes are positional and may run side by side.
+/// An open file. Reads and writes are positional and may run concurrently.
 pub trait DiskFile: Send + Sync {
     /// Fills `buffer` from `position_bytes` on.
     ///
     /// # Errors
-    /// [`io::ErrorKind::UnexpectedEof`] when the file is shorter, and those of the file system.
+    /// [`io::ErrorKind::UnexpectedEof`] when the file is shorter, and other file system errors.
     fn read_exact_at(&self, buffer: &mut [u8], position_bytes: u64) -> io::Result<()>;
 
     /// Writes all slices, one after the other, from `position_bytes` on.
     ///
     /// # Errors
-    /// Those of the file system; part may be written then.
+    /// File system errors; the write may be partial.
     fn write_all_at(&self, slices: &[IoSlice<'_>], position_bytes: u64) -> io::Result<()>;
 
     /// fdatasync: makes everything written before the call durable, the length too.
     ///
     /// # Errors
-    /// Those of the file system. After an error nothing is known, and trying again proves nothing.
+    /// File system errors. After an error the state on disk is unknown, and a successful retry proves nothing.
     fn sync_data(&self) -> io::Result<()>;
 
-    /// Allocates space for `length_bytes` from `position_bytes` on; it reads as zeros and counts in the length. Where
-    /// the file system cannot do this, nothing happens.
+    /// Allocates `length_bytes` from `position_bytes` on. The space reads as zeros and counts toward the length. Does
+    /// nothing if the file system does not support it.
     ///
     /// # Errors
-    /// [`io::ErrorKind::StorageFull`] and those of the file system.
+    /// [`io::ErrorKind::StorageFull`] and other file system errors.
     fn allocate(&self, position_bytes: u64, length_bytes: u64) -> io::Result<()>;
 
-    /// Cuts the file, or extends it with zeros.
+    /// Truncates the file, or extends it with zeros.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// File system errors.
     fn set_len(&self, length_bytes: u64) -> io::Result<()>;
 
     /// Length in bytes.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// File system errors.
     fn len(&self) -> io::Result<u64>;
 
     /// Whether the file has no bytes.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// File system errors.
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }

@@ -1,6 +1,6 @@
-//! What a simulated disk leaves to chance.
+//! The random number generator of the simulated disk.
 
-/// SplitMix64: small, and the same on every machine.
+/// SplitMix64: small and deterministic across machines.
 pub(super) struct SplitMix(pub(super) u64);
 
 impl SplitMix {

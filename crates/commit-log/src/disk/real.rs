@@ -1,4 +1,4 @@
-//! The operating system's files.
+//! The disk implementation on the operating system's files.
 
 use std::ffi::CString;
 use std::fs::{self, File, OpenOptions};
@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use super::{Disk, DiskFile, DiskUsage};
 
-/// Linux refuses more slices in one call.
+/// Linux's limit on slices per call.
 const IOV_MAX: usize = 1024;
 
 /// Files of the operating system.
@@ -43,7 +43,7 @@ impl Disk for RealDisk {
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         for item in fs::read_dir(dir)? {
-            // The log's own names are ASCII; others are not its business.
+            // The log's file names are ASCII; other names can be ignored.
             names.extend(item?.file_name().into_string().ok());
         }
         Ok(names)
@@ -108,8 +108,8 @@ impl DiskFile for RealFile {
         self.0.sync_data()
     }
 
-    /// The length grows with the space (no `FALLOC_FL_KEEP_SIZE`): a write into it then changes no length, so fdatasync
-    /// need not journal the inode for each group commit. The price is that a file ends in zeros after a crash.
+    /// Extends the length too (no `FALLOC_FL_KEEP_SIZE`). Later writes do not change the length, so fdatasync need not
+    /// journal the inode for each group commit. As a result, a file ends in zeros after a crash.
     fn allocate(&self, position_bytes: u64, length_bytes: u64) -> io::Result<()> {
         let off = |bytes: u64| libc::off_t::try_from(bytes).map_err(|_| io::Error::from(io::ErrorKind::FileTooLarge));
         // SAFETY: only numbers are passed, and the descriptor is open.
@@ -130,7 +130,7 @@ impl DiskFile for RealFile {
     }
 }
 
-/// One call; interrupted ones are repeated.
+/// One pwritev call, retried if interrupted.
 fn pwritev(file: &File, slices: &[IoSlice<'_>], position_bytes: u64) -> io::Result<usize> {
     let position = libc::off_t::try_from(position_bytes).map_err(|_| io::Error::from(io::ErrorKind::FileTooLarge))?;
     let count = libc::c_int::try_from(slices.len()).expect("at most IOV_MAX slices");

@@ -1,9 +1,9 @@
-//! A disk in memory that keeps what was synced apart from what was written.
+//! An in-memory disk that tracks synced and written data separately.
 //!
-//! After a power loss each 4096-byte page that was written and not synced is, on its own, as it was synced last or as
-//! it was written last; so is each file's length, and each creation, renaming and removal whose directory was not
-//! synced. Random choices follow the seed that is given. A failed sync behaves as on Linux: the pages count as clean
-//! afterwards, so a second sync succeeds and still makes nothing durable.
+//! After a power loss, each unsynced 4096-byte page independently has its last synced or its last written contents. The
+//! same applies to each file's length, and to each creation, rename and removal in an unsynced directory. The random
+//! choices are seeded. A failed sync behaves as on Linux: the pages are marked clean, so a second sync succeeds without
+//! making them durable.
 
 mod medium;
 
@@ -25,7 +25,7 @@ type Page = Arc<[u8]>;
 #[derive(Clone, Default)]
 pub struct SimDisk {
     state: Arc<Mutex<State>>,
-    /// The life that this handle belongs to. `None` belongs to all: the hand of the test.
+    /// The process lifetime that this handle belongs to. `None`, for the test's own handle, is valid in all.
     life: Option<u64>,
 }
 
@@ -37,7 +37,7 @@ struct State {
     durable_names: BTreeMap<PathBuf, u64>,
     /// Changes of names whose directory was not synced, oldest first.
     unsynced_names: Vec<NameChange>,
-    /// Handles of an earlier life of the machine or process fail.
+    /// Incremented by each kill or power loss. Handles from an earlier lifetime fail.
     life: u64,
     salts: u64,
     operations: u64,
@@ -69,7 +69,7 @@ struct Inode {
     durable: Content,
     /// Pages that the next sync makes durable.
     dirty: BTreeSet<u64>,
-    /// Pages that a power loss may take back.
+    /// Pages that a power loss may revert.
     unsynced: BTreeSet<u64>,
     /// Pages that cannot be read.
     broken: BTreeSet<u64>,
@@ -88,7 +88,7 @@ impl SimDisk {
         Self::default()
     }
 
-    /// The disk as a process sees it that starts now: dead after the next kill or power loss, like its file handles.
+    /// A handle for a process that starts now. Like its file handles, it fails after the next kill or power loss.
     #[must_use]
     pub fn process(&self) -> Self {
         let life = self.state.lock().life;
@@ -98,13 +98,13 @@ impl SimDisk {
     fn alive(&self) -> io::Result<MutexGuard<'_, State>> {
         let state = self.state.lock();
         match self.life {
-            Some(life) if life != state.life => Err(io::Error::other("the process is of an earlier life")),
+            Some(life) if life != state.life => Err(io::Error::other("the simulated process was killed")),
             _ => Ok(state),
         }
     }
 
-    /// Power fails and comes back: what was not synced is kept or lost at random, and every open handle is dead.
-    /// All faults are over.
+    /// Simulates a power loss: keeps or loses unsynced data at random, invalidates all open handles, and clears all
+    /// faults.
     pub fn power_loss(&self, seed: u64) {
         let mut state = self.state.lock();
         let mut random = SplitMix(seed);
@@ -122,7 +122,7 @@ impl SimDisk {
         state.begin_life();
     }
 
-    /// The process dies: everything written stays, every open handle is dead. All faults are over.
+    /// Simulates a process kill: keeps all written data, invalidates all open handles, and clears all faults.
     pub fn kill(&self) {
         self.state.lock().begin_life();
     }
@@ -134,8 +134,8 @@ impl SimDisk {
         Self { state: Arc::new(Mutex::new(state)), life: None }
     }
 
-    /// The operation with this number (from now, the next is 0) and all later ones fail, as if the machine had
-    /// stopped; a write that is hit may leave a part of itself.
+    /// Fails the n-th operation from now (the next is 0) and all later ones, as if the machine had stopped. An
+    /// interrupted write may be partial.
     pub fn crash_at_operation(&self, number: u64) {
         let mut state = self.state.lock();
         state.faults.crash_at_operation = Some(state.operations + number);
@@ -151,33 +151,33 @@ impl SimDisk {
         self.state.lock().faults.writes_until_failure = Some(number);
     }
 
-    /// All files together may be this long; `None` means no limit.
+    /// Limits the total size of all files; `None` means no limit.
     pub fn set_space_bytes_max(&self, bytes: Option<u64>) {
         self.state.lock().faults.space_bytes_max = bytes;
     }
 
-    /// The mutant: syncs succeed and make nothing durable.
+    /// Injects a bug: syncs succeed but make nothing durable.
     pub fn set_sync_does_nothing(&self, mutant: bool) {
         self.state.lock().faults.sync_does_nothing = mutant;
     }
 
-    /// All faults are over, and every handle goes on.
+    /// Clears all faults. Handles stay valid.
     pub fn end_faults(&self) {
         self.state.lock().faults = Faults::default();
     }
 
-    /// What all files take together.
+    /// The total size of all files.
     #[must_use]
     pub fn used_bytes(&self) -> u64 {
         self.state.lock().used_bytes()
     }
 
-    /// Every file sync takes this long; what is written meanwhile is not part of it.
+    /// Delays every file sync. The sync does not cover data written during the delay.
     pub fn set_flush_delay(&self, delay: Duration) {
         self.state.lock().faults.flush_delay = delay;
     }
 
-    /// Changing operations so far.
+    /// The number of mutating operations so far.
     #[must_use]
     pub fn operations(&self) -> u64 {
         self.state.lock().operations
@@ -219,7 +219,7 @@ impl State {
         self.faults = Faults::default();
     }
 
-    /// Counts a changing operation.
+    /// Counts a mutating operation.
     fn operate(&mut self) -> io::Result<()> {
         let number = self.operations;
         self.operations += 1;
@@ -273,7 +273,7 @@ impl NameChange {
 impl Inode {
     fn lose_power(&mut self, random: &mut SplitMix) {
         let mut kept = self.durable.clone();
-        // A length is only undecided while something of the file is: a synced length is part of `durable`.
+        // The length is uncertain only while the file has unsynced changes: a synced length is part of `durable`.
         if random.flip() {
             kept.set_len(self.current.len);
         }
@@ -323,14 +323,14 @@ impl Content {
             let within = (at % PAGE_BYTES) as usize;
             let count = (bytes.len() - done).min(PAGE_BYTES as usize - within);
             let page = self.pages.entry(at / PAGE_BYTES).or_insert_with(|| vec![0; PAGE_BYTES as usize].into());
-            // It is copied where what was flushed still has it.
+            // Copy on write, if the durable content shares the page.
             Arc::make_mut(page)[within..within + count].copy_from_slice(&bytes[done..done + count]);
             done += count;
         }
         self.len = self.len.max(position + bytes.len() as u64);
     }
 
-    /// Cut bytes read as zeros when the file grows again.
+    /// Truncated bytes read as zeros if the file grows again.
     fn set_len(&mut self, len: u64) {
         self.len = len;
         self.pages.split_off(&len.div_ceil(PAGE_BYTES));
@@ -429,7 +429,7 @@ impl SimFile {
     fn with<T>(&self, act: impl FnOnce(&mut State, u64) -> io::Result<T>) -> io::Result<T> {
         let mut state = self.disk.state.lock();
         if state.life != self.life {
-            return Err(io::Error::other("the handle is of an earlier life"));
+            return Err(io::Error::other("stale file handle of a killed process"));
         }
         act(&mut state, self.inode)
     }

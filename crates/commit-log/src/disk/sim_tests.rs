@@ -1,4 +1,4 @@
-//! The simulated disk loses what it may lose, and nothing else.
+//! Tests that the simulated disk loses only unsynced data.
 
 use super::*;
 

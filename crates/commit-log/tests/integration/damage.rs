@@ -1,4 +1,4 @@
-//! Goal: a torn tail is cut, damage to what was flushed is refused, and nothing half is ever served.
+//! Goal: a torn tail is truncated, corruption of flushed data is rejected, and no partial entry is served.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,19 +10,19 @@ use duolog_types::{FlushWish, LogIndex, Term};
 
 const NEVER: FlushWish = FlushWish::WithinMs(u32::MAX);
 
-/// Ten entries that a record says are flushed, then five that none does; killed. Gives the disk, the segment, its
-/// bytes without the zeros at the end, and where the five begin.
+/// A killed log with ten entries recorded as flushed, then five that are not. Returns the disk, the segment, its bytes
+/// without trailing zeros, and the position of the five.
 fn killed_log() -> (SimDisk, PathBuf, Vec<u8>, usize) {
     killed_log_on(SimDisk::new())
 }
 
-/// What a failed flush has left in the page cache alone may change after it was verified.
+/// Data that a failed flush left only in the page cache may change after it was verified.
 #[test]
 fn a_tail_gets_no_new_checksum_for_other_bytes() {
     struct Changes;
     impl DiskHook for Changes {
         fn after_read(&self, bytes: &mut [u8]) -> std::io::Result<()> {
-            // A record alone; a scan reads more.
+            // Matches the read of a single record; a scan reads more.
             if (65..1000).contains(&bytes.len()) {
                 *bytes.last_mut().expect("not empty") ^= 1;
             }
@@ -43,7 +43,7 @@ fn a_file_cut_at_any_byte_opens_with_whole_entries() {
         let disk = original.fork();
         disk.set_file(&path, &bytes[..cut]);
         let opened = open_with(&disk, small());
-        // The first of the late records tells that the ten are flushed: without it nothing says so.
+        // Only the first late record reports that the ten are flushed.
         let claimed = cut >= flushed + 72;
         if !claimed && cut < flushed {
             let (log, recovered) = opened.unwrap();
@@ -85,7 +85,7 @@ fn a_flipped_byte_is_corruption_below_the_flushed_position_and_a_torn_tail_above
             Err(error) => panic!("byte {at}: {error}"),
             Ok((log, recovered)) => {
                 let whole = recovered.last == Some((Term(1), LogIndex(14)));
-                // A byte of padding matters to nobody.
+                // A flipped padding byte is harmless.
                 assert!(whole || at >= flushed, "byte {at} was flushed");
                 for i in 0..=recovered.last.unwrap().1.0 {
                     assert!(log.read_any(LogIndex(i)).unwrap().is_some());
@@ -107,14 +107,14 @@ fn a_damaged_segment_header_never_takes_back_what_was_flushed() {
     let (log, _) = open(&disk);
     append_and_wait(&log, 0..100, 1);
     log.close().unwrap();
-    // The segment that this start begins holds little more than its header.
+    // The segment that this restart creates holds little more than its header.
     let (log, _) = open(&disk);
     append_and_wait(&log, 100..102, 1);
     append_and_wait(&log, 102..104, 1);
     disk.kill();
     drop(log);
     damage_each_byte_of_the_last_header(&disk);
-    // The next one is written by the start alone, with what was in the last one.
+    // Recovery alone writes the next segment, from the tail of the last one.
     drop(open(&disk));
     disk.kill();
     damage_each_byte_of_the_last_header(&disk);
@@ -138,8 +138,8 @@ fn damage_each_byte_of_the_last_header(disk: &SimDisk) {
     }
 }
 
-/// The first record of a segment has no salt in its CRC. A loss of power may leave a message without the beginning of its segment, which was
-/// not flushed yet.
+/// The CRC of a segment's first record has no salt. A power loss may keep a message but lose the unflushed start of its
+/// segment.
 #[test]
 fn a_copy_of_a_segment_in_a_message_is_no_damage() {
     let other = SimDisk::new();
@@ -152,7 +152,7 @@ fn a_copy_of_a_segment_in_a_message_is_no_damage() {
     let options = LogOptions { flush_delay_ms_max: 60_000, idle_mark_after_ms: 60_000, ..small() };
     let (log, _) = open_with(&disk, options).unwrap();
     append_and_wait(&log, 0..3, 1);
-    // So large that the next one begins a segment.
+    // Large enough that the next entry starts a segment.
     for (index, body) in [(3, vec![1; 5_000]), (4, copy.clone())] {
         log.append(vec![entry(index, 1, body, FlushWish::WithinMs(60_000))], None).unwrap();
     }
@@ -175,7 +175,7 @@ fn a_copy_of_a_segment_in_a_message_is_no_damage() {
 #[test]
 fn records_of_another_file_or_place_never_pass() {
     let (disk, path, bytes, flushed) = killed_log();
-    // The last record once more, behind itself: valid alone, but not the next of the chain.
+    // A duplicate of the last record: valid on its own, but not the next in the chain.
     let again = [&bytes[..], &bytes[bytes.len() - 72..]].concat();
     // The late records of a log with another salt.
     let (_, _, mut other, _) = {
@@ -208,8 +208,8 @@ fn a_damaged_sealed_entry_is_not_served() {
     disk.set_file(&file, &bytes);
     let (log, _) = open(&disk);
     let errors = (0..200).filter(|i| log.read_any(LogIndex(*i)).is_err()).count();
-    assert!(errors <= 1, "at most the damaged one");
-    // A damaged sidecar costs a scan, nothing else.
+    assert!(errors <= 1, "at most the corrupt entry");
+    // A corrupt sidecar only costs a scan.
     let sidecar = PathBuf::from(format!("{}.index", segment_files(&disk)[2].display()));
     let mut bytes = disk.file(&sidecar);
     let at = bytes.len() - 1;
@@ -247,14 +247,14 @@ fn contents(disk: &SimDisk) -> Vec<(PathBuf, Vec<u8>)> {
     disk.paths().into_iter().map(|path| (path.clone(), disk.file(&path))).collect()
 }
 
-fn is_refused_unchanged(disk: &SimDisk) {
+fn assert_rejected_unchanged(disk: &SimDisk) {
     let before = contents(disk);
-    let error = open_with(disk, small()).map(|_| ()).expect_err("it is damaged");
+    let error = open_with(disk, small()).map(|_| ()).expect_err("the log is corrupt");
     assert!(matches!(error, LogError::Corrupt { .. }), "{error}");
-    assert!(contents(disk) == before, "a refusal changed files");
+    assert!(contents(disk) == before, "a failed open changed files");
 }
 
-/// Found by fuzzing: a fresh segment was begun before an older one was found to be damaged.
+/// Found by fuzzing: recovery created a fresh segment before it detected corruption in an older one.
 #[test]
 fn a_refusal_changes_nothing_although_the_tail_reaches_back_into_a_damaged_segment() {
     let disk = SimDisk::new();
@@ -262,7 +262,7 @@ fn a_refusal_changes_nothing_although_the_tail_reaches_back_into_a_damaged_segme
     let (log, _) = open_with(&disk, options).unwrap();
     append_and_wait(&log, 0..120, 1);
     append_and_wait(&log, 120..123, 1);
-    // Its last entry lies in the first segment then; the truncation is not flushed.
+    // The last entry is then in the first segment. The truncation is not flushed.
     log.truncate_after(Some(LogIndex(5))).unwrap();
     while log.written() != Some((Term(1), LogIndex(5))) {
         std::thread::yield_now();
@@ -279,7 +279,7 @@ fn a_refusal_changes_nothing_although_the_tail_reaches_back_into_a_damaged_segme
         bytes[at] ^= 1;
         disk.set_file(path, &bytes);
     }
-    is_refused_unchanged(&disk);
+    assert_rejected_unchanged(&disk);
 }
 
 #[test]
@@ -295,7 +295,7 @@ fn a_refusal_writes_no_sidecar_and_removes_no_leftover() {
     let archives: Vec<PathBuf> =
         disk.paths().into_iter().filter(|path| path.to_string_lossy().ends_with(".archive")).collect();
     assert_eq!(archives.len(), 2);
-    // Without sidecars they are read; a leftover of a dead process lies beside them.
+    // Archives without sidecars are scanned. A crashed process has also left a temporary file.
     let without_sidecars = disk.fork();
     for archive in &archives {
         without_sidecars.set_file(&PathBuf::from(format!("{}.index", archive.display())), b"");
@@ -306,12 +306,12 @@ fn a_refusal_writes_no_sidecar_and_removes_no_leftover() {
     assert!(log.read_any(LogIndex(200)).unwrap().is_some());
     drop(log);
     assert!(!whole.paths().iter().any(|path| path.ends_with("left.tmp")), "a start that succeeds removes it");
-    // The second archive is damaged, and in another case a segment.
+    // Corrupt the second archive, and in another case a segment.
     let damaged = without_sidecars.fork();
     let mut content = damaged.file(&archives[1]);
     content[130] ^= 1;
     damaged.set_file(&archives[1], &content);
-    is_refused_unchanged(&damaged);
+    assert_rejected_unchanged(&damaged);
     let damaged = without_sidecars;
     let segment = segment_files(&damaged)[0].clone();
     assert_eq!(segment, path);
@@ -319,5 +319,5 @@ fn a_refusal_writes_no_sidecar_and_removes_no_leftover() {
     content[200] ^= 1;
     damaged.set_file(&segment, &content);
     damaged.set_file(&PathBuf::from(format!("{}.index", segment.display())), b"");
-    is_refused_unchanged(&damaged);
+    assert_rejected_unchanged(&damaged);
 }

@@ -1,4 +1,4 @@
-//! Goal: damage is told from a torn tail without changing a byte, and without trusting a sidecar.
+//! Goal: inspection distinguishes corruption from a torn tail, without changing a byte or trusting a sidecar.
 
 use std::path::Path;
 
@@ -56,7 +56,7 @@ fn each_damaged_byte_of_a_sealed_segment_is_found_although_its_sidecar_is_whole(
         damaged[at] ^= 0x10;
         disk.set_file(&path, &damaged);
         if at == 8 {
-            continue; // The version of the format: an error of its own.
+            continue; // The format version has its own error.
         }
         match &findings(&disk)[..] {
             [(_, Finding::Damage(LogError::Corrupt { file, position_bytes, .. })), ..] => {
@@ -64,7 +64,7 @@ fn each_damaged_byte_of_a_sealed_segment_is_found_although_its_sidecar_is_whole(
                 assert!(*position_bytes <= at as u64, "byte {at}");
                 found += 1;
             }
-            // Padding matters to nobody.
+            // A flipped padding byte is harmless.
             [] => {}
             other => panic!("byte {at}: {other:?}"),
         }

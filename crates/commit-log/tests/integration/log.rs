@@ -1,4 +1,4 @@
-//! Goal: each promise of the interface on its own.
+//! Goal: test each guarantee of the interface separately.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use duolog_types::{FlushWish, LogIndex, Term};
 
 const NEVER: FlushWish = FlushWish::WithinMs(u32::MAX);
 
-/// Nothing is flushed by time or marked.
+/// Options without timed flushes or idle marks.
 fn quiet() -> LogOptions {
     LogOptions {
         flush_delay_ms_max: 3_600_000,
@@ -121,7 +121,7 @@ fn what_replaces_a_flushed_entry_is_not_flushed_with_it() {
     let append = |indexes: std::ops::Range<u64>, term| {
         log.append(indexes.map(|index| entry(index, term, "x", FlushWish::Now)).collect(), None).unwrap();
     };
-    // So many entries from the first on are flushed.
+    // The number of leading entries that are flushed.
     let flushed = || (0..20).take_while(|index| log.is_flushed(LogIndex(*index))).count();
     append(0..5, 1);
     append(5..10, 3);
@@ -130,14 +130,14 @@ fn what_replaces_a_flushed_entry_is_not_flushed_with_it() {
     assert_eq!(steps.begin_flush(), Step::Done);
     steps.end_flush();
     assert_eq!(flushed(), 10);
-    // Of a lower term, as they may be: a candidate with more entries of it may win against a longer term's few.
+    // The replacements may have a lower term: a candidate with such entries can still win an election.
     log.truncate_after(Some(LogIndex(4))).unwrap();
     append(5..8, 2);
     assert_eq!(flushed(), 5, "queued");
     assert_eq!(steps.write(), Step::Done);
     assert_eq!(flushed(), 5, "written");
     assert_eq!(steps.begin_flush(), Step::Done);
-    // While that flush is under way.
+    // While that flush is in flight.
     log.truncate_after(Some(LogIndex(6))).unwrap();
     append(7..9, 4);
     assert_eq!(steps.write(), Step::Done);
@@ -148,7 +148,7 @@ fn what_replaces_a_flushed_entry_is_not_flushed_with_it() {
     assert_eq!(flushed(), 9);
 }
 
-/// Hears why the log died.
+/// Reports the log's fatal error.
 struct Failures(mpsc::Sender<String>);
 
 impl LogObserver for Failures {
@@ -161,14 +161,14 @@ impl LogObserver for Failures {
 
 #[test]
 fn a_panic_of_a_thread_kills_the_log() {
-    /// Panics once it is armed, of the writer or of the flusher.
+    /// Once armed, panics in the writer or the flusher.
     struct Panics {
         of_writer: bool,
         is_armed: AtomicBool,
     }
     impl Panics {
         fn at(&self, is_writer: bool) {
-            assert!(self.of_writer != is_writer || !self.is_armed.load(Ordering::SeqCst), "as the test wants it");
+            assert!(self.of_writer != is_writer || !self.is_armed.load(Ordering::SeqCst), "injected panic");
         }
     }
     impl DiskHook for Panics {
@@ -188,7 +188,7 @@ fn a_panic_of_a_thread_kills_the_log() {
         append_and_wait(&log, 0..3, 1);
         hook.is_armed.store(true, Ordering::SeqCst);
         log.append(vec![entry(3, 1, "x", FlushWish::Now)], None).unwrap();
-        let failure = receiver.recv_timeout(Duration::from_secs(30)).expect("somebody notices");
+        let failure = receiver.recv_timeout(Duration::from_secs(30)).expect("the observer is notified");
         assert!(failure.contains("panicked"), "{failure}");
         assert!(log.append(vec![entry(4, 1, "x", FlushWish::Now)], None).is_err());
         assert!(log.close().is_err());
@@ -211,7 +211,7 @@ fn a_failed_flush_or_write_kills_the_log() {
         log.append(vec![entry(3, 1, "x", FlushWish::Now)], Some(Box::new(on_flushed))).unwrap();
         let (result, failure) = waited.recv().unwrap();
         assert!(matches!(result, Err(LogError::Io { .. })));
-        assert!(matches!(failure, Some(LogError::Io { .. })), "dead before anybody hears of it");
+        assert!(matches!(failure, Some(LogError::Io { .. })), "the failure is set before the callback runs");
         assert!(receiver.recv().unwrap().contains("simulated"));
         let syncs = disk.syncs();
         assert!(log.append(vec![entry(4, 1, "x", FlushWish::Now)], None).is_err());
@@ -220,7 +220,7 @@ fn a_failed_flush_or_write_kills_the_log() {
         assert!(log.read_any(LogIndex(0)).is_err());
         assert!(log.close().is_err());
         assert_eq!(disk.syncs(), syncs, "a failed flush is never tried again");
-        assert!(receiver.try_recv().is_err(), "told once");
+        assert!(receiver.try_recv().is_err(), "notified once");
     }
 }
 
@@ -333,7 +333,7 @@ fn a_shorter_archive_never_takes_the_place_of_a_longer_one() {
         }
         writer
     };
-    // Two leaders send their state; the older one is slow.
+    // Two leaders send a snapshot; the older one is slow.
     let (late, good) = (archive(105), archive(110));
     good.finish().unwrap();
     late.finish().unwrap();
@@ -354,7 +354,7 @@ fn a_node_that_starts_again_and_again_leaves_few_segments() {
         disk.kill();
         let (log, recovered) = open(&disk);
         assert_eq!((recovered.last, log.vote()), (Some((Term(1), LogIndex(9))), Some("vote".into())));
-        // Idle for long enough to say how far it is flushed.
+        // Stay idle long enough for a mark record.
         std::thread::sleep(Duration::from_millis(2));
     }
     assert!(segment_files(&disk).len() <= 3, "{:?}", segment_files(&disk));
@@ -387,7 +387,7 @@ fn archives_are_cut_like_segments() {
     log.delete_segments_below(LogIndex(150)).unwrap();
     let kept: Vec<u64> = (100..200).filter(|i| log.read_any(LogIndex(*i)).unwrap().is_some()).collect();
     assert_eq!(kept, (148..200).collect::<Vec<_>>());
-    // What is not finished leaves nothing.
+    // An unfinished archive leaves no files.
     let mut writer = log.archive_writer(LogIndex(300));
     for i in 300..320 {
         writer.append(&entry(i, 2, vec![i as u8; 1000], NEVER)).unwrap();
@@ -398,9 +398,9 @@ fn archives_are_cut_like_segments() {
 
 #[test]
 fn a_segment_that_cannot_be_deleted_goes_before_the_next_one() {
-    /// Refuses to remove a segment, once.
-    struct Refuses(AtomicBool);
-    impl DiskHook for Refuses {
+    /// Fails the first removal of a segment.
+    struct FailsOnce(AtomicBool);
+    impl DiskHook for FailsOnce {
         fn before_remove(&self, path: &Path) -> std::io::Result<()> {
             let is_refused =
                 path.extension().is_some_and(|end| end == "segment") && !self.0.swap(true, Ordering::Relaxed);
@@ -408,7 +408,7 @@ fn a_segment_that_cannot_be_deleted_goes_before_the_next_one() {
         }
     }
     let disk = SimDisk::new();
-    let hooked = HookedDisk::new(Arc::new(disk.process()), Arc::new(Refuses(AtomicBool::new(false))));
+    let hooked = HookedDisk::new(Arc::new(disk.process()), Arc::new(FailsOnce(AtomicBool::new(false))));
     let (log, _) = CommitLog::open(Arc::new(hooked), Path::new(DIR), small(), Arc::new(Deaf)).unwrap();
     append_and_wait(&log, 0..400, 1);
     log.purge(LogIndex(390), Term(1));
@@ -417,7 +417,7 @@ fn a_segment_that_cannot_be_deleted_goes_before_the_next_one() {
     assert!(log.delete_segments_below(LogIndex(300)).unwrap() > 0);
     assert_eq!(log.read_any(LogIndex(0)).unwrap(), None);
     log.close().unwrap();
-    // A gap before the first segment would be refused.
+    // A gap before the first segment would fail the open.
     let (log, _) = open(&disk);
     assert!(log.read_any(LogIndex(395)).unwrap().is_some());
 }
@@ -473,7 +473,7 @@ fn the_real_disk_does_it_too() {
 
 #[test]
 fn an_idle_log_writes_down_how_far_it_is_flushed() {
-    // Taken of the log that writes no mark: the other one may have written it before anybody looks.
+    // Measured on the log that writes no mark: the other may write its mark before the measurement.
     let mut entries_bytes = 0;
     for (idle_mark_after_ms, rewritten) in [(3_600_000, true), (1, false)] {
         let disk = SimDisk::new();

@@ -32,19 +32,19 @@ fn first_index(file: &Path) -> u64 {
     file.file_name().unwrap().to_str().unwrap()[..20].parse().unwrap()
 }
 
-/// The error with which both the offline check and a start refuse the log. Neither may change a file.
-fn refusal(disk: &SimDisk) -> LogError {
+/// The error with which both the offline check and a start reject the log. Neither may change a file.
+fn open_error(disk: &SimDisk) -> LogError {
     let contents = || disk.paths().into_iter().map(|path| (disk.file(&path), path)).collect::<Vec<_>>();
     let before = contents();
     let offline = find_holes(&disk.process(), Path::new(DIR), LogIndex(END)).unwrap_err();
     let error = open_with(disk, small()).map(drop).unwrap_err();
     assert_eq!(offline.to_string(), error.to_string());
-    assert!(contents() == before, "a refusal changed files");
+    assert!(contents() == before, "a failed open changed files");
     error
 }
 
 fn gap(disk: &SimDisk) -> Arc<ChainGap> {
-    match refusal(disk) {
+    match open_error(disk) {
         LogError::SegmentMissing(gap) => gap,
         other => panic!("{other}"),
     }
@@ -86,7 +86,7 @@ fn a_missing_segment_is_named() {
 fn a_missing_newest_segment_is_refused() {
     let intact = closed_log(None);
     let disk = without(&intact, segment_files(&intact).last().unwrap());
-    assert!(matches!(refusal(&disk), LogError::NewestSegmentMissing { .. }));
+    assert!(matches!(open_error(&disk), LogError::NewestSegmentMissing { .. }));
     assert!(matches!(resume(&disk, Resume::Discard(id(2, END))), Err(LogError::NewestSegmentMissing { .. })));
 }
 

@@ -1,5 +1,5 @@
-//! Goal: whatever was reported flushed survives a loss of power at any moment, also during recovery; and what is found
-//! is always a state that the log went through. Method: random scripts on a simulated disk against a model.
+//! Goal: data reported flushed survives a power loss at any moment, also during recovery, and the recovered state is
+//! one that the log went through. Method: random scripts on a simulated disk against a model.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -10,7 +10,7 @@ use duolog_types::{FlushWish, LogIndex, Term};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-/// Runs rounds of operations, each ended by a crash. `Err` says what was lost.
+/// Runs rounds of operations, each ended by a crash. `Err` describes the loss.
 fn rounds(seed: u64, mutant: bool) -> Result<(), String> {
     let mut random = StdRng::seed_from_u64(seed);
     let mut history = History::new(seed);
@@ -25,7 +25,7 @@ fn rounds(seed: u64, mutant: bool) -> Result<(), String> {
         match random.random_range(0..4) {
             0 => disk.kill(),
             1 => {
-                // Recovery itself is hit, by a power loss at a random operation.
+                // Interrupt recovery itself with a power loss at a random operation.
                 disk.power_loss(random.random());
                 disk.crash_at_operation(random.random_range(0..14));
                 drop(open_with(&disk, small()));
@@ -67,7 +67,7 @@ fn a_crash_at_any_operation_leaves_a_legal_state() {
     };
     for seed in 0..4 {
         let disk = SimDisk::new();
-        // Deleting makes entries unreadable that the model has: the check looks at what must be there only.
+        // Deletion removes entries that the model still has, so check only the entries that must remain.
         script(&mut History::new(seed), &disk).unwrap();
         let operations = disk.operations();
         for at in 0..operations + 2 {
@@ -91,7 +91,7 @@ fn a_crash_at_any_operation_leaves_a_legal_state() {
                     })
             });
             assert!(legal, "{context}, complete: {complete}");
-            // And life goes on.
+            // The log remains usable.
             let next = recovered.last.map_or(0, |(_, index)| index.0 + 1);
             append_and_wait(&log, next..next + 3, 1000);
             drop(log);
@@ -102,7 +102,7 @@ fn a_crash_at_any_operation_leaves_a_legal_state() {
     }
 }
 
-/// Does something when the next segment is deleted.
+/// Runs an action when the next segment is deleted.
 #[derive(Default)]
 struct AtRemoval(Mutex<Option<Box<dyn FnOnce() + Send>>>);
 
@@ -126,7 +126,7 @@ impl DiskHook for AtRemoval {
     }
 }
 
-/// A log that flushes only when it is asked to.
+/// A log that flushes only on request.
 fn with_hook(disk: &SimDisk) -> (CommitLog, Arc<AtRemoval>) {
     let hook = Arc::new(AtRemoval::default());
     let hooked = HookedDisk::new(Arc::new(disk.process()), hook.clone());
@@ -135,7 +135,8 @@ fn with_hook(disk: &SimDisk) -> (CommitLog, Arc<AtRemoval>) {
     (log, hook)
 }
 
-/// Entries behind a snapshot are cut off while retention deletes what is before it: a loss of power takes that back.
+/// Entries after a snapshot are truncated while retention deletes earlier ones. A power loss then reverts the
+/// truncation.
 #[test]
 fn retention_leaves_what_is_emptied_while_it_goes_on() {
     for seed in 0..20 {
@@ -159,7 +160,7 @@ fn retention_leaves_what_is_emptied_while_it_goes_on() {
     }
 }
 
-/// What a sealed segment says of vote and purge mark is said again by the next one, which may not be flushed yet.
+/// The next segment repeats a sealed segment's vote and purge mark, but may not be flushed yet.
 #[test]
 fn retention_leaves_what_is_sealed_while_it_goes_on() {
     for seed in 0..20 {
@@ -167,7 +168,7 @@ fn retention_leaves_what_is_sealed_while_it_goes_on() {
         let (log, hook) = with_hook(&disk);
         append_and_wait(&log, 0..300, 1);
         log.save_vote("vote".into(), Box::new(|saved| saved.expect("it is flushed")));
-        // As after a snapshot: the log goes on further up.
+        // As after a snapshot, the log continues at a higher index.
         log.purge(LogIndex(500), Term(1));
         let appends = log.clone();
         hook.at_next_removal(move || {

@@ -15,7 +15,7 @@ proptest! {
         let mut was_killed = false;
         for (operations, end) in lives {
             let (log, recovered) = open(&disk);
-            // No power was lost, but a kill may come between a new segment and its header: then there is nothing in it.
+            // No power was lost, but a kill between creating a segment and writing its header leaves it empty.
             let unborn = |torn: &duolog_commit_log::TornTail| was_killed && torn.reason.contains("header");
             prop_assert!(recovered.torn.as_ref().is_none_or(unborn), "{:?}", recovered.torn);
             was_killed = end != 0;
@@ -23,7 +23,7 @@ proptest! {
             for _ in 0..operations {
                 history.operate(&log).map_err(|error| TestCaseError::fail(error.to_string()))?;
             }
-            // What was appended is readable at once, also what is not written yet.
+            // Appended entries are readable at once, even before they are written.
             let shown = Model::of(&log, history.index_max).map_err(|error| TestCaseError::fail(error.to_string()))?;
             let indexes = |model: &Model| model.entries.keys().copied().collect::<Vec<_>>();
             prop_assert_eq!(indexes(&shown), indexes(history.now()), "purged: {:?}, {:?}", shown.purged, history.now().purged);

@@ -1,4 +1,4 @@
-//! Goal: a damaged entry of a sealed segment comes back byte for byte, and nothing else is ever written.
+//! Goal: a corrupt entry of a sealed segment is restored byte for byte, and nothing else is ever written.
 
 use std::path::PathBuf;
 
@@ -9,7 +9,7 @@ use duolog_types::{FlushWish, LogIndex, Term};
 const HEADER_BYTES: usize = 64;
 const PAGE_BYTES: usize = 4096;
 
-/// Three sealed segments and one that is written; the middle one with its bytes, and its entries.
+/// Three sealed segments and an active one, with the bytes and entries of the middle one.
 struct Sealed {
     disk: SimDisk,
     path: PathBuf,
@@ -28,13 +28,13 @@ fn sealed_of(segment_size_bytes: u64, append_entries: u64) -> Sealed {
     })
 }
 
-/// `append` gives the log index behind what it has appended.
+/// `append` returns the next log index.
 fn sealed_by(segment_size_bytes: u64, append: impl Fn(&CommitLog, u64) -> u64) -> Sealed {
     let disk = SimDisk::new();
     let (log, _) = open_with(&disk, LogOptions { segment_size_bytes, ..small() }).unwrap();
     let mut next = 0;
     while segment_files(&disk).len() < 4 {
-        // Votes lie between the entries, and each flush moves the flushed position.
+        // Votes are stored between the entries, and each flush moves the flushed position.
         next = append(&log, next);
         log.save_vote(format!("vote {next}").into(), Box::new(|saved| saved.unwrap()));
     }
@@ -49,7 +49,7 @@ fn sealed_by(segment_size_bytes: u64, append: impl Fn(&CommitLog, u64) -> u64) -
 }
 
 impl Sealed {
-    /// Opens the log with damaged bytes in the segment.
+    /// Opens the log with corrupt bytes in the segment.
     fn damaged(&self, damage: impl FnOnce(&mut [u8])) -> (SimDisk, CommitLog) {
         let disk = self.disk.fork();
         let mut bytes = self.bytes.clone();
@@ -65,7 +65,7 @@ impl Sealed {
         body - HEADER_BYTES
     }
 
-    /// Repairs every entry that does not verify, and says which those were.
+    /// Repairs every entry that fails verification, and returns the outcomes.
     fn repair(&self, log: &CommitLog) -> Vec<(LogIndex, Repair)> {
         let broken = self.entries.iter().filter(|entry| log.verify_stored(entry.index).is_err());
         broken.map(|entry| (entry.index, log.repair(entry).unwrap())).collect()
@@ -97,10 +97,10 @@ fn a_repair_is_durable() {
     assert_eq!(log.read_any(entry.index).unwrap().as_ref(), Some(entry));
 }
 
-/// The simulation's seed 1882990310326280: a sidecar that a power loss had torn did not say where the damaged entry lay.
+/// Simulation seed 1882990310326280: a sidecar torn by a power loss could not locate the corrupt entry.
 #[test]
 fn after_a_power_loss_a_damaged_entry_of_a_sealed_segment_comes_back() {
-    // Of a sidecar of several pages some may be lost.
+    // A sidecar of several pages may lose some of them.
     let sealed = sealed_of(64 << 10, 50);
     let entry = &sealed.entries[sealed.entries.len() / 2];
     let position = sealed.position(entry);
@@ -117,7 +117,7 @@ fn after_a_power_loss_a_damaged_entry_of_a_sealed_segment_comes_back() {
     }
 }
 
-/// Whole records are zeros: what is local in a header comes from its neighbours.
+/// Entire records are zeroed, so the file-local header fields come from their neighbours.
 #[test]
 fn entries_that_are_gone_altogether_come_back_where_their_neighbours_tell_enough() {
     let sealed = sealed();
@@ -142,7 +142,8 @@ fn entries_that_are_gone_altogether_come_back_where_their_neighbours_tell_enough
     assert!(repaired * 2 > sealed.entries.len(), "{repaired} of {}", sealed.entries.len());
 }
 
-/// A page that two records share cannot be written by the repair of one of them: as on Linux, the rest of it would have to be read.
+/// Repairing one record cannot write a page shared with another: as on Linux, the rest of the page would have to be
+/// read.
 #[test]
 fn an_entry_on_a_page_that_the_disk_cannot_read_is_damaged_and_comes_back_where_the_page_is_its_own() {
     let sealed = sealed_by(64 << 10, |log, next| {
@@ -183,7 +184,7 @@ fn an_entry_on_a_page_that_the_disk_cannot_read_is_damaged_and_comes_back_where_
     assert!(repaired >= 2, "{repaired} of pages {first} to {last}");
 }
 
-/// It is not put back: what the record was flushed with is gone, too.
+/// The entry cannot be repaired, because its record's flushed position is lost too.
 #[test]
 fn an_entry_behind_the_end_of_its_file_is_damaged() {
     let sealed = sealed();
@@ -196,11 +197,11 @@ fn an_entry_behind_the_end_of_its_file_is_damaged() {
     assert_eq!(log.read_any(sealed.entries[0].index).unwrap().as_ref(), Some(&sealed.entries[0]));
 }
 
-/// The system tells of a write that failed once, whoever asks for the flush.
+/// The kernel reports a failed write only once, to the first flush.
 #[test]
 fn a_repair_whose_flush_fails_ends_the_log_if_others_wait_for_it() {
     let disk = SimDisk::new();
-    // Nothing is flushed but by the test.
+    // Only the test triggers flushes.
     let (log, _) = open_with(&disk, LogOptions { flush_delay_ms_max: 60_000, tail_cache_bytes: 1, ..small() }).unwrap();
     append_and_wait(&log, 0..3, 1);
     let good = log.read_any(LogIndex(1)).unwrap().unwrap();

@@ -1,6 +1,6 @@
-//! What an operator may set about groups; defaults are Kafka's.
+//! Group coordinator settings, with Kafka's defaults.
 
-/// Limits and times of classic groups.
+/// Limits and timeouts of classic groups.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupConfig {
     /// How long an empty group waits for more members after the first; `group.initial.rebalance.delay.ms`, 3000.
@@ -9,9 +9,9 @@ pub struct GroupConfig {
     pub session_timeout_ms_min: u32,
     /// Longest session timeout accepted; `group.max.session.timeout.ms`, 1,800,000.
     pub session_timeout_ms_max: u32,
-    /// Most members of a group; `group.max.size`, without limit.
+    /// Maximum members of a group; `group.max.size`, unlimited.
     pub group_size_max: usize,
-    /// How long a new member's JoinGroup may be parked before it counts as gone; Kafka's fixed five minutes.
+    /// How long a new member's JoinGroup may be parked before the member is removed; Kafka's fixed five minutes.
     pub new_member_join_timeout_ms: u32,
     /// Longest metadata of a committed offset; `offset.metadata.max.bytes`, 4096. Kafka 4.4.0 counts UTF-16 code units, and so do we.
     pub offset_metadata_bytes_max: usize,

@@ -16,9 +16,9 @@ pub struct GroupDescription {
     pub generation: i32,
     /// Empty before the first member.
     pub protocol_type: String,
-    /// The assignor; empty outside of Stable, as in Kafka.
+    /// The assignor; empty unless Stable, as in Kafka.
     pub protocol_name: String,
-    /// The member that assigns.
+    /// The group leader, which computes assignments.
     pub leader: Option<MemberId>,
     /// Ordered by member id.
     pub members: Vec<MemberDescription>,
@@ -29,15 +29,15 @@ pub struct GroupDescription {
 pub struct MemberDescription {
     /// Its id.
     pub member_id: MemberId,
-    /// Of a static member.
+    /// Set for a static member.
     pub instance_id: Option<InstanceId>,
     /// Its client id.
     pub client_id: String,
     /// Its address.
     pub client_host: String,
-    /// Its subscription; empty outside of Stable.
+    /// Its subscription; empty unless Stable.
     pub metadata: Bytes,
-    /// Its assignment; during a rebalance the last one that it had, as in Kafka 4.4.0.
+    /// Its assignment; during a rebalance the previous one, as in Kafka 4.4.0.
     pub assignment: Bytes,
 }
 

@@ -1,8 +1,8 @@
-//! Why a request is refused: one variant per Kafka error code that groups use.
+//! Group errors: one variant per Kafka error code that groups use.
 
 use duolog_record::group::MemberId;
 
-/// A refusal; the variant's name is Kafka's.
+/// A group error. The variants have Kafka's names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum GroupError {
     /// This node does not lead the group's broker group (16; retriable).
@@ -17,16 +17,16 @@ pub enum GroupError {
     /// The member's generation is not the group's (22).
     #[error("illegal generation")]
     IllegalGeneration,
-    /// No common protocol, another protocol type, or more protocols than a member may name (23).
+    /// No common protocol, a different protocol type, or too many protocols (23).
     #[error("inconsistent group protocol")]
     InconsistentGroupProtocol,
     /// The member is not in the group (25).
     #[error("unknown member id")]
     UnknownMemberId,
-    /// The session timeout is outside of the configured range (26).
+    /// The session timeout is outside the configured range (26).
     #[error("invalid session timeout")]
     InvalidSessionTimeout,
-    /// The member must join again (27).
+    /// The member must rejoin (27).
     #[error("rebalance in progress")]
     RebalanceInProgress,
     /// The metadata of a committed offset is too long (12).
@@ -35,7 +35,7 @@ pub enum GroupError {
     /// The commit does not fit an entry (28).
     #[error("invalid commit offset size")]
     InvalidCommitOffsetSize,
-    /// Join again with the member id in the answer (79, KIP-394).
+    /// The member must rejoin with the member id in the response (79, KIP-394).
     #[error("member id required")]
     MemberIdRequired,
     /// The group has `group.max.size` members (81).
@@ -58,11 +58,11 @@ pub enum GroupError {
     UnknownServerError,
 }
 
-/// A refused JoinGroup.
+/// A rejected JoinGroup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinRefused {
-    /// Why.
+    /// The cause.
     pub error: GroupError,
-    /// The member id to answer with: the given one, a new one with `MemberIdRequired`, or none.
+    /// The member id for the response: the request's, a new one with `MemberIdRequired`, or none.
     pub member_id: Option<MemberId>,
 }

@@ -1,97 +1,97 @@
-//! What the machine is told. Identifiers that Kafka leaves empty are `None` here.
+//! Inputs of the group state machine. Identifiers that Kafka leaves empty are `None` here.
 
 use bytes::Bytes;
 use duolog_record::group::{GroupId, InstanceId, MemberId, MemberProtocol};
 use duolog_types::{LeaderEpoch, Offset, TimestampMs, TopicPartition};
 
-/// Who gets a reply; chosen by the driver, unique among the requests that are not answered.
+/// Identifies a request. The driver chooses it; it is unique among pending requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId(pub u64);
 
-/// A proposal whose outcome the driver reports; unique during the machine's life.
+/// Identifies a proposal whose outcome the driver reports; unique for the machine's lifetime.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProposalId(pub u64);
 
-/// Something that happened.
+/// An input event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// This node leads and everything committed before its term was replayed.
+    /// This node became leader and has replayed everything committed before its term.
     Lead,
-    /// This node leads no more: every open request is answered `NotCoordinator`.
+    /// This node lost leadership: every pending request fails with `NotCoordinator`.
     Resign,
     /// JoinGroup.
     Join {
-        /// Who asks.
+        /// The request id.
         reply_to: RequestId,
         /// The request.
         request: JoinRequest,
     },
     /// SyncGroup.
     Sync {
-        /// Who asks.
+        /// The request id.
         reply_to: RequestId,
         /// The request.
         request: SyncRequest,
     },
     /// Heartbeat.
     Heartbeat {
-        /// Who asks.
+        /// The request id.
         reply_to: RequestId,
         /// The request.
         request: HeartbeatRequest,
     },
     /// LeaveGroup.
     Leave {
-        /// Who asks.
+        /// The request id.
         reply_to: RequestId,
         /// The request.
         request: LeaveRequest,
     },
     /// OffsetCommit.
     CommitOffsets {
-        /// Who asks.
+        /// The request id.
         reply_to: RequestId,
         /// The request.
         request: OffsetCommitRequest,
     },
     /// DeleteGroups, for one group.
     Delete {
-        /// Who asks.
+        /// The request id.
         reply_to: RequestId,
         /// The group.
         group: GroupId,
     },
     /// OffsetDelete.
     DeleteOffsets {
-        /// Who asks.
+        /// The request id.
         reply_to: RequestId,
         /// The request.
         request: OffsetDeleteRequest,
     },
-    /// Offsets whose time is over, as [`super::GroupMachine::expired`] found them just now. Nobody waits for the outcome.
+    /// Expired offsets, just returned by [`super::GroupMachine::expired`]. No request waits for the outcome.
     Expire(Expired),
-    /// The proposal is committed and was given to [`super::GroupMachine::replay`] before.
+    /// The proposal is committed and has been passed to [`super::GroupMachine::replay`].
     Committed {
         /// The proposal.
         proposal: ProposalId,
     },
-    /// The proposal failed, or its outcome is not known.
+    /// The proposal failed, or its outcome is unknown.
     ProposalFailed {
         /// The proposal.
         proposal: ProposalId,
-        /// How.
+        /// The cause.
         reason: ProposalFailure,
     },
-    /// The next deadline has come, or not: harmless at any time.
+    /// Processes due deadlines. Safe to send at any time.
     Tick,
 }
 
 /// Why a proposal was not committed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProposalFailure {
-    /// This node leads no more.
+    /// This node is no longer the leader.
     NotLeader,
-    /// It may yet be committed.
+    /// It may still be committed.
     Unknown,
     /// It does not fit an entry.
     TooLarge,
@@ -104,15 +104,15 @@ pub struct JoinRequest {
     pub group: GroupId,
     /// `None` for a member that has no id yet.
     pub member_id: Option<MemberId>,
-    /// Of a static member.
+    /// Set for a static member.
     pub instance_id: Option<InstanceId>,
-    /// The request's client id: the beginning of a new member id.
+    /// The request's client id, used as the prefix of a new member id.
     pub client_id: String,
     /// The client's address.
     pub client_host: String,
-    /// Without a heartbeat for this long the member is dropped.
+    /// The member is removed after this long without a heartbeat.
     pub session_timeout_ms: u32,
-    /// How long a rebalance waits for the member; version 0 sends none: its session timeout.
+    /// How long a rebalance waits for the member. Version 0 lacks the field and uses the session timeout.
     pub rebalance_timeout_ms: u32,
     /// `consumer`, `connect` and the like.
     pub protocol_type: String,
@@ -120,7 +120,7 @@ pub struct JoinRequest {
     pub protocols: Vec<MemberProtocol>,
     /// A fresh UUID, used if the member needs an id: randomness is an input.
     pub uuid: String,
-    /// Version 4 and later: the client can join again with the id it is given (KIP-394).
+    /// Version 4 and later: the client can rejoin with an assigned id (KIP-394).
     pub requires_member_id: bool,
     /// Version 9 and later: the client understands that the leader need not assign (KIP-814).
     pub supports_skipping_assignment: bool,
@@ -133,15 +133,15 @@ pub struct SyncRequest {
     pub group: GroupId,
     /// The member.
     pub member_id: MemberId,
-    /// Of a static member.
+    /// Set for a static member.
     pub instance_id: Option<InstanceId>,
-    /// As the JoinGroup answer said.
+    /// From the JoinGroup response.
     pub generation: i32,
     /// Version 5 and later (KIP-559).
     pub protocol_type: Option<String>,
     /// Version 5 and later (KIP-559).
     pub protocol_name: Option<String>,
-    /// From the leader: one per member; those of members that are missing are empty.
+    /// From the leader: one per member. Omitted members get an empty assignment.
     pub assignments: Vec<(MemberId, Bytes)>,
 }
 
@@ -152,9 +152,9 @@ pub struct HeartbeatRequest {
     pub group: GroupId,
     /// The member.
     pub member_id: MemberId,
-    /// Of a static member.
+    /// Set for a static member.
     pub instance_id: Option<InstanceId>,
-    /// As the JoinGroup answer said.
+    /// From the JoinGroup response.
     pub generation: i32,
 }
 
@@ -167,12 +167,12 @@ pub struct LeaveRequest {
     pub members: Vec<LeavingMember>,
 }
 
-/// A member that leaves.
+/// A leaving member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeavingMember {
     /// `None` when an administrator removes a static member by its instance id.
     pub member_id: Option<MemberId>,
-    /// Of a static member.
+    /// Set for a static member.
     pub instance_id: Option<InstanceId>,
 }
 
@@ -183,13 +183,13 @@ pub struct OffsetCommitRequest {
     pub group: GroupId,
     /// `None` for a client that does not use group management.
     pub member_id: Option<MemberId>,
-    /// Of a static member.
+    /// Set for a static member.
     pub instance_id: Option<InstanceId>,
     /// −1 for a client that does not use group management.
     pub generation: i32,
     /// The leader's wall clock: becomes the commit timestamp.
     pub commit_timestamp: TimestampMs,
-    /// Milliseconds that replace the broker's retention time for these offsets.
+    /// Overrides the broker's retention time for these offsets, in milliseconds.
     pub retention_ms: Option<i64>,
     /// Each partition at most once.
     pub partitions: Vec<PartitionCommit>,
@@ -206,7 +206,7 @@ pub struct PartitionCommit {
     pub leader_epoch: Option<LeaderEpoch>,
     /// Whether the partition's log shows that epoch to be wrong.
     pub is_epoch_stale: bool,
-    /// The client's own words.
+    /// Client-defined metadata.
     pub metadata: String,
 }
 
@@ -219,13 +219,13 @@ pub struct OffsetDeleteRequest {
     pub partitions: Vec<(String, TopicPartition)>,
 }
 
-/// Committed offsets of a group that nobody needs any more.
+/// Expired committed offsets of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Expired {
     /// The group.
     pub group: GroupId,
-    /// The offsets, each with the commit timestamp that was seen: one that was committed again stays.
+    /// The offsets, each with the commit timestamp seen by the scan. An offset committed again since is kept.
     pub offsets: Vec<(TopicPartition, TimestampMs)>,
-    /// Nothing else is left of the group: it goes too.
+    /// The group has nothing else left and is deleted too.
     pub removes_group: bool,
 }

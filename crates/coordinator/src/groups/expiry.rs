@@ -1,4 +1,4 @@
-//! What happens by itself: sessions end, ids that were given out are forgotten, deadlines of a rebalance pass.
+//! Timeouts of sessions, pending member ids and rebalances.
 
 use duolog_record::group::MemberId;
 
@@ -6,8 +6,8 @@ use super::group::{Group, Phase};
 use super::turn::Turn;
 
 impl Group {
-    /// Does everything whose time has come. Afterwards the next deadline lies after `turn.now`, or the same group is
-    /// due again at once.
+    /// Processes all due deadlines. Afterwards the next deadline is after `turn.now`, or the group is due again
+    /// immediately.
     pub fn expire(&mut self, turn: &mut Turn<'_>) {
         let before = self.counts();
         self.pending_members.retain(|_, deadline| *deadline > turn.now);
@@ -28,7 +28,7 @@ impl Group {
         }
     }
 
-    /// Members that got their JoinGroup answer and never sent SyncGroup hold up nobody for longer than a rebalance.
+    /// Removes members that got a JoinGroup response but sent no SyncGroup within the rebalance timeout.
     fn expire_sync(&mut self, turn: &mut Turn<'_>) {
         if self.sync_deadline.is_none_or(|deadline| deadline > turn.now) {
             return;

@@ -1,7 +1,8 @@
-//! A live group: members, votes, leader. What happens when is in `join`, `sync`, `rebalance`, `leave`, `expiry`.
+//! A live group: members, protocol votes and leader. Its transitions are in `join`, `sync`, `rebalance`, `leave` and
+//! `expiry`.
 //!
-//! Invariants: `leader` is a member, and `Some` exactly when there are members; `static_members` names members that
-//! carry that instance id; all members have one protocol in common; Empty means that there are no members.
+//! Invariants: `leader` is a member, and `Some` exactly when there are members; `static_members` maps each instance id
+//! to the member that has it; all members share a protocol; an Empty group has no members.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,12 +14,12 @@ use super::event::ProposalId;
 use super::member::Member;
 use super::turn::{JoinReply, JoinedMember, SyncReply, Turn};
 
-/// Where a group is in its rebalance; the names are Kafka's.
+/// The state of a group, with Kafka's names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
     /// No members.
     Empty,
-    /// Members join.
+    /// Members are joining.
     PreparingRebalance,
     /// Members wait for the leader's assignments.
     CompletingRebalance,
@@ -28,14 +29,14 @@ pub enum Phase {
     Dead,
 }
 
-/// The first rebalance of an empty group: it waits for members that start at the same time (KIP-134).
+/// The initial rebalance delay: an empty group waits for members that start together (KIP-134).
 #[derive(Debug)]
 pub(super) struct InitialDelay {
-    /// The delay that runs now.
+    /// The current delay.
     pub delay_ms: u32,
     /// How much longer it may be extended.
     pub remaining_ms: u32,
-    /// A member came while it ran: extend.
+    /// A member joined during the current delay, so the delay is extended.
     pub member_added: bool,
 }
 
@@ -49,17 +50,17 @@ pub(super) struct Group {
     pub leader: Option<MemberId>,
     pub members: BTreeMap<MemberId, Member>,
     pub static_members: BTreeMap<InstanceId, MemberId>,
-    /// Ids that were given out and have not joined yet, with the time when they are forgotten.
+    /// Member ids that were issued and have not joined yet, with their expiry time.
     pub pending_members: BTreeMap<MemberId, u64>,
-    /// In PreparingRebalance: when it goes on without those that have not joined.
+    /// In PreparingRebalance: when the rebalance proceeds without the missing members.
     pub join_deadline: Option<u64>,
-    /// In the PreparingRebalance that began with an empty group.
+    /// Set in a PreparingRebalance that started from Empty.
     pub initial: Option<InitialDelay>,
-    /// Members that got their JoinGroup answer and have not sent SyncGroup.
+    /// Members that got a JoinGroup response and have not sent SyncGroup.
     pub pending_sync: BTreeSet<MemberId>,
-    /// When they are dropped.
+    /// When the members in `pending_sync` are removed.
     pub sync_deadline: Option<u64>,
-    /// The assignments of this generation are proposed.
+    /// The proposal with this generation's assignments.
     pub assignment_in_flight: Option<ProposalId>,
 }
 
@@ -83,7 +84,7 @@ impl Group {
         }
     }
 
-    /// A group as it was last committed, every session in full.
+    /// Loads a group from its last committed snapshot. Every session gets its full timeout.
     pub fn load(metadata: &GroupMetadata, turn: &Turn<'_>) -> Self {
         let mut group = Self::new(metadata.group.clone());
         group.generation = metadata.generation;
@@ -121,12 +122,12 @@ impl Group {
         self.leader.as_ref() == Some(member)
     }
 
-    /// A member by an id that was just found.
+    /// Returns a member that is known to exist.
     pub fn member_mut(&mut self, id: &MemberId) -> &mut Member {
         self.members.get_mut(id).expect("the id was found among the members")
     }
 
-    /// Whether the ids name a member; a static member that was replaced is fenced.
+    /// Checks that the ids identify a member. A replaced static member is fenced.
     pub fn check_member(&self, member: &MemberId, instance: Option<&InstanceId>) -> Result<(), GroupError> {
         match instance {
             None if self.members.contains_key(member) => Ok(()),
@@ -155,7 +156,7 @@ impl Group {
         self.members.insert(id, member);
     }
 
-    /// Removes a member; what it waits for is answered `UnknownMemberId`.
+    /// Removes a member. Its parked requests fail with `UnknownMemberId`.
     pub fn remove(&mut self, turn: &mut Turn<'_>, id: &MemberId) {
         let Some(mut member) = self.members.remove(id) else { return };
         member.refuse_all(turn, GroupError::UnknownMemberId);
@@ -168,7 +169,7 @@ impl Group {
         self.synced(id);
     }
 
-    /// Gives a static member another id; whoever used the old one is fenced.
+    /// Gives a static member a new id and fences the old one.
     pub fn replace_static(&mut self, turn: &mut Turn<'_>, old: &MemberId, new: &MemberId) {
         let mut member = self.members.remove(old).expect("static members name members");
         member.refuse_all(turn, GroupError::FencedInstanceId);
@@ -184,7 +185,7 @@ impl Group {
         self.members.insert(new.clone(), member);
     }
 
-    /// Notes that a member sent its SyncGroup, or never will.
+    /// Records that a member sent its SyncGroup, or never will.
     pub fn synced(&mut self, id: &MemberId) {
         self.pending_sync.remove(id);
         if self.pending_sync.is_empty() {
@@ -192,7 +193,7 @@ impl Group {
         }
     }
 
-    /// Whether a member with these protocols fits the others.
+    /// Whether these protocols are compatible with the current members.
     pub fn supports_protocols(&self, protocol_type: &str, protocols: &[MemberProtocol]) -> bool {
         if self.members.is_empty() {
             return !protocol_type.is_empty() && !protocols.is_empty();
@@ -202,7 +203,7 @@ impl Group {
             && protocols.iter().any(|p| common.contains(p.name.as_str()))
     }
 
-    /// What all members support. One look at each protocol of each member: there may be many of both.
+    /// The protocols that all members support. Visits each protocol of each member once, since both can be many.
     fn common_protocols(&self) -> BTreeSet<&str> {
         let mut members = self.members.values().map(Member::protocol_names);
         let Some(mut common) = members.next() else { return BTreeSet::new() };
@@ -212,8 +213,8 @@ impl Group {
         common
     }
 
-    /// The protocol with most votes; each member votes for the first of its own that all support. Of equals, the
-    /// first by name.
+    /// The protocol with the most votes. Each member votes for its first protocol that all members support. Ties go to
+    /// the first name.
     pub fn select_protocol(&self) -> Option<String> {
         let common = self.common_protocols();
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
@@ -233,12 +234,11 @@ impl Group {
         self.members.values().filter(|m| m.join_waiter.is_some()).count()
     }
 
-    /// The longest rebalance timeout of the members.
     pub fn rebalance_timeout_ms(&self) -> u32 {
         self.members.values().map(|m| m.durable.rebalance_timeout_ms).max().unwrap_or(0)
     }
 
-    /// The answer to a JoinGroup in this generation; the leader gets the members.
+    /// The JoinGroup response for this generation. The leader also gets the member list.
     pub fn join_reply(&self, member: &MemberId) -> JoinReply {
         JoinReply {
             member_id: member.clone(),
@@ -265,7 +265,6 @@ impl Group {
         SyncReply { protocol_type: self.protocol_type.clone(), protocol_name: self.protocol_name.clone(), assignment }
     }
 
-    /// The earliest time at which something happens by itself.
     pub fn next_deadline(&self) -> Option<u64> {
         let sessions = self.members.values().filter_map(Member::session_deadline);
         let pending = self.pending_members.values().copied();

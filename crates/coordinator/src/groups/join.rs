@@ -9,10 +9,10 @@ use super::group::{Group, Phase};
 use super::member::Member;
 use super::turn::{GroupCommand, Purpose, ReplyBody, Turn};
 
-/// Most protocols that a member may name: clients have one for each assignor that they know, and all members' names are
-/// compared with one another.
+/// Maximum protocols per member. Clients send one per assignor, and the names are compared across all members.
 const PROTOCOLS_MAX: usize = 64;
-/// Most bytes of them, names and metadata: a group with more could not be replicated, and a waiting member would keep them in memory.
+/// Maximum bytes of protocol names and metadata. More could not be replicated, and a parked member holds them in
+/// memory.
 const PROTOCOLS_BYTES_MAX: usize = 4 << 20;
 
 impl Group {
@@ -20,7 +20,7 @@ impl Group {
         if self.phase == Phase::Dead {
             return turn.refuse_join(reply_to, GroupError::CoordinatorNotAvailable, request.member_id);
         }
-        if !self.has_room_for(turn, request.member_id.as_ref()) {
+        if !self.has_capacity_for(turn, request.member_id.as_ref()) {
             if let Some(id) = &request.member_id {
                 self.pending_members.remove(id);
                 self.remove(turn, id);
@@ -37,8 +37,8 @@ impl Group {
         }
     }
 
-    /// While members join, those that have joined count: so an oversized group loses whoever comes last.
-    fn has_room_for(&self, turn: &Turn<'_>, id: Option<&MemberId>) -> bool {
+    /// During a rebalance only joined members are counted, so an oversized group rejects the last to join.
+    fn has_capacity_for(&self, turn: &Turn<'_>, id: Option<&MemberId>) -> bool {
         let member = id.and_then(|id| self.members.get(id));
         let size_max = turn.config.group_size_max;
         match self.phase {
@@ -77,10 +77,12 @@ impl Group {
         }
         let changed = !self.members[&id].matches(&request.protocols);
         match self.phase {
-            // The answer to an earlier JoinGroup was lost, or a follower asks again: nothing has changed.
-            Phase::CompletingRebalance if !changed => self.answer_current(turn, reply_to, &id),
-            Phase::Stable if !changed && !self.is_leader(&id) => self.answer_current(turn, reply_to, &id),
-            // A leader that joins again wants a new assignment: its topics have changed.
+            // An earlier JoinGroup response was lost, or a follower retries. Nothing has changed.
+            Phase::CompletingRebalance if !changed => self.reply_with_current_generation(turn, reply_to, &id),
+            Phase::Stable if !changed && !self.is_leader(&id) => {
+                self.reply_with_current_generation(turn, reply_to, &id)
+            }
+            // A leader rejoins to get a new assignment, because its topics have changed.
             Phase::PreparingRebalance | Phase::CompletingRebalance | Phase::Stable => {
                 self.update_and_park(turn, reply_to, &id, request);
                 self.rebalance(turn);
@@ -89,7 +91,7 @@ impl Group {
         }
     }
 
-    fn answer_current(&mut self, turn: &mut Turn<'_>, reply_to: RequestId, id: &MemberId) {
+    fn reply_with_current_generation(&mut self, turn: &mut Turn<'_>, reply_to: RequestId, id: &MemberId) {
         let reply = self.join_reply(id);
         self.member_mut(id).renew(turn);
         turn.reply(reply_to, ReplyBody::Join(Ok(reply)));
@@ -121,8 +123,8 @@ impl Group {
         self.rebalance(turn);
     }
 
-    /// A static member has restarted: it takes its place under a new id, and nobody else notices if its vote changes
-    /// nothing (KIP-345).
+    /// A restarted static member rejoins under a new id. There is no rebalance unless its vote changes the protocol
+    /// (KIP-345).
     fn rejoin_static(
         &mut self,
         turn: &mut Turn<'_>,
@@ -151,7 +153,7 @@ impl Group {
         if supports_skipping {
             reply.skip_assignment = self.is_leader(&id);
         } else {
-            // Told of its new id, an older client would assign, and nobody would take part.
+            // An older client that saw its new id as leader would compute assignments outside a rebalance.
             reply.leader = leader_before.expect("a group with members has a leader");
             reply.members.clear();
         }

@@ -23,7 +23,7 @@ impl Group {
                 self.check_member(id, instance.as_ref())?;
                 id.clone()
             }
-            // An administrator names a static member by its instance id alone.
+            // An administrator identifies a static member by its instance id alone.
             (None, Some(instance)) => self.static_members.get(instance).cloned().ok_or(GroupError::UnknownMemberId)?,
             (None, None) => return Err(GroupError::UnknownMemberId),
         };
@@ -31,13 +31,13 @@ impl Group {
         Ok(())
     }
 
-    /// Members, and ids that were given out and have not joined yet.
+    /// The numbers of members and of pending member ids.
     pub fn counts(&self) -> (usize, usize) {
         (self.members.len(), self.pending_members.len())
     }
 
-    /// Some of what was counted before may be gone. Members: the others rebalance, or a rebalance that waited for them goes
-    /// on. Ids that never joined: nobody has been assigned anything with them in mind, so only a rebalance that runs goes on.
+    /// Reacts to removals since the counts were taken. Losing a member starts or advances a rebalance. Losing a pending
+    /// id only advances a running rebalance, because no assignment depends on it.
     pub fn go_on_without(&mut self, turn: &mut Turn<'_>, (members_before, pending_before): (usize, usize)) {
         if self.members.len() < members_before && self.phase != Phase::Empty {
             self.rebalance(turn);

@@ -1,4 +1,4 @@
-//! The machine: which group an event goes to, what is durable, and who is due next.
+//! The group state machine: event routing, durable state and deadlines.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,16 +15,18 @@ use super::turn::{GroupCommand, Output, Proposals, Purpose, ReplyBody, Turn};
 
 /// All classic groups of one broker group.
 ///
-/// Contract of the driver: committed commands are given to [`GroupMachine::replay`] in log order, on every replica;
-/// `Event::Lead` comes once all of earlier terms are replayed; the outcome of each proposal is reported, success after
-/// its replay; `now_ms` never goes back and starts anew with the process.
+/// Driver contract:
+/// - Every replica passes committed commands to [`GroupMachine::replay`] in log order.
+/// - `Event::Lead` is sent once all commands of earlier terms are replayed.
+/// - Each proposal's outcome is reported; success is reported after the replay.
+/// - `now_ms` is monotonic and restarts with the process.
 #[derive(Debug)]
 pub struct GroupMachine {
     config: GroupConfig,
-    /// What is committed; `None` for a group that has committed offsets only.
+    /// Committed state; `None` for a group that only has committed offsets.
     durable: BTreeMap<GroupId, Option<GroupMetadata>>,
     leads: bool,
-    /// While leading: every group. Empty otherwise.
+    /// Every group on the leader; empty on followers.
     live: BTreeMap<GroupId, Group>,
     proposals: Proposals,
     /// The next deadline of each live group that has one.
@@ -33,7 +35,7 @@ pub struct GroupMachine {
 }
 
 impl GroupMachine {
-    /// A machine that knows nothing and does not lead.
+    /// Creates an empty machine that is not the leader.
     #[must_use]
     pub fn new(config: GroupConfig) -> Self {
         Self {
@@ -47,7 +49,7 @@ impl GroupMachine {
         }
     }
 
-    /// Takes a committed command: the only change of what is durable. A fail-over loads groups with it.
+    /// Applies a committed command. Only this changes the durable state, from which a new leader loads its groups.
     pub fn replay(&mut self, command: &GroupCommand) {
         match command {
             GroupCommand::Group(GroupRecord::Snapshot(metadata)) => {
@@ -59,12 +61,12 @@ impl GroupMachine {
             GroupCommand::Offsets(commit) => {
                 self.durable.entry(commit.group.clone()).or_insert(None);
             }
-            // A group without offsets is still a group; it goes by a tombstone.
+            // A group without offsets still exists until its tombstone.
             GroupCommand::DeleteOffsets { .. } | GroupCommand::ExpireOffsets { .. } => {}
         }
     }
 
-    /// A group has committed offsets without this machine's doing: from now on it is known.
+    /// Registers a group whose offsets were committed outside this machine.
     pub fn learn(&mut self, group: GroupId) {
         if self.leads {
             self.live.entry(group.clone()).or_insert_with(|| Group::new(group.clone()));
@@ -72,7 +74,7 @@ impl GroupMachine {
         self.durable.entry(group).or_insert(None);
     }
 
-    /// What follows from an event. `now_ms` is the driver's monotonic clock.
+    /// Handles an event. `now_ms` is the driver's monotonic clock.
     pub fn on(&mut self, event: Event, now_ms: u64) -> Output {
         let mut out = Output::default();
         match event {
@@ -88,25 +90,25 @@ impl GroupMachine {
         out
     }
 
-    /// Whether this node leads, so that the views below are of use.
+    /// Whether this node is the leader. The views below are empty otherwise.
     #[must_use]
     pub fn leads(&self) -> bool {
         self.leads
     }
 
-    /// A group as it is now; `None` if there is none or this node does not lead.
+    /// Describes a group; `None` if it does not exist or this node is not the leader.
     #[must_use]
     pub fn describe(&self, group: &GroupId) -> Option<GroupDescription> {
         self.live.get(group).map(Group::describe)
     }
 
-    /// Every group as it is now, by id; none when this node does not lead.
+    /// Lists all groups by id; empty if this node is not the leader.
     pub fn list(&self) -> impl Iterator<Item = GroupListing> + '_ {
         self.live.values().map(Group::listing)
     }
 
-    /// What of a group's committed offsets is to go now; `None` when nothing is, or when the group is busy: the next
-    /// look comes. `offsets` MUST be all that the applied state has.
+    /// The group's expired offsets. Returns `None` if there are none, or if the group has a proposal in flight; the
+    /// next scan retries. `offsets` MUST be all of the group's offsets in the applied state.
     #[must_use]
     pub fn expired(&self, group: &GroupId, offsets: &[StoredOffset], rule: &ExpiryRule) -> Option<Expired> {
         let is_busy = self.proposals.open.values().any(|(of, _)| of == group);
@@ -142,7 +144,7 @@ impl GroupMachine {
             self.live.insert(id.clone(), group);
         }
         for id in self.durable.keys().cloned().collect::<Vec<_>>() {
-            self.settle(&id);
+            self.update_deadline(&id);
         }
     }
 
@@ -174,9 +176,9 @@ impl GroupMachine {
         let (reply_to, group) = address(&event);
         if let Err(error) = self.check_request(&event, &group) {
             let mut turn = Turn { now, config: &self.config, proposals: &mut self.proposals, out };
-            return turn.reply(reply_to, refusal(&event, error));
+            return turn.reply(reply_to, error_reply(&event, error));
         }
-        // Only a request that passed the check makes a group; it is forgotten below if nothing came of it.
+        // Only a valid request creates a group. The group is dropped below if it stays unused.
         self.live.entry(group.clone()).or_insert_with(|| Group::new(group.clone()));
         self.with(&group, now, out, |group, turn| match event {
             Event::Join { request, .. } => group.join(turn, reply_to, request),
@@ -195,7 +197,7 @@ impl GroupMachine {
         });
     }
 
-    /// What is wrong before a group is looked into.
+    /// Validation that needs no group state.
     fn check_request(&self, event: &Event, group: &GroupId) -> Result<(), GroupError> {
         if !self.leads {
             return Err(GroupError::NotCoordinator);
@@ -225,7 +227,7 @@ impl GroupMachine {
     }
 
     fn committed(&mut self, proposal: ProposalId, now: u64, out: &mut Output) {
-        // Unknown when this node has resigned since: everybody was answered then.
+        // The proposal is unknown if this node has resigned since. Its request got a response then.
         let Some((id, purpose)) = self.proposals.open.remove(&proposal) else { return };
         self.live.entry(id.clone()).or_insert_with(|| Group::new(id.clone()));
         if let Purpose::Delete { .. } = purpose {
@@ -249,7 +251,7 @@ impl GroupMachine {
             (Purpose::Emptied | Purpose::Expired | Purpose::Delete { reply_to: None }, _)
             | (Purpose::Assignment { .. } | Purpose::StaticRejoin { .. }, None) => {}
         }
-        self.settle(&id);
+        self.update_deadline(&id);
     }
 
     fn failed(&mut self, proposal: ProposalId, reason: ProposalFailure, now: u64, out: &mut Output) {
@@ -269,18 +271,18 @@ impl GroupMachine {
         });
     }
 
-    /// Runs a step of a group that is made if it is missing, and keeps the books.
+    /// Runs a step on a group, creating the group if needed, and updates its deadline.
     fn with(&mut self, id: &GroupId, now: u64, out: &mut Output, step: impl FnOnce(&mut Group, &mut Turn<'_>)) {
         let group = self.live.entry(id.clone()).or_insert_with(|| Group::new(id.clone()));
         let mut turn = Turn { now, config: &self.config, proposals: &mut self.proposals, out };
         step(group, &mut turn);
-        self.settle(id);
+        self.update_deadline(id);
     }
 
-    /// Forgets a group of which nothing is left, and notes when the group is due next.
-    fn settle(&mut self, id: &GroupId) {
-        let is_nothing = |g: &Group| g.phase == Phase::Empty && g.generation == 0 && g.pending_members.is_empty();
-        if !self.durable.contains_key(id) && self.live.get(id).is_some_and(is_nothing) {
+    /// Drops an unused group and records the group's next deadline.
+    fn update_deadline(&mut self, id: &GroupId) {
+        let is_unused = |g: &Group| g.phase == Phase::Empty && g.generation == 0 && g.pending_members.is_empty();
+        if !self.durable.contains_key(id) && self.live.get(id).is_some_and(is_unused) {
             self.live.remove(id);
         }
         if let Some(before) = self.deadline_of.remove(id) {
@@ -325,7 +327,7 @@ fn address(event: &Event) -> (RequestId, GroupId) {
     }
 }
 
-fn refusal(event: &Event, error: GroupError) -> ReplyBody {
+fn error_reply(event: &Event, error: GroupError) -> ReplyBody {
     match event {
         Event::Join { request, .. } => {
             ReplyBody::Join(Err(JoinRefused { error, member_id: request.member_id.clone() }))

@@ -1,7 +1,7 @@
-//! A live member: what is durable of it, the requests that it waits for, and its session.
+//! A live member: its durable state, parked requests and session.
 //!
-//! Invariant: a session ends only for a member that waits for nothing, or is new and waits for its first JoinGroup: a
-//! parked request shows that the client lives, but a client that never got its id cannot send a heartbeat.
+//! Invariant: a session expires only if the member has no parked request, or is new and waits for its first JoinGroup
+//! response. A parked request shows that the client is alive, but a client that never got its id cannot heartbeat.
 
 use std::collections::BTreeSet;
 
@@ -14,20 +14,20 @@ use super::turn::{JoinReply, ReplyBody, SyncReply, Turn};
 
 #[derive(Debug)]
 pub(super) struct Member {
-    /// Assignment included: empty outside of Stable.
+    /// Includes the assignment, which is empty unless Stable.
     pub durable: GroupMember,
-    /// It has not yet got an answer to its first JoinGroup.
+    /// The member's first JoinGroup has no response yet.
     pub is_new: bool,
     /// A parked JoinGroup; `Some` means that it has joined the rebalance.
     pub join_waiter: Option<RequestId>,
     /// A parked SyncGroup.
     pub sync_waiter: Option<RequestId>,
-    /// When its session ends, unless it waits.
+    /// When the session expires, unless a request is parked.
     session_deadline: u64,
 }
 
 impl Member {
-    /// A member that is loaded, or that joins.
+    /// Creates a loaded or joining member.
     pub fn new(durable: GroupMember, is_new: bool) -> Self {
         Self { durable, is_new, join_waiter: None, sync_waiter: None, session_deadline: u64::MAX }
     }
@@ -51,29 +51,29 @@ impl Member {
         self.durable.rebalance_timeout_ms = request.rebalance_timeout_ms;
     }
 
-    /// Starts the session anew.
+    /// Restarts the session timeout.
     pub fn renew(&mut self, turn: &Turn<'_>) {
         self.session_deadline = turn.deadline(self.durable.session_timeout_ms);
     }
 
-    /// Gives a new member its longer time: its parked JoinGroup is all that is known of it.
+    /// Gives a new member the longer join timeout, because its parked JoinGroup is the only sign that it is alive.
     pub fn renew_as_new(&mut self, turn: &Turn<'_>) {
         self.session_deadline = turn.deadline(turn.config.new_member_join_timeout_ms);
     }
 
-    /// When the session ends; `None` while the member waits.
+    /// When the session expires; `None` while a request is parked.
     pub fn session_deadline(&self) -> Option<u64> {
         let waits = self.join_waiter.is_some() || self.sync_waiter.is_some();
         (self.is_new || !waits).then_some(self.session_deadline)
     }
 
-    /// Parks a JoinGroup; an older one, of a connection that was given up, is told to try again.
+    /// Parks a JoinGroup. An older one, from an abandoned connection, gets a retriable error.
     pub fn park_join(&mut self, turn: &mut Turn<'_>, reply_to: RequestId) {
         self.refuse_join(turn, GroupError::RebalanceInProgress);
         self.join_waiter = Some(reply_to);
     }
 
-    /// Parks a SyncGroup; an older one is told to try again.
+    /// Parks a SyncGroup. An older one gets a retriable error.
     pub fn park_sync(&mut self, turn: &mut Turn<'_>, reply_to: RequestId) {
         self.answer_sync(turn, Err(GroupError::RebalanceInProgress));
         self.sync_waiter = Some(reply_to);
@@ -93,7 +93,7 @@ impl Member {
         }
     }
 
-    /// Answers whatever is parked with an error.
+    /// Fails all parked requests.
     pub fn refuse_all(&mut self, turn: &mut Turn<'_>, error: GroupError) {
         self.refuse_join(turn, error);
         self.answer_sync(turn, Err(error));

@@ -1,5 +1,5 @@
 //! The coordinator of classic consumer groups (JoinGroup, SyncGroup, Heartbeat, LeaveGroup, OffsetCommit, OffsetDelete,
-//! DeleteGroups), and the rule by which their committed offsets expire.
+//! DeleteGroups), and the expiry of their committed offsets.
 //!
 //! ```text
 //!            first join                 every member joined,              leader's SyncGroup
@@ -11,15 +11,15 @@
 //!   Dead: its tombstone is proposed and not yet committed.
 //! ```
 //!
-//! As Apache Kafka's classic group: KIP-62, KIP-134 (initial delay), KIP-345 (static members), KIP-394 (member id
+//! It follows Kafka's classic group: KIP-62, KIP-134 (initial delay), KIP-345 (static members), KIP-394 (member id
 //! required), KIP-559 (protocol checks), KIP-814 (static members skip assignment). KIP-429 needs nothing here.
 //!
-//! Two copies of a group: the *durable* one changes only by [`GroupMachine::replay`], on every replica that runs the
-//! machine; the *live* one exists while this node leads. [`Event::Lead`] makes live from durable, sessions in full, so a
-//! fail-over causes no rebalance. A proposal's outcome comes back as [`Event::Committed`] or [`Event::ProposalFailed`];
-//! SyncGroup, OffsetCommit and static rejoins are answered only then.
+//! A group has two copies. The *durable* copy changes only in [`GroupMachine::replay`], on every replica that runs the
+//! machine. The *live* copy exists only on the leader. [`Event::Lead`] builds it from the durable copy with full
+//! session timeouts, so a failover causes no rebalance. A proposal's outcome arrives as [`Event::Committed`] or
+//! [`Event::ProposalFailed`]. SyncGroup, OffsetCommit and static rejoins get their response only then.
 //!
-//! Deliberately absent: KIP-848 groups, transactional offset commits, OffsetFetch.
+//! Not handled here: KIP-848 groups, transactional offset commits, OffsetFetch.
 
 mod config;
 mod describe;

@@ -1,16 +1,16 @@
-//! Which committed offsets have outlived their time: `offsets.retention.minutes`, and topics that were deleted.
+//! Expiry of committed offsets, by `offsets.retention.minutes` and by topic deletion.
 //!
-//! | group | its offsets live until |
+//! | group | its offsets expire |
 //! |---|---|
-//! | never had members | the retention after their commit |
-//! | Empty | the retention after it became empty, or after their commit if that was later |
-//! | Stable, of consumers | for topics that nobody subscribes to: the retention after their commit |
-//! | everything else | for ever |
+//! | never had members | one retention time after their commit |
+//! | Empty | one retention time after it became empty, or after their commit if that was later |
+//! | Stable consumer group | for unsubscribed topics: one retention time after their commit |
+//! | any other | never |
 //!
-//! An offset that was committed with a retention time of its own lives that long after its commit instead, in the first three rows.
-//! As Kafka's `ClassicGroup.offsetExpirationCondition`, but for "if that was later": an administrator may commit offsets of
-//! a group that has been empty for long, and wants to find them again. The offset of a deleted topic goes at once.
-//! An Empty group of which no offset is left goes too.
+//! In the first three rows, an offset committed with its own retention time expires that long after its commit instead.
+//! This follows Kafka's `ClassicGroup.offsetExpirationCondition`, except for "if that was later", which keeps offsets
+//! that an administrator commits to a long-empty group. Offsets of a deleted topic expire immediately. An Empty group
+//! without offsets is deleted.
 
 use duolog_types::{TimestampMs, TopicPartition};
 
@@ -18,25 +18,25 @@ use super::event::Expired;
 use super::group::{Group, Phase};
 use super::subscription::Subscription;
 
-/// A committed offset as the applied state has it.
+/// A committed offset in the applied state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredOffset {
     /// The partition.
     pub partition: TopicPartition,
     /// Its topic's name; `None` when the topic was deleted.
     pub topic: Option<String>,
-    /// When it was committed, by the leader's clock of then.
+    /// The commit time, by the clock of the leader at that time.
     pub commit_timestamp: TimestampMs,
     /// When it may expire, if the client gave a retention time.
     pub expire_timestamp: Option<TimestampMs>,
 }
 
-/// The time of a look, and how long offsets are kept.
+/// The time of a scan and the offset retention time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ExpiryRule {
     /// The leader's wall clock.
     pub now: TimestampMs,
-    /// Since when the group has had no members; `None` when the state does not know.
+    /// When the group became empty; `None` if unknown.
     pub empty_since: Option<TimestampMs>,
     /// How long offsets are kept.
     pub retention_ms: i64,
@@ -49,7 +49,7 @@ impl ExpiryRule {
 }
 
 impl Group {
-    /// What is to go; `None` when nothing is.
+    /// The expired offsets; `None` if there is nothing to delete.
     pub fn expired_offsets(&self, offsets: &[StoredOffset], rule: &ExpiryRule) -> Option<Expired> {
         let subscription = self.subscription();
         let is_expired = |offset: &&StoredOffset| match &offset.topic {

@@ -1,4 +1,4 @@
-//! OffsetCommit and OffsetDelete. The offsets themselves are replicated state elsewhere: here a change is judged and proposed.
+//! OffsetCommit and OffsetDelete. This module validates and proposes changes; the replicated state stores the offsets.
 
 use duolog_record::group::{CommittedOffset, OffsetCommit};
 use duolog_types::{TimestampMs, TopicPartition};
@@ -29,11 +29,11 @@ impl Group {
             return turn.reply(reply_to, ReplyBody::DeleteOffsets(Err(error)));
         }
         let subscription = self.subscription();
-        let judge = |topic: &str| match subscription.includes(topic) {
+        let check = |topic: &str| match subscription.includes(topic) {
             true => Err(GroupError::GroupSubscribedToTopic),
             false => Ok(()),
         };
-        let results: OffsetResults = request.partitions.iter().map(|(topic, at)| (*at, judge(topic))).collect();
+        let results: OffsetResults = request.partitions.iter().map(|(topic, at)| (*at, check(topic))).collect();
         let partitions: Vec<TopicPartition> =
             results.iter().filter(|(_, result)| result.is_ok()).map(|(partition, _)| *partition).collect();
         if partitions.is_empty() {
@@ -43,7 +43,7 @@ impl Group {
         turn.propose(&self.id, command, Purpose::DeleteOffsets { reply_to, results });
     }
 
-    /// While members of another protocol than the consumers' are there, nobody knows what they still need.
+    /// The subscriptions of non-consumer members are unknown, so their offsets cannot be deleted.
     fn check_delete_offsets(&self) -> Result<(), GroupError> {
         match self.phase {
             Phase::Dead => Err(GroupError::GroupIdNotFound),
@@ -69,7 +69,7 @@ impl Group {
         if request.generation != self.generation {
             return Err(GroupError::IllegalGeneration);
         }
-        // The member's generation is the new one, so it has left its old partitions: it must sync first.
+        // The member is in the new generation and has released its old partitions, so it must sync first.
         if self.phase == Phase::CompletingRebalance {
             return Err(GroupError::RebalanceInProgress);
         }
@@ -77,7 +77,7 @@ impl Group {
     }
 }
 
-/// The answer per partition if the rest is committed, and the rest.
+/// Returns the result per partition, assuming that the commit succeeds, and the offsets to commit.
 fn split_by_size(
     request: OffsetCommitRequest,
     bytes_max: usize,

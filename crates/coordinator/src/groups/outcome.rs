@@ -1,4 +1,4 @@
-//! What follows when a proposal is committed, or is not.
+//! Handling of committed and failed proposals.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use super::group::{Group, Phase};
 use super::turn::{JoinReply, Purpose, ReplyBody, Turn};
 
 impl Group {
-    /// The assignments of a generation are committed: members get theirs, unless the group has moved on.
+    /// Sends the committed assignments to the members, unless another rebalance has started.
     pub fn assignments_committed(
         &mut self,
         turn: &mut Turn<'_>,
@@ -22,7 +22,7 @@ impl Group {
         if self.assignment_in_flight != Some(proposal) {
             return;
         }
-        assert_eq!((self.phase, self.generation), (Phase::CompletingRebalance, generation), "a rebalance forgets it");
+        assert_eq!((self.phase, self.generation), (Phase::CompletingRebalance, generation), "a rebalance clears it");
         self.assignment_in_flight = None;
         self.phase = Phase::Stable;
         for id in self.members.keys().cloned().collect::<Vec<_>>() {
@@ -34,8 +34,8 @@ impl Group {
         }
     }
 
-    /// The assignments may never be committed: whoever waits is told to try again, and the group rebalances, so that
-    /// what is served and what is durable agree in the next generation.
+    /// Handles assignments that may never be committed. Parked requests fail and the group rebalances, so that the live
+    /// and durable states agree in the next generation.
     pub fn assignments_failed(&mut self, turn: &mut Turn<'_>, proposal: ProposalId, error: GroupError) {
         if self.assignment_in_flight == Some(proposal) {
             self.reset_assignments(turn, error);
@@ -43,7 +43,7 @@ impl Group {
         }
     }
 
-    /// The answer to a static member whose new id is committed, if the id is still its own.
+    /// The response to a static member whose new id is committed, unless that id has been replaced.
     pub fn static_rejoin_committed(&self, instance: &InstanceId, reply: JoinReply) -> Result<JoinReply, JoinRefused> {
         match self.check_member(&reply.member_id, Some(instance)) {
             Ok(()) => Ok(reply),
@@ -52,7 +52,7 @@ impl Group {
     }
 }
 
-/// The answer to whoever waits for a proposal that failed.
+/// The error for a request whose proposal failed.
 pub(super) fn error_of(reason: ProposalFailure, purpose: &Purpose) -> GroupError {
     match (reason, purpose) {
         (ProposalFailure::NotLeader, _) => GroupError::NotCoordinator,
@@ -64,11 +64,11 @@ pub(super) fn error_of(reason: ProposalFailure, purpose: &Purpose) -> GroupError
     }
 }
 
-/// Answers the request that a proposal carries, if it carries one.
+/// Fails the proposal's request, if there is one.
 pub(super) fn refuse(turn: &mut Turn<'_>, purpose: Purpose, error: GroupError) {
     match purpose {
         Purpose::Assignment { .. } | Purpose::Emptied | Purpose::Expired | Purpose::Delete { reply_to: None } => {}
-        // Its new id is already in force here, so that its next JoinGroup replaces it again.
+        // The new id is already in effect here, so the member's next JoinGroup replaces it again.
         Purpose::StaticRejoin { reply_to, .. } => turn.refuse_join(reply_to, error, None),
         Purpose::Delete { reply_to: Some(reply_to) } => turn.reply(reply_to, ReplyBody::Delete(Err(error))),
         Purpose::Offsets { reply_to, .. } => turn.reply(reply_to, ReplyBody::CommitOffsets(Err(error))),

@@ -1,4 +1,4 @@
-//! From the first reason to rebalance to the JoinGroup answers of the next generation.
+//! The join phase of a rebalance, from its trigger to the JoinGroup responses of the next generation.
 
 use duolog_record::group::{GroupRecord, MemberId};
 
@@ -7,7 +7,7 @@ use super::group::{Group, InitialDelay, Phase};
 use super::turn::{GroupCommand, Purpose, Turn};
 
 impl Group {
-    /// Begins a rebalance, or goes on with the one that runs.
+    /// Starts a rebalance, or advances the running one.
     pub fn rebalance(&mut self, turn: &mut Turn<'_>) {
         match self.phase {
             Phase::Empty | Phase::CompletingRebalance | Phase::Stable => self.prepare(turn),
@@ -35,7 +35,7 @@ impl Group {
         }
     }
 
-    /// Takes back what was assigned; members that wait for it get `error`.
+    /// Clears the assignments. Parked SyncGroup requests fail with `error`.
     pub fn reset_assignments(&mut self, turn: &mut Turn<'_>, error: GroupError) {
         self.assignment_in_flight = None;
         for member in self.members.values_mut() {
@@ -44,7 +44,7 @@ impl Group {
         }
     }
 
-    /// Ends the joining when everybody has joined. The initial delay always runs to its end.
+    /// Completes the join phase once all members have joined. The initial delay is never cut short.
     pub fn complete_if_all_joined(&mut self, turn: &mut Turn<'_>) {
         if self.phase != Phase::PreparingRebalance || self.initial.is_some() {
             return;
@@ -56,7 +56,7 @@ impl Group {
         }
     }
 
-    /// The join deadline has come: extend the initial delay, or go on without those that are missing.
+    /// At the join deadline, extends the initial delay or proceeds without the missing members.
     pub fn join_deadline_passed(&mut self, turn: &mut Turn<'_>) {
         if let Some(initial) = &mut self.initial
             && initial.member_added
@@ -89,12 +89,12 @@ impl Group {
         } else if self.elect_joined_leader() {
             self.next_generation(turn);
         } else {
-            // Only static members are left and none has come: their sessions decide.
+            // Only static members are left and none has rejoined. Wait until they rejoin or their sessions expire.
             self.join_deadline = Some(turn.deadline(self.rebalance_timeout_ms().max(1)));
         }
     }
 
-    /// Whether the leader has joined; if not, another member that has takes its place.
+    /// Elects a joined member if the leader has not joined. Returns whether the group has a joined leader.
     fn elect_joined_leader(&mut self) -> bool {
         let has_joined = |id: &MemberId| self.members[id].join_waiter.is_some();
         if self.leader.as_ref().is_some_and(has_joined) {

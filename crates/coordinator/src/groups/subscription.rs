@@ -1,6 +1,6 @@
-//! What the members of a group of consumers subscribe to, as far as it must be known here: whose offsets are still needed.
+//! The subscribed topics of a consumer group, which determine the offsets that are still needed.
 //!
-//! The metadata of protocol type `consumer` is Kafka's ConsumerProtocolSubscription; every version begins alike:
+//! The metadata of protocol type `consumer` is Kafka's ConsumerProtocolSubscription. Every version starts with:
 //!
 //! ```text
 //! version i16 │ topics: count i32, then each: length i16, UTF-8 │ … not read
@@ -16,9 +16,9 @@ const CONSUMER: &str = "consumer";
 /// Topics of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Subscription {
-    /// These, by name.
+    /// Topic names.
     Topics(BTreeSet<String>),
-    /// Consumers whose subscription cannot be read: it may be any topic.
+    /// A subscription cannot be parsed, so it may include any topic.
     Unknown,
 }
 
@@ -36,7 +36,7 @@ impl Group {
         self.protocol_type.as_deref() == Some(CONSUMER)
     }
 
-    /// What all members together subscribe to; a group of another protocol type subscribes to no topic.
+    /// The union of the members' subscriptions; empty for a group of another protocol type.
     pub fn subscription(&self) -> Subscription {
         if !self.is_of_consumers() || self.members.is_empty() {
             return Subscription::Topics(BTreeSet::new());
@@ -48,7 +48,7 @@ impl Group {
     }
 }
 
-/// The topics of a member's subscription; `None` when the bytes are none.
+/// The topics of a member's subscription; `None` if the bytes are malformed.
 fn topics(metadata: &[u8]) -> Option<BTreeSet<String>> {
     let (_version, rest) = metadata.split_at_checked(2)?;
     let (count, mut rest) = rest.split_at_checked(4)?;

@@ -48,7 +48,7 @@ impl Group {
         }
     }
 
-    /// Members that the leader forgot get an empty assignment; those that it made up get none.
+    /// Members that the leader omitted get an empty assignment. Assignments for unknown members are ignored.
     fn propose_assignments(&mut self, turn: &mut Turn<'_>, mut given: BTreeMap<MemberId, Bytes>) {
         let assignments: BTreeMap<MemberId, Bytes> =
             self.members.keys().map(|id| (id.clone(), given.remove(id).unwrap_or_default())).collect();

@@ -1,4 +1,4 @@
-//! What the machine answers, and the pen that handlers write it with.
+//! Outputs of the group state machine, and the context that handlers write them to.
 
 use std::collections::BTreeMap;
 
@@ -11,27 +11,27 @@ use super::config::GroupConfig;
 use super::error::{GroupError, JoinRefused};
 use super::event::{ProposalId, RequestId};
 
-/// What follows from an event.
+/// The result of an event.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Output {
-    /// To be proposed, in this order; the outcome of each MUST come back.
+    /// Commands to propose, in order. The outcome of each MUST be reported.
     pub proposals: Vec<Proposal>,
-    /// To be sent.
+    /// Responses to send.
     pub replies: Vec<Reply>,
-    /// When to send a `Tick` at the latest, on the clock of `now_ms`; `None` while nothing waits.
+    /// The deadline for the next `Tick`, on the clock of `now_ms`; `None` if no timeout is pending.
     pub next_deadline_ms: Option<u64>,
 }
 
 /// A command to be replicated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Proposal {
-    /// For the report of the outcome.
+    /// The id with which to report the outcome.
     pub id: ProposalId,
     /// The command.
     pub command: GroupCommand,
 }
 
-/// A replicated command about a group: what is proposed and what is replayed.
+/// A replicated group command, as proposed and replayed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GroupCommand {
     /// A snapshot or a tombstone.
@@ -54,19 +54,19 @@ pub enum GroupCommand {
     },
 }
 
-/// An answer to a request.
+/// A response to a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reply {
-    /// Who asked.
+    /// The request id.
     pub to: RequestId,
-    /// The answer.
+    /// The response.
     pub body: ReplyBody,
 }
 
 /// The outcome per partition of an OffsetCommit or OffsetDelete, in the request's order.
 pub type OffsetResults = Vec<(TopicPartition, Result<(), GroupError>)>;
 
-/// An answer, by kind of request.
+/// A response, by request type.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ReplyBody {
     /// To JoinGroup.
@@ -85,7 +85,7 @@ pub enum ReplyBody {
     DeleteOffsets(Result<OffsetResults, GroupError>),
 }
 
-/// A JoinGroup that succeeded.
+/// A successful JoinGroup response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinReply {
     /// The member's id.
@@ -94,10 +94,10 @@ pub struct JoinReply {
     pub generation: i32,
     /// The group's protocol type.
     pub protocol_type: Option<String>,
-    /// The assignor that was voted for.
+    /// The selected assignor.
     pub protocol_name: Option<String>,
-    /// The member that assigns. After a static leader's rejoin an older client gets the id of before, so that it does
-    /// not assign.
+    /// The group leader. When a static leader rejoins with an older client, this is its previous id, so that it does
+    /// not compute assignments.
     pub leader: MemberId,
     /// The leader need not assign (KIP-814).
     pub skip_assignment: bool,
@@ -110,50 +110,50 @@ pub struct JoinReply {
 pub struct JoinedMember {
     /// Its id.
     pub member_id: MemberId,
-    /// Of a static member.
+    /// Set for a static member.
     pub instance_id: Option<InstanceId>,
     /// Its subscription for the chosen protocol.
     pub metadata: Bytes,
 }
 
-/// A SyncGroup that succeeded.
+/// A successful SyncGroup response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SyncReply {
     /// The group's protocol type.
     pub protocol_type: Option<String>,
-    /// The assignor that was voted for.
+    /// The selected assignor.
     pub protocol_name: Option<String>,
     /// The member's assignment.
     pub assignment: Bytes,
 }
 
-/// Why a proposal was made: what to do with its outcome.
+/// The purpose of a proposal, which determines how its outcome is handled.
 #[derive(Debug)]
 pub(super) enum Purpose {
     /// The leader's assignments of a generation.
     Assignment { generation: i32, assignments: BTreeMap<MemberId, Bytes> },
-    /// The group has no members left; nobody waits.
+    /// The group became empty; no request waits.
     Emptied,
-    /// A static member came back under a new id.
+    /// A static member rejoined under a new id.
     StaticRejoin { reply_to: RequestId, instance: InstanceId, reply: JoinReply },
-    /// The group is deleted; nobody waits when it has expired.
+    /// The group is deleted; no request waits if it expired.
     Delete { reply_to: Option<RequestId> },
-    /// Offsets; `results` is the answer if it is committed.
+    /// Offsets are committed; `results` is the response on success.
     Offsets { reply_to: RequestId, results: OffsetResults },
-    /// Offsets are deleted; `results` is the answer if that is committed.
+    /// Offsets are deleted; `results` is the response on success.
     DeleteOffsets { reply_to: RequestId, results: OffsetResults },
-    /// Offsets have expired; nobody waits.
+    /// Offsets have expired; no request waits.
     Expired,
 }
 
-/// Proposals whose outcome is not known yet.
+/// Proposals in flight.
 #[derive(Debug, Default)]
 pub(super) struct Proposals {
     last: u64,
     pub open: BTreeMap<ProposalId, (GroupId, Purpose)>,
 }
 
-/// One call of the machine: the time, the limits, and what is answered.
+/// The context of one event: the time, the config and the output.
 pub(super) struct Turn<'a> {
     pub now: u64,
     pub config: &'a GroupConfig,

@@ -1,16 +1,16 @@
-//! Deliveries of single messages to a consumer group: what one group has taken of one partition.
+//! Pop consumption: the per-message delivery state of one consumer group in one partition.
 //!
 //! ```text
 //!  records ──▶ offer ─┬─ taken ──▶ delivery ──▶ settle (acknowledged, dead letter)
-//!      ▲              ├─ passed over (the filter does not want it)
-//!   cursor            └─ held (FIFO: an earlier one of its message group is out)
+//!      ▲              ├─ skipped (does not match the filter)
+//!   cursor            └─ held (FIFO: an earlier message of its message group is pending)
 //!                                     │
-//!            due again ◀── time is up, or moved by the consumer ──┘
+//!            due again ◀── timed out or rescheduled by consumer ──┘
 //! ```
 //!
-//! [`PopQueue`] is pure: time and delivery ids are inputs, every change comes out as a [`PopUpdate`] to be proposed in the
-//! order in which they came out. It runs ahead of the replicated state by what is proposed and not applied, so it lives for one
-//! term of its leader and is loaded anew from the applied state in the next.
+//! [`PopQueue`] is pure: time and delivery ids are inputs. It returns every change as a [`PopUpdate`], and these must
+//! be proposed in order. It is ahead of the replicated state by the updates in flight, so it is valid for one leader
+//! term and is reloaded from the applied state in the next.
 
 mod order;
 mod queue;

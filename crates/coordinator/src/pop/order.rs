@@ -1,13 +1,13 @@
-//! The order of messages of one message group.
+//! FIFO ordering within a message group.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use duolog_types::Offset;
 
-/// Stands in for the hash of a message group where the whole queue is delivered in order. It is stored, so it never changes.
+/// The ordering key used when a whole queue is delivered in order. It is stored and must not change.
 pub const QUEUE_ORDER: u64 = 0;
 
-/// Hash of a message group, FNV-1a with 64 bits. It is stored, so it never changes. Two groups with one hash wait for each other.
+/// 64-bit FNV-1a hash of a message group. It is stored and must not change. Colliding groups block each other.
 #[must_use]
 pub fn order_of(message_group: &[u8]) -> u64 {
     message_group
@@ -15,7 +15,7 @@ pub fn order_of(message_group: &[u8]) -> u64 {
         .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3))
 }
 
-/// What is out per message group.
+/// Pending offsets per message group.
 #[derive(Debug, Default)]
 pub(super) struct Orders(BTreeMap<u64, BTreeSet<Offset>>);
 
@@ -41,7 +41,7 @@ impl Orders {
         }
     }
 
-    /// Whether something of the message group before this offset is out, apart from what `is_taken` says is being taken.
+    /// Whether an earlier message of the group is pending, ignoring those for which `is_taken` is true.
     pub(super) fn is_blocked(&self, order: Option<u64>, offset: Offset, is_taken: impl Fn(Offset) -> bool) -> bool {
         let out = order.and_then(|order| self.0.get(&order));
         out.is_some_and(|out| out.range(..offset).any(|earlier| !is_taken(*earlier)))

@@ -1,4 +1,4 @@
-//! What one consumer group has taken of one partition.
+//! The pending deliveries of one consumer group in one partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,64 +11,64 @@ use duolog_types::{DeliveryId, Offset, TimestampMs, TopicPartition};
 use super::order::Orders;
 use super::take::Bounds;
 
-/// The delivery that holds what waits for an earlier message of its group. It is always due.
+/// The pseudo-delivery for messages held behind an earlier message of their group. It is always due.
 pub(super) const HELD: DeliveryId = DeliveryId(0);
 
-/// A sign of life that comes this soon after a delivery may have crossed the answer with it.
+/// A heartbeat this soon after a delivery may have been sent before the delivery's response arrived.
 const CROSSED_MS: i64 = 5_000;
 
-/// A consumer group in a partition. See the module.
+/// The pop state of a consumer group in a partition.
 ///
-/// Invariants: `due`, `lowest`, `orders` and `keepers` say what `deliveries` say; a message is in at most one delivery; all lie below the
-/// cursor.
+/// Invariants: `due`, `lowest`, `orders` and `keepers` are indexes of `deliveries`; a message is in at most one
+/// delivery; all pending messages are below the cursor.
 #[derive(Debug)]
 pub struct PopQueue {
     pub(super) group: GroupId,
     pub(super) partition: TopicPartition,
     pub(super) cursor: Offset,
-    /// As the last change has it.
+    /// The cursor in the last update.
     pub(super) told_cursor: Offset,
     pub(super) deliveries: BTreeMap<DeliveryId, DeliveryRow>,
     pub(super) due: BTreeSet<(TimestampMs, DeliveryId)>,
     /// The first message of each delivery, by offset.
     lowest: BTreeSet<(Offset, DeliveryId)>,
     pub(super) orders: Orders,
-    /// Deliveries of consumers that prolong them by signs of life.
-    keepers: BTreeMap<String, BTreeMap<DeliveryId, Answer>>,
+    /// Auto-renewed deliveries, by the consumer whose heartbeats renew them.
+    keepers: BTreeMap<String, BTreeMap<DeliveryId, ResponseStatus>>,
     pub(super) bounds: Bounds,
 }
 
-/// A connection of a consumer, by a number that no other one of this process has.
+/// A consumer connection; the number is unique within this process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConnectionId(pub u64);
 
-/// What is known of the answer with a delivery. Only what has surely come is prolonged: as long as its consumer lives nobody else would
-/// ever get the messages of one that was lost.
+/// Whether a delivery's response reached the consumer. Only received deliveries are renewed: renewing a lost one would
+/// block its messages for as long as the consumer lives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Answer {
-    /// It may be lost with an earlier leader, or with the node that has sent the request on.
-    Unsure,
-    /// It went over this connection. Nothing behind it would come if it were lost.
-    Over(ConnectionId),
-    /// It has come; with the time of the first sign of life that prolonged it.
-    Came(Option<TimestampMs>),
+enum ResponseStatus {
+    /// It may have been lost with an earlier leader, or with the node that forwarded the request.
+    Unknown,
+    /// It was sent on this connection. If it were lost, no later request would arrive on that connection.
+    SentOn(ConnectionId),
+    /// It was received. Holds the time of the first heartbeat that renewed it.
+    Received(Option<TimestampMs>),
 }
 
-/// How a sign of life prolongs deliveries.
+/// How a heartbeat renews deliveries.
 #[derive(Debug, Clone, Copy)]
 pub struct Renewal {
     /// The leader's clock.
     pub now: TimestampMs,
-    /// Those are prolonged that would be due before this time,
+    /// Deliveries due before this time are renewed.
     pub before: TimestampMs,
-    /// and become due at this one.
+    /// The new due time.
     pub due: TimestampMs,
-    /// Nothing is prolonged for longer than this, from the first sign of life on.
+    /// Maximum total renewal time, from the first renewing heartbeat.
     pub ms_max: i64,
 }
 
 impl PopQueue {
-    /// Goes on where the applied state stands; `start` is the cursor of a group that has taken nothing yet.
+    /// Loads the queue from the applied state. `start` is the cursor of a group that has consumed nothing yet.
     #[must_use]
     pub fn load(group: GroupId, partition: TopicPartition, start: Offset, state: PopState) -> Self {
         let cursor = state.cursor.map_or(start, |row| row.offset);
@@ -90,7 +90,7 @@ impl PopQueue {
         queue
     }
 
-    /// The same with other bounds than the broker's, which a test would never reach.
+    /// Overrides the default bounds, which a test would never reach.
     #[must_use]
     pub fn with_bounds(self, bounds: Bounds) -> Self {
         Self { bounds, ..self }
@@ -108,25 +108,25 @@ impl PopQueue {
         self.partition
     }
 
-    /// The first offset that nobody was offered yet.
+    /// The first offset that has not been offered yet.
     #[must_use]
     pub fn cursor(&self) -> Offset {
         self.cursor
     }
 
-    /// Whether it has passed over something since the last change: the next leader would begin there.
+    /// Whether records were skipped since the last update. A new leader would scan them again.
     #[must_use]
     pub fn has_moved(&self) -> bool {
         self.cursor != self.told_cursor
     }
 
-    /// Every offset below is settled or was passed over.
+    /// The offset below which every message is settled or skipped.
     #[must_use]
     pub fn progress(&self) -> Offset {
         self.lowest.first().map_or(self.cursor, |(offset, _)| *offset)
     }
 
-    /// Goes on at another offset; what is out counts as consumed. The change is small, however much that is.
+    /// Moves the cursor and treats all pending messages as consumed. The update is small regardless of their number.
     pub fn seek(&mut self, offset: Offset, now: TimestampMs) -> PopUpdate {
         let mut update = PopUpdate::new(self.group.clone(), self.partition);
         update.forget = true;
@@ -136,7 +136,7 @@ impl PopQueue {
         update
     }
 
-    /// Says that the group is alive, though nothing moves.
+    /// Records that the group is active, even without progress.
     pub fn touch(&mut self, now: TimestampMs) -> PopUpdate {
         self.told_cursor = self.cursor;
         let mut update = PopUpdate::new(self.group.clone(), self.partition);
@@ -150,7 +150,7 @@ impl PopQueue {
         self.deliveries.values().map(|row| row.messages.len()).sum()
     }
 
-    /// Everything that is out or held.
+    /// All pending deliveries, including held messages.
     #[must_use]
     pub fn deliveries(&self) -> &BTreeMap<DeliveryId, DeliveryRow> {
         &self.deliveries
@@ -163,7 +163,7 @@ impl PopQueue {
         self.due.range(after..).next().map(|(due, _)| *due)
     }
 
-    /// Whether a receipt is good: the message is out in this delivery.
+    /// Whether a receipt handle is valid: the message is pending in this delivery.
     #[must_use]
     pub fn is_out(&self, id: DeliveryId, offset: Offset) -> bool {
         self.pending_message(id, offset).is_some()
@@ -175,73 +175,72 @@ impl PopQueue {
         self.pending_message(id, offset).map(|message| message.attempts)
     }
 
-    /// The messages of a delivery, as far as they are not settled.
+    /// The unsettled messages of a delivery.
     #[must_use]
     pub fn delivery(&self, id: DeliveryId) -> &[PendingMessage] {
         self.deliveries.get(&id).map_or(&[], |row| &row.messages)
     }
 
-    /// Settles messages: which of the receipts were good, in order, and the change.
+    /// Settles messages. Returns whether each receipt handle was valid, in order, and the update.
     pub fn settle(&mut self, receipts: &[(DeliveryId, Offset)]) -> (Vec<bool>, PopUpdate) {
         let mut update = PopUpdate::new(self.group.clone(), self.partition);
         let mut settle = |(id, offset): &(DeliveryId, Offset)| {
-            let is_good = self.is_out(*id, *offset) && self.remove(*id, *offset, &mut update).is_some();
-            if is_good {
-                self.keep_from_now_on(*id);
+            let is_valid = self.is_out(*id, *offset) && self.remove(*id, *offset, &mut update).is_some();
+            if is_valid {
+                self.mark_received(*id);
             }
-            is_good
+            is_valid
         };
         let good = receipts.iter().map(&mut settle).collect();
         (good, update)
     }
 
-    /// The consumer has the messages of a delivery.
-    fn keep_from_now_on(&mut self, id: DeliveryId) {
+    fn mark_received(&mut self, id: DeliveryId) {
         if let Some(keeper) = self.deliveries.get(&id).and_then(|row| row.keeper.clone()) {
-            let answer = self.keepers.entry(keeper).or_default().entry(id).or_insert(Answer::Unsure);
-            if !matches!(answer, Answer::Came(_)) {
-                *answer = Answer::Came(None);
+            let status = self.keepers.entry(keeper).or_default().entry(id).or_insert(ResponseStatus::Unknown);
+            if !matches!(status, ResponseStatus::Received(_)) {
+                *status = ResponseStatus::Received(None);
             }
         }
     }
 
-    /// The answer with a delivery goes over a connection of its consumer.
+    /// Records the connection on which a delivery's response is sent.
     pub fn answered_over(&mut self, id: DeliveryId, connection: ConnectionId) {
         if let Some(keeper) = self.deliveries.get(&id).and_then(|row| row.keeper.clone()) {
-            self.keepers.entry(keeper).or_default().insert(id, Answer::Over(connection));
+            self.keepers.entry(keeper).or_default().insert(id, ResponseStatus::SentOn(connection));
         }
     }
 
-    /// Gives one message of a delivery a delivery of its own that is due at another time. `None` for a bad receipt.
+    /// Moves one message into a new delivery with another due time. Returns `None` for an invalid receipt handle.
     pub fn move_message(
         &mut self,
         receipt: (DeliveryId, Offset),
         new: DeliveryId,
         due: TimestampMs,
     ) -> Option<PopUpdate> {
-        self.deliver_anew(receipt, new, due, 0)
+        self.redeliver(receipt, new, due, 0)
     }
 
     /// As [`PopQueue::move_message`], but the last delivery does not count as an attempt.
     pub fn suspend(&mut self, receipt: (DeliveryId, Offset), new: DeliveryId, due: TimestampMs) -> Option<PopUpdate> {
-        self.deliver_anew(receipt, new, due, 1)
+        self.redeliver(receipt, new, due, 1)
     }
 
-    /// The same of a message that its consumer never got: it is due at once, and this delivery of it does not count. What else came with it may
-    /// be lost, too.
+    /// As [`PopQueue::suspend`], for a message that its consumer never received; it is due immediately. The rest of the
+    /// delivery may be lost too.
     pub fn give_back(&mut self, receipt: (DeliveryId, Offset), new: DeliveryId, now: TimestampMs) -> Option<PopUpdate> {
         let keeper = self.deliveries.get(&receipt.0).and_then(|row| row.keeper.clone());
-        let update = self.deliver_anew(receipt, new, now, 1);
-        let answer = keeper.and_then(|keeper| self.keepers.get_mut(&keeper)?.get_mut(&receipt.0));
-        if let Some(answer) = answer
-            && matches!(answer, Answer::Over(_))
+        let update = self.redeliver(receipt, new, now, 1);
+        let status = keeper.and_then(|keeper| self.keepers.get_mut(&keeper)?.get_mut(&receipt.0));
+        if let Some(status) = status
+            && matches!(status, ResponseStatus::SentOn(_))
         {
-            *answer = Answer::Unsure;
+            *status = ResponseStatus::Unknown;
         }
         update
     }
 
-    fn deliver_anew(
+    fn redeliver(
         &mut self,
         (id, offset): (DeliveryId, Offset),
         new: DeliveryId,
@@ -257,7 +256,7 @@ impl PopQueue {
         Some(update)
     }
 
-    /// Whether the answer with a delivery may be given once more: something of it is out, and waits for nothing that another consumer has.
+    /// Whether a delivery may be resent: it has pending messages, and none is blocked by another delivery.
     #[must_use]
     pub fn may_answer_again(&self, id: DeliveryId) -> bool {
         let messages = self.delivery(id);
@@ -267,8 +266,7 @@ impl PopQueue {
         !messages.is_empty() && !messages.iter().any(waits)
     }
 
-    /// The answer with a delivery is given once more: under another id, so that the old one's receipts are worth nothing, and due as if it
-    /// were new.
+    /// Resends a delivery under a new id and due time. The old receipt handles become invalid.
     pub fn answer_again(&mut self, old: DeliveryId, new: DeliveryId, due: TimestampMs) -> PopUpdate {
         let mut update = PopUpdate::new(self.group.clone(), self.partition);
         let Some(row) = self.deliveries.get(&old).cloned().filter(|_| old != HELD) else { return update };
@@ -281,21 +279,21 @@ impl PopQueue {
         update
     }
 
-    /// A consumer gives a sign of life over a connection: its deliveries that would be due soon, and have surely come, are due later. One that
-    /// it has kept for very long is left alone: it may have forgotten it.
+    /// Handles a heartbeat: renews the consumer's received deliveries that are due soon. A delivery renewed for
+    /// `ms_max` is left to time out, because the consumer may have lost track of it.
     pub fn keep(&mut self, keeper: &str, connection: ConnectionId, renewal: Renewal) -> PopUpdate {
         let Renewal { now, before, due, ms_max } = renewal;
         let mut update = PopUpdate::new(self.group.clone(), self.partition);
-        for (id, answer) in self.keepers.get_mut(keeper).into_iter().flatten() {
+        for (id, status) in self.keepers.get_mut(keeper).into_iter().flatten() {
             let row = self.deliveries.get_mut(id).expect("keepers name deliveries");
             let is_due_soon = row.due < before;
-            // Noted before it is due soon: by then the consumer may have another connection. What was delivered for as long as a renewal
-            // lasts shows its age.
+            // Mark it as received early, because the consumer may reconnect before it is due. The due time gives the
+            // age, assuming that the invisible time equals the renewal period.
             let age_ms = due.0.saturating_sub(row.due.0);
-            if *answer == Answer::Over(connection) && (is_due_soon || age_ms >= CROSSED_MS) {
-                *answer = Answer::Came(None);
+            if *status == ResponseStatus::SentOn(connection) && (is_due_soon || age_ms >= CROSSED_MS) {
+                *status = ResponseStatus::Received(None);
             }
-            let Answer::Came(since) = answer else { continue };
+            let ResponseStatus::Received(since) = status else { continue };
             if is_due_soon && now.0.saturating_sub(since.get_or_insert(now).0) < ms_max {
                 reschedule(&mut self.due, (*id, row), due, &mut update);
             }
@@ -303,7 +301,7 @@ impl PopQueue {
         update
     }
 
-    /// A consumer ends: what it keeps is due at this time, unless it is sooner.
+    /// Handles a consumer's shutdown: its deliveries become due no later than `due`.
     pub fn release(&mut self, keeper: &str, due: TimestampMs) -> PopUpdate {
         let mut update = PopUpdate::new(self.group.clone(), self.partition);
         for id in self.keepers.get(keeper).into_iter().flat_map(BTreeMap::keys) {
@@ -323,7 +321,7 @@ impl PopQueue {
 
     pub(super) fn insert(&mut self, id: DeliveryId, row: DeliveryRow) {
         self.due.insert((row.due, id));
-        // What is held grows: the row takes the place of a shorter one.
+        // The row of held messages grows, so it replaces a shorter row.
         if let Some(known) = self.deliveries.get(&id).and_then(lowest) {
             self.lowest.remove(&(known, id));
         }
@@ -332,12 +330,12 @@ impl PopQueue {
             self.orders.insert(message.order, message.offset);
         }
         if let Some(keeper) = &row.keeper {
-            self.keepers.entry(keeper.clone()).or_default().insert(id, Answer::Unsure);
+            self.keepers.entry(keeper.clone()).or_default().insert(id, ResponseStatus::Unknown);
         }
         self.deliveries.insert(id, row);
     }
 
-    /// Takes a message out of its delivery and says so in the change.
+    /// Removes a message from its delivery and records that in the update.
     pub(super) fn remove(&mut self, id: DeliveryId, offset: Offset, update: &mut PopUpdate) -> Option<PendingMessage> {
         let row = self.deliveries.get_mut(&id)?;
         let at = row.messages.iter().position(|message| message.offset == offset)?;
@@ -368,13 +366,12 @@ impl PopQueue {
     }
 
     fn pending_message(&self, id: DeliveryId, offset: Offset) -> Option<&PendingMessage> {
-        // What is held was not delivered: nobody has a receipt.
+        // Held messages were never delivered, so they have no receipt handle.
         let row = self.deliveries.get(&id).filter(|_| id != HELD)?;
         row.messages.iter().find(|message| message.offset == offset)
     }
 }
 
-/// Lets a delivery be due at another time.
 fn reschedule(
     all: &mut BTreeSet<(TimestampMs, DeliveryId)>,
     (id, row): (DeliveryId, &mut DeliveryRow),
@@ -387,7 +384,6 @@ fn reschedule(
     update.extended.push((id, due));
 }
 
-/// The first of a delivery's messages.
 fn lowest(row: &DeliveryRow) -> Option<Offset> {
     row.messages.iter().map(|message| message.offset).min()
 }

@@ -1,4 +1,4 @@
-//! One delivery in the making.
+//! Acquisition of the messages for one delivery.
 
 use duolog_state::command::PopUpdate;
 use duolog_state::rows::{DeliveryRow, PendingMessage, PopCursorRow};
@@ -6,12 +6,12 @@ use duolog_types::{DeliveryId, Offset, TimestampMs};
 
 use super::queue::{HELD, PopQueue};
 
-/// How far a delivery looks.
+/// Scan limits of an acquisition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bounds {
-    /// Messages that wait behind others of their group, at most; then nothing new is offered until some are settled.
+    /// Maximum held messages. At the limit, nothing new is offered until some are settled.
     pub held_max: usize,
-    /// So many more that are due are looked at than are wanted, so that those come first that were sent first.
+    /// Due messages to scan beyond the requested count, so that the oldest are redelivered first.
     pub ahead: usize,
 }
 
@@ -21,8 +21,8 @@ impl Default for Bounds {
     }
 }
 
-/// A delivery in the making: it begins with [`PopQueue::take`] and MUST end with [`PopQueue::deliver`]; in between the queue is asked
-/// for nothing else.
+/// An acquisition in progress. It starts with [`PopQueue::take`] and MUST end with [`PopQueue::deliver`]. The queue
+/// must serve no other request in between.
 #[derive(Debug)]
 pub struct Taking {
     update: PopUpdate,
@@ -37,48 +37,48 @@ pub struct Taking {
     attempts_max: u32,
 }
 
-/// What became of a record that was offered.
+/// The result of offering a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Offer {
-    /// It is delivered, or passed over, or held.
+    /// The record was acquired, skipped or held.
     Done,
-    /// Nothing more is wanted; the record was not taken.
+    /// A limit is reached; the record was not acquired.
     Full,
 }
 
-/// A message that is delivered.
+/// An acquired message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Taken {
     /// Its offset.
     pub offset: Offset,
-    /// How many times it was delivered, with this one.
+    /// The delivery count, including this delivery.
     pub attempt: u32,
 }
 
 impl Taking {
-    /// Whether there is room for more.
+    /// Whether more messages can be acquired.
     #[must_use]
     pub fn has_room(&self) -> bool {
         self.room() > 0
     }
 
-    /// How many more it can take.
+    /// How many more messages can be acquired.
     #[must_use]
     pub fn room(&self) -> usize {
         self.count_max.saturating_sub(self.messages.len())
     }
 
-    /// The messages so far, in the order in which they are delivered.
+    /// The messages acquired so far, in delivery order.
     pub fn taken(&self) -> impl Iterator<Item = Taken> + '_ {
         self.messages.iter().map(|message| Taken { offset: message.offset, attempt: message.attempts })
     }
 
-    /// Messages that were delivered as often as is allowed: dead letters.
+    /// Messages that reached the maximum delivery attempts and must be dead-lettered.
     pub fn exhausted(&self) -> impl Iterator<Item = Offset> + '_ {
         self.exhausted.iter().map(|message| message.offset)
     }
 
-    /// Does not deliver a message that was due again: it stays due, as if nobody had asked for it.
+    /// Releases a message acquired for redelivery. It stays due and its attempt count is restored.
     pub fn give_back(&mut self, offset: Offset) {
         let is_it = |message: &PendingMessage| message.offset == offset;
         if let Some(at) = self.messages.iter().position(is_it) {
@@ -89,8 +89,8 @@ impl Taking {
         }
     }
 
-    /// Does not deliver a message that cannot be read now: it is out for a while, without a consumer, and this time does not count. What follows
-    /// in its message group waits.
+    /// Postpones a message that cannot be read now. It stays invisible for a while, without a consumer and without
+    /// using an attempt. Later messages of its message group wait.
     pub fn miss(&mut self, offset: Offset) {
         let Some(at) = self.messages.iter().position(|message| message.offset == offset) else { return };
         let missed = self.messages.remove(at);
@@ -107,7 +107,7 @@ impl Taking {
 }
 
 impl PopQueue {
-    /// Begins a delivery of at most `count_max` messages with those that are due again. Those that were delivered
+    /// Starts acquiring at most `count_max` messages, beginning with those due for redelivery. Messages delivered
     /// `attempts_max` times are [`Taking::exhausted`].
     pub fn take(&mut self, now: TimestampMs, count_max: usize, attempts_max: u32) -> Taking {
         let mut taking = Taking {
@@ -123,7 +123,7 @@ impl PopQueue {
         };
         let until = (TimestampMs(now.0 + 1), HELD);
         let mut again: Vec<(PendingMessage, DeliveryId)> = Vec::new();
-        // What waits for an earlier message does not count: that one may be in a delivery that became due later.
+        // Blocked messages are not counted, because their predecessor may be in a delivery that became due later.
         let mut free = 0;
         for (_, id) in self.due.range(..until) {
             for message in &self.deliveries[id].messages {
@@ -146,7 +146,7 @@ impl PopQueue {
 
     fn take_again(&mut self, taking: &mut Taking, id: DeliveryId, message: PendingMessage) {
         let offset = message.offset;
-        // What is exhausted is taken, too, but it is not consumed yet: what follows in its message group waits for that.
+        // An exhausted message is acquired but not consumed yet, so it still blocks its message group.
         if self.orders.is_blocked(message.order, offset, |earlier| taking.is_taken(earlier)) {
             return;
         }
@@ -156,17 +156,17 @@ impl PopQueue {
         } else {
             taking.messages.push(PendingMessage { attempts: message.attempts + 1, ..message });
         }
-        // It stays out until the delivery is made.
+        // The message stays pending until the acquisition completes.
         self.orders.insert(message.order, offset);
     }
 
-    /// Whether a new message of this order would have to wait for one that is out.
+    /// Whether a pending message blocks a new message with this ordering key.
     #[must_use]
     pub fn waits(&self, taking: &Taking, order: Option<u64>) -> bool {
         self.orders.is_blocked(order, self.cursor, |earlier| taking.is_taken(earlier))
     }
 
-    /// Offers the record at or after the cursor that comes next: `order` is the hash of its message group, where that matters.
+    /// Offers the next record at or after the cursor. `order` is the hash of its message group, if ordering applies.
     pub fn offer(&mut self, taking: &mut Taking, offset: Offset, order: Option<u64>, is_wanted: bool) -> Offer {
         if !is_wanted {
             self.cursor = Offset(offset.0 + 1);
@@ -189,12 +189,12 @@ impl PopQueue {
         Offer::Done
     }
 
-    /// Goes on at a later offset: nothing before it is wanted.
+    /// Skips to a later offset.
     pub fn pass_over(&mut self, to: Offset) {
         self.cursor = self.cursor.max(to);
     }
 
-    /// Takes a message out of a delivery in the making: its record is gone, or the filter does not want it. It counts as consumed.
+    /// Drops an acquired message whose record is deleted or does not match the filter. It is treated as consumed.
     pub fn drop_taken(&mut self, taking: &mut Taking, offset: Offset) {
         for list in [&mut taking.messages, &mut taking.exhausted] {
             list.retain(|message| {
@@ -206,8 +206,9 @@ impl PopQueue {
         }
     }
 
-    /// Ends a delivery: from now on its messages are out until `due`. What is exhausted goes into `aside_id`, to be settled once it lies in the
-    /// dead-letter topic, with what was missed; and what was given back into `given_back_id`. `None` when nothing changes.
+    /// Completes an acquisition: its messages are invisible until `due`. Exhausted and missed messages go into
+    /// `aside_id`; the exhausted ones are settled once they are in the dead-letter topic. Released messages go into
+    /// `given_back_id`. Returns `None` if nothing changed.
     pub fn deliver(
         &mut self,
         taking: Taking,

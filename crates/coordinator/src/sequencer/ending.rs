@@ -1,7 +1,7 @@
-//! The ends of hidden batches. Each ends once: judged by the applied state and by the ends that are in flight.
+//! Ending of deferred (half or delayed) messages. Each ends exactly once.
 //!
-//! What was proposed by an earlier run, here or at the leader before, is applied or lost by the time at which a run begins,
-//! so the applied state and this run's own ends are all there is.
+//! An end is validated against the applied state and this run's ends in flight. That is sufficient: when a run starts,
+//! every proposal of an earlier run or leader is either applied or lost.
 
 use std::collections::BTreeMap;
 
@@ -16,27 +16,27 @@ use super::{HiddenEnd, Produced};
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Ending {
     pub(super) end: HiddenEnd,
-    /// The term of the hidden batch's entry.
+    /// The term of the deferred message's entry.
     pub(super) term: Term,
     pub(super) produced: Produced,
     pub(super) origin: Origin,
 }
 
-/// Ends in flight, by hidden batch.
+/// Ends in flight, by deferred message.
 pub(super) type Endings = BTreeMap<Address, Ending>;
 
-/// What an end is to a hidden batch.
+/// The result of validating an end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// The batch waits for it.
+    /// The message is pending and may end this way.
     Accept,
-    /// It ended so before; of a visible one its offset.
+    /// The message already ended this way. Holds its offset if it is visible.
     Done(Option<Offset>),
-    /// It ended otherwise, or cannot end so.
+    /// The message ended differently, or cannot end this way.
     Refuse,
 }
 
-/// Judges an end by the applied state.
+/// Validates an end against the applied state.
 pub(super) fn judge(state: &HiddenState, end: HiddenEnd) -> Verdict {
     let fits = |reason| match end {
         HiddenEnd::Commit | HiddenEnd::RollBack | HiddenEnd::GiveUp => reason == HiddenReason::Half,
@@ -48,7 +48,7 @@ pub(super) fn judge(state: &HiddenState, end: HiddenEnd) -> Verdict {
         HiddenState::Visible { reason, offset, .. } if end.makes_visible() && fits(*reason) => {
             Verdict::Done(Some(*offset))
         }
-        // Giving up is a roll-back by the broker.
+        // Giving up is a rollback by the broker.
         HiddenState::RolledBack { .. } | HiddenState::GivenUp { .. }
             if matches!(end, HiddenEnd::RollBack | HiddenEnd::GiveUp) =>
         {
@@ -63,7 +63,7 @@ pub(super) fn judge(state: &HiddenState, end: HiddenEnd) -> Verdict {
 }
 
 impl HiddenEnd {
-    /// Whether the batch becomes visible.
+    /// Whether the message becomes visible.
     #[must_use]
     pub fn makes_visible(self) -> bool {
         self.closing().is_none()

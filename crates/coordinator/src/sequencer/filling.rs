@@ -1,4 +1,4 @@
-//! An entry that is being filled, and the partitions whose offsets it takes.
+//! The entry under construction, and the offset allocation of partitions.
 
 use std::collections::BTreeMap;
 
@@ -8,21 +8,21 @@ use duolog_types::{FlushWish, Offset, TimestampMs, TopicPartition};
 
 use super::in_flight::InFlightEntry;
 
-/// What a run knows of a partition.
+/// A partition's state within a run.
 #[derive(Debug)]
 pub(super) struct Partition {
     next_offset: Offset,
-    /// Records since the last wish for a flush at once, for `flush.messages`.
+    /// Records since the last immediate flush request, for `flush.messages`.
     unflushed_records: i64,
 }
 
-/// An entry that is being filled.
+/// An entry under construction.
 pub(super) struct Filling {
     pub(super) id: EntryHeader,
     pub(super) builder: EntryBuilder,
     pub(super) entry: InFlightEntry,
     pub(super) flush: Option<FlushWish>,
-    /// The last slot of each partition that took an offset: a single record behind it joins it.
+    /// Each partition's last slot with offsets. A following single record is merged into it.
     last_slots: BTreeMap<TopicPartition, usize>,
 }
 
@@ -31,7 +31,7 @@ impl Partition {
         Self { next_offset, unflushed_records: 0 }
     }
 
-    /// Gives the next offsets away; the first of them.
+    /// Allocates the next offsets and returns the first.
     pub(super) fn take_offsets(&mut self, records: i64) -> Offset {
         let first = self.next_offset;
         self.next_offset = first.plus(records);
@@ -55,7 +55,7 @@ impl Filling {
         Self { id, builder, entry: InFlightEntry::default(), flush: None, last_slots: BTreeMap::new() }
     }
 
-    /// Puts a batch into the entry, into a slot of its own or into that of its neighbour; gives what was decided about the slot.
+    /// Adds a batch, in its own slot or merged into the partition's previous slot. Returns the slot's metadata.
     pub(super) fn push(&mut self, meta: BatchMeta, batch: &RecordBatch) -> BatchMeta {
         let neighbour = self.last_slots.get(&meta.partition);
         if let Some(joined) = neighbour.and_then(|slot| self.builder.extend(*slot, &meta, batch)) {

@@ -1,4 +1,4 @@
-//! Entries that were proposed and are not applied yet, and who waits for them.
+//! Entries that are proposed and not yet applied, and their waiters.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use duolog_types::{AckPoint, LogIndex, ProducerId, TopicPartition};
 use super::producer::Claim;
 use super::{Answer, ProduceRefusal, Produced, Reply, WaiterId};
 
-/// Someone who waits for a batch: its producer, or a duplicate.
+/// A waiter for a batch: the original request or a duplicate.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Waiting {
     pub(super) waiter: WaiterId,
@@ -16,16 +16,15 @@ pub(super) struct Waiting {
     pub(super) produced: Produced,
 }
 
-/// An entry in flight.
 #[derive(Debug, Default)]
 pub(super) struct InFlightEntry {
     pub(super) size_bytes: usize,
-    /// Where it lies, once it is appended; then `waiting` is empty, for all were told.
+    /// Its log index, once appended. `waiting` is then empty, because all waiters have their reply.
     index: Option<LogIndex>,
     waiting: Vec<Waiting>,
     /// The idempotent batches, in order, each with its ack point.
     pub(super) claims: Vec<((TopicPartition, ProducerId), Claim, AckPoint)>,
-    /// The hidden batches that end in it.
+    /// The deferred messages that it ends.
     pub(super) ends: Vec<Address>,
 }
 
@@ -34,8 +33,8 @@ impl InFlightEntry {
         self.index.is_some()
     }
 
-    /// Batches that their producer will send again, unless the state has them. Of what was appended, the leader alone
-    /// may have acknowledged a batch of an `async` topic: when it is lost, its producer goes on behind it.
+    /// Batches that their producer will resend, unless the state has them. This excludes appended batches of `async`
+    /// topics: the leader alone may have acknowledged them, and their producer continues after them if they are lost.
     pub(super) fn claims_to_retry(&self) -> impl Iterator<Item = ((TopicPartition, ProducerId), &Claim)> {
         let is_retried = |ack_point| match ack_point {
             AckPoint::Received | AckPoint::Committed => true,
@@ -44,12 +43,12 @@ impl InFlightEntry {
         self.claims.iter().filter(move |(.., ack_point)| is_retried(*ack_point)).map(|(key, claim, _)| (*key, claim))
     }
 
-    /// The waiter of a batch of an entry that is being filled.
+    /// Adds a waiter while the entry is under construction.
     pub(super) fn push_waiting(&mut self, waiting: Waiting) {
         self.waiting.push(waiting);
     }
 
-    /// Tells the waiter what to wait for, now or as soon as it is known.
+    /// Replies with the index to wait for, now or as soon as it is known.
     pub(super) fn wait(&mut self, id: EntryHeader, waiting: Waiting, replies: &mut Vec<Reply>) {
         match self.index {
             Some(index) => replies.push(wait_for(id, index, &waiting)),
@@ -57,7 +56,7 @@ impl InFlightEntry {
         }
     }
 
-    /// Tells everyone who was not told what to wait for that nobody knows.
+    /// Fails all remaining waiters with an unknown outcome.
     pub(super) fn refuse(self, replies: &mut Vec<Reply>) {
         let unknown =
             |waiting: Waiting| Reply { waiter: waiting.waiter, answer: Answer::Refused(ProduceRefusal::Unknown) };
@@ -108,7 +107,7 @@ impl InFlight {
         }
     }
 
-    /// Drops what is applied; gives the hidden batches that have ended with it.
+    /// Drops applied entries and returns the deferred messages that they ended.
     pub(super) fn applied(&mut self, through: LogIndex) -> Vec<Address> {
         let mut ended = Vec::new();
         let is_applied = |entry: &InFlightEntry| entry.index.is_some_and(|index| index <= through);
@@ -124,14 +123,13 @@ impl InFlight {
         ended
     }
 
-    /// Takes out an entry and all after it.
+    /// Removes an entry and all later ones.
     pub(super) fn take_from(&mut self, id: EntryHeader) -> Vec<(EntryHeader, InFlightEntry)> {
         let taken = self.entries.split_off(&id);
         self.size_bytes = self.entries.values().map(|entry| entry.size_bytes).sum();
         taken.into_iter().collect()
     }
 
-    /// Takes out everything.
     pub(super) fn take_all(&mut self) -> Vec<(EntryHeader, InFlightEntry)> {
         self.size_bytes = 0;
         std::mem::take(&mut self.entries).into_iter().collect()

@@ -1,34 +1,34 @@
-//! What the sequencer takes in.
+//! Inputs of the sequencer.
 
 use duolog_record::RecordBatch;
 use duolog_record::entry::{Address, CLOSE_BYTES, HIDDEN_HEAD_BYTES, Hidden, PAYLOAD_BYTES};
 use duolog_types::{Durability, FlushWish, Term, TimestampMs, TopicPartition};
 
-/// Whoever waits for the answer; the driver's own number, used once.
+/// Identifies a waiter. The driver chooses it and never reuses it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WaiterId(pub u64);
 
-/// Something to be sequenced.
+/// An item to sequence.
 #[derive(Debug, Clone)]
 pub enum Item {
     /// A record batch.
     Produce(ProduceItem),
-    /// The end of a hidden batch.
+    /// The end of a deferred message.
     End(EndItem),
 }
 
 /// A record batch to be sequenced. It has passed `validate_produced`.
 #[derive(Debug, Clone)]
 pub struct ProduceItem {
-    /// Who is answered.
+    /// The recipient of the reply.
     pub waiter: WaiterId,
-    /// Where it goes.
+    /// The target partition.
     pub partition: TopicPartition,
     /// The batch; producer id, epoch and sequence are read from its header.
     pub batch: RecordBatch,
-    /// Set when nobody may see it yet; then it has one record and no idempotent producer.
+    /// Set for a deferred message. The batch then has one record and no idempotent producer.
     pub hidden: Option<Hidden>,
-    /// Set when the batch is one record that was split off the producer's batch: its position there, from 0.
+    /// For a single record split off the producer's batch: its position in that batch, from 0.
     pub split_position: Option<u32>,
     /// When it arrived, by the leader's clock.
     pub arrival: TimestampMs,
@@ -37,56 +37,56 @@ pub struct ProduceItem {
     /// Whether the topic's configuration lets a failover lose acknowledged batches, which leaves a gap in the producer's sequence.
     /// It does not follow from `durability`: a new leader stamps `sync/sync` until it has applied its whole log.
     pub allows_sequence_gap: bool,
-    /// How the batch wants to be flushed.
+    /// The batch's flush policy.
     pub flush: FlushWish,
-    /// `flush.messages`: flush at once when this many records of the partition were not flushed by such a wish.
+    /// `flush.messages`: flush immediately once the partition has this many records since the last immediate flush.
     pub flush_records: Option<i64>,
     /// The leader's clock, for topics with log append time.
     pub log_append_time: Option<TimestampMs>,
 }
 
-/// The end of a hidden batch, to be sequenced. The entry that carries the batch is applied.
+/// The end of a deferred message, to be sequenced. The entry that carries the message is applied.
 #[derive(Debug, Clone, Copy)]
 pub struct EndItem {
-    /// Who is answered.
+    /// The recipient of the reply.
     pub waiter: WaiterId,
-    /// The partition that the batch is for.
+    /// The message's partition.
     pub partition: TopicPartition,
-    /// Where it lies.
+    /// The message's location in the log.
     pub address: Address,
-    /// The term of its entry. Another entry may lie there since the one that was meant was lost with its leader.
+    /// The term of its entry. Another entry may have that index if the original was lost with its leader.
     pub term: Term,
     /// How it ends.
     pub end: HiddenEnd,
     /// The leader's clock.
     pub now: TimestampMs,
-    /// How long the state remembers an end without a delivery.
+    /// How long the state retains an end that does not make the message visible.
     pub keep_until: TimestampMs,
-    /// As of a batch.
+    /// See [`ProduceItem::durability`].
     pub durability: Durability,
-    /// As of a batch.
+    /// See [`ProduceItem::flush`].
     pub flush: FlushWish,
-    /// As of a batch.
+    /// See [`ProduceItem::flush_records`].
     pub flush_records: Option<i64>,
 }
 
-/// How a hidden batch ends.
+/// How a deferred message ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum HiddenEnd {
     /// Its transaction is committed: it becomes visible.
     Commit,
     /// Its transaction is rolled back.
     RollBack,
-    /// Nobody knows the fate of its transaction.
+    /// Its transaction stayed unresolved and is abandoned.
     GiveUp,
-    /// Its time has come: it becomes visible.
+    /// Its delivery time has come: it becomes visible.
     Deliver,
-    /// Its delivery is called off.
+    /// Its delivery is cancelled.
     Recall,
 }
 
 impl Item {
-    /// Who is answered.
+    /// The recipient of the reply.
     #[must_use]
     pub fn waiter(&self) -> WaiterId {
         match self {
@@ -102,7 +102,7 @@ impl Item {
         }
     }
 
-    /// Bytes that it takes in an entry, beside its slot.
+    /// Its size in an entry, excluding its slot.
     pub(super) fn size_bytes(&self) -> usize {
         match self {
             Self::Produce(item) if item.hidden.is_some() => HIDDEN_HEAD_BYTES + item.batch.size_bytes(),

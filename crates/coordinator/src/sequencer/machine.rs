@@ -1,4 +1,4 @@
-//! [`Sequencer`]: phases, the queue, and one batch at a time.
+//! The [`Sequencer`] state machine: its phases, its queue and the sequencing of each batch.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -17,16 +17,16 @@ use super::refused::RefusedSequences;
 use super::state::SequencerState;
 use super::{EndItem, Item, ProduceItem, WaiterId};
 
-/// Bytes that wait to be sequenced, at most: twice an entry, so that the next one can always be filled.
+/// Maximum queued bytes: two entries, so that the next one can always be filled.
 const QUEUE_BYTES_MAX: usize = 2 * limits::ENTRY_BYTES_TARGET;
-/// Producer windows in memory, at most; those with nothing in flight are dropped and read again.
+/// Maximum cached producer windows. Windows with nothing in flight are evicted and reloaded on demand.
 const PRODUCER_WINDOWS_MAX: usize = 32_768;
-/// Producers that are noted as seen in a term of `async` topics, at most; when full, none may be ahead any more.
+/// Maximum producers of `async` topics tracked per term. At the limit, no further producer may have a sequence gap.
 const SEEN_PRODUCERS_MAX: usize = 262_144;
 
 type ProducerKey = (TopicPartition, ProducerId);
 
-/// The sequencer of one broker group on this node. See the module.
+/// The sequencer of one broker group on this node.
 #[derive(Debug, Default)]
 pub struct Sequencer {
     phase: Phase,
@@ -34,51 +34,51 @@ pub struct Sequencer {
     queued_bytes: usize,
     in_flight: InFlight,
     applied: Option<LogIndex>,
-    /// What this run knows of partitions, read at their first use.
+    /// Partition state of this run, loaded on first use.
     partitions: BTreeMap<TopicPartition, Partition>,
-    /// What this run knows of producers, read at their first use.
+    /// Producer state of this run, loaded on first use.
     windows: BTreeMap<ProducerKey, ProducerWindow>,
-    /// Ends of hidden batches that are in flight.
+    /// Ends of deferred messages in flight.
     endings: Endings,
     /// Producers of `async` topics that had batches accepted in this term, and the entries with the first ones.
     seen_in_term: BTreeMap<ProducerKey, Vec<EntryHeader>>,
     refused: RefusedSequences,
-    /// The first batch of each producer that came behind a gap, until one of its batches is accepted.
+    /// Each producer's first batch after a sequence gap, until one of its batches is accepted.
     gaps: RefusedSequences,
     last_term: Option<Term>,
 }
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 enum Phase {
-    /// Not leading.
+    /// Not the leader.
     #[default]
     Stopped,
     /// The barrier is proposed; nothing else is until it is applied.
     Opening(RunBarrier),
-    /// The barrier was refused.
+    /// The barrier was rejected.
     Closed(RunBarrier),
     /// Entries are proposed.
     Running { run: RunBarrier, next_number: u64 },
 }
 
 impl Sequencer {
-    /// A sequencer of a node that does not lead.
+    /// Creates a stopped sequencer.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// This node leads in `term`: opens run `run` (0 unless the state has an open run of this very term).
+    /// Starts as leader of `term` and opens run `run` (0 unless the state has an open run of this term).
     ///
     /// # Panics
-    /// When the term is older than one that it led before.
+    /// If the term is older than one that this node led before.
     pub fn start(&mut self, term: Term, run: u64) -> Output {
         assert!(self.last_term.is_none_or(|last| last <= term), "term {term} after {:?}", self.last_term);
         let mut output = self.stop();
         if self.last_term != Some(term) {
             self.seen_in_term.clear();
             self.gaps.clear();
-            // With another leader in between producers have gone on there.
+            // If there was another leader in between, producers have continued there.
             if self.last_term.is_none_or(|last| term.0 > last.0 + 1) {
                 self.refused.clear();
             }
@@ -88,25 +88,26 @@ impl Sequencer {
         output
     }
 
-    /// This node does not lead any more: everybody who waits here gets "unknown, retry". Whoever was told to wait for
-    /// an index is the driver's to answer.
+    /// Stops after a loss of leadership. All waiters get a retriable error. The driver must respond to waiters that
+    /// already got an index to wait for.
     pub fn stop(&mut self) -> Output {
         let mut output = Output::default();
         let entries = self.in_flight.take_all().into_iter().map(|(_, entry)| entry).collect();
-        // What was never proposed is certainly not kept.
+        // Queued items were never proposed, so they are certainly not stored.
         self.refuse(entries, ProduceRefusal::NotLeading, &mut output);
         self.phase = Phase::Stopped;
         output
     }
 
-    /// The barrier was refused by Raft, or applied without opening its run. [`Sequencer::reopen`] tries again.
+    /// Reports that Raft rejected the barrier, or that it was applied without opening its run. [`Sequencer::reopen`]
+    /// retries.
     pub fn barrier_refused(&mut self, barrier: RunBarrier) {
         if self.phase == Phase::Opening(barrier) {
             self.phase = Phase::Closed(barrier);
         }
     }
 
-    /// Opens the next run after a refused barrier; the driver decides when.
+    /// Opens the next run after a rejected barrier; the driver decides when.
     pub fn reopen(&mut self) -> Output {
         let mut output = Output::default();
         if let Phase::Closed(RunBarrier { term, run }) = self.phase {
@@ -115,22 +116,22 @@ impl Sequencer {
         output
     }
 
-    /// The barrier is applied and opened its run: nothing of an earlier run is in flight any more.
+    /// Reports that the barrier is applied and opened its run. Nothing of an earlier run is in flight any more.
     pub fn barrier_applied(&mut self, barrier: RunBarrier) -> Output {
         let mut output = Output::default();
         if self.phase != Phase::Opening(barrier) {
             return output;
         }
-        // What is not applied by now was never appended, or does not count.
+        // An entry that is not applied by now was never appended, or is skipped.
         for (id, entry) in self.in_flight.take_all() {
-            self.forget_first(id, &entry);
+            self.remove_seen(id, &entry);
             entry.refuse(&mut output.replies);
         }
         self.phase = Phase::Running { run: barrier, next_number: 0 };
         output
     }
 
-    /// Takes an item. It is answered in this output or in one to come.
+    /// Queues an item. Its reply is in this output or a later one.
     pub fn submit(&mut self, item: impl Into<Item>) -> Output {
         let mut output = Output::default();
         let item = item.into();
@@ -143,7 +144,7 @@ impl Sequencer {
         output
     }
 
-    /// Whether the driver should submit more. Its own queue is bounded; this bounds what waits here.
+    /// Whether the queue has capacity. The driver bounds its own queue separately.
     #[must_use]
     pub fn has_room(&self) -> bool {
         self.queued_bytes < QUEUE_BYTES_MAX
@@ -161,10 +162,10 @@ impl Sequencer {
         self.in_flight.size_bytes()
     }
 
-    /// Sequences what waits into at most one entry, up to `ENTRY_BYTES_TARGET`; one larger batch travels alone.
+    /// Sequences queued items into at most one entry, up to `ENTRY_BYTES_TARGET`. A larger batch gets its own entry.
     ///
-    /// When the state fails, the output says so and proposes nothing: the replica stops, and the driver calls
-    /// [`Sequencer::stop`], which answers everybody who waits.
+    /// If reading the state fails, the output has the error and no proposal. The replica then stops, and the driver
+    /// calls [`Sequencer::stop`], which fails all waiters.
     pub fn propose(&mut self, state: &dyn SequencerState) -> Output {
         let mut output = Output::default();
         let Phase::Running { run, next_number } = self.phase else {
@@ -174,7 +175,7 @@ impl Sequencer {
         let mut filling = Filling::new(id);
         while let Some(item) = self.next_item(&filling) {
             if let Err(error) = self.sequence(&item, state, &mut filling, &mut output) {
-                // Everybody stays known, so that `stop` answers them.
+                // Keep all waiters, so that `stop` replies to them.
                 self.queued_bytes += item.size_bytes();
                 self.queue.push_front(item);
                 self.in_flight.insert(id, filling.entry);
@@ -195,9 +196,10 @@ impl Sequencer {
         output
     }
 
-    /// The entry lies in the leader's log, and the append hook's judge counts it. Its waiters learn what to wait for.
+    /// Reports that the entry is in the leader's log and the append hook accepted it. Its waiters get the index to wait
+    /// for.
     ///
-    /// An entry of the run before it that was not reported was refused: then this one does not count either.
+    /// An unreported earlier entry of the run was rejected, so this entry is then skipped too.
     pub fn proposal_appended(&mut self, id: EntryHeader, index: LogIndex) -> Output {
         if let Some(missing) = self.in_flight.first_missing_before(id) {
             return self.proposal_refused(missing);
@@ -210,8 +212,8 @@ impl Sequencer {
         output
     }
 
-    /// Raft refused the entry, or the judge does not count it: the rest of the run is refused, with what is queued (so
-    /// that the order of a producer's sends is kept), and a new run begins.
+    /// Reports that Raft rejected the entry or the validator skipped it. The rest of the run and the queue are
+    /// rejected, which preserves each producer's order. A new run starts.
     pub fn proposal_refused(&mut self, id: EntryHeader) -> Output {
         let mut output = Output::default();
         let is_current = self.run().is_some_and(|run| (run.term, run.run) == (id.run_term, id.run));
@@ -220,7 +222,7 @@ impl Sequencer {
         }
         let entries = self.in_flight.take_from(id);
         for (id, entry) in &entries {
-            self.forget_first(*id, entry);
+            self.remove_seen(*id, entry);
         }
         let entries = entries.into_iter().map(|(_, entry)| entry).collect();
         self.refuse(entries, ProduceRefusal::Unknown, &mut output);
@@ -234,14 +236,14 @@ impl Sequencer {
         self.drop_applied(index);
     }
 
-    /// From now on the state knows what is applied.
+    /// Drops in-flight data that the applied state now has.
     fn drop_applied(&mut self, through: LogIndex) {
         for address in self.in_flight.applied(through) {
             self.endings.remove(&address);
         }
     }
 
-    /// These partitions were deleted. Items for them are answered when they are sequenced.
+    /// Reports deleted partitions. Their queued items are rejected when they are sequenced.
     pub fn partitions_deleted(&mut self, deleted: &BTreeSet<TopicPartition>) {
         self.partitions.retain(|tp, _| !deleted.contains(tp));
         self.windows.retain(|(tp, _), _| !deleted.contains(tp));
@@ -257,11 +259,11 @@ impl Sequencer {
 
     fn open(&mut self, barrier: RunBarrier, output: &mut Output) {
         self.phase = Phase::Opening(barrier);
-        self.forget_run();
+        self.clear_run();
         output.proposals.push(Proposal::Barrier(barrier));
     }
 
-    /// Answers the waiters of these entries and of the queue, and notes where their producers have to go on.
+    /// Fails the waiters of these entries and of the queue, and records where their producers must resume.
     fn refuse(&mut self, entries: Vec<InFlightEntry>, queued: ProduceRefusal, output: &mut Output) {
         for entry in entries {
             for (key, claim) in entry.claims_to_retry() {
@@ -278,11 +280,11 @@ impl Sequencer {
             }
             output.refuse(item.waiter(), queued);
         }
-        self.forget_run();
+        self.clear_run();
     }
 
-    /// The entry does not count: whoever had one of its first batches of the term there had none.
-    fn forget_first(&mut self, id: EntryHeader, entry: &InFlightEntry) {
+    /// Removes a skipped entry from the producers' first batches of the term.
+    fn remove_seen(&mut self, id: EntryHeader, entry: &InFlightEntry) {
         for (key, ..) in &entry.claims {
             if let Some(seen) = self.seen_in_term.get_mut(key) {
                 seen.retain(|entry| *entry != id);
@@ -290,14 +292,13 @@ impl Sequencer {
         }
     }
 
-    /// What a run has learned is of no use to the next one.
-    fn forget_run(&mut self) {
+    fn clear_run(&mut self) {
         self.partitions.clear();
         self.windows.clear();
         self.endings.clear();
     }
 
-    /// The next item, if the entry has room for it.
+    /// The next item, if it fits into the entry.
     fn next_item(&mut self, filling: &Filling) -> Option<Item> {
         let item = self.queue.front()?;
         let size_bytes = filling.builder.size_bytes() + SLOT_BYTES + item.size_bytes();
@@ -310,13 +311,13 @@ impl Sequencer {
         self.queue.pop_front()
     }
 
-    /// Whether an entry with this item alone keeps the bound; a single entry may always fly.
+    /// Whether an entry with only this item stays within the in-flight limit. A single entry is always allowed.
     fn has_space_for(&self, item: &Item) -> bool {
         let size_bytes = ENTRY_HEADER_BYTES + SLOT_BYTES + item.size_bytes();
         self.in_flight.size_bytes() == 0 || self.in_flight.size_bytes() + size_bytes <= limits::IN_FLIGHT_BYTES_MAX
     }
 
-    /// Judges one item: answers it, or puts it into the entry.
+    /// Validates one item, then replies to it or adds it to the entry.
     fn sequence(
         &mut self,
         item: &Item,
@@ -349,16 +350,16 @@ impl Sequencer {
         self.load_window(key, state)?;
         match producer::judge(self.windows.get(&key), &claim) {
             Verdict::New => match self.refused.missing_before(key, &claim) {
-                Some(missing) => output.refuse(item.waiter, self.behind_gap(key, &claim, missing - 1)),
+                Some(missing) => output.refuse(item.waiter, self.gap_error(key, &claim, missing - 1)),
                 // Nothing can come before sequence 0.
-                None if claim.base_sequence == 0 || self.is_settled(key, &claim) => {
+                None if claim.base_sequence == 0 || self.is_first_to_resend(key, &claim) => {
                     self.accept_claim(item, key, &claim, filling);
                 }
                 None => output.refuse(item.waiter, ProduceRefusal::NotLeading),
             },
             Verdict::Next => self.accept_claim(item, key, &claim, filling),
-            Verdict::Ahead { last } if self.may_be_ahead(item, key, &claim) => {
-                if self.is_settled(key, &claim) {
+            Verdict::Ahead { last } if self.allows_gap(item, key, &claim) => {
+                if self.is_first_to_resend(key, &claim) {
                     let found = claim.base_sequence;
                     output.ahead.push(AheadBatch { partition: item.partition, producer_id, last, found });
                     self.accept_claim(item, key, &claim, filling);
@@ -366,10 +367,10 @@ impl Sequencer {
                     output.refuse(item.waiter, ProduceRefusal::NotLeading);
                 }
             }
-            Verdict::Ahead { last } => output.refuse(item.waiter, self.behind_gap(key, &claim, last)),
+            Verdict::Ahead { last } => output.refuse(item.waiter, self.gap_error(key, &claim, last)),
             Verdict::Behind { last } => output.refuse(item.waiter, out_of_order(&claim, last)),
             Verdict::Duplicate(original) => {
-                // What was refused before it is kept after all.
+                // The previously rejected batches were stored after all.
                 self.refused.forget(key);
                 self.join(item.waiter, original.produced, original.origin, filling, output);
             }
@@ -380,7 +381,7 @@ impl Sequencer {
         Ok(())
     }
 
-    /// Ends a hidden batch, unless it ended before.
+    /// Ends a deferred message, unless it has already ended.
     fn sequence_end(
         &mut self,
         item: &EndItem,
@@ -393,7 +394,7 @@ impl Sequencer {
             Some(ending) if ending.end == item.end => {
                 self.join(item.waiter, ending.produced, Some(ending.origin), filling, output);
             }
-            // It may be lost yet: nothing final can be said.
+            // The other end may still be lost, so the outcome is unknown.
             Some(_) => output.refuse(item.waiter, ProduceRefusal::Unknown),
             None => match state.hidden(item.partition, item.address)?.filter(|row| row.term == item.term) {
                 None => output.refuse(item.waiter, ProduceRefusal::NoSuchHidden),
@@ -414,7 +415,7 @@ impl Sequencer {
         Ok(())
     }
 
-    /// Reads the partition at its first use in the run; whether it is hosted here.
+    /// Loads the partition on its first use in the run. Returns whether it is hosted here.
     fn load_partition(&mut self, tp: TopicPartition, state: &dyn SequencerState) -> Result<bool, StateError> {
         if let Entry::Vacant(vacant) = self.partitions.entry(tp) {
             let Some(next_offset) = state.log_end(tp)? else {
@@ -434,9 +435,10 @@ impl Sequencer {
         Ok(())
     }
 
-    /// DESIGN 4, "After a loss that the mode allows". What was under way at that moment was acknowledged in part: the rest comes again, with gaps
-    /// in between. So a producer may be ahead as long as it had fewer batches in this term than are under way at a time.
-    fn may_be_ahead(&self, item: &ProduceItem, key: ProducerKey, claim: &Claim) -> bool {
+    /// Whether to accept a sequence gap after a loss that the durability mode allows. Some of the batches in flight at
+    /// the loss were acknowledged; the rest are resent, with gaps. So gaps are allowed until the producer has had as
+    /// many batches in this term as it can have in flight.
+    fn allows_gap(&self, item: &ProduceItem, key: ProducerKey, claim: &Claim) -> bool {
         let (all, seen) = (self.seen_in_term.len(), self.seen_in_term.get(&key));
         let is_new_here =
             seen.map_or(all < SEEN_PRODUCERS_MAX, |seen| seen.len() < limits::PRODUCER_BATCHES_REMEMBERED);
@@ -446,11 +448,11 @@ impl Sequencer {
             && self.refused.missing_before(key, claim).is_none()
     }
 
-    /// Whether a batch that begins behind a gap is the first one that its producer has to send, as far as can be known.
+    /// Whether a batch after a gap is, as far as can be known, the first that its producer has to send.
     ///
-    /// Requests are pipelined: the batch before it may have been refused a moment ago, when this node did not lead yet. So
-    /// the first attempt is refused and noted; what comes again as the earliest of all that were noted is the first one.
-    fn is_settled(&mut self, key: ProducerKey, claim: &Claim) -> bool {
+    /// Requests are pipelined: the previous batch may have just been rejected because this node was not the leader yet.
+    /// So the first attempt is rejected and recorded. The earliest recorded batch is accepted when it is resent.
+    fn is_first_to_resend(&mut self, key: ProducerKey, claim: &Claim) -> bool {
         let settled = self.refused.is_noted(key, claim);
         if !settled {
             self.refused.note(key, claim);
@@ -458,14 +460,14 @@ impl Sequencer {
         settled
     }
 
-    /// The answer to a batch behind a gap: the first time "retry", only then that it is out of order.
+    /// The error for a batch after a gap: retriable the first time, out of order the second time.
     ///
-    /// Requests are pipelined: the batch before it may have been refused a moment ago, here or at the leader before, and be on
-    /// its way again. librdkafka goes on with a new epoch after OUT_OF_ORDER, in all partitions, and what was kept of those without
-    /// an answer is kept twice.
-    fn behind_gap(&mut self, key: ProducerKey, claim: &Claim, last: i32) -> ProduceRefusal {
+    /// Requests are pipelined: the previous batch may have just been rejected, here or by the previous leader, and be
+    /// in flight again. After OUT_OF_ORDER, librdkafka bumps its epoch in all partitions, which duplicates batches that
+    /// were stored but not acknowledged.
+    fn gap_error(&mut self, key: ProducerKey, claim: &Claim, last: i32) -> ProduceRefusal {
         if self.gaps.is_noted(key, claim) {
-            // A producer that gives this batch up must learn the same about its next one.
+            // A producer that abandons this batch must get the same treatment for its next one.
             self.gaps.forget(key);
             return out_of_order(claim, last);
         }
@@ -494,7 +496,7 @@ impl Sequencer {
 
     /// Assigns the offset and puts the batch into the entry.
     fn accept(&mut self, item: &ProduceItem, filling: &mut Filling) -> Produced {
-        let partition = self.partitions.get_mut(&item.partition).expect("loaded before it is judged");
+        let partition = self.partitions.get_mut(&item.partition).expect("loaded before validation");
         let records = i64::from(item.batch.view().record_count());
         filling.wish(partition.flush_wish(item.flush, item.flush_records, records));
         let base_offset = if item.hidden.is_some() { NO_OFFSET } else { partition.take_offsets(records) };
@@ -521,9 +523,8 @@ impl Sequencer {
         produced
     }
 
-    /// Puts the end of a hidden batch into the entry.
     fn accept_end(&mut self, item: &EndItem, payload: Payload, filling: &mut Filling) {
-        let partition = self.partitions.get_mut(&item.partition).expect("loaded before it is judged");
+        let partition = self.partitions.get_mut(&item.partition).expect("loaded before validation");
         let records = i64::from(item.end.makes_visible());
         filling.wish(partition.flush_wish(item.flush, item.flush_records, records));
         let close = item.close();
@@ -542,7 +543,7 @@ impl Sequencer {
         self.endings.insert(item.address, Ending { end: item.end, term: item.term, produced, origin });
     }
 
-    /// A duplicate waits for what its original waits for; an applied original is answered at once.
+    /// Makes a duplicate wait for its original. If the original is applied, replies immediately.
     fn join(
         &mut self,
         waiter: WaiterId,
@@ -563,7 +564,7 @@ impl Sequencer {
         }
     }
 
-    /// Drops windows that the state can give back.
+    /// Evicts windows that can be reloaded from the state.
     fn trim_windows(&mut self) {
         if self.windows.len() > PRODUCER_WINDOWS_MAX {
             let in_flight = &self.in_flight;
@@ -578,7 +579,7 @@ impl Output {
     }
 }
 
-/// The producer's claim, when the batch is of an idempotent producer.
+/// The batch's sequence claim, if its producer is idempotent.
 fn claim_of(item: &ProduceItem) -> Option<(ProducerId, Claim)> {
     let view = item.batch.view();
     let record_count = u32::try_from(view.record_count()).expect("validation rejects negative counts");

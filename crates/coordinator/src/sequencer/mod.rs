@@ -1,26 +1,27 @@
-//! The sequencer of a broker group (DESIGN 3.2): the only writer of its partitions, on its leader.
+//! The sequencer: the only writer of a broker group's partitions. It runs on the leader.
 //!
-//! It validates produce items against the applied state plus what is in flight, assigns offsets, detects duplicates and
-//! coalesces what waits into log entries, and neighbours of one record in a partition into one batch. Hidden batches end here too,
-//! so that each of them ends once. It never waits for an entry before it makes the next one; bytes in flight are bounded. It is a pure machine: the driver in the broker feeds it events and carries out its [`Output`]s.
+//! It validates produce items against the applied state and the entries in flight, assigns offsets and detects
+//! duplicates. It coalesces queued items into log entries, and merges adjacent single records of a partition into one
+//! batch. It also ends deferred (half or delayed) messages, each exactly once. Entries are pipelined, up to a limit on
+//! bytes in flight. It is a pure state machine: the broker's driver feeds it events and executes its [`Output`]s.
 //!
 //! ```text
 //!            start                 barrier_applied              proposal_refused
 //!  Stopped ─────────▶ Opening(run) ───────────────▶ Running ─────────────────────┐
 //!     ▲                 ▲   │ barrier_refused          │                         │
 //!     │ stop            │   ▼                          │ the rest of the run is  │
-//!     └── from all      └ Closed ◀── reopen            │ refused, run + 1        │
+//!     └── from all      └ Closed ◀── reopen            │ rejected, run + 1       │
 //!                       └────────────────────────────────────────────────────────┘
 //! ```
 //!
 //! Invariants:
-//! - every waiter that was submitted gets exactly one [`Reply`];
-//! - the numbers of a run's entries are 0, 1, 2 … without a gap, and nothing is proposed between a barrier and its
-//!   apply, so at the first use of a partition in a run the applied state is exact;
-//! - offsets of a partition are dense over the run's entries that count ([`duolog_state::run`] judges which).
+//! - every submitted waiter gets exactly one [`Reply`];
+//! - a run's entries are numbered 0, 1, 2 … without gaps;
+//! - nothing is proposed until the barrier is applied, so the applied state is exact when a run first uses a partition;
+//! - a partition's offsets are dense over the run's accepted entries (see [`duolog_state::run`]).
 //!
-//! Deliberately absent: limits of topics and timestamps (the broker has checked them), watermarks and acks (a waiter is
-//! told what to wait for), Kafka transactions.
+//! Not handled here: topic limits and timestamps (the broker checks them), watermarks and acknowledgements (a waiter
+//! gets an index to wait for), Kafka transactions.
 
 mod ending;
 mod filling;

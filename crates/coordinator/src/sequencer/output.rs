@@ -1,4 +1,4 @@
-//! What the sequencer wants done: values, carried out by the driver in order.
+//! Outputs of the sequencer, which the driver executes in order.
 
 use bytes::Bytes;
 use duolog_record::entry::EntryHeader;
@@ -10,15 +10,15 @@ use duolog_types::{
 
 use super::WaiterId;
 
-/// What one call of the sequencer wants done.
+/// The output of one sequencer call.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[must_use]
 pub struct Output {
-    /// To be proposed, in order, as leader of the run's term only.
+    /// Entries to propose in order, and only as leader of the run's term.
     pub proposals: Vec<Proposal>,
-    /// Answers to waiters.
+    /// Replies to waiters.
     pub replies: Vec<Reply>,
-    /// Batches that were taken although they are ahead of the replicated sequence; to be counted and logged.
+    /// Batches accepted despite a sequence gap, for metrics and logs.
     pub ahead: Vec<AheadBatch>,
     /// The state could not be read: the replica must stop.
     pub failed: Option<StateError>,
@@ -40,23 +40,23 @@ pub struct ProposedEntry {
     pub header: EntryHeader,
     /// Its body.
     pub body: Bytes,
-    /// The strictest wish of its batches.
+    /// The strictest flush policy of its batches.
     pub flush: FlushWish,
 }
 
-/// The answer to a waiter; there is exactly one.
+/// The only reply to a waiter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reply {
-    /// Who.
+    /// The recipient.
     pub waiter: WaiterId,
-    /// What.
+    /// The result.
     pub answer: Answer,
 }
 
-/// An answer.
+/// The result of sequencing an item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Answer {
-    /// Tell the producer when the ack point has reached the index in this term; "unknown, retry" when the term ends.
+    /// Acknowledge when the ack point reaches the index in this term. If the term ends first, the outcome is unknown.
     WaitFor {
         /// The term.
         term: Term,
@@ -64,45 +64,45 @@ pub enum Answer {
         index: LogIndex,
         /// The watermark that has to reach it.
         ack_point: AckPoint,
-        /// What the producer is told then.
+        /// The content of the acknowledgement.
         produced: Produced,
     },
-    /// Tell the producer now: a duplicate of a batch that is applied.
+    /// Acknowledge now: the batch duplicates an applied one.
     Done(Produced),
-    /// It was not taken, or nobody knows.
+    /// The item was rejected, or its outcome is unknown.
     Refused(ProduceRefusal),
 }
 
-/// What a producer is told of a batch.
+/// The content of a produce acknowledgement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Produced {
     /// Offset of its first record; −1 while it has none.
     pub base_offset: Offset,
     /// Its greatest timestamp: the log append time, where the topic stamps it.
     pub max_timestamp: TimestampMs,
-    /// Slot of a batch that was hidden: with the index of its entry it names it.
+    /// The slot of a deferred message, which identifies it together with the entry's index.
     pub hidden_slot: Option<u32>,
 }
 
-/// Why a batch was not taken.
+/// Why a batch was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ProduceRefusal {
-    /// It may have been taken or not: retry. Retriable.
+    /// The batch may or may not be stored. Retriable.
     #[error("the outcome is unknown; retry")]
     Unknown,
-    /// This node does not lead now. Retriable.
+    /// This node is not the leader. Retriable.
     #[error("this node does not lead the broker group")]
     NotLeading,
     /// The partition is not, or no longer, hosted here.
     #[error("the partition is not hosted here")]
     UnknownPartition,
-    /// There is no such hidden batch, any more or at all.
+    /// The deferred message does not exist.
     #[error("there is no such half or delayed message")]
     NoSuchHidden,
-    /// The hidden batch ended otherwise, or cannot end so.
-    #[error("the message cannot end so, or ended otherwise before")]
+    /// The deferred message ended differently, or cannot end this way.
+    #[error("the operation conflicts with the current state of the half or delayed message")]
     EndedOtherwise,
-    /// The batch neither follows the producer's last one nor repeats one that is remembered.
+    /// The batch neither follows the producer's last batch nor duplicates one in its window.
     #[error("producer sequence {found} does not follow {last}")]
     OutOfOrderSequence {
         /// First sequence of the batch.
@@ -110,24 +110,24 @@ pub enum ProduceRefusal {
         /// Last sequence that was accepted; −1 when none was.
         last: i32,
     },
-    /// Another producer with a newer epoch took over. Fenced.
+    /// The producer is fenced by a newer epoch.
     #[error("producer epoch {found} is older than {current}")]
     StaleEpoch {
-        /// The batch's.
+        /// The batch's epoch.
         found: ProducerEpoch,
-        /// The newest known.
+        /// The newest known epoch.
         current: ProducerEpoch,
     },
 }
 
-/// A batch that was taken ahead of the replicated sequence (DESIGN 4, "After a loss that the mode allows").
+/// A batch accepted despite a sequence gap, after a loss that the durability mode allows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AheadBatch {
     /// The partition.
     pub partition: TopicPartition,
     /// The producer.
     pub producer_id: ProducerId,
-    /// Last sequence that is replicated; −1 when none of the epoch is.
+    /// Last replicated sequence; −1 if the epoch has none.
     pub last: i32,
     /// First sequence of the batch.
     pub found: i32,

@@ -1,7 +1,7 @@
-//! The window of an idempotent producer in a partition, and the judgement of a batch against it.
+//! Sequence validation for idempotent producers.
 //!
-//! As Kafka's `ProducerAppendInfo` and `ProducerStateEntry`: the last five batches are remembered with their offsets,
-//! and all that are in flight. Sequences wrap after `i32::MAX` to 0.
+//! It follows Kafka's `ProducerAppendInfo` and `ProducerStateEntry`. A window holds a producer's last five batches in a
+//! partition with their offsets, plus all batches in flight. Sequences wrap from `i32::MAX` to 0.
 
 use std::collections::VecDeque;
 
@@ -12,13 +12,13 @@ use duolog_types::{AckPoint, ProducerEpoch, limits};
 
 use super::Produced;
 
-/// An idempotent producer's claim on a batch.
+/// The epoch and sequence range of an idempotent batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Claim {
     pub(super) epoch: ProducerEpoch,
     pub(super) base_sequence: i32,
     pub(super) record_count: u32,
-    /// See [`super::ProduceItem::split_position`]. The window remembers the records of a split batch as one batch.
+    /// See [`super::ProduceItem::split_position`]. The window stores the records of a split batch as one batch.
     pub(super) split_position: Option<u32>,
 }
 
@@ -28,13 +28,13 @@ impl Claim {
     }
 }
 
-/// A remembered batch.
+/// A batch in the window.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct WindowBatch {
     first_sequence: i32,
     last_sequence: i32,
     pub(super) produced: Produced,
-    /// How it was sequenced, when this run did it.
+    /// Set if this run sequenced the batch.
     pub(super) origin: Option<Origin>,
 }
 
@@ -52,25 +52,25 @@ pub(super) struct ProducerWindow {
     batches: VecDeque<WindowBatch>,
 }
 
-/// What a batch is to its producer's window.
+/// The result of validating a batch against its producer's window.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// Nothing is known of the producer: any sequence may begin (Kafka accepts it since KIP-360).
+    /// The producer is unknown, so any sequence is accepted (as in Kafka since KIP-360).
     New,
-    /// It follows.
+    /// The batch has the next sequence.
     Next,
     /// There is a gap before it; `last` is −1 when the epoch is new.
     Ahead { last: i32 },
-    /// This batch again.
+    /// The batch duplicates this one.
     Duplicate(WindowBatch),
-    /// Its sequences were used already, and it is not one of the batches remembered. Its records may be new ones.
+    /// Its sequences are already used, but it is not in the window. Its records may be new.
     Behind { last: i32 },
-    /// Another producer took over.
+    /// The producer is fenced by a newer epoch.
     StaleEpoch { current: ProducerEpoch },
 }
 
 impl ProducerWindow {
-    /// The window as the applied state has it.
+    /// Loads the window from the applied state.
     pub(super) fn of(row: ProducerRow) -> Option<Self> {
         let batches: VecDeque<_> = row
             .batches
@@ -89,14 +89,14 @@ impl ProducerWindow {
         (!batches.is_empty()).then_some(Self { epoch: row.epoch, batches })
     }
 
-    /// A window that begins with a batch.
+    /// Creates a window with one batch.
     pub(super) fn new(claim: &Claim, produced: Produced, origin: Origin) -> Self {
         let mut window = Self { epoch: claim.epoch, batches: VecDeque::new() };
         window.push(claim, produced, origin, |_| true);
         window
     }
 
-    /// Remembers a batch that was accepted; forgets old ones that are not `is_in_flight` any more.
+    /// Adds an accepted batch and evicts old ones that are no longer in flight.
     pub(super) fn push(
         &mut self,
         claim: &Claim,
@@ -124,7 +124,7 @@ impl ProducerWindow {
         }
     }
 
-    /// Whether a batch of it is in flight: then the window must stay.
+    /// Whether any batch is in flight. If so, the window must not be evicted.
     pub(super) fn is_in_flight(&self, is_in_flight: impl Fn(EntryHeader) -> bool) -> bool {
         self.batches.iter().any(|batch| batch.origin.is_some_and(|origin| is_in_flight(origin.entry)))
     }
@@ -162,7 +162,7 @@ impl ProducerWindow {
     }
 }
 
-/// Judges a batch against a window, if there is one.
+/// Validates a batch against a window, if there is one.
 pub(super) fn judge(window: Option<&ProducerWindow>, claim: &Claim) -> Verdict {
     window.map_or(Verdict::New, |window| window.judge(claim))
 }
@@ -198,7 +198,7 @@ mod tests {
 
     #[test]
     fn each_kind_of_batch_is_told_from_the_others() {
-        // Remembers 20..70 of 0..70.
+        // The window holds 20..70 of 0..70.
         let window = window(0, 7);
         for (claim, expected) in [
             (claim(1, 70, 1), Verdict::Next),

@@ -1,8 +1,8 @@
-//! The first sequence of each producer that was refused and that the state does not know.
+//! Each producer's earliest rejected sequence that the state does not have.
 //!
-//! Why: a producer that the state does not know may begin at any sequence, and in `async` modes the first batch of a
-//! term may be ahead. When batch 0 was refused, its producer has sent batch 1 already. Without this note batch 1 would
-//! be taken as the first one, and the retry of batch 0 as a duplicate: a lost record.
+//! A producer unknown to the state may start at any sequence, and in `async` modes a term's first batch may follow a
+//! gap. When batch 0 is rejected, batch 1 is already in flight. Without this record, batch 1 would be accepted as the
+//! first and the retry of batch 0 treated as a duplicate, which loses records.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use duolog_types::{ProducerEpoch, ProducerId, TopicPartition};
 
 use super::producer::Claim;
 
-/// Notes at most; when full all are forgotten, and the state alone decides, as in Kafka.
+/// Maximum tracked producers. At the limit all are dropped and the state alone decides, as in Kafka.
 const NOTES_MAX: usize = 65_536;
 
 #[derive(Debug, Default)]
@@ -20,7 +20,7 @@ pub(super) struct RefusedSequences {
 }
 
 impl RefusedSequences {
-    /// A batch was refused. The earliest one of the newest epoch is kept: a later run may have been refused first.
+    /// Records a rejected batch. Keeps the earliest of the newest epoch, because a later run may be rejected first.
     pub(super) fn note(&mut self, key: (TopicPartition, ProducerId), claim: &Claim) {
         if self.first.len() >= NOTES_MAX {
             self.first.clear();
@@ -32,7 +32,7 @@ impl RefusedSequences {
         }
     }
 
-    /// The sequence that has to come before this batch, if one is known.
+    /// The sequence that must precede this batch, if one is known.
     pub(super) fn missing_before(&self, key: (TopicPartition, ProducerId), claim: &Claim) -> Option<i32> {
         self.first
             .get(&key)
@@ -40,12 +40,12 @@ impl RefusedSequences {
             .map(|(_, first)| *first)
     }
 
-    /// Whether the batch is the earliest one that was refused.
+    /// Whether the batch is the earliest rejected one.
     pub(super) fn is_noted(&self, key: (TopicPartition, ProducerId), claim: &Claim) -> bool {
         self.first.get(&key) == Some(&(claim.epoch, claim.base_sequence))
     }
 
-    /// A batch of the producer was accepted.
+    /// Clears the record once a batch of the producer is accepted.
     pub(super) fn forget(&mut self, key: (TopicPartition, ProducerId)) {
         self.first.remove(&key);
     }

@@ -1,11 +1,11 @@
-//! What the sequencer asks the applied state.
+//! The sequencer's view of the applied state.
 
 use duolog_record::entry::Address;
 use duolog_state::rows::{HiddenRow, ProducerRow};
 use duolog_state::{StateError, TableReader, reader};
 use duolog_types::{Offset, ProducerId, TopicPartition};
 
-/// The applied state. What was reported as applied MUST be visible in it.
+/// The applied state. Every entry reported as applied MUST be visible in it.
 pub trait SequencerState {
     /// The log end offset; `None` when the partition is not hosted here.
     ///
@@ -19,14 +19,14 @@ pub trait SequencerState {
     /// When the tables fail: the replica stops.
     fn producer(&self, partition: TopicPartition, id: ProducerId) -> Result<Option<ProducerRow>, StateError>;
 
-    /// A hidden batch for a partition.
+    /// A deferred message of a partition.
     ///
     /// # Errors
     /// When the tables fail: the replica stops.
     fn hidden(&self, partition: TopicPartition, address: Address) -> Result<Option<HiddenRow>, StateError>;
 }
 
-/// The applied state as tables hold it.
+/// The applied state, read from the tables.
 pub struct TableState<'a>(pub &'a dyn TableReader);
 
 impl SequencerState for TableState<'_> {

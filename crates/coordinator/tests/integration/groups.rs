@@ -1,4 +1,4 @@
-//! Every rule of the classic group, one scenario each. The machine is called as its driver calls it; time is virtual.
+//! One scenario per rule of the classic group protocol, driven as in the broker, with virtual time.
 
 use crate::world::*;
 use bytes::Bytes;
@@ -15,7 +15,7 @@ fn two_members_join_sync_and_are_replicated_before_they_are_answered() {
     let (a, b) = (w.join(join("a", "")), w.join(join("b", "")));
     assert_eq!(w.phase(), Some(Phase::PreparingRebalance));
     w.pass(DELAY_MS);
-    assert!(w.parked(a) && w.parked(b), "b came during the delay: it is extended once");
+    assert!(w.parked(a) && w.parked(b), "b joined during the delay, which is extended once");
     w.pass(DELAY_MS);
     let (leader, follower) = (w.joined(a), w.joined(b));
     assert_eq!((leader.generation, &leader.leader, leader.members.len()), (1, &id("a-1"), 2));
@@ -26,7 +26,7 @@ fn two_members_join_sync_and_are_replicated_before_they_are_answered() {
     let before_leader = w.sync(sync("b-1", 1, &[]));
     assert!(w.parked(before_leader) && w.waiting.is_empty());
     let of_leader = w.sync(sync("a-1", 1, &[("a-1", "p0"), ("b-1", "p1"), ("made-up", "p2")]));
-    assert!(w.parked(before_leader) && w.parked(of_leader), "nobody is answered before the commit");
+    assert!(w.parked(before_leader) && w.parked(of_leader), "no response before the commit");
     w.commit_next();
     assert_eq!((w.assignment(of_leader), w.assignment(before_leader)), ("p0".into(), "p1".into()));
     let GroupCommand::Group(GroupRecord::Snapshot(snapshot)) = &w.committed[0] else { panic!() };
@@ -53,7 +53,7 @@ fn a_cooperative_rebalance_is_two_of_them() {
     let mut w = World::new();
     w.stable(two());
     for generation in 2..=3 {
-        // The leader joins again, first for a new member's sake, then because partitions were given up.
+        // The leader rejoins, first for a new member, then because partitions were revoked.
         let a = w.join(join("a", "a-1"));
         let b = w.join(join("b", "b-1"));
         assert_eq!([a, b].map(|to| w.joined(to).generation), [generation; 2]);
@@ -160,7 +160,7 @@ fn an_id_that_is_never_used_is_forgotten_and_holds_up_a_rebalance_no_longer() {
     w.stable(two());
     w.join(JoinRequest { requires_member_id: true, ..join("c", "") });
     let (a, b) = (w.join(join("a", "a-1")), w.join(join("b", "b-1")));
-    assert!(w.parked(a) && w.parked(b), "c may yet come");
+    assert!(w.parked(a) && w.parked(b), "c may still join");
     w.pass(u64::from(SESSION_MS));
     assert_eq!([a, b].map(|to| w.joined(to).generation), [2; 2]);
 }
@@ -173,14 +173,14 @@ fn a_static_member_restarts_without_a_rebalance() {
         w.log = Log::Waits;
         let back =
             w.join(JoinRequest { supports_skipping_assignment: supports_skipping, ..join_static(instance, "2") });
-        assert!(w.parked(back), "answered once its new id is committed");
+        assert!(w.parked(back), "the response waits for the new id to commit");
         w.commit_next();
         let (reply, is_leader) = (w.joined(back), instance == "s");
         let (new, old) = (format!("{instance}-2"), format!("{instance}-1"));
         assert_eq!((reply.generation, &reply.member_id, w.phase()), (1, &id(&new), Some(Phase::Stable)));
         assert_eq!(reply.skip_assignment, is_leader && supports_skipping);
         let leader = if is_leader && supports_skipping { "s-2" } else { "s-1" };
-        assert_eq!(reply.leader, id(leader), "an older client must not take itself for the leader");
+        assert_eq!(reply.leader, id(leader), "an older client must not consider itself the leader");
         let again = w.sync(sync(&new, 1, &[]));
         assert_eq!(w.assignment(again), old, "it has its old assignment");
         assert_eq!(w.beat_static(&old, Some(instance), 1), Err(GroupError::FencedInstanceId));
@@ -207,7 +207,7 @@ fn a_static_member_that_is_replaced_while_it_waits_is_fenced() {
     w.pass(2 * DELAY_MS);
     assert_eq!(w.joined(second).member_id, id("s-2"));
     let third = w.join(join_static("s", "3"));
-    assert_eq!(w.joined(third).generation, 2, "a replacement between join and sync begins anew");
+    assert_eq!(w.joined(third).generation, 2, "a replacement between join and sync restarts the rebalance");
 }
 
 #[test]
@@ -310,7 +310,7 @@ fn the_leader_leaves_and_another_takes_its_place() {
     assert_eq!(w.phase(), Some(Phase::Empty));
 }
 
-/// Of an id that was given out and never joined, as a client leaves that is closed before its second JoinGroup.
+/// A pending member id, as left by a client that closes before its second JoinGroup.
 #[test]
 fn an_id_that_leaves_unused_disturbs_nobody() {
     let mut w = World::new();
@@ -319,13 +319,13 @@ fn an_id_that_leaves_unused_disturbs_nobody() {
     w.join(new.clone());
     assert_eq!(w.leave(&[("c-1", "")]), [Ok(())]);
     assert_eq!((w.phase(), w.beat("a-1", 1)), (Some(Phase::Stable), Ok(())));
-    assert_eq!(w.leave(&[("c-1", "")]), [Err(GroupError::UnknownMemberId)], "it was forgotten");
+    assert_eq!(w.leave(&[("c-1", "")]), [Err(GroupError::UnknownMemberId)], "the id expired");
 
     w.join(new);
     let (a, b) = (w.join(join("a", "a-1")), w.join(join("b", "b-1")));
-    assert!(w.parked(a) && w.parked(b), "c may yet come");
+    assert!(w.parked(a) && w.parked(b), "c may still join");
     assert_eq!(w.leave(&[("c-1", "")]), [Ok(())]);
-    assert_eq!([a, b].map(|to| w.joined(to).generation), [2; 2], "a rebalance that waited for it goes on");
+    assert_eq!([a, b].map(|to| w.joined(to).generation), [2; 2], "a rebalance that waited for it proceeds");
 }
 
 #[test]
@@ -346,7 +346,7 @@ fn a_group_is_full_at_its_maximum() {
     for member in ["", "x-1"] {
         let refused = w.join(join("x", member));
         assert_eq!(w.refused(refused), GroupError::GroupMaxSizeReached);
-        assert_eq!(w.phase(), Some(Phase::Stable), "who is turned away disturbs nobody");
+        assert_eq!(w.phase(), Some(Phase::Stable), "a rejected join causes no rebalance");
     }
 }
 
@@ -358,7 +358,7 @@ fn a_member_names_no_more_protocols_than_clients_have_assignors() {
     let first = |count: usize| protocols(&names[..count].iter().map(String::as_str).collect::<Vec<_>>());
     let refused = w.join(JoinRequest { protocols: first(65), ..join("c", "") });
     assert_eq!(w.refused(refused), GroupError::InconsistentGroupProtocol);
-    assert_eq!(w.phase(), Some(Phase::Stable), "who is turned away disturbs nobody");
+    assert_eq!(w.phase(), Some(Phase::Stable), "a rejected join causes no rebalance");
     let taken = w.join(JoinRequest { protocols: first(64), ..join("c", "") });
     assert!(w.parked(taken));
     assert_eq!(w.phase(), Some(Phase::PreparingRebalance));
@@ -374,7 +374,7 @@ fn a_member_brings_no_more_than_can_be_replicated() {
     };
     let refused = w.join(large((4 << 20) + 1));
     assert_eq!(w.refused(refused), GroupError::InconsistentGroupProtocol);
-    assert_eq!(w.phase(), Some(Phase::Stable), "who is turned away disturbs nobody");
+    assert_eq!(w.phase(), Some(Phase::Stable), "a rejected join causes no rebalance");
     let taken = w.join(large(4 << 20));
     assert!(w.parked(taken));
 }

@@ -1,8 +1,8 @@
-//! Clients that follow the protocol, and some that do not, in any order, over a log that commits, fails and fails over.
+//! Randomized group tests: correct and incorrect clients in any order, over a log that commits, fails and fails over.
 //!
-//! Held after every step: the generation never goes back while one node leads, nor in the log; every member of a stable
-//! group has an assignment of its own; what is durable and stable agrees with what is served. At the end, once time has
-//! passed all deadlines, every request was answered, and only once.
+//! Checked after every step: the generation never decreases under one leader or in the log; every member of a stable
+//! group has its own assignment; a stable group's durable and live states agree. Checked after all deadlines: every
+//! request got exactly one response.
 
 use crate::world::*;
 use duolog_coordinator::groups::*;
@@ -34,14 +34,14 @@ enum Step {
     },
     Delete,
     DeleteOffsets,
-    /// A look long after everything.
+    /// An expiry scan in the far future.
     Expire,
-    /// Everybody joins or joins again, time passes, everybody syncs, everything is committed: what clients strive for.
+    /// A complete rebalance: all clients join, time passes, all sync, and all proposals commit.
     Settle,
     Pass(u64),
     CommitNext,
     FailNext(ProposalFailure),
-    /// The answer is "unknown", and it is committed all the same.
+    /// The outcome is reported as unknown, but the proposal commits.
     CommitNextUnseen,
     FailOver,
 }
@@ -68,7 +68,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What a client knows.
+/// A client's view of the group.
 #[derive(Debug, Clone, Default)]
 struct Client {
     member_id: String,
@@ -188,7 +188,7 @@ impl Run {
         self.check();
     }
 
-    /// Clients take in the answers to their JoinGroups.
+    /// Clients process their JoinGroup responses.
     fn learn(&mut self) {
         let clients = &mut self.clients;
         let replies = &self.world.replies;
@@ -258,7 +258,7 @@ impl Run {
         self.learn();
         self.check();
         self.world.pass(1_000_000);
-        assert_eq!(self.world.replies.len() as u64, self.world.asked, "every request is answered");
+        assert_eq!(self.world.replies.len() as u64, self.world.asked, "every request gets a response");
         assert!(self.world.phase().is_none_or(|phase| phase == Phase::Empty), "{:?}", self.world.phase());
         assert_eq!(self.world.deadline, None);
         let mut generation = 0;

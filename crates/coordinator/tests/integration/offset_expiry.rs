@@ -1,4 +1,4 @@
-//! Whose committed offsets go, and when: OffsetDelete by an administrator, expiry by age, deletion of topics.
+//! Removal of committed offsets by OffsetDelete, expiry and topic deletion.
 
 use crate::world::*;
 use bytes::Bytes;
@@ -8,7 +8,7 @@ use duolog_types::{TimestampMs, TopicPartition};
 
 const RETENTION_MS: i64 = 100;
 
-/// A member of a group of consumers that subscribes to topic "read".
+/// A consumer that subscribes to topic "read".
 fn reader(name: &str, member: &str) -> JoinRequest {
     let metadata = Bytes::from_static(b"\0\x01\0\0\0\x01\0\x04read\xff\xff\xff\xff");
     JoinRequest { protocols: vec![MemberProtocol { name: "range".to_owned(), metadata }], ..join(name, member) }
@@ -28,7 +28,7 @@ fn rule(now: i64, empty_since: Option<i64>) -> ExpiryRule {
     ExpiryRule { now: TimestampMs(now), empty_since: empty_since.map(TimestampMs), retention_ms: RETENTION_MS }
 }
 
-/// Number of offsets that go, and whether the group goes with them.
+/// The number of expired offsets, and whether the group is deleted too.
 fn expired(w: &World, offsets: &[StoredOffset], rule: ExpiryRule) -> Option<(usize, bool)> {
     w.machine.expired(&group(), offsets, &rule).map(|expired| (expired.offsets.len(), expired.removes_group))
 }
@@ -61,16 +61,16 @@ fn offsets_of_a_group_without_members_ever_live_from_their_commit() {
 #[test]
 fn offsets_of_an_empty_group_live_from_the_later_of_its_end_and_their_commit() {
     let w = empty();
-    for (commit, empty_since, now, goes) in [
+    for (commit, empty_since, now, expires) in [
         (5, Some(50), 149, false),
         (5, Some(50), 150, true),
         (80, Some(50), 150, false),
         (80, Some(50), 180, true),
-        // A row of a build that did not note the time.
+        // A row from a build that did not record the time.
         (5, None, 105, true),
     ] {
         let found = expired(&w, &[stored(Some("read"), commit)], rule(now, empty_since));
-        assert_eq!(found, goes.then_some((1, true)), "committed {commit}, empty since {empty_since:?}, now {now}");
+        assert_eq!(found, expires.then_some((1, true)), "committed {commit}, empty since {empty_since:?}, now {now}");
     }
 }
 
@@ -82,7 +82,7 @@ fn a_stable_group_keeps_what_it_subscribes_to() {
     assert_eq!(expired(&w, &[stored(Some("other"), 5)], rule(10_000, None)), Some((1, false)));
     let mut w = World::new();
     w.stable(two_of_unknown_subscription());
-    assert_eq!(expired(&w, &[stored(Some("other"), 5)], rule(10_000, None)), None, "nobody knows what they read");
+    assert_eq!(expired(&w, &[stored(Some("other"), 5)], rule(10_000, None)), None, "the subscription is unknown");
 }
 
 fn two_of_unknown_subscription() -> Vec<JoinRequest> {
@@ -164,9 +164,9 @@ fn an_administrator_deletes_offsets_that_nobody_subscribes_to() {
 #[test]
 fn the_retention_time_of_a_commit_replaces_the_brokers() {
     for w in [offsets_only(), empty()] {
-        for (expiry, now, goes) in [(1_000, 999, false), (1_000, 1_000, true), (10, 10, true)] {
+        for (expiry, now, expires) in [(1_000, 999, false), (1_000, 1_000, true), (10, 10, true)] {
             let offset = StoredOffset { expire_timestamp: Some(TimestampMs(expiry)), ..stored(Some("t"), 5) };
-            assert_eq!(expired(&w, &[offset], rule(now, Some(5))).is_some(), goes, "until {expiry}, at {now}");
+            assert_eq!(expired(&w, &[offset], rule(now, Some(5))).is_some(), expires, "until {expiry}, at {now}");
         }
     }
 }

@@ -1,8 +1,9 @@
-//! Consumers of one group that receive, acknowledge, move and lose messages, with fail-overs in between, over the real state machine.
+//! Pop tests over the real state machine: consumers of one group receive, acknowledge, reschedule and lose messages
+//! across failovers.
 //!
-//! Held after every step: the applied state is what the queue says; a message is delivered again only when its time was over; in
-//! a message group nothing is delivered before an earlier one is settled, unless right behind it. At the end every wanted message
-//! was settled.
+//! Checked after every step: the applied state matches the queue; a message is redelivered only after its timeout; a
+//! message of a message group is delivered only after its predecessors are settled or directly after them. Checked at
+//! the end: every matching message is settled.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +18,7 @@ use proptest::prelude::*;
 const TP: TopicPartition = TopicPartition { topic: TopicId([7; 16]), partition: 3 };
 const ATTEMPTS_MAX: u32 = 4;
 const BURIAL_MS: i64 = 50;
-/// So that a few messages reach them.
+/// Small enough for a few messages to reach.
 const NARROW: Bounds = Bounds { held_max: 3, ahead: 1 };
 
 fn connection_of(keeper: u8) -> ConnectionId {
@@ -26,13 +27,13 @@ fn connection_of(keeper: u8) -> ConnectionId {
 
 #[derive(Debug, Clone)]
 enum Step {
-    /// A record of this message group (0: none); whether the filter wants it.
+    /// A record of this message group (0: none), and whether it matches the filter.
     Append(u64, bool),
     Receive {
         count: usize,
         invisible_ms: i64,
         keeper: Option<u8>,
-        /// So many of those that are due again can be read; then the rest is given back, and nothing new is taken.
+        /// Only this many redeliveries can be read. The rest are released and no new message is acquired.
         readable: Option<usize>,
     },
     Acknowledge(usize),
@@ -41,15 +42,15 @@ enum Step {
         invisible_ms: i64,
     },
     Keep(u8),
-    /// A consumer ends.
+    /// A consumer shuts down.
     Release(u8),
-    /// The answer with the delivery of a receipt is given once more.
+    /// A receipt handle's delivery is resent.
     AnswerAgain(usize),
-    /// The consumer of a receipt never got it.
+    /// A receipt handle's message never reached its consumer.
     GiveBack(usize),
     Pass(i64),
     Touch,
-    /// Back or forth by this many messages.
+    /// Seeks by this many messages, in either direction.
     Seek(i64),
     Forget,
     FailOver,
@@ -82,14 +83,14 @@ struct World {
     now: i64,
     next_id: u128,
     readable: usize,
-    /// Receipts that consumers hold, good or not.
+    /// Receipt handles that consumers hold, valid or not.
     receipts: Vec<(DeliveryId, Offset)>,
-    /// When each message that is out is due.
+    /// The due time of each pending message.
     due: BTreeMap<Offset, i64>,
     settled: BTreeSet<Offset>,
-    /// How often each message was delivered, not counting what its consumer never got.
+    /// Delivery count per message, excluding deliveries that never reached the consumer.
     attempts: BTreeMap<Offset, u32>,
-    /// Messages that were delivered as often as is allowed, by their last delivery.
+    /// Messages that reached the maximum attempts, by their last delivery.
     exhausted: Vec<(DeliveryId, Offset)>,
 }
 
@@ -170,7 +171,7 @@ impl World {
             let offset = message.offset;
             assert!(self.log[offset.0 as usize].1, "{offset} was not wanted");
             assert!(!self.settled.contains(&offset), "{offset} was settled");
-            assert!(self.due.get(&offset).is_none_or(|due| *due <= self.now), "{offset} is out");
+            assert!(self.due.get(&offset).is_none_or(|due| *due <= self.now), "{offset} is still invisible");
             let attempts = self.attempts.entry(offset).or_default();
             *attempts += 1;
             assert_eq!(message.attempt, *attempts, "attempts of {offset}");
@@ -245,7 +246,7 @@ impl World {
                     self.propose(update);
                     self.receipts.push((new, receipt.1));
                     self.due.insert(receipt.1, due);
-                    assert!(!self.queue.is_out(receipt.0, receipt.1), "the old receipt is worth nothing");
+                    assert!(!self.queue.is_out(receipt.0, receipt.1), "the old receipt handle is invalid");
                 }
             }
             Step::AnswerAgain(receipt) if !self.receipts.is_empty() => {
@@ -271,7 +272,7 @@ impl World {
                 let (receipt, new) = (self.receipts[receipt % self.receipts.len()], self.id());
                 if let Some(update) = self.queue.give_back(receipt, new, TimestampMs(self.now)) {
                     self.propose(update);
-                    // Nobody has the new receipt.
+                    // No consumer has the new receipt handle.
                     self.due.insert(receipt.1, self.now);
                     *self.attempts.get_mut(&receipt.1).expect("it was delivered") -= 1;
                 }
@@ -294,7 +295,7 @@ impl World {
                 let update = self.queue.release(&keeper.to_string(), TimestampMs(self.now + 20));
                 for (id, due) in &update.extended {
                     for message in self.queue.delivery(*id) {
-                        assert!(self.due[&message.offset] > due.0, "nothing is out for longer than before");
+                        assert!(self.due[&message.offset] > due.0, "no due time is extended");
                         self.due.insert(message.offset, due.0);
                     }
                 }
@@ -330,7 +331,7 @@ impl World {
         self.begin_at(to);
     }
 
-    /// What lies before counts as settled, everything else comes anew.
+    /// Messages before the offset are settled; all others are delivered again.
     fn begin_at(&mut self, offset: Offset) {
         self.settled = (0..offset.0).map(Offset).collect();
         self.due.clear();
@@ -346,7 +347,7 @@ impl World {
         assert!(applied.cursor() <= self.queue.cursor());
     }
 
-    /// Consumers that do everything right, until nothing comes any more.
+    /// Runs well-behaved consumers until the queue is drained.
     fn settle_all(&mut self) {
         for _ in 0..10_000 {
             self.now += 1_000;
@@ -391,7 +392,7 @@ fn what_waits_behind_its_message_group_comes_when_the_first_is_settled() {
         world.run(Step::Append(group, true));
     }
     world.receive(1, 100, None);
-    // The rest of group 1 is held, and nobody has a receipt for it; group 2 goes on.
+    // The rest of group 1 is held and has no receipt handle; group 2 continues.
     world.receive(5, 100, None);
     assert_eq!(world.receipts.iter().map(|(_, offset)| offset.0).collect::<Vec<_>>(), [0, 2]);
     assert_eq!(world.queue.pending(), 4);
@@ -404,7 +405,7 @@ fn what_waits_behind_its_message_group_comes_when_the_first_is_settled() {
     assert_eq!(world.receipts.iter().map(|(_, offset)| offset.0).collect::<Vec<_>>(), [0, 2, 1, 3]);
 }
 
-/// Its consumer has waited for so long that another one has the first of them.
+/// The delivery timed out and another consumer now has its first messages.
 #[test]
 fn the_rest_of_a_lost_answer_waits_for_what_another_consumer_has() {
     let mut queue = PopQueue::load(group(), TP, Offset(0), PopState::default());
@@ -420,12 +421,12 @@ fn the_rest_of_a_lost_answer_waits_for_what_another_consumer_has() {
     assert!(queue.may_answer_again(DeliveryId(1)));
     take(&mut queue, 2, 3, 10);
     assert!(queue.may_answer_again(DeliveryId(2)));
-    assert!(!queue.may_answer_again(DeliveryId(1)), "the first three are out elsewhere");
+    assert!(!queue.may_answer_again(DeliveryId(1)), "the first three are in another delivery");
     queue.settle(&[0, 1, 2].map(|offset| (DeliveryId(2), Offset(offset))));
     assert!(queue.may_answer_again(DeliveryId(1)) && !queue.may_answer_again(DeliveryId(2)));
 }
 
-/// The leader that took these messages out may have ended before its answer was written.
+/// The leader that acquired these messages may have crashed before it wrote the response.
 #[test]
 fn after_a_fail_over_only_what_the_consumer_surely_has_is_kept_for_it() {
     let mut world = World::new();
@@ -435,17 +436,17 @@ fn after_a_fail_over_only_what_the_consumer_surely_has_is_kept_for_it() {
     world.receive(2, 100, Some(1));
     world.run(Step::FailOver);
     world.run(Step::Keep(1));
-    assert!(world.due.values().all(|due| *due == 1_100), "nobody knows whether the answer came: {:?}", world.due);
+    assert!(world.due.values().all(|due| *due == 1_100), "the response may be lost: {:?}", world.due);
     world.acknowledge(world.receipts[0]);
     world.run(Step::Keep(1));
-    assert_eq!(world.due.get(&Offset(1)), Some(&1_100), "it is not due soon enough to be prolonged");
+    assert_eq!(world.due.get(&Offset(1)), Some(&1_100), "it is not due soon enough to be renewed");
     world.run(Step::Pass(60));
     world.run(Step::Keep(1));
     assert_eq!(world.due.get(&Offset(1)), Some(&1_360), "the consumer has settled its neighbour, so it has this one");
     world.check();
 }
 
-/// An answer that was lost must not keep its messages as long as the consumer lives.
+/// A lost response must not block its messages for as long as the consumer lives.
 #[test]
 fn a_sign_of_life_prolongs_what_came_over_its_connection() {
     let mut queue = PopQueue::load(group(), TP, Offset(0), PopState::default());
@@ -467,13 +468,13 @@ fn a_sign_of_life_prolongs_what_came_over_its_connection() {
         update.extended.iter().map(|(id, _)| id.0).collect::<Vec<_>>()
     };
     assert_eq!(live(&mut queue, 1, 30), [7], "the others may be lost");
-    // It came once: whatever the consumer's connection is now.
+    // Once received, a delivery is renewed over any connection.
     assert_eq!(live(&mut queue, 3, 60), [7]);
     queue.settle(&[(DeliveryId(9), Offset(4))]);
-    assert_eq!(live(&mut queue, 3, 90), [7, 9], "a message of it is settled, so it has come");
+    assert_eq!(live(&mut queue, 3, 90), [7, 9], "a message of it is settled, so it was received");
 }
 
-/// Its consumer may have another connection by the time that it is due soon. A sign of life at once may have crossed the answer.
+/// The consumer may reconnect before the delivery is due. An immediate heartbeat may predate the response.
 #[test]
 fn an_answer_has_come_long_before_its_delivery_is_due() {
     for (first_sign, prolonged) in [(1_000, 0), (10_000, 1)] {
@@ -492,7 +493,7 @@ fn an_answer_has_come_long_before_its_delivery_is_due() {
     }
 }
 
-/// What a consumer has forgotten stays out as long as it lives, but not for ever.
+/// A delivery that a live consumer has lost track of is renewed only for a limited time.
 #[test]
 fn a_delivery_is_not_prolonged_without_end() {
     let mut queue = PopQueue::load(group(), TP, Offset(0), PopState::default());
@@ -508,11 +509,11 @@ fn a_delivery_is_not_prolonged_without_end() {
     };
     assert_eq!((live(10), live(30), live(80)), (vec![], vec![90], vec![140]));
     assert_eq!((live(130), live(189)), (vec![190], vec![249]));
-    assert_eq!((live(240), live(300)), (vec![], vec![]), "180 ms after the first sign of life");
+    assert_eq!((live(240), live(300)), (vec![], vec![]), "180 ms after the first heartbeat");
 }
 
-/// A message group that holds as much as it may, and a delivery of it that came to an end before the one with its first message: what waits
-/// must not hide the one that it waits for.
+/// A message group at its held limit, where a later delivery times out before the one with the first message. The
+/// blocked messages must not hide their predecessor.
 #[test]
 fn the_first_of_a_message_group_comes_again_however_much_waits_behind_it() {
     let mut queue = PopQueue::load(group(), TP, Offset(0), PopState::default());
@@ -525,13 +526,13 @@ fn the_first_of_a_message_group_comes_again_however_much_waits_behind_it() {
         taken
     };
     assert_eq!(take(&mut queue, 6, 0), [0, 1, 2, 3, 4, 5]);
-    // Its consumer wants the first one later than the others.
+    // The consumer postpones the first message past the others.
     queue.move_message((DeliveryId(10), Offset(0)), DeliveryId(2), TimestampMs(150)).unwrap();
     assert_eq!(take(&mut queue, 4, 149), [0_i64; 0], "all of them wait for the first one");
     assert_eq!(take(&mut queue, 4, 150), [0, 1, 2, 3]);
 }
 
-/// Otherwise it would be a dead letter before anybody has seen it.
+/// Otherwise it would be dead-lettered without ever being delivered.
 #[test]
 fn a_message_that_cannot_be_read_uses_up_no_attempt() {
     let mut queue = PopQueue::load(group(), TP, Offset(0), PopState::default());

@@ -1,4 +1,4 @@
-//! libFuzzer on opening a damaged commit log; see [`duolog_fuzz::recovery`].
+//! libFuzzer on the recovery of a corrupt commit log; see [`duolog_fuzz::recovery`].
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(init: duolog_fuzz::seeds::write(duolog_fuzz::recovery::seeds()), |input: &[u8]| {

@@ -1,5 +1,5 @@
-//! AlterConfigs (33), versions 0–2: the given configs take the place of all that a topic has. Older than
-//! IncrementalAlterConfigs, and still what some clients send.
+//! AlterConfigs (33), versions 0–2: replaces all configs of a topic. It predates IncrementalAlterConfigs, but some
+//! clients still send it.
 
 use std::collections::BTreeSet;
 
@@ -33,13 +33,13 @@ pub(crate) async fn handle<B: BrokerApi>(
     let mut seen = BTreeSet::new();
     let mut responses = Vec::with_capacity(request.resources.len());
     for resource in request.resources {
-        let answer = AlterConfigsResourceResponse::default()
+        let response = AlterConfigsResourceResponse::default()
             .with_resource_type(resource.resource_type)
             .with_resource_name(resource.resource_name.clone());
         let is_first = seen.insert((resource.resource_type, resource.resource_name.clone()));
         responses.push(match replace(&context, resource, is_first, request.validate_only).await {
-            Ok(()) => answer.with_error_message(None),
-            Err((code, sentence)) => answer.with_error_code(code).with_error_message(sentence),
+            Ok(()) => response.with_error_message(None),
+            Err((code, message)) => response.with_error_code(code).with_error_message(message),
         });
     }
     AlterConfigsResponse::default().with_responses(responses)
@@ -51,18 +51,18 @@ async fn replace<B: BrokerApi>(
     is_first: bool,
     validate_only: bool,
 ) -> Result<(), Refused> {
-    let refuse = |sentence: String| context.refusal(ResponseError::InvalidRequest, sentence);
+    let reject = |message: String| context.refusal(ResponseError::InvalidRequest, message);
     if !is_first {
-        return Err(refuse(format!("resource {} is named more than once in the request", resource.resource_name)));
+        return Err(reject(format!("resource {} is named more than once in the request", resource.resource_name)));
     }
     match resource.resource_type {
         RESOURCE_TOPIC => {
-            let edit = ConfigEdit::Replacement(configs(&resource).map_err(refuse)?);
+            let edit = ConfigEdit::Replacement(configs(&resource).map_err(reject)?);
             let name = resource.resource_name.to_string();
             context.broker.alter_topic_config(name, edit, validate_only).await.map_err(|error| context.failure(&error))
         }
         RESOURCE_GROUP => {
-            let edit = ConfigEdit::Replacement(configs(&resource).map_err(refuse)?);
+            let edit = ConfigEdit::Replacement(configs(&resource).map_err(reject)?);
             let group = GroupId(resource.resource_name.to_string());
             context.broker.alter_group_config(group, edit, validate_only).await.map_err(|error| context.failure(&error))
         }

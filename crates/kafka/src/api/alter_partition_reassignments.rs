@@ -1,7 +1,7 @@
 //! AlterPartitionReassignments (45), versions 0 and 1. KIP-455, KIP-860.
 //!
-//! A partition has the replicas of its broker group, and a broker group moves as a whole: whoever asks for what a partition has already
-//! is told that it is done, everybody else what moves replicas here.
+//! A partition has the replicas of its broker group, which moves as a unit. A request for the current replicas
+//! succeeds. Any other request gets an error that names the commands for moving replicas.
 
 use duolog_broker::api::{BrokerApi, PartitionView};
 use kafka_protocol::ResponseError;
@@ -44,11 +44,11 @@ pub(crate) async fn handle<B: BrokerApi>(
             let present = view.and_then(|view| {
                 view.partitions.iter().find(|present| i64::from(present.partition) == i64::from(wanted.partition_index))
             });
-            let (code, sentence) = outcome(&context, &topic.name, present, &wanted);
+            let (code, message) = outcome(&context, &topic.name, present, &wanted);
             ReassignablePartitionResponse::default()
                 .with_partition_index(wanted.partition_index)
                 .with_error_code(code)
-                .with_error_message(sentence)
+                .with_error_message(message)
         });
         let partitions = partitions.collect();
         ReassignableTopicResponse::default().with_name(topic.name).with_partitions(partitions)
@@ -68,21 +68,21 @@ fn outcome<B: BrokerApi>(
 ) -> (i16, Option<StrBytes>) {
     let index = wanted.partition_index;
     let Some(present) = present else {
-        let sentence = format!("there is no partition {index} of a topic {}", topic.0);
-        return context.refusal(ResponseError::UnknownTopicOrPartition, sentence);
+        let message = format!("partition {index} of topic {} does not exist", topic.0);
+        return context.refusal(ResponseError::UnknownTopicOrPartition, message);
     };
     match &wanted.replicas {
         // Null cancels a reassignment.
-        None => context.refusal(ResponseError::NoReassignmentInProgress, "no reassignment is in progress, ever"),
+        None => context.refusal(ResponseError::NoReassignmentInProgress, "no reassignment is in progress"),
         Some(replicas) if *replicas == broker_ids(&present.replicas) => (0, None),
         Some(replicas) => {
-            let sentence = format!(
-                "partition {index} has the replicas {} of its broker group and was asked to have {}; partitions are not moved one by \
+            let message = format!(
+                "partition {index} has the replicas {} of its broker group and cannot be reassigned to {}; partitions are not moved one by \
                  one: `duolog cluster replace`, `add-node` and `remove-node` move the replicas of a node",
                 listed(&broker_ids(&present.replicas)),
                 listed(replicas)
             );
-            context.refusal(ResponseError::InvalidReplicaAssignment, sentence)
+            context.refusal(ResponseError::InvalidReplicaAssignment, message)
         }
     }
 }

@@ -1,4 +1,4 @@
-//! ApiVersions (18), versions 0–4: what this server speaks. KIP-35, KIP-511.
+//! ApiVersions (18), versions 0–4: the supported APIs and versions. KIP-35, KIP-511.
 
 use duolog_broker::api::BrokerApi;
 use kafka_protocol::ResponseError;
@@ -14,8 +14,9 @@ use crate::shape::{Kind, Shape, field};
 pub(crate) const SHAPE: Shape =
     Shape { flexible_from: 3, fields: &[field(Kind::String).from(3), field(Kind::String).from(3)] };
 
-/// `kafka-features describe` wants to be told of one feature. The level says which Kafka's catalog this one is like, and nothing
-/// hangs on it; features that clients act upon (`transaction.version`, `group.version`, …) are absent until they are there.
+/// `kafka-features describe` needs at least one feature. The level names the Kafka release whose metadata the catalog
+/// resembles, and has no effect. Features that clients act on (`transaction.version`, `group.version`, …) are omitted
+/// until they are implemented.
 const METADATA_VERSION: StrBytes = StrBytes::from_static_str("metadata.version");
 /// 3.3-IV3, the lowest that Kafka 4 knows.
 const METADATA_LEVEL_MIN: i16 = 7;
@@ -32,7 +33,8 @@ pub(crate) async fn handle<B: BrokerApi>(
     response()
 }
 
-/// The answer to a version that is not supported; to be encoded as version 0, from which the client learns what is.
+/// Response to an unsupported version. It must be encoded as version 0, so that the client can read the supported
+/// versions.
 pub(crate) fn unsupported_version<B: BrokerApi>(context: &Context<B>) -> ApiVersionsResponse {
     let code = ResponseError::UnsupportedVersion.code();
     context.metrics.count_error(code);

@@ -25,15 +25,15 @@ pub(crate) async fn handle<B: BrokerApi>(
     }
     .into_iter();
     let results = wanted.into_iter().map(|acl| {
-        let refused = match acl {
-            Err(sentence) => Some(context.refusal(ResponseError::InvalidRequest, sentence)),
+        let rejection = match acl {
+            Err(message) => Some(context.refusal(ResponseError::InvalidRequest, message)),
             Ok(_) => match created.next() {
                 Some(result) => result.err().map(|error| context.failure(&error)),
-                None => Some(context.refusal(ResponseError::UnknownServerError, "the broker gave no result")),
+                None => Some(context.refusal(ResponseError::UnknownServerError, "the broker returned no result")),
             },
         };
-        let (code, sentence) = refused.unwrap_or((0, None));
-        AclCreationResult::default().with_error_code(code).with_error_message(sentence)
+        let (code, message) = rejection.unwrap_or((0, None));
+        AclCreationResult::default().with_error_code(code).with_error_message(message)
     });
     let results = results.collect();
     CreateAclsResponse::default().with_results(results)

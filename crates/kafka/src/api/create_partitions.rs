@@ -1,4 +1,4 @@
-//! CreatePartitions (37), versions 0–3: topics grow. Answered once the catalog and every hosting broker group have the new
+//! CreatePartitions (37), versions 0–3. Responds once the catalog and every hosting broker group have the new
 //! partitions. KIP-195.
 
 use std::collections::BTreeMap;
@@ -37,7 +37,7 @@ pub(crate) async fn handle<B: BrokerApi>(
     for topic in &request.topics {
         *times_named.entry(topic.name.0.clone()).or_default() += 1;
     }
-    // A topic that is named twice is answered once, as in Kafka.
+    // A duplicate topic gets one result, as in Kafka.
     let mut names: Vec<_> = request.topics.iter().map(|topic| topic.name.clone()).collect();
     each_once(&mut names, Clone::clone);
     let wanted: Vec<NewPartitions> =
@@ -48,19 +48,19 @@ pub(crate) async fn handle<B: BrokerApi>(
     };
     let mut created = created.into_iter();
     let results = names.into_iter().map(|name| {
-        let refused = if times_named[&name.0] > 1 {
-            let sentence = format!("topic {} is named more than once in the request", name.0);
-            Some(context.refusal(ResponseError::InvalidRequest, sentence))
+        let rejection = if times_named[&name.0] > 1 {
+            let message = format!("topic {} is named more than once in the request", name.0);
+            Some(context.refusal(ResponseError::InvalidRequest, message))
         } else {
             match created.next() {
                 Some(result) => result.err().map(|error| context.failure(&error)),
-                None => {
-                    Some(context.refusal(ResponseError::UnknownServerError, "the broker gave no result for the topic"))
-                }
+                None => Some(
+                    context.refusal(ResponseError::UnknownServerError, "the broker returned no result for the topic"),
+                ),
             }
         };
-        let (code, sentence) = refused.unwrap_or((0, None));
-        CreatePartitionsTopicResult::default().with_name(name).with_error_code(code).with_error_message(sentence)
+        let (code, message) = rejection.unwrap_or((0, None));
+        CreatePartitionsTopicResult::default().with_name(name).with_error_code(code).with_error_message(message)
     });
     let results = results.collect();
     CreatePartitionsResponse::default().with_results(results)

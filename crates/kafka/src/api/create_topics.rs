@@ -1,4 +1,4 @@
-//! CreateTopics (19), versions 2–7. Answered once the catalog and every hosting broker group have the topic.
+//! CreateTopics (19), versions 2–7. Responds once the catalog and every hosting broker group have the topic.
 
 use std::collections::BTreeMap;
 
@@ -52,21 +52,21 @@ pub(crate) async fn handle<B: BrokerApi>(
     let mut created = created.into_iter();
 
     let results = names.into_iter().map(|name| {
-        let answer = CreatableTopicResult::default()
+        let response = CreatableTopicResult::default()
             .with_name(name.clone())
             .with_num_partitions(-1)
             .with_replication_factor(-1)
             .with_error_message(None);
         if times_named[&name.0] > 1 {
-            let sentence = format!("topic {} is named more than once in the request", name.0);
-            return failed(answer, context.refusal(ResponseError::InvalidRequest, sentence));
+            let message = format!("topic {} is named more than once in the request", name.0);
+            return failed(response, context.refusal(ResponseError::InvalidRequest, message));
         }
         match created.next() {
-            Some(Ok(topic)) => described(answer, version, topic),
-            Some(Err(error)) => failed(answer, context.failure(&error)),
+            Some(Ok(topic)) => described(response, version, topic),
+            Some(Err(error)) => failed(response, context.failure(&error)),
             None => failed(
-                answer,
-                context.refusal(ResponseError::UnknownServerError, "the broker gave no result for the topic"),
+                response,
+                context.refusal(ResponseError::UnknownServerError, "the broker returned no result for the topic"),
             ),
         }
     });
@@ -88,17 +88,17 @@ fn new_topic(topic: CreatableTopic) -> NewTopic {
     }
 }
 
-fn failed(answer: CreatableTopicResult, (code, sentence): (i16, Option<StrBytes>)) -> CreatableTopicResult {
-    answer.with_error_code(code).with_error_message(sentence)
+fn failed(response: CreatableTopicResult, (code, message): (i16, Option<StrBytes>)) -> CreatableTopicResult {
+    response.with_error_code(code).with_error_message(message)
 }
 
-/// Partitions, replication and configs are told from version 5 on (KIP-525), the id from 7 on.
-fn described(answer: CreatableTopicResult, version: i16, topic: CreatedTopic) -> CreatableTopicResult {
-    let answer = if version >= 7 { answer.with_topic_id(uuid(topic.id)) } else { answer };
+/// Partitions, replication factor and configs are returned from version 5 (KIP-525), the id from version 7.
+fn described(response: CreatableTopicResult, version: i16, topic: CreatedTopic) -> CreatableTopicResult {
+    let response = if version >= 7 { response.with_topic_id(uuid(topic.id)) } else { response };
     if version < 5 {
-        return answer;
+        return response;
     }
-    answer
+    response
         .with_num_partitions(topic.partitions)
         .with_replication_factor(topic.replication_factor)
         .with_configs(Some(topic.configs.iter().map(config).collect()))

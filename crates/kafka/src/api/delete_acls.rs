@@ -1,4 +1,4 @@
-//! DeleteAcls (31), versions 1–3: deletes the ACLs that filters find. KIP-140, KIP-290.
+//! DeleteAcls (31), versions 1–3: deletes the ACLs that match the filters. KIP-140, KIP-290.
 
 use duolog_broker::api::BrokerApi;
 use duolog_types::{Acl, AclFilter};
@@ -26,8 +26,8 @@ pub(crate) async fn handle<B: BrokerApi>(
     }
     .into_iter();
     let results = filters.into_iter().map(|filter| {
-        let refused = match filter {
-            Err(sentence) => context.refusal(ResponseError::InvalidRequest, sentence),
+        let rejection = match filter {
+            Err(message) => context.refusal(ResponseError::InvalidRequest, message),
             Ok(None) => return DeleteAclsFilterResult::default(),
             Ok(Some(_)) => match deleted.next() {
                 Some(Ok(acls)) => {
@@ -35,10 +35,10 @@ pub(crate) async fn handle<B: BrokerApi>(
                     return DeleteAclsFilterResult::default().with_matching_acls(matching);
                 }
                 Some(Err(error)) => context.failure(&error),
-                None => context.refusal(ResponseError::UnknownServerError, "the broker gave no result"),
+                None => context.refusal(ResponseError::UnknownServerError, "the broker returned no result"),
             },
         };
-        DeleteAclsFilterResult::default().with_error_code(refused.0).with_error_message(refused.1)
+        DeleteAclsFilterResult::default().with_error_code(rejection.0).with_error_message(rejection.1)
     });
     let results = results.collect();
     DeleteAclsResponse::default().with_filter_results(results)

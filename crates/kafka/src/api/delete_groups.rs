@@ -1,4 +1,4 @@
-//! DeleteGroups (42), versions 0–2: groups without members go, with their committed offsets. KIP-229.
+//! DeleteGroups (42), versions 0–2: deletes empty groups and their committed offsets. KIP-229.
 
 use duolog_broker::api::BrokerApi;
 use futures_util::future::join_all;

@@ -31,7 +31,7 @@ pub(crate) async fn handle<B: BrokerApi>(
     request: DeleteRecordsRequest,
 ) -> DeleteRecordsResponse {
     let timeout_ms = request.timeout_ms;
-    // Of a partition that is named twice the last offset counts, as in Kafka.
+    // For a duplicate partition the last offset wins, as in Kafka.
     let mut wanted: BTreeMap<TopicName, BTreeMap<i32, i64>> = BTreeMap::new();
     for topic in request.topics {
         let offsets = topic.partitions.iter().map(|p| (p.partition_index, p.offset));
@@ -53,11 +53,11 @@ async fn delete<B: BrokerApi>(
     offset: i64,
     timeout_ms: i32,
 ) -> DeleteRecordsPartitionResult {
-    let answer = DeleteRecordsPartitionResult::default().with_partition_index(partition);
+    let response = DeleteRecordsPartitionResult::default().with_partition_index(partition);
     let before = (offset != TO_HIGH_WATERMARK).then_some(Offset(offset));
     let topic = TopicRef::Name(topic);
     match context.broker.delete_records(topic, partition, before, timeout_ms).await {
-        Ok(log_start) => answer.with_low_watermark(log_start.0),
-        Err(error) => answer.with_low_watermark(NO_LOW_WATERMARK).with_error_code(context.failure(&error).0),
+        Ok(log_start) => response.with_low_watermark(log_start.0),
+        Err(error) => response.with_low_watermark(NO_LOW_WATERMARK).with_error_code(context.failure(&error).0),
     }
 }

@@ -50,22 +50,22 @@ pub(crate) async fn handle<B: BrokerApi>(
     let mut deleted = deleted.into_iter();
 
     let results = named.into_iter().map(|(state, topic)| {
-        let answer = DeletableTopicResult::default().with_name(state.name).with_topic_id(state.topic_id);
+        let response = DeletableTopicResult::default().with_name(state.name).with_topic_id(state.topic_id);
         match topic.map(|_| deleted.next()) {
             Some(Some(Ok(topic))) if version >= 6 => {
-                answer.with_name(Some(topic_name(topic.name))).with_topic_id(uuid(topic.id))
+                response.with_name(Some(topic_name(topic.name))).with_topic_id(uuid(topic.id))
             }
-            Some(Some(Ok(_))) => answer,
-            Some(Some(Err(error))) => failed(answer, version, context.failure(&error)),
+            Some(Some(Ok(_))) => response,
+            Some(Some(Err(error))) => failed(response, version, context.failure(&error)),
             Some(None) => {
                 let failure =
-                    context.refusal(ResponseError::UnknownServerError, "the broker gave no result for the topic");
-                failed(answer, version, failure)
+                    context.refusal(ResponseError::UnknownServerError, "the broker returned no result for the topic");
+                failed(response, version, failure)
             }
             None => {
                 let failure =
                     context.refusal(ResponseError::InvalidRequest, "name each topic once, either by name or by id");
-                failed(answer, version, failure)
+                failed(response, version, failure)
             }
         }
     });
@@ -82,9 +82,9 @@ fn wanted(state: &DeleteTopicState) -> Option<TopicRef> {
 }
 
 fn failed(
-    answer: DeletableTopicResult,
+    response: DeletableTopicResult,
     version: i16,
-    (code, sentence): (i16, Option<StrBytes>),
+    (code, message): (i16, Option<StrBytes>),
 ) -> DeletableTopicResult {
-    answer.with_error_code(code).with_error_message(sentence.filter(|_| version >= 5))
+    response.with_error_code(code).with_error_message(message.filter(|_| version >= 5))
 }

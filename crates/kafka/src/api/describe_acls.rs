@@ -1,4 +1,4 @@
-//! DescribeAcls (29), versions 1–3: the ACLs that a filter finds. KIP-140, KIP-290.
+//! DescribeAcls (29), versions 1–3: the ACLs that match a filter. KIP-140, KIP-290.
 
 use std::collections::BTreeMap;
 
@@ -30,9 +30,9 @@ pub(crate) async fn handle<B: BrokerApi>(
     let filter = match filter {
         Ok(Some(filter)) => filter,
         Ok(None) => return DescribeAclsResponse::default(),
-        Err(sentence) => {
-            let (code, sentence) = context.refusal(ResponseError::InvalidRequest, sentence);
-            return DescribeAclsResponse::default().with_error_code(code).with_error_message(sentence);
+        Err(message) => {
+            let (code, message) = context.refusal(ResponseError::InvalidRequest, message);
+            return DescribeAclsResponse::default().with_error_code(code).with_error_message(message);
         }
     };
     let mut resources: BTreeMap<_, Vec<AclDescription>> = BTreeMap::new();

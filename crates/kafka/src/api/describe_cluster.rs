@@ -27,9 +27,9 @@ pub(crate) async fn handle<B: BrokerApi>(
             ENDPOINT_CONTROLLER => ResponseError::MismatchedEndpointType,
             _ => ResponseError::UnsupportedEndpointType,
         };
-        let sentence = format!("endpoint type {} was asked for, but this is a broker (type 1)", request.endpoint_type);
-        let (code, sentence) = context.refusal(code, sentence);
-        return DescribeClusterResponse::default().with_error_code(code).with_error_message(sentence);
+        let message = format!("endpoint type {} was requested, but this is a broker (type 1)", request.endpoint_type);
+        let (code, message) = context.refusal(code, message);
+        return DescribeClusterResponse::default().with_error_code(code).with_error_message(message);
     }
     let cluster = context.cluster(&caller, |_| false);
     let brokers = cluster

@@ -33,7 +33,7 @@ const TYPE_BOOLEAN: i8 = 1;
 const TYPE_STRING: i8 = 2;
 const TYPE_LONG: i8 = 5;
 
-/// What the request wants to see of each config.
+/// Details requested for each config.
 #[derive(Clone, Copy)]
 struct Wanted {
     version: i16,
@@ -64,25 +64,25 @@ pub(crate) async fn handle<B: BrokerApi>(
     each_once(&mut request.resources, |resource| (resource.resource_type, resource.resource_name.clone()));
     let room = AnswerRoom::default();
     let results = request.resources.into_iter().map(|resource| {
-        let answer = DescribeConfigsResult::default()
+        let response = DescribeConfigsResult::default()
             .with_resource_type(resource.resource_type)
             .with_resource_name(resource.resource_name.clone());
         let described = match room.refusal(&context) {
             None => describe(&context, wanted, &resource),
             Some(refusal) => Err(refusal),
         };
-        let answer = match described {
-            Ok(configs) => answer.with_configs(configs).with_error_message(None),
-            Err((code, sentence)) => answer.with_error_code(code).with_error_message(sentence),
+        let response = match described {
+            Ok(configs) => response.with_configs(configs).with_error_message(None),
+            Err((code, message)) => response.with_error_code(code).with_error_message(message),
         };
-        room.count(version, &answer);
-        answer
+        room.count(version, &response);
+        response
     });
     DescribeConfigsResponse::default().with_results(results.collect())
 }
 
 fn describe<B: BrokerApi>(context: &Context<B>, wanted: Wanted, resource: &DescribeConfigsResource) -> Described {
-    // Null means all configs, and so does an empty list to Kafka.
+    // Null means all configs. Kafka treats an empty list the same way.
     let keys = resource.configuration_keys.as_ref().filter(|keys| !keys.is_empty());
     let is_wanted = |name: &str| keys.is_none_or(|keys| keys.iter().any(|key| key.as_str() == name));
     match resource.resource_type {
@@ -101,7 +101,7 @@ fn describe<B: BrokerApi>(context: &Context<B>, wanted: Wanted, resource: &Descr
         }
         other => Err(context.refusal(
             ResponseError::InvalidRequest,
-            format!("resource type {other} is not supported: 2 (topic), 4 (broker) and 32 (group) are"),
+            format!("resource type {other} is not supported: use 2 (topic), 4 (broker) or 32 (group)"),
         )),
     }
 }
@@ -117,30 +117,30 @@ fn broker_configs<B: BrokerApi>(
         name if name.parse() == Ok(node_id.0) => Ok(context.broker.broker_configs()),
         other => Err(context.refusal(
             ResponseError::InvalidRequest,
-            format!("configs of broker {other:?} were asked for at broker {node_id}"),
+            format!("broker {node_id} cannot describe the configs of broker {other:?}"),
         )),
     }
 }
 
-/// `explicit` is Kafka's ConfigSource of what was set.
+/// `explicit` is the Kafka ConfigSource to report for an explicitly set value.
 fn config(wanted: Wanted, config: &ConfigValue, explicit: i8) -> DescribeConfigsResourceResult {
     let name = StrBytes::from_static_str(config.key.name);
     let source = match config.source {
         ConfigSource::Explicit => explicit,
         ConfigSource::Default => SOURCE_DEFAULT,
     };
-    let answer = described(wanted, config.key.name, &config.value, source, config.key.kafka_type());
-    let answer = match wanted.documentation {
-        true => answer.with_documentation(Some(StrBytes::from_static_str(config.key.doc))),
-        false => answer,
+    let response = described(wanted, config.key.name, &config.value, source, config.key.kafka_type());
+    let response = match wanted.documentation {
+        true => response.with_documentation(Some(StrBytes::from_static_str(config.key.doc))),
+        false => response,
     };
     match (wanted.synonyms, config.source) {
         (true, ConfigSource::Explicit) => {
-            let mut synonyms = answer.synonyms.clone();
+            let mut synonyms = response.synonyms.clone();
             synonyms.push(synonym(&name, config.key.default, SOURCE_DEFAULT));
-            answer.with_synonyms(synonyms)
+            response.with_synonyms(synonyms)
         }
-        _ => answer,
+        _ => response,
     }
 }
 
@@ -152,14 +152,14 @@ fn broker_config(wanted: Wanted, config: &BrokerConfigValue) -> DescribeConfigsR
         value if value.parse::<i64>().is_ok() => TYPE_LONG,
         _ => TYPE_STRING,
     };
-    let answer = described(wanted, config.name, &config.value, source, config_type).with_read_only(true);
+    let response = described(wanted, config.name, &config.value, source, config_type).with_read_only(true);
     match &config.default {
         Some(default) if wanted.synonyms && !is_default => {
-            let mut synonyms = answer.synonyms.clone();
+            let mut synonyms = response.synonyms.clone();
             synonyms.push(synonym(&StrBytes::from_static_str(config.name), default, SOURCE_DEFAULT));
-            answer.with_synonyms(synonyms)
+            response.with_synonyms(synonyms)
         }
-        _ => answer,
+        _ => response,
     }
 }
 

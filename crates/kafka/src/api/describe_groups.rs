@@ -1,5 +1,5 @@
-//! DescribeGroups (15), versions 0–6: state, members and assignments. Static members from version 4 on (KIP-345); from
-//! version 6 on an unknown group is an error, before it is a dead one (KIP-1043).
+//! DescribeGroups (15), versions 0–6: state, members and assignments. Static members from version 4 (KIP-345). An
+//! unknown group is an error from version 6 and has state Dead before that (KIP-1043).
 
 use duolog_broker::api::{BrokerApi, GroupDescription, MemberDescription};
 use kafka_protocol::ResponseError;
@@ -39,32 +39,32 @@ async fn describe<B: BrokerApi>(
     room: &AnswerRoom,
     id: GroupId,
 ) -> DescribedGroup {
-    let answer = DescribedGroup::default()
+    let response = DescribedGroup::default()
         .with_group_id(id.clone())
         .with_error_message(None)
         .with_authorized_operations(OPERATIONS_NOT_ASKED);
     if let Some(refusal) = room.refusal(context) {
-        return failed(answer, version, refusal);
+        return failed(response, version, refusal);
     }
-    let answer = match context.broker.describe_group(translate::group_id(&id.0)).await {
-        Ok(Some(group)) => described(answer, version, group).with_authorized_operations(operations),
-        Ok(None) if version < 6 => answer.with_group_state(DEAD).with_authorized_operations(operations),
+    let response = match context.broker.describe_group(translate::group_id(&id.0)).await {
+        Ok(Some(group)) => described(response, version, group).with_authorized_operations(operations),
+        Ok(None) if version < 6 => response.with_group_state(DEAD).with_authorized_operations(operations),
         Ok(None) => {
-            let sentence = format!("group {} was not found", id.0);
-            failed(answer.with_group_state(DEAD), version, context.refusal(ResponseError::GroupIdNotFound, sentence))
+            let message = format!("group {} was not found", id.0);
+            failed(response.with_group_state(DEAD), version, context.refusal(ResponseError::GroupIdNotFound, message))
         }
-        Err(error) => failed(answer, version, context.failure(&error)),
+        Err(error) => failed(response, version, context.failure(&error)),
     };
-    room.count(version, &answer);
-    answer
+    room.count(version, &response);
+    response
 }
 
-fn failed(answer: DescribedGroup, version: i16, (code, sentence): (i16, Option<StrBytes>)) -> DescribedGroup {
-    answer.with_error_code(code).with_error_message(sentence.filter(|_| version >= 6))
+fn failed(response: DescribedGroup, version: i16, (code, message): (i16, Option<StrBytes>)) -> DescribedGroup {
+    response.with_error_code(code).with_error_message(message.filter(|_| version >= 6))
 }
 
-fn described(answer: DescribedGroup, version: i16, group: GroupDescription) -> DescribedGroup {
-    answer
+fn described(response: DescribedGroup, version: i16, group: GroupDescription) -> DescribedGroup {
+    response
         .with_group_state(StrBytes::from_static_str(group_state(group.phase)))
         .with_protocol_type(string(group.protocol_type))
         .with_protocol_data(string(group.protocol_name))

@@ -1,5 +1,5 @@
-//! DescribeLogDirs (35), versions 1–4: the data directory and what each partition takes there. KIP-113; room of the
-//! disk from version 4 on (KIP-827).
+//! DescribeLogDirs (35), versions 1–4: the data directory and partition sizes (KIP-113). Disk capacity and free space
+//! from version 4 (KIP-827).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,34 +27,34 @@ pub(crate) async fn handle<B: BrokerApi>(
         Ok(dir) => dir,
         Err(error) => {
             let (code, _) = context.failure(&error);
-            let answer = DescribeLogDirsResult::default().with_error_code(code);
-            return DescribeLogDirsResponse::default().with_results(vec![answer]);
+            let response = DescribeLogDirsResult::default().with_error_code(code);
+            return DescribeLogDirsResponse::default().with_results(vec![response]);
         }
     };
     // Null means all topics.
-    let asked: Option<BTreeSet<(String, i32)>> = request.topics.map(|topics| {
+    let requested: Option<BTreeSet<(String, i32)>> = request.topics.map(|topics| {
         let named = topics.iter().flat_map(|t| t.partitions.iter().map(|p| (t.topic.to_string(), *p)));
         named.collect()
     });
-    let is_asked = |partition: &PartitionSize| {
-        asked.as_ref().is_none_or(|asked| asked.contains(&(partition.topic.clone(), index(partition))))
+    let is_requested = |partition: &PartitionSize| {
+        requested.as_ref().is_none_or(|requested| requested.contains(&(partition.topic.clone(), index(partition))))
     };
     let mut topics: BTreeMap<String, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
-    for partition in dir.partitions.iter().filter(|partition| is_asked(partition)) {
+    for partition in dir.partitions.iter().filter(|partition| is_requested(partition)) {
         topics.entry(partition.topic.clone()).or_default().push(described(partition));
     }
     let topics = topics.into_iter().map(|(name, partitions)| {
         DescribeLogDirsTopic::default().with_name(topic_name(name)).with_partitions(partitions)
     });
-    let answer = DescribeLogDirsResult::default().with_log_dir(string(dir.path)).with_topics(topics.collect());
-    let answer = match version {
-        4.. => answer.with_total_bytes(signed(dir.total_bytes)).with_usable_bytes(signed(dir.usable_bytes)),
-        _ => answer,
+    let response = DescribeLogDirsResult::default().with_log_dir(string(dir.path)).with_topics(topics.collect());
+    let response = match version {
+        4.. => response.with_total_bytes(signed(dir.total_bytes)).with_usable_bytes(signed(dir.usable_bytes)),
+        _ => response,
     };
-    DescribeLogDirsResponse::default().with_results(vec![answer])
+    DescribeLogDirsResponse::default().with_results(vec![response])
 }
 
-/// Replicas never move between directories, so nothing lags and nothing is in the future.
+/// Replicas never move between directories, so there is no lag and no future replica.
 fn described(partition: &PartitionSize) -> DescribeLogDirsPartition {
     DescribeLogDirsPartition::default()
         .with_partition_index(index(partition))

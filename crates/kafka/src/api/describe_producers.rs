@@ -1,4 +1,4 @@
-//! DescribeProducers (61), version 0: the idempotent producers that a partition remembers. KIP-664.
+//! DescribeProducers (61), version 0: a partition's idempotent producer state. KIP-664.
 
 use duolog_broker::api::{BrokerApi, ProducerView, TopicRef};
 use futures_util::future::join_all;
@@ -14,7 +14,7 @@ pub(crate) const SHAPE: Shape = Shape {
     fields: &[field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::Array(&INT32))])))],
 };
 
-/// Of transactions, which there are none of.
+/// Value of the transaction fields, which are unused.
 const NONE: i32 = -1;
 
 pub(crate) async fn handle<B: BrokerApi>(
@@ -32,14 +32,14 @@ pub(crate) async fn handle<B: BrokerApi>(
 }
 
 async fn describe<B: BrokerApi>(context: &Context<B>, topic: String, partition: i32) -> PartitionResponse {
-    let answer = PartitionResponse::default().with_partition_index(partition);
+    let response = PartitionResponse::default().with_partition_index(partition);
     match context.broker.producers(TopicRef::Name(topic), partition).await {
         Ok(producers) => {
-            answer.with_error_message(None).with_active_producers(producers.into_iter().map(state).collect())
+            response.with_error_message(None).with_active_producers(producers.into_iter().map(state).collect())
         }
         Err(error) => {
-            let (code, sentence) = context.failure(&error);
-            answer.with_error_code(code).with_error_message(sentence)
+            let (code, message) = context.failure(&error);
+            response.with_error_code(code).with_error_message(message)
         }
     }
 }

@@ -34,15 +34,15 @@ pub(crate) async fn handle<B: BrokerApi>(
     let quorum = match context.broker.system_quorum().await {
         Ok(quorum) => quorum,
         Err(error) => {
-            let (code, sentence) = context.failure(&error);
-            let answer = DescribeQuorumResponse::default().with_error_code(code);
-            return answer.with_error_message(sentence.filter(|_| version >= 2));
+            let (code, message) = context.failure(&error);
+            let response = DescribeQuorumResponse::default().with_error_code(code);
+            return response.with_error_message(message.filter(|_| version >= 2));
         }
     };
     each_partition_once(request.topics.iter_mut().map(|t| (&t.topic_name, &mut t.partitions)), |p| p.partition_index);
     let topics = request.topics.into_iter().map(|topic| describe_topic(&context, version, &quorum, topic)).collect();
-    let answer = DescribeQuorumResponse::default().with_error_message(None).with_topics(topics);
-    if version >= 2 { answer.with_nodes(nodes(&context, &quorum)) } else { answer }
+    let response = DescribeQuorumResponse::default().with_error_message(None).with_topics(topics);
+    if version >= 2 { response.with_nodes(nodes(&context, &quorum)) } else { response }
 }
 
 fn describe_topic<B: BrokerApi>(
@@ -53,24 +53,25 @@ fn describe_topic<B: BrokerApi>(
 ) -> TopicData {
     let is_metadata = topic.topic_name.as_str() == TOPIC;
     let partitions = topic.partitions.into_iter().map(|partition| {
-        let answer = PartitionData::default().with_partition_index(partition.partition_index).with_error_message(None);
+        let response =
+            PartitionData::default().with_partition_index(partition.partition_index).with_error_message(None);
         if is_metadata && partition.partition_index == 0 {
-            return described(answer, version, quorum);
+            return described(response, version, quorum);
         }
-        let sentence = format!("only partition 0 of {TOPIC} has a quorum that can be described");
-        let (code, sentence) = context.refusal(ResponseError::UnknownTopicOrPartition, sentence);
-        answer.with_error_code(code).with_error_message(sentence.filter(|_| version >= 2))
+        let message = format!("only partition 0 of {TOPIC} has a quorum that can be described");
+        let (code, message) = context.refusal(ResponseError::UnknownTopicOrPartition, message);
+        response.with_error_code(code).with_error_message(message.filter(|_| version >= 2))
     });
     let partitions = partitions.collect();
     TopicData::default().with_topic_name(topic.topic_name).with_partitions(partitions)
 }
 
-fn described(answer: PartitionData, version: i16, quorum: &QuorumView) -> PartitionData {
+fn described(response: PartitionData, version: i16, quorum: &QuorumView) -> PartitionData {
     let of_leader = quorum.replicas.iter().find(|replica| replica.node == quorum.leader);
     let leader_end = of_leader.and_then(|replica| replica.log_end_next).unwrap_or(quorum.committed_next);
     let state = |replica: &QuorumReplica| replica_state(version, quorum, leader_end, replica);
     let states = |voters: bool| quorum.replicas.iter().filter(|r| r.is_voter == voters).map(state).collect();
-    answer
+    response
         .with_leader_id(broker_id(quorum.leader))
         .with_leader_epoch(quorum.leader_epoch.0)
         .with_high_watermark(signed(quorum.committed_next))
@@ -78,7 +79,8 @@ fn described(answer: PartitionData, version: i16, quorum: &QuorumView) -> Partit
         .with_observers(states(false))
 }
 
-/// Every replica was asked just now: who answered was heard now, and is in step now if it has all that the leader has.
+/// All replicas were just queried. One that responded is reported as fetched now, and as caught up now if it has the
+/// leader's entire log.
 fn replica_state(version: i16, quorum: &QuorumView, leader_end: u64, replica: &QuorumReplica) -> ReplicaState {
     let now = now_ms();
     let heard = match replica.log_end_next {
@@ -89,12 +91,12 @@ fn replica_state(version: i16, quorum: &QuorumView, leader_end: u64, replica: &Q
         Some(end) if replica.node == quorum.leader || end >= leader_end => now,
         _ => UNKNOWN,
     };
-    let answer = ReplicaState::default()
+    let response = ReplicaState::default()
         .with_replica_id(broker_id(replica.node))
         .with_log_end_offset(replica.log_end_next.map_or(UNKNOWN, signed));
     match version {
-        1.. => answer.with_last_fetch_timestamp(heard).with_last_caught_up_timestamp(caught_up),
-        _ => answer,
+        1.. => response.with_last_fetch_timestamp(heard).with_last_caught_up_timestamp(caught_up),
+        _ => response,
     }
 }
 

@@ -1,4 +1,4 @@
-//! DescribeTopicPartitions (75), version 0: partitions in pages, by name of topic. KIP-966.
+//! DescribeTopicPartitions (75), version 0: paginated partitions, ordered by topic name. KIP-966.
 
 use std::collections::BTreeSet;
 
@@ -26,7 +26,7 @@ pub(crate) const SHAPE: Shape = Shape {
     ],
 };
 
-/// Most partitions of one answer (Kafka's `max.request.partition.size.limit`).
+/// Maximum partitions per response (Kafka's `max.request.partition.size.limit`).
 const PARTITIONS_MAX: usize = 2_000;
 
 pub(crate) async fn handle<B: BrokerApi>(
@@ -39,9 +39,9 @@ pub(crate) async fn handle<B: BrokerApi>(
         None => (String::new(), 0),
     };
     let mut left = usize::try_from(request.response_partition_limit).unwrap_or(0).clamp(1, PARTITIONS_MAX);
-    let asked: BTreeSet<String> = request.topics.into_iter().map(|topic| topic.name.to_string()).collect();
+    let requested: BTreeSet<String> = request.topics.into_iter().map(|topic| topic.name.to_string()).collect();
     let mut topics = Vec::new();
-    for (name, found) in find(&context, asked).await.into_iter().filter(|(name, _)| *name >= first_topic) {
+    for (name, found) in find(&context, requested).await.into_iter().filter(|(name, _)| *name >= first_topic) {
         let skipped = if name == first_topic { first_partition } else { 0 };
         let total = found.as_ref().map_or(0, |topic| topic.partitions.len());
         if left == 0 && total > skipped {
@@ -57,15 +57,15 @@ pub(crate) async fn handle<B: BrokerApi>(
     page(topics, None)
 }
 
-/// Sorted by name, since the cursor is a name; no name means all.
-async fn find<B: BrokerApi>(context: &Context<B>, asked: BTreeSet<String>) -> Vec<(String, ItemResult<TopicView>)> {
-    if asked.is_empty() {
+/// Returns topics sorted by name, since the cursor is a name. An empty set means all topics.
+async fn find<B: BrokerApi>(context: &Context<B>, requested: BTreeSet<String>) -> Vec<(String, ItemResult<TopicView>)> {
+    if requested.is_empty() {
         let mut all: Vec<_> =
             context.broker.topics().await.into_iter().map(|topic| (topic.name.clone(), Ok(topic))).collect();
         all.sort_by(|(a, _), (b, _)| a.cmp(b));
         return all;
     }
-    asked
+    requested
         .into_iter()
         .map(|name| {
             let found = context.broker.topic(&TopicRef::Name(name.clone()));
@@ -98,14 +98,14 @@ fn topic<B: BrokerApi>(
     skipped: usize,
     shown: usize,
 ) -> DescribeTopicPartitionsResponseTopic {
-    let answer = DescribeTopicPartitionsResponseTopic::default().with_name(Some(topic_name(name)));
+    let response = DescribeTopicPartitionsResponseTopic::default().with_name(Some(topic_name(name)));
     match found {
-        Ok(topic) => answer
+        Ok(topic) => response
             .with_topic_id(uuid(topic.id))
             .with_partitions(topic.partitions.iter().skip(skipped).take(shown).map(partition).collect())
             .with_topic_authorized_operations(TOPIC_OPERATIONS),
         Err(error) => {
-            answer.with_error_code(context.failure(&error).0).with_topic_authorized_operations(OPERATIONS_NOT_ASKED)
+            response.with_error_code(context.failure(&error).0).with_topic_authorized_operations(OPERATIONS_NOT_ASKED)
         }
     }
 }

@@ -1,4 +1,4 @@
-//! ElectLeaders (43), versions 0–2: gives partitions back to their preferred leader. KIP-183, KIP-460.
+//! ElectLeaders (43), versions 0–2: transfers leadership to the preferred leader. KIP-183, KIP-460.
 //!
 //! A broker group has one leader, so the other partitions of the group move too.
 
@@ -33,14 +33,14 @@ pub(crate) async fn handle<B: BrokerApi>(
         0 => Election::Preferred,
         1 => Election::Unclean,
         other => {
-            let sentence = format!("election type {other} is unknown: 0 (preferred) and 1 (unclean) are known");
-            let (code, _) = context.refusal(ResponseError::InvalidRequest, sentence);
-            let answer = ElectLeadersResponse::default();
-            return if version >= 1 { answer.with_error_code(code) } else { answer };
+            let message = format!("election type {other} is unknown: use 0 (preferred) or 1 (unclean)");
+            let (code, _) = context.refusal(ResponseError::InvalidRequest, message);
+            let response = ElectLeadersResponse::default();
+            return if version >= 1 { response.with_error_code(code) } else { response };
         }
     };
-    // For all partitions only those are told of where something was to be done.
-    let tells_all = request.topic_partitions.is_some();
+    // A request for all partitions reports only those that needed an election.
+    let reports_all = request.topic_partitions.is_some();
     let partitions = match request.topic_partitions {
         Some(topics) => named(topics),
         None => every_partition(&context).await,
@@ -49,7 +49,7 @@ pub(crate) async fn handle<B: BrokerApi>(
     let results = context.broker.elect_leaders(topics, election, request.timeout_ms).await;
     let mut by_topic: BTreeMap<String, Vec<PartitionResult>> = BTreeMap::new();
     for ((topic, partition), result) in partitions.into_iter().zip(results) {
-        if tells_all || result != Ok(Elected::NotNeeded) {
+        if reports_all || result != Ok(Elected::NotNeeded) {
             by_topic.entry(topic).or_default().push(outcome(&context, partition, result));
         }
     }
@@ -75,12 +75,12 @@ async fn every_partition<B: BrokerApi>(context: &Context<B>) -> Vec<(String, i32
 }
 
 fn outcome<B: BrokerApi>(context: &Context<B>, partition: i32, result: ItemResult<Elected>) -> PartitionResult {
-    let (code, sentence) = match result {
+    let (code, message) = match result {
         Ok(Elected::Done) => (0, None),
         Ok(Elected::NotNeeded) => {
-            context.refusal(ResponseError::ElectionNotNeeded, "the partition has the leader that was asked for")
+            context.refusal(ResponseError::ElectionNotNeeded, "the partition already has the requested leader")
         }
         Err(error) => context.failure(&error),
     };
-    PartitionResult::default().with_partition_id(partition).with_error_code(code).with_error_message(sentence)
+    PartitionResult::default().with_partition_id(partition).with_error_code(code).with_error_message(message)
 }

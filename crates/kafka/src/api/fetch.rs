@@ -1,6 +1,6 @@
 //! Fetch (1), versions 4–18: by name up to version 12, by topic id from 13 on.
 //!
-//! Sessions (KIP-227) are in `fetch_sessions`. Both isolation levels are alike as long as there are no transactions.
+//! Sessions (KIP-227) are in `fetch_sessions`. Without transactions, both isolation levels behave the same.
 
 use std::time::Instant;
 
@@ -55,7 +55,7 @@ pub(crate) const SHAPE: Shape = Shape {
     ],
 };
 
-/// Longest long poll. A client that asks for more asks again sooner; one that is gone is noticed.
+/// Maximum long-poll time. It bounds how long a vanished client goes unnoticed; a live client fetches again.
 const WAIT_MS_MAX: i32 = 60_000;
 
 pub(crate) async fn handle<B: BrokerApi>(
@@ -68,17 +68,17 @@ pub(crate) async fn handle<B: BrokerApi>(
     let bytes_left = i32::try_from(context.unwritten.answer_bytes_max()).unwrap_or(i32::MAX);
     let bytes_max = request.max_bytes.clamp(0, context.config.fetch_bytes_max.min(bytes_left));
     let (bytes_min, wait_ms_max) = (request.min_bytes.clamp(0, bytes_max), request.max_wait_ms.clamp(0, WAIT_MS_MAX));
-    let refuse = |error: ResponseError| {
+    let reject = |error: ResponseError| {
         let (error_code, _) = context.refusal(error, "");
         let answer = FetchAnswer { error_code, session_id: NO_SESSION, topics: Vec::new() };
         answer.encode(&context, head, isolation_level)
     };
     let begun = context.sessions.begin(session_request(head.version, request), Instant::now());
-    // What is left is no part of the frame, and small: each partition once. Whoever waits for records takes no room from others.
+    // The remaining state is small and does not reference the frame, so a waiting fetch needs no permit.
     drop(share);
     let Turn { partitions, kind } = match begun {
         Ok(turn) => turn,
-        Err(error) => return refuse(error),
+        Err(error) => return reject(error),
     };
     let fetch = Fetch { partitions: partitions.clone(), bytes_min, bytes_max, wait_ms_max };
     let fetched = if partitions.is_empty() { Vec::new() } else { context.broker.fetch(fetch).await };
@@ -86,7 +86,7 @@ pub(crate) async fn handle<B: BrokerApi>(
     results.resize_with(partitions.len(), || None);
     let told = match context.sessions.end(kind, &partitions, &results, Instant::now()) {
         Ok(told) => told,
-        Err(error) => return refuse(error),
+        Err(error) => return reject(error),
     };
     let answered = partitions.into_iter().zip(results).zip(told.partitions).filter(|(_, is_told)| *is_told);
     let topics = by_topic(answered.map(|(answer, _)| answer));
@@ -95,7 +95,7 @@ pub(crate) async fn handle<B: BrokerApi>(
 
 fn session_request(version: i16, mut request: FetchRequest) -> SessionRequest {
     let by_id = version >= 13;
-    // Otherwise a request that waits could hold as many as fit a frame.
+    // Without deduplication, a waiting request could hold as many partitions as fit in a frame.
     let topics = request.topics.iter_mut();
     each_partition_once(topics.map(|t| ((t.topic.clone(), t.topic_id), &mut t.partitions)), |p| p.partition);
     let partitions = request.topics.into_iter().flat_map(|topic| {
@@ -122,7 +122,7 @@ fn session_request(version: i16, mut request: FetchRequest) -> SessionRequest {
     }
 }
 
-/// Neighbours of one topic go together; a topic may come again.
+/// Groups adjacent partitions by topic. A topic may appear more than once.
 fn by_topic(answers: impl Iterator<Item = (FetchPartition, Option<ItemResult<Fetched>>)>) -> Vec<TopicAnswer> {
     let mut topics: Vec<TopicAnswer> = Vec::new();
     for (partition, fetched) in answers {

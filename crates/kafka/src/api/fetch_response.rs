@@ -1,5 +1,5 @@
-//! The answer to Fetch, versions 4–18, written by hand so that record batches are never copied: what lies around them is
-//! encoded, they themselves become pieces of the frame.
+//! Fetch response encoder, versions 4–18. It is handwritten so that record batches are never copied: they become
+//! buffers of the frame, and only the surrounding fields are encoded.
 //!
 //! ```text
 //! throttle i32, (7: error i16, session id i32),
@@ -29,7 +29,7 @@ use crate::translate::{broker_id, current_leader, endpoints, optional_broker_id}
 
 const READ_COMMITTED: i8 = 1;
 
-/// The whole answer.
+/// A Fetch response.
 pub(super) struct FetchAnswer {
     pub(super) error_code: i16,
     pub(super) session_id: i32,
@@ -42,7 +42,7 @@ pub(super) struct TopicAnswer {
     pub(super) partitions: Vec<PartitionAnswer>,
 }
 
-/// A partition and what the broker gave for it; `None` when it gave too few results, a defect.
+/// A partition's result. `None` if the broker returned too few results, which is a bug.
 pub(super) struct PartitionAnswer {
     pub(super) index: i32,
     pub(super) fetched: Option<ItemResult<Fetched>>,
@@ -64,7 +64,7 @@ impl FetchAnswer {
     }
 }
 
-/// Bytes so far: pieces that are done, and the buffer that is written to.
+/// Encoder output: finished buffers and the current one.
 struct Output {
     buffer: BytesMut,
     done: Vec<Bytes>,
@@ -76,7 +76,7 @@ impl Output {
         self.length(count);
     }
 
-    /// A length of four bytes, or a compact one: a varint of one more.
+    /// Writes a four-byte length, or a compact one (varint of length + 1).
     fn length(&mut self, length: usize) {
         if self.flexible {
             self.uvarint(length + 1);
@@ -112,11 +112,11 @@ impl Output {
         self.buffer.put_u8(value as u8);
     }
 
-    /// Takes record pieces as they are.
+    /// Appends record buffers without copying.
     fn records(&mut self, pieces: Vec<Bytes>) {
         self.length(pieces.iter().map(Bytes::len).sum());
         if pieces.iter().any(|piece| !piece.is_empty()) {
-            // The first piece is the one that takes the frame's length later, so nothing ever comes before it.
+            // The first buffer receives the frame length later, so it must stay first.
             self.done.push(self.buffer.split().freeze());
             self.done.extend(pieces);
         }
@@ -210,7 +210,7 @@ impl<B: BrokerApi> Writer<'_, B> {
         if self.version >= 5 {
             out.buffer.put_i64(log_start);
         }
-        // Kafka gives null to readers of uncommitted records, a list to the others.
+        // Kafka returns null for read_uncommitted and a list for read_committed.
         if self.isolation_level == READ_COMMITTED {
             out.array(0)
         } else {
@@ -226,7 +226,7 @@ impl<B: BrokerApi> Writer<'_, B> {
     }
 }
 
-/// Nothing at all before the flexible versions.
+/// Writes nothing before the flexible versions.
 fn tagged_fields(out: &mut Output, fields: Vec<(usize, Bytes)>) {
     if !out.flexible {
         return;

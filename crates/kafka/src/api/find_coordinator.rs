@@ -1,4 +1,4 @@
-//! FindCoordinator (10), versions 0–6: who coordinates a consumer group. Several keys from version 4 on (KIP-699).
+//! FindCoordinator (10), versions 0–6: a consumer group's coordinator. Multiple keys from version 4 (KIP-699).
 
 use duolog_broker::api::{BrokerApi, NodeView};
 use kafka_protocol::ResponseError;
@@ -49,12 +49,12 @@ fn coordinator<B: BrokerApi>(context: &Context<B>, key_type: i8, key: StrBytes) 
             .with_host(string(node.host))
             .with_port(i32::from(node.kafka_port))
             .with_error_message(None),
-        Err((code, sentence)) => Coordinator::default()
+        Err((code, message)) => Coordinator::default()
             .with_key(key)
             .with_node_id((-1).into())
             .with_port(-1)
             .with_error_code(code)
-            .with_error_message(sentence),
+            .with_error_message(message),
     }
 }
 
@@ -64,7 +64,7 @@ fn find<B: BrokerApi>(context: &Context<B>, key_type: i8, key: &StrBytes) -> Res
         TRANSACTION => Err(context.refusal(TRANSACTIONS_REFUSED, TRANSACTIONS_REFUSED_SENTENCE)),
         other => Err(context.refusal(
             ResponseError::InvalidRequest,
-            format!("coordinator type {other} is not supported: 0 (consumer group) is"),
+            format!("coordinator type {other} is not supported: use 0 (consumer group)"),
         )),
     }
 }

@@ -27,7 +27,7 @@ pub(crate) async fn handle<B: BrokerApi>(
         generation: request.generation_id,
     };
     let code = match context.broker.heartbeat(beat).await {
-        // Whoever takes over as coordinator looks for members soon enough; some clients leave the group at an error here.
+        // Some clients leave the group on an error here. The new coordinator checks its members soon enough.
         Ok(()) | Err(BrokerError::CoordinatorLoading) => 0,
         Err(error) => context.failure(&error).0,
     };

@@ -1,4 +1,4 @@
-//! IncrementalAlterConfigs (44), versions 0–1: changes configs of topics, live. KIP-339.
+//! IncrementalAlterConfigs (44), versions 0–1: changes topic configs at runtime. KIP-339.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +28,7 @@ pub(crate) const SHAPE: Shape = Shape {
     ],
 };
 
-/// Kafka's code, and why.
+/// Kafka error code and message.
 pub(super) type Refused = (i16, Option<StrBytes>);
 
 pub(crate) async fn handle<B: BrokerApi>(
@@ -39,13 +39,13 @@ pub(crate) async fn handle<B: BrokerApi>(
     let mut seen = BTreeSet::new();
     let mut responses = Vec::with_capacity(request.resources.len());
     for resource in request.resources {
-        let answer = AlterConfigsResourceResponse::default()
+        let response = AlterConfigsResourceResponse::default()
             .with_resource_type(resource.resource_type)
             .with_resource_name(resource.resource_name.clone());
         let is_first = seen.insert((resource.resource_type, resource.resource_name.clone()));
         responses.push(match alter(&context, resource, is_first, request.validate_only).await {
-            Ok(()) => answer.with_error_message(None),
-            Err((code, sentence)) => answer.with_error_code(code).with_error_message(sentence),
+            Ok(()) => response.with_error_message(None),
+            Err((code, message)) => response.with_error_code(code).with_error_message(message),
         });
     }
     IncrementalAlterConfigsResponse::default().with_responses(responses)
@@ -57,20 +57,20 @@ async fn alter<B: BrokerApi>(
     is_first: bool,
     validate_only: bool,
 ) -> Result<(), Refused> {
-    let refuse = |sentence: String| Err(context.refusal(ResponseError::InvalidRequest, sentence));
+    let reject = |message: String| Err(context.refusal(ResponseError::InvalidRequest, message));
     if !is_first {
-        return refuse(format!("resource {} is named more than once in the request", resource.resource_name));
+        return reject(format!("resource {} is named more than once in the request", resource.resource_name));
     }
     match resource.resource_type {
         RESOURCE_TOPIC => {
-            let changes = changes(resource.configs)
-                .map_err(|sentence| context.refusal(ResponseError::InvalidRequest, sentence))?;
+            let changes =
+                changes(resource.configs).map_err(|message| context.refusal(ResponseError::InvalidRequest, message))?;
             let (name, edit) = (resource.resource_name.to_string(), ConfigEdit::Changes(changes));
             context.broker.alter_topic_config(name, edit, validate_only).await.map_err(|error| context.failure(&error))
         }
         RESOURCE_GROUP => {
-            let changes = changes(resource.configs)
-                .map_err(|sentence| context.refusal(ResponseError::InvalidRequest, sentence))?;
+            let changes =
+                changes(resource.configs).map_err(|message| context.refusal(ResponseError::InvalidRequest, message))?;
             let (group, edit) = (GroupId(resource.resource_name.to_string()), ConfigEdit::Changes(changes));
             context.broker.alter_group_config(group, edit, validate_only).await.map_err(|error| context.failure(&error))
         }
@@ -82,8 +82,8 @@ async fn alter<B: BrokerApi>(
     }
 }
 
-/// Nothing of a node can be changed while it runs. The code is Kafka's for read-only configs; so is the success of a
-/// request that changes nothing.
+/// Broker configs cannot change at runtime. As in Kafka, read-only configs return INVALID_REQUEST and a request without
+/// changes succeeds.
 pub(super) fn refuse_broker_configs<'a, B: BrokerApi>(
     context: &Context<B>,
     broker: &StrBytes,
@@ -91,23 +91,23 @@ pub(super) fn refuse_broker_configs<'a, B: BrokerApi>(
 ) -> Result<(), Refused> {
     let node_id = context.broker.node_id();
     if !broker.is_empty() && broker.parse() != Ok(node_id.0) {
-        let sentence = format!("configs of broker {broker:?} were to be changed at broker {node_id}");
-        return Err(context.refusal(ResponseError::InvalidRequest, sentence));
+        let message = format!("broker {node_id} cannot alter the configs of broker {broker:?}");
+        return Err(context.refusal(ResponseError::InvalidRequest, message));
     }
     let names: Vec<&str> = names.collect();
     if names.is_empty() {
         return Ok(());
     }
-    let sentence = format!(
+    let message = format!(
         "configs of a broker are read-only, found {}: change the configuration file and restart the broker",
         names.join(", ")
     );
-    Err(context.refusal(ResponseError::InvalidRequest, sentence))
+    Err(context.refusal(ResponseError::InvalidRequest, message))
 }
 
 pub(super) fn refuse_resource_type<B: BrokerApi>(context: &Context<B>, found: i8) -> Result<(), Refused> {
-    let sentence = format!("configs of resource type {found} cannot be changed: those of 2 (topic) and 32 (group) can");
-    Err(context.refusal(ResponseError::InvalidRequest, sentence))
+    let message = format!("configs of resource type {found} cannot be changed: use 2 (topic) or 32 (group)");
+    Err(context.refusal(ResponseError::InvalidRequest, message))
 }
 
 fn changes(configs: Vec<AlterableConfig>) -> Result<Vec<ConfigChange>, String> {
@@ -127,6 +127,6 @@ fn change(config: AlterableConfig) -> Result<ConfigChange, String> {
         (2, Some(value)) => Ok(ConfigChange::Append(name, value)),
         (3, Some(value)) => Ok(ConfigChange::Subtract(name, value)),
         (0 | 2 | 3, None) => Err(format!("config {name} has no value")),
-        (other, _) => Err(format!("operation {other} on config {name} is unknown: 0 to 3 are known")),
+        (other, _) => Err(format!("operation {other} on config {name} is unknown: expected 0 to 3")),
     }
 }

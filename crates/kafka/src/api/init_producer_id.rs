@@ -18,25 +18,25 @@ pub(crate) async fn handle<B: BrokerApi>(
     _version: i16,
     request: InitProducerIdRequest,
 ) -> InitProducerIdResponse {
-    let refused = |code: i16| {
+    let rejected = |code: i16| {
         InitProducerIdResponse::default().with_error_code(code).with_producer_id((-1).into()).with_producer_epoch(-1)
     };
     match request.transactional_id.as_ref().map(|id| id.is_empty()) {
         Some(true) => {
-            return refused(context.refusal(ResponseError::InvalidRequest, "the transactional id is empty").0);
+            return rejected(context.refusal(ResponseError::InvalidRequest, "the transactional id is empty").0);
         }
-        Some(false) => return refused(context.refusal(TRANSACTIONS_REFUSED, TRANSACTIONS_REFUSED_SENTENCE).0),
+        Some(false) => return rejected(context.refusal(TRANSACTIONS_REFUSED, TRANSACTIONS_REFUSED_SENTENCE).0),
         None => {}
     }
     let (id, epoch) = (request.producer_id.0, request.producer_epoch);
     if (id == -1) != (epoch == -1) {
-        let sentence = format!("producer id {id} with epoch {epoch}: both or neither must be given");
-        return refused(context.refusal(ResponseError::InvalidRequest, sentence).0);
+        let message = format!("producer id {id} with epoch {epoch}: both or neither must be given");
+        return rejected(context.refusal(ResponseError::InvalidRequest, message).0);
     }
     match context.broker.init_producer_id().await {
         Ok(identity) => InitProducerIdResponse::default()
             .with_producer_id(identity.id.0.into())
             .with_producer_epoch(identity.epoch.0),
-        Err(error) => refused(context.refusal(init_producer_error(&error), error.to_string()).0),
+        Err(error) => rejected(context.refusal(init_producer_error(&error), error.to_string()).0),
     }
 }

@@ -44,14 +44,14 @@ pub(crate) async fn handle<B: BrokerApi>(
     }
 }
 
-/// Takes whatever is a part of the frame: nothing keeps that in memory while the member waits.
+/// Consumes everything that references the frame, so that the frame is freed while the member waits.
 fn translated<B: BrokerApi>(
     context: &Context<B>,
     version: i16,
     caller: Caller,
     request: JoinGroupRequest,
 ) -> JoinRequest {
-    // A negative time is as good as none.
+    // A negative timeout is treated as zero.
     let milliseconds = |ms: i32| u32::try_from(ms).unwrap_or(0);
     let rebalance_timeout_ms = if version >= 1 { request.rebalance_timeout_ms } else { request.session_timeout_ms };
     JoinRequest {
@@ -63,15 +63,15 @@ fn translated<B: BrokerApi>(
         session_timeout_ms: milliseconds(request.session_timeout_ms),
         rebalance_timeout_ms: milliseconds(rebalance_timeout_ms),
         protocol_type: request.protocol_type.to_string(),
-        protocols: kept(request.protocols),
+        protocols: owned_protocols(request.protocols),
         uuid: String::new(),
         requires_member_id: version >= 4,
         supports_skipping_assignment: version >= 9,
     }
 }
 
-/// Copies: the coordinator keeps a member's metadata for as long as the member lives, and a slice would keep the frame.
-fn kept(protocols: Vec<JoinGroupRequestProtocol>) -> Vec<MemberProtocol> {
+/// Copies the metadata. The coordinator keeps it for the member's lifetime, and a slice would pin the frame.
+fn owned_protocols(protocols: Vec<JoinGroupRequestProtocol>) -> Vec<MemberProtocol> {
     let copied = protocols
         .into_iter()
         .map(|p| MemberProtocol { name: p.name.to_string(), metadata: Bytes::copy_from_slice(&p.metadata) });
@@ -95,7 +95,7 @@ fn joined(version: i16, reply: JoinReply) -> JoinGroupResponse {
         .with_members(members.collect())
 }
 
-/// No protocol is null from version 7 on, and empty before.
+/// A missing protocol is null from version 7, and empty before.
 fn protocol_name(version: i16, name: Option<String>) -> Option<StrBytes> {
     match name {
         None if version >= 7 => None,
@@ -114,9 +114,10 @@ mod tests {
     #[test]
     fn a_members_metadata_is_no_part_of_the_frame() {
         let frame = Bytes::from(vec![7_u8; 100]);
-        let asked = JoinGroupRequestProtocol::default().with_name(string("range")).with_metadata(frame.slice(10..20));
-        let kept = kept(vec![asked]);
-        assert_eq!((kept[0].name.as_str(), &kept[0].metadata[..]), ("range", &[7; 10][..]));
+        let requested =
+            JoinGroupRequestProtocol::default().with_name(string("range")).with_metadata(frame.slice(10..20));
+        let owned = owned_protocols(vec![requested]);
+        assert_eq!((owned[0].name.as_str(), &owned[0].metadata[..]), ("range", &[7; 10][..]));
         assert!(frame.is_unique(), "the member keeps the frame");
     }
 }

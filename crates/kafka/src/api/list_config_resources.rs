@@ -1,5 +1,5 @@
-//! ListConfigResources (74), versions 0–1: what has configs. Version 0 was ListClientMetricsResources, of which there are
-//! none. KIP-714, KIP-1142.
+//! ListConfigResources (74), versions 0–1: resources that have configs. Version 0 (ListClientMetricsResources) always
+//! returns an empty list. KIP-714, KIP-1142.
 
 use duolog_broker::api::BrokerApi;
 use kafka_protocol::ResponseError;
@@ -15,7 +15,7 @@ pub(crate) const SHAPE: Shape = Shape { flexible_from: 0, fields: &[field(Kind::
 
 const RESOURCE_BROKER_LOGGER: i8 = 8;
 const RESOURCE_CLIENT_METRICS: i8 = 16;
-/// What Kafka can list. Loggers and client metrics have no configs here, so there are none of them.
+/// Resource types that Kafka can list. Loggers and client metrics have no configs here, so their lists are empty.
 const LISTED: [i8; 5] =
     [RESOURCE_TOPIC, RESOURCE_BROKER, RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS, RESOURCE_GROUP];
 
@@ -24,13 +24,13 @@ pub(crate) async fn handle<B: BrokerApi>(
     version: i16,
     request: ListConfigResourcesRequest,
 ) -> ListConfigResourcesResponse {
-    let answer = ListConfigResourcesResponse::default();
+    let response = ListConfigResourcesResponse::default();
     if version == 0 {
-        return answer;
+        return response;
     }
     if let Some(unknown) = request.resource_types.iter().find(|kind| !LISTED.contains(kind)) {
-        let sentence = format!("resource type {unknown} cannot be listed");
-        return answer.with_error_code(context.refusal(ResponseError::UnsupportedVersion, sentence).0);
+        let message = format!("resource type {unknown} cannot be listed");
+        return response.with_error_code(context.refusal(ResponseError::UnsupportedVersion, message).0);
     }
     let is_wanted = |kind: i8| request.resource_types.is_empty() || request.resource_types.contains(&kind);
     let named =
@@ -46,5 +46,5 @@ pub(crate) async fn handle<B: BrokerApi>(
     if is_wanted(RESOURCE_GROUP) {
         resources.extend(context.broker.configured_groups().into_iter().map(|group| named(RESOURCE_GROUP, group.0)));
     }
-    answer.with_config_resources(resources)
+    response.with_config_resources(resources)
 }

@@ -17,7 +17,7 @@ pub(crate) const SHAPE: Shape = Shape {
     fields: &[field(Kind::Array(&Kind::String)).from(4), field(Kind::Array(&Kind::String)).from(5)],
 };
 
-/// The only type of group that there is yet.
+/// The only supported group type.
 const TYPE_CLASSIC: &str = "classic";
 
 pub(crate) async fn handle<B: BrokerApi>(
@@ -36,16 +36,16 @@ pub(crate) async fn handle<B: BrokerApi>(
         .filter(|group| passes(&states, group_state(group.phase)) && passes(&types, TYPE_CLASSIC))
         .map(|group| {
             let state = StrBytes::from_static_str(group_state(group.phase));
-            let answer = ListedGroup::default()
+            let response = ListedGroup::default()
                 .with_group_id(GroupId(string(group.group.0)))
                 .with_protocol_type(string(group.protocol_type));
-            let answer = if version >= 4 { answer.with_group_state(state) } else { answer };
-            if version >= 5 { answer.with_group_type(StrBytes::from_static_str(TYPE_CLASSIC)) } else { answer }
+            let response = if version >= 4 { response.with_group_state(state) } else { response };
+            if version >= 5 { response.with_group_type(StrBytes::from_static_str(TYPE_CLASSIC)) } else { response }
         });
     ListGroupsResponse::default().with_groups(listed.collect())
 }
 
-/// Kafka compares without regard to case.
+/// Kafka's comparison is case-insensitive.
 fn wanted(filter: &[StrBytes]) -> BTreeSet<String> {
     filter.iter().map(|value| value.to_lowercase()).collect()
 }

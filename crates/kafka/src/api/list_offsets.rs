@@ -1,6 +1,6 @@
-//! ListOffsets (2), versions 1–10. Both isolation levels are alike as long as there are no transactions.
+//! ListOffsets (2), versions 1–10. Without transactions, both isolation levels behave the same.
 //!
-//! A tagged field of our own asks for what may hold a name: [`NameSearch`].
+//! A Duolog-specific tagged field queries for offsets that may contain a name: [`NameSearch`].
 
 use std::collections::BTreeSet;
 
@@ -31,10 +31,10 @@ pub(crate) const SHAPE: Shape = Shape {
     ],
 };
 
-/// What a timestamp of a request means.
-enum Asked {
+/// Meaning of a request's timestamp.
+enum Target {
     Query(OffsetQuery),
-    /// The end of what lies in tiered storage: there is none, so the answer is offset −1, as Kafka's without it.
+    /// The latest tiered offset. Returns −1, like Kafka without tiered storage.
     Tiered,
     Unsupported,
 }
@@ -47,9 +47,9 @@ pub(crate) async fn handle<B: BrokerApi>(
     let repeated = repeated(&request.topics);
     let topics = request.topics.into_iter().map(|topic| {
         let name = topic.name;
-        let partitions = topic.partitions.into_iter().map(|asked| {
-            let is_repeated = repeated.contains(&(name.clone(), asked.partition_index));
-            partition(&context, version, TopicRef::Name(name.to_string()), asked, is_repeated)
+        let partitions = topic.partitions.into_iter().map(|requested| {
+            let is_repeated = repeated.contains(&(name.clone(), requested.partition_index));
+            partition(&context, version, TopicRef::Name(name.to_string()), requested, is_repeated)
         });
         let partitions = join_all(partitions);
         async move { ListOffsetsTopicResponse::default().with_name(name).with_partitions(partitions.await) }
@@ -57,7 +57,7 @@ pub(crate) async fn handle<B: BrokerApi>(
     ListOffsetsResponse::default().with_topics(join_all(topics).await)
 }
 
-/// Partitions that are named more than once. As in Kafka they are not looked at: nobody could tell the answers apart.
+/// Returns duplicate partitions. As in Kafka they are rejected, because their results would be ambiguous.
 fn repeated(topics: &[ListOffsetsTopic]) -> BTreeSet<(TopicName, i32)> {
     let mut seen = BTreeSet::new();
     let named =
@@ -69,56 +69,56 @@ async fn partition<B: BrokerApi>(
     context: &Context<B>,
     version: i16,
     topic: TopicRef,
-    asked: ListOffsetsPartition,
+    requested: ListOffsetsPartition,
     is_repeated: bool,
 ) -> ListOffsetsPartitionResponse {
-    let answer = ListOffsetsPartitionResponse::default().with_partition_index(asked.partition_index);
+    let response = ListOffsetsPartitionResponse::default().with_partition_index(requested.partition_index);
     if is_repeated {
         let (code, _) = context.refusal(ResponseError::InvalidRequest, "");
-        return none(answer).with_error_code(code);
+        return none(response).with_error_code(code);
     }
-    let search = asked.unknown_tagged_fields.get(&NameSearch::FIELD).and_then(|field| NameSearch::decode(field));
+    let search = requested.unknown_tagged_fields.get(&NameSearch::FIELD).and_then(|field| NameSearch::decode(field));
     let found = match search
-        .map_or_else(|| query(version, asked.timestamp), |search| Asked::Query(OffsetQuery::MayHold(search)))
+        .map_or_else(|| query(version, requested.timestamp), |search| Target::Query(OffsetQuery::MayHold(search)))
     {
-        Asked::Query(query) => {
-            let epoch = epoch_check(asked.current_leader_epoch);
-            context.broker.list_offset(topic, asked.partition_index, query, epoch).await
+        Target::Query(query) => {
+            let epoch = epoch_check(requested.current_leader_epoch);
+            context.broker.list_offset(topic, requested.partition_index, query, epoch).await
         }
-        Asked::Tiered => Ok(FoundOffset { offset: Offset(-1), timestamp: TimestampMs(-1), leader_epoch: None }),
-        Asked::Unsupported => {
+        Target::Tiered => Ok(FoundOffset { offset: Offset(-1), timestamp: TimestampMs(-1), leader_epoch: None }),
+        Target::Unsupported => {
             let (code, _) = context.refusal(ResponseError::UnsupportedVersion, "");
-            return none(answer).with_error_code(code);
+            return none(response).with_error_code(code);
         }
     };
     match found {
-        Ok(found) => answer
+        Ok(found) => response
             .with_timestamp(found.timestamp.0)
             .with_offset(found.offset.0)
             .with_leader_epoch(known_since(version, found.leader_epoch.map_or(-1, |epoch| epoch.0))),
-        Err(error) => none(answer).with_error_code(context.failure(&error).0),
+        Err(error) => none(response).with_error_code(context.failure(&error).0),
     }
 }
 
-fn none(answer: ListOffsetsPartitionResponse) -> ListOffsetsPartitionResponse {
-    answer.with_timestamp(-1).with_offset(-1).with_leader_epoch(-1)
+fn none(response: ListOffsetsPartitionResponse) -> ListOffsetsPartitionResponse {
+    response.with_timestamp(-1).with_offset(-1).with_leader_epoch(-1)
 }
 
-/// Leader epochs exist from version 4 on; before, the encoder takes only the default.
+/// Leader epochs exist from version 4. Before that the encoder accepts only the default.
 fn known_since(version: i16, leader_epoch: i32) -> i32 {
     if version >= 4 { leader_epoch } else { -1 }
 }
 
-/// KIP-734 (−3), KIP-405 (−4), KIP-1005 (−5): each from the version that brought it.
-fn query(version: i16, timestamp: i64) -> Asked {
+/// KIP-734 (−3), KIP-405 (−4), KIP-1005 (−5): each from the version that introduced it.
+fn query(version: i16, timestamp: i64) -> Target {
     match timestamp {
-        -1 => Asked::Query(OffsetQuery::Latest),
-        -2 => Asked::Query(OffsetQuery::Earliest),
-        -3 if version >= 7 => Asked::Query(OffsetQuery::MaxTimestamp),
+        -1 => Target::Query(OffsetQuery::Latest),
+        -2 => Target::Query(OffsetQuery::Earliest),
+        -3 if version >= 7 => Target::Query(OffsetQuery::MaxTimestamp),
         // Everything is local, so the earliest local offset is the earliest.
-        -4 if version >= 8 => Asked::Query(OffsetQuery::Earliest),
-        -5 if version >= 9 => Asked::Tiered,
-        ..=-1 => Asked::Unsupported,
-        _ => Asked::Query(OffsetQuery::AtOrAfter(TimestampMs(timestamp))),
+        -4 if version >= 8 => Target::Query(OffsetQuery::Earliest),
+        -5 if version >= 9 => Target::Tiered,
+        ..=-1 => Target::Unsupported,
+        _ => Target::Query(OffsetQuery::AtOrAfter(TimestampMs(timestamp))),
     }
 }

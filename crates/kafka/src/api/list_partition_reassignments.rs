@@ -1,4 +1,4 @@
-//! ListPartitionReassignments (46), version 0: none, ever. A partition has the replicas of its broker group. KIP-455.
+//! ListPartitionReassignments (46), version 0: always empty. A partition has its broker group's replicas. KIP-455.
 
 use duolog_broker::api::BrokerApi;
 use kafka_protocol::messages::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};

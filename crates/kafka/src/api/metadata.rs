@@ -29,10 +29,10 @@ pub(crate) const SHAPE: Shape = Shape {
     ],
 };
 
-/// Most topics that one request creates; the client asks again for the others.
+/// Maximum topics that one request auto-creates. The client retries for the rest.
 const CREATED_PER_REQUEST_MAX: usize = 100;
 
-/// A topic of the answer: what was asked for, what was found.
+/// A requested topic and its lookup result.
 type Found = (TopicRef, ItemResult<TopicView>);
 
 pub(crate) async fn handle<B: BrokerApi>(
@@ -43,9 +43,9 @@ pub(crate) async fn handle<B: BrokerApi>(
 ) -> MetadataResponse {
     let operations = if request.include_topic_authorized_operations { TOPIC_OPERATIONS } else { OPERATIONS_NOT_ASKED };
     let may_create = (version < 4 || request.allow_auto_topic_creation) && context.broker.auto_create_topics();
-    let topics = match asked(version, request.topics) {
+    let topics = match requested(version, request.topics) {
         None => context.broker.topics().await.into_iter().map(|topic| (TopicRef::Id(topic.id), Ok(topic))).collect(),
-        Some(asked) => find(&context, asked, may_create).await,
+        Some(requested) => find(&context, requested, may_create).await,
     };
     let cluster = cluster(context.cluster(&caller, |node| leads(node, &topics)));
     let topics = topics.into_iter().map(|found| topic(&context, version, operations, found)).collect();
@@ -58,7 +58,7 @@ pub(crate) async fn handle<B: BrokerApi>(
 }
 
 /// `None` means all topics: null, and in version 0, which has no null, the empty list.
-fn asked(
+fn requested(
     version: i16,
     topics: Option<Vec<kafka_protocol::messages::metadata_request::MetadataRequestTopic>>,
 ) -> Option<Vec<TopicRef>> {
@@ -70,8 +70,8 @@ fn asked(
     Some(by_name_or_id.collect::<BTreeSet<_>>().into_iter().collect())
 }
 
-async fn find<B: BrokerApi>(context: &Context<B>, asked: Vec<TopicRef>, may_create: bool) -> Vec<Found> {
-    let mut found: Vec<Found> = asked
+async fn find<B: BrokerApi>(context: &Context<B>, requested: Vec<TopicRef>, may_create: bool) -> Vec<Found> {
+    let mut found: Vec<Found> = requested
         .into_iter()
         .map(|topic| {
             let result = look_up(context, &topic);
@@ -84,7 +84,7 @@ async fn find<B: BrokerApi>(context: &Context<B>, asked: Vec<TopicRef>, may_crea
     found
 }
 
-/// A name that no topic can have is told apart from one that no topic has. A topic for RocketMQ clients may have a name that Kafka refuses.
+/// Distinguishes an invalid name from an unknown one. An existing RocketMQ topic may have a name that Kafka rejects.
 fn look_up<B: BrokerApi>(context: &Context<B>, topic: &TopicRef) -> ItemResult<TopicView> {
     match topic {
         TopicRef::Name(name) if !is_topic_name(name) && context.broker.topic(topic).is_err() => {
@@ -98,7 +98,7 @@ async fn create_missing<B: BrokerApi>(context: &Context<B>, found: &mut [Found])
     let mut missing = BTreeMap::new();
     for (index, (_, result)) in found.iter_mut().enumerate() {
         if let Err(BrokerError::UnknownTopic(name)) = result
-            // These are made with the first dead letter, with a partition in every broker group.
+            // Dead-letter topics are created on the first dead letter, with a partition in every broker group.
             && !name.starts_with(limits::DEAD_LETTER_TOPIC_PREFIX)
         {
             let name = name.clone();
@@ -115,7 +115,7 @@ async fn create_missing<B: BrokerApi>(context: &Context<B>, found: &mut [Found])
     let created = context.broker.create_topics(topics, context.config.auto_create_timeout_ms, false).await;
     for ((index, name), created) in missing.into_iter().zip(created) {
         found[index].1 = match created {
-            // Another request was first, or the creation goes on: both are answered by what is there now.
+            // Another request created it first, or creation is still in progress. Return the current state.
             Ok(_) | Err(BrokerError::TopicExists(_) | BrokerError::RequestTimedOut(_)) => {
                 context.broker.topic(&TopicRef::Name(name)).map_err(|_| BrokerError::LeaderNotAvailable)
             }
@@ -154,7 +154,7 @@ fn topic<B: BrokerApi>(
     context: &Context<B>,
     version: i16,
     operations: i32,
-    (asked, found): Found,
+    (requested, found): Found,
 ) -> MetadataResponseTopic {
     match found {
         Ok(topic) => MetadataResponseTopic::default()
@@ -163,7 +163,7 @@ fn topic<B: BrokerApi>(
             .with_partitions(topic.partitions.iter().map(partition).collect())
             .with_topic_authorized_operations(operations),
         Err(error) => {
-            let (name, id) = echoed(version, asked);
+            let (name, id) = echoed(version, requested);
             MetadataResponseTopic::default()
                 .with_name(name)
                 .with_topic_id(id)
@@ -172,9 +172,9 @@ fn topic<B: BrokerApi>(
     }
 }
 
-/// What was asked for; before version 12 a name is never null.
-fn echoed(version: i16, asked: TopicRef) -> (Option<TopicName>, Uuid) {
-    match asked {
+/// Echoes the requested topic. Before version 12 the name is never null.
+fn echoed(version: i16, requested: TopicRef) -> (Option<TopicName>, Uuid) {
+    match requested {
         TopicRef::Name(name) => (Some(topic_name(name)), Uuid::nil()),
         TopicRef::Id(id) => ((version < 12).then(TopicName::default), uuid(id)),
     }

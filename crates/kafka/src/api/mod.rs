@@ -1,4 +1,4 @@
-//! One file per API: the shape of its request, and what answers it.
+//! API handlers, one file per API, each with its request schema.
 
 pub(crate) mod alter_configs;
 pub(crate) mod alter_partition_reassignments;

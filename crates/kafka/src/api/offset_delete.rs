@@ -1,4 +1,4 @@
-//! OffsetDelete (47), version 0: committed offsets of topics that nobody in the group subscribes to. KIP-496.
+//! OffsetDelete (47), version 0: deletes committed offsets of topics that no group member subscribes to. KIP-496.
 
 use duolog_broker::api::{BrokerApi, TopicRef};
 use kafka_protocol::ResponseError;

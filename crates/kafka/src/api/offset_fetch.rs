@@ -1,5 +1,5 @@
-//! OffsetFetch (9), versions 1–9: committed offsets of one group, from version 8 on of several (KIP-709). Null topics ask
-//! for all of a group (2). There are no transactions, so that every offset is stable (KIP-447).
+//! OffsetFetch (9), versions 1–9: committed offsets of one group, or of several from version 8 (KIP-709). From version
+//! 2, null topics mean all topics. Without transactions, every offset is stable (KIP-447).
 
 use duolog_broker::api::{BrokerApi, GroupOffset, ItemResult, TopicRef};
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
@@ -35,9 +35,9 @@ pub(crate) const SHAPE: Shape = Shape {
     ],
 };
 
-/// Topics with the partitions that are asked for.
+/// Requested partitions, by topic.
 type Wanted = Vec<(TopicName, Vec<i32>)>;
-/// Topics with what is committed for their partitions.
+/// Committed offsets, by topic.
 type Committed = Vec<(TopicName, Vec<OffsetFetchResponsePartitions>)>;
 
 pub(crate) async fn handle<B: BrokerApi>(
@@ -56,7 +56,7 @@ pub(crate) async fn handle<B: BrokerApi>(
     OffsetFetchResponse::default().with_groups(groups)
 }
 
-/// One of several groups.
+/// Handles one group of a batched request.
 async fn of_group<B: BrokerApi>(
     context: &Context<B>,
     version: i16,
@@ -64,9 +64,9 @@ async fn of_group<B: BrokerApi>(
     room: &AnswerRoom,
     group: OffsetFetchRequestGroup,
 ) -> OffsetFetchResponseGroup {
-    let answer = OffsetFetchResponseGroup::default().with_group_id(group.group_id.clone());
+    let response = OffsetFetchResponseGroup::default().with_group_id(group.group_id.clone());
     if let Some((code, _)) = room.refusal(context) {
-        return answer.with_error_code(code);
+        return response.with_error_code(code);
     }
     let wanted = group.topics.map(|t| t.into_iter().map(|t| (t.name, t.partition_indexes)).collect());
     let (code, topics) = committed(context, caller, &group.group_id, wanted).await;
@@ -74,12 +74,12 @@ async fn of_group<B: BrokerApi>(
     let topics = topics
         .into_iter()
         .map(|(name, partitions)| OffsetFetchResponseTopics::default().with_name(name).with_partitions(partitions));
-    let answer = answer.with_topics(topics.collect()).with_error_code(code);
-    room.count(version, &answer);
-    answer
+    let response = response.with_topics(topics.collect()).with_error_code(code);
+    room.count(version, &response);
+    response
 }
 
-/// Up to version 7; version 1 has an error only per partition.
+/// Builds the response up to version 7. Version 1 has only per-partition errors.
 fn single(version: i16, (code, topics): (i16, Committed)) -> OffsetFetchResponse {
     let topics = topics.into_iter().map(|(name, partitions)| {
         let partitions = partitions.into_iter().map(|partition| {
@@ -96,7 +96,7 @@ fn single(version: i16, (code, topics): (i16, Committed)) -> OffsetFetchResponse
     OffsetFetchResponse::default().with_topics(topics).with_error_code(code)
 }
 
-/// The group's error, and the offsets; with an error every partition that was asked for carries it.
+/// Returns the group's error code and offsets. On error, every requested partition carries the code.
 async fn committed<B: BrokerApi>(
     context: &Context<B>,
     caller: &Caller,
@@ -114,12 +114,12 @@ async fn committed<B: BrokerApi>(
         context.broker.fetch_offsets(context.member_group(group, caller), partitions).await;
     match (found, wanted) {
         (Ok(found), Some(wanted)) => {
-            // One answer per partition, in the order of the request.
+            // One result per partition, in request order.
             let mut found = found.into_iter();
-            let answer = |(name, partitions): (TopicName, Vec<i32>)| {
-                (name, found.by_ref().take(partitions.len()).map(answered).collect())
+            let response = |(name, partitions): (TopicName, Vec<i32>)| {
+                (name, found.by_ref().take(partitions.len()).map(partition_result).collect())
             };
-            (0, wanted.into_iter().map(answer).collect())
+            (0, wanted.into_iter().map(response).collect())
         }
         (Ok(found), None) => (0, by_topic(found)),
         (Err(error), wanted) => {
@@ -135,30 +135,30 @@ async fn committed<B: BrokerApi>(
 fn by_topic(found: Vec<GroupOffset>) -> Committed {
     let mut topics: Committed = Vec::new();
     for offset in found {
-        // All offsets of a group are told by name.
+        // A query for all offsets returns topics by name.
         let TopicRef::Name(name) = &offset.topic else { continue };
         if topics.last().is_none_or(|(last, _)| **last != **name) {
             topics.push((topic_name(name.clone()), Vec::new()));
         }
         if let Some((_, partitions)) = topics.last_mut() {
-            partitions.push(answered(offset));
+            partitions.push(partition_result(offset));
         }
     }
     topics
 }
 
-fn answered(offset: GroupOffset) -> OffsetFetchResponsePartitions {
-    let answer = none(offset.partition);
+fn partition_result(offset: GroupOffset) -> OffsetFetchResponsePartitions {
+    let response = none(offset.partition);
     match offset.committed {
-        Some(committed) => answer
+        Some(committed) => response
             .with_committed_offset(committed.offset.0)
             .with_committed_leader_epoch(committed.leader_epoch.map_or(-1, |epoch| epoch.0))
             .with_metadata(Some(string(committed.metadata))),
-        None => answer,
+        None => response,
     }
 }
 
-/// Nothing is committed.
+/// Result for a partition without a committed offset.
 fn none(partition: i32) -> OffsetFetchResponsePartitions {
     OffsetFetchResponsePartitions::default().with_partition_index(partition).with_committed_offset(-1)
 }

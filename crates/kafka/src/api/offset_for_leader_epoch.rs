@@ -1,4 +1,4 @@
-//! OffsetForLeaderEpoch (23), versions 2–4: where a leader epoch ended, so that a consumer finds where logs part. KIP-320.
+//! OffsetForLeaderEpoch (23), versions 2–4: a leader epoch's end offset, for detecting log truncation. KIP-320.
 
 use duolog_broker::api::{BrokerApi, TopicRef};
 use duolog_types::LeaderEpoch;
@@ -42,14 +42,16 @@ pub(crate) async fn handle<B: BrokerApi>(
 async fn partition<B: BrokerApi>(
     context: &Context<B>,
     topic: TopicRef,
-    asked: OffsetForLeaderPartition,
+    requested: OffsetForLeaderPartition,
 ) -> EpochEndOffset {
-    let epoch = epoch_check(asked.current_leader_epoch);
-    let end = context.broker.leader_epoch_end(topic, asked.partition, LeaderEpoch(asked.leader_epoch), epoch).await;
-    let answer = EpochEndOffset::default().with_partition(asked.partition).with_leader_epoch(-1).with_end_offset(-1);
+    let epoch = epoch_check(requested.current_leader_epoch);
+    let end =
+        context.broker.leader_epoch_end(topic, requested.partition, LeaderEpoch(requested.leader_epoch), epoch).await;
+    let response =
+        EpochEndOffset::default().with_partition(requested.partition).with_leader_epoch(-1).with_end_offset(-1);
     match end {
-        Ok(Some(end)) => answer.with_leader_epoch(end.epoch.0).with_end_offset(end.end_offset.0),
-        Ok(None) => answer,
-        Err(error) => answer.with_error_code(context.failure(&error).0),
+        Ok(Some(end)) => response.with_leader_epoch(end.epoch.0).with_end_offset(end.end_offset.0),
+        Ok(None) => response,
+        Err(error) => response.with_error_code(context.failure(&error).0),
     }
 }

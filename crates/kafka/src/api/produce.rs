@@ -1,7 +1,7 @@
-//! Produce (0), versions 3–13. Records that are most of the request's frame are handed on as a slice of it.
+//! Produce (0), versions 3–13. Records that fill most of the request frame are passed on as a slice of it.
 //!
-//! `docs/concepts/durability.md` says what each value of `acks` waits for. With acks = 0 there is no response,
-//! and an error closes the connection, as Kafka does, so that the client asks for metadata again.
+//! `docs/concepts/durability.md` describes each value of `acks`. With acks = 0 there is no response. As in Kafka, an
+//! error then closes the connection, so that the client refreshes its metadata.
 
 use std::collections::BTreeSet;
 
@@ -46,14 +46,14 @@ const ACKS_ALL: i16 = -1;
 /// The first version that may carry zstd (KIP-110).
 const ZSTD_FROM: i16 = 7;
 
-/// How a partition of the request fared.
+/// Result for one partition.
 enum Outcome {
     Produced(Produced),
     Failed(BrokerError),
-    Refused(ResponseError, &'static str),
+    Rejected(ResponseError, &'static str),
 }
 
-/// Enqueues within the first poll, up to the broker's first await. `frame_bytes` is about the size of the request's frame.
+/// Enqueues during the first poll, before the broker's first await. `frame_bytes` is the approximate frame size.
 pub(crate) async fn handle<B: BrokerApi>(
     context: Context<B>,
     head: Head,
@@ -61,23 +61,23 @@ pub(crate) async fn handle<B: BrokerApi>(
     frame_bytes: usize,
 ) -> Result<Answer, CloseReason> {
     let acks = request.acks;
-    let refused = refusal(&request);
+    let rejection = refusal(&request);
     let mut topics = Vec::with_capacity(request.topic_data.len());
     let mut partitions = Vec::new();
     let mut named = BTreeSet::new();
     for topic in request.topic_data {
         let mut indexes = Vec::with_capacity(topic.partition_data.len());
         for partition in topic.partition_data {
-            let refused = refused.or_else(|| batch_refusal(head.version, partition.records.as_deref()?));
-            let outcome = match (refused, partition.records) {
-                (Some((code, sentence)), _) => Some(Outcome::Refused(code, sentence)),
-                (None, None) => Some(Outcome::Refused(ResponseError::InvalidRecord, "records are null")),
+            let rejection = rejection.or_else(|| validate_batch(head.version, partition.records.as_deref()?));
+            let outcome = match (rejection, partition.records) {
+                (Some((code, message)), _) => Some(Outcome::Rejected(code, message)),
+                (None, None) => Some(Outcome::Rejected(ResponseError::InvalidRecord, "records are null")),
                 (None, Some(_)) if !named.insert((topic.name.clone(), topic.topic_id, partition.index)) => {
-                    Some(Outcome::Refused(ResponseError::InvalidRequest, "the partition is named more than once"))
+                    Some(Outcome::Rejected(ResponseError::InvalidRequest, "the partition is named more than once"))
                 }
                 (None, Some(records)) => {
                     let topic = topic_ref(head.version >= 13, &topic.name, topic.topic_id);
-                    let records = apart(records, frame_bytes);
+                    let records = detach_if_small(records, frame_bytes);
                     partitions.push(ProducePartition { topic, partition: partition.index, records });
                     None
                 }
@@ -88,45 +88,45 @@ pub(crate) async fn handle<B: BrokerApi>(
     }
     let wanted = if acks == ACKS_ALL { Acks::All { timeout_ms: request.timeout_ms } } else { Acks::Leader };
     let results = if partitions.is_empty() { Vec::new() } else { context.broker.produce(partitions, wanted).await };
-    let rests_on_a_lease = results.iter().flatten().any(|produced| produced.lease.is_some());
-    if !rests_on_a_lease || acks == ACKS_NONE {
-        return answer(&context, head, acks, topics, results);
+    let depends_on_lease = results.iter().flatten().any(|produced| produced.lease.is_some());
+    if !depends_on_lease || acks == ACKS_NONE {
+        return reply(&context, head, acks, topics, results);
     }
-    // Such an answer may have to wait behind others: whether it is still true is asked when it is written. Until then a slice would keep the
-    // whole frame.
+    // The response may queue behind others, so the lease is checked again at write time. Copy the names, because a
+    // slice would pin the frame until then.
     for (name, ..) in &mut topics {
         *name = TopicName(StrBytes::from_string(name.to_string()));
     }
-    Ok(Answer::Late(Box::new(move || answer(&context, head, acks, topics, results))))
+    Ok(Answer::Late(Box::new(move || reply(&context, head, acks, topics, results))))
 }
 
-/// Copies records that are the smaller part of their frame. While the request waits, its share of the budget counts the frame; when it
-/// is given up, the records may wait on, for a broker group without a quorum: they count there by their own bytes, and a slice would keep
-/// the whole frame. So what is kept is at most twice what counts.
-fn apart(records: Bytes, frame_bytes: usize) -> Bytes {
+/// Copies records that are less than half of their frame. The request's permit covers the frame only until the request
+/// is cancelled. Its records may then keep waiting in a broker group without a quorum, where only their own size is
+/// accounted. Copying keeps the retained memory within twice the accounted size.
+fn detach_if_small(records: Bytes, frame_bytes: usize) -> Bytes {
     if records.len() < frame_bytes / 2 { Bytes::copy_from_slice(&records) } else { records }
 }
 
-/// The partitions of a topic, with what is known of each without the broker.
-type AskedTopic = (TopicName, Uuid, Vec<(i32, Option<Outcome>)>);
+/// A topic's partitions, each with its outcome if the front end has already decided it.
+type RequestedTopic = (TopicName, Uuid, Vec<(i32, Option<Outcome>)>);
 
-fn answer<B: BrokerApi>(
+fn reply<B: BrokerApi>(
     context: &Context<B>,
     head: Head,
     acks: i16,
-    topics: Vec<AskedTopic>,
+    topics: Vec<RequestedTopic>,
     results: Vec<ItemResult<Produced>>,
 ) -> Result<Answer, CloseReason> {
     let confirm = |produced| context.broker.confirm(produced);
     let mut results = results.into_iter().map(|result| outcome(result.and_then(confirm)));
-    let mut answer = Answering { context, version: head.version, leaders: BTreeSet::new(), first_failure: None };
+    let mut reply = ResponseBuilder { context, version: head.version, leaders: BTreeSet::new(), first_failure: None };
     let mut responses = Vec::with_capacity(topics.len());
     for (name, topic_id, indexes) in topics {
         let partitions = indexes
             .into_iter()
             .map(|(index, decided)| {
                 let outcome = decided.or_else(|| results.next()).unwrap_or_else(missing_result);
-                answer.partition(index, outcome)
+                reply.partition(index, outcome)
             })
             .collect();
         responses.push(
@@ -136,18 +136,18 @@ fn answer<B: BrokerApi>(
                 .with_partition_responses(partitions),
         );
     }
-    match (acks, answer.first_failure.take()) {
+    match (acks, reply.first_failure.take()) {
         (ACKS_NONE, None) => Ok(Answer::Silence),
         (ACKS_NONE, Some(failure)) => Err(CloseReason(format!("Produce with acks = 0 failed: {failure}"))),
         _ => {
-            let endpoints = answer.endpoints();
+            let endpoints = reply.endpoints();
             let response = ProduceResponse::default().with_responses(responses).with_node_endpoints(endpoints);
             response::encode(head, head.version, &response)
         }
     }
 }
 
-/// What is wrong with the request as a whole.
+/// Validates the request-level fields.
 fn refusal(request: &ProduceRequest) -> Option<(ResponseError, &'static str)> {
     match request.acks {
         -1..=1 => None,
@@ -155,8 +155,8 @@ fn refusal(request: &ProduceRequest) -> Option<(ResponseError, &'static str)> {
     }
 }
 
-/// What is wrong with a batch in this request. The broker validates the rest.
-fn batch_refusal(version: i16, records: &[u8]) -> Option<(ResponseError, &'static str)> {
+/// Validates a batch against the request version. The broker validates the rest.
+fn validate_batch(version: i16, records: &[u8]) -> Option<(ResponseError, &'static str)> {
     let header = BatchView::parse(records).ok().filter(|header| header.magic() == 2)?;
     if header.is_transactional() {
         return Some((TRANSACTIONS_REFUSED, TRANSACTIONS_REFUSED_SENTENCE));
@@ -185,22 +185,22 @@ fn outcome(result: ItemResult<Produced>) -> Outcome {
 }
 
 fn missing_result() -> Outcome {
-    Outcome::Refused(ResponseError::UnknownServerError, "the broker gave fewer results than there were partitions")
+    Outcome::Rejected(ResponseError::UnknownServerError, "the broker returned fewer results than partitions")
 }
 
-/// Collects what the answer needs beside the partitions.
-struct Answering<'a, B> {
+/// Collects the response-level data.
+struct ResponseBuilder<'a, B> {
     context: &'a Context<B>,
     version: i16,
     leaders: BTreeSet<NodeId>,
     first_failure: Option<String>,
 }
 
-impl<B: BrokerApi> Answering<'_, B> {
+impl<B: BrokerApi> ResponseBuilder<'_, B> {
     fn partition(&mut self, index: i32, outcome: Outcome) -> PartitionProduceResponse {
-        let answer = PartitionProduceResponse::default().with_index(index);
+        let reply = PartitionProduceResponse::default().with_index(index);
         match outcome {
-            Outcome::Produced(produced) => answer
+            Outcome::Produced(produced) => reply
                 .with_base_offset(produced.base_offset.0)
                 .with_log_append_time_ms(produced.log_append_time.map_or(-1, |time| time.0))
                 .with_log_start_offset(if self.version >= 5 { produced.log_start_offset.0 } else { -1 }),
@@ -208,27 +208,27 @@ impl<B: BrokerApi> Answering<'_, B> {
                 let failure = self.context.failure(&error);
                 let leader = self.leader(&error);
                 let records = if self.version >= 8 { record_errors(&error) } else { Vec::new() };
-                self.failed(answer, failure).with_current_leader(leader).with_record_errors(records)
+                self.failed(reply, failure).with_current_leader(leader).with_record_errors(records)
             }
-            Outcome::Refused(code, sentence) => {
-                let failure = self.context.refusal(code, sentence);
-                self.failed(answer, failure)
+            Outcome::Rejected(code, message) => {
+                let failure = self.context.refusal(code, message);
+                self.failed(reply, failure)
             }
         }
     }
 
     fn failed(
         &mut self,
-        answer: PartitionProduceResponse,
-        (code, sentence): (i16, Option<StrBytes>),
+        reply: PartitionProduceResponse,
+        (code, message): (i16, Option<StrBytes>),
     ) -> PartitionProduceResponse {
-        self.first_failure.get_or_insert_with(|| sentence.as_ref().map(ToString::to_string).unwrap_or_default());
-        answer
+        self.first_failure.get_or_insert_with(|| message.as_ref().map(ToString::to_string).unwrap_or_default());
+        reply
             .with_error_code(code)
             .with_base_offset(-1)
             .with_log_append_time_ms(-1)
             .with_log_start_offset(-1)
-            .with_error_message(sentence.filter(|_| self.version >= 8))
+            .with_error_message(message.filter(|_| self.version >= 8))
     }
 
     /// From version 10 on the answer names the leader (KIP-951).
@@ -261,10 +261,10 @@ mod tests {
     #[test]
     fn a_small_part_of_a_frame_keeps_none_of_it() {
         let frame = Bytes::from(vec![7_u8; 100]);
-        let small = apart(frame.slice(10..59), frame.len());
+        let small = detach_if_small(frame.slice(10..59), frame.len());
         assert_eq!(small, frame.slice(10..59));
         assert!(frame.is_unique(), "the records keep the frame");
-        let large = apart(frame.slice(10..60), frame.len());
+        let large = detach_if_small(frame.slice(10..60), frame.len());
         assert_eq!(large.as_ptr(), frame[10..].as_ptr(), "the records were copied");
     }
 }

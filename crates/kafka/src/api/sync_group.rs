@@ -1,4 +1,4 @@
-//! SyncGroup (14), versions 0–5: the leader's assignments in, a member's assignment out. KIP-345 (3), KIP-559 (5).
+//! SyncGroup (14), versions 0–5: takes the leader's assignments, returns the member's. KIP-345 (3), KIP-559 (5).
 
 use bytes::Bytes;
 use duolog_broker::Admission;
@@ -47,15 +47,15 @@ pub(crate) async fn handle<B: BrokerApi>(
     }
 }
 
-/// Takes whatever is a part of the frame: nothing keeps that in memory while the member waits. Assignments are copied, for the
-/// coordinator keeps them for as long as their generation lasts.
+/// Consumes everything that references the frame, so that the frame is freed while the member waits. Assignments are
+/// copied because the coordinator keeps them for the whole generation.
 fn translated<B: BrokerApi>(
     context: &Context<B>,
     version: i16,
     caller: Caller,
     request: SyncGroupRequest,
 ) -> Result<SyncRequest, GroupError> {
-    // Nullable on the wire, and yet required (KIP-559).
+    // Nullable on the wire, but required (KIP-559).
     if version >= 5 && (request.protocol_type.is_none() || request.protocol_name.is_none()) {
         return Err(GroupError::InconsistentGroupProtocol);
     }

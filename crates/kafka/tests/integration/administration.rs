@@ -1,6 +1,6 @@
-//! What administrators ask, in every version that is served, over a real socket with kafka-protocol's own encoders.
+//! Admin APIs in every served version, over a real socket with kafka-protocol's encoders.
 //!
-//! Method: as in `apis.rs`; a broker in memory answers, expected values are those of Kafka.
+//! As in `apis.rs`, the broker is a fake and the expected values are Kafka's.
 
 use crate::support::names::{group, name, text};
 use crate::support::{Client, FakeBroker, TestServer};
@@ -138,7 +138,7 @@ async fn acls_are_created_found_and_deleted() {
         .with_operation(1)
         .with_permission_type(1);
     for version in 1..=3 {
-        // Kafka's DELEGATION_TOKEN is none of ours.
+        // Kafka's DELEGATION_TOKEN resource type is not supported.
         let creations = vec![
             creation("pay", "User:ann", 2),
             creation("pay", "ann", 2),
@@ -154,7 +154,7 @@ async fn acls_are_created_found_and_deleted() {
         assert_eq!(shown, [(2, "pay".to_owned()), (3, "billing".to_owned())]);
         assert_eq!((found.resources[0].pattern_type, found.resources[0].acls[0].operation), (4, 3));
         let matching = all.clone().with_pattern_type_filter(2).with_resource_name_filter(Some(text("payments")));
-        assert_eq!(client.call(version, matching).await.resources.len(), 1, "what is about payments");
+        assert_eq!(client.call(version, matching).await.resources.len(), 1, "the ACLs that match payments");
         let filter = |pattern: i8| {
             DeleteAclsFilter::default()
                 .with_resource_type_filter(1)

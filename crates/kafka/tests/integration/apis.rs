@@ -1,6 +1,6 @@
 //! Every API at its lowest and highest version, driven over a real socket with kafka-protocol's own encoders.
 //!
-//! Method: one server, one client per test; a broker in memory answers. Expected values are those of Kafka.
+//! Each test has one server, one client and a fake broker. Expected values are Kafka's.
 
 use duolog_record::{BatchBuilder, Compression};
 use duolog_types::TimestampMs;
@@ -277,7 +277,7 @@ async fn fetch_gives_a_session_to_who_asks_for_one_and_tells_divergence() {
     server.stop().await;
 }
 
-/// Java's consumer ends when Fetch tells LEADER_NOT_AVAILABLE.
+/// The Java consumer fails when Fetch returns LEADER_NOT_AVAILABLE.
 #[tokio::test]
 async fn fetch_without_a_leader_says_what_consumers_try_again() {
     let broker = FakeBroker::new().with_topic("leaderless", 1);
@@ -347,7 +347,7 @@ async fn producer_ids_and_coordinators() {
         assert_eq!((fresh.error_code, fresh.producer_id, fresh.producer_epoch), (0, ProducerId(4_000), 0));
         if version >= 3 {
             let known = idempotent().with_producer_id(ProducerId(9)).with_producer_epoch(4);
-            // Kafka 4.4.0 gives a new id. @platformatic/kafka 2.12.1 opens every producer with id 0 and epoch 0.
+            // Kafka 4.4.0 returns a new id. @platformatic/kafka 2.12.1 opens every producer with id 0 and epoch 0.
             let new = client.call(version, known).await;
             assert_eq!((new.producer_id, new.producer_epoch), (ProducerId(4_000), 0));
             let half = idempotent().with_producer_id(ProducerId(9));
@@ -460,7 +460,7 @@ async fn configs_are_described_and_altered() {
         assert_eq!((flush.name.as_str(), flush.config_source, flush.synonyms.len()), ("duolog.flush", 5, 1));
         assert_eq!((retention.value.as_deref(), retention.config_source, retention.synonyms.len()), (Some("5"), 1, 2));
         assert!(results[0].error_message.is_none());
-        // The decoder gives an empty text where a version has none.
+        // The decoder returns an empty string for a field that the version lacks.
         assert_eq!(retention.documentation.as_ref().is_some_and(|doc| !doc.is_empty()), version >= 3);
         assert_eq!(results[2].configs[0].value.as_deref(), Some("4"));
     }
@@ -506,7 +506,7 @@ async fn the_cluster_is_described() {
     server.stop().await;
 }
 
-/// Nodes 1 and 2 are silent. Java's AdminClient would ask them for their groups, and fail; librdkafka must not lose them.
+/// Nodes 1 and 2 are unreachable. Java's AdminClient would query their groups and fail; librdkafka must still see them.
 #[tokio::test]
 async fn java_hears_only_of_nodes_that_answer_or_lead() {
     let server = TestServer::start(FakeBroker::new().with_topic("elsewhere", 1)).await;

@@ -1,5 +1,5 @@
-//! Goal: the answer to a small request stays small, whatever the request names and however often.
-//! Method: as in `apis.rs`; a broker in memory answers.
+//! Response size limits: a small request gets a small response, however many names it lists or repeats. As in
+//! `apis.rs`, the broker is a fake.
 
 use crate::support::names::{group, name, text};
 use crate::support::{FakeBroker, TestServer};
@@ -90,7 +90,7 @@ async fn offsets_of_a_partition_are_fetched_once() {
     server.stop().await;
 }
 
-/// What changes something, or reads records, is done once too.
+/// Writes and fetches are deduplicated too.
 #[tokio::test]
 async fn work_on_a_partition_is_done_once() {
     let server = TestServer::start(FakeBroker::new().with_topic("t", 3)).await;
@@ -106,7 +106,7 @@ async fn work_on_a_partition_is_done_once() {
     let refused = ResponseError::InvalidRequest.code();
     assert_eq!(told.collect::<Vec<_>>(), [(0, refused, -1), (1, 0, 0), (2, 0, 0), (0, refused, -1)]);
 
-    // The last offset counts.
+    // The last offset wins.
     let delete = |offset: i64| DeleteRecordsPartition::default().with_offset(offset);
     let topic = DeleteRecordsTopic::default().with_name(name("t")).with_partitions(vec![delete(9), delete(0)]);
     let deleted = client.call(2, DeleteRecordsRequest::default().with_timeout_ms(1_000).with_topics(vec![topic])).await;
@@ -121,7 +121,7 @@ async fn work_on_a_partition_is_done_once() {
     server.stop().await;
 }
 
-/// A fetch may wait for records, and all that it names with it.
+/// A waiting fetch holds all of its partitions in memory.
 #[tokio::test]
 async fn records_of_a_partition_are_fetched_once() {
     let server = TestServer::start(FakeBroker::new().with_topic("t", 2)).await;
@@ -137,7 +137,7 @@ async fn records_of_a_partition_are_fetched_once() {
     server.stop().await;
 }
 
-/// Every name has all configs of a group, so names alone could ask for gigabytes.
+/// Any name resolves to a full group config, so names alone could request gigabytes.
 #[tokio::test]
 async fn an_answer_of_many_descriptions_has_a_limit() {
     let server = TestServer::start(FakeBroker::new()).await;

@@ -37,14 +37,14 @@ fn long_poll(offset: i64, wait_ms_max: i32) -> FetchRequest {
         .with_topics(vec![topic])
 }
 
-/// Waits for a condition that other tasks bring about.
+/// Waits until other tasks make the condition true.
 async fn until(mut condition: impl FnMut() -> bool) {
     let wait = async {
         while !condition() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    timeout(Duration::from_secs(10), wait).await.expect("the condition comes about");
+    timeout(Duration::from_secs(10), wait).await.expect("the condition becomes true");
 }
 
 #[tokio::test]
@@ -83,7 +83,7 @@ async fn a_partition_is_produced_to_once_in_a_request() {
     server.stop().await;
 }
 
-/// A paused leader goes on with answers that waited behind others: what rests on its lease is asked for again.
+/// A paused leader resumes with queued responses. Those that depend on its lease are checked again.
 #[tokio::test]
 async fn an_acknowledgement_that_waited_behind_another_answer_is_confirmed_when_it_is_written() {
     let broker = FakeBroker::new().with_topic("t", 2);
@@ -199,13 +199,13 @@ async fn what_is_no_request_closes_the_connection() {
     let server = TestServer::start_with(FakeBroker::new(), config).await;
     let cases: [(&str, &[u8]); 9] = [
         ("negative length", b"\xff\xff\xff\xff"),
-        ("too short for a head", b"\0\0\0\x01a"),
+        ("too short for a header", b"\0\0\0\x01a"),
         ("too large", b"\0\x01\0\0"),
         ("half a length", b"\0\0"),
         ("half a frame", b"\0\0\0\x20abcd"),
         ("unknown API", b"\0\0\0\x0a\x03\xe8\0\0\0\0\0\x01\xff\xff"),
         ("known API, unsupported version", b"\0\0\0\x0a\0\x01\0\x03\0\0\0\x01\xff\xff"),
-        ("a count that cannot be true", b"\0\0\0\x0e\0\x03\0\x01\0\0\0\x01\xff\xff\x7f\xff\xff\xff"),
+        ("an impossible count", b"\0\0\0\x0e\0\x03\0\x01\0\0\0\x01\xff\xff\x7f\xff\xff\xff"),
         ("HTTP", b"GET / HTTP/1.1\r\n\r\n"),
     ];
     for (what, bytes) in cases {
@@ -237,7 +237,7 @@ fn large_poll() -> FetchRequest {
     long_poll(0, 600_000).with_rack_id(text(&"r".repeat(2_000)))
 }
 
-/// For one request there is room, not for two.
+/// The budget fits one request, but not two.
 const SMALL_BUDGET: usize = 4_000;
 
 #[tokio::test]
@@ -262,7 +262,7 @@ async fn requests_that_wait_for_others_hold_no_share_of_the_budget() {
     server.stop().await;
 }
 
-/// Until it is its turn, a fetch is in memory as it came.
+/// A queued fetch keeps its whole frame in memory.
 #[tokio::test]
 async fn a_fetch_that_waits_for_the_answers_before_it_holds_its_share() {
     let broker = FakeBroker::new().with_topic("t", 1);

@@ -1,4 +1,4 @@
-//! Random bytes at a connection: the server neither panics nor hangs, and serves the next client.
+//! Fuzz test: after random bytes the server neither panics nor hangs, and serves the next client.
 
 use crate::support::{FakeBroker, TestServer};
 use bytes::{BufMut, BytesMut};
@@ -7,7 +7,7 @@ use kafka_protocol::messages::ApiVersionsRequest;
 use proptest::prelude::*;
 use tokio::io::AsyncWriteExt;
 
-/// Bytes of any kind, or a frame with a head that is plausible and a body that is not.
+/// Arbitrary bytes, or a frame with a plausible header and a random body.
 fn garbage() -> impl Strategy<Value = Vec<u8>> {
     let frame = (0..supported_apis().len(), -1_i16..20, prop::collection::vec(any::<u8>(), 0..200)).prop_map(
         |(api, version, body)| {

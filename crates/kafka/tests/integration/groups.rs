@@ -1,7 +1,7 @@
 //! The APIs of consumer groups in every version, driven over a real socket with kafka-protocol's own encoders.
 //!
-//! Method: a broker in memory gives fixed answers (`support`): every group is in generation 5, a group whose name begins
-//! with "elsewhere" has its coordinator elsewhere, that of "loading" is not ready yet. Expected values are those of Kafka.
+//! The fake broker (`support`) returns fixed responses. Every group is in generation 5. A group whose name starts with
+//! "elsewhere" has a remote coordinator, and the coordinator of "loading" is not ready. Expected values are Kafka's.
 
 use std::time::Duration;
 
@@ -194,10 +194,10 @@ async fn offsets_are_committed_in_every_version() {
     server.stop().await;
 }
 
-/// Topic, partition, offset, leader epoch, metadata, error of each partition of an answer.
+/// Topic, partition, offset, leader epoch, metadata and error of each partition in a response.
 type Answered = Vec<(String, i32, i64, i32, String, i16)>;
 
-/// Fetches of one group, whichever form the version has; gives the group's error too.
+/// Fetches one group's offsets in the version's format. Also returns the group's error.
 async fn fetch(client: &mut Client, version: i16, id: &str, wanted: Option<&[(&str, &[i32])]>) -> (i16, Answered) {
     let answered = |topic: &TopicName, partition, offset, epoch, metadata: &Option<StrBytes>, code| {
         let metadata = metadata.as_ref().expect("metadata is never null").to_string();
@@ -212,7 +212,7 @@ async fn fetch(client: &mut Client, version: i16, id: &str, wanted: Option<&[(&s
         });
         let asked = OffsetFetchRequestGroup::default().with_group_id(group(id)).with_topics(topics);
         let asked = if version >= 9 { asked.with_member_id(None).with_member_epoch(-1) } else { asked };
-        // A second group, so that one's error is not the other's.
+        // A second group, to check that errors stay separate.
         let other = OffsetFetchRequestGroup::default().with_group_id(group("other")).with_topics(None);
         let request = OffsetFetchRequest::default().with_groups(vec![asked, other]).with_require_stable(true);
         let groups = client.call(version, request).await.groups;
@@ -256,7 +256,7 @@ async fn a_client_finds_what_it_has_just_committed() {
     client.send(9, &commit(9, "g", 5)).await;
     let topic = OffsetFetchRequestTopic::default().with_name(name("t")).with_partition_indexes(vec![0]);
     client.send(5, &OffsetFetchRequest::default().with_group_id(group("g")).with_topics(Some(vec![topic]))).await;
-    // Both are there before the commit is done.
+    // Both requests arrive before the commit finishes.
     tokio::time::sleep(Duration::from_millis(50)).await;
     broker.acks.add_permits(1);
     client.receive_as::<OffsetCommitRequest>(9).await;
@@ -270,7 +270,7 @@ async fn a_member_joins_again_when_its_commits_are_done() {
     let (broker, server, mut client) = with_held_commits().await;
     client.send(9, &commit(9, "g", 5)).await;
     client.send(9, &join(9, "g", "m")).await;
-    // In Kafka no request overtakes another one; here the next generation would refuse the commit.
+    // Kafka never reorders requests. If these were reordered, the next generation would reject the commit.
     tokio::time::sleep(Duration::from_millis(50)).await;
     assert!(broker.joins().is_empty());
     broker.acks.add_permits(1);
@@ -288,7 +288,7 @@ async fn a_member_that_closes_in_a_hurry_has_committed_and_left() {
     let leave = LeaveGroupRequest::default().with_group_id(group("g")).with_member_id(text("m"));
     client.send(2, &leave).await;
     drop(client);
-    // Until the server has seen the end of the connection.
+    // Wait until the server has seen the disconnect.
     tokio::time::sleep(Duration::from_millis(50)).await;
     assert_eq!(broker.leaves(), 0);
     broker.acks.add_permits(2);
@@ -314,9 +314,9 @@ async fn commits_that_wait_when_their_connection_ends_are_dropped() {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     broker.acks.add_permits(2);
-    // Time for them, if they were still to come.
+    // Allow time for late commits to arrive.
     tokio::time::sleep(Duration::from_millis(50)).await;
-    assert_eq!(broker.acks.available_permits(), 2, "the broker has taken none, and will not");
+    assert_eq!(broker.acks.available_permits(), 2, "no commit reached the broker");
     server.stop().await;
 }
 
@@ -349,7 +349,7 @@ async fn committed_offsets_are_fetched_in_every_version() {
             1 => assert_eq!((code, refused[0].5, refused[0].2), (0, NOT_COORDINATOR, -1)),
             _ => assert_eq!((code, refused), (NOT_COORDINATOR, Vec::new())),
         }
-        // Java's consumer ends on the code that the others get.
+        // The Java consumer fails on the code that the other APIs return.
         let (code, refused) = fetch(&mut client, version, "lost", Some(&[("t", &[0])])).await;
         assert_eq!(if version == 1 { refused[0].5 } else { code }, NOT_COORDINATOR);
     }

@@ -1,4 +1,4 @@
-//! Making the body of an entry.
+//! The builder of entry bodies.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use duolog_types::{Durability, Offset, ProducerEpoch, ProducerId, TimestampMs, TopicPartition};
@@ -10,16 +10,16 @@ use crate::merge::MergedBatch;
 use crate::patch::{patch_prefix, patch_timestamp};
 use crate::{RecordBatch, TimestampKind};
 
-/// What the sequencer decided about a slot; the rest comes from what it carries.
+/// The slot fields that the sequencer sets. The others come from the slot's content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchMeta {
-    /// The partition that it is about.
+    /// The slot's partition.
     pub partition: TopicPartition,
-    /// Offset of its first record; [`NO_OFFSET`] of a hidden batch and of a close.
+    /// Offset of its first record; [`NO_OFFSET`] for a deferred message or a close.
     pub base_offset: Offset,
     /// The topic's durability at the moment of sequencing.
     pub durability: Durability,
-    /// Bits that the replicated state gives a meaning to; this crate only carries them. The lowest two are its own.
+    /// Flags defined by the replicated state. The lowest two bits are reserved for this crate.
     pub flags: u8,
     /// The leader's clock, for topics with log append time: stamped while the batch is copied in.
     pub log_append_time: Option<TimestampMs>,
@@ -62,7 +62,7 @@ impl EntryBuilder {
         Self { header, parts: Vec::new(), size_bytes: ENTRY_HEADER_BYTES, arrival: TimestampMs(-1) }
     }
 
-    /// Notes when a batch arrived, by the leader's clock. The latest time goes into the slots of batches without a timestamp.
+    /// Records a batch's arrival time, by the leader's clock. Slots of batches without a timestamp get the latest one.
     pub fn note_arrival(&mut self, time: TimestampMs) {
         self.arrival = self.arrival.max(time);
     }
@@ -70,17 +70,17 @@ impl EntryBuilder {
     /// Adds a batch that passed [`crate::validate_produced`]; its bytes are shared, not copied.
     ///
     /// # Panics
-    /// When the entry exceeds 4 GiB or the batch has no records: the sequencer's limits lie far below.
+    /// If the entry exceeds 4 GiB or the batch has no records. The sequencer's limits are far lower.
     pub fn push(&mut self, meta: BatchMeta, batch: &RecordBatch) {
         assert!(batch.view().record_count() >= 1, "a sequenced batch has records: {batch:?}");
         self.add(meta, Part::Batch(batch.clone()));
     }
 
-    /// Adds a batch of one plain record to the batch of an earlier slot, whose next offset it has; gives what was decided about
-    /// that slot. `None`, and nothing has happened, when the two have to stay apart.
+    /// Merges a batch of one plain record into an earlier slot and returns that slot's metadata. Returns `None` and
+    /// changes nothing if the two cannot be merged.
     ///
     /// # Panics
-    /// When the slot's next offset is another one.
+    /// If the batch does not have the slot's next offset.
     pub fn extend(&mut self, slot: usize, meta: &BatchMeta, batch: &RecordBatch) -> Option<BatchMeta> {
         let (known, part) = self.parts.get_mut(slot)?;
         let decided = |meta: &BatchMeta| (meta.partition, meta.durability, meta.flags, meta.log_append_time.is_some());
@@ -99,18 +99,18 @@ impl EntryBuilder {
             }
             Part::Hidden(..) | Part::Reference(..) | Part::Close(_) => return None,
         };
-        assert_eq!(known.base_offset.plus(i64::from(next)), meta.base_offset, "of a batch that is joined: {batch:?}");
+        assert_eq!(known.base_offset.plus(i64::from(next)), meta.base_offset, "offset of a merged batch: {batch:?}");
         self.size_bytes += part.size_bytes() - before;
         Some(*known)
     }
 
-    /// Adds a batch that nobody may see yet.
+    /// Adds a deferred message.
     ///
     /// # Panics
     /// As [`EntryBuilder::push`]; when there is not exactly one record, or it has an offset.
     pub fn push_hidden(&mut self, meta: BatchMeta, hidden: Hidden, batch: &RecordBatch) {
         let view = batch.view();
-        assert_eq!((meta.base_offset, view.record_count()), (NO_OFFSET, 1), "of a hidden batch: {batch:?}");
+        assert_eq!((meta.base_offset, view.record_count()), (NO_OFFSET, 1), "invalid deferred message: {batch:?}");
         self.add(meta, Part::Hidden(hidden, batch.clone()));
     }
 
@@ -123,12 +123,12 @@ impl EntryBuilder {
         self.add(meta, Part::Reference(payload, visible_at));
     }
 
-    /// Adds the end of a hidden batch.
+    /// Adds the close of a deferred message.
     ///
     /// # Panics
     /// As [`EntryBuilder::push`]; when there is an offset.
     pub fn push_close(&mut self, meta: BatchMeta, close: Close) {
-        assert_eq!(meta.base_offset, NO_OFFSET, "of a close: {close:?}");
+        assert_eq!(meta.base_offset, NO_OFFSET, "a close has no offset: {close:?}");
         self.add(meta, Part::Close(close));
     }
 
@@ -139,7 +139,7 @@ impl EntryBuilder {
         self.parts.push((meta, part));
     }
 
-    /// Slots so far: the number of the next one.
+    /// The number of slots, which is also the next slot's number.
     #[must_use]
     pub fn len(&self) -> usize {
         self.parts.len()
@@ -151,14 +151,14 @@ impl EntryBuilder {
         self.parts.is_empty()
     }
 
-    /// Exact size of the body that [`EntryBuilder::finish`] makes, in bytes.
+    /// Exact size in bytes of the body that [`EntryBuilder::finish`] returns.
     #[must_use]
     pub fn size_bytes(&self) -> usize {
         self.size_bytes
     }
 
     /// The body, in one buffer of exactly its size. Each batch carries its final base offset, the run's term as
-    /// leader epoch and, where asked for, the log append time.
+    /// leader epoch and, if requested, the log append time.
     #[must_use]
     pub fn finish(self) -> Bytes {
         let mut out = BytesMut::with_capacity(self.size_bytes);

@@ -1,45 +1,45 @@
-//! What can be wrong with the body of an entry.
+//! Errors from parsing an entry body.
 
 use super::{VERSION_BATCHES, VERSION_KINDS};
 use crate::BatchError;
 
-/// An entry that cannot be read: it was written by another version or it is damaged.
+/// An entry that is corrupt or has an unknown version.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EntryError {
-    /// Written by a version of the format that is not known here.
+    /// The format version is unknown.
     #[error("unknown entry version {found}: expected {VERSION_BATCHES} or {VERSION_KINDS}")]
     Version {
         /// The version byte.
         found: u8,
     },
-    /// Fewer bytes than header and table take.
+    /// The body is shorter than its header and table.
     #[error("entry is truncated: expected {expected} bytes, found {found}")]
     Truncated {
-        /// Bytes that should be there.
+        /// Expected bytes.
         expected: u64,
-        /// Bytes that are there.
+        /// Actual bytes.
         found: usize,
     },
-    /// Reserved bytes are set, or bytes are left behind the last slot's.
+    /// Reserved bytes are set, or bytes follow the last slot.
     #[error("entry is malformed: {what}")]
     Malformed {
-        /// What is wrong.
+        /// The cause.
         what: &'static str,
     },
-    /// A row of the table is wrong or contradicts what its slot carries.
+    /// A table row is invalid or contradicts its slot's content.
     #[error("slot {slot} of the entry is invalid: {what}")]
     Slot {
         /// Position in the table, from 0.
         slot: u32,
-        /// What is wrong.
+        /// The cause.
         what: &'static str,
     },
-    /// The batch of a slot is not framed as a batch.
+    /// A slot's batch has invalid framing.
     #[error("batch of slot {slot}: {source}")]
     Batch {
         /// Position in the table, from 0.
         slot: u32,
-        /// What is wrong with it.
+        /// The cause.
         source: BatchError,
     },
 }

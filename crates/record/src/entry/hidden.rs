@@ -1,4 +1,4 @@
-//! Batches that no consumer may see yet, and what becomes of them.
+//! The entry format of deferred (half or delayed) messages, their references and their closes.
 //!
 //! ```text
 //! big endian
@@ -24,7 +24,7 @@ pub const PAYLOAD_BYTES: usize = 32;
 /// Bytes of a [`Close`].
 pub const CLOSE_BYTES: usize = 24;
 
-/// Where a batch lies in the log of its broker group, for ever.
+/// The permanent location of a batch in its broker group's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Address {
     /// The entry.
@@ -34,32 +34,32 @@ pub struct Address {
 }
 
 impl Address {
-    /// None is less.
+    /// The lowest address.
     pub const FIRST: Self = Self { index: LogIndex(0), slot: 0 };
 }
 
-/// Why a batch is hidden.
+/// Why a message is deferred.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum HiddenReason {
     /// A half message: its transaction has not ended.
     Half,
-    /// A delayed message: its time has not come.
+    /// A delayed message that is not due yet.
     Delayed,
 }
 
-/// What a hidden batch waits for.
+/// The kind and due time of a deferred message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hidden {
-    /// Why it is hidden.
+    /// Why it is deferred.
     pub reason: HiddenReason,
-    /// Of a half message the first check-back, of a delayed one its delivery.
+    /// The first transaction check of a half message, or the delivery time of a delayed message.
     pub time: TimestampMs,
 }
 
-/// A hidden batch that a reference makes visible.
+/// A deferred message that a reference makes visible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Payload {
-    /// Where it lies.
+    /// Its location in the log.
     pub address: Address,
     /// The term of that entry.
     pub term: Term,
@@ -69,25 +69,25 @@ pub struct Payload {
     pub size_bytes: u32,
 }
 
-/// How a hidden batch ends that never becomes visible.
+/// How a deferred message ends without becoming visible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Closing {
     /// Its transaction was rolled back.
     RolledBack,
-    /// It was a delayed message and was taken back.
+    /// The delayed message was recalled.
     Recalled,
-    /// Its producer was asked for its fate as often as it may be, and never answered.
+    /// Its transaction stayed unresolved after the maximum number of transaction checks.
     GivenUp,
 }
 
-/// The end of a hidden batch that never becomes visible.
+/// The end of a deferred message that never becomes visible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Close {
-    /// Where the batch lies.
+    /// The message's location in the log.
     pub address: Address,
     /// How it ends.
     pub closing: Closing,
-    /// How long the state remembers that.
+    /// How long the state retains the outcome.
     pub keep_until: TimestampMs,
 }
 
@@ -102,11 +102,11 @@ impl Hidden {
     }
 
     pub(super) fn read(bytes: &[u8]) -> Result<Self, &'static str> {
-        let head: &[u8; HIDDEN_HEAD_BYTES] = bytes.first_chunk().ok_or("no room for the head of a hidden batch")?;
+        let head: &[u8; HIDDEN_HEAD_BYTES] = bytes.first_chunk().ok_or("deferred message header is truncated")?;
         let reason = match head[8] {
             0 => HiddenReason::Half,
             1 => HiddenReason::Delayed,
-            _ => return Err("unknown reason of a hidden batch"),
+            _ => return Err("unknown deferred message type"),
         };
         check_reserved(&head[9..])?;
         Ok(Self { reason, time: TimestampMs(i64::from_be_bytes(field(head, 0))) })
@@ -124,7 +124,7 @@ impl Payload {
     }
 
     pub(super) fn read(bytes: &[u8]) -> Result<Self, &'static str> {
-        let body: &[u8; PAYLOAD_BYTES] = bytes.try_into().map_err(|_| "a reference has 32 bytes")?;
+        let body: &[u8; PAYLOAD_BYTES] = bytes.try_into().map_err(|_| "a reference must have 32 bytes")?;
         check_reserved(&body[28..])?;
         let address =
             Address { index: LogIndex(u64::from_be_bytes(field(body, 0))), slot: u32::from_be_bytes(field(body, 16)) };
@@ -132,7 +132,7 @@ impl Payload {
         let is_behind_table = start as usize >= ENTRY_HEADER_BYTES + SLOT_BYTES + HIDDEN_HEAD_BYTES;
         let holds_a_batch = size_bytes as usize >= BATCH_HEADER_BYTES && start.checked_add(size_bytes).is_some();
         if !is_behind_table || !holds_a_batch {
-            return Err("the byte range of the payload cannot be that of a hidden batch");
+            return Err("the payload's byte range cannot hold a deferred message");
         }
         Ok(Self { address, term: Term(u64::from_be_bytes(field(body, 8))), start, size_bytes })
     }
@@ -152,12 +152,12 @@ impl Close {
     }
 
     pub(super) fn read(bytes: &[u8]) -> Result<Self, &'static str> {
-        let body: &[u8; CLOSE_BYTES] = bytes.try_into().map_err(|_| "a close has 24 bytes")?;
+        let body: &[u8; CLOSE_BYTES] = bytes.try_into().map_err(|_| "a close must have 24 bytes")?;
         let closing = match body[12] {
             0 => Closing::RolledBack,
             1 => Closing::Recalled,
             2 => Closing::GivenUp,
-            _ => return Err("unknown end of a hidden batch"),
+            _ => return Err("unknown close type"),
         };
         check_reserved(&body[13..16])?;
         let address =

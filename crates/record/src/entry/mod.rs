@@ -1,4 +1,4 @@
-//! The body of a log entry of kind "batches": which run of the sequencer made it, a table, and what its slots carry.
+//! The body of a log entry of kind "batches": a header with the sequencer run, a slot table and the slots' contents.
 //!
 //! ```text
 //! big endian; the CRC is the log record's, outside of this body
@@ -14,17 +14,18 @@
 //! 32            slots: 64 × slot count            48 mode u8 (durability), flags u8
 //! 32 + 64 n     the byte ranges, without a gap    50 producer id i64, producer epoch i16, base sequence i32
 //!
-//! version 2: bits 0 and 1 of the flags say what lies in the byte range ([`SlotKind`])
+//! version 2: bits 0 and 1 of the flags give the content of the byte range ([`SlotKind`])
 //!  0 batch       a record batch                                                       base offset, count ≥ 1
 //!  1 hidden      16 bytes ([`Hidden`]), then a record batch without an offset         −1,          count = 1
-//!  2 reference   32 bytes ([`Payload`]): a hidden batch, which becomes visible here   base offset, count = 1
-//!  3 close       24 bytes ([`Close`]): a hidden batch, which never becomes visible    −1,          count = 0
+//!  2 reference   32 bytes ([`Payload`]): makes a deferred message visible here        base offset, count = 1
+//!  3 close       24 bytes ([`Close`]): ends a deferred message without delivery       −1,          count = 0
 //! ```
 //!
-//! Invariants of a parsed entry: the byte ranges follow each other without a gap to the end of the body; base offset and
-//! count of a slot with a batch are those of the batch's header, whose length is the range's.
-//! Version rule: a reader refuses a version that it does not know; a change of the layout takes a new version. An entry
-//! of batches alone is written as version 1, so that an older build can read it.
+//! Invariants of a parsed entry: the byte ranges are contiguous to the end of the body; a batch slot's base offset,
+//! count and length match the batch's header.
+//!
+//! A reader rejects an unknown version, and a layout change requires a new version. An entry with only batch slots is
+//! written as version 1, so that older builds can read it.
 
 mod builder;
 mod error;
@@ -46,15 +47,15 @@ pub use view::EntryView;
 pub const ENTRY_HEADER_BYTES: usize = 32;
 /// Bytes of one slot of the table.
 pub const SLOT_BYTES: usize = 64;
-/// Base offset of what has none: a hidden batch, in its slot and in its own header.
+/// The base offset of a deferred message, in its slot and in its batch header.
 pub const NO_OFFSET: Offset = Offset(-1);
 
-/// The version of an entry of batches alone.
+/// The version of an entry with only batch slots.
 const VERSION_BATCHES: u8 = 1;
 /// The version of an entry with a slot of another kind.
 const VERSION_KINDS: u8 = 2;
 
-/// Which run of the sequencer made the entry, and its place in the run.
+/// The entry's sequencer run and its position in that run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EntryHeader {
     /// The term whose leader ran the sequencer; the leader epoch of the batches.
@@ -66,5 +67,5 @@ pub struct EntryHeader {
 }
 
 fn field<const N: usize>(row: &[u8], at: usize) -> [u8; N] {
-    row[at..at + N].try_into().expect("every field lies in its row")
+    row[at..at + N].try_into().expect("every field is within its row")
 }

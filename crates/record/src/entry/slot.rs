@@ -1,4 +1,4 @@
-//! One row of the table.
+//! A slot: one row of an entry's table.
 
 use bytes::BufMut;
 use duolog_types::{Durability, Offset, ProducerEpoch, ProducerId, TimestampMs, TopicId, TopicPartition};
@@ -6,19 +6,19 @@ use duolog_types::{Durability, Offset, ProducerEpoch, ProducerId, TimestampMs, T
 use super::hidden::{Close, HIDDEN_HEAD_BYTES, Hidden, Payload};
 use super::{NO_OFFSET, SLOT_BYTES, VERSION_BATCHES, field};
 
-/// The bits of the flags that say what a slot carries.
+/// The flag bits that hold the slot's kind.
 pub(super) const KIND_BITS: u8 = 0b11;
 
-/// What a slot carries.
+/// The content of a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SlotKind {
     /// A record batch, visible at its base offset.
     Batch,
-    /// A record batch of one record that no consumer may see yet. It has no offset.
+    /// A deferred message: a batch of one record that is not visible yet and has no offset.
     Hidden(Hidden),
-    /// A hidden batch of an earlier entry becomes visible at the base offset; its bytes stay where they are.
+    /// Makes a deferred message of an earlier entry visible at the base offset, without copying its bytes.
     Reference(Payload),
-    /// A hidden batch of an earlier entry never becomes visible.
+    /// Ends a deferred message of an earlier entry without making it visible.
     Close(Close),
 }
 
@@ -44,23 +44,23 @@ impl SlotKind {
 /// One row of the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Slot {
-    /// What it carries.
+    /// Its kind.
     pub kind: SlotKind,
-    /// The partition that it is about.
+    /// Its partition.
     pub partition: TopicPartition,
-    /// Offset of its first record; [`NO_OFFSET`] of a hidden batch and of a close.
+    /// Offset of its first record; [`NO_OFFSET`] for a deferred message or a close.
     pub base_offset: Offset,
-    /// Records: at least 1 of a batch, 1 of a hidden batch and of a reference, 0 of a close.
+    /// Record count: at least 1 for a batch, 1 for a deferred message or a reference, 0 for a close.
     pub record_count: u32,
-    /// First byte of its batch within the body; without a batch, of what it carries instead.
+    /// First byte of its batch (or other content) within the body.
     pub start: u32,
     /// The byte after it.
     pub end: u32,
-    /// The greatest timestamp, as in the batch's header. Of a batch without one, when it arrived; of a reference, when it became visible.
+    /// The batch's greatest timestamp, or its arrival time if it has none. For a reference, when it became visible.
     pub max_timestamp: TimestampMs,
     /// The durability that was stamped on it.
     pub durability: Durability,
-    /// Bits that the replicated state gives a meaning to, without those of the kind.
+    /// Flags defined by the replicated state, without the kind bits.
     pub flags: u8,
     /// The idempotent producer; −1 without idempotence.
     pub producer_id: ProducerId,
@@ -75,25 +75,25 @@ impl Slot {
     /// the producer's previous batch.
     pub const CONTINUES_BATCH: u8 = 1 << 2;
 
-    /// Whether its records take offsets of the partition: those of a batch and of a reference do.
+    /// Whether it takes partition offsets, as batches and references do.
     #[must_use]
     pub fn takes_offsets(&self) -> bool {
         matches!(self.kind, SlotKind::Batch | SlotKind::Reference(_))
     }
 
-    /// Whether a batch lies in its bytes.
+    /// Whether it contains a batch.
     #[must_use]
     pub fn holds_batch(&self) -> bool {
         matches!(self.kind, SlotKind::Batch | SlotKind::Hidden(_))
     }
 
-    /// The offset after the last record; of no use when it takes no offsets.
+    /// The offset after the last record; meaningless if the slot takes no offsets.
     #[must_use]
     pub fn end_offset(&self) -> Offset {
         Offset(self.base_offset.0.saturating_add(i64::from(self.record_count)))
     }
 
-    /// Size of its batch in bytes; without a batch, of what it carries instead.
+    /// Size of its batch (or other content) in bytes.
     #[must_use]
     pub fn size_bytes(&self) -> u32 {
         self.end - self.start
@@ -124,7 +124,7 @@ impl Slot {
         let (range_start, end) = (u32::from_be_bytes(field(row, 32)), u32::from_be_bytes(field(row, 36)));
         let range = body.get(range_start as usize..end as usize).ok_or("byte range out of place")?;
         let (kind, flags) = match (version, row[49] & KIND_BITS) {
-            // Version 1 knew no kinds.
+            // Version 1 has no kinds.
             (VERSION_BATCHES, _) | (_, 0) => (SlotKind::Batch, row[49]),
             (_, 1) => (SlotKind::Hidden(Hidden::read(range)?), row[49] & !KIND_BITS),
             (_, 2) => (SlotKind::Reference(Payload::read(range)?), row[49] & !KIND_BITS),
@@ -148,23 +148,23 @@ impl Slot {
         Ok(slot)
     }
 
-    /// What each kind fixes; base offset and count of a batch are compared with its header.
+    /// Checks the fields that each kind fixes. A batch's base offset and count are checked against its header.
     fn check(&self) -> Result<(), &'static str> {
         let is_without_producer =
             (self.producer_id, self.producer_epoch.0, self.base_sequence) == (ProducerId::NONE, -1, -1);
         match self.kind {
             SlotKind::Batch => Ok(()),
             SlotKind::Hidden(_) if (self.base_offset, self.record_count) != (NO_OFFSET, 1) => {
-                Err("a hidden batch has one record and no offset")
+                Err("a deferred message must have one record and no offset")
             }
             SlotKind::Reference(_) if self.base_offset < Offset(0) || self.record_count != 1 => {
-                Err("a reference has one record and an offset")
+                Err("a reference must have one record and an offset")
             }
             SlotKind::Close(_) if (self.base_offset, self.record_count) != (NO_OFFSET, 0) => {
-                Err("a close has no record and no offset")
+                Err("a close must have no record and no offset")
             }
             SlotKind::Reference(_) | SlotKind::Close(_) if !is_without_producer => {
-                Err("only what carries a batch can be of an idempotent producer")
+                Err("only a slot with a batch can have an idempotent producer")
             }
             SlotKind::Hidden(_) | SlotKind::Reference(_) | SlotKind::Close(_) => Ok(()),
         }

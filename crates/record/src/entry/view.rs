@@ -1,4 +1,4 @@
-//! Reading the body of an entry.
+//! The parser of entry bodies.
 
 use bytes::Bytes;
 use duolog_types::Term;
@@ -7,7 +7,7 @@ use super::slot::Slot;
 use super::{ENTRY_HEADER_BYTES, EntryError, EntryHeader, SLOT_BYTES, VERSION_BATCHES, VERSION_KINDS, field};
 use crate::{BATCH_HEADER_BYTES, RecordBatch};
 
-/// A parsed entry; slots and batches are read where they lie.
+/// A parsed entry. Slots and batches are read in place.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EntryView {
     header: EntryHeader,
@@ -19,7 +19,7 @@ impl EntryView {
     /// Reads a body and checks every invariant of the format.
     ///
     /// # Errors
-    /// See [`EntryError`]; none of them panics, whatever the bytes are.
+    /// See [`EntryError`]. No input causes a panic.
     pub fn parse(body: Bytes) -> Result<Self, EntryError> {
         let truncated = |expected: u64| EntryError::Truncated { expected, found: body.len() };
         let header: &[u8; ENTRY_HEADER_BYTES] = body.first_chunk().ok_or(truncated(ENTRY_HEADER_BYTES as u64))?;
@@ -58,7 +58,7 @@ impl EntryView {
             expected_start = u64::from(slot.end);
         }
         if expected_start != self.body.len() as u64 {
-            return Err(EntryError::Malformed { what: "bytes are left after the last slot's" });
+            return Err(EntryError::Malformed { what: "trailing bytes after the last slot" });
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! What is found in a batch, what the broker writes into it, and that no damage passes.
+//! Batch lookups, patching and corruption detection.
 
 use crate::common::{LIMIT, codec, filled, records, stamped, validate};
 use bytes::Bytes;
@@ -86,7 +86,7 @@ proptest! {
         let _ = validate(garbage.into());
     }
 
-    /// Damage with a right CRC: what a broken or hostile client can send.
+    /// Corruption with a valid CRC, as a broken or hostile client can send.
     #[test]
     fn damaged_records_never_panic(
         records in records(),

@@ -1,4 +1,4 @@
-//! The body of a log entry: round trips, final offsets, and that no damaged body is taken for a good one or panics.
+//! Entry bodies: round trips, final offsets, and rejection of corrupt bodies without panics.
 
 use crate::common::{LIMIT, codec, filled, records, stamped};
 use bytes::Bytes;

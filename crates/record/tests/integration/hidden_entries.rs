@@ -1,4 +1,4 @@
-//! Version 2 of the body of a log entry: hidden batches, references and closes beside batches.
+//! Version 2 entry bodies: deferred messages, references and closes alongside batches.
 
 use crate::common::stamped;
 use bytes::Bytes;
@@ -84,7 +84,7 @@ fn an_entry_of_batches_alone_is_one_that_older_builds_read() {
     builder.push(meta(Offset(100)), &stamped(Compression::None, &[5]));
     let body = builder.finish();
     assert_eq!(body[0], 1);
-    // There the lowest bits of the flags said nothing.
+    // In version 1 the lowest flag bits have no meaning.
     let mut flagged = body.to_vec();
     flagged[ENTRY_HEADER_BYTES + 49] = 0xff;
     let slots = slots(flagged.into());
@@ -125,23 +125,23 @@ fn what_a_kind_fixes_is_checked() {
     let row = |slot: usize| ENTRY_HEADER_BYTES + slot * SLOT_BYTES;
     let range = |slot: usize| parsed[slot].range_start() as usize;
     for (at, bits, what) in [
-        (row(1) + 20, 0x80, "a hidden batch has one record and no offset"),
-        (row(1) + 31, 2, "a hidden batch has one record and no offset"),
-        (range(1) + 8, 2, "unknown reason of a hidden batch"),
+        (row(1) + 20, 0x80, "a deferred message must have one record and no offset"),
+        (row(1) + 31, 2, "a deferred message must have one record and no offset"),
+        (range(1) + 8, 2, "unknown deferred message type"),
         (range(1) + 9, 1, "reserved bytes"),
-        (row(2) + 20, 0x80, "a reference has one record and an offset"),
-        (row(2) + 31, 2, "a reference has one record and an offset"),
-        (row(2) + 60, 1, "only what carries a batch can be of an idempotent producer"),
-        (row(2) + 49, 1, "a close has 24 bytes"),
+        (row(2) + 20, 0x80, "a reference must have one record and an offset"),
+        (row(2) + 31, 2, "a reference must have one record and an offset"),
+        (row(2) + 60, 1, "only a slot with a batch can have an idempotent producer"),
+        (row(2) + 49, 1, "a close must have 24 bytes"),
         (row(2) + 49, 3, "reserved bytes"),
-        (range(2) + 23, 0x10, "byte range of the payload"),
-        (range(2) + 27, 0x40, "byte range of the payload"),
+        (range(2) + 23, 0x10, "payload's byte range"),
+        (range(2) + 27, 0x40, "payload's byte range"),
         (range(2) + 28, 1, "reserved bytes"),
-        (row(3) + 20, 0x80, "a close has no record and no offset"),
-        (row(3) + 31, 1, "a close has no record and no offset"),
-        (range(3) + 12, 1, "unknown end of a hidden batch"),
+        (row(3) + 20, 0x80, "a close must have no record and no offset"),
+        (row(3) + 31, 1, "a close must have no record and no offset"),
+        (range(3) + 12, 1, "unknown close type"),
         (range(3) + 13, 1, "reserved bytes"),
-        (row(3) + 35, 1, "a close has 24 bytes"),
+        (row(3) + 35, 1, "a close must have 24 bytes"),
     ] {
         let mut bad = entry().to_vec();
         bad[at] ^= bits;

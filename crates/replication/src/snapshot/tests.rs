@@ -7,7 +7,7 @@ use crate::log_store::ProgressObserver;
 use crate::type_config::StoredMembership;
 use crate::wire::proto::snapshot_chunk::Kind;
 
-/// Where the state of the test's snapshot stands.
+/// Position of the test snapshot's state.
 const LAST: Mark = Mark { term: 3, index: 7 };
 
 fn file(last: bool) -> Kind {
@@ -39,7 +39,7 @@ fn empty_log(options: LogOptions) -> CommitLog {
     log
 }
 
-/// The header of a snapshot whose state stands here.
+/// The header of a snapshot at this position.
 fn header_of(last: Mark) -> proto::SnapshotHeader {
     proto::SnapshotHeader {
         group: 0,
@@ -100,7 +100,7 @@ async fn a_hole_in_needed_entries_fails_the_transfer() {
     }
 }
 
-/// Receives these chunks; gives the receiver's log, too, and how many files are left in its scratch directory.
+/// Receives these chunks. Also returns the receiver's log and the number of files left in its scratch directory.
 async fn received(chunks: Vec<Kind>) -> (Result<(), Status>, CommitLog, usize) {
     let dir = tempfile::tempdir().unwrap();
     let log = empty_log(LogOptions::default());
@@ -122,15 +122,15 @@ async fn only_a_whole_snapshot_is_received() {
     // Retention has deleted all entries at the sender.
     received(vec![file(true), end()]).await.0.unwrap();
     for (chunks, reason) in [
-        (whole[..4].to_vec(), "broke off"),
-        (whole[..2].to_vec(), "broke off"),
-        (vec![file(true)], "broke off"),
-        (vec![], "broke off"),
+        (whole[..4].to_vec(), "ended prematurely"),
+        (whole[..2].to_vec(), "ended prematurely"),
+        (vec![file(true)], "ended prematurely"),
+        (vec![], "ended prematurely"),
         (vec![file(false), end()], "within file"),
-        (vec![file(true), entry(2, 5), entry(3, 6), end()], "entries end with"),
-        (vec![file(true), entry(3, 6), entry(2, 7), end()], "entries end with"),
+        (vec![file(true), entry(2, 5), entry(3, 6), end()], "entries end at"),
+        (vec![file(true), entry(3, 6), entry(2, 7), end()], "entries end at"),
         (vec![file(true), entry(3, 5), entry(3, 7), end()], "expected an entry with log index 6"),
-        (vec![file(true), entry(3, 5), gone(), entry(3, 6), end()], "entries end with"),
+        (vec![file(true), entry(3, 5), gone(), entry(3, 6), end()], "entries end at"),
     ] {
         let case = format!("{chunks:?}");
         let (arrived, log, left) = received(chunks).await;
@@ -156,7 +156,7 @@ async fn what_was_sent_before_others_were_gone_is_left_out() {
 
 #[tokio::test]
 async fn what_was_deleted_long_ago_is_not_looked_for() {
-    // One by one it would take years.
+    // Skipping the entries one by one would take years.
     const FIRST: u64 = 1 << 50;
     let sent = tempfile::tempdir().unwrap();
     let log = empty_log(LogOptions::default());

@@ -1,4 +1,4 @@
-//! Must 14, and what an emptied node is replaced with.
+//! Raft rule 14, and the replacement of a wiped node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use crate::common::disk::Door;
 use crate::common::nodes::{add_learner, announced, ask, body, change};
 use crate::common::{GROUP, Nodes, Settings};
 
-/// Asks a node for a change, and then whoever leads instead. Gives who answered, and the answer.
+/// Requests a change and follows redirects to the leader. Returns the responding node and its reply.
 fn change_at_any_leader(nodes: &Nodes, first: u64, add: Option<u64>, remove: Option<u64>) -> (u64, AdminReply) {
     let mut asked = first;
     nodes.until("a leader answers", || match change(nodes, asked, add, remove) {
@@ -28,16 +28,16 @@ fn raft_must_14_an_emptied_node_is_refused_under_its_old_identity() {
     nodes.make_leader(1);
     nodes.write("before");
     nodes.until_everywhere("before");
-    // It has acknowledged what it is about to forget.
+    // The node acknowledges an entry that it is about to lose.
     nodes.stop(3);
     nodes.empty(3);
     nodes.start_node(3);
     let reason = told_to_stop(&nodes, 3);
     assert!(
-        reason.contains("must not return under its old identity") && reason.contains("duolog cluster replace"),
+        reason.contains("must not rejoin under its old identity") && reason.contains("duolog cluster replace"),
         "{reason}"
     );
-    // Nor does the leader feed it: later writes go on without it.
+    // The leader does not replicate to it either; later writes commit without it.
     for number in 0..20 {
         nodes.node(1);
         let (index, answer) = nodes.append(1, body(&format!("without it {number}"), 0), FlushWish::Now);
@@ -47,7 +47,7 @@ fn raft_must_14_an_emptied_node_is_refused_under_its_old_identity() {
     assert_eq!((log.last(), log.vote()), (None, None), "nothing was taken from it and nothing given to it");
 }
 
-/// It was there first and alone, so its config names nobody else.
+/// The node bootstrapped alone, so its config lists no other node.
 #[test]
 fn an_emptied_founder_does_not_go_on_alone() {
     let mut nodes = Nodes::not_started(Settings::default());
@@ -62,10 +62,10 @@ fn an_emptied_founder_does_not_go_on_alone() {
     nodes.empty(1);
     nodes.start_node(1);
     let reason = told_to_stop(&nodes, 1);
-    assert!(reason.contains("must not return under its old identity"), "{reason}");
+    assert!(reason.contains("must not rejoin under its old identity"), "{reason}");
 }
 
-/// Waits until a node has to end; why.
+/// Waits for a node's fatal error, and returns it.
 fn told_to_stop(nodes: &Nodes, id: u64) -> String {
     let fatal = nodes.node(id).fatal();
     nodes.until("it is told to stop", || fatal.borrow().clone())
@@ -96,8 +96,8 @@ fn an_emptied_node_is_replaced_by_a_new_one() {
         AdminReply::NotLeader { leader: Some(1) }
     );
     assert!(said(&change(&nodes, 1, Some(4), Some(3))).contains("must be a learner first"));
-    assert!(said(&add_learner(&nodes, 1, 4)).contains("copies what it lacks"));
-    assert!(said(&add_learner(&nodes, 1, 4)).contains("is a member already"));
+    assert!(said(&add_learner(&nodes, 1, 4)).contains("added as a learner"));
+    assert!(said(&add_learner(&nodes, 1, 4)).contains("is already a member"));
     assert_eq!(voters(&nodes, 1), BTreeSet::from([1, 2, 3]), "it does not vote yet");
     nodes.until_everywhere("before");
     assert!(said(&change(&nodes, 1, Some(4), Some(3))).contains("its voters are 1, 2, 4"));
@@ -105,12 +105,12 @@ fn an_emptied_node_is_replaced_by_a_new_one() {
     nodes.until_everywhere("after");
     assert_eq!(nodes.recorder(4).texts(GROUP), ["before", "after"]);
     assert_eq!(voters(&nodes, 1), BTreeSet::from([1, 2, 4]));
-    // Asked again, there is nothing left to do; the new one votes: with it alone there is a majority.
+    // A retry has nothing left to do. The new node votes: it completes a majority.
     assert!(said(&change(&nodes, 1, Some(4), Some(3))).contains("already"));
     nodes.kill(2);
     nodes.write("by 1 and 4");
     nodes.until_everywhere("by 1 and 4");
-    // The old one comes back and is nobody any more.
+    // The old node restarts and is no longer a member.
     nodes.start_node(3);
     nodes.write("the end");
     assert!(!nodes.recorder(3).texts(GROUP).contains(&"the end".to_owned()));
@@ -123,21 +123,24 @@ fn a_node_is_let_in_only_with_the_data_directory_that_it_has_now() {
     nodes.write("before");
     nodes.start_node(4);
     let before = announced(&nodes, 4);
-    // What it had announced is remembered, but it is another one now, and may be none.
+    // Its announcement is still cached, but the node now has another incarnation or is down.
     nodes.stop(4);
     nodes.empty(4);
     let add = AdminRequest::AddLearner { broker_group: 0, node: 4, member: before.clone() };
     let reply = ask(&nodes, 1, &add);
-    assert!(matches!(&reply, AdminReply::Failed { reason } if reason.contains("node 4 does not answer")), "{reply:?}");
+    assert!(matches!(&reply, AdminReply::Failed { reason } if reason.contains("node 4 is unreachable")), "{reply:?}");
     nodes.start_node(4);
     let reply = nodes.until("it answers", || {
         let reply = ask(&nodes, 1, &add);
-        (!said(&reply).contains("does not answer")).then_some(reply)
+        (!said(&reply).contains("is unreachable")).then_some(reply)
     });
-    assert!(matches!(&reply, AdminReply::Failed { reason } if reason.contains("another data directory")), "{reply:?}");
+    assert!(
+        matches!(&reply, AdminReply::Failed { reason } if reason.contains("a different data directory")),
+        "{reply:?}"
+    );
     assert_eq!(nodes.group(1).members().len(), 3, "nothing was changed");
     nodes.until_true("its new directory is known", || announced(&nodes, 4) != before);
-    assert!(said(&add_learner(&nodes, 1, 4)).contains("copies what it lacks"));
+    assert!(said(&add_learner(&nodes, 1, 4)).contains("added as a learner"));
     nodes.until_everywhere("before");
 }
 
@@ -170,7 +173,10 @@ fn voters_are_not_changed_to_some_that_could_not_elect_a_leader() {
     nodes.until_everywhere("before");
     nodes.kill(3);
     let reply = change(&nodes, 1, None, Some(2));
-    assert!(said(&reply).contains("with the voters 1, 3 a quorum is 2, but only 1 answer"), "{reply:?}");
+    assert!(
+        said(&reply).contains("voters 1, 3 need a quorum of 2, but the reachable, caught-up voters are 1:"),
+        "{reply:?}"
+    );
     assert_eq!(voters(&nodes, 1), BTreeSet::from([1, 2, 3]));
     nodes.write("still there");
 }
@@ -186,13 +192,13 @@ fn a_node_that_was_removed_finds_out_and_never_returns() {
     nodes.until_everywhere("before");
     assert!(said(&change(&nodes, 1, Some(4), None)).contains("its voters are 1, 2, 3, 4"));
     assert!(matches!(ask(&nodes, 2, &AdminRequest::Retire { node: 1 }), AdminReply::Done { .. }));
-    // A leader does not take itself out: it hands over, and the next one does it.
+    // A leader does not remove itself. It transfers leadership, and its successor removes it.
     let (leader, removed) = change_at_any_leader(&nodes, 1, None, Some(1));
     assert_ne!(leader, 1);
     assert!(said(&removed).contains("its voters are 2, 3, 4"), "{removed:?}");
     let reason = told_to_stop(&nodes, 1);
     assert!(reason.contains("node 1 was removed from the cluster") && reason.contains("add-node"), "{reason}");
-    // Started again, with its data or without, it is told the same.
+    // After a restart, with or without its data, the node gets the same error.
     nodes.kill(1);
     nodes.start_node(1);
     told_to_stop(&nodes, 1);
@@ -204,19 +210,19 @@ fn a_node_that_was_removed_finds_out_and_never_returns() {
     let member = Member { host: "127.0.0.1".to_owned(), incarnation: "x".to_owned(), ..Member::default() };
     let again = AdminRequest::AddLearner { broker_group: 0, node: 1, member };
     let leader = nodes.others(1).into_iter().find(|id| nodes.group(*id).leadership().borrow().is_self).unwrap();
-    assert!(said(&ask(&nodes, leader, &again)).contains("never used again"));
+    assert!(said(&ask(&nodes, leader, &again)).contains("cannot be reused"));
 }
 
-/// The leader is killed while it puts node 4 in the place of 2, and node 2 is to end that.
+/// The leader is killed while it replaces node 2 with node 4, and node 2 must complete the change.
 #[test]
 fn a_leader_hands_over_before_an_interrupted_change_takes_it_out() {
     let mut nodes = Nodes::start_with(Settings::patient());
     nodes.make_leader(1);
     nodes.write("before");
     nodes.start_node(4);
-    assert!(said(&add_learner(&nodes, 1, 4)).contains("copies what it lacks"));
+    assert!(said(&add_learner(&nodes, 1, 4)).contains("added as a learner"));
     nodes.until_everywhere("before");
-    // The others hear of the change, and it is not committed.
+    // The others receive the change, but it is not committed.
     let others = nodes.others(1);
     others.iter().for_each(|id| nodes.gate(*id).hold(Door::Flush));
     let replace = AdminRequest::ChangeVoters { broker_group: 0, add: Some(4), remove: Some(2) };
@@ -237,14 +243,14 @@ fn a_drained_node_leads_nothing_until_it_may_again() {
     let mut nodes = Nodes::start_with(Settings { broker_groups: 3, ..Settings::default() });
     nodes.until_led_by(&[1, 2, 3]);
     nodes.until_true("it is drained", || match ask(&nodes, 2, &AdminRequest::Drain { on: true }) {
-        AdminReply::Done { lines } => lines[0].contains("node 2 is drained: it leads nothing"),
-        // The others did not answer in time.
+        AdminReply::Done { lines } => lines[0].contains("node 2 is drained: it leads no broker groups"),
+        // The others timed out.
         AdminReply::Failed { .. } => false,
         other => panic!("{other:?}"),
     });
     let leads = |nodes: &Nodes| nodes.node(2).groups().any(|group| group.leadership().borrow().is_self);
     assert!(!leads(&nodes));
-    // A restart keeps it drained, and what it gets by an election goes on.
+    // The node stays drained after a restart, and transfers any leadership that it wins.
     nodes.kill(2);
     nodes.start_node(2);
     nodes.kill(1);
@@ -278,7 +284,7 @@ fn raft_must_14_received_starts_anew_with_each_term() {
     let new =
         nodes.until("another leader", || [2, 3].into_iter().find(|id| nodes.group(*id).leadership().borrow().is_self));
     let third = 5 - new;
-    // Of the three only the new leader writes: the old one's tail, of another term, and the third one's log count nothing.
+    // Only the new leader writes. Neither the old leader's tail, from another term, nor the third node's log counts.
     nodes.until_true("its first entry is committed", || {
         let watermarks = *nodes.group(new).watermarks().borrow();
         watermarks.committed_next == watermarks.appended_next && watermarks.committed_next > 0

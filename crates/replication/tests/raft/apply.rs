@@ -1,4 +1,4 @@
-//! Musts 8 and 9: what is applied, and when.
+//! Raft rules 8 and 9: which entries are applied, and when.
 
 use std::time::{Duration, Instant};
 
@@ -41,7 +41,7 @@ fn raft_must_09_apply_waits_for_the_local_flush() {
     assert!(applied.borrow().is_some_and(|mark| mark.index >= last.0));
 }
 
-/// What was flushed at the same indexes before does not count.
+/// An earlier flush of the same indexes does not count.
 #[test]
 fn raft_must_09_apply_waits_for_the_flush_of_what_replaces_a_tail() {
     let nodes = Nodes::start_with(Settings::patient());
@@ -61,7 +61,7 @@ fn raft_must_09_apply_waits_for_the_flush_of_what_replaces_a_tail() {
     nodes.links.rejoin(old);
     nodes.until_true("applied", || {
         let applied = group.applied().borrow().map(|mark| mark.index);
-        // Looked at later: it never goes back below what is applied.
+        // Read afterwards: it never falls below the applied index.
         let flushed = group.log().flushed().map(|(_, index)| index.0);
         assert!(applied <= flushed, "applied {applied:?}, flushed {flushed:?}");
         nodes.recorder(old).texts(GROUP).iter().any(|text| text == "instead")
@@ -86,7 +86,7 @@ fn raft_must_08_a_state_behind_its_log_catches_up_before_it_serves() {
         let caught_up = nodes.group(id).has_caught_up();
         assert!(!caught_up || !nodes.recorder(id).texts(GROUP).is_empty(), "node {id} says it has caught up");
     }
-    // Whoever says that it has caught up has everything that was acknowledged.
+    // A node that reports having caught up has all acknowledged entries.
     for id in nodes.running() {
         nodes.until_true("caught up", || nodes.group(id).has_caught_up());
         assert_eq!(nodes.recorder(id).texts(GROUP), texts, "node {id}");
@@ -98,7 +98,7 @@ fn raft_must_08_a_state_behind_its_log_catches_up_before_it_serves() {
     }
 }
 
-/// As retention asks for it.
+/// Retention triggers this in production.
 #[test]
 fn entries_are_applied_while_the_state_is_made_durable() {
     let nodes = Nodes::start();

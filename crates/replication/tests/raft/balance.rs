@@ -1,4 +1,4 @@
-//! Who leads: after a planned stop, and in the long run.
+//! Leader placement after a planned shutdown and in steady state.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -25,7 +25,7 @@ fn a_planned_stop_hands_leadership_over_and_needs_no_guard() {
     let begun = Instant::now();
     nodes.stop(leader);
     let took = nodes.runtime.block_on(elected).unwrap().duration_since(begun);
-    // Handed over, not timed out.
+    // Leadership was transferred without an election timeout.
     let times = Settings::patient().times;
     let earliest = Duration::from_millis(times.election_timeout_max_ms + times.election_timeout_min_ms);
     assert!(took < earliest, "the next leader came after {took:?}");
@@ -56,7 +56,8 @@ fn leaders_spread_over_the_nodes_and_come_back() {
     nodes.until_led_by(&[1, 2, 3]);
 }
 
-/// It would not know the topics of the group that it leads, or what its consumer groups read elsewhere.
+/// The node would lack the topics of the group that it leads, or the partitions that its consumer groups read
+/// elsewhere.
 #[test]
 fn a_node_leads_nothing_before_it_has_caught_up_in_all_groups() {
     let mut nodes = Nodes::start_with(Settings { broker_groups: 3, ..Settings::default() });
@@ -72,14 +73,14 @@ fn a_node_leads_nothing_before_it_has_caught_up_in_all_groups() {
     // Only the leader of the first group could tell it what is committed there.
     nodes.links.cut(1, 2);
     nodes.start_node(2);
-    // Leaders are looked at every two seconds, and given back after three looks.
+    // The balancer checks every two seconds and transfers leadership after three checks.
     sleep(Duration::from_secs(8));
     assert!(nodes.node(3).group(second).unwrap().leadership().borrow().is_self);
     nodes.links.mend(1, 2);
     nodes.until_led_by(&[1, 2, 3]);
 }
 
-/// Nodes of which not the preferred one leads, and a time for flushes in which no vote is on disk.
+/// Nodes with a non-preferred leader, and a flush delay too long to persist a vote in time.
 fn led_by_another() -> (Nodes, Duration) {
     let settings = Settings::patient();
     let flush_delay = Duration::from_millis(settings.times.election_timeout_max_ms);
@@ -90,16 +91,16 @@ fn led_by_another() -> (Nodes, Duration) {
     (nodes, flush_delay)
 }
 
-/// Heartbeats are answered before a flush, and votes only after it: nobody could be elected.
+/// Heartbeats are acknowledged before a flush and votes only after it, so no node could be elected.
 #[test]
 fn a_leader_stays_while_all_disks_are_too_slow_for_votes() {
     let (nodes, flush_delay) = led_by_another();
     let elections = nodes.elections();
     nodes.running().into_iter().for_each(|id| nodes.disk(id).set_flush_delay(flush_delay));
-    // Leaders are looked at every two seconds, and given back after three looks.
+    // The balancer checks every two seconds and transfers leadership after three checks.
     sleep(Duration::from_secs(8));
     nodes.write("after");
-    // Nor when it should lead nothing.
+    // The same holds for a drained leader.
     let refused = ask(&nodes, 2, &AdminRequest::Drain { on: true });
     assert!(matches!(&refused, AdminReply::Failed { reason } if reason.contains("still leads")), "{refused:?}");
     nodes.write("more");
@@ -114,7 +115,7 @@ fn a_leader_whose_disk_alone_is_slow_gives_way() {
     nodes.until_true("another node leads", || nodes.leader() != 2);
 }
 
-/// What is committed would not be applied there, though all others are well.
+/// The leader could not apply committed entries, although all other nodes are healthy.
 #[test]
 fn the_preferred_leader_gives_way_while_its_disk_hangs() {
     let (nodes, _) = led_by_another();

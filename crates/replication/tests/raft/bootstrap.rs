@@ -1,4 +1,4 @@
-//! How a cluster begins.
+//! Cluster bootstrap.
 
 use std::time::Instant;
 
@@ -17,7 +17,7 @@ fn groups_that_had_not_begun_when_their_node_was_killed_begin_later() {
     assert_eq!([written(1), written(2)], [None, None]);
     nodes.kill(1);
     nodes.hooks.groups_begun_max = None;
-    // Without it no cluster is begun anew, but the first group finds a leader.
+    // Without this node no new cluster is initialized, but the first group elects a leader.
     nodes.kill(3);
     nodes.start_node(1);
     nodes.leader();

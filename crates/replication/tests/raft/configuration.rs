@@ -1,4 +1,4 @@
-//! Musts 4 and 5: one leader per term, and how much is read at once.
+//! Raft rules 4 and 5: one leader per term, and bounded reads.
 
 use std::collections::BTreeMap;
 

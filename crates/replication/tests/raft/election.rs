@@ -1,4 +1,4 @@
-//! Must 3: pre-vote, and what an unreachable peer is taken for.
+//! Raft rule 3: pre-vote, and the treatment of unreachable peers.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -7,7 +7,7 @@ use duolog_types::Term;
 
 use crate::common::{Nodes, Settings};
 
-/// Rounds of elections that are watched: each tries to connect once.
+/// Election rounds to observe. Each makes one connection attempt.
 const ROUNDS: u64 = 2;
 
 #[test]
@@ -20,7 +20,7 @@ fn raft_must_03_a_node_cut_off_raises_no_term() {
     let term = nodes.term(leader);
     let elections = nodes.elections();
     nodes.links.isolate(cut_off);
-    // It asks for pre-votes again and again. A peer that it cannot reach grants none, or its term would rise.
+    // The node keeps requesting pre-votes. Its term would rise if an unreachable peer counted as a grant.
     for peer in [leader, other] {
         let attempts = nodes.links.refused(cut_off, peer);
         nodes.until_true("attempts to be elected", || *attempts.borrow() >= ROUNDS);
@@ -33,7 +33,7 @@ fn raft_must_03_a_node_cut_off_raises_no_term() {
     assert!(elections.lock().iter().all(|(_, seen)| seen.term.0 == term), "{elections:?}");
 }
 
-/// Answers take longer than the time between two heartbeats.
+/// Responses take longer than the heartbeat interval.
 #[test]
 fn an_idle_leader_far_from_the_others_goes_on() {
     let settings = Settings::patient();
@@ -60,11 +60,12 @@ fn raft_must_03_a_node_that_hears_no_leader_disturbs_none() {
     nodes.until_everywhere("before");
     let term = nodes.term(leader);
     let elections = nodes.elections();
-    // The leader cannot call it, but it can call both: both refuse its pre-votes, for they hear the leader.
+    // The leader cannot reach the node, but the node reaches both peers. They reject its pre-votes because they have a
+    // leader.
     nodes.links.cut(leader, deaf);
     let attempts = nodes.links.refused(leader, deaf);
     nodes.until_true("it hears nothing", || *attempts.borrow() >= 10);
-    // Until it has asked for votes: a lease and an election time-out.
+    // Wait until it has requested votes: a lease plus an election timeout.
     let deadline = Instant::now() + Duration::from_millis(6_000);
     while Instant::now() < deadline {
         nodes.write("load");

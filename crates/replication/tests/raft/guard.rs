@@ -1,4 +1,4 @@
-//! The power-loss guard over three nodes, and must 13: who has forgotten something does not vote.
+//! The power-loss guard on three nodes, and Raft rule 13: a node that has lost data or a lease does not vote.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::common::nodes::body;
 use crate::common::{GROUP, Nodes, Settings};
 
 const LATER: FlushWish = FlushWish::WithinMs(1_000);
-/// So many pages that no power loss keeps them all.
+/// Enough pages that a power loss always loses some.
 const BODY_BYTES: usize = 256 << 10;
 const SEED: u64 = 7;
 
@@ -28,10 +28,10 @@ fn acknowledge_on_two_of_three(nodes: &Nodes) -> (u64, u64, u64) {
     (leader, holder, without)
 }
 
-/// Asks until the answer is Raft's own, or a refusal for another reason than the fresh start.
+/// Retries until the result is Raft's own, or a rejection for a reason other than the recent start.
 fn ask_after_the_lease(nodes: &Nodes, from: u64, to: u64, ballot: Ballot) -> Result<bool, String> {
     let term = nodes.term(from) + 1;
-    nodes.until("an answer after the lease", || {
+    nodes.until("a response after the lease", || {
         let answer = nodes.runtime.block_on(ask(nodes.node(from), GROUP, NodeId(to), term, ballot));
         (!answer.as_ref().is_err_and(|reason| reason.contains("has just started"))).then_some(answer)
     })
@@ -50,7 +50,7 @@ fn raft_must_13_every_way_into_an_election_is_guarded_until_nothing_can_be_lost(
     let lost = nodes.group(holder).log().last() <= nodes.group(without).log().last();
     assert!(lost, "the test is about a lost record");
     assert_eq!(nodes.node(holder).guard().guarded(), [GROUP]);
-    // The two that run are a majority, and neither has the record: nobody may lead.
+    // The two running nodes are a majority, but neither has the record, so no leader may be elected.
     for ballot in [Ballot::PreVote, Ballot::Vote, Ballot::Transfer] {
         let refused = ask_after_the_lease(&nodes, without, holder, ballot).unwrap_err();
         assert!(refused.contains("guarded"), "{ballot:?}: {refused}");
@@ -61,13 +61,13 @@ fn raft_must_13_every_way_into_an_election_is_guarded_until_nothing_can_be_lost(
     nodes.start_node(leader);
     nodes.until_everywhere("acknowledged");
     nodes.until_true("the guard is released", || nodes.node(holder).guard().guarded().is_empty());
-    // Free, it is good for every election again.
+    // Once released, the node takes part in every election again.
     nodes.make_leader(holder);
 }
 
 #[test]
 fn nodes_that_an_operator_has_released_elect_a_leader() {
-    // At different moments of a look around.
+    // At different points of a polling round.
     for wait_ms in [0, 150, 300, 450] {
         release_two_of_three(Duration::from_millis(wait_ms));
     }
@@ -84,7 +84,7 @@ fn release_two_of_three(wait: Duration) {
     nodes.lose_power(back[0], SEED);
     nodes.lose_power(back[1], SEED);
     nodes.kill(leader);
-    // It is silent rather than gone, so that the others are always in the middle of asking it.
+    // The node hangs instead of refusing connections, so that the others always have a query to it in flight.
     let _silent = std::net::TcpListener::bind(nodes.address(leader)).unwrap();
     for id in &back {
         nodes.start_node(*id);
@@ -111,14 +111,14 @@ fn a_guarded_node_is_released_under_load() {
     let follower = nodes.others(leader)[1];
     nodes.until_true("written by all", || nodes.group(follower).log().written().is_some_and(|(_, i)| i >= index));
     nodes.lose_power(follower, SEED);
-    // Always something on its way that the follower has not flushed.
+    // The follower always has unflushed entries in flight.
     nodes.disk(follower).set_flush_delay(Duration::from_millis(150));
     nodes.links.isolate(follower);
     nodes.start_node(follower);
     assert_eq!(nodes.node(follower).guard().guarded(), [GROUP]);
     nodes.links.rejoin(follower);
     nodes.until_true("the guard is released under load", || {
-        // One proposal for each look.
+        // One proposal per check.
         drop(nodes.propose(leader, body("load", 0), LATER));
         nodes.node(follower).guard().guarded().is_empty()
     });
@@ -155,20 +155,20 @@ fn raft_must_13_a_restarted_node_refuses_votes_for_one_election_timeout() {
             if started.elapsed() < lease {
                 break answer;
             }
-            // The machine was too slow for this question.
+            // The machine was too slow for this request.
             nodes.kill(restarted);
             started = std::time::Instant::now();
             nodes.start_node(restarted);
         };
-        let refused = answer.expect_err("a lease of the life before may hold");
+        let refused = answer.expect_err("a lease from before the restart may be valid");
         assert!(refused.contains("has just started"), "{ballot:?}: {refused}");
     }
-    // Nobody can be elected without its vote, and it grants none before a lease would have ended.
+    // An election needs its vote, and it grants none until any earlier lease has expired.
     let elected = nodes.leader();
     assert!(started.elapsed() >= lease, "node {elected} after {:?}", started.elapsed());
 }
 
-/// The Raft core and the log's watcher both hear of it, in any order, and the process ends with the first.
+/// The Raft core and the log watcher both see the error, in either order, and the process exits on the first report.
 #[test]
 fn an_io_error_is_recorded_before_the_node_is_told_to_end() {
     let mut nodes = Nodes::start();
@@ -179,13 +179,13 @@ fn an_io_error_is_recorded_before_the_node_is_told_to_end() {
     nodes.disk(failed).fail_sync(0);
     let leader = nodes.leader();
     drop(nodes.propose(leader, body("meets the failure", 0), FlushWish::Now));
-    nodes.until_true("the node must end", || fatal.borrow().is_some());
+    nodes.until_true("the node must exit", || fatal.borrow().is_some());
     let guard = nodes.data_dir(failed).join("guard.json");
     let recorded: serde_json::Value = duolog_replication::files::read_json(&guard).unwrap().unwrap();
     assert_eq!(recorded["io_error"], true, "{fatal:?}");
     nodes.kill(failed);
     nodes.disk(failed).end_faults();
-    // Alone, or it might be released before the look.
+    // Start it alone, or the guard might be released before the check.
     nodes.links.isolate(failed);
     nodes.start_node(failed);
     assert_eq!(nodes.node(failed).guard().guarded(), [GROUP]);

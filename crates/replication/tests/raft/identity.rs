@@ -1,4 +1,4 @@
-//! Whoever is not the node that it says it is, or means another one, changes nothing: no call between nodes is taken.
+//! Every inter-node RPC with a wrong sender or target identity is rejected and has no effect.
 
 use duolog_replication::testing::pretend;
 use duolog_types::NodeId;
@@ -17,9 +17,9 @@ fn no_call_is_taken_in_a_wrong_name() {
         ("duolog-cluster", "", "belongs to cluster"),
         ("duolog-to", "2", "this is node 1"),
         ("duolog-to", "garbage", "this is node 1"),
-        ("duolog-to-incarnation", "older", "the directory was emptied or exchanged"),
-        ("duolog-from", "garbage", "names its sender"),
-        ("duolog-from-incarnation", "older", "must not return under its old identity"),
+        ("duolog-to-incarnation", "older", "the directory was wiped or replaced"),
+        ("duolog-from", "garbage", "has no valid sender id"),
+        ("duolog-from-incarnation", "older", "must not rejoin under its old identity"),
     ];
     for (key, value, sentence) in wrong {
         let refusals = nodes.runtime.block_on(pretend(nodes.node(2), GROUP, NodeId(1), &[(key, value)])).unwrap();

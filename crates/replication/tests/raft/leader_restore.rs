@@ -1,4 +1,4 @@
-//! Must 1: a leader that crashes does not come back as leader of the same term.
+//! Raft rule 1: a crashed leader does not resume as leader of the same term.
 //!
 //! ```text
 //!   leader    log writer stalls │ proposes K "kept" ── killed, K was never written ── back: leader of the same term?
@@ -13,7 +13,8 @@ use crate::common::disk::Door;
 use crate::common::nodes::body;
 use crate::common::{GROUP, Nodes, Settings};
 
-/// A leader is killed that never wrote what its followers committed. Returns it, the term, and the committed index.
+/// Kills a leader that never wrote an entry that its followers committed. Returns its id, the term and the committed
+/// index.
 fn kill_a_leader_without_its_log(nodes: &mut Nodes) -> (u64, u64, u64) {
     let leader = nodes.leader();
     let term = nodes.term(leader);

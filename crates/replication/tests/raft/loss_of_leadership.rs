@@ -1,4 +1,4 @@
-//! Musts 10 and 12: what becomes of proposals when a leader begins, is cut off, or is no more.
+//! Raft rules 10 and 12: the outcome of proposals when a leader is elected, isolated or deposed.
 
 use std::time::Instant;
 
@@ -13,7 +13,7 @@ fn proposal(text: &str) -> Proposal {
     Proposal { kind: EntryKind::Command, flush: FlushWish::Now, body: body(text, 0) }
 }
 
-/// Cuts the leader off with proposals that only it has, until another one leads. Returns old and new leader.
+/// Isolates the leader with unreplicated proposals until another node is elected. Returns the old and the new leader.
 fn depose(nodes: &Nodes) -> (u64, u64, Vec<crate::common::nodes::Answer>) {
     let old = nodes.leader();
     nodes.links.isolate(old);
@@ -32,7 +32,7 @@ fn raft_must_10_on_loss_of_leadership_waiting_proposals_are_unknown() {
     let (old, new, waiting) = depose(&nodes);
     let lease = nodes.group(old);
     nodes.until_true("the lease ends", || !lease.lease_is_valid(Term(nodes.term(old))));
-    // Cut off, it takes no more proposals, and appends none of them.
+    // The isolated leader rejects further proposals and appends none.
     let last = nodes.group(old).log().last();
     let refused = nodes.answer(nodes.propose(old, body("refused", 0), FlushWish::Now)).unwrap_err();
     assert_eq!(refused, ProposeError::NotLeader { leader: None }, "lease expired: retry");
@@ -42,7 +42,7 @@ fn raft_must_10_on_loss_of_leadership_waiting_proposals_are_unknown() {
     nodes.links.rejoin(old);
     for answer in waiting {
         match nodes.answer(answer) {
-            // What was appended may have been committed by others: never "refused".
+            // The others may have committed an appended entry, so it must never be reported as rejected.
             Err(ProposeError::Unknown(_)) => {}
             other => panic!("an appended proposal was answered {other:?}"),
         }
@@ -53,7 +53,7 @@ fn raft_must_10_on_loss_of_leadership_waiting_proposals_are_unknown() {
     }
 }
 
-/// Whatever became of it in the term that ended.
+/// This holds regardless of the command's outcome in the earlier term.
 #[test]
 fn a_command_of_a_leader_that_is_cut_off_goes_to_the_next_one() {
     let nodes = Nodes::start_with(Settings::patient());
@@ -84,7 +84,7 @@ fn raft_must_10_a_proposal_at_a_new_leader_is_retried_until_it_is_confirmed() {
     for round in 0..3 {
         let leader = nodes.leader();
         nodes.kill(leader);
-        // Sent before anybody leads: neither "no leader" nor "lease expired" reaches the caller.
+        // Sent before the election: neither "no leader" nor "lease expired" reaches the caller.
         nodes.write(&format!("round {round}"));
         nodes.start_node(leader);
         nodes.until_everywhere(&format!("round {round}"));

@@ -1,8 +1,8 @@
-//! What must hold of Raft here (`raft_must_NN_…`, by the numbers of `docs/adr/0002-openraft.md`), shown on three nodes in
-//! one process: real calls over loopback, simulated disks that can stall, be killed and lose power.
+//! Tests of the Raft rules, named `raft_must_NN_…` after the numbers in `docs/adr/0002-openraft.md`. Three nodes
+//! run in one process, with real RPCs over loopback and simulated disks that can stall, crash and lose power.
 //!
-//! No test sleeps to let something happen: each waits for a condition. Where something must *not* happen, the test waits
-//! for later events that would have come after it.
+//! Tests wait for conditions instead of sleeping. To show that something does *not* happen, a test waits for events
+//! that would have come after it.
 
 mod admin;
 mod apply;

@@ -1,4 +1,5 @@
-//! A file of a stopped node's log is deleted: the node gets the entries back from another node, and never passes the hole on.
+//! A log file of a stopped node is deleted. The node copies the entries from another node and never replicates the
+//! hole.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! Must 2: what was answered is on disk, and the log has one order.
+//! Raft rule 2: acknowledged writes are on disk, and the log has a single order.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ impl LogObserver for NoObserver {
     fn failed(&self, _: &LogError) {}
 }
 
-/// What the next start would find on this disk.
+/// The log that a restart would recover from this disk.
 fn recovered(disk: SimDisk, data_dir: &Path) -> Recovered {
     let dir = data_dir.join("groups").join(GROUP.to_string()).join("log");
     let disk = Arc::new(disk.process());
@@ -37,7 +37,7 @@ fn raft_must_02_nothing_commits_before_a_quorum_has_flushed_it() {
     let nodes = Nodes::start_with(Settings::patient());
     let leader = nodes.leader();
     nodes.write("before");
-    // The watermarks may be told a moment after the answer.
+    // The watermarks may be published just after the response.
     let committed = nodes.until("the watermarks are told", || {
         let watermarks = *nodes.group(leader).watermarks().borrow();
         let is_settled =
@@ -49,7 +49,7 @@ fn raft_must_02_nothing_commits_before_a_quorum_has_flushed_it() {
     let mut answers = Vec::new();
     for number in 0..50 {
         let (index, answer) = nodes.append(leader, body(&format!("record {number}"), 0), FlushWish::Now);
-        // The followers have it: were a flush reported early, it would be long before the fiftieth record is there.
+        // The followers have it. A premature flush report would arrive long before the fiftieth record.
         nodes.until_received(leader, LogIndex(index.0 + 1));
         answers.push(answer);
     }
@@ -71,7 +71,7 @@ fn raft_must_02_a_vote_is_on_disk_before_it_counts() {
         let leader = nodes.leader();
         nodes.kill(leader);
         let elected = nodes.leader();
-        // Both that are left had to vote.
+        // Both remaining nodes had to vote.
         let term = nodes.term(elected);
         for id in nodes.running() {
             for seed in 0..16 {
@@ -143,7 +143,7 @@ fn raft_must_02_votes_appends_and_truncations_keep_their_order() {
             }
         }
         for answer in answers {
-            // Refused when a transfer is under way.
+            // Rejected while a transfer is in progress.
             let _ = nodes.answer(answer);
         }
     }

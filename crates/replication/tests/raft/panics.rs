@@ -1,4 +1,4 @@
-//! A replica that does nothing any more must not look like one that is alive.
+//! A replica that has panicked must not appear healthy.
 
 use duolog_types::FlushWish;
 
@@ -16,12 +16,12 @@ fn a_state_that_panics_ends_its_node() {
     ends_its_node(PANIC_APPLIED);
 }
 
-/// Nobody proposes anything after it: a thread that is gone is missed by nobody.
+/// No proposal follows the panic, so no later request would reveal the dead thread.
 fn ends_its_node(text: &str) {
     let nodes = Nodes::start();
     let leader = nodes.leader();
     let fatal = nodes.node(leader).fatal();
     drop(nodes.propose(leader, body(text, 0), FlushWish::Now));
-    let reason = nodes.until("the node must end", || fatal.borrow().clone());
+    let reason = nodes.until("the node must exit", || fatal.borrow().clone());
     assert!(reason.contains("panicked"), "{reason}");
 }

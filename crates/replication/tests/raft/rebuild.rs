@@ -1,4 +1,5 @@
-//! A state that is damaged, and a log that is whole: what was acknowledged stays, and the state comes from another node.
+//! Recovery of a corrupt state with an intact log. The state is copied from another node, and acknowledged entries
+//! survive.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ fn state_dir(nodes: &Nodes, id: u64) -> PathBuf {
     nodes.data_dir(id).join("groups").join(GROUP.to_string()).join("state")
 }
 
-/// Spoils the state of a node that does not run.
+/// Corrupts the state of a stopped node.
 fn damage(nodes: &Nodes, id: u64) {
     let state = state_dir(nodes, id);
     let current = std::fs::read_to_string(state.join("CURRENT")).unwrap();
@@ -25,7 +26,7 @@ fn damage(nodes: &Nodes, id: u64) {
     std::fs::write(dir.join("state.json"), "no JSON").unwrap();
 }
 
-/// All replicas have applied the same, and have every entry of it.
+/// Asserts that all replicas have applied the same entries and store all of them.
 fn assert_whole(nodes: &Nodes, texts: &[&str]) {
     for id in nodes.running() {
         assert_eq!(nodes.recorder(id).texts(GROUP), texts, "node {id}");
@@ -75,13 +76,13 @@ fn a_damaged_state_is_copied_with_what_happened_meanwhile() {
     nodes.write("after");
     nodes.until_everywhere("after");
     assert_whole(&nodes, &["before", "meanwhile", "after"]);
-    // It is a member as before: its vote counts.
+    // The node is still a voter.
     let other = nodes.others(old)[0];
     nodes.kill(other);
     nodes.write("with its vote");
     nodes.start_node(other);
     nodes.until_everywhere("with its vote");
-    // And what was copied lasts.
+    // The copied state is durable.
     nodes.kill(old);
     nodes.start_node(old);
     nodes.until_everywhere("with its vote");
@@ -106,7 +107,7 @@ fn entries_that_never_counted_are_cut_off_first() {
     assert_whole(&nodes, &["before", "instead"]);
 }
 
-/// The peer has not applied anything at the index of the tail when logs are compared, and goes on before its state is copied.
+/// The peer has not applied the tail's index when the logs are compared, but does before its state is copied.
 #[test]
 fn entries_that_never_counted_are_cut_off_although_the_peer_went_on_meanwhile() {
     let mut nodes = Nodes::start();
@@ -127,13 +128,13 @@ fn entries_that_never_counted_are_cut_off_although_the_peer_went_on_meanwhile() 
         links.mend(1, 2);
         links.mend(2, 1);
         let (peers, handle) = (peers.clone(), handle.clone());
-        // Not on the runtime that calls this.
+        // Must run outside the caller's runtime.
         let go_on = std::thread::spawn(move || {
             let deadline = Instant::now() + PATIENCE;
             while peers[0].applied().borrow().is_none_or(|mark| mark.index <= lost.0) {
                 assert!(Instant::now() < deadline, "nothing was applied instead");
                 for peer in &peers {
-                    // Refused by the one that does not lead, and by the leader until it has heard from the other.
+                    // The follower rejects it, and so does the leader until its lease is valid.
                     let _ = handle.block_on(peer.propose_command(body("instead", 0), FlushWish::Now));
                 }
                 std::thread::sleep(Duration::from_millis(2));
@@ -165,7 +166,7 @@ fn what_is_damaged_at_the_peer_is_repaired_before_it_is_copied() {
     let texts: Vec<String> = std::iter::once("before".to_owned()).chain(records(80)).collect();
     fill(&nodes, &texts[1..]);
     nodes.until_everywhere("record 79");
-    // The first that is asked.
+    // The first node to be queried.
     let path = disk_damage::sealed_segment(&nodes, 1);
     let whole = disk_damage::damage(&nodes, 1, &path);
     damage(&nodes, 3);
@@ -176,14 +177,14 @@ fn what_is_damaged_at_the_peer_is_repaired_before_it_is_copied() {
     assert_whole(&nodes, &texts.iter().map(String::as_str).collect::<Vec<_>>());
 }
 
-/// As after a `kill -9` of all: nobody has applied more than this node has in its log.
+/// As after `kill -9` of all nodes: no node has applied more than this node's log holds.
 #[test]
 fn a_log_that_is_longer_than_what_others_applied_stays() {
     let texts = records(50);
     let mut nodes = nodes_with(&texts);
     kill_all(&mut nodes);
     damage(&nodes, 2);
-    // Alone it cannot go on, and the others have only what they keep of the state.
+    // The node cannot recover alone, and the others have only their durable state.
     for id in [1, 3] {
         nodes.start_node(id);
     }
@@ -192,7 +193,7 @@ fn a_log_that_is_longer_than_what_others_applied_stays() {
     assert_whole(&nodes, &texts.iter().map(String::as_str).collect::<Vec<_>>());
 }
 
-/// Without the vote of this node nobody could say what is committed, so nobody would have a state to copy.
+/// Without this node's vote nothing is known to be committed, so no node has a state to copy.
 #[test]
 fn with_nobody_to_copy_from_the_log_is_enough() {
     let mut nodes = nodes_with(&["before"]);
@@ -207,7 +208,7 @@ fn with_nobody_to_copy_from_the_log_is_enough() {
     assert_whole(&nodes, &["before", "after"]);
 }
 
-/// The other one does not know yet that what this node has applied and purged is committed: without this node's vote nobody can tell it.
+/// The peer needs this node's vote to learn that the entries this node has applied and purged are committed.
 #[test]
 fn a_state_that_is_behind_goes_on_to_what_was_purged_here() {
     let mut nodes = nodes_with(&records(10));
@@ -222,7 +223,7 @@ fn a_state_that_is_behind_goes_on_to_what_was_purged_here() {
     assert_goes_on(&nodes);
 }
 
-/// Node 4 has taken the place of 3, which is gone, and node 2 has purged its log.
+/// Node 4 has replaced node 3, and node 2 has purged its log.
 fn nodes_with_a_new_one() -> Nodes {
     let mut nodes = nodes_with(&records(10));
     nodes.make_leader(1);
@@ -235,18 +236,18 @@ fn nodes_with_a_new_one() -> Nodes {
     nodes
 }
 
-/// The log of a node has no beginning any more.
+/// Purges the start of a node's log.
 fn purge(nodes: &Nodes, id: u64) {
     let group = nodes.group(id);
     nodes.until_true("purged", || {
         nodes.runtime.block_on(group.release_log_below(LogIndex(8))).unwrap();
         group.log().purged().is_some()
     });
-    // Otherwise a kill may take the purge mark back.
+    // Otherwise a kill may lose the purge mark.
     group.log().flush_and_wait().unwrap();
 }
 
-/// Nodes with ten records take another one, and all of them have everything.
+/// Asserts that nodes with ten records accept another one and all have every record.
 fn assert_goes_on(nodes: &Nodes) {
     nodes.write("after");
     nodes.until_everywhere("after");
@@ -254,7 +255,7 @@ fn assert_goes_on(nodes: &Nodes) {
     assert_whole(nodes, &texts.iter().map(String::as_str).chain(["after"]).collect::<Vec<_>>());
 }
 
-/// Its log has no beginning, so an empty state cannot go on from it.
+/// The log is purged, so the state cannot be rebuilt from it.
 #[test]
 fn a_state_that_is_gone_is_copied() {
     let mut nodes = nodes_with(&records(10));
@@ -266,7 +267,7 @@ fn a_state_that_is_gone_is_copied() {
     assert_goes_on(&nodes);
 }
 
-/// It was away for so long that the others have nothing left to compare its log with.
+/// The node was down so long that the others have no entries left to compare with its log.
 #[test]
 fn a_state_is_copied_where_the_others_have_deleted_all_of_this_log() {
     let mut nodes = Nodes::start_with(Settings::small_segments());
@@ -298,7 +299,7 @@ fn a_state_is_copied_where_the_others_have_deleted_all_of_this_log() {
     assert_eq!(nodes.recorder(3).texts(GROUP), nodes.recorder(1).texts(GROUP));
 }
 
-/// Nobody whom its config names is there any more.
+/// None of the nodes in its config exists any more.
 #[test]
 fn a_state_is_copied_from_whoever_was_a_member_last() {
     let mut nodes = nodes_with_a_new_one();
@@ -312,13 +313,14 @@ fn a_state_is_copied_from_whoever_was_a_member_last() {
     assert_goes_on(&nodes);
 }
 
-/// It joined after the config of the damaged one was written, and the only other node that runs has nothing to give.
+/// The source joined after the corrupt node's config was written, and the only other running node has no state to
+/// offer.
 #[test]
 fn a_state_is_copied_from_a_node_that_joined_later() {
     let mut nodes = nodes_with_a_new_one();
     std::fs::remove_file(nodes.data_dir(2).join("members.json")).unwrap_or_default();
     [1, 2].into_iter().for_each(|id| nodes.kill(id));
-    // The first one makes its state anew from its log, and can commit nothing of it.
+    // The first node rebuilds its state from its log, but cannot commit anything.
     [1, 2].into_iter().for_each(|id| damage(&nodes, id));
     nodes.links.cut(1, 4);
     nodes.links.cut(4, 1);
@@ -329,7 +331,7 @@ fn a_state_is_copied_from_a_node_that_joined_later() {
     assert_goes_on(&nodes);
 }
 
-/// Nobody helps it, and its log has no beginning: it must not wait for ever.
+/// No node serves it and its log is purged, so it must fail instead of waiting forever.
 #[test]
 fn a_node_that_was_removed_meanwhile_ends() {
     let mut nodes = nodes_with(&records(10));

@@ -1,5 +1,5 @@
-//! A node that was held up finds calls that their callers have given up: it must not end their connection for that, as HTTP/2 servers do
-//! with strangers, because everything else that is under way there would go with it.
+//! After a pause, a node finds many requests that their senders have reset. It must not close the connection, as HTTP/2
+//! servers do by default, because that would fail all other in-flight requests.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,11 +16,11 @@ use tonic_prost::ProstCodec;
 
 use crate::common::Nodes;
 
-/// More than servers of HTTP/2 take by default, which is 20.
+/// More than the HTTP/2 server's default limit of 20.
 const CALLS: usize = 200;
 const GIVEN_UP_AFTER: Duration = Duration::from_millis(20);
 
-/// Passes connections on to a node; what callers send waits while it is held up.
+/// A proxy to a node that buffers the clients' data while it is paused.
 struct Door {
     port: u16,
     is_held: watch::Sender<bool>,
@@ -57,7 +57,7 @@ async fn pass(near: TcpStream, target: String, mut is_held: watch::Receiver<bool
     }
 }
 
-/// A call that no node knows; the answer says that the connection works.
+/// Calls an unknown method. Any response proves that the connection works.
 async fn call(channel: &Channel) -> Code {
     let mut grpc = Grpc::new(channel.clone());
     grpc.ready().await.unwrap();

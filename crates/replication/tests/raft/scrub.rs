@@ -1,4 +1,4 @@
-//! Damage on a disk: found, and put back from another replica while everything goes on.
+//! Disk corruption is detected and repaired from another replica while the node keeps serving.
 
 use std::path::PathBuf;
 use std::thread::{sleep, spawn};
@@ -47,7 +47,7 @@ fn the_scrubber_puts_damaged_entries_back() {
     nodes.until_everywhere("service goes on");
 }
 
-/// Node 3 is down since before the load, and so is node 1, in whose file two entries are damaged. Gives the file as it was.
+/// Node 3 stopped before the load. Node 1 is also stopped and has two corrupt entries. Returns the original file.
 fn two_down_and_one_damaged() -> (Nodes, PathBuf, Vec<u8>) {
     let mut nodes = Nodes::start_with(settings(ScrubOptions { bytes_per_second: 0, interval_ms: 0 }));
     nodes.make_leader(1);
@@ -55,7 +55,7 @@ fn two_down_and_one_damaged() -> (Nodes, PathBuf, Vec<u8>) {
     nodes.until_everywhere("before");
     nodes.kill(3);
     load(&nodes, 1);
-    // The header behind them says that they were flushed: else damage is a torn tail.
+    // A later header must mark them as flushed, or recovery would treat the corruption as a torn tail.
     nodes.group(1).log().flush_and_wait().unwrap();
     nodes.write("flushed");
     nodes.until_everywhere("flushed");
@@ -65,11 +65,11 @@ fn two_down_and_one_damaged() -> (Nodes, PathBuf, Vec<u8>) {
     (nodes, path, whole)
 }
 
-/// openraft ends a node whose log cannot be read: Raft's reader waits for the repair.
+/// A read error is fatal to openraft, so Raft's reader waits for the repair.
 #[test]
 fn a_node_repairs_what_it_needs_itself_and_what_it_sends() {
     let (mut nodes, path, whole) = two_down_and_one_damaged();
-    // Its state is behind its log: it applies all of it once more.
+    // Its state is behind its log, so it reapplies the entries.
     nodes.start_node(1);
     nodes.until_everywhere("flushed");
     assert!(nodes.disk(1).file(&path) == whole);
@@ -88,7 +88,7 @@ fn a_node_waits_for_what_it_needs_until_the_one_that_has_it_can_be_reached() {
     nodes.links.cut(1, 2);
     let links = nodes.links.clone();
     let mended = spawn(move || {
-        // Long enough for a search, which is refused at once.
+        // Long enough for a search, which is rejected immediately.
         sleep(Duration::from_millis(500));
         links.mend(1, 2);
     });
@@ -116,14 +116,14 @@ fn what_no_other_node_has_stays_as_it_is_and_is_told() {
     nodes.until_true("two more passes", || {
         group.scrub_counts().verified_bytes() > verified + 3 * RECORDS * RECORD_BYTES as u64
     });
-    assert_eq!((group.scrub_counts().damaged(), group.scrub_counts().repaired()), (2, 0), "told once");
-    assert!(nodes.disk(1).file(&path) == damaged, "nothing was cut away");
-    // The others come back, and so does the entry.
+    assert_eq!((group.scrub_counts().damaged(), group.scrub_counts().repaired()), (2, 0), "reported once");
+    assert!(nodes.disk(1).file(&path) == damaged, "nothing was truncated");
+    // The other nodes restart, and the entry is repaired.
     nodes.start_node(2);
-    nodes.until_true("it is whole again", || group.scrub_counts().repaired() == 2);
+    nodes.until_true("the entries are repaired", || group.scrub_counts().repaired() == 2);
 }
 
-/// One node does not answer, and what another one has is damaged, too: each search takes as long as the first is waited for.
+/// One peer is unreachable and the other's copy is also corrupt, so each search lasts until the timeout.
 #[test]
 fn an_entry_that_nobody_has_holds_up_no_other() {
     let nodes = Nodes::start_with(settings(ScrubOptions { bytes_per_second: 0, interval_ms: 0 }));
@@ -137,13 +137,13 @@ fn an_entry_that_nobody_has_holds_up_no_other() {
     let index = |text: &str| LogIndex(seen.iter().find(|seen| seen.text == text).expect("applied").index);
     nodes.links.silence(1, 2);
     let group = nodes.group(1);
-    // As consumers do that wait for it.
+    // Report it repeatedly, as retrying consumers do.
     (0..20).for_each(|_| group.suspect(index("record 10")));
     group.suspect(index("record 20"));
     nodes.until_true("the other one is whole", || group.scrub_counts().repaired() == 1);
     assert!(group.log().verify_stored(index("record 20")).is_ok());
     assert!(group.log().verify_stored(index("record 10")).is_err());
-    assert_eq!(group.scrub_counts().damaged(), 2, "told once");
+    assert_eq!(group.scrub_counts().damaged(), 2, "reported once");
 }
 
 #[test]
@@ -154,11 +154,11 @@ fn what_the_disk_cannot_read_ends_no_pass() {
     nodes.until_everywhere(&format!("record {}", RECORDS - 1));
     let segments = nodes.group(1).log().segments();
     let first = segments.into_iter().find(|segment| segment.role == SegmentRole::Sealed).expect("several segments");
-    // A page that two records share: neither can be put back.
+    // Two records share the page, so neither can be repaired.
     nodes.disk(1).break_page(&first.path, 20_480);
     let later = sealed_segment(&nodes, 1);
     let whole = damage(&nodes, 1, &later);
-    nodes.until_true("what lies behind it is repaired", || nodes.disk(1).file(&later) == whole);
+    nodes.until_true("later records are repaired", || nodes.disk(1).file(&later) == whole);
     let group = nodes.group(1);
     nodes.until_true("it is counted", || group.scrub_counts().damaged() > 2);
     nodes.write("service goes on");

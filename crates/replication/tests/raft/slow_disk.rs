@@ -1,4 +1,4 @@
-//! Must 11: a slow disk is not a dead node, and *received* waits for no flush.
+//! Raft rule 11: a slow disk is not a dead node, and *received* waits for no flush.
 
 use std::time::{Duration, Instant};
 
@@ -23,8 +23,8 @@ fn raft_must_11_received_marks_come_before_the_flush_and_are_not_limited_in_numb
     let started = Instant::now();
     let mut rounds = 0;
     let mut answers = Vec::new();
-    // Each waits for the one before, so each is a request of its own: far more than openraft's 64 without an answer, and
-    // far longer than an election time-out.
+    // Sequential writes, one request each. They far exceed openraft's 64 unacknowledged requests and the election
+    // timeout.
     while rounds < 400 || started.elapsed() < Duration::from_millis(6_000) {
         let (index, answer) = nodes.append(leader, body("record", 100), LATER);
         nodes.until_received(leader, LogIndex(index.0 + 1));
@@ -40,9 +40,9 @@ fn raft_must_11_received_marks_come_before_the_flush_and_are_not_limited_in_numb
     }
 }
 
-/// How long the load lasts, and what a percentile of *received* may be, in milliseconds. `DUOLOG_LONG_TEST_S=60` runs for so many seconds,
-/// alone and to the goal. On a machine that is shared with other tests the median counts, which gets most of a flush: waiting for one would
-/// be 300.
+/// Returns the load duration and the latency limit for a percentile of *received*, in milliseconds.
+/// `DUOLOG_LONG_TEST_S=60` runs for that many seconds against the real target, on an otherwise idle machine. By default
+/// the median must only stay below the 300 ms of a flush.
 fn load_time_and_goal() -> (Duration, usize, u128) {
     match std::env::var("DUOLOG_LONG_TEST_S") {
         Ok(seconds) => (Duration::from_secs(seconds.parse().expect("seconds")), 99, 20),
@@ -54,9 +54,9 @@ fn load_time_and_goal() -> (Duration, usize, u128) {
 fn raft_must_11_no_election_while_every_flush_takes_300_ms() {
     const RECORDS_PER_TICK: u64 = 30;
     const TICK: Duration = Duration::from_millis(10);
-    // With segments of 1 MiB: each is flushed too, side by side with the others.
+    // With 1 MiB segments, each of which is also flushed concurrently.
     let nodes = Nodes::start_with(Settings::patient());
-    // The preferred leader: nothing is balanced while the load runs.
+    // Use the preferred leader, so that leadership does not move under load.
     nodes.make_leader(1);
     nodes.write("before");
     nodes.until_everywhere("before");
@@ -72,7 +72,7 @@ fn raft_must_11_no_election_while_every_flush_takes_300_ms() {
     let (answers, latencies_ms) = nodes.runtime.block_on(async {
         let started = Instant::now();
         let mut tick = tokio::time::interval(TICK);
-        // What the machine held up is not made up for: it would all be slow.
+        // Do not catch up after a machine stall, or the whole burst would be slow.
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let (mut answers, mut latencies) = (Vec::new(), Vec::new());
         while started.elapsed() < load_time {
@@ -86,7 +86,7 @@ fn raft_must_11_no_election_while_every_flush_takes_300_ms() {
                 };
                 answers.push(group.propose_as(term, proposal).await.unwrap());
             }
-            // All that is in the log now is soon in a quorum's page cache.
+            // A quorum soon has the current log in its page cache.
             let target = log.last().map_or(0, |(_, index)| index.0 + 1);
             let mut watermarks = group.watermarks();
             latencies.push(tokio::spawn(async move {

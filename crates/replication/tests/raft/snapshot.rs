@@ -1,4 +1,4 @@
-//! Musts 6 and 7: purging the log, and a follower that needs what was purged.
+//! Raft rules 6 and 7: log purging, and a follower that needs purged entries.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::common::{GROUP, Nodes, Settings};
 
 const RECORD_BYTES: usize = 4 << 10;
 
-/// Writes so many records, and waits for the last.
+/// Writes this many records, and waits for the last.
 fn load(nodes: &Nodes, leader: u64, name: &str, count: u64) -> LogIndex {
     let answers: Vec<_> = (0..count)
         .map(|number| nodes.propose(leader, body(&format!("{name} {number}"), RECORD_BYTES), FlushWish::WithinMs(20)))
@@ -27,7 +27,7 @@ fn release(nodes: &Nodes, group: &BrokerGroup, wanted: u64) {
     nodes.runtime.block_on(group.release_log_below(LogIndex(wanted))).unwrap();
 }
 
-/// Raft may not read it any more, a consumer may.
+/// Purged entries are unreadable for Raft but readable for consumers.
 fn assert_purged_but_readable(nodes: &Nodes, id: u64, upto: LogIndex) {
     let log = nodes.group(id).log().clone();
     for index in (0..=upto.0).map(LogIndex) {
@@ -71,7 +71,7 @@ fn raft_must_06_the_mark_stays_below_the_slowest_voter() {
     let has = LogIndex(nodes.group(1).applied().borrow().expect("applied").index);
     let last = load(&nodes, 1, "record", 30);
     let group = nodes.group(1);
-    // Snapshots are made in the background: asked for again and again, they would long have purged everything.
+    // Snapshots are taken in the background. With repeated requests, a faulty purge would have happened by now.
     for number in 0..20 {
         release(&nodes, &group, last.0 + 1);
         nodes.write(&format!("after {number}"));
@@ -85,7 +85,7 @@ fn raft_must_06_the_mark_stays_below_the_slowest_voter() {
     nodes.start_node(3);
     nodes.until_everywhere("after");
     assert_eq!(nodes.group(3).installed_snapshots(), 0);
-    // Nor above what was wanted, when everybody has everything.
+    // The purge never exceeds the requested index, even when all replicas have caught up.
     nodes.until_true("purged as wanted", || {
         release(&nodes, &group, 10);
         group.log().purged().is_some_and(|(_, index)| index.0 == 9)
@@ -97,7 +97,7 @@ fn raft_must_06_the_mark_stays_below_the_slowest_voter() {
     assert_eq!(group.log().purged().map(|(_, index)| index.0), Some(9));
 }
 
-/// openraft purges nothing that it is sending to somebody, and a node that hangs answers heartbeats.
+/// openraft does not purge entries that it is replicating, and a stalled node still acknowledges heartbeats.
 #[test]
 fn a_node_that_hangs_does_not_keep_the_log() {
     let mut nodes = Nodes::not_started(Settings::small_segments());
@@ -119,7 +119,8 @@ fn a_node_that_hangs_does_not_keep_the_log() {
     nodes.until_everywhere("after");
 }
 
-/// Three nodes, of which the third does not run and needs what `purger`, which leads, has purged; and how far that goes.
+/// Three nodes; the third is stopped and needs entries that the leader `purger` has purged. Also returns the purge
+/// index.
 fn nodes_that_need_a_snapshot(settings: Settings, [first, purger]: [u64; 2]) -> (Nodes, LogIndex) {
     let mut nodes = Nodes::start_with(settings);
     nodes.make_leader(first);
@@ -128,7 +129,7 @@ fn nodes_that_need_a_snapshot(settings: Settings, [first, purger]: [u64; 2]) -> 
     nodes.kill(3);
     load(&nodes, first, "missed", 100);
     nodes.until_everywhere("missed 99");
-    // A follower does not know what the third one lacks: it purges, and then it leads.
+    // A follower does not know the third node's lag, so it purges and then becomes the leader.
     let purge = nodes.group(purger);
     let last = LogIndex(purge.applied().borrow().expect("applied").index);
     nodes.until_true("purged", || {
@@ -154,7 +155,7 @@ fn assert_no_holes(nodes: &Nodes, id: u64) {
 fn raft_must_07_after_a_snapshot_consumers_read_below_the_purge_mark() {
     let (mut nodes, last) = nodes_that_need_a_snapshot(Settings::small_segments(), [1, 2]);
     nodes.start_node(3);
-    // Under load, for the log goes on while the snapshot is on its way.
+    // Under load, so that the log grows during the snapshot transfer.
     let group = nodes.group(3);
     let mut number = 0;
     nodes.until_true("a snapshot", || {
@@ -203,7 +204,7 @@ fn raft_must_07_a_snapshot_that_breaks_off_leaves_no_holes() {
     let (mut nodes, _) = nodes_that_need_a_snapshot(settings, [2, 1]);
     let path = sealed_segment(&nodes, 1);
     damage(&nodes, 1, &path);
-    // Nobody has the damaged entries now.
+    // No node has the corrupt entries now.
     nodes.kill(2);
     nodes.start_node(3);
     let (sender, receiver) = (nodes.group(1), nodes.group(3));
@@ -235,7 +236,7 @@ fn raft_must_07_a_receiver_that_restarts_before_the_transfer_keeps_its_entries()
     });
     // A new leader does not know what node 3 has, so its heartbeats commit nothing there.
     nodes.make_leader(1);
-    // The checkpoint is made between the status request and the transfer.
+    // The checkpoint is written between the status request and the transfer.
     nodes.recorder(1).gate().hold(Door::Write);
     nodes.links.rejoin(3);
     nodes.recorder(1).gate().wait_until_somebody_waits();
@@ -250,7 +251,7 @@ fn raft_must_07_a_receiver_that_restarts_before_the_transfer_keeps_its_entries()
     assert_no_holes(&nodes, 3);
 }
 
-/// Entries are refused before the disk is full; a snapshot is many of them, and a state.
+/// Snapshots, like entries, are rejected before the disk is full.
 #[test]
 fn a_node_with_a_full_disk_takes_no_snapshot() {
     const FREE_BYTES_MIN: u64 = 1 << 20;
@@ -260,7 +261,7 @@ fn a_node_with_a_full_disk_takes_no_snapshot() {
     nodes.start_node(3);
     let receiver = nodes.group(3);
     let sent = nodes.runtime.block_on(testing::send_snapshot(nodes.node(1), GROUP, NodeId(3)));
-    assert_eq!(sent, Err("the disk of that node is full".to_owned()));
+    assert_eq!(sent, Err("the disk of the target node is full".to_owned()));
     assert_eq!(receiver.installed_snapshots(), 0);
     assert_eq!(*nodes.node(3).fatal().borrow(), None);
     nodes.write("meanwhile");
@@ -270,7 +271,7 @@ fn a_node_with_a_full_disk_takes_no_snapshot() {
     assert_no_holes(&nodes, 3);
 }
 
-/// Of its log only the purge mark is left, which says as well where the state stands.
+/// Only the purge mark remains of its log, and it is also the state's position.
 #[test]
 fn a_backup_of_the_last_node_needs_no_entry() {
     let (mut nodes, _) = nodes_that_need_a_snapshot(Settings::small_segments(), [2, 1]);
@@ -280,7 +281,7 @@ fn a_backup_of_the_last_node_needs_no_entry() {
     nodes.until_true("a snapshot", || {
         group.installed_snapshots() > 0 && group.log().purged().map(|(_, index)| index) == applied()
     });
-    // The leader last: nobody else is elected.
+    // Stop the leader last, so that no other node is elected.
     [2, 1].into_iter().for_each(|id| nodes.kill(id));
     let last = applied().expect("applied");
     nodes.recorder(3).need_from(LogIndex(last.0 + 1));

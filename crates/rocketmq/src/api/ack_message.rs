@@ -1,4 +1,4 @@
-//! AckMessage: messages are consumed. Entries may be of partitions that different nodes lead.
+//! AckMessage: acknowledges messages. The entries may belong to partitions with different leaders.
 
 use duolog_broker::message_api::{MessageApi, Receipt};
 use duolog_types::NodeId;
@@ -19,7 +19,7 @@ pub(crate) async fn handle<B: MessageApi>(
 ) -> Result<AckMessageResponse, Refusal> {
     let consumer = names::consumer(request.group.as_ref(), &caller)?;
     if request.entries.is_empty() {
-        return Err(Refusal::new(Code::BadRequest, "there are no entries"));
+        return Err(Refusal::new(Code::BadRequest, "the request has no entries"));
     }
     let mut statuses: Vec<Option<Status>> = vec![None; request.entries.len()];
     let (mut items, mut places) = (Vec::new(), Vec::new());
@@ -68,10 +68,10 @@ async fn forward<B: MessageApi>(
     let count = entries.len();
     let request = AckMessageRequest { group, topic, entries };
     match context.peers.forward(node, caller, request, deadline).await {
-        Ok(answer) if answer.entries.len() == count => {
-            answer.entries.into_iter().map(|entry| result_of(entry.status)).collect()
+        Ok(response) if response.entries.len() == count => {
+            response.entries.into_iter().map(|entry| result_of(entry.status)).collect()
         }
-        Ok(answer) => vec![result_of(answer.status); count],
+        Ok(response) => vec![result_of(response.status); count],
         Err(refusal) => vec![Err(refusal); count],
     }
 }

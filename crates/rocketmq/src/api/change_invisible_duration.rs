@@ -1,4 +1,4 @@
-//! ChangeInvisibleDuration: a delivered message becomes visible earlier or later. The receipt is replaced.
+//! ChangeInvisibleDuration: changes when a delivered message becomes visible, and replaces its receipt handle.
 
 use duolog_broker::message_api::MessageApi;
 use duolog_types::RetryPolicy;
@@ -12,8 +12,8 @@ use crate::proto::{ChangeInvisibleDurationRequest, ChangeInvisibleDurationRespon
 use crate::time::to_duration;
 use crate::{handles, names};
 
-/// What a push consumer has failed to consume comes again by the group's delays. Node.js's knows none of them, or takes their seconds for
-/// milliseconds: a short trouble would end in dead letters.
+/// A push consumer's failed message is redelivered no sooner than the group's retry delay. The Node.js client ignores
+/// the delays or reads their seconds as milliseconds, so a brief failure would otherwise produce dead letters.
 pub(crate) async fn handle<B: MessageApi>(
     context: Context<B>,
     caller: Caller,
@@ -23,13 +23,13 @@ pub(crate) async fn handle<B: MessageApi>(
         return change(context, caller, request).await;
     }
     let policy = context.broker.group_config(&names::group(request.group.as_ref())?).retry_policy();
-    // Should another node lead, it does not know who asks: then it is the first delay at least.
-    let asked_ms = invisible_ms(request.invisible_duration.as_ref(), 0)?;
-    request.invisible_duration = Some(to_duration(asked_ms.max(policy.delay_ms(1))));
+    // A remote leader does not know the client's type, so enforce at least the first delay here.
+    let requested_ms = invisible_ms(request.invisible_duration.as_ref(), 0)?;
+    request.invisible_duration = Some(to_duration(requested_ms.max(policy.delay_ms(1))));
     change_by(context, caller, request, Some(&policy)).await
 }
 
-/// The message becomes visible after the time that the request says, whoever the consumer is.
+/// Applies the requested duration as is, for any consumer type.
 pub(crate) async fn change<B: MessageApi>(
     context: Context<B>,
     caller: Caller,
@@ -46,7 +46,7 @@ async fn change_by<B: MessageApi>(
 ) -> Result<ChangeInvisibleDurationResponse, Refusal> {
     let consumer = names::consumer(request.group.as_ref(), &caller)?;
     let receipt = handles::read_receipt(&request.receipt_handle)?;
-    let asked_ms = invisible_ms(request.invisible_duration.as_ref(), 0)?;
+    let requested_ms = invisible_ms(request.invisible_duration.as_ref(), 0)?;
     let is_suspended = request.suspend();
     let here = || async {
         let least_ms = match policy {
@@ -55,8 +55,8 @@ async fn change_by<B: MessageApi>(
         };
         let receipt = match caller.gives_back {
             true => context.broker.give_back(consumer.clone(), receipt).await?,
-            false if is_suspended => context.broker.suspend(consumer.clone(), receipt, asked_ms).await?,
-            false => context.broker.change_invisible(consumer.clone(), receipt, asked_ms.max(least_ms)).await?,
+            false if is_suspended => context.broker.suspend(consumer.clone(), receipt, requested_ms).await?,
+            false => context.broker.change_invisible(consumer.clone(), receipt, requested_ms.max(least_ms)).await?,
         };
         Ok(ChangeInvisibleDurationResponse { receipt_handle: handles::write_receipt(&receipt), status: None })
     };

@@ -1,4 +1,4 @@
-//! EndTransaction: a half message becomes visible or never does.
+//! EndTransaction: commits or rolls back a half message.
 
 use duolog_broker::message_api::{MessageApi, Resolution};
 
@@ -19,7 +19,7 @@ pub(crate) async fn handle<B: MessageApi>(
     let resolution = match request.resolution() {
         TransactionResolution::Commit => Resolution::Commit,
         TransactionResolution::Rollback => Resolution::Rollback,
-        // The producer does not know yet; it is asked again.
+        // The producer does not know the outcome yet and gets another check later.
         TransactionResolution::Unspecified => return Ok(EndTransactionResponse::default()),
     };
     let here = || async {

@@ -1,4 +1,4 @@
-//! ForwardMessageToDeadLetterQueue: a consumer gives up a message.
+//! ForwardMessageToDeadLetterQueue: a consumer moves a message to the dead-letter topic.
 
 use duolog_broker::message_api::MessageApi;
 
@@ -21,8 +21,8 @@ pub(crate) async fn handle<B: MessageApi>(
         Ok(ForwardMessageToDeadLetterQueueResponse::default())
     };
     match at_leader(&context, &caller, receipt.partition, request, here).await.map_err(Refusal::about_receipt) {
-        // It is buried already, somebody else has it, or it is gone with its topic. Clients would ask again for ever, and not go on with
-        // what follows it.
+        // The message is already a dead letter, is held by another consumer, or was deleted with its topic. On an
+        // error, clients would retry forever and block the following messages.
         Err(refusal) if refusal.code() == Code::InvalidReceiptHandle => Ok(Default::default()),
         result => result,
     }

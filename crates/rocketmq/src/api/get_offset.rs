@@ -1,7 +1,7 @@
-//! GetOffset: the offset that a group has committed for a queue, by whatever kind of client.
+//! GetOffset: a group's committed offset for a queue, from any kind of client.
 //!
-//! A group that has offsets only in other queues of the topic gets the first offset. Told that there is none, a client would apply its own
-//! start position, and skip what a new queue has got since it was added.
+//! A group with offsets only in the topic's other queues gets the first offset. Otherwise the client would apply its
+//! own start position and skip the messages that a new queue has received.
 
 use duolog_broker::api::TopicRef;
 use duolog_broker::message_api::MessageApi;
@@ -33,7 +33,7 @@ pub(crate) async fn handle<B: MessageApi>(
             Some(offset) => Ok(GetOffsetResponse { status: None, offset: offset.0 }),
             None => Err(Refusal::new(
                 Code::OffsetNotFound,
-                format!("group {group} has committed nothing for queue {} of topic {}", queue.id, queue.topic.name),
+                format!("group {group} has no committed offset for queue {} of topic {}", queue.id, queue.topic.name),
             )),
         }
     };

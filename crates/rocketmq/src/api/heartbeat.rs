@@ -1,4 +1,4 @@
-//! Heartbeat: a client is alive, so what was delivered to it with automatic renewal stays invisible.
+//! Heartbeat: keeps a client registered and its auto-renewed messages invisible.
 
 use duolog_broker::message_api::MessageApi;
 

@@ -1,4 +1,4 @@
-//! One file per call.
+//! RPC handlers, one file per RPC.
 
 pub(crate) mod ack_message;
 pub(crate) mod change_invisible_duration;
@@ -21,15 +21,15 @@ pub(crate) mod update_offset;
 use crate::errors::Refusal;
 use crate::proto::Code;
 
-/// Longest time that a message may be invisible: RocketMQ's twelve hours.
+/// Maximum invisible duration: twelve hours, as in RocketMQ.
 const INVISIBLE_MS_MAX: u64 = 12 * 3_600 * 1_000;
 
-/// The answer to a call that belongs to lite topics.
+/// Error for the lite topic RPCs.
 pub(crate) fn not_implemented(call: &str) -> Refusal {
     Refusal::new(Code::NotImplemented, format!("{call} is not supported by this broker"))
 }
 
-/// A time for which a message is to be invisible.
+/// Validates an invisible duration and returns it in milliseconds.
 fn invisible_ms(duration: Option<&prost_types::Duration>, ms_min: u64) -> Result<u64, Refusal> {
     let ms = duration.and_then(crate::time::from_duration);
     ms.filter(|ms| (ms_min..=INVISIBLE_MS_MAX).contains(ms)).ok_or_else(|| {

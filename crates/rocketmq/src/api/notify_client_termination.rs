@@ -1,5 +1,5 @@
-//! NotifyClientTermination: a client ends. What was delivered to it with automatic renewal becomes visible soon, anything else when its time is
-//! over.
+//! NotifyClientTermination: a client shuts down. Its auto-renewed messages become visible soon, the others when their
+//! invisible duration ends.
 
 use duolog_broker::message_api::MessageApi;
 
@@ -14,7 +14,7 @@ pub(crate) async fn handle<B: MessageApi>(
     _: NotifyClientTerminationRequest,
 ) -> Result<NotifyClientTerminationResponse, Refusal> {
     context.clients.remove(&caller.client_id);
-    // A client that ends does not wait for the answer.
+    // Spawned because a terminating client does not wait for the response.
     let released = tokio::spawn(async move { context.broker.release(&caller.client_id).await });
     let _ = released.await;
     Ok(NotifyClientTerminationResponse::default())

@@ -21,7 +21,7 @@ use crate::proto::{Code, PullMessageRequest};
 use crate::settings::{POLL_MS, RECEIVE_BATCH_MAX};
 use crate::time::from_duration;
 
-/// The items of the answer: its status, the messages, and where to go on.
+/// Returns the response's items: status, messages and next offset.
 pub(crate) async fn handle<B: MessageApi>(
     context: Context<B>,
     caller: Caller,
@@ -36,7 +36,7 @@ pub(crate) async fn handle<B: MessageApi>(
     let wait = request.long_polling_timeout.as_ref().and_then(from_duration).unwrap_or(POLL_MS).min(2 * POLL_MS);
     let wait = Duration::from_millis(wait);
     let until = caller.deadline(wait);
-    let mut patience = Patience::new(&caller, caller.deadline(wait + context.retry()));
+    let mut backoff = Patience::new(&caller, caller.deadline(wait + context.retry()));
     loop {
         let left = until.saturating_duration_since(Instant::now());
         let result = match leader_of(&context, &caller, queue.partition) {
@@ -48,8 +48,8 @@ pub(crate) async fn handle<B: MessageApi>(
             Err(refusal) => Err(refusal),
         };
         match result {
-            Err(refusal) if refusal.is_transient() && patience.wait().await => {}
-            // There was room for one answer, and many calls may have waited for it.
+            Err(refusal) if refusal.is_transient() && backoff.wait().await => {}
+            // Check again: many waiting requests may have seen the same free capacity.
             Ok(_) if !context.answers.has_room(&caller) => return nothing_yet(),
             result => return result,
         }
@@ -75,7 +75,7 @@ async fn here<B: MessageApi>(
         () = context.stop.cancelled() => Err(BrokerError::LeaderNotAvailable),
     };
     let pulled = pulled.map_err(|error| match error {
-        BrokerError::InvalidRequest(sentence) => Refusal::Own(Code::IllegalFilterExpression, sentence),
+        BrokerError::InvalidRequest(reason) => Refusal::Own(Code::IllegalFilterExpression, reason),
         error => error.into(),
     })?;
     context.metrics.count_delivered(pulled.records.len());

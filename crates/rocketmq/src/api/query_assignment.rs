@@ -1,6 +1,6 @@
-//! QueryAssignment: what a push consumer asks for messages. By default each node that leads a partition, as a queue with id −1, which
-//! means all that it leads: consumers share messages, not queues. In order each partition by itself; with another strategy of the
-//! group the partitions that are this consumer's.
+//! QueryAssignment: the queues that a push consumer polls. By default each leader appears as one queue with id −1,
+//! meaning all of its partitions, so consumers share messages rather than queues. Ordered consumption lists each
+//! partition. Other group strategies list the partitions allocated to the consumer.
 
 use std::collections::BTreeSet;
 
@@ -32,7 +32,7 @@ pub(crate) async fn handle<B: MessageApi>(
     let strategy = config.strategy();
     let any = strategy == AssignmentStrategy::Shared && !settings::is_in_order(&config, &topic);
     let consumers = match strategy {
-        // Whoever else there is does not matter.
+        // Other consumers do not affect the result.
         AssignmentStrategy::Shared => vec![caller.client_id.clone()],
         _ => context.clients.consumers(&group, &topic.name, &caller.client_id),
     };
@@ -41,7 +41,7 @@ pub(crate) async fn handle<B: MessageApi>(
         _ => assigned(strategy, topic.partitions.len(), &consumers, &caller.client_id),
     };
     let own: BTreeSet<usize> = own.into_iter().collect();
-    // A partition without a leader comes back with the next question, a few seconds later.
+    // A leaderless partition is omitted until the client's next query, a few seconds later.
     let led = topic.partitions.iter().filter_map(|partition| Some((partition.leader?, partition.partition)));
     let queues: BTreeSet<_> = led
         .filter(|(_, partition)| own.contains(&(*partition as usize)))
@@ -55,7 +55,7 @@ pub(crate) async fn handle<B: MessageApi>(
     Ok(QueryAssignmentResponse { assignments: queues.into_iter().map(assignment).collect(), status: None })
 }
 
-/// The consumer's queues by machine rooms: nodes lie where their advertised host does, consumers where they call from.
+/// Allocates queues by machine room. A node's room follows its advertised host, a consumer's its source address.
 fn in_rooms<B: MessageApi>(
     context: &Context<B>,
     rooms: &Rooms,

@@ -1,4 +1,4 @@
-//! QueryOffset: the first offset of a queue, its end, or the first message of a time.
+//! QueryOffset: a queue's first offset, its end offset, or the first offset at or after a timestamp.
 
 use duolog_broker::api::{EpochCheck, OffsetQuery, TopicRef};
 use duolog_broker::message_api::MessageApi;
@@ -25,7 +25,7 @@ pub(crate) async fn handle<B: MessageApi>(
     let here = || async {
         let mut found = list(query).await?;
         if found.offset.0 < 0 {
-            // Nothing is that late: as in RocketMQ, the end.
+            // No message is that recent. Return the end offset, as RocketMQ does.
             found = list(OffsetQuery::Latest).await?;
         }
         Ok(QueryOffsetResponse { status: None, offset: found.offset.0 })
@@ -39,7 +39,7 @@ fn query(request: &QueryOffsetRequest) -> Result<OffsetQuery, Refusal> {
         QueryOffsetPolicy::End => Ok(OffsetQuery::Latest),
         QueryOffsetPolicy::Timestamp => {
             let time = request.timestamp.as_ref().map(from_timestamp);
-            let time = time.ok_or_else(|| Refusal::new(Code::BadRequest, "there is no timestamp"))?;
+            let time = time.ok_or_else(|| Refusal::new(Code::BadRequest, "the request has no timestamp"))?;
             Ok(OffsetQuery::AtOrAfter(time))
         }
     }

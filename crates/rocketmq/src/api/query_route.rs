@@ -1,4 +1,5 @@
-//! QueryRoute: a queue per partition, at the node that leads it; for a topic that one node leads, one more at another node. A topic that does not exist is not made.
+//! QueryRoute: one queue per partition, at its leader, plus a fallback if one node leads them all. Never creates a
+//! topic.
 
 use duolog_broker::api::{PartitionView, TopicRef, TopicView};
 use duolog_broker::message_api::MessageApi;
@@ -19,13 +20,13 @@ pub(crate) async fn handle<B: MessageApi>(
     let topic = context.broker.topic(&TopicRef::Name(names::topic(request.topic.as_ref())?))?;
     let resource = request.topic.unwrap_or_default();
     let queues = topic.partitions.iter().map(|partition| queue(&context, &resource, &topic, partition));
-    let message_queues = queues.chain(way_round(&context, &resource, &topic)).collect();
+    let message_queues = queues.chain(fallback_queue(&context, &resource, &topic)).collect();
     Ok(QueryRouteResponse { message_queues, status: None })
 }
 
-/// When one node leads the whole topic, the first queue at another node as well: clients ask for the route again only every 30
-/// seconds, and would have nobody to turn to when that node ends.
-fn way_round<B: MessageApi>(context: &Context<B>, resource: &Resource, topic: &TopicView) -> Option<MessageQueue> {
+/// If one node leads the whole topic, lists the first queue at a second node too. Clients refresh the route only every
+/// 30 seconds and would otherwise have no node to fail over to.
+fn fallback_queue<B: MessageApi>(context: &Context<B>, resource: &Resource, topic: &TopicView) -> Option<MessageQueue> {
     let first = topic.partitions.first()?;
     let leader = first.leader.filter(|leader| topic.partitions.iter().all(|one| one.leader == Some(*leader)))?;
     let mut others = first.in_sync_replicas.iter().copied().filter(|node| *node != leader);
@@ -40,7 +41,7 @@ fn queue<B: MessageApi>(
     topic: &TopicView,
     partition: &PartitionView,
 ) -> MessageQueue {
-    // While there is no leader, any replica will do: it waits for the next one.
+    // Without a leader any replica will do, because it waits for the next leader.
     let leader = partition.leader.or(partition.in_sync_replicas.first().copied());
     let id = i32::try_from(partition.partition).unwrap_or(i32::MAX);
     queue_of(context, resource, topic, id, leader.unwrap_or_else(|| context.broker.node_id()))
@@ -73,12 +74,12 @@ pub(super) fn queue_of<B: MessageApi>(
 
 const BROKER_NAME_PREFIX: &str = "node-";
 
-/// A node's name as clients see it.
+/// A node's broker name in routes.
 fn broker_name(node: NodeId) -> String {
     format!("{BROKER_NAME_PREFIX}{node}")
 }
 
-/// The node of a name.
+/// Parses a broker name.
 pub(super) fn node_named(name: &str) -> Option<NodeId> {
     name.strip_prefix(BROKER_NAME_PREFIX)?.parse().ok().map(NodeId)
 }

@@ -1,4 +1,4 @@
-//! The queue that the calls of pull consumers name.
+//! Queue lookup for pull consumer requests.
 
 use duolog_broker::api::{TopicRef, TopicView};
 use duolog_broker::message_api::MessageApi;
@@ -19,10 +19,10 @@ pub(super) struct Queue {
 
 impl Queue {
     pub(super) fn find<B: MessageApi>(context: &Context<B>, queue: Option<&MessageQueue>) -> Result<Self, Refusal> {
-        let queue = queue.ok_or_else(|| Refusal::new(Code::BadRequest, "there is no message queue"))?;
+        let queue = queue.ok_or_else(|| Refusal::new(Code::BadRequest, "the request has no message queue"))?;
         let topic = context.broker.topic(&TopicRef::Name(names::topic(queue.topic.as_ref())?))?;
         let number = u32::try_from(queue.id)
-            .map_err(|_| Refusal::new(Code::BadRequest, format!("queue {}: expected a number from 0 on", queue.id)))?;
+            .map_err(|_| Refusal::new(Code::BadRequest, format!("queue {}: expected 0 or greater", queue.id)))?;
         partition_view(&topic, number)?;
         let partition = TopicPartition { topic: topic.id, partition: number };
         Ok(Self { id: queue.id, partition, topic })

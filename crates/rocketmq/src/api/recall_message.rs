@@ -1,4 +1,4 @@
-//! RecallMessage: takes back a delayed message.
+//! RecallMessage: cancels a delayed message.
 
 use duolog_broker::message_api::MessageApi;
 

@@ -1,7 +1,7 @@
-//! ReceiveMessage: waits for messages at a node that leads some of the topic.
+//! ReceiveMessage: long-polls for messages at one of the topic's leaders.
 //!
-//! Which partitions a request is about: the one that it names, when it comes from a consumer that was assigned queues; else all that the
-//! leader of the named queue leads, so that one long poll sees whatever comes there.
+//! A request from a consumer with assigned queues covers the partition that it names. Any other request covers all
+//! partitions on the named queue's leader, so one long poll sees every message that arrives there.
 
 use std::time::Duration;
 
@@ -24,27 +24,27 @@ use crate::settings::{self, POLL_MS, RECEIVE_BATCH_MAX};
 use crate::time::{from_duration, to_duration};
 use crate::{handles, names};
 
-/// How long a message is invisible that is renewed as long as its consumer lives.
+/// Invisible duration of a message that is auto-renewed while its consumer is alive.
 const RENEWED_MS: u64 = 60_000;
 
-/// How long a consumer that has no assignment waits at one node before the others are looked at again.
+/// How long a consumer without an assignment waits at one node before the others are polled again.
 const SLICE: Duration = Duration::from_secs(1);
-/// The least time between two looks.
+/// Minimum interval between polls.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Go's simple consumer does not say how long it waits, only when it gives up, three seconds after that. So much before it, or half of the
-/// time if that is less, it is answered: the answer may be long on its way.
-const LEFT_FOR_THE_WAY: Duration = Duration::from_millis(1_500);
+/// Go's simple consumer sends no long-poll timeout, only a deadline three seconds later. The poll ends this long before
+/// the deadline, or after half of the time if that is later, to allow for a slow response.
+const RESPONSE_MARGIN: Duration = Duration::from_millis(1_500);
 
-/// Longest id of an attempt, which the leader remembers for a while: clients send UUIDs.
+/// Maximum length of an attempt id, which the leader caches. Clients send UUIDs.
 const ATTEMPT_ID_BYTES_MAX: usize = 128;
 
-/// The status of an answer without messages.
+/// Status of an empty response.
 pub(crate) fn nothing() -> Status {
-    Status { code: Code::MessageNotFound.into(), message: "no message came in time".to_owned() }
+    Status { code: Code::MessageNotFound.into(), message: "no message arrived in time".to_owned() }
 }
 
-/// Gives the messages; none when none came in time.
+/// Returns the messages, or none if the poll times out.
 pub(crate) async fn handle<B: MessageApi>(
     context: Context<B>,
     caller: Caller,
@@ -62,7 +62,7 @@ pub(crate) async fn handle<B: MessageApi>(
     let is_fifo = topic.config.message_type() == MessageType::Fifo;
     let named = queue.broker.as_ref().and_then(|broker| node_named(&broker.name));
     let wanted = queue.id;
-    // Another node has decided already.
+    // For a forwarded request, the first node has already chosen the queue.
     if !caller.is_forwarded && (!is_assigned || context.clients.is_simple_consumer(&caller.client_id)) {
         queue.id = ANY_QUEUE;
     }
@@ -71,27 +71,27 @@ pub(crate) async fn handle<B: MessageApi>(
     let wait = wait(&caller, &request);
     let until = caller.deadline(wait);
     let receive = receive_of(&context, &caller, &request, &topic, partition, &config)?;
-    // A consumer with an assignment names the node that it asks, and asks the others by itself. With priorities what lies elsewhere may
-    // come first all the same.
+    // A consumer with an assignment polls each node itself. Priority topics still need a poll of all nodes, because
+    // another node may hold higher-priority messages.
     let is_leader = |node| topic.partitions.iter().any(|partition| partition.leader == Some(node));
-    let asks_each_node = named.is_some_and(is_leader)
+    let polls_each_node = named.is_some_and(is_leader)
         && context.clients.is_push_consumer(&caller.client_id)
         && topic.config.message_type() != MessageType::Priority;
-    if partition.is_none() && !caller.is_forwarded && !asks_each_node {
-        let found = look_everywhere(&context, &caller, &request, &receive, (&topic, named), &resource, is_fifo).await;
+    if partition.is_none() && !caller.is_forwarded && !polls_each_node {
+        let found = poll_all_leaders(&context, &caller, &request, &receive, (&topic, named), &resource, is_fifo).await;
         if !found.is_empty() {
             return Ok(found);
         }
     }
-    // A consumer with an assignment asks each node by itself; others ask for one queue at a time.
+    // Simple consumers poll one queue at a time, so the other nodes are polled on their behalf.
     let first = topic.partitions.first().and_then(|partition| partition.leader);
     let is_spread = topic.partitions.iter().any(|partition| partition.leader != first);
-    let looks_again = is_spread && !caller.is_forwarded && context.clients.is_simple_consumer(&caller.client_id);
-    let mut patience = Patience::new(&caller, caller.deadline(wait + context.retry()));
+    let polls_others = is_spread && !caller.is_forwarded && context.clients.is_simple_consumer(&caller.client_id);
+    let mut backoff = Patience::new(&caller, caller.deadline(wait + context.retry()));
     loop {
         let begun = Instant::now();
         let left = until.saturating_duration_since(begun);
-        let is_slice = looks_again && left > SLICE;
+        let is_slice = polls_others && left > SLICE;
         let left = if is_slice { SLICE } else { left };
         let result = match leader(&context, &caller, &name, wanted, named) {
             Ok(Leader::Here) => here(&context, receive.clone(), left, &resource, is_fifo).await,
@@ -102,12 +102,12 @@ pub(crate) async fn handle<B: MessageApi>(
             Err(refusal) => Err(refusal),
         };
         match result {
-            Err(refusal) if refusal.is_transient() && patience.wait().await => {}
+            Err(refusal) if refusal.is_transient() && backoff.wait().await => {}
             Ok(found) if found.is_empty() && is_slice && !context.stop.is_cancelled() => {
-                // A node that stops answers at once.
+                // A node that is shutting down responds immediately; avoid a busy loop.
                 sleep_until(begun + PAUSE).await;
                 let places = (&topic, named);
-                let found = look_everywhere(&context, &caller, &request, &receive, places, &resource, is_fifo).await;
+                let found = poll_all_leaders(&context, &caller, &request, &receive, places, &resource, is_fifo).await;
                 if !found.is_empty() {
                     return Ok(found);
                 }
@@ -117,9 +117,9 @@ pub(crate) async fn handle<B: MessageApi>(
     }
 }
 
-/// Whatever lies ready, from the named node first: a consumer must not wait at one node while messages lie at another. Where messages
-/// have priorities that counts more than where they lie. What fails is tried again by the caller.
-async fn look_everywhere<B: MessageApi>(
+/// Polls all leaders without waiting, so that a consumer does not wait at one node while another has messages. The
+/// named node comes first unless priorities decide the order. The caller retries failures.
+async fn poll_all_leaders<B: MessageApi>(
     context: &Context<B>,
     caller: &Caller,
     request: &ReceiveMessageRequest,
@@ -128,7 +128,7 @@ async fn look_everywhere<B: MessageApi>(
     resource: &Resource,
     is_fifo: bool,
 ) -> Vec<Message> {
-    for (leader, partition) in stations(topic, named) {
+    for (leader, partition) in poll_order(topic, named) {
         let receive = Receive { partition, ..receive.clone() };
         let found = match node_of(context, leader) {
             Leader::Here => here(context, receive, Duration::ZERO, resource, is_fifo).await,
@@ -146,8 +146,8 @@ async fn look_everywhere<B: MessageApi>(
     Vec::new()
 }
 
-/// Who is asked in turn, and for which partition: all that he leads, or with priorities each one by itself, the highest first.
-fn stations(topic: &TopicView, named: Option<NodeId>) -> Vec<(NodeId, Option<i32>)> {
+/// Returns the leaders to poll, in order. Priority topics are polled per partition, highest priority first.
+fn poll_order(topic: &TopicView, named: Option<NodeId>) -> Vec<(NodeId, Option<i32>)> {
     let led = topic.partitions.iter().filter_map(|partition| Some((partition.leader?, partition.partition)));
     let mut leaders: Vec<NodeId> = led.clone().map(|(leader, _)| leader).collect();
     leaders.sort_unstable_by_key(|leader| (Some(*leader) != named, *leader));
@@ -163,7 +163,7 @@ fn wait(caller: &Caller, request: &ReceiveMessageRequest) -> Duration {
     let poll = Duration::from_millis(POLL_MS);
     match request.long_polling_timeout.as_ref().and_then(from_duration) {
         Some(ms) => Duration::from_millis(ms).min(poll * 2),
-        None => caller.left().map_or(poll, |left| left.saturating_sub(LEFT_FOR_THE_WAY).max(left / 2)).min(poll),
+        None => caller.left().map_or(poll, |left| left.saturating_sub(RESPONSE_MARGIN).max(left / 2)).min(poll),
     }
 }
 
@@ -202,8 +202,8 @@ fn receive_of<B: MessageApi>(
 fn attempt_id(request: &ReceiveMessageRequest) -> Result<Option<String>, Refusal> {
     let id = request.attempt_id.as_ref().filter(|id| !id.is_empty());
     if let Some(id) = id.filter(|id| id.len() > ATTEMPT_ID_BYTES_MAX) {
-        let sentence = format!("attempt_id has {} bytes: expected at most {ATTEMPT_ID_BYTES_MAX}", id.len());
-        return Err(Refusal::new(Code::BadRequest, sentence));
+        let reason = format!("attempt_id has {} bytes: expected at most {ATTEMPT_ID_BYTES_MAX}", id.len());
+        return Err(Refusal::new(Code::BadRequest, reason));
     }
     Ok(id.cloned())
 }
@@ -226,7 +226,8 @@ pub(super) fn filter_of(expression: Option<&FilterExpression>) -> Result<Filter,
     }
 }
 
-/// Who is asked: the leader of the queue's partition; for any queue the broker that is named, this node, or whoever leads anything.
+/// Returns the leader of the queue's partition. For "any queue" it prefers the named broker, then this node, then any
+/// leader.
 fn leader<B: MessageApi>(
     context: &Context<B>,
     caller: &Caller,
@@ -268,7 +269,7 @@ async fn here<B: MessageApi>(
         () = context.stop.cancelled() => Ok(Vec::new()),
     };
     let delivered = received.map_err(|error| match error {
-        BrokerError::InvalidRequest(sentence) => Refusal::Own(Code::IllegalFilterExpression, sentence),
+        BrokerError::InvalidRequest(reason) => Refusal::Own(Code::IllegalFilterExpression, reason),
         error => error.into(),
     })?;
     context.metrics.count_delivered(delivered.len());
@@ -306,17 +307,17 @@ mod tests {
             replicas: Vec::new(),
             in_sync_replicas: Vec::new(),
         };
-        let asked = |message_type: &str, leaders: &[Option<u64>]| {
+        let order = |message_type: &str, leaders: &[Option<u64>]| {
             let config = TopicConfig::new([("message.type", message_type)]).unwrap();
             let partitions = (0..).zip(leaders.iter().copied()).map(view).collect();
             let topic = TopicView { name: "t".to_owned(), id: TopicId([1; 16]), partitions, config };
-            let asked = stations(&topic, Some(NodeId(1))).into_iter();
-            asked.map(|(leader, partition)| (leader.0, partition)).collect::<Vec<_>>()
+            let order = poll_order(&topic, Some(NodeId(1))).into_iter();
+            order.map(|(leader, partition)| (leader.0, partition)).collect::<Vec<_>>()
         };
         let spread = [Some(0), Some(1), None, Some(0)];
-        assert_eq!(asked("NORMAL", &spread), [(1, None), (0, None)]);
-        assert_eq!(asked("PRIORITY", &spread), [(0, Some(3)), (1, Some(1)), (0, Some(0))]);
-        assert_eq!(asked("PRIORITY", &[Some(0), Some(0)]), [(0, None)], "one leader knows the order himself");
+        assert_eq!(order("NORMAL", &spread), [(1, None), (0, None)]);
+        assert_eq!(order("PRIORITY", &spread), [(0, Some(3)), (1, Some(1)), (0, Some(0))]);
+        assert_eq!(order("PRIORITY", &[Some(0), Some(0)]), [(0, None)], "a single leader orders its own partitions");
     }
 
     #[test]

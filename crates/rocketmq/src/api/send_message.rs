@@ -1,4 +1,4 @@
-//! SendMessage: checks each message, chooses its partition, stores it where that is led. Each message has a result of its own.
+//! SendMessage: validates each message, selects its partition and stores it at the leader. Results are per message.
 
 use std::sync::Arc;
 
@@ -22,10 +22,10 @@ use crate::place::scatter;
 use crate::proto::{Code, Message, SendMessageRequest, SendMessageResponse, SendResultEntry, Status, SystemProperties};
 use crate::time::{from_duration, from_timestamp, now};
 
-/// When the producer of a half message is asked first, unless it says something else.
+/// Default delay before a half message's first transaction check.
 const CHECK_AFTER_MS: u64 = 10_000;
 
-/// A message that was checked.
+/// A validated message.
 #[derive(Clone)]
 struct Ready {
     topic: TopicRef,
@@ -33,14 +33,14 @@ struct Ready {
     kind: Kind,
     batch: Bytes,
     delivery: Delivery,
-    /// For another node, if that leads. Shared, since every attempt gets what it needs anew.
+    /// Kept for forwarding. Shared, because each attempt clones its items.
     message: Arc<Message>,
 }
 
-/// How a message ended that was stored.
+/// Result of a stored message.
 enum Stored {
     Here(Sent),
-    /// The other node's answer.
+    /// The remote leader's result.
     There(SendResultEntry),
 }
 
@@ -50,7 +50,7 @@ pub(crate) async fn handle<B: MessageApi>(
     request: SendMessageRequest,
 ) -> Result<SendMessageResponse, Refusal> {
     if request.messages.is_empty() {
-        return Err(Refusal::new(Code::BadRequest, "there are no messages"));
+        return Err(Refusal::new(Code::BadRequest, "the request has no messages"));
     }
     let ids: Vec<String> = request.messages.iter().map(message_id).collect();
     let mut entries: Vec<Option<SendResultEntry>> = vec![None; ids.len()];
@@ -61,17 +61,17 @@ pub(crate) async fn handle<B: MessageApi>(
                 items.push(item);
                 places.push(place);
             }
-            Err(refusal) => entries[place] = Some(refused(&refusal)),
+            Err(refusal) => entries[place] = Some(rejected(&refusal)),
         }
     }
     let deadline = caller.deadline(context.retry());
     let here = |messages| store(&context, messages, deadline);
     let there = |node, messages| forward(&context, &caller, node, messages, deadline);
     let results = scatter(&context, &caller, deadline, &items, here, there).await;
-    // Nothing waits between this and the answer.
+    // There is no await between this confirmation and the response.
     for ((place, result), (_, ready)) in places.into_iter().zip(results).zip(&items) {
         let confirmed = result.and_then(|stored| confirm(&context, stored, ready.kind, &ids[place]));
-        entries[place] = Some(confirmed.unwrap_or_else(|refusal| refused(&refusal)));
+        entries[place] = Some(confirmed.unwrap_or_else(|refusal| rejected(&refusal)));
     }
     let entries = entries.into_iter().zip(ids).map(|(entry, id)| {
         let entry = entry.unwrap_or_default();
@@ -86,7 +86,7 @@ fn message_id(message: &Message) -> String {
     message.system_properties.as_ref().map(|system| system.message_id.clone()).unwrap_or_default()
 }
 
-fn refused(refusal: &Refusal) -> SendResultEntry {
+fn rejected(refusal: &Refusal) -> SendResultEntry {
     SendResultEntry { status: Some(refusal.status()), ..SendResultEntry::default() }
 }
 
@@ -104,7 +104,7 @@ fn prepare<B: MessageApi>(
     let own = || context.broker.own_partition(topic.id, turn);
     let partition =
         choose_partition(system, topic.partitions, caller.is_forwarded, own).unwrap_or(turn % topic.partitions.max(1));
-    // So that the node that leads chooses the same.
+    // Pin the choice, so that a remote leader selects the same partition.
     system.queue_id = i32::try_from(partition).unwrap_or(i32::MAX);
     let delivery = delivery_of(system, message.user_properties.get(CHECK_IMMUNITY).map(String::as_str), kind, now())?;
     if kind == Kind::Transaction {
@@ -121,9 +121,10 @@ fn prepare<B: MessageApi>(
     Ok((place, Ready { topic: TopicRef::Id(topic.id), partition, kind, batch, delivery, message }))
 }
 
-/// A message group has a partition, and so has a priority: the one of its number, or the last. Else the producer's choice counts,
-/// unless it is 0, which most clients send without having chosen: then the partitions that this node leads take turns, for clients
-/// spread over the nodes. Of a message that another node forwards every choice counts. `None`: any will do.
+/// Selects the partition; `None` means any. A message group maps to a fixed partition. A priority maps to the partition
+/// of that number, or the last one. Otherwise the producer's queue id is used, except 0, which most clients send by
+/// default. For 0 the locally led partitions rotate, since clients spread across nodes. A forwarded message keeps any
+/// queue id, including 0.
 fn choose_partition(
     system: &SystemProperties,
     partitions: u32,
@@ -156,15 +157,15 @@ fn delivery_of(
         (Kind::Delay, Some(time)) => {
             let time = from_timestamp(time);
             if time.0.saturating_sub(now.0) > DELAY_MS_MAX {
-                let sentence = format!("the delivery time is more than {DELAY_MS_MAX} ms away");
-                return Err(Refusal::new(Code::IllegalDeliveryTime, sentence));
+                let reason = format!("the delivery time is more than {DELAY_MS_MAX} ms in the future");
+                return Err(Refusal::new(Code::IllegalDeliveryTime, reason));
             }
             Delivery::At(time)
         }
         (Kind::Transaction, _) => {
-            let asked = system.orphaned_transaction_recovery_duration.as_ref().and_then(from_duration);
-            let asked = asked.or_else(|| Some(immunity?.parse::<u64>().ok()?.saturating_mul(1_000)));
-            let after_ms = i64::try_from(asked.filter(|ms| *ms > 0).unwrap_or(CHECK_AFTER_MS)).unwrap_or(i64::MAX);
+            let requested = system.orphaned_transaction_recovery_duration.as_ref().and_then(from_duration);
+            let requested = requested.or_else(|| Some(immunity?.parse::<u64>().ok()?.saturating_mul(1_000)));
+            let after_ms = i64::try_from(requested.filter(|ms| *ms > 0).unwrap_or(CHECK_AFTER_MS)).unwrap_or(i64::MAX);
             Delivery::OnCommit { check_at: TimestampMs(now.0.saturating_add(after_ms)) }
         }
         _ => Delivery::Now,
@@ -188,7 +189,7 @@ async fn store<B: MessageApi>(
     });
     let sent = context.broker.send_messages(messages.collect(), timeout_ms).await;
     context.metrics.count_sent(sent.iter().filter(|result| result.is_ok()).count());
-    debug_assert_eq!(sent.len(), count, "the broker answers each message");
+    debug_assert_eq!(sent.len(), count, "the broker returns a result per message");
     sent.into_iter().map(|result| result.map(Stored::Here).map_err(Refusal::from)).collect()
 }
 
@@ -203,8 +204,8 @@ async fn forward<B: MessageApi>(
     let messages = messages.into_iter().map(|ready| Arc::unwrap_or_clone(ready.message)).collect();
     let request = SendMessageRequest { messages };
     match context.peers.forward(node, caller, request, deadline).await {
-        Ok(answer) if answer.entries.len() == count => answer.entries.into_iter().map(stored_there).collect(),
-        Ok(answer) => vec![answer.status; count].into_iter().map(|status| Err(refusal_of(status))).collect(),
+        Ok(response) if response.entries.len() == count => response.entries.into_iter().map(stored_there).collect(),
+        Ok(response) => vec![response.status; count].into_iter().map(|status| Err(refusal_of(status))).collect(),
         Err(refusal) => vec![refusal; count].into_iter().map(Err).collect(),
     }
 }
@@ -219,12 +220,12 @@ fn stored_there(entry: SendResultEntry) -> Result<Stored, Refusal> {
 fn refusal_of(status: Option<Status>) -> Refusal {
     let status = status.unwrap_or_default();
     match status.code() {
-        Code::Ok => Refusal::new(Code::InternalServerError, "the node that leads did not answer each message"),
+        Code::Ok => Refusal::new(Code::InternalServerError, "the leader did not return a result for each message"),
         code => Refusal::Own(code, status.message),
     }
 }
 
-/// The answer about a message, if what it rests on still holds.
+/// Builds a message's result if its lease is still valid.
 fn confirm<B: MessageApi>(
     context: &Context<B>,
     stored: Stored,
@@ -304,7 +305,7 @@ mod tests {
         {
             assert_eq!(check(&plain, immunity), check_at, "{immunity:?}");
         }
-        let asked = SystemProperties { orphaned_transaction_recovery_duration: Some(to_duration(500)), ..plain };
-        assert_eq!(check(&asked, Some("60")), 1_500);
+        let requested = SystemProperties { orphaned_transaction_recovery_duration: Some(to_duration(500)), ..plain };
+        assert_eq!(check(&requested, Some("60")), 1_500);
     }
 }

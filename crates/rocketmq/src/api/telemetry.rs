@@ -1,4 +1,4 @@
-//! Telemetry: a client describes itself and is told how to behave; the node may ask it something later.
+//! Telemetry: a stream for the settings exchange and for later commands from the node to the client.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,12 +22,12 @@ use crate::proto::telemetry_command::Command;
 use crate::proto::{Code, Settings, TelemetryCommand};
 use crate::settings;
 
-/// Commands that wait for a client to read them; then it is not told any more.
+/// Maximum commands queued for a client.
 const COMMANDS_MAX: usize = 64;
-/// A client that does not read its answer for this long is given up.
+/// The stream is closed if the client reads nothing for this long.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The stream to the client. It ends when the client's own ends, or when the front end stops.
+/// Returns the stream to the client. It ends with the client's stream or on shutdown.
 pub(crate) fn handle<B: MessageApi>(
     context: Context<B>,
     caller: Caller,
@@ -49,7 +49,7 @@ pub(crate) fn handle<B: MessageApi>(
                 context.clients.detach(&caller.client_id, stream);
             }
             Err(refusal) => {
-                let _ = sender.send(Ok(refused(&context, &refusal))).await;
+                let _ = sender.send(Ok(rejection(&context, &refusal))).await;
             }
         }
     });
@@ -67,11 +67,11 @@ async fn listen<B: MessageApi>(
         let command = tokio::select! {
             command = commands.message() => command,
             () = sleep(context.config.access.stream_check_interval()) => {
-                // The stream lives long, and half messages go to it: users and rights may have changed.
+                // The stream is long-lived and carries half messages, so check again for revoked users and permissions.
                 let still = identify(context, caller).and_then(|()| authorize(context, caller, || Ok(needs.clone())));
                 match still {
                     Err(refusal) if !refusal.is_transient() => {
-                        let _ = timeout(WRITE_TIMEOUT, sender.send(Ok(refused(context, &refusal)))).await;
+                        let _ = timeout(WRITE_TIMEOUT, sender.send(Ok(rejection(context, &refusal)))).await;
                         return;
                     }
                     _ => continue,
@@ -81,44 +81,45 @@ async fn listen<B: MessageApi>(
         let command = match command {
             Ok(Some(TelemetryCommand { command, .. })) => command,
             Ok(None) => return,
-            // A broken stream ends as a closed one does: the client opens another. What was refused is told to who is still there.
+            // A broken stream ends like a closed one, and the client opens another. Report the error if it is still
+            // connected.
             Err(status) => {
                 let _ = sender.try_send(Err(status));
                 return;
             }
         };
-        let Some(Command::Settings(told)) = command else {
-            // Answers to questions that this version does not ask.
+        let Some(Command::Settings(requested)) = command else {
+            // Ignore replies to commands that this version never sends.
             continue;
         };
         let allowed = identify(context, caller).and_then(|()| {
-            needs = told.needs(context)?;
+            needs = requested.needs(context)?;
             authorize(context, caller, || Ok(needs.clone()))
         });
-        let (answer, is_refused) = match allowed.and_then(|()| describe(context, caller, told)) {
+        let (answer, is_rejected) = match allowed.and_then(|()| describe(context, caller, requested)) {
             Ok(answer) => {
                 context.metrics.count_answer(Code::Ok);
                 (TelemetryCommand { status: Some(ok()), command: Some(Command::Settings(answer)) }, false)
             }
-            Err(refusal) => (refused(context, &refusal), true),
+            Err(refusal) => (rejection(context, &refusal), true),
         };
         let is_sent = matches!(timeout(WRITE_TIMEOUT, sender.send(Ok(answer))).await, Ok(Ok(())));
         // Some clients wait for settings for as long as the stream is open.
-        if !is_sent || is_refused {
+        if !is_sent || is_rejected {
             return;
         }
     }
 }
 
-fn refused<B: MessageApi>(context: &Context<B>, refusal: &Refusal) -> TelemetryCommand {
+fn rejection<B: MessageApi>(context: &Context<B>, refusal: &Refusal) -> TelemetryCommand {
     context.metrics.count_answer(refusal.code());
     TelemetryCommand { status: Some(refusal.status()), command: None }
 }
 
-/// Notes a client's settings and gives those that it is answered.
-fn describe<B: MessageApi>(context: &Context<B>, caller: &Caller, told: Settings) -> Result<Settings, Refusal> {
+/// Records a client's settings and returns the reply.
+fn describe<B: MessageApi>(context: &Context<B>, caller: &Caller, requested: Settings) -> Result<Settings, Refusal> {
     let mut group = None;
-    let (topics, is_fifo) = match &told.pub_sub {
+    let (topics, is_fifo) = match &requested.pub_sub {
         Some(PubSub::Publishing(publishing)) => {
             let topics: Result<Vec<String>, Refusal> =
                 publishing.topics.iter().map(|topic| names::topic(Some(topic))).collect();
@@ -129,19 +130,19 @@ fn describe<B: MessageApi>(context: &Context<B>, caller: &Caller, told: Settings
                 subscription.subscriptions.iter().map(|entry| names::topic(entry.topic.as_ref())).collect();
             let topics = topics?;
             let name = subscription.group.as_ref().map(|group| names::group(Some(group))).transpose()?;
-            // A push consumer has one way for all its topics: the careful one.
+            // A push consumer has one mode for all topics, so any FIFO topic makes it FIFO.
             let is_fifo = topics.iter().any(|topic| is_fifo(context, name.as_ref(), topic));
             group = name;
             (topics, is_fifo)
         }
         None => {
-            let sentence = "the settings have neither `publishing` nor `subscription`";
-            return Err(Refusal::new(Code::BadRequest, sentence));
+            let reason = "the settings have neither `publishing` nor `subscription`";
+            return Err(Refusal::new(Code::BadRequest, reason));
         }
     };
     let config = group.as_ref().map(|group| context.broker.group_config(group)).unwrap_or_default();
-    context.clients.described(&caller.client_id, &told, topics, group)?;
-    Ok(settings::answer(told, is_fifo, &config))
+    context.clients.described(&caller.client_id, &requested, topics, group)?;
+    Ok(settings::answer(requested, is_fifo, &config))
 }
 
 fn is_fifo<B: MessageApi>(context: &Context<B>, group: Option<&GroupId>, topic: &str) -> bool {

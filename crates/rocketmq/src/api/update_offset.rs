@@ -1,5 +1,5 @@
-//! UpdateOffset: commits the offset at which a group goes on in a queue. Kafka's consumers of the group go on there, too, and so do
-//! RocketMQ's others.
+//! UpdateOffset: commits a group's offset for a queue. The group's Kafka consumers and other RocketMQ consumers resume
+//! from it too.
 
 use duolog_broker::BrokerError;
 use duolog_broker::api::{OffsetCommits, PartitionOffset, TopicRef};
@@ -23,8 +23,8 @@ pub(crate) async fn handle<B: MessageApi>(
     let group = context.broker.member_group(&group, &caller.client_id);
     let queue = Queue::find(&context, request.message_queue.as_ref())?;
     if request.offset < 0 {
-        let sentence = format!("offset {}: expected one from 0 on", request.offset);
-        return Err(Refusal::new(Code::IllegalOffset, sentence));
+        let reason = format!("offset {}: expected 0 or greater", request.offset);
+        return Err(Refusal::new(Code::IllegalOffset, reason));
     }
     let commit = || OffsetCommits {
         retention_ms: None,

@@ -1,4 +1,4 @@
-//! Messages through records and back, and records of Kafka clients.
+//! Round trips of messages through records, and conversion of Kafka records.
 
 use bytes::Bytes;
 use duolog_record::{Record, RecordBatch, RecordHeader};
@@ -62,14 +62,14 @@ fn a_message_comes_back_as_it_was_sent() {
     assert_eq!((text(record.key.as_ref()), text(record.value.as_ref())), (Some("k1"), Some("body")));
     assert_eq!(record.timestamp, TimestampMs(1_000));
     let (message, system) = back(&record, false);
-    let told = sent().system_properties.unwrap();
+    let given = sent().system_properties.unwrap();
     assert_eq!(
         (properties(&message), &message.body),
         (vec![("TRACE_CONTEXT", "trace"), ("color", "red")], &sent().body)
     );
-    assert_eq!((&system.tag, &system.keys, &system.message_id), (&told.tag, &told.keys, &told.message_id));
-    assert_eq!((&system.born_timestamp, &system.born_host), (&told.born_timestamp, &told.born_host));
-    assert_eq!((&system.trace_context, system.message_group.as_ref()), (&told.trace_context, None));
+    assert_eq!((&system.tag, &system.keys, &system.message_id), (&given.tag, &given.keys, &given.message_id));
+    assert_eq!((&system.born_timestamp, &system.born_host), (&given.born_timestamp, &given.born_host));
+    assert_eq!((&system.trace_context, system.message_group.as_ref()), (&given.trace_context, None));
     assert_eq!(system.store_timestamp, Some(to_timestamp(STAMP.now)));
     assert_eq!((system.store_host.as_str(), system.queue_id, system.queue_offset), (STAMP.host, 2, Some(0)));
     assert_eq!((system.message_type(), system.body_encoding()), (Kind::Normal, Encoding::Identity));
@@ -79,10 +79,10 @@ fn a_message_comes_back_as_it_was_sent() {
 #[test]
 fn every_kind_keeps_what_makes_it() {
     let mut message = sent();
-    let mut told = message.system_properties.take().unwrap();
-    told.message_group = Some("group".to_owned());
-    told.set_body_encoding(Encoding::Gzip);
-    let fifo = Message { system_properties: Some(told.clone()), ..message.clone() };
+    let mut given = message.system_properties.take().unwrap();
+    given.message_group = Some("group".to_owned());
+    given.set_body_encoding(Encoding::Gzip);
+    let fifo = Message { system_properties: Some(given.clone()), ..message.clone() };
     let stored = record(to_batch(&fifo, Kind::Fifo, STAMP).unwrap());
     assert_eq!(text(stored.key.as_ref()), Some("group"));
     let (_, system) = back(&stored, false);
@@ -90,13 +90,13 @@ fn every_kind_keeps_what_makes_it() {
     assert_eq!((system.keys.len(), system.body_encoding()), (2, Encoding::Gzip));
 
     let at = to_timestamp(TimestampMs(77_123));
-    told = SystemProperties { message_group: None, delivery_timestamp: Some(at), ..told };
-    let delayed = Message { system_properties: Some(told), ..message.clone() };
+    given = SystemProperties { message_group: None, delivery_timestamp: Some(at), ..given };
+    let delayed = Message { system_properties: Some(given), ..message.clone() };
     let (_, system) = back(&record(to_batch(&delayed, Kind::Delay, STAMP).unwrap()), false);
     assert_eq!((system.delivery_timestamp, system.message_type()), (Some(at), Kind::Delay));
 
-    told = SystemProperties { priority: Some(7), ..sent().system_properties.unwrap() };
-    let urgent = Message { system_properties: Some(told), ..message.clone() };
+    given = SystemProperties { priority: Some(7), ..sent().system_properties.unwrap() };
+    let urgent = Message { system_properties: Some(given), ..message.clone() };
     let (_, system) = back(&record(to_batch(&urgent, Kind::Priority, STAMP).unwrap()), false);
     assert_eq!((system.priority, system.message_type()), (Some(7), Kind::Priority));
 
@@ -179,7 +179,7 @@ fn a_user_property_may_have_the_name_of_a_header_of_the_broker() {
     assert_eq!((system.born_host.as_str(), system.message_group, system.delivery_timestamp), ("there", None, None));
 }
 
-/// Whoever sends a dead letter again with its properties must not be refused for a system property.
+/// Resending a dead letter with its properties must not be rejected for a reserved property name.
 #[test]
 fn a_dead_letter_names_its_topic_in_the_system_properties() {
     let (message, system) = back(&of_kafka(None, None, &[("DLQ_ORIGIN_TOPIC", Some(b"orders"))]), false);

@@ -1,8 +1,8 @@
-//! A record becomes a message, whoever wrote it.
+//! Conversion of a record from either protocol to a message.
 //!
-//! A Kafka record has no message id: it gets one of its own, always the same, from topic, partition and offset. Its headers become
-//! user properties; a value that is no UTF-8 becomes base64 under the name with `.base64` behind it, a name that is none is left
-//! out. Of headers with the same name the last one counts. Its key is the message group in FIFO topics, else the message's key.
+//! A Kafka record gets a stable message id derived from its topic, partition and offset. Its headers become user
+//! properties, and the last duplicate wins. A non-UTF-8 value is base64-encoded under the name plus `.base64`; a header
+//! with a non-UTF-8 name is dropped. The key becomes the message group in FIFO topics and the message key elsewhere.
 
 use std::collections::HashMap;
 
@@ -24,7 +24,7 @@ use crate::digest;
 use crate::proto::{DeadLetterQueue, Encoding, Message, Resource, SystemProperties};
 use crate::time::to_timestamp;
 
-/// Where a record lies.
+/// A record's location.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Place<'a> {
     /// The topic as the client names it.
@@ -32,37 +32,37 @@ pub(crate) struct Place<'a> {
     pub(crate) partition: TopicPartition,
     /// Whether every key is a message group.
     pub(crate) is_fifo: bool,
-    /// For records that do not say.
+    /// Store host for records that have none.
     pub(crate) host: &'a str,
 }
 
-/// The message of a record.
+/// Converts a record to a message.
 pub(crate) fn to_message(record: &Record, place: Place<'_>) -> Message {
-    let told = Told::of(record);
+    let parsed = Headers::of(record);
     let group = message_group(record, place.is_fifo);
-    let keys = match (told.text(KEYS_HEADER), &record.key) {
+    let keys = match (parsed.text(KEYS_HEADER), &record.key) {
         (Some(keys), _) => keys.split(' ').filter(|key| !key.is_empty()).map(str::to_owned).collect(),
         (None, Some(key)) if group.is_none() => text_of(key).into_iter().collect(),
         (None, _) => Vec::new(),
     };
-    let kind = told.text(KIND_HEADER).and_then(|name| Kind::from_str_name(&name));
-    let encoding = told.text(ENCODING_HEADER).and_then(|name| Encoding::from_str_name(&name));
+    let kind = parsed.text(KIND_HEADER).and_then(|name| Kind::from_str_name(&name));
+    let encoding = parsed.text(ENCODING_HEADER).and_then(|name| Encoding::from_str_name(&name));
     let body = record.value.clone().unwrap_or_default();
     let mut system = SystemProperties {
-        tag: told.text(TAG_HEADER),
+        tag: parsed.text(TAG_HEADER),
         keys,
-        message_id: told.text(MESSAGE_ID_HEADER).unwrap_or_else(|| made_id(place.partition, record)),
+        message_id: parsed.text(MESSAGE_ID_HEADER).unwrap_or_else(|| derived_id(place.partition, record)),
         body_digest: Some(digest::of(&body)),
-        born_timestamp: Some(to_timestamp(told.time(BORN_TIME_HEADER).unwrap_or(record.timestamp))),
-        born_host: told.text(BORN_HOST_HEADER).unwrap_or_default(),
-        store_timestamp: Some(to_timestamp(told.time(STORE_TIME_HEADER).unwrap_or(record.timestamp))),
-        store_host: told.text(STORE_HOST_HEADER).unwrap_or_else(|| place.host.to_owned()),
-        delivery_timestamp: told.time(DELIVER_AT_HEADER).map(to_timestamp),
+        born_timestamp: Some(to_timestamp(parsed.time(BORN_TIME_HEADER).unwrap_or(record.timestamp))),
+        born_host: parsed.text(BORN_HOST_HEADER).unwrap_or_default(),
+        store_timestamp: Some(to_timestamp(parsed.time(STORE_TIME_HEADER).unwrap_or(record.timestamp))),
+        store_host: parsed.text(STORE_HOST_HEADER).unwrap_or_else(|| place.host.to_owned()),
+        delivery_timestamp: parsed.time(DELIVER_AT_HEADER).map(to_timestamp),
         queue_id: i32::try_from(place.partition.partition).unwrap_or(i32::MAX),
         queue_offset: Some(record.offset.0),
         message_group: group.map(|group| text_of(group).unwrap_or_else(|| STANDARD.encode(group))),
-        priority: told.text(PRIORITY_HEADER).and_then(|priority| priority.parse().ok()),
-        trace_context: told.text(TRACE_HEADER),
+        priority: parsed.text(PRIORITY_HEADER).and_then(|priority| priority.parse().ok()),
+        trace_context: parsed.text(TRACE_HEADER),
         ..SystemProperties::default()
     };
     system.set_body_encoding(encoding.unwrap_or(Encoding::Identity));
@@ -72,8 +72,8 @@ pub(crate) fn to_message(record: &Record, place: Place<'_>) -> Message {
         (None, None) => Kind::Normal,
     }));
     let letter = |topic| DeadLetterQueue { topic, message_id: system.message_id.clone() };
-    system.dead_letter_queue = told.text(ORIGIN_TOPIC_HEADER).map(letter);
-    let mut user_properties = told.properties;
+    system.dead_letter_queue = parsed.text(ORIGIN_TOPIC_HEADER).map(letter);
+    let mut user_properties = parsed.properties;
     user_properties.extend(added_properties(&system));
     Message { topic: Some(place.topic.clone()), user_properties, system_properties: Some(system), body }
 }
@@ -89,30 +89,30 @@ fn added_properties(system: &SystemProperties) -> impl Iterator<Item = (String, 
     added.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)))
 }
 
-/// The headers, sorted.
-struct Told<'a> {
-    /// Those with a name of ours.
+/// A record's headers, split into reserved headers and user properties.
+struct Headers<'a> {
+    /// Reserved headers.
     own: HashMap<&'a str, &'a Bytes>,
     properties: HashMap<String, String>,
 }
 
-impl<'a> Told<'a> {
+impl<'a> Headers<'a> {
     fn of(record: &'a Record) -> Self {
         static EMPTY: Bytes = Bytes::new();
-        let mut told = Self { own: HashMap::new(), properties: HashMap::new() };
+        let mut parsed = Self { own: HashMap::new(), properties: HashMap::new() };
         for header in &record.headers {
             let Ok(name) = std::str::from_utf8(&header.key) else { continue };
             let value = header.value.as_ref().unwrap_or(&EMPTY);
             let Some(name) = property_of(name) else {
-                told.own.insert(name, value);
+                parsed.own.insert(name, value);
                 continue;
             };
             match text_of(value) {
-                Some(text) => told.properties.insert(name.to_owned(), text),
-                None => told.properties.insert(format!("{name}.base64"), STANDARD.encode(value)),
+                Some(text) => parsed.properties.insert(name.to_owned(), text),
+                None => parsed.properties.insert(format!("{name}.base64"), STANDARD.encode(value)),
             };
         }
-        told
+        parsed
     }
 
     fn text(&self, name: &str) -> Option<String> {
@@ -128,8 +128,8 @@ fn text_of(bytes: &[u8]) -> Option<String> {
     std::str::from_utf8(bytes).ok().map(str::to_owned)
 }
 
-/// The id of a record that has none: "01" as the ids of clients, and 32 digits.
-fn made_id(partition: TopicPartition, record: &Record) -> String {
+/// Derives an id for a record without one: "01", like client ids, plus 32 hex digits.
+fn derived_id(partition: TopicPartition, record: &Record) -> String {
     let pieces = [&partition.topic.0[..], &partition.partition.to_be_bytes(), &record.offset.0.to_be_bytes()];
     format!("01{}", digest::md5_hex(&pieces))
 }

@@ -1,4 +1,4 @@
-//! A message becomes a batch of one record.
+//! Conversion of a message to a single-record batch.
 
 use bytes::Bytes;
 use duolog_broker::message_api::{
@@ -15,11 +15,11 @@ use crate::errors::Refusal;
 use crate::proto::{Code, Encoding, Message, SystemProperties};
 use crate::time::from_timestamp;
 
-/// A client's clock may be off by so much. Otherwise the record has the node's time: retention goes by it, and would delete at once what a client
-/// from yesterday has sent.
+/// Maximum client clock skew. Beyond it the record gets the node's time, because retention would immediately delete
+/// records with old timestamps.
 const BORN_SKEW_MS_MAX: u64 = 60_000;
 
-/// Where and when a message is taken.
+/// The host and time at which a message was accepted.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Stamp<'a> {
     pub(crate) host: &'a str,
@@ -28,16 +28,16 @@ pub(crate) struct Stamp<'a> {
     pub(crate) is_log_append_time: bool,
 }
 
-/// The batch of a message of this kind, which was checked.
+/// Builds the batch of a validated message.
 pub(crate) fn to_batch(message: &Message, kind: Kind, stamp: Stamp<'_>) -> Result<Bytes, Refusal> {
     let nothing = SystemProperties::default();
     let system = message.system_properties.as_ref().unwrap_or(&nothing);
     let born = system.born_timestamp.as_ref().map_or(stamp.now, from_timestamp);
-    let is_believed = born.0.abs_diff(stamp.now.0) <= BORN_SKEW_MS_MAX;
-    let timestamp = if is_believed { born } else { stamp.now };
+    let is_trusted = born.0.abs_diff(stamp.now.0) <= BORN_SKEW_MS_MAX;
+    let timestamp = if is_trusted { born } else { stamp.now };
     let key = system.message_group.as_ref().or(system.keys.first());
     let mut headers = headers_of(system, kind, stamp);
-    if stamp.is_log_append_time || !is_believed {
+    if stamp.is_log_append_time || !is_trusted {
         headers.push(RecordHeader::text(BORN_TIME_HEADER, born.0.to_string()));
     }
     headers.extend(message.user_properties.iter().map(|(name, value)| RecordHeader {

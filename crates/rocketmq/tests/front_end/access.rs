@@ -1,4 +1,4 @@
-//! Users and rights: what each call must prove, at the node that it reaches and at the one that it is sent on to.
+//! Authentication and authorization, on the receiving node and on the node that a request is forwarded to.
 
 use std::time::{Duration, Instant};
 
@@ -72,7 +72,7 @@ async fn send(node: &Node, credentials: Credentials, topic: &str) -> Status {
     client.send_message(request).await.unwrap().into_inner().status.unwrap()
 }
 
-/// Receives for group `g`: the status, and the messages' receipts.
+/// Receives for group `g` and returns the status and receipt handles.
 async fn receive(client: &mut Client, topic: &str) -> (Status, Vec<String>) {
     let request = ReceiveMessageRequest {
         group: resource("g"),
@@ -101,10 +101,10 @@ async fn only_a_good_signature_of_an_enabled_user_is_let_in() {
     let good = Credentials::new("ann", SECRET);
     for (credentials, code, expected) in [
         (Credentials::none(), Code::Unauthorized, "not signed"),
-        (Credentials::new("ann", "another-secret"), Code::Unauthorized, "another one"),
-        (Credentials::new("nobody", SECRET), Code::Unauthorized, "does not exist"),
+        (Credentials::new("ann", "another-secret"), Code::Unauthorized, "wrong secret"),
+        (Credentials::new("nobody", SECRET), Code::Unauthorized, "unknown user"),
         (Credentials::new("gone", SECRET), Code::Unauthorized, "disabled"),
-        (Credentials::new("gone", "another-secret"), Code::Unauthorized, "another one"),
+        (Credentials::new("gone", "another-secret"), Code::Unauthorized, "wrong secret"),
         (good.clone().at("20200101T000000Z"), Code::Unauthorized, "clocks"),
         (good.clone().at("yesterday"), Code::Unauthorized, "clocks"),
         (good.clone().with_authorization("Basic YTpi"), Code::Unauthorized, "MQv2-HMAC-SHA1"),
@@ -198,7 +198,7 @@ async fn a_receipt_of_another_topic_needs_the_rights_for_that_one() {
     assert_eq!(root.ack_message(request).await.unwrap().into_inner().status.unwrap().code(), Code::Ok);
 }
 
-/// Clients acknowledge again for ever when they are told of the topic instead.
+/// Clients retry the acknowledgement forever if they get a topic error instead.
 #[tokio::test]
 async fn a_receipt_of_a_topic_that_is_gone_is_no_good_for_users_either() {
     let nodes = cluster(both()).await;
@@ -230,7 +230,7 @@ async fn who_is_removed_while_it_waits_gets_no_message() {
     while state.lock().received.is_empty() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    // Shorter waits are not looked at again.
+    // Permissions are not checked again after shorter waits.
     tokio::time::sleep(Duration::from_secs(1)).await;
     state.lock().users.remove("ann");
     let credentials = Credentials::new("root", SECRET);
@@ -321,7 +321,7 @@ async fn a_user_that_is_disabled_loses_its_stream() {
     let commands = tokio_stream::wrappers::ReceiverStream::new(commands);
     let mut answers = client.telemetry(commands).await.unwrap().into_inner();
     let silent = tokio::time::timeout(std::time::Duration::from_millis(300), answers.message()).await;
-    assert!(silent.is_err(), "nothing is said while all is well: {silent:?}");
+    assert!(silent.is_err(), "no command while authorized: {silent:?}");
     let disabled = user(UserType::Normal, UserStatus::Disabled);
     nodes[0].broker.state.lock().users.insert("ann".to_owned(), disabled);
     let answer = answers.message().await.unwrap().unwrap();
@@ -329,7 +329,7 @@ async fn a_user_that_is_disabled_loses_its_stream() {
     assert!(answers.message().await.unwrap().is_none(), "the stream ends");
 }
 
-/// A half message of topic `t-here` that nobody has ended.
+/// An unresolved half message of topic `t-here`.
 fn orphan() -> Orphan {
     let partition = TopicPartition { topic: TopicId([1; 16]), partition: 0 };
     let handle = HiddenHandle { partition, index: LogIndex(3), slot: 0, term: Term(1) };
@@ -338,13 +338,13 @@ fn orphan() -> Orphan {
     Orphan { handle, topic: "t-here".to_owned(), record, checks: 0 }
 }
 
-/// Its stream stays open: it is looked at seldom.
+/// The stream stays open, because its permissions are checked rarely.
 #[tokio::test]
 async fn a_producer_that_lost_its_right_is_not_asked_any_more() {
     for keeps_right in [true, false] {
         let mut nodes = cluster(AccessConfig { stream_check_interval_ms: 3_600_000, ..both() }).await;
         let (there, here) = (nodes.pop().unwrap(), nodes.pop().unwrap());
-        // It would look, too.
+        // This node would scan for due checks too.
         there.stop().await;
         let mut client = signing(here.port, "p@1", Credentials::new("ann", SECRET)).await;
         let publishing = Publishing { topics: resource("t-here").into_iter().collect(), ..Publishing::default() };
@@ -363,10 +363,10 @@ async fn a_producer_that_lost_its_right_is_not_asked_any_more() {
         }
         let begun = Instant::now();
         while !broker.state.lock().orphans.is_empty() {
-            assert!(begun.elapsed() < Duration::from_secs(10), "the leader looks");
+            assert!(begun.elapsed() < Duration::from_secs(10), "the leader scans");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        // A look that has begun asks before it can be stopped.
+        // A scan in progress sends its checks before it can be stopped.
         here.stop().await;
         assert_eq!(broker.state.lock().asked.len(), usize::from(keeps_right));
         let question = answers.message().await;

@@ -1,5 +1,5 @@
-//! Bytes of requests in progress: large ones wait for each other, and one that is half-sent holds others up only for a while. What is
-//! repeated too often in a request is refused before it is decoded.
+//! The request memory budget. Large requests wait for each other, and a partly sent one blocks others only briefly. A
+//! request with too many elements is rejected before decoding.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -63,7 +63,7 @@ impl Body for Frames {
     }
 }
 
-/// A body that comes byte by byte.
+/// A body that arrives byte by byte.
 struct Drops {
     left: Bytes,
     ticks: Interval,
@@ -82,12 +82,12 @@ impl Body for Drops {
     }
 }
 
-/// A message as it goes over the wire: announced with its own length, or with another one.
+/// A message in wire format, with its true length or a false one.
 fn framed(message: &[u8], length: usize) -> Bytes {
     [&[0][..], &u32::try_from(length).unwrap().to_be_bytes(), message].concat().into()
 }
 
-/// Makes a call with this body; gives the status in the answer's head, if there is one.
+/// Sends a request with this body and returns the status in the response headers, if any.
 async fn call(
     port: u16,
     name: &str,
@@ -121,7 +121,7 @@ async fn a_half_sent_request_holds_others_up_only_for_a_while() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     let mut client = node.client("a").await;
-    // Both do not fit; the second waits half a second at most.
+    // Only one of the two fits; the second waits at most half a second.
     let crowded_out = client.send_message(large()).await.unwrap_err();
     assert_eq!(crowded_out.code(), GrpcCode::ResourceExhausted);
     assert_eq!(timeout(LIMIT, half).await.unwrap().unwrap(), Some(GrpcCode::DeadlineExceeded));
@@ -166,11 +166,11 @@ async fn a_request_that_stops_early_is_given_up() {
         ("SendMessage", Bytes::new()),
         ("SendMessage", Bytes::from_static(&[0, 0])),
         ("SendMessage", framed(&message[..1_000], message.len())),
-        // Nothing is missing but the end.
+        // Only the end of stream is missing.
         ("Heartbeat", framed(&whole, whole.len())),
     ] {
         let body = Frames { left: VecDeque::from([sent.clone()]), ends: false };
-        let ended = timeout(LIMIT, call(node.port, name, body)).await.expect("it is given up");
+        let ended = timeout(LIMIT, call(node.port, name, body)).await.expect("the request is aborted");
         assert_eq!(ended, Some(GrpcCode::DeadlineExceeded), "{name} with {} bytes", sent.len());
     }
     assert_eq!(node.metrics.requests_bytes(), 0);
@@ -182,18 +182,18 @@ async fn a_request_that_comes_drop_by_drop_is_given_up() {
     let node = node(150).await;
     let message = large().encode_to_vec();
     let drops = Drops { left: framed(&message, message.len()), ticks: interval(Duration::from_millis(50)) };
-    let ended = timeout(LIMIT, call(node.port, "SendMessage", drops)).await.expect("it is given up");
+    let ended = timeout(LIMIT, call(node.port, "SendMessage", drops)).await.expect("the request is aborted");
     assert_eq!(ended, Some(GrpcCode::DeadlineExceeded));
     node.stop().await;
 }
 
-/// Whoever reaches the port could hold up everybody else.
+/// Otherwise any unauthenticated client could block all others.
 #[tokio::test]
 async fn a_request_without_a_signature_takes_nothing() {
     let access = AccessConfig { authentication_enabled: true, ..AccessConfig::default() };
     let node = node_with(access, 20_000).await;
-    // The refusal is a message: the head of the answer has no status.
-    assert_eq!(timeout(LIMIT / 2, half_sent(node.port)).await.expect("it is refused at once"), None);
+    // The rejection is in the response message, so the headers have no status.
+    assert_eq!(timeout(LIMIT / 2, half_sent(node.port)).await.expect("rejected immediately"), None);
     assert_eq!(node.metrics.requests_bytes(), 0);
     let mut client = node.client("a").await;
     let refused = client.send_message(large()).await.unwrap().into_inner();
@@ -250,12 +250,12 @@ async fn too_many_topics_end_the_telemetry_stream() {
 async fn elements_are_found_in_small_frames_and_behind_false_lengths() {
     let node = node(20_000).await;
     let many = SendMessageRequest { messages: vec![Message::default(); 1_025] }.encode_to_vec();
-    // A message of two bytes that says that two million of properties are in it.
+    // A two-byte message that claims to contain two million properties.
     let hidden = [&[0x0a, 2, 0x1a, 0x80, 0x80, 0x80, 0x01][..], &[0x12, 0].repeat(100_000)[..]].concat();
     for message in [many, hidden] {
         for frame_bytes in [1, 3, 1_000] {
             let whole = framed(&message, message.len());
-            // The rest is not sent: the refusal does not wait for it.
+            // The rest is never sent; the rejection must not wait for it.
             let sent = whole.slice(..whole.len().min(2_100));
             let left = sent.chunks(frame_bytes).map(Bytes::copy_from_slice).collect();
             let ended = timeout(LIMIT, call(node.port, "SendMessage", Frames { left, ends: false })).await.unwrap();

@@ -1,4 +1,4 @@
-//! The calls of one node, as a client makes them.
+//! RPCs against a single node, as a client sends them.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -41,7 +41,7 @@ fn receive_request(topic: &str, queue: i32, wait_ms: i32) -> ReceiveMessageReque
     }
 }
 
-/// The status, which comes first, and the messages, after which the time of delivery comes.
+/// Reads the status, then the messages and the delivery timestamp.
 async fn receive(client: &mut Client, request: impl IntoRequest<ReceiveMessageRequest>) -> (Status, Vec<Message>) {
     let mut items = client.receive_message(request).await.unwrap().into_inner();
     let first = items.message().await.unwrap().expect("a first item").content;
@@ -145,7 +145,7 @@ async fn a_message_is_sent_received_and_acknowledged() {
         receipt_handle: handle(&messages[1]),
         ..ForwardMessageToDeadLetterQueueRequest::default()
     };
-    // The first answer may be lost: then the receipt is worth nothing any more.
+    // The first response may be lost, which leaves the client with a stale receipt handle.
     for _ in 0..2 {
         let buried = client.forward_message_to_dead_letter_queue(dead.clone()).await.unwrap().into_inner();
         assert_eq!(code(&buried.status), Code::Ok);
@@ -156,7 +156,7 @@ async fn a_message_is_sent_received_and_acknowledged() {
     assert!(text.contains("duolog_rocketmq_answers_total{code=\"MULTIPLE_RESULTS\"} 1"), "{text}");
 }
 
-/// Clients take the receipt of every answer for the newest.
+/// Clients adopt the receipt handle of every response.
 #[tokio::test]
 async fn a_change_that_is_refused_leaves_the_receipt_good() {
     let (_node, mut client) = one(FakeBroker::new().with_topic("t", "NORMAL", &[0])).await;
@@ -185,7 +185,7 @@ async fn a_receipt_ends_with_its_topic() {
     let (_, messages) = receive(&mut client, receive_request("t", -1, 900)).await;
     let receipt_handle = messages[0].system_properties.clone().unwrap().receipt_handle.unwrap();
     node.broker.state.lock().topics.clear();
-    // Whatever else it was answered, the client would acknowledge again for ever.
+    // On any other code the client would retry the acknowledgement forever.
     let entries = vec![AckMessageEntry { receipt_handle: receipt_handle.clone(), ..AckMessageEntry::default() }];
     let request = AckMessageRequest { group: resource("g"), topic: resource("t"), entries };
     let acknowledged = client.ack_message(request).await.unwrap().into_inner();
@@ -325,7 +325,7 @@ async fn a_long_poll_waits_and_says_when_nothing_came() {
     node.stop().await;
 }
 
-/// Go's simple consumer says only when it gives up, three seconds after the time that it wants to wait.
+/// Go's simple consumer sends only a deadline, three seconds after its intended wait.
 #[tokio::test]
 async fn who_does_not_say_how_long_it_waits_is_answered_long_before_it_gives_up() {
     let (node, mut client) = one(FakeBroker::new().with_topic("t", "NORMAL", &[0])).await;
@@ -333,7 +333,7 @@ async fn who_does_not_say_how_long_it_waits_is_answered_long_before_it_gives_up(
     let mut request = Request::new(asked);
     request.set_timeout(Duration::from_secs(30));
     let waiting = tokio::spawn(async move { client.receive_message(request).await });
-    // It looks everywhere first.
+    // All leaders are polled first.
     while node.broker.state.lock().received.len() < 2 {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
@@ -345,7 +345,7 @@ async fn who_does_not_say_how_long_it_waits_is_answered_long_before_it_gives_up(
 #[tokio::test]
 async fn what_a_client_does_not_take_comes_back() {
     let (node, mut client) = one(FakeBroker::new().with_topic("t", "NORMAL", &[0])).await;
-    // A push consumer gets it back at once, too: nothing has failed.
+    // The message is released immediately for a push consumer too, because consumption did not fail.
     let mut heartbeat = HeartbeatRequest::default();
     heartbeat.set_client_type(ClientType::PushConsumer);
     client.heartbeat(heartbeat).await.unwrap();
@@ -353,7 +353,7 @@ async fn what_a_client_does_not_take_comes_back() {
         let large = Message { body: vec![i; 2 << 20].into(), ..message("t", &format!("01{i}"), 0) };
         assert_eq!(code(&send(&mut client, vec![large]).await.status), Code::Ok);
     }
-    // More than a connection takes without being read.
+    // More than an unread connection can buffer.
     let items = client.receive_message(receive_request("t", -1, 900)).await.unwrap();
     assert_eq!(node.broker.state.lock().delivered.len(), 12);
     drop(items);
@@ -369,7 +369,7 @@ async fn what_a_client_does_not_take_comes_back() {
     tokio::time::timeout(Duration::from_secs(10), came_back).await.expect("messages come back");
 }
 
-/// Large answers that nobody reads would fill the memory.
+/// Large unread responses would exhaust memory.
 #[tokio::test]
 async fn who_does_not_read_its_answers_gets_no_more_messages() {
     let (node, mut client) = one(FakeBroker::new().with_topic("t", "NORMAL", &[0])).await;
@@ -383,7 +383,7 @@ async fn who_does_not_read_its_answers_gets_no_more_messages() {
         batch_size: 16,
         ..PullMessageRequest::default()
     };
-    // More than half of what all may have to read.
+    // More than half of the budget for unread responses.
     let mut unread = Vec::new();
     for _ in 0..6 {
         unread.push(client.pull_message(request.clone()).await.unwrap());
@@ -398,12 +398,12 @@ async fn who_does_not_read_its_answers_gets_no_more_messages() {
         contents
     };
     let contents = pull(&mut same).await;
-    assert_eq!(contents.len(), 2, "a status and where to go on");
+    assert_eq!(contents.len(), 2, "a status and the next offset");
     assert_eq!(contents[1], pull_message_response::Content::NextOffset(0));
-    assert_eq!(pull(&mut neighbour).await.len(), 14, "it has read everything, behind the same proxy perhaps");
+    assert_eq!(pull(&mut neighbour).await.len(), 14, "a client of the same host without unread data is served");
     drop(unread);
     let served = async { while pull(&mut same).await.len() < 14 {} };
-    tokio::time::timeout(Duration::from_secs(10), served).await.expect("there is room again");
+    tokio::time::timeout(Duration::from_secs(10), served).await.expect("capacity is free again");
 }
 
 #[tokio::test]
@@ -437,7 +437,7 @@ async fn heartbeats_renew_and_clients_are_named() {
     let beat = client.heartbeat(HeartbeatRequest::default()).await.unwrap().into_inner();
     assert_eq!(code(&beat.status), Code::Ok);
     assert_eq!(node.broker.state.lock().renewed, [(NodeId(0), "c@1".to_owned())]);
-    // A receive says over which connection its answer goes, so that the heartbeats on it prove that it came.
+    // A receive records its connection, so that heartbeats on that connection prove that the response arrived.
     receive(&mut client, receive_request("t", -1, 1)).await;
     let mut another = node.client("c@1").await;
     receive(&mut another, receive_request("t", -1, 1)).await;
@@ -507,7 +507,7 @@ async fn a_pull_consumer_keeps_its_own_offsets() {
     assert_eq!((code(&got.status), got.offset), (Code::Ok, 7));
     let other = GetOffsetRequest { group: resource("g"), message_queue: queue(0) };
     let got = client.get_offset(other).await.unwrap().into_inner();
-    assert_eq!((code(&got.status), got.offset), (Code::Ok, 0), "the group has begun the topic");
+    assert_eq!((code(&got.status), got.offset), (Code::Ok, 0), "the group has offsets in the topic");
 
     let mut query = QueryOffsetRequest { message_queue: queue(0), ..QueryOffsetRequest::default() };
     query.set_query_offset_policy(QueryOffsetPolicy::End);
@@ -516,7 +516,7 @@ async fn a_pull_consumer_keeps_its_own_offsets() {
     assert_eq!(code(&client.query_offset(query.clone()).await.unwrap().into_inner().status), Code::BadRequest);
     query.timestamp = Some(prost_types::Timestamp { seconds: 1 << 40, nanos: 0 });
     let late = client.query_offset(query).await.unwrap().into_inner();
-    assert_eq!((code(&late.status), late.offset), (Code::Ok, end.offset), "nothing is that late");
+    assert_eq!((code(&late.status), late.offset), (Code::Ok, end.offset), "no message is that recent");
     let beyond = PullMessageRequest {
         group: resource("g"),
         message_queue: queue(0),

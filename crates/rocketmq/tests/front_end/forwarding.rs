@@ -1,4 +1,4 @@
-//! Two nodes of one cluster: each takes every call, and the one that leads does it.
+//! Forwarding between two nodes: each accepts every request, and the leader handles it.
 
 use std::time::{Duration, Instant};
 
@@ -66,17 +66,13 @@ async fn what_another_node_leads_is_done_there() {
     taken_by.sort();
     assert_eq!(taken_by, [NodeId(0), NodeId(0), NodeId(1), NodeId(1)]);
 
-    // Each broker's queue gives what that broker leads, whichever node is asked.
+    // Each broker's queue returns the partitions that it leads, whichever node gets the request.
     let (status, own) = receive(&mut client, "t", -1, "node-0").await;
     assert_eq!((status, own.len()), (Code::Ok, 2));
     let (status, other) = receive(&mut client, "t", -1, "node-1").await;
     assert_eq!((status, other.len()), (Code::Ok, 2));
     assert_eq!(other[0].system_properties.as_ref().unwrap().queue_id, 1);
-    assert_eq!(
-        state.lock().received.last().unwrap().1.consumer.client_id,
-        "c@1",
-        "the client's name goes with the call"
-    );
+    assert_eq!(state.lock().received.last().unwrap().1.consumer.client_id, "c@1", "the client id is forwarded");
 
     let handle = |message: &Message| message.system_properties.clone().unwrap().receipt_handle.unwrap();
     let entries = [&own[0], &other[0], &other[1]];
@@ -102,7 +98,7 @@ async fn a_queue_whose_broker_leads_no_more_gives_what_its_leader_has() {
     assert!(nodes[1].broker.state.lock().received.iter().all(|(node, _)| *node == NodeId(1)));
 }
 
-/// As its assignment says, it asks the other nodes by itself. One that names none gets what lies anywhere.
+/// A push consumer polls the other assigned nodes itself. A request that names no node gets messages from any node.
 #[tokio::test]
 async fn what_a_push_consumer_asks_a_node_for_is_looked_for_there_alone() {
     let (nodes, mut client) = cluster("t", "NORMAL", &[0, 1]).await;
@@ -118,10 +114,10 @@ async fn what_a_push_consumer_asks_a_node_for_is_looked_for_there_alone() {
     }
 }
 
-/// Node.js's push consumer wants everything again at once that has failed.
+/// The Node.js push consumer requests immediate redelivery of failed messages.
 #[tokio::test]
 async fn a_push_consumer_gets_what_has_failed_after_a_delay() {
-    // Another leader does not know who asks.
+    // A remote leader does not know the client's type.
     for (leader, expected_ms) in [(0, 10_000), (1, 1_000)] {
         let (nodes, mut client) = cluster("t", "NORMAL", &[leader]).await;
         become_push_consumer(&mut client).await;
@@ -197,7 +193,7 @@ async fn a_message_group_goes_to_one_partition_whatever_the_client_chose() {
     assert_eq!(counts, [4]);
 }
 
-/// Two nodes lead every other partition each; whichever is asked, the highest priority comes first.
+/// Two nodes lead alternate partitions. The highest priority comes first, whichever node gets the request.
 #[tokio::test]
 async fn the_highest_priority_comes_first_wherever_it_lies() {
     let (nodes, mut client) = cluster("p", "PRIORITY", &[0, 1, 0, 1]).await;

@@ -1,4 +1,4 @@
-//! The front end over brokers in memory, as clients see it.
+//! Client-level tests of the front end over fake brokers.
 
 mod access;
 mod budget;

@@ -1,4 +1,4 @@
-//! The port itself: TLS and plaintext, what is no HTTP/2, limits, a clean stop.
+//! The listener: TLS and plaintext, non-HTTP/2 input, limits and graceful shutdown.
 
 use std::time::Duration;
 

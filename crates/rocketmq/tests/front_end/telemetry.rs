@@ -1,4 +1,4 @@
-//! What clients and nodes tell each other over the telemetry stream.
+//! The telemetry stream: settings exchange and transaction checks.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -83,7 +83,7 @@ async fn settings_are_answered_for_each_kind_of_client() {
     }
     let refused = stream.ask(Settings::default()).await;
     assert_eq!(refused.status.unwrap().code(), Code::BadRequest);
-    assert_eq!(stream.next().await, None, "a refusal ends the stream");
+    assert_eq!(stream.next().await, None, "a rejection ends the stream");
     let mut stream = Stream::open(&mut client).await;
     assert_eq!(settings(stream.ask(producer(&["n"])).await).client_type(), ClientType::Producer);
     node.stop().await;
@@ -99,7 +99,7 @@ async fn a_client_without_a_name_is_told_so() {
     assert_eq!(stream.next().await, None);
 }
 
-/// A half message of a topic's partition that nobody has ended.
+/// An unresolved half message in a topic's partition.
 fn orphan(broker: &FakeBroker, index: u64, checks: u32) -> HiddenHandle {
     let partition = TopicPartition { topic: TopicId([1; 16]), partition: 0 };
     let record = Record {
@@ -139,7 +139,7 @@ async fn a_producer_is_asked_how_its_transaction_ends_wherever_it_is() {
         assert_eq!(broker.state.lock().ended.len(), 1);
         let begun = std::time::Instant::now();
         while broker.state.lock().asked != [(NodeId(0), handle)] {
-            assert!(begun.elapsed() < LIMIT, "the leader counts the question");
+            assert!(begun.elapsed() < LIMIT, "the leader records the check");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         for node in nodes {
@@ -148,7 +148,8 @@ async fn a_producer_is_asked_how_its_transaction_ends_wherever_it_is() {
     }
 }
 
-/// The first may be silent, and the other one know. They are connected to the leader, node 0, or to other nodes.
+/// The first producer may not respond while the second knows the outcome. They connect to the leader (node 0) or to
+/// other nodes.
 #[tokio::test]
 async fn every_producer_is_asked_about_every_transaction() {
     for connected_to in [[0, 0], [1, 2]] {
@@ -199,7 +200,7 @@ async fn a_question_that_nobody_gets_does_not_count() {
     orphan(&broker, 3, 0);
     let begun = std::time::Instant::now();
     while !broker.state.lock().orphans.is_empty() {
-        assert!(begun.elapsed() < LIMIT, "the leader looks");
+        assert!(begun.elapsed() < LIMIT, "the leader scans");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     for node in nodes {
@@ -232,7 +233,8 @@ async fn queues_stay_in_the_machine_room_of_their_node() {
         let ids = answer.assignments.into_iter().map(|assignment| assignment.message_queue.unwrap().id);
         queues.push(ids.collect::<Vec<_>>());
     }
-    // Both are here: they share what node 0 leads, and what node 1 leads, since nobody is there. By averaging the first has 0 and 1.
+    // Both are in node 0's room and share its queues. They also share node 1's, whose room has no consumer. Averaging
+    // gives the first 0 and 1.
     assert_eq!(queues, [vec![0, 2], vec![1]]);
     node.stop().await;
 }

@@ -1,4 +1,4 @@
-//! What is wrong in a config: what no key can say alone, and values that no node could work with.
+//! Config validation: value ranges and constraints between keys.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -13,7 +13,7 @@ const SEGMENT_BYTES_MIN: u64 = 64 << 10;
 
 impl NodeConfig {
     /// # Errors
-    /// A sentence with the key, what was found and what was expected.
+    /// A message that names the key, its value and the expected value.
     pub(super) fn check(&self) -> Result<(), String> {
         if self.cluster_name.trim().is_empty() {
             return Err(format!("cluster_name = {:?}: expected a name", self.cluster_name));
@@ -62,7 +62,7 @@ impl Listen {
         }
         if self.rocketmq_certificate_path.is_some() != self.rocketmq_key_path.is_some() {
             return Err(
-                "listen.rocketmq_certificate_path and listen.rocketmq_key_path: expected both or none".to_owned()
+                "listen.rocketmq_certificate_path and listen.rocketmq_key_path: expected both or neither".to_owned()
             );
         }
         Ok(())
@@ -89,7 +89,7 @@ impl Node {
     }
 }
 
-/// Whether a host may be one that others connect to.
+/// Whether the host is valid as an advertised address.
 fn is_reachable(host: &str) -> bool {
     match host.parse::<IpAddr>() {
         Ok(address) => !address.is_unspecified(),
@@ -149,7 +149,7 @@ impl Log {
 impl Auth {
     fn check(&self) -> Result<(), String> {
         if self.authorization_enabled && !self.authentication_enabled {
-            return Err("auth.authorization_enabled = true: expected auth.authentication_enabled = true, for ACLs are about users".to_owned());
+            return Err("auth.authorization_enabled = true: expected auth.authentication_enabled = true, because ACLs apply to users".to_owned());
         }
         match (&self.init_user, &self.init_user_secret) {
             (Some(name), Some(secret)) => check_user_name(name)
@@ -190,10 +190,10 @@ mod tests {
             ("[listen]", "[broker]\nnum_partitions = 0\n[listen]", "broker.num_partitions = 0: expected 1 to 10000"),
             ("[listen]", "[broker]\nretention_check_interval_ms = 0\n[listen]", "expected at least 1 ms"),
             ("[listen]", "[listen]\nrocketmq = \"127.0.0.1:8081\"", "expected nodes.rocketmq_port of node 0"),
-            ("[listen]", "[listen]\nrocketmq_key_path = \"k.pem\"", "expected both or none"),
+            ("[listen]", "[listen]\nrocketmq_key_path = \"k.pem\"", "expected both or neither"),
             ("[listen]", "[auth]\nauthorization_enabled = true\n[listen]", "expected auth.authentication_enabled"),
             ("[listen]", "[auth]\ninit_user = \"root\"\n[listen]", "expected auth.init_user_secret"),
-            ("[listen]", "[auth]\ninit_user_secret = 123456\n[listen]", "init_user_secret: expected a text in quotes"),
+            ("[listen]", "[auth]\ninit_user_secret = 123456\n[listen]", "init_user_secret: expected a quoted string"),
             ("[listen]", "[auth]\ninit_user_secret = open sesame\n[listen]", "line "),
             ("[listen]", "[auth]\ninit_user = \"a b\"\ninit_user_secret = \"123456\"\n[listen]", "auth.init_user:"),
             (

@@ -1,7 +1,7 @@
-//! Reading the config: the file, the environment over it, then all checks.
+//! Config loader: parses the file, applies environment overrides and validates the result.
 //!
-//! Errors name the line of the file or the variable of the environment, what was found, what was expected, and for an unknown
-//! key the known one that looks most like it.
+//! Errors name the line or the environment variable, the value found and the value expected. Errors for unknown keys
+//! suggest the closest known key.
 
 use std::path::Path;
 
@@ -14,23 +14,23 @@ use toml::de::{DeString, DeTable, DeValue};
 use super::NodeConfig;
 use super::keys::{KEYS, Key, Kind, NODES, VARIABLE_PREFIX};
 
-/// A typing error has no more edits than this.
+/// Maximum edit distance for a suggestion.
 const EDITS_MAX: usize = 3;
 
 /// Shown instead of a secret.
 const HIDDEN: &str = "(hidden)";
 
-/// A config with where it comes from.
+/// A config and the sources of its values.
 #[derive(Debug)]
 pub struct Loaded {
     pub config: NodeConfig,
-    /// What the environment has set, in the order of the keys.
+    /// Environment overrides, in key order.
     pub environment: Vec<FromEnvironment>,
-    /// Variables that look like one of ours and are none.
+    /// Warnings about probably misspelled variables.
     pub warnings: Vec<String>,
 }
 
-/// A value that the environment has set.
+/// A value set by an environment variable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FromEnvironment {
     pub key: String,
@@ -39,14 +39,14 @@ pub struct FromEnvironment {
 }
 
 impl Loaded {
-    /// Reads and checks a config file, with the environment over it.
+    /// Reads a config file, applies environment overrides and validates the result.
     ///
     /// # Errors
-    /// The file cannot be read, or something in it or in the environment is wrong.
+    /// The file cannot be read, or a value is invalid.
     pub fn read(path: &Path) -> anyhow::Result<Self> {
         let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
         let is_ours = |(name, _): &(String, String)| name.starts_with(VARIABLE_PREFIX);
-        // A variable that is not UTF-8 is none of ours.
+        // Skip variables whose names are not UTF-8.
         let variables = std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value)));
         let variables = variables.map(|(name, value)| (name, value.to_string_lossy().into_owned()));
         let variables: Vec<(String, String)> = variables.filter(is_ours).collect();
@@ -54,7 +54,7 @@ impl Loaded {
     }
 }
 
-/// Reads a file's text with the given variables over it.
+/// Parses config text and applies the given variables as overrides.
 pub(super) fn parse(text: &str, variables: &[(String, String)]) -> Result<Loaded, String> {
     let mut root = DeTable::parse(text).map_err(|error| shown_error(text, &error))?;
     check_keys(text, root.get_ref(), "")?;
@@ -73,7 +73,7 @@ pub(super) fn parse(text: &str, variables: &[(String, String)]) -> Result<Loaded
                         variable: variable.clone(),
                     });
                 }
-                // Places are given without gaps; those of the file may be skipped.
+                // Indexes must be contiguous, except that those in the file may be skipped.
                 None if place >= node_count(root.get_ref()) => break,
                 None => {}
             }
@@ -82,8 +82,8 @@ pub(super) fn parse(text: &str, variables: &[(String, String)]) -> Result<Loaded
             }
         }
     }
-    let config =
-        NodeConfig::deserialize(toml::Deserializer::from(root)).map_err(|error| of_value(text, &environment, error))?;
+    let config = NodeConfig::deserialize(toml::Deserializer::from(root))
+        .map_err(|error| value_error(text, &environment, error))?;
     config.check().map_err(|what| with_variables(what, &environment))?;
     Ok(Loaded { config, warnings: warnings(variables, &environment), environment })
 }
@@ -95,7 +95,7 @@ fn shown(key: &Key, place: usize) -> String {
     }
 }
 
-/// Refuses keys that are none, with their line.
+/// Rejects unknown keys, with their line number.
 fn check_keys(text: &str, table: &DeTable<'_>, prefix: &str) -> Result<(), String> {
     for (name, value) in table {
         let path = format!("{prefix}{}", name.get_ref());
@@ -115,7 +115,7 @@ fn check_keys(text: &str, table: &DeTable<'_>, prefix: &str) -> Result<(), Strin
                     }
                 }
             }
-            // The wrong type is found later, with its line.
+            // Deserialization reports the wrong type later, with its line number.
             _ => {}
         }
     }
@@ -149,7 +149,7 @@ fn node_count(root: &DeTable<'_>) -> usize {
     }
 }
 
-/// Sets a value. Its span begins at `position`, behind the text, so that an error can be traced to its variable.
+/// Sets a value. Its span starts at `position`, past the end of the text, so that an error maps to its variable.
 fn set<'a>(root: &mut DeTable<'a>, key: &Key, place: usize, value: &'a str, position: usize) -> Result<(), String> {
     let span = position..position;
     let value = Spanned::new(span.clone(), value_of(key, value)?);
@@ -192,15 +192,15 @@ fn value_of<'a>(key: &Key, value: &'a str) -> Result<DeValue<'a>, String> {
             _ => Err("expected true or false".to_owned()),
         },
         Kind::Integer => {
-            let expected = || "expected a whole number of at least 0".to_owned();
+            let expected = || "expected a non-negative integer".to_owned();
             value.parse::<u64>().map_err(|_| expected())?;
             DeValue::parse(value).map(Spanned::into_inner).map_err(|_| expected())
         }
     }
 }
 
-/// An error of one value: of the file with its line, of the environment with its variable.
-fn of_value(text: &str, environment: &[FromEnvironment], mut error: toml::de::Error) -> String {
+/// Formats an error about one value with its line number or its environment variable.
+fn value_error(text: &str, environment: &[FromEnvironment], mut error: toml::de::Error) -> String {
     let behind_text = error.span().and_then(|span| span.start.checked_sub(text.len() + 1));
     match behind_text.and_then(|index| environment.get(index)) {
         Some(FromEnvironment { variable, value, .. }) => format!("{variable}={value:?}: {}", error.message()),
@@ -211,7 +211,7 @@ fn of_value(text: &str, environment: &[FromEnvironment], mut error: toml::de::Er
     }
 }
 
-/// The library shows the line, and the value in its words: neither is printed of a secret.
+/// Formats a TOML error. The library quotes the line and the value, so errors about secrets are redacted.
 fn shown_error(text: &str, error: &toml::de::Error) -> String {
     let Some(position) = error.span().map(|span| span.start.min(text.len())) else { return error.to_string() };
     let number = line_of(text, position);
@@ -219,19 +219,19 @@ fn shown_error(text: &str, error: &toml::de::Error) -> String {
     let name = line.split('=').next().unwrap_or_default().trim().rsplit('.').next().unwrap_or_default();
     let is_secret = |key: &Key| key.kind == Kind::Secret && key.name.rsplit('.').next() == Some(name);
     if KEYS.iter().any(is_secret) {
-        return format!("line {number}: {name}: expected a text in quotes, and only once");
+        return format!("line {number}: {name}: expected a quoted string, set only once");
     }
     error.to_string()
 }
 
-/// Adds to a sentence which of the keys in it came from the environment.
+/// Appends the environment variable of each overridden key that the message mentions.
 fn with_variables(what: String, environment: &[FromEnvironment]) -> String {
     let named = environment.iter().filter(|from| what.contains(&from.key));
     named.fold(what.clone(), |text, from| format!("{text}; {} comes from {}", from.key, from.variable))
 }
 
-/// Variables that are a typing error away from one of ours. Others are not our business: an orchestrator may set variables by
-/// the name of a service.
+/// Warns about variables that look like misspelled config variables. Others are ignored, because an orchestrator may
+/// derive variable names from a service name.
 fn warnings(variables: &[(String, String)], environment: &[FromEnvironment]) -> Vec<String> {
     let known: Vec<String> = KEYS.iter().flat_map(|key| (0..9).map(|place| key.variable(place))).collect();
     let is_used = |name: &String| environment.iter().any(|from| from.variable == *name);
@@ -305,8 +305,8 @@ mod tests {
     #[test]
     fn a_wrong_variable_is_named_with_what_was_expected() {
         for (name, value, expected) in [
-            ("DUOLOG_NODE_ID", "one", "DUOLOG_NODE_ID=\"one\": expected a whole number"),
-            ("DUOLOG_NODE_ID", "-1", "expected a whole number of at least 0"),
+            ("DUOLOG_NODE_ID", "one", "DUOLOG_NODE_ID=\"one\": expected a non-negative integer"),
+            ("DUOLOG_NODE_ID", "-1", "expected a non-negative integer"),
             ("DUOLOG_TESTING_SKIP_FLUSH", "yes", "expected true or false"),
             ("DUOLOG_LISTEN_GRPC", "nowhere", "DUOLOG_LISTEN_GRPC=\"nowhere\": "),
             ("DUOLOG_LOGGING_FORMAT", "xml", "DUOLOG_LOGGING_FORMAT=\"xml\": unknown variant `xml`"),

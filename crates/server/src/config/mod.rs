@@ -1,5 +1,5 @@
-//! A node's configuration: one struct tree. `load.rs` reads it from `node.toml` and the environment, `keys.rs` has its documentation,
-//! `check.rs` says what is wrong in it.
+//! Node configuration. `load.rs` reads it from `node.toml` and the environment, `keys.rs` documents it, and `check.rs`
+//! validates it.
 
 mod check;
 mod keys;
@@ -15,7 +15,7 @@ use serde::{Deserialize, Deserializer};
 pub use keys::markdown;
 pub use load::{FromEnvironment, Loaded};
 
-/// A config with which no node can start, however often it is tried.
+/// A configuration error, which a restart cannot fix.
 #[derive(Debug, thiserror::Error)]
 #[error("{0:#}")]
 pub struct Invalid(pub anyhow::Error);
@@ -71,7 +71,7 @@ fn address<'de, D: Deserializer<'de>>(deserializer: D) -> Result<SocketAddr, D::
     let found = String::deserialize(deserializer)?;
     found.parse().map_err(|_| {
         Error::custom(format!(
-            "expected an IP address and a port, for example 0.0.0.0:9092 or [::]:9092, found {found:?}; host names belong to nodes.host"
+            "expected an IP address and a port, for example 0.0.0.0:9092 or [::]:9092, found {found:?}; set host names in nodes.host"
         ))
     })
 }
@@ -105,7 +105,7 @@ pub struct Log {
     pub scrub_interval_ms: u64,
 }
 
-/// Raft's times.
+/// Raft timeouts.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Raft {
@@ -114,7 +114,7 @@ pub struct Raft {
     pub election_timeout_max_ms: u64,
 }
 
-/// Defaults of topics.
+/// Broker settings and topic defaults.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Broker {
@@ -130,7 +130,7 @@ pub struct Broker {
     pub renew_max_ms: u64,
 }
 
-/// Budgets of memory.
+/// Memory budgets.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Memory {
@@ -141,7 +141,7 @@ pub struct Memory {
     pub rocketmq_request_bytes: usize,
 }
 
-/// Users and rights of RocketMQ clients.
+/// Authentication and authorization of RocketMQ clients.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Auth {
@@ -153,14 +153,14 @@ pub struct Auth {
     pub signature_any_time_zone: bool,
 }
 
-/// Log lines.
+/// Logging settings.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Logging {
     pub format: LogFormat,
 }
 
-/// How log lines look.
+/// Format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LogFormat {

@@ -1,4 +1,4 @@
-//! HTTP for people and machines: `/health`, `/live`, `/metrics`, `/durability`, `/transactions`, `/users`, `/debug/state-hash`.
+//! The HTTP API: `/health`, `/live`, `/metrics`, `/durability`, `/transactions`, `/users`, `/debug/state-hash`.
 
 mod transactions;
 mod users;
@@ -27,11 +27,11 @@ struct Parts {
     front_ends: FrontEndMetrics,
     node_id: u64,
     configured: Arc<Vec<NodeHttp>>,
-    lets_in: Arc<AtomicBool>,
+    is_accepting: Arc<AtomicBool>,
 }
 
 impl Parts {
-    /// Where the members of the cluster serve HTTP: as they joined with, or as this node's config says.
+    /// HTTP addresses of the cluster members, from the membership or else from this node's config.
     fn nodes(&self) -> Vec<NodeHttp> {
         let configured = |id: u64| self.configured.iter().find(|node| node.node_id == id).cloned();
         let members = self.broker.cluster().nodes.into_iter();
@@ -43,24 +43,30 @@ impl Parts {
     }
 }
 
-/// Counters of the front ends that the node has.
+/// Metrics of the enabled front ends.
 #[derive(Clone)]
 pub struct FrontEndMetrics {
     pub kafka: Arc<KafkaMetrics>,
     pub rocketmq: Option<Arc<RocketmqMetrics>>,
 }
 
-/// What the answers come from; nothing before the node has recovered what it has.
+/// State of the HTTP handlers. Empty until recovery completes.
 #[derive(Clone, Default)]
 pub struct Stage(Arc<OnceLock<Parts>>);
 
 impl Stage {
-    /// The node has recovered; `lets_in` says when clients can connect. Called once.
-    pub fn open(&self, config: &NodeConfig, broker: Broker, front_ends: FrontEndMetrics, lets_in: Arc<AtomicBool>) {
+    /// Marks recovery as complete. `is_accepting` is set once the client ports are open. Must be called only once.
+    pub fn open(
+        &self,
+        config: &NodeConfig,
+        broker: Broker,
+        front_ends: FrontEndMetrics,
+        is_accepting: Arc<AtomicBool>,
+    ) {
         let known = config.nodes.iter().filter(|node| node.http_port > 0);
         let nodes = known.map(|node| NodeHttp { node_id: node.id, http: format!("{}:{}", node.host, node.http_port) });
         let (node_id, configured) = (config.node_id, Arc::new(nodes.collect()));
-        let opened = self.0.set(Parts { broker, front_ends, node_id, configured, lets_in });
+        let opened = self.0.set(Parts { broker, front_ends, node_id, configured, is_accepting });
         assert!(opened.is_ok(), "a node recovers once");
     }
 }
@@ -69,12 +75,12 @@ impl FromRequestParts<Stage> for Parts {
     type Rejection = (StatusCode, &'static str);
 
     async fn from_request_parts(_: &mut request::Parts, stage: &Stage) -> Result<Self, Self::Rejection> {
-        let recovering = "this node recovers what it has, and serves nobody yet\n";
+        let recovering = "not ready: log recovery in progress\n";
         stage.0.get().cloned().ok_or((StatusCode::SERVICE_UNAVAILABLE, recovering))
     }
 }
 
-/// Serves until it is aborted, from the start of the process on: whoever looks whether it lives must not end it while it recovers.
+/// Serves HTTP until aborted. Starts before recovery so that a liveness probe does not kill a recovering node.
 pub async fn serve(listener: LimitedListener, stage: Stage) {
     let router = Router::new()
         .route("/health", get(health))
@@ -90,36 +96,36 @@ pub async fn serve(listener: LimitedListener, stage: Stage) {
         .route("/users/{name}/alter", post(users::alter))
         .route("/users/{name}/delete", post(users::delete))
         .route("/debug/state-hash", get(state_hash))
-        .layer(middleware::from_fn(refuse_pages))
+        .layer(middleware::from_fn(reject_browser_writes))
         .with_state(stage);
     if let Err(error) = axum::serve(listener, router.into_make_service_with_connect_info::<LongAnswers>()).await {
-        tracing::error!(%error, "the HTTP server has ended");
+        tracing::error!(%error, "HTTP server failed");
     }
 }
 
-/// Browsers send `Origin` with whatever may change something, commands do not: no page that an operator opens may act as the operator.
-async fn refuse_pages(request: Request, next: Next) -> Result<Response, (StatusCode, &'static str)> {
+/// Prevents cross-site request forgery. Browsers send `Origin` with every mutating request, and the CLI does not.
+async fn reject_browser_writes(request: Request, next: Next) -> Result<Response, (StatusCode, &'static str)> {
     let only_reads = matches!(*request.method(), Method::GET | Method::HEAD);
     if !only_reads && request.headers().contains_key(header::ORIGIN) {
-        return Err((StatusCode::FORBIDDEN, "web pages may not change anything here: found a header Origin\n"));
+        return Err((StatusCode::FORBIDDEN, "browser requests are read-only: found an Origin header\n"));
     }
     Ok(next.run(request).await)
 }
 
-/// Whether clients are served: for a load balancer, or an orchestrator's readiness probe.
+/// Readiness check for load balancers and orchestrators.
 async fn health(parts: Parts) -> (StatusCode, String) {
     match parts.broker.unready() {
-        reasons if reasons.is_empty() && parts.lets_in.load(Ordering::Relaxed) => {
+        reasons if reasons.is_empty() && parts.is_accepting.load(Ordering::Relaxed) => {
             (StatusCode::OK, "ready\n".to_owned())
         }
         reasons if reasons.is_empty() => {
-            (StatusCode::SERVICE_UNAVAILABLE, "this node reads its topics, and lets clients in then\n".to_owned())
+            (StatusCode::SERVICE_UNAVAILABLE, "not ready: loading topic metadata\n".to_owned())
         }
         reasons => (StatusCode::SERVICE_UNAVAILABLE, reasons.join("\n") + "\n"),
     }
 }
 
-/// Whether the process answers: an orchestrator must not end a node because others are down.
+/// Liveness check. It ignores other nodes, so that their failure does not get this node restarted.
 async fn live() -> &'static str {
     "alive\n"
 }
@@ -129,7 +135,7 @@ async fn metrics(parts: Parts) -> (StatusCode, String) {
         let rocketmq = parts.front_ends.rocketmq.map(|metrics| metrics.render()).unwrap_or_default();
         parts.broker.render_metrics() + &parts.front_ends.kafka.render() + &rocketmq
     };
-    // Clients' tasks must not wait for the disk.
+    // Disk I/O must not block client tasks.
     match tokio::task::spawn_blocking(render).await {
         Ok(text) => (StatusCode::OK, text),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),

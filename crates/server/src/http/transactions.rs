@@ -1,4 +1,4 @@
-//! Half messages for `duolog transaction`: those of the partitions that this node leads.
+//! Endpoints for `duolog transaction`. They cover the half messages of the partitions that this node leads.
 
 use axum::extract::{Path, RawQuery};
 use axum::http::StatusCode;
@@ -9,15 +9,15 @@ use duolog_rocketmq::{parts_of, read_transaction_id, transaction_id};
 
 use super::Parts;
 
-/// Half messages in one answer, at most.
+/// Maximum half messages per response.
 const LIMIT_MAX: usize = 10_000;
 
-type Refused = (StatusCode, String);
+type HttpError = (StatusCode, String);
 
-pub(super) async fn list(parts: Parts, RawQuery(query): RawQuery) -> Result<String, Refused> {
+pub(super) async fn list(parts: Parts, RawQuery(query): RawQuery) -> Result<String, HttpError> {
     let query = query.unwrap_or_default();
     let find = |name: &str| query.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
-    // Of what must be escaped only this is in names of topics.
+    // `%` is the only character in topic names that needs escaping.
     let topic = find("topic").map(|topic| topic.replace("%25", "%"));
     let limit = match find("limit").map(str::parse::<usize>) {
         Some(Ok(limit)) => limit.min(LIMIT_MAX),
@@ -27,35 +27,35 @@ pub(super) async fn list(parts: Parts, RawQuery(query): RawQuery) -> Result<Stri
     let (node_id, nodes) = (parts.node_id, parts.nodes());
     let found = tokio::task::spawn_blocking(move || parts.broker.transactions(topic.as_deref(), limit, row)).await;
     let transactions = found.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")))?;
-    Ok(json(&TransactionReport { node_id, nodes, transactions: transactions.map_err(refused)? }))
+    Ok(json(&TransactionReport { node_id, nodes, transactions: transactions.map_err(http_error)? }))
 }
 
-pub(super) async fn describe(parts: Parts, Path(id): Path<String>) -> Result<String, Refused> {
-    let found = parts.broker.transaction(handle(&id)?).map_err(refused)?.ok_or_else(|| unknown(&id))?;
+pub(super) async fn describe(parts: Parts, Path(id): Path<String>) -> Result<String, HttpError> {
+    let found = parts.broker.transaction(handle(&id)?).map_err(http_error)?.ok_or_else(|| unknown(&id))?;
     let value = found.record.value.as_deref().unwrap_or_default();
-    let said = parts_of(&found.record, found.handle.partition, false);
+    let message = parts_of(&found.record, found.handle.partition, false);
     Ok(json(&TransactionDetails {
         transaction: row(&found),
-        keys: said.keys,
-        tag: said.tag,
-        born_host: said.born_host,
-        properties: said.properties,
+        keys: message.keys,
+        tag: message.tag,
+        born_host: message.born_host,
+        properties: message.properties,
         body_bytes: value.len(),
         body: std::str::from_utf8(value).ok().map(str::to_owned),
     }))
 }
 
-pub(super) async fn commit(parts: Parts, Path(id): Path<String>) -> Result<&'static str, Refused> {
+pub(super) async fn commit(parts: Parts, Path(id): Path<String>) -> Result<&'static str, HttpError> {
     end(&parts, &id, Resolution::Commit).await
 }
 
-pub(super) async fn rollback(parts: Parts, Path(id): Path<String>) -> Result<&'static str, Refused> {
+pub(super) async fn rollback(parts: Parts, Path(id): Path<String>) -> Result<&'static str, HttpError> {
     end(&parts, &id, Resolution::Rollback).await
 }
 
-async fn end(parts: &Parts, id: &str, resolution: Resolution) -> Result<&'static str, Refused> {
-    parts.broker.end_transaction(handle(id)?, resolution).await.map_err(refused)?;
-    tracing::info!(transaction = id, ?resolution, "an operator has ended a transaction");
+async fn end(parts: &Parts, id: &str, resolution: Resolution) -> Result<&'static str, HttpError> {
+    parts.broker.end_transaction(handle(id)?, resolution).await.map_err(http_error)?;
+    tracing::info!(transaction = id, ?resolution, "transaction resolved by operator");
     Ok("done\n")
 }
 
@@ -64,13 +64,13 @@ fn json(report: &impl serde::Serialize) -> String {
 }
 
 fn row(transaction: &Transaction) -> TransactionRow {
-    let said = parts_of(&transaction.record, transaction.handle.partition, false);
+    let message = parts_of(&transaction.record, transaction.handle.partition, false);
     TransactionRow {
-        id: transaction_id(&transaction.handle, &said.message_id),
+        id: transaction_id(&transaction.handle, &message.message_id),
         topic: transaction.topic.clone(),
         partition: transaction.handle.partition.partition,
-        message_id: said.message_id,
-        born_ms: said.born_ms,
+        message_id: message.message_id,
+        born_ms: message.born_ms,
         state: match transaction.state {
             TransactionState::Open { checks, next_check } => Fate::Open { checks, next_check_ms: next_check.0 },
             TransactionState::GivenUp { kept_until } => Fate::GivenUp { kept_until_ms: kept_until.0 },
@@ -79,15 +79,15 @@ fn row(transaction: &Transaction) -> TransactionRow {
     }
 }
 
-fn handle(id: &str) -> Result<HiddenHandle, Refused> {
-    read_transaction_id(id).ok_or_else(|| (StatusCode::BAD_REQUEST, format!("{id:?} is no id of a transaction\n")))
+fn handle(id: &str) -> Result<HiddenHandle, HttpError> {
+    read_transaction_id(id).ok_or_else(|| (StatusCode::BAD_REQUEST, format!("{id:?} is not a valid transaction id\n")))
 }
 
-fn unknown(id: &str) -> Refused {
-    (StatusCode::NOT_FOUND, format!("transaction {id} is committed, or was never there, or is forgotten\n"))
+fn unknown(id: &str) -> HttpError {
+    (StatusCode::NOT_FOUND, format!("transaction {id} not found: it is committed, has expired or never existed\n"))
 }
 
-fn refused(error: BrokerError) -> Refused {
+fn http_error(error: BrokerError) -> HttpError {
     let status = match &error {
         BrokerError::NotLeader { .. } => StatusCode::MISDIRECTED_REQUEST,
         BrokerError::LeaderNotAvailable | BrokerError::RequestTimedOut(_) => StatusCode::SERVICE_UNAVAILABLE,

@@ -1,4 +1,4 @@
-//! Users for operators. Every node takes every call; no answer and no log line has a secret.
+//! User management endpoints. Any node accepts any request. Responses and log lines never contain a secret.
 
 use axum::extract::Path;
 use axum::http::StatusCode;
@@ -9,7 +9,7 @@ use duolog_types::{Acl, AclFilter, User};
 
 use super::Parts;
 
-type Refused = (StatusCode, String);
+type HttpError = (StatusCode, String);
 
 pub(super) async fn list(parts: Parts) -> String {
     let rules = parts.broker.acls(&AclFilter::default()).await;
@@ -23,40 +23,40 @@ pub(super) async fn list(parts: Parts) -> String {
     serde_json::to_string(&report).expect("a report is plain data")
 }
 
-pub(super) async fn create(parts: Parts, Path(name): Path<String>, body: String) -> Result<&'static str, Refused> {
+pub(super) async fn create(parts: Parts, Path(name): Path<String>, body: String) -> Result<&'static str, HttpError> {
     let change = read(&body)?;
     let secret = change.secret.ok_or_else(|| (StatusCode::BAD_REQUEST, "a new user needs a secret\n".to_owned()))?;
     let user =
         User { secret, user_type: change.user_type.unwrap_or_default(), status: change.status.unwrap_or_default() };
     let user_type = user.user_type;
-    parts.broker.create_user(&name, user).await.map_err(refused)?;
-    tracing::info!(user = name, ?user_type, "an operator has created a user");
+    parts.broker.create_user(&name, user).await.map_err(http_error)?;
+    tracing::info!(user = name, ?user_type, "user created by operator");
     Ok("done\n")
 }
 
-pub(super) async fn alter(parts: Parts, Path(name): Path<String>, body: String) -> Result<&'static str, Refused> {
+pub(super) async fn alter(parts: Parts, Path(name): Path<String>, body: String) -> Result<&'static str, HttpError> {
     let UserChange { secret, user_type, status } = read(&body)?;
     let has_new_secret = secret.is_some();
-    parts.broker.alter_user(&name, UserEdit { secret, user_type, status }).await.map_err(refused)?;
-    tracing::info!(user = name, ?user_type, ?status, has_new_secret, "an operator has altered a user");
+    parts.broker.alter_user(&name, UserEdit { secret, user_type, status }).await.map_err(http_error)?;
+    tracing::info!(user = name, ?user_type, ?status, has_new_secret, "user altered by operator");
     Ok("done\n")
 }
 
-pub(super) async fn delete(parts: Parts, Path(name): Path<String>) -> Result<&'static str, Refused> {
-    parts.broker.delete_user(&name).await.map_err(refused)?;
-    tracing::info!(user = name, "an operator has deleted a user");
+pub(super) async fn delete(parts: Parts, Path(name): Path<String>) -> Result<&'static str, HttpError> {
+    parts.broker.delete_user(&name).await.map_err(http_error)?;
+    tracing::info!(user = name, "user deleted by operator");
     Ok("done\n")
 }
 
-/// What is wrong is named by its place alone: the text may hold a secret.
-fn read(body: &str) -> Result<UserChange, Refused> {
+/// Parses the body. Errors give only the position, because the text may contain a secret.
+fn read(body: &str) -> Result<UserChange, HttpError> {
     serde_json::from_str(body).map_err(|error| {
-        let place = format!("the body is not as expected at column {}\n", error.column());
+        let place = format!("invalid request body at column {}\n", error.column());
         (StatusCode::BAD_REQUEST, place)
     })
 }
 
-fn refused(error: UserError) -> Refused {
+fn http_error(error: UserError) -> HttpError {
     let status = match &error {
         UserError::Unknown(_) => StatusCode::NOT_FOUND,
         UserError::Exists(_) => StatusCode::CONFLICT,

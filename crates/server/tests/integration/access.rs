@@ -1,4 +1,5 @@
-//! Users and ACLs over a real node: made with the commands, proved by RocketMQ's signatures, seen by Kafka's calls.
+//! Users and ACLs on a real node: created with the CLI, enforced on signed RocketMQ requests, listed through Kafka's
+//! API.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -45,7 +46,7 @@ impl Commands<'_> {
     }
 }
 
-/// The time as clients for Java write it.
+/// The current time in the Java client's format.
 fn date_time() -> String {
     let seconds = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
     let output = Command::new("date").args(["-u", "-d", &format!("@{seconds}"), "+%Y%m%dT%H%M%SZ"]).output().unwrap();
@@ -155,7 +156,7 @@ fn users_outlive_a_restart_and_the_first_one_is_made_once() {
     assert_eq!(send(&cluster, Some(("admin", ADMIN_SECRET)), "t").code(), Code::Unauthorized);
 }
 
-/// The status line of the answer.
+/// The status line of the response.
 fn create_user(cluster: &Cluster, name: &str, header: &str) -> String {
     let body = r#"{"secret":"a-good-secret","type":"super"}"#;
     let length = body.len();
@@ -167,7 +168,7 @@ fn create_user(cluster: &Cluster, name: &str, header: &str) -> String {
     answer.lines().next().unwrap().to_owned()
 }
 
-/// An operator's browser sends such a request for any page, and asks nobody before.
+/// Any web page can make an operator's browser send this request, without a CORS preflight.
 #[test]
 fn a_web_page_makes_no_users() {
     let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 1, tables: "" });

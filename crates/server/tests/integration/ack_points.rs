@@ -1,5 +1,5 @@
-//! The four durability modes show their ack points over real processes: one node's disk is slow, or two are, and what
-//! waits for that disk waits, and nothing else does. `DESIGN.md`, section 4.
+//! Ack points of the four durability modes, with real processes. One or two nodes have a slow disk, and only the modes
+//! that wait for those disks slow down.
 //!
 //! ```text
 //!                                     s/s       s/a       a/s       a/a
@@ -19,10 +19,10 @@ const SLOW_MIN: Duration = Duration::from_millis(250);
 const RECORD_INTERVAL: Duration = Duration::from_millis(100);
 const RECORDS: usize = 24;
 const MEASUREMENTS_MAX: usize = 3;
-/// The system group's first choice.
+/// The system group's preferred leader.
 const LEADER: u64 = 0;
 
-/// A candidate must flush its vote well within an election time-out.
+/// A candidate must flush its vote well within an election timeout.
 const TIMES: &str =
     "[raft]\nheartbeat_interval_ms = 100\nelection_timeout_min_ms = 1500\nelection_timeout_max_ms = 2000\n";
 const QUICK: &str = "";
@@ -44,7 +44,7 @@ impl Speed {
         }
     }
 
-    /// The shortest of some measurements: the machine may make everything slow for a while, and nothing can make it quick.
+    /// The minimum of several measurements. A busy machine can only make them slower.
     fn measured(self, mut p50: impl FnMut() -> Duration) -> Duration {
         let first = p50();
         (1..MEASUREMENTS_MAX).fold(first, |best, _| if self.fits(best) { best } else { best.min(p50()) })
@@ -97,7 +97,7 @@ fn each_mode_waits_for_its_own_ack_point() {
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
-/// A cluster whose leader is where the case wants it, with a topic per mode.
+/// A cluster with the leader that the case needs, and one topic per mode.
 fn start(case: &Case) -> Cluster {
     // One broker group, so that one node leads everything.
     let mut cluster = Cluster::down(Layout { nodes: 3, broker_groups: 1, tables: "" });
@@ -120,7 +120,7 @@ fn leads_everything(client: &mut Client) -> bool {
     MODES.iter().all(|mode| client.leader(mode) == Some(LEADER))
 }
 
-/// The p50 of each mode. The modes run side by side: none may make another wait.
+/// The p50 latency of each mode. The modes run concurrently and must not delay each other.
 fn measure(cluster: &Cluster, expected: [Speed; 4]) -> Vec<Duration> {
     let of_mode = |mode: &str, expected: Speed| {
         let mut client = cluster.node(LEADER).client();
@@ -145,7 +145,7 @@ fn median(produced: &[Produced]) -> Duration {
     times[times.len() / 2]
 }
 
-/// The next batch after the change is answered where the new mode says.
+/// The first batch after the change is acknowledged at the new mode's ack point.
 fn a_topic_changes_its_mode_while_it_is_used(cluster: &Cluster) {
     const TOPIC: &str = MODES[1];
     let mut client = cluster.node(LEADER).client();
@@ -163,23 +163,23 @@ fn a_topic_changes_its_mode_while_it_is_used(cluster: &Cluster) {
     assert_eq!(client.fetch_all(TOPIC).len(), count, "every change keeps what was there");
 }
 
-/// The followers' disks take 300 ms and they say nothing before: a read that was answered within 250 ms of the produce
-/// request came before any follower could have told the leader that it has the record.
+/// Followers take 300 ms to flush and send no received marks. A fetch that completes within 250 ms of the produce
+/// request therefore precedes any follower's acknowledgement.
 fn an_acknowledged_record_is_invisible_until_a_follower_has_it(cluster: &Cluster) {
     const TOPIC: &str = MODES[3];
     let mut client = cluster.node(LEADER).client();
     let mut looks = 0;
-    wait_for("a look that was quick enough to mean something", Duration::from_secs(10), || {
+    wait_for("a fetch fast enough to be conclusive", Duration::from_secs(10), || {
         let begin = Instant::now();
-        let produced = client.produce(TOPIC, "invisible").expect("an answer to Produce");
+        let produced = client.produce(TOPIC, "invisible").expect("a response to Produce");
         assert_eq!(produced.error_code, 0);
-        let early = client.fetch(TOPIC, produced.offset, Duration::ZERO).expect("an answer to Fetch");
+        let early = client.fetch(TOPIC, produced.offset, Duration::ZERO).expect("a response to Fetch");
         let quick = begin.elapsed() < SLOW_MIN;
         if quick {
             looks += 1;
             assert!(early.values.is_empty() && early.high_watermark <= produced.offset, "{early:?} after {produced:?}");
         }
-        let late = client.fetch(TOPIC, produced.offset, Duration::from_secs(10)).expect("an answer to Fetch");
+        let late = client.fetch(TOPIC, produced.offset, Duration::from_secs(10)).expect("a response to Fetch");
         assert_eq!(late.values, ["invisible"], "an acknowledged record becomes visible");
         assert!(begin.elapsed() >= SLOW_MIN, "visible after {:?}, before a follower had it", begin.elapsed());
         looks >= 3

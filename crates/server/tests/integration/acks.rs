@@ -1,4 +1,4 @@
-//! What `acks`, the request's time-out and `min.insync.replicas` mean on three nodes. Kafka 4.4.0 is the specification.
+//! Semantics of `acks`, the request timeout and `min.insync.replicas` on three nodes. Kafka 4.4.0 is the specification.
 
 use std::time::Duration;
 

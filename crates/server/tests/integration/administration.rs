@@ -1,6 +1,6 @@
-//! What administrators change is replicated: it holds on every node, and after the node that did it is gone.
+//! Admin changes are replicated: they apply on every node and survive the loss of the node that made them.
 //!
-//! Method: clusters of real processes, asked over the Kafka protocol; what happens by itself is awaited.
+//! The tests send Kafka requests to clusters of real processes and poll for asynchronous effects.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ fn name(name: &str) -> TopicName {
     TopicName(text(name))
 }
 
-/// A leader that stands still for a while stays one.
+/// Timeouts with which a briefly paused leader stays the leader.
 const CALM: &str =
     "[raft]\nheartbeat_interval_ms = 100\nelection_timeout_min_ms = 2500\nelection_timeout_max_ms = 3000\n";
 
@@ -42,7 +42,7 @@ fn cluster(nodes: u64, tables: &'static str) -> Cluster {
     Cluster::start(Layout { nodes, broker_groups: 4, tables })
 }
 
-/// A client of the topic's leader, asked of a node that runs.
+/// A client of the topic's leader, discovered through a running node.
 fn leader_of(cluster: &Cluster, asked: u64, topic: &str) -> (u64, Client) {
     let mut leader = None;
     wait_for(&format!("a leader of {topic}"), LIMIT, || {
@@ -58,7 +58,7 @@ fn coordinator_of(cluster: &Cluster, asked: u64, group: &str) -> (u64, Client) {
     let request = FindCoordinatorRequest::default().with_coordinator_keys(vec![text(group)]);
     let mut found = None;
     wait_for(&format!("a coordinator of {group}"), LIMIT, || {
-        let response = cluster.node(asked).client().call(4, &request).expect("an answer to FindCoordinator");
+        let response = cluster.node(asked).client().call(4, &request).expect("a response to FindCoordinator");
         let coordinator = &response.coordinators[0];
         found = u64::try_from(coordinator.node_id.0).ok().filter(|id| cluster.node(*id).has_started());
         coordinator.error_code == 0 && found.is_some()
@@ -78,7 +78,7 @@ fn try_commit(client: &mut Client, group: &str, topic: &str) -> i16 {
         .with_group_id(GroupId(text(group)))
         .with_generation_id_or_member_epoch(-1)
         .with_topics(vec![topic]);
-    let response = client.call(8, &request).expect("an answer to OffsetCommit");
+    let response = client.call(8, &request).expect("a response to OffsetCommit");
     response.topics[0].partitions[0].error_code
 }
 
@@ -87,7 +87,7 @@ fn groups(cluster: &Cluster) -> Vec<String> {
     let mut all = Vec::new();
     for id in (0..3).filter(|id| cluster.node(*id).has_started()) {
         let response = cluster.node(id).client().call(5, &ListGroupsRequest::default());
-        let response = response.expect("an answer to ListGroups");
+        let response = response.expect("a response to ListGroups");
         all.extend(response.groups.iter().map(|group| group.group_id.to_string()));
     }
     all
@@ -97,7 +97,7 @@ fn earliest(client: &mut Client, topic: &str) -> (i16, i64) {
     let partition = ListOffsetsPartition::default().with_timestamp(EARLIEST);
     let topic = ListOffsetsTopic::default().with_name(name(topic)).with_partitions(vec![partition]);
     let request = ListOffsetsRequest::default().with_topics(vec![topic]);
-    let response = client.call(5, &request).expect("an answer to ListOffsets");
+    let response = client.call(5, &request).expect("a response to ListOffsets");
     let found = &response.topics[0].partitions[0];
     (found.error_code, found.offset)
 }
@@ -108,12 +108,12 @@ fn deleted_records_and_groups_stay_deleted_when_their_leaders_are_gone() {
     cluster.node(0).client().create_topic("t", &[]);
     let (leader, mut client) = leader_of(&cluster, 0, "t");
     for value in 0..5 {
-        assert_eq!(client.produce("t", &value.to_string()).expect("an answer to Produce").error_code, 0);
+        assert_eq!(client.produce("t", &value.to_string()).expect("a response to Produce").error_code, 0);
     }
     let partition = DeleteRecordsPartition::default().with_offset(3);
     let topic = DeleteRecordsTopic::default().with_name(name("t")).with_partitions(vec![partition]);
     let request = DeleteRecordsRequest::default().with_topics(vec![topic]).with_timeout_ms(20_000);
-    let response = client.call(2, &request).expect("an answer to DeleteRecords");
+    let response = client.call(2, &request).expect("a response to DeleteRecords");
     let deleted = &response.topics[0].partitions[0];
     assert_eq!((deleted.error_code, deleted.low_watermark), (0, 3));
     assert_eq!(earliest(&mut client, "t"), (0, 3));
@@ -123,7 +123,7 @@ fn deleted_records_and_groups_stay_deleted_when_their_leaders_are_gone() {
     assert_eq!(groups(&cluster), ["gone"], "one node lists it");
     let request = DeleteGroupsRequest::default().with_groups_names(vec![GroupId(text("gone"))]);
     let delete =
-        |client: &mut Client| client.call(2, &request).expect("an answer to DeleteGroups").results[0].error_code;
+        |client: &mut Client| client.call(2, &request).expect("a response to DeleteGroups").results[0].error_code;
     let elsewhere = (0..3).find(|id| *id != coordinator).expect("three nodes");
     assert_eq!(delete(&mut cluster.node(elsewhere).client()), ResponseError::NotCoordinator.code());
     assert_eq!(delete(&mut client), 0);
@@ -148,7 +148,7 @@ fn deleted_records_and_groups_stay_deleted_when_their_leaders_are_gone() {
     });
 }
 
-/// Seed 34002519 of the simulation: what a node knew of the topic before it was made again is no reason to refuse anything.
+/// Simulation seed 34002519: stale metadata from before a topic was recreated must not cause rejections.
 #[test]
 fn a_node_whose_catalog_is_behind_changes_topics_by_the_newest_one() {
     let cluster = cluster(3, "");
@@ -156,7 +156,7 @@ fn a_node_whose_catalog_is_behind_changes_topics_by_the_newest_one() {
     let grow = |client: &mut Client, count: i32| {
         let topic = CreatePartitionsTopic::default().with_name(name("t")).with_count(count).with_assignments(None);
         let request = CreatePartitionsRequest::default().with_topics(vec![topic]).with_timeout_ms(20_000);
-        client.call(3, &request).expect("an answer to CreatePartitions").results[0].error_code
+        client.call(3, &request).expect("a response to CreatePartitions").results[0].error_code
     };
     client.create_topic("t", &[]);
     assert_eq!(grow(&mut client, 6), 0);
@@ -164,11 +164,11 @@ fn a_node_whose_catalog_is_behind_changes_topics_by_the_newest_one() {
     cluster.node(2).pause();
     let state = DeleteTopicState::default().with_name(Some(name("t")));
     let request = DeleteTopicsRequest::default().with_topics(vec![state]).with_timeout_ms(20_000);
-    assert_eq!(client.call(6, &request).expect("an answer to DeleteTopics").responses[0].error_code, 0);
+    assert_eq!(client.call(6, &request).expect("a response to DeleteTopics").responses[0].error_code, 0);
     client.create_topic("t", &[]);
     std::thread::scope(|scope| {
         let growing = scope.spawn(|| grow(&mut late, 6));
-        // So that it has the request before anything else.
+        // Ensures that the node sees this request first.
         std::thread::sleep(Duration::from_millis(200));
         cluster.node(2).resume();
         assert_eq!(growing.join().expect("no panic"), 0);
@@ -183,22 +183,22 @@ fn a_topic_has_its_new_partitions_on_every_node_as_soon_as_that_is_answered() {
     let request = CreatePartitionsRequest::default().with_topics(vec![topic]).with_timeout_ms(20_000);
     let mut client = cluster.node(1).client();
     let grow = |client: &mut Client, request: &CreatePartitionsRequest| {
-        client.call(3, request).expect("an answer to CreatePartitions").results[0].error_code
+        client.call(3, request).expect("a response to CreatePartitions").results[0].error_code
     };
     assert_eq!(grow(&mut client, &request.clone().with_validate_only(true)), 0);
     assert_eq!(grow(&mut client, &request), 0);
     assert_eq!(grow(&mut client, &request), ResponseError::InvalidPartitions.code());
     let wanted = MetadataRequestTopic::default().with_name(Some(name("t")));
     let metadata = MetadataRequest::default().with_topics(Some(vec![wanted])).with_allow_auto_topic_creation(false);
-    let found = client.call(12, &metadata).expect("an answer to Metadata");
+    let found = client.call(12, &metadata).expect("a response to Metadata");
     assert_eq!(found.topics[0].partitions.len(), 6);
     for id in 0..3 {
         wait_for(&format!("node {id} knows six partitions"), LIMIT, || {
-            let found = cluster.node(id).client().call(12, &metadata).expect("an answer to Metadata");
+            let found = cluster.node(id).client().call(12, &metadata).expect("a response to Metadata");
             found.topics[0].partitions.len() == 6
         });
     }
-    // What was answered can be used: the node that answered knows every hosting group's word.
+    // The result is usable immediately: the responding node has the confirmation of every hosting group.
     for partition in found.topics[0].partitions.iter() {
         assert!(partition.leader_id.0 >= 0, "every partition has a leader");
         let data =
@@ -208,7 +208,7 @@ fn a_topic_has_its_new_partitions_on_every_node_as_soon_as_that_is_answered() {
         // Leadership may have moved meanwhile.
         wait_for(&format!("partition {} takes records", partition.partition_index), LIMIT, || {
             (0..3).any(|node| {
-                let response = cluster.node(node).client().call(9, &request).expect("an answer to Produce");
+                let response = cluster.node(node).client().call(9, &request).expect("a response to Produce");
                 response.responses[0].partition_responses[0].error_code == 0
             })
         });
@@ -230,7 +230,7 @@ fn an_assignment_chooses_preferred_leaders() {
             .with_replication_factor(-1)
             .with_assignments((0..).zip(lists).map(list).collect());
         let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(20_000);
-        let answer = client.call(7, &request).expect("an answer to CreateTopics");
+        let answer = client.call(7, &request).expect("a response to CreateTopics");
         let answer = &answer.topics[0];
         (answer.error_code, answer.error_message.as_ref().map(ToString::to_string).unwrap_or_default())
     };
@@ -242,10 +242,10 @@ fn an_assignment_chooses_preferred_leaders() {
     let lists = vec![CreatePartitionsAssignment::default().with_broker_ids(brokers(&[1]))];
     let topic = CreatePartitionsTopic::default().with_name(name("t")).with_count(5).with_assignments(Some(lists));
     let request = CreatePartitionsRequest::default().with_topics(vec![topic]).with_timeout_ms(20_000);
-    assert_eq!(client.call(3, &request).expect("an answer to CreatePartitions").results[0].error_code, 0);
+    assert_eq!(client.call(3, &request).expect("a response to CreatePartitions").results[0].error_code, 0);
     let wanted = MetadataRequestTopic::default().with_name(Some(name("t")));
     let metadata = MetadataRequest::default().with_topics(Some(vec![wanted])).with_allow_auto_topic_creation(false);
-    let found = client.call(12, &metadata).expect("an answer to Metadata");
+    let found = client.call(12, &metadata).expect("a response to Metadata");
     let mut first: Vec<_> =
         found.topics[0].partitions.iter().map(|p| (p.partition_index, p.replica_nodes[0].0)).collect();
     first.sort_unstable();
@@ -269,7 +269,7 @@ fn offsets_of_deleted_topics_expire_at_once() {
     cluster.node(0).client().create_topic("t", &[]);
     cluster.node(0).client().create_topic("stays", &[]);
     for (group, topic) in [("a", "t"), ("b", "t"), ("b", "stays")] {
-        // Coordinators move to their places in the first seconds.
+        // Coordinators move to their preferred nodes in the first seconds.
         wait_for("a commit", LIMIT, || try_commit(&mut coordinator_of(&cluster, 0, group).1, group, topic) == 0);
     }
     wait_for("both groups are listed", LIMIT, || {
@@ -279,7 +279,7 @@ fn offsets_of_deleted_topics_expire_at_once() {
     });
     let state = DeleteTopicState::default().with_name(Some(name("t")));
     let request = DeleteTopicsRequest::default().with_topics(vec![state]).with_timeout_ms(20_000);
-    let deleted = cluster.node(0).client().call(6, &request).expect("an answer to DeleteTopics");
+    let deleted = cluster.node(0).client().call(6, &request).expect("a response to DeleteTopics");
     assert_eq!(deleted.responses[0].error_code, 0);
     wait_for("both offsets are counted as expired", LIMIT, || {
         let counted = |id: u64| {
@@ -305,12 +305,12 @@ fn offsets_and_producers_expire_by_age() {
     let data = PartitionProduceData::default().with_records(Some(batch(Some(7))));
     let data = TopicProduceData::default().with_name(name("t")).with_partition_data(vec![data]);
     let request = ProduceRequest::default().with_acks(-1).with_timeout_ms(20_000).with_topic_data(vec![data]);
-    let response = client.call(9, &request).expect("an answer to Produce");
+    let response = client.call(9, &request).expect("a response to Produce");
     assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
     let producers = |client: &mut Client| {
         let topic = TopicRequest::default().with_name(name("t")).with_partition_indexes(vec![0]);
         let request = DescribeProducersRequest::default().with_topics(vec![topic]);
-        let response = client.call(0, &request).expect("an answer to DescribeProducers");
+        let response = client.call(0, &request).expect("a response to DescribeProducers");
         let partition = &response.topics[0].partitions[0];
         (partition.error_code == 0).then(|| partition.active_producers.iter().map(|p| p.producer_id.0).collect())
     };
@@ -325,16 +325,16 @@ fn offsets_and_producers_expire_by_age() {
     cluster.node_mut(0).start();
     cluster.wait_ready();
     let mut client = cluster.node(0).client();
-    wait_for("the producer is forgotten", LIMIT, || producers(&mut client) == Some(Vec::new()));
+    wait_for("the producer has expired", LIMIT, || producers(&mut client) == Some(Vec::new()));
     wait_for("the group is gone with its offset", LIMIT, || list(&mut client).is_empty());
 }
 
 fn list(client: &mut Client) -> Vec<String> {
-    let response = client.call(5, &ListGroupsRequest::default()).expect("an answer to ListGroups");
+    let response = client.call(5, &ListGroupsRequest::default()).expect("a response to ListGroups");
     response.groups.iter().map(|group| group.group_id.to_string()).collect()
 }
 
-/// Nobody knows the age of records whose producer sent no timestamp; other old records go.
+/// Records without a timestamp have no known age and are kept. Other old records are deleted.
 #[test]
 fn records_without_a_timestamp_do_not_expire() {
     let cluster = cluster(1, "[broker]\nretention_check_interval_ms = 50\n");
@@ -344,7 +344,7 @@ fn records_without_a_timestamp_do_not_expire() {
         let mut builder = BatchBuilder::new();
         builder.push(timestamp, None, Some(b"value")).expect("a small record");
         let records = builder.build().expect("a record").into_bytes();
-        assert_eq!(client.produce_records(topic, 0, records).expect("an answer").error_code, 0, "{topic}");
+        assert_eq!(client.produce_records(topic, 0, records).expect("a response").error_code, 0, "{topic}");
     }
     wait_for("the old record is gone", LIMIT, || earliest(&mut client, "old") == (0, 1));
     assert_eq!(earliest(&mut client, "timeless"), (0, 0));
@@ -357,8 +357,8 @@ fn an_election_gives_a_partition_back_to_its_first_replica() {
     let wanted = MetadataRequestTopic::default().with_name(Some(name("t")));
     let metadata = MetadataRequest::default().with_topics(Some(vec![wanted])).with_allow_auto_topic_creation(false);
     let seen_by = |cluster: &Cluster, id: u64| {
-        let found = cluster.node(id).client().call(12, &metadata).expect("an answer to Metadata");
-        // A node that has not heard of the topic yet knows no partition of it.
+        let found = cluster.node(id).client().call(12, &metadata).expect("a response to Metadata");
+        // A node that has not seen the topic yet reports no partitions.
         let partition = found.topics[0].partitions.first();
         let leader = partition.map_or(-2, |partition| partition.leader_id.0);
         (leader, partition.and_then(|partition| partition.replica_nodes.first()).map_or(-1, |node| node.0))
@@ -378,7 +378,7 @@ fn an_election_gives_a_partition_back_to_its_first_replica() {
             .with_timeout_ms(5_000)
     };
     let elect = |cluster: &Cluster, kind: i8| {
-        let response = cluster.node(asked).client().call(2, &election(kind)).expect("an answer to ElectLeaders");
+        let response = cluster.node(asked).client().call(2, &election(kind)).expect("a response to ElectLeaders");
         response.replica_election_results[0].partition_result[0].error_code
     };
     let not_needed = ResponseError::ElectionNotNeeded.code();
@@ -392,7 +392,7 @@ fn an_election_gives_a_partition_back_to_its_first_replica() {
     assert_eq!(elect(&cluster, 1), not_needed, "it has a leader");
     cluster.node_mut(first).start();
     cluster.wait_ready();
-    // Nodes give leadership back by themselves too, so it may have happened already.
+    // The leader balancer may already have moved leadership back.
     wait_for("the first replica is elected", LIMIT, || [0, not_needed].contains(&elect(&cluster, 0)));
     assert_eq!(seen_by(&cluster, asked).0, first as i32);
 }
@@ -408,7 +408,7 @@ fn the_quorum_of_the_catalog_is_described_by_every_node() {
             .with_partitions(vec![partition]);
         let request = DescribeQuorumRequest::default().with_topics(vec![topic]);
         wait_for(&format!("node {id} sees three replicas in step"), LIMIT, || {
-            let response = cluster.node(id).client().call(2, &request).expect("an answer to DescribeQuorum");
+            let response = cluster.node(id).client().call(2, &request).expect("a response to DescribeQuorum");
             let Some(topic) = response.topics.first() else { return false };
             let quorum = &topic.partitions[0];
             let in_step = |voter: &&describe_quorum_response::ReplicaState| voter.last_caught_up_timestamp > 0;

@@ -1,4 +1,4 @@
-//! Whoever sends much or reads nothing is slowed down: the node's memory stays bounded, and others are served.
+//! Backpressure: clients that flood or never read are throttled, memory stays bounded, and other clients are served.
 
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -18,8 +18,8 @@ fn start(tables: &'static str) -> Cluster {
     cluster
 }
 
-/// A consumer that asks for everything many times and reads nothing has one answer computed at a time, not one for each of its
-/// requests; and many of them have a bound together.
+/// A consumer that sends many large fetches and never reads gets one response built at a time. Many such consumers
+/// share one memory bound.
 #[test]
 fn consumers_that_read_nothing_cost_few_answers() {
     const RECORDS: usize = 24;
@@ -30,7 +30,7 @@ fn consumers_that_read_nothing_cost_few_answers() {
     let value = "v".repeat(900_000);
     let mut client = cluster.node(0).client();
     for _ in 0..RECORDS {
-        assert_eq!(client.produce(GREEDY, &value).expect("an answer").error_code, 0);
+        assert_eq!(client.produce(GREEDY, &value).expect("a response").error_code, 0);
     }
     let before = cluster.node(0).resident_bytes();
     let mut slow: Vec<Client> = (0..CONSUMERS).map(|_| cluster.node(0).client()).collect();
@@ -47,17 +47,17 @@ fn consumers_that_read_nothing_cost_few_answers() {
     wait_for("the node has read the requests", LIMIT, || fetches() >= CONSUMERS);
     for i in 0..50 {
         let value = i.to_string();
-        let produced = client.produce(SMALL, &value).expect("an answer");
-        assert_eq!(client.fetch(SMALL, produced.offset, LIMIT).expect("an answer").values, [value]);
+        let produced = client.produce(SMALL, &value).expect("a response");
+        assert_eq!(client.fetch(SMALL, produced.offset, LIMIT).expect("a response").values, [value]);
     }
     let grown = cluster.node(0).resident_bytes().saturating_sub(before);
     assert!(grown < GROWTH_BYTES_MAX, "{} MiB", grown >> 20);
-    // Slow is not lost: who reads at last gets what it asked for.
+    // A consumer that finally reads still gets its responses.
     let answer = slow[0].answer_for_everything().expect("the answer is there");
     assert!(!answer.values.is_empty());
 }
 
-/// Producers that fill every queue they find, and one that sends a record at a time to another topic of the same broker group.
+/// Producers flood one topic while another producer sends single records to a topic in the same broker group.
 #[test]
 fn a_flood_on_one_topic_does_not_starve_another() {
     const PRODUCERS: usize = 16;
@@ -80,11 +80,11 @@ fn a_flood_on_one_topic_does_not_starve_another() {
         let begin = flooded.load(Ordering::Relaxed);
         let mut small = Client::connect(port).expect("the node accepts connections");
         for i in 0..RECORDS {
-            let produced = small.produce(SMALL, &i.to_string()).expect("an answer in time");
+            let produced = small.produce(SMALL, &i.to_string()).expect("a response in time");
             assert_eq!((produced.error_code, produced.offset), (0, i as i64));
         }
         let meanwhile = flooded.load(Ordering::Relaxed) - begin;
-        // In turn with the others, a record waits behind what each of them has sent before, and no longer.
+        // Scheduling is fair: a record waits only behind what each other producer sent before it.
         let fair = RECORDS * PRODUCERS * 40;
         assert!(meanwhile > 0 && meanwhile < fair, "{meanwhile} of the flood went before {RECORDS} records");
         drop(end_with);
@@ -94,7 +94,7 @@ fn a_flood_on_one_topic_does_not_starve_another() {
     assert!(cluster.node_mut(0).is_running() && cluster.node(0).is_healthy());
 }
 
-/// Ends the flood also when an assertion fails, else the threads would never be joined.
+/// Stops the flood on drop, so that the threads are joined even after a failed assertion.
 struct EndWith<'a>(&'a AtomicBool);
 
 impl Drop for EndWith<'_> {
@@ -103,7 +103,7 @@ impl Drop for EndWith<'_> {
     }
 }
 
-/// More connections than the process may have files: those that are too many are closed, the rest of the node has its files.
+/// With more connections than the open file limit allows, the excess is closed and the node keeps its file descriptors.
 #[test]
 fn a_flood_of_connections_leaves_the_node_its_files() {
     const FILES: u64 = 400;
@@ -123,10 +123,10 @@ fn a_flood_of_connections_leaves_the_node_its_files() {
     // Every record needs a segment of its own, every segment a file.
     let value = "v".repeat(900_000);
     for i in 0..20 {
-        let produced = client.produce(SMALL, &value).expect("an answer");
+        let produced = client.produce(SMALL, &value).expect("a response");
         assert_eq!((produced.error_code, produced.offset), (0, i));
     }
     drop(open);
     wait_for("others are served again", LIMIT, || cluster.node(0).is_healthy());
-    assert_eq!(cluster.node(0).client().produce(SMALL, "after").expect("an answer").error_code, 0);
+    assert_eq!(cluster.node(0).client().produce(SMALL, "after").expect("a response").error_code, 0);
 }

@@ -1,4 +1,4 @@
-//! A cluster is backed up under load, and another one is made of it.
+//! Backup of a cluster under load, and restore into a new cluster.
 
 use std::fs;
 use std::sync::atomic::AtomicBool;
@@ -38,7 +38,7 @@ fn a_restored_cluster_has_everything_up_to_the_backup() {
     old.node(0).client().create_topic(TOPIC, &[]);
     let kafka = |cluster: &Cluster| format!("127.0.0.1:{}", cluster.node(0).ports.kafka);
     let grpc = old.node(1).grpc_address();
-    // Several segments before the backup, and a load while it is made.
+    // Several segments before the backup, and load during it.
     let value = "v".repeat(100_000);
     for i in 0..40 {
         assert_eq!(old.produce(TOPIC, &format!("{i} {value}")).error_code, 0);
@@ -61,7 +61,7 @@ fn a_restored_cluster_has_everything_up_to_the_backup() {
     std::thread::scope(|scope| {
         let load = scope.spawn(|| produce_until(&old, TOPIC, &stop));
         let ending = Ending(&stop);
-        // Nobody listens at the first address: the next one is asked.
+        // The first address is unreachable, so the command tries the next.
         let nodes = format!("127.0.0.1:1,{grpc}");
         let said = succeeds(&["cluster", "backup", "--node", &nodes, "--to", &backup_dir]);
         assert!(said.contains("broker group 0: up to log index") && said.contains(&grpc), "{said}");
@@ -70,7 +70,7 @@ fn a_restored_cluster_has_everything_up_to_the_backup() {
     });
     is_refused(&["cluster", "backup", "--node", &grpc, "--to", &backup_dir], "is not empty");
 
-    // The old cluster runs on; the new one must not have anything to do with it.
+    // The old cluster keeps running, and the new one must stay isolated from it.
     let mut new = Cluster::down(LAYOUT);
     let config = new.node(0).config().display().to_string();
     is_refused(&["restore", "--from", &restored_dir, "--to", &restored_dir, "--config", &config], "has no backup.json");
@@ -79,7 +79,7 @@ fn a_restored_cluster_has_everything_up_to_the_backup() {
     is_refused(&["restore", "--from", &backup_dir, "--to", &restored_dir, "--config", &config], "is not empty");
     for id in 0..3 {
         let whole = succeeds(&["verify", "--data-dir", &restored.join(format!("node-{id}")).display().to_string()]);
-        assert!(whole.contains("whole"), "{whole}");
+        assert!(whole.contains("intact"), "{whole}");
         fs::rename(restored.join(format!("node-{id}")), new.node(id).data())
             .expect("the directory of a node that is down");
         new.node_mut(id).start();
@@ -90,7 +90,7 @@ fn a_restored_cluster_has_everything_up_to_the_backup() {
     let described = succeeds(&["group", "describe", "g", "--bootstrap", &kafka(&new), "--output", "json"]);
     let described: serde_json::Value = serde_json::from_str(&described).expect("JSON");
     assert_eq!(described["offsets"][0]["committed"], 40, "{described}");
-    // It goes on as any cluster does.
+    // The restored cluster works normally.
     let produced = new.produce(TOPIC, "after the restore");
     assert_eq!((produced.error_code, produced.offset), (0, after.len() as i64));
     let leader = new.node(0).client().leader(TOPIC).expect("a leader");
@@ -117,7 +117,7 @@ fn of_one_node_of_three_a_new_cluster_is_made_with_all_that_it_has() {
     for id in 0..3 {
         old.node_mut(id).kill();
     }
-    // Alone it commits nothing, so what it applies is what its state had when that was flushed last.
+    // A lone node commits nothing, so its applied position is that of its last state flush.
     old.node_mut(leader).start();
     let grpc = old.node(leader).grpc_address();
     let backup_dir = backup.display().to_string();
@@ -127,7 +127,7 @@ fn of_one_node_of_three_a_new_cluster_is_made_with_all_that_it_has() {
         said = run(&ask);
         said.0
     });
-    assert!(said.1.contains("behind what this node has applied"), "{}", said.1);
+    assert!(said.1.contains("not yet applied on this node"), "{}", said.1);
     assert!(!said.1.contains("broker group 1: up to log index 0,"), "{}", said.1);
     assert!(old.node_mut(leader).is_running());
 

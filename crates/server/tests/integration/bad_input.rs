@@ -1,5 +1,4 @@
-//! What is no request, half a request or too large a one on every port of a running node: it stays healthy and goes on serving,
-//! its memory does not grow with what strangers send.
+//! Malformed, truncated and oversized requests on every port. The node stays healthy and its memory stays bounded.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -11,11 +10,11 @@ use bytes::Bytes;
 const TOPIC: &str = "t";
 const LIMIT: Duration = Duration::from_secs(30);
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
-/// Memory that all of it together may cost.
+/// Maximum total memory growth.
 const GROWTH_BYTES_MAX: u64 = 128 << 20;
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// A port that strangers reach, by its name.
+/// A named port of the node.
 fn ports(cluster: &Cluster) -> [(&'static str, u16); 4] {
     let ports = cluster.node(0).ports;
     [("kafka", ports.kafka), ("rocketmq", ports.rocketmq), ("http", ports.http), ("grpc", ports.grpc)]
@@ -28,7 +27,7 @@ fn connect(port: u16) -> TcpStream {
     stream
 }
 
-/// Sends bytes, as many as the node takes, and gives the beginning of what it answers until it closes or says no more.
+/// Sends as many bytes as the node accepts. Returns the start of the response, up to a close or a timeout.
 fn answer_to(port: u16, bytes: &[u8]) -> Vec<u8> {
     let mut stream = connect(port);
     // The node may close before it has read everything.
@@ -37,7 +36,7 @@ fn answer_to(port: u16, bytes: &[u8]) -> Vec<u8> {
     read_to_end(&mut stream)
 }
 
-/// What comes until the node closes.
+/// Reads until the node closes the connection.
 fn read_to_end(stream: &mut TcpStream) -> Vec<u8> {
     let mut answer = vec![0; 4_096];
     let mut read = 0;
@@ -53,7 +52,7 @@ fn read_to_end(stream: &mut TcpStream) -> Vec<u8> {
     answer
 }
 
-/// Bytes that look like noise and are the same in every run.
+/// Deterministic pseudo-random bytes.
 fn noise(bytes: usize, seed: u64) -> Vec<u8> {
     let mut state = seed;
     let next = || {
@@ -79,7 +78,7 @@ fn http2(frames: &[Vec<u8>]) -> Vec<u8> {
     bytes
 }
 
-/// What no port can make sense of.
+/// Input that is invalid on every port.
 fn nonsense() -> Vec<(String, Vec<u8>)> {
     let mut cases: Vec<(String, Vec<u8>)> = [
         ("nothing", &b""[..]),
@@ -115,13 +114,13 @@ fn nonsense() -> Vec<(String, Vec<u8>)> {
     cases
 }
 
-/// The node is what it was: healthy, and it takes and gives records.
+/// Checks that the node is healthy and still serves produce and fetch requests.
 fn assert_serves(cluster: &mut Cluster, after: &str) {
     assert!(cluster.node_mut(0).is_running(), "the node ended after {after}");
     assert!(cluster.node(0).is_healthy(), "the node is not healthy after {after}");
-    let produced = cluster.node(0).client().produce(TOPIC, after).expect("an answer");
+    let produced = cluster.node(0).client().produce(TOPIC, after).expect("a response");
     assert_eq!(produced.error_code, 0, "after {after}");
-    let fetched = cluster.node(0).client().fetch(TOPIC, produced.offset, LIMIT).expect("an answer");
+    let fetched = cluster.node(0).client().fetch(TOPIC, produced.offset, LIMIT).expect("a response");
     assert_eq!(fetched.values, [after]);
     assert!(cluster.node(0).cluster_status().is_some(), "the port for calls between nodes answers after {after}");
 }
@@ -145,7 +144,7 @@ fn nonsense_on_any_port_disturbs_nobody() {
     assert!(!said.contains("panicked"), "{said}");
 }
 
-/// Connections that say half of something and stay are many, and cost little.
+/// Many idle connections with partial requests use little memory.
 #[test]
 fn clients_that_never_finish_a_request_keep_nobody_out() {
     const CONNECTIONS: usize = 200;
@@ -153,7 +152,7 @@ fn clients_that_never_finish_a_request_keep_nobody_out() {
     cluster.node(0).client().create_topic(TOPIC, &[]);
     assert_serves(&mut cluster, "nothing");
     let before = cluster.node(0).resident_bytes();
-    // Kafka: the beginning of a frame of 90 MiB, most of what is allowed. RocketMQ: the beginning of a TLS handshake.
+    // Kafka: the start of a 90 MiB frame, near the limit. RocketMQ: the start of a TLS handshake.
     let halves: [&[u8]; 4] =
         [b"\x05\xa0\0\0\0\0\0\x09", b"\x16\x03\x01\x02\0\x01", b"GET /health HTTP/1.1\r\nHo", &HTTP2_PREFACE[..20]];
     let mut open = Vec::new();
@@ -175,7 +174,7 @@ fn clients_that_never_finish_a_request_keep_nobody_out() {
     });
 }
 
-/// What is a request and cannot be granted is answered with an error of its own, and the connection goes on.
+/// A well-formed but invalid request gets a specific error, and the connection stays open.
 #[test]
 fn wrong_topics_and_batches_are_refused_one_by_one() {
     const CORRUPT_MESSAGE: i16 = 2;
@@ -191,7 +190,7 @@ fn wrong_topics_and_batches_are_refused_one_by_one() {
     let half = good.slice(..good.len() / 2);
     let nonsense = Bytes::from(noise(500, 1));
     let cases = [
-        ("a damaged batch", TOPIC, 0, damaged.into(), &[CORRUPT_MESSAGE][..]),
+        ("a corrupt batch", TOPIC, 0, damaged.into(), &[CORRUPT_MESSAGE][..]),
         ("half a batch", TOPIC, 0, half, &[INVALID_RECORD]),
         ("noise", TOPIC, 0, nonsense, &[INVALID_RECORD]),
         ("no batch", TOPIC, 0, Bytes::new(), &[INVALID_RECORD]),
@@ -201,10 +200,10 @@ fn wrong_topics_and_batches_are_refused_one_by_one() {
         ("a negative partition", TOPIC, -1, good.clone(), &[UNKNOWN_TOPIC_OR_PARTITION]),
     ];
     for (what, topic, partition, records, expected) in cases {
-        let produced = client.produce_records(topic, partition, records).expect("an answer");
+        let produced = client.produce_records(topic, partition, records).expect("a response");
         assert!(expected.contains(&produced.error_code), "{what}: {}", produced.error_code);
     }
-    assert_eq!(client.produce_records(TOPIC, 0, good).expect("an answer").offset, 0, "nothing else was stored");
+    assert_eq!(client.produce_records(TOPIC, 0, good).expect("a response").offset, 0, "nothing else was stored");
     assert_eq!(client.fetch_all(TOPIC), ["good"]);
 }
 
@@ -213,7 +212,7 @@ fn http_says_what_it_does_not_have() {
     let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 1, tables: "" });
     let status = |path: &str| cluster.node(0).get(path).map(|(status, _)| status);
     assert_eq!(status("/nothing-here"), Some(404));
-    // The writing half stays open: a client that closes it before it has its answer has given up, as far as HTTP/1 is concerned.
+    // Keep the write half open: HTTP/1 treats a half-close before the response as a cancellation.
     let mut stream = connect(cluster.node(0).ports.http);
     stream.write_all(b"DELETE /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").expect("a request");
     let answer = read_to_end(&mut stream);

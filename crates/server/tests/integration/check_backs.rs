@@ -1,5 +1,5 @@
-//! A producer that is connected to a node which does not lead is asked how its transaction ends, and a question that nobody gets
-//! does not count. Three real nodes.
+//! Transaction checks on three real nodes. They reach a producer that is connected to a follower, and undelivered
+//! checks are not counted.
 
 use std::time::{Duration, Instant};
 
@@ -44,7 +44,7 @@ fn topic() -> Resource {
     Resource { resource_namespace: String::new(), name: TOPIC.to_owned() }
 }
 
-/// A producer as clients make them: it describes itself and listens.
+/// A producer that behaves like a real client: it sends its settings and listens for commands.
 struct Producer {
     client: Client,
     _to_node: mpsc::Sender<TelemetryCommand>,
@@ -80,11 +80,11 @@ impl Producer {
     async fn commit(&mut self, transaction_id: String) -> Code {
         let mut request = EndTransactionRequest { topic: Some(topic()), transaction_id, ..Default::default() };
         request.set_resolution(TransactionResolution::Commit);
-        self.client.end_transaction(request).await.expect("an answer").into_inner().status.expect("a status").code()
+        self.client.end_transaction(request).await.expect("a response").into_inner().status.expect("a status").code()
     }
 }
 
-/// Sends a half message whose producer is asked after a second. While leadership moves it is sent again, as clients do.
+/// Sends a half message whose first check is due after a second. Retries while leadership moves.
 async fn send_half(node: &Node, id: &str) {
     let mut system = SystemProperties {
         message_id: id.to_owned(),
@@ -98,12 +98,12 @@ async fn send_half(node: &Node, id: &str) {
         body: format!("body of {id}").into(),
         ..Message::default()
     };
-    // Another client than the producer's: it is no producer that could be asked.
+    // A separate client, which cannot receive transaction checks.
     let mut client = client(node, "sender@1").await;
     let end = Instant::now() + LIMIT;
     loop {
         let request = SendMessageRequest { messages: vec![message.clone()] };
-        let sent = client.send_message(request).await.expect("an answer").into_inner().status.expect("a status");
+        let sent = client.send_message(request).await.expect("a response").into_inner().status.expect("a status");
         if sent.code() == Code::Ok {
             return;
         }
@@ -111,10 +111,10 @@ async fn send_half(node: &Node, id: &str) {
     }
 }
 
-/// How often producers were asked about each open half message, as the nodes say that lead.
+/// The number of checks of each open half message, as the leaders report it.
 fn checks<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> Vec<u64> {
     let of = |node: &Node| {
-        let (status, report) = node.get("/transactions").expect("an answer");
+        let (status, report) = node.get("/transactions").expect("a response");
         assert_eq!(status, 200, "{report}");
         let report: serde_json::Value = serde_json::from_str(&report).expect("JSON");
         let rows = report["transactions"].as_array().expect("a list");
@@ -132,7 +132,7 @@ fn a_producer_is_asked_through_the_node_that_it_is_connected_to() {
 
     runtime.block_on(async {
         send_half(cluster.node(0), "01A").await;
-        // Nobody is there when the first question is due, and when it is due again.
+        // No producer is connected when the first two checks are due.
         tokio::time::sleep(Duration::from_secs(12)).await;
         assert_eq!(checks((0..3).map(|id| cluster.node(id))), [0]);
         let leader = kafka.leader(TOPIC).expect("a leader");
@@ -140,7 +140,7 @@ fn a_producer_is_asked_through_the_node_that_it_is_connected_to() {
         let mut producer = Producer::connect(cluster.node(other)).await;
         let question = producer.question().await;
         assert_eq!(question.message.expect("the message").body, "body of 01A");
-        crate::common::wait_for("the question counts", LIMIT, || checks([cluster.node(leader)]) == [1]);
+        crate::common::wait_for("the check is counted", LIMIT, || checks([cluster.node(leader)]) == [1]);
         assert_eq!(producer.commit(question.transaction_id).await, Code::Ok);
 
         // The same when another node leads.

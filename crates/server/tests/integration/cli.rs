@@ -1,4 +1,4 @@
-//! The commands over a cluster of real processes: what scripts rely on, that is, JSON, exit codes and sentences.
+//! CLI tests against real processes. They cover what scripts rely on: JSON, exit codes and messages.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Command, Output, Stdio};
@@ -17,7 +17,7 @@ fn start(nodes: u64) -> Cluster {
     Cluster::start(Layout { nodes, broker_groups: 2, tables: TABLES })
 }
 
-/// A cluster with its addresses as the commands want them.
+/// A cluster with its addresses formatted for the CLI.
 struct Commands<'a> {
     bootstrap: String,
     cluster: &'a Cluster,
@@ -126,7 +126,7 @@ fn topics_are_created_listed_described_altered_and_deleted() {
     assert_eq!(config("duolog.replication")["source"], "topic");
     assert_eq!(config("retention.ms")["source"], "default");
 
-    assert!(commands.fails(&["topic", "delete", "orders"]).contains("scripts say --yes"));
+    assert!(commands.fails(&["topic", "delete", "orders"]).contains("use --yes in scripts"));
     assert_eq!(commands.json(&["topic", "delete", "orders", "--yes"]), json!({"deleted": ["orders"]}));
     assert_eq!(commands.json(&["topic", "list"]).as_array().map(Vec::len), Some(1));
 }
@@ -150,7 +150,7 @@ fn wrong_input_is_answered_with_what_was_expected() {
         (&["topic", "alter", "t", "--partitions", "1"], "has 2 partitions, expected more"),
         (&["topic", "delete", "nothing", "--yes"], "topic list"),
         (&["consume", "nothing"], "topic list"),
-        (&["consume", "t", "--format", "%q"], "%q has no meaning"),
+        (&["consume", "t", "--format", "%q"], "%q is not supported"),
         (&["consume", "t", "--partition", "2"], "partitions 0 to 1"),
         (&["consume", "t", "--offset", "7"], "has offsets 0 to 0"),
         (&["produce", "t", "--partition", "5"], "partitions 0 to 1"),
@@ -158,7 +158,7 @@ fn wrong_input_is_answered_with_what_was_expected() {
         (&["group", "seek", "g", "--to-time", "yesterday"], "expected a time"),
         (&["topic", "list", "--timeout", "1", "--bootstrap", "127.0.0.1:1"], "cannot connect to 127.0.0.1:1"),
     ] {
-        // A later --bootstrap would be a repetition.
+        // `--bootstrap` must not be passed twice.
         let output = match arguments.contains(&"--bootstrap") {
             true => duolog(arguments),
             false => commands.output(arguments),
@@ -210,7 +210,7 @@ fn what_is_produced_is_consumed_with_keys_headers_and_offsets() {
     assert_eq!((&record["partition"], &record["offset"]), (&json!(1), &json!(0)));
     assert_eq!(record["headers"], json!([{"key": "h", "value": "1"}]));
 
-    // A wrong line ends the command; what came before is stored and counted.
+    // An invalid line aborts the command. Earlier lines are stored and counted.
     let output = commands.produce(&["t", "--key-separator", ":", "--partition", "0"], "a:1\nwrong\nb:2\n");
     let said = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{output:?}");
@@ -237,7 +237,7 @@ fn members_of_a_group_share_the_partitions_and_go_on_where_they_were() {
     values.dedup();
     assert_eq!(values.len(), 200, "every record came once");
 
-    // Two members at a time: records come to both, and SIGINT ends both cleanly.
+    // Two concurrent members both receive records, and both exit cleanly on SIGINT.
     let mut members: Vec<Child> = (0..2)
         .map(|_| commands.command(&["consume", "t", "--group", "pair", "--from-beginning"]).spawn().expect("it runs"))
         .collect();
@@ -356,7 +356,7 @@ fn a_closed_pipe_ends_every_command_silently() {
         let status = child.wait().expect("our child ends");
         assert!(status.success() && said.is_empty(), "{command:?}: {status}: {said}");
     }
-    // One that has nothing more to print notices it too.
+    // A consumer with nothing more to print also notices it.
     let mut child = with_bootstrap(&["consume", "t", "--from-beginning"]).spawn().expect("it runs");
     let mut reader = BufReader::new(child.stdout.take().expect("a pipe"));
     for _ in 0..20_000 {
@@ -380,16 +380,16 @@ fn health_has_three_exit_codes_and_says_why() {
     wait_for("the cluster is healthy", LIMIT, || health(&cluster) == healthy);
 
     cluster.node_mut(2).kill();
-    wait_for("a silent node is a degraded cluster", LIMIT, || {
+    wait_for("one unreachable node degrades the cluster", LIMIT, || {
         let (code, answer) = health(&cluster);
         let names_it = answer["reasons"][0].as_str().is_some_and(|reason| reason.contains("node 2"));
         code == Some(1) && answer["health"] == "degraded" && names_it
     });
 
     cluster.node_mut(1).kill();
-    wait_for("two silent nodes are no cluster", LIMIT, || {
+    wait_for("two unreachable nodes make the cluster unavailable", LIMIT, || {
         let (code, answer) = health(&cluster);
-        code == Some(2) && answer["reasons"].to_string().contains("1 of 3 voters answer")
+        code == Some(2) && answer["reasons"].to_string().contains("1 of 3 voters are reachable")
     });
 
     cluster.node_mut(0).kill();
@@ -399,7 +399,8 @@ fn health_has_three_exit_codes_and_says_why() {
 #[test]
 fn durability_shows_modes_promises_and_live_exposure() {
     let mut cluster = Cluster::down(Layout { nodes: 3, broker_groups: 1, tables: "" });
-    // Followers that say nothing before their slow flush: what the leader acknowledges alone stays exposed for a while.
+    // Followers send no marks before their slow flush, so records acknowledged by the leader alone stay at risk for a
+    // while.
     const TIMES: &str =
         "[raft]\nheartbeat_interval_ms = 100\nelection_timeout_min_ms = 1500\nelection_timeout_max_ms = 2000\n";
     for id in 0..3 {

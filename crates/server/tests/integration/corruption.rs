@@ -1,4 +1,4 @@
-//! A damaged byte in the middle of the log is found, named, not served and not cut away.
+//! A corrupt byte in the middle of the log is detected and reported. The entry is neither served nor truncated.
 
 use std::fs;
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ const TOPIC: &str = "t";
 const RECORDS: usize = 8;
 const RECORD_BYTES: usize = 300_000;
 const STORAGE_ERROR: i16 = 56;
-/// Also for a moment in which no quorum has confirmed the leader.
+/// Also returned while the leader has no valid lease.
 const NOT_LEADER: i16 = 6;
 const LIMIT: Duration = Duration::from_secs(30);
 
@@ -20,24 +20,24 @@ fn a_damaged_batch_is_named_and_neither_served_nor_cut_away() {
     let mut cluster = Cluster::start(Layout { nodes: 1, broker_groups: 1, tables });
     cluster.node(0).client().create_topic(TOPIC, &[]);
     for i in 0..RECORDS {
-        let produced = cluster.node(0).client().produce(TOPIC, &value(i)).expect("an answer");
+        let produced = cluster.node(0).client().produce(TOPIC, &value(i)).expect("a response");
         assert_eq!(produced.error_code, 0);
     }
-    // The third record, so that what lies around it is intact.
+    // Corrupt the third record, so that it has intact neighbours.
     let (damaged, _) = damage(&cluster, 0, &value(2));
     let before = fs::read(&damaged).expect("a segment");
 
     for _ in ["running", "restarted"] {
         let mut client = cluster.node(0).client();
-        let mut fetch = |offset| client.fetch(TOPIC, offset, Duration::ZERO).expect("an answer");
-        assert_eq!(fetch(0).values, [value(0), value(1)], "what lies before it is served");
+        let mut fetch = |offset| client.fetch(TOPIC, offset, Duration::ZERO).expect("a response");
+        assert_eq!(fetch(0).values, [value(0), value(1)], "earlier records are served");
         let refused = fetch(2);
         assert_eq!((refused.error_code, refused.values.len()), (STORAGE_ERROR, 0));
-        assert_eq!(fetch(3).values[0], value(3), "what lies behind it is served");
+        assert_eq!(fetch(3).values[0], value(3), "later records are served");
         let file = damaged.display().to_string();
         let said = cluster.node(0).output();
         assert!(said.contains(&format!("{file} is corrupt at byte")), "{said}");
-        assert_eq!(fs::read(&damaged).expect("a segment"), before, "nothing is cut away");
+        assert_eq!(fs::read(&damaged).expect("a segment"), before, "nothing is truncated");
 
         assert!(cluster.node_mut(0).terminate().success());
         cluster.node_mut(0).start();
@@ -58,14 +58,14 @@ fn three_nodes() -> (Cluster, u64) {
     (cluster, leader)
 }
 
-/// With other nodes the same damage is put back, by the first consumer that meets it.
+/// With other replicas, the first fetch that hits the corruption triggers a repair.
 #[test]
 fn a_damaged_batch_is_put_back_from_another_node() {
     let (cluster, leader) = three_nodes();
     let (file, whole) = damage(&cluster, leader, &value(2));
     let mut client = cluster.node(leader).client();
     wait_for("the damaged record is served", LIMIT, || {
-        let fetched = client.fetch(TOPIC, 2, Duration::ZERO).expect("an answer");
+        let fetched = client.fetch(TOPIC, 2, Duration::ZERO).expect("a response");
         assert!([0, STORAGE_ERROR, NOT_LEADER].contains(&fetched.error_code), "{fetched:?}");
         fetched.values.first().is_some_and(|found| *found == value(2))
     });
@@ -73,7 +73,7 @@ fn a_damaged_batch_is_put_back_from_another_node() {
     wait_for("the repair is flushed and told", LIMIT, || {
         let (_, metrics) = cluster.node(leader).get("/metrics").expect("metrics");
         metrics.contains("duolog_broker_group_repaired_entries_total{broker_group=\"0\"} 1")
-            && cluster.node(leader).output().contains("the damaged entry is whole again")
+            && cluster.node(leader).output().contains("repaired a corrupt log entry")
     });
 }
 
@@ -88,7 +88,7 @@ fn a_backup_waits_until_damage_is_put_back() {
     assert!(fs::read(&file).expect("a segment") == whole, "byte for byte");
 }
 
-/// Nobody else has the entry: what is left is worth a backup all the same.
+/// No other node has the entry, but the remaining data can still be backed up.
 #[test]
 fn the_last_node_is_backed_up_without_what_is_damaged() {
     let tables = "[log]\nsegment_size_bytes = 1048576\n[memory]\nlog_tail_bytes = 65536\n";
@@ -104,7 +104,7 @@ fn the_last_node_is_backed_up_without_what_is_damaged() {
     let grpc = old.node(0).grpc_address();
     let backup = duolog(&["cluster", "backup", "--node", &grpc, "--to", &path("backup"), "--with-uncommitted"]);
     let said = String::from_utf8_lossy(&[backup.stdout, backup.stderr].concat()).into_owned();
-    assert!(backup.status.success() && said.contains("without the records of 1 damaged"), "{said}");
+    assert!(backup.status.success() && said.contains("without the records of 1 corrupt"), "{said}");
     let numbers =
         |line: &str| -> Vec<u64> { line.split([' ', ',', ':']).filter_map(|word| word.parse().ok()).collect() };
     for group in said.lines().filter(|line| line.contains("up to log index")) {
@@ -120,19 +120,18 @@ fn the_last_node_is_backed_up_without_what_is_damaged() {
     new.node_mut(0).start();
     new.wait_ready();
     let mut client = new.node(0).client();
-    wait_for("what lies around it is served", LIMIT, || {
-        let mut fetch = |offset| client.fetch(TOPIC, offset, Duration::ZERO).expect("an answer");
+    wait_for("the other records are served", LIMIT, || {
+        let mut fetch = |offset| client.fetch(TOPIC, offset, Duration::ZERO).expect("a response");
         fetch(0).values == [value(0), value(1)] && fetch(3).values.first().is_some_and(|found| *found == value(3))
     });
-    assert_eq!(client.fetch(TOPIC, 2, Duration::ZERO).expect("an answer").error_code, STORAGE_ERROR);
+    assert_eq!(client.fetch(TOPIC, 2, Duration::ZERO).expect("a response").error_code, STORAGE_ERROR);
 }
 
 fn value(i: usize) -> String {
     format!("record {i} ").repeat(RECORD_BYTES / 9)
 }
 
-/// Flips a bit in the middle of the record with this value, in the file of a node's log that holds it. Gives the file, and its bytes
-/// before.
+/// Flips a bit in the record with this value in a node's log. Returns the file and its original bytes.
 fn damage(cluster: &Cluster, id: u64, value: &str) -> (PathBuf, Vec<u8>) {
     let log = cluster.node(id).data().join("groups/0/log");
     let segments = fs::read_dir(log).expect("a log").map(|file| file.expect("a file").path());

@@ -1,4 +1,4 @@
-//! Flipped bits in a replica's tables: found without anybody reading them, and the tables come back, from another node or from the log.
+//! Bit flips in a replica's tables. The scrubber detects them, and the state is recovered from another node or the log.
 
 use std::fs;
 use std::net::TcpListener;
@@ -29,7 +29,7 @@ fn assert_whole(cluster: &Cluster) {
     assert_eq!(cluster.fetch_all(TOPIC), (0..RECORDS).map(|number| format!("record {number}")).collect::<Vec<_>>());
 }
 
-/// Flips a bit at the beginning of each table file of a node that does not run.
+/// Flips a bit at the start of each table file of a stopped node.
 fn damage(cluster: &Cluster, node: u64) {
     let state = cluster.node(node).data().join("groups/0/state");
     let current = fs::read_to_string(state.join("CURRENT")).expect("CURRENT");
@@ -43,7 +43,7 @@ fn damage(cluster: &Cluster, node: u64) {
     }
 }
 
-/// Starts the node until it has repaired itself; it may end once, when it finds the damage.
+/// Restarts the node until it has repaired itself. It may exit once, when it detects the corruption.
 fn start_until_it_says(cluster: &mut Cluster, node: u64, sentence: &str) {
     for _ in 0..2 {
         cluster.node_mut(node).start();
@@ -54,7 +54,7 @@ fn start_until_it_says(cluster: &mut Cluster, node: u64, sentence: &str) {
             return;
         }
         assert!(!cluster.node_mut(node).wait_for_end().success());
-        assert!(cluster.node(node).output().contains("is damaged"), "{}", cluster.node(node).output());
+        assert!(cluster.node(node).output().contains("is corrupt"), "{}", cluster.node(node).output());
     }
     panic!("the node does not say {sentence:?}:\n{}", cluster.node(node).output());
 }
@@ -68,7 +68,7 @@ fn damaged_tables_are_copied_from_another_node() {
     damage(&cluster, damaged);
     start_until_it_says(&mut cluster, damaged, "copied the state");
     cluster.wait_ready();
-    // Its vote counts, and it has everything.
+    // The node votes and has all data.
     assert!(cluster.node_mut(other).terminate().success());
     assert!(cluster.node_mut(leader).terminate().success());
     cluster.node_mut(other).start();
@@ -80,10 +80,10 @@ fn damaged_tables_are_copied_from_another_node() {
 #[test]
 fn tables_are_copied_from_a_node_that_has_just_started_and_is_behind() {
     let mut cluster = with_records(Layout { nodes: 3, broker_groups: 2, tables: SCRUB });
-    // Each start seals a segment, and nothing wants those of the system group.
+    // Each start seals a segment, and the system group's segments are not needed.
     cluster.node(0).configure(&format!("{SCRUB}[broker]\nretention_check_interval_ms = 200\n"));
     assert!(cluster.node_mut(0).terminate().success());
-    start_until_it_says(&mut cluster, 0, "deleted segments that nothing wants");
+    start_until_it_says(&mut cluster, 0, "deleted obsolete segments");
     cluster.wait_ready();
     (0..3).for_each(|node| cluster.node_mut(node).kill());
     damage(&cluster, 0);
@@ -93,7 +93,7 @@ fn tables_are_copied_from_a_node_that_has_just_started_and_is_behind() {
     assert_whole(&cluster);
 }
 
-/// Whoever looks whether it lives must not end it while it asks the others for a state.
+/// The liveness probe must pass while the node requests a state from its peers.
 #[test]
 fn a_node_that_recovers_says_that_it_lives_and_is_not_ready() {
     let mut cluster = cluster_with_records(3);
@@ -101,18 +101,18 @@ fn a_node_that_recovers_says_that_it_lives_and_is_not_ready() {
         assert!(cluster.node_mut(node).terminate().success());
     }
     damage(&cluster, 0);
-    // They take connections and never answer, so that it asks for a while.
+    // The peers accept connections but never respond, so recovery takes a while.
     let _silent =
         [1, 2].map(|node| TcpListener::bind(cluster.node(node).grpc_address()).expect("nobody listens there"));
     cluster.node_mut(0).start();
     wait_for("the node says that it lives, and why it is not ready", LIMIT, || {
-        // It may end once, when it finds the damage.
+        // The node may exit once, when it detects the corruption.
         if !cluster.node_mut(0).is_running() {
             cluster.node_mut(0).wait_for_end();
             cluster.node_mut(0).start();
         }
         let (live, health) = (cluster.node(0).get("/live"), cluster.node(0).get("/health"));
-        let is_recovering = |(code, text): (u16, String)| code == 503 && text.contains("recovers what it has");
+        let is_recovering = |(code, text): (u16, String)| code == 503 && text.contains("log recovery in progress");
         live.is_some_and(|(code, _)| code == 200) && health.is_some_and(is_recovering)
     });
 }
@@ -122,7 +122,7 @@ fn alone_a_node_makes_damaged_tables_anew_from_its_log() {
     let mut cluster = cluster_with_records(1);
     assert!(cluster.node_mut(0).terminate().success());
     damage(&cluster, 0);
-    start_until_it_says(&mut cluster, 0, "makes it anew from the log");
+    start_until_it_says(&mut cluster, 0, "rebuilding it from the log");
     cluster.wait_ready();
     assert_whole(&cluster);
 }

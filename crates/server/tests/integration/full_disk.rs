@@ -1,4 +1,4 @@
-//! A node whose disk is nearly full takes no more records, serves what it has, and takes records again when there is room.
+//! A node with a nearly full disk rejects records, serves reads, and accepts records again once space is freed.
 
 use std::fs;
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ const LIMIT: Duration = Duration::from_secs(30);
 const STORAGE_ERROR: i16 = 56;
 const MARK_BYTES: u64 = 1 << 30;
 
-/// A cluster whose nodes read in a file how much room their disks have; every disk has enough.
+/// A cluster whose nodes read their free disk space from a file. Initially all have enough.
 fn start(nodes: u64) -> Cluster {
     let mut cluster = Cluster::down(Layout { nodes, broker_groups: 1, tables: "" });
     for id in 0..nodes {
@@ -41,7 +41,7 @@ fn produce(cluster: &Cluster, value: &str) -> i16 {
     cluster.produce(TOPIC, value).error_code
 }
 
-/// What `duolog cluster health` answers with, and what it says.
+/// Exit code and output of `duolog cluster health`.
 fn health(cluster: &Cluster) -> (Option<i32>, String) {
     let output = duolog(&["cluster", "health", "--node", &cluster.node(0).grpc_address()]);
     (output.status.code(), String::from_utf8_lossy(&output.stdout).into_owned())
@@ -59,10 +59,7 @@ fn a_nearly_full_node_is_read_only_until_there_is_room() {
     assert!(cluster.node(0).output().contains("the disk is nearly full"), "the operator is told");
     assert!(cluster.node(0).is_healthy());
     let (code, said) = health(&cluster);
-    assert!(
-        code == Some(2) && said.contains("is nearly full: it leads it and takes no more records"),
-        "{code:?} {said}"
-    );
+    assert!(code == Some(2) && said.contains("is nearly full: it is the leader and rejects writes"), "{code:?} {said}");
 
     set_free_bytes(&cluster, 0, MARK_BYTES + MARK_BYTES / 4);
     wait_for("the node takes records again", LIMIT, || says(&cluster, 0, "duolog_node_read_only 0"));
@@ -78,7 +75,9 @@ fn a_follower_without_room_falls_behind_and_catches_up() {
     let leader = cluster.node(0).client().leader(TOPIC).expect("a leader");
     let follower = (leader + 1) % 3;
     set_free_bytes(&cluster, follower, 0);
-    wait_for("the follower has no room", LIMIT, || cluster.node(follower).output().contains("the disk is full"));
+    wait_for("the follower is out of disk space", LIMIT, || {
+        cluster.node(follower).output().contains("the disk is full")
+    });
 
     let before = applied(&cluster, follower);
     for value in 1..20 {
@@ -88,7 +87,7 @@ fn a_follower_without_room_falls_behind_and_catches_up() {
     assert!(applied(&cluster, follower) <= before + 1, "the follower took entries: {}", applied(&cluster, follower));
     assert!(cluster.node_mut(follower).is_running());
     let (code, said) = health(&cluster);
-    assert!(code == Some(1) && said.contains("is full: it takes no entries"), "{code:?} {said}");
+    assert!(code == Some(1) && said.contains("is full: it has stopped replicating"), "{code:?} {said}");
 
     set_free_bytes(&cluster, follower, 10 * MARK_BYTES);
     wait_for("the follower has caught up", LIMIT, || {
@@ -99,7 +98,7 @@ fn a_follower_without_room_falls_behind_and_catches_up() {
     assert_eq!(cluster.fetch_all(TOPIC), expected);
 }
 
-/// Seed 38008868: the full follower answers heartbeats, so its leader stays one.
+/// Seed 38008868: the follower with a full disk acknowledges heartbeats, so its leader stays the leader.
 #[test]
 fn a_leader_whose_only_follower_is_full_serves_reads_and_acknowledges_nothing() {
     const ASYNC: &str = "async";
@@ -110,18 +109,18 @@ fn a_leader_whose_only_follower_is_full_serves_reads_and_acknowledges_nothing() 
     let leader = cluster.node(0).client().leader(ASYNC).expect("a leader");
     let (full, other) = ((leader + 1) % 3, (leader + 2) % 3);
     set_free_bytes(&cluster, full, 0);
-    wait_for("the follower has no room", LIMIT, || says(&cluster, full, "duolog_node_read_only 1"));
+    wait_for("the follower is out of disk space", LIMIT, || says(&cluster, full, "duolog_node_read_only 1"));
     assert_eq!(cluster.produce(ASYNC, "with one follower").error_code, 0);
     wait_for("the other follower has it", LIMIT, || cluster.fetch_all(ASYNC).len() == 2);
 
     cluster.node_mut(other).kill();
-    // A lease ends by time alone.
+    // Wait for the lease to expire.
     std::thread::sleep(SEVERAL_LEASES);
     std::thread::scope(|scope| {
         let producer = scope.spawn(|| {
             wait_for("the record is taken", LIMIT, || match cluster.produce(ASYNC, "waits").error_code {
                 0 => true,
-                // A leader that does not remember room on the killed node refuses at once.
+                // A leader that does not count the killed node as having free space rejects immediately.
                 STORAGE_ERROR => false,
                 code => panic!("error code {code}"),
             });
@@ -135,7 +134,7 @@ fn a_leader_whose_only_follower_is_full_serves_reads_and_acknowledges_nothing() 
 }
 
 fn applied(cluster: &Cluster, id: u64) -> u64 {
-    let (_, hashes) = cluster.node(id).get("/debug/state-hash").expect("an answer");
+    let (_, hashes) = cluster.node(id).get("/debug/state-hash").expect("a response");
     let hashes: serde_json::Value = serde_json::from_str(&hashes).expect("JSON");
     hashes["groups"]["0"]["applied"].as_u64().expect("an index")
 }

@@ -1,12 +1,12 @@
-//! The power-loss guard over three real processes, topic `sync/async`: what was acknowledged at *received* survives the
-//! loss of power of one of the two nodes that had it. `DESIGN.md`, section 4.
+//! The power-loss guard with three real processes and a `sync/async` topic. Records acknowledged at *received* survive
+//! a power loss on one of the two nodes that had them.
 //!
 //! ```text
 //!   A leads: 1..20 ─┬─ everywhere flushed ── copy of A's groups
 //!   C down          │
 //!   21..40 ─────────┴─ acknowledged: A and B have received them, A has not flushed them
-//!   A loses power: the copy is put back, another boot id;  B is killed
-//!   C, then C and A: nobody leads     (A voted for C: 21..40 would be lost)
+//!   A loses power: the copy is restored, another boot id;  B is killed
+//!   C, then C and A: no leader         (A voted for C: 21..40 would be lost)
 //!   B returns: a leader, and 1..40
 //! ```
 
@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use crate::common::{Cluster, Layout, never_within, wait_for};
 
 const TOPIC: &str = "sync-async";
-/// The leader: the first choice of the system group, which holds everything here.
+/// The preferred leader of the system group, which holds all data here.
 const A: u64 = 0;
 /// The follower that received everything.
 const B: u64 = 1;
@@ -26,9 +26,9 @@ const B: u64 = 1;
 const C: u64 = 2;
 
 const RECORDS: usize = 20;
-/// A flushes an entry of the topic a quarter of the shortest election time-out after its append, and each flush takes its delay.
+/// A starts a flush a quarter of the minimum election timeout after the append, and each flush adds the injected delay.
 const UNFLUSHED_MIN: Duration = Duration::from_millis(500 + 300);
-/// Three of the longest election time-outs.
+/// Three maximum election timeouts.
 const NOBODY_LEADS: Duration = Duration::from_millis(3 * 2_500);
 const LEADER_LIMIT: Duration = Duration::from_secs(30);
 
@@ -62,10 +62,10 @@ fn a_node_that_lost_power_elects_nobody_without_what_it_had_received() {
     assert_eq!(read(&cluster), expected, "every acknowledged record is there");
 }
 
-/// A cluster in which B alone has everything, once A has lost its power.
+/// A cluster in which only B has all records after A's power loss.
 struct Exposed {
     cluster: Cluster,
-    /// What A had flushed.
+    /// A copy of A's flushed data.
     copy: tempfile::TempDir,
     expected: Vec<String>,
     term: u64,
@@ -118,7 +118,7 @@ fn start() -> Cluster {
     cluster
 }
 
-/// Produces the next records at A, and gives them when all are acknowledged.
+/// Produces the next records at A, and returns them once all are acknowledged.
 fn produce(cluster: &Cluster, first: usize) -> Vec<String> {
     let produced = cluster.node(A).client().produce_steadily(TOPIC, first..first + RECORDS, Duration::ZERO);
     for (i, produced) in produced.iter().enumerate() {
@@ -132,7 +132,7 @@ fn read(cluster: &Cluster) -> Vec<String> {
     cluster.node(leader).client().fetch_all(TOPIC)
 }
 
-/// The broker group as a node sees it; null while the node does not answer.
+/// The broker group as a node sees it; null while the node is unreachable.
 fn group(cluster: &Cluster, asked: u64) -> serde_json::Value {
     cluster.node(asked).cluster_status().map_or(serde_json::Value::Null, |status| status["groups"][0].clone())
 }
@@ -153,8 +153,8 @@ fn is_guarded(cluster: &Cluster, asked: u64) -> bool {
     replicas(cluster, asked).iter().any(|replica| replica["node_id"] == asked && replica["guarded"] == true)
 }
 
-/// Whether one of the nodes is ready, or knows a leader of a later term than `term`. A restarted node still names the
-/// leader of its last term, but nobody leads a term twice, so only a later one is an election's.
+/// Whether one of the nodes is ready, or knows a leader of a term after `term`. A restarted node still reports the
+/// leader of its last term, so only a later term proves an election.
 fn leads_after(term: u64, cluster: &Cluster, ids: &[u64]) -> bool {
     ids.iter().any(|id| {
         let group = group(cluster, *id);

@@ -1,4 +1,4 @@
-//! Who may use a data directory, and who may take part in a cluster, over real processes.
+//! Identity checks on data directories and cluster members, with real processes.
 
 use std::fs;
 use std::path::Path;
@@ -18,7 +18,7 @@ fn edit_config(cluster: &Cluster, id: u64, from: &str, to: &str) {
     fs::write(&path, text.replacen(from, to, 1)).expect("node.toml");
 }
 
-/// Starts a node that must end by itself with an error, and checks what it says.
+/// Starts a node that must exit with an error, and checks its output.
 fn is_refused(cluster: &mut Cluster, id: u64, sentences: &[&str]) {
     let node = cluster.node_mut(id);
     let before = node.output().len();
@@ -74,7 +74,7 @@ fn an_address_in_use_is_named_with_its_key() {
         is_refused(
             &mut cluster,
             1,
-            &["cannot listen on 127.0.0.1:", &named, "is another process using it", "os error"],
+            &["cannot listen on 127.0.0.1:", &named, "check that the port is free", "os error"],
         );
         edit_config(&cluster, 1, &used, &free);
     }
@@ -93,7 +93,7 @@ fn a_directory_of_another_cluster_is_refused() {
 /// A newer layout of the directory, and a newer format of the log in it.
 #[test]
 fn what_a_newer_version_wrote_is_refused_and_not_touched() {
-    /// Where the version stands in a segment's first record.
+    /// Offset of the version in a segment's first record.
     const VERSION_POSITION: usize = 8;
     let mut cluster = Cluster::start(ONE);
     assert!(cluster.node_mut(0).terminate().success());
@@ -120,7 +120,7 @@ fn what_a_newer_version_wrote_is_refused_and_not_touched() {
     assert_eq!(fs::read(&segment).expect("a segment"), bytes, "a newer log was changed");
 }
 
-/// A directory that cannot be made, or whose identity cannot be read.
+/// A directory that cannot be created, or whose identity cannot be read.
 #[test]
 fn a_directory_that_is_none_is_named() {
     let mut cluster = Cluster::down(ONE);
@@ -130,7 +130,7 @@ fn a_directory_that_is_none_is_named() {
     fs::remove_file(&path).expect("a file");
     fs::create_dir(&path).expect("a directory");
     fs::write(cluster.node(0).data().join("node.json"), "{garbage").expect("node.json");
-    is_refused(&mut cluster, 0, &["node.json cannot be understood", "line 1"]);
+    is_refused(&mut cluster, 0, &["node.json cannot be parsed", "line 1"]);
 }
 
 #[test]
@@ -142,8 +142,8 @@ fn a_directory_of_another_node_is_refused() {
     is_refused(&mut cluster, 0, &["belongs to node 0, but this is node 5", "check node_id and data_dir"]);
 }
 
-/// An emptied node is refused under its old identity; under a new one it takes the place of the old, under load. The
-/// beginning of a log is gone by then, so that only a snapshot brings the new node's replica up.
+/// A wiped node is rejected under its old identity, and replaces the old node under a new one, under load. The start of
+/// a log has been deleted by then, so the new replica needs a snapshot.
 #[test]
 fn a_node_that_lost_its_disk_is_replaced_by_a_new_one() {
     const TOPIC: &str = "load";
@@ -157,7 +157,7 @@ fn a_node_that_lost_its_disk_is_replaced_by_a_new_one() {
     is_refused(
         &mut cluster,
         2,
-        &["must not return under its old identity", "duolog cluster replace --old 2 --new NEW_ID"],
+        &["must not rejoin under its old identity", "duolog cluster replace --old 2 --new NEW_ID"],
     );
 
     cluster.add(3, &[0, 1]);
@@ -169,7 +169,7 @@ fn a_node_that_lost_its_disk_is_replaced_by_a_new_one() {
         let ending = Ending(&stop);
         let end = Instant::now() + LIMIT;
         let address = cluster_ref.node(0).grpc_address();
-        // The new node makes itself known, and leaders settle: the command says when it must be run again.
+        // The command asks for a retry until the new node has announced itself and the leaders are stable.
         let output = loop {
             let output = duolog(&["cluster", "replace", "--node", &address, "--old", "2", "--new", "3"]);
             if output.status.success() || Instant::now() > end {
@@ -178,10 +178,7 @@ fn a_node_that_lost_its_disk_is_replaced_by_a_new_one() {
         };
         drop(ending);
         assert!(output.status.success(), "{output:?}");
-        assert!(
-            String::from_utf8_lossy(&output.stdout).contains("done: node 3 is in the place of node 2"),
-            "{output:?}"
-        );
+        assert!(String::from_utf8_lossy(&output.stdout).contains("done: node 3 replaced node 2"), "{output:?}");
         load.join().expect("the load ends")
     });
     assert!(acknowledged.len() > 10, "there was hardly any load: {} records", acknowledged.len());
@@ -204,7 +201,7 @@ fn a_node_that_lost_its_disk_is_replaced_by_a_new_one() {
     assert!(lost.is_empty(), "acknowledged and not there: {lost:?}");
 }
 
-/// Fills a topic that keeps little, until every node has deleted the first segment of the log that holds it.
+/// Fills a topic with short retention until every node has deleted the first segment of its log.
 fn outlive_the_first_segment(cluster: &Cluster) {
     const FORGETFUL: &str = "forgetful";
     cluster.node(0).client().create_topic(FORGETFUL, &[("retention.bytes", "100000")]);
@@ -222,7 +219,7 @@ fn outlive_the_first_segment(cluster: &Cluster) {
     });
 }
 
-/// Whether the segment lies there that begins with log index 0.
+/// Whether the segment that starts at log index 0 exists.
 fn has_first_segment(log: &Path) -> bool {
     let names = fs::read_dir(log).expect("a log").filter_map(Result::ok).map(|file| file.file_name());
     let mut first = names.filter_map(|name| name.to_str()?.strip_suffix(".segment")?.split('-').next()?.parse().ok());
@@ -235,7 +232,7 @@ fn installed_snapshots(cluster: &Cluster, id: u64) -> u64 {
     of_groups.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).sum()
 }
 
-/// It would take its replicas of the others away from the cluster.
+/// The node would remove its replicas of the other groups from the cluster.
 #[test]
 fn fewer_broker_groups_than_there_are_are_refused() {
     let mut cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, ..ONE });
@@ -250,13 +247,13 @@ fn fewer_broker_groups_than_there_are_are_refused() {
     assert_eq!(status.code(), Some(78));
 }
 
-/// A readiness probe takes no clients to it, a liveness probe does not end it.
+/// The readiness probe fails, and the liveness probe passes.
 #[test]
 fn a_node_that_waits_for_others_says_so_and_is_alive() {
     let mut cluster = Cluster::down(Layout { nodes: 3, ..ONE });
     cluster.node_mut(0).start();
     let health = || cluster.node(0).get("/health");
-    let waits = |(status, reason): (u16, String)| status == 503 && reason.contains("waits until its cluster is made");
+    let waits = |(status, reason): (u16, String)| status == 503 && reason.contains("waiting to form or join a cluster");
     wait_for("the node says what it waits for", LIMIT, || health().is_some_and(waits));
     assert_eq!(cluster.node(0).get("/live"), Some((200, "alive\n".to_owned())));
 }

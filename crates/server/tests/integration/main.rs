@@ -1,4 +1,4 @@
-//! Real `duolog` processes.
+//! Integration tests with real `duolog` processes.
 
 mod access;
 mod ack_points;

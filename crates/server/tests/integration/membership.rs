@@ -1,4 +1,4 @@
-//! Nodes that come, rest and go, by the commands, over real processes and under load.
+//! Adding, draining and removing nodes with the CLI, with real processes under load.
 
 use std::fs;
 use std::sync::atomic::AtomicBool;
@@ -72,8 +72,8 @@ fn leave(cluster: &Cluster, broker_group: u32, node: u64) {
 fn nodes_come_and_go_under_load() {
     let mut cluster = Cluster::start(LAYOUT);
     cluster.node(0).client().create_topic(TOPIC, &[]);
-    is_refused(&cluster, &["add-node", "--id", "3"], "no node knows node 3: start it first");
-    is_refused(&cluster, &["remove-node", "--id", "9"], "node 9 is no member");
+    is_refused(&cluster, &["add-node", "--id", "3"], "node 3 is unknown to the cluster: start it first");
+    is_refused(&cluster, &["remove-node", "--id", "9"], "node 9 is not a member");
     is_refused(&cluster, &["remove-node", "--id", "1"], "2 voters: a quorum is 2");
     cluster.add(3, &[0, 1]);
     cluster.node_mut(3).start();
@@ -82,30 +82,30 @@ fn nodes_come_and_go_under_load() {
         let load = scope.spawn(|| produce_until(shared, TOPIC, &stop));
         let ending = Ending(&stop);
         wait_for("node 3 announces itself", LIMIT, || {
-            // Or one of the others does not answer in time.
+            // Or another node times out.
             command(shared, &["add-node", "--id", "3"]).0
         });
         assert_eq!(voters(shared), [0, 1, 2, 3]);
         succeeds(shared, &["add-node", "--id", "3"], "its voters are 0, 1, 2, 3 already");
-        // Interrupted between two broker groups, it goes on where it stopped; also when it asks the node that has left one.
+        // An interrupted removal resumes at the next broker group, even through the node that has already left one.
         leave(shared, 1, 1);
         let (done, said) = command_at(shared, 1, &["remove-node", "--id", "1"]);
-        assert!(done && said.contains("done: node 1 is no member any more. 3 voters"), "{said}");
+        assert!(done && said.contains("done: node 1 was removed. 3 voters"), "{said}");
         assert_eq!(voters(shared), [0, 2, 3]);
         drop(ending);
         load.join().expect("the load ends")
     });
     assert!(acknowledged.len() > 10, "there was hardly any load: {} records", acknowledged.len());
-    // A client that knows only one node finds the new one, and everything.
+    // A client that knows only one node discovers the new node and all data.
     wait_for("the new node leads what it should", LIMIT, || led_by(&cluster, 3).is_some_and(|groups| groups > 0));
     let stored = cluster.fetch_all(TOPIC);
     let lost: Vec<&String> = acknowledged.iter().filter(|value| !stored.contains(value)).collect();
     assert!(lost.is_empty(), "acknowledged and not there: {lost:?}");
-    // HTTP of a node that the old ones have no config for.
+    // The HTTP address of a node that is not in the old nodes' configs.
     let (_, report) = cluster.node(0).get("/durability").expect("a report");
     assert!(report.contains(&format!("127.0.0.1:{}", cluster.node(3).ports.http)), "{report}");
 
-    // The removed one has ended by itself, and never returns: neither with its data nor without.
+    // The removed node has exited and cannot rejoin, with or without its data.
     let says = "node 1 was removed from the cluster";
     assert!(!cluster.node_mut(1).wait_for_end().success());
     assert!(cluster.node(1).output().contains(says), "{}", cluster.node(1).output());
@@ -123,16 +123,16 @@ fn nodes_come_and_go_under_load() {
 
 #[test]
 fn a_drained_node_leads_nothing_and_clients_do_not_notice() {
-    // Nobody else stands because a leader was slow: a drained node may win an election, and hands over then.
+    // Avoid elections caused by a slow leader: a drained node may win one, and then transfers leadership.
     let tables =
         "[raft]\nheartbeat_interval_ms = 100\nelection_timeout_min_ms = 2000\nelection_timeout_max_ms = 2500\n";
     let mut cluster = Cluster::start(Layout { tables, ..LAYOUT });
     cluster.node(0).client().create_topic(TOPIC, &[]);
-    wait_for("leaders in their places", LIMIT, || led_by(&cluster, 1) == Some(1));
-    is_refused(&cluster, &["drain", "--id", "7"], "node 7 is no member");
+    wait_for("preferred leaders", LIMIT, || led_by(&cluster, 1) == Some(1));
+    is_refused(&cluster, &["drain", "--id", "7"], "node 7 is not a member");
     wait_for("it is drained", LIMIT, || {
         let (done, said) = command(&cluster, &["drain", "--id", "1"]);
-        done && said.contains("node 1 is drained: it leads nothing")
+        done && said.contains("node 1 is drained: it leads no broker groups")
     });
     let drained = |cluster: &Cluster| led_by(cluster, 1).is_some_and(|groups| groups > 0);
     never_within("leadership comes back to a drained node", Duration::from_secs(7), || drained(&cluster));
@@ -146,6 +146,6 @@ fn a_drained_node_leads_nothing_and_clients_do_not_notice() {
         assert!(!drained(&cluster), "a restart made it lead");
         sleep(Duration::from_millis(100));
     }
-    succeeds(&cluster, &["drain", "--id", "1", "--undo"], "node 1 leads again what it should");
-    wait_for("leaders in their places", LIMIT, || led_by(&cluster, 1) == Some(1));
+    succeeds(&cluster, &["drain", "--id", "1", "--undo"], "node 1 is no longer drained");
+    wait_for("preferred leaders", LIMIT, || led_by(&cluster, 1) == Some(1));
 }

@@ -1,4 +1,4 @@
-//! What operators' commands say when their input is wrong: what was expected, what was found, and what to do.
+//! Error messages of the operator commands: each names what was expected, what was found and the remedy.
 
 use std::io::Write;
 use std::process::{Command, Output, Stdio};
@@ -10,7 +10,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 const NOT_LEADER_OR_FOLLOWER: i16 = 6;
 const FAILURE: i32 = 1;
 const USAGE: i32 = 64;
-/// Nobody listens there.
+/// An address without a listener.
 const NOBODY: &str = "127.0.0.1:1";
 
 fn said(output: &Output) -> String {
@@ -48,7 +48,7 @@ fn what_is_no_address_is_wrong_usage() {
 
 #[test]
 fn a_node_that_does_not_answer_is_named_with_the_reason() {
-    let silent = ["127.0.0.1:1 does not answer", "Connection refused", "listen.grpc"];
+    let silent = ["127.0.0.1:1 is unreachable", "Connection refused", "listen.grpc"];
     for arguments in [
         &["cluster", "status"][..],
         &["cluster", "add-node", "--id", "3"],
@@ -61,11 +61,11 @@ fn a_node_that_does_not_answer_is_named_with_the_reason() {
         ends_with(&[arguments, &["--node", NOBODY]].concat(), FAILURE, &silent);
     }
     ends_with(&["cluster", "health", "--node", NOBODY], 2, &silent);
-    let both = ["127.0.0.1:1 does not answer", "127.0.0.1:2 does not answer"];
+    let both = ["127.0.0.1:1 is unreachable", "127.0.0.1:2 is unreachable"];
     ends_with(&["cluster", "status", "--node", "127.0.0.1:1, 127.0.0.1:2"], FAILURE, &both);
 }
 
-/// Whoever waits at a leader that is stopped is told that another one leads, at once: the answer comes before the connection ends.
+/// A long poll at a stopping leader gets a not-leader response immediately, before the connection closes.
 #[test]
 fn a_planned_stop_answers_those_who_wait() {
     let mut cluster = Cluster::start(Layout { nodes: 3, broker_groups: 1, tables: "" });
@@ -81,7 +81,7 @@ fn a_planned_stop_answers_those_who_wait() {
     let waiting = std::thread::spawn(move || waits.fetch("t", 0, 10 * LIMIT));
     std::thread::sleep(Duration::from_millis(500));
     assert!(cluster.node_mut(leader).terminate().success());
-    let answer = waiting.join().expect("it ends").expect("an answer");
+    let answer = waiting.join().expect("it ends").expect("a response");
     assert_eq!(answer.error_code, NOT_LEADER_OR_FOLLOWER);
 }
 
@@ -97,14 +97,14 @@ fn a_data_directory_that_is_none_or_in_use_is_refused() {
 
     let mut cluster = Cluster::down(Layout { nodes: 3, broker_groups: 1, tables: "" });
     cluster.node_mut(0).start();
-    let has_recovered = |(_, reason): (u16, String)| reason.contains("waits until its cluster is made");
+    let has_recovered = |(_, reason): (u16, String)| reason.contains("waiting to form or join a cluster");
     wait_for("the node runs", LIMIT, || cluster.node(0).get("/health").is_some_and(has_recovered));
-    verify(&cluster.node(0).data(), "a process uses it");
-    // It waits for the others, so there is nothing that could be equal.
+    verify(&cluster.node(0).data(), "in use by another process");
+    // The node is waiting for its peers, so there are no replicas to compare.
     let http = format!("127.0.0.1:{}", cluster.node(0).ports.http);
-    ends_with(&["verify", "--http", &http], FAILURE, &["node 0 answers, but knows no member"]);
+    ends_with(&["verify", "--http", &http], FAILURE, &["node 0 is reachable, but knows no member"]);
     // Neither of the ports speaks the other one's protocol.
-    ends_with(&["cluster", "status", "--node", &http], FAILURE, &["no node answers", "listen.grpc"]);
+    ends_with(&["cluster", "status", "--node", &http], FAILURE, &["no node is reachable", "listen.grpc"]);
     ends_with(&["topic", "list", "--timeout", "1", "--bootstrap", &http], FAILURE, &["is this its Kafka port?"]);
 }
 
@@ -140,10 +140,14 @@ fn a_message_that_is_not_there_is_an_error_that_says_what_is() {
     let id = "01A1B2C3D4E5F60007055A3B0000000001";
     for (arguments, code, sentences) in [
         (&["message", "query", "t", "--key", "b"][..], 0, &["1 message in"][..]),
-        (&["message", "query", "t", "--key", "d"], FAILURE, &["has no message with the key \"d\"", "compared whole"]),
+        (
+            &["message", "query", "t", "--key", "d"],
+            FAILURE,
+            &["has no message with the key \"d\"", "must match exactly"],
+        ),
         (&["message", "query", "t", "--key", "d", "--output", "json"], FAILURE, &["[]", "has no message"]),
         (&["message", "query", "t", "--id", "01A"], FAILURE, &["the id \"01A\"", "34 hexadecimal digits"]),
-        (&["message", "query", "t", "--id", id], FAILURE, &["--since TIME begins earlier"]),
+        (&["message", "query", "t", "--id", id], FAILURE, &["--since TIME to start earlier"]),
         (&["message", "query", "nothing", "--key", "d"], FAILURE, &["\"nothing\"", "topic list"]),
         (
             &["message", "query", "t", "--key", "b", "--since", "2000", "--until", "1000"],
@@ -167,7 +171,7 @@ fn a_message_that_is_not_there_is_an_error_that_says_what_is() {
         (
             &["message", "resend", "t", "--partition", "0", "--offset", "0", "--to", "nothing"],
             FAILURE,
-            &["--to names another one", "topic list"],
+            &["use --to to choose another", "topic list"],
         ),
         (
             &["message", "resend", "nothing", "--partition", "0", "--offset", "0"],

@@ -1,4 +1,4 @@
-//! Clocks on the wall that jump and drift. What measures time spans is not touched.
+//! Wall clock jumps and drift. Monotonic clocks are unaffected.
 
 use std::time::Duration;
 
@@ -6,14 +6,14 @@ use super::World;
 use crate::interpose;
 use crate::random::Random;
 
-/// How far a wall clock may be off, in a run.
+/// The maximum wall clock error of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Skew {
     pub max: Duration,
 }
 
 impl Skew {
-    /// In every other run clocks are right.
+    /// Half of the runs have no skew.
     pub fn choose(random: &mut Random) -> Self {
         let max_ms = [0, 0, 300, 3_000][random.below(4) as usize];
         Self { max: Duration::from_millis(max_ms) }
@@ -21,7 +21,7 @@ impl Skew {
 }
 
 impl World {
-    /// With some faults the clock of a node jumps, or begins to drift.
+    /// Sometimes makes a node's clock jump or drift.
     pub(super) fn move_clock(&mut self) {
         let max_ns = self.skew.max.as_nanos() as i64;
         if max_ns == 0 || !self.random.one_in(3) {
@@ -29,7 +29,7 @@ impl World {
         }
         let node = self.some_node();
         let offset_ns = self.random.below(2 * max_ns as u64 + 1) as i64 - max_ns;
-        // Up to two in a hundred: far more than any real clock.
+        // Up to 2%, far more than any real clock.
         let drift_ppm = if self.random.one_in(2) { self.random.below(40_001) as i64 - 20_000 } else { 0 };
         self.count("fault: wrong clock");
         self.tell(&format!(

@@ -1,4 +1,4 @@
-//! Faults of disks: those that end a node, one that fills, and a bit that flips.
+//! Disk faults: I/O errors, full and slow disks, and bit flips.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -6,13 +6,14 @@ use std::time::Duration;
 use super::{Ending, World};
 use crate::node::DISK_FREE_BYTES_MIN;
 
-/// What a slow disk adds to each flush.
+/// The latency that a slow disk adds to each flush.
 const SLOW_MS: std::ops::Range<u64> = 50..300;
 
 impl World {
-    /// A flush or a write fails, or the machine stops in the middle of one. The node must end, and never say that it has what it has not.
+    /// Fails a flush or a write, or stops the machine during one. The node must exit and never claim data that it
+    /// lacks.
     pub(super) fn hurt_disk(&mut self, node: u32) {
-        // A node whose disk has failed does not vote before it has heard of every voter.
+        // A node whose disk has failed does not vote until it has heard from every voter.
         if !self.reach.is_up(node) || self.is_voter_lost() {
             return;
         }
@@ -24,11 +25,11 @@ impl World {
             _ => disk.crash_at_operation(number),
         }
         self.count("fault: failing disk");
-        self.tell(&format!("the disk of node {node} fails soon"));
+        self.tell(&format!("the disk of node {node} is about to fail"));
         self.clients.cluster.nodes[node as usize].expect_end();
     }
 
-    /// Hardly any room is left for a while: the node takes no more records, and serves those that it has.
+    /// Fills the disk for a while. The node rejects new records and still serves reads.
     pub(super) fn fill_disk(&mut self, node: u32) {
         if !self.reach.is_up(node) || self.is_under_way(|ending| matches!(ending, Ending::Full(_))) {
             return;
@@ -39,7 +40,7 @@ impl World {
         self.reach.set_full((free_bytes < DISK_FREE_BYTES_MIN / 2).then_some(node));
         let time = self.random.ms(500..4_000);
         self.count("fault: full disk");
-        self.tell(&format!("the disk of node {node} has room for {free_bytes} bytes, for {time:?}"));
+        self.tell(&format!("the disk of node {node} has {free_bytes} bytes free for {time:?}"));
         self.end_after(time, Ending::Full(node));
     }
 
@@ -48,7 +49,7 @@ impl World {
         self.reach.set_full(None);
     }
 
-    /// Each flush takes longer for a while. Nobody loses its leadership by that.
+    /// Slows down each flush for a while. This must not cause a leader change.
     pub(super) fn slow_disk(&mut self, node: u32) {
         let (added, time) = (self.random.ms(SLOW_MS), self.random.ms(500..4_000));
         self.slow_for(node, added, time);
@@ -68,8 +69,8 @@ impl World {
         self.clients.cluster.nodes[node as usize].slow_down(Duration::ZERO);
     }
 
-    /// A bit of a sealed segment flips, and some time later back. Meanwhile nobody may be given the record, and the node may refuse to
-    /// work with it.
+    /// Flips a bit in a sealed segment and restores it later. The corrupt record must not be served, and the node may
+    /// exit.
     pub(super) fn flip_bit(&mut self, node: u32) {
         if self.is_under_way(|ending| matches!(ending, Ending::Flipped { .. })) || self.is_voter_lost() {
             return;
@@ -92,13 +93,13 @@ impl World {
         let flipped = disk.file(&path)[position_bytes as usize];
         self.clients.cluster.nodes[node as usize].expect_corruption();
         self.end_after(time, Ending::Flipped { node, path, position_bytes, bit, flipped });
-        // What lies in sealed segments is read most of all by a node that starts.
+        // Sealed segments are mostly read during startup.
         if self.random.one_in(2) {
             self.kill(node);
         }
     }
 
-    /// Only what is still as the fault has left it: the segment may have been repaired or deleted meanwhile.
+    /// Restores the bit, unless the segment was repaired or deleted in the meantime.
     pub(super) fn unflip(&mut self, node: u32, path: &Path, position_bytes: u64, (bit, flipped): (u8, u8)) {
         let disk = self.node_disk(node);
         let is_there = disk.paths().iter().any(|other| other == path);
@@ -108,7 +109,7 @@ impl World {
         self.clients.cluster.nodes[node as usize].expect_no_corruption();
     }
 
-    /// No disk fails any more. A node whose disk was to fail and did not goes on.
+    /// Cancels all pending disk faults.
     pub(super) fn calm_disks(&mut self) {
         for node in 0..self.node_count() {
             self.node_disk(node).end_faults();
@@ -116,7 +117,7 @@ impl World {
         }
     }
 
-    /// A disk fails soon, or is damaged.
+    /// Whether a disk is about to fail or is corrupt.
     pub(super) fn is_disk_failing(&self) -> bool {
         let nodes = &self.clients.cluster.nodes;
         nodes.iter().any(|node| node.is_disk_failing())

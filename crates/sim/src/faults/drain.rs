@@ -1,4 +1,5 @@
-//! A node that an operator drains: it gives away what it leads, and leads nothing until that is taken back. A restart keeps it.
+//! Node drains. A drained node transfers its leaderships and leads nothing until the drain is lifted, even across
+//! restarts.
 
 use std::time::Duration;
 
@@ -10,12 +11,12 @@ use crate::node::{SimNode, Standing};
 
 const DRAINED_MS: std::ops::Range<u64> = 1_000..8_000;
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-const AGAIN: Duration = Duration::from_millis(300);
-/// How long it may take to take it back when there are no faults any more.
+const RETRY_BACKOFF: Duration = Duration::from_millis(300);
+/// The time limit for lifting a drain after the faults have ended.
 const LIMIT: Duration = Duration::from_secs(60);
 
 impl World {
-    /// One node at a time: of three, two more must be able to lead. It excuses nothing.
+    /// Drains one node at a time, so that the other two can lead. No loss is allowed.
     pub(super) fn drain(&mut self, node: u32) {
         if !self.reach.is_up(node) || self.is_draining.get() {
             return;
@@ -26,11 +27,11 @@ impl World {
         let (is_draining, time) = (self.is_draining.clone(), self.random.ms(DRAINED_MS));
         let of = self.clients.cluster.nodes[node as usize].clone();
         self.sim.client(format!("drain-{}", self.round), async move {
-            // A command that fails or is given up has done it, or has not.
+            // A failed or timed-out command may or may not have taken effect.
             set_drained(&of, true).await;
             sleep(time).await;
             while of.standing() != Standing::Gone && !set_drained(&of, false).await {
-                sleep(AGAIN).await;
+                sleep(RETRY_BACKOFF).await;
             }
             is_draining.set(false);
             Ok(())
@@ -42,13 +43,13 @@ impl World {
         let end = self.sim.elapsed() + LIMIT;
         self.steps(|world| world.is_draining.get() && world.sim.elapsed() < end)?;
         if self.is_draining.get() {
-            self.broken.push(format!("a node is drained {LIMIT:?} after the faults"));
+            self.broken.push(format!("a node is still drained {LIMIT:?} after the faults"));
         }
         Ok(())
     }
 }
 
-/// Whether the node has done it.
+/// Returns whether the node confirmed the change.
 async fn set_drained(node: &SimNode, on: bool) -> bool {
     let call = node.call(|broker| async move { broker.admin(AdminRequest::Drain { on }).await });
     matches!(timeout(CALL_TIMEOUT, call).await, Ok(Some(Ok(AdminReply::Done { .. }))))

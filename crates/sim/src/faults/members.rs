@@ -1,7 +1,7 @@
-//! Nodes that join, leave, or take the place of one that has lost its disk, one change at a time.
+//! Membership changes, one at a time: a node joins, leaves, or replaces a node that lost its disk.
 //!
 //! ```text
-//!  absent ── started ─▶ present ── its command is done ─▶ leaving ── ends by itself ─▶ gone
+//!  absent ── started ─▶ present ── its command is done ─▶ leaving ─────── exits ─────▶ gone
 //!                          └────── loses its disk ───────────────────────────────────▶ gone
 //! ```
 
@@ -14,22 +14,22 @@ use crate::cluster::SimCluster;
 use crate::node::{Crash, NODES, NODES_MAX, Standing, host};
 use crate::operator::{self, Change};
 
-/// With more voters one leaves.
+/// With more voters than this, one leaves.
 const VOTERS_MAX: usize = 4;
-/// How long a change may take when there are no faults any more.
+/// The time limit for a change after the faults have ended.
 const CHANGE_LIMIT: Duration = Duration::from_secs(90);
 
-/// Who takes part, and what is being changed.
+/// The membership and the change in progress.
 pub struct Members {
-    /// Voters of every broker group; while a change is under way those before it.
+    /// The voters of every broker group. During a change, the old voters.
     voters: Vec<u32>,
     change: Option<Running>,
-    /// Operators so far.
+    /// The number of operator tasks started.
     operators: u32,
     next_node: u32,
 }
 
-/// A change that an operator is at.
+/// A change in progress.
 struct Running {
     change: Change,
     is_done: Rc<Cell<bool>>,
@@ -42,13 +42,13 @@ impl Default for Members {
 }
 
 impl Members {
-    /// The sets of voters that may count.
+    /// The voter sets that may be in effect.
     fn configurations(&self) -> Vec<Vec<u32>> {
         let after = self.change.as_ref().map(|running| after(&self.voters, running.change));
         [Some(self.voters.clone()), after].into_iter().flatten().collect()
     }
 
-    /// Who votes, or may vote.
+    /// The nodes that are or may be voters.
     pub fn voters(&self) -> impl Iterator<Item = u32> {
         let mut voters: Vec<u32> = self.configurations().concat();
         voters.sort_unstable();
@@ -56,7 +56,7 @@ impl Members {
         voters.into_iter()
     }
 
-    /// Whether the change that is under way takes a node out.
+    /// Whether the change in progress removes `node`.
     pub fn is_going(&self, node: u32) -> bool {
         let change = self.change.as_ref().map(|running| running.change);
         matches!(change, Some(Change::Leave { old } | Change::Replace { old, .. }) if old == node)
@@ -78,17 +78,17 @@ fn after(voters: &[u32], change: Change) -> Vec<u32> {
 }
 
 impl World {
-    /// Nodes that run, or will run again.
+    /// The nodes that are running or will restart.
     pub(super) fn present(&self) -> Vec<u32> {
         self.clients.cluster.nodes.iter().filter(|node| node.is_present()).map(|node| node.id).collect()
     }
 
-    /// A voter's disk is gone, and nobody has taken its place.
+    /// Whether a voter has lost its disk and has not been replaced.
     pub(super) fn is_voter_lost(&self) -> bool {
         self.members.voters().any(|voter| !self.clients.cluster.nodes[voter as usize].is_present())
     }
 
-    /// Begins a change, unless one is under way.
+    /// Starts a change unless one is in progress.
     pub(super) fn change_members(&mut self) {
         if self.members.is_changing() {
             return;
@@ -106,7 +106,7 @@ impl World {
             Change::Leave { .. } => "fault: a node leaves",
             Change::Replace { .. } => "fault: a node is replaced",
         });
-        self.tell(&format!("the members change: {change:?}"));
+        self.tell(&format!("membership change started: {change:?}"));
         if let Change::Replace { old, .. } = change
             && self.may_lose_disk()
             && self.random.one_in(2)
@@ -128,7 +128,7 @@ impl World {
         self.reach.set_configurations(self.members.configurations());
     }
 
-    /// A node starts with an empty disk and waits to be let in.
+    /// Starts a node with an empty disk, which waits to be added.
     fn add_node(&mut self, new: u32) {
         let mut peers = self.present();
         peers.push(new);
@@ -139,8 +139,8 @@ impl World {
         self.reach.set_up(new, true);
     }
 
-    /// As a loss of power, and its disk never comes back. All others must have what they had acknowledged: with a guarded node, or one
-    /// that waits for a copy of its state, an operator would have to decide.
+    /// Whether a node may lose its disk permanently. All other nodes must have their acknowledged data. If one is held
+    /// by the power-loss guard or waits for a copy of its state, recovery needs an operator's decision.
     fn may_lose_disk(&self) -> bool {
         let nodes = &self.clients.cluster.nodes;
         let is_hurt = nodes.iter().any(|node| node.is_present() && (node.is_guarded() || node.has_damaged_state()));
@@ -156,10 +156,10 @@ impl World {
         self.clients.cluster.nodes[node as usize].set_standing(Standing::Gone);
     }
 
-    /// What a command has done by now.
+    /// Applies the change if its command has completed.
     pub(super) fn end_change(&mut self) {
         let Some(Running { change, .. }) = self.members.change.take_if(|running| running.is_done.get()) else { return };
-        self.tell(&format!("the members have changed: {change:?}"));
+        self.tell(&format!("membership change completed: {change:?}"));
         self.members.voters = after(&self.members.voters, change);
         self.reach.set_configurations(self.members.configurations());
         if let Change::Leave { old } | Change::Replace { old, .. } = change {
@@ -170,21 +170,22 @@ impl World {
         }
     }
 
-    /// Waits, without faults, for the change that is under way.
+    /// Waits, without faults, for the change in progress.
     pub fn finish_change(&mut self) -> turmoil::Result {
         let end = self.sim.elapsed() + CHANGE_LIMIT;
         self.steps(|world| world.members.is_changing() && world.sim.elapsed() < end)?;
         if let Some(running) = &self.members.change {
-            let text = format!("the members have not changed {CHANGE_LIMIT:?} after the faults: {:?}", running.change);
+            let text =
+                format!("a membership change is incomplete {CHANGE_LIMIT:?} after the faults: {:?}", running.change);
             self.broken.push(text);
         }
         Ok(())
     }
 
-    /// At the end: who should vote does, and who was removed has ended.
+    /// Checks at the end that the voters are as expected and that removed nodes have exited.
     pub fn check_members(&mut self) -> turmoil::Result {
         for node in self.clients.cluster.nodes.iter().filter(|node| node.standing() == Standing::Leaving) {
-            self.broken.push(format!("node {} was removed from the cluster and has not ended", node.id));
+            self.broken.push(format!("node {} was removed from the cluster but has not exited", node.id));
         }
         if self.members.is_changing() {
             return Ok(());
@@ -204,8 +205,7 @@ impl World {
         expected.sort_unstable();
         for (group, voters) in groups.unwrap_or_default().into_iter().enumerate() {
             if voters.as_ref() != Some(&expected) {
-                let text =
-                    format!("broker group {group} has the voters {voters:?}; every command has made them {expected:?}");
+                let text = format!("broker group {group} has the voters {voters:?}, expected {expected:?}");
                 self.broken.push(text);
             }
         }

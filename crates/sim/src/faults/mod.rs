@@ -1,4 +1,4 @@
-//! What goes wrong, and when it ends.
+//! Fault injection: starts and ends faults.
 
 mod clock;
 mod disk;
@@ -21,38 +21,38 @@ use crate::world::World;
 pub use clock::Skew;
 pub use members::Members;
 
-/// The shortest time on a link.
+/// The minimum latency of a link.
 pub const LATENCY_MIN: Duration = Duration::from_micros(200);
 
-/// What is to be done at the end of a fault.
+/// The action that ends a fault.
 #[derive(Debug)]
 pub enum Ending {
-    /// A node starts again.
+    /// Restarts a node.
     Start(u32),
-    /// A process goes on.
+    /// Resumes a paused process.
     Resume(u32),
-    /// A node that was given an empty disk is given its own again.
+    /// Replaces a node's empty disk with its original one.
     OwnDisk { node: u32, is_waiting: bool },
-    /// What was held arrives.
+    /// Delivers the held data.
     Held(Vec<(u32, u32)>),
-    /// Nothing is lost any more.
+    /// Stops dropping data.
     Lossy(Vec<(u32, u32)>),
-    /// Connections that have lost something are given up by now.
+    /// Connections that lost data have timed out by now.
     Stale(Vec<(u32, u32)>),
-    /// A link has its usual latency again.
+    /// Restores a link's latency.
     Delayed(u32, u32),
-    /// A disk has room again.
+    /// Restores a disk's free space.
     Full(u32),
-    /// A disk is as fast as usual.
+    /// Restores a disk's speed.
     Slow(u32),
-    /// A leader and the only node that follows it go down.
+    /// Takes down a leader and its only follower.
     Pair { witness: u32, leader: u32 },
-    /// A bit is as it was; the byte with the flipped one is `flipped`.
+    /// Restores a flipped bit. `flipped` is the corrupt byte.
     Flipped { node: u32, path: PathBuf, position_bytes: u64, bit: u8, flipped: u8 },
 }
 
 impl World {
-    /// Hurts a node, or all.
+    /// Injects a fault into one node or all nodes.
     pub fn fault(&mut self) {
         self.round += 1;
         let node = self.some_node();
@@ -79,7 +79,7 @@ impl World {
         self.move_clock();
     }
 
-    /// As a data centre does whose power fails, or whose operator makes a mistake.
+    /// Simulates a data centre power failure or an operator mistake.
     fn take_down_all(&mut self) {
         let is_power = self.theme == Theme::Power && self.random.one_in(2);
         for node in 0..self.node_count() {
@@ -87,7 +87,7 @@ impl World {
         }
     }
 
-    /// What has ended by now.
+    /// Ends the faults that are due.
     pub fn end_faults(&mut self) {
         let now = self.sim.elapsed();
         let over: Vec<_> = self.endings.extract_if(.., |(until, _)| *until <= now).collect();
@@ -117,7 +117,7 @@ impl World {
         }
     }
 
-    /// All faults end.
+    /// Ends all faults.
     pub fn heal(&mut self) {
         let now = self.sim.elapsed();
         self.endings.retain(|(_, ending)| !matches!(ending, Ending::Pair { .. }));
@@ -152,7 +152,7 @@ impl World {
         *self.faults.entry(what).or_default() += 1;
     }
 
-    /// For whoever reads the logs, or what led to a violation.
+    /// Logs a fault event and keeps it for the failure report.
     fn tell(&self, text: &str) {
         let at_ms = self.now_ms();
         tracing::info!(target: "faults", at_ms, round = self.round, "{text}");
@@ -173,7 +173,7 @@ impl World {
     }
 
     fn record_end(&self, node: u32) {
-        self.tell(&format!("node {node} is back"));
+        self.tell(&format!("node {node} recovered"));
         self.clients.recorder.record(Event::FaultEnded { time_ms: self.now_ms(), node });
     }
 }

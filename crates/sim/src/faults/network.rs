@@ -1,34 +1,34 @@
-//! Faults of the network.
+//! Network faults.
 
 use std::time::Duration;
 
 use super::{Ending, World};
 use crate::node::host;
 
-/// A one-way delay from which on a link counts as cut: an answer takes longer than a lease.
+/// A one-way delay at which a link counts as cut, because a round trip may outlast a lease.
 const DELAY_MS: std::ops::Range<u64> = 40..300;
-/// Beyond the end of a fault that loses segments: connections that lost one are given up after seven seconds without a sign of life.
+/// The time after a lossy fault until affected connections have timed out. The timeout is seven seconds.
 const STALE: Duration = Duration::from_millis(8_000);
 
-/// What is cut.
+/// The shape of a network partition.
 #[derive(Debug, Clone, Copy)]
 enum Cut {
-    /// Nobody hears it, it hears nobody.
+    /// The node can neither send nor receive.
     Node(u32),
-    /// Nobody hears it.
+    /// The node cannot send.
     Mute(u32),
-    /// It hears nobody.
+    /// The node cannot receive.
     Deaf(u32),
-    /// Two nodes; both reach the third.
+    /// Two nodes cannot reach each other; both reach the third.
     Pair(u32, u32),
-    /// One of two does not hear the other.
+    /// One direction between two nodes is cut.
     OneWay(u32, u32),
-    /// Only the next one hears it.
+    /// Each node can send only to its successor.
     Ring,
 }
 
 impl World {
-    /// The directions of a cut, or of a part of the network.
+    /// The directed links that a cut affects.
     fn directions(&self, cut: Cut) -> Vec<(u32, u32)> {
         let nodes = self.present();
         let all = nodes.iter().flat_map(|from| nodes.iter().filter(move |to| from != *to).map(move |to| (*from, *to)));
@@ -63,7 +63,7 @@ impl World {
         }
     }
 
-    /// One cut at a time: what is sent waits, or is lost.
+    /// Starts a cut that holds or drops data, unless one is active.
     pub(super) fn cut(&mut self) {
         if self.is_under_way(|ending| matches!(ending, Ending::Held(_) | Ending::Lossy(_))) {
             return;
@@ -76,7 +76,7 @@ impl World {
             self.lose_sent(cut, directions, time);
         } else {
             self.count("fault: cut");
-            self.tell(&format!("holds what is sent: {cut:?} for {time:?}"));
+            self.tell(&format!("holding traffic: {cut:?} for {time:?}"));
             for (from, to) in &directions {
                 self.links.hold(*from, *to);
                 self.reach.cut(*from, *to);
@@ -86,7 +86,7 @@ impl World {
     }
 
     fn lose_sent(&mut self, cut: Cut, directions: Vec<(u32, u32)>, time: Duration) {
-        self.tell(&format!("loses what is sent: {cut:?} for {time:?}"));
+        self.tell(&format!("dropping traffic: {cut:?} for {time:?}"));
         for (from, to) in &directions {
             self.sim.partition_oneway(host(*from), host(*to));
             self.reach.cut(*from, *to);
@@ -94,7 +94,7 @@ impl World {
         self.end_after(time, Ending::Lossy(directions));
     }
 
-    /// What is sent to a node is lost for a while.
+    /// Drops the data sent to a node for a while.
     pub(super) fn make_deaf(&mut self, node: u32, time: Duration) {
         let cut = Cut::Deaf(node);
         self.lose_sent(cut, self.directions(cut), time);
@@ -122,26 +122,26 @@ impl World {
         }
     }
 
-    /// The connections of two nodes break.
+    /// Resets the connections between two nodes.
     pub(super) fn reset(&mut self) {
         let node = self.some_node();
         for other in self.present().into_iter().filter(|other| *other != node) {
             if self.random.one_in(2) {
-                self.tell(&format!("resets {node} and {other}"));
+                self.tell(&format!("reset the connections between nodes {node} and {other}"));
                 self.links.reset(node, other);
                 self.count("fault: reset");
             }
         }
     }
 
-    /// One link is slow.
+    /// Adds latency to one link.
     pub(super) fn delay(&mut self) {
         if self.is_under_way(|ending| matches!(ending, Ending::Delayed(..))) {
             return;
         }
         let (a, b) = self.some_pair();
         let (delay, time) = (self.random.ms(DELAY_MS), self.random.ms(500..5_000));
-        self.tell(&format!("{a} and {b} are {delay:?} apart for {time:?}"));
+        self.tell(&format!("the latency between nodes {a} and {b} is {delay:?} for {time:?}"));
         self.count("fault: slow link");
         self.sim.set_link_latency(host(a), host(b), delay);
         self.reach.cut(a, b);

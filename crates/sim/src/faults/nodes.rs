@@ -1,4 +1,4 @@
-//! Nodes that die, stop, lose their leadership or their disk.
+//! Node faults: crashes, pauses, shutdowns, leadership transfers and replaced disks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::theme::Theme;
 
 const DOWN_MS: std::ops::Range<u64> = 20..3_000;
 const PAUSED_MS: std::ops::Range<u64> = 50..4_000;
-/// Two losses of power within the time that a flush may wait and take are one of both machines.
+/// Power losses closer than the longest flush delay and duration count as simultaneous.
 const POWER_LOSSES_APART: Duration = Duration::from_millis(1_000);
 
 impl World {
@@ -33,13 +33,13 @@ impl World {
         }
     }
 
-    /// Where something is flushed asynchronously not when another one is down: a loss of two machines may take it. Nor when one has gone for good:
-    /// an operator would have to decide what the others may have lost.
+    /// Whether a node may lose power. With asynchronous flush, no other node may be down, because losing two machines
+    /// may lose data. No voter may have lost its disk, because recovery would need an operator's decision.
     pub(super) fn may_lose_power(&self) -> bool {
         self.theme == Theme::Power && !self.is_voter_lost() || self.is_nobody_missing()
     }
 
-    /// All are up, and none has lost power just now.
+    /// Whether all nodes are up and none lost power recently.
     pub(super) fn is_nobody_missing(&self) -> bool {
         let all_up = self.present().into_iter().chain(self.members.voters()).all(|node| self.reach.is_up(node));
         all_up && self.power_lost_at.is_none_or(|at| at + POWER_LOSSES_APART <= self.sim.elapsed())
@@ -53,7 +53,7 @@ impl World {
     pub(super) fn crash_for(&mut self, node: u32, how: Crash, time: Duration) {
         self.tell(&format!("{how:?} of node {node}"));
         self.record_begin(node, Fault::Kill);
-        self.count(if how == Crash::Kill { "fault: kill" } else { "fault: loss of power" });
+        self.count(if how == Crash::Kill { "fault: kill" } else { "fault: power loss" });
         if how == Crash::PowerLoss {
             self.power_lost_at = Some(self.sim.elapsed());
         }
@@ -61,14 +61,14 @@ impl World {
         self.end_after(time, Ending::Start(node));
     }
 
-    /// A node finds the state of a broker group damaged when it starts again. With a disk gone for good only where its log can make the
-    /// state anew: what was cut off may have been on these two disks only.
+    /// Corrupts a broker group's state on a node, which finds it at restart. If a disk was lost, this requires a log
+    /// that can rebuild the state: the purged data may have been on these two disks only.
     pub(super) fn damage_state(&mut self, node: u32) {
         let group = self.some_broker_group();
         let is_last = self.is_voter_lost() && self.node(node).is_log_cut(group);
         if self.reach.is_up(node) && !is_last {
-            self.tell(&format!("the state of broker group {group} of node {node} is damaged"));
-            self.count("fault: damaged state");
+            self.tell(&format!("the state of broker group {group} of node {node} is corrupt"));
+            self.count("fault: corrupt state");
             self.crash(node, Crash::Kill);
             self.node(node).damage_state(group);
         }
@@ -85,7 +85,7 @@ impl World {
         self.reach.set_up(node, false);
     }
 
-    /// Unless it is gone for good.
+    /// Restarts a node unless it is permanently gone.
     pub(super) fn start(&mut self, node: u32) {
         if !self.node(node).is_present() {
             return;
@@ -101,18 +101,18 @@ impl World {
         self.start_process(node);
     }
 
-    /// A node's process begins, on a machine that is up.
+    /// Starts a node's process on a running machine.
     pub fn start_process(&mut self, node: u32) {
         self.processes.insert(node, Process::start(host(node), self.node(node).clone().run()));
     }
 
-    /// The process stands still for a while (SIGSTOP), and its machine does not.
+    /// Pauses the process (SIGSTOP) for a while. Its machine keeps running.
     pub(super) fn pause(&mut self, node: u32) {
         if !self.reach.is_up(node) {
             return;
         }
         let time = self.random.ms(PAUSED_MS);
-        self.tell(&format!("node {node} stands still for {time:?}"));
+        self.tell(&format!("node {node} is paused for {time:?}"));
         self.count("fault: paused process");
         self.record_begin(node, Fault::Pause);
         let now = self.sim.elapsed();
@@ -132,7 +132,7 @@ impl World {
         }
     }
 
-    /// A planned stop and a start. It is no excuse for anything: whoever is acknowledged is kept.
+    /// A clean shutdown and restart. No acknowledged record may be lost.
     pub(super) fn stop(&mut self, node: u32) {
         if self.reach.is_up(node) && self.node(node).stop() {
             self.tell(&format!("node {node} stops"));
@@ -140,17 +140,17 @@ impl World {
         }
     }
 
-    /// A broker group's leader hands over to somebody.
+    /// Transfers a broker group's leadership to node `to`.
     pub(super) fn transfer(&mut self, to: u32) {
         let group = self.some_broker_group();
-        self.tell(&format!("whoever leads broker group {group} hands over to node {to}"));
+        self.tell(&format!("transferring the leadership of broker group {group} to node {to}"));
         let nodes = self.clients.cluster.nodes.iter();
         if nodes.filter(|node| node.transfer(group, NodeId(u64::from(to)))).count() > 0 {
-            self.count("fault: transfer of leadership");
+            self.count("fault: leadership transfer");
         }
     }
 
-    /// A node starts with an empty disk, as if somebody had mounted the wrong one.
+    /// Starts a node with an empty disk, as if the wrong one was mounted.
     pub(super) fn swap_disk(&mut self, node: u32) {
         if !self.reach.is_up(node) {
             return;
@@ -161,38 +161,39 @@ impl World {
         self.record_begin(node, Fault::Kill);
         self.take_down(node, Crash::Kill);
         self.node(node).use_empty_disk();
-        // It counts as down: it must not take part.
+        // The node counts as down, because it must not participate.
         self.power_on(node);
         let time = self.random.ms(500..4_000);
         self.end_after(time, Ending::OwnDisk { node, is_waiting });
     }
 
-    /// `is_waiting`: it had not been let in yet, so that it may have been with the empty disk.
+    /// Restores the original disk. `is_waiting`: the node had not yet been added, so it may have joined with the empty
+    /// disk.
     pub(super) fn own_disk(&mut self, node: u32, is_waiting: bool) {
         let has_taken_part = self.node(node).has_taken_part() == Some(true);
         self.take_down(node, Crash::Kill);
         if has_taken_part && is_waiting {
-            self.tell(&format!("node {node} was let in with the empty disk and keeps it"));
+            self.tell(&format!("node {node} joined with the empty disk and keeps it"));
             self.node(node).keep_disk();
         } else {
             if has_taken_part {
-                self.broken.push(format!("node {node} took part with an empty disk, at {} ms", self.now_ms()));
+                self.broken.push(format!("node {node} participated with an empty disk, at {} ms", self.now_ms()));
             }
             self.node(node).use_own_disk();
         }
         self.start(node);
     }
 
-    /// Whether a node was taken out, or may be any moment.
+    /// Whether a node was removed or is being removed.
     fn is_leaving(&self, node: u32) -> bool {
         self.node(node).standing() == Standing::Leaving || self.members.is_going(node)
     }
 
-    /// Nodes that have ended by themselves.
+    /// Handles nodes that have exited on their own.
     pub fn bury(&mut self) {
         for node in 0..self.node_count() {
             let Some(end) = self.node(node).take_end() else { continue };
-            self.tell(&format!("node {node} has ended: {end:?}"));
+            self.tell(&format!("node {node} exited: {end:?}"));
             match end {
                 crate::node::End::Stopped => {
                     self.take_down(node, Crash::Kill);
@@ -204,7 +205,7 @@ impl World {
                     self.node(node).set_standing(Standing::Gone);
                 }
                 crate::node::End::Failed { reason, is_expected } => {
-                    self.count("a node ended by itself");
+                    self.count("node exits");
                     if !is_expected {
                         let time_ms = self.now_ms();
                         self.clients.recorder.record(Event::NodeExited { time_ms, node, status: reason });

@@ -1,39 +1,39 @@
-//! Who can be a leader: a node that can give its entries to no majority is cut off, whichever fault did it. What such a node has
-//! acknowledged with asynchronous replication within its last lease may be lost.
+//! Tracks which nodes can reach a quorum. A node that cannot replicate to a majority is cut off, whatever the fault.
+//! Records that it acknowledged asynchronously during its last lease may be lost.
 
 use std::collections::BTreeMap;
 
-/// Which nodes run, and which directions are cut.
+/// The running nodes and the cut links.
 pub struct Reach {
     up: Vec<bool>,
-    /// The node whose disk is so full that it takes no entries.
+    /// The node whose disk is too full to accept entries.
     full: Option<u32>,
     /// Several faults may cut the same direction.
     cuts: BTreeMap<(u32, u32), Cuts>,
-    /// What each node reached at the last look.
+    /// Each node's reachability at the last check.
     reached: Vec<Reached>,
-    /// The sets of voters that may count: two while they are being changed.
+    /// The voter sets that may be in effect: two during a membership change.
     configurations: Vec<Vec<u32>>,
 }
 
 #[derive(Default)]
 struct Cuts {
     sure: u32,
-    /// Nothing is lost any more, but a connection that has lost something may not be given up yet.
+    /// Cuts that have ended, but may have left a dead connection that has not timed out.
     doubtful: u32,
 }
 
 #[derive(Clone, Copy)]
 struct Reached {
-    /// A bit for each node to which no way is surely cut.
+    /// A bit for each node whose link is not certainly cut.
     nodes: u32,
-    /// These are a majority.
+    /// Whether these nodes are a majority.
     at_best: bool,
-    /// Also if every doubtful connection is dead.
+    /// Whether they are a majority even if every doubtful connection is dead.
     at_worst: bool,
 }
 
-/// A node's way to a majority has changed.
+/// A node lost or regained its quorum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change {
     Lost(u32),
@@ -41,7 +41,7 @@ pub enum Change {
 }
 
 impl Reach {
-    /// The first `voters` of so many nodes are up.
+    /// Starts with the first `voters` of `nodes` up.
     pub fn new(voters: u32, nodes: u32) -> Self {
         Self {
             up: (0..nodes).map(|node| node < voters).collect(),
@@ -84,7 +84,7 @@ impl Reach {
         self.cuts.entry((from, to)).or_default().doubtful -= 1;
     }
 
-    /// A bit for the node itself, and for each that takes entries and that it reaches in both directions.
+    /// A bit for the node itself and for each node that accepts entries and is reachable in both directions.
     fn nodes_reached(&self, node: u32, is_cut: impl Fn(&Cuts) -> bool) -> u32 {
         let is_open = |from, to| !self.cuts.get(&(from, to)).is_some_and(&is_cut);
         (0..self.up.len() as u32)
@@ -93,14 +93,14 @@ impl Reach {
             .fold(1 << node, |nodes, other| nodes | 1 << other)
     }
 
-    /// Of every set of voters that may count.
+    /// Whether `nodes` are a majority of every voter set.
     fn are_majority(&self, nodes: u32) -> bool {
         let has_majority =
             |voters: &Vec<u32>| voters.iter().filter(|voter| nodes & 1 << **voter != 0).count() > voters.len() / 2;
         self.configurations.iter().all(has_majority)
     }
 
-    /// What has changed since the last call, of nodes that are up.
+    /// Returns the changes of running nodes since the last call.
     pub fn changes(&mut self) -> Vec<Change> {
         let mut changes = Vec::new();
         for node in 0..self.up.len() as u32 {
@@ -111,7 +111,7 @@ impl Reach {
             if !self.is_up(node) {
                 continue;
             }
-            // Of several doubtful ways, the one that went may be the only one that worked.
+            // Of several doubtful links, the lost one may have been the only one that worked.
             let lost_a_way = before.at_best && (!at_best || before.nodes & !nodes != 0);
             if !at_worst && (before.at_worst || lost_a_way) {
                 changes.push(Change::Lost(node));
@@ -182,7 +182,7 @@ mod tests {
         reach.set_up(2, false);
         assert_eq!(reach.changes(), [Change::Lost(0), Change::Lost(1)]);
         reach.set_up(3, true);
-        // The new one counts as having lost nothing: it has led nothing yet.
+        // The new node has lost nothing, because it has never been leader.
         assert_eq!(reach.changes(), [Change::Found(0), Change::Found(1)]);
         reach.set_configurations(vec![vec![0, 1]]);
         assert_eq!(reach.changes(), []);

@@ -1,10 +1,10 @@
-//! The only node that follows a leader loses power, and the leader dies with it: what both had received lies only in the leader's page
-//! cache. Whoever is left has not heard of it, and must not be elected by a node that has forgotten it.
+//! A leader is killed while its only follower, the witness, loses power. The entries that both had received survive
+//! only in the leader's page cache. The third node lacks them and must not be elected with the witness's vote.
 //!
 //! ```text
 //!   leader    ──┬── receives, acknowledges ──╳ kill -9 ──────────── up, with all of it ──▶
 //!   witness   ──┴── receives, flushes late ──╳ loss of power ─ up ─ must not vote yet ────▶
-//!   other     ─╳ hears nobody ───────────────────────────── hears all, wants to lead ─────▶
+//!   other     ─╳ cannot receive ─────────────────────────── receives, campaigns ──────────▶
 //! ```
 
 use std::time::Duration;
@@ -14,19 +14,19 @@ use duolog_types::BrokerGroupId;
 use super::{Ending, World};
 use crate::node::{BROKER_GROUPS, Crash};
 
-/// How long the other one hears nobody.
+/// The time for which the third node receives nothing.
 const DEAF_MS: std::ops::Range<u64> = 50..400;
-/// The witness comes back soon, the leader late.
+/// The witness restarts early, the leader late.
 const WITNESS_DOWN_MS: std::ops::Range<u64> = 20..200;
 const LEADER_DOWN_MS: std::ops::Range<u64> = 1_000..3_000;
-/// What the witness's flushes may take longer, so that it has received much that it has not flushed.
+/// The witness's added flush latency, so that it has many unflushed entries.
 const FLUSH_MS: std::ops::Range<u64> = 100..300;
 
 impl World {
-    /// When all three nodes are up and nothing is cut.
+    /// Starts the scenario if all three nodes are up and no link is cut.
     pub(super) fn lose_witness(&mut self) {
         let is_cut = self.is_under_way(|ending| matches!(ending, Ending::Held(_) | Ending::Lossy(_)));
-        // The system group has nothing that is acknowledged before it is committed.
+        // Skip the system group, which acknowledges nothing before the commit.
         let group = BrokerGroupId(1 + self.random.below(u64::from(BROKER_GROUPS) - 1) as u32);
         let nodes = &self.clients.cluster.nodes;
         let Some(leader) = nodes.iter().find(|node| node.leads(group)).map(|node| node.id) else { return };
@@ -46,7 +46,7 @@ impl World {
         self.end_after(time, Ending::Pair { witness, leader });
     }
 
-    /// Unless somebody else has gone meanwhile.
+    /// Takes both nodes down, unless another node has failed in the meantime.
     pub(super) fn lose_pair(&mut self, witness: u32, leader: u32) {
         if !self.may_lose_power() || !self.reach.is_up(leader) || !self.reach.is_up(witness) {
             return;

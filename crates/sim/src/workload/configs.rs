@@ -1,4 +1,5 @@
-//! An operator who changes his mind, under load: how topics flush. What one machine's loss may take does not depend on it.
+//! An operator that changes the topics' flush policy under load. The loss allowed for a single machine does not depend
+//! on it.
 
 use duolog_broker::api::{BrokerApi, ConfigChange, ConfigEdit};
 use tokio::time::sleep;
@@ -15,7 +16,7 @@ pub async fn change(clients: Clients, mut random: Random) {
         let flush = if random.one_in(2) { "sync" } else { "async" };
         let edit = ConfigEdit::Changes(vec![ConfigChange::Set("duolog.flush".to_owned(), flush.to_owned())]);
         let change = |broker: duolog_broker::Broker| async move { broker.alter_topic_config(topic, edit, false).await };
-        // Without success the topic has the one mode or the other.
+        // After a failure the topic may have either policy.
         if clients.cluster.attempt(node, change).await.is_err() {
             node = clients.cluster.after(node);
         }

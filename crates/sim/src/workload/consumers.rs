@@ -10,7 +10,8 @@ use crate::cluster::{Failure, PAUSE};
 use crate::random::Random;
 use crate::theme::Theme;
 
-/// Reads a partition as it grows, as Kafka's clients do: with the epoch of the last record, so that a leader with another history says so.
+/// Follows a partition. Like Kafka clients, it sends the last record's leader epoch so that the leader can report
+/// divergence.
 pub async fn consume(clients: Clients, place: Place, reader: u32, mut random: Random) {
     let mut deletions = (clients.theme == Theme::Deletions).then(|| Deletions::new(clients.clone(), place));
     let Clients { cluster, recorder, phase, .. } = &clients;
@@ -32,7 +33,7 @@ pub async fn consume(clients: Clients, place: Place, reader: u32, mut random: Ra
                 (position, epoch) = (0, None);
             }
             Ok(read) => {
-                // What a loss has taken, where it may, the watermark has passed before.
+                // With asynchronous replication, an allowed loss may lower the high watermark.
                 if is_sync {
                     let (time_ms, offset, source) = (recorder.now_ms(), read.high_watermark, WatermarkSource::Leader);
                     recorder.record(Event::HighWatermark { asked_ms, time_ms, source, place, offset });

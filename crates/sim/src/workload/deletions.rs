@@ -1,6 +1,6 @@
-//! Records that a consumer has read and its group has committed are deleted, again and again: what is left of a log begins later and later.
+//! Repeatedly deletes records that were consumed and committed, which advances the log start offset.
 //!
-//! What was read is remembered, so that in the end every record is accounted for, deleted or not.
+//! Consumed records are remembered, so the final check covers deleted records too.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,18 +17,19 @@ use crate::random::Random;
 
 const EVERY: Duration = Duration::from_secs(1);
 const TIMEOUT_MS: i32 = 2_000;
-/// Their producers have numbers that no other one has.
+/// The first producer number of delayed messages. No other producer uses this range.
 const FIRST_DELAYED: u32 = 2_000_000_000;
 const DELAY_MS_MAX: u64 = 4_000;
 
-/// Delayed messages between the records: they lie where they were stored, among what is deleted, and become visible at the end of the log.
+/// Sends delayed messages among the records. They are stored in the range being deleted and become visible at the end
+/// of the log.
 pub async fn delay(clients: Clients, mut random: Random) {
     let places: Vec<Place> = super::places(&clients.cluster).collect();
     let mut node = 0;
     while clients.phase.get() == Phase::Load {
         clients.rest(random.ms(20..200)).await;
         let place = places[random.below(places.len() as u64) as usize];
-        // Each is the only one of its producer: they may change places.
+        // Each message has its own producer, because they may be reordered.
         let producer = FIRST_DELAYED + u32::try_from(clients.number()).expect("a short run");
         let value = Value::Sent { producer, sequence: 0 };
         clients.recorder.record(Event::ProducerEnded { topic: place.topic, producer, sent: 1 });
@@ -46,16 +47,16 @@ pub async fn delay(clients: Clients, mut random: Random) {
         let (time_ms, by) = (clients.recorder.now_ms(), Some(clients.cluster.nodes[node].id));
         clients.recorder.record(Event::Acked { sent_ms: None, time_ms, place, offset: None, value, by });
     }
-    // One whose answer was lost becomes visible before everything is read for the last time.
+    // Let a message whose response was lost become visible before the final read.
     sleep(Duration::from_millis(DELAY_MS_MAX) + 2 * clients.skew).await;
 }
 
-/// What may be gone of a partition.
+/// The deleted range of a partition.
 #[derive(Debug, Clone, Default)]
 pub struct Deleted {
-    /// Nobody has asked for more to be deleted.
+    /// The highest offset requested for deletion.
     pub below: i64,
-    /// Everything below is gone for good: the answer said so.
+    /// The highest offset whose deletion was acknowledged.
     pub done: i64,
     records: BTreeMap<i64, Value>,
 }
@@ -72,7 +73,7 @@ pub struct Deletions {
     clients: Clients,
     place: Place,
     read: BTreeMap<i64, Value>,
-    /// What the group had committed at the look before: whoever has begun there has read on since.
+    /// The committed offset at the previous poll. A member that started there has advanced since.
     committed: i64,
     next_at: Instant,
     node: usize,
@@ -87,7 +88,7 @@ impl Deletions {
         self.read.insert(offset, value);
     }
 
-    /// Deletes what has been read up to this position and committed, if it is time for it.
+    /// Deletes the committed records below `position`, if a deletion is due.
     pub async fn look(&mut self, position: i64) {
         if Instant::now() < self.next_at {
             return;
@@ -116,7 +117,7 @@ impl Deletions {
         };
         match cluster.attempt(self.node, delete).await {
             Ok(_) => self.clients.deleted.borrow_mut().entry(self.place).or_default().done = below,
-            // The next time deletes it, too.
+            // The next deletion covers this range too.
             Err(_) => self.node = cluster.after(self.node),
         }
     }

@@ -1,4 +1,4 @@
-//! The read after everything.
+//! The final read and the replica comparison.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,11 +11,11 @@ use super::{Clients, Phase, RECOVERY, batch, groups, messages, replicas};
 use crate::cluster::{Failure, PAUSE, Read, SimCluster};
 use crate::node::Standing;
 
-/// Between two looks at the states of replicas.
+/// The interval between polls of the replica states.
 const SETTLING: Duration = Duration::from_millis(500);
 
-/// After the faults: every node gets ready, every partition takes a record and is read from its start to its end, each replica serves
-/// the same, and their states are equal.
+/// Checks after the faults that every node becomes ready and every partition accepts a record and is fully readable.
+/// All replicas must serve the same records and have equal states.
 pub async fn final_read(clients: &Clients) {
     let Clients { cluster, recorder, .. } = clients;
     for node in cluster.ready(RECOVERY).await {
@@ -46,22 +46,22 @@ pub async fn final_read(clients: &Clients) {
     record_states(clients).await;
 }
 
-/// The states of all replicas, once those of each broker group stand at one index.
+/// Records the replica states once each broker group has one applied index.
 async fn record_states(clients: &Clients) {
     let end = Instant::now() + RECOVERY;
     let states = loop {
         sleep(SETTLING).await;
-        let (states, silent) = states(&clients.cluster).await;
+        let (states, unreachable) = states(&clients.cluster).await;
         let mut by_group: BTreeMap<u32, BTreeSet<u64>> = BTreeMap::new();
         for (_, group, applied_index, _) in &states {
             by_group.entry(*group).or_default().insert(*applied_index);
         }
-        if silent.is_empty() && by_group.values().all(|indexes| indexes.len() == 1) {
+        if unreachable.is_empty() && by_group.values().all(|indexes| indexes.len() == 1) {
             break states;
         }
         if Instant::now() >= end {
-            if !silent.is_empty() {
-                clients.report(format!("nodes {silent:?} do not say what their states are"));
+            if !unreachable.is_empty() {
+                clients.report(format!("nodes {unreachable:?} did not report their states"));
             }
             break states;
         }
@@ -72,18 +72,18 @@ async fn record_states(clients: &Clients) {
     }
 }
 
-/// Node, broker group, applied index and hash of each replica; and the nodes that do not answer.
+/// Returns (node, broker group, applied index, hash) of each replica, and the unreachable nodes.
 async fn states(cluster: &SimCluster) -> (Vec<(u32, u32, u64, u64)>, Vec<u32>) {
-    let (mut states, mut silent) = (Vec::new(), Vec::new());
+    let (mut states, mut unreachable) = (Vec::new(), Vec::new());
     for node in cluster.nodes.iter().filter(|node| node.standing() == Standing::Present) {
         let hashes = node.call(|broker| async move { broker.state_hashes() }).await;
         let Some(Ok(hashes)) = hashes else {
-            silent.push(node.id);
+            unreachable.push(node.id);
             continue;
         };
         states.extend(hashes.into_iter().map(|(group, applied_index, hash)| (node.id, group.0, applied_index, hash)));
     }
-    (states, silent)
+    (states, unreachable)
 }
 
 /// The producer of a topic's probes.
@@ -91,7 +91,7 @@ fn prober(topic: u16) -> u32 {
     u32::MAX - u32::from(topic)
 }
 
-/// A record of its own; gives its offset. It may be there more than once when an answer was lost.
+/// Produces a probe record and returns its offset. A lost response may duplicate it.
 async fn probe(cluster: &SimCluster, place: Place) -> Option<i64> {
     let value = Value::Sent { producer: prober(place.topic), sequence: place.partition as u64 };
     let end = Instant::now() + RECOVERY;
@@ -108,7 +108,7 @@ async fn probe(cluster: &SimCluster, place: Place) -> Option<i64> {
     None
 }
 
-/// Reads a partition from its start to its end; whether the probe's record was there.
+/// Reads an entire partition and returns whether it contains the probe record.
 async fn read_all(clients: &Clients, place: Place, probe: Option<i64>) -> bool {
     let Clients { cluster, recorder, .. } = clients;
     let deleted = clients.deleted.borrow().get(&place).cloned().unwrap_or_default();
@@ -126,12 +126,12 @@ async fn read_all(clients: &Clients, place: Place, probe: Option<i64>) -> bool {
                 let Read { high_watermark, log_start_offset, .. } = read;
                 if log_start_offset < deleted.done {
                     clients.report(format!(
-                        "{place:?} begins at {log_start_offset}, though all before {} was deleted",
+                        "{place:?} starts at {log_start_offset}, though everything before {} was deleted",
                         deleted.done
                     ));
                 }
                 if position >= high_watermark && (seen || probe.is_none()) {
-                    // What was deleted on purpose is in the history, too.
+                    // The history includes the deliberately deleted records.
                     let (read_all, log_start_offset) =
                         (true, if log_start_offset <= deleted.below { 0 } else { log_start_offset });
                     recorder.record(Event::FinalEnd { place, log_start_offset, high_watermark, read_all });

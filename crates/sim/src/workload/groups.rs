@@ -1,6 +1,6 @@
-//! Consumer groups: members that join, read, commit, leave and vanish, and the question for what is committed.
+//! Consumer groups: members that join, read, commit, leave and crash, and an observer of the committed offsets.
 //!
-//! The assignment of a member is its partitions, four bytes each: the broker does not look into it.
+//! An assignment is a list of four-byte partition numbers. It is opaque to the broker.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,16 +23,16 @@ use crate::pace::Pace;
 use crate::random::Random;
 
 const MEMBERS_PER_GROUP: u32 = 2;
-/// Members have numbers from here on: below are the readers of partitions.
+/// The first reader number of members. Lower numbers belong to partition readers.
 const FIRST_MEMBER: u32 = 1_000;
-/// The least that is allowed.
+/// The minimum allowed.
 const SESSION_TIMEOUT_MS: u32 = 6_000;
 const HEARTBEAT_EVERY: Duration = Duration::from_millis(500);
 const COMMIT_EVERY: Duration = Duration::from_millis(300);
 const ASK_EVERY: Duration = Duration::from_millis(1_000);
-/// A member without positions for so long joins again.
-const PATIENCE: Duration = Duration::from_secs(8);
-/// In so many rounds of reading a member leaves, or vanishes.
+/// A member that has no positions after this time rejoins.
+const POSITIONS_TIMEOUT: Duration = Duration::from_secs(8);
+/// A member leaves or crashes once in this many read rounds.
 const LEAVES_ONE_IN: u64 = 300;
 
 pub fn spawn(clients: &Clients, topic: u16, random: &mut Random) -> Vec<JoinHandle<()>> {
@@ -50,7 +50,7 @@ struct Member {
     clients: Clients,
     topic: u16,
     group: GroupId,
-    /// Unique in the run, also for each life of a member.
+    /// Unique in the run, even across restarts of a member.
     reader: u32,
     node: usize,
     id: Option<MemberId>,
@@ -66,9 +66,9 @@ struct Position {
 
 /// Why a member stops reading.
 enum Stop {
-    /// The group wants everybody to join again.
+    /// The group is rebalancing.
     Rejoin,
-    /// It is not in the group any more.
+    /// The member is no longer in the group.
     Lost,
     Leave,
     Vanish,
@@ -113,7 +113,7 @@ impl Member {
         self.positions.clear();
     }
 
-    /// One call at whoever seems to coordinate; after a failure somebody else is asked next.
+    /// Sends one request to the presumed coordinator. Switches to another node after a failure.
     async fn ask<T, F>(&mut self, call: impl FnOnce(duolog_broker::Broker) -> F) -> Result<T, Failure>
     where
         T: Send + 'static,
@@ -127,11 +127,11 @@ impl Member {
         answer
     }
 
-    /// Joins, gets an assignment, and learns where to begin.
+    /// Joins the group, gets an assignment and fetches the start offsets.
     async fn join(&mut self) -> Result<(), Stop> {
         let joined = self.enter().await?;
         self.generation = joined.generation;
-        let assignments = if joined.leader == joined.member_id { self.share_out(&joined) } else { Vec::new() };
+        let assignments = if joined.leader == joined.member_id { self.assign_round_robin(&joined) } else { Vec::new() };
         let request = SyncRequest {
             group: self.group.clone(),
             member_id: joined.member_id,
@@ -153,7 +153,7 @@ impl Member {
         self.find_positions(partitions).await
     }
 
-    /// The answer to JoinGroup, under the member's id.
+    /// Sends JoinGroup until it succeeds with the member's id.
     async fn enter(&mut self) -> Result<JoinReply, Stop> {
         while self.goes_on() {
             let protocol = MemberProtocol { name: "sim".to_owned(), metadata: Bytes::new() };
@@ -194,8 +194,8 @@ impl Member {
         Err(Stop::Over)
     }
 
-    /// Every partition to one member, in turn.
-    fn share_out(&self, joined: &JoinReply) -> Vec<(MemberId, Bytes)> {
+    /// Assigns the partitions round-robin.
+    fn assign_round_robin(&self, joined: &JoinReply) -> Vec<(MemberId, Bytes)> {
         let mut shares: Vec<(MemberId, Vec<u8>)> =
             joined.members.iter().map(|member| (member.member_id.clone(), Vec::new())).collect();
         let count = shares.len().max(1);
@@ -210,13 +210,13 @@ impl Member {
 
     async fn find_positions(&mut self, partitions: Vec<i32>) -> Result<(), Stop> {
         self.positions.clear();
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + POSITIONS_TIMEOUT;
         while self.goes_on() && Instant::now() < end {
             let Some(committed) = ask(&self.clients, &mut self.node, self.topic, &partitions).await else { continue };
             for (partition, offset) in partitions.iter().zip(committed) {
                 let position = Position { next: offset.unwrap_or(0), epoch: None, is_committed: true };
                 self.positions.insert(*partition, position);
-                // A group that has committed nothing may be forgotten, and begin with generation 1 again.
+                // A group without commits may expire and restart at generation 1.
                 if offset.is_some() {
                     self.own(*partition);
                 }
@@ -226,7 +226,7 @@ impl Member {
         Err(Stop::Rejoin)
     }
 
-    /// Nobody else has the partition in this generation.
+    /// Checks that no other member owns the partition in this generation.
     fn own(&self, partition: i32) {
         let place = Place { topic: self.topic, partition };
         let before = self.clients.owners.borrow_mut().insert((place, self.generation), self.reader);
@@ -239,13 +239,13 @@ impl Member {
     async fn work(&mut self, random: &mut Random) -> Stop {
         let (mut heartbeat_at, mut commit_at) = (Instant::now(), Instant::now() + COMMIT_EVERY);
         let mut nodes: BTreeMap<i32, usize> = BTreeMap::new();
-        // A round in which a read waits in vain is about four times as long.
+        // A round with an empty fetch takes about four times as long.
         let leaves_one_in = if self.clients.pace == Pace::Busy { LEAVES_ONE_IN } else { LEAVES_ONE_IN / 4 };
         while self.goes_on() {
             if Instant::now() >= heartbeat_at {
                 heartbeat_at = Instant::now() + HEARTBEAT_EVERY;
                 if let Err(stop) = self.heartbeat().await {
-                    // As clients do: what was read is committed before the member joins again.
+                    // Commit before rejoining, as real clients do.
                     let _ = self.commit().await;
                     return stop;
                 }
@@ -352,12 +352,12 @@ impl Member {
         let Some(id) = self.id.take() else { return };
         let member = LeavingMember { member_id: Some(id), instance_id: None };
         let request = LeaveRequest { group: self.group.clone(), members: vec![member] };
-        // A member whose leave is lost is found out by its silence.
+        // If the request is lost, the session timeout removes the member.
         let _ = self.ask(|broker| async move { broker.leave_group(request).await }).await;
     }
 }
 
-/// What a refusal means for a member.
+/// Maps a failure to the member's reaction.
 fn stop_of(failure: Failure) -> Stop {
     match failure {
         Failure::Final(BrokerError::Group(GroupError::UnknownMemberId)) => Stop::Lost,
@@ -365,7 +365,7 @@ fn stop_of(failure: Failure) -> Stop {
     }
 }
 
-/// The committed offsets of partitions, once; `None` when there was no answer.
+/// Fetches the committed offsets once; `None` if there was no response.
 pub(super) async fn ask(
     clients: &Clients,
     node: &mut usize,
@@ -400,27 +400,27 @@ fn all_partitions(clients: &Clients, topic: u16) -> Vec<i32> {
 async fn run_asker(clients: Clients, topic: u16) {
     let (mut node, partitions) = (0, all_partitions(&clients, topic));
     while clients.phase.get() == Phase::Load {
-        // Another one is asked the next time.
+        // The next query uses another node.
         let _ = ask(&clients, &mut node, topic, &partitions).await;
         sleep(ASK_EVERY).await;
     }
 }
 
-/// Asks for everything that is committed, after everything.
+/// Fetches all committed offsets at the end of the run.
 pub async fn ask_all(clients: &Clients) {
     for topic in 0..clients.cluster.topics.len() as u16 {
         let (mut node, partitions) = (0, all_partitions(clients, topic));
         let end = Instant::now() + super::RECOVERY;
         while ask(clients, &mut node, topic, &partitions).await.is_none() {
             if Instant::now() >= end {
-                clients.report(format!("nobody says what {} has committed", group_of(topic).0));
+                clients.report(format!("cannot fetch the committed offsets of {}", group_of(topic).0));
                 break;
             }
         }
     }
 }
 
-/// Waits until each group has read and committed everything: nothing is written any more, and its members go on.
+/// Waits until each group has consumed and committed everything. Producers have stopped and members are running.
 pub async fn drain(clients: &Clients) {
     let end = Instant::now() + super::RECOVERY;
     for place in super::places(&clients.cluster) {
@@ -438,7 +438,7 @@ pub async fn drain(clients: &Clients) {
                 None => leader = clients.cluster.after(leader),
             }
             if Instant::now() >= end {
-                clients.report(format!("{} stands still at {committed:?} of {place:?}", group_of(place.topic).0));
+                clients.report(format!("{} is stuck at {committed:?} of {place:?}", group_of(place.topic).0));
                 return;
             }
             sleep(COMMIT_EVERY).await;

@@ -1,10 +1,10 @@
-//! The clients of a simulation. All are tasks of one host; what they ask runs on the nodes.
+//! The clients of a simulation. They are tasks on one host, and their requests run on the nodes.
 //!
 //! ```text
 //!   Load ─────────────────────▶ Drain ─────────────────────▶ Over
-//!   producers, consumers,       consumers of messages and    all end; everything is read
-//!   groups, faults              answers go on, until
-//!                               nothing is owed
+//!   producers, consumers,       consumers of messages and    all stop; final read
+//!   groups, faults              checks go on, until
+//!                               nothing is outstanding
 //! ```
 
 mod configs;
@@ -41,7 +41,7 @@ use deletions::Deleted;
 pub use final_read::final_read;
 pub use messages::topics as message_topics;
 
-/// Time for the cluster to come to rest.
+/// The time limit for the cluster to recover.
 pub const RECOVERY: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,7 +51,7 @@ pub enum Phase {
     Over,
 }
 
-/// What all clients share.
+/// State shared by all clients.
 #[derive(Clone)]
 pub struct Clients {
     pub cluster: SimCluster,
@@ -60,20 +60,20 @@ pub struct Clients {
     pub theme: Theme,
     pace: Pace,
     deleted: Rc<RefCell<BTreeMap<Place, Deleted>>>,
-    /// To whom a partition was assigned in each generation of its group.
+    /// The owner of each partition in each generation of its group.
     owners: Rc<RefCell<BTreeMap<(Place, i32), u32>>>,
-    /// How often a topic was made and deleted.
+    /// The number of times that a topic was created and deleted.
     pub lives: Rc<Cell<u64>>,
-    /// Those that were given to producers.
+    /// The producer ids assigned so far.
     producer_ids: Rc<RefCell<BTreeSet<ProducerId>>>,
-    /// What the broker owes to clients of messages.
+    /// The broker's outstanding work for RocketMQ clients.
     ledger: Rc<Ledger>,
-    /// Producers of messages that have not ended yet.
+    /// The number of running message producers.
     producers: Rc<Cell<usize>>,
     next_number: Rc<Cell<u64>>,
-    /// Promises that no checker of histories knows, and that a client has seen broken.
+    /// Violations that clients observed and that no history checker covers.
     broken: Rc<RefCell<Vec<String>>>,
-    /// How far the wall clock of a node may be off.
+    /// The maximum wall clock error of a node.
     skew: Duration,
 }
 
@@ -97,7 +97,7 @@ impl Clients {
         }
     }
 
-    /// Between two sends of a producer, which pauses for so long when it is busy. No longer than that once the load has ended.
+    /// Sleeps between sends. `pause` is scaled by the load level until the load ends.
     async fn rest(&self, pause: Duration) {
         for _ in 0..self.pace.divisor() {
             sleep(pause).await;
@@ -111,12 +111,12 @@ impl Clients {
         self.broken.borrow_mut().push(broken);
     }
 
-    /// What clients have seen broken that is not in the history.
+    /// Takes the violations that are not in the history.
     pub fn take_broken(&self) -> Vec<String> {
         self.broken.take()
     }
 
-    /// A number that nobody else of the run has.
+    /// Returns a number that is unique in the run.
     fn number(&self) -> u64 {
         self.next_number.replace(self.next_number.get() + 1)
     }
@@ -155,14 +155,14 @@ pub fn places(cluster: &SimCluster) -> impl Iterator<Item = Place> + use<'_> {
     topics.flat_map(|(topic, of)| (0..of.partition_count).map(move |partition| Place { topic, partition }))
 }
 
-/// Of a producer without an id.
+/// Builds a batch without a producer id.
 fn batch(value: Value) -> Bytes {
     let mut builder = BatchBuilder::new();
     builder.push(TimestampMs(-1), None, Some(&value.payload())).expect("a small record");
     builder.build().expect("a small batch").into_bytes()
 }
 
-/// What the clock on the wall shows here.
+/// The current wall clock time.
 fn wall_now() -> TimestampMs {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     TimestampMs(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))

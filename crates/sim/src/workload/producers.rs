@@ -1,13 +1,13 @@
-//! Producers of the topics of all modes: idempotent, with several batches under way, as Kafka's clients are.
+//! Idempotent producers with several batches in flight, like Kafka clients.
 //!
 //! ```text
-//!  under way   ┌─ 4 ─┬─ 5 ─┬─ 6 ─┬─ 7 ─┐      answers are taken in the order of the batches
+//!  in flight   ┌─ 4 ─┬─ 5 ─┬─ 6 ─┬─ 7 ─┐      responses are handled in batch order
 //!              └─ ok ┴─ ?  ┴─ ok ┴─ ?  ┘
-//!  again                └─ 5 ───────└─ 7     at the next node
+//!  retry                └─ 5 ───────└─ 7     at the next node
 //! ```
 //!
-//! Some send what failed again at once, while the first attempts of later batches are under way, as Java's client does; the others wait until
-//! nothing is, and then send all of it together, as librdkafka does.
+//! Some producers retry a failed batch immediately, while later batches are in flight, like the Java client. The others
+//! wait until nothing is in flight and retry all failed batches together, like librdkafka.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -26,24 +26,24 @@ use crate::cluster::{Failure, PAUSE};
 use crate::pace::Pace;
 use crate::random::Random;
 
-/// A producer that cannot get rid of a record gives up after this time: no fault lasts so long.
+/// A producer gives up on a record after this time, which is longer than any fault.
 const GIVE_UP: Duration = Duration::from_secs(90);
-/// Batches under way at a time, at most: as many as Kafka's clients allow.
-const UNDER_WAY_MAX: u64 = 5;
-/// A batch in so many follows the one before it soon at any pace, so that several are under way.
+/// The maximum number of batches in flight, as in Kafka clients.
+const IN_FLIGHT_MAX: u64 = 5;
+/// One in this many batches follows its predecessor quickly at any load level, so that several are in flight.
 const BURST_ONE_IN: u64 = 4;
-/// Records of a batch, at most.
+/// The maximum number of records in a batch.
 const BATCH_RECORDS_MAX: u64 = 4;
-/// A busy producer begins anew, with another id, after so many batches.
+/// A busy producer gets a new producer id after this many batches.
 const BATCHES_PER_ID: u32 = 100;
-/// A batch in so many is larger than a segment of the log.
+/// One in this many batches is larger than a log segment.
 const LARGE_ONE_IN: u64 = 300;
 const LARGE_BYTES: usize = 200 << 10;
 const CODECS: [Compression; 4] = [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
-/// A batch in so many is compressed.
+/// One in this many batches is compressed.
 const COMPRESSED_ONE_IN: u64 = 8;
 
-/// An idempotent producer's place in its own sequence.
+/// An idempotent producer's id and sequence state.
 struct Identity {
     of: ProducerIdentity,
     next_sequence: i32,
@@ -53,15 +53,15 @@ struct Identity {
 struct Producer {
     clients: Clients,
     place: Place,
-    /// Its number in the history, unlike its id.
+    /// The producer's number in the history, not its producer id.
     number: u32,
-    /// The node that it takes for the leader.
+    /// The presumed leader.
     node: usize,
     identity: Option<Identity>,
-    /// Records so far.
+    /// The number of records sent.
     sent: u64,
-    under_way: VecDeque<UnderWay>,
-    under_way_max: usize,
+    in_flight: VecDeque<InFlight>,
+    in_flight_max: usize,
     is_eager: bool,
 }
 
@@ -73,25 +73,25 @@ struct Batch {
     records: Bytes,
 }
 
-struct UnderWay {
+struct InFlight {
     batch: Batch,
-    /// Where it was sent.
+    /// The node that it was sent to.
     node: usize,
-    /// Nothing before it was without an answer when it was sent.
+    /// Whether no earlier batch was in flight when it was sent.
     is_first: bool,
-    answer: JoinHandle<Result<(), Failure>>,
+    response: JoinHandle<Result<(), Failure>>,
 }
 
-/// The producer's client has ended it, or it has given up.
+/// The producer had a fatal error or gave up.
 struct Ended;
 
-/// Sends records to one partition until the load ends, and each until it is known to be there.
+/// Sends records to one partition until the load ends, retrying each until it is acknowledged.
 pub async fn produce(clients: Clients, place: Place, number: u32, mut random: Random) {
     let node = random.below(clients.cluster.nodes.len() as u64) as usize;
-    let under_way_max = 1 + random.below(UNDER_WAY_MAX) as usize;
-    let (identity, under_way) = (None, VecDeque::new());
+    let in_flight_max = 1 + random.below(IN_FLIGHT_MAX) as usize;
+    let (identity, in_flight) = (None, VecDeque::new());
     let is_eager = random.one_in(2);
-    let mut producer = Producer { clients, place, number, node, identity, sent: 0, under_way, under_way_max, is_eager };
+    let mut producer = Producer { clients, place, number, node, identity, sent: 0, in_flight, in_flight_max, is_eager };
     // A producer that fails has recorded the reason.
     let _ = producer.run(&mut random).await;
     producer.record_end();
@@ -104,9 +104,9 @@ impl Producer {
             let count = batch.values.len() as u64;
             // The broker recognizes a retry among the last five batches only.
             while self
-                .under_way
+                .in_flight
                 .front()
-                .is_some_and(|oldest| u64::from(batch.number - oldest.batch.number) >= UNDER_WAY_MAX)
+                .is_some_and(|oldest| u64::from(batch.number - oldest.batch.number) >= IN_FLIGHT_MAX)
             {
                 self.settle().await?;
             }
@@ -115,11 +115,11 @@ impl Producer {
             if self.clients.pace == Pace::Busy || random.one_in(BURST_ONE_IN) {
                 sleep(pause).await;
             } else {
-                // What has failed does not wait for the next batch.
+                // Retry failed batches without waiting for the next batch.
                 self.settle_all().await?;
                 self.clients.rest(pause).await;
             }
-            while self.under_way.len() >= self.under_way_max {
+            while self.in_flight.len() >= self.in_flight_max {
                 self.settle().await?;
             }
         }
@@ -133,9 +133,9 @@ impl Producer {
             .as_ref()
             .is_none_or(|identity| identity.batches >= BATCHES_PER_ID / self.clients.pace.divisor())
         {
-            // What has another id has no place in the same sequence.
+            // Batches with the old producer id must complete first.
             self.settle_all().await?;
-            self.identity = self.begin_anew().await;
+            self.identity = self.new_identity().await;
         }
         let Some(identity) = &mut self.identity else { return Ok(None) };
         let number = self.number;
@@ -157,13 +157,13 @@ impl Producer {
         Ok(Some(Batch { number: identity.batches, values, records: builder.build().expect("a batch").into_bytes() }))
     }
 
-    async fn begin_anew(&mut self) -> Option<Identity> {
+    async fn new_identity(&mut self) -> Option<Identity> {
         let Clients { cluster, phase, producer_ids, .. } = &self.clients;
         while phase.get() == Phase::Load {
-            let answer = cluster.attempt(self.node, |broker| async move { broker.init_producer_id().await }).await;
-            if let Ok(of) = answer {
+            let response = cluster.attempt(self.node, |broker| async move { broker.init_producer_id().await }).await;
+            if let Ok(of) = response {
                 if !producer_ids.borrow_mut().insert(of.id) {
-                    self.clients.report(format!("producer id {} was given twice", of.id.0));
+                    self.clients.report(format!("producer id {} was assigned twice", of.id.0));
                 }
                 return Some(Identity { of, next_sequence: 0, batches: 0 });
             }
@@ -175,31 +175,31 @@ impl Producer {
 
     /// Batches arrive in the order in which they are sent.
     fn send(&mut self, batch: Batch) {
-        let is_first = self.under_way.is_empty();
-        let under_way = self.begin(batch, is_first);
-        self.under_way.push_back(under_way);
+        let is_first = self.in_flight.is_empty();
+        let in_flight = self.begin(batch, is_first);
+        self.in_flight.push_back(in_flight);
     }
 
-    fn begin(&self, batch: Batch, is_first: bool) -> UnderWay {
-        let answer = spawn_local(attempt(self.clients.clone(), self.node, self.place, batch.clone()));
-        UnderWay { batch, node: self.node, is_first, answer }
+    fn begin(&self, batch: Batch, is_first: bool) -> InFlight {
+        let response = spawn_local(attempt(self.clients.clone(), self.node, self.place, batch.clone()));
+        InFlight { batch, node: self.node, is_first, response }
     }
 
     async fn settle_all(&mut self) -> Result<(), Ended> {
-        while !self.under_way.is_empty() {
+        while !self.in_flight.is_empty() {
             self.settle().await?;
         }
         Ok(())
     }
 
-    /// Returns once the first batch that is under way is there.
+    /// Waits until the oldest batch in flight is acknowledged.
     async fn settle(&mut self) -> Result<(), Ended> {
         let end = Instant::now() + GIVE_UP;
-        while let Some((failed, node)) = self.answer().await? {
+        while let Some((failed, node)) = self.response().await? {
             let mut again = vec![failed];
             if !self.is_eager {
-                while !self.under_way.is_empty() {
-                    again.extend(self.answer().await?.map(|(batch, _)| batch));
+                while !self.in_flight.is_empty() {
+                    again.extend(self.response().await?.map(|(batch, _)| batch));
                 }
             }
             if Instant::now() >= end {
@@ -210,21 +210,21 @@ impl Producer {
                 self.node = self.clients.cluster.after(node);
             }
             sleep(PAUSE).await;
-            // Before what is under way.
+            // Retries go before the batches in flight.
             for (number, batch) in again.into_iter().enumerate() {
-                let under_way = self.begin(batch, number == 0);
-                self.under_way.insert(number, under_way);
+                let in_flight = self.begin(batch, number == 0);
+                self.in_flight.insert(number, in_flight);
             }
         }
         Ok(())
     }
 
-    /// Takes the answer to the first batch that is under way; gives it, and where it was sent, when it has to be sent again.
-    async fn answer(&mut self) -> Result<Option<(Batch, usize)>, Ended> {
-        let Some(UnderWay { batch, node, is_first, answer }) = self.under_way.pop_front() else { return Ok(None) };
-        match answer.await.expect("an attempt does not panic") {
+    /// Awaits the response to the oldest batch in flight. Returns the batch and its node if it must be retried.
+    async fn response(&mut self) -> Result<Option<(Batch, usize)>, Ended> {
+        let Some(InFlight { batch, node, is_first, response }) = self.in_flight.pop_front() else { return Ok(None) };
+        match response.await.expect("an attempt does not panic") {
             Ok(()) => Ok(None),
-            // One before it may have been missing.
+            // An earlier batch may have been missing.
             Err(Failure::Final(BrokerError::OutOfOrderSequence { .. })) if !is_first => Ok(Some((batch, node))),
             Err(Failure::Final(error)) => {
                 let (time_ms, error) = (self.clients.recorder.now_ms(), error.to_string());
@@ -238,7 +238,7 @@ impl Producer {
 
     fn give_up(&self, failed: &[Batch]) {
         let recorder = &self.clients.recorder;
-        let left = failed.iter().chain(self.under_way.iter().map(|under_way| &under_way.batch));
+        let left = failed.iter().chain(self.in_flight.iter().map(|in_flight| &in_flight.batch));
         for &value in left.flat_map(|batch| &batch.values) {
             let (time_ms, error) = (recorder.now_ms(), "given up".to_owned());
             recorder.record(Event::NotAcked { time_ms, place: self.place, value, error, timed_out: false });
@@ -251,7 +251,8 @@ impl Producer {
     }
 }
 
-/// Sends a batch once, and notes at once that it is there: a loss may come before the producer asks.
+/// Sends a batch once. Records the acknowledgement immediately, because a loss may occur before the producer handles
+/// it.
 async fn attempt(clients: Clients, node: usize, place: Place, batch: Batch) -> Result<(), Failure> {
     let Clients { cluster, recorder, .. } = &clients;
     let Offset(base) = cluster.produce(node, place, batch.records).await?;

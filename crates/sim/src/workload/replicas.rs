@@ -1,5 +1,5 @@
-//! Every replica can serve everything: each node leads every broker group once, and is read from the start to the end. What a replica
-//! lacks shows only when it leads.
+//! Checks that every replica can serve all data. Each node leads every broker group once and is read in full, because
+//! missing data shows only on a leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,13 +13,13 @@ use super::{Clients, RECOVERY};
 use crate::cluster::Failure;
 use crate::node::{BROKER_GROUPS, Standing};
 
-/// Time for a change of leader.
+/// The time for a leadership transfer.
 const TRANSFER: Duration = Duration::from_millis(200);
 
-/// What a partition holds, by topic and number.
+/// The records of each partition, by topic and partition number.
 type Contents = BTreeMap<(String, i32), Vec<(i64, Value)>>;
 
-/// After everything else: nobody writes any more.
+/// Reads from each node in turn. All writers must have stopped.
 pub async fn read_from_each(clients: &Clients) {
     let mut reference: Option<(u32, Contents)> = None;
     let nodes = clients.cluster.nodes.iter();
@@ -38,14 +38,14 @@ pub async fn read_from_each(clients: &Clients) {
         };
         for ((topic, partition), found) in &contents {
             if expected[&(topic.clone(), *partition)] != *found {
-                let text = format!("node {id} serves other records of {topic}-{partition} than node {first}");
+                let text = format!("node {id} serves different records of {topic}-{partition} than node {first}");
                 clients.report(text);
             }
         }
     }
 }
 
-/// Everything, as this node has it.
+/// Reads all partitions from one node.
 async fn read_from(clients: &Clients, node: usize) -> Result<Contents, String> {
     let cluster = &clients.cluster;
     let of_modes = cluster.topics.iter().map(|topic| (&topic.name, topic.partition_count));
@@ -68,7 +68,7 @@ async fn read_partition(
 ) -> Result<Vec<(i64, Value)>, String> {
     let (mut records, mut position) = (Vec::new(), 0);
     let end = Instant::now() + RECOVERY;
-    let mut last = "it does not end".to_owned();
+    let mut last = "the read did not finish".to_owned();
     while Instant::now() < end {
         match clients.cluster.read_topic(node, topic, partition, position).await {
             Ok(read) => {
@@ -78,7 +78,7 @@ async fn read_partition(
                     return Ok(records);
                 }
             }
-            // Deletions are replicated: each has the same start.
+            // Deletions are replicated, so all replicas have the same log start offset.
             Err(Failure::Final(BrokerError::OffsetOutOfRange { start, .. })) if position == 0 && start > 0 => {
                 position = start
             }
@@ -92,10 +92,10 @@ async fn read_partition(
         }
     }
     let id = clients.cluster.nodes[node].id;
-    Err(format!("node {id} cannot serve {topic}-{partition} from offset {position} on: {last}"))
+    Err(format!("node {id} cannot serve {topic}-{partition} from offset {position}: {last}"))
 }
 
-/// Whoever leads hands over.
+/// Transfers all leaderships to `node`.
 fn lead_everything(clients: &Clients, node: usize) {
     let nodes = &clients.cluster.nodes;
     let to = NodeId(u64::from(nodes[node].id));

@@ -1,5 +1,5 @@
-//! A topic that is made, grows, and is deleted, under load, again and again under one name. What was acknowledged is there until the topic is
-//! deleted, and nothing of an earlier one is in a later one. It becomes durable just before it is used.
+//! A topic that is repeatedly created, expanded and deleted under one name, under load. Acknowledged records must
+//! remain until the deletion and must not appear in a later incarnation. The topic is made durable just before use.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::cluster::{Failure, PAUSE, new_topic};
 use crate::random::Random;
 
 const NAME: &str = "short-lived";
-/// Its producers have numbers that no other one has.
+/// The first producer number. No other producer uses this range.
 const FIRST_PRODUCER: u32 = 3_000_000_000;
 const RECORDS: u64 = 5;
 const TIMEOUT_MS: i32 = 2_000;
@@ -30,17 +30,17 @@ pub async fn run(clients: Clients, mut random: Random) {
     let mut operator = Operator { clients, node: 0, known: BTreeSet::new() };
     for life in 0.. {
         sleep(random.ms(0..1_000)).await;
-        if operator.live(FIRST_PRODUCER + life).await.is_none() {
+        if operator.run_incarnation(FIRST_PRODUCER + life).await.is_none() {
             return;
         }
     }
 }
 
 impl Operator {
-    /// One life of the topic; `None` when the load ends before it does.
-    async fn live(&mut self, producer: u32) -> Option<()> {
+    /// Runs one incarnation of the topic; `None` if the load ends first.
+    async fn run_incarnation(&mut self, producer: u32) -> Option<()> {
         self.make().await?;
-        self.promise().await?;
+        self.make_durable().await?;
         let mut sent = [BTreeSet::new(), BTreeSet::new()];
         for sequence in 0..RECORDS {
             sent[0].insert(self.send(0, Value::Sent { producer, sequence }).await?);
@@ -66,7 +66,7 @@ impl Operator {
         Some(())
     }
 
-    /// Makes the topic, until there is one with an id of its own: whoever got no answer does not know whether the one before is gone.
+    /// Retries the creation until the topic has a new id. After a lost response, the old topic may still exist.
     async fn make(&mut self) -> Option<()> {
         let topic = new_topic(NAME, 1, "async/async".to_owned(), None);
         loop {
@@ -86,8 +86,8 @@ impl Operator {
         }
     }
 
-    /// From now on nothing may be lost: the topic was made with another mode.
-    async fn promise(&mut self) -> Option<()> {
+    /// Switches the topic from async/async to sync/sync. Nothing may be lost afterwards.
+    async fn make_durable(&mut self) -> Option<()> {
         while self.clients.phase.get() == Phase::Load {
             let set = |key: &str| ConfigChange::Set(key.to_owned(), "sync".to_owned());
             let edit = ConfigEdit::Changes(vec![set("duolog.replication"), set("duolog.flush")]);
@@ -108,7 +108,8 @@ impl Operator {
         self.until(delete, |_, _| false).await
     }
 
-    /// Asks one node after the other until it is done, or a refusal says that it was: `is_done` is told whether an answer was lost.
+    /// Tries the nodes in turn until the request succeeds or `is_done` accepts its error. `is_done` also learns whether
+    /// a response was lost.
     async fn until<F>(&mut self, ask: impl Fn(Broker) -> F, is_done: impl Fn(&BrokerError, bool) -> bool) -> Option<()>
     where
         F: Future<Output = Result<(), BrokerError>> + Send + 'static,
@@ -118,7 +119,7 @@ impl Operator {
             match self.clients.cluster.attempt(self.node, &ask).await {
                 Ok(()) => return Some(()),
                 Err(Failure::Final(error)) if is_done(&error, may_be_done) => return Some(()),
-                // The topic is not known any more: that may be the deletion whose answer was lost.
+                // The topic is unknown, possibly because a deletion with a lost response succeeded.
                 Err(Failure::Refused) if may_be_done => return Some(()),
                 Err(Failure::Final(error)) => {
                     self.clients.report(format!("{NAME}: {error}"));
@@ -144,7 +145,7 @@ impl Operator {
         None
     }
 
-    /// All values; one that was sent again may be there twice.
+    /// Reads the distinct values. A retried one may be stored twice.
     async fn read(&mut self, partition: i32) -> Option<BTreeSet<Value>> {
         let (mut found, mut position) = (BTreeSet::new(), 0);
         while self.clients.phase.get() == Phase::Load {

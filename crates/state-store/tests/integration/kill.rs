@@ -1,5 +1,5 @@
-//! Goal: killed at any moment, the directory holds the state of exactly one applied index, and going on from there
-//! gives the state of a replay from empty (DESIGN 6: atomic flush, the commit log is the write-ahead log).
+//! Goal: after a kill at any moment, the directory holds the state at exactly one applied index, and resuming from it
+//! gives the same state as a full replay (ADR 0003).
 //!
 //! Method: a child process applies a sample log with tiny write buffers, so that memtables are flushed all the time. It
 //! is killed with SIGKILL after a while; the parent opens the directory, compares, and starts the next child on it.
@@ -27,7 +27,7 @@ fn next_index(machine: &Machine<RocksTables>) -> usize {
     machine.applied().map_or(0, |applied| applied.index.0 as usize + 1)
 }
 
-/// The child's life: it says a line per run, for ever. Started by the test below only; by itself it does nothing.
+/// The child process, which prints one line per run forever. It does nothing unless the test below starts it.
 #[test]
 fn child() {
     let Ok(directory) = std::env::var(DIRECTORY) else {
@@ -55,7 +55,7 @@ fn kill_after(directory: &Path, runs: usize) {
     let applied = lines.map_while(Result::ok).filter(|line| line.contains("applied")).take(runs).count();
     child.kill().unwrap();
     child.wait().unwrap();
-    assert_eq!(applied, runs, "the child ended by itself");
+    assert_eq!(applied, runs, "the child exited early");
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn a_kill_leaves_the_state_of_one_applied_index() {
         assert_eq!(machine.tables().durable_applied().unwrap(), machine.applied());
         positions.push(next);
     }
-    assert!(positions.is_sorted(), "what is durable never goes back: {positions:?}");
+    assert!(positions.is_sorted(), "the durable position never decreases: {positions:?}");
     positions.dedup();
     assert!(positions.len() > KILLS / 2, "most kills found a newer flush: {positions:?}");
 }

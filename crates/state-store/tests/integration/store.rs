@@ -1,4 +1,4 @@
-//! Goal: RocksDB keeps the contract of the tables, and what it has on disk is always the state at one applied index.
+//! Goal: RocksDB meets the table contract, and its files always hold the state at one applied index.
 
 use std::fs;
 use std::path::Path;
@@ -81,7 +81,7 @@ fn the_durable_position_follows_flushes_only() {
     apply_all(&mut machine, &log[100..]);
     assert_eq!(index(machine.tables().durable_applied().unwrap()), Some(LogIndex(99)));
     drop(machine);
-    // Closing flushes; what is open anew is durable.
+    // Closing flushes, so the reopened state is durable.
     let reopened = open(directory.path());
     assert_eq!(index(reopened.applied()), Some(LogIndex(299)));
     assert_eq!(index(reopened.tables().durable_applied().unwrap()), Some(LogIndex(299)));
@@ -178,7 +178,7 @@ fn damage_is_reported_with_the_directory() {
             fs::write(&file, bytes).unwrap();
         }
     }
-    let error = RocksTables::open(directory.path(), &StoreBudget::default()).err().expect("the manifest is damaged");
+    let error = RocksTables::open(directory.path(), &StoreBudget::default()).err().expect("the manifest is corrupt");
     assert!(matches!(error, StoreError::Corrupt { .. }), "{error:?}");
     assert!(error.to_string().starts_with(&directory.path().display().to_string()), "{error}");
 }
@@ -198,7 +198,7 @@ fn a_flipped_bit_is_found_by_verifying_and_the_tables_are_never_opened_again() {
             let mut from = Some(Vec::new());
             while let Some(row) = from {
                 let (bytes, next) = reader.verify(table, &row, 1_000)?;
-                assert!(next.as_ref().is_none_or(|next| *next > row || sum == 0), "it goes on");
+                assert!(next.as_ref().is_none_or(|next| *next > row || sum == 0), "verification advances");
                 sum += bytes;
                 from = next;
             }
@@ -208,7 +208,7 @@ fn a_flipped_bit_is_found_by_verifying_and_the_tables_are_never_opened_again() {
     };
     let whole = verify().unwrap();
     assert!(whole > 10_000, "{whole}");
-    // A block of data lies at the beginning of the largest file.
+    // The largest file starts with a data block.
     let files = fs::read_dir(directory.path()).unwrap().map(|file| file.unwrap().path());
     let tables = files.filter(|path| path.extension().is_some_and(|extension| extension == "sst"));
     let largest = tables.max_by_key(|path| fs::metadata(path).unwrap().len()).unwrap();
@@ -217,10 +217,10 @@ fn a_flipped_bit_is_found_by_verifying_and_the_tables_are_never_opened_again() {
     fs::write(&largest, &bytes).unwrap();
     let error = verify().unwrap_err();
     assert!(matches!(error, StoreError::Corrupt { operation: "verify", .. }), "{error:?}");
-    // Also when the bit is right again: nobody knows what was read meanwhile.
+    // The tables stay marked after the bit is restored, because bad data may have been read meanwhile.
     bytes[100] ^= 1;
     fs::write(&largest, &bytes).unwrap();
-    let error = RocksTables::open(directory.path(), &StoreBudget::default()).err().expect("it was damaged");
+    let error = RocksTables::open(directory.path(), &StoreBudget::default()).err().expect("it was corrupt");
     assert!(matches!(error, StoreError::Corrupt { operation: "open", .. }), "{error:?}");
     assert_eq!(std::io::Error::from(error).kind(), std::io::ErrorKind::InvalidData);
 }
@@ -242,7 +242,7 @@ fn what_could_not_be_read_for_a_while_is_opened_again_when_it_is_whole() {
         assert_eq!(open(directory.path()).applied(), applied);
         assert_eq!(open(directory.path()).applied(), applied);
     }
-    // The same places once more.
+    // The same locations fail again.
     for offset in [4_096, 8_192] {
         mark(offset);
         let error = RocksTables::open(directory.path(), &StoreBudget::default()).err().expect("the disk is bad there");

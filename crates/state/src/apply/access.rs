@@ -1,6 +1,6 @@
-//! Commands to the catalog about users and ACLs.
+//! Applies catalog commands for users and ACLs.
 //!
-//! What is refused here was refused by the proposer before; only the limits may be met by two proposers at once.
+//! The proposer has already run the same validation. Only concurrent proposals can hit the limits here.
 
 use duolog_types::{Acl, User, check_user_name, limits};
 
@@ -32,14 +32,14 @@ pub(super) fn put_user(
         return Ok(Response::VersionConflict { found, expected });
     }
     if found == 0 && reader::users(&context.tables)?.len() >= limits::USERS_MAX {
-        return Ok(Response::Invalid(format!("there are {} users already, which is the most", limits::USERS_MAX)));
+        return Ok(Response::Invalid(format!("the limit of {} users is reached", limits::USERS_MAX)));
     }
     let version = bump_version(context)?;
     context.put(TableId::Catalog, keys::user(name), &CatalogUser { user, version });
     Ok(Response::AccessChanged { version })
 }
 
-/// The ACLs go with the user: another one who gets the name later must not have its rights.
+/// Also deletes the user's ACLs, so that a later user with the same name does not inherit the permissions.
 pub(super) fn delete_user(context: &mut Context<'_>, name: &str) -> Result<Response, StateError> {
     if reader::user(&context.tables, name)?.is_none() {
         return Ok(Response::NoSuchUser);

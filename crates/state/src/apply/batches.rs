@@ -1,7 +1,9 @@
-//! Entries of record batches: consume queue, leader epochs, time index, producers; hidden batches go to [`hidden`].
+//! Applies record batches to the consume queue, leader epochs, time index and producers. See [`hidden`] for deferred
+//! messages.
 //!
-//! Puts per batch: one row of the consume queue. A leader epoch is put when it changes; a row of the time index when the
-//! running maximum timestamp grows, at most one per [`TIME_INDEX_BYTES_MIN`] of the partition; a producer once per run.
+//! Each batch writes one consume queue row. A leader epoch is written when it changes. A time index row is written when
+//! the running maximum timestamp grows, at most once per [`TIME_INDEX_BYTES_MIN`]. A producer is written once per
+//! applied run.
 
 use duolog_record::BatchFilter;
 use duolog_record::entry::{Address, EntryView, Payload, Slot, SlotKind};
@@ -18,7 +20,7 @@ use crate::run::{LogEnds, RunJudge, Verdict};
 use crate::tables::{Overlay, TableId};
 use crate::{StateError, keys, reader, sequence};
 
-/// Bytes of a partition between two rows of its time index, at least.
+/// Minimum partition bytes between two time index rows.
 const TIME_INDEX_BYTES_MIN: u64 = 64 << 10;
 
 pub(super) fn apply(
@@ -41,7 +43,7 @@ pub(super) fn apply(
     Ok(Response::Batches(BatchesOutcome::Counted { void_slots }))
 }
 
-/// The judge compares with the applied ends; `apply_batch` moves them.
+/// The applied log ends, for the validator. `index_records` advances them.
 struct AppliedEnds<'a, 'b> {
     tables: &'a Overlay<'b>,
     caches: &'a mut Caches,
@@ -69,9 +71,15 @@ fn apply_slot(
             let batch = view.batch(slot);
             let (filter, has_timestamp) =
                 (BatchFilter::of_batch(&batch), batch.view().max_timestamp() >= TimestampMs(0));
-            let place =
-                Place { address: own, start: slot.start, size_bytes: slot.size_bytes(), flags, filter, has_timestamp };
-            place_records(context, (own, term), slot, &place)
+            let location = Location {
+                address: own,
+                start: slot.start,
+                size_bytes: slot.size_bytes(),
+                flags,
+                filter,
+                has_timestamp,
+            };
+            index_records(context, (own, term), slot, &location)
         }
         SlotKind::Hidden(of) => {
             let filter = BatchFilter::of_batch(&view.batch(slot));
@@ -83,8 +91,8 @@ fn apply_slot(
             let Payload { address, start, size_bytes, .. } = payload;
             let before = reader::hidden(&context.tables, slot.partition, address)?;
             let filter = before.map_or(BatchFilter::ANY, |row| row.filter);
-            let place = Place { address, start, size_bytes, flags, filter, has_timestamp: true };
-            place_records(context, (own, term), slot, &place)?;
+            let location = Location { address, start, size_bytes, flags, filter, has_timestamp: true };
+            index_records(context, (own, term), slot, &location)?;
             hidden::make_visible(context, slot, payload, before);
             Ok(())
         }
@@ -92,28 +100,28 @@ fn apply_slot(
     }
 }
 
-/// Where the bytes of a row of the consume queue lie.
-struct Place {
+/// The location of the bytes of a consume queue row.
+struct Location {
     address: Address,
     start: u32,
     size_bytes: u32,
     flags: u8,
     filter: BatchFilter,
-    /// Without one, the slot's timestamp is the time of arrival.
+    /// Without a timestamp, the slot holds the arrival time instead.
     has_timestamp: bool,
 }
 
-/// Gives the slot's records their offsets.
-fn place_records(
+/// Adds the slot's records to the consume queue.
+fn index_records(
     context: &mut Context<'_>,
     (own, term): (Address, Term),
     slot: &Slot,
-    place: &Place,
+    location: &Location,
 ) -> Result<(), StateError> {
     let tp = slot.partition;
-    let end = context.caches.partition(&context.tables, tp)?.expect("the judge found the partition");
-    assert_eq!(end.tail.end, slot.base_offset, "the judge compared the base offset of {tp}");
-    let row = batch_row(end.tail, term, slot, place);
+    let end = context.caches.partition(&context.tables, tp)?.expect("the validator found the partition");
+    assert_eq!(end.tail.end, slot.base_offset, "the validator checked the base offset of {tp}");
+    let row = batch_row(end.tail, term, slot, location);
     context.put(TableId::ConsumeQueue, keys::batch(tp, slot.base_offset), &row);
     if end.last_term != Some(term) {
         let epoch = EpochRow { first_offset: slot.base_offset };
@@ -143,22 +151,22 @@ fn place_records(
     Ok(())
 }
 
-fn batch_row(tail: Tail, term: Term, slot: &Slot, place: &Place) -> BatchRow {
-    let max_timestamp = if place.has_timestamp { slot.max_timestamp } else { TimestampMs(-1) };
+fn batch_row(tail: Tail, term: Term, slot: &Slot, location: &Location) -> BatchRow {
+    let max_timestamp = if location.has_timestamp { slot.max_timestamp } else { TimestampMs(-1) };
     BatchRow {
-        index: place.address.index,
-        slot: place.address.slot,
-        start: place.start,
+        index: location.address.index,
+        slot: location.address.slot,
+        start: location.start,
         term,
         record_count: slot.record_count,
-        size_bytes: place.size_bytes,
+        size_bytes: location.size_bytes,
         position_bytes: tail.position_bytes,
         max_timestamp,
-        arrival: (!place.has_timestamp).then_some(slot.max_timestamp),
+        arrival: (!location.has_timestamp).then_some(slot.max_timestamp),
         running_max_timestamp: tail.max_timestamp.max(max_timestamp),
         durability: slot.durability,
-        flags: place.flags,
-        filter: place.filter,
+        flags: location.flags,
+        filter: location.filter,
     }
 }
 
@@ -167,7 +175,7 @@ fn wants_time_row(end: &PartitionEnd, row: &BatchRow) -> bool {
     is_far && row.running_max_timestamp > end.tail.max_timestamp
 }
 
-/// Remembers the batch. The sequencer has judged its sequence before it was proposed.
+/// Adds the batch to its producer's state. The sequencer has already validated the sequence.
 fn record_producer(context: &mut Context<'_>, slot: &Slot) -> Result<(), StateError> {
     if slot.producer_id.0 < 0 {
         return Ok(());

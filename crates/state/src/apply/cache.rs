@@ -1,7 +1,7 @@
-//! What apply remembers so that the produce path reads no table: ends of partitions and idempotent producers.
+//! Caches of partition ends and idempotent producers, so that applying a batch reads no table.
 //!
-//! Between two runs a cached value equals what the tables say. Within a run producers are ahead of the overlay: they are
-//! written once, at its end.
+//! Between applied runs the caches match the tables. Within a run, cached producers are ahead of the overlay, because
+//! they are written once at its end.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,9 +12,9 @@ use crate::rows::{ProducerRow, Tail};
 use crate::tables::{Overlay, TableId, TableReader};
 use crate::{StateError, codec, keys, reader};
 
-/// Cached producers at most; about 200 bytes each.
+/// Maximum cached producers; about 200 bytes each.
 const PRODUCERS_MAX: usize = 32_768;
-/// Cached partitions at most; about 100 bytes each.
+/// Maximum cached partitions; about 100 bytes each.
 const PARTITIONS_MAX: usize = 65_536;
 
 #[derive(Default)]
@@ -30,7 +30,7 @@ pub(super) struct PartitionEnd {
     pub(super) tail: Tail,
     /// The last leader epoch that has a row.
     pub(super) last_term: Option<Term>,
-    /// Where the last row of the time index lies, in bytes of the partition.
+    /// The byte position in the partition of the last time index row.
     pub(super) last_time_position_bytes: Option<u64>,
 }
 
@@ -60,12 +60,12 @@ impl Caches {
         self.partitions.insert(tp, end);
     }
 
-    /// To be read again, after its rows were changed other than by a batch.
+    /// Invalidates a partition whose rows were changed by something other than a batch.
     pub(super) fn forget_partition(&mut self, tp: TopicPartition) {
         self.partitions.remove(&tp);
     }
 
-    /// A producer, to be changed: it is written at the end of the run.
+    /// A producer to modify. It is written at the end of the run.
     pub(super) fn producer_mut(
         &mut self,
         tables: &dyn TableReader,
@@ -98,7 +98,7 @@ impl Caches {
         self.dirty_producers.remove(&(tp, id));
     }
 
-    /// Forgets a topic that was deleted.
+    /// Evicts a deleted topic.
     pub(super) fn forget_topic(&mut self, topic: TopicId) {
         self.partitions.retain(|tp, _| tp.topic != topic);
         self.producers.retain(|(tp, _), _| tp.topic != topic);
@@ -108,14 +108,14 @@ impl Caches {
     /// Writes the producers that changed, once each.
     pub(super) fn write_producers(&mut self, tables: &mut Overlay<'_>) {
         for (tp, id) in std::mem::take(&mut self.dirty_producers) {
-            let row = self.producers.get(&(tp, id)).expect("what is dirty is cached");
+            let row = self.producers.get(&(tp, id)).expect("dirty producers are cached");
             tables.put(TableId::Producers, keys::producer(tp, id), codec::encode(row));
         }
     }
 
     /// Keeps the caches within their limits, between two runs.
     pub(super) fn trim(&mut self) {
-        // Everything is in the tables, so a cache that is full just starts again.
+        // The tables have everything, so a full cache is simply cleared.
         if self.producers.len() > PRODUCERS_MAX {
             self.producers.clear();
         }

@@ -1,4 +1,4 @@
-//! Commands to the catalog.
+//! Applies catalog commands.
 
 use duolog_record::group::GroupId;
 use duolog_types::{BrokerGroupId, GroupConfig, ProducerId, TimestampMs, TopicConfig, TopicId, limits};
@@ -63,9 +63,9 @@ fn init_cluster(context: &mut Context<'_>, row: ClusterRow) -> Result<Response, 
 
 fn check_cluster(nodes: &[ClusterNode], groups: &[BrokerGroupId], slots: &[BrokerGroupId]) -> Result<(), String> {
     if nodes.is_empty() {
-        return Err("a cluster has at least one node".to_owned());
+        return Err("a cluster needs at least one node".to_owned());
     }
-    // A cluster with a single broker group keeps its data beside the catalog.
+    // A cluster with a single broker group stores its data in the system group.
     let alone = groups == [BrokerGroupId::SYSTEM];
     if groups.is_empty() || (groups.contains(&BrokerGroupId::SYSTEM) && !alone) || !groups.is_sorted_by(|a, b| a < b) {
         return Err(format!(
@@ -76,7 +76,7 @@ fn check_cluster(nodes: &[ClusterNode], groups: &[BrokerGroupId], slots: &[Broke
         return Err(format!("found {} coordinator slots, expected {}", slots.len(), limits::COORDINATOR_SLOTS));
     }
     match slots.iter().find(|slot| !groups.contains(slot)) {
-        Some(unknown) => Err(format!("a coordinator slot lies in broker group {unknown}, which is no data group")),
+        Some(unknown) => Err(format!("a coordinator slot is in broker group {unknown}, which is not a data group")),
         None => Ok(()),
     }
 }
@@ -125,7 +125,7 @@ fn check_topic(name: &str, partitions: &[BrokerGroupId], data_groups: &[BrokerGr
         ));
     }
     match partitions.iter().find(|group| !data_groups.contains(group)) {
-        Some(unknown) => Err(format!("a partition is placed in broker group {unknown}, which is no data group")),
+        Some(unknown) => Err(format!("a partition is placed in broker group {unknown}, which is not a data group")),
         None => Ok(()),
     }
 }

@@ -1,4 +1,4 @@
-//! What the handlers of one applied run share: the overlay, the caches, the events.
+//! State shared by the handlers of one applied run: overlay, caches and events.
 
 use crate::apply::cache::Caches;
 use crate::codec::{self, Versioned};
@@ -6,7 +6,7 @@ use crate::event::StateEvent;
 use crate::tables::{Overlay, TableId, WriteSet};
 
 pub(super) struct Context<'a> {
-    /// The tables as the run sees them. Producers are behind: see [`Caches`].
+    /// The tables as the run sees them. Producer rows may be stale; see [`Caches`].
     pub(super) tables: Overlay<'a>,
     pub(super) caches: &'a mut Caches,
     events: Vec<StateEvent>,

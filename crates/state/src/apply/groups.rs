@@ -1,4 +1,4 @@
-//! Commands about consumer groups and committed offsets.
+//! Applies commands for consumer groups and committed offsets.
 
 use duolog_record::group::{CommittedOffset, GroupId, GroupRecord, OffsetCommit};
 use duolog_types::{TimestampMs, TopicPartition};
@@ -20,7 +20,7 @@ pub(super) fn apply(context: &mut Context<'_>, command: GroupCommand) -> Result<
         }
         GroupCommand::PutGroup(GroupRecord::Tombstone(group)) => Ok(delete_group(context, group)),
         GroupCommand::CommitOffsets(commit) => Ok(commit_offsets(context, commit)),
-        GroupCommand::PullBackOffset(pull_back) => pull_back_offset(context, pull_back),
+        GroupCommand::PullBackOffset(pull_back) => truncate_offset(context, pull_back),
         GroupCommand::DeleteOffsets { group, partitions } => Ok(delete_offsets(context, group, partitions)),
         GroupCommand::EmptyGroup { metadata, since } => {
             let group = metadata.group.clone();
@@ -66,7 +66,7 @@ fn publish_progress(
     Ok(commit_offsets(context, OffsetCommit { group, offsets }))
 }
 
-fn pull_back_offset(context: &mut Context<'_>, pull_back: PullBack) -> Result<Response, StateError> {
+fn truncate_offset(context: &mut Context<'_>, pull_back: PullBack) -> Result<Response, StateError> {
     let PullBack { group, partition, from, from_leader_epoch, to, to_leader_epoch } = pull_back;
     let seen = reader::committed_offset(&context.tables, &group, partition)?
         .filter(|stored| stored.offset == from && stored.leader_epoch == from_leader_epoch && to < from);

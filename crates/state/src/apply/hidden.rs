@@ -1,15 +1,15 @@
-//! Hidden batches: stored, made visible by a reference, closed, forgotten.
+//! The lifecycle of deferred (half or delayed) messages.
 //!
 //! ```text
 //!             ┌─ reference ─▶ Visible ── log start passes the offset ──▶ ∅
 //!  Half ──────┼─ rolled back ▶ RolledBack ─┐
-//!             └─ given up ───▶ GivenUp ────┴─ forget, when its time is over ─▶ ∅
+//!             └─ given up ───▶ GivenUp ────┴─ expires at keep_until ─▶ ∅
 //!  Delayed ───┬─ reference ─▶ Visible
 //!             └─ recalled ──▶ ∅
 //! ```
 //!
-//! A row keeps its entry in the log. The sequencer ends each hidden batch once; apply does not rely on it: a reference
-//! takes its offset in any case, and a close of what does not wait changes nothing.
+//! A row pins its entry in the log. The sequencer ends each message once, but apply does not rely on that: a reference
+//! always takes its offset, and closing a message that is not pending changes nothing.
 
 use std::ops::Range;
 
@@ -25,18 +25,17 @@ use crate::rows::{HiddenRow, HiddenState, ReferenceRow, TimerRow};
 use crate::tables::TableId;
 use crate::{StateError, keys, reader};
 
-/// Rows that one command forgets, at most.
-const FORGOTTEN_MAX: usize = 1_000;
+/// Maximum rows that one command deletes.
+const EXPIRED_ROWS_MAX: usize = 1_000;
 
 pub(super) fn apply(context: &mut Context<'_>, command: HiddenCommand) -> Result<Response, StateError> {
     match command {
         HiddenCommand::CheckBack { due } => check_back(context, &due, 1),
         HiddenCommand::Claim { due } => check_back(context, &due, 0),
-        HiddenCommand::Forget { now } => forget(context, now),
+        HiddenCommand::Forget { now } => delete_expired(context, now),
     }
 }
 
-/// A hidden batch was stored.
 pub(super) fn store(
     context: &mut Context<'_>,
     (address, term): (Address, Term),
@@ -49,7 +48,7 @@ pub(super) fn store(
     context.emit(StateEvent::HiddenStored { partition, address, hidden });
 }
 
-/// A reference has put the payload into the consume queue.
+/// Marks a message as visible after a reference added it to the consume queue.
 pub(super) fn make_visible(context: &mut Context<'_>, slot: &Slot, payload: Payload, before: Option<HiddenRow>) {
     let (tp, address) = (slot.partition, payload.address);
     if let Some(row) = &before {
@@ -64,7 +63,7 @@ pub(super) fn make_visible(context: &mut Context<'_>, slot: &Slot, payload: Payl
     context.put(TableId::References, keys::reference(tp, slot.base_offset), &ReferenceRow(address));
 }
 
-/// A hidden batch never becomes visible.
+/// Ends a deferred message without making it visible.
 pub(super) fn close(context: &mut Context<'_>, tp: TopicPartition, close: Close) -> Result<(), StateError> {
     let Close { address, closing, keep_until } = close;
     let Some(row) = reader::hidden(&context.tables, tp, address)?.filter(|row| row.state.waiting().is_some()) else {
@@ -81,7 +80,7 @@ pub(super) fn close(context: &mut Context<'_>, tp: TopicPartition, close: Close)
     Ok(())
 }
 
-/// These rows of the consume queue are gone, and with them what held their payloads.
+/// Deletes the rows that pinned the payloads of deleted consume queue rows.
 pub(super) fn unpin(context: &mut Context<'_>, tp: TopicPartition, gone: Range<Offset>) -> Result<(), StateError> {
     for (offset, address) in reader::references(&context.tables, tp, gone)? {
         context.tables.delete(TableId::References, keys::reference(tp, offset));
@@ -90,7 +89,6 @@ pub(super) fn unpin(context: &mut Context<'_>, tp: TopicPartition, gone: Range<O
     Ok(())
 }
 
-/// A topic was deleted.
 pub(super) fn delete_topic(context: &mut Context<'_>, topic: TopicId) -> Result<(), StateError> {
     for (_, address, row) in reader::hidden_of_topic(&context.tables, topic, |row| row.state.timer().is_some())? {
         delete_timer(context, address, &row);
@@ -101,33 +99,33 @@ pub(super) fn delete_topic(context: &mut Context<'_>, topic: TopicId) -> Result<
     Ok(())
 }
 
-/// Moves check-backs in time, and counts so many questions to each producer.
-fn check_back(context: &mut Context<'_>, due: &[CheckBack], questions: u32) -> Result<Response, StateError> {
+/// Reschedules transaction checks and increases each check count by `increment`.
+fn check_back(context: &mut Context<'_>, due: &[CheckBack], increment: u32) -> Result<Response, StateError> {
     let mut counted = Vec::new();
     for (check, number) in due.iter().zip(0_u32..) {
         let CheckBack { partition, address, checks: seen, next } = *check;
         let Some(row) = reader::hidden(&context.tables, partition, address)? else { continue };
         if matches!(row.state, HiddenState::Half { checks, .. } if checks == seen) {
             delete_timer(context, address, &row);
-            let state = HiddenState::Half { check_at: next, checks: seen.saturating_add(questions) };
+            let state = HiddenState::Half { check_at: next, checks: seen.saturating_add(increment) };
             put(context, partition, address, &HiddenRow { state, ..row });
             counted.push(number);
         } else if let HiddenState::Visible { reason: reason @ HiddenReason::Half, offset, checks } = row.state
             && checks == seen
         {
-            // The producer's commit has overtaken the count of the check-back that it answers.
-            let state = HiddenState::Visible { reason, offset, checks: seen.saturating_add(questions) };
+            // The producer's commit was applied before the count of the check that triggered it.
+            let state = HiddenState::Visible { reason, offset, checks: seen.saturating_add(increment) };
             put(context, partition, address, &HiddenRow { state, ..row });
         }
     }
     Ok(Response::CheckBacks { counted })
 }
 
-fn forget(context: &mut Context<'_>, now: TimestampMs) -> Result<Response, StateError> {
-    let oldest = reader::timers(&context.tables, TimerKind::Expiry, TimestampMs(i64::MIN), FORGOTTEN_MAX)?;
-    let is_over = |timer: &&reader::Timer| timer.time <= now;
+fn delete_expired(context: &mut Context<'_>, now: TimestampMs) -> Result<Response, StateError> {
+    let oldest = reader::timers(&context.tables, TimerKind::Expiry, TimestampMs(i64::MIN), EXPIRED_ROWS_MAX)?;
+    let is_expired = |timer: &&reader::Timer| timer.time <= now;
     let mut response = Response::Unchanged;
-    for timer in oldest.iter().take_while(is_over) {
+    for timer in oldest.iter().take_while(is_expired) {
         context.tables.delete(TableId::Timers, keys::timer(TimerKind::Expiry, timer.time, timer.address));
         context.tables.delete(TableId::HiddenMessages, keys::hidden(timer.partition, timer.address));
         response = Response::Ok;
@@ -135,7 +133,7 @@ fn forget(context: &mut Context<'_>, now: TimestampMs) -> Result<Response, State
     Ok(response)
 }
 
-/// Puts the row and its timer.
+/// Writes the row and its timer.
 fn put(context: &mut Context<'_>, tp: TopicPartition, address: Address, row: &HiddenRow) {
     context.put(TableId::HiddenMessages, keys::hidden(tp, address), row);
     if let Some((kind, time)) = row.state.timer() {

@@ -1,9 +1,9 @@
-//! The state machine: a run of log entries in, one atomic write set out.
+//! The state machine, which turns a run of log entries into one atomic write set.
 //!
 //! Invariants, after every [`Machine::apply`]:
 //! - the tables' applied index is the index of the run's last entry; it grows by exactly one per entry;
-//! - the tables are a pure function of the log up to it, however the log was cut into runs;
-//! - the caches hold nothing that the tables do not say.
+//! - the tables are a pure function of the log up to that index, however the log was split into runs;
+//! - the caches match the tables.
 
 mod access;
 mod batches;
@@ -28,12 +28,12 @@ use crate::{StateError, keys, reader};
 use cache::Caches;
 use context::Context;
 
-/// What a run of entries came to.
+/// The result of applying a run of entries.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AppliedRun {
     /// One response per entry, in order.
     pub responses: Vec<Response>,
-    /// What changed, in the order of the log.
+    /// The changes, in log order.
     pub events: Vec<StateEvent>,
 }
 
@@ -47,10 +47,10 @@ pub struct Machine<T> {
 }
 
 impl<T: TableWriter> Machine<T> {
-    /// Goes on where the tables stand.
+    /// Resumes from the state in the tables.
     ///
     /// # Errors
-    /// When the tables fail or hold what cannot be decoded.
+    /// If the tables fail or a row cannot be decoded.
     pub fn open(tables: T) -> Result<Self, StateError> {
         let applied = reader::applied(&tables)?;
         let judge = RunJudge::new(reader::open_run(&tables)?);
@@ -77,17 +77,17 @@ impl<T: TableWriter> Machine<T> {
         &self.tables
     }
 
-    /// The judge as it stands at the applied index: the leader's append hook starts from a copy.
+    /// The validator at the applied index. The leader's append hook starts from a copy.
     #[must_use]
     pub fn judge(&self) -> RunJudge {
         self.judge
     }
 
-    /// Applies entries in order and writes all their changes at once.
+    /// Applies entries in order and writes all their changes atomically.
     ///
     /// # Errors
-    /// `Gap`, `TermWentBack`, undecodable input, failing tables. Then nothing of the run was written, and every later
-    /// call gives `Stopped`: the replica must not serve any more.
+    /// `Gap`, `TermWentBack`, undecodable input or failing tables. Nothing of the run is written, every later call
+    /// returns `Stopped`, and the replica must stop serving.
     pub fn apply(&mut self, run: &[AppliedEntry]) -> Result<AppliedRun, StateError> {
         if self.has_failed {
             return Err(StateError::Stopped);

@@ -1,4 +1,4 @@
-//! Commands about the partitions of a data group.
+//! Applies commands for the partitions of a data group.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use crate::rows::{EpochRow, PartitionRow, TimeRow, TopicRow};
 use crate::tables::{TableId, TableReader};
 use crate::{StateError, codec, keys, reader};
 
-/// Rows of the time index that are looked at together.
+/// Time index rows per scan.
 const TIME_ROWS: usize = 64;
 
 pub(super) fn apply(context: &mut Context<'_>, command: PartitionCommand) -> Result<Response, StateError> {
@@ -22,7 +22,7 @@ pub(super) fn apply(context: &mut Context<'_>, command: PartitionCommand) -> Res
         }
         PartitionCommand::DeleteTopic { topic_id, catalog_version } => delete_topic(context, topic_id, catalog_version),
         PartitionCommand::AdvanceLogStart { partition, offset } => advance_log_start(context, partition, offset),
-        PartitionCommand::ForgetProducers { partition, seen } => forget_producers(context, partition, &seen),
+        PartitionCommand::ForgetProducers { partition, seen } => expire_producers(context, partition, &seen),
     }
 }
 
@@ -77,7 +77,7 @@ fn delete_topic(context: &mut Context<'_>, topic: TopicId, catalog_version: u64)
 /// ```text
 ///  rows before   [0────)[10───)[20───)[30───)   log end 40
 ///  offset 25                      ^
-///  rows after                  [20───)[30───)   the batch that holds the offset stays whole
+///  rows after                  [20───)[30───)   the batch that holds the offset stays intact
 /// ```
 fn advance_log_start(context: &mut Context<'_>, tp: TopicPartition, offset: Offset) -> Result<Response, StateError> {
     let Some(row) = reader::partition_row(&context.tables, tp)? else {
@@ -103,7 +103,7 @@ fn advance_log_start(context: &mut Context<'_>, tp: TopicPartition, offset: Offs
     Ok(Response::LogStart { offset: log_start })
 }
 
-/// Deletes the rows of batches that are gone. Time and offset grow together, so those that stay are not read.
+/// Deletes the rows of deleted batches. Time and offset grow together, so the scan stops at the first retained row.
 fn trim_time_index(context: &mut Context<'_>, tp: TopicPartition, first_kept: Offset) -> Result<(), StateError> {
     let (mut from, end) = (keys::partition(tp), keys::partition_end(tp));
     loop {
@@ -123,8 +123,8 @@ fn trim_time_index(context: &mut Context<'_>, tp: TopicPartition, first_kept: Of
     }
 }
 
-/// As Kafka's `truncateFromStart`: the last epoch that began at or before the log start begins there now, those before
-/// it are gone.
+/// As Kafka's `truncateFromStart`: the last epoch that began at or before the log start now begins there. Earlier
+/// epochs are deleted.
 fn trim_leader_epochs(context: &mut Context<'_>, tp: TopicPartition, log_start: Offset) -> Result<(), StateError> {
     let mut at_or_before: Vec<(Term, Offset)> = reader::leader_epochs(&context.tables, tp)?;
     at_or_before.retain(|(_, first_offset)| *first_offset <= log_start);
@@ -138,7 +138,7 @@ fn trim_leader_epochs(context: &mut Context<'_>, tp: TopicPartition, log_start: 
     Ok(())
 }
 
-fn forget_producers(
+fn expire_producers(
     context: &mut Context<'_>,
     tp: TopicPartition,
     seen: &[(ProducerId, Offset)],

@@ -1,4 +1,4 @@
-//! Deliveries of single messages.
+//! Applies pop updates.
 
 use super::context::Context;
 use crate::command::{PopUpdate, Response};
@@ -6,7 +6,7 @@ use crate::rows::DeliveryRow;
 use crate::tables::TableId;
 use crate::{StateError, keys, reader};
 
-/// Changes of partitions that are gone are void.
+/// Updates for deleted partitions are skipped.
 pub(super) fn apply(context: &mut Context<'_>, updates: Vec<PopUpdate>) -> Result<Response, StateError> {
     for update in updates {
         if context.caches.partition(&context.tables, update.partition)?.is_some() {

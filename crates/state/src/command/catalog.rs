@@ -1,10 +1,10 @@
-//! Commands to the catalog: the cluster, its topics by name, blocks of producer ids, configs of groups, users and ACLs.
+//! Catalog commands: cluster, topics, producer id blocks, group configs, users and ACLs.
 
 use duolog_record::group::GroupId;
 use duolog_types::{Acl, BrokerGroupId, GroupConfig, NodeId, ProducerId, TimestampMs, TopicConfig, TopicId, User};
 use serde::{Deserialize, Serialize};
 
-/// A node as the bootstrap names it.
+/// A bootstrap node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterNode {
     /// Its id.
@@ -15,15 +15,15 @@ pub struct ClusterNode {
     pub kafka_port: u16,
 }
 
-/// A change of the catalog. Every one that succeeds takes the next catalog version, apart from
-/// those about producer ids, which nobody follows.
+/// A catalog change. Each successful one increments the catalog version, except those for producer ids, which no node
+/// tracks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CatalogCommand {
-    /// Names the cluster. The first one wins, later ones are told its id.
+    /// Initializes the cluster. The first command wins; later ones return its cluster id.
     InitCluster {
         /// Id of the cluster.
         cluster_id: String,
-        /// The nodes of the bootstrap.
+        /// The bootstrap nodes.
         nodes: Vec<ClusterNode>,
         /// The data groups, ascending.
         data_groups: Vec<BrokerGroupId>,
@@ -43,7 +43,7 @@ pub enum CatalogCommand {
         /// The leader's clock.
         timestamp: TimestampMs,
     },
-    /// Deletes a topic; its id stays known as deleted.
+    /// Deletes a topic and leaves a tombstone for its id.
     DeleteTopic {
         /// Its id.
         id: TopicId,
@@ -54,12 +54,12 @@ pub enum CatalogCommand {
         id: TopicId,
         /// The new explicit configs, all of them.
         config: TopicConfig,
-        /// The topic's version that the new configs were made from.
+        /// The topic version that the new configs are based on.
         expected_version: u64,
     },
-    /// Takes the next block of producer ids.
+    /// Allocates the next block of producer ids.
     AllocateProducerIds {
-        /// The node that will give them out; for the log's readers only.
+        /// The node that will issue them; informational only.
         node: NodeId,
     },
     /// Adds partitions at the end of a topic.
@@ -68,16 +68,16 @@ pub enum CatalogCommand {
         id: TopicId,
         /// The data group of each new partition.
         added: Vec<BrokerGroupId>,
-        /// The topic's version that the placement was made from.
+        /// The topic version that the placement is based on.
         expected_version: u64,
     },
     /// Replaces the configs of a consumer group, which need not exist otherwise.
     PutGroupConfig {
         /// The group.
         group: GroupId,
-        /// The new explicit configs, all of them; none forgets the row.
+        /// All new explicit configs. An empty set deletes the row.
         config: GroupConfig,
-        /// Version of the row that the new configs were made from; 0 when there was none.
+        /// The row version that the new configs are based on; 0 if there was no row.
         expected_version: u64,
     },
     /// Creates the first user, unless there are users already.
@@ -93,7 +93,7 @@ pub enum CatalogCommand {
         name: String,
         /// The user.
         user: User,
-        /// Version of the row that the user was made from; 0 when there was none.
+        /// The row version that the change is based on; 0 if there was no row.
         expected_version: u64,
     },
     /// Deletes a user with the ACLs of its principal.
@@ -101,18 +101,18 @@ pub enum CatalogCommand {
         /// Its name.
         name: String,
     },
-    /// Adds ACLs; those that are there stay.
+    /// Adds ACLs; existing ones are skipped.
     AddAcls(Vec<Acl>),
-    /// Deletes ACLs; those that are not there are passed over.
+    /// Deletes ACLs; missing ones are skipped.
     DeleteAcls(Vec<Acl>),
-    /// A node leaves the cluster for good: its id is never used again.
+    /// Decommissions a node. Its id is never reused.
     RetireNode {
         /// Its id.
         node: NodeId,
     },
-    /// Gives no producer ids below this one any more.
+    /// Skips all producer ids below `next`.
     SkipProducerIds {
-        /// The least id that may be given out next.
+        /// The lowest id that may be allocated next.
         next: ProducerId,
     },
 }

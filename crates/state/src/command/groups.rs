@@ -1,4 +1,4 @@
-//! Commands about consumer groups and their committed offsets.
+//! Commands for consumer groups and their committed offsets.
 
 use duolog_record::group::{CommittedOffset, GroupId, GroupMetadata, GroupRecord, OffsetCommit};
 use duolog_types::{LeaderEpoch, Offset, TimestampMs, TopicPartition};
@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 pub enum GroupCommand {
     /// Replaces a group, or deletes it with its committed offsets.
     PutGroup(GroupRecord),
-    /// Commits offsets, all or none.
+    /// Commits offsets atomically.
     CommitOffsets(OffsetCommit),
-    /// Pulls a committed offset back after a loss that the topic's durability allows.
+    /// Truncates a committed offset after a loss that the topic's durability allows.
     PullBackOffset(PullBack),
     /// Deletes committed offsets.
     DeleteOffsets {
@@ -27,34 +27,34 @@ pub enum GroupCommand {
         /// The leader's clock.
         since: TimestampMs,
     },
-    /// Deletes committed offsets whose time is over, unless they were committed again since the proposer looked.
+    /// Deletes expired offsets, unless they were committed again since the proposer read them.
     ExpireOffsets {
         /// The group.
         group: GroupId,
         /// The partitions, each with the commit timestamp that was seen.
         seen: Vec<(TopicPartition, TimestampMs)>,
     },
-    /// Commits how far a group of single deliveries is, unless somebody has committed anything since the proposer looked; all or none.
+    /// Atomically commits a pop group's progress, unless any of the offsets changed since the proposer read them.
     PublishProgress {
         /// The group.
         group: GroupId,
-        /// How far it is in each partition.
+        /// The progress per partition.
         progress: Vec<Progress>,
     },
 }
 
-/// How far a group of single deliveries is in a partition.
+/// A pop group's progress in a partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
     /// The partition.
     pub partition: TopicPartition,
-    /// What was committed when the proposer looked.
+    /// The committed offset that the proposer read.
     pub seen: Option<CommittedOffset>,
-    /// What takes its place.
+    /// The new committed offset.
     pub now: CommittedOffset,
 }
 
-/// A committed offset lies beyond the log end: it goes back, if it is still the one that was seen.
+/// Truncates a committed offset that is beyond the log end, unless it changed since the proposer read it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PullBack {
     /// The group.
@@ -65,7 +65,7 @@ pub struct PullBack {
     pub from: Offset,
     /// The leader epoch that was stored with it.
     pub from_leader_epoch: Option<LeaderEpoch>,
-    /// Where the log of that epoch ends.
+    /// The end offset of that epoch.
     pub to: Offset,
     /// The leader epoch of the record before `to`, if known.
     pub to_leader_epoch: Option<LeaderEpoch>,

@@ -1,39 +1,39 @@
-//! Commands about hidden batches. Their ends are slots of the sequencer, so that none ends twice.
+//! Commands for deferred messages. Ending one is a sequencer slot instead, so that no message ends twice.
 
 use duolog_record::entry::Address;
 use duolog_types::{TimestampMs, TopicPartition};
 use serde::{Deserialize, Serialize};
 
-/// A change of what is known of hidden batches.
+/// A change to the state of deferred messages.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HiddenCommand {
-    /// Producers of half messages were asked. Answered with those that nobody else has counted meanwhile.
+    /// Counts transaction checks that were sent. The response lists those that were not counted concurrently.
     CheckBack {
         /// The half messages.
         due: Vec<CheckBack>,
     },
-    /// Forgets what was rolled back or given up and whose time is over; the oldest first, not all at once.
+    /// Deletes a limited number of expired rolled-back or abandoned messages, oldest first.
     Forget {
         /// The leader's clock.
         now: TimestampMs,
     },
-    /// A leader looks for producers of half messages that are due, and nobody else does so meanwhile. It counts as no question.
-    /// Answered as [`HiddenCommand::CheckBack`].
+    /// Claims due transaction checks exclusively while a leader finds their producers. The check count does not change.
+    /// The response is that of [`HiddenCommand::CheckBack`].
     Claim {
         /// The half messages.
         due: Vec<CheckBack>,
     },
 }
 
-/// A half message whose producer is to be asked, or was.
+/// A transaction check of a half message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckBack {
-    /// The partition that it is for.
+    /// The message's partition.
     pub partition: TopicPartition,
-    /// Where it lies.
+    /// The message's location in the log.
     pub address: Address,
-    /// How often its producer had been asked, as the proposer saw it.
+    /// The check count that the proposer read.
     pub checks: u32,
-    /// When the producer is to be asked again.
+    /// The time of the next check.
     pub next: TimestampMs,
 }

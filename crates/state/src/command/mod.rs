@@ -1,8 +1,7 @@
-//! What is proposed as an entry of kind `Command`, and what the proposer is told once it was applied.
+//! Commands (log entries of kind `Command`) and their responses.
 //!
-//! The order of variants and of their fields is the format: add at the end, never reorder; a change of a field takes a
-//! new version of [`Command`]. Errors that a client can cause are responses: apply never fails on what was well-formed
-//! when it was proposed.
+//! The order of variants and fields is part of the format: append, never reorder. Changing a field requires a new
+//! version of [`Command`]. Errors that a client can cause are responses; apply never fails on a well-formed command.
 
 mod catalog;
 mod groups;
@@ -49,23 +48,22 @@ impl Command {
     /// Reads the body of an entry.
     ///
     /// # Errors
-    /// `UnknownVersion`, `Undecodable`: the replica must stop, for other replicas may have understood it.
+    /// `UnknownVersion`, `Undecodable`. The replica must stop, because other replicas may have applied the command.
     pub fn decode(body: &[u8]) -> Result<Self, StateError> {
         codec::decode(body)
     }
 }
 
-/// What became of an applied entry; one per entry, in order. Sent to the node that asked for a command; never stored.
+/// The result of one applied entry. It is sent to the node that requested the command and never stored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Response {
     /// Applied; or there was nothing to do.
     Ok,
-    /// The state has moved on, and the command changed nothing: an older catalog version, an offset that was not the
-    /// one seen.
+    /// The command was stale and changed nothing, for example because of an older catalog version or a changed offset.
     Unchanged,
-    /// What an entry of kind `Batches` came to.
+    /// The result of an entry of kind `Batches`.
     Batches(BatchesOutcome),
-    /// The run that a barrier wanted to open is open.
+    /// The barrier opened its run.
     RunOpened,
     /// A barrier of another term or of an older run; it opened nothing.
     RunRefused,
@@ -90,7 +88,7 @@ pub enum Response {
     },
     /// The topic id was used before, by another topic.
     TopicIdUsed,
-    /// A name, a number of partitions or a placement that the catalog does not take; the text says which.
+    /// An invalid name, partition count or placement, with the reason.
     Invalid(String),
     /// No such topic, or no such partition, in this broker group.
     NoSuchTopic,
@@ -101,7 +99,7 @@ pub enum Response {
         /// The catalog version.
         version: u64,
     },
-    /// The topic, the group's configs or the user changed since the proposer looked.
+    /// The topic, group configs or user changed since the proposer read them.
     VersionConflict {
         /// The version that was found.
         found: u64,
@@ -112,7 +110,7 @@ pub enum Response {
     ProducerIds {
         /// The first id.
         first: ProducerId,
-        /// How many.
+        /// The number of ids.
         count: i64,
     },
     /// The partition's log start offset now.
@@ -120,7 +118,7 @@ pub enum Response {
         /// The first offset that is kept.
         offset: Offset,
     },
-    /// Whose producers are to be asked now.
+    /// The transaction checks that were claimed or counted.
     CheckBacks {
         /// Positions in the command, ascending.
         counted: Vec<u32>,
@@ -139,15 +137,15 @@ pub enum Response {
     NoSuchUser,
 }
 
-/// What an entry of kind `Batches` came to.
+/// The result of an entry of kind `Batches`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BatchesOutcome {
-    /// It counts, apart from these slots, whose partition is unknown or deleted here.
+    /// The entry is accepted, except for slots whose partition is unknown or deleted here.
     Counted {
-        /// Slots that are void.
+        /// The skipped slots.
         void_slots: Vec<u32>,
     },
-    /// It does not count; nothing of it is stored.
+    /// The entry is skipped; none of it is stored.
     Refused(crate::run::Refusal),
 }
 

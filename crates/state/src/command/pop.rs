@@ -1,4 +1,4 @@
-//! Deliveries of single messages.
+//! The command for pop deliveries.
 
 use duolog_record::group::GroupId;
 use duolog_types::{DeliveryId, Offset, TimestampMs, TopicPartition};
@@ -6,28 +6,28 @@ use serde::{Deserialize, Serialize};
 
 use crate::rows::{DeliveryRow, PopCursorRow};
 
-/// A change of what one consumer group has taken of one partition. The leader has decided everything: its machine is the only one
-/// that proposes such changes in its term, and begins with what is applied.
+/// A change to one consumer group's pop state in one partition. Apply does not validate it: the leader is the only
+/// proposer in its term and starts from the applied state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PopUpdate {
     /// The group.
     pub group: GroupId,
     /// The partition.
     pub partition: TopicPartition,
-    /// Moves the cursor, or says that the group is alive.
+    /// Moves the cursor, or records that the group is active.
     pub cursor: Option<PopCursorRow>,
-    /// Messages that leave their deliveries: acknowledged, or taken into a new delivery. A delivery without messages goes.
+    /// Messages that were acknowledged or moved to a new delivery. An empty delivery is deleted.
     pub removed: Vec<(DeliveryId, Vec<Offset>)>,
-    /// Deliveries that are moved in time.
+    /// Rescheduled deliveries.
     pub extended: Vec<(DeliveryId, TimestampMs)>,
     /// New deliveries; one with the id of an old one replaces it.
     pub added: Vec<(DeliveryId, DeliveryRow)>,
-    /// First everything that is known of the group in this partition goes.
+    /// Deletes all of the group's state in this partition first.
     pub forget: bool,
 }
 
 impl PopUpdate {
-    /// Nothing yet.
+    /// An empty update.
     #[must_use]
     pub fn new(group: GroupId, partition: TopicPartition) -> Self {
         Self {

@@ -1,6 +1,7 @@
-//! The contract of [`TableReader`] and [`TableWriter`] as checks that every implementation runs.
+//! Conformance checks for implementations of [`TableReader`] and [`TableWriter`].
 //!
-//! Not behind a feature: little code, which only tests and the simulation call. [`SampleLog`] gives them a log to apply.
+//! Only tests and the simulation call this module, but it is too small to need a feature. [`SampleLog`] generates a log
+//! for them.
 
 mod sample_log;
 
@@ -11,7 +12,7 @@ use crate::tables::{Row, TableId, TableReader, TableWriter, WriteSet};
 
 const TABLE: TableId = TableId::ConsumeQueue;
 
-/// Runs all checks on tables that `empty` makes.
+/// Runs all checks on tables created by `empty`.
 ///
 /// # Panics
 /// When the implementation breaks the contract; the message says where.

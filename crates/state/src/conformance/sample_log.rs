@@ -1,7 +1,7 @@
-//! A log of all kinds of entries, a pure function of its seed, with a model of what the partitions must hold.
+//! A seeded log with all entry kinds, and a model of the expected partition contents.
 //!
-//! The model is small on purpose: per partition its batches and its log start. Entries that must not count (a gap in the
-//! run, a wrong offset, an old barrier) are in the log and not in the model.
+//! The model is deliberately small: the batches and log start of each partition. It omits entries that must be skipped
+//! (a gap in the run, a wrong offset, an old barrier).
 
 mod access;
 mod hidden;
@@ -22,16 +22,16 @@ use crate::kinds::{AppliedEntry, EntryKind};
 use crate::rows::{HiddenRow, HiddenState};
 use crate::run::RunBarrier;
 
-/// Topics at a time. A deleted one is followed by a new one; the old one is still named now and then.
+/// Live topics. A deleted topic is replaced, and later entries sometimes still refer to it.
 const TOPICS: u32 = 5;
 const PARTITIONS: u32 = 3;
 
-/// What a partition must hold.
+/// The expected contents of a partition.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ModelPartition {
     /// The first offset that is kept.
     pub log_start: i64,
-    /// Batches ever: base offset, record count, greatest timestamp, term.
+    /// All batches ever appended: base offset, record count, greatest timestamp, term.
     pub batches: Vec<(i64, u32, i64, u64)>,
 }
 
@@ -43,7 +43,7 @@ impl ModelPartition {
     }
 }
 
-/// The log, entry by entry; it never ends.
+/// An endless iterator over log entries.
 #[derive(Debug, Clone)]
 pub struct SampleLog {
     random: u64,
@@ -75,19 +75,19 @@ impl SampleLog {
         }
     }
 
-    /// What the partitions must hold once every entry so far is applied.
+    /// The expected partitions after all entries so far are applied.
     #[must_use]
     pub fn model(&self) -> &BTreeMap<TopicPartition, ModelPartition> {
         &self.partitions
     }
 
-    /// The rows of hidden batches that there must be.
+    /// The expected rows of deferred messages.
     #[must_use]
     pub fn hidden(&self) -> &BTreeMap<(TopicPartition, Address), HiddenRow> {
         &self.hidden
     }
 
-    /// Every partition that the log has named so far, and more.
+    /// A superset of the partitions that the log has referred to so far.
     pub fn all_partitions(&self) -> impl Iterator<Item = TopicPartition> {
         let topics = TOPICS * (1 + self.generations.iter().max().copied().unwrap_or(0));
         (0..topics).flat_map(|topic| (0..=PARTITIONS).map(move |partition| tp(topic, partition)))
@@ -101,7 +101,7 @@ impl SampleLog {
         (self.random.wrapping_mul(0x2545_f491_4f6c_dd1d) >> 33) % limit
     }
 
-    /// A topic that is not deleted, or one that was deleted before it.
+    /// A live topic, or sometimes its deleted predecessor.
     fn any_topic(&mut self) -> u32 {
         let topic = self.below(u64::from(TOPICS)) as u32;
         let is_late = self.below(8) == 0;
@@ -130,7 +130,7 @@ impl SampleLog {
             (_, 17..=22) => self.advance_log_start(),
             (_, 23..=34) => command(self.group_command()),
             (_, 35..=42) => command(self.catalog_command()),
-            (_, 43..=46) => self.refused_batches(),
+            (_, 43..=46) => self.skipped_batches(),
             (_, 47..=49) => command(self.hidden_command()),
             _ => self.batches(),
         }
@@ -191,7 +191,7 @@ impl SampleLog {
         command(Command::Partitions(PartitionCommand::AdvanceLogStart { partition, offset: Offset(offset) }))
     }
 
-    /// An entry that counts. Slots for partitions that are not there are void.
+    /// An accepted entry. Slots for unknown partitions are skipped.
     fn batches(&mut self) -> (EntryKind, Bytes) {
         let mut builder = EntryBuilder::new(self.header());
         let mut stored = Vec::new();
@@ -221,8 +221,8 @@ impl SampleLog {
         (EntryKind::Batches, body)
     }
 
-    /// An entry that does not count: the number before was refused, it comes from another run, or an offset is wrong.
-    fn refused_batches(&mut self) -> (EntryKind, Bytes) {
+    /// An entry that must be skipped: it follows a gap, belongs to another run, or has a wrong offset.
+    fn skipped_batches(&mut self) -> (EntryKind, Bytes) {
         let header = self.header();
         let (header, shift) = match self.below(4) {
             0 => (EntryHeader { number: header.number + 1, ..header }, 0),

@@ -5,8 +5,8 @@
 //! 'a' length u16, principal │ resource type u8, pattern u8, operation u8, permission u8 │ length u16, name │ host, to the end
 //! ```
 //!
-//! Numbers of resource type, pattern, operation and permission are Kafka's. Only the first part is ever read
-//! back, as the prefix of all ACLs of a principal; the row holds the whole ACL.
+//! Resource type, pattern, operation and permission use Kafka's codes. The key is never parsed: its first part is the
+//! prefix for a principal's ACLs, and the row holds the complete ACL.
 
 use duolog_types::Acl;
 

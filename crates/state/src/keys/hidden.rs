@@ -1,4 +1,4 @@
-//! Keys of the tables about hidden batches.
+//! Table keys for deferred messages.
 
 use duolog_record::entry::Address;
 use duolog_types::{LogIndex, Offset, TimestampMs, TopicPartition};
@@ -10,14 +10,14 @@ const ADDRESS_BYTES: usize = 12;
 const HIDDEN_BYTES: usize = PARTITION_BYTES + ADDRESS_BYTES;
 const TIMER_BYTES: usize = 1 + 8 + ADDRESS_BYTES;
 
-/// What becomes due.
+/// The kind of a timer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TimerKind {
     /// The delivery of a delayed message.
     Delivery,
-    /// The question to the producer of a half message.
+    /// The transaction check of a half message.
     CheckBack,
-    /// The end of the time in which the state remembers a hidden batch that never became visible.
+    /// The expiry of a deferred message that never became visible.
     Expiry,
 }
 
@@ -31,7 +31,7 @@ impl TimerKind {
     }
 }
 
-/// Hidden messages: a hidden batch.
+/// `hidden_messages`: a deferred message.
 #[must_use]
 pub fn hidden(tp: TopicPartition, address: Address) -> Vec<u8> {
     let mut key = partition(tp);
@@ -39,7 +39,7 @@ pub fn hidden(tp: TopicPartition, address: Address) -> Vec<u8> {
     key
 }
 
-/// References: the offset at which a hidden batch became visible.
+/// References: the offset at which a deferred message became visible.
 ///
 /// # Panics
 /// When the offset is negative.
@@ -48,7 +48,7 @@ pub fn reference(tp: TopicPartition, offset: Offset) -> Vec<u8> {
     with_number(tp, u64::try_from(offset.0).expect("offsets of rows are not negative"))
 }
 
-/// Timers: what becomes due at a time.
+/// Timers: a timer.
 #[must_use]
 pub fn timer(kind: TimerKind, time: TimestampMs, address: Address) -> Vec<u8> {
     let mut key = timers_from(kind, time);
@@ -56,7 +56,7 @@ pub fn timer(kind: TimerKind, time: TimestampMs, address: Address) -> Vec<u8> {
     key
 }
 
-/// The least key of the timers of a kind from a time on.
+/// The lowest key of the timers of a kind at or after a time.
 #[must_use]
 pub fn timers_from(kind: TimerKind, time: TimestampMs) -> Vec<u8> {
     let mut key = Vec::with_capacity(TIMER_BYTES);
@@ -71,7 +71,7 @@ pub fn timers_end(kind: TimerKind) -> Vec<u8> {
     vec![kind.tag() + 1]
 }
 
-/// Partition and address of a key that [`hidden`] made.
+/// Splits a [`hidden`] key into partition and address.
 ///
 /// # Errors
 /// `BadKey`.
@@ -82,7 +82,7 @@ pub fn split_hidden(key: &[u8]) -> Result<(TopicPartition, Address), StateError>
     Ok((tp, address(&key[PARTITION_BYTES..])))
 }
 
-/// Time and address of a key that [`timer`] made.
+/// Splits a [`timer`] key into time and address.
 ///
 /// # Errors
 /// `BadKey`.

@@ -1,4 +1,4 @@
-//! The catalog: cluster, topics by name and by id, configs of groups, users and ACLs. Only in the system group.
+//! Catalog reads: cluster, topics, group configs, users and ACLs. Only the system group has a catalog.
 
 use duolog_record::group::GroupId;
 use duolog_types::{Acl, NodeId, TopicId};
@@ -26,7 +26,7 @@ pub fn catalog_version(tables: &dyn TableReader) -> Result<u64, StateError> {
     Ok(get::<Counter>(tables, TableId::Catalog, keys::CATALOG_VERSION)?.map_or(0, |counter| counter.0))
 }
 
-/// The first producer id that no block holds.
+/// The first unallocated producer id.
 ///
 /// # Errors
 /// See [`super::applied`].
@@ -53,7 +53,7 @@ pub fn topic_by_name(tables: &dyn TableReader, name: &str) -> Result<Option<(Top
     Ok(topic_by_id(tables, id)?.map(|topic| (id, topic)))
 }
 
-/// The deletion of a topic that was deleted.
+/// The tombstone of a deleted topic.
 ///
 /// # Errors
 /// See [`super::applied`].
@@ -131,7 +131,7 @@ pub fn users(tables: &dyn TableReader) -> Result<Vec<(String, CatalogUser)>, Sta
     Ok(users)
 }
 
-/// Nodes that left for good, ascending.
+/// Decommissioned nodes, ascending.
 ///
 /// # Errors
 /// See [`super::applied`].
@@ -145,7 +145,7 @@ pub fn retired_nodes(tables: &dyn TableReader) -> Result<Vec<NodeId>, StateError
     Ok(nodes)
 }
 
-/// Whether an ACL is there.
+/// Whether an ACL exists.
 ///
 /// # Errors
 /// See [`super::applied`].

@@ -7,19 +7,19 @@ use crate::rows::EpochRow;
 use crate::tables::{TableId, TableReader};
 use crate::{StateError, codec, keys};
 
-/// What the leader knows beyond the applied state.
+/// The leader's current epoch, which the applied state may not have yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CurrentEpoch {
     /// The leader's own term.
     pub epoch: LeaderEpoch,
-    /// The log end offset to answer for it.
+    /// The log end offset to report for it.
     pub log_end: Offset,
 }
 
 /// The end of an epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EpochEnd {
-    /// The largest known epoch that is not above the asked one (the asked one itself, if none is).
+    /// The largest known epoch at or below the requested one, or the requested one if there is none.
     pub epoch: LeaderEpoch,
     /// The first offset of the next larger epoch, or the log end offset.
     pub end_offset: Offset,
@@ -27,8 +27,8 @@ pub struct EpochEnd {
 
 /// Where `epoch` ends; `None` when it is above every known epoch, the leader's own included.
 ///
-/// A new leader has no batch of its own term yet: `current` stands for the row that its first batch will write. It must
-/// be given only once everything of earlier terms is applied, as for all answers of a leader (DESIGN 7).
+/// A new leader has no batch of its own term yet, so `current` stands in for the row that its first batch will write.
+/// As for every leader response, all entries of earlier terms must be applied first.
 ///
 /// # Errors
 /// See [`super::applied`].
@@ -44,19 +44,19 @@ pub fn epoch_end_offset(
     if epoch == current.epoch {
         return Ok(Some(EpochEnd { epoch, end_offset: current.log_end }));
     }
-    let asked = Term(u64::try_from(epoch.0).expect("checked not to be negative"));
+    let requested = Term(u64::try_from(epoch.0).expect("checked not to be negative"));
     // Read first: the current epoch's first batch may be applied in between.
     let log_end = super::log_end(tables, tp)?;
-    let end_offset = match first_above(tables, tp, asked)? {
+    let end_offset = match first_above(tables, tp, requested)? {
         Some(end_offset) => end_offset,
-        // The current epoch had no batch that was applied, so it begins at the applied log end offset.
+        // The current epoch has no applied batch, so it begins at the applied log end offset.
         None => log_end.unwrap_or(current.log_end),
     };
-    let floor = epoch_before(tables, &keys::epoch(tp, Term(asked.0 + 1)), tp)?;
+    let floor = epoch_before(tables, &keys::epoch(tp, Term(requested.0 + 1)), tp)?;
     Ok(Some(EpochEnd { epoch: floor.map_or(epoch, |(term, _)| term.leader_epoch()), end_offset }))
 }
 
-/// The leader epoch of the record at `offset`; `None` when nothing is known of it.
+/// The leader epoch of the record at `offset`; `None` if unknown.
 ///
 /// # Errors
 /// See [`super::applied`].

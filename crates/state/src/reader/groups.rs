@@ -16,7 +16,7 @@ pub fn group(tables: &dyn TableReader, id: &GroupId) -> Result<Option<GroupMetad
     Ok(stored_group(tables, id)?.map(|stored| stored.metadata))
 }
 
-/// A consumer group, and since when it is empty.
+/// A consumer group and the time at which it became empty.
 ///
 /// # Errors
 /// See [`super::applied`].
@@ -50,7 +50,7 @@ pub fn groups_with_offsets(tables: &dyn TableReader) -> Result<Vec<GroupId>, Sta
             found: key.len(),
             expected: "a group id and 20 bytes",
         })?;
-        // One row per group is enough: go on behind the others.
+        // One row per group is enough, so skip the rest.
         from = keys::prefix_end(&keys::group_offsets(&group)).expect("a Kafka string's length has a clear first bit");
         groups.push(group);
     }

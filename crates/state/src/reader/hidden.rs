@@ -1,4 +1,4 @@
-//! Hidden batches: half and delayed messages, and what becomes due about them.
+//! Reads of deferred (half or delayed) messages and their timers.
 
 use std::ops::Range;
 
@@ -11,18 +11,18 @@ use crate::rows::{HiddenRow, ReferenceRow, TimerRow};
 use crate::tables::{TableId, TableReader};
 use crate::{StateError, codec, keys};
 
-/// Something that becomes due.
+/// A timer of a deferred message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timer {
-    /// When.
+    /// The due time.
     pub time: TimestampMs,
-    /// The partition of the hidden batch.
+    /// The message's partition.
     pub partition: TopicPartition,
-    /// Where the hidden batch lies.
+    /// The message's location in the log.
     pub address: Address,
 }
 
-/// A hidden batch; `None` when there was none, or it is forgotten.
+/// A deferred message; `None` if it never existed or has expired.
 ///
 /// # Errors
 /// See [`super::applied`].
@@ -33,7 +33,7 @@ pub fn hidden(tables: &dyn TableReader, tp: TopicPartition, address: Address) ->
         .transpose()
 }
 
-/// The hidden batches of a topic that have a row which is wanted, by partition and address.
+/// The deferred messages of a topic whose row matches `is_wanted`, by partition and address.
 ///
 /// # Errors
 /// See [`super::applied`].
@@ -55,7 +55,7 @@ pub fn hidden_of_topic(
     Ok(found)
 }
 
-/// The first entry of the log that holds a hidden batch of the partition which has a row: the log is wanted from there.
+/// The oldest log entry that a deferred message of the partition pins.
 ///
 /// # Errors
 /// See [`super::applied`].
@@ -83,7 +83,7 @@ pub fn references(
     Ok(found)
 }
 
-/// The offset of the reference that lies behind so many others from the log start on; `None` when there are no more than that.
+/// The offset of the reference after the first `count` references from the log start; `None` if there is none.
 ///
 /// # Errors
 /// See [`super::applied`].
@@ -98,7 +98,7 @@ pub fn reference_behind(
     Ok(behind.map(|(_, offset)| Offset(offset.cast_signed())))
 }
 
-/// Timers of a kind from a time on, by time, at most `limit`.
+/// At most `limit` timers of a kind at or after `from`, by time.
 ///
 /// # Errors
 /// See [`super::applied`].
@@ -111,7 +111,7 @@ pub fn timers(
     timers_from(tables, kind, (from, Address::FIRST), limit)
 }
 
-/// The same from a time and an address on: very many may have one time.
+/// As [`timers`], from a time and an address, because many timers may share one time.
 ///
 /// # Errors
 /// See [`super::applied`].

@@ -1,6 +1,7 @@
-//! Reads of the state for the broker, over any [`TableReader`]: the live tables, a snapshot, or the overlay of a run.
+//! State reads for the broker, over any [`TableReader`]: the live tables, a snapshot, or the overlay of a run.
 //!
-//! Everything here is *applied* state. What is appended and not applied yet is the sequencer's and the log tail's.
+//! They return only *applied* state. The sequencer and the log tail track entries that are appended but not yet
+//! applied.
 
 mod catalog;
 mod epochs;
@@ -42,7 +43,7 @@ pub(crate) const PAGE_ROWS: usize = 256;
 /// The last applied entry; `None` when nothing was applied.
 ///
 /// # Errors
-/// When the tables fail or hold what cannot be decoded; so for every function of this module.
+/// If the tables fail or a row cannot be decoded. This applies to every function of this module.
 pub fn applied(tables: &dyn TableReader) -> Result<Option<Applied>, StateError> {
     get(tables, TableId::Meta, keys::APPLIED)
 }

@@ -12,7 +12,7 @@ use crate::{StateError, codec, keys};
 pub struct Batch {
     /// Offset of its first record.
     pub base_offset: Offset,
-    /// The rest.
+    /// Its consume queue row.
     pub row: BatchRow,
 }
 
@@ -102,7 +102,7 @@ pub fn log_end(tables: &dyn TableReader, tp: TopicPartition) -> Result<Option<Of
     Ok(tail(tables, tp)?.map(|tail| tail.end))
 }
 
-/// What the end of a partition says; `None` when it is not hosted here.
+/// The tail of a partition; `None` when it is not hosted here.
 ///
 /// # Errors
 /// See [`super::applied`].
@@ -118,7 +118,7 @@ fn tail_of(tables: &dyn TableReader, tp: TopicPartition, row: PartitionRow) -> R
             max_timestamp: batch.row.running_max_timestamp,
         });
     }
-    // All batches may have been deleted since the row was read. The floor changes in the same write, so that it is there now.
+    // All batches may have been deleted since the row was read. The same write updates the floor, so read it again.
     Ok(partition_row(tables, tp)?.map_or(row.floor, |row| row.floor))
 }
 
@@ -132,7 +132,7 @@ pub fn partition_size_bytes(tables: &dyn TableReader, tp: TopicPartition) -> Res
     };
     let end = tail_of(tables, tp, row)?.position_bytes;
     let first = scan_batches(tables, tp, row.log_start, 1)?.first().map_or(end, |batch| batch.row.position_bytes);
-    // The first batch may have come after the end was read, when all before it was deleted in between.
+    // Between the two reads, all batches may have been deleted and a new one appended.
     Ok(Some(end.saturating_sub(first)))
 }
 
@@ -172,8 +172,8 @@ pub fn scan_batches(
     rows.into_iter().map(decode_batch).collect()
 }
 
-/// Where retention by size lets the log begin: the greatest offset of a batch from which at least `bytes_min` bytes follow, or
-/// the log end if that is 0. `None` when there is no batch.
+/// The log start for size-based retention: the greatest batch offset from which at least `bytes_min` bytes remain, or
+/// the log end if `bytes_min` is 0. `None` if there is no batch.
 ///
 /// # Errors
 /// See [`super::applied`].
@@ -207,7 +207,7 @@ pub fn oversize_end(
 /// # Errors
 /// See [`super::applied`].
 pub fn first_needed_index(tables: &dyn TableReader) -> Result<LogIndex, StateError> {
-    // First: rows that are written during the scan point at or above it.
+    // Read this first: rows written during the scan point at or above it.
     let mut needed = LogIndex(applied(tables)?.map_or(0, |applied| applied.index.0 + 1));
     for (topic, row) in hosted_topics(tables)? {
         let TopicRow::Live { partitions, .. } = row else { continue };

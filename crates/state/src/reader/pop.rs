@@ -1,4 +1,4 @@
-//! What consumer groups have taken by single messages.
+//! Reads of pop consumption state.
 
 use duolog_record::group::GroupId;
 use duolog_types::{DeliveryId, TopicPartition};
@@ -9,16 +9,16 @@ use crate::rows::{DeliveryRow, PopCursorRow};
 use crate::tables::{TableId, TableReader};
 use crate::{StateError, keys};
 
-/// A group in a partition.
+/// The pop state of a group in a partition.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PopState {
-    /// Every offset below was delivered or passed over; `None` when the group has taken nothing yet.
+    /// Every offset below the cursor was delivered or skipped; `None` if the group has consumed nothing yet.
     pub cursor: Option<PopCursorRow>,
-    /// What is delivered and not acknowledged.
+    /// Unacknowledged deliveries.
     pub deliveries: Vec<(DeliveryId, DeliveryRow)>,
 }
 
-/// How far a group has taken a partition.
+/// A group's cursor in a partition.
 ///
 /// # Errors
 /// See [`pop_state`].
@@ -30,10 +30,10 @@ pub fn pop_cursor(
     get(tables, TableId::Pop, &keys::pop_cursor(tp, group))
 }
 
-/// What a group has taken of a partition.
+/// A group's cursor and deliveries in a partition.
 ///
 /// # Errors
-/// When the tables fail or hold what cannot be decoded.
+/// If the tables fail or a row cannot be decoded.
 pub fn pop_state(tables: &dyn TableReader, tp: TopicPartition, group: &GroupId) -> Result<PopState, StateError> {
     let cursor = pop_cursor(tables, tp, group)?;
     let prefix = keys::pop_deliveries(tp, group);
@@ -48,7 +48,7 @@ pub fn pop_state(tables: &dyn TableReader, tp: TopicPartition, group: &GroupId) 
     Ok(PopState { cursor, deliveries })
 }
 
-/// The groups that have taken single messages of a partition.
+/// The groups that have pop state in a partition.
 ///
 /// # Errors
 /// See [`pop_state`].
@@ -56,7 +56,7 @@ pub fn pop_groups(tables: &dyn TableReader, tp: TopicPartition) -> Result<Vec<Gr
     let end = keys::partition_end(tp);
     let mut next = keys::partition(tp);
     let mut groups = Vec::new();
-    // One look per group, however many deliveries it has.
+    // One seek per group, however many deliveries it has.
     while let Some((key, _)) = tables.scan(TableId::Pop, &next, Some(&end), 1)?.pop() {
         let Some((_, group, _)) = keys::split_pop(&key) else {
             return Err(StateError::BadKey { table: TableId::Pop.name(), found: key.len(), expected: "a pop key" });

@@ -7,7 +7,7 @@ use crate::rows::ProducerRow;
 use crate::tables::{TableId, TableReader};
 use crate::{StateError, codec, keys};
 
-/// A producer in a partition; `None` when it never wrote there, or was forgotten.
+/// A producer in a partition; `None` if it never wrote there or has expired.
 ///
 /// # Errors
 /// See [`super::applied`].

@@ -1,8 +1,8 @@
-//! Look-ups by time.
+//! Lookups by timestamp.
 //!
-//! The time index is sparse: its row (timestamp m → batch b) says that up to and including b no record is later than m.
-//! So for a time T the first batch with a record at or after T lies behind the last row whose timestamp is below T, and
-//! not behind the first row at or above T.
+//! The time index is sparse. A row (timestamp m → batch b) means that no record up to and including b is later than m.
+//! So the first batch with a record at or after time T is after the last row below T, and not after the first row at or
+//! above T.
 
 use duolog_types::{Offset, TimestampMs, TopicPartition};
 
@@ -12,8 +12,7 @@ use crate::rows::TimeRow;
 use crate::tables::{TableId, TableReader};
 use crate::{StateError, codec, keys};
 
-/// The first kept batch, from the one that holds `from` on, whose greatest timestamp is at or after `time`; the record is to
-/// be found inside of it.
+/// The first retained batch whose greatest timestamp is at or after `time`, searching from the batch that holds `from`.
 ///
 /// # Errors
 /// See [`super::applied`].
@@ -30,8 +29,8 @@ pub fn find_batch_by_time(
     first_batch(tables, tp, from.max(indexed).max(row.log_start), |batch| batch.row.max_timestamp >= time)
 }
 
-/// The batch with the greatest timestamp of those that begin below `below`, from the one that holds `from` on, the first of
-/// several; `None` when there is none.
+/// The first batch with the greatest timestamp, among those from the batch that holds `from` that begin below `below`;
+/// `None` if there is none.
 ///
 /// # Errors
 /// See [`super::applied`].
@@ -48,7 +47,7 @@ pub fn max_timestamp_batch(
     if found.is_some_and(|found| found.base_offset < below) {
         return Ok(found);
     }
-    // The batch with the maximum lies before `from`, or is not kept any more: rare, so every batch is looked at.
+    // The batch with the maximum is before `from` or deleted. This is rare, so scan every batch.
     let mut greatest: Option<Batch> = None;
     first_batch(tables, tp, from, |batch| {
         let is_beyond = batch.base_offset >= below;
@@ -60,11 +59,11 @@ pub fn max_timestamp_batch(
     Ok(greatest)
 }
 
-/// Where retention by time lets the log begin: the end of the last batch that is older than `keep_from`, before the first
-/// one that is not; `None` when nothing is known to be that old.
+/// The log start for time-based retention: the end of the leading batches that are older than `keep_from`; `None` if
+/// there are none.
 ///
-/// A batch without a timestamp is as old as its arrival. It may also expire with an older batch after it, as in a segment of
-/// Kafka's log.
+/// A batch without a timestamp uses its arrival time. It may also expire with an older batch after it, as in a Kafka
+/// log segment.
 ///
 /// # Errors
 /// See [`super::applied`].
@@ -76,7 +75,7 @@ pub fn expired_end(
     let Some(row) = super::partition_row(tables, tp)? else {
         return Ok(None);
     };
-    // The batch of this row is old itself, and so is all before it.
+    // This row's batch and all earlier ones have expired.
     let from = time_row_before(tables, tp, keep_from)?.map_or(row.log_start, |row| row.base_offset);
     let mut end = None;
     first_batch(tables, tp, from.max(row.log_start), |batch| {

@@ -1,4 +1,4 @@
-//! Values of the tables about hidden batches: half and delayed messages, before and after they became visible.
+//! Table values for deferred (half or delayed) messages, before and after they become visible.
 
 use duolog_record::BatchFilter;
 use duolog_record::entry::{Address, Hidden, HiddenReason, Payload, Slot};
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::codec::versioned;
 use crate::keys::TimerKind;
 
-/// A hidden batch. As long as there is a row, its entry must stay in the log.
+/// A deferred message. The row pins its entry in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HiddenRow {
     /// The term of its entry.
@@ -17,58 +17,58 @@ pub struct HiddenRow {
     pub start: u32,
     /// Size of the batch in bytes.
     pub size_bytes: u32,
-    /// What has become of it.
+    /// Its state.
     pub state: HiddenState,
-    /// What its records may hold.
+    /// Bloom filters of its tags, ids and keys.
     pub filter: BatchFilter,
 }
 
-/// What has become of a hidden batch.
+/// The state of a deferred message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HiddenState {
     /// A half message: its transaction has not ended.
     Half {
-        /// When its producer is asked next.
+        /// The time of the next transaction check.
         check_at: TimestampMs,
-        /// How often its producer was asked.
+        /// Transaction checks so far.
         checks: u32,
     },
-    /// A delayed message: its time has not come.
+    /// A delayed message that is not due yet.
     Delayed {
         /// When it becomes visible.
         deliver_at: TimestampMs,
     },
     /// It is visible. The row lives as long as its row in the consume queue.
     Visible {
-        /// Why it was hidden.
+        /// Why it was deferred.
         reason: HiddenReason,
         /// Its offset.
         offset: Offset,
-        /// How often its producer was asked about it; 0 for a delayed message.
+        /// Transaction checks so far; 0 for a delayed message.
         checks: u32,
     },
-    /// Its transaction was rolled back; remembered for a while.
+    /// Its transaction was rolled back. The row is retained for a while.
     RolledBack {
-        /// When it may be forgotten.
+        /// When the row expires.
         keep_until: TimestampMs,
     },
-    /// Its producer never answered; kept for a while, so that it can be looked at.
+    /// Its producer never resolved the transaction. The row is retained for a while for inspection.
     GivenUp {
-        /// When it may be forgotten.
+        /// When the row expires.
         keep_until: TimestampMs,
     },
 }
 
-/// The hidden batch that an offset of a partition stands for.
+/// The deferred message that an offset refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReferenceRow(pub Address);
 
-/// What becomes due at the key's time: something about a hidden batch of this partition.
+/// A timer's value: the partition of its deferred message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TimerRow(pub TopicPartition);
 
 impl HiddenRow {
-    /// Of a batch that was just stored.
+    /// The row of a newly stored message.
     #[must_use]
     pub fn new(slot: &Slot, term: Term, hidden: Hidden, filter: BatchFilter) -> Self {
         let state = match hidden.reason {
@@ -78,7 +78,7 @@ impl HiddenRow {
         Self { term, start: slot.start, size_bytes: slot.size_bytes(), state, filter }
     }
 
-    /// What a reference to it says.
+    /// The payload of a reference to this message.
     #[must_use]
     pub fn payload(&self, address: Address) -> Payload {
         Payload { address, term: self.term, start: self.start, size_bytes: self.size_bytes }
@@ -86,7 +86,7 @@ impl HiddenRow {
 }
 
 impl HiddenState {
-    /// Its row among the timers; `None` when nothing becomes due.
+    /// Its timer, if it has one.
     #[must_use]
     pub fn timer(&self) -> Option<(TimerKind, TimestampMs)> {
         match self {
@@ -97,7 +97,7 @@ impl HiddenState {
         }
     }
 
-    /// How often the producer of an open or committed half message was asked about it; otherwise 0.
+    /// Transaction checks of an open or committed half message; otherwise 0.
     #[must_use]
     pub fn checks(&self) -> u32 {
         match self {
@@ -106,7 +106,7 @@ impl HiddenState {
         }
     }
 
-    /// Why it is hidden, while it waits for its end.
+    /// Why it is deferred; `None` once it has ended.
     #[must_use]
     pub fn waiting(&self) -> Option<HiddenReason> {
         match self {

@@ -7,7 +7,7 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use super::{Row, TableId, TableReader, TableWriter, WriteSet};
 use crate::StateError;
 
-/// Rows are shared with snapshots. A table without rows is not there, so that equal states are equal.
+/// Rows are shared with snapshots. Empty tables are removed, so that equal states compare equal.
 type Rows = BTreeMap<TableId, BTreeMap<Arc<[u8]>, Arc<[u8]>>>;
 
 /// Tables in memory. A clone is a second handle to the same rows.
@@ -35,13 +35,13 @@ impl MemoryTables {
         MemorySnapshot { rows: self.read().clone() }
     }
 
-    /// Tables of their own with the rows of a snapshot: what a replica finds after a crash.
+    /// Independent tables with the rows of a snapshot, as a replica finds them after a crash.
     #[must_use]
     pub fn restore(snapshot: MemorySnapshot) -> Self {
         Self { rows: Arc::new(RwLock::new(snapshot.rows)) }
     }
 
-    // A writer changes the map through calls that cannot panic half-way, so a poisoned lock holds sound rows.
+    // A write cannot panic halfway, so the rows behind a poisoned lock are consistent.
     fn read(&self) -> RwLockReadGuard<'_, Rows> {
         self.rows.read().unwrap_or_else(PoisonError::into_inner)
     }

@@ -1,4 +1,4 @@
-//! The tables that the state lives in: traits that memory and RocksDB implement, and the overlay of one applied run.
+//! The state's tables: traits with in-memory and RocksDB implementations, and the overlay of one applied run.
 
 mod memory;
 mod overlay;
@@ -16,9 +16,9 @@ pub enum TableId {
     Meta = 0,
     /// The catalog (system group only).
     Catalog = 1,
-    /// What a data group knows of its topics and partitions.
+    /// The topics and partitions of a data group.
     Topics = 2,
-    /// One row per batch: where it lies in the log.
+    /// One row per batch, with its location in the log.
     ConsumeQueue = 3,
     /// Sparse: running maximum timestamp → batch.
     TimeIndex = 4,
@@ -30,13 +30,13 @@ pub enum TableId {
     Groups = 7,
     /// Committed offsets.
     Offsets = 8,
-    /// What consumer groups have taken by single messages, and not acknowledged yet.
+    /// Pop cursors and unacknowledged deliveries.
     Pop = 9,
-    /// Half and delayed messages, also those that became visible.
+    /// Half and delayed messages, including those that became visible.
     HiddenMessages = 10,
-    /// Partition, offset → the hidden batch that became visible there.
+    /// Partition, offset → the deferred message that became visible there.
     References = 11,
-    /// What becomes due about hidden batches, by time.
+    /// Timers of deferred messages, by time.
     Timers = 12,
 }
 
@@ -115,7 +115,7 @@ pub trait TableReader: Send + Sync {
     /// # Errors
     /// `Storage`.
     fn prev_or_equal(&self, table: TableId, key: &[u8]) -> Result<Option<Row>, StateError> {
-        // A zero byte behind a key makes its immediate successor.
+        // Appending a zero byte gives a key's immediate successor.
         let mut successor = Vec::with_capacity(key.len() + 1);
         successor.extend_from_slice(key);
         successor.push(0);
@@ -125,8 +125,8 @@ pub trait TableReader: Send + Sync {
 
 /// Tables that can be written: one [`WriteSet`] per applied run.
 pub trait TableWriter: TableReader {
-    /// Writes all changes or none. They MUST be visible to every reader when this returns; they need not be durable
-    /// (the log is the write-ahead log), but what becomes durable MUST be a prefix of the write sets.
+    /// Writes all changes atomically. They MUST be visible to every reader on return. They need not be durable, because
+    /// the commit log is the write-ahead log, but the durable state MUST be a prefix of the write sets.
     ///
     /// # Errors
     /// `Storage`; the replica stops.

@@ -1,7 +1,7 @@
 //! The changes of one applied run, buffered over the tables so that the run's own reads see them.
 //!
-//! A range deletion removes what the tables hold *and* what the run has put so far; a later put in the range lives.
-//! Therefore a write set is written in this order: first all range deletions, then all puts and deletions.
+//! A range deletion removes stored rows *and* the run's earlier puts, but not later puts. A write set therefore writes
+//! all range deletions first, then all puts and deletions.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -9,7 +9,7 @@ use std::ops::Bound;
 use super::{Row, TableId, TableReader};
 use crate::StateError;
 
-/// What one applied run changes: range deletions first, then puts (`Some`) and deletions (`None`).
+/// The changes of one applied run: range deletions first, then puts (`Some`) and deletions (`None`).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WriteSet {
     ranges: Vec<(TableId, Vec<u8>, Vec<u8>)>,
@@ -50,7 +50,7 @@ impl WriteSet {
         self.rows.insert((table, key), None);
     }
 
-    /// Deletes the rows of `from .. to_exclusive`, those put before included.
+    /// Deletes the rows of `from .. to_exclusive`, including earlier puts.
     pub fn delete_range(&mut self, table: TableId, from: Vec<u8>, to_exclusive: Vec<u8>) {
         if from >= to_exclusive {
             return;
@@ -100,7 +100,7 @@ impl<'a> Overlay<'a> {
         self.changes.delete_range(table, from, to_exclusive);
     }
 
-    /// The changes, to be written at once.
+    /// The changes, to be written atomically.
     #[must_use]
     pub fn into_changes(self) -> WriteSet {
         self.changes
@@ -164,7 +164,7 @@ impl TableReader for Overlay<'_> {
         while rows.len() < limit {
             let page = self.base.scan(table, &next, to_exclusive, limit)?;
             let is_last = page.len() < limit;
-            // What the run has put is merged up to the page's last key, or to the end after the last page.
+            // Merge the run's puts up to the page's last key, or to the end after the last page.
             let page_end = if is_last { None } else { page.last().map(|(key, _)| key.clone()) };
             self.merge(table, &next, page_end.as_deref(), to_exclusive, page, &mut rows);
             match page_end {

@@ -1,4 +1,4 @@
-//! Users and ACLs in the catalog: each command against the state before it.
+//! Catalog commands for users and ACLs.
 
 use duolog_state::command::{CatalogCommand, Command, Response};
 use duolog_state::{AppliedEntry, EntryKind, Machine, MemoryTables, reader};

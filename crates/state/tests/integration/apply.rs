@@ -1,5 +1,5 @@
-//! Goal: the state is a pure function of the log, and says what a small model says.
-//! Method: logs of random seeds (`SampleLog`), cut into runs at random, with crashes in between.
+//! Goal: the state is a pure function of the log and matches a small model.
+//! Method: seeded logs (`SampleLog`), split into runs at random, with crashes in between.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ fn hash(machine: &Machine<MemoryTables>) -> u64 {
     state_hash(machine.tables()).unwrap()
 }
 
-/// Cuts a log into runs of the given lengths, over and over.
+/// Splits a log into runs, cycling through the given lengths.
 fn runs<'a>(log: &'a [AppliedEntry], lengths: &'a [usize]) -> impl Iterator<Item = &'a [AppliedEntry]> {
     let mut rest = log;
     lengths.iter().cycle().map_while(move |length| {
@@ -99,7 +99,7 @@ proptest! {
     }
 }
 
-/// A row per hidden batch, a timer per row that waits for one, a reference per visible one, and nothing else.
+/// Exactly one row per deferred message, one timer per row that needs one, and one reference per visible message.
 fn check_hidden(tables: &dyn TableReader, sample: &SampleLog) {
     let topics: BTreeSet<_> = sample.all_partitions().map(|tp| tp.topic).collect();
     let mut found = BTreeMap::new();
@@ -213,7 +213,7 @@ fn check_epochs(tables: &dyn TableReader, tp: TopicPartition, model: &ModelParti
         let found = reader::epoch_end_offset(tables, tp, epoch, current).unwrap().expect("below the current epoch");
         let first_above = model.batches.iter().find(|(.., other)| *other > term).map(|(base, ..)| *base);
         let expected = first_above.unwrap_or(model.log_end()).max(model.log_start);
-        // Below the first epoch that is kept, Kafka answers where that one begins.
+        // Below the first retained epoch, Kafka returns that epoch's first offset.
         assert_eq!(found.end_offset.0, expected, "{tp} epoch {term} {model:?}");
         assert!(found.epoch <= epoch);
     }

@@ -1,4 +1,4 @@
-//! What commands about age and growth change in the state, and what they leave alone.
+//! The effects of expiry and growth commands on the state.
 
 use duolog_record::group::{CommittedOffset, GroupId, GroupMetadata, GroupRecord, GroupState, OffsetCommit};
 use duolog_state::command::{CatalogCommand, ClusterNode, Command, GroupCommand, Progress};
@@ -111,7 +111,7 @@ fn the_time_when_a_group_became_empty_is_kept_until_it_has_members_again() {
     log.apply(Command::Groups(GroupCommand::EmptyGroup { metadata: metadata.clone(), since: TimestampMs(70) }));
     assert_eq!(since(&log), Some(TimestampMs(70)));
     assert_eq!(reader::groups(log.tables()).unwrap(), std::slice::from_ref(&metadata));
-    // A row of version 1, as a build before wrote it of empty groups too.
+    // A version 1 row, which older builds also wrote for empty groups.
     log.apply(Command::Groups(GroupCommand::PutGroup(GroupRecord::Snapshot(metadata.clone()))));
     assert_eq!(since(&log), None);
     assert_eq!(reader::group(log.tables(), &group()).unwrap(), Some(metadata));

@@ -1,4 +1,4 @@
-//! Goal: retention lets go of what is known to be old or too much, and of nothing else.
+//! Goal: retention deletes only data that is known to exceed the time or size limit.
 //! Method: one partition whose batches have one record each, so that the batch at offset n is the n-th; a small model.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,7 +14,7 @@ use duolog_types::{Durability, LogIndex, Offset, Term, TimestampMs, TopicConfig,
 use proptest::prelude::*;
 
 const TP: TopicPartition = TopicPartition { topic: TopicId([5; 16]), partition: 0 };
-/// What is younger than this is kept.
+/// Batches newer than this are retained.
 /// Batches without a timestamp that arrived before and after `KEEP_FROM`.
 const OLD: i64 = -1;
 const NEW: i64 = -2;
@@ -27,7 +27,7 @@ struct Log {
 }
 
 impl Log {
-    /// With the partition, and nothing in it.
+    /// A state with one empty partition.
     fn new() -> Self {
         let mut log = Self { machine: Machine::open(MemoryTables::new()).unwrap(), next_index: 0, batches: 0 };
         log.apply(EntryKind::RunBarrier, RunBarrier { term: Term(1), run: 0 }.encode());
@@ -73,7 +73,7 @@ impl Log {
     }
 }
 
-/// Where the log begins once retention has looked at batches of these times.
+/// The log start after retention runs on batches with these timestamps.
 fn expired_end(times: &[i64], log_start: usize, value_bytes: usize) -> Option<i64> {
     let mut log = Log::new();
     for time in times {
@@ -158,7 +158,7 @@ impl TableReader for Changing {
     }
 }
 
-/// An administrator deletes records while retention by size looks: it must not take what is left for too large.
+/// DeleteRecords races with size-based retention, which must not treat the remainder as oversized.
 #[test]
 fn a_log_start_that_moves_meanwhile_does_not_make_what_is_left_too_large() {
     for log_start in 1..=10 {

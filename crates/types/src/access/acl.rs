@@ -1,4 +1,4 @@
-//! An access control list entry, as Kafka has it: one rule about one principal, and the filter that finds such rules.
+//! Kafka-style access control list (ACL) entries, and filters that match them.
 
 use std::fmt;
 use std::str::FromStr;
@@ -16,10 +16,10 @@ macro_rules! numbered {
         pub enum $name { $($(#[$variant_doc])* $variant = $number),* }
 
         impl $name {
-            /// Every value.
+            /// All values.
             pub const EVERY: &'static [Self] = &[$(Self::$variant),*];
 
-            /// Its number in Kafka's protocol.
+            /// The value's code in the Kafka protocol.
             #[must_use]
             pub fn number(self) -> i8 {
                 self as i8
@@ -50,7 +50,7 @@ macro_rules! numbered {
 }
 
 numbered! {
-    /// What a rule is about. Order of variants and numbers are formats.
+    /// The resource type of an ACL. The variant order and the codes are stored and must not change.
     AclResourceType {
         /// A topic.
         Topic = 2, "topic";
@@ -62,37 +62,37 @@ numbered! {
 }
 
 numbered! {
-    /// How the name of a rule is compared. Order of variants and numbers are formats.
+    /// How an ACL's resource name is matched. The variant order and the codes are stored and must not change.
     PatternType {
-        /// Whole; `*` stands for every name.
+        /// Exact match; `*` matches every name.
         Literal = 3, "literal";
-        /// As the beginning of names.
+        /// Prefix match.
         Prefixed = 4, "prefixed";
     }
 }
 
 numbered! {
-    /// What a rule allows or denies, by Kafka's names. Order of variants and numbers are formats.
+    /// The operation of an ACL, with Kafka's names. The variant order and the codes are stored and must not change.
     AclOperation {
         /// Every other operation.
         All = 2, "all";
-        /// To consume; RocketMQ's Sub.
+        /// Consume; RocketMQ's Sub.
         Read = 3, "read";
-        /// To produce; RocketMQ's Pub.
+        /// Produce; RocketMQ's Pub.
         Write = 4, "write";
-        /// To create.
+        /// Create the resource.
         Create = 5, "create";
-        /// To delete.
+        /// Delete the resource.
         Delete = 6, "delete";
-        /// To alter.
+        /// Alter the resource.
         Alter = 7, "alter";
-        /// To look at it. Whoever may read, write, delete or alter may do this, too.
+        /// Describe the resource. Implied by read, write, delete and alter.
         Describe = 8, "describe";
-        /// Kafka's calls between brokers; kept for its tools.
+        /// Kafka's inter-broker requests; kept for Kafka's tools.
         ClusterAction = 9, "cluster-action";
-        /// To look at configs. Whoever may alter them may do this, too.
+        /// Describe configs. Implied by alter-configs.
         DescribeConfigs = 10, "describe-configs";
-        /// To alter configs.
+        /// Alter configs.
         AlterConfigs = 11, "alter-configs";
         /// Kept for Kafka's tools.
         IdempotentWrite = 12, "idempotent-write";
@@ -100,40 +100,40 @@ numbered! {
 }
 
 numbered! {
-    /// Whether a rule allows or denies. Order of variants and numbers are formats.
+    /// Whether an ACL allows or denies. The variant order and the codes are stored and must not change.
     AclPermission {
-        /// It denies, whatever others allow.
+        /// Denies; overrides any allow.
         Deny = 2, "deny";
-        /// It allows.
+        /// Allows.
         Allow = 3, "allow";
     }
 }
 
-/// One rule. Two equal ones are one.
+/// An ACL entry. Equal entries are stored once.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Acl {
-    /// What it is about.
+    /// The resource type.
     pub resource_type: AclResourceType,
-    /// How `name` is compared.
+    /// How `name` is matched.
     pub pattern: PatternType,
     /// Name of the resource.
     pub name: String,
-    /// `User:` and a name; `User:*` stands for every user.
+    /// `User:` and a name; `User:*` matches every user.
     pub principal: String,
-    /// The client's IP address; `*` stands for every one.
+    /// The client's IP address; `*` matches every address.
     pub host: String,
-    /// What it allows or denies.
+    /// The operation.
     pub operation: AclOperation,
-    /// Which of both.
+    /// Allow or deny.
     pub permission: AclPermission,
 }
 
 impl Acl {
-    /// Stands for every name, user or host.
+    /// Matches every name, user or host.
     pub const WILDCARD: &str = "*";
-    /// Begins every principal.
+    /// Prefix of every principal.
     pub const USER_PREFIX: &str = "User:";
-    /// The name of the one cluster.
+    /// The resource name of the cluster.
     pub const CLUSTER_NAME: &str = "kafka-cluster";
 
     /// The principal of a user.
@@ -142,31 +142,31 @@ impl Acl {
         format!("{}{user}", Self::USER_PREFIX)
     }
 
-    /// Refuses rules that could never match.
+    /// Rejects an ACL that could never match.
     ///
     /// # Errors
-    /// `Acl`, with the field.
+    /// `Acl`, naming the invalid field.
     pub fn check(&self) -> Result<(), AccessError> {
-        let refuse = |what, found: &str, expected| Err(AccessError::Acl { what, found: found.to_owned(), expected });
+        let reject = |what, found: &str, expected| Err(AccessError::Acl { what, found: found.to_owned(), expected });
         let is_text = |text: &str| (1..=limits::ACL_TEXT_BYTES_MAX).contains(&text.len()) && !text.contains('\0');
         let user = self.principal.strip_prefix(Self::USER_PREFIX);
         if !user.is_some_and(is_text) {
-            return refuse("principal", &self.principal, "User:NAME or User:*");
+            return reject("principal", &self.principal, "User:NAME or User:*");
         }
         if !is_text(&self.host) {
-            return refuse("host", &self.host, "an IP address or *");
+            return reject("host", &self.host, "an IP address or *");
         }
         if !is_text(&self.name) {
-            return refuse("resource name", &self.name, "a name or *");
+            return reject("resource name", &self.name, "a name or *");
         }
         let is_cluster = self.resource_type == AclResourceType::Cluster;
         if is_cluster && (self.name != Self::CLUSTER_NAME || self.pattern != PatternType::Literal) {
-            return refuse("resource name of the cluster", &self.name, "kafka-cluster, literal");
+            return reject("resource name of the cluster", &self.name, "kafka-cluster, literal");
         }
         Ok(())
     }
 
-    /// Whether the rule is about a resource of this name.
+    /// Whether the ACL applies to this resource.
     #[must_use]
     pub fn is_about(&self, resource_type: AclResourceType, name: &str) -> bool {
         self.resource_type == resource_type
@@ -177,26 +177,26 @@ impl Acl {
     }
 }
 
-/// Which patterns a filter finds.
+/// The patterns that a filter matches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum AclPatternFilter {
-    /// Every pattern whose name is the filter's.
+    /// Any pattern with the filter's name.
     #[default]
     Any,
-    /// Every pattern that is about the resource of the filter's name.
+    /// Any pattern that applies to the resource with the filter's name.
     Match,
-    /// Patterns of this type whose name is the filter's.
+    /// Patterns of this type with the filter's name.
     Only(PatternType),
 }
 
-/// Finds rules; `None` finds every value.
+/// An ACL filter; `None` matches every value.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AclFilter {
-    /// What the rule is about.
+    /// The resource type.
     pub resource_type: Option<AclResourceType>,
-    /// Its name.
+    /// The resource name.
     pub name: Option<String>,
-    /// How it is compared.
+    /// How the name is matched.
     pub pattern: AclPatternFilter,
     /// The principal.
     pub principal: Option<String>,
@@ -209,23 +209,23 @@ pub struct AclFilter {
 }
 
 impl AclFilter {
-    /// Whether it finds a rule.
+    /// Whether the filter matches the ACL.
     #[must_use]
     pub fn finds(&self, acl: &Acl) -> bool {
-        fn fits<T: PartialEq>(wanted: Option<&T>, found: &T) -> bool {
+        fn field_matches<T: PartialEq>(wanted: Option<&T>, found: &T) -> bool {
             wanted.is_none_or(|wanted| wanted == found)
         }
         let has_name = match self.pattern {
-            AclPatternFilter::Any => fits(self.name.as_ref(), &acl.name),
+            AclPatternFilter::Any => field_matches(self.name.as_ref(), &acl.name),
             AclPatternFilter::Match => self.name.as_ref().is_none_or(|name| acl.is_about(acl.resource_type, name)),
-            AclPatternFilter::Only(pattern) => pattern == acl.pattern && fits(self.name.as_ref(), &acl.name),
+            AclPatternFilter::Only(pattern) => pattern == acl.pattern && field_matches(self.name.as_ref(), &acl.name),
         };
         has_name
-            && fits(self.resource_type.as_ref(), &acl.resource_type)
-            && fits(self.principal.as_ref(), &acl.principal)
-            && fits(self.host.as_ref(), &acl.host)
-            && fits(self.operation.as_ref(), &acl.operation)
-            && fits(self.permission.as_ref(), &acl.permission)
+            && field_matches(self.resource_type.as_ref(), &acl.resource_type)
+            && field_matches(self.principal.as_ref(), &acl.principal)
+            && field_matches(self.host.as_ref(), &acl.host)
+            && field_matches(self.operation.as_ref(), &acl.operation)
+            && field_matches(self.permission.as_ref(), &acl.permission)
     }
 }
 

@@ -1,9 +1,9 @@
-//! The rule by which ACLs allow or deny, that of Kafka's authorizer: a matching DENY counts for more than any ALLOW, and without a
-//! matching ALLOW nothing is allowed. Super users are let through before anybody asks here.
+//! ACL evaluation, as in Kafka's authorizer: a matching DENY overrides any ALLOW, and access requires a matching ALLOW.
+//! Super users bypass this module.
 
 use super::acl::{Acl, AclOperation, AclPermission, AclResourceType};
 
-/// What somebody wants to do.
+/// An action to authorize.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Access<'a> {
     /// The user's name.
@@ -12,16 +12,16 @@ pub struct Access<'a> {
     pub host: &'a str,
     /// The operation; never `All`.
     pub operation: AclOperation,
-    /// On what.
+    /// The resource type.
     pub resource_type: AclResourceType,
-    /// Its name.
+    /// The resource name.
     pub name: &'a str,
 }
 
-/// Whether these rules allow it.
+/// Whether the ACLs allow the action.
 pub fn is_allowed<'a>(acls: impl IntoIterator<Item = &'a Acl>, access: &Access<'_>) -> bool {
     let mut allowed = false;
-    for acl in acls.into_iter().filter(|acl| concerns(acl, access)) {
+    for acl in acls.into_iter().filter(|acl| applies_to(acl, access)) {
         match acl.permission {
             AclPermission::Deny if denies(acl.operation, access.operation) => return false,
             AclPermission::Allow if allows(acl.operation, access.operation) => allowed = true,
@@ -31,7 +31,7 @@ pub fn is_allowed<'a>(acls: impl IntoIterator<Item = &'a Acl>, access: &Access<'
     allowed
 }
 
-fn concerns(acl: &Acl, access: &Access<'_>) -> bool {
+fn applies_to(acl: &Acl, access: &Access<'_>) -> bool {
     let user = acl.principal.strip_prefix(Acl::USER_PREFIX);
     user.is_some_and(|user| user == access.user || user == Acl::WILDCARD)
         && (acl.host == access.host || acl.host == Acl::WILDCARD)
@@ -86,7 +86,7 @@ mod tests {
 
     #[test]
     fn rules_decide_as_in_kafka() {
-        // The rules; what ann wants from 10.0.0.1 to do with topic orders; whether she may.
+        // Columns: the ACLs; the operation that ann requests on topic orders from 10.0.0.1; whether it is allowed.
         for (rules, wanted, expected) in [
             (&[][..], "read", false),
             (&["ALLOW ann * read = orders"], "read", true),
@@ -111,7 +111,7 @@ mod tests {
             (&["ALLOW ann * all = *", "DENY * * all = *"], "write", false),
             (&["ALLOW ann * all = *", "DENY ann 10.0.0.2 all = *"], "write", true),
             (&["ALLOW ann * all = *", "DENY ann 10.0.0.1 all = *"], "write", false),
-            // To deny reading does not deny looking.
+            // Denying read does not deny describe.
             (&["ALLOW ann * all = *", "DENY ann * read = orders"], "describe", true),
             (&["DENY bob * read = orders"], "read", false),
         ] {
@@ -125,7 +125,7 @@ mod tests {
             };
             assert_eq!(is_allowed(&acls, &access), expected, "{rules:?} {wanted}");
             let group = Access { resource_type: AclResourceType::Group, ..access };
-            assert!(!is_allowed(&acls, &group), "a rule about topics is none about groups");
+            assert!(!is_allowed(&acls, &group), "a topic ACL must not apply to groups");
         }
     }
 }

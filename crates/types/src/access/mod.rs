@@ -1,4 +1,4 @@
-//! Who may do what: users, access control lists (ACLs) in Kafka's model, and the one rule that decides. Both front ends rest on it.
+//! Access control for both protocols: users, Kafka-style access control lists (ACLs) and their evaluation.
 
 mod acl;
 mod decide;

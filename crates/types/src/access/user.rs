@@ -1,4 +1,4 @@
-//! Users: a name, which RocketMQ's clients call access key, and a secret that both sides know.
+//! Users: a name (RocketMQ's access key) and a shared secret.
 
 use std::fmt;
 
@@ -6,45 +6,45 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits;
 
-/// A name or a secret that users cannot have.
+/// An invalid user name, secret or ACL.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AccessError {
-    /// The name does not fit into a client's `authorization`.
+    /// The name cannot be sent in a client's `authorization` header.
     #[error("user name {0:?}: expected 1 to {max} ASCII letters, digits, '.', '_', '-' and '@'", max = limits::USER_NAME_BYTES_MAX)]
     Name(String),
-    /// The secret is too short, too long, or unprintable. It is not shown.
-    #[error("secret: expected {min} to {max} printable ASCII characters without blanks, found something else", min = limits::SECRET_BYTES_MIN, max = limits::SECRET_BYTES_MAX)]
+    /// The secret is too short, too long or unprintable. The error does not show it.
+    #[error("secret: expected {min} to {max} printable ASCII characters without spaces", min = limits::SECRET_BYTES_MIN, max = limits::SECRET_BYTES_MAX)]
     Secret,
-    /// A principal, host or name of an ACL.
+    /// An invalid principal, host or resource name in an ACL.
     #[error("{what} {found:?}: expected {expected}")]
     Acl {
         /// The field.
         what: &'static str,
-        /// What it is.
+        /// The value found.
         found: String,
-        /// What it may be.
+        /// The accepted values.
         expected: &'static str,
     },
 }
 
-/// What proves that a client is a user. Kept as it is, for a signature with a shared secret cannot be checked with less; never
-/// shown: neither by `Debug` nor by a description.
+/// A user's secret. It is stored in plain text because verifying a shared-secret signature requires it. Neither `Debug`
+/// nor a describe response shows it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Secret(String);
 
 impl Secret {
-    /// Takes a secret.
+    /// Creates a secret.
     ///
     /// # Errors
-    /// It has too few or too many characters, or others than printable ASCII.
+    /// The text is too short, too long or not printable ASCII.
     pub fn new(text: impl Into<String>) -> Result<Self, AccessError> {
         let secret = Self(text.into());
         secret.check()?;
         Ok(secret)
     }
 
-    /// Refuses a secret that came by another way than [`Secret::new`].
+    /// Validates a secret that was not created by [`Secret::new`].
     ///
     /// # Errors
     /// As [`Secret::new`].
@@ -54,7 +54,7 @@ impl Secret {
         if is_good && self.0.chars().all(|c| c.is_ascii_graphic()) { Ok(()) } else { Err(AccessError::Secret) }
     }
 
-    /// The secret itself.
+    /// The plain text.
     #[must_use]
     pub fn reveal(&self) -> &str {
         &self.0
@@ -67,40 +67,40 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// Whether ACLs count for a user.
+/// Whether ACLs apply to a user.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum UserType {
-    /// They do: without one, nothing is allowed.
+    /// ACLs apply; the default is to deny.
     #[default]
     Normal,
     /// Everything is allowed.
     Super,
 }
 
-/// Whether a user is let in.
+/// Whether a user may authenticate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum UserStatus {
-    /// Yes.
+    /// The user may authenticate.
     #[default]
     Enabled,
-    /// No; its ACLs are kept.
+    /// The user is rejected; its ACLs are kept.
     Disabled,
 }
 
 /// A user, without its name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
-    /// What it proves itself with.
+    /// The shared secret.
     pub secret: Secret,
-    /// Whether ACLs count for it.
+    /// Whether ACLs apply.
     pub user_type: UserType,
-    /// Whether it is let in.
+    /// Whether the user may authenticate.
     pub status: UserStatus,
 }
 
-/// Refuses names that clients could not send.
+/// Rejects names that clients could not send.
 ///
 /// # Errors
 /// `Name`.

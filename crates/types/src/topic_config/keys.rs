@@ -1,6 +1,6 @@
 //! The topic configs: the 37 of Kafka 4.4.0 with their types, ranges and defaults (`LogConfig`), and Duolog's own.
 //!
-//! The defaults of `flush.ms` and `min.insync.replicas` differ from Kafka's: a topic is `sync/sync` unless it says otherwise.
+//! The defaults of `flush.ms` and `min.insync.replicas` differ from Kafka's, because a topic is `sync/sync` by default.
 
 use crate::config::{ConfigKey, Kind, MINUS_ONE_OR_MORE, NOT_NEGATIVE};
 
@@ -12,7 +12,7 @@ const THROTTLING: &str =
     "No effect: replication is not throttled per partition, since a broker group replicates one log.";
 const TIERING: &str = "No effect: it belongs to tiered storage, which is not supported yet.";
 
-/// Every topic config that is accepted, in the order in which it is described.
+/// All accepted topic configs, in describe order.
 pub const TOPIC_CONFIG_KEYS: &[ConfigKey] = &[
     ConfigKey {
         name: "cleanup.policy",
@@ -73,7 +73,7 @@ pub const TOPIC_CONFIG_KEYS: &[ConfigKey] = &[
     ConfigKey {
         name: "duolog.trace",
         default: "false",
-        doc: "Whether each delivery, acknowledgement and dead letter of RocketMQ consumers is noted in the topic RMQ_SYS_TRACE_TOPIC.",
+        doc: "Whether each delivery, acknowledgement and dead letter of RocketMQ consumers is recorded in the topic RMQ_SYS_TRACE_TOPIC.",
         expected: "true or false",
         kind: Kind::Boolean,
     },
@@ -157,7 +157,7 @@ pub const TOPIC_CONFIG_KEYS: &[ConfigKey] = &[
     ConfigKey {
         name: "max.message.bytes",
         default: "1048588",
-        doc: "Largest record batch in bytes. The default value binds Kafka producers only; any other value binds RocketMQ producers too.",
+        doc: "Largest record batch in bytes. The default applies to Kafka producers only; any other value also applies to RocketMQ producers.",
         expected: "an integer from 0 to 2147483647",
         kind: Kind::Integer { min: 0, max: INT_MAX },
     },
@@ -178,14 +178,14 @@ pub const TOPIC_CONFIG_KEYS: &[ConfigKey] = &[
     ConfigKey {
         name: "message.timestamp.type",
         default: "CreateTime",
-        doc: "Whose clock stamps records: the producer's or the leader's.",
+        doc: "Whether record timestamps come from the producer's clock or the leader's.",
         expected: "CreateTime or LogAppendTime",
         kind: Kind::OneOf(&["CreateTime", "LogAppendTime"]),
     },
     ConfigKey {
         name: "message.type",
         default: "NORMAL",
-        doc: "What RocketMQ clients may send: NORMAL, FIFO, DELAY, TRANSACTION or PRIORITY messages, or MIXED for all but the last. Kafka clients send normal messages, and in DELAY and MIXED topics delayed ones with the header duolog.deliver-at.",
+        doc: "The message type that RocketMQ clients may send. MIXED allows all types except PRIORITY. Kafka clients send normal messages. In DELAY and MIXED topics they can delay a message with the header duolog.deliver-at.",
         expected: "NORMAL, FIFO, DELAY, TRANSACTION, PRIORITY or MIXED",
         kind: Kind::OneOf(&["NORMAL", "FIFO", "DELAY", "TRANSACTION", "PRIORITY", "MIXED"]),
     },
@@ -213,7 +213,7 @@ pub const TOPIC_CONFIG_KEYS: &[ConfigKey] = &[
     ConfigKey {
         name: "preallocate",
         default: "false",
-        doc: "No effect: segments are always allocated ahead.",
+        doc: "No effect: segments are always preallocated.",
         expected: "true or false",
         kind: Kind::Boolean,
     },

@@ -1,7 +1,7 @@
-//! Topic configs: the keys that are known, by Kafka's names plus `duolog.*`, their defaults, and what follows from them.
+//! Topic configs: Kafka's keys plus `duolog.*`, their defaults and the settings derived from them.
 //!
-//! Invariant: a [`TopicConfig`] holds only keys and values that were checked, so everything derived from it is total.
-//! Deliberately absent: who set a config and when; the catalog's log knows that.
+//! Invariant: a [`TopicConfig`] holds only validated keys and values, so its accessors cannot fail. The change history
+//! is not kept here; it is in the catalog's log.
 
 mod keys;
 
@@ -15,52 +15,52 @@ use crate::{Durability, FlushMode, FlushWish, ReplicationMode};
 
 const KEYS: ConfigKeys = ConfigKeys { what: "topic", keys: TOPIC_CONFIG_KEYS };
 
-/// Whose clock stamps a record.
+/// The source of record timestamps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TimestampType {
-    /// The producer's.
+    /// The producer's clock.
     CreateTime,
-    /// The leader's, at the moment of sequencing.
+    /// The leader's clock at the time of sequencing.
     LogAppendTime,
 }
 
-/// What RocketMQ clients may send to a topic (`message.type`).
+/// The message type that RocketMQ clients may send to a topic (`message.type`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MessageType {
     /// Visible as soon as they are stored.
     Normal,
     /// With a message group, delivered in order.
     Fifo,
-    /// Visible at a time of the producer's choice.
+    /// Visible at a time that the producer chooses.
     Delay,
     /// Half messages.
     Transaction,
-    /// With a priority, which is their partition: the higher ones are delivered first.
+    /// With a priority, which is also the partition. Higher priorities are delivered first.
     Priority,
-    /// All of them but for those with a priority.
+    /// All types except `Priority`.
     Mixed,
 }
 
-/// What the effective configs of a topic depend on beside its own.
+/// Cluster settings that affect the effective configs of a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TopicEnvironment {
     /// Voters of the topic's broker groups.
     pub replicas: usize,
-    /// The commit log flushes after this many milliseconds at the latest.
+    /// The commit log's maximum flush delay, in milliseconds.
     pub flush_ms_max: u32,
 }
 
-/// The explicit configs of a topic, all checked.
+/// The validated explicit configs of a topic.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct TopicConfig {
     explicit: BTreeMap<String, String>,
 }
 
 impl TopicConfig {
-    /// Checks and takes explicit configs.
+    /// Validates explicit configs.
     ///
     /// # Errors
-    /// An unknown key, a value that the key does not take, or two configs that contradict each other.
+    /// An unknown key, an invalid value or two conflicting configs.
     pub fn new<I, K, V>(configs: I) -> Result<Self, ConfigError>
     where
         I: IntoIterator<Item = (K, V)>,
@@ -78,7 +78,7 @@ impl TopicConfig {
         Ok(config)
     }
 
-    /// This config with some keys set (`Some`) or back at their default (`None`), as IncrementalAlterConfigs does.
+    /// This config with some keys set (`Some`) or reset to their default (`None`), as in IncrementalAlterConfigs.
     ///
     /// # Errors
     /// As [`TopicConfig::new`]; a key to delete must be known too.
@@ -102,7 +102,7 @@ impl TopicConfig {
         self.explicit.iter().map(|(k, v)| (k.as_str(), v.as_str()))
     }
 
-    /// Every config with the value that applies.
+    /// Every config with its effective value.
     #[must_use]
     pub fn describe(&self, environment: TopicEnvironment) -> Vec<ConfigValue> {
         let described = |key: &'static ConfigKey| {
@@ -143,7 +143,7 @@ impl TopicConfig {
         self.explicit_value("min.insync.replicas")?.parse().ok()
     }
 
-    /// How a batch of this topic wants to be flushed. `flush.messages` is the sequencer's business.
+    /// The flush policy for this topic's batches. The sequencer applies `flush.messages`.
     #[must_use]
     pub fn flush_wish(&self) -> FlushWish {
         match self.durability().flush {
@@ -152,7 +152,7 @@ impl TopicConfig {
         }
     }
 
-    /// With asynchronous flush: flush at the latest when this many records of a partition are not flushed.
+    /// With asynchronous flush: the number of unflushed records in a partition that forces a flush.
     #[must_use]
     pub fn flush_messages(&self) -> Option<i64> {
         match self.durability().flush {
@@ -181,19 +181,19 @@ impl TopicConfig {
         Some((codec, self.explicit_value(&format!("compression.{codec}.level")).and_then(|level| level.parse().ok())))
     }
 
-    /// Milliseconds that records are kept; `None` means for ever.
+    /// Retention time in milliseconds; `None` means forever.
     #[must_use]
     pub fn retention_ms(&self) -> Option<i64> {
         Some(self.integer("retention.ms")).filter(|ms| *ms >= 0 && self.deletes())
     }
 
-    /// Bytes that are kept per partition; `None` means without limit.
+    /// Retention size per partition in bytes; `None` means unlimited.
     #[must_use]
     pub fn retention_bytes(&self) -> Option<i64> {
         Some(self.integer("retention.bytes")).filter(|bytes| *bytes >= 0 && self.deletes())
     }
 
-    /// Whose clock stamps records.
+    /// The source of record timestamps.
     #[must_use]
     pub fn timestamp_type(&self) -> TimestampType {
         match self.explicit_value("message.timestamp.type") {
@@ -202,7 +202,7 @@ impl TopicConfig {
         }
     }
 
-    /// What RocketMQ clients may send.
+    /// The message type that RocketMQ clients may send.
     #[must_use]
     pub fn message_type(&self) -> MessageType {
         match self.explicit_value("message.type") {
@@ -215,13 +215,13 @@ impl TopicConfig {
         }
     }
 
-    /// Whether what becomes of its messages is noted.
+    /// Whether message tracing is enabled.
     #[must_use]
     pub fn is_traced(&self) -> bool {
         self.explicit.get("duolog.trace").is_some_and(|value| value == "true")
     }
 
-    /// Milliseconds that a record's own timestamp may lie in the past and in the future of the leader's clock.
+    /// How far a record's timestamp may be behind and ahead of the leader's clock, in milliseconds.
     #[must_use]
     pub fn timestamp_window_ms(&self) -> (i64, i64) {
         (self.integer("message.timestamp.before.max.ms"), self.integer("message.timestamp.after.max.ms"))
@@ -259,7 +259,7 @@ impl TopicConfig {
         }
     }
 
-    /// An asynchronous mode cannot keep the promise of a stricter Kafka config. A synchronous mode keeps every promise.
+    /// An asynchronous mode cannot meet the guarantee of a stricter Kafka config. A synchronous mode meets them all.
     fn check_contradiction(&self) -> Result<(), ConfigError> {
         let conflict = |first: &str, second: &str, remedy| {
             let [first, second] = [first, second].map(|key| format!("{key}={}", self.value(key)));

@@ -1,4 +1,4 @@
-//! Each way to name a mode selects it; what is refused says why.
+//! Tests of durability mode selection and config validation.
 
 use super::*;
 

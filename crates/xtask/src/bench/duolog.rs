@@ -1,4 +1,4 @@
-//! Duolog as it is measured: the nodes of a cluster on this machine, and its topics.
+//! The Duolog cluster under benchmark: its local nodes and its topics.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -29,7 +29,7 @@ impl Durability {
         }
     }
 
-    /// As the command line takes it.
+    /// The value of `--durability`.
     fn option(self) -> &'static str {
         match self {
             Durability::SyncSync => "sync/sync",
@@ -49,12 +49,12 @@ impl Duolog {
         Duolog { binary: binary.to_owned(), dir: dir.join("duolog"), node_count }
     }
 
-    /// An empty cluster.
+    /// Starts an empty cluster.
     pub fn start(&self) -> Result<()> {
         let nodes = self.nodes();
         process::stop(&nodes, STOP_LIMIT)?;
         let taken = (0..self.node_count).find(|id| http::is_healthy(node_config::http_port(*id)));
-        ensure!(taken.is_none(), "another Duolog answers on this machine: stop it first (cargo xtask down)");
+        ensure!(taken.is_none(), "another Duolog is running on this machine: stop it first (cargo xtask down)");
         if self.dir.exists() {
             fs::remove_dir_all(&self.dir).with_context(|| format!("cannot delete {}", self.dir.display()))?;
         }
@@ -70,12 +70,12 @@ impl Duolog {
         Ok(fs::remove_dir_all(&self.dir)?)
     }
 
-    /// For Kafka clients.
+    /// The bootstrap servers for Kafka clients.
     pub fn bootstrap(&self) -> String {
         node_config::bootstrap(self.node_count)
     }
 
-    /// For RocketMQ clients.
+    /// The endpoints for RocketMQ clients.
     pub fn endpoints(&self) -> String {
         let nodes: Vec<String> =
             (0..self.node_count).map(|id| format!("127.0.0.1:{}", node_config::rocketmq_port(id))).collect();
@@ -103,7 +103,7 @@ impl Duolog {
 
     pub fn pid(&self, node: u32) -> Result<u32> {
         let pid = self.nodes().get(node as usize).and_then(NodeFiles::pid);
-        pid.with_context(|| format!("node {node} does not run"))
+        pid.with_context(|| format!("node {node} is not running"))
     }
 
     pub fn restart(&self, node: u32) -> Result<()> {
@@ -117,9 +117,9 @@ impl Duolog {
         (0..self.node_count).map(|id| NodeFiles { dir: self.dir.join(format!("node-{id}")) }).collect()
     }
 
-    /// Runs `duolog topic …` and returns what it printed.
+    /// Runs `duolog topic …` and returns its output.
     fn topic_command(&self, arguments: &[&str]) -> Result<String> {
-        let (verb, rest) = arguments.split_first().context("a verb comes first")?;
+        let (verb, rest) = arguments.split_first().context("the subcommand is missing")?;
         let mut command = Command::new(&self.binary);
         command.args(["topic", verb, "--bootstrap", &self.bootstrap()]).args(rest);
         let output = command.output().with_context(|| format!("cannot run {}", self.binary.display()))?;
@@ -133,7 +133,7 @@ fn wait_ready(node: &NodeFiles, id: u16) -> Result<()> {
     let begin = Instant::now();
     while !http::is_healthy(node_config::http_port(id)) {
         let log = node.log();
-        ensure!(node.pid().is_some(), "node {id} ended:\n{}", node.last_log_lines(20));
+        ensure!(node.pid().is_some(), "node {id} exited:\n{}", node.last_log_lines(20));
         ensure!(begin.elapsed() < READY_LIMIT, "node {id} is not ready after {READY_LIMIT:?}; see {}", log.display());
         sleep(Duration::from_millis(50));
     }

@@ -1,4 +1,4 @@
-//! CPU and memory of processes, and what the disk's flush costs now.
+//! Measurements of CPU time, memory and fdatasync latency.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use anyhow::Result;
 
-/// What processes have used so far.
+/// Cumulative resource usage at one instant.
 pub struct Sample {
     at: Instant,
     brokers_cpu_s: f64,
@@ -17,14 +17,14 @@ pub struct Sample {
     rss_anon_mib: f64,
 }
 
-/// What was used between two samples.
+/// Resource usage between two samples.
 pub struct Used {
     pub broker_cpu_s: f64,
-    /// Of all brokers, at the end.
+    /// Resident memory of all brokers at the second sample.
     pub rss_mib: f64,
-    /// The same without mapped files: some brokers map their logs.
+    /// Resident memory without mapped files: some brokers map their logs.
     pub rss_anon_mib: f64,
-    /// Cores that neither the brokers nor the load tool used: a quiet machine has nearly none.
+    /// Cores used by other processes than the brokers and the load tool. Near zero on a quiet machine.
     pub other_cores: f64,
 }
 
@@ -58,7 +58,7 @@ pub struct FsyncProbe {
     pub p99_1m_ms: f64,
 }
 
-/// In `dir`, which should lie on the disk that the brokers use.
+/// Measures in `dir`, which should be on the brokers' disk.
 pub fn fsync_probe(dir: &Path) -> Result<FsyncProbe> {
     fs::create_dir_all(dir)?;
     let (p50_4k_ms, p99_4k_ms) = probe(dir, 4 << 10, 300)?;
@@ -82,10 +82,10 @@ fn probe(dir: &Path, append_bytes: usize, count: usize) -> Result<(f64, f64)> {
     Ok((times_ms[count / 2], times_ms[count * 99 / 100]))
 }
 
-/// User and system time of a process; 0 when it is gone.
+/// User and system time of a process; 0 if it has exited.
 fn cpu_s(pid: u32) -> f64 {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    // The command's name, in brackets, may hold anything.
+    // The command name, in parentheses, may contain any character.
     let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
     let ticks: f64 = fields.skip(11).take(2).filter_map(|field| field.parse::<f64>().ok()).sum();
     ticks / ticks_per_second()
@@ -106,7 +106,7 @@ fn machine_cpu_s() -> f64 {
     busy / ticks_per_second()
 }
 
-/// Of children that ended, and of theirs.
+/// CPU time of exited children and their descendants.
 fn children_cpu_s() -> f64 {
     // SAFETY: an all-zero rusage is valid, and getrusage only writes into it.
     let usage = unsafe {
@@ -118,7 +118,7 @@ fn children_cpu_s() -> f64 {
     seconds(usage.ru_utime) + seconds(usage.ru_stime)
 }
 
-/// A line of the process's status that gives KiB; 0 when it is gone.
+/// Reads a KiB field of the process status; 0 if the process has exited.
 fn memory_mib(pid: u32, line: &str) -> f64 {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
     let value = status.lines().find_map(|text| text.strip_prefix(line));

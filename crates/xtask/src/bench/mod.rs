@@ -1,10 +1,10 @@
-//! `bench`: Duolog and a real broker in turn (A B A B) on this machine, with load tools of the other's own clients; only ratios
-//! count.
+//! `bench`: measures Duolog and a reference broker alternately (A B A B), with the reference broker's clients. Only the
+//! ratios are meaningful.
 //!
 //! ```text
-//!   per suite and round:  [ start → discarded runs → { fdatasync probe → case → probe } × cases → stop ] × sides
+//!   per suite and round:  [ start → warm-up runs → { fdatasync probe → case → probe } × cases → stop ] × sides
 //! ```
-//! Only one broker runs at a time: two cores do not carry two clusters and a load tool.
+//! Only one broker runs at a time: two cores cannot sustain two clusters and a load tool.
 
 mod duolog;
 mod kafka;
@@ -26,28 +26,28 @@ use script::Script;
 
 #[derive(Args)]
 pub struct Options {
-    /// The broker to measure against; both, one after the other, otherwise.
+    /// The broker to compare with. Default: both, in sequence.
     #[arg(long)]
     peer: Option<Peer>,
-    /// Only the cases whose name contains this.
+    /// Run only the cases whose name contains this text.
     #[arg(long = "case")]
     name: Option<String>,
-    /// One JSON object per line, the last a summary.
+    /// Print one JSON object per line; the last is a summary.
     #[arg(long)]
     json: bool,
     /// Measured runs per side and case.
     #[arg(long, default_value_t = 2)]
     rounds: u32,
-    /// Kafka: size of a discarded run, and of a throughput run, in MiB of payload.
+    /// Kafka: payload of a warm-up run and of a throughput run, in MiB.
     #[arg(long, default_value_t = 400)]
     load_mib: u64,
-    /// RocketMQ: length of a run that sends, in seconds; a discarded one as long goes before it.
+    /// RocketMQ: duration of a send run and of the warm-up run before it, in seconds.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     seconds: u32,
-    /// The Duolog binary to measure, instead of one built now.
+    /// The Duolog binary to measure. Default: build one.
     #[arg(long)]
     binary: Option<PathBuf>,
-    /// Kafka cases: a second Duolog binary, such as that of an earlier commit, measured in turn with the first.
+    /// Kafka: a second Duolog binary to compare with, such as that of an earlier commit.
     #[arg(long)]
     baseline: Option<PathBuf>,
 }
@@ -58,7 +58,7 @@ enum Peer {
     Rocketmq,
 }
 
-/// What all comparisons of a call share.
+/// Settings shared by all comparisons.
 struct Lab {
     server: PathBuf,
     baseline: Option<PathBuf>,
@@ -87,9 +87,9 @@ pub fn run(options: &Options) -> Result<()> {
     };
     let peers = options.peer.map_or(vec![Peer::Kafka, Peer::Rocketmq], |peer| vec![peer]);
     let names: Vec<String> = peers.iter().flat_map(|peer| peer.case_names()).collect();
-    ensure!(names.iter().any(|name| lab.is_wanted(name)), "no such case; there are: {}", names.join(", "));
+    ensure!(names.iter().any(|name| lab.is_wanted(name)), "no such case; available cases: {}", names.join(", "));
     let peers = peers.into_iter().filter(|peer| peer.case_names().iter().any(|name| lab.is_wanted(name)));
-    // Before the first measurement: what is missing should be known at once.
+    // Install first, so that a missing dependency fails early.
     let peers: Vec<(Peer, Script)> = peers.map(|peer| Ok((peer, peer.install()?))).collect::<Result<_>>()?;
     lab.server = match &options.binary {
         Some(server) => std::path::absolute(server)?,

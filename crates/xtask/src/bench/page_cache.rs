@@ -1,9 +1,9 @@
-//! Takes the machine's untouched memory out of the measurement.
+//! Page cache filler that keeps first-touch page faults out of the measurement.
 //!
-//! On a virtual machine the first use of a page costs the host's page fault, 2 to 4 µs per KiB written, and it is charged to
-//! the process that writes: more than all that a broker does with that KiB. A machine that has run for a while has no such
-//! pages, since old pages of files are reused. So before each case the free memory is filled with pages of a file that nobody
-//! needs; the kernel gives them away first.
+//! On a virtual machine, the first use of a page causes a page fault on the host. It costs 2 to 4 µs per KiB written,
+//! more than the broker's own work, and is charged to the writing process. A long-running machine has no untouched
+//! pages, because it reuses old file pages. Before each case, free memory is therefore filled with pages of a scratch
+//! file, which the kernel reclaims first.
 
 use std::fs::{self, File};
 use std::io::{Read, Seek, SeekFrom};
@@ -11,10 +11,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
-/// Left free: more than what the kernel keeps for itself.
+/// Memory left free. Exceeds the kernel's own reserve.
 const LEFT_FREE_BYTES: u64 = 384 << 20;
 
-/// A file of holes whose pages fill the memory. Deleted at the end.
+/// A sparse file whose pages fill the memory. Deleted on drop.
 pub struct PageCache {
     path: PathBuf,
     file: File,
@@ -28,7 +28,7 @@ impl PageCache {
         Ok(PageCache { path, file })
     }
 
-    /// Nothing to do where no memory is free.
+    /// Fills the free memory, if there is any.
     pub fn fill(&mut self) -> Result<()> {
         let bytes = free_bytes()?.saturating_sub(LEFT_FREE_BYTES);
         let end = self.file.metadata()?.len();
@@ -42,7 +42,7 @@ impl PageCache {
 
 impl Drop for PageCache {
     fn drop(&mut self) {
-        // A leftover holds no blocks.
+        // A leftover file uses no blocks.
         let _ = fs::remove_file(&self.path);
     }
 }

@@ -1,4 +1,4 @@
-//! The figures as they come, and in the end per case the medians and their ratios.
+//! The benchmark report: each run's results, then the medians and ratios per case.
 
 use std::collections::BTreeMap;
 
@@ -47,7 +47,7 @@ impl Report {
         self.runs.entry((case.to_string(), side)).or_default().push(figures);
     }
 
-    /// Medians and their ratio, of a case whose runs are all there. Nothing when a side has none.
+    /// Reports the medians and ratios of a completed case, unless a side has no runs.
     pub fn compare(&mut self, case: &str, ours: &'static str, theirs: &'static str) {
         let (of_ours, of_theirs) = (self.medians(case, ours), self.medians(case, theirs));
         if of_ours.is_empty() || of_theirs.is_empty() {
@@ -86,7 +86,7 @@ impl Report {
     }
 }
 
-/// Of an even number the mean of the middle two; NaN of none.
+/// Returns the mean of the middle two for an even count, and NaN for no values.
 fn median(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
     match (values.len(), values.len() / 2) {

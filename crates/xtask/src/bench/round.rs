@@ -1,4 +1,4 @@
-//! One round on one side: start → discarded runs → { fdatasync probe → case → probe } × cases → stop.
+//! One round on one side: start → warm-up runs → { fdatasync probe → case → probe } × cases → stop.
 
 use std::path::Path;
 
@@ -8,25 +8,25 @@ use super::measure::{Sample, fsync_probe};
 use super::page_cache::PageCache;
 use super::report::{Figures, Report};
 
-/// A cluster of one side, with what loads it.
+/// The cluster of one side and its load tool.
 pub trait Bench {
     type Case;
 
-    /// An empty cluster.
+    /// Starts an empty cluster.
     fn start(&self) -> Result<()>;
 
-    /// Removes what `start` and the cases have left.
+    /// Stops the cluster and removes its data.
     fn stop(&self) -> Result<()>;
 
-    /// Of all processes that serve.
+    /// Returns the ids of all server processes.
     fn pids(&self) -> Result<Vec<u32>>;
 
-    /// Loads the started cluster until it is as fast as it becomes.
+    /// Loads the cluster until its throughput is steady.
     fn warm(&mut self) -> Result<()>;
 
     fn measure(&mut self, case: &Self::Case) -> Result<Figures>;
 
-    /// Adds what the brokers used to the figures of a load, which says how many messages it moved.
+    /// Runs `load`, which returns its message count and results, and adds the brokers' resource usage.
     fn sampled(&self, load: impl FnOnce() -> Result<(u64, Figures)>) -> Result<Figures> {
         let before = Sample::take(&self.pids()?);
         let (messages, mut figures) = load()?;
@@ -39,14 +39,14 @@ pub trait Bench {
     }
 }
 
-/// A case on one side, as the report names both.
+/// A case on one side, with their names in the report.
 pub struct Run<C> {
     pub name: String,
     pub side: &'static str,
     pub case: C,
 }
 
-/// Stops the cluster also after a failure.
+/// Runs one round. Stops the cluster even after a failure.
 pub fn measure<B: Bench>(
     bench: &mut B,
     runs: &[Run<B::Case>],
@@ -79,8 +79,8 @@ fn measure_started<B: Bench>(
     Ok(())
 }
 
-/// Discarded runs, each with its rate, until one is no longer clearly faster than those before: Java's compiler is at work for
-/// minutes, and the first case would show half of a peer's speed.
+/// Repeats a warm-up run until its rate stops improving. Java's JIT compiler works for minutes; without warm-up, the
+/// first case would show half of a reference broker's speed.
 pub fn until_steady(mut run: impl FnMut() -> Result<f64>) -> Result<()> {
     const RUNS_MAX: u32 = 8;
     const CLEARLY_FASTER: f64 = 1.1;

@@ -1,4 +1,4 @@
-//! The script that installs, runs and loads a real broker: `chaos-tests/conformance/peers/NAME/NAME.sh`.
+//! The script that installs, runs and loads a reference broker: `chaos-tests/conformance/peers/NAME/NAME.sh`.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -16,7 +16,7 @@ pub struct Script {
 }
 
 impl Script {
-    /// Fetches the broker unless it is there. The script says so if Java or Maven is missing.
+    /// Downloads the broker if necessary. The script reports a missing Java or Maven.
     pub fn install(name: &str) -> Result<Script> {
         let path = build::root().join(format!("chaos-tests/conformance/peers/{name}/{name}.sh"));
         let script = Script { path, environment: Vec::new() };
@@ -33,12 +33,12 @@ impl Script {
         self.prepared(Command::new(&self.path))
     }
 
-    /// Runs a verb and returns what it printed.
+    /// Runs a subcommand and returns its output.
     pub fn call(&self, arguments: &[&str]) -> Result<String> {
         self.output(self.command(), arguments)
     }
 
-    /// The same, but a verb that takes longer is killed with all that it started.
+    /// Like `call`, but kills the subcommand and its children after `limit`.
     pub fn call_within(&self, limit: Duration, arguments: &[&str]) -> Result<String> {
         self.output(self.command_within(limit), arguments)
     }
@@ -59,7 +59,7 @@ impl Script {
             .collect()
     }
 
-    /// Runs a verb that takes long, and shows its messages as they come.
+    /// Runs a slow subcommand and streams its messages.
     pub fn call_unread(&self, arguments: &[&str]) -> Result<()> {
         let status = self.command().args(arguments).stdout(Stdio::null()).status();
         let status = status.with_context(|| format!("cannot run {}", self.path.display()))?;

@@ -1,4 +1,4 @@
-// Generates SQL92 conditions and records what RocketMQ's own filter makes of them. With rocketmq-filter 5.5.0 and Guava from Maven
+// Generates SQL92 conditions and records the results of RocketMQ's own filter. With rocketmq-filter 5.5.0 and Guava from Maven
 // Central on the class path:
 //
 //   java -cp 'lib/*' Record.java 1 4000 > rocketmq-filter-5.5.0.txt        (seed, number of conditions)
@@ -8,7 +8,7 @@
 //   message   name=value|name=value|...
 //   RESULT    condition, with \n for a line feed
 //
-// RESULT is "-" when the condition is refused. Otherwise it is hexadecimal, with a bit for each message that matches; the last message
+// RESULT is "-" when the condition is rejected. Otherwise it is hexadecimal, with a bit for each message that matches; the last message
 // has the lowest bit. An exception during the evaluation is no match, as in the broker's ExpressionMessageFilter.
 
 import java.io.PrintStream;

@@ -1,4 +1,4 @@
-//! A real node on its own, called where front ends call.
+//! A standalone node, driven through the broker API.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use duolog_replication::{ClusterOptions, NodeAddress, RaftTimes, ScrubOptions};
 use duolog_types::NodeId;
 use tokio::runtime::Runtime;
 
-/// How long anything may take on a busy machine.
+/// Timeout that allows for a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
 pub struct Node {
@@ -20,18 +20,18 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts a node on its own and waits until it serves.
+    /// Starts a standalone node and waits until it is ready.
     pub fn start(data_dir: &Path) -> Self {
         Self::start_with(data_dir, |_, _| {})
     }
 
-    /// The same, with other settings.
+    /// Starts a node with custom settings.
     pub fn start_with(data_dir: &Path, change: impl FnOnce(&mut Settings, &mut ClusterOptions)) -> Self {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
         Self::start_on(runtime, data_dir, change)
     }
 
-    /// The same, with the tasks that serve clients on a given runtime.
+    /// Starts a node whose client-facing tasks run on a given runtime.
     pub fn start_on(
         runtime: Runtime,
         data_dir: &Path,
@@ -43,7 +43,7 @@ impl Node {
         })
     }
 
-    /// The same, with the broker that `start` makes of the default settings.
+    /// Starts a node whose broker `start` creates from the default settings.
     pub fn start_by(
         runtime: Runtime,
         data_dir: &Path,
@@ -103,7 +103,7 @@ impl Node {
         self.runtime.shutdown_timeout(PATIENCE);
     }
 
-    /// With two partitions.
+    /// Creates a topic with two partitions.
     pub fn create_topic(&self, name: &str, configs: &[(&str, &str)]) {
         self.create_topic_of(name, 2, configs);
     }
@@ -121,16 +121,16 @@ impl Node {
     }
 }
 
-/// Waits until `look` says yes.
+/// Waits until `look` returns true.
 pub fn until(what: &str, look: impl Fn() -> bool) {
     let begun = Instant::now();
     while !look() {
-        assert!(begun.elapsed() < PATIENCE, "waited in vain: {what}");
+        assert!(begun.elapsed() < PATIENCE, "timed out waiting until: {what}");
         std::thread::sleep(Duration::from_millis(5));
     }
 }
 
-/// A node that stopped keeps its tables open in its process, so the next one gets a copy of its directory.
+/// Copies a data directory for a restart, because a stopped node keeps its tables open in this process.
 pub fn copy_dir(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap().map(Result::unwrap) {

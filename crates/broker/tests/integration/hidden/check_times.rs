@@ -1,4 +1,4 @@
-//! What consumers learn of the check-backs of a committed half message.
+//! The transaction check count that consumers see on a committed half message.
 
 use duolog_broker::message_api::{Delivery, Filter, MessageApi, Pull, Resolution, SendMessage};
 use duolog_broker::properties::{CHECK_TIMES, KIND_HEADER};

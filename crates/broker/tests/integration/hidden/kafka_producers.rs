@@ -1,4 +1,4 @@
-//! What Kafka producers send: delayed records, and batches for many partitions at once.
+//! Kafka produce requests with delayed records or many partitions.
 
 use bytes::Bytes;
 use duolog_broker::BrokerError;
@@ -12,7 +12,7 @@ use crate::hidden::node::{Node, TOPIC, after, batch, now, topic, value};
 
 const TIMEOUT_MS: i32 = 30_000;
 
-/// A batch of an idempotent producer: values, and when they are to be delivered.
+/// Builds an idempotent producer's batch from values and delivery times.
 fn records(base_sequence: i32, records: &[(&str, Option<i64>)]) -> Bytes {
     let mut builder = BatchBuilder::new().compression(Compression::Lz4).producer(
         ProducerId(1_000_001),
@@ -43,7 +43,7 @@ fn each_record_is_seen_at_its_own_time_and_once() {
     let sent = records(0, &[("late", Some(late.0)), ("at once", None), ("soon", Some(soon.0)), ("past", Some(5))]);
     assert_eq!(produce(&node, &sent).unwrap().base_offset, Offset(-4), "no client counts up to an offset of a record");
     assert_eq!(values(&node, 2), ["at once", "past"]);
-    // A client that got no answer.
+    // A retry after a lost response.
     for _ in 0..3 {
         let again = produce(&node, &sent);
         assert_eq!(again.unwrap().base_offset, Offset(-4));
@@ -54,7 +54,7 @@ fn each_record_is_seen_at_its_own_time_and_once() {
     assert!(now() >= late);
     let node = node.restart(dir.path(), copy.path());
     produce(&node, &sent).unwrap();
-    // A producer goes on as after any batch.
+    // The producer continues as after any batch.
     assert_eq!(produce(&node, &records(4, &[("next", None)])).unwrap().base_offset, Offset(4));
     let gap = produce(&node, &records(9, &[("gap", Some(after(100).0))]));
     assert!(gap.is_err(), "{gap:?}");
@@ -70,7 +70,7 @@ fn a_part_of_a_batch_that_came_before_is_not_stored_twice() {
     let all: Vec<String> = (0..40).map(|number| format!("value {number}")).collect();
     let all: Vec<(&str, Option<i64>)> = all.iter().map(|value| (value.as_str(), Some(time))).collect();
     produce(&node, &records(0, &all[..25])).unwrap();
-    // As if the first attempt had ended in the middle, more records ago than are remembered one by one.
+    // As if the first attempt had failed midway, beyond the per-record deduplication window.
     produce(&node, &records(0, &all)).unwrap();
     let expected: Vec<&str> = all.iter().map(|(value, _)| *value).collect();
     assert_eq!(values(&node, 40), expected);
@@ -111,7 +111,7 @@ fn what_is_no_time_is_refused_and_other_topics_do_not_look() {
     node.stop();
 }
 
-/// A connection polls a request once before it reads the next one: more partitions than a task may wait for in one poll.
+/// A connection polls a request once before reading the next. This request has more partitions than one poll's budget.
 #[test]
 fn pipelined_requests_for_many_partitions_keep_their_order() {
     const PARTITIONS: i32 = 400;

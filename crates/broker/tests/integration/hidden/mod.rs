@@ -1,4 +1,4 @@
-//! Half and delayed messages of a real node that stops and comes back.
+//! Half and delayed messages on a real node, across restarts.
 
 mod check_times;
 mod kafka_producers;
@@ -20,11 +20,11 @@ fn is_invalid(result: Result<(), BrokerError>) -> bool {
     matches!(result, Err(BrokerError::InvalidReceipt(_)))
 }
 
-/// Until an end is applied, another one of its kind counts as the same, and one of another kind may be tried again.
+/// Until an outcome is applied, the same outcome is a duplicate and a different one is retriable.
 fn wait_invalid(end: impl Fn() -> Result<(), BrokerError>) {
     let begun = Instant::now();
     while !is_invalid(end()) {
-        assert!(begun.elapsed() < PATIENCE, "it can end again and again");
+        assert!(begun.elapsed() < PATIENCE, "the outcome never became final");
     }
 }
 
@@ -41,15 +41,15 @@ fn a_delayed_message_is_seen_when_its_time_has_come_and_not_before() {
     let sent = node.send_message("plain", Delivery::Now);
     assert_eq!((sent.offset, sent.handle), (Some(Offset(0)), None));
     let past = node.send_message("past", Delivery::At(after(-5)));
-    assert_eq!((past.offset, past.handle), (Some(Offset(1)), None), "what is due is visible at once");
+    assert_eq!((past.offset, past.handle), (Some(Offset(1)), None), "a due message is visible at once");
     assert_eq!(node.seen(), seen(&["plain", "past"]));
     while node.fetch(2, 5_000).is_empty() {
-        assert!(now().0 < deliver_at.0 + 20_000, "it never came");
+        assert!(now().0 < deliver_at.0 + 20_000, "it was never delivered");
     }
     let late_ms = now().0 - deliver_at.0;
     assert!(late_ms >= 0, "{} ms too early", -late_ms);
     assert_eq!(node.seen(), seen(&["plain", "past", "delayed"]));
-    // What was visible after it follows it, and it counts by when it became visible.
+    // It follows earlier visible records and is timed by when it became visible.
     node.send_message("next", Delivery::Now);
     assert_eq!(node.seen(), seen(&["plain", "past", "delayed", "next"]));
     let topic = TopicRef::Name(TOPIC.to_owned());
@@ -75,7 +75,7 @@ fn a_transaction_ends_once_and_the_same_way_again() {
     // They are acknowledged before they are applied.
     wait_invalid(|| node.end(committed, Resolution::Rollback));
     wait_invalid(|| node.end(rolled_back, Resolution::Commit));
-    assert!(is_invalid(node.recall(committed)), "it is no delayed message");
+    assert!(is_invalid(node.recall(committed)), "it is not a delayed message");
     for unknown in [
         HiddenHandle { slot: 9, ..committed },
         HiddenHandle { index: LogIndex(1_000_000), ..committed },
@@ -87,7 +87,7 @@ fn a_transaction_ends_once_and_the_same_way_again() {
     node.stop();
 }
 
-/// With asynchronous modes a message is acknowledged before it is applied, and a reference is read before it is.
+/// In asynchronous modes, a message is acknowledged and a reference is readable before being applied.
 #[test]
 fn every_mode_ends_what_was_just_acknowledged() {
     for (replication, flush) in [("sync", "async"), ("async", "sync"), ("async", "async")] {
@@ -139,7 +139,7 @@ fn what_is_hidden_outlives_a_restart() {
     node.stop();
 }
 
-/// What is acknowledged is applied a moment later.
+/// Acknowledged entries are applied shortly afterwards.
 fn wait_applied(node: &Node, half: HiddenHandle) {
     let begun = Instant::now();
     while node.broker.transaction(half).unwrap().is_none() {
@@ -158,22 +158,22 @@ fn a_producer_is_asked_once_per_look() {
     let found: Vec<_> = orphans.iter().map(|orphan| (orphan.handle, orphan.checks, value(&orphan.record))).collect();
     assert_eq!(found, [(handle, 0, "asked".to_owned())]);
     assert_eq!(orphans[0].topic, TOPIC);
-    assert!(node.orphans().is_empty(), "it is asked again later");
-    assert_eq!(node.checks(handle), 0, "it counts when a producer got the question");
+    assert!(node.orphans().is_empty(), "it is checked again later");
+    assert_eq!(node.checks(handle), 0, "a check counts only if it reached a producer");
     for _ in 0..2 {
         node.asked(&orphans[0]);
-        assert_eq!(node.checks(handle), 1, "one question counts once");
+        assert_eq!(node.checks(handle), 1, "a check counts once");
     }
     assert_eq!(node.end(handle, Resolution::Commit), Ok(()));
     node.hide("gone", Delivery::OnCommit { check_at: now() });
     let deleted = node.broker.delete_topics(vec![TopicRef::Name(TOPIC.to_owned())], 30_000);
     assert!(node.runtime.block_on(deleted)[0].is_ok());
-    assert!(node.orphans().is_empty(), "what is hidden goes with its topic");
+    assert!(node.orphans().is_empty(), "deferred messages are deleted with their topic");
     assert!(is_invalid(node.end(handle, Resolution::Commit)));
     node.stop();
 }
 
-/// When nobody can be asked about a message, its age ends it.
+/// A message without a reachable producer expires by age.
 #[test]
 fn what_is_too_old_is_given_up() {
     let dir = tempfile::tempdir().unwrap();
@@ -231,7 +231,7 @@ fn segments(dir: &Path) -> usize {
     count
 }
 
-/// Waits until there are at most so many segments.
+/// Waits until the segment count drops to the limit.
 fn wait_freed(node: &Node, dir: &Path, count_max: usize) {
     let begun = Instant::now();
     while segments(dir) > count_max {
@@ -268,7 +268,7 @@ fn the_log_keeps_what_a_hidden_message_or_a_reference_needs_and_no_longer() {
     // Its row in the consume queue is gone, and with it the entry.
     wait_freed(&node, dir.path(), all - 4);
     let few = segments(dir.path());
-    assert!(is_invalid(node.end(handle, Resolution::Commit)), "forgotten with its offset {offset}");
+    assert!(is_invalid(node.end(handle, Resolution::Commit)), "deleted with its offset {offset}");
 
     let handle = node.half("kept");
     fill(6);
@@ -282,7 +282,7 @@ fn the_log_keeps_what_a_hidden_message_or_a_reference_needs_and_no_longer() {
     node.stop();
 }
 
-/// How late they are is for the benchmarks: a test may run on a machine that does other things.
+/// Lateness is left to the benchmarks, because the test machine may be busy.
 #[test]
 fn a_thousand_messages_a_second_are_delivered_and_none_too_early() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! What front ends do with half and delayed messages, on a real node.
+//! Test helpers for half and delayed messages on a real node.
 
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -28,7 +28,7 @@ pub fn topic() -> TopicRef {
 }
 
 impl Node {
-    /// Its segments are small, and retention looks often.
+    /// Starts a node with small segments and frequent retention checks.
     pub fn start_small(data_dir: &Path) -> Self {
         Self::start_with(data_dir, |settings, options| {
             settings.retention_check_interval_ms = 50;
@@ -38,19 +38,19 @@ impl Node {
         })
     }
 
-    /// With the topic, of one partition.
+    /// Also creates the topic, with one partition.
     pub fn start_with_topic(data_dir: &Path, configs: &[(&str, &str)]) -> Self {
         let node = Self::start_small(data_dir);
         node.create_topic_of(TOPIC, 1, configs);
         node
     }
 
-    /// Stops the node and goes on in a copy of its directory: a process opens a state once in its life.
+    /// Restarts the node from a copy of its directory, because a process can open a state only once.
     pub fn restart(self, data_dir: &Path, copy: &Path) -> Self {
         self.restart_at(now(), data_dir, copy)
     }
 
-    /// As [`Node::restart`], and is down until this time has come.
+    /// Like [`Node::restart`], but stays down until the given time.
     pub fn restart_at(self, time: TimestampMs, data_dir: &Path, copy: &Path) -> Self {
         self.stop();
         while now() < time {
@@ -75,11 +75,11 @@ impl Node {
         self.runtime.block_on(sent).into_iter().map(Result::unwrap).collect()
     }
 
-    /// A message that is hidden.
+    /// Sends a deferred message.
     pub fn hide(&self, value: &str, delivery: Delivery) -> HiddenHandle {
         let sent = self.send_message(value, delivery);
         assert_eq!(sent.offset, None, "{sent:?}");
-        sent.handle.expect("it is hidden")
+        sent.handle.expect("it is deferred")
     }
 
     pub fn half(&self, value: &str) -> HiddenHandle {
@@ -102,15 +102,15 @@ impl Node {
         self.runtime.block_on(self.broker.asked(vec![(orphan.handle, orphan.checks)]));
     }
 
-    /// How often the producer of an open half message was asked.
+    /// The number of transaction checks of an open half message.
     pub fn checks(&self, handle: HiddenHandle) -> u32 {
-        match self.broker.transaction(handle).unwrap().expect("it is remembered").state {
+        match self.broker.transaction(handle).unwrap().expect("it is retained").state {
             TransactionState::Open { checks, .. } => checks,
             other => panic!("{other:?}"),
         }
     }
 
-    /// Records from an offset on; waits so long for the first one.
+    /// Reads records from an offset, waiting up to the timeout for the first one.
     pub fn fetch(&self, from: i64, wait_ms_max: i32) -> Vec<Record> {
         self.fetch_of(0, from, wait_ms_max)
     }
@@ -134,7 +134,7 @@ impl Node {
         parsed.filter(|record| record.offset.0 >= from).collect()
     }
 
-    /// All that is visible: offset and value. An answer may end where the applied part of the log ends.
+    /// All visible offsets and values. A single response may stop at the end of the applied log.
     pub fn seen(&self) -> Vec<(i64, String)> {
         let mut seen: Vec<(i64, String)> = Vec::new();
         loop {
@@ -147,7 +147,7 @@ impl Node {
         }
     }
 
-    /// Waits for so many records in all.
+    /// Waits until the given number of records is visible.
     pub fn wait_seen(&self, count: usize) -> Vec<(i64, String)> {
         let begun = Instant::now();
         loop {

@@ -1,4 +1,4 @@
-//! Messages are found by id and key without reading the others.
+//! Search by message id and key, without reading other messages.
 
 use std::time::Instant;
 
@@ -38,9 +38,9 @@ fn candidates(node: &Node, name: &str, end: i64) -> Vec<i64> {
 
 fn check(node: &Node, end: i64) {
     let begun = Instant::now();
-    // Of what is not applied yet nothing is known.
+    // Unapplied batches are not indexed.
     while !candidates(node, "nobody", end).is_empty() {
-        assert!(begun.elapsed() < PATIENCE, "something may always hold what nobody has");
+        assert!(begun.elapsed() < PATIENCE, "an absent name still has candidates");
     }
     for (name, offset) in
         [("id-7", 7), ("order-7", 7), ("all-99", 99), ("id-half", 100), ("order-half", 100), ("all-delayed", 101)]

@@ -1,4 +1,4 @@
-//! Consumer groups with configs of their own, and what Kafka's tools see and do with groups of single messages.
+//! Consumer group configs, and Kafka's group tools applied to pop groups.
 
 use std::time::Instant;
 
@@ -31,7 +31,7 @@ impl Node {
         self.runtime.block_on(self.broker.acknowledge(consumer, vec![message.receipt])).remove(0)
     }
 
-    /// What is committed for a group in partition 0.
+    /// A group's committed offset in partition 0.
     pub fn committed(&self, group: &str) -> Option<Offset> {
         let wanted = Some(vec![(topic(), 0)]);
         let offsets = self.runtime.block_on(self.broker.fetch_offsets(GroupId(group.to_owned()), wanted)).unwrap();
@@ -133,7 +133,7 @@ fn a_group_begins_where_its_configs_say() {
     let node = Node::start(copy.path());
     node.send("d", None, &[]);
     let last = node.receive_with(|request| request.consumer.group = GroupId("last".to_owned())).unwrap();
-    assert_eq!(values(&last), ["d"], "the end of then counts, also for the next leader");
+    assert_eq!(values(&last), ["d"], "the original log end applies, also under the next leader");
     node.stop();
 }
 
@@ -221,7 +221,7 @@ fn kafkas_tools_see_how_far_a_group_is_and_can_set_it_back() {
     assert_eq!((values(&again), again[0].attempt), (vec!["b", "c"], 1));
     node.stop();
 
-    // Nobody consumes, and the group is set back meanwhile.
+    // The group's offset is reset while no consumer is active.
     let copy = tempfile::tempdir().unwrap();
     copy_dir(dir.path(), copy.path());
     let node = Node::start(copy.path());
@@ -231,7 +231,7 @@ fn kafkas_tools_see_how_far_a_group_is_and_can_set_it_back() {
     node.stop();
 }
 
-/// The leader is lost before it has looked for what others commit, but not before it has delivered something once more.
+/// The leader fails after another delivery, but before it sees the external commit.
 #[test]
 fn a_group_goes_where_it_was_set_though_its_leader_was_lost_before_it_looked() {
     let dir = tempfile::tempdir().unwrap();
@@ -252,7 +252,7 @@ fn a_group_goes_where_it_was_set_though_its_leader_was_lost_before_it_looked() {
     let node = Node::start(copy.path());
     let again = node.receive_with(|request| request.wait_ms_max = 30_000).unwrap();
     assert_eq!((values(&again), again[0].attempt), (vec!["a", "b", "c"], 1));
-    // It went there once.
+    // The seek happened only once.
     for message in again {
         node.acknowledge(message.receipt).unwrap();
     }
@@ -261,7 +261,7 @@ fn a_group_goes_where_it_was_set_though_its_leader_was_lost_before_it_looked() {
     node.stop();
 }
 
-/// As after a loss that the topic's mode allows: what is written next must not be skipped.
+/// As after an allowed loss: new records must not be skipped.
 #[test]
 fn a_group_that_has_committed_beyond_the_log_end_begins_there() {
     let dir = tempfile::tempdir().unwrap();
@@ -271,7 +271,7 @@ fn a_group_that_has_committed_beyond_the_log_end_begins_there() {
     for value in ["a", "b", "c"] {
         node.send(value, None, &[]);
     }
-    // The log end was 3 when the group was first looked at.
+    // The log end was 3 when the group was first loaded.
     assert!(node.receive_as("one", |_| {}).is_empty());
     node.send("d", None, &[]);
     assert_eq!(values(&node.receive_as("one", |_| {})), ["d"]);

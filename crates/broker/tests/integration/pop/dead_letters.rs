@@ -1,4 +1,4 @@
-//! What a dead letter is made of: it is kept from the day it became one, tells of its message, and is stored whatever its size.
+//! Dead letters: retention restarts, headers describe the origin, and size limits do not apply.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -9,7 +9,7 @@ use duolog_types::TimestampMs;
 use crate::common::Node;
 use crate::pop::node::{HOUR_MS, consumer};
 
-/// The only message of the topic is given up; gives its dead letter.
+/// Dead-letters the topic's only message and returns the dead letter.
 fn bury(node: &Node) -> DeliveredMessage {
     let out = node.receive(1, HOUR_MS);
     node.runtime.block_on(node.broker.dead_letter(consumer(), out[0].receipt)).unwrap();
@@ -22,7 +22,7 @@ fn now_ms() -> i64 {
     i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis()).unwrap()
 }
 
-/// Of a message that is older than the seven days for which its letter is kept.
+/// The message is older than the dead-letter topic's seven days of retention.
 #[test]
 fn a_dead_letter_is_as_old_as_its_burial_and_tells_when_its_message_was_made() {
     for (headers, born) in [(&[][..], "1"), (&[(BORN_TIME_HEADER, "5")], "5")] {
@@ -40,7 +40,8 @@ fn a_dead_letter_is_as_old_as_its_burial_and_tells_when_its_message_was_made() {
     }
 }
 
-/// Larger than the default of its topic, 1 MiB; with a header that is no time, where its topic takes delayed messages.
+/// The message exceeds the default limit of 1 MiB and has a malformed delivery time; the dead-letter topic accepts
+/// delayed messages.
 #[test]
 fn a_dead_letter_may_be_what_its_topic_takes_of_no_producer() {
     let large = "x".repeat(1_500_000);

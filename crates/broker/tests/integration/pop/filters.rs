@@ -25,7 +25,7 @@ fn a_filter_passes_over_what_it_does_not_want() {
     assert_eq!(values(&prices), ["b"]);
     let wrong = by("wrong", Filter::Sql("price >".to_owned()));
     assert!(matches!(&wrong, Err(BrokerError::InvalidRequest(text)) if text.contains("found the end")), "{wrong:?}");
-    assert!(by("tags", Filter::All).unwrap().is_empty(), "what was passed over is consumed");
+    assert!(by("tags", Filter::All).unwrap().is_empty(), "skipped messages count as consumed");
     node.stop();
 }
 
@@ -46,7 +46,7 @@ fn a_redelivery_passes_the_filter_of_the_request_that_gets_it() {
         let again = node.receive_with(|request| (request.filter, request.wait_ms_max) = (filter, 30_000)).unwrap();
         assert_eq!((values(&again), again[0].attempt), (vec!["new"], 2));
         node.acknowledge(again[0].receipt).unwrap();
-        assert!(node.receive(2, HOUR_MS).is_empty(), "what the filter did not want is consumed");
+        assert!(node.receive(2, HOUR_MS).is_empty(), "filtered messages count as consumed");
         node.stop();
     }
 }

@@ -14,11 +14,10 @@ use crate::pop::node::{consumer, request, topic};
 
 const PARTITIONS: i32 = 8;
 const BATCH_RECORDS: usize = 1_000;
-/// As RocketMQ's clients ask for.
+/// The batch size that RocketMQ's clients request.
 const RECEIVED_AT_ONCE: u32 = 32;
 const CONSUMERS: usize = 64;
-/// What a message in flight may take in the leader's memory, with everything else that grows: measured when there are enough of
-/// them for the rest not to count.
+/// Leader memory limit per in-flight message, including all overhead. Checked only when fixed costs are negligible.
 const BYTES_EACH_MAX: u64 = 160;
 const MEASURED_FROM: usize = 1_000_000;
 
@@ -27,7 +26,7 @@ fn wanted() -> usize {
     asked.unwrap_or(16_000_usize).next_multiple_of(BATCH_RECORDS * PARTITIONS as usize)
 }
 
-/// What is out stays out over a restart, is compact in memory, and can be acknowledged.
+/// In-flight messages survive a restart, use little memory, and can be acknowledged.
 #[test]
 fn messages_in_flight_are_compact_and_stay_over_a_restart() {
     let count = wanted();
@@ -41,15 +40,15 @@ fn messages_in_flight_are_compact_and_stay_over_a_restart() {
     let grown = resident_bytes().saturating_sub(before);
     println!("{count} received in {:?}; memory grew by {grown} bytes, {} each", begun.elapsed(), grown / count as u64);
     assert!(count < MEASURED_FROM || grown / (count as u64) < BYTES_EACH_MAX, "{grown} bytes for {count} messages");
-    assert!(node.receive(1, 1_000).is_empty(), "everything is out");
+    assert!(node.receive(1, 1_000).is_empty(), "everything is in flight");
     node.stop();
 
     let copy = tempfile::tempdir().unwrap();
     copy_dir(dir.path(), copy.path());
     let begun = Instant::now();
     let node = Node::start(copy.path());
-    assert!(node.receive(1, 1_000).is_empty(), "everything is still out");
-    println!("looked at again {:?} after the start", begun.elapsed());
+    assert!(node.receive(1, 1_000).is_empty(), "everything is still in flight");
+    println!("polled again {:?} after the start", begun.elapsed());
     node.acknowledge(last.receipt).unwrap();
     node.stop();
 }
@@ -72,7 +71,7 @@ fn produce(node: &Node, count: usize) {
     }
 }
 
-/// Receives everything and acknowledges nothing; gives one of the messages.
+/// Receives all messages without acknowledging them, and returns one.
 fn receive_all(node: &Node, count: usize) -> DeliveredMessage {
     let consume = |partition: i32| async move {
         let mut request = request();

@@ -1,4 +1,4 @@
-//! Single messages for consumer groups on a real node, over stops and starts.
+//! Pop consumption on a real node, across restarts.
 
 mod consumer_groups;
 mod dead_letters;
@@ -41,7 +41,7 @@ fn a_message_is_out_until_its_time_is_over_or_it_is_acknowledged_over_a_restart(
     let node = Node::start(copy.path());
     let begun = Instant::now();
     let again = node.receive_with(|request| request.wait_ms_max = 5_000).unwrap();
-    // Nobody has taken c yet; b comes as soon as its time is over, perhaps only now.
+    // c was never delivered; b is redelivered once its invisible time ends, which may be only now.
     assert!(values(&again).contains(&"c"), "{again:?}");
     let mut seen = values(&again).len();
     while seen < 2 {
@@ -99,7 +99,7 @@ fn a_suspended_message_comes_again_as_the_same_attempt() {
     node.stop();
 }
 
-/// A consumer that is gone before it has the answer.
+/// The consumer disconnects before the response.
 fn ask_and_leave(node: &Node, change: impl Fn(&mut Receive)) {
     let mut asked = request();
     change(&mut asked);
@@ -117,10 +117,10 @@ fn what_a_consumer_did_not_get_because_it_left_comes_again() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     node.create_topic("t", &[]);
-    // From here on the group is known, and the first look takes the message.
+    // The group is now known, so the first poll acquires the message.
     assert!(node.receive_with(|_| {}).unwrap().is_empty());
     node.send("a", None, &[]);
-    // It would be a dead letter after one delivery that counts.
+    // One counted delivery would make it a dead letter.
     let once = |request: &mut Receive| {
         (request.auto_renew, request.attempts_max, request.wait_ms_max) = (true, 1, 30_000);
     };
@@ -130,7 +130,7 @@ fn what_a_consumer_did_not_get_because_it_left_comes_again() {
     node.stop();
 }
 
-/// A request that was on its way for long comes after its repetition was answered, and its client is gone: whoever has the answer keeps it.
+/// A delayed, abandoned request arrives after its retry was served. The retry's consumer keeps the messages.
 #[test]
 fn a_late_request_takes_nothing_from_the_answer_to_its_repetition() {
     let dir = tempfile::tempdir().unwrap();
@@ -142,7 +142,7 @@ fn a_late_request_takes_nothing_from_the_answer_to_its_repetition() {
     };
     assert_eq!(values(&node.receive_with(by_attempt).unwrap()), ["a"]);
     ask_and_leave(&node, by_attempt);
-    assert!(node.receive_with(|request| request.wait_ms_max = 500).unwrap().is_empty(), "it is out for its time");
+    assert!(node.receive_with(|request| request.wait_ms_max = 500).unwrap().is_empty(), "it stays invisible");
     node.stop();
 }
 
@@ -191,13 +191,13 @@ fn what_a_consumer_had_that_ended_comes_again_soon() {
         let again = waiting.join().unwrap();
         assert_eq!((values(&again), again[0].attempt), (values(&lost), 2));
     });
-    // A receive without renewal says itself for how long.
+    // A receive without renewal sets its own invisible time.
     node.acknowledge(kept[0].receipt).unwrap();
     assert!(is_bad_receipt(node.acknowledge(lost[0].receipt)));
     node.stop();
 }
 
-/// One of the consumers that wait is woken for a message, and wakes the next one when there is more.
+/// A message wakes one waiting consumer, which wakes the next if more messages remain.
 #[test]
 fn consumers_that_wait_share_what_comes() {
     const CONSUMERS: usize = 8;
@@ -235,14 +235,14 @@ fn a_message_group_waits_for_its_first_message_and_the_others_do_not() {
     let others = node.receive_with(by_attempt).unwrap();
     assert_eq!(values(&others), ["b1"]);
     let again = node.receive_with(by_attempt).unwrap();
-    assert_eq!((values(&again), again[0].attempt), (vec!["b1"], 1), "a retry gets the lost answer");
-    assert!(is_bad_receipt(node.acknowledge(others[0].receipt)), "and the lost answer's receipts are worth nothing");
-    // Whoever finds that the lost answer was not taken gives it back: that must not take it from the retry.
+    assert_eq!((values(&again), again[0].attempt), (vec!["b1"], 1), "a retry gets the lost response");
+    assert!(is_bad_receipt(node.acknowledge(others[0].receipt)), "the lost response's receipts are invalid");
+    // Releasing the lost response must not take the messages from the retry.
     let given_back = node.runtime.block_on(node.broker.change_invisible(consumer(), others[0].receipt, 0));
     assert!(is_bad_receipt(given_back.map(drop)));
     let given_back =
         node.runtime.block_on(node.broker.change_invisible(consumer(), again[0].receipt, HOUR_MS)).unwrap();
-    assert!(node.receive_with(by_attempt).unwrap().is_empty(), "it was given back, so no retry gets it");
+    assert!(node.receive_with(by_attempt).unwrap().is_empty(), "it was released, so no retry gets it");
     node.acknowledge(given_back).unwrap();
     node.acknowledge(first[0].receipt).unwrap();
     assert_eq!(values(&node.receive(16, HOUR_MS)), ["a2"]);
@@ -319,13 +319,13 @@ fn the_highest_priority_comes_first() {
     let first = node.receive(1, HOUR_MS);
     assert_eq!(values(&first), ["high"]);
     assert_eq!(values(&node.receive(2, HOUR_MS)), ["high too", "middle"]);
-    // What comes again keeps its priority.
+    // A redelivered message keeps its priority.
     node.runtime.block_on(node.broker.change_invisible(consumer(), first[0].receipt, 0)).unwrap();
     assert_eq!(values(&node.receive(9, HOUR_MS)), ["high", "low"]);
     node.stop();
 }
 
-/// Of a topic that somebody made before with fewer partitions than there are broker groups, or that is being made.
+/// The dead-letter topic already exists with fewer partitions than broker groups, or is being created.
 #[test]
 fn dead_letters_find_a_partition_beside() {
     for letters_partitions in [Some(1), None] {

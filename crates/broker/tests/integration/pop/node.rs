@@ -1,4 +1,4 @@
-//! Messages of a topic with two partitions, of which the first is used.
+//! Test helpers for a topic with two partitions, of which the first is used.
 
 use duolog_broker::BrokerError;
 use duolog_broker::api::{GroupId, TopicRef};

@@ -18,7 +18,7 @@ impl Node {
     }
 }
 
-/// The partitions lie in three broker groups. RocketMQ 5.5.0, too, delivers all messages of queues that were added.
+/// The partitions span three broker groups. RocketMQ 5.5.0 also delivers all messages of added queues.
 #[test]
 fn nothing_is_skipped_in_partitions_that_were_not_asked_for_or_did_not_exist() {
     for start in ["last", "5000"] {

@@ -1,4 +1,4 @@
-//! What became of a message is noted, where its topic wants that.
+//! Message traces of topics that enable them.
 
 use std::time::Instant;
 
@@ -15,7 +15,7 @@ fn words(trace: &DeliveredMessage) -> (String, Vec<(String, String)>) {
     (text(trace.record.key.as_deref().unwrap()), headers)
 }
 
-/// The next traces, waiting for so many.
+/// Waits for the given number of further traces.
 fn next(node: &Node, count: usize) -> Vec<String> {
     let begun = Instant::now();
     let mut found = Vec::new();
@@ -26,7 +26,7 @@ fn next(node: &Node, count: usize) -> Vec<String> {
             request.consumer.group = GroupId("auditor".to_owned());
             request.wait_ms_max = 1_000;
         });
-        // It is made with the first event.
+        // The trace topic is created with the first event.
         found.extend(more.unwrap_or_default().iter().map(|trace| {
             let (key, headers) = words(trace);
             let headers: Vec<String> = headers.iter().map(|(name, value)| format!("{name}={value}")).collect();

@@ -1,4 +1,4 @@
-//! Batches that decompress to much. Only a single record above 64 MiB is skipped, and no consumer waits for it.
+//! Highly compressed batches. Only a single record above 64 MiB is skipped, and it blocks no consumer.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -93,7 +93,7 @@ fn every_record_of_a_batch_of_any_size_is_delivered() {
     node.stop();
 }
 
-/// A few kilobytes may be gigabytes when they are unpacked.
+/// A few kilobytes may decompress to gigabytes.
 #[test]
 fn what_is_packed_well_comes_a_few_at_a_time() {
     const BATCHES: usize = 8;

@@ -1,4 +1,4 @@
-//! What a test does to the medium itself: a bit that flips, a page that cannot be read, other bytes.
+//! Media faults for tests: flipped bits, unreadable pages and replaced contents.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -7,7 +7,7 @@ use std::path::Path;
 use super::{Content, Inode, PAGE_BYTES, SimDisk};
 
 impl SimDisk {
-    /// Changes a bit of a file, durably: the medium is damaged. Nothing happens where the file is shorter.
+    /// Durably flips a bit of a file. Does nothing beyond the end of the file.
     ///
     /// # Panics
     /// When there is no such file.
@@ -24,8 +24,8 @@ impl SimDisk {
         }
     }
 
-    /// The page that holds this byte cannot be read any more, until all of it is written at once: the medium is damaged. As on Linux, a
-    /// write of a part of it fails, because the rest would have to be read.
+    /// Makes the page that holds this byte unreadable until one write covers all of it. As on Linux, a partial write
+    /// fails, because the rest of the page would have to be read.
     ///
     /// # Panics
     /// When there is no such file.
@@ -36,7 +36,7 @@ impl SimDisk {
         inode.broken.insert(position_bytes / PAGE_BYTES);
     }
 
-    /// Replaces the bytes of a file, durably: the hand of a test, not of the log.
+    /// Durably replaces the contents of a file, bypassing the log.
     pub fn set_file(&self, path: &Path, bytes: &[u8]) {
         let mut state = self.state.lock();
         let number = state.names.get(path).copied().unwrap_or_else(|| {
@@ -57,7 +57,7 @@ impl Inode {
         check(&self.broken, position, position + len)
     }
 
-    /// Broken pages that a write covers are whole again. One that it covers in part fails it.
+    /// Repairs the broken pages that a write fully covers. Fails if it covers one partially.
     pub(super) fn replace_broken(&mut self, position: u64, len: u64) -> io::Result<()> {
         let end = position + len;
         let mut rest = self.broken.clone();
@@ -68,7 +68,7 @@ impl Inode {
     }
 }
 
-/// Fails when a broken page lies within these bytes.
+/// Fails if this byte range overlaps a broken page.
 fn check(broken: &BTreeSet<u64>, start: u64, end: u64) -> io::Result<()> {
     let is_hit = |page: &u64| page * PAGE_BYTES < end && (page + 1) * PAGE_BYTES > start;
     if broken.iter().any(is_hit) { Err(io::Error::from_raw_os_error(libc::EIO)) } else { Ok(()) }

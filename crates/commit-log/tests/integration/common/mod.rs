@@ -1,4 +1,4 @@
-//! A model of the log, step by step, and a random script that drives log and model alike.
+//! A model of the log, and a random script that drives both the log and the model.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -95,7 +95,7 @@ impl Model {
         }
     }
 
-    /// What an open log shows, up to `index_max`.
+    /// Reads the state of an open log, up to `index_max`.
     pub fn of(log: &CommitLog, index_max: u64) -> Result<Self, LogError> {
         let mut model = Self { vote: log.vote(), purged: log.purged(), last: log.last(), ..Self::default() };
         for index in 0..=index_max {
@@ -211,7 +211,7 @@ impl History {
         Ok(())
     }
 
-    /// Whether an opened log is in one of the states from the last one that was reported flushed on. Goes on from it.
+    /// Checks that an opened log is in the last state reported flushed, or a later one. Continues from that state.
     pub fn check(&mut self, log: &CommitLog) -> Result<(), String> {
         let found = Model::of(log, self.index_max).map_err(|error| error.to_string())?;
         let flushed = self.flushed.load(Ordering::SeqCst).max(1);

@@ -1,4 +1,4 @@
-//! A cluster of one around the sequencer: a log, the real judge as append hook, the real state machine.
+//! A single-node test cluster for the sequencer: a log, the real validator as append hook, and the real state machine.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -24,7 +24,7 @@ pub fn tp(partition: u32) -> TopicPartition {
     TopicPartition { topic: TOPIC, partition }
 }
 
-/// A producer's place: id, epoch, base sequence.
+/// A producer's position: id, epoch, base sequence.
 pub type Stamp = (i64, i16, i32);
 
 pub fn batch(stamp: Option<Stamp>, count: u32, value_bytes: usize) -> RecordBatch {
@@ -45,7 +45,7 @@ pub struct Cluster {
     pub term: Term,
     pub machine: Machine<MemoryTables>,
     pub log: Vec<AppliedEntry>,
-    /// Judge and log ends of the append hook, from the barrier's apply on.
+    /// Validator and log ends of the append hook, set once the barrier is applied.
     pub hook: Option<(RunJudge, BTreeMap<TopicPartition, Offset>)>,
     pub proposals: VecDeque<Proposal>,
     pub next_waiter: u64,
@@ -97,7 +97,7 @@ impl Cluster {
         assert_eq!(output.failed, None);
         for Reply { waiter, answer } in output.replies {
             let before = self.answers.insert(waiter, answer);
-            assert_eq!(before, None, "{waiter:?} was answered twice, now {answer:?}");
+            assert_eq!(before, None, "{waiter:?} got two replies, now {answer:?}");
         }
         self.ahead += output.ahead.len();
         self.proposals.extend(output.proposals);
@@ -167,7 +167,7 @@ impl Cluster {
         waiter
     }
 
-    /// What names a hidden batch, once its producer knows where it lies.
+    /// A deferred message's handle, once its producer knows the location.
     pub fn handle(&self, waiter: WaiterId) -> Option<(Address, Term)> {
         match self.answers.get(&waiter)? {
             Answer::WaitFor { term, index, produced, .. } => {
@@ -191,7 +191,7 @@ impl Cluster {
         index
     }
 
-    /// Raft takes or refuses the oldest proposal.
+    /// Raft accepts or rejects the oldest proposal.
     pub fn deliver(&mut self, is_taken: bool) {
         match self.proposals.pop_front() {
             None => {}
@@ -216,7 +216,7 @@ impl Cluster {
         }
     }
 
-    /// The append hook: whether the entry counts.
+    /// The append hook. Returns whether the entry is accepted.
     pub fn append_batches(&mut self, body: &bytes::Bytes) -> bool {
         self.append(EntryKind::Batches, body.clone());
         let Some((judge, ends)) = &mut self.hook else {
@@ -250,7 +250,7 @@ impl Cluster {
         }
     }
 
-    /// A new term: what is not applied may be lost, the node itself leads again.
+    /// Starts a new term with the same leader. Unapplied entries may be lost.
     pub fn fail_over(&mut self, kept: usize) {
         let output = self.sequencer.stop();
         self.take(output);
@@ -262,7 +262,7 @@ impl Cluster {
         self.elect(self.term.0 + 1);
     }
 
-    /// Lets everything happen, without refusals.
+    /// Runs to completion without rejections.
     pub fn settle(&mut self) {
         loop {
             while !self.proposals.is_empty() {
@@ -290,7 +290,7 @@ impl Cluster {
         }
     }
 
-    /// Whether the producer was told to retry: refused, or what it waited for was lost with its term.
+    /// Whether the producer must retry, because its batch was rejected or lost with its term.
     pub fn has_failed(&self, waiter: WaiterId) -> bool {
         match self.answers.get(&waiter) {
             Some(Answer::Refused(_)) => true,
@@ -301,7 +301,7 @@ impl Cluster {
         }
     }
 
-    /// Offsets at which hidden batches became visible.
+    /// Offsets at which deferred messages became visible.
     pub fn references(&self, partition: u32) -> Vec<(i64, Address)> {
         let batches = reader::scan_batches(self.machine.tables(), tp(partition), Offset(0), 100_000).unwrap();
         let references = batches.iter().filter(|batch| batch.row.is_reference());
@@ -309,7 +309,7 @@ impl Cluster {
         references.map(|batch| (batch.base_offset.0, payload(&batch.row))).collect()
     }
 
-    /// All offsets of a partition, and the log index at which each lies; of a reference that of its payload.
+    /// All offsets of a partition with their log index (for a reference, the payload's).
     pub fn offsets(&self, partition: u32) -> Vec<(i64, LogIndex)> {
         let batches = reader::scan_batches(self.machine.tables(), tp(partition), Offset(0), 100_000).unwrap();
         let of = |batch: &reader::Batch| {
@@ -319,7 +319,7 @@ impl Cluster {
         batches.iter().flat_map(of).collect()
     }
 
-    /// What is stored of a partition: offset, log index, producer stamp; of a reference those of its payload.
+    /// A partition's stored batches: offset, log index and producer stamp (for a reference, the payload's).
     pub fn stored(&self, partition: u32) -> Vec<(i64, LogIndex, Stamp)> {
         let batches = reader::scan_batches(self.machine.tables(), tp(partition), Offset(0), 100_000).unwrap();
         let stamp = |batch: &reader::Batch| {

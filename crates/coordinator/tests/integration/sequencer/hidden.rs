@@ -1,4 +1,4 @@
-//! Hidden batches take no offset, and each ends once, whoever leads meanwhile.
+//! Deferred messages take no offset, and each ends exactly once across leader changes.
 
 use std::collections::BTreeMap;
 
@@ -60,7 +60,7 @@ fn an_end_again_is_answered_as_the_first_one_and_another_end_is_refused() {
     for waiter in [in_the_same_entry, in_flight] {
         assert_eq!(cluster.answers[&waiter], cluster.answers[&first]);
     }
-    assert_eq!(cluster.refusal(against), Some(ProduceRefusal::Unknown), "the commit may be lost yet");
+    assert_eq!(cluster.refusal(against), Some(ProduceRefusal::Unknown), "the commit may still be lost");
     let applied = ENDS.map(|end| cluster.end(0, handle, end));
     cluster.settle();
     assert!(matches!(cluster.answers[&applied[0]], Answer::Done(produced) if produced.base_offset.0 == 0));
@@ -122,7 +122,7 @@ fn a_handle_of_a_lost_entry_ends_nothing_that_lies_there_now() {
     assert!(matches!(state(&cluster, other), Some(HiddenState::Half { .. })));
 }
 
-/// What a random schedule has hidden and ended.
+/// The messages that a random schedule has deferred and ended.
 #[derive(Default)]
 pub struct HiddenBatches {
     hidden: Vec<(u32, WaiterId)>,
@@ -135,7 +135,7 @@ impl HiddenBatches {
         self.hidden.push((partition, waiter));
     }
 
-    /// As a driver does it: only what lies at or below the applied index is ended.
+    /// Like the driver, ends only messages at or below the applied index.
     pub fn end(&mut self, cluster: &mut Cluster, which: prop::sample::Index, end: HiddenEnd) {
         let applied = cluster.machine.applied().map(|applied| applied.index);
         let known = self.hidden.iter().filter_map(|(partition, waiter)| Some((*partition, cluster.handle(*waiter)?)));

@@ -1,8 +1,8 @@
-//! Goal: the sequencer keeps its promises, whatever the order of sends, duplicates, refusals, applies and elections.
+//! Goal: the sequencer's guarantees hold for any order of sends, duplicates, rejections, applies and elections.
 //!
-//! Method: scenarios, and random interleavings against a small cluster of one: a log, the real judge as append hook, and
-//! the real state machine. Checked: every waiter is answered exactly once, what was promised is where it was promised,
-//! no sequence of a producer is stored twice, sequences are stored in order.
+//! Method: scenarios and random interleavings against a single-node cluster. Checked: every waiter gets exactly one
+//! reply, acknowledged batches are at their acknowledged position, and each producer's sequences are stored once and in
+//! order.
 
 mod cluster;
 mod hidden;
@@ -88,22 +88,22 @@ fn duplicates_get_the_originals_offset_and_ack_point() {
 #[test]
 fn sequences_are_judged_as_kafka_does() {
     let cases = [
-        // What comes behind a gap is out of order when it comes again: what is missing may be on its way.
+        // A batch after a gap is out of order only on its retry, because the missing batch may be in flight.
         ((7, 1, 8), Some(ProduceRefusal::NotLeading)),
         ((7, 1, 8), Some(ProduceRefusal::OutOfOrderSequence { found: 8, last: 6 })),
         ((7, 1, 9), Some(ProduceRefusal::NotLeading)),
         ((7, 1, 9), Some(ProduceRefusal::OutOfOrderSequence { found: 9, last: 6 })),
-        // Remembered as long as it is in flight, and no longer than five batches after. Kafka 4.4.0 responds with 45 then.
+        // A batch stays in the window while in flight and for five more batches. After that Kafka 4.4.0 responds with 45.
         ((7, 1, 0), Some(ProduceRefusal::OutOfOrderSequence { found: 0, last: 6 })),
         ((7, 0, 7), Some(ProduceRefusal::StaleEpoch { found: ProducerEpoch(0), current: ProducerEpoch(1) })),
         ((7, 2, 5), Some(ProduceRefusal::NotLeading)),
         ((7, 2, 5), Some(ProduceRefusal::OutOfOrderSequence { found: 5, last: -1 })),
         ((7, 2, 0), None),
-        // An unknown producer may begin anywhere, but only when it comes again: see the next tests.
+        // An unknown producer may start at any sequence, but only on a retry; see the next tests.
         ((8, 0, 55), Some(ProduceRefusal::NotLeading)),
         ((8, 0, 55), None),
     ];
-    // Once against what is in flight, once against what was loaded from the state.
+    // Once against batches in flight, once against the loaded state.
     for is_in_flight in [true, false] {
         let mut cluster = Cluster::leading();
         for sequence in 0..7 {
@@ -153,7 +153,7 @@ fn a_refusal_ends_the_run_and_a_new_one_goes_on() {
     let queued = cluster.submit(0, Some((7, 0, 3)), 1, SYNC);
     cluster.deliver(true);
     cluster.deliver(false);
-    // The third entry lies in the log, but does not count.
+    // The third entry is in the log, but is skipped.
     cluster.deliver(true);
     assert_eq!(cluster.base_offset(waiters[0]), Some(0));
     for waiter in [waiters[1], waiters[2], queued] {
@@ -173,7 +173,7 @@ fn the_second_batch_of_an_unknown_producer_waits_for_the_retry_of_the_first() {
     cluster.propose();
     cluster.deliver(false);
     assert_eq!(cluster.refusal(first), Some(ProduceRefusal::Unknown));
-    // It was on its way already when the first was refused.
+    // It was already in flight when the first was rejected.
     let second = cluster.submit(0, Some((7, 0, 1)), 1, ASYNC);
     cluster.settle();
     assert_eq!(cluster.refusal(second), Some(ProduceRefusal::NotLeading));
@@ -218,14 +218,14 @@ fn without_sequence_1(durability: Durability) -> Cluster {
 fn after_a_loss_the_first_batches_may_be_ahead_in_async_modes_only() {
     for (durability, is_allowed) in [(ASYNC, true), (SYNC, false)] {
         let mut cluster = without_sequence_1(durability);
-        // Sequence 3 was acknowledged and is lost, too; 2 and 4 had no answer.
+        // Sequence 3 was acknowledged and is lost too; 2 and 4 were not acknowledged.
         let attempts = [2, 2, 4, 4, 5, 6, 7].map(|sequence| cluster.submit(0, Some((7, 0, sequence)), 1, durability));
         let gap = [9, 9].map(|sequence| cluster.submit(0, Some((7, 0, sequence)), 1, durability));
         cluster.settle();
         let expected = [None, Some(1), None, Some(2), Some(3), Some(4), Some(5)];
         let expected = if is_allowed { expected } else { [None; 7] };
         assert_eq!(attempts.map(|waiter| cluster.base_offset(waiter)), expected, "{durability}");
-        assert_eq!(gap.map(|waiter| cluster.base_offset(waiter)), [None, None], "nothing before it was under way then");
+        assert_eq!(gap.map(|waiter| cluster.base_offset(waiter)), [None, None], "nothing before it was in flight then");
         assert_eq!(cluster.ahead, if is_allowed { 2 } else { 0 });
     }
 }
@@ -256,7 +256,7 @@ fn a_sequence_gap_depends_on_the_topic_and_not_on_the_stamped_durability() {
     assert_eq!(retries.map(|waiter| cluster.base_offset(waiter)), [None, Some(1)]);
 }
 
-/// Found by the chaos run: Raft refused the entry with the batch that was taken ahead, and its retry was out of order for good.
+/// Found by a chaos run: Raft rejected the entry with a batch accepted after a gap, and its retry stayed out of order.
 #[test]
 fn a_batch_that_was_taken_ahead_and_not_kept_may_come_again() {
     let mut cluster = without_sequence_1(ASYNC);
@@ -270,7 +270,7 @@ fn a_batch_that_was_taken_ahead_and_not_kept_may_come_again() {
     let retried = [2, 3].map(|sequence| cluster.submit(0, Some((7, 0, sequence)), 1, ASYNC));
     cluster.settle();
     assert_eq!(retried.map(|waiter| cluster.base_offset(waiter)), [1, 2].map(Some));
-    // Kept now: the next gap is one, when all that was under way has come.
+    // Now it is stored. Once all batches in flight have arrived, the next gap is an error.
     for sequence in [4, 5, 6] {
         cluster.submit(0, Some((7, 0, sequence)), 1, ASYNC);
     }
@@ -285,20 +285,20 @@ fn a_later_batch_of_the_pipeline_is_never_taken_for_the_first_one() {
     cluster.submit(0, Some((7, 0, 0)), 1, ASYNC);
     cluster.settle();
     cluster.fail_over(0);
-    // Sequence 5 was refused before this node led; 6 and 7 were on their way behind it.
+    // Sequence 5 was rejected before this node became leader; 6 and 7 were in flight behind it.
     for sequence in [6, 7] {
         let waiter = cluster.submit(0, Some((7, 0, sequence)), 1, ASYNC);
         cluster.settle();
         assert!(cluster.refusal(waiter).is_some(), "{sequence}");
     }
-    // The producer sends all again, in order, until all are taken.
+    // The producer resends in order until all are accepted.
     let first_round = [5, 6, 7].map(|sequence| cluster.submit(0, Some((7, 0, sequence)), 1, ASYNC));
     cluster.settle();
     assert!(first_round.iter().all(|waiter| cluster.refusal(*waiter).is_some()));
     let second_round = [5, 6, 7].map(|sequence| cluster.submit(0, Some((7, 0, sequence)), 1, ASYNC));
     cluster.settle();
     assert_eq!(second_round.map(|waiter| cluster.base_offset(waiter)), [1, 2, 3].map(Some));
-    // What lies in the gap was kept nowhere: it is never answered as a duplicate.
+    // Sequences in the gap were never stored, so they are never acknowledged as duplicates.
     let lost = cluster.submit(0, Some((7, 0, 1)), 1, ASYNC);
     cluster.settle();
     assert!(matches!(cluster.refusal(lost), Some(ProduceRefusal::OutOfOrderSequence { .. })));
@@ -344,7 +344,7 @@ fn entries_and_bytes_in_flight_are_bounded() {
             Proposal::Barrier(_) => 0,
         })
         .collect();
-    assert!(sizes.iter().all(|slots| *slots == 1), "a large batch travels alone: {sizes:?}");
+    assert!(sizes.iter().all(|slots| *slots == 1), "a large batch gets its own entry: {sizes:?}");
     assert_eq!(sizes.len(), 17, "2 small ones and 15 of 1 MiB fit 16 MiB");
     cluster.settle();
     assert_eq!(cluster.answers.len(), 23);
@@ -385,7 +385,7 @@ enum Step {
         partition: u32,
         count: u32,
     },
-    /// The producer's next batch, or one again that it has sent (`back` batches ago).
+    /// The producer's next batch, or a resend of the one from `back` batches ago.
     Send {
         producer: usize,
         partition: u32,
@@ -403,7 +403,7 @@ enum Step {
         partition: u32,
         reason: HiddenReason,
     },
-    /// One of the hidden batches that are applied, or were and are lost, ends or tries to.
+    /// Tries to end a deferred message that is applied, or was and is now lost.
     End {
         which: prop::sample::Index,
         end: HiddenEnd,
@@ -428,7 +428,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// A well-behaved producer: it sends the next batch once, and again in order what was refused or is unknown.
+/// A well-behaved producer: it sends each batch once, and resends in order after a rejection or unknown outcome.
 #[derive(Default)]
 struct Producer {
     /// Per partition: base sequence, count, and the waiter of the last attempt.
@@ -438,7 +438,7 @@ struct Producer {
 impl Producer {
     fn send(&mut self, cluster: &mut Cluster, id: i64, (partition, back, count): (u32, usize, u32)) {
         let sent = self.sent.entry(partition).or_default();
-        // What has failed is retried first, with everything after it, as a Kafka producer does.
+        // A failed batch is retried first, with all later ones, as in a Kafka producer.
         if let Some(failed) = sent.iter().position(|(.., waiter)| cluster.has_failed(*waiter)) {
             for (sequence, count, waiter) in &mut sent[failed..] {
                 *waiter = cluster.submit(partition, Some((id, 0, *sequence)), *count, SYNC);
@@ -478,7 +478,7 @@ fn run(steps: &[Step]) {
     }
     cluster.settle();
     let waiters: Vec<_> = (0..cluster.next_waiter).map(WaiterId).collect();
-    assert_eq!(cluster.answers.keys().copied().collect::<Vec<_>>(), waiters, "every waiter is answered exactly once");
+    assert_eq!(cluster.answers.keys().copied().collect::<Vec<_>>(), waiters, "every waiter gets exactly one reply");
     check_promises(&cluster);
     for partition in 0..PARTITIONS {
         check_sequences(&cluster, partition);
@@ -486,9 +486,9 @@ fn run(steps: &[Step]) {
     hidden.check(&cluster);
 }
 
-/// Whoever was told to wait for an index that this term kept, or that it is done, finds the batch there.
+/// Every batch that was acknowledged, or assigned an index that survived, is stored there.
 fn check_promises(cluster: &Cluster) {
-    // A batch of one record may have become part of its neighbour's.
+    // A single-record batch may have been merged into its neighbour.
     let stored: Vec<_> = (0..PARTITIONS).flat_map(|partition| cluster.offsets(partition)).collect();
     let references: Vec<_> = (0..PARTITIONS).flat_map(|partition| cluster.references(partition)).collect();
     for (waiter, answer) in &cluster.answers {
@@ -496,7 +496,7 @@ fn check_promises(cluster: &Cluster) {
             Answer::Refused(ProduceRefusal::Unknown | ProduceRefusal::NotLeading) => {}
             Answer::Refused(ProduceRefusal::OutOfOrderSequence { .. }) => {}
             Answer::Refused(ProduceRefusal::NoSuchHidden | ProduceRefusal::EndedOtherwise) => {}
-            // Checked with what was hidden.
+            // Checked with the deferred messages.
             Answer::Done(produced) | Answer::WaitFor { produced, .. } if produced.base_offset == NO_OFFSET => {}
             Answer::Refused(refusal) => panic!("{waiter:?}: {refusal}"),
             Answer::Done(produced) => {

@@ -1,4 +1,4 @@
-//! A driver for tests: it owns the clock and the log, and checks that no request is answered twice.
+//! A test driver that owns the clock and the log, and checks that no request gets two responses.
 
 use std::collections::BTreeMap;
 
@@ -126,9 +126,9 @@ impl World {
     pub fn on(&mut self, event: Event) {
         let out = self.machine.on(event, self.now);
         for reply in out.replies {
-            assert!(reply.to.0 <= self.asked, "{:?} was never asked", reply.to);
+            assert!(reply.to.0 <= self.asked, "{:?} was never requested", reply.to);
             let again = self.replies.insert(reply.to, reply.body);
-            assert_eq!(again, None, "{:?} is answered twice", reply.to);
+            assert_eq!(again, None, "{:?} got two responses", reply.to);
         }
         self.deadline = out.next_deadline_ms;
         self.waiting.extend(out.proposals);
@@ -160,10 +160,10 @@ impl World {
         self.now = end;
     }
 
-    /// Another node takes over: a new machine that knows only what was committed.
+    /// Fails over to a new machine that has only the committed state.
     pub fn fail_over(&mut self) {
         self.on(Event::Resign);
-        assert_eq!(self.replies.len() as u64, self.asked, "who resigns answers everybody");
+        assert_eq!(self.replies.len() as u64, self.asked, "a resigning leader responds to every request");
         self.waiting.clear();
         self.machine = GroupMachine::new(self.config.clone());
         for command in &self.committed {
@@ -199,13 +199,13 @@ impl World {
         }
     }
 
-    /// OffsetDelete of the test's partition, as one of a topic of this name.
+    /// OffsetDelete for the test's partition, under this topic name.
     pub fn ask_delete_offsets(&mut self, topic: &str) -> RequestId {
         let request = OffsetDeleteRequest { group: group(), partitions: vec![(topic.to_owned(), partition())] };
         self.ask(|reply_to| Event::DeleteOffsets { reply_to, request })
     }
 
-    /// The same where the log commits at once.
+    /// The same, with an immediate commit.
     pub fn delete_offsets(&mut self, topic: &str) -> Result<OffsetResults, GroupError> {
         let to = self.ask_delete_offsets(topic);
         match &self.replies[&to] {

@@ -1,4 +1,4 @@
-//! ACLs of the broker in memory.
+//! ACLs of the fake broker.
 
 use duolog_broker::BrokerError;
 use duolog_broker::api::{AccessApi, ItemResult};

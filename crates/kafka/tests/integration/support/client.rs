@@ -1,4 +1,4 @@
-//! A server on a real socket, and a client made of kafka-protocol's encoders.
+//! A test server on a real socket, and a client built on kafka-protocol's encoders.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 
 use super::FakeBroker;
 
-/// A server on a port of its own, stopped and awaited by [`TestServer::stop`].
+/// A server on its own port, stopped and awaited by [`TestServer::stop`].
 pub struct TestServer {
     pub port: u16,
     pub metrics: Arc<KafkaMetrics>,
@@ -61,7 +61,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Sends a request; gives its correlation id.
+    /// Sends a request and returns its correlation id.
     pub async fn send<R: Request>(&mut self, version: i16, request: &R) -> i32 {
         let correlation_id = self.next_correlation_id;
         self.next_correlation_id += 1;
@@ -69,7 +69,7 @@ impl Client {
         correlation_id
     }
 
-    /// Receives the next answer: correlation id and what follows the length.
+    /// Receives the next response, without its length prefix.
     pub async fn receive(&mut self) -> Option<Bytes> {
         let length = self.stream.read_i32().await.ok()?;
         let mut body = vec![0; length as usize];
@@ -77,9 +77,9 @@ impl Client {
         Some(Bytes::from(body))
     }
 
-    /// Receives the answer to a request of this type, which must leave no byte over.
+    /// Receives and decodes the response to a request of this type. No bytes may remain.
     pub async fn receive_as<R: Request>(&mut self, version: i16) -> (i32, R::Response) {
-        let mut body = self.receive().await.expect("the server answers");
+        let mut body = self.receive().await.expect("the server responds");
         let header = ResponseHeader::decode(&mut body, R::Response::header_version(version)).unwrap();
         let response = R::Response::decode(&mut body, version).unwrap();
         assert!(!body.has_remaining(), "{} bytes are left over", body.remaining());

@@ -1,4 +1,4 @@
-//! What a fetch finds in the broker in memory.
+//! Fetch implementation of the fake broker.
 
 use duolog_broker::BrokerError;
 use duolog_broker::api::{EpochEnd, Fetch, FetchPartition, Fetched, ItemResult};

@@ -1,4 +1,4 @@
-//! A broker in memory, and in [`client`] a server and a client.
+//! An in-memory fake broker. [`client`] has the test server and client.
 
 mod access;
 mod client;
@@ -31,7 +31,7 @@ use tokio::sync::{Notify, Semaphore};
 pub use client::{Client, TestServer, frame};
 use samples::{check_generation, elsewhere};
 
-/// More partitions than this are refused: a request that asks for a billion of them must not fill the memory.
+/// Partition limit, so that a request for a billion partitions does not exhaust memory.
 const PARTITIONS_MAX: i32 = 1_000;
 
 /// A topic and the record sets of its partitions; one record set counts as one offset.
@@ -53,14 +53,14 @@ struct State {
     acls: BTreeSet<Acl>,
 }
 
-/// Node 0 of three, all topics led here, except those whose name begins with "elsewhere": node 2 leads them.
+/// Node 0 of three. It leads all topics except those named "elsewhere…", which node 2 leads.
 #[derive(Clone)]
 pub struct FakeBroker {
     state: Arc<Mutex<State>>,
     appended: Arc<Notify>,
-    /// A produce is acknowledged, and a commit of offsets done, when it gets a permit.
+    /// A produce or an offset commit completes once it gets a permit.
     pub acks: Arc<Semaphore>,
-    /// Whether it leads for sure: every acknowledgement rests on it.
+    /// Whether the leader lease is valid. Every acknowledgement depends on it.
     pub leads: Arc<AtomicBool>,
 }
 
@@ -84,12 +84,12 @@ impl FakeBroker {
         self.state.lock().enqueued.clone()
     }
 
-    /// JoinGroup requests as they came.
+    /// Received JoinGroup requests.
     pub fn joins(&self) -> Vec<JoinRequest> {
         self.state.lock().joins.clone()
     }
 
-    /// How many LeaveGroup requests came.
+    /// Number of LeaveGroup requests received.
     pub fn leaves(&self) -> usize {
         self.state.lock().leaves
     }
@@ -165,7 +165,7 @@ impl BrokerApi for FakeBroker {
         }
     }
 
-    /// Only this node does.
+    /// Only this node is reachable.
     fn answers(&self, node: NodeId) -> bool {
         node != NodeId(2)
     }
@@ -371,7 +371,7 @@ impl BrokerApi for FakeBroker {
         if group_id == "lost" { Err(BrokerError::CoordinatorNotAvailable) } else { Ok(node(2)) }
     }
 
-    /// In group "waiting" the answer never comes.
+    /// Never responds for group "waiting".
     async fn join_group(&self, request: JoinRequest, share: Option<Admission>) -> Result<JoinReply, JoinRefusal> {
         self.state.lock().joins.push(request.clone());
         drop(share);
@@ -528,7 +528,7 @@ impl BrokerApi for FakeBroker {
         })
     }
 
-    /// The preferred leader of partition 0 leads, that of partition 1 takes over, that of partition 2 is gone.
+    /// The preferred leader of partition 0 already leads, that of 1 takes over, and that of 2 is unavailable.
     async fn elect_leaders(
         &self,
         partitions: Vec<(TopicRef, i32)>,
@@ -557,7 +557,7 @@ impl BrokerApi for FakeBroker {
         })
     }
 
-    /// Two groups: "g" of one member, and "offsets" that has none.
+    /// Two groups: "g" with one member and "offsets" with none.
     async fn list_groups(&self) -> ItemResult<Vec<GroupListing>> {
         Ok(samples::group_listings())
     }

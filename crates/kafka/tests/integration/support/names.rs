@@ -1,4 +1,4 @@
-//! Names as kafka-protocol has them.
+//! Constructors for kafka-protocol's name types.
 
 use kafka_protocol::messages::{GroupId, TopicName};
 use kafka_protocol::protocol::StrBytes;

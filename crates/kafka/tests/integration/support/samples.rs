@@ -1,4 +1,4 @@
-//! What the fake broker tells of its groups.
+//! Sample consumer group data of the fake broker.
 
 use bytes::Bytes;
 use duolog_broker::BrokerError;
@@ -6,7 +6,7 @@ use duolog_broker::api::{
     GroupDescription, GroupError, GroupId, GroupListing, InstanceId, ItemResult, MemberDescription, MemberId, Phase,
 };
 
-/// Groups whose name begins with "elsewhere" are coordinated there; the coordinator of "loading" is not ready yet, "lost" has none.
+/// Groups named "elsewhere…" have a remote coordinator. The coordinator of "loading" is not ready, and "lost" has none.
 pub(super) fn elsewhere(group: &GroupId) -> ItemResult<()> {
     match group.0.as_str() {
         "loading" => Err(BrokerError::CoordinatorLoading),
@@ -22,7 +22,7 @@ pub(super) fn check_generation(group: &GroupId, generation: i32) -> ItemResult<(
     if generation == 5 { Ok(()) } else { Err(GroupError::IllegalGeneration.into()) }
 }
 
-/// Of every group.
+/// Listings of all groups.
 pub(super) fn group_listings() -> Vec<GroupListing> {
     let listing = |group: &str, protocol_type: &str, phase| GroupListing {
         group: GroupId(group.to_owned()),
@@ -32,7 +32,7 @@ pub(super) fn group_listings() -> Vec<GroupListing> {
     vec![listing("g", "consumer", Phase::Stable), listing("offsets", "", Phase::Empty)]
 }
 
-/// Of a group with one member.
+/// Description of a group with one member.
 pub(super) fn group_description(group: GroupId) -> GroupDescription {
     let member = MemberDescription {
         member_id: MemberId("m-1".to_owned()),

@@ -1,4 +1,4 @@
-//! What the tests of this crate share: arbitrary records and batches made of them.
+//! Shared test helpers: arbitrary records and batches.
 
 use bytes::Bytes;
 use duolog_record::{
@@ -66,7 +66,7 @@ pub fn stamped(codec: Compression, timestamps: &[i64]) -> RecordBatch {
     filled(BatchBuilder::new().compression(codec), &records)
 }
 
-/// Validates for a topic that demands nothing.
+/// Validates with the default rules, which have no constraints.
 pub fn validate(bytes: Bytes) -> Result<RecordBatch, BatchError> {
     validate_produced(bytes, &ValidationRules::default())
 }

@@ -1,4 +1,4 @@
-//! Damage on a node's simulated disk.
+//! Corruption of a node's simulated disk.
 
 use std::path::{Path, PathBuf};
 
@@ -12,9 +12,9 @@ pub fn sealed_segment(nodes: &Nodes, id: u64) -> PathBuf {
     segments.into_iter().filter(|segment| segment.role == SegmentRole::Sealed).nth(1).expect("several segments").path
 }
 
-/// Flips bits of two entries in the middle: in a body, and the index in a header. Gives the file as it was.
+/// Flips bits of two middle entries: in a body, and in a header's index. Returns the original file.
 pub fn damage(nodes: &Nodes, id: u64, path: &Path) -> Vec<u8> {
-    /// Of an entry, in byte 9; marks and votes lie between entries.
+    /// The type of an entry, in byte 9. Marks and votes are stored between entries.
     const ENTRY: u8 = 2;
     let whole = nodes.disk(id).file(path);
     let is_entry = |at: &usize| whole[*at..].starts_with(b"DLOG") && whole[at + 9] == ENTRY;

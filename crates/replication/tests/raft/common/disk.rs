@@ -1,4 +1,4 @@
-//! A simulated disk with two gates: writes and flushes can be held back, and counted. And it can say that it is full.
+//! A simulated disk that can block and count writes and flushes, and can report that it is full.
 
 use std::io;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use duolog_commit_log::{DiskFile, DiskHook, DiskUsage, HookedDisk, SimDisk};
 use parking_lot::{Condvar, Mutex};
 
-/// What may be held back.
+/// An operation that can be blocked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Door {
     Write,
@@ -34,7 +34,7 @@ impl Gate {
         self.set(door, false);
     }
 
-    /// What the disk says that is free from now on; `None`: what is.
+    /// Overrides the reported free bytes; `None` restores the real value.
     pub fn set_free_bytes(&self, free_bytes: Option<u64>) {
         self.0.0.lock().free_bytes = free_bytes;
     }
@@ -62,12 +62,12 @@ impl Gate {
         state.waiting -= 1;
     }
 
-    /// Blocks until somebody stands before a held door.
+    /// Waits until an operation is blocked at the gate.
     pub fn wait_until_somebody_waits(&self) {
         let mut state = self.0.0.lock();
         while state.waiting == 0 {
             let waited = self.0.1.wait_for(&mut state, super::nodes::PATIENCE);
-            assert!(!waited.timed_out(), "nobody came to the gate");
+            assert!(!waited.timed_out(), "no operation reached the gate");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! One proxy for each pair of nodes, so that a call of one node to another can be cut off without the reverse.
+//! One proxy per ordered pair of nodes, for one-way network partitions.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -11,7 +11,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
-/// A link of `from` to `to`.
+/// The link from `from` to `to`.
 struct Link {
     port: u16,
     is_cut: watch::Sender<bool>,
@@ -19,7 +19,7 @@ struct Link {
     delay: watch::Sender<Duration>,
     /// Attempts to connect while it was cut.
     refused: watch::Sender<u64>,
-    /// Connections that are open; each holds one.
+    /// Each open connection holds one reference.
     open: Arc<()>,
 }
 
@@ -60,7 +60,7 @@ impl Links {
         self.0[&(from, to)].port
     }
 
-    /// `from` cannot call `to` any more; calls under way are broken when this returns.
+    /// Cuts the link from `from` to `to`. In-flight requests have failed when this returns.
     pub fn cut(&self, from: u64, to: u64) {
         let link = &self.0[&(from, to)];
         link.is_cut.send_replace(true);
@@ -69,12 +69,12 @@ impl Links {
         }
     }
 
-    /// Nothing comes through the connections that `from` makes to `to` from now on, and nothing says so.
+    /// Silently drops all traffic on the connections from `from` to `to`.
     pub fn silence(&self, from: u64, to: u64) {
         self.0[&(from, to)].is_silent.send_replace(true);
     }
 
-    /// The nodes lie in different places from now on, for new connections: whatever one sends is so long on its way.
+    /// Adds this one-way latency to all new connections.
     pub fn part(&self, delay: Duration) {
         for link in self.0.values() {
             link.delay.send_replace(delay);
@@ -85,7 +85,7 @@ impl Links {
         self.0[&(from, to)].is_cut.send_replace(false);
     }
 
-    /// Neither calls nor is called.
+    /// Cuts all links of a node, in both directions.
     pub fn isolate(&self, node: u64) {
         self.each_link_of(node, Self::cut);
     }
@@ -114,7 +114,7 @@ async fn serve(
 ) {
     loop {
         let Ok((mut near, _)) = listener.accept().await else { return };
-        // Held before the look, so that whoever cuts the link sees it.
+        // Taken before the check, so that a concurrent cut sees it.
         let held = open.clone();
         if *is_cut.borrow() {
             refused.send_modify(|count| *count += 1);

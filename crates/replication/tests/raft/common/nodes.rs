@@ -1,4 +1,4 @@
-//! The nodes: started, stopped, killed, robbed of power.
+//! In-process test nodes that can be started, stopped, killed and powered off.
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
@@ -28,14 +28,14 @@ use super::state::{NoTap, Recorder};
 
 /// The broker group that most tests use.
 pub const GROUP: BrokerGroupId = BrokerGroupId::SYSTEM;
-/// How long a condition may take on a busy machine.
+/// Timeout for a condition, allowing for a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 const LOOK_INTERVAL: Duration = Duration::from_millis(2);
-/// Nodes that may be started; the first three are members from the beginning.
+/// Number of nodes that may be started. The first three are the initial members.
 const NODES: [u64; 4] = [1, 2, 3, 4];
 const MEMBERS: [u64; 3] = [1, 2, 3];
 
-/// What the nodes are started with.
+/// Node settings.
 #[derive(Clone)]
 pub struct Settings {
     pub broker_groups: u32,
@@ -63,7 +63,7 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Slow to elect: for what must happen before anybody else stands.
+    /// Long election timeouts, for steps that must complete before an election.
     pub fn patient() -> Self {
         let times =
             RaftTimes { heartbeat_interval_ms: 50, election_timeout_min_ms: 2_000, election_timeout_max_ms: 2_500 };
@@ -90,25 +90,25 @@ struct Node {
     boot: u32,
 }
 
-/// Who led, as the nodes saw it.
+/// The leaders that the nodes observed.
 pub type Elections = Arc<Mutex<Vec<(u64, Leadership)>>>;
-/// What a proposal comes to.
+/// The outcome of a proposal.
 pub type Answer = oneshot::Receiver<ClientWriteResult<TypeConfig>>;
 
 /// The nodes of a test, by id from 1.
 pub struct Nodes {
     pub links: Links,
     pub runtime: Runtime,
-    /// For the nodes that are started from now on.
+    /// Applies to nodes started later.
     pub hooks: Hooks,
-    /// Whom the config of each of them names, apart from itself.
+    /// The other nodes that each node's config lists.
     pub listed: Vec<u64>,
     settings: Settings,
     nodes: BTreeMap<u64, Node>,
     _root: tempfile::TempDir,
 }
 
-/// A port below those that the kernel gives to outgoing connections, so that it stays free while its node is down.
+/// A port below the ephemeral range, so that it stays free while its node is down.
 fn free_port() -> u16 {
     const FIRST: u16 = 10_000;
     const COUNT: u16 = 20_000;
@@ -128,17 +128,17 @@ pub fn body(text: &str, bytes: usize) -> Bytes {
     if body.len() < bytes {
         body.push(0);
     }
-    // No zeros: what a power loss takes back reads as zeros.
+    // Avoid zeros, because data lost in a power loss reads as zeros.
     body.resize(bytes.max(body.len()), 0xee);
     body.into()
 }
 
-/// An operator's call.
+/// Sends an admin request.
 pub fn ask(nodes: &Nodes, id: u64, request: &AdminRequest) -> AdminReply {
     nodes.runtime.block_on(call(&nodes.address(id), request)).unwrap()
 }
 
-/// Waits until a node is known, and gives what it announced.
+/// Waits until a node has announced itself, and returns the announcement.
 pub fn announced(nodes: &Nodes, id: u64) -> Member {
     nodes.until("the node announces itself", || match ask(nodes, 1, &AdminRequest::Announced { node: id }) {
         AdminReply::Announced { member } => member,
@@ -224,7 +224,7 @@ impl Nodes {
         }
     }
 
-    /// Starts a node, or says why it refuses to.
+    /// Starts a node, or returns its startup error.
     pub fn try_start(&mut self, id: u64) -> Result<(), StartError> {
         let deadline = Instant::now() + PATIENCE;
         loop {
@@ -235,7 +235,7 @@ impl Nodes {
             };
             let factory = Arc::new(self.nodes[&id].recorder.clone());
             match Cluster::start_with(self.options(id), factory, |_| Arc::new(NoTap), hooks) {
-                // The process before it has not let go yet.
+                // The previous instance has not released its resources yet.
                 Err(StartError::Listen { .. } | StartError::InUse(_)) if Instant::now() < deadline => {
                     std::thread::sleep(LOOK_INTERVAL);
                 }
@@ -256,12 +256,12 @@ impl Nodes {
         self.nodes.get_mut(&id).expect("one of the test's nodes")
     }
 
-    /// As kill -9: what was written stays.
+    /// Simulates `kill -9`: written data survives.
     pub fn kill(&mut self, id: u64) {
         self.end(id, SimDisk::kill);
     }
 
-    /// What was not flushed is lost or not, page by page; the machine boots anew.
+    /// Simulates a power loss and a reboot. Each unflushed page may be lost.
     pub fn lose_power(&mut self, id: u64, seed: u64) {
         self.end(id, |disk| disk.power_loss(seed));
         self.node_mut(id).boot += 1;
@@ -272,7 +272,7 @@ impl Nodes {
         let Some(running) = node.running.take() else { return };
         testing::kill(&running);
         end(&node.disk);
-        // What stood before a gate finds the disk gone.
+        // I/O that was blocked at a gate now fails.
         node.gate.release(Door::Write);
         node.gate.release(Door::Flush);
     }
@@ -284,7 +284,7 @@ impl Nodes {
         node.disk.kill();
     }
 
-    /// The node's data is gone, as after a new disk.
+    /// Wipes the node's data, as after a disk replacement.
     pub fn empty(&mut self, id: u64) {
         let node = self.node_mut(id);
         assert!(node.running.is_none());
@@ -292,7 +292,7 @@ impl Nodes {
         node.disk = SimDisk::new();
     }
 
-    /// The machine was started again.
+    /// Simulates a reboot.
     pub fn reboot(&mut self, id: u64) {
         self.node_mut(id).boot += 1;
     }
@@ -325,24 +325,24 @@ impl Nodes {
         format!("127.0.0.1:{}", self.nodes[&id].port)
     }
 
-    /// Ids of the nodes that run.
+    /// Ids of the running nodes.
     pub fn running(&self) -> Vec<u64> {
         self.nodes.iter().filter(|(_, node)| node.running.is_some()).map(|(id, _)| *id).collect()
     }
 
-    /// The nodes that run, without one.
+    /// The running nodes except one.
     pub fn others(&self, id: u64) -> Vec<u64> {
         self.running().into_iter().filter(|other| *other != id).collect()
     }
 
-    /// Waits until there is something.
+    /// Polls until the closure returns a value.
     pub fn until<T>(&self, what: &str, mut look: impl FnMut() -> Option<T>) -> T {
         let deadline = Instant::now() + PATIENCE;
         loop {
             if let Some(found) = look() {
                 return found;
             }
-            assert!(Instant::now() < deadline, "waited in vain: {what}\n{}", self.describe());
+            assert!(Instant::now() < deadline, "timed out waiting for: {what}\n{}", self.describe());
             std::thread::sleep(LOOK_INTERVAL);
         }
     }
@@ -379,7 +379,7 @@ impl Nodes {
 
     /// Waits for leaders of these groups: group `i` led by the `i`-th.
     pub fn until_led_by(&self, leaders: &[u64]) {
-        self.until_true("leaders in their places", || {
+        self.until_true("preferred leaders", || {
             (0..).zip(leaders).all(|(group, leader)| self.leader_of(BrokerGroupId(group)) == Some(*leader))
         });
     }
@@ -398,12 +398,12 @@ impl Nodes {
         }
     }
 
-    /// The term in which a node leads.
+    /// The term of a leader.
     pub fn term(&self, id: u64) -> u64 {
         self.group(id).leadership().borrow().term.0
     }
 
-    /// Follows who leads from now on.
+    /// Starts recording leader changes.
     pub fn elections(&self) -> Elections {
         let elections = Elections::default();
         for id in self.running() {
@@ -419,7 +419,7 @@ impl Nodes {
         elections
     }
 
-    /// Proposes at a leader without waiting for the answer.
+    /// Proposes at a leader without waiting for the response.
     pub fn propose(&self, leader: u64, body: Bytes, flush: FlushWish) -> Answer {
         let group = self.group(leader);
         let term = group.leadership().borrow().term;
@@ -427,7 +427,8 @@ impl Nodes {
         self.runtime.block_on(group.propose_as(term, proposal)).unwrap()
     }
 
-    /// As [`Nodes::propose`], and waits until it has a place in the leader's log. Nobody else may propose.
+    /// Like [`Nodes::propose`], but waits until the entry is in the leader's log. There must be no concurrent
+    /// proposals.
     pub fn append(&self, leader: u64, body: Bytes, flush: FlushWish) -> (LogIndex, Answer) {
         let log = self.group(leader).log().clone();
         let before = log.last();
@@ -436,7 +437,8 @@ impl Nodes {
         (index, answer)
     }
 
-    /// As [`Nodes::append`] with several texts at once: a leader that is cut off takes something only as long as its lease lasts.
+    /// Like [`Nodes::append`] for several texts at once, because an isolated leader accepts proposals only during its
+    /// lease.
     pub fn append_all(&self, leader: u64, texts: impl Iterator<Item = String>) -> (LogIndex, Vec<Answer>) {
         let log = self.group(leader).log().clone();
         let (_, before) = log.last().expect("a leader has entries");
@@ -448,10 +450,10 @@ impl Nodes {
 
     pub fn answer(&self, answer: Answer) -> Result<(LogIndex, CommandResponse), ProposeError> {
         let answer = self.runtime.block_on(async { tokio::time::timeout(PATIENCE, answer).await });
-        outcome(answer.expect("an answer in time").expect("the core answers"))
+        outcome(answer.expect("a response in time").expect("the core answers"))
     }
 
-    /// Proposes where the leader is, and waits until it is applied there.
+    /// Proposes at the current leader, and waits until it has applied the entry.
     pub fn write(&self, text: &str) -> LogIndex {
         let id = *self.running().first().expect("a node runs");
         let write = self.node(id).propose(GROUP, body(text, 0), FlushWish::Now, Instant::now() + PATIENCE);

@@ -1,4 +1,4 @@
-//! A replicated state that only remembers what was applied, in memory and, when asked to, in a file.
+//! A replicated state that only records the applied entries, in memory and on request in a file.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::disk::{Door, Gate};
 
-/// An applied entry: where, and how its body begins.
+/// An applied entry: its position and the start of its body.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seen {
     pub term: u64,
@@ -36,7 +36,7 @@ impl File {
     }
 }
 
-/// What every state of a node applied, and from what it was opened. Its flushes and checkpoints pass a gate. The last field
+/// Records what each state of a node applied and was opened with. Flushes and checkpoints pass a gate. The last field
 /// is the first log index that the states need.
 #[derive(Clone, Default)]
 pub struct Recorder(Arc<Mutex<BTreeMap<BrokerGroupId, Recorded>>>, Gate, Arc<Mutex<LogIndex>>);
@@ -46,11 +46,11 @@ struct Recorded {
     file: File,
     /// How many entries the state held when it was opened last.
     opened_with: usize,
-    /// How many checkpoints were made since then.
+    /// Number of checkpoints since then.
     checkpoints: u64,
 }
 
-/// As much of a body is kept.
+/// Number of body bytes recorded.
 const TEXT_BYTES_MAX: usize = 24;
 
 /// The text at the beginning of a body.
@@ -65,7 +65,7 @@ impl Recorder {
         *self.2.lock() = index;
     }
 
-    /// Holds back the states' flushes at [`Door::Flush`], and their checkpoints at [`Door::Write`].
+    /// Blocks the states' flushes at [`Door::Flush`], and their checkpoints at [`Door::Write`].
     pub fn gate(&self) -> &Gate {
         &self.1
     }
@@ -84,7 +84,7 @@ impl Recorder {
         self.0.lock()[&group].opened_with
     }
 
-    /// Checkpoints that were made of the state since it was opened: one for each attempt to send it.
+    /// Number of checkpoints since the state was opened: one per attempt to send it.
     pub fn checkpoints(&self, group: BrokerGroupId) -> u64 {
         self.0.lock()[&group].checkpoints
     }
@@ -100,7 +100,7 @@ impl StateFactory for Recorder {
         Ok(Box::new(State { group, path, recorder: self.clone() }))
     }
 
-    /// A recorder of its own: that of the cluster goes on.
+    /// Use a separate recorder, because the cluster's keeps recording.
     fn open_copy(&self, group: BrokerGroupId, dir: &Path) -> io::Result<Box<dyn ReplicatedState>> {
         Self::default().open(group, dir)
     }
@@ -183,12 +183,12 @@ impl StateFiles for State {
     }
 }
 
-/// The state that applies an entry that begins so panics.
+/// Applying an entry with this prefix panics.
 pub const PANIC_APPLIED: &str = "panic when applied";
-/// The core that appends an entry that begins so panics.
+/// Appending an entry with this prefix panics.
 pub const PANIC: &str = "panic";
 
-/// Looks at nothing but [`PANIC`].
+/// Checks only for [`PANIC`].
 pub struct NoTap;
 
 impl EntryTap for NoTap {

@@ -1,4 +1,4 @@
-//! Users and ACLs of the brokers in memory.
+//! Users and ACLs of the fake brokers.
 
 use duolog_broker::api::{AccessApi, ItemResult};
 use duolog_types::{Access, Acl, AclFilter, User, UserType, is_allowed};

@@ -1,4 +1,4 @@
-//! What the front end asks of a broker beside messages: topics, nodes, confirmations. Everything else is not its business.
+//! Broker API of the fake brokers: topics, nodes and lease confirmation. The front end uses nothing else.
 
 use std::sync::atomic::Ordering;
 
@@ -9,7 +9,7 @@ use duolog_types::{ConfigValue, GroupConfig, LeaderEpoch, NodeId, Offset, Timest
 use super::FakeBroker;
 
 fn no_business<T>() -> ItemResult<T> {
-    Err(BrokerError::Unsupported("no business of this front end".to_owned()))
+    Err(BrokerError::Unsupported("not used by this front end".to_owned()))
 }
 
 impl BrokerApi for FakeBroker {

@@ -1,4 +1,4 @@
-//! Messages of the brokers in memory.
+//! Message API of the fake brokers.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

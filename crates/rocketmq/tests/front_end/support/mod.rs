@@ -1,4 +1,4 @@
-//! Brokers in memory that are nodes of one cluster, and in [`server`] front ends and clients.
+//! In-memory fake brokers that form one cluster. [`server`] has the front ends and clients.
 #![allow(dead_code, unused_imports, reason = "each test binary uses its part")]
 
 mod access;
@@ -22,7 +22,7 @@ use tokio::sync::{Notify, mpsc};
 
 pub use server::{Client, Credentials, Node, message, plain, signing, start, start_with, tls};
 
-/// What the nodes of a cluster have in common.
+/// State shared by the cluster's nodes.
 #[derive(Default)]
 pub struct State {
     pub topics: BTreeMap<String, TopicView>,
@@ -33,29 +33,29 @@ pub struct State {
     /// Half and delayed messages.
     pub hidden: Vec<(HiddenHandle, Record)>,
     pub orphans: Vec<Orphan>,
-    /// Half messages that a producer was asked about, and the node that counted it.
+    /// Transaction checks that were sent, with the node that recorded each.
     pub asked: Vec<(NodeId, HiddenHandle)>,
-    /// Where each node takes questions of others.
+    /// Each node's channel for relayed transaction checks.
     pub questions: BTreeMap<NodeId, mpsc::Sender<Question>>,
     pub acknowledged: Vec<Receipt>,
-    /// For how long delivered messages were made invisible.
+    /// Invisible durations set on delivered messages.
     pub invisible_ms: Vec<u64>,
     pub ended: Vec<(HiddenHandle, Resolution)>,
     pub renewed: Vec<(NodeId, String)>,
-    /// The same for clients that said that they end.
+    /// Like `renewed`, for clients that announced their termination.
     pub released: Vec<(NodeId, String)>,
-    /// The connection of each of them.
+    /// The connection of each renewal.
     pub renewed_over: Vec<ConnectionId>,
     pub received: Vec<(NodeId, Receive)>,
     /// Committed offsets by group, topic and partition.
     pub committed: BTreeMap<(GroupId, TopicId, i32), Offset>,
-    /// The node that took each message.
+    /// The node that stored each message.
     pub taken_by: Vec<NodeId>,
     pub users: BTreeMap<String, User>,
     pub acls: Vec<Acl>,
     /// The config of every group.
     pub group_config: GroupConfig,
-    /// The advertised hosts of the nodes from 0 on, where a test needs them.
+    /// Advertised hosts by node id, for tests that need them.
     pub hosts: Vec<String>,
     next: i64,
 }
@@ -66,7 +66,7 @@ pub struct FakeBroker {
     pub id: NodeId,
     pub state: Arc<Mutex<State>>,
     pub changed: Arc<Notify>,
-    /// Whether acknowledgements that rest on a lease hold.
+    /// Whether the leader lease is valid.
     pub leads: Arc<std::sync::atomic::AtomicBool>,
     /// The node that coordinates consumer groups.
     pub coordinator: NodeId,
@@ -111,7 +111,7 @@ impl FakeBroker {
         self
     }
 
-    /// Changes who leads a topic.
+    /// Changes a topic's leaders.
     pub fn lead(&self, topic: &str, leader: Option<u64>) {
         let mut state = self.state.lock();
         for partition in &mut state.topics.get_mut(topic).unwrap().partitions {

@@ -31,7 +31,7 @@ use super::FakeBroker;
 
 pub type Client = MessagingServiceClient<InterceptedService<Channel, Named>>;
 
-/// What a client signs its calls with.
+/// A client's signing credentials.
 #[derive(Debug, Clone, Default)]
 pub struct Credentials {
     user: String,
@@ -72,7 +72,7 @@ impl Credentials {
     }
 }
 
-/// The time as Rust's client writes it.
+/// The time in the Rust client's format.
 fn now() -> String {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
     let (days, seconds) = (since.as_secs() / 86_400, since.as_secs() % 86_400);
@@ -106,7 +106,7 @@ impl Interceptor for Named {
     }
 }
 
-/// A front end on a port of its own.
+/// A front end on its own port.
 pub struct Node {
     pub port: u16,
     pub broker: FakeBroker,
@@ -164,13 +164,13 @@ pub async fn plain(port: u16, id: &str) -> Client {
     client(endpoint.connect().await.unwrap(), id)
 }
 
-/// A client without TLS that signs its calls.
+/// A plaintext client that signs its requests.
 pub async fn signing(port: u16, id: &str, credentials: Credentials) -> Client {
     let endpoint = Endpoint::from_shared(format!("http://127.0.0.1:{port}")).unwrap();
     MessagingServiceClient::with_interceptor(endpoint.connect().await.unwrap(), Named(id.to_owned(), credentials))
 }
 
-/// A client with TLS that takes any certificate.
+/// A TLS client that accepts any certificate.
 pub async fn tls(port: u16, id: &str) -> Client {
     let endpoint = Endpoint::from_shared(format!("http://127.0.0.1:{port}")).unwrap();
     client(endpoint.connect_with_connector(Tls(port)).await.unwrap(), id)

@@ -1,4 +1,4 @@
-//! What clients do wherever a topic's leader is: when leadership moves, they ask again.
+//! Client helpers that find a topic's leader and retry when leadership moves.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 const MOVED: [i16; 2] = [5, 6];
 
 impl Cluster {
-    /// A connection to the leader of a topic, as the first node that answers names it.
+    /// Connects to the topic's leader, according to the first node that responds.
     pub fn leader_client(&self, topic: &str) -> Option<Client> {
         let connect = |id: &u64| Client::connect(self.node(*id).ports.kafka).ok();
         let leader = self.started().iter().find_map(|id| connect(id)?.leader(topic))?;
@@ -19,7 +19,7 @@ impl Cluster {
     /// One record, acks = all.
     pub fn produce(&self, topic: &str, value: &str) -> Produced {
         self.at_leader(topic, |client| {
-            let produced = client.produce(topic, value).expect("an answer to Produce");
+            let produced = client.produce(topic, value).expect("a response to Produce");
             (!MOVED.contains(&produced.error_code)).then_some(produced)
         })
     }

@@ -1,4 +1,4 @@
-//! A minimal Kafka client, blocking, made of kafka-protocol's encoders. Topics have one partition.
+//! A minimal blocking Kafka client built on kafka-protocol's encoders. Topics have one partition.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -26,7 +26,7 @@ const METADATA_VERSION: i16 = 12;
 const PRODUCE_VERSION: i16 = 9;
 const FETCH_VERSION: i16 = 11;
 
-/// An answered produce request.
+/// The result of a produce request.
 #[derive(Debug, Clone, Copy)]
 pub struct Produced {
     pub error_code: i16,
@@ -34,7 +34,7 @@ pub struct Produced {
     pub took: Duration,
 }
 
-/// What a fetch gave.
+/// The result of a fetch.
 #[derive(Debug)]
 pub struct Fetched {
     pub error_code: i16,
@@ -55,7 +55,7 @@ impl Client {
         Ok(Self { stream, next_correlation_id: 0 })
     }
 
-    /// A handle to the same connection, to receive with.
+    /// A second handle to the connection, for receiving.
     fn second(&self) -> Self {
         let stream = self.stream.try_clone().expect("a second handle");
         Self { stream, next_correlation_id: self.next_correlation_id }
@@ -91,13 +91,13 @@ impl Client {
         Ok(response)
     }
 
-    /// One request and its answer.
+    /// Sends a request and returns its response.
     pub fn call<R: Request>(&mut self, version: i16, request: &R) -> io::Result<R::Response> {
         self.send(version, request)?;
         self.receive::<R>(version)
     }
 
-    /// Creates a topic with one partition; panics when it is refused.
+    /// Creates a topic with one partition. Panics if it is rejected.
     pub fn create_topic(&mut self, name: &str, configs: &[(&str, &str)]) {
         let config = |(key, value): &(&str, &str)| {
             CreatableTopicConfig::default().with_name(text(key)).with_value(Some(text(value)))
@@ -108,12 +108,12 @@ impl Client {
             .with_replication_factor(-1)
             .with_configs(configs.iter().map(config).collect());
         let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(20_000);
-        let response = self.call(CREATE_TOPICS_VERSION, &request).expect("an answer to CreateTopics");
+        let response = self.call(CREATE_TOPICS_VERSION, &request).expect("a response to CreateTopics");
         let created = &response.topics[0];
         assert_eq!(created.error_code, 0, "topic {name}: {:?}", created.error_message);
     }
 
-    /// The leader of a topic's partition, as this node knows it; `None` while there is none, and from a node that ends.
+    /// The partition leader according to this node; `None` if there is none or the node is shutting down.
     pub fn leader(&mut self, topic: &str) -> Option<u64> {
         let wanted = MetadataRequestTopic::default().with_name(Some(topic_name(topic)));
         let request = MetadataRequest::default().with_topics(Some(vec![wanted])).with_allow_auto_topic_creation(false);
@@ -129,22 +129,22 @@ impl Client {
         Ok(produced(&response, begin))
     }
 
-    /// One record with these `acks` and this time-out.
+    /// One record with these `acks` and this timeout.
     pub fn produce_with(&mut self, topic: &str, acks: i16, timeout_ms: i32) -> io::Result<Produced> {
         let begin = Instant::now();
         let request = produce_request(topic, "value").with_acks(acks).with_timeout_ms(timeout_ms);
         Ok(produced(&self.call(PRODUCE_VERSION, &request)?, begin))
     }
 
-    /// Whatever is given as records of a partition, acks = all.
+    /// Produces arbitrary bytes as a partition's records, acks = all.
     pub fn produce_records(&mut self, topic: &str, partition: i32, records: Bytes) -> io::Result<Produced> {
         let begin = Instant::now();
         let response = self.call(PRODUCE_VERSION, &produce_request_of(topic, partition, records))?;
         Ok(produced(&response, begin))
     }
 
-    /// Records with the values of a range, one per `interval`, whether the former are answered or not. Answers come in
-    /// order; an answer's time counts from the moment when its record was due.
+    /// Produces one record per `interval` for each value of a range, without waiting for responses. Responses arrive in
+    /// order. Latency is measured from the record's scheduled send time.
     pub fn produce_steadily(&mut self, topic: &str, values: Range<usize>, interval: Duration) -> Vec<Produced> {
         let mut receiver = self.second();
         let begin = Instant::now();
@@ -153,13 +153,13 @@ impl Client {
         std::thread::scope(|scope| {
             let received = scope.spawn(move || -> Vec<Produced> {
                 let answer = |i| {
-                    let response = receiver.receive::<ProduceRequest>(PRODUCE_VERSION).expect("an answer to Produce");
+                    let response = receiver.receive::<ProduceRequest>(PRODUCE_VERSION).expect("a response to Produce");
                     produced(&response, due(i))
                 };
                 (0..count).map(answer).collect()
             });
             for i in 0..count {
-                // The pace, not a condition.
+                // This sleep sets the rate; it does not wait for a condition.
                 std::thread::sleep(due(i).saturating_duration_since(Instant::now()));
                 self.send(PRODUCE_VERSION, &produce_request(topic, &(first + i).to_string()))
                     .expect("the connection stays");
@@ -168,26 +168,25 @@ impl Client {
         })
     }
 
-    /// Records from `offset`, as soon as there are any, else nothing after `wait`.
+    /// Fetches records from `offset`, waiting up to `wait` for any.
     pub fn fetch(&mut self, topic: &str, offset: i64, wait: Duration) -> io::Result<Fetched> {
         let request = fetch_request(topic, offset, wait, 1 << 20);
         let response = self.call(FETCH_VERSION, &request)?;
         fetched(&response, offset)
     }
 
-    /// Asks for as many records as one answer may hold, from the start of a topic.
+    /// Sends a maximum-size fetch from the start of a topic.
     pub fn ask_for_everything(&mut self, topic: &str) -> io::Result<()> {
         self.send(FETCH_VERSION, &fetch_request(topic, 0, Duration::ZERO, i32::MAX))
     }
 
-    /// The answer to the first such request that is not answered yet.
+    /// Receives the response to the oldest such fetch.
     pub fn answer_for_everything(&mut self) -> io::Result<Fetched> {
         let response = self.receive::<FetchRequest>(FETCH_VERSION)?;
         fetched(&response, 0)
     }
 
-    /// Sends records with this value, each in a request of its own, without waiting for answers, until it shall stop. Counts
-    /// the answers.
+    /// Pipelines single-record requests with this value until told to stop. Counts the responses.
     pub fn flood(mut self, topic: &str, value: &str, stop: &AtomicBool, answered: &AtomicUsize) {
         let mut receiver = self.second();
         let sent = AtomicUsize::new(0);
@@ -200,7 +199,7 @@ impl Client {
                         std::thread::yield_now();
                         continue;
                     }
-                    receiver.receive::<ProduceRequest>(PRODUCE_VERSION).expect("an answer to Produce");
+                    receiver.receive::<ProduceRequest>(PRODUCE_VERSION).expect("a response to Produce");
                     received += 1;
                     answered.fetch_add(1, Ordering::Relaxed);
                 }
@@ -218,7 +217,7 @@ impl Client {
     pub fn try_fetch_all(&mut self, topic: &str) -> Result<Vec<String>, i16> {
         let mut values = Vec::new();
         loop {
-            let fetched = self.fetch(topic, values.len() as i64, Duration::ZERO).expect("an answer to Fetch");
+            let fetched = self.fetch(topic, values.len() as i64, Duration::ZERO).expect("a response to Fetch");
             if fetched.error_code != 0 {
                 return Err(fetched.error_code);
             }
@@ -229,7 +228,7 @@ impl Client {
         }
     }
 
-    /// As [`Client::try_fetch_all`], from a node that leads alone.
+    /// Like [`Client::try_fetch_all`], for a single-node cluster.
     pub fn fetch_all(&mut self, topic: &str) -> Vec<String> {
         self.try_fetch_all(topic).unwrap_or_else(|code| panic!("{topic}: error code {code}"))
     }
@@ -262,7 +261,7 @@ fn fetched(response: &FetchResponse, offset: i64) -> io::Result<Fetched> {
     Ok(Fetched { error_code: partition.error_code, high_watermark: partition.high_watermark, values })
 }
 
-/// The stored batches that a fetch gave, whole ones.
+/// The complete stored batches of a fetch.
 fn batches(mut records: Bytes) -> io::Result<Vec<RecordBatch>> {
     let mut batches = Vec::new();
     while let Some(length) = records.get(8..12) {

@@ -16,7 +16,7 @@ const PORT_BASE: u16 = 24_000;
 const PORTS: u16 = 8_000;
 const READY_LIMIT: Duration = Duration::from_secs(60);
 
-/// What the nodes of a cluster have in common.
+/// Settings shared by the nodes of a cluster.
 pub struct Layout {
     pub nodes: u64,
     pub broker_groups: u32,
@@ -51,7 +51,7 @@ impl Cluster {
         cluster
     }
 
-    /// A further node, down, that lists itself and `others`.
+    /// An additional stopped node that lists itself and `others`.
     pub fn add(&mut self, id: u64, others: &[u64]) {
         let ports = free_ports();
         let mut listed: Vec<(u64, Ports)> = others.iter().map(|id| (*id, self.node(*id).ports)).collect();
@@ -83,7 +83,7 @@ impl Cluster {
         Node::new(id, ports, dir, base, self.layout.tables)
     }
 
-    /// Ids of the nodes that were started and not ended by the test.
+    /// Ids of the nodes that the test has started and not stopped.
     pub fn started(&self) -> Vec<u64> {
         self.nodes.iter().filter(|node| node.has_started()).map(|node| node.id).collect()
     }
@@ -96,13 +96,13 @@ impl Cluster {
         self.nodes.iter_mut().find(|node| node.id == id).expect("a node of the cluster")
     }
 
-    /// Waits until every node that runs is ready; fails early when one ends.
+    /// Waits until every running node is ready. Fails early if one exits.
     pub fn wait_ready(&mut self) {
         let nodes = &mut self.nodes;
         wait_for("every running node answers /health with 200", READY_LIMIT, || {
             nodes.iter_mut().all(|node| {
                 let started = node.has_started();
-                assert!(!started || node.is_running(), "node {} has ended by itself", node.id);
+                assert!(!started || node.is_running(), "node {} exited unexpectedly", node.id);
                 !started || node.is_healthy()
             })
         });
@@ -119,10 +119,10 @@ impl Drop for Cluster {
     }
 }
 
-/// Four ports that nobody listens on, and that no other call of this process gives.
+/// Returns four free ports that are unique within this process.
 fn free_ports() -> Ports {
     static NEXT: AtomicU16 = AtomicU16::new(0);
-    // Test processes may run side by side.
+    // Test processes may run concurrently.
     let first = (std::process::id() % 500) as u16 * 16;
     let next = || loop {
         let port = PORT_BASE + (first + NEXT.fetch_add(1, Ordering::Relaxed)) % PORTS;

@@ -1,10 +1,10 @@
-//! A load that goes on while something else happens.
+//! A background produce load.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::Cluster;
 
-/// Ends a load when it is dropped, also by an assertion that fails.
+/// Stops a load on drop, even after a failed assertion.
 pub struct Ending<'a>(pub &'a AtomicBool);
 
 impl Drop for Ending<'_> {
@@ -13,7 +13,7 @@ impl Drop for Ending<'_> {
     }
 }
 
-/// One record after the other, wherever the leader is. Gives the values that were acknowledged.
+/// Produces records sequentially at the current leader. Returns the acknowledged values.
 pub fn produce_until(cluster: &Cluster, topic: &str, stop: &AtomicBool) -> Vec<String> {
     let mut acknowledged = Vec::new();
     let mut client = None;

@@ -17,7 +17,7 @@ pub use node::{BINARY, Node, duolog};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Polls until the condition holds. Panics when it does not in time.
+/// Polls until the condition holds. Panics on timeout.
 pub fn wait_for(what: &str, limit: Duration, mut holds: impl FnMut() -> bool) {
     let end = Instant::now() + limit;
     while !holds() {
@@ -35,8 +35,8 @@ pub fn never_within(what: &str, time: Duration, mut holds: impl FnMut() -> bool)
     }
 }
 
-/// Writes past the test harness, which would hide it.
+/// Prints a line that bypasses the test harness's output capture.
 pub fn show(text: &str) {
-    // Nobody may be listening.
+    // The output may be closed.
     let _ = std::io::stderr().write_all(format!("{text}\n").as_bytes());
 }

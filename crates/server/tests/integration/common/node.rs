@@ -1,6 +1,6 @@
-//! One node: its files, its process, what it answers over HTTP.
+//! A test node: its files, its process and its HTTP API.
 //!
-//! Invariant: only the process that this file started is signalled, and it ends with the value.
+//! Invariant: only the process started here is signalled, and it is killed on drop.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{Read, Write};
@@ -51,7 +51,7 @@ impl Node {
         fs::write(self.config(), format!("{}\n{tables}\n", self.base)).expect("node.toml");
     }
 
-    /// The machine was booted again, as far as the node can see.
+    /// Simulates a reboot by changing the boot id.
     pub fn set_boot(&self, boot_id: &str) {
         fs::write(self.dir.join("boot_id"), boot_id).expect("the boot id");
     }
@@ -79,12 +79,12 @@ impl Node {
         self.child = Some(spawn(&self.config(), output, self.files_max));
     }
 
-    /// From the next start on the process may have no more files open, sockets included.
+    /// Sets the open file limit, which includes sockets, for the next start.
     pub fn limit_files(&mut self, files_max: u64) {
         self.files_max = Some(files_max);
     }
 
-    /// Memory of the process that lies in RAM.
+    /// Resident memory of the process.
     pub fn resident_bytes(&self) -> u64 {
         let child = self.child.as_ref().expect("the node runs");
         let status = fs::read_to_string(format!("/proc/{}/status", child.id())).expect("the process runs");
@@ -93,7 +93,7 @@ impl Node {
         kib << 10
     }
 
-    /// SIGKILL; ends a paused process too.
+    /// Sends SIGKILL, which also works on a paused process.
     pub fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
             child.kill().expect("our child can be killed");
@@ -101,7 +101,7 @@ impl Node {
         }
     }
 
-    /// SIGTERM; gives the exit status.
+    /// Sends SIGTERM and returns the exit status.
     pub fn terminate(&mut self) -> ExitStatus {
         self.signal(libc::SIGTERM);
         self.wait_for_end()
@@ -117,7 +117,7 @@ impl Node {
         status.expect("it has ended")
     }
 
-    /// Whether it was started and not ended by the test.
+    /// Whether the test has started and not stopped the node.
     pub fn has_started(&self) -> bool {
         self.child.is_some()
     }
@@ -126,7 +126,7 @@ impl Node {
         self.child.as_mut().is_some_and(|child| child.try_wait().expect("our child can be asked").is_none())
     }
 
-    /// It stands still until [`Node::resume`].
+    /// Pauses the process until [`Node::resume`].
     pub fn pause(&self) {
         self.signal(libc::SIGSTOP);
     }
@@ -149,7 +149,7 @@ impl Node {
         self.get("/health").is_some_and(|(status, _)| status == 200)
     }
 
-    /// Status and body of a GET; `None` when nobody answers.
+    /// Status and body of a GET; `None` if the node is unreachable.
     pub fn get(&self, path: &str) -> Option<(u16, String)> {
         let address = SocketAddr::from(([127, 0, 0, 1], self.ports.http));
         let mut stream = TcpStream::connect_timeout(&address, HTTP_LIMIT).ok()?;
@@ -166,7 +166,7 @@ impl Node {
         format!("127.0.0.1:{}", self.ports.grpc)
     }
 
-    /// `duolog cluster status --json` as this node answers it; `None` when it does not.
+    /// Output of `duolog cluster status --json` for this node; `None` if it is unreachable.
     pub fn cluster_status(&self) -> Option<serde_json::Value> {
         let output = duolog(&["cluster", "status", "--json", "--node", &self.grpc_address()]);
         output.status.success().then(|| serde_json::from_slice(&output.stdout).expect("the status is JSON"))
@@ -179,7 +179,7 @@ impl Drop for Node {
     }
 }
 
-/// Runs a command of the binary to its end.
+/// Runs a `duolog` command to completion.
 pub fn duolog(arguments: &[&str]) -> std::process::Output {
     Command::new(BINARY).args(arguments).stdin(Stdio::null()).output().expect("the binary runs")
 }
@@ -188,7 +188,7 @@ fn spawn(config: &Path, output: File, files_max: Option<u64>) -> Child {
     let mut command = Command::new(BINARY);
     command.args(["start", "--config"]).arg(config);
     command.stdin(Stdio::null()).stdout(output.try_clone().expect("a second handle")).stderr(output);
-    // SAFETY: both calls are async-signal-safe and touch nothing of the parent. The node ends even if the test is killed.
+    // SAFETY: both calls are async-signal-safe and touch no parent state. The node exits even if the test is killed.
     unsafe {
         command.pre_exec(move || {
             let limit = files_max.map(|files| libc::rlimit { rlim_cur: files, rlim_max: files });

@@ -1,8 +1,8 @@
-//! A member of a topic's consumer group: receives, records, acknowledges. Some acknowledgements are withheld on purpose during the
-//! load, so that messages come again.
+//! A member of a topic's consumer group: receives, records and acknowledges messages. Under load it withholds some
+//! acknowledgements to cause redeliveries.
 //!
-//! The first member takes what any node has. The others ask for one partition after the other, and repeat a lost call under the same
-//! attempt id.
+//! The first member receives from any partition. The others poll partition by partition and retry a lost request with
+//! the same attempt id.
 
 use std::time::Duration;
 
@@ -24,22 +24,22 @@ const POLL_MS: u64 = 200;
 const INVISIBLE: Duration = Duration::from_millis(2_000);
 const INVISIBLE_LETTER: Duration = Duration::from_millis(1_000);
 const ATTEMPTS_MAX: u32 = 16;
-/// Deliveries before a letter is dead.
+/// Deliveries before a message of the letters topic becomes a dead letter.
 const LETTER_ATTEMPTS_MAX: u32 = 3;
 const WITHHELD_PERCENT: u64 = 5;
-/// After so many deliveries nothing is withheld: no message but letters shall become a dead letter.
+/// Nothing is withheld after this many deliveries, so that only the letters topic has dead letters.
 const WITHHELD_ATTEMPTS_MAX: u32 = 3;
 const ACKS_MAX: u32 = 4;
 
-/// Of what is withheld, so many are acknowledged after their time.
+/// The percentage of withheld messages that are acknowledged after their invisible time.
 const LATE_PERCENT: u64 = 50;
 const LATE_BY: Duration = Duration::from_millis(500);
-/// Of messages that are to be acknowledged, so many are made invisible for another time before.
+/// The percentage of messages whose invisible time is changed before the acknowledgement.
 const MOVED_PERCENT: u64 = 8;
 const MOVED_TO: [Duration; 3] =
     [Duration::from_millis(300), Duration::from_millis(1_200), Duration::from_millis(4_000)];
 
-/// Longer than any message is invisible.
+/// Longer than any invisible time.
 const SILENCE: Duration = Duration::from_millis(5_500);
 
 /// A delivered message that is to be acknowledged.
@@ -57,7 +57,7 @@ struct Member {
     reader: u32,
     consumer: Consumer,
     node: usize,
-    /// Deliveries that this member has held for too long and acknowledges all the same: another one may have them by then.
+    /// Deliveries to acknowledge late, when another member may already have them.
     late: Vec<(Instant, Held)>,
 }
 
@@ -93,7 +93,7 @@ pub async fn run(clients: Clients, topic: u16, number: u32, mut random: Random) 
             }
             Err(_) => {
                 tries += 1;
-                // Nobody leads it for now: others may have messages.
+                // The partition has no leader for now. Try the others.
                 if tries > 2 * member.clients.cluster.nodes.len() {
                     attempt_id = None;
                 }
@@ -105,7 +105,7 @@ pub async fn run(clients: Clients, topic: u16, number: u32, mut random: Random) 
 }
 
 impl Member {
-    /// What was given and is to be acknowledged.
+    /// Receives messages and returns those to acknowledge.
     async fn receive(&mut self, partition: Option<i32>, attempt_id: Option<String>) -> Result<Vec<Held>, Failure> {
         let Self { clients, topic, reader, late, .. } = self;
         let of_topic = clients.message_topic(*topic);
@@ -159,7 +159,7 @@ impl Member {
         Ok(held)
     }
 
-    /// Changes the invisible time of some messages; gives those that are to be acknowledged, with the receipts that are good now.
+    /// Changes the invisible time of some messages. Returns those to acknowledge, with their current receipt handles.
     async fn move_some(&self, held: Vec<Held>) -> Vec<Held> {
         let mut left = Vec::new();
         for held in held {
@@ -167,14 +167,14 @@ impl Member {
             if self.clients.phase.get() != Phase::Load || number % 100 >= MOVED_PERCENT {
                 left.push(held);
             } else if let Some(receipt) = self.change(&held, MOVED_TO[number as usize % MOVED_TO.len()]).await {
-                // Every other one is left alone, so that it comes again.
+                // Every second message is not acknowledged, so that it is redelivered.
                 left.extend(number.is_multiple_of(2).then_some(Held { receipt, ..held }));
             }
         }
         left
     }
 
-    /// The receipt that is good from then on; `None` where nobody knows which one is.
+    /// Returns the new receipt handle, or `None` if the valid handle is unknown.
     async fn change(&self, held: &Held, invisible: Duration) -> Option<Receipt> {
         let (consumer, recorder, receipt) = (self.consumer.clone(), self.clients.recorder.clone(), held.receipt);
         let asked_ms = recorder.now_ms();
@@ -219,7 +219,7 @@ impl Member {
                 let outcome = match &answer {
                     Ok(results) => match &results[at] {
                         Ok(()) => Outcome::Ok,
-                        // An earlier attempt may have used the receipt up.
+                        // An earlier attempt may have consumed the receipt handle.
                         Err(duolog_broker::BrokerError::InvalidReceipt(text)) if attempt == 0 => {
                             Outcome::Refused(text.clone())
                         }
@@ -243,7 +243,7 @@ impl Member {
                 sleep(PAUSE).await;
             }
         }
-        // Open to the end: if it did not happen, the message comes again.
+        // The outcome is still unknown. If the acknowledgement failed, the message is redelivered.
         for held in held {
             self.clients.ledger.pay(Debt::Message, held.value);
         }
@@ -258,12 +258,12 @@ fn wanted(kind: Kind) -> Filter {
 }
 
 impl Clients {
-    /// How long a message is invisible at least that was asked to be for so long: one node hides it by its clock, another one shows it.
+    /// The minimum actual invisible time. Two nodes with different clock errors may start and end it.
     fn at_least_ms(&self, invisible_ms: u64) -> u64 {
         invisible_ms.saturating_sub(2 * ms(self.skew))
     }
 
-    /// After this silence nothing comes any more.
+    /// No redelivery follows this much idle time.
     pub(super) fn silence(&self) -> Duration {
         SILENCE + 2 * self.skew
     }

@@ -11,7 +11,7 @@ use super::Clients;
 use crate::cluster::{PAUSE, value_of};
 use crate::workload::Phase;
 
-/// The topic is there as soon as the first message has died, and may grow.
+/// Follows the dead-letter topic, which is created with the first dead letter and may gain partitions.
 pub async fn follow(clients: Clients, topic: u16) {
     let name = dead_letter_topic(&GroupId(clients.message_topic(topic).group.clone()));
     let mut positions: Vec<i64> = Vec::new();
@@ -34,14 +34,14 @@ pub async fn follow(clients: Clients, topic: u16) {
     }
 }
 
-/// Records a dead letter with where it says that it comes from.
+/// Records a dead letter with its reported origin.
 fn take(clients: &Clients, topic: u16, record: &Record) {
     let text = |name: &str| {
         let header = record.headers.iter().find(|header| header.key == name.as_bytes())?;
         std::str::from_utf8(header.value.as_deref()?).ok()
     };
     let number = |name: &str| text(name).and_then(|text| text.parse().ok()).unwrap_or(-1_i64);
-    // A letter of another topic has no place in this one.
+    // A dead letter from another topic has no offset in this one.
     let is_ours = text("DLQ_ORIGIN_TOPIC") == Some(&clients.message_topic(topic).name);
     let offset = if is_ours { number("DLQ_ORIGIN_OFFSET") } else { -1 };
     let value = value_of(record);

@@ -1,4 +1,4 @@
-//! Producers of delayed messages, some of which are taken back: most before their time, some when it has come.
+//! Producers of delayed messages. Some messages are recalled, most of them before they are due.
 
 use std::time::Duration;
 
@@ -22,11 +22,11 @@ const PER_SECOND: u64 = 5;
 const DELAY_MS_MIN: u64 = 300;
 const DELAY_MS_PER_PERCENT: u64 = 40;
 const RECALLED_PERCENT: u64 = 25;
-/// Of those that are recalled, so many are when their time has come.
+/// The percentage of recalls that are sent when the message is due.
 const LATE_PERCENT: u64 = 25;
-/// A recall whose fate is unknown is asked for again so often.
+/// The maximum attempts for a recall with an unknown outcome.
 const RECALLS_MAX: u32 = 8;
-/// A send is tried at so many nodes.
+/// The maximum attempts for a send.
 const SENDS_MAX: u32 = 3;
 
 pub fn spawn(clients: &Clients, topic: u16, random: &mut Random) -> Vec<JoinHandle<()>> {
@@ -50,7 +50,7 @@ async fn produce(clients: Clients, topic: u16, producer: u32, mut random: Random
             match send(&clients, &mut node, &letter).await {
                 Attempt::Acked(sent) => {
                     clients.owe(Debt::Message, value);
-                    // A message whose time has come already has no handle.
+                    // A message that is already due has no recall handle.
                     if let Some(handle) = sent.handle.filter(|_| codec::percent(value, "recall") < RECALLED_PERCENT) {
                         let is_late = codec::percent(value, "late") < LATE_PERCENT;
                         let part = if is_late { 100 } else { codec::percent(value, "when") as u32 };
@@ -79,7 +79,7 @@ async fn recall(
         let answer = clients.cluster.attempt(node, move |broker| async move { broker.recall(handle).await }).await;
         let outcome = match answer {
             Ok(()) => Outcome::Ok,
-            // A message can be taken back once: an earlier attempt may have done it.
+            // A message can be recalled only once, and an earlier attempt may have succeeded.
             Err(Failure::Final(error)) if is_first => Outcome::Refused(error.to_string()),
             Err(Failure::Final(error)) => Outcome::Open(error.to_string()),
             Err(Failure::Refused) => {
@@ -90,7 +90,7 @@ async fn recall(
             Err(Failure::Unknown(error)) => {
                 is_first = false;
                 let outcome = Outcome::Open(error);
-                // It may be gone, so nobody waits for it.
+                // The message may have been recalled, so do not wait for it.
                 clients.ledger.pay(Debt::Message, value);
                 let time_ms = clients.recorder.now_ms();
                 clients.record(MessageEvent::Recalled { asked_ms, time_ms, topic, value, outcome });
@@ -109,8 +109,8 @@ async fn recall(
 }
 
 impl Clients {
-    /// Before this time, on the history's clock, nobody may be given a message that is delayed as long from now: a leader delivers by
-    /// its own clock.
+    /// The earliest allowed delivery time on the history's clock. It allows for skew, because a leader delivers by its
+    /// own clock.
     fn due_ms(&self, delay: Duration) -> u64 {
         (self.recorder.now_ms() + super::ms(delay)).saturating_sub(super::ms(self.skew))
     }

@@ -1,4 +1,4 @@
-//! What Kafka's clients see of the topics of messages, and the end: everything is delivered, then everything is read.
+//! Kafka readers of the RocketMQ topics, the drain phase and the final read.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,9 +11,9 @@ use super::{Clients, ms};
 use crate::cluster::PAUSE;
 use crate::workload::{Phase, RECOVERY};
 
-/// How long the broker may take, after the faults, to give everything to everybody. A half message is asked about every 30 s.
+/// The time limit for all deliveries after the faults. A half message is checked every 30 s.
 const DRAIN_LIMIT: Duration = Duration::from_secs(60);
-/// How long producers may take, after the load, to learn how their last messages ended.
+/// The time for producers to learn the outcomes of their last messages after the load.
 const PRODUCERS_LIMIT: Duration = Duration::from_secs(45);
 
 /// Follows a partition from the start.
@@ -37,7 +37,7 @@ pub async fn follow(clients: Clients, topic: u16, partition: i32) {
     }
 }
 
-/// After the load and with all nodes up: waits until nothing is owed any more.
+/// Waits until nothing is outstanding. Call it after the load, with all nodes up.
 pub async fn drain(clients: &Clients) {
     let end = Instant::now() + PRODUCERS_LIMIT;
     while clients.producers.get() > 0 && Instant::now() < end {
@@ -61,7 +61,7 @@ pub async fn read_back(clients: &Clients) {
     check_counts(clients);
 }
 
-/// No message is there more often than somebody has tried to send it.
+/// Checks that no message has more copies than send attempts.
 fn check_counts(clients: &Clients) {
     let mut left: BTreeMap<Value, i64> = BTreeMap::new();
     clients.recorder.look(0, |events| {
@@ -78,7 +78,7 @@ fn check_counts(clients: &Clients) {
         }
     });
     for (value, _) in left.into_iter().filter(|(_, left)| *left < 0) {
-        clients.report(format!("{value:?} is there more often than it was sent"));
+        clients.report(format!("{value:?} is stored more often than it was sent"));
     }
 }
 

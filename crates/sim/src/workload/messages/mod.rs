@@ -1,4 +1,4 @@
-//! Clients of single messages, as those of the chaos runner, but at the broker's API instead of RocketMQ's.
+//! RocketMQ-style clients like those of the chaos runner, but on the broker's API instead of gRPC.
 
 mod consumer;
 mod dead_letters;
@@ -25,7 +25,7 @@ pub use transactions::answer;
 const PARTITIONS: i32 = 2;
 const CONSUMERS_PER_TOPIC: u32 = 2;
 
-/// A topic per kind of message. A message is promised to survive with synchronous replication only.
+/// One topic per message type. Messages are guaranteed to survive only with synchronous replication.
 pub fn topics(theme: Theme, random: &mut Random) -> Vec<MessageTopic> {
     if theme == Theme::Deletions {
         return Vec::new();
@@ -81,7 +81,7 @@ impl Clients {
         self.recorder.record(Event::Message(event));
     }
 
-    /// A producer that is to end before anything is judged.
+    /// Spawns a producer that must finish before the checks run.
     pub(super) fn spawn_producer(&self, work: impl Future<Output = ()> + 'static) -> JoinHandle<()> {
         let producers = self.producers.clone();
         producers.set(producers.get() + 1);
@@ -100,13 +100,13 @@ fn spot(topic: u16, partition: u32, offset: i64) -> Spot {
     Spot { topic, partition: i32::try_from(partition).unwrap_or(i32::MAX), offset }
 }
 
-/// About so many per second, when it is busy.
+/// Sleeps to achieve about `per_second` at the busy level.
 async fn pace(clients: &Clients, random: &mut Random, per_second: u64) {
     let mean_ms = 1_000 / per_second;
     clients.rest(random.ms(mean_ms / 2..mean_ms + mean_ms / 2)).await;
 }
 
-/// Digests name receipts and transactions in the history.
+/// The digest that identifies a receipt handle or a transaction in the history.
 fn digest(what: &impl std::fmt::Debug) -> u64 {
     duolog_chaos::history::fnv1a(format!("{what:?}").as_bytes())
 }

@@ -20,15 +20,15 @@ const PLAIN_PER_SECOND: u64 = 12;
 const LETTERS_PER_SECOND: u64 = 3;
 const ORDERS_PER_TOPIC: u32 = 4;
 const ORDERED_PER_SECOND: u64 = 5;
-/// An ordered message without a fate after this is left alone, and its producer ends.
-const PATIENCE: Duration = Duration::from_secs(40);
+/// An ordered producer stops if a message's outcome is still unknown after this time.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(40);
 
 pub fn spawn_plain(clients: &Clients, topic: u16, random: &mut Random) -> Vec<JoinHandle<()>> {
     let produce = |number| plain(clients.clone(), topic, 20_000 + u32::from(topic) * 10 + number, random.fork());
     (0..PLAIN_PER_TOPIC).map(produce).map(|work| clients.spawn_producer(work)).collect()
 }
 
-/// An attempt whose fate is unknown is left alone.
+/// Sends normal messages. An attempt with an unknown outcome is not retried.
 async fn plain(clients: Clients, topic: u16, producer: u32, mut random: Random) {
     let is_letter = clients.message_topic(topic).kind == Kind::Letters;
     let (mut node, mut sequence) = (0, 0);
@@ -52,7 +52,8 @@ pub fn spawn_ordered(clients: &Clients, topic: u16, random: &mut Random) -> Vec<
     (0..ORDERS_PER_TOPIC).map(produce).map(|work| clients.spawn_producer(work)).collect()
 }
 
-/// The producer's number is also the message group, which has one partition. Each message is sent until its fate is known.
+/// Sends ordered messages, retrying each until its outcome is known. The producer's number is its message group, which
+/// has one partition.
 async fn ordered(clients: Clients, topic: u16, producer: u32, mut random: Random) {
     let (mut node, mut sequence) = (0, 0);
     let partition = producer as i32 % PARTITIONS;
@@ -62,7 +63,7 @@ async fn ordered(clients: Clients, topic: u16, producer: u32, mut random: Random
         sequence += 1;
         let form = Form::Ordered { order: producer };
         let letter = Letter { topic, partition, value, form, delivery: Delivery::Now };
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + RETRY_TIMEOUT;
         loop {
             match send(&clients, &mut node, &letter).await {
                 Attempt::Acked(_) => {

@@ -10,18 +10,18 @@ use tokio::time::sleep;
 use super::super::{Clients, wall_now};
 use crate::cluster::{Failure, PAUSE};
 
-/// What a producer does next.
+/// The result of a send attempt.
 pub enum Attempt {
     Acked(Sent),
-    /// It is not there and will not be; `is_elsewhere`: another node may take it.
+    /// The message was not stored. `is_elsewhere`: another node may accept it.
     Refused {
         is_elsewhere: bool,
     },
-    /// Nobody knows.
+    /// The outcome is unknown.
     Open,
 }
 
-/// A message on its way.
+/// A message to send.
 #[derive(Debug, Clone)]
 pub struct Letter {
     pub topic: u16,
@@ -31,7 +31,7 @@ pub struct Letter {
     pub delivery: Delivery,
 }
 
-/// Sends to `node`, which becomes the next one upon a failure.
+/// Sends to `node`, and advances `node` after a failure.
 pub async fn send(clients: &Clients, node: &mut usize, letter: &Letter) -> Attempt {
     let Letter { topic, partition, value, form, delivery } = letter.clone();
     let key = match form {
@@ -57,13 +57,13 @@ pub async fn send(clients: &Clients, node: &mut usize, letter: &Letter) -> Attem
         Err(Failure::Unknown(error)) => (Outcome::Open(error.clone()), None),
     };
     let time_ms = clients.recorder.now_ms();
-    // The offset of what is hidden at first is not known, but that of a message whose time had come already is.
+    // Half and delayed messages have no offset yet. Ignore the offset of one that was already due.
     let offset = offset.filter(|_| !matches!(form, Form::Delayed { .. } | Form::Half { .. }));
     clients.record(MessageEvent::Sent { asked_ms, time_ms, topic, value, form, outcome, offset });
     match answer {
         Ok(sent) => Attempt::Acked(sent),
-        // Everything that is sent here is valid.
-        Err(Failure::Final(error)) => panic!("a message was refused: {error}"),
+        // Every message sent here is valid.
+        Err(Failure::Final(error)) => panic!("a message was rejected: {error}"),
         Err(failure) => {
             *node = clients.cluster.after(*node);
             sleep(PAUSE).await;

@@ -1,5 +1,5 @@
-//! Producers of half messages. Some end their transactions at once; some go away and leave that to whoever the broker asks. How a
-//! transaction ends depends on the message alone, so whoever is asked knows.
+//! Producers of half messages. Some end their transactions immediately; others leave them to a transaction check. The
+//! resolution depends only on the message, so any producer can respond to a check.
 
 use std::time::Duration;
 
@@ -20,16 +20,16 @@ use crate::workload::{Clients, Phase, wall_now};
 
 const PRODUCERS_PER_TOPIC: u32 = 3;
 const PER_SECOND: u64 = 4;
-/// When the broker asks first.
-const ASK_AFTER_MS: i64 = 1_500;
-/// An end whose fate is unknown after this is left to the broker, which asks.
-const PATIENCE: Duration = Duration::from_secs(15);
-/// Between two looks for half messages that nobody ended.
-const LOOK_EVERY: Duration = Duration::from_millis(300);
-/// One question in so many is not heard.
-const DEAF_ONE_IN: u64 = 10;
+/// The delay before the first transaction check.
+const CHECK_AFTER_MS: i64 = 1_500;
+/// If the outcome of ending a transaction is still unknown after this time, it is left to a check.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
+/// The interval between polls for due transaction checks.
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// One in this many checks is dropped.
+const DROP_ONE_IN: u64 = 10;
 
-/// A transaction that is to end.
+/// An open transaction.
 #[derive(Clone, Copy)]
 struct Open {
     topic: u16,
@@ -50,7 +50,7 @@ async fn produce(clients: Clients, topic: u16, producer: u32, mut random: Random
         let value = Value::Sent { producer, sequence };
         sequence += 1;
         let (end, asked) = codec::decided(value);
-        let delivery = Delivery::OnCommit { check_at: TimestampMs(wall_now().0 + ASK_AFTER_MS) };
+        let delivery = Delivery::OnCommit { check_at: TimestampMs(wall_now().0 + CHECK_AFTER_MS) };
         let partition = random.below(PARTITIONS as u64) as i32;
         let letter = Letter { topic, partition, value, form: Form::Half { end, asked }, delivery };
         let Attempt::Acked(sent) = send(&clients, &mut node, &letter).await else { continue };
@@ -62,20 +62,20 @@ async fn produce(clients: Clients, topic: u16, producer: u32, mut random: Random
     }
 }
 
-/// Asks every node for half messages whose producers have to be asked, and answers as was decided, until the run is over.
+/// Polls every node for transaction checks and responds to them until the run is over.
 pub async fn answer(clients: Clients, mut random: Random) {
     while clients.phase.get() != Phase::Over {
         for node in 0..clients.cluster.nodes.len() {
             let look = clients.cluster.attempt(node, |broker| async move { Ok(broker.orphans().await) });
             for orphan in look.await.unwrap_or_default() {
-                // The broker asks again after a while.
-                if clients.phase.get() == Phase::Load && random.one_in(DEAF_ONE_IN) {
+                // The broker repeats the check later.
+                if clients.phase.get() == Phase::Load && random.one_in(DROP_ONE_IN) {
                     continue;
                 }
                 drop(spawn_local(heard(clients.clone(), node, orphan)));
             }
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -85,14 +85,14 @@ async fn heard(clients: Clients, node: usize, orphan: Orphan) {
         broker.asked(vec![(handle, checks)]).await;
         Ok(())
     });
-    // A question that is not counted is asked again.
+    // A check that is not recorded is repeated.
     let _ = asked.await;
     let topic = clients.cluster.message_topics.iter().position(|topic| topic.name == name);
     let topic = topic.expect("a topic of this run") as u16;
     finish(&clients, node, Open { topic, value: value_of(&record), handle, asked: true }).await;
 }
 
-/// What has ended cannot end the other way.
+/// Checks that an ended transaction cannot get the opposite resolution.
 async fn end_otherwise(clients: &Clients, node: usize, handle: HiddenHandle, (value, end): (Value, End)) {
     if !clients.number().is_multiple_of(4) {
         return;
@@ -101,11 +101,11 @@ async fn end_otherwise(clients: &Clients, node: usize, handle: HiddenHandle, (va
     let answer =
         clients.cluster.attempt(node, move |broker| async move { broker.end_transaction(handle, other).await });
     if answer.await.is_ok() {
-        clients.report(format!("the transaction of {value:?} has ended both ways"));
+        clients.report(format!("the transaction of {value:?} was both committed and rolled back"));
     }
 }
 
-/// Ends a transaction as was decided. It may be asked for again and again.
+/// Ends a transaction with its predetermined resolution. The request may be repeated.
 async fn finish(clients: &Clients, mut node: usize, open: Open) {
     let Open { topic, value, handle, asked } = open;
     let (end, _) = codec::decided(value);
@@ -113,7 +113,7 @@ async fn finish(clients: &Clients, mut node: usize, open: Open) {
         End::Commit => Resolution::Commit,
         End::RollBack => Resolution::Rollback,
     };
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + RETRY_TIMEOUT;
     while Instant::now() < until && clients.phase.get() != Phase::Over {
         let asked_ms = clients.recorder.now_ms();
         let answer = clients

@@ -1,4 +1,4 @@
-//! Hidden batches of the sample log: stored, ended once, asked about, forgotten.
+//! Deferred messages of the sample log: stored, checked, ended once and expired.
 
 use bytes::Bytes;
 use duolog_record::entry::{
@@ -11,7 +11,7 @@ use super::{ModelPartition, SampleLog};
 use crate::command::{CheckBack, Command, HiddenCommand};
 use crate::rows::{HiddenRow, HiddenState};
 
-/// What was hidden in an entry that is being made.
+/// The deferred messages of the entry under construction.
 pub(super) type Stored = Vec<(TopicPartition, u32, Hidden)>;
 
 impl SampleLog {
@@ -37,9 +37,9 @@ impl SampleLog {
         builder.push_hidden(meta, hidden, &batch.build().expect("it has a record"));
     }
 
-    /// From now on what the entry has hidden can be ended.
+    /// Adds the entry's deferred messages to the model, so that later entries can end them.
     pub(super) fn remember(&mut self, body: &Bytes, stored: Stored) {
-        let view = EntryView::parse(body.clone()).expect("what was built can be read");
+        let view = EntryView::parse(body.clone()).expect("a built entry parses");
         for (partition, number, hidden) in stored {
             let slot = view.slot(number).expect("it was pushed");
             let address = Address { index: LogIndex(self.next_index), slot: number };
@@ -48,7 +48,7 @@ impl SampleLog {
         }
     }
 
-    /// A reference or a close of something that waits; now and then a close of something that does not.
+    /// Adds a reference or close for a pending message, or sometimes a close for one that is not pending.
     pub(super) fn push_end(&mut self, builder: &mut EntryBuilder) {
         let waiting = self.hidden.iter().filter(|(_, row)| row.state.waiting().is_some());
         let waiting: Vec<_> = waiting.map(|(key, row)| (*key, *row)).collect();
@@ -93,12 +93,12 @@ impl SampleLog {
         builder.push_reference(meta, payload, visible_at);
         let Term(term) = self.barrier.term;
         self.partitions.entry(tp).or_default().batches.push((offset, 1, visible_at.0, term));
-        let reason = row.state.waiting().expect("only what waits becomes visible");
+        let reason = row.state.waiting().expect("only a pending message becomes visible");
         let state = HiddenState::Visible { reason, offset: Offset(offset), checks: row.state.checks() };
         self.hidden.insert((tp, payload.address), HiddenRow { state, ..row });
     }
 
-    /// In an entry before this one.
+    /// An address in an earlier entry.
     fn any_address(&mut self) -> Address {
         Address { index: LogIndex(self.below(self.next_index)), slot: self.below(4) as u32 }
     }
@@ -114,22 +114,22 @@ impl SampleLog {
             return Command::Hidden(HiddenCommand::Forget { now });
         }
         let keys: Vec<_> = self.hidden.keys().copied().collect();
-        let is_question = self.below(2) == 0;
+        let is_check = self.below(2) == 0;
         let mut due = Vec::new();
         for (partition, address) in keys {
             let (checks, next) = (self.below(3) as u32, self.clock());
             due.push(CheckBack { partition, address, checks, next });
             let row = self.hidden.get_mut(&(partition, address)).expect("it was listed");
             match &mut row.state {
-                HiddenState::Half { check_at, checks: asked } if *asked == checks => {
-                    (*check_at, *asked) = (next, checks + u32::from(is_question));
+                HiddenState::Half { check_at, checks: count } if *count == checks => {
+                    (*check_at, *count) = (next, checks + u32::from(is_check));
                 }
-                HiddenState::Visible { reason: HiddenReason::Half, checks: asked, .. } if *asked == checks => {
-                    *asked += u32::from(is_question);
+                HiddenState::Visible { reason: HiddenReason::Half, checks: count, .. } if *count == checks => {
+                    *count += u32::from(is_check);
                 }
                 _ => {}
             }
         }
-        Command::Hidden(if is_question { HiddenCommand::CheckBack { due } } else { HiddenCommand::Claim { due } })
+        Command::Hidden(if is_check { HiddenCommand::CheckBack { due } } else { HiddenCommand::Claim { due } })
     }
 }

@@ -1,4 +1,4 @@
-//! What is measured: one row per case.
+//! The Kafka benchmark cases.
 
 use super::super::duolog::Durability;
 use super::payload::Payload;
@@ -10,14 +10,14 @@ pub const LATENCY_SECONDS: u32 = 20;
 /// Records of an end-to-end case, one at a time.
 pub const END_TO_END_RECORDS: u32 = 4_000;
 
-/// What a case does to a started cluster.
+/// The load that a case puts on a running cluster.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Load {
-    /// As fast as the load tool can; the records stay for a `Consume`.
+    /// Produces at the maximum rate. The records are kept for `Consume`.
     Produce,
-    /// A topic that a run of `Produce` has filled.
+    /// Consumes a topic that `Produce` has filled.
     Consume,
-    /// A fixed rate.
+    /// Produces at a fixed rate.
     Latency,
     /// One record at a time, from produce to consume.
     EndToEnd,
@@ -33,7 +33,7 @@ pub struct Case {
     pub topic: Topic,
 }
 
-/// Cases that run one after the other on a cluster, which is started anew for each round.
+/// Cases that run in sequence on one cluster. Each round starts a new cluster.
 pub struct Suite {
     pub nodes: u16,
     pub cases: Vec<Case>,
@@ -70,11 +70,11 @@ fn three_nodes() -> Suite {
         add("latency-1k", Latency, 1_024, 8, durability, Os);
         add("end-to-end-1k", EndToEnd, 1_024, 1, durability, Os);
     }
-    // Kafka with a flush for every batch is its nearest to sync/sync.
+    // A flush for every batch is Kafka's closest match for sync/sync.
     add("produce-1k-kafka-flushes", Produce, 1_024, 8, SyncSync, EveryMessage);
     add("latency-1k-kafka-flushes", Latency, 1_024, 8, SyncSync, EveryMessage);
     add("end-to-end-1k-kafka-flushes", EndToEnd, 1_024, 1, SyncSync, EveryMessage);
-    // Last: the deletion of so many partitions goes on for a while behind them.
+    // These run last: deleting so many partitions continues in the background.
     for durability in [SyncSync, SyncAsync] {
         add("produce-1k-1000-partitions", Produce, 1_024, 1_000, durability, Os);
     }
@@ -103,7 +103,7 @@ fn one_node() -> Suite {
     Suite { nodes: 1, cases }
 }
 
-/// What validating batches costs. One node that does not wait for its disk has the fewest other costs.
+/// Measures the cost of batch validation. One node with async flush minimizes other costs.
 fn codecs() -> Suite {
     let topic = Topic { partitions: 8, durability: Durability::SyncAsync, kafka_flush: KafkaFlush::Os };
     let case = |codec| Case {

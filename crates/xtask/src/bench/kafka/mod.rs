@@ -1,4 +1,4 @@
-//! Duolog and the real Kafka, with Kafka's own load tools.
+//! Benchmark of Duolog against Apache Kafka, with Kafka's load tools.
 
 mod cases;
 mod payload;
@@ -57,7 +57,7 @@ pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
     Ok(())
 }
 
-/// The suite with the cases that are asked for; a consume case needs the one that fills its topic.
+/// Filters the suite to the selected cases. A consume case also needs the case that fills its topic.
 fn wanted(suite: Suite, lab: &Lab) -> Option<Suite> {
     let filled_for_consume: Vec<Payload> = suite
         .cases

@@ -1,7 +1,7 @@
 //! The records that a case produces.
 
 const COMPRESSIBLE_RECORD_BYTES: usize = 1_024;
-/// Many more than a batch holds, so that whole records seldom repeat within one.
+/// Far more than a batch holds, so that records rarely repeat within a batch.
 const COMPRESSIBLE_RECORD_COUNT: usize = 4_096;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -22,7 +22,7 @@ impl Payload {
     }
 }
 
-/// Returns the values of [`Payload::Compressible`], one per line and the same at every call: fixed keys with varying values.
+/// Returns the values of [`Payload::Compressible`], one per line: fixed keys with varying values. Deterministic.
 pub fn compressible_records() -> String {
     const STATES: [&str; 4] = ["created", "paid", "shipped", "returned"];
     let mut state = 1_u64;

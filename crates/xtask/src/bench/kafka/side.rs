@@ -1,4 +1,4 @@
-//! The brokers that are compared, started and stopped the same way.
+//! A common interface to the two brokers that are compared.
 
 use anyhow::{Context, Result};
 
@@ -9,13 +9,13 @@ use crate::process;
 /// When Kafka flushes; acks=all and `min.insync.replicas=2` (with three nodes) in both cases.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum KafkaFlush {
-    /// When the operating system does: Kafka's default.
+    /// The operating system decides. This is Kafka's default.
     Os,
     /// Before each batch is acknowledged: `flush.messages=1`.
     EveryMessage,
 }
 
-/// A topic as each side makes it.
+/// The settings of a topic on both sides.
 #[derive(Clone, Copy)]
 pub struct Topic {
     pub partitions: u32,
@@ -36,7 +36,7 @@ impl Side {
         }
     }
 
-    /// An empty cluster.
+    /// Starts an empty cluster.
     pub fn start(&self) -> Result<()> {
         match self {
             Side::Kafka { tools, nodes } => tools.script().call_unread(&["start", &nodes.to_string()]),
@@ -91,7 +91,7 @@ impl Side {
         let pid = match self {
             Side::Kafka { tools, .. } => {
                 let found = tools.script().pids()?.into_iter().find(|(name, _)| *name == format!("node-{node}"));
-                found.with_context(|| format!("node {node} does not run"))?.1
+                found.with_context(|| format!("node {node} is not running"))?.1
             }
             Side::Duolog { cluster, .. } => cluster.pid(node)?,
         };

@@ -1,4 +1,4 @@
-//! Kafka's own load tools, through `kafka.sh`, against any broker.
+//! Runs Kafka's load tools against any broker, through `kafka.sh`.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -30,7 +30,7 @@ impl Tools {
         Ok(Tools { script, compressible_records })
     }
 
-    /// Runs `kafka-topics` and returns what it printed.
+    /// Runs `kafka-topics` and returns its output.
     pub fn topics(&self, bootstrap: &str, arguments: &[&str]) -> Result<String> {
         self.call("tool", "TopicCommand", bootstrap, arguments)
     }
@@ -44,8 +44,7 @@ impl Tools {
         &self.script
     }
 
-    /// The figures of ProducerPerformance without its first `warm_up` records: those of its own start and connects.
-    /// Without a rate as fast as it can.
+    /// Runs ProducerPerformance, excluding the first `warm_up` records. Without a rate, it runs unthrottled.
     pub fn produce(
         &self,
         bootstrap: &str,
@@ -55,7 +54,7 @@ impl Tools {
         payload: Payload,
         rate: Option<u32>,
     ) -> Result<Figures> {
-        // At a fixed rate latency is asked for, so nothing lingers.
+        // A fixed rate measures latency, so lingering is off.
         let linger = if rate.is_some() { "linger.ms=0" } else { "linger.ms=5" };
         let rate = rate.map_or("-1".to_string(), |rate| rate.to_string());
         let (all, warm_up) = ((warm_up + records).to_string(), warm_up.to_string());
@@ -71,10 +70,10 @@ impl Tools {
         let text = self.call("load", "ProducerPerformance", bootstrap, &[&load[..], &settings].concat())?;
         let last =
             text.lines().rev().find(|line| line.contains("99.9th")).with_context(|| format!("no result in {text}"))?;
-        parse_result(last).with_context(|| format!("this result is not understood: {last}"))
+        parse_result(last).with_context(|| format!("cannot parse the result: {last}"))
     }
 
-    /// The figures of ConsumerPerformance, without the time of the group's join.
+    /// Runs ConsumerPerformance, excluding the time to join the group.
     pub fn consume(&self, bootstrap: &str, topic: &str, records: u64) -> Result<Figures> {
         let arguments = ["--topic", topic, "--num-records", &records.to_string(), "--hide-header"];
         let text = self.call("load", "ConsumerPerformance", bootstrap, &arguments)?;
@@ -87,7 +86,7 @@ impl Tools {
         Ok(Figures::from([("records_per_s", rate.with_context(|| format!("no result in {text}"))?)]))
     }
 
-    /// The figures of EndToEndLatency: one record at a time.
+    /// Runs EndToEndLatency, which sends one record at a time.
     pub fn end_to_end(&self, bootstrap: &str, topic: &str, records: u64, record_bytes: u64) -> Result<Figures> {
         let (records, record_bytes) = (records.to_string(), record_bytes.to_string());
         let arguments =
@@ -104,7 +103,7 @@ impl Tools {
         leader.with_context(|| format!("no leader in {text}"))
     }
 
-    /// A retrying idempotent producer at a low rate; `kill` is called in the middle. Figures: `no_ack_ms`, `errors`.
+    /// Runs a retrying idempotent producer at a low rate and calls `kill` halfway. Reports `no_ack_ms` and `errors`.
     pub fn produce_through_kill(
         &self,
         bootstrap: &str,
@@ -114,7 +113,7 @@ impl Tools {
         kill: impl FnOnce() -> Result<()>,
     ) -> Result<Figures> {
         let config = std::env::temp_dir().join(format!("duolog-bench-{}.properties", std::process::id()));
-        // The tool's own default is no retry.
+        // The tool does not retry by default.
         fs::write(&config, "retries=2147483647\nenable.idempotence=true\nlinger.ms=0\n")?;
         let rate = FAILOVER_RECORDS_PER_SECOND.to_string();
         let records = (FAILOVER_RECORDS_PER_SECOND * run.as_secs()).to_string();
@@ -153,7 +152,7 @@ impl Tools {
         }
         child.wait()?;
         fs::remove_file(&config)?;
-        ensure!(killed_at.is_some(), "the producer ended before the kill");
+        ensure!(killed_at.is_some(), "the producer exited before the kill");
         Ok(Figures::from([("no_ack_ms", longest.as_secs_f64() * 1e3), ("errors", f64::from(errors))]))
     }
 }

@@ -1,16 +1,16 @@
-//! What is measured: one row per case, and on which sides.
+//! The RocketMQ benchmark cases and the modes that they run in.
 
 use super::super::duolog::Durability;
 use super::side::{Flush, MessageType};
 
 pub const MESSAGE_BYTES: u32 = 1_024;
-/// What a consumer case sends first and then receives; fewer when the sending ends first.
+/// Messages that a consumer case sends and then receives; fewer if the fill time runs out.
 pub const CONSUMED_MESSAGES_MAX: u32 = 20_000;
 pub const FILL_SECONDS_MAX: u32 = 8;
-/// Of a case with delayed messages.
+/// The duration of a case with delayed messages.
 pub const DELAY_SECONDS: u32 = 10;
 
-/// A cluster's kind of durability: Duolog has it per topic, RocketMQ per broker.
+/// A durability mode. Duolog sets it per topic, RocketMQ per broker.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
     Duolog(Durability),
@@ -36,21 +36,21 @@ const ROCKETMQ: Mode = Mode::RocketMq(Flush::Async);
 /// The modes of each cluster that a round measures.
 pub const CLUSTERS: [&[Mode]; 3] = [&[DUOLOG_FLUSHES, DUOLOG], &[ROCKETMQ], &[ROCKETMQ_FLUSHES]];
 
-/// The pairs whose ratio says something. RocketMQ without flushes is what most people run.
+/// The pairs to compare. Most RocketMQ deployments use async flush.
 pub const COMPARED: [(Mode, Mode); 3] =
     [(DUOLOG_FLUSHES, ROCKETMQ), (DUOLOG_FLUSHES, ROCKETMQ_FLUSHES), (DUOLOG, ROCKETMQ)];
 
 const ALL_MODES: &[Mode] = &[DUOLOG_FLUSHES, DUOLOG, ROCKETMQ, ROCKETMQ_FLUSHES];
 const DEFAULT_MODES: &[Mode] = &[DUOLOG_FLUSHES, ROCKETMQ];
 
-/// What a case does to a started cluster.
+/// The load that a case puts on a running cluster.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Load {
-    /// As fast as so many unanswered sends allow.
+    /// Sends at the maximum rate with this many requests in flight.
     Send { in_flight: u32 },
-    /// Receives and acknowledges what was sent before.
+    /// Receives and acknowledges previously sent messages.
     Consume(Consumer),
-    /// At a rate, each message to be seen two seconds later.
+    /// Sends delayed messages at a fixed rate.
     Delay { per_second: u32 },
     /// kill -9 of the leader under a steady rate of sends.
     LeaderKill,
@@ -71,7 +71,7 @@ pub struct Case {
     pub modes: &'static [Mode],
 }
 
-/// Cases that run one after the other on a cluster, which is started anew for each round.
+/// Cases that run in sequence on one cluster. Each round starts a new cluster.
 pub struct Suite {
     pub nodes: u16,
     pub cases: Vec<Case>,
@@ -94,7 +94,7 @@ fn three_nodes() -> Vec<Case> {
     }
     let many = "rocketmq-send-normal-256-1000-partitions".to_owned();
     add(many, Load::Send { in_flight: 256 }, MessageType::Normal, 1_000);
-    // Last: nobody starts the killed node again.
+    // This runs last: the killed node is not restarted.
     add("rocketmq-leader-kill".to_owned(), Load::LeaderKill, MessageType::Normal, 1);
     cases
 }

@@ -1,7 +1,7 @@
-//! Duolog and the real RocketMQ, with RocketMQ's own client for gRPC.
+//! Benchmark of Duolog against Apache RocketMQ, with RocketMQ's gRPC client.
 //!
-//! RocketMQ flushes as its configuration says and Duolog as each topic says. So a round has three clusters: Duolog, with topics of
-//! both modes, and a RocketMQ of each kind.
+//! RocketMQ sets the flush policy per broker and Duolog per topic. A round therefore has three clusters: Duolog with
+//! topics of both modes, and one RocketMQ for each policy.
 
 mod cases;
 mod side;
@@ -54,7 +54,7 @@ pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
     Ok(())
 }
 
-/// One round of the cluster that has these modes.
+/// Runs one round on the cluster for `modes`.
 fn measure(script: &Script, suite: &Suite, modes: &[Mode], round: u32, lab: &Lab, report: &mut Report) -> Result<()> {
     let runs: Vec<Run<Planned>> = suite.cases.iter().flat_map(|case| planned(case, modes)).collect();
     if runs.is_empty() {
@@ -70,7 +70,7 @@ fn measure(script: &Script, suite: &Suite, modes: &[Mode], round: u32, lab: &Lab
     round::measure(&mut bench, &runs, round, &lab.dir, report)
 }
 
-/// A case with the topic that it has to itself.
+/// A case and its dedicated topic.
 struct Planned {
     load: Load,
     topic: Topic,
@@ -98,7 +98,7 @@ fn warm_topic(runs: &[Run<Planned>]) -> Topic {
 struct RocketMqBench {
     side: Side,
     tool: Tool,
-    /// That of the discarded runs, then those of the cases.
+    /// The warm-up topic, then the topics of the cases.
     topics: Vec<Topic>,
     seconds: u32,
 }

@@ -1,4 +1,4 @@
-//! The two brokers that are compared, started and stopped the same way.
+//! A common interface to the two brokers that are compared.
 
 use std::io::Write;
 use std::process::Stdio;
@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use super::super::duolog::{Duolog, Durability};
 use super::super::script::Script;
 
-/// RocketMQ's proxy takes plaintext and TLS on this port.
+/// RocketMQ's proxy accepts plaintext and TLS on this port.
 pub const PROXY_PORT: u16 = 28_081;
 
 /// When a RocketMQ broker flushes: its `flushDiskType`.
@@ -16,11 +16,11 @@ pub const PROXY_PORT: u16 = 28_081;
 pub enum Flush {
     /// After the acknowledgement: RocketMQ's default.
     Async,
-    /// Before it.
+    /// Before the acknowledgement.
     Sync,
 }
 
-/// A topic takes one type.
+/// The message type of a topic.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum MessageType {
     Normal,
@@ -50,19 +50,19 @@ impl MessageType {
     }
 }
 
-/// A topic as each side makes it, with the consumer group of the same name.
+/// The settings of a topic on both sides. Its consumer group has the same name.
 #[derive(Clone)]
 pub struct Topic {
     pub name: String,
     pub message_type: MessageType,
     pub partitions: u32,
-    /// Only Duolog's: RocketMQ has it per broker.
+    /// Applies to Duolog only: RocketMQ sets it per broker.
     pub durability: Durability,
 }
 
 pub enum Side {
     Duolog(Duolog),
-    /// The environment of the script says how its brokers flush.
+    /// The script's environment sets the flush policy.
     RocketMq {
         script: Script,
         nodes: u16,
@@ -70,7 +70,7 @@ pub enum Side {
 }
 
 impl Side {
-    /// Three RocketMQ brokers replicate under a controller and acknowledge what every replica in sync has.
+    /// Three RocketMQ brokers replicate under a controller and acknowledge once all in-sync replicas have a message.
     pub fn rocketmq(script: &Script, flush: Flush, nodes: u16) -> Side {
         let flush = match flush {
             Flush::Async => "ASYNC_FLUSH",
@@ -80,7 +80,7 @@ impl Side {
         Side::RocketMq { script, nodes }
     }
 
-    /// An empty cluster.
+    /// Starts an empty cluster.
     pub fn start(&self) -> Result<()> {
         match self {
             Side::RocketMq { script, nodes } => script.call_unread(&["start", &nodes.to_string()]),
@@ -105,7 +105,7 @@ impl Side {
     pub fn create_topics(&self, topics: &[Topic]) -> Result<()> {
         match self {
             Side::RocketMq { script, .. } => create_at_rocketmq(script, topics),
-            // Groups need no creation.
+            // Duolog creates groups on first use.
             Side::Duolog(cluster) => topics.iter().try_for_each(|topic| {
                 let config = format!("message.type={}", topic.message_type.config());
                 cluster.create_topic(&topic.name, topic.partitions, topic.durability, &[&config])
@@ -120,7 +120,7 @@ impl Side {
         }
     }
 
-    /// The process that leads the topic's first partition; RocketMQ's one master leads all.
+    /// The process id of the leader of the topic's first partition. RocketMQ's master leads all partitions.
     pub fn leader_pid(&self, topic: &str) -> Result<u32> {
         match self {
             Side::RocketMq { script, .. } => {
@@ -132,7 +132,7 @@ impl Side {
     }
 }
 
-/// One JVM for all: each call of RocketMQ's administration starts one.
+/// Creates all topics in one call, because each call of RocketMQ's admin tool starts a JVM.
 fn create_at_rocketmq(script: &Script, topics: &[Topic]) -> Result<()> {
     let mut child = script
         .command()

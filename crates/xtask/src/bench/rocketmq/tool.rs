@@ -1,4 +1,4 @@
-//! The load tool on RocketMQ's official Java client for gRPC, through `rocketmq.sh grpc Load`, in plaintext against any server.
+//! Runs the load tool (`rocketmq.sh grpc Load`, on the official Java gRPC client) against any server, in plaintext.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -14,9 +14,9 @@ use super::super::script::Script;
 use super::cases::{CONSUMED_MESSAGES_MAX, Consumer, MESSAGE_BYTES};
 use super::side::MessageType;
 
-/// A client that gets no answers gives up by itself long before.
+/// Far longer than the client's own timeouts.
 const LIMIT: Duration = Duration::from_secs(240);
-/// More than any broker takes here; the run ends after its seconds.
+/// More than any broker sustains here, so the duration limits the run.
 const MESSAGES_PER_SECOND_MAX: u32 = 100_000;
 const KILL_MESSAGES_PER_SECOND: u32 = 500;
 const KILL_SECONDS: u32 = 40;
@@ -32,7 +32,7 @@ impl Tool {
         Tool { script: script.clone(), endpoints: endpoints.to_owned() }
     }
 
-    /// Sends for so many seconds, twice in one JVM; the figures are those of the second time. With the messages of both.
+    /// Sends for `seconds`, twice in one JVM. Returns the message count of both passes and the results of the second.
     pub fn send(&self, topic: &str, message_type: MessageType, in_flight: u32, seconds: u32) -> Result<(u64, Figures)> {
         let mode = match message_type {
             MessageType::Normal => "normal",
@@ -66,7 +66,7 @@ impl Tool {
         Ok((answered, figures))
     }
 
-    /// Sends what a consumer case receives, and returns how many messages that is.
+    /// Sends the messages for a consumer case and returns their count.
     pub fn fill(&self, topic: &str, seconds_max: u32) -> Result<u64> {
         let text = self.call(
             "produce",
@@ -79,11 +79,11 @@ impl Tool {
             ],
         )?;
         let sent = results(&text).last().with_context(|| format!("no result in {text}"))?;
-        ensure!(sent.number::<u64>("errors")? == 0, "not all messages were taken: {text}");
+        ensure!(sent.number::<u64>("errors")? == 0, "some sends failed: {text}");
         sent.number("ok")
     }
 
-    /// Receives and acknowledges the messages of a topic, with the group of its name.
+    /// Receives and acknowledges the messages of a topic, in the group of the same name.
     pub fn consume(&self, consumer: Consumer, topic: &str, messages: u64) -> Result<(u64, Figures)> {
         let (verb, rate) = match consumer {
             Consumer::Push => ("push", "msg_s"),
@@ -104,7 +104,7 @@ impl Tool {
         Ok((received, figures))
     }
 
-    /// How much later than asked for messages arrive.
+    /// Measures how late delayed messages arrive.
     pub fn delay(&self, topic: &str, per_second: u32, seconds: u32) -> Result<(u64, Figures)> {
         let (rate, messages) = (per_second.to_string(), (per_second * seconds).to_string());
         let settings = [("topic", topic), ("group", topic), ("rate", &rate), ("n", &messages), ("inflight", "256")];
@@ -122,7 +122,7 @@ impl Tool {
         Ok((sent, figures))
     }
 
-    /// A steady rate; `kill` is called in the middle.
+    /// Sends at a steady rate and calls `kill` halfway.
     pub fn send_through_kill(&self, topic: &str, kill: impl FnOnce() -> Result<()>) -> Result<Figures> {
         let rate = KILL_MESSAGES_PER_SECOND.to_string();
         let messages = (KILL_MESSAGES_PER_SECOND * KILL_SECONDS).to_string();
@@ -130,7 +130,7 @@ impl Tool {
             .script
             .command_within(LIMIT)
             .args(["grpc", "Load", "produce"])
-            // Room for all messages: a client that waits for none of them hides no failure.
+            // Allow all messages in flight: a client that blocks would hide failures.
             .args(self.settings(&[("topic", topic), ("rate", &rate), ("n", &messages), ("inflight", &messages)]))
             .args([format!("size={MESSAGE_BYTES}"), format!("warmup={KILL_MESSAGES_PER_SECOND}")])
             .stdout(Stdio::piped())
@@ -175,7 +175,7 @@ impl Tool {
     }
 }
 
-/// What clients were refused, in the tool's words.
+/// Prints the client errors that the tool reported.
 fn show_errors(text: &str) {
     for line in text.lines().filter(|line| line.starts_with("  error") || line.starts_with("  receive")) {
         eprintln!("bench: {}", line.trim());
