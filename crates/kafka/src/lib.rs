@@ -17,26 +17,18 @@
 //! front end enforces them.
 #![warn(missing_docs)]
 
-mod acls;
-mod answers;
 mod api;
-mod bounds;
-mod connection;
-mod context;
-mod dispatch;
-mod errors;
 mod fetch_sessions;
-mod frame;
-mod head;
-mod response;
-mod shape;
-mod translate;
+mod protocol;
+mod request_context;
+mod response_budget;
+mod response_limits;
 
 pub mod config;
 pub mod metrics;
 pub mod server;
 
 pub use config::KafkaConfig;
-pub use dispatch::{SupportedApi, supported_apis};
 pub use metrics::KafkaMetrics;
+pub use server::registry::{SupportedApi, supported_apis};
 pub use server::{KafkaServer, serve};

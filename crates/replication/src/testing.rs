@@ -9,12 +9,12 @@ use tonic::Request;
 
 use crate::admin::{self, AdminReply, AdminRequest};
 use crate::cluster::Cluster;
-use crate::net::Net;
-use crate::network::{self, Client};
-use crate::service::current_vote;
-use crate::snapshot::{self, Transfer};
-use crate::type_config::Member;
-use crate::wire::proto;
+use crate::model::type_config::Member;
+use crate::node::service::current_vote;
+use crate::raft::network::{self, Client};
+use crate::storage::snapshot::{self, Transfer};
+use crate::transport::codec::proto;
+use crate::transport::connector::Net;
 
 /// Maps a member to its address.
 pub type AddressOf = Arc<dyn Fn(NodeId) -> (String, u16) + Send + Sync>;

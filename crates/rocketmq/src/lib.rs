@@ -1,5 +1,5 @@
 //! The RocketMQ 5 front end. It translates gRPC requests of `apache.rocketmq.v2.MessagingService` to calls of
-//! [`duolog_broker::message_api::MessageApi`] and contains no broker logic.
+//! [`duolog_broker::api::messages::MessageApi`] and contains no broker logic.
 //!
 //! ```text
 //! socket ─▶ first byte: TLS or not ─▶ HTTP/2 preface ─▶ tonic ─▶ service ─▶ api/*.rs ─┬─▶ MessageApi (this node leads)
@@ -20,42 +20,15 @@
 //! Not supported: client certificates, lite topics.
 #![warn(missing_docs)]
 
-mod access;
-mod answer;
-mod api;
-mod assignment;
-mod budget;
-mod caller;
-mod check;
-mod clients;
-mod context;
-mod delivery;
-mod describe;
-mod digest;
-mod elements;
-mod errors;
-mod handles;
-mod mapping;
-mod names;
-mod needs;
-mod normalize;
-mod orphans;
-mod peers;
-mod place;
-mod service;
-mod settings;
-mod signature;
-mod stream;
-mod time;
+mod common;
+mod grpc;
 mod tls;
-mod unread;
 
 pub mod config;
 pub mod metrics;
 pub mod proto;
-pub mod server;
 
+pub use common::describe::{MessageParts, parts_of, read_transaction_id, transaction_id};
 pub use config::{AccessConfig, CertificateFiles, RocketmqConfig, RocketmqNode};
-pub use describe::{MessageParts, parts_of, read_transaction_id, transaction_id};
+pub use grpc::server::RocketmqServer;
 pub use metrics::RocketmqMetrics;
-pub use server::RocketmqServer;

@@ -1,15 +1,9 @@
 //! The `duolog` binary: the broker node and the command-line tools.
 
-mod chaos_command;
+mod commands;
 mod config;
-mod config_command;
 mod http;
-mod http_listener;
 mod node;
-mod open_files;
-mod private_files;
-mod restore_command;
-mod testing;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -85,14 +79,14 @@ Environment variables override the keys in the file: see docs/reference/config.m
     #[command(subcommand)]
     Acl(AclCommand),
     /// Creates a new cluster from a backup.
-    Restore(restore_command::RestoreCommand),
+    Restore(commands::restore::RestoreCommand),
     /// Verifies a stopped node's data directory, or compares the replicas of a running cluster.
     Verify(VerifyCommand),
     /// Injects faults into a temporary cluster under load and checks the client history, or checks your own cluster.
-    Chaos(chaos_command::ChaosCommand),
+    Chaos(commands::chaos::ChaosCommand),
     /// Configuration: doc, check.
     #[command(subcommand)]
-    Config(config_command::ConfigCommand),
+    Config(commands::config::ConfigCommand),
     /// Prints a shell completion script.
     #[command(after_help = "Examples:
   source <(duolog completion bash)
@@ -122,7 +116,7 @@ fn main() -> ExitCode {
 
 fn run(command: Command) -> anyhow::Result<Exit> {
     if matches!(command, Command::Start { .. } | Command::Restore(_) | Command::Cluster(_)) {
-        private_files::make_private();
+        node::private_files::make_private();
     }
     match command {
         Command::Start { config } => {

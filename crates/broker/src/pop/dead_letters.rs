@@ -7,30 +7,30 @@ use duolog_record::group::GroupId;
 use duolog_record::{BatchBuilder, BuildError, Record, RecordHeader};
 use duolog_types::{TimestampMs, limits};
 
-use super::settle::{Led, led, settle};
-use super::{bad_receipt, place_of, records};
+use super::ack::{Led, led, settle};
+use super::{bad_receipt, place_of, read};
+use crate::api::messages::{BORN_TIME_HEADER, Receipt, dead_letter_topic};
+use crate::api::properties::ORIGIN_TOPIC_HEADER;
 use crate::api::{ItemResult, ProducePartition, TopicRef};
-use crate::beside::{self, partition_beside};
-use crate::broker::Broker;
-use crate::catalog::Catalog;
-use crate::consumers;
+use crate::controller::internal_topics::{self, partition_beside};
 use crate::error::BrokerError;
-use crate::message_api::{BORN_TIME_HEADER, Receipt, dead_letter_topic};
-use crate::produce::{now, produce_own};
-use crate::properties::ORIGIN_TOPIC_HEADER;
-use crate::trace::Fate;
+use crate::metadata::consumers;
+use crate::metadata::image::Catalog;
+use crate::node::broker::Broker;
+use crate::partition::produce::{now, produce_own};
+use crate::pop::trace::Fate;
 
 /// Maximum dead-letter topics. Every node keeps them in memory, and any reader of a topic can invent new groups.
 const TOPICS_MAX: usize = 10_000;
 
-/// See [`crate::message_api::MessageApi::dead_letter`].
+/// See [`crate::api::messages::MessageApi::dead_letter`].
 pub(crate) async fn dead_letter(broker: &Broker, group: &GroupId, receipt: Receipt) -> ItemResult<()> {
     let Led { runtime, handle } = led(broker, group, receipt.partition).await?;
     if !handle.lock().await.pop.is_out(receipt.delivery, receipt.offset) {
         return Err(bad_receipt());
     }
     let (high_watermark, _) = runtime.ends(receipt.partition)?.ok_or(BrokerError::LeaderNotAvailable)?;
-    let record = records::at(&runtime, receipt.partition, receipt.offset, high_watermark)?;
+    let record = read::at(&runtime, receipt.partition, receipt.offset, high_watermark)?;
     match record {
         Some(record) => move_to_dead_letters(broker, group, receipt, record).await,
         // Retention has deleted the record.
@@ -57,7 +57,7 @@ async fn move_to_dead_letters(broker: &Broker, group: &GroupId, receipt: Receipt
     let partition = partition_beside(broker, &topic, &[], origin.group).await?;
     let records = letter(&origin.topic.row.name, receipt, record, now())?;
     let produce = ProducePartition { topic: TopicRef::Name(topic), partition, records };
-    produce_own(broker, produce, beside::TIMEOUT_MS).await?;
+    produce_own(broker, produce, internal_topics::TIMEOUT_MS).await?;
     settle(broker, group, receipt.partition, &[receipt]).await?;
     broker.trace(&name, (receipt.partition, receipt.offset), || Fate::DeadLetter);
     Ok(())

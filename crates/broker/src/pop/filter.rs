@@ -6,10 +6,10 @@ use duolog_record::{Record, TagFilter};
 use duolog_types::{MessageType, TopicConfig};
 
 use crate::api::ItemResult;
+use crate::api::messages::{Filter, TAG_HEADER};
+use crate::api::properties;
 use crate::error::BrokerError;
-use crate::message_api::{Filter, TAG_HEADER};
-use crate::properties;
-use crate::sql::Condition;
+use crate::pop::sql::Condition;
 
 /// Maximum tags per filter.
 const TAGS_MAX: usize = 100_000;

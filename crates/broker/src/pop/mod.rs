@@ -8,17 +8,19 @@
 //! A consumer gets a message only after its delivery is committed. A leader failure therefore loses no delivery, and a
 //! deposed leader delivers nothing.
 
+mod ack;
+mod acked;
 mod dead_letters;
 mod filter;
-mod progress;
+mod offset_sync;
 mod proposer;
 mod pull;
 mod queues;
+mod read;
 mod receive;
-mod records;
-mod settle;
-mod settled;
-mod start;
+pub(crate) mod sql;
+mod start_position;
+pub(crate) mod trace;
 mod undelivered;
 
 use std::sync::Arc;
@@ -26,20 +28,20 @@ use std::sync::Arc;
 use duolog_types::{TimestampMs, TopicPartition};
 
 use crate::api::{ItemResult, TopicRef};
-use crate::broker::Broker;
-use crate::catalog::Located;
 use crate::error::BrokerError;
-use crate::produce::now;
-use crate::runtime::GroupRuntime;
+use crate::metadata::image::Located;
+use crate::node::broker::Broker;
+use crate::partition::produce::now;
+use crate::replica::GroupRuntime;
 
+pub(crate) use ack::{acknowledge, attempts, change_invisible, give_back, release, renew, suspend};
 pub(crate) use dead_letters::dead_letter;
-pub(crate) use progress::publish;
+pub(crate) use offset_sync::publish;
 pub(crate) use proposer::run as propose;
 pub(crate) use pull::pull;
 pub(crate) use queues::{PopQueues, Submitted};
 pub(crate) use receive::receive;
-pub(crate) use settle::{acknowledge, attempts, change_invisible, give_back, release, renew, suspend};
-pub(crate) use start::missed_from;
+pub(crate) use start_position::missed_from;
 
 /// Looks up a receipt's partition.
 fn place_of(broker: &Broker, partition: TopicPartition) -> ItemResult<(Located, Arc<GroupRuntime>)> {

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use super::queues::{Life, Submitted};
 use crate::api::ItemResult;
 use crate::error::BrokerError;
-use crate::runtime::GroupRuntime;
+use crate::replica::GroupRuntime;
 
 /// Maximum updates per entry; an update has at most as many messages.
 const UPDATES_MAX: usize = 1_024;

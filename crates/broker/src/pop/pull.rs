@@ -9,16 +9,16 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::filter::Compiled;
-use super::records::{self, READ_BYTES, SCAN_BYTES_MAX, UNPACKED_BYTES_MAX};
+use super::read::{self, READ_BYTES, SCAN_BYTES_MAX, UNPACKED_BYTES_MAX};
+use crate::api::messages::{Pull, Pulled};
 use crate::api::{EpochCheck, ItemResult};
-use crate::broker::Broker;
-use crate::catalog::Located;
 use crate::error::BrokerError;
-use crate::fetch::serve;
-use crate::message_api::{Pull, Pulled};
-use crate::runtime::{GroupRuntime, storage};
+use crate::metadata::image::Located;
+use crate::node::broker::Broker;
+use crate::partition::fetch::serve;
+use crate::replica::{GroupRuntime, storage};
 
-/// See [`crate::message_api::MessageApi::pull`].
+/// See [`crate::api::messages::MessageApi::pull`].
 pub(crate) async fn pull(broker: &Broker, pull: Pull) -> ItemResult<Pulled> {
     let filter = Compiled::new(&pull.filter)?;
     let place = broker.locate(&pull.topic, pull.partition)?;
@@ -73,7 +73,7 @@ fn read(
     while pulled.next_offset < high_watermark && scanned < SCAN_BYTES_MAX && held_bytes < UNPACKED_BYTES_MAX {
         let wanted = (filter, count_max - pulled.records.len());
         let from = pulled.next_offset;
-        let (reached, found) = match records::wanted(runtime, partition, (from, high_watermark), wanted) {
+        let (reached, found) = match read::wanted(runtime, partition, (from, high_watermark), wanted) {
             Ok(found) => found,
             Err(error) if pulled.records.is_empty() => return Err(error),
             // Return the records before the corruption.
@@ -85,7 +85,7 @@ fn read(
             break;
         }
         for record in found {
-            held_bytes += records::size_bytes(&record);
+            held_bytes += read::size_bytes(&record);
             pulled.next_offset = Offset(record.offset.0 + 1);
             if filter.wants(&place.topic.row.config, &record) {
                 pulled.records.push(record);

@@ -9,13 +9,13 @@ use duolog_types::{DeliveryId, Offset, Term, TopicPartition};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
-use super::progress::Told;
-use super::settled::Settled;
-use super::start;
+use super::acked::Settled;
+use super::offset_sync::Told;
+use super::start_position;
 use crate::api::ItemResult;
-use crate::broker::Broker;
 use crate::error::BrokerError;
-use crate::runtime::GroupRuntime;
+use crate::node::broker::Broker;
+use crate::replica::GroupRuntime;
 
 /// Bounds of the per-queue response cache for retries with the same attempt id. A response is kept while any of its
 /// messages is in flight. The cache is pruned when it has doubled, starting at the lower bound.
@@ -138,7 +138,7 @@ impl PopQueues {
         if is_current { inner.queues.get(&(group.clone(), partition)).cloned() } else { None }
     }
 
-    /// The queue of a group in a partition that this node serves in `term`, loaded on demand: see [`start::queue`].
+    /// The queue of a group in a partition that this node serves in `term`, loaded on demand: see [`start_position::queue`].
     pub(super) fn queue(
         &self,
         broker: &Broker,
@@ -162,7 +162,7 @@ impl PopQueues {
         if let Some(queue) = inner.queues.get(&(group.clone(), partition)) {
             return Ok(queue.clone());
         }
-        let (pop, told, first) = start::load(broker, runtime, group, partition)?;
+        let (pop, told, first) = start_position::load(broker, runtime, group, partition)?;
         // A failure ends the queue's epoch.
         let seeking = first.map(|update| {
             let (reply, response) = oneshot::channel();

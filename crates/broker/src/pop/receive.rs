@@ -17,18 +17,18 @@ use tokio::time::Instant;
 use super::dead_letters;
 use super::filter::Compiled;
 use super::queues::{Queue, QueueHandle};
-use super::records::{READ_BYTES, SCAN_BYTES_MAX, UNPACKED_BYTES_MAX};
+use super::read::{READ_BYTES, SCAN_BYTES_MAX, UNPACKED_BYTES_MAX};
 use super::undelivered::Undelivered;
-use super::{after, place_of, records, start};
+use super::{after, place_of, read, start_position};
+use crate::api::messages::{DeliveredMessage, Receipt, Receive};
 use crate::api::{EpochCheck, ItemResult};
-use crate::broker::Broker;
-use crate::catalog::Located;
-use crate::consumers;
-use crate::fetch::{PARK_MAX, serve};
-use crate::message_api::{DeliveredMessage, Receipt, Receive};
-use crate::produce::now;
-use crate::runtime::{GroupRuntime, storage};
-use crate::wakeups::Registration;
+use crate::metadata::consumers;
+use crate::metadata::image::Located;
+use crate::node::broker::Broker;
+use crate::partition::fetch::{PARK_MAX, serve};
+use crate::partition::produce::now;
+use crate::replica::purgatory::Registration;
+use crate::replica::{GroupRuntime, storage};
 
 /// Maximum messages per response.
 const COUNT_MAX: usize = 1_024;
@@ -45,7 +45,7 @@ static TURN: AtomicUsize = AtomicUsize::new(0);
 
 type Place = (Located, Arc<GroupRuntime>);
 
-/// See [`crate::message_api::MessageApi::receive`].
+/// See [`crate::api::messages::MessageApi::receive`].
 pub(crate) async fn receive(broker: &Broker, request: Receive) -> ItemResult<Vec<DeliveredMessage>> {
     let filter = Compiled::new(&request.filter)?;
     let group = broker.group_of(&request.consumer);
@@ -185,7 +185,7 @@ async fn look_at(
     let Taker { group, request, .. } = *taker;
     let served = serve(located, runtime, EpochCheck::default()).await?;
     let partition = located.partition;
-    let handle = start::queue(broker, runtime, &served, (group, located), look.parked_until).await?;
+    let handle = start_position::queue(broker, runtime, &served, (group, located), look.parked_until).await?;
     let mut queue = handle.lock().await;
     queue.is_used = true;
     // Read under the lock: the previous holder may have acquired and released messages that are newer than this poll.
@@ -202,7 +202,7 @@ async fn look_at(
             drop(queue);
             undelivered.extend_again(messages.iter().map(|message| message.receipt), request.invisible_ms);
             applied.await.map_err(|_| runtime.not_leader())??;
-            look.held_bytes += messages.iter().map(|message| records::size_bytes(&message.record)).sum::<usize>();
+            look.held_bytes += messages.iter().map(|message| read::size_bytes(&message.record)).sum::<usize>();
             look.delivered.extend(messages);
             return Ok(());
         }
@@ -224,9 +224,9 @@ async fn look_at(
             taking.give_back(offset);
             continue;
         }
-        match records::at(runtime, partition, offset, high_watermark) {
+        match read::at(runtime, partition, offset, high_watermark) {
             Ok(Some(record)) if taker.filter.wants(&located.topic.row.config, &record) => {
-                look.held_bytes += records::size_bytes(&record);
+                look.held_bytes += read::size_bytes(&record);
                 found.insert(offset, record);
             }
             // The record was deleted, or the filter has changed since its delivery.
@@ -315,17 +315,17 @@ fn fill(
         }
         let from = queue.pop.cursor();
         let wanted = (taker.filter, taking.room());
-        let (reached, records) = records::wanted(runtime, located.partition, (from, high_watermark), wanted)?;
+        let (reached, records) = read::wanted(runtime, located.partition, (from, high_watermark), wanted)?;
         scanned += READ_BYTES + records.len() * taker.filter.cost_bytes();
         queue.pop.pass_over(reached);
         for record in records {
             let (offset, is_wanted) = (record.offset, taker.filter.wants(&located.topic.row.config, &record));
-            let order = records::order(&located.topic.row.config, taker.order, &record);
+            let order = read::order(&located.topic.row.config, taker.order, &record);
             if queue.pop.offer(taking, offset, order, is_wanted) == Offer::Full {
                 return Ok(());
             }
             if is_wanted {
-                look.held_bytes += records::size_bytes(&record);
+                look.held_bytes += read::size_bytes(&record);
                 found.insert(offset, record);
             }
         }
@@ -355,7 +355,7 @@ fn read_again(
     let delivery = DeliveryId(rand::random());
     let mut again = Vec::new();
     for message in queue.pop.delivery(before) {
-        if let Some(record) = records::at(runtime, partition, message.offset, high_watermark)? {
+        if let Some(record) = read::at(runtime, partition, message.offset, high_watermark)? {
             let receipt = Receipt { partition, offset: message.offset, delivery };
             again.push(DeliveredMessage { partition, record, attempt: message.attempts, receipt });
         }

@@ -2,9 +2,9 @@
 
 use duolog_record::group::GroupId;
 
-use super::settle::{change_invisible, give_back};
-use crate::broker::Broker;
-use crate::message_api::Receipt;
+use super::ack::{change_invisible, give_back};
+use crate::api::messages::Receipt;
+use crate::node::broker::Broker;
 
 /// Messages acquired for a pending response. If the request is dropped they are released; automatic renewal would
 /// otherwise keep them invisible as long as the client lives.

@@ -6,10 +6,10 @@ use kafka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatu
 use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use crate::context::Context;
-use crate::dispatch::supported_apis;
-use crate::head::Caller;
-use crate::shape::{Kind, Shape, field};
+use crate::protocol::header::Caller;
+use crate::protocol::schema::{Kind, Shape, field};
+use crate::request_context::Context;
+use crate::server::registry::supported_apis;
 
 pub(crate) const SHAPE: Shape =
     Shape { flexible_from: 3, fields: &[field(Kind::String).from(3), field(Kind::String).from(3)] };

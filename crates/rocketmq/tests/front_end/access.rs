@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use duolog_broker::message_api::{HiddenHandle, Orphan};
+use duolog_broker::api::messages::{HiddenHandle, Orphan};
 use duolog_record::Record;
 use duolog_rocketmq::proto::*;
 use duolog_rocketmq::{AccessConfig, RocketmqConfig};

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use crate::support::{Client, FakeBroker, Node, message, start};
-use duolog_broker::message_api::{Filter, Resolution};
+use duolog_broker::api::messages::{Filter, Resolution};
 use duolog_rocketmq::proto::receive_message_response::Content;
 use duolog_rocketmq::proto::*;
 use duolog_types::NodeId;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::support::{Client, FakeBroker, start};
 use bytes::Bytes;
-use duolog_broker::message_api::{HiddenHandle, Orphan};
+use duolog_broker::api::messages::{HiddenHandle, Orphan};
 use duolog_record::Record;
 use duolog_rocketmq::proto::settings::PubSub;
 use duolog_rocketmq::proto::telemetry_command::Command;

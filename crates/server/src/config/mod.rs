@@ -1,9 +1,9 @@
 //! Node configuration. `load.rs` reads it from `node.toml` and the environment, `keys.rs` documents it, and `check.rs`
 //! validates it.
 
-mod check;
 mod keys;
 mod load;
+mod validate;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -1,5 +1,6 @@
 //! The HTTP API: `/health`, `/live`, `/metrics`, `/durability`, `/transactions`, `/users`, `/debug/state-hash`.
 
+pub(crate) mod listener;
 mod transactions;
 mod users;
 
@@ -19,7 +20,7 @@ use duolog_kafka::KafkaMetrics;
 use duolog_rocketmq::RocketmqMetrics;
 
 use crate::config::NodeConfig;
-use crate::http_listener::{LimitedListener, LongAnswers};
+use crate::http::listener::{LimitedListener, LongAnswers};
 
 #[derive(Clone)]
 struct Parts {

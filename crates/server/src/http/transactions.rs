@@ -2,7 +2,7 @@
 
 use axum::extract::{Path, RawQuery};
 use axum::http::StatusCode;
-use duolog_broker::message_api::{HiddenHandle, MessageApi, Resolution};
+use duolog_broker::api::messages::{HiddenHandle, MessageApi, Resolution};
 use duolog_broker::{BrokerError, Transaction, TransactionState};
 use duolog_cli::transaction_report::{State as Fate, TransactionDetails, TransactionReport, TransactionRow};
 use duolog_rocketmq::{parts_of, read_transaction_id, transaction_id};

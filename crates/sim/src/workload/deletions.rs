@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use duolog_broker::api::messages::{Delivery, MessageApi, SendMessage};
 use duolog_broker::api::{BrokerApi, TopicRef};
-use duolog_broker::message_api::{Delivery, MessageApi, SendMessage};
 use duolog_chaos::history::{Event, Place, Value};
 use duolog_chaos::workload::messages::ledger::Debt;
 use duolog_types::{Offset, TimestampMs};

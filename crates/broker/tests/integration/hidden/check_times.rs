@@ -1,7 +1,7 @@
 //! The transaction check count that consumers see on a committed half message.
 
-use duolog_broker::message_api::{Delivery, Filter, MessageApi, Pull, Resolution, SendMessage};
-use duolog_broker::properties::{CHECK_TIMES, KIND_HEADER};
+use duolog_broker::api::messages::{Delivery, Filter, MessageApi, Pull, Resolution, SendMessage};
+use duolog_broker::api::properties::{CHECK_TIMES, KIND_HEADER};
 use duolog_record::{BatchBuilder, RecordHeader};
 use duolog_types::Offset;
 

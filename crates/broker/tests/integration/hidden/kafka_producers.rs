@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use duolog_broker::BrokerError;
+use duolog_broker::api::messages::DELIVER_AT_HEADER;
 use duolog_broker::api::{Acks, BrokerApi, ItemResult, ProducePartition, Produced};
-use duolog_broker::message_api::DELIVER_AT_HEADER;
 use duolog_record::{BatchBuilder, Compression, RecordHeader};
 use duolog_types::{Offset, ProducerEpoch, ProducerId};
 use futures_util::{pin_mut, poll};

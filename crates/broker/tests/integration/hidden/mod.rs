@@ -9,8 +9,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use duolog_broker::BrokerError;
+use duolog_broker::api::messages::{Delivery, HiddenHandle, MessageApi, Resolution, STORE_TIME_HEADER, SendMessage};
 use duolog_broker::api::{BrokerApi, EpochCheck, OffsetQuery, TopicRef};
-use duolog_broker::message_api::{Delivery, HiddenHandle, MessageApi, Resolution, STORE_TIME_HEADER, SendMessage};
 use duolog_record::{BatchBuilder, RecordHeader};
 use duolog_types::{LogIndex, Offset};
 

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use duolog_broker::TransactionState;
+use duolog_broker::api::messages::{Delivery, HiddenHandle, MessageApi, Orphan, Resolution, SendMessage, Sent};
 use duolog_broker::api::{BrokerApi, EpochCheck, Fetch, FetchPartition, ItemResult, TopicRef};
-use duolog_broker::message_api::{Delivery, HiddenHandle, MessageApi, Orphan, Resolution, SendMessage, Sent};
 use duolog_record::{BatchBuilder, Record, RecordBatch};
 use duolog_types::{Offset, TimestampMs};
 

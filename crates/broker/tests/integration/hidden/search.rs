@@ -2,8 +2,10 @@
 
 use std::time::Instant;
 
+use duolog_broker::api::messages::{
+    Delivery, KEYS_HEADER, MESSAGE_ID_HEADER, MessageApi, Resolution, SendMessage, Sent,
+};
 use duolog_broker::api::{BrokerApi, EpochCheck, NameFilter, NameSearch, OffsetQuery};
-use duolog_broker::message_api::{Delivery, KEYS_HEADER, MESSAGE_ID_HEADER, MessageApi, Resolution, SendMessage, Sent};
 use duolog_record::{BatchBuilder, RecordHeader};
 use duolog_types::Offset;
 

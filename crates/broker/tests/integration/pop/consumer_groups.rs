@@ -3,10 +3,10 @@
 use std::time::Instant;
 
 use duolog_broker::BrokerError;
+use duolog_broker::api::messages::{Consumer, DeliveredMessage, MessageApi, Receive};
 use duolog_broker::api::{
     BrokerApi, ConfigEdit, EpochCheck, GroupId, OffsetCommits, OffsetQuery, PartitionOffset, TopicRef,
 };
-use duolog_broker::message_api::{Consumer, DeliveredMessage, MessageApi, Receive};
 use duolog_types::{Offset, TimestampMs};
 
 use crate::common::{Node, PATIENCE, copy_dir};

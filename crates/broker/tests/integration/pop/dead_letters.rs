@@ -3,7 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use duolog_broker::api::TopicRef;
-use duolog_broker::message_api::{BORN_TIME_HEADER, DELIVER_AT_HEADER, DeliveredMessage, MessageApi};
+use duolog_broker::api::messages::{BORN_TIME_HEADER, DELIVER_AT_HEADER, DeliveredMessage, MessageApi};
 use duolog_types::TimestampMs;
 
 use crate::common::Node;

@@ -2,7 +2,7 @@
 
 use duolog_broker::BrokerError;
 use duolog_broker::api::GroupId;
-use duolog_broker::message_api::{Filter, MessageApi, TAG_HEADER};
+use duolog_broker::api::messages::{Filter, MessageApi, TAG_HEADER};
 
 use crate::common::Node;
 use crate::pop::node::{HOUR_MS, consumer, values};

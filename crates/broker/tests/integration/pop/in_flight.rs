@@ -3,8 +3,8 @@
 use std::fs;
 use std::time::Instant;
 
+use duolog_broker::api::messages::{DeliveredMessage, MessageApi};
 use duolog_broker::api::{Acks, BrokerApi, ProducePartition, TopicRef};
-use duolog_broker::message_api::{DeliveredMessage, MessageApi};
 use duolog_record::BatchBuilder;
 use duolog_types::TimestampMs;
 use futures_util::future::join_all;

@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 
 use crate::common::{Node, PATIENCE, copy_dir};
 use duolog_broker::BrokerError;
+use duolog_broker::api::messages::{ConnectionId, MessageApi, Receive};
 use duolog_broker::api::{BrokerApi, Fetch, FetchPartition, GroupId, OffsetQuery, TopicRef};
-use duolog_broker::message_api::{ConnectionId, MessageApi, Receive};
 use duolog_types::TimestampMs;
 use node::{HOUR_MS, consumer, request, topic, values};
 

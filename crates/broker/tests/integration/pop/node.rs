@@ -1,10 +1,10 @@
 //! Test helpers for a topic with two partitions, of which the first is used.
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::{GroupId, TopicRef};
-use duolog_broker::message_api::{
+use duolog_broker::api::messages::{
     Consumer, DeliveredMessage, Delivery, Filter, MessageApi, Receipt, Receive, SendMessage,
 };
+use duolog_broker::api::{GroupId, TopicRef};
 use duolog_record::{BatchBuilder, RecordHeader};
 use duolog_types::TimestampMs;
 

@@ -1,7 +1,7 @@
 //! `consumption.start` applies once per group and topic.
 
+use duolog_broker::api::messages::MessageApi;
 use duolog_broker::api::{BrokerApi, NewPartitions};
-use duolog_broker::message_api::MessageApi;
 use duolog_types::{Offset, TimestampMs, TopicPartition};
 
 use crate::common::Node;

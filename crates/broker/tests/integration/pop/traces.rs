@@ -2,8 +2,8 @@
 
 use std::time::Instant;
 
+use duolog_broker::api::messages::{DeliveredMessage, DeliveryId, MessageApi, Receipt};
 use duolog_broker::api::{GroupId, TopicRef};
-use duolog_broker::message_api::{DeliveredMessage, DeliveryId, MessageApi, Receipt};
 
 use crate::common::{Node, PATIENCE};
 use crate::pop::node::{HOUR_MS, consumer, values};

@@ -4,8 +4,8 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use bytes::Bytes;
+use duolog_broker::api::messages::{DeliveredMessage, Filter, MessageApi, Pull};
 use duolog_broker::api::{Acks, BrokerApi, ProducePartition};
-use duolog_broker::message_api::{DeliveredMessage, Filter, MessageApi, Pull};
 use duolog_record::{BatchBuilder, Compression};
 use duolog_types::{Offset, TimestampMs};
 

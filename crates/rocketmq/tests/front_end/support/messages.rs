@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_broker::BrokerError;
-use duolog_broker::api::{AckLease, BrokerApi, GroupId, ItemResult, TopicRef};
-use duolog_broker::message_api::{
+use duolog_broker::api::messages::{
     ConnectionId, Consumer, DeliveredMessage, Delivery, DeliveryId, Filter, HiddenHandle, MessageApi, Orphan, Pull,
     Pulled, Question, Receipt, Receive, Resolution, SendMessage, Sent, TopicHead,
 };
+use duolog_broker::api::{AckLease, BrokerApi, GroupId, ItemResult, TopicRef};
 use duolog_types::{BrokerGroupId, NodeId, Offset, Term, TopicId, TopicPartition};
 use tokio::sync::{mpsc, oneshot};
 

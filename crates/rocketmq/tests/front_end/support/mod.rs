@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use duolog_broker::BrokerError;
+use duolog_broker::api::messages::{ConnectionId, HiddenHandle, Orphan, Question, Receipt, Receive, Resolution};
 use duolog_broker::api::{GroupId, PartitionView, TopicRef, TopicView};
-use duolog_broker::message_api::{ConnectionId, HiddenHandle, Orphan, Question, Receipt, Receive, Resolution};
 use duolog_record::{Record, RecordBatch};
 use duolog_types::{
     Acl, BrokerGroupId, GroupConfig, LeaderEpoch, LogIndex, NodeId, Offset, TopicConfig, TopicId, TopicPartition, User,

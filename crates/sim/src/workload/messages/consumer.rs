@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
+use duolog_broker::api::messages::{Consumer, DeliveredMessage, Filter, MessageApi, Receipt, Receive};
 use duolog_broker::api::{GroupId, TopicRef};
-use duolog_broker::message_api::{Consumer, DeliveredMessage, Filter, MessageApi, Receipt, Receive};
 use duolog_chaos::history::Value;
 use duolog_chaos::history::messages::{Kind, MessageEvent, Outcome, Spot, WANTED_TAG};
 use duolog_chaos::workload::messages::codec;

@@ -1,7 +1,7 @@
 //! The reader of a group's dead letters.
 
+use duolog_broker::api::messages::dead_letter_topic;
 use duolog_broker::api::{BrokerApi, GroupId, TopicRef};
-use duolog_broker::message_api::dead_letter_topic;
 use duolog_chaos::history::messages::{MessageEvent, Spot};
 use duolog_chaos::workload::messages::ledger::Debt;
 use duolog_record::Record;

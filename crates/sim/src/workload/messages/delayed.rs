@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use duolog_broker::message_api::{Delivery, HiddenHandle, MessageApi};
+use duolog_broker::api::messages::{Delivery, HiddenHandle, MessageApi};
 use duolog_chaos::history::Value;
 use duolog_chaos::history::messages::{Form, MessageEvent, Outcome};
 use duolog_chaos::workload::messages::codec;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use duolog_broker::message_api::Delivery;
+use duolog_broker::api::messages::Delivery;
 use duolog_chaos::history::Value;
 use duolog_chaos::history::messages::{Form, Kind};
 use duolog_chaos::workload::messages::codec;

@@ -1,7 +1,7 @@
 //! One attempt to send one message.
 
 use duolog_broker::api::TopicRef;
-use duolog_broker::message_api::{Delivery, MessageApi, SendMessage, Sent, TAG_HEADER};
+use duolog_broker::api::messages::{Delivery, MessageApi, SendMessage, Sent, TAG_HEADER};
 use duolog_chaos::history::Value;
 use duolog_chaos::history::messages::{Form, MessageEvent, Outcome, tag};
 use duolog_record::{BatchBuilder, RecordHeader};

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use duolog_broker::message_api::{Delivery, HiddenHandle, MessageApi, Orphan, Resolution};
+use duolog_broker::api::messages::{Delivery, HiddenHandle, MessageApi, Orphan, Resolution};
 use duolog_chaos::history::Value;
 use duolog_chaos::history::messages::{End, Form, MessageEvent, Outcome};
 use duolog_chaos::workload::messages::codec;

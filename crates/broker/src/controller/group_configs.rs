@@ -1,0 +1,93 @@
+//! Changes to consumer group configs, which are stored in the catalog.
+
+use std::time::Duration;
+
+use duolog_record::group::GroupId;
+use duolog_state::Response;
+use duolog_state::command::{CatalogCommand, Command};
+use duolog_types::{BrokerGroupId, FlushWish, limits};
+use tokio::time::Instant;
+
+use crate::api::{ConfigEdit, ItemResult};
+use crate::controller::configs;
+use crate::error::BrokerError;
+use crate::group::GROUP_ID_BYTES_MAX;
+use crate::metadata::image::Catalog;
+use crate::node::broker::Broker;
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Changes a group's configs; retries after a concurrent change.
+pub(crate) async fn alter(broker: &Broker, group: GroupId, edit: ConfigEdit, validate_only: bool) -> ItemResult<()> {
+    check_name(&group)?;
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        let catalog = broker.catalog();
+        let found = catalog.group(&group.0).cloned();
+        let (before, expected_version) = found.map_or((Default::default(), 0), |row| (row.config, row.version));
+        let config = configs::apply(&edit, &before)?;
+        // Propose even an apparent no-op, because the local catalog may be stale.
+        if !config.is_empty() {
+            check_capacity(&catalog, &group)?;
+        }
+        if validate_only {
+            return Ok(());
+        }
+        let command =
+            Command::Catalog(CatalogCommand::PutGroupConfig { group: group.clone(), config, expected_version });
+        match broker.propose(BrokerGroupId::SYSTEM, &command, FlushWish::Now, deadline).await? {
+            Response::GroupConfigChanged { version } => return broker.wait_catalog(version, deadline).await,
+            // The local catalog lacks a change: a concurrent one, or this one if its first response was lost.
+            Response::VersionConflict { .. } => broker.wait_catalog(catalog.version + 1, deadline).await?,
+            other => return Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}"))),
+        }
+    }
+}
+
+fn check_name(group: &GroupId) -> ItemResult<()> {
+    match group.0.len() {
+        0 => Err(BrokerError::InvalidRequest("the name of the consumer group is empty".to_owned())),
+        1..=GROUP_ID_BYTES_MAX => Ok(()),
+        found => Err(BrokerError::InvalidRequest(format!(
+            "the name of the consumer group has {found} bytes, expected at most {GROUP_ID_BYTES_MAX}"
+        ))),
+    }
+}
+
+/// Limits the number of groups with configs. Concurrent changes may exceed the limit slightly: the check is not
+/// replicated, so that the limit can change.
+fn check_capacity(catalog: &Catalog, group: &GroupId) -> ItemResult<()> {
+    if catalog.group(&group.0).is_some() || catalog.groups().count() < limits::GROUP_CONFIGS_MAX {
+        return Ok(());
+    }
+    let message = format!("at most {} consumer groups can have configs", limits::GROUP_CONFIGS_MAX);
+    Err(BrokerError::InvalidRequest(message))
+}
+
+#[cfg(test)]
+mod tests {
+    use duolog_state::rows::CatalogGroup;
+
+    use super::*;
+
+    #[test]
+    fn names_have_the_length_of_group_ids() {
+        for (length, expected) in [(0, false), (1, true), (GROUP_ID_BYTES_MAX, true), (GROUP_ID_BYTES_MAX + 1, false)] {
+            assert_eq!(check_name(&GroupId("x".repeat(length))).is_ok(), expected, "{length} bytes");
+        }
+    }
+
+    #[test]
+    fn a_full_catalog_takes_no_new_group_and_changes_the_others() {
+        let group = |number: usize| GroupId(number.to_string());
+        let row = || CatalogGroup { config: Default::default(), version: 1 };
+        let full = Catalog::with_groups((0..limits::GROUP_CONFIGS_MAX).map(|number| (group(number), row())));
+        assert_eq!(check_capacity(&full, &group(0)), Ok(()));
+        assert!(matches!(
+            check_capacity(&full, &group(limits::GROUP_CONFIGS_MAX)),
+            Err(BrokerError::InvalidRequest(_))
+        ));
+        let nearly = Catalog::with_groups((1..limits::GROUP_CONFIGS_MAX).map(|number| (group(number), row())));
+        assert_eq!(check_capacity(&nearly, &group(0)), Ok(()));
+    }
+}

@@ -1,0 +1,40 @@
+//! Producer id allocation, from blocks that this node reserves in the catalog.
+
+use std::time::Duration;
+
+use duolog_state::Response;
+use duolog_state::command::{CatalogCommand, Command};
+use duolog_types::{BrokerGroupId, FlushWish, ProducerEpoch, ProducerId};
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+use crate::api::{ItemResult, ProducerIdentity};
+use crate::error::BrokerError;
+use crate::node::broker::Broker;
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The unused ids of this node's block.
+#[derive(Debug, Default)]
+pub(crate) struct ProducerIds(Mutex<std::ops::Range<i64>>);
+
+impl ProducerIds {
+    async fn next(&self, broker: &Broker) -> ItemResult<ProducerId> {
+        let deadline = Instant::now() + TIMEOUT;
+        let mut left = self.0.lock().await;
+        if left.is_empty() {
+            let command = Command::Catalog(CatalogCommand::AllocateProducerIds { node: broker.own_id() });
+            match broker.propose(BrokerGroupId::SYSTEM, &command, FlushWish::Now, deadline).await? {
+                Response::ProducerIds { first, count } => *left = first.0..first.0 + count,
+                other => return Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}"))),
+            }
+        }
+        Ok(ProducerId(left.next().expect("a block is not empty")))
+    }
+}
+
+/// Always allocates a new id. Without a transactional id, a client's id proves nothing: @platformatic/kafka 2.12.1
+/// starts with id 0.
+pub(crate) async fn init(broker: &Broker) -> ItemResult<ProducerIdentity> {
+    Ok(ProducerIdentity { id: broker.producer_ids().next(broker).await?, epoch: ProducerEpoch(0) })
+}

@@ -1,0 +1,318 @@
+//! Topic creation, deletion and config changes: proposed to the system group, acknowledged once every hosting group has
+//! applied them.
+
+use std::time::Duration;
+
+use duolog_state::command::{CatalogCommand, Command};
+use duolog_state::rows::TopicRow;
+use duolog_state::{Response, reader};
+use duolog_types::{BrokerGroupId, FlushWish, TopicConfig, TopicId, limits};
+use tokio::time::Instant;
+
+use crate::api::{ConfigEdit, CreatedTopic, ItemResult, NewTopic, TopicRef, TopicView};
+use crate::controller::configs;
+use crate::controller::placement;
+use crate::error::BrokerError;
+use crate::metadata::describe;
+use crate::node::broker::{Broker, slot_of};
+use crate::partition::produce::now;
+use crate::replica::storage;
+
+/// Minimum wait for a catalog change, regardless of the client's timeout; the change is durable either way.
+pub(crate) const TIMEOUT_MIN: Duration = Duration::from_millis(100);
+
+pub(crate) fn deadline(timeout_ms: i32) -> Instant {
+    Instant::now() + Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0)).max(TIMEOUT_MIN)
+}
+
+/// Kafka's rule for names. A dead-letter topic is named after its group behind RocketMQ's prefix. It, and any topic that is created with
+/// a `message.type`, may also have the characters that only RocketMQ allows.
+pub(crate) fn check_name(name: &str, has_message_type: bool) -> ItemResult<()> {
+    let is_of_rocketmq = has_message_type || name.starts_with(limits::DEAD_LETTER_TOPIC_PREFIX);
+    let name = name.strip_prefix(limits::DEAD_LETTER_TOPIC_PREFIX).unwrap_or(name);
+    let reason = if name.is_empty() {
+        "is empty".to_owned()
+    } else if name == "." || name == ".." {
+        "cannot be . or ..".to_owned()
+    } else if name.len() > limits::TOPIC_NAME_BYTES_MAX {
+        format!("has {} characters; at most {} are allowed", name.len(), limits::TOPIC_NAME_BYTES_MAX)
+    } else if !name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | '%' | '|')) {
+        "has a character other than ASCII letters, digits, '.', '_' and '-'".to_owned()
+    } else if !is_of_rocketmq && name.contains(limits::ROCKETMQ_NAME_CHARACTERS) {
+        "has '%' or '|', which only a topic for RocketMQ clients may have: create it with the config message.type"
+            .to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(BrokerError::InvalidTopicName(format!("topic name {name:?} {reason}")))
+}
+
+struct Checked {
+    name: String,
+    partitions: u32,
+    /// Empty, or one per partition.
+    assignments: Vec<Vec<i32>>,
+    replication_factor: i16,
+    config: TopicConfig,
+}
+
+/// With a manual assignment, the partition count and replication factor must be unset.
+fn check_manual(topic: &NewTopic) -> ItemResult<()> {
+    let rejected = |what: &str, found: i32| {
+        Err(BrokerError::InvalidRequest(format!("with assignments {what} must be −1, found {found}")))
+    };
+    match (topic.partitions, topic.replication_factor) {
+        (Some(count), _) => rejected("the number of partitions", count),
+        (None, Some(factor)) => rejected("the replication factor", i32::from(factor)),
+        (None, None) if topic.assignments.len() > limits::PARTITIONS_PER_TOPIC_MAX as usize => {
+            let (max, found) = (limits::PARTITIONS_PER_TOPIC_MAX, topic.assignments.len());
+            Err(BrokerError::InvalidPartitions(format!(
+                "a topic has at most {max} partitions, found {found} assignments"
+            )))
+        }
+        (None, None) => Ok(()),
+    }
+}
+
+fn check(broker: &Broker, topic: NewTopic) -> ItemResult<Checked> {
+    check_name(&topic.name, topic.configs.iter().any(|(key, _)| key == "message.type"))?;
+    if !topic.assignments.is_empty() {
+        check_manual(&topic)?;
+    }
+    let assignments = placement::in_order(topic.assignments)?;
+    let partitions = match topic.partitions {
+        None if !assignments.is_empty() => u32::try_from(assignments.len()).unwrap_or(u32::MAX),
+        None => broker.settings().num_partitions,
+        Some(count) => u32::try_from(count)
+            .ok()
+            .filter(|count| (1..=limits::PARTITIONS_PER_TOPIC_MAX).contains(count))
+            .ok_or_else(|| {
+                let max = limits::PARTITIONS_PER_TOPIC_MAX;
+                BrokerError::InvalidPartitions(format!("number of partitions must be 1 to {max}, found {count}"))
+            })?,
+    };
+    let nodes = i16::try_from(describe::cluster(broker).nodes.len()).unwrap_or(i16::MAX);
+    match topic.replication_factor {
+        None => {}
+        Some(factor) if (1..=nodes).contains(&factor) => {}
+        Some(factor) => {
+            return Err(BrokerError::InvalidReplicationFactor(format!(
+                "replication factor must be 1 to {nodes} (the number of nodes) or −1, found {factor}"
+            )));
+        }
+    }
+    let configs = topic.configs.into_iter().map(|(key, value)| match value {
+        Some(value) => Ok((key, value)),
+        None => Err(BrokerError::InvalidConfig(format!("config {key} has no value"))),
+    });
+    let configs = configs.collect::<ItemResult<Vec<_>>>()?;
+    let config = TopicConfig::new(configs).map_err(|error| BrokerError::InvalidConfig(error.to_string()))?;
+    Ok(Checked { name: topic.name, partitions, assignments, replication_factor: nodes, config })
+}
+
+/// Creates topics sequentially.
+pub(crate) async fn create(
+    broker: &Broker,
+    topics: Vec<NewTopic>,
+    timeout_ms: i32,
+    validate_only: bool,
+) -> Vec<ItemResult<CreatedTopic>> {
+    let deadline = deadline(timeout_ms);
+    let mut results = Vec::with_capacity(topics.len());
+    let newest = broker.catch_up_catalog(deadline).await;
+    for topic in topics {
+        results.push(match newest.clone() {
+            Ok(()) => create_one(broker, topic, deadline, validate_only).await,
+            Err(error) => Err(error),
+        });
+    }
+    results
+}
+
+async fn create_one(
+    broker: &Broker,
+    topic: NewTopic,
+    deadline: Instant,
+    validate_only: bool,
+) -> ItemResult<CreatedTopic> {
+    let topic = check(broker, topic)?;
+    let catalog = broker.catalog();
+    if let Ok(found) = catalog.find(&TopicRef::Name(topic.name.clone())) {
+        wait_hosted(broker, found.id, found.row.version, deadline).await?;
+        return Err(BrokerError::TopicExists(topic.name));
+    }
+    let created = |id: TopicId| CreatedTopic {
+        id,
+        partitions: i32::try_from(topic.partitions).unwrap_or(i32::MAX),
+        replication_factor: topic.replication_factor,
+        configs: topic.config.describe(broker.topic_environment()),
+    };
+    let groups = broker.data_groups(deadline).await?;
+    let id = TopicId(*uuid::Uuid::new_v4().as_bytes());
+    let partitions = match topic.assignments.is_empty() {
+        true => place(&topic.name, topic.partitions, &groups),
+        false => placement::assigned(&topic.assignments, 0, &placement::voters(broker, &groups)?)?,
+    };
+    if validate_only {
+        return Ok(created(id));
+    }
+    let command = Command::Catalog(CatalogCommand::CreateTopic {
+        name: topic.name.clone(),
+        id,
+        partitions,
+        config: topic.config.clone(),
+        timestamp: now(),
+    });
+    match broker.propose(BrokerGroupId::SYSTEM, &command, FlushWish::Now, deadline).await? {
+        Response::TopicCreated { id, version } => {
+            wait_hosted(broker, id, version, deadline).await?;
+            Ok(created(id))
+        }
+        Response::TopicExists { id: found } => {
+            broker.wait_topic(found, true, deadline).await?;
+            let version = broker.catalog().by_id(found).map_or(0, |topic| topic.row.version);
+            wait_hosted(broker, found, version, deadline).await?;
+            // The same id means that this command was applied, lost its response and was resent.
+            if found == id { Ok(created(id)) } else { Err(BrokerError::TopicExists(topic.name)) }
+        }
+        Response::ClusterNotInitialized => Err(BrokerError::RequestTimedOut("the cluster is not ready yet".to_owned())),
+        Response::Invalid(reason) => Err(BrokerError::InvalidRequest(reason)),
+        other => Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}"))),
+    }
+}
+
+/// Places partitions round-robin, starting at a hash of the topic's name, so a recreated topic keeps its placement. In
+/// another broker group its leader epochs could be lower, and librdkafka would ignore its leaders.
+pub(crate) fn place(name: &str, partitions: u32, groups: &[BrokerGroupId]) -> Vec<BrokerGroupId> {
+    let first = slot_of(name, groups.len()).unwrap_or(0);
+    (0..partitions).map(|number| groups[(first + number as usize) % groups.len()]).collect()
+}
+
+/// Waits until the local replicas of all hosting groups have the topic at this version.
+///
+/// Until then, their leaders may accept records for a deleted topic of the same name. "Already exists" also waits,
+/// because a client that retries after a timeout treats it as success.
+pub(crate) async fn wait_hosted(broker: &Broker, id: TopicId, version: u64, deadline: Instant) -> ItemResult<()> {
+    broker.wait_catalog(version, deadline).await?;
+    let groups: Vec<BrokerGroupId> = match broker.catalog().by_id(id) {
+        Some(topic) => topic.row.partitions.clone(),
+        None => broker.catalog().data_groups.clone(),
+    };
+    let mut groups = groups;
+    groups.sort_unstable();
+    groups.dedup();
+    for group in groups {
+        let runtime = broker.runtime(group)?;
+        let mut topics = runtime.subscribe_topics();
+        loop {
+            topics.mark_unchanged();
+            let known = match reader::hosted_topic(&*runtime.tables(), id).map_err(storage)? {
+                Some(TopicRow::Live { catalog_version, .. }) => catalog_version >= version,
+                // Deletion is final.
+                Some(TopicRow::Deleted { .. }) => true,
+                None => broker.catalog().by_id(id).is_none(),
+            };
+            if known {
+                break;
+            }
+            tokio::time::timeout_at(deadline, topics.changed())
+                .await
+                .map_err(|_| {
+                    BrokerError::RequestTimedOut(format!("broker group {group} has not applied the topic change yet"))
+                })?
+                .map_err(storage)?;
+        }
+    }
+    Ok(())
+}
+
+/// Deletes topics sequentially.
+pub(crate) async fn delete(broker: &Broker, topics: Vec<TopicRef>, timeout_ms: i32) -> Vec<ItemResult<TopicView>> {
+    let deadline = deadline(timeout_ms);
+    let mut results = Vec::with_capacity(topics.len());
+    let newest = broker.catch_up_catalog(deadline).await;
+    for topic in topics {
+        results.push(match newest.clone() {
+            Ok(()) => delete_one(broker, &topic, deadline).await,
+            Err(error) => Err(error),
+        });
+    }
+    results
+}
+
+async fn delete_one(broker: &Broker, topic: &TopicRef, deadline: Instant) -> ItemResult<TopicView> {
+    let catalog = broker.catalog();
+    let found = broker.known_yet(&catalog, catalog.find(topic))?.clone();
+    let view = describe::topic(broker, &found);
+    let command = Command::Catalog(CatalogCommand::DeleteTopic { id: found.id });
+    let version = match broker.propose(BrokerGroupId::SYSTEM, &command, FlushWish::Now, deadline).await? {
+        Response::TopicChanged { version } => version,
+        // Deleted by this request, whose first response was lost, or by another one.
+        Response::TopicDeleted => {
+            broker.wait_topic(found.id, false, deadline).await?;
+            if broker.catalog().find(topic).is_ok() {
+                // Only the client knows whether it means the new topic.
+                let message = format!("topic {} was deleted and recreated", found.row.name);
+                return Err(BrokerError::RequestTimedOut(message));
+            }
+            let deleted = reader::deleted_topic(&*broker.system().tables(), found.id).map_err(storage)?;
+            deleted.map_or(0, |row| row.version)
+        }
+        Response::NoSuchTopic => return Err(BrokerError::UnknownTopic(found.row.name.clone())),
+        other => return Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}"))),
+    };
+    wait_hosted(broker, found.id, version, deadline).await?;
+    Ok(view)
+}
+
+/// Changes a topic's configs; retries after a concurrent change.
+pub(crate) async fn alter(broker: &Broker, name: String, edit: ConfigEdit, validate_only: bool) -> ItemResult<()> {
+    if name.is_empty() {
+        return Err(BrokerError::InvalidRequest("topics have no default configs: name a topic".to_owned()));
+    }
+    let deadline = Instant::now() + Duration::from_secs(30);
+    broker.catch_up_catalog(deadline).await?;
+    loop {
+        let catalog = broker.catalog();
+        let topic = broker.known_yet(&catalog, catalog.find(&TopicRef::Name(name.clone())))?.clone();
+        let config = configs::apply(&edit, &topic.row.config)?;
+        if validate_only {
+            return Ok(());
+        }
+        let command = Command::Catalog(CatalogCommand::AlterTopicConfig {
+            id: topic.id,
+            config,
+            expected_version: topic.row.version,
+        });
+        match broker.propose(BrokerGroupId::SYSTEM, &command, FlushWish::Now, deadline).await? {
+            Response::TopicChanged { version } => return wait_hosted(broker, topic.id, version, deadline).await,
+            Response::Unchanged | Response::Ok => return Ok(()),
+            Response::VersionConflict { found, .. } => broker.wait_topic_version(topic.id, found, deadline).await?,
+            Response::NoSuchTopic | Response::TopicDeleted => return Err(BrokerError::UnknownTopic(name)),
+            Response::Invalid(reason) => return Err(BrokerError::InvalidConfig(reason)),
+            other => return Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}"))),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_kafkas() {
+        for good in ["a", "a.b_c-D9", "%DLQ%g", "%DLQ%shop%a|b", &"x".repeat(249)] {
+            check_name(good, false).unwrap();
+        }
+        for bad in ["", "%DLQ%", "%DLQ", "a%b", "a|b", ".", "..", "a b", "ä", "a/b", &"x".repeat(250)] {
+            assert!(matches!(check_name(bad, false), Err(BrokerError::InvalidTopicName(_))), "{bad:?}");
+        }
+    }
+
+    #[test]
+    fn partitions_go_round_the_groups() {
+        let groups = [BrokerGroupId(1), BrokerGroupId(2), BrokerGroupId(3)];
+        assert_eq!(place("a", 4, &groups), [groups[1], groups[2], groups[0], groups[1]]);
+        assert_eq!(place("t", 2, &groups), [groups[2], groups[0]]);
+    }
+}

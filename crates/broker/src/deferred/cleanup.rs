@@ -1,0 +1,53 @@
+//! Cleanup of deferred messages that never became visible, after their retention time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use duolog_replication::CommandResponse;
+use duolog_state::command::{Command, HiddenCommand};
+use duolog_state::keys::TimerKind;
+use duolog_state::{Response, StateError, reader};
+use duolog_types::{FlushWish, TimestampMs};
+
+use crate::partition::produce::now;
+use crate::replica::GroupRuntime;
+
+const SCAN_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Runs until the broker group stops.
+pub(crate) async fn forget(runtime: Arc<GroupRuntime>) {
+    let mut tick = tokio::time::interval(SCAN_INTERVAL);
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        tick.tick().await;
+        // One command deletes a limited number.
+        while runtime.subscribe_serving().borrow().is_some() {
+            let now = now();
+            match is_any_expired(&runtime, now) {
+                Ok(true) if propose(&runtime, now).await => {}
+                Ok(_) => break,
+                Err(error) => {
+                    tracing::error!(broker_group = %runtime.id(), %error, "failed to scan for expired half and delayed messages");
+                    break;
+                }
+            }
+        }
+    }
+}
+
+fn is_any_expired(runtime: &GroupRuntime, now: TimestampMs) -> Result<bool, StateError> {
+    let first = reader::timers(&*runtime.tables(), TimerKind::Expiry, TimestampMs(i64::MIN), 1)?;
+    Ok(first.first().is_some_and(|timer| timer.time <= now))
+}
+
+/// Returns whether anything was deleted.
+async fn propose(runtime: &GroupRuntime, now: TimestampMs) -> bool {
+    let command = Command::Hidden(HiddenCommand::Forget { now });
+    match runtime.group().propose_command(command.encode(), FlushWish::Now).await {
+        Ok((_, CommandResponse(response))) => response == Response::Ok,
+        Err(error) => {
+            tracing::debug!(broker_group = %runtime.id(), %error, "failed to delete expired half and delayed messages");
+            false
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! Delivery of delayed messages. The leader sleeps until one is due, then submits a reference for each due message.
+//!
+//! Delivery is never early by the leader's clock. A message is not resubmitted until its reference is applied or has
+//! failed. The sequencer prevents duplicate delivery.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use duolog_coordinator::sequencer::HiddenEnd;
+use duolog_record::entry::Address;
+use duolog_state::StateError;
+use duolog_state::keys::TimerKind;
+use duolog_state::reader::{self, Timer};
+use duolog_state::tables::TableReader;
+use duolog_types::{Term, TimestampMs};
+use futures_util::future::{BoxFuture, FutureExt};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use tokio::time::Instant;
+
+use super::end_transaction::{locate, submit_end};
+use crate::api::ItemResult;
+use crate::api::messages::HiddenHandle;
+use crate::node::broker::Broker;
+use crate::partition::produce::now;
+use crate::replica::{GroupRuntime, Sequenced, storage};
+
+/// Maximum submitted references that are not yet applied.
+const SUBMITTED_MAX: usize = 1_024;
+/// Initial number of timers to read; grows if all are due.
+const PAGE: usize = 64;
+/// Minimum pause after a scan that submitted messages, so that those due meanwhile share one entry.
+const LINGER: Duration = Duration::from_millis(10);
+/// Backoff after a failed delivery.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+/// Longest sleep, so that clock adjustments are noticed.
+const SLEEP_MAX_MS: i64 = 1_000;
+
+/// Runs until the broker group stops.
+pub(crate) async fn deliver(broker: Broker, runtime: Arc<GroupRuntime>) {
+    let mut serving = runtime.subscribe_serving();
+    let mut task = Task {
+        broker,
+        runtime: runtime.clone(),
+        term: None,
+        submitted: BTreeSet::new(),
+        quiet_until: Instant::now(),
+        ends: FuturesUnordered::new(),
+    };
+    loop {
+        task.follow(*serving.borrow_and_update());
+        let sleep = task.poll_due();
+        tokio::select! {
+            changed = serving.changed() => if changed.is_err() { return },
+            Some(address) = task.ends.next(), if !task.ends.is_empty() => task.ended(address),
+            () = runtime.hidden().earlier(), if task.term.is_some() => {}
+            () = tokio::time::sleep(sleep), if task.term.is_some() => {}
+        }
+    }
+}
+
+struct Task {
+    broker: Broker,
+    runtime: Arc<GroupRuntime>,
+    /// The term in which this node leads.
+    term: Option<Term>,
+    submitted: BTreeSet<Address>,
+    quiet_until: Instant,
+    /// One future per submitted message; ready when its reference is applied or a retry is due.
+    ends: FuturesUnordered<BoxFuture<'static, Address>>,
+}
+
+impl Task {
+    fn follow(&mut self, term: Option<Term>) {
+        if term != self.term {
+            self.term = term;
+            self.submitted.clear();
+            self.ends = FuturesUnordered::new();
+        }
+    }
+
+    /// Removes a finished delivery and all others that are ready.
+    fn ended(&mut self, address: Address) {
+        self.submitted.remove(&address);
+        while let Some(Some(address)) = self.ends.next().now_or_never() {
+            self.submitted.remove(&address);
+        }
+    }
+
+    /// Submits the due messages and returns the time to sleep.
+    fn poll_due(&mut self) -> Duration {
+        if self.term.is_none() {
+            return Duration::ZERO;
+        }
+        let begun = Instant::now();
+        if begun < self.quiet_until {
+            return self.quiet_until - begun;
+        }
+        self.runtime.hidden().wake_up();
+        let before = self.submitted.len();
+        match self.submit_due() {
+            Ok(next) => {
+                if self.submitted.len() > before {
+                    self.quiet_until = begun + LINGER;
+                }
+                self.runtime.hidden().fall_asleep(next);
+                let sleep_ms = next.0.saturating_sub(now().0).clamp(1, SLEEP_MAX_MS);
+                Duration::from_millis(sleep_ms.unsigned_abs())
+            }
+            Err(error) => {
+                tracing::error!(broker_group = %self.runtime.id(), %error, "failed to scan for delayed messages");
+                RETRY_AFTER
+            }
+        }
+    }
+
+    /// Returns the time of the first message that is not yet due.
+    fn submit_due(&mut self) -> ItemResult<TimestampMs> {
+        let tables = self.runtime.tables();
+        let now = now();
+        // The timers of submitted messages come first.
+        let read = |from| due(&*tables, from, now, self.submitted.len() + PAGE);
+        let timers = self.runtime.hidden().deliveries.scan(read).map_err(storage)?;
+        for timer in timers {
+            if timer.time > now {
+                return Ok(timer.time);
+            }
+            // At the limit, the next completion triggers another scan.
+            if self.submitted.len() < SUBMITTED_MAX && !self.submitted.contains(&timer.address) {
+                self.submit(&timer)?;
+            }
+        }
+        Ok(TimestampMs(i64::MAX))
+    }
+
+    fn submit(&mut self, timer: &Timer) -> ItemResult<()> {
+        let (partition, address) = (timer.partition, timer.address);
+        // The message was just recalled.
+        let Some(row) = reader::hidden(&*self.runtime.tables(), partition, address).map_err(storage)? else {
+            return Ok(());
+        };
+        let handle = HiddenHandle { partition, index: address.index, term: row.term, slot: address.slot };
+        let response = locate(&self.broker, &handle)
+            .and_then(|place| submit_end(&self.runtime, &place, &handle, HiddenEnd::Deliver));
+        let runtime = self.runtime.clone();
+        self.submitted.insert(address);
+        self.ends.push(Box::pin(async move {
+            let sequenced = match response {
+                Ok(response) => response.await.unwrap_or_else(|_| Err(runtime.not_leader())),
+                Err(error) => Err(error),
+            };
+            match sequenced {
+                Ok(sequenced) => applied(&runtime, sequenced).await,
+                // Usually the message was recalled or the term ended.
+                Err(error) => {
+                    tracing::debug!(broker_group = %runtime.id(), %partition, %error, "failed to deliver a delayed message");
+                    tokio::time::sleep(RETRY_AFTER).await;
+                }
+            }
+            address
+        }));
+        Ok(())
+    }
+}
+
+/// Reads timers up to the first that is not due, within the submission limit. `page` is the initial read size.
+fn due(
+    tables: &dyn TableReader,
+    from: (TimestampMs, Address),
+    now: TimestampMs,
+    mut page: usize,
+) -> Result<Vec<Timer>, StateError> {
+    loop {
+        let timers = reader::timers_from(tables, TimerKind::Delivery, from, page.min(SUBMITTED_MAX + 1))?;
+        let is_enough =
+            page > SUBMITTED_MAX || timers.len() < page || timers.last().is_some_and(|last| last.time > now);
+        if is_enough {
+            return Ok(timers);
+        }
+        page *= 2;
+    }
+}
+
+/// Waits until the reference is applied. The task drops this future if the term ends first.
+async fn applied(runtime: &GroupRuntime, sequenced: Sequenced) {
+    if let Some((_, index)) = sequenced.entry {
+        // The watch closes when the node stops.
+        let _ = runtime.group().applied().wait_for(|mark| mark.is_some_and(|mark| mark.index >= index.0)).await;
+    }
+}

@@ -1,0 +1,149 @@
+//! Inspection of half messages: open transactions, and rolled-back ones until they expire.
+
+use std::sync::Arc;
+
+use duolog_record::Record;
+use duolog_record::entry::Address;
+use duolog_state::keys::TimerKind;
+use duolog_state::reader;
+use duolog_state::rows::{HiddenRow, HiddenState};
+use duolog_types::{TimestampMs, TopicId, TopicPartition};
+
+use super::record;
+use crate::api::messages::HiddenHandle;
+use crate::api::{ItemResult, TopicRef};
+use crate::node::broker::Broker;
+use crate::replica::{GroupRuntime, storage};
+
+/// A half message that is not visible.
+#[derive(Debug, Clone)]
+pub struct Transaction {
+    /// Its handle.
+    pub handle: HiddenHandle,
+    /// The topic's name.
+    pub topic: String,
+    /// Its state.
+    pub state: TransactionState,
+    /// The message.
+    pub record: Record,
+}
+
+/// The state of a half message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TransactionState {
+    /// The transaction is open.
+    Open {
+        /// The number of transaction checks so far.
+        checks: u32,
+        /// The time of the next check.
+        next_check: TimestampMs,
+    },
+    /// Its producer never responded.
+    GivenUp {
+        /// When it expires.
+        kept_until: TimestampMs,
+    },
+    /// It was rolled back.
+    RolledBack {
+        /// When it expires.
+        kept_until: TimestampMs,
+    },
+}
+
+impl TransactionState {
+    fn of(state: &HiddenState) -> Option<Self> {
+        match *state {
+            HiddenState::Half { check_at, checks } => Some(Self::Open { checks, next_check: check_at }),
+            HiddenState::GivenUp { keep_until } => Some(Self::GivenUp { kept_until: keep_until }),
+            HiddenState::RolledBack { keep_until } => Some(Self::RolledBack { kept_until: keep_until }),
+            HiddenState::Delayed { .. } | HiddenState::Visible { .. } => None,
+        }
+    }
+}
+
+impl Broker {
+    /// Maps up to `limit` half messages with `show`, for one or all topics, from partitions that this node leads. Skips
+    /// unreadable messages. Blocks on disk reads.
+    ///
+    /// # Errors
+    /// `UnknownTopic`; `Storage`.
+    pub fn transactions<T>(
+        &self,
+        topic: Option<&str>,
+        limit: usize,
+        show: impl Fn(&Transaction) -> T,
+    ) -> ItemResult<Vec<T>> {
+        let wanted = match topic {
+            Some(name) => Some(self.catalog().find(&TopicRef::Name(name.to_owned()))?.id),
+            None => None,
+        };
+        let mut shown = Vec::new();
+        for runtime in self.runtimes().filter(|runtime| runtime.subscribe_serving().borrow().is_some()) {
+            let remaining = limit - shown.len();
+            let places = match wanted {
+                Some(topic) => waiting_of(runtime, topic, remaining)?,
+                None => waiting(runtime, remaining)?,
+            };
+            for (partition, address) in places {
+                match self.transaction_at(runtime, partition, address) {
+                    Ok(found) => shown.extend(found.as_ref().map(&show)),
+                    Err(error) => {
+                        tracing::warn!(%partition, log_index = %address.index, %error, "failed to read a half message for listing");
+                    }
+                }
+            }
+        }
+        Ok(shown)
+    }
+
+    /// A half message that is not visible; `None` when there is none.
+    ///
+    /// # Errors
+    /// `NotLeader`; `Storage`.
+    pub fn transaction(&self, handle: HiddenHandle) -> ItemResult<Option<Transaction>> {
+        let place = super::end_transaction::locate(self, &handle)?;
+        let runtime = self.runtime(place.group)?;
+        if runtime.subscribe_serving().borrow().is_none() {
+            return Err(runtime.not_leader());
+        }
+        let found = self.transaction_at(&runtime, handle.partition, handle.address())?;
+        Ok(found.filter(|found| found.handle == handle))
+    }
+
+    fn transaction_at(
+        &self,
+        runtime: &Arc<GroupRuntime>,
+        partition: TopicPartition,
+        address: Address,
+    ) -> ItemResult<Option<Transaction>> {
+        let row: Option<HiddenRow> = reader::hidden(&*runtime.tables(), partition, address).map_err(storage)?;
+        let catalog = self.catalog();
+        let (Some(row), Some(topic)) = (row, catalog.by_id(partition.topic)) else { return Ok(None) };
+        let Some(state) = TransactionState::of(&row.state) else { return Ok(None) };
+        let handle = HiddenHandle { partition, index: address.index, term: row.term, slot: address.slot };
+        let record = record(runtime, handle, &row)?;
+        Ok(Some(Transaction { handle, topic: topic.row.name.clone(), state, record }))
+    }
+}
+
+/// Messages awaiting a transaction check, oldest first, then those awaiting expiry.
+fn waiting(runtime: &GroupRuntime, limit: usize) -> ItemResult<Vec<(TopicPartition, Address)>> {
+    let mut places = Vec::new();
+    for kind in [TimerKind::CheckBack, TimerKind::Expiry] {
+        let timers = reader::timers(&*runtime.tables(), kind, TimestampMs(i64::MIN), limit - places.len());
+        places.extend(timers.map_err(storage)?.into_iter().map(|timer| (timer.partition, timer.address)));
+    }
+    Ok(places)
+}
+
+/// Like `waiting`, for one topic, by partition.
+fn waiting_of(runtime: &GroupRuntime, topic: TopicId, limit: usize) -> ItemResult<Vec<(TopicPartition, Address)>> {
+    let mut left = limit;
+    let is_wanted = |row: &HiddenRow| {
+        let is_wanted = left > 0 && TransactionState::of(&row.state).is_some();
+        left -= usize::from(is_wanted);
+        is_wanted
+    };
+    let rows = reader::hidden_of_topic(&*runtime.tables(), topic, is_wanted).map_err(storage)?;
+    Ok(rows.into_iter().map(|(partition, address, _)| (partition, address)).collect())
+}

@@ -1,0 +1,88 @@
+//! The send path for single messages, immediate or deferred.
+
+use std::time::Duration;
+
+use duolog_record::RecordBatch;
+use duolog_record::entry::{Hidden, HiddenReason};
+use duolog_types::{ProducerId, TimestampMs};
+use futures_util::future::join_all;
+use tokio::time::Instant;
+
+use super::delayed;
+use super::transaction_check::AGE_MS_MAX;
+use crate::api::messages::{Delivery, HiddenHandle, SendMessage, Sent};
+use crate::api::{Acks, ItemResult};
+use crate::error::BrokerError;
+use crate::node::broker::Broker;
+use crate::partition::produce::{ExtraReplicas, checked, hand_over, now, wait};
+use crate::partition::split_delayed::Part;
+use crate::partition::validator::rocketmq_rules;
+use crate::replica::Sequenced;
+
+/// Stores messages. The first poll submits all of them to their sequencers, in order.
+pub(crate) async fn send(broker: &Broker, messages: Vec<SendMessage>, timeout_ms: i32) -> Vec<ItemResult<Sent>> {
+    join_all(messages.into_iter().map(|message| send_one(broker, message, timeout_ms))).await
+}
+
+async fn send_one(broker: &Broker, message: SendMessage, timeout_ms: i32) -> ItemResult<Sent> {
+    let deadline = Instant::now() + Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0).max(1));
+    let place = broker.locate(&message.topic, message.partition)?;
+    let runtime = broker.runtime(place.group)?;
+    let hidden = hidden(message.delivery, now())?;
+    let batch = checked(broker, &runtime, message.batch, &rocketmq_rules(&place.topic.row.config, now()))?;
+    check_single(&batch)?;
+    let extra_replicas = ExtraReplicas::required(broker, &place, &runtime)?;
+    let response = hand_over(&place, &runtime, Part { batch, hidden, split_position: None }, Acks::All { timeout_ms })?;
+    let Sequenced { base_offset, lease, entry, hidden_slot, .. } = wait(&runtime, response, deadline).await?;
+    extra_replicas.wait(&runtime, entry, deadline).await?;
+    let partition = place.partition;
+    let handle = entry.zip(hidden_slot).map(|((term, index), slot)| HiddenHandle { partition, index, term, slot });
+    let offset = handle.is_none().then_some(base_offset);
+    Ok(Sent { partition, offset, handle, lease })
+}
+
+/// The deferral of a message; `None` if it is already due.
+fn hidden(delivery: Delivery, now: TimestampMs) -> ItemResult<Option<Hidden>> {
+    match delivery {
+        Delivery::Now => Ok(None),
+        Delivery::At(time) => delayed(time, now).map_err(BrokerError::InvalidRecord),
+        // A later first check would let the message outlive the maximum age and pin the log.
+        Delivery::OnCommit { check_at } => {
+            let time = check_at.min(TimestampMs(now.0.saturating_add(AGE_MS_MAX)));
+            Ok(Some(Hidden { reason: HiddenReason::Half, time }))
+        }
+    }
+}
+
+fn check_single(batch: &RecordBatch) -> ItemResult<()> {
+    let view = batch.view();
+    match (view.record_count(), view.producer_id()) {
+        (1, ProducerId::NONE) => Ok(()),
+        (1, _) => Err(BrokerError::InvalidRecord("a single message must not have a producer id".to_owned())),
+        (found, _) => Err(BrokerError::InvalidRecord(format!("a message must be one record, found {found}"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use duolog_types::limits;
+
+    use super::*;
+
+    #[test]
+    fn what_is_due_is_not_hidden_and_a_delay_has_a_limit() {
+        let (now, max) = (TimestampMs(1_000), limits::DELAY_MS_MAX);
+        for due in [Delivery::Now, Delivery::At(TimestampMs(-5)), Delivery::At(now)] {
+            assert_eq!(hidden(due, now), Ok(None), "{due:?}");
+        }
+        let at = |time| hidden(Delivery::At(TimestampMs(time)), now);
+        assert_eq!(at(1_001), Ok(Some(Hidden { reason: HiddenReason::Delayed, time: TimestampMs(1_001) })));
+        assert!(at(1_000 + max).is_ok());
+        assert!(matches!(at(1_001 + max), Err(BrokerError::InvalidRecord(_))));
+        let check_at = TimestampMs(7);
+        let half = Hidden { reason: HiddenReason::Half, time: check_at };
+        assert_eq!(hidden(Delivery::OnCommit { check_at }, now), Ok(Some(half)));
+        let far = Hidden { reason: HiddenReason::Half, time: TimestampMs(1_000 + AGE_MS_MAX) };
+        assert_eq!(hidden(Delivery::OnCommit { check_at: TimestampMs(i64::MAX) }, now), Ok(Some(far)));
+    }
+}

@@ -1,0 +1,217 @@
+//! Transaction checks: queries the producers of overdue half messages, and eventually rolls the messages back.
+//!
+//! ```text
+//! due ─▶ claim: other scans skip the message for a short time ─▶ sent ─▶ counted: again in 30 s
+//!                                                             └▶ no producer: again when the claim expires
+//! ```
+//!
+//! As in RocketMQ, a message is checked every `transactionCheckInterval` (30 s), `transactionCheckMax` (15) times.
+//! Unlike RocketMQ, only checks that reach a producer count. Without producers, a message expires by age (RocketMQ's
+//! `fileReservedTime`).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use duolog_coordinator::sequencer::HiddenEnd;
+use duolog_record::Record;
+use duolog_replication::CommandResponse;
+use duolog_state::command::{CheckBack, Command, HiddenCommand};
+use duolog_state::keys::TimerKind;
+use duolog_state::rows::{HiddenRow, HiddenState};
+use duolog_state::{Response, reader};
+use duolog_types::{BrokerGroupId, FlushWish, TimestampMs};
+use futures_util::future::join_all;
+use tokio::time::timeout;
+
+use super::end_transaction::{end_hidden, locate};
+use super::record;
+use crate::api::ItemResult;
+use crate::api::messages::{HiddenHandle, Orphan, STORE_TIME_HEADER};
+use crate::error::BrokerError;
+use crate::node::broker::Broker;
+use crate::partition::produce::now;
+use crate::replica::{GroupRuntime, storage};
+
+/// Interval between two checks of a message.
+const CHECK_INTERVAL_MS: i64 = 30_000;
+/// Duration of a claim, and so the delay before the next search for a producer.
+const CLAIM_MS: i64 = 10_000;
+/// An older message is rolled back.
+pub(super) const AGE_MS_MAX: i64 = 72 * 3_600_000;
+/// Maximum checks per message.
+const CHECKS_MAX: u32 = 15;
+/// Maximum backoff for an unreadable message. Its age is unknown; doubling the interval up to this limit rolls it back
+/// after three days.
+const UNREADABLE_MS_MAX: i64 = 14 * 3_600_000;
+/// A late claim or count is harmless: it is skipped once the message was claimed or counted again.
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum messages per scan of a broker group.
+const SCAN_MESSAGES_MAX: usize = 128;
+/// Approximate byte limit per scan.
+const SCAN_BYTES_MAX: usize = 8 << 20;
+
+/// A half message that is due.
+struct Due {
+    handle: HiddenHandle,
+    row: HiddenRow,
+    checks: u32,
+}
+
+/// See [`crate::api::messages::MessageApi::orphans`].
+pub(crate) async fn orphans(broker: &Broker) -> Vec<Orphan> {
+    // Concurrently, so that a broker group without a quorum does not block the others.
+    let scan_group = |runtime: &Arc<GroupRuntime>| {
+        let runtime = runtime.clone();
+        async move {
+            of_group(broker, &runtime).await.unwrap_or_else(|error| {
+                tracing::debug!(broker_group = %runtime.id(), %error, "failed to scan for half messages");
+                Vec::new()
+            })
+        }
+    };
+    join_all(broker.runtimes().map(scan_group)).await.into_iter().flatten().collect()
+}
+
+async fn of_group(broker: &Broker, runtime: &Arc<GroupRuntime>) -> ItemResult<Vec<Orphan>> {
+    if runtime.subscribe_serving().borrow().is_none() {
+        return Ok(Vec::new());
+    }
+    let now = now();
+    let (overdue, mut due): (Vec<Due>, Vec<Due>) =
+        due(runtime, now)?.into_iter().partition(|due| due.checks >= CHECKS_MAX);
+    join_all(overdue.iter().map(|due| give_up(broker, due))).await;
+    let claim = |due: &Due| check(due.handle, due.checks, now, CLAIM_MS);
+    let claims: Vec<CheckBack> = due.iter().map(claim).collect();
+    let claimed = propose(runtime, claims, |due| HiddenCommand::Claim { due }).await?;
+    let mut numbers = 0_u32..;
+    due.retain(|_| numbers.next().is_some_and(|number| claimed.binary_search(&number).is_ok()));
+    let (mut orphans, mut too_old, mut unreadable) = (Vec::new(), Vec::new(), Vec::new());
+    for due in due {
+        match record(runtime, due.handle, &due.row) {
+            Ok(record) if now.0.saturating_sub(stored_at(&record).0) > AGE_MS_MAX => too_old.push(due),
+            Ok(record) => orphans.extend(orphan(broker, &due, record)),
+            Err(error) => {
+                let HiddenHandle { partition, index, .. } = due.handle;
+                tracing::error!(%partition, log_index = %index, %error, "failed to read a half message");
+                let again_in_ms = (CHECK_INTERVAL_MS << due.checks).min(UNREADABLE_MS_MAX);
+                unreadable.push(check(due.handle, due.checks, now, again_in_ms));
+            }
+        }
+    }
+    join_all(too_old.iter().map(|due| give_up(broker, due))).await;
+    // Unreadable messages cannot be checked, but counting them makes them expire.
+    count(runtime, unreadable).await?;
+    Ok(orphans)
+}
+
+/// The time at which a front end received the message.
+fn stored_at(record: &Record) -> TimestampMs {
+    let header = record.headers.iter().find(|header| header.key == STORE_TIME_HEADER.as_bytes());
+    let text = header.and_then(|header| std::str::from_utf8(header.value.as_deref()?).ok());
+    text.and_then(|text| text.parse().ok()).map_or(record.timestamp, TimestampMs)
+}
+
+/// See [`crate::api::messages::MessageApi::asked`].
+pub(crate) async fn asked(broker: &Broker, asked: &[(HiddenHandle, u32)]) {
+    let now = now();
+    let mut by_group: BTreeMap<BrokerGroupId, Vec<CheckBack>> = BTreeMap::new();
+    for (handle, checks) in asked.iter().copied() {
+        // Deleting a topic also deletes its half messages.
+        if let Ok(place) = locate(broker, &handle) {
+            by_group.entry(place.group).or_default().push(check(handle, checks, now, CHECK_INTERVAL_MS));
+        }
+    }
+    for (group, due) in by_group {
+        let counted = async { count(&*broker.runtime(group)?, due).await };
+        if let Err(error) = counted.await {
+            tracing::debug!(broker_group = %group, %error, "failed to record transaction checks");
+        }
+    }
+}
+
+/// Due half messages, oldest first, up to the limits of one scan.
+fn due(runtime: &GroupRuntime, now: TimestampMs) -> ItemResult<Vec<Due>> {
+    let tables = runtime.tables();
+    let read = |from| reader::timers_from(&*tables, TimerKind::CheckBack, from, SCAN_MESSAGES_MAX);
+    let timers = runtime.hidden().check_backs.scan(read).map_err(storage)?;
+    let mut due = Vec::new();
+    let mut bytes = 0;
+    for timer in timers.into_iter().take_while(|timer| timer.time <= now) {
+        let row = reader::hidden(&*tables, timer.partition, timer.address).map_err(storage)?;
+        let Some(row) = row else { continue };
+        let HiddenState::Half { checks, .. } = row.state else { continue };
+        bytes += row.size_bytes as usize;
+        if bytes > SCAN_BYTES_MAX && !due.is_empty() {
+            break;
+        }
+        let (partition, address) = (timer.partition, timer.address);
+        let handle = HiddenHandle { partition, index: address.index, term: row.term, slot: address.slot };
+        due.push(Due { handle, row, checks });
+    }
+    Ok(due)
+}
+
+async fn give_up(broker: &Broker, due: &Due) {
+    let HiddenHandle { partition, index, .. } = due.handle;
+    match end_hidden(broker, due.handle, HiddenEnd::GiveUp).await {
+        Ok(()) => tracing::warn!(%partition, log_index = %index, checks = due.checks,
+            "rolled back a half message whose producer never responded"),
+        Err(error) => tracing::debug!(%partition, log_index = %index, %error, "failed to roll back a half message"),
+    }
+}
+
+fn check(handle: HiddenHandle, checks: u32, now: TimestampMs, again_in_ms: i64) -> CheckBack {
+    let next = TimestampMs(now.0.saturating_add(again_in_ms));
+    CheckBack { partition: handle.partition, address: handle.address(), checks, next }
+}
+
+async fn count(runtime: &GroupRuntime, due: Vec<CheckBack>) -> ItemResult<()> {
+    propose(runtime, due, |due| HiddenCommand::CheckBack { due }).await.map(drop)
+}
+
+/// Returns the positions in `due` that were updated.
+async fn propose(
+    runtime: &GroupRuntime,
+    due: Vec<CheckBack>,
+    command: impl FnOnce(Vec<CheckBack>) -> HiddenCommand,
+) -> ItemResult<Vec<u32>> {
+    if due.is_empty() {
+        return Ok(Vec::new());
+    }
+    let next = due.iter().map(|check| check.next).min();
+    let command = Command::Hidden(command(due));
+    let proposed = timeout(PROPOSE_TIMEOUT, runtime.group().propose_command(command.encode(), FlushWish::Now)).await;
+    // The clock may have been set back since the last scan.
+    next.into_iter().for_each(|next| runtime.hidden().check_backs.told(next));
+    let proposed = proposed.map_err(|_| BrokerError::RequestTimedOut("no quorum in time".to_owned()))?;
+    match proposed.map_err(|error| BrokerError::RequestTimedOut(error.to_string()))? {
+        (_, CommandResponse(Response::CheckBacks { counted })) => Ok(counted),
+        (_, other) => Err(BrokerError::Storage(format!("unexpected response from the broker group: {other}"))),
+    }
+}
+
+/// `None` if the topic was deleted.
+fn orphan(broker: &Broker, due: &Due, record: Record) -> Option<Orphan> {
+    let topic = broker.catalog().by_id(due.handle.partition.topic)?.row.name.clone();
+    Some(Orphan { handle: due.handle, topic, record, checks: due.checks })
+}
+
+#[cfg(test)]
+mod tests {
+    use duolog_record::RecordHeader;
+    use duolog_types::Offset;
+
+    use super::*;
+
+    #[test]
+    fn the_age_counts_from_when_a_front_end_took_the_message() {
+        let stored = |value: Option<&'static str>| {
+            let headers = value.map(|value| RecordHeader::text(STORE_TIME_HEADER, value)).into_iter().collect();
+            stored_at(&Record { offset: Offset(-1), timestamp: TimestampMs(5), key: None, value: None, headers })
+        };
+        for (value, expected) in [(Some("70"), 70), (Some("soon"), 5), (None, 5)] {
+            assert_eq!(stored(value), TimestampMs(expected), "{value:?}");
+        }
+    }
+}

@@ -1,0 +1,325 @@
+//! The task that owns a broker group's [`GroupMachine`] and its clock.
+//!
+//! Invariant: a machine lives for one term that this node serves. It starts from the applied state and proposes only as
+//! the leader of that term, so no proposal of an earlier machine can follow in the log. Proposals reach Raft in the
+//! machine's order, and outcomes return in log order. The task never blocks on an outcome.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use duolog_coordinator::groups::{
+    Event, GroupCommand, GroupConfig, GroupMachine, Output, Proposal, ProposalFailure, ProposalId, Reply, ReplyBody,
+    RequestId,
+};
+use duolog_record::group::{GroupRecord, GroupState, OffsetCommit};
+use duolog_replication::{ProposeError, outcome};
+use duolog_state::command::{self, Command};
+use duolog_state::{EntryKind, StateError, TableReader, reader};
+use duolog_types::{FlushWish, Term, TimestampMs};
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesOrdered;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+
+use crate::partition::produce::now;
+use crate::replica::GroupRuntime;
+
+/// Maximum proposals in flight; further requests wait in the queue.
+const PROPOSALS_MAX: usize = 4_096;
+/// Largest command, so that one group cannot fill a log's budget.
+const COMMAND_BYTES_MAX: usize = 4 << 20;
+/// After this time a proposal's outcome counts as unknown; Kafka's `offsets.commit.timeout.ms`.
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Interval of the scan for groups that the machine does not know.
+const LEARN_INTERVAL: Duration = Duration::from_secs(2);
+/// When to wake up if the machine has no deadline.
+const NO_DEADLINE: Duration = Duration::from_secs(3_600);
+
+/// A request to the machine.
+pub(super) enum GroupRequest {
+    /// An event that gets a response.
+    Ask { event: Box<dyn FnOnce(RequestId) -> Event + Send>, reply: oneshot::Sender<ReplyBody> },
+    /// Inspects the machine between two events, and may emit an event atomically.
+    Look(Look),
+}
+
+/// A closure that inspects a machine.
+pub(super) type Look = Box<dyn FnOnce(&GroupMachine) -> Option<Event> + Send>;
+
+/// How a proposal ended.
+struct Outcome {
+    id: ProposalId,
+    command: GroupCommand,
+    result: Result<(), ProposalFailure>,
+}
+
+/// The machine's clock. It pauses while the node has no lease: heartbeats are rejected then, and members must not
+/// expire because of that.
+#[derive(Default)]
+struct Clock {
+    now_ms: u64,
+    last_read_ms: u64,
+}
+
+impl Clock {
+    /// Advances by the time since the last reading if the node has a lease now.
+    fn advance(&mut self, process_ms: u64, has_lease: bool) -> u64 {
+        let passed_ms = process_ms.saturating_sub(self.last_read_ms);
+        self.last_read_ms = process_ms;
+        if has_lease {
+            self.now_ms += passed_ms;
+        }
+        self.now_ms
+    }
+}
+
+struct Driver {
+    runtime: Arc<GroupRuntime>,
+    clock: Clock,
+    /// As of the last scan for groups.
+    had_lease: bool,
+    config: GroupConfig,
+    machine: GroupMachine,
+    /// The machine's term, while it leads.
+    term: Option<Term>,
+    deadline_ms: Option<u64>,
+    waiting: HashMap<RequestId, oneshot::Sender<ReplyBody>>,
+    next_request: u64,
+    outcomes: FuturesOrdered<BoxFuture<'static, Outcome>>,
+}
+
+/// Runs until the node stops.
+pub(super) async fn run(runtime: Arc<GroupRuntime>, config: GroupConfig, mut requests: mpsc::Receiver<GroupRequest>) {
+    let mut serving = runtime.subscribe_serving();
+    let mut ticks = tokio::time::interval(LEARN_INTERVAL);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut driver = Driver {
+        runtime,
+        clock: Clock::default(),
+        had_lease: true,
+        machine: GroupMachine::new(config.clone()),
+        config,
+        term: None,
+        deadline_ms: None,
+        waiting: HashMap::new(),
+        next_request: 0,
+        outcomes: FuturesOrdered::new(),
+    };
+    // Number of requests to process before a due tick. After a stall, a member with a queued heartbeat is still alive.
+    // Later requests wait, so that a flood cannot starve the tick.
+    let mut before_tick: Option<usize> = None;
+    loop {
+        let term = *serving.borrow_and_update();
+        driver.follow(term).await;
+        if before_tick == Some(0) {
+            before_tick = None;
+            driver.on(Event::Tick).await;
+        }
+        let deadline = driver.deadline();
+        tokio::select! {
+            biased;
+            changed = serving.changed() => if changed.is_err() { return },
+            Some(outcome) = driver.outcomes.next(), if !driver.outcomes.is_empty() => driver.on_outcome(outcome).await,
+            () = tokio::time::sleep_until(deadline), if before_tick.is_none() => {
+                // Let connections that also stalled enqueue their requests.
+                tokio::task::yield_now().await;
+                before_tick = Some(requests.len());
+            }
+            _ = ticks.tick() => {
+                driver.learn();
+                driver.reject_without_lease();
+            }
+            request = requests.recv(), if driver.outcomes.len() < PROPOSALS_MAX => {
+                let Some(request) = request else { return };
+                before_tick = before_tick.map(|waiting| waiting.saturating_sub(1));
+                // A request may arrive before the term change that its sender waited for.
+                let term = *serving.borrow_and_update();
+                driver.follow(term).await;
+                driver.submit(request).await;
+            }
+        }
+    }
+}
+
+impl Driver {
+    async fn follow(&mut self, serving: Option<Term>) {
+        if serving == self.term {
+            return;
+        }
+        if self.term.is_some() {
+            self.on(Event::Resign).await;
+            // All pending requests have received a response.
+            self.outcomes.clear();
+            self.term = None;
+        }
+        let Some(term) = serving else { return };
+        self.machine = GroupMachine::new(self.config.clone());
+        match load(&*self.runtime.tables()) {
+            Ok(commands) => {
+                tracing::info!(broker_group = %self.runtime.id(), %term, consumer_groups = commands.len(), "became coordinator");
+                commands.iter().for_each(|command| self.machine.replay(command));
+                self.term = Some(term);
+                self.on(Event::Lead).await;
+            }
+            // Retried at the next wakeup. Until then the machine rejects requests as a non-leader.
+            Err(error) => tracing::error!(broker_group = %self.runtime.id(), %error, "failed to load consumer groups"),
+        }
+    }
+
+    /// Fails pending requests with `NotCoordinator` while the clock is paused, so that clients find the new
+    /// coordinator. Tolerates a brief loss of the lease.
+    fn reject_without_lease(&mut self) {
+        let has_lease = self.has_lease();
+        if !has_lease && !self.had_lease {
+            self.waiting.clear();
+        }
+        self.had_lease = has_lease;
+    }
+
+    /// Also true on a follower, so that its clock keeps running.
+    fn has_lease(&self) -> bool {
+        self.term.is_none_or(|term| self.runtime.group().lease_is_valid(term))
+    }
+
+    /// Discovers RocketMQ groups, which commit offsets without going through the machine.
+    fn learn(&mut self) {
+        let committing = self.runtime.take_committing();
+        if self.term.is_none() {
+            return;
+        }
+        let tables = self.runtime.tables();
+        for group in committing {
+            match reader::has_offsets(&*tables, &group) {
+                Ok(true) => self.machine.learn(group),
+                // The group has since been deleted.
+                Ok(false) => {}
+                Err(error) => tracing::error!(consumer_group = %group, %error, "failed to read committed offsets"),
+            }
+        }
+    }
+
+    fn now_ms(&mut self) -> u64 {
+        let has_lease = self.has_lease();
+        self.clock.advance(self.runtime.now_ms(), has_lease)
+    }
+
+    fn deadline(&mut self) -> Instant {
+        let now_ms = self.now_ms();
+        let after = self.deadline_ms.map_or(NO_DEADLINE, |deadline_ms| {
+            Duration::from_millis(deadline_ms.saturating_sub(now_ms)).min(NO_DEADLINE)
+        });
+        Instant::now() + after
+    }
+
+    async fn submit(&mut self, request: GroupRequest) {
+        match request {
+            GroupRequest::Ask { event, reply } => {
+                let id = RequestId(self.next_request);
+                self.next_request += 1;
+                self.waiting.insert(id, reply);
+                self.on(event(id)).await;
+            }
+            GroupRequest::Look(look) => {
+                if let Some(event) = look(&self.machine) {
+                    self.on(event).await;
+                }
+            }
+        }
+    }
+
+    async fn on_outcome(&mut self, outcome: Outcome) {
+        let proposal = outcome.id;
+        match outcome.result {
+            Ok(()) => {
+                self.machine.replay(&outcome.command);
+                self.on(Event::Committed { proposal }).await;
+            }
+            Err(reason) => self.on(Event::ProposalFailed { proposal, reason }).await,
+        }
+    }
+
+    async fn on(&mut self, event: Event) {
+        let now_ms = self.now_ms();
+        let Output { proposals, replies, next_deadline_ms } = self.machine.on(event, now_ms);
+        self.deadline_ms = next_deadline_ms;
+        for Reply { to, body } in replies {
+            if let Some(reply) = self.waiting.remove(&to) {
+                // The connection may be closed.
+                let _ = reply.send(body);
+            }
+        }
+        for proposal in proposals {
+            self.propose(proposal).await;
+        }
+    }
+
+    /// Submits a proposal to Raft, after all earlier ones.
+    async fn propose(&mut self, Proposal { id, command }: Proposal) {
+        let term = self.term.expect("the machine proposes only while it leads");
+        let body = entry(command.clone(), now()).encode();
+        if body.len() > COMMAND_BYTES_MAX {
+            let result = Err(ProposalFailure::TooLarge);
+            self.outcomes.push_back(Box::pin(std::future::ready(Outcome { id, command, result })));
+            return;
+        }
+        let proposal = duolog_replication::Proposal { kind: EntryKind::Command, flush: FlushWish::Now, body };
+        let proposed = self.runtime.group().propose_as(term, proposal).await;
+        let is_early = self.runtime.group().early().offset_commits && matches!(command, GroupCommand::Offsets(_));
+        self.outcomes.push_back(Box::pin(async move {
+            let result = match proposed {
+                Ok(_) if is_early => Ok(()),
+                Ok(receiver) => match tokio::time::timeout(PROPOSAL_TIMEOUT, receiver).await {
+                    Ok(Ok(result)) => outcome(result).map(|_| ()).map_err(|error| failure(&error)),
+                    Ok(Err(_)) | Err(_) => Err(ProposalFailure::Unknown),
+                },
+                Err(error) => Err(failure(&error)),
+            };
+            Outcome { id, command, result }
+        }));
+    }
+}
+
+/// Loads all applied groups for a new machine, including those with only committed offsets.
+fn load(tables: &dyn TableReader) -> Result<Vec<GroupCommand>, StateError> {
+    let known = reader::groups_with_offsets(tables)?;
+    let offsets = known.into_iter().map(|group| GroupCommand::Offsets(OffsetCommit { group, offsets: Vec::new() }));
+    let snapshots = reader::groups(tables)?.into_iter().map(|group| GroupCommand::Group(GroupRecord::Snapshot(group)));
+    Ok(offsets.chain(snapshots).collect())
+}
+
+/// An empty snapshot is written when the last member leaves, so the group is empty as of now.
+fn entry(command: GroupCommand, now: TimestampMs) -> Command {
+    Command::Groups(match command {
+        GroupCommand::Group(GroupRecord::Snapshot(metadata)) if metadata.state == GroupState::Empty => {
+            command::GroupCommand::EmptyGroup { metadata, since: now }
+        }
+        GroupCommand::Group(record) => command::GroupCommand::PutGroup(record),
+        GroupCommand::Offsets(commit) => command::GroupCommand::CommitOffsets(commit),
+        GroupCommand::DeleteOffsets { group, partitions } => command::GroupCommand::DeleteOffsets { group, partitions },
+        GroupCommand::ExpireOffsets { group, offsets } => command::GroupCommand::ExpireOffsets { group, seen: offsets },
+    })
+}
+
+fn failure(error: &ProposeError) -> ProposalFailure {
+    match error {
+        ProposeError::NotLeader { .. } => ProposalFailure::NotLeader,
+        ProposeError::Unknown(_) => ProposalFailure::Unknown,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_clock_stands_while_there_is_no_lease() {
+        let mut clock = Clock::default();
+        let times = [(100, true), (150, true), (9_000, false), (60_000, false), (60_100, true)];
+        assert_eq!(
+            times.map(|(process_ms, has_lease)| clock.advance(process_ms, has_lease)),
+            [100, 150, 150, 150, 250]
+        );
+    }
+}

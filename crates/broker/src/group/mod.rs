@@ -1,0 +1,178 @@
+//! Consumer group coordination: routes requests to the coordinating broker group.
+//!
+//! ```text
+//! JoinGroup … OffsetCommit ─▶ [Driver: GroupMachine] ─▶ proposals ─▶ Raft ─▶ applied tables
+//!                                                                                 │
+//! OffsetFetch ◀── loss check, by the log of the partition's leader ◀──────────────┘
+//! ```
+//!
+//! Requests are served only under a valid lease. A new leader parks them until it has applied all earlier terms.
+
+mod admin;
+mod driver;
+mod offset_commit;
+mod offset_expiry;
+mod offset_fetch;
+mod offset_truncation;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use duolog_coordinator::groups::{
+    Event, GroupConfig, GroupError, GroupMachine, HeartbeatRequest, JoinReply, JoinRequest, LeaveRequest, ReplyBody,
+    RequestId, SyncReply, SyncRequest,
+};
+use duolog_record::group::GroupId;
+use duolog_types::Term;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+
+pub(crate) use admin::{delete, delete_offsets, describe, list};
+pub(crate) use offset_commit::commit;
+pub(crate) use offset_expiry::expire;
+pub(crate) use offset_fetch::fetch;
+pub(crate) use offset_truncation::place_at_leader;
+
+use self::driver::GroupRequest;
+use self::offset_truncation::CheckedOffsets;
+use crate::api::{ItemResult, JoinRefusal, TopicRef};
+use crate::error::BrokerError;
+use crate::memory_pool::Admission;
+use crate::metadata::image::Located;
+use crate::node::broker::Broker;
+use crate::partition::fetch::PARK_MAX;
+use crate::replica::GroupRuntime;
+
+/// Capacity of a driver's request queue.
+const REQUESTS_MAX: usize = 4_096;
+/// Longest id of a consumer group: what a Kafka string of any version can hold.
+pub(crate) const GROUP_ID_BYTES_MAX: usize = 32_767;
+
+/// The coordinator of the consumer groups that hash to one broker group. Active only on its leader.
+pub(crate) struct Coordinator {
+    runtime: Arc<GroupRuntime>,
+    requests: mpsc::Sender<GroupRequest>,
+    checked: CheckedOffsets,
+    pulled_back: AtomicU64,
+}
+
+impl Coordinator {
+    /// Starts the driver of a broker group on the current runtime.
+    pub(crate) fn start(runtime: Arc<GroupRuntime>, config: GroupConfig, handle: &tokio::runtime::Handle) -> Arc<Self> {
+        let (requests, queue) = mpsc::channel(REQUESTS_MAX);
+        handle.spawn(driver::run(runtime.clone(), config, queue));
+        Arc::new(Self { runtime, requests, checked: CheckedOffsets::default(), pulled_back: AtomicU64::new(0) })
+    }
+
+    /// The number of committed offsets that this node has truncated since it started.
+    pub(crate) fn pulled_back(&self) -> u64 {
+        self.pulled_back.load(Ordering::Relaxed)
+    }
+
+    /// The term in which this node coordinates now.
+    async fn serving(&self) -> ItemResult<Term> {
+        match self.runtime.served_term(Instant::now() + PARK_MAX).await {
+            Ok(term) if self.runtime.group().lease_is_valid(term) => Ok(term),
+            Err(_) if self.runtime.leadership().is_self => Err(BrokerError::CoordinatorLoading),
+            Ok(_) | Err(_) => Err(BrokerError::NotCoordinator),
+        }
+    }
+
+    async fn ask(&self, event: impl FnOnce(RequestId) -> Event + Send + 'static) -> ItemResult<ReplyBody> {
+        self.serving().await?;
+        let (reply, response) = oneshot::channel();
+        let request = GroupRequest::Ask { event: Box::new(event), reply };
+        self.requests.send(request).await.map_err(|_| BrokerError::NotCoordinator)?;
+        response.await.map_err(|_| BrokerError::NotCoordinator)
+    }
+
+    /// Runs `look` on the machine between two events, if this node is the coordinator.
+    async fn look<T: Send + 'static>(&self, look: impl FnOnce(&GroupMachine) -> T + Send + 'static) -> ItemResult<T> {
+        self.serving().await?;
+        let (reply, response) = oneshot::channel();
+        self.step(move |machine| {
+            // Dropping the sender makes the caller return `NotCoordinator`.
+            let _ = if machine.leads() { reply.send(look(machine)) } else { Ok(()) };
+            None
+        })
+        .await?;
+        response.await.map_err(|_| BrokerError::NotCoordinator)
+    }
+
+    /// Inspects the machine between two events and atomically applies the returned event.
+    async fn step(&self, step: impl FnOnce(&GroupMachine) -> Option<Event> + Send + 'static) -> ItemResult<()> {
+        self.requests.send(GroupRequest::Look(Box::new(step))).await.map_err(|_| BrokerError::NotCoordinator)
+    }
+}
+
+/// The coordinator of a consumer group, on whichever node.
+fn coordinator(broker: &Broker, group: &GroupId) -> ItemResult<Arc<Coordinator>> {
+    if group.0.len() > GROUP_ID_BYTES_MAX {
+        return Err(GroupError::InvalidGroupId.into());
+    }
+    broker.coordinator(broker.coordinating_group(&group.0)?)
+}
+
+/// Finds a partition. While the catalog is loading, the coordinator also reports that it is loading.
+fn locate(broker: &Broker, topic: &TopicRef, partition: i32) -> ItemResult<Located> {
+    broker.locate(topic, partition).map_err(|error| match error {
+        BrokerError::LeaderNotAvailable => BrokerError::CoordinatorLoading,
+        error => error,
+    })
+}
+
+/// JoinGroup; returns when the group's next generation begins.
+pub(crate) async fn join(
+    broker: &Broker,
+    request: JoinRequest,
+    share: Option<Admission>,
+) -> Result<JoinReply, JoinRefusal> {
+    let member_id = request.member_id.clone();
+    let rejected = |error| JoinRefusal { error, member_id };
+    let coordinator = match coordinator(broker, &request.group) {
+        Ok(coordinator) => coordinator,
+        Err(error) => return Err(rejected(error)),
+    };
+    let request = JoinRequest { uuid: uuid::Uuid::new_v4().to_string(), ..request };
+    let event = |reply_to| {
+        drop(share);
+        Event::Join { reply_to, request }
+    };
+    match coordinator.ask(event).await {
+        Ok(ReplyBody::Join(result)) => {
+            result.map_err(|refusal| JoinRefusal { error: refusal.error.into(), member_id: refusal.member_id })
+        }
+        Ok(other) => unreachable!("expected a JoinGroup response, found {other:?}"),
+        Err(error) => Err(rejected(error)),
+    }
+}
+
+/// SyncGroup; returns when the leader's assignments are committed.
+pub(crate) async fn sync(broker: &Broker, request: SyncRequest, share: Option<Admission>) -> ItemResult<SyncReply> {
+    let coordinator = coordinator(broker, &request.group)?;
+    let event = |reply_to| {
+        drop(share);
+        Event::Sync { reply_to, request }
+    };
+    match coordinator.ask(event).await? {
+        ReplyBody::Sync(result) => Ok(result?),
+        other => unreachable!("expected a SyncGroup response, found {other:?}"),
+    }
+}
+
+pub(crate) async fn heartbeat(broker: &Broker, request: HeartbeatRequest) -> ItemResult<()> {
+    let coordinator = coordinator(broker, &request.group)?;
+    match coordinator.ask(|reply_to| Event::Heartbeat { reply_to, request }).await? {
+        ReplyBody::Heartbeat(result) => Ok(result?),
+        other => unreachable!("expected a Heartbeat response, found {other:?}"),
+    }
+}
+
+/// LeaveGroup; one result per member, in order.
+pub(crate) async fn leave(broker: &Broker, request: LeaveRequest) -> ItemResult<Vec<ItemResult<()>>> {
+    let coordinator = coordinator(broker, &request.group)?;
+    match coordinator.ask(|reply_to| Event::Leave { reply_to, request }).await? {
+        ReplyBody::Leave(results) => Ok(results?.into_iter().map(|result| Ok(result?)).collect()),
+        other => unreachable!("expected a LeaveGroup response, found {other:?}"),
+    }
+}

@@ -1,0 +1,100 @@
+//! OffsetCommit: resolves topics to ids and returns one result per partition.
+
+use std::collections::BTreeMap;
+
+use duolog_coordinator::groups::{Event, OffsetCommitRequest, PartitionCommit, ReplyBody};
+use duolog_record::group::GroupId;
+use duolog_state::reader;
+use duolog_types::TopicPartition;
+use tokio::time::Instant;
+
+use super::{Coordinator, coordinator, locate, offset_truncation};
+use crate::api::{ItemResult, OffsetCommits, PartitionOffset};
+use crate::metadata::image::Located;
+use crate::node::broker::Broker;
+use crate::partition::fetch::PARK_MAX;
+use crate::partition::produce::now;
+
+/// Commits offsets; one result per partition, in order.
+pub(crate) async fn commit(broker: &Broker, request: OffsetCommits) -> Vec<ItemResult<()>> {
+    // Coordinator errors take precedence over topic errors.
+    let serving = async { coordinator(broker, &request.group)?.serving().await };
+    if let Err(error) = serving.await {
+        return vec![Err(error); request.partitions.len()];
+    }
+    let located: Vec<ItemResult<Located>> =
+        request.partitions.iter().map(|wanted| locate(broker, &wanted.topic, wanted.partition)).collect();
+    let response = commit_located(broker, request, &located).await;
+    located
+        .into_iter()
+        .map(|place| {
+            let place = place?.partition;
+            let results = response.as_ref().map_err(Clone::clone)?;
+            results.get(&place).expect("one result per partition that was committed").clone()
+        })
+        .collect()
+}
+
+/// Whether the partition's log proves a commit's leader epoch wrong. Without proof, the epoch is trusted.
+async fn is_epoch_stale(
+    broker: &Broker,
+    coordinator: &Coordinator,
+    group: &GroupId,
+    place: &Located,
+    wanted: &PartitionOffset,
+    deadline: Instant,
+) -> bool {
+    let (Some(epoch), Ok(hosting)) = (wanted.leader_epoch, broker.runtime(place.group)) else { return false };
+    if offset_truncation::is_epoch_stale(&*hosting.tables(), place.partition, wanted.offset, epoch).unwrap_or(false) {
+        return true;
+    }
+    // A recreated topic has the epochs of the deleted one, and a consumer may commit its old position to it. That offset was never in this
+    // log. Telling it from an offset not yet applied here takes a round trip, so only a group's first commits are
+    // checked.
+    let is_beyond_end =
+        || reader::log_end(&*hosting.tables(), place.partition).is_ok_and(|end| end < Some(wanted.offset));
+    let previous = || reader::committed_offset(&*coordinator.runtime.tables(), group, place.partition).ok().flatten();
+    if !is_beyond_end() || previous().is_some_and(|previous| !previous.is_epoch_stale) {
+        return false;
+    }
+    let term = broker.catch_up(&hosting, deadline).await;
+    term.is_some_and(|term| term.leader_epoch() == epoch && hosting.leadership().term == term) && is_beyond_end()
+}
+
+type Results = BTreeMap<TopicPartition, ItemResult<()>>;
+
+async fn commit_located(
+    broker: &Broker,
+    request: OffsetCommits,
+    located: &[ItemResult<Located>],
+) -> ItemResult<Results> {
+    let coordinator = coordinator(broker, &request.group)?;
+    let deadline = Instant::now() + PARK_MAX;
+    let mut commits = BTreeMap::new();
+    for (place, wanted) in located.iter().zip(request.partitions) {
+        let Ok(place) = place else { continue };
+        let is_epoch_stale = is_epoch_stale(broker, &coordinator, &request.group, place, &wanted, deadline).await;
+        let partition = place.partition;
+        let (offset, leader_epoch, metadata) = (wanted.offset, wanted.leader_epoch, wanted.metadata);
+        // The last commit of a partition wins.
+        commits.insert(partition, PartitionCommit { partition, offset, leader_epoch, is_epoch_stale, metadata });
+    }
+    if commits.is_empty() {
+        return Ok(Results::new());
+    }
+    let request = OffsetCommitRequest {
+        group: request.group,
+        member_id: request.member_id,
+        instance_id: request.instance_id,
+        generation: request.generation,
+        commit_timestamp: now(),
+        retention_ms: request.retention_ms,
+        partitions: commits.into_values().collect(),
+    };
+    match coordinator.ask(|reply_to| Event::CommitOffsets { reply_to, request }).await? {
+        ReplyBody::CommitOffsets(results) => {
+            Ok(results?.into_iter().map(|(partition, result)| (partition, result.map_err(Into::into))).collect())
+        }
+        other => unreachable!("expected an OffsetCommit response, found {other:?}"),
+    }
+}

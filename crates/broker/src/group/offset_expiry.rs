@@ -1,0 +1,128 @@
+//! Expiry of committed offsets. The coordinator scans them by its own clock and proposes the deletions.
+//!
+//! Each group is checked in one driver step, so no request comes between the check and the proposal. Groups with a
+//! proposal in flight wait for the next scan. Offsets of a deleted topic are removed as soon as the local catalog shows
+//! the deletion.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use duolog_coordinator::groups::{Event, Expired, ExpiryRule, GroupMachine, StoredOffset};
+use duolog_record::group::{GroupId, GroupState};
+use duolog_state::{StateError, TableReader, reader};
+use duolog_types::TopicId;
+
+use super::Coordinator;
+use crate::metadata::image::Catalog;
+use crate::node::broker::Broker;
+use crate::partition::produce::now;
+
+/// The inputs of a scan, besides the machine.
+struct ScanContext {
+    catalog: Arc<Catalog>,
+    system: Arc<dyn TableReader>,
+    own: Arc<dyn TableReader>,
+    retention_ms: i64,
+    /// A topic's deletion removes its offsets at once, but leaves an empty group to the periodic check.
+    is_periodic: bool,
+}
+
+/// Runs until the node stops.
+pub(crate) async fn expire(broker: Broker, coordinator: Arc<Coordinator>, interval: Duration, retention_ms: i64) {
+    let mut tick = tokio::time::interval(interval);
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut changed = broker.subscribe_catalog();
+    let mut known = broker.catalog();
+    loop {
+        let is_periodic = tokio::select! {
+            _ = tick.tick() => true,
+            change = changed.changed() => {
+                if change.is_err() {
+                    return;
+                }
+                let catalog = broker.catalog();
+                let before = std::mem::replace(&mut known, catalog.clone());
+                if before.topics().all(|topic| catalog.by_id(topic.id).is_some()) {
+                    continue;
+                }
+                false
+            }
+        };
+        if coordinator.runtime.subscribe_serving().borrow().is_some() {
+            scan(&broker, &coordinator, retention_ms, is_periodic).await;
+        }
+    }
+}
+
+async fn scan(broker: &Broker, coordinator: &Coordinator, retention_ms: i64, is_periodic: bool) {
+    let listed = coordinator.look(|machine| machine.list().map(|listing| listing.group).collect::<Vec<_>>()).await;
+    // The new coordinator runs its own scan.
+    let Ok(groups) = listed else { return };
+    let context = Arc::new(ScanContext {
+        catalog: broker.catalog(),
+        system: broker.system().tables(),
+        own: coordinator.runtime.tables(),
+        retention_ms,
+        is_periodic,
+    });
+    for group in groups {
+        let context = context.clone();
+        let step = move |machine: &GroupMachine| match context.check(machine, &group) {
+            Ok(event) => event,
+            Err(error) => {
+                tracing::error!(consumer_group = %group, %error, "failed to scan for expired offsets");
+                None
+            }
+        };
+        if coordinator.step(step).await.is_err() {
+            return;
+        }
+    }
+}
+
+impl ScanContext {
+    fn check(&self, machine: &GroupMachine, group: &GroupId) -> Result<Option<Event>, StateError> {
+        let mut offsets = Vec::new();
+        for (partition, committed) in reader::committed_offsets(&*self.own, group)? {
+            let topic = match known(&self.catalog, &*self.system, partition.topic)? {
+                Known::Live(name) => Some(name),
+                Known::Deleted => None,
+                Known::NotYet => return Ok(None),
+            };
+            offsets.push(StoredOffset {
+                partition,
+                topic,
+                commit_timestamp: committed.commit_timestamp,
+                expire_timestamp: committed.expire_timestamp,
+            });
+        }
+        let now = now();
+        let empty_since = match reader::stored_group(&*self.own, group)? {
+            // If the machine has the group as empty, that is not stored yet, so assume that it just became empty.
+            Some(stored) if stored.metadata.state == GroupState::Stable => Some(now),
+            Some(stored) => stored.empty_since,
+            None => None,
+        };
+        let rule = ExpiryRule { now, empty_since, retention_ms: self.retention_ms };
+        let expired = machine.expired(group, &offsets, &rule);
+        Ok(expired.map(|expired| {
+            Event::Expire(Expired { removes_group: expired.removes_group && self.is_periodic, ..expired })
+        }))
+    }
+}
+
+/// A topic counts as deleted only if the catalog records the deletion, because the local replica may lag.
+pub(super) fn known(catalog: &Catalog, system: &dyn TableReader, id: TopicId) -> Result<Known, StateError> {
+    if let Some(topic) = catalog.by_id(id) {
+        return Ok(Known::Live(topic.row.name.clone()));
+    }
+    let is_deleted = reader::deleted_topic(system, id)?.is_some();
+    Ok(if is_deleted { Known::Deleted } else { Known::NotYet })
+}
+
+/// The status of a topic id in the local catalog replica.
+pub(super) enum Known {
+    Live(String),
+    Deleted,
+    NotYet,
+}

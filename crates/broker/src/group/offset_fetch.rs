@@ -1,0 +1,90 @@
+//! OffsetFetch: reads the applied state and checks for log truncation.
+
+use duolog_record::group::{CommittedOffset, GroupId};
+use duolog_state::{TableReader, reader};
+use duolog_types::{BrokerGroupId, TopicPartition};
+
+use super::{coordinator, locate, offset_truncation};
+use crate::api::{GroupOffset, ItemResult, TopicRef};
+use crate::error::BrokerError;
+use crate::node::broker::Broker;
+use crate::replica::storage;
+
+/// A committed offset, and the broker group that holds its partition.
+pub(super) struct Found {
+    pub(super) partition: TopicPartition,
+    pub(super) host: BrokerGroupId,
+    pub(super) committed: CommittedOffset,
+}
+
+/// Fails if the group has offsets for a partition that the local catalog lacks: a new or recreated topic, or added
+/// partitions, committed through another coordinator. Reporting "no committed offset" would reset the consumer to the
+/// start or the end.
+fn check_catalog(broker: &Broker, tables: &dyn TableReader, group: &GroupId) -> ItemResult<()> {
+    let (catalog, system) = (broker.catalog(), broker.system().tables());
+    for partition in reader::committed_offsets(tables, group).map_err(storage)?.into_keys() {
+        let is_known = match catalog.by_id(partition.topic) {
+            Some(topic) => (partition.partition as usize) < topic.row.partitions.len(),
+            None => reader::deleted_topic(&*system, partition.topic).map_err(storage)?.is_some(),
+        };
+        if !is_known {
+            return Err(BrokerError::CoordinatorLoading);
+        }
+    }
+    Ok(())
+}
+
+/// Committed offsets of the requested partitions, in order; `None` means all, by topic id and partition.
+pub(crate) async fn fetch(
+    broker: &Broker,
+    group: GroupId,
+    wanted: Option<Vec<(TopicRef, i32)>>,
+) -> ItemResult<Vec<GroupOffset>> {
+    let coordinator = coordinator(broker, &group)?;
+    let term = coordinator.serving().await?;
+    let tables = coordinator.runtime.tables();
+    let all = wanted.is_none();
+    let wanted = match wanted {
+        Some(wanted) => wanted,
+        None => reader::committed_offsets(&*tables, &group)
+            .map_err(storage)?
+            .into_keys()
+            .map(|at| (TopicRef::Id(at.topic), i32::try_from(at.partition).expect("topics have few enough partitions")))
+            .collect(),
+    };
+    let mut responses = Vec::with_capacity(wanted.len());
+    let mut found = Vec::new();
+    let mut is_short = false;
+    for (topic, partition) in wanted {
+        let place = match locate(broker, &topic, partition) {
+            Ok(place) => place,
+            Err(BrokerError::CoordinatorLoading) => return Err(BrokerError::CoordinatorLoading),
+            // The topic was deleted.
+            Err(_) if all => {
+                is_short = true;
+                continue;
+            }
+            // As in Kafka, nothing is committed for a partition that does not exist.
+            Err(_) => {
+                responses.push((GroupOffset { topic, partition, committed: None }, None));
+                continue;
+            }
+        };
+        let committed = reader::committed_offset(&*tables, &group, place.partition).map_err(storage)?;
+        let index = committed.map(|committed| {
+            found.push(Found { partition: place.partition, host: place.group, committed });
+            found.len() - 1
+        });
+        let topic = if all { TopicRef::Name(place.topic.row.name.clone()) } else { topic };
+        responses.push((GroupOffset { topic, partition, committed: None }, index));
+    }
+    if is_short || responses.iter().any(|(_, committed)| committed.is_none()) {
+        check_catalog(broker, &*tables, &group)?;
+    }
+    offset_truncation::check(broker, &coordinator, term, &group, &mut found).await?;
+    let filled = responses.into_iter().map(|(response, index)| GroupOffset {
+        committed: index.map(|index| found[index].committed.clone()),
+        ..response
+    });
+    Ok(filled.collect())
+}

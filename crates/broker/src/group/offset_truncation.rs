@@ -1,0 +1,308 @@
+//! Truncation of committed offsets. After a loss that the topic's mode allows, a committed offset may point past lost
+//! records, and a consumer starting there would skip new ones. An offset is therefore compared with the partition
+//! leader's log before it is first returned in a partition term, and whenever it appears lost locally.
+//!
+//! Only leader epochs prove a loss: the commit names an epoch that has ended, and that epoch ends before the offset. Every other
+//! offset is returned as it was committed, also one beyond the log end. The consumer then gets OFFSET_OUT_OF_RANGE, as in Kafka.
+//!
+//! The check has no RPC of its own. It queries the leader's last log id and reads the local replica once that id is
+//! applied. Any record that a consumer has seen is at or below that id, or is lost.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::atomic::Ordering;
+
+use duolog_record::group::{CommittedOffset, GroupId};
+use duolog_replication::outcome;
+use duolog_state::command::{Command, GroupCommand, PullBack};
+use duolog_state::rows::TopicRow;
+use duolog_state::{EntryKind, Response, StateError, TableReader, reader};
+use duolog_types::{BrokerGroupId, FlushWish, LeaderEpoch, Offset, Term, TopicPartition};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::Coordinator;
+use super::offset_fetch::Found;
+use crate::api::ItemResult;
+use crate::error::BrokerError;
+use crate::node::broker::Broker;
+use crate::partition::fetch::PARK_MAX;
+use crate::replica::{GroupRuntime, storage};
+
+/// Cache capacity. A full cache is cleared, and offsets are checked again on demand.
+const CHECKED_MAX: usize = 100_000;
+
+/// The partition term in which each committed offset was validated. Cleared when the coordinator's term changes.
+#[derive(Default)]
+pub(super) struct CheckedOffsets(Mutex<Checked>);
+
+#[derive(Default)]
+struct Checked {
+    term: Term,
+    of: HashMap<GroupId, HashMap<TopicPartition, Term>>,
+    count: usize,
+}
+
+impl CheckedOffsets {
+    fn contains(&self, term: Term, group: &GroupId, partition: TopicPartition, partition_term: Term) -> bool {
+        let checked = self.0.lock();
+        checked.term == term && checked.of.get(group).and_then(|of| of.get(&partition)) == Some(&partition_term)
+    }
+
+    fn insert(&self, term: Term, group: &GroupId, partition: TopicPartition, partition_term: Term) {
+        let mut checked = self.0.lock();
+        if checked.term < term || (checked.term == term && checked.count >= CHECKED_MAX) {
+            *checked = Checked { term, ..Checked::default() };
+        }
+        if checked.term == term {
+            let known = checked.of.entry(group.clone()).or_default().insert(partition, partition_term);
+            checked.count += usize::from(known.is_none());
+        }
+    }
+}
+
+/// Validates unchecked offsets and replaces those that get truncated.
+pub(super) async fn check(
+    broker: &Broker,
+    coordinator: &Coordinator,
+    term: Term,
+    group: &GroupId,
+    found: &mut [Found],
+) -> ItemResult<()> {
+    let deadline = Instant::now() + PARK_MAX;
+    let mut by_host: BTreeMap<BrokerGroupId, Vec<&mut Found>> = BTreeMap::new();
+    for offset in found {
+        let hosting = broker.runtime(offset.host)?;
+        let partition_term = hosting.leadership().term;
+        check_hosted(&*hosting.tables(), offset.partition)?;
+        // A consumer may commit, after the check, an offset that it read before the loss.
+        let beyond = beyond_end(&*hosting.tables(), offset.partition, &offset.committed, partition_term);
+        if beyond.map_err(storage)?.is_some()
+            || !coordinator.checked.contains(term, group, offset.partition, partition_term)
+        {
+            by_host.entry(offset.host).or_default().push(offset);
+        }
+    }
+    for (host, offsets) in by_host {
+        let runtime = broker.runtime(host)?;
+        let caught_up = broker.catch_up(&runtime, deadline).await;
+        let partition_term = caught_up.ok_or(BrokerError::CoordinatorLoading)?;
+        for offset in offsets {
+            check_hosted(&*runtime.tables(), offset.partition)?;
+            let beyond = beyond_end(&*runtime.tables(), offset.partition, &offset.committed, partition_term);
+            if let Some((to, to_leader_epoch)) = beyond.map_err(storage)? {
+                let pull_back = PullBack {
+                    group: group.clone(),
+                    partition: offset.partition,
+                    from: offset.committed.offset,
+                    from_leader_epoch: offset.committed.leader_epoch,
+                    to,
+                    to_leader_epoch,
+                };
+                offset.committed = truncate_offset(coordinator, term, pull_back).await?;
+            }
+            coordinator.checked.insert(term, group, offset.partition, partition_term);
+        }
+    }
+    Ok(())
+}
+
+/// A topic that is deleted here but still in the local catalog may have been recreated: wait for the catalog.
+fn check_hosted(tables: &dyn TableReader, partition: TopicPartition) -> ItemResult<()> {
+    if reader::partition_row(tables, partition).map_err(storage)?.is_some() {
+        return Ok(());
+    }
+    match reader::hosted_topic(tables, partition.topic).map_err(storage)? {
+        Some(TopicRow::Deleted { .. }) => Err(BrokerError::CoordinatorLoading),
+        Some(TopicRow::Live { .. }) | None => Ok(()),
+    }
+}
+
+/// The offset at which the partition leader resumes a RocketMQ group. Never beyond the log end.
+pub(crate) fn place_at_leader(
+    runtime: &GroupRuntime,
+    partition: TopicPartition,
+    committed: &CommittedOffset,
+) -> ItemResult<Offset> {
+    let epoch = runtime.leadership().term.leader_epoch();
+    let (_, log_end) = runtime.ends(partition)?.ok_or_else(|| runtime.not_leader())?;
+    let current = reader::CurrentEpoch { epoch, log_end };
+    let beyond = compare(&*runtime.tables(), partition, committed, current).map_err(storage)?;
+    Ok(beyond.map_or(committed.offset, |(to, _)| to).min(log_end))
+}
+
+/// Whether the record before a committed offset has a newer leader epoch than the commit names. Sarama and kafka-go send 0, or the epoch
+/// of an earlier commit, with every offset: that must not be taken for a loss later.
+pub(super) fn is_epoch_stale(
+    tables: &dyn TableReader,
+    partition: TopicPartition,
+    committed: Offset,
+    epoch: LeaderEpoch,
+) -> Result<bool, StateError> {
+    let before = reader::epoch_of(tables, partition, Offset(committed.0.saturating_sub(1)))?;
+    // No record has epoch 0: Raft terms start at 1.
+    Ok(epoch < before.unwrap_or(LeaderEpoch(1)))
+}
+
+/// The offset to truncate to, with the leader epoch of the preceding record; `None` if the offset is valid.
+fn beyond_end(
+    tables: &dyn TableReader,
+    partition: TopicPartition,
+    committed: &CommittedOffset,
+    term: Term,
+) -> Result<Option<(Offset, Option<LeaderEpoch>)>, StateError> {
+    // A group that does not know the partition yet has lost nothing of it.
+    let Some(log_end) = reader::log_end(tables, partition)? else { return Ok(None) };
+    compare(tables, partition, committed, reader::CurrentEpoch { epoch: term.leader_epoch(), log_end })
+}
+
+fn compare(
+    tables: &dyn TableReader,
+    partition: TopicPartition,
+    committed: &CommittedOffset,
+    current: reader::CurrentEpoch,
+) -> Result<Option<(Offset, Option<LeaderEpoch>)>, StateError> {
+    // The current epoch has lost nothing. A newer one is compared in its own term.
+    let has_ended = |epoch: &LeaderEpoch| *epoch < current.epoch && !committed.is_epoch_stale;
+    let Some(epoch) = committed.leader_epoch.filter(has_ended) else { return Ok(None) };
+    let end = reader::epoch_end_offset(tables, partition, epoch, current)?.map(|end| end.end_offset);
+    let Some(to) = end.filter(|end| *end < committed.offset) else { return Ok(None) };
+    let before = if to > Offset(0) { reader::epoch_of(tables, partition, Offset(to.0 - 1))? } else { None };
+    Ok(Some((to, before)))
+}
+
+/// Proposes the truncation and returns the resulting offset, which a concurrent commit may have changed.
+async fn truncate_offset(coordinator: &Coordinator, term: Term, pull_back: PullBack) -> ItemResult<CommittedOffset> {
+    let (group, partition) = (pull_back.group.clone(), pull_back.partition);
+    let body = Command::Groups(GroupCommand::PullBackOffset(pull_back)).encode();
+    let proposal = duolog_replication::Proposal { kind: EntryKind::Command, flush: FlushWish::Now, body };
+    let unknown = || BrokerError::CoordinatorNotAvailable;
+    let proposed = coordinator.runtime.group().propose_as(term, proposal).await.map_err(|_| unknown())?;
+    let (_, response) = outcome(proposed.await.map_err(|_| unknown())?).map_err(|_| BrokerError::NotCoordinator)?;
+    if response.0 == Response::Ok {
+        coordinator.pulled_back.fetch_add(1, Ordering::Relaxed);
+    }
+    let tables = coordinator.runtime.tables();
+    reader::committed_offset(&*tables, &group, partition).map_err(storage)?.ok_or_else(unknown)
+}
+
+#[cfg(test)]
+mod tests {
+    //! A partition with records 0 to 9 in term 1 and 10 to 14 in term 3.
+
+    use duolog_record::BatchBuilder;
+    use duolog_record::entry::{BatchMeta, EntryBuilder, EntryHeader};
+    use duolog_state::command::PartitionCommand;
+    use duolog_state::run::RunBarrier;
+    use duolog_state::{AppliedEntry, Machine, MemoryTables};
+    use duolog_types::{Durability, LogIndex, TimestampMs, TopicConfig, TopicId};
+
+    use super::*;
+
+    const TP: TopicPartition = TopicPartition { topic: TopicId([3; 16]), partition: 0 };
+
+    fn batch_of_term(term: u64, base_offset: i64, records: usize) -> [(Term, EntryKind, bytes::Bytes); 2] {
+        let (term, run) = (Term(term), 0);
+        let mut batch = BatchBuilder::new();
+        for _ in 0..records {
+            batch.push(TimestampMs(1), None, Some(b"value")).unwrap();
+        }
+        let mut entry = EntryBuilder::new(EntryHeader { run_term: term, run, number: 0 });
+        let durability = Durability::default();
+        let base_offset = Offset(base_offset);
+        let meta = BatchMeta { partition: TP, base_offset, durability, flags: 0, log_append_time: None };
+        entry.push(meta, &batch.build().unwrap());
+        let barrier = (term, EntryKind::RunBarrier, RunBarrier { term, run }.encode());
+        [barrier, (term, EntryKind::Batches, entry.finish())]
+    }
+
+    fn tables() -> MemoryTables {
+        let upsert = Command::Partitions(PartitionCommand::UpsertTopic {
+            topic_id: TP.topic,
+            catalog_version: 1,
+            partitions: vec![0],
+            config: TopicConfig::default(),
+        });
+        let mut entries = vec![(Term(1), EntryKind::Command, upsert.encode())];
+        entries.extend(batch_of_term(1, 0, 10));
+        entries.extend(batch_of_term(3, 10, 5));
+        let log: Vec<_> = (0..)
+            .map(LogIndex)
+            .zip(entries)
+            .map(|(index, (term, kind, body))| AppliedEntry { index, term, kind, body })
+            .collect();
+        let mut machine = Machine::open(MemoryTables::new()).unwrap();
+        machine.apply(&log).unwrap();
+        machine.tables().clone()
+    }
+
+    #[test]
+    fn an_offset_goes_back_to_where_its_epoch_ends() {
+        let tables = tables();
+        assert_eq!(reader::log_end(&tables, TP).unwrap(), Some(Offset(15)));
+        for (offset, epoch, expected) in [
+            (10, Some(1), None),
+            (11, Some(1), Some((10, Some(1)))),
+            // Everything of term 2 is lost.
+            (12, Some(2), Some((10, Some(1)))),
+            (15, Some(3), None),
+            (16, Some(3), Some((15, Some(3)))),
+            // The leader has written nothing of term 4 yet.
+            (15, Some(4), None),
+            (16, Some(4), None),
+            // Only a newer leader can check this.
+            (99, Some(5), None),
+            (5, Some(0), None),
+            (15, None, None),
+            (16, None, None),
+        ] {
+            let committed = CommittedOffset {
+                leader_epoch: epoch.map(LeaderEpoch),
+                is_epoch_stale: epoch == Some(0),
+                ..CommittedOffset::new(Offset(offset), String::new(), TimestampMs(1))
+            };
+            let found = beyond_end(&tables, TP, &committed, Term(4)).unwrap();
+            let expected = expected.map(|(to, epoch): (i64, Option<i32>)| (Offset(to), epoch.map(LeaderEpoch)));
+            assert_eq!(found, expected, "offset {offset}, epoch {epoch:?}");
+            let elsewhere = TopicPartition { partition: 1, ..TP };
+            assert_eq!(beyond_end(&tables, elsewhere, &committed, Term(4)).unwrap(), None);
+        }
+    }
+
+    #[test]
+    fn an_epoch_older_than_the_record_before_the_offset_is_stale() {
+        let tables = tables();
+        for (offset, epoch, is_credible) in [
+            (10, 1, true),
+            (11, 1, false),
+            (11, 2, false),
+            (11, 3, true),
+            // A consumer that starts at the log end commits this.
+            (15, 4, true),
+            // The preceding record is missing or unknown.
+            (0, 1, true),
+            (i64::MIN, 1, true),
+            (0, 0, false),
+            (5, 0, false),
+        ] {
+            let epoch = LeaderEpoch(epoch);
+            let found = is_epoch_stale(&tables, TP, Offset(offset), epoch).unwrap();
+            assert_eq!(found, !is_credible, "offset {offset}, epoch {epoch:?}");
+        }
+    }
+
+    #[test]
+    fn a_check_holds_for_a_term_of_the_partition_and_of_the_coordinator() {
+        let checked = CheckedOffsets::default();
+        let (group, other) = (GroupId("g".into()), GroupId("h".into()));
+        checked.insert(Term(2), &group, TP, Term(7));
+        assert!(checked.contains(Term(2), &group, TP, Term(7)));
+        assert!(!checked.contains(Term(2), &group, TP, Term(8)));
+        assert!(!checked.contains(Term(3), &group, TP, Term(7)));
+        assert!(!checked.contains(Term(2), &other, TP, Term(7)));
+        checked.insert(Term(3), &other, TP, Term(7));
+        assert!(!checked.contains(Term(3), &group, TP, Term(7)));
+        // A late response from an earlier term changes nothing.
+        checked.insert(Term(2), &group, TP, Term(7));
+        assert!(checked.contains(Term(3), &other, TP, Term(7)));
+    }
+}

@@ -1,0 +1,68 @@
+//! Mapping from a consumer to the group that holds its state.
+//!
+//! ```text
+//! clustering     group                 all consumers share the group's progress
+//! broadcasting   group@client id       each consumer has its own offsets, which outlive it
+//! ```
+//!
+//! The core knows only groups, so each consumer of a broadcasting group gets its own group. RocketMQ names cannot
+//! contain `@`.
+
+use duolog_record::group::GroupId;
+use duolog_types::{ConsumptionMode, GroupConfig};
+
+use crate::metadata::image::Catalog;
+
+const SEPARATOR: char = '@';
+
+/// The group that holds a client's state.
+pub(crate) fn member(catalog: &Catalog, group: &GroupId, client_id: &str) -> GroupId {
+    match catalog.group(&group.0).map(|row| row.config.mode()) {
+        Some(ConsumptionMode::Broadcasting) => GroupId(format!("{}{SEPARATOR}{client_id}", group.0)),
+        Some(ConsumptionMode::Clustering) | None => group.clone(),
+    }
+}
+
+/// The broadcasting group that a consumer's own group belongs to.
+pub(crate) fn broadcasting(catalog: &Catalog, group: &GroupId) -> Option<GroupId> {
+    // A name may consist entirely of separators, so prefixes are not copied.
+    let mut prefixes = group.0.match_indices(SEPARATOR).map(|(end, _)| &group.0[..end]);
+    let is_broadcasting =
+        |name: &&str| catalog.group(name).is_some_and(|row| row.config.mode() == ConsumptionMode::Broadcasting);
+    prefixes.find(is_broadcasting).map(|name| GroupId(name.to_owned()))
+}
+
+/// The user-visible group and its configs.
+pub(crate) fn configured(catalog: &Catalog, group: &GroupId) -> (GroupId, GroupConfig) {
+    let name = broadcasting(catalog, group).unwrap_or_else(|| group.clone());
+    let config = catalog.group(&name.0).map(|row| row.config.clone()).unwrap_or_default();
+    (name, config)
+}
+
+#[cfg(test)]
+mod tests {
+    use duolog_state::rows::CatalogGroup;
+
+    use super::*;
+
+    fn id(name: &str) -> GroupId {
+        GroupId(name.to_owned())
+    }
+
+    #[test]
+    fn a_consumer_of_a_broadcasting_group_has_a_group_of_its_own() {
+        let config = |mode| GroupConfig::new([("consumption.mode", mode), ("retry.max.times", "3")]).unwrap();
+        let row = |mode| CatalogGroup { config: config(mode), version: 1 };
+        let catalog = Catalog::with_groups([(id("all"), row("broadcasting")), (id("one"), row("clustering"))]);
+        let own = member(&catalog, &id("all"), "host@1@x");
+        assert_eq!(own, id("all@host@1@x"));
+        assert_eq!(configured(&catalog, &own), (id("all"), config("broadcasting")));
+        for shared in ["one", "other"] {
+            assert_eq!(member(&catalog, &id(shared), "host@1@x"), id(shared));
+            assert_eq!(broadcasting(&catalog, &id(&format!("{shared}@x"))), None);
+        }
+        // Copying all prefixes would take terabytes.
+        assert_eq!(broadcasting(&catalog, &id(&"@".repeat(4 << 20))), None);
+        assert_eq!(configured(&catalog, &id("other@x")), (id("other@x"), GroupConfig::default()));
+    }
+}

@@ -1,0 +1,7 @@
+//! The broker of a node: it builds the services and implements the front-end traits with them.
+
+pub(crate) mod broker;
+pub(crate) mod exposure;
+pub(crate) mod message_api;
+pub(crate) mod metrics;
+pub(crate) mod start;

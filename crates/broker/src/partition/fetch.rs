@@ -1,0 +1,366 @@
+//! Fetch: reads the leader's tail first, then the consume queue and the segments. Batches are sent as stored.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use duolog_state::reader;
+use duolog_types::{BrokerGroupId, LeaderEpoch, Offset, Term, TimestampMs, TopicPartition};
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use crate::api::{EpochCheck, EpochEnd, Fetch, FetchPartition, Fetched, ItemResult};
+use crate::error::BrokerError;
+use crate::metadata::image::Located;
+use crate::node::broker::Broker;
+use crate::replica::leader_log::TailBatch;
+use crate::replica::purgatory::Registration;
+use crate::replica::read::{self, StoredBatch};
+use crate::replica::{GroupRuntime, storage};
+
+/// Longest time that a request waits for a leader that is about to serve.
+pub(crate) const PARK_MAX: Duration = Duration::from_millis(1_500);
+/// Poll interval after a transient error. No event signals a regained quorum or a repaired batch.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Rows of the consume queue that are read at a time.
+const ROWS_MAX: usize = 64;
+
+/// Maximum batches per partition in a response. Small batches are costly and delay other requests.
+const BATCHES_MAX: usize = 1_024;
+
+/// Handles a fetch request.
+pub(crate) async fn fetch(broker: &Broker, fetch: Fetch) -> Vec<ItemResult<Fetched>> {
+    let wait = Duration::from_millis(u64::try_from(fetch.wait_ms_max).unwrap_or(0));
+    let begun = Instant::now();
+    let located: Vec<ItemResult<(Located, Arc<GroupRuntime>)>> = fetch
+        .partitions
+        .iter()
+        .map(|wanted| {
+            let located = broker.locate(&wanted.topic, wanted.partition)?;
+            let runtime = broker.runtime(located.group)?;
+            Ok((located, runtime))
+        })
+        .collect();
+    let poll = Arc::new(Notify::new());
+    let mut registrations = Vec::new();
+    loop {
+        let (responses, ready_bytes) = collect(&fetch, &located).await;
+        let has_error = responses.iter().any(Result::is_err);
+        let deadline = begun + if has_error { wait.min(PARK_MAX) } else { wait };
+        if responses.iter().any(is_final)
+            || ready_bytes >= usize::try_from(fetch.bytes_min).unwrap_or(0)
+            || Instant::now() >= deadline
+        {
+            return responses;
+        }
+        if registrations.is_empty() {
+            // Most requests return before this point. Poll again: records may have arrived before the registration.
+            registrations = register(&located, &poll);
+            if !registrations.is_empty() {
+                continue;
+            }
+        }
+        let until = if has_error { deadline.min(Instant::now() + POLL_INTERVAL) } else { deadline };
+        // The loop handles both a wakeup and a timeout.
+        let _ = tokio::time::timeout_at(until, poll.notified()).await;
+    }
+}
+
+/// Whether the result must be returned at once. Transient errors wait like an empty partition, because the Java
+/// consumer retries without backoff.
+fn is_final(response: &ItemResult<Fetched>) -> bool {
+    match response {
+        Ok(fetched) => fetched.diverging.is_some(),
+        Err(
+            BrokerError::NotLeader { leader: None, .. } | BrokerError::LeaderNotAvailable | BrokerError::Storage(_),
+        ) => false,
+        Err(_) => true,
+    }
+}
+
+/// Registers for wakeups with each broker group of the request.
+fn register(located: &[ItemResult<(Located, Arc<GroupRuntime>)>], poll: &Arc<Notify>) -> Vec<Registration> {
+    let mut by_group: BTreeMap<BrokerGroupId, (&GroupRuntime, Vec<TopicPartition>)> = BTreeMap::new();
+    for (place, runtime) in located.iter().flatten() {
+        by_group.entry(runtime.id()).or_insert_with(|| (runtime, Vec::new())).1.push(place.partition);
+    }
+    by_group.into_values().map(|(runtime, partitions)| runtime.wakeups().register(partitions, poll)).collect()
+}
+
+/// Fills the response in request order. Also returns the available bytes within the limits, which exceed the returned
+/// bytes if the next batch does not fit.
+async fn collect(
+    fetch: &Fetch,
+    located: &[ItemResult<(Located, Arc<GroupRuntime>)>],
+) -> (Vec<ItemResult<Fetched>>, usize) {
+    // One deadline for all partitions, so that their waits do not add up.
+    let parked_until = Instant::now() + PARK_MAX;
+    let mut left = usize::try_from(fetch.bytes_max).unwrap_or(0);
+    let (mut total, mut ready) = (0, 0);
+    let mut responses = Vec::with_capacity(located.len());
+    for (wanted, place) in fetch.partitions.iter().zip(located) {
+        let response = match place {
+            Err(error) => Err(error.clone()),
+            Ok((place, runtime)) => {
+                let limit = left.min(usize::try_from(wanted.bytes_max).unwrap_or(0));
+                // The first batch of the response is always returned, so that a consumer never gets stuck.
+                let served = serve_by(place, runtime, wanted.epoch, parked_until).await;
+                let read =
+                    served.and_then(|served| read_partition(place, runtime, wanted, &served, (limit, total == 0)));
+                read.map(|(fetched, is_cut)| {
+                    let bytes: usize = fetched.records.iter().map(Bytes::len).sum();
+                    total += bytes;
+                    ready += if is_cut { bytes.max(limit) } else { bytes };
+                    left = left.saturating_sub(bytes);
+                    fetched
+                })
+            }
+        };
+        if response.as_ref().is_ok_and(|fetched| fetched.records.len() > ROWS_MAX) {
+            // Many small batches are slow to read: yield to other tasks.
+            tokio::task::yield_now().await;
+        }
+        responses.push(response);
+    }
+    (responses, ready)
+}
+
+/// A partition that this node serves now.
+pub(crate) struct Served {
+    pub(crate) term: Term,
+    pub(crate) high_watermark: Offset,
+    pub(crate) log_end: Offset,
+}
+
+/// Checks that this node serves the partition now, and the client's leader epoch.
+pub(crate) async fn serve(place: &Located, runtime: &GroupRuntime, epoch: EpochCheck) -> ItemResult<Served> {
+    serve_by(place, runtime, epoch, Instant::now() + PARK_MAX).await
+}
+
+async fn serve_by(
+    place: &Located,
+    runtime: &GroupRuntime,
+    epoch: EpochCheck,
+    parked_until: Instant,
+) -> ItemResult<Served> {
+    let term = runtime.served_term(parked_until).await?;
+    if !runtime.group().lease_is_valid(term) {
+        return Err(BrokerError::NotLeader { leader: None, epoch: None });
+    }
+    let current = term.leader_epoch();
+    match epoch.current_leader_epoch {
+        Some(found) if found < current => Err(BrokerError::FencedLeaderEpoch { found, current }),
+        Some(found) if found > current => Err(BrokerError::UnknownLeaderEpoch { found, current }),
+        _ => {
+            // The catalog has the partition, but the hosting group has not applied it yet.
+            let (high_watermark, log_end) = runtime.ends(place.partition)?.ok_or(BrokerError::LeaderNotAvailable)?;
+            Ok(Served { term, high_watermark, log_end })
+        }
+    }
+}
+
+/// Also returns whether the limit cut the read short.
+fn read_partition(
+    place: &Located,
+    runtime: &GroupRuntime,
+    wanted: &FetchPartition,
+    &Served { term, high_watermark, log_end }: &Served,
+    (bytes_max, first): (usize, bool),
+) -> ItemResult<(Fetched, bool)> {
+    let partition = place.partition;
+    let tables = runtime.tables();
+    let log_start = reader::log_start(&*tables, partition).map_err(storage)?;
+    let mut fetched = Fetched {
+        high_watermark,
+        last_stable_offset: high_watermark,
+        log_start_offset: log_start,
+        diverging: None,
+        records: Vec::new(),
+    };
+    if let Some(epoch) = wanted.last_fetched_epoch {
+        fetched.diverging = diverging(runtime, partition, term, log_end, epoch, wanted.fetch_offset)?;
+        if fetched.diverging.is_some() {
+            return Ok((fetched, false));
+        }
+    }
+    let check_range = |log_start: Offset| {
+        if (log_start..=log_end).contains(&wanted.fetch_offset) {
+            return Ok(());
+        }
+        let (found, start, end_inclusive) = (wanted.fetch_offset.0, log_start.0, high_watermark.0);
+        Err(BrokerError::OffsetOutOfRange { found, start, end_inclusive })
+    };
+    check_range(log_start)?;
+    if wanted.fetch_offset >= high_watermark {
+        return Ok((fetched, false));
+    }
+    let amount = Amount { bytes_max, batches_max: BATCHES_MAX, at_least_one: first };
+    let read = read_batches(runtime, partition, (wanted.fetch_offset, high_watermark), amount);
+    // The log start never decreases, and it moves in the same write that deletes rows. If it has not passed the fetch offset by now,
+    // no row was deleted under the read. Otherwise the read may have skipped records, or failed on a deleted file.
+    fetched.log_start_offset = reader::log_start(&*tables, partition).map_err(storage)?;
+    check_range(fetched.log_start_offset)?;
+    let Batches { records, is_cut } = read?;
+    fetched.records = records;
+    Ok((fetched, is_cut))
+}
+
+/// Whether the epoch of the client's last record ended before that record in this log (KIP-595).
+fn diverging(
+    runtime: &GroupRuntime,
+    partition: TopicPartition,
+    term: Term,
+    log_end: Offset,
+    last_fetched: LeaderEpoch,
+    fetch_offset: Offset,
+) -> ItemResult<Option<EpochEnd>> {
+    let current = reader::CurrentEpoch { epoch: term.leader_epoch(), log_end };
+    let end = reader::epoch_end_offset(&*runtime.tables(), partition, last_fetched, current).map_err(storage)?;
+    Ok(end
+        .filter(|end| end.epoch < last_fetched || end.end_offset < fetch_offset)
+        .map(|end| EpochEnd { epoch: end.epoch, end_offset: end.end_offset }))
+}
+
+/// The limits of a read.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Amount {
+    pub(crate) bytes_max: usize,
+    pub(crate) batches_max: usize,
+    /// Whether the first batch is read however large it is.
+    pub(crate) at_least_one: bool,
+}
+
+/// The result of a read.
+#[derive(Debug, Default)]
+pub(crate) struct Batches {
+    pub(crate) records: Vec<Bytes>,
+    /// Whether the limits cut the read short.
+    pub(crate) is_cut: bool,
+}
+
+/// Batches from the one that holds `offset`, below the high watermark.
+pub(crate) fn read_batches(
+    runtime: &GroupRuntime,
+    partition: TopicPartition,
+    (offset, high_watermark): (Offset, Offset),
+    amount: Amount,
+) -> ItemResult<Batches> {
+    let mut read = Batches::default();
+    let (mut next, mut total) = (offset, 0_usize);
+    while next < high_watermark && read.records.len() < amount.batches_max {
+        let batches_max = amount.batches_max - read.records.len();
+        let (batches, end) = match locate(runtime, partition, (next, high_watermark), batches_max) {
+            Ok(located) => located,
+            Err(_) if !read.records.is_empty() => return Ok(read),
+            Err(error) => return Err(error),
+        };
+        for batch in &batches {
+            let must = amount.at_least_one && read.records.is_empty();
+            if !must && total + batch.size_bytes() > amount.bytes_max {
+                read.is_cut = true;
+                return Ok(read);
+            }
+            match read::read(runtime, partition, batch) {
+                Ok(bytes) => read.records.push(bytes),
+                // Serve the batches before a corrupt one. The next fetch starts at it and fails.
+                Err(_) if !read.records.is_empty() => return Ok(read),
+                Err(error) => return Err(error),
+            }
+            total += batch.size_bytes();
+        }
+        if end <= next {
+            return Ok(read);
+        }
+        next = end;
+    }
+    read.is_cut = next < high_watermark;
+    Ok(read)
+}
+
+/// Returns some of the next batches and their end offset. Checks the tail first: it evicts only applied batches, so
+/// anything it lacks is in the consume queue.
+fn locate(
+    runtime: &GroupRuntime,
+    partition: TopicPartition,
+    (offset, high_watermark): (Offset, Offset),
+    batches_max: usize,
+) -> ItemResult<(Vec<StoredBatch>, Offset)> {
+    let (term, tail) = visible_tail(runtime, partition, offset, batches_max)?;
+    if tail.first().is_some_and(|batch| batch.base_offset <= offset) {
+        let end = tail.last().map_or(offset, |batch| batch.end_offset);
+        return Ok((tail.iter().map(|batch| of_tail(term, batch)).collect(), end));
+    }
+    let mut rows =
+        reader::scan_batches(&*runtime.tables(), partition, offset, batches_max.min(ROWS_MAX)).map_err(storage)?;
+    rows.retain(|batch| batch.end_offset() <= high_watermark);
+    let end = rows.last().map_or(offset, reader::Batch::end_offset);
+    Ok((rows.iter().map(of_queue).collect(), end))
+}
+
+/// The visible batches of the tail, and its term.
+pub(crate) fn visible_tail(
+    runtime: &GroupRuntime,
+    partition: TopicPartition,
+    offset: Offset,
+    batches_max: usize,
+) -> ItemResult<(Term, Vec<TailBatch>)> {
+    let leader = runtime.leader().lock();
+    let log = leader.as_ref().ok_or_else(|| runtime.not_leader())?;
+    Ok((log.term(), log.visible_from(partition, offset, batches_max)))
+}
+
+fn of_tail(term: Term, batch: &TailBatch) -> StoredBatch {
+    StoredBatch {
+        index: batch.reference.map_or(batch.index, |reference| reference.index),
+        range: batch.start..batch.end,
+        base_offset: batch.base_offset,
+        leader_epoch: term.leader_epoch(),
+        is_reference: batch.reference.is_some(),
+    }
+}
+
+/// The location of a consume queue batch.
+pub(crate) fn of_queue(batch: &reader::Batch) -> StoredBatch {
+    StoredBatch {
+        index: batch.row.index,
+        range: batch.row.start..batch.row.start + batch.row.size_bytes,
+        base_offset: batch.base_offset,
+        leader_epoch: batch.row.term.leader_epoch(),
+        is_reference: batch.row.is_reference(),
+    }
+}
+
+/// A batch, for lookups by timestamp.
+pub(crate) enum Timed {
+    /// A batch whose records carry their timestamps.
+    Batch(Bytes),
+    /// A deferred message, timed by when it became visible. Otherwise retention would delete a message that was delayed
+    /// for longer than the retention time.
+    Reference(Offset, TimestampMs),
+}
+
+/// One batch of the tail.
+pub(crate) fn tail_batch(
+    runtime: &GroupRuntime,
+    partition: TopicPartition,
+    term: Term,
+    batch: &TailBatch,
+) -> ItemResult<Timed> {
+    match batch.reference {
+        Some(reference) => Ok(Timed::Reference(batch.base_offset, reference.at)),
+        None => read::read(runtime, partition, &of_tail(term, batch)).map(Timed::Batch),
+    }
+}
+
+/// One batch of the consume queue.
+pub(crate) fn queue_batch(
+    runtime: &GroupRuntime,
+    partition: TopicPartition,
+    batch: &reader::Batch,
+) -> ItemResult<Timed> {
+    if batch.row.is_reference() {
+        return Ok(Timed::Reference(batch.base_offset, batch.row.max_timestamp));
+    }
+    read::read(runtime, partition, &of_queue(batch)).map(Timed::Batch)
+}

@@ -1,0 +1,12 @@
+//! The partition service: produce, fetch, offset lookups and retention.
+
+pub(crate) mod delete_records;
+pub(crate) mod describe;
+pub(crate) mod fetch;
+pub(crate) mod list_offsets;
+pub(crate) mod log_start;
+pub(crate) mod produce;
+pub(crate) mod producer_expiry;
+pub(crate) mod retention;
+pub(crate) mod split_delayed;
+pub(crate) mod validator;

@@ -1,0 +1,280 @@
+//! Produce: validates a partition's batch, submits it to the sequencer and waits for the topic's ack point.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use bytes::Bytes;
+use duolog_coordinator::sequencer::{Item, ProduceItem};
+use duolog_record::entry::{Hidden, HiddenReason};
+use duolog_record::{RecordBatch, ValidationRules, validate_produced};
+use duolog_replication::DiskState;
+use duolog_state::reader;
+use duolog_types::{FlushWish, LogIndex, Offset, ReplicationMode, Term, TimestampMs, TimestampType};
+use futures_util::future::join_all;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use crate::api::{Acks, ItemResult, ProducePartition, Produced};
+use crate::error::BrokerError;
+use crate::metadata::image::Located;
+use crate::node::broker::Broker;
+use crate::partition::split_delayed::{Part, unpack};
+use crate::partition::validator::{batch_error, kafka_rules};
+use crate::replica::sequencer::SequenceRequest;
+use crate::replica::{GroupRuntime, Sequenced, outcome_unknown, storage};
+
+/// Maximum flush delay for half messages in topics with asynchronous flush.
+const HALF_FLUSH_MS: u32 = 2;
+/// Timeout where the request's own does not apply; the clients' default `request.timeout.ms`.
+const WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// The sequencer's pending response for an item.
+pub(crate) type Answer = oneshot::Receiver<ItemResult<Sequenced>>;
+
+/// The leader's wall clock.
+pub(crate) fn now() -> TimestampMs {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    TimestampMs(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
+}
+
+/// Produces to several partitions. Submits all batches in order before waiting for any.
+pub(crate) async fn produce(
+    broker: &Broker,
+    partitions: Vec<ProducePartition>,
+    acks: Acks,
+) -> Vec<ItemResult<Produced>> {
+    let began = Instant::now();
+    // Submit in the first poll, so that pipelined batches keep their order even while a leader opens its run.
+    // `join_all` may yield before it has polled every future once.
+    let begun: Vec<_> =
+        partitions.into_iter().map(|partition| begin(broker, partition, acks, Origin::Producer)).collect();
+    join_all(begun.into_iter().map(|begun| async move { begun?.finish(began).await })).await
+}
+
+/// Produces an internal batch, visible at once. The topic's limits do not apply: a record that one topic accepted must
+/// not be rejected by another.
+///
+/// # Errors
+/// As [`crate::api::BrokerApi::produce`].
+pub(crate) async fn produce_own(broker: &Broker, wanted: ProducePartition, timeout_ms: i32) -> ItemResult<Produced> {
+    begin(broker, wanted, Acks::All { timeout_ms }, Origin::Broker)?.finish(Instant::now()).await
+}
+
+/// The source of a batch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    /// A client. The topic's size and timestamp limits apply, and records may be delayed.
+    Producer,
+    /// The broker itself.
+    Broker,
+}
+
+/// A partition's batch that was submitted to the sequencer.
+struct PendingBatch {
+    runtime: Arc<GroupRuntime>,
+    /// One per batch, or one per record if the batch was split.
+    responses: Vec<Answer>,
+    is_split: bool,
+    log_start: Offset,
+    extra_replicas: ExtraReplicas,
+    timeout: Duration,
+}
+
+fn begin(broker: &Broker, wanted: ProducePartition, acks: Acks, origin: Origin) -> ItemResult<PendingBatch> {
+    let place = broker.locate(&wanted.topic, wanted.partition)?;
+    let (runtime, config) = (broker.runtime(place.group)?, &place.topic.row.config);
+    let rules = match origin {
+        Origin::Producer => kafka_rules(config, now()),
+        Origin::Broker => ValidationRules::default(),
+    };
+    let batch = checked(broker, &runtime, wanted.records, &rules)?;
+    let log_start = reader::log_start(&*runtime.tables(), place.partition).map_err(storage)?;
+    let split = match origin {
+        Origin::Producer => unpack(&batch, config, now())?,
+        Origin::Broker => None,
+    };
+    // As in Kafka, the timeout bounds only the wait for other replicas.
+    let (extra_replicas, timeout) = match acks {
+        Acks::All { timeout_ms } if runtime.group().voter_count() > 1 => {
+            let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0).max(1));
+            (ExtraReplicas::required(broker, &place, &runtime)?, timeout)
+        }
+        Acks::All { .. } | Acks::Leader => (ExtraReplicas::NONE, WAIT_MAX),
+    };
+    let is_split = split.is_some();
+    let parts = split.unwrap_or_else(|| vec![Part { batch, hidden: None, split_position: None }]);
+    let responses = parts.into_iter().map(|part| hand_over(&place, &runtime, part, acks)).collect::<ItemResult<_>>()?;
+    Ok(PendingBatch { runtime, responses, is_split, log_start, extra_replicas, timeout })
+}
+
+impl PendingBatch {
+    async fn finish(self, began: Instant) -> ItemResult<Produced> {
+        let deadline = began + self.timeout;
+        // Records with different delivery times have no common offset. Clients count up from the base offset (only
+        // Java's understands −1), so it is low enough that all results stay negative.
+        let no_offset = Offset(-i64::try_from(self.responses.len()).unwrap_or(i64::MAX));
+        let mut kept: Option<Produced> = None;
+        for response in self.responses {
+            let Sequenced { base_offset, log_append_time, lease, entry, .. } =
+                wait(&self.runtime, response, deadline).await?;
+            self.extra_replicas.wait(&self.runtime, entry, deadline).await?;
+            let base_offset = if self.is_split { no_offset } else { base_offset };
+            let lease = lease.or(kept.and_then(|produced| produced.lease));
+            kept = Some(Produced { base_offset, log_append_time, log_start_offset: self.log_start, lease });
+        }
+        Ok(kept.expect("a valid batch has a record"))
+    }
+}
+
+/// `min.insync.replicas`, if it requires more replicas than a quorum.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ExtraReplicas(Option<usize>);
+
+impl ExtraReplicas {
+    const NONE: Self = Self(None);
+
+    /// # Errors
+    /// `NotEnoughReplicas` if too few are reachable. As in Kafka, the requirement is capped at the replica count.
+    pub(crate) fn required(broker: &Broker, place: &Located, runtime: &GroupRuntime) -> ItemResult<Self> {
+        // Two replicas or fewer are never more than a quorum.
+        let Some(required) = place.topic.row.config.min_insync_replicas().filter(|required| *required > 2) else {
+            return Ok(Self::NONE);
+        };
+        let voters = runtime.group().voters_by_preference();
+        let (needed, found) = (required.min(voters.len()), voters.iter().filter(|id| broker.is_alive(**id)).count());
+        match needed > voters.len() / 2 + 1 {
+            false => Ok(Self::NONE),
+            true if found < needed => Err(BrokerError::NotEnoughReplicas { found, required }),
+            true => Ok(Self(Some(needed))),
+        }
+    }
+
+    /// Waits until enough replicas have received an entry that reached its ack point. A duplicate of an applied batch
+    /// has no entry and uses the last committed one.
+    pub(crate) async fn wait(
+        self,
+        runtime: &GroupRuntime,
+        entry: Option<(Term, LogIndex)>,
+        deadline: Instant,
+    ) -> ItemResult<()> {
+        let Some(count) = self.0 else { return Ok(()) };
+        let (term, index) = entry.unwrap_or_else(|| {
+            let marks = *runtime.group().watermarks().borrow();
+            (Term(marks.term), LogIndex(marks.committed_next.saturating_sub(1)))
+        });
+        match tokio::time::timeout_at(deadline, runtime.group().received_by(count, term, index)).await {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(outcome_unknown()),
+            Err(_) => Err(BrokerError::RequestTimedOut(format!(
+                "fewer than {count} replicas (min.insync.replicas) have the batch"
+            ))),
+        }
+    }
+}
+
+/// Validates a partition's batch and checks that this node can accept it now.
+pub(crate) fn checked(
+    broker: &Broker,
+    runtime: &GroupRuntime,
+    records: Bytes,
+    rules: &ValidationRules,
+) -> ItemResult<RecordBatch> {
+    if !runtime.leadership().is_self {
+        return Err(runtime.not_leader());
+    }
+    let disk = broker.cluster_handle().disk_space();
+    if disk.state != DiskState::Writable {
+        let free_bytes = disk.usage.free_bytes;
+        return Err(BrokerError::Storage(format!(
+            "the disk of node {} is nearly full ({free_bytes} bytes are free): the node is read-only until space is freed (log.disk_free_bytes_min)",
+            broker.own_id()
+        )));
+    }
+    if runtime.others().are_short_of_disk {
+        return Err(BrokerError::Storage(format!(
+            "broker group {} is read-only: too few replicas have free disk space for a quorum (log.disk_free_bytes_min)",
+            runtime.id()
+        )));
+    }
+    let batch = validate_produced(records, rules).map_err(batch_error)?;
+    if batch.view().is_transactional() {
+        return Err(BrokerError::Unsupported("transactions are not supported yet".to_owned()));
+    }
+    Ok(batch)
+}
+
+/// Submits a validated batch to the sequencer.
+pub(crate) fn hand_over(place: &Located, runtime: &GroupRuntime, part: Part, acks: Acks) -> ItemResult<Answer> {
+    let (Part { batch, hidden, split_position }, config, arrival) = (part, &place.topic.row.config, now());
+    let (mut durability, flush) = place.durability();
+    if acks == Acks::Leader && place.is_settled && config.acks_select_replication() {
+        durability.replication = ReplicationMode::Async;
+    }
+    let size_bytes = batch.size_bytes();
+    let item = ProduceItem {
+        waiter: runtime.sequencer().waiter(),
+        partition: place.partition,
+        batch,
+        hidden,
+        split_position,
+        arrival,
+        durability,
+        allows_sequence_gap: config.durability().replication == ReplicationMode::Async,
+        flush: flush_wish(flush, hidden),
+        flush_records: config.flush_messages(),
+        log_append_time: (config.timestamp_type() == TimestampType::LogAppendTime).then_some(arrival),
+    };
+    submit(runtime, item.into(), size_bytes)
+}
+
+/// Shortens the flush delay of a half message: its producer is about to end the transaction, which needs the message
+/// committed.
+fn flush_wish(wish: FlushWish, hidden: Option<Hidden>) -> FlushWish {
+    let is_half = hidden.is_some_and(|hidden| hidden.reason == HiddenReason::Half);
+    let longest = if is_half { FlushWish::WithinMs(HALF_FLUSH_MS) } else { FlushWish::WithinMs(u32::MAX) };
+    wish.strictest(longest)
+}
+
+/// Submits an item to the sequencer.
+pub(crate) fn submit(runtime: &GroupRuntime, item: Item, size_bytes: usize) -> ItemResult<Answer> {
+    // Bounds the abandoned batches that a stalled group retains.
+    let room = runtime.sequencer().room_for(size_bytes).ok_or_else(|| runtime.not_leader())?;
+    let (reply, response) = oneshot::channel();
+    let request = SequenceRequest { item, reply, room };
+    runtime.sequencer().requests.send(request).map_err(|_| runtime.not_leader())?;
+    Ok(response)
+}
+
+/// Waits for the result of [`submit`].
+pub(crate) async fn wait(runtime: &GroupRuntime, response: Answer, deadline: Instant) -> ItemResult<Sequenced> {
+    match tokio::time::timeout_at(deadline, response).await {
+        Ok(Ok(result)) => result,
+        Ok(Err(_)) => Err(runtime.not_leader()),
+        Err(_) => Err(BrokerError::RequestTimedOut("the ack point was not reached in time".to_owned())),
+    }
+}
+
+/// See [`crate::api::BrokerApi::confirm`].
+pub(crate) fn confirm(broker: &Broker, produced: Produced) -> ItemResult<Produced> {
+    match produced.lease {
+        Some(lease) if !broker.runtime(lease.broker_group)?.group().can_replicate(lease.term) => Err(outcome_unknown()),
+        Some(_) | None => Ok(produced),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_half_message_is_flushed_soon_and_no_other() {
+        let hidden = |reason| Some(Hidden { reason, time: TimestampMs(1) });
+        let relaxed = FlushWish::WithinMs(50);
+        assert_eq!(flush_wish(relaxed, hidden(HiddenReason::Half)), FlushWish::WithinMs(HALF_FLUSH_MS));
+        for other in [None, hidden(HiddenReason::Delayed)] {
+            assert_eq!(flush_wish(relaxed, other), FlushWish::WithinMs(50));
+        }
+        assert_eq!(flush_wish(FlushWish::WithinMs(0), hidden(HiddenReason::Half)), FlushWish::WithinMs(0));
+        assert_eq!(flush_wish(FlushWish::Now, hidden(HiddenReason::Half)), FlushWish::Now);
+    }
+}

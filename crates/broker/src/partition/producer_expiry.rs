@@ -1,0 +1,136 @@
+//! Expiry of idempotent producers (`producer.id.expiration.ms`). The leader scans by its own clock and proposes the
+//! deletions. Apply deletes a producer only if its last batch is still the one that the scan saw.
+//!
+//! As in Kafka, a producer's age is measured from the greatest timestamp of its last batch. Copied old records make
+//! that unreliable, so a producer must also have been idle since the previous scan, which is longer than a client
+//! retries a batch. An expired producer may resume with any sequence.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use duolog_replication::blocking;
+use duolog_state::command::{Command, PartitionCommand};
+use duolog_state::rows::ProducerRow;
+use duolog_state::{StateError, reader};
+use duolog_types::{FlushWish, Offset, ProducerId, TimestampMs, TopicPartition};
+
+use crate::node::broker::Broker;
+use crate::partition::produce::now;
+use crate::replica::GroupRuntime;
+
+/// Maximum producers per command.
+const PRODUCERS_PER_COMMAND: usize = 1_000;
+
+/// Idle producers by partition, with base offset and last sequence of their last batch (deferred batches have no
+/// offset).
+type Idle = BTreeMap<TopicPartition, Vec<(ProducerId, (Offset, i32))>>;
+
+/// Runs until the node stops.
+pub(crate) async fn run(broker: Broker, runtime: Arc<GroupRuntime>, interval: Duration, expiration_ms: i64) {
+    let mut tick = tokio::time::interval(interval);
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut before = Idle::new();
+    loop {
+        tick.tick().await;
+        if runtime.subscribe_serving().borrow().is_none() {
+            continue;
+        }
+        let (broker, group) = (broker.clone(), runtime.clone());
+        let scan = move || idle(&broker, &group, now(), expiration_ms).map_err(io::Error::other);
+        match blocking(scan).await {
+            Ok(idle) => {
+                propose(&runtime, commands(&idle, &before)).await;
+                before = idle;
+            }
+            Err(error) => tracing::error!(broker_group = %runtime.id(), %error, "failed to scan for idle producers"),
+        }
+    }
+}
+
+fn idle(broker: &Broker, runtime: &GroupRuntime, now: TimestampMs, expiration_ms: i64) -> Result<Idle, StateError> {
+    let tables = runtime.tables();
+    let mut idle = Idle::new();
+    for partition in broker.hosted_partitions(runtime.id()) {
+        let producers = reader::producers(&*tables, partition)?;
+        let old: Vec<_> = producers.iter().filter_map(|(id, row)| expired(*id, row, now, expiration_ms)).collect();
+        if !old.is_empty() {
+            idle.insert(partition, old);
+        }
+    }
+    Ok(idle)
+}
+
+/// Builds commands that expire the producers that are unchanged since the previous scan.
+fn commands(idle: &Idle, before: &Idle) -> Vec<Command> {
+    let mut commands = Vec::new();
+    for (partition, producers) in idle {
+        let before: BTreeMap<_, _> = before.get(partition).into_iter().flatten().copied().collect();
+        let same = producers.iter().filter(|(id, last)| before.get(id) == Some(last));
+        let seen: Vec<_> = same.map(|(id, (base_offset, _))| (*id, *base_offset)).collect();
+        commands.extend(seen.chunks(PRODUCERS_PER_COMMAND).map(|seen| {
+            Command::Partitions(PartitionCommand::ForgetProducers { partition: *partition, seen: seen.to_vec() })
+        }));
+    }
+    commands
+}
+
+/// The producer and its last batch, if it has expired.
+fn expired(
+    id: ProducerId,
+    row: &ProducerRow,
+    now: TimestampMs,
+    expiration_ms: i64,
+) -> Option<(ProducerId, (Offset, i32))> {
+    let last = row.batches.last()?;
+    let age_ms = now.0.saturating_sub(last.max_timestamp.0);
+    (age_ms >= expiration_ms).then_some((id, (last.base_offset, last.last_sequence)))
+}
+
+async fn propose(runtime: &GroupRuntime, commands: Vec<Command>) {
+    for command in commands {
+        if let Err(error) = runtime.group().propose_command(command.encode(), FlushWish::Now).await {
+            tracing::debug!(broker_group = %runtime.id(), %error, "failed to expire idle producers");
+            return;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use duolog_record::entry::NO_OFFSET;
+    use duolog_state::rows::ProducerBatch;
+    use duolog_types::{ProducerEpoch, TopicId};
+
+    use super::*;
+
+    /// Records may be older than their producer.
+    #[test]
+    fn a_producer_that_has_sent_since_the_look_before_stays() {
+        let partition = TopicPartition { topic: TopicId([1; 16]), partition: 0 };
+        let idle = |producers: &[(i64, i64, i32)]| -> Idle {
+            let producer = |(id, last, sequence): &(i64, i64, i32)| (ProducerId(*id), (Offset(*last), *sequence));
+            [(partition, producers.iter().map(producer).collect())].into()
+        };
+        let before = idle(&[(1, 10, 0), (2, 20, 0), (4, NO_OFFSET.0, 6)]);
+        let forgotten = |now: &Idle| commands(now, &before);
+        let seen = vec![(ProducerId(1), Offset(10))];
+        let forget = Command::Partitions(PartitionCommand::ForgetProducers { partition, seen });
+        assert_eq!(forgotten(&idle(&[(1, 10, 0), (2, 21, 0), (3, 30, 0), (4, NO_OFFSET.0, 7)])), [forget]);
+        assert_eq!(commands(&before, &Idle::new()), []);
+    }
+
+    #[test]
+    fn a_producer_is_idle_by_its_last_batch() {
+        let batch = |base_offset: i64, timestamp: i64| ProducerBatch {
+            first_sequence: 0,
+            last_sequence: 0,
+            base_offset: Offset(base_offset),
+            max_timestamp: TimestampMs(timestamp),
+        };
+        let row = ProducerRow { epoch: ProducerEpoch(0), batches: vec![batch(3, 900), batch(4, 500)] };
+        let at = |now: i64| expired(ProducerId(7), &row, TimestampMs(now), 100);
+        assert_eq!((at(599), at(600)), (None, Some((ProducerId(7), (Offset(4), 0)))));
+    }
+}

@@ -1,0 +1,280 @@
+//! Sync of pop progress with committed offsets. Kafka's group tools can thus show the lag of RocketMQ groups and reset
+//! their offsets.
+//!
+//! ```text
+//!              every few seconds
+//! queue ── first message that is not settled ──▶ coordinator: committed offset, marked as ours
+//!   ▲                                                 │
+//!   └──────── seek ◀── committed externally ◀─────────┘
+//! ```
+//!
+//! While a group has Kafka members, they own its committed offsets, and the sync is off in both directions.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use duolog_record::group::{CommittedOffset, GroupId};
+use duolog_state::command::{Command, GroupCommand, PopUpdate, Progress};
+use duolog_state::{Response, reader};
+use duolog_types::{FlushWish, Offset, TimestampMs, TopicPartition};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, MissedTickBehavior, interval};
+
+use super::ack::{Led, led};
+use super::queues::{Queue, QueueHandle};
+use super::start_position::committed;
+use crate::api::ItemResult;
+use crate::group::place_at_leader;
+use crate::metadata::consumers;
+use crate::node::broker::Broker;
+use crate::partition::produce::now;
+use crate::replica::{GroupRuntime, storage};
+
+const TIMEOUT: Duration = Duration::from_secs(4);
+/// Poll interval during a seek. Until the seek is published, a new leader would repeat it.
+const SEEK_INTERVAL: Duration = Duration::from_millis(200);
+/// An active group refreshes its offsets at least this often, and at least four times per retention period.
+const ALIVE_MS: i64 = 3_600_000;
+/// Interval of the scan for expired consumers of broadcasting groups.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(600);
+/// The metadata of offsets that this module commits.
+const MARK: &str = "duolog.pop";
+/// A commit up to this much older than the group's last activity may still be new. The coordinator has a different
+/// clock, and a deposed leader may have continued without seeing the commit.
+const GRACE_MS: i64 = 10_000;
+
+/// Whether an offset was committed externally since the group's last activity. A later publication would have replaced
+/// it.
+pub(super) fn is_foreign(committed: &CommittedOffset, seen: TimestampMs) -> bool {
+    committed.metadata != MARK && committed.commit_timestamp.0 > seen.0.saturating_sub(GRACE_MS)
+}
+
+/// A committed offset that is marked as the broker's own: no queue seeks to it.
+pub(super) fn own_commit(offset: Offset, commit_timestamp: TimestampMs) -> CommittedOffset {
+    CommittedOffset::new(offset, MARK.to_owned(), commit_timestamp)
+}
+
+/// Whether a group has Kafka members.
+pub(super) fn has_members(broker: &Broker, group: &GroupId) -> ItemResult<bool> {
+    let coordinator = broker.runtime(broker.coordinating_group(&group.0)?)?;
+    let stored = reader::stored_group(&*coordinator.tables(), group).map_err(storage)?;
+    Ok(stored.is_some_and(|stored| !stored.metadata.members.is_empty()))
+}
+
+/// The offset sync state of a queue.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Told {
+    /// The last published progress, if any.
+    offset: Option<Offset>,
+    /// The group's last activity before the queue was loaded. The load time would be wrong: the local replica of the
+    /// coordinating group may apply an earlier commit later.
+    since: TimestampMs,
+    /// The last external commit that the queue followed.
+    followed: Option<(Offset, TimestampMs)>,
+    /// The time of the last refresh.
+    alive: TimestampMs,
+}
+
+impl Told {
+    /// The state of a newly loaded queue; `followed` is the commit that it starts at, if any.
+    pub(super) fn nothing(since: TimestampMs, followed: Option<&CommittedOffset>) -> Self {
+        Self { offset: None, since, followed: followed.map(place_and_time), alive: now() }
+    }
+
+    fn is_new_commit(&self, committed: &CommittedOffset) -> bool {
+        is_foreign(committed, self.since) && self.followed != Some(place_and_time(committed))
+    }
+}
+
+fn place_and_time(committed: &CommittedOffset) -> (Offset, TimestampMs) {
+    (committed.offset, committed.commit_timestamp)
+}
+
+/// Runs until the node stops.
+pub(crate) async fn publish(broker: Broker, runtime: Arc<GroupRuntime>) {
+    let mut tick = interval(Duration::from_millis(broker.settings().consumer_offset_interval_ms.max(1)));
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut expiry = Instant::now() + EXPIRY_INTERVAL;
+    loop {
+        tick.tick().await;
+        let Some(term) = *runtime.subscribe_serving().borrow() else { continue };
+        let mut commits: BTreeMap<GroupId, Vec<Published>> = BTreeMap::new();
+        let mut is_seeking = false;
+        for handle in runtime.pop().all(term) {
+            let mut queue = handle.lock().await;
+            let (group, partition) = (queue.pop.group().clone(), queue.pop.partition());
+            match sync_queue(&broker, &runtime, &mut queue) {
+                Ok(Some((seen, offset))) => {
+                    drop(queue);
+                    commits.entry(group).or_default().push(Published { partition, seen, offset, handle });
+                }
+                Ok(None) => is_seeking |= queue.seeking.is_some(),
+                Err(error) => {
+                    tracing::debug!(consumer_group = %group, %partition, %error, "failed to sync consumer group progress");
+                }
+            }
+        }
+        for (group, published) in commits {
+            commit(&broker, group, published).await;
+        }
+        if is_seeking {
+            tick.reset_after(SEEK_INTERVAL.min(tick.period()));
+        }
+        if Instant::now() >= expiry {
+            expiry = Instant::now() + EXPIRY_INTERVAL;
+            if let Err(error) = expire_idle(&broker, &runtime).await {
+                tracing::error!(broker_group = %runtime.id(), %error, "failed to scan for idle consumers");
+            }
+        }
+    }
+}
+
+struct Published {
+    partition: TopicPartition,
+    /// The committed offset at the time of the scan.
+    seen: Option<CommittedOffset>,
+    offset: Offset,
+    handle: QueueHandle,
+}
+
+/// Seeks to an external commit. Returns the committed offset and the progress if there is progress to publish.
+fn sync_queue(
+    broker: &Broker,
+    runtime: &GroupRuntime,
+    queue: &mut Queue,
+) -> ItemResult<Option<(Option<CommittedOffset>, Offset)>> {
+    // Keep an external commit until the seek completes. If the seek fails, the reloaded queue follows the commit again.
+    if let Some(response) = &mut queue.seeking {
+        if !matches!(response.try_recv(), Ok(Ok(()))) {
+            return Ok(None);
+        }
+        queue.seeking = None;
+    }
+    let (group, partition) = (queue.pop.group().clone(), queue.pop.partition());
+    if has_members(broker, &group)? {
+        return Ok(None);
+    }
+    let seen = committed(broker, &group, partition)?;
+    // A fast clock may have been corrected.
+    queue.told.since = queue.told.since.min(now());
+    if let Some(sought) = seen.as_ref().filter(|found| queue.told.is_new_commit(found)) {
+        tracing::info!(consumer_group = %group, %partition, offset = %sought.offset, "resetting a consumer group to an externally committed offset");
+        let update = queue.pop.seek(place_at_leader(runtime, partition, sought)?, now());
+        queue.told = Told::nothing(queue.told.since, Some(sought));
+        queue.seeking = Some(submit(runtime, queue, update));
+        return Ok(None);
+    }
+    let alive_ms = ALIVE_MS.min(i64::try_from(broker.settings().offsets_retention_ms / 4).unwrap_or(ALIVE_MS));
+    if queue.is_used && now().0 - queue.told.alive.0 >= alive_ms {
+        queue.is_used = false;
+        queue.told.alive = now();
+        let update = queue.pop.touch(now());
+        drop(submit(runtime, queue, update));
+        // Commit again, so that the offset does not expire while the group waits for messages.
+        return Ok(Some((seen, queue.pop.progress())));
+    }
+    let progress = queue.pop.progress();
+    if queue.told.offset == Some(progress) {
+        return Ok(None);
+    }
+    if queue.pop.has_moved() {
+        // Published progress must not regress under the next leader.
+        let update = queue.pop.touch(now());
+        drop(submit(runtime, queue, update));
+    }
+    Ok(Some((seen, progress)))
+}
+
+/// On failure the queue is reloaded and scanned again.
+fn submit(runtime: &GroupRuntime, queue: &Queue, update: PopUpdate) -> oneshot::Receiver<ItemResult<()>> {
+    let response = runtime.pop().submit(queue, update);
+    runtime.wakeups().wake_one(queue.pop.partition(), queue.pop.group());
+    response
+}
+
+async fn commit(broker: &Broker, group: GroupId, published: Vec<Published>) {
+    let commit_timestamp = now();
+    let progress = |at: &Published| Progress {
+        partition: at.partition,
+        seen: at.seen.clone(),
+        now: own_commit(at.offset, commit_timestamp),
+    };
+    let progress = published.iter().map(progress).collect();
+    let command = Command::Groups(GroupCommand::PublishProgress { group: group.clone(), progress });
+    let Ok(coordinator) = broker.coordinating_group(&group.0) else { return };
+    match broker.propose(coordinator, &command, FlushWish::Now, Instant::now() + TIMEOUT).await {
+        // An external commit won, or the first response was lost. The next scan retries.
+        Ok(Response::Unchanged) => {}
+        Ok(_) => {
+            for at in published {
+                at.handle.lock().await.told.offset = Some(at.offset);
+            }
+        }
+        Err(error) => {
+            tracing::debug!(consumer_group = %group, %error, "failed to publish consumer group progress; will retry");
+        }
+    }
+}
+
+/// Deletes the consumers of broadcasting groups that have been idle for the offset retention time.
+async fn expire_idle(broker: &Broker, runtime: &GroupRuntime) -> ItemResult<()> {
+    let before = now().0.saturating_sub(i64::try_from(broker.settings().offsets_retention_ms).unwrap_or(i64::MAX));
+    let catalog = broker.catalog();
+    let tables = runtime.tables();
+    let mut idle = Vec::new();
+    for (topic, partitions) in catalog.hosted_by(runtime.id()) {
+        for partition in partitions.into_iter().map(|partition| TopicPartition { topic: topic.id, partition }) {
+            for group in reader::pop_groups(&*tables, partition).map_err(storage)? {
+                let cursor = reader::pop_cursor(&*tables, partition, &group).map_err(storage)?;
+                let is_idle = cursor.is_none_or(|cursor| cursor.at.0 < before);
+                if is_idle && consumers::broadcasting(&catalog, &group).is_some() {
+                    idle.push((group, partition));
+                }
+            }
+        }
+    }
+    for (group, partition) in idle {
+        tracing::info!(consumer_group = %group, %partition, "expiring an idle consumer of a broadcasting group");
+        let Led { runtime, handle } = led(broker, &group, partition).await?;
+        runtime.pop().forget(&mut *handle.lock().await).await?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn committed(offset: i64, at: i64, metadata: &str) -> CommittedOffset {
+        CommittedOffset {
+            is_epoch_stale: false,
+            expire_timestamp: None,
+            offset: Offset(offset),
+            leader_epoch: None,
+            metadata: metadata.to_owned(),
+            commit_timestamp: TimestampMs(at),
+        }
+    }
+
+    #[test]
+    fn a_commit_of_somebody_else_is_news_once() {
+        let last_here = 1_000_000;
+        let told = Told::nothing(TimestampMs(last_here), None);
+        for (at, metadata, is_new_commit) in [
+            // This node sees the commit long after loading the queue.
+            (last_here + 1, "", true),
+            (last_here + 3_600_000, "a tool's", true),
+            // Clock skew, or a commit that the previous leader missed.
+            (last_here - GRACE_MS + 1, "", true),
+            (last_here - GRACE_MS, "", false),
+            (last_here + 1, MARK, false),
+        ] {
+            assert_eq!(told.is_new_commit(&committed(7, at, metadata)), is_new_commit, "{at} {metadata:?}");
+        }
+        let sought = committed(7, last_here + 1, "");
+        let told = Told::nothing(told.since, Some(&sought));
+        assert!(!told.is_new_commit(&sought), "it was followed");
+        assert!(told.is_new_commit(&committed(7, last_here + 2, "")), "the same offset once more");
+    }
+}

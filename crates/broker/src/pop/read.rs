@@ -1,0 +1,237 @@
+//! Reads the records that a delivery needs.
+//!
+//! A record that decompresses to more than any client could receive is skipped, logged and counted. A batch that the disk corrupted
+//! fails its checksum, and that is an error.
+
+use bytes::Bytes;
+use duolog_coordinator::pop::{QUEUE_ORDER, order_of};
+use duolog_record::{BatchError, Record, RecordBatch, RecordHeader};
+use duolog_state::reader;
+use duolog_types::{ConsumptionOrder, MessageType, Offset, TopicConfig, TopicPartition};
+
+use super::filter::Compiled;
+use crate::api::ItemResult;
+use crate::api::properties::{CHECK_TIMES, is_transactional, message_group};
+use crate::error::BrokerError;
+use crate::partition::fetch::{Amount, read_batches};
+use crate::replica::{GroupRuntime, storage};
+
+/// Bytes per read.
+pub(super) const READ_BYTES: usize = 256 << 10;
+/// Maximum bytes per poll of a partition; a filter may match one message in a million.
+pub(super) const SCAN_BYTES_MAX: usize = 8 << 20;
+/// Consume queue rows per tag scan.
+const ROWS: usize = 1_024;
+/// Minimum batches per read; a batch may hold a single record.
+const BATCHES_MIN: usize = 16;
+/// Minimum batches per read with a filter.
+const BATCHES_MIN_FILTERED: usize = 64;
+/// Limit on decompressed record bytes in memory; highly compressed data would exhaust it otherwise.
+pub(super) const UNPACKED_BYTES_MAX: usize = 32 << 20;
+/// Records of a batch up to this decompressed size share its buffer.
+const SHARED_BYTES_MAX: usize = READ_BYTES;
+/// Maximum decompressed size of a record.
+const RECORD_BYTES_MAX: usize = 64 << 20;
+
+/// Skips batches that the filter excludes, then reads below the high watermark for a caller that needs `room` records.
+/// Returns the offset reached and the records there.
+pub(super) fn wanted(
+    runtime: &GroupRuntime,
+    partition: TopicPartition,
+    (offset, high_watermark): (Offset, Offset),
+    (filter, room): (&Compiled, usize),
+) -> ItemResult<(Offset, Vec<Record>)> {
+    let reached = wanted_from(runtime, partition, (offset, high_watermark), filter)?;
+    if reached >= high_watermark {
+        return Ok((reached, Vec::new()));
+    }
+    let batches_min = if matches!(filter, Compiled::All) { BATCHES_MIN } else { BATCHES_MIN_FILTERED };
+    let found = from(runtime, partition, (reached, high_watermark), (high_watermark, room.max(batches_min)))?;
+    // If no batch has records, continue after them.
+    let reached = if found.records.is_empty() { found.end } else { reached };
+    Ok((reached, found.records))
+}
+
+/// The offset of the first batch that may match the filter, from `offset` up to the high watermark. Uses the tags in
+/// the consume queue and reads no batch.
+fn wanted_from(
+    runtime: &GroupRuntime,
+    partition: TopicPartition,
+    (offset, high_watermark): (Offset, Offset),
+    filter: &Compiled,
+) -> ItemResult<Offset> {
+    if !matches!(filter, Compiled::Tags(..)) {
+        return Ok(offset);
+    }
+    let mut reached = offset;
+    for batch in reader::scan_batches(&*runtime.tables(), partition, offset, ROWS).map_err(storage)? {
+        if batch.end_offset() > high_watermark || filter.may_want(batch.row.filter.tags) {
+            break;
+        }
+        reached = batch.end_offset();
+    }
+    Ok(reached.max(offset))
+}
+
+/// The records in a range.
+struct Found {
+    records: Vec<Record>,
+    /// End of the last batch read, or the start of the range if there is none.
+    end: Offset,
+}
+
+/// The records from `offset` on and before `end`, of `batches_max` batches at most, below the high watermark.
+fn from(
+    runtime: &GroupRuntime,
+    partition: TopicPartition,
+    range: (Offset, Offset),
+    (end, batches_max): (Offset, usize),
+) -> ItemResult<Found> {
+    let (offset, _) = range;
+    let amount = Amount { bytes_max: READ_BYTES, batches_max, at_least_one: true };
+    let mut found = Found { records: Vec::new(), end: offset };
+    let mut decoded_bytes = 0;
+    for bytes in read_batches(runtime, partition, range, amount)?.records {
+        if decoded_bytes > UNPACKED_BYTES_MAX {
+            break;
+        }
+        let batch = RecordBatch::parse(bytes).map_err(storage)?;
+        found.end = found.end.max(batch.end_offset());
+        let mut skipped_bytes = 0;
+        let skip = |index, size_bytes| {
+            skipped_bytes += size_bytes;
+            runtime.count_unreadable();
+            let offset = batch.view().base_offset().plus(i64::from(index));
+            tracing::warn!(%partition, %offset, size_bytes, "skipped a record that is too large for RocketMQ consumers");
+        };
+        let (mut records, bytes) = decode_records(&batch, (offset, end), skip).map_err(storage)?;
+        decoded_bytes += bytes + skipped_bytes;
+        found.records.append(&mut records);
+    }
+    for record in found.records.iter_mut().filter(|record| is_transactional(record)) {
+        add_check_times(runtime, partition, record)?;
+    }
+    Ok(found)
+}
+
+/// Copies a record's data, so that it does not keep a large batch alive.
+fn detach(record: &mut Record) {
+    let copy = |bytes: &mut Option<Bytes>| *bytes = bytes.as_deref().map(Bytes::copy_from_slice);
+    copy(&mut record.key);
+    copy(&mut record.value);
+    for header in &mut record.headers {
+        header.key = Bytes::copy_from_slice(&header.key);
+        copy(&mut header.value);
+    }
+}
+
+/// The memory size of a record.
+pub(super) fn size_bytes(record: &Record) -> usize {
+    let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
+    let header_bytes = |header: &RecordHeader| size_of::<RecordHeader>() + header.key.len() + length(&header.value);
+    let headers = record.headers.iter().map(header_bytes);
+    size_of::<Record>() + length(&record.key) + length(&record.value) + headers.sum::<usize>()
+}
+
+/// Reads one record; `None` if it was deleted. Fails at or beyond the high watermark, where it may still appear.
+pub(super) fn at(
+    runtime: &GroupRuntime,
+    partition: TopicPartition,
+    offset: Offset,
+    high_watermark: Offset,
+) -> ItemResult<Option<Record>> {
+    if offset >= high_watermark {
+        return Err(BrokerError::LeaderNotAvailable);
+    }
+    let found = from(runtime, partition, (offset, high_watermark), (Offset(offset.0 + 1), 1))?;
+    let mut record = found.records.into_iter().next();
+    record.iter_mut().for_each(detach);
+    Ok(record)
+}
+
+/// Decodes a batch's records in a range, up to the memory limit, and returns them with their size. `skip` gets the
+/// position and size of each oversized record.
+fn decode_records(
+    batch: &RecordBatch,
+    (from, end): (Offset, Offset),
+    mut skip: impl FnMut(u32, usize),
+) -> Result<(Vec<Record>, usize), BatchError> {
+    let (mut wanted, mut bytes) = (Vec::new(), 0);
+    if batch.view().is_control() {
+        return Ok((wanted, bytes));
+    }
+    let (records, is_large): (Box<dyn Iterator<Item = _>>, _) = match batch.records(SHARED_BYTES_MAX) {
+        Ok(records) => {
+            let is_large = records.shared_bytes() > SHARED_BYTES_MAX;
+            (Box::new(records), is_large)
+        }
+        Err(BatchError::OutputTooLarge { .. }) => (Box::new(batch.stream_records(from, RECORD_BYTES_MAX)?), false),
+        Err(error) => return Err(error),
+    };
+    for record in records {
+        let mut record = match record {
+            Err(BatchError::RecordTooLarge { index, found, .. }) => {
+                skip(index, found);
+                continue;
+            }
+            record => record?,
+        };
+        if record.offset < from {
+            continue;
+        }
+        if record.offset >= end {
+            break;
+        }
+        bytes += size_bytes(&record);
+        if is_large {
+            detach(&mut record);
+        }
+        wanted.push(record);
+        if bytes > UNPACKED_BYTES_MAX {
+            break;
+        }
+    }
+    Ok((wanted, bytes))
+}
+
+/// The ordering key of a record; `None` if it is unordered.
+pub(super) fn order(config: &TopicConfig, wanted: ConsumptionOrder, record: &Record) -> Option<u64> {
+    match wanted {
+        ConsumptionOrder::Fifo => Some(QUEUE_ORDER),
+        ConsumptionOrder::Concurrent => None,
+        ConsumptionOrder::Topic => match config.message_type() {
+            MessageType::Fifo => Some(message_group(record, true).map_or(QUEUE_ORDER, order_of)),
+            MessageType::Mixed => message_group(record, false).map(order_of),
+            MessageType::Normal | MessageType::Delay | MessageType::Transaction | MessageType::Priority => None,
+        },
+    }
+}
+
+/// Adds the number of transaction checks to a committed half message.
+fn add_check_times(runtime: &GroupRuntime, partition: TopicPartition, record: &mut Record) -> ItemResult<()> {
+    let tables = runtime.tables();
+    let offsets = record.offset..Offset(record.offset.0 + 1);
+    let Some((_, address)) = reader::references(&*tables, partition, offsets).map_err(storage)?.pop() else {
+        return Ok(());
+    };
+    let checks = reader::hidden(&*tables, partition, address).map_err(storage)?.map_or(0, |row| row.state.checks());
+    if checks > 0 {
+        record.headers.push(RecordHeader::text(CHECK_TIMES, checks.to_string()));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use duolog_types::{BrokerGroupId, NodeId, TopicId};
+
+    use super::*;
+
+    /// A missing record would count as consumed.
+    #[test]
+    fn what_is_not_visible_yet_is_not_gone() {
+        let (runtime, ..) = GroupRuntime::new(BrokerGroupId(1), NodeId(0));
+        let partition = TopicPartition { topic: TopicId([1; 16]), partition: 0 };
+        assert!(at(&runtime, partition, Offset(5), Offset(5)).is_err());
+    }
+}

@@ -1,0 +1,168 @@
+//! The start position of a group in a partition when its queue is loaded.
+//!
+//! `consumption.start` applies once per group and topic. The first node to get a request commits start offsets for all
+//! partitions in one command, including those with other leaders. A partition without an offset was therefore added
+//! later and is read from its first offset.
+
+use std::collections::BTreeSet;
+
+use duolog_coordinator::pop::{PopQueue, PopUpdate};
+use duolog_record::group::{CommittedOffset, GroupId};
+use duolog_state::command::{Command, GroupCommand, Progress};
+use duolog_state::reader;
+use duolog_types::{BrokerGroupId, ConsumptionStart, FlushWish, Offset, TopicId, TopicPartition};
+use futures_util::future::try_join_all;
+use tokio::time::Instant;
+
+use super::offset_sync::{self, Told};
+use super::place_of;
+use super::queues::QueueHandle;
+use crate::api::ItemResult;
+use crate::error::BrokerError;
+use crate::group::place_at_leader;
+use crate::metadata::consumers;
+use crate::metadata::image::{Located, Topic};
+use crate::node::broker::Broker;
+use crate::partition::fetch::{PARK_MAX, Served};
+use crate::partition::list_offsets;
+use crate::partition::produce::now;
+use crate::replica::{GroupRuntime, storage};
+
+/// The queue of a group in a partition that this node serves.
+pub(super) async fn queue(
+    broker: &Broker,
+    runtime: &GroupRuntime,
+    served: &Served,
+    (group, located): (&GroupId, &Located),
+    deadline: Instant,
+) -> ItemResult<QueueHandle> {
+    let partition = located.partition;
+    if let Some(queue) = runtime.pop().find(served.term, group, partition) {
+        return Ok(queue);
+    }
+    if reader::pop_cursor(&*runtime.tables(), partition, group).map_err(storage)?.is_none() {
+        // The group starts at its committed offset. A lagging replica would pick another offset and publish it.
+        let coordinator = broker.coordinating_group(&group.0)?;
+        catch_up(broker, coordinator, deadline).await?;
+        let (_, config) = consumers::configured(&broker.catalog(), group);
+        if config.start() != ConsumptionStart::First
+            && committed(broker, group, partition)?.is_none()
+            && !has_offsets(broker, group, partition.topic)?
+        {
+            begin_topic(broker, group, &located.topic, config.start(), deadline).await?;
+            // Any node may have committed the start offsets; read them from the local replica.
+            catch_up(broker, coordinator, deadline).await?;
+        }
+    }
+    runtime.pop().queue(broker, runtime, served.term, group, partition)
+}
+
+/// See [`crate::api::messages::MessageApi::missed_from`].
+pub(crate) async fn missed_from(
+    broker: &Broker,
+    group: &GroupId,
+    partition: TopicPartition,
+) -> ItemResult<Option<Offset>> {
+    if !has_offsets(broker, group, partition.topic)? {
+        return Ok(None);
+    }
+    let (located, runtime) = place_of(broker, partition)?;
+    catch_up(broker, located.group, Instant::now() + PARK_MAX).await?;
+    reader::log_start(&*runtime.tables(), partition).map(Some).map_err(storage)
+}
+
+async fn catch_up(broker: &Broker, group: BrokerGroupId, deadline: Instant) -> ItemResult<()> {
+    let runtime = broker.runtime(group)?;
+    broker.catch_up(&runtime, deadline).await.map(drop).ok_or(BrokerError::LeaderNotAvailable)
+}
+
+/// Whether a group has committed an offset in any partition of a topic.
+fn has_offsets(broker: &Broker, group: &GroupId, topic: TopicId) -> ItemResult<bool> {
+    let coordinator = broker.runtime(broker.coordinating_group(&group.0)?)?;
+    let offsets = reader::committed_offsets(&*coordinator.tables(), group).map_err(storage)?;
+    Ok(offsets.keys().any(|partition| partition.topic == topic))
+}
+
+/// Commits a group's start offset in each partition of a topic, unless it has consumed the topic before.
+async fn begin_topic(
+    broker: &Broker,
+    group: &GroupId,
+    topic: &Topic,
+    start: ConsumptionStart,
+    deadline: Instant,
+) -> ItemResult<()> {
+    // While Kafka consumers are members, the committed offsets are theirs.
+    if offset_sync::has_members(broker, group)? {
+        return Ok(());
+    }
+    let hosts: BTreeSet<BrokerGroupId> = topic.row.partitions.iter().copied().collect();
+    try_join_all(hosts.into_iter().map(|host| catch_up(broker, host, deadline))).await?;
+    let mut progress = Vec::new();
+    for (host, partition) in topic.row.partitions.iter().zip(0..) {
+        let (runtime, partition) = (broker.runtime(*host)?, TopicPartition { topic: topic.id, partition });
+        // The committed offsets of an idle group expire. Its cursors do not.
+        if reader::pop_cursor(&*runtime.tables(), partition, group).map_err(storage)?.is_some() {
+            return Ok(());
+        }
+        let offset = start_offset(&runtime, partition, start)?;
+        progress.push(Progress { partition, seen: None, now: offset_sync::own_commit(offset, now()) });
+    }
+    // A no-op if another node was faster.
+    let command = Command::Groups(GroupCommand::PublishProgress { group: group.clone(), progress });
+    let committed = broker.propose(broker.coordinating_group(&group.0)?, &command, FlushWish::Now, deadline).await;
+    committed.map(drop).map_err(|_| BrokerError::LeaderNotAvailable)
+}
+
+/// Uses the applied state of the local replica, which need not be the leader.
+fn start_offset(runtime: &GroupRuntime, partition: TopicPartition, start: ConsumptionStart) -> ItemResult<Offset> {
+    let end = reader::log_end(&*runtime.tables(), partition).map_err(storage)?.unwrap_or_default();
+    match start {
+        ConsumptionStart::First => reader::log_start(&*runtime.tables(), partition).map_err(storage),
+        ConsumptionStart::Last => Ok(end),
+        ConsumptionStart::At(time) => {
+            Ok(list_offsets::applied_at_or_after(runtime, partition, time, end)?.unwrap_or(end))
+        }
+    }
+}
+
+/// Loads a queue and its offset sync state. Also returns the update to replicate first: the group's start, or a seek to
+/// an external commit.
+pub(super) fn load(
+    broker: &Broker,
+    runtime: &GroupRuntime,
+    group: &GroupId,
+    partition: TopicPartition,
+) -> ItemResult<(PopQueue, Told, Option<PopUpdate>)> {
+    let state = reader::pop_state(&*runtime.tables(), partition, group).map_err(storage)?;
+    let committed = committed(broker, group, partition)?;
+    let queue = |start, state| PopQueue::load(group.clone(), partition, start, state);
+    let Some(cursor) = state.cursor else {
+        let start = match &committed {
+            Some(committed) => place_at_leader(runtime, partition, committed)?,
+            None => start_offset(runtime, partition, ConsumptionStart::First)?,
+        };
+        let mut queue = queue(start, state);
+        let begin = queue.touch(now());
+        return Ok((queue, Told::nothing(now(), committed.as_ref()), Some(begin)));
+    };
+    let mut queue = queue(cursor.offset, state);
+    let seen = cursor.at.min(now());
+    let foreign = committed.filter(|committed| offset_sync::is_foreign(committed, seen));
+    let sought = match foreign {
+        Some(foreign) if !offset_sync::has_members(broker, group)? => Some(foreign),
+        Some(_) | None => None,
+    };
+    let to = sought.as_ref().map(|sought| place_at_leader(runtime, partition, sought)).transpose()?;
+    let update = to.map(|to| queue.seek(to, now()));
+    Ok((queue, Told::nothing(seen, sought.as_ref()), update))
+}
+
+/// The committed offset in the local replica of the coordinating broker group.
+pub(super) fn committed(
+    broker: &Broker,
+    group: &GroupId,
+    partition: TopicPartition,
+) -> ItemResult<Option<CommittedOffset>> {
+    let coordinator = broker.runtime(broker.coordinating_group(&group.0)?)?;
+    reader::committed_offset(&*coordinator.tables(), group, partition).map_err(storage)
+}

@@ -1,0 +1,432 @@
+//! The local replica of a broker group: applied state, leader log and waiting requests.
+
+pub(crate) mod append_hook;
+pub(crate) mod leader_log;
+pub(crate) mod purgatory;
+pub(crate) mod read;
+pub(crate) mod scrubber;
+pub(crate) mod sequencer;
+pub(crate) mod store;
+
+use std::collections::{BTreeSet, HashSet};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Instant;
+
+use duolog_record::group::GroupId;
+use duolog_replication::{BrokerGroup, Leadership};
+use duolog_state::rows::TopicRow;
+use duolog_state::run::RunJudge;
+use duolog_state::{StateEvent, reader};
+use duolog_types::{BrokerGroupId, LogIndex, NodeId, Offset, Term, TimestampMs, TopicPartition};
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::{mpsc, oneshot, watch};
+
+use crate::api::{AckLease, ItemResult};
+use crate::deferred::HiddenTimes;
+use crate::error::BrokerError;
+use crate::pop::{PopQueues, Submitted};
+use crate::replica::leader_log::LeaderLog;
+use crate::replica::purgatory::Wakeups;
+use crate::replica::sequencer::{SequencerEvent, SequencerHandle, SequencerQueues};
+use crate::replica::store::{StateReader, StateSink};
+
+/// The result of sequencing an item.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Sequenced {
+    /// Offset of the first record.
+    pub(crate) base_offset: Offset,
+    /// The time that the leader stamped, if it did.
+    pub(crate) log_append_time: Option<TimestampMs>,
+    /// See [`crate::api::Produced::lease`].
+    pub(crate) lease: Option<AckLease>,
+    /// The entry that carries it; `None` when it was applied before.
+    pub(crate) entry: Option<(Term, LogIndex)>,
+    /// The slot of a deferred batch.
+    pub(crate) hidden_slot: Option<u32>,
+}
+
+/// A producer that waits for its ack point.
+#[derive(Debug)]
+pub(crate) struct Waiter {
+    pub(crate) reply: oneshot::Sender<ItemResult<Sequenced>>,
+    pub(crate) sequenced: Sequenced,
+}
+
+/// A broker group on this node.
+pub(crate) struct GroupRuntime {
+    id: BrokerGroupId,
+    node_id: NodeId,
+    started: Instant,
+    tables: RwLock<Option<Arc<dyn StateReader>>>,
+    group: OnceLock<Arc<BrokerGroup>>,
+    leader: Mutex<Option<LeaderLog<Waiter>>>,
+    wakeups: Wakeups,
+    /// The term that this node serves: it is the leader and has applied all earlier terms.
+    serving: watch::Sender<Option<Term>>,
+    /// Change notifications of the applied state, by kind.
+    catalog_changed: watch::Sender<u64>,
+    topics_changed: watch::Sender<u64>,
+    sequencer: SequencerHandle,
+    judge: Mutex<RunJudge>,
+    pop: PopQueues,
+    hidden: HiddenTimes,
+    /// Batches accepted ahead of the replicated sequence since startup.
+    ahead: AtomicU64,
+    /// Oversized records skipped since startup.
+    unreadable: AtomicU64,
+    /// Committed offsets and idle producers that expired while this node was the leader.
+    expired_offsets: AtomicU64,
+    expired_producers: AtomicU64,
+    /// The newest catalog version of a topic that this broker group hosts.
+    topics_version: AtomicU64,
+    /// Consumer groups that have committed offsets since the coordinator last checked.
+    committing: Mutex<HashSet<GroupId>>,
+    /// The latest probe results.
+    others: Mutex<Others>,
+    /// The cause of a fatal replica failure.
+    failed: watch::Sender<Option<String>>,
+}
+
+/// Probe results for the nodes of a broker group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Others {
+    /// Consecutive probes in which the leader was unreachable or had no quorum.
+    pub(crate) leader_missed: u32,
+    /// Whether too few voters have free disk space for a quorum.
+    pub(crate) are_short_of_disk: bool,
+}
+
+impl GroupRuntime {
+    /// Returns the runtime and the queues of its sequencer and pop proposer tasks.
+    pub(crate) fn new(
+        id: BrokerGroupId,
+        node_id: NodeId,
+    ) -> (Arc<Self>, SequencerQueues, mpsc::UnboundedReceiver<Submitted>) {
+        let (sequencer, queues) = sequencer::queues();
+        let (pop, submitted) = PopQueues::new();
+        let runtime = Arc::new(Self {
+            id,
+            node_id,
+            started: Instant::now(),
+            tables: RwLock::new(None),
+            group: OnceLock::new(),
+            leader: Mutex::new(None),
+            wakeups: Wakeups::default(),
+            serving: watch::channel(None).0,
+            catalog_changed: watch::channel(0).0,
+            topics_changed: watch::channel(0).0,
+            sequencer,
+            judge: Mutex::new(RunJudge::default()),
+            pop,
+            hidden: HiddenTimes::default(),
+            ahead: AtomicU64::new(0),
+            unreadable: AtomicU64::new(0),
+            expired_offsets: AtomicU64::new(0),
+            expired_producers: AtomicU64::new(0),
+            topics_version: AtomicU64::new(0),
+            committing: Mutex::default(),
+            // Assume healthy peers until the first probe.
+            others: Mutex::new(Others { leader_missed: 0, are_short_of_disk: false }),
+            failed: watch::channel(None).0,
+        });
+        (runtime, queues, submitted)
+    }
+
+    /// Connects the replica, once it is open.
+    pub(crate) fn attach(&self, group: Arc<BrokerGroup>) {
+        assert!(self.group.set(group).is_ok(), "a runtime is attached once");
+    }
+
+    pub(crate) fn id(&self) -> BrokerGroupId {
+        self.id
+    }
+
+    /// Milliseconds of a clock that only this runtime uses.
+    pub(crate) fn now_ms(&self) -> u64 {
+        u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    /// The replica.
+    pub(crate) fn group(&self) -> &Arc<BrokerGroup> {
+        self.group.get().expect("attached before requests come in")
+    }
+
+    /// The applied state.
+    pub(crate) fn tables(&self) -> Arc<dyn StateReader> {
+        self.tables.read().clone().expect("opened before requests come in")
+    }
+
+    pub(crate) fn leadership(&self) -> Leadership {
+        *self.group().leadership().borrow()
+    }
+
+    pub(crate) fn leader(&self) -> &Mutex<Option<LeaderLog<Waiter>>> {
+        &self.leader
+    }
+
+    pub(crate) fn subscribe_serving(&self) -> watch::Receiver<Option<Term>> {
+        self.serving.subscribe()
+    }
+
+    pub(crate) fn subscribe_catalog(&self) -> watch::Receiver<u64> {
+        self.catalog_changed.subscribe()
+    }
+
+    pub(crate) fn subscribe_topics(&self) -> watch::Receiver<u64> {
+        self.topics_changed.subscribe()
+    }
+
+    fn bump(sender: &watch::Sender<u64>) {
+        sender.send_modify(|count| *count += 1);
+    }
+
+    /// The long polls of this broker group.
+    pub(crate) fn wakeups(&self) -> &Wakeups {
+        &self.wakeups
+    }
+
+    /// Starts serving a term, once all earlier terms are applied. A later run of the same term is a no-op.
+    pub(crate) fn begin_term(&self, term: Term) {
+        let mut leader = self.leader.lock();
+        if leader.as_ref().is_some_and(|log| log.term() == term) {
+            return;
+        }
+        *leader = Some(LeaderLog::new(term));
+        drop(leader);
+        self.hidden.begin_term();
+        self.serving.send_replace(Some(term));
+        self.wakeups.wake_all();
+    }
+
+    /// Ends the term. All waiters get a retriable "outcome unknown", never a definite failure.
+    pub(crate) fn end_term(&self) {
+        self.serving.send_replace(None);
+        let ended = self.leader.lock().take();
+        if let Some(log) = ended {
+            for waiter in log.end() {
+                // The connection may be closed.
+                let _ = waiter.reply.send(Err(outcome_unknown()));
+            }
+        }
+        self.wakeups.wake_all();
+    }
+
+    pub(crate) fn not_leader(&self) -> BrokerError {
+        let leadership = self.leadership();
+        let leader = leadership.leader.filter(|leader| *leader != self.node_id);
+        BrokerError::NotLeader { leader, epoch: leader.map(|_| leadership.term.leader_epoch()) }
+    }
+
+    /// Whether this node serves the present term.
+    pub(crate) fn serves(&self) -> bool {
+        let leadership = self.leadership();
+        leadership.is_self && *self.serving.borrow() == Some(leadership.term)
+    }
+
+    /// Waits until this node serves a term and returns it. Parked requests resume in any order.
+    ///
+    /// # Errors
+    /// `NotLeader` if this node is not the leader or the deadline passes.
+    pub(crate) async fn served_term(&self, deadline: tokio::time::Instant) -> Result<Term, BrokerError> {
+        let mut serving = self.serving.subscribe();
+        let mut leadership = self.group().leadership();
+        loop {
+            let now = *leadership.borrow_and_update();
+            if !now.is_self {
+                return Err(self.not_leader());
+            }
+            if *serving.borrow_and_update() == Some(now.term) {
+                return Ok(now.term);
+            }
+            tokio::select! {
+                changed = serving.changed() => changed.map_err(|_| self.not_leader())?,
+                changed = leadership.changed() => changed.map_err(|_| self.not_leader())?,
+                () = tokio::time::sleep_until(deadline) => return Err(self.not_leader()),
+            }
+        }
+    }
+
+    /// High watermark and log end of a partition that this node serves; `None` when it is not hosted here.
+    pub(crate) fn ends(&self, partition: TopicPartition) -> Result<Option<(Offset, Offset)>, BrokerError> {
+        let mut leader = self.leader.lock();
+        let log = leader.as_mut().ok_or_else(|| self.not_leader())?;
+        if let Some(ends) = log.ends(partition) {
+            return Ok(Some(ends));
+        }
+        // Nothing was appended in this term and the lock prevents appends, so the applied end is the log end.
+        let end = reader::log_end(&*self.tables(), partition).map_err(storage)?;
+        if let Some(end) = end {
+            log.learn(partition, end);
+        }
+        Ok(end.map(|end| (end, end)))
+    }
+
+    pub(crate) fn sequencer(&self) -> &SequencerHandle {
+        &self.sequencer
+    }
+
+    /// The pop state of consumer groups.
+    pub(crate) fn pop(&self) -> &PopQueues {
+        &self.pop
+    }
+
+    /// The timers of deferred messages.
+    pub(crate) fn hidden(&self) -> &HiddenTimes {
+        &self.hidden
+    }
+
+    /// Counts a batch that was accepted ahead of the replicated sequence.
+    pub(crate) fn count_ahead(&self) {
+        self.ahead.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn ahead(&self) -> u64 {
+        self.ahead.load(Ordering::Relaxed)
+    }
+
+    /// Counts an oversized record that a consumer skipped.
+    pub(crate) fn count_unreadable(&self) {
+        self.unreadable.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn unreadable(&self) -> u64 {
+        self.unreadable.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn topics_version(&self) -> u64 {
+        self.topics_version.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn others(&self) -> Others {
+        *self.others.lock()
+    }
+
+    pub(crate) fn set_others(&self, others: Others) {
+        *self.others.lock() = others;
+    }
+
+    fn note_committing(&self, group: &GroupId) {
+        if self.serving.borrow().is_some() {
+            let mut committing = self.committing.lock();
+            if !committing.contains(group) {
+                committing.insert(group.clone());
+            }
+        }
+    }
+
+    /// Consumer groups that have committed offsets since the last call.
+    pub(crate) fn take_committing(&self) -> HashSet<GroupId> {
+        std::mem::take(&mut *self.committing.lock())
+    }
+
+    /// Only the leader counts, so that the sum over all nodes is correct.
+    fn count_expired(&self, counter: &AtomicU64, count: usize) {
+        if self.serving.borrow().is_some() {
+            counter.fetch_add(count as u64, Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn expired_offsets(&self) -> u64 {
+        self.expired_offsets.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn expired_producers(&self) -> u64 {
+        self.expired_producers.load(Ordering::Relaxed)
+    }
+
+    /// Marks the replica as failed, which stops the node.
+    pub(crate) fn fail(&self, reason: String) {
+        self.failed.send_replace(Some(reason));
+    }
+
+    pub(crate) fn subscribe_failed(&self) -> watch::Receiver<Option<String>> {
+        self.failed.subscribe()
+    }
+
+    /// The entry validator of the append hook.
+    pub(crate) fn judge(&self) -> &Mutex<RunJudge> {
+        &self.judge
+    }
+}
+
+/// The error for a batch that may or may not be kept.
+///
+/// `NotLeader` would be wrong: clients treat it as a definite failure and reuse the sequences for other batches.
+pub(crate) fn outcome_unknown() -> BrokerError {
+    BrokerError::RequestTimedOut("the leader's term has ended; the batch may have been kept".to_owned())
+}
+
+/// A failed read of the state.
+pub(crate) fn storage(error: impl std::fmt::Display) -> BrokerError {
+    BrokerError::Storage(error.to_string())
+}
+
+impl StateSink for GroupRuntime {
+    fn opened(&self, tables: Arc<dyn StateReader>) {
+        match reader::hosted_topics(&*tables) {
+            Ok(topics) => {
+                let versions = topics.iter().map(|(_, row)| match row {
+                    TopicRow::Live { catalog_version, .. } | TopicRow::Deleted { catalog_version } => *catalog_version,
+                });
+                self.topics_version.fetch_max(versions.max().unwrap_or(0), Ordering::Relaxed);
+            }
+            Err(error) => tracing::error!(broker_group = %self.id, %error, "failed to read the hosted topics"),
+        }
+        *self.tables.write() = Some(tables);
+        Self::bump(&self.catalog_changed);
+        Self::bump(&self.topics_changed);
+    }
+
+    fn applied(&self, index: LogIndex, events: &[StateEvent]) {
+        let mut touched = Vec::new();
+        let mut deleted = BTreeSet::new();
+        let (mut catalog, mut topics) = (false, false);
+        for event in events {
+            match event {
+                StateEvent::BatchApplied { partition, .. } => touched.push(*partition),
+                StateEvent::PartitionDeleted { partition } => {
+                    deleted.insert(*partition);
+                    topics = true;
+                }
+                StateEvent::CatalogChanged { .. } => catalog = true,
+                StateEvent::TopicConfigChanged { catalog_version, .. } => {
+                    self.topics_version.fetch_max(*catalog_version, Ordering::Relaxed);
+                    topics = true;
+                }
+                StateEvent::PartitionCreated { .. } => topics = true,
+                StateEvent::OffsetPulledBack { group, partition, from, to } => {
+                    tracing::warn!(
+                        consumer_group = %group, %partition, %from, %to,
+                        "truncated a committed offset that was beyond the log end after an allowed loss"
+                    );
+                }
+                StateEvent::HiddenStored { hidden, .. } => self.hidden.stored(*hidden),
+                StateEvent::OffsetsExpired { count, .. } => self.count_expired(&self.expired_offsets, *count),
+                StateEvent::ProducersForgotten { count, .. } => self.count_expired(&self.expired_producers, *count),
+                StateEvent::OffsetsChanged { group, .. } => self.note_committing(group),
+                StateEvent::LogStartAdvanced { .. }
+                | StateEvent::GroupChanged { .. }
+                | StateEvent::GroupDeleted { .. } => {}
+            }
+        }
+        if let Some(leader) = self.leader.lock().as_mut() {
+            leader.applied(index, touched);
+            for partition in &deleted {
+                leader.forget(*partition);
+            }
+        }
+        if !deleted.is_empty() {
+            self.pop.forget_partitions(&deleted);
+            // The send fails only when the node stops.
+            let _ = self.sequencer.events.send(SequencerEvent::PartitionsDeleted(deleted));
+        }
+        if catalog {
+            Self::bump(&self.catalog_changed);
+        }
+        if topics {
+            Self::bump(&self.topics_changed);
+            self.wakeups.wake_all();
+        }
+    }
+}

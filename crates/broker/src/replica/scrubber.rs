@@ -1,0 +1,61 @@
+//! Rate-limited scrubber for a replica's tables. On corruption the node exits; after a restart it copies the tables
+//! from another node.
+//!
+//! Ordinary reads also verify data and also stop the node. Another node then becomes leader, and corrupt data is never
+//! served.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use duolog_replication::ScrubOptions;
+use duolog_state::{StateError, TableId};
+use tokio::time::sleep;
+
+use crate::replica::GroupRuntime;
+
+/// Bytes verified per step.
+const CHUNK_BYTES: usize = 64 << 10;
+/// Poll interval for corruption found by readers.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Verifies all tables periodically until the replica stops.
+pub(crate) async fn verify(runtime: Arc<GroupRuntime>) {
+    let options = runtime.group().scrub_options();
+    if options.bytes_per_second == 0 {
+        return;
+    }
+    sleep(options.first_pass()).await;
+    loop {
+        if let Err(error) = pass(&runtime, options).await {
+            let broker_group = runtime.id();
+            tracing::warn!(%broker_group, %error, "failed to verify the state; the next pass retries");
+        }
+        sleep(options.interval()).await;
+    }
+}
+
+async fn pass(runtime: &GroupRuntime, options: ScrubOptions) -> Result<(), StateError> {
+    for table in TableId::ALL {
+        let mut from = Some(Vec::new());
+        while let Some(row) = from {
+            // If a snapshot has replaced the tables, the pass continues on the new ones.
+            let (bytes, next) = runtime.tables().verify(table, &row, CHUNK_BYTES)?;
+            from = next;
+            sleep(Duration::from_secs_f64(bytes as f64 / options.bytes_per_second as f64)).await;
+        }
+    }
+    Ok(())
+}
+
+/// Stops the node when its tables are found corrupt.
+pub(crate) async fn watch(runtime: Arc<GroupRuntime>) {
+    loop {
+        sleep(POLL_INTERVAL).await;
+        if let Some(damage) = runtime.tables().damage() {
+            let broker_group = runtime.id();
+            return runtime.fail(format!(
+                "the state of broker group {broker_group} is corrupt: {damage}. Restart the node to copy the state from another node"
+            ));
+        }
+    }
+}

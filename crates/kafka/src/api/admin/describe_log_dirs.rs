@@ -1,0 +1,71 @@
+//! DescribeLogDirs (35), versions 1–4: the data directory and partition sizes (KIP-113). Disk capacity and free space
+//! from version 4 (KIP-827).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use duolog_broker::api::{BrokerApi, PartitionSize};
+use kafka_protocol::messages::describe_log_dirs_response::{
+    DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
+};
+use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+
+use crate::protocol::convert::{string, topic_name};
+use crate::protocol::schema::{INT32, Kind, Shape, field};
+use crate::request_context::Context;
+
+pub(crate) const SHAPE: Shape = Shape {
+    flexible_from: 2,
+    fields: &[field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::Array(&INT32))])))],
+};
+
+pub(crate) async fn handle<B: BrokerApi>(
+    context: Context<B>,
+    version: i16,
+    request: DescribeLogDirsRequest,
+) -> DescribeLogDirsResponse {
+    let dir = match context.broker.log_dir() {
+        Ok(dir) => dir,
+        Err(error) => {
+            let (code, _) = context.failure(&error);
+            let response = DescribeLogDirsResult::default().with_error_code(code);
+            return DescribeLogDirsResponse::default().with_results(vec![response]);
+        }
+    };
+    // Null means all topics.
+    let requested: Option<BTreeSet<(String, i32)>> = request.topics.map(|topics| {
+        let named = topics.iter().flat_map(|t| t.partitions.iter().map(|p| (t.topic.to_string(), *p)));
+        named.collect()
+    });
+    let is_requested = |partition: &PartitionSize| {
+        requested.as_ref().is_none_or(|requested| requested.contains(&(partition.topic.clone(), index(partition))))
+    };
+    let mut topics: BTreeMap<String, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
+    for partition in dir.partitions.iter().filter(|partition| is_requested(partition)) {
+        topics.entry(partition.topic.clone()).or_default().push(described(partition));
+    }
+    let topics = topics.into_iter().map(|(name, partitions)| {
+        DescribeLogDirsTopic::default().with_name(topic_name(name)).with_partitions(partitions)
+    });
+    let response = DescribeLogDirsResult::default().with_log_dir(string(dir.path)).with_topics(topics.collect());
+    let response = match version {
+        4.. => response.with_total_bytes(signed(dir.total_bytes)).with_usable_bytes(signed(dir.usable_bytes)),
+        _ => response,
+    };
+    DescribeLogDirsResponse::default().with_results(vec![response])
+}
+
+/// Replicas never move between directories, so there is no lag and no future replica.
+fn described(partition: &PartitionSize) -> DescribeLogDirsPartition {
+    DescribeLogDirsPartition::default()
+        .with_partition_index(index(partition))
+        .with_partition_size(signed(partition.size_bytes))
+        .with_offset_lag(0)
+}
+
+fn index(partition: &PartitionSize) -> i32 {
+    i32::try_from(partition.partition).unwrap_or(i32::MAX)
+}
+
+fn signed(bytes: u64) -> i64 {
+    i64::try_from(bytes).unwrap_or(i64::MAX)
+}

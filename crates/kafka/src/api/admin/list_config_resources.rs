@@ -1,0 +1,50 @@
+//! ListConfigResources (74), versions 0–1: resources that have configs. Version 0 (ListClientMetricsResources) always
+//! returns an empty list. KIP-714, KIP-1142.
+
+use duolog_broker::api::BrokerApi;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::list_config_resources_response::ConfigResource;
+use kafka_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
+
+use crate::api::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
+use crate::protocol::convert::string;
+use crate::protocol::schema::{INT8, Kind, Shape, field};
+use crate::request_context::Context;
+
+pub(crate) const SHAPE: Shape = Shape { flexible_from: 0, fields: &[field(Kind::Array(&INT8)).from(1)] };
+
+const RESOURCE_BROKER_LOGGER: i8 = 8;
+const RESOURCE_CLIENT_METRICS: i8 = 16;
+/// Resource types that Kafka can list. Loggers and client metrics have no configs here, so their lists are empty.
+const LISTED: [i8; 5] =
+    [RESOURCE_TOPIC, RESOURCE_BROKER, RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS, RESOURCE_GROUP];
+
+pub(crate) async fn handle<B: BrokerApi>(
+    context: Context<B>,
+    version: i16,
+    request: ListConfigResourcesRequest,
+) -> ListConfigResourcesResponse {
+    let response = ListConfigResourcesResponse::default();
+    if version == 0 {
+        return response;
+    }
+    if let Some(unknown) = request.resource_types.iter().find(|kind| !LISTED.contains(kind)) {
+        let message = format!("resource type {unknown} cannot be listed");
+        return response.with_error_code(context.refusal(ResponseError::UnsupportedVersion, message).0);
+    }
+    let is_wanted = |kind: i8| request.resource_types.is_empty() || request.resource_types.contains(&kind);
+    let named =
+        |kind: i8, name: String| ConfigResource::default().with_resource_type(kind).with_resource_name(string(name));
+    let mut resources = Vec::new();
+    if is_wanted(RESOURCE_TOPIC) {
+        resources.extend(context.broker.topics().await.into_iter().map(|topic| named(RESOURCE_TOPIC, topic.name)));
+    }
+    if is_wanted(RESOURCE_BROKER) {
+        let nodes = context.broker.cluster().nodes;
+        resources.extend(nodes.into_iter().map(|node| named(RESOURCE_BROKER, node.id.0.to_string())));
+    }
+    if is_wanted(RESOURCE_GROUP) {
+        resources.extend(context.broker.configured_groups().into_iter().map(|group| named(RESOURCE_GROUP, group.0)));
+    }
+    response.with_config_resources(resources)
+}

@@ -1,0 +1,136 @@
+//! Fetch (1), versions 4–18: by name up to version 12, by topic id from 13 on.
+//!
+//! Sessions (KIP-227) are in `fetch_sessions`. Without transactions, both isolation levels behave the same.
+
+use std::time::Instant;
+
+use duolog_broker::Admission;
+use duolog_broker::api::{BrokerApi, Fetch, FetchPartition, Fetched, ItemResult};
+use duolog_types::Offset;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::FetchRequest;
+
+use super::fetch_response::{FetchAnswer, PartitionAnswer, TopicAnswer};
+use crate::fetch_sessions::{NO_SESSION, SessionRequest, Turn};
+use crate::protocol::convert::{epoch_check, leader_epoch, topic_ref};
+use crate::protocol::header::Head;
+use crate::protocol::response::{Answer, CloseReason};
+use crate::protocol::schema::{INT8, INT32, INT64, Kind, Shape, UUID, field};
+use crate::request_context::Context;
+use crate::response_limits::each_partition_once;
+
+pub(crate) const SHAPE: Shape = Shape {
+    flexible_from: 12,
+    fields: &[
+        field(INT32).until(14),
+        field(INT32),
+        field(INT32),
+        field(INT32),
+        field(INT8),
+        field(INT32).from(7),
+        field(INT32).from(7),
+        field(Kind::Array(&Kind::Struct(&[
+            field(Kind::String).until(12),
+            field(UUID).from(13),
+            field(Kind::Array(&Kind::Struct(&[
+                field(INT32),
+                field(INT32).from(9),
+                field(INT64),
+                field(INT32).from(12),
+                field(INT64).from(5),
+                field(INT32),
+                field(UUID).from(17).tagged(0),
+                field(INT64).from(18).tagged(1),
+            ]))),
+        ]))),
+        field(Kind::Array(&Kind::Struct(&[
+            field(Kind::String).until(12),
+            field(UUID).from(13),
+            field(Kind::Array(&INT32)),
+        ])))
+        .from(7),
+        field(Kind::String).from(11),
+        field(Kind::String).from(12).tagged(0),
+        field(Kind::Struct(&[field(INT32), field(INT64)])).from(15).tagged(1),
+    ],
+};
+
+/// Maximum long-poll time. It bounds how long a vanished client goes unnoticed; a live client fetches again.
+const WAIT_MS_MAX: i32 = 60_000;
+
+pub(crate) async fn handle<B: BrokerApi>(
+    context: Context<B>,
+    head: Head,
+    request: FetchRequest,
+    share: Option<Admission>,
+) -> Result<Answer, CloseReason> {
+    let isolation_level = request.isolation_level;
+    let bytes_left = i32::try_from(context.unwritten.answer_bytes_max()).unwrap_or(i32::MAX);
+    let bytes_max = request.max_bytes.clamp(0, context.config.fetch_bytes_max.min(bytes_left));
+    let (bytes_min, wait_ms_max) = (request.min_bytes.clamp(0, bytes_max), request.max_wait_ms.clamp(0, WAIT_MS_MAX));
+    let reject = |error: ResponseError| {
+        let (error_code, _) = context.refusal(error, "");
+        let answer = FetchAnswer { error_code, session_id: NO_SESSION, topics: Vec::new() };
+        answer.encode(&context, head, isolation_level)
+    };
+    let begun = context.sessions.begin(session_request(head.version, request), Instant::now());
+    // The remaining state is small and does not reference the frame, so a waiting fetch needs no permit.
+    drop(share);
+    let Turn { partitions, kind } = match begun {
+        Ok(turn) => turn,
+        Err(error) => return reject(error),
+    };
+    let fetch = Fetch { partitions: partitions.clone(), bytes_min, bytes_max, wait_ms_max };
+    let fetched = if partitions.is_empty() { Vec::new() } else { context.broker.fetch(fetch).await };
+    let mut results: Vec<Option<ItemResult<Fetched>>> = fetched.into_iter().map(Some).collect();
+    results.resize_with(partitions.len(), || None);
+    let told = match context.sessions.end(kind, &partitions, &results, Instant::now()) {
+        Ok(told) => told,
+        Err(error) => return reject(error),
+    };
+    let answered = partitions.into_iter().zip(results).zip(told.partitions).filter(|(_, is_told)| *is_told);
+    let topics = by_topic(answered.map(|(answer, _)| answer));
+    FetchAnswer { error_code: 0, session_id: told.session_id, topics }.encode(&context, head, isolation_level)
+}
+
+fn session_request(version: i16, mut request: FetchRequest) -> SessionRequest {
+    let by_id = version >= 13;
+    // Without deduplication, a waiting request could hold as many partitions as fit in a frame.
+    let topics = request.topics.iter_mut();
+    each_partition_once(topics.map(|t| ((t.topic.clone(), t.topic_id), &mut t.partitions)), |p| p.partition);
+    let partitions = request.topics.into_iter().flat_map(|topic| {
+        let name = topic_ref(by_id, &topic.topic, topic.topic_id);
+        topic.partitions.into_iter().map(move |partition| FetchPartition {
+            topic: name.clone(),
+            partition: partition.partition,
+            fetch_offset: Offset(partition.fetch_offset),
+            bytes_max: partition.partition_max_bytes.max(0),
+            epoch: epoch_check(partition.current_leader_epoch),
+            last_fetched_epoch: leader_epoch(partition.last_fetched_epoch),
+        })
+    });
+    let forgotten = request.forgotten_topics_data.iter().flat_map(|topic| {
+        let name = topic_ref(by_id, &topic.topic, topic.topic_id);
+        topic.partitions.iter().map(move |partition| (name.clone(), *partition))
+    });
+    SessionRequest {
+        id: request.session_id,
+        epoch: request.session_epoch,
+        uses_topic_ids: by_id,
+        forgotten: forgotten.collect(),
+        partitions: partitions.collect(),
+    }
+}
+
+/// Groups adjacent partitions by topic. A topic may appear more than once.
+fn by_topic(answers: impl Iterator<Item = (FetchPartition, Option<ItemResult<Fetched>>)>) -> Vec<TopicAnswer> {
+    let mut topics: Vec<TopicAnswer> = Vec::new();
+    for (partition, fetched) in answers {
+        let answer = PartitionAnswer { index: partition.partition, fetched };
+        match topics.last_mut() {
+            Some(last) if last.topic == partition.topic => last.partitions.push(answer),
+            _ => topics.push(TopicAnswer { topic: partition.topic, partitions: vec![answer] }),
+        }
+    }
+    topics
+}

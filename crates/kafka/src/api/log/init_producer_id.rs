@@ -1,0 +1,42 @@
+//! InitProducerId (22), versions 0–5: the identity of an idempotent producer. KIP-98, KIP-360.
+
+use duolog_broker::api::BrokerApi;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
+
+use crate::protocol::error_codes::{TRANSACTIONS_REFUSED, TRANSACTIONS_REFUSED_SENTENCE, init_producer_error};
+use crate::protocol::schema::{INT16, INT32, INT64, Kind, Shape, field};
+use crate::request_context::Context;
+
+pub(crate) const SHAPE: Shape = Shape {
+    flexible_from: 2,
+    fields: &[field(Kind::String), field(INT32), field(INT64).from(3), field(INT16).from(3)],
+};
+
+pub(crate) async fn handle<B: BrokerApi>(
+    context: Context<B>,
+    _version: i16,
+    request: InitProducerIdRequest,
+) -> InitProducerIdResponse {
+    let rejected = |code: i16| {
+        InitProducerIdResponse::default().with_error_code(code).with_producer_id((-1).into()).with_producer_epoch(-1)
+    };
+    match request.transactional_id.as_ref().map(|id| id.is_empty()) {
+        Some(true) => {
+            return rejected(context.refusal(ResponseError::InvalidRequest, "the transactional id is empty").0);
+        }
+        Some(false) => return rejected(context.refusal(TRANSACTIONS_REFUSED, TRANSACTIONS_REFUSED_SENTENCE).0),
+        None => {}
+    }
+    let (id, epoch) = (request.producer_id.0, request.producer_epoch);
+    if (id == -1) != (epoch == -1) {
+        let message = format!("producer id {id} with epoch {epoch}: both or neither must be given");
+        return rejected(context.refusal(ResponseError::InvalidRequest, message).0);
+    }
+    match context.broker.init_producer_id().await {
+        Ok(identity) => InitProducerIdResponse::default()
+            .with_producer_id(identity.id.0.into())
+            .with_producer_epoch(identity.epoch.0),
+        Err(error) => rejected(context.refusal(init_producer_error(&error), error.to_string()).0),
+    }
+}

@@ -1,0 +1,124 @@
+//! ListOffsets (2), versions 1–10. Without transactions, both isolation levels behave the same.
+//!
+//! A Duolog-specific tagged field queries for offsets that may contain a name: [`NameSearch`].
+
+use std::collections::BTreeSet;
+
+use duolog_broker::api::{BrokerApi, FoundOffset, NameSearch, OffsetQuery, TopicRef};
+use duolog_types::{Offset, TimestampMs};
+use futures_util::future::join_all;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::TopicName;
+use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use kafka_protocol::messages::list_offsets_response::{
+    ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
+};
+
+use crate::protocol::convert::epoch_check;
+use crate::protocol::schema::{INT8, INT32, INT64, Kind, Shape, field};
+use crate::request_context::Context;
+
+pub(crate) const SHAPE: Shape = Shape {
+    flexible_from: 6,
+    fields: &[
+        field(INT32),
+        field(INT8).from(2),
+        field(Kind::Array(&Kind::Struct(&[
+            field(Kind::String),
+            field(Kind::Array(&Kind::Struct(&[field(INT32), field(INT32).from(4), field(INT64)]))),
+        ]))),
+        field(INT32).from(10),
+    ],
+};
+
+/// Meaning of a request's timestamp.
+enum Target {
+    Query(OffsetQuery),
+    /// The latest tiered offset. Returns −1, like Kafka without tiered storage.
+    Tiered,
+    Unsupported,
+}
+
+pub(crate) async fn handle<B: BrokerApi>(
+    context: Context<B>,
+    version: i16,
+    request: ListOffsetsRequest,
+) -> ListOffsetsResponse {
+    let repeated = repeated(&request.topics);
+    let topics = request.topics.into_iter().map(|topic| {
+        let name = topic.name;
+        let partitions = topic.partitions.into_iter().map(|requested| {
+            let is_repeated = repeated.contains(&(name.clone(), requested.partition_index));
+            partition(&context, version, TopicRef::Name(name.to_string()), requested, is_repeated)
+        });
+        let partitions = join_all(partitions);
+        async move { ListOffsetsTopicResponse::default().with_name(name).with_partitions(partitions.await) }
+    });
+    ListOffsetsResponse::default().with_topics(join_all(topics).await)
+}
+
+/// Returns duplicate partitions. As in Kafka they are rejected, because their results would be ambiguous.
+fn repeated(topics: &[ListOffsetsTopic]) -> BTreeSet<(TopicName, i32)> {
+    let mut seen = BTreeSet::new();
+    let named =
+        topics.iter().flat_map(|topic| topic.partitions.iter().map(|p| (topic.name.clone(), p.partition_index)));
+    named.filter(|partition| !seen.insert(partition.clone())).collect()
+}
+
+async fn partition<B: BrokerApi>(
+    context: &Context<B>,
+    version: i16,
+    topic: TopicRef,
+    requested: ListOffsetsPartition,
+    is_repeated: bool,
+) -> ListOffsetsPartitionResponse {
+    let response = ListOffsetsPartitionResponse::default().with_partition_index(requested.partition_index);
+    if is_repeated {
+        let (code, _) = context.refusal(ResponseError::InvalidRequest, "");
+        return none(response).with_error_code(code);
+    }
+    let search = requested.unknown_tagged_fields.get(&NameSearch::FIELD).and_then(|field| NameSearch::decode(field));
+    let found = match search
+        .map_or_else(|| query(version, requested.timestamp), |search| Target::Query(OffsetQuery::MayHold(search)))
+    {
+        Target::Query(query) => {
+            let epoch = epoch_check(requested.current_leader_epoch);
+            context.broker.list_offset(topic, requested.partition_index, query, epoch).await
+        }
+        Target::Tiered => Ok(FoundOffset { offset: Offset(-1), timestamp: TimestampMs(-1), leader_epoch: None }),
+        Target::Unsupported => {
+            let (code, _) = context.refusal(ResponseError::UnsupportedVersion, "");
+            return none(response).with_error_code(code);
+        }
+    };
+    match found {
+        Ok(found) => response
+            .with_timestamp(found.timestamp.0)
+            .with_offset(found.offset.0)
+            .with_leader_epoch(known_since(version, found.leader_epoch.map_or(-1, |epoch| epoch.0))),
+        Err(error) => none(response).with_error_code(context.failure(&error).0),
+    }
+}
+
+fn none(response: ListOffsetsPartitionResponse) -> ListOffsetsPartitionResponse {
+    response.with_timestamp(-1).with_offset(-1).with_leader_epoch(-1)
+}
+
+/// Leader epochs exist from version 4. Before that the encoder accepts only the default.
+fn known_since(version: i16, leader_epoch: i32) -> i32 {
+    if version >= 4 { leader_epoch } else { -1 }
+}
+
+/// KIP-734 (−3), KIP-405 (−4), KIP-1005 (−5): each from the version that introduced it.
+fn query(version: i16, timestamp: i64) -> Target {
+    match timestamp {
+        -1 => Target::Query(OffsetQuery::Latest),
+        -2 => Target::Query(OffsetQuery::Earliest),
+        -3 if version >= 7 => Target::Query(OffsetQuery::MaxTimestamp),
+        // Everything is local, so the earliest local offset is the earliest.
+        -4 if version >= 8 => Target::Query(OffsetQuery::Earliest),
+        -5 if version >= 9 => Target::Tiered,
+        ..=-1 => Target::Unsupported,
+        _ => Target::Query(OffsetQuery::AtOrAfter(TimestampMs(timestamp))),
+    }
+}

@@ -1,0 +1,270 @@
+//! Produce (0), versions 3–13. Records that fill most of the request frame are passed on as a slice of it.
+//!
+//! `docs/concepts/durability.md` describes each value of `acks`. With acks = 0 there is no response. As in Kafka, an
+//! error then closes the connection, so that the client refreshes its metadata.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use duolog_broker::BrokerError;
+use duolog_broker::api::{Acks, BrokerApi, ItemResult, ProducePartition, Produced};
+use duolog_record::{BatchView, Compression};
+use duolog_types::NodeId;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::TopicName;
+use kafka_protocol::messages::produce_request::ProduceRequest;
+use kafka_protocol::messages::produce_response::{
+    BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, ProduceResponse,
+    TopicProduceResponse,
+};
+use kafka_protocol::protocol::StrBytes;
+use uuid::Uuid;
+
+use crate::protocol::convert::{broker_id, current_leader, endpoints, optional_broker_id, string, topic_ref};
+use crate::protocol::error_codes::{TRANSACTIONS_REFUSED, TRANSACTIONS_REFUSED_SENTENCE};
+use crate::protocol::header::Head;
+use crate::protocol::response::{self, Answer, CloseReason};
+use crate::protocol::schema::{INT16, INT32, Kind, Shape, UUID, field};
+use crate::request_context::Context;
+
+pub(crate) const SHAPE: Shape = Shape {
+    flexible_from: 9,
+    fields: &[
+        field(Kind::String).from(3),
+        field(INT16),
+        field(INT32),
+        field(Kind::Array(&Kind::Struct(&[
+            field(Kind::String).until(12),
+            field(UUID).from(13),
+            field(Kind::Array(&Kind::Struct(&[field(INT32), field(Kind::Bytes)]))),
+        ]))),
+    ],
+};
+
+const ACKS_NONE: i16 = 0;
+const ACKS_ALL: i16 = -1;
+/// The first version that may carry zstd (KIP-110).
+const ZSTD_FROM: i16 = 7;
+
+/// Result for one partition.
+enum Outcome {
+    Produced(Produced),
+    Failed(BrokerError),
+    Rejected(ResponseError, &'static str),
+}
+
+/// Enqueues during the first poll, before the broker's first await. `frame_bytes` is the approximate frame size.
+pub(crate) async fn handle<B: BrokerApi>(
+    context: Context<B>,
+    head: Head,
+    request: ProduceRequest,
+    frame_bytes: usize,
+) -> Result<Answer, CloseReason> {
+    let acks = request.acks;
+    let rejection = refusal(&request);
+    let mut topics = Vec::with_capacity(request.topic_data.len());
+    let mut partitions = Vec::new();
+    let mut named = BTreeSet::new();
+    for topic in request.topic_data {
+        let mut indexes = Vec::with_capacity(topic.partition_data.len());
+        for partition in topic.partition_data {
+            let rejection = rejection.or_else(|| validate_batch(head.version, partition.records.as_deref()?));
+            let outcome = match (rejection, partition.records) {
+                (Some((code, message)), _) => Some(Outcome::Rejected(code, message)),
+                (None, None) => Some(Outcome::Rejected(ResponseError::InvalidRecord, "records are null")),
+                (None, Some(_)) if !named.insert((topic.name.clone(), topic.topic_id, partition.index)) => {
+                    Some(Outcome::Rejected(ResponseError::InvalidRequest, "the partition is named more than once"))
+                }
+                (None, Some(records)) => {
+                    let topic = topic_ref(head.version >= 13, &topic.name, topic.topic_id);
+                    let records = detach_if_small(records, frame_bytes);
+                    partitions.push(ProducePartition { topic, partition: partition.index, records });
+                    None
+                }
+            };
+            indexes.push((partition.index, outcome));
+        }
+        topics.push((topic.name, topic.topic_id, indexes));
+    }
+    let wanted = if acks == ACKS_ALL { Acks::All { timeout_ms: request.timeout_ms } } else { Acks::Leader };
+    let results = if partitions.is_empty() { Vec::new() } else { context.broker.produce(partitions, wanted).await };
+    let depends_on_lease = results.iter().flatten().any(|produced| produced.lease.is_some());
+    if !depends_on_lease || acks == ACKS_NONE {
+        return reply(&context, head, acks, topics, results);
+    }
+    // The response may queue behind others, so the lease is checked again at write time. Copy the names, because a
+    // slice would pin the frame until then.
+    for (name, ..) in &mut topics {
+        *name = TopicName(StrBytes::from_string(name.to_string()));
+    }
+    Ok(Answer::Late(Box::new(move || reply(&context, head, acks, topics, results))))
+}
+
+/// Copies records that are less than half of their frame. The request's permit covers the frame only until the request
+/// is cancelled. Its records may then keep waiting in a broker group without a quorum, where only their own size is
+/// accounted. Copying keeps the retained memory within twice the accounted size.
+fn detach_if_small(records: Bytes, frame_bytes: usize) -> Bytes {
+    if records.len() < frame_bytes / 2 { Bytes::copy_from_slice(&records) } else { records }
+}
+
+/// A topic's partitions, each with its outcome if the front end has already decided it.
+type RequestedTopic = (TopicName, Uuid, Vec<(i32, Option<Outcome>)>);
+
+fn reply<B: BrokerApi>(
+    context: &Context<B>,
+    head: Head,
+    acks: i16,
+    topics: Vec<RequestedTopic>,
+    results: Vec<ItemResult<Produced>>,
+) -> Result<Answer, CloseReason> {
+    let confirm = |produced| context.broker.confirm(produced);
+    let mut results = results.into_iter().map(|result| outcome(result.and_then(confirm)));
+    let mut reply = ResponseBuilder { context, version: head.version, leaders: BTreeSet::new(), first_failure: None };
+    let mut responses = Vec::with_capacity(topics.len());
+    for (name, topic_id, indexes) in topics {
+        let partitions = indexes
+            .into_iter()
+            .map(|(index, decided)| {
+                let outcome = decided.or_else(|| results.next()).unwrap_or_else(missing_result);
+                reply.partition(index, outcome)
+            })
+            .collect();
+        responses.push(
+            TopicProduceResponse::default()
+                .with_name(name)
+                .with_topic_id(topic_id)
+                .with_partition_responses(partitions),
+        );
+    }
+    match (acks, reply.first_failure.take()) {
+        (ACKS_NONE, None) => Ok(Answer::Silence),
+        (ACKS_NONE, Some(failure)) => Err(CloseReason(format!("Produce with acks = 0 failed: {failure}"))),
+        _ => {
+            let endpoints = reply.endpoints();
+            let response = ProduceResponse::default().with_responses(responses).with_node_endpoints(endpoints);
+            response::encode(head, head.version, &response)
+        }
+    }
+}
+
+/// Validates the request-level fields.
+fn refusal(request: &ProduceRequest) -> Option<(ResponseError, &'static str)> {
+    match request.acks {
+        -1..=1 => None,
+        _ => Some((ResponseError::InvalidRequiredAcks, "acks must be 0, 1 or -1 (all)")),
+    }
+}
+
+/// Validates a batch against the request version. The broker validates the rest.
+fn validate_batch(version: i16, records: &[u8]) -> Option<(ResponseError, &'static str)> {
+    let header = BatchView::parse(records).ok().filter(|header| header.magic() == 2)?;
+    if header.is_transactional() {
+        return Some((TRANSACTIONS_REFUSED, TRANSACTIONS_REFUSED_SENTENCE));
+    }
+    let is_too_early = version < ZSTD_FROM && header.compression() == Ok(Compression::Zstd);
+    is_too_early
+        .then_some((ResponseError::UnsupportedCompressionType, "zstd needs version 7 of Produce: upgrade the client"))
+}
+
+/// The records that caused an error (KIP-467).
+fn record_errors(error: &BrokerError) -> Vec<BatchIndexAndErrorMessage> {
+    let BrokerError::InvalidTimestamp { records, .. } = error else { return Vec::new() };
+    let record_error = |(index, message): &(u32, String)| {
+        BatchIndexAndErrorMessage::default()
+            .with_batch_index(index.cast_signed())
+            .with_batch_index_error_message(Some(string(message)))
+    };
+    records.iter().map(record_error).collect()
+}
+
+fn outcome(result: ItemResult<Produced>) -> Outcome {
+    match result {
+        Ok(produced) => Outcome::Produced(produced),
+        Err(error) => Outcome::Failed(error),
+    }
+}
+
+fn missing_result() -> Outcome {
+    Outcome::Rejected(ResponseError::UnknownServerError, "the broker returned fewer results than partitions")
+}
+
+/// Collects the response-level data.
+struct ResponseBuilder<'a, B> {
+    context: &'a Context<B>,
+    version: i16,
+    leaders: BTreeSet<NodeId>,
+    first_failure: Option<String>,
+}
+
+impl<B: BrokerApi> ResponseBuilder<'_, B> {
+    fn partition(&mut self, index: i32, outcome: Outcome) -> PartitionProduceResponse {
+        let reply = PartitionProduceResponse::default().with_index(index);
+        match outcome {
+            Outcome::Produced(produced) => reply
+                .with_base_offset(produced.base_offset.0)
+                .with_log_append_time_ms(produced.log_append_time.map_or(-1, |time| time.0))
+                .with_log_start_offset(if self.version >= 5 { produced.log_start_offset.0 } else { -1 }),
+            Outcome::Failed(error) => {
+                let failure = self.context.failure(&error);
+                let leader = self.leader(&error);
+                let records = if self.version >= 8 { record_errors(&error) } else { Vec::new() };
+                self.failed(reply, failure).with_current_leader(leader).with_record_errors(records)
+            }
+            Outcome::Rejected(code, message) => {
+                let failure = self.context.refusal(code, message);
+                self.failed(reply, failure)
+            }
+        }
+    }
+
+    fn failed(
+        &mut self,
+        reply: PartitionProduceResponse,
+        (code, message): (i16, Option<StrBytes>),
+    ) -> PartitionProduceResponse {
+        self.first_failure.get_or_insert_with(|| message.as_ref().map(ToString::to_string).unwrap_or_default());
+        reply
+            .with_error_code(code)
+            .with_base_offset(-1)
+            .with_log_append_time_ms(-1)
+            .with_log_start_offset(-1)
+            .with_error_message(message.filter(|_| self.version >= 8))
+    }
+
+    /// From version 10 on the answer names the leader (KIP-951).
+    fn leader(&mut self, error: &BrokerError) -> LeaderIdAndEpoch {
+        let Some((leader, epoch)) = current_leader(self.context.broker.node_id(), error).filter(|_| self.version >= 10)
+        else {
+            return LeaderIdAndEpoch::default();
+        };
+        self.leaders.extend(leader);
+        LeaderIdAndEpoch::default().with_leader_id(optional_broker_id(leader)).with_leader_epoch(epoch)
+    }
+
+    fn endpoints(&self) -> Vec<NodeEndpoint> {
+        endpoints(&self.context.broker, &self.leaders)
+            .into_iter()
+            .map(|node| {
+                NodeEndpoint::default()
+                    .with_node_id(broker_id(node.id))
+                    .with_host(string(node.host))
+                    .with_port(i32::from(node.kafka_port))
+            })
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_small_part_of_a_frame_keeps_none_of_it() {
+        let frame = Bytes::from(vec![7_u8; 100]);
+        let small = detach_if_small(frame.slice(10..59), frame.len());
+        assert_eq!(small, frame.slice(10..59));
+        assert!(frame.is_unique(), "the records keep the frame");
+        let large = detach_if_small(frame.slice(10..60), frame.len());
+        assert_eq!(large.as_ptr(), frame[10..].as_ptr(), "the records were copied");
+    }
+}

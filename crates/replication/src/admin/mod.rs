@@ -1,0 +1,375 @@
+//! Admin API: cluster status, membership changes and recovery after an accepted loss.
+//!
+//! Requests and replies are JSON inside one gRPC method, so that scripts can use them and a newer CLI can query an
+//! older node.
+
+pub(crate) mod backup;
+
+use std::collections::BTreeSet;
+use std::error::Error;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use duolog_state::Command;
+use duolog_state::command::CatalogCommand;
+use duolog_types::{BrokerGroupId, FlushWish, NodeId};
+use serde::{Deserialize, Serialize};
+use tonic::{Code, Request, Status};
+
+use crate::cluster::leader_balancer;
+use crate::cluster::{Cluster, Shared};
+use crate::cluster::{guard_release, membership};
+use crate::model::type_config::Member;
+use crate::raft::group::{BrokerGroup, MemberView};
+use crate::raft::network;
+use crate::transport::codec::{self, proto};
+use crate::util::disk_space::DiskState;
+
+/// Timeout for the catalog update.
+const RETIRE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// An admin request to a node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "call", rename_all = "snake_case")]
+pub enum AdminRequest {
+    /// The cluster as this node sees it.
+    Status,
+    /// Add a learner to a broker group that this node leads.
+    AddLearner {
+        /// The broker group.
+        broker_group: u32,
+        /// The node; it must be running and waiting to join.
+        node: u64,
+        /// Its addresses and incarnation, as it announced them.
+        member: Member,
+    },
+    /// Change the voters of a broker group that this node leads. Rejected unless a quorum of the new voters is ready.
+    ChangeVoters {
+        /// The broker group.
+        broker_group: u32,
+        /// A learner that has caught up.
+        add: Option<u64>,
+        /// A member to remove.
+        remove: Option<u64>,
+    },
+    /// Retire a node id permanently.
+    Retire {
+        /// The node.
+        node: u64,
+    },
+    /// Write a backup of everything that this node has applied.
+    Backup {
+        /// A new or empty directory on the node's machine.
+        path: PathBuf,
+        /// Whether to include unapplied entries as if they were committed.
+        #[serde(default)]
+        with_uncommitted: bool,
+    },
+    /// Start or stop draining. A drained node leads a group only if no other node can.
+    Drain {
+        /// Whether this node is drained from now on.
+        on: bool,
+    },
+    /// Look up a node that is waiting to join.
+    Announced {
+        /// The waiting node.
+        node: u64,
+    },
+    /// List the data at risk if this guarded node votes again. Empty if the node is not guarded.
+    RecoverPreview,
+    /// Release the power-loss guard and accept the loss.
+    RecoverAcceptLoss,
+    /// Transfer leadership of a broker group that this node leads to its preferred leader.
+    HandToPreferred {
+        /// The broker group.
+        broker_group: u32,
+    },
+}
+
+/// The reply to an admin request.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "reply", rename_all = "snake_case")]
+pub enum AdminReply {
+    /// To `Status`.
+    Status(StatusReply),
+    /// The request succeeded.
+    Done {
+        /// One line per step.
+        lines: Vec<String>,
+    },
+    /// To `Announced`.
+    Announced {
+        /// The node, if it is known.
+        member: Option<Member>,
+    },
+    /// Retry at the leader of the broker group.
+    NotLeader {
+        /// The leader, if known.
+        leader: Option<u64>,
+    },
+    /// The request failed.
+    Failed {
+        /// The cause and the remedy.
+        reason: String,
+    },
+}
+
+/// The cluster as one node sees it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StatusReply {
+    /// Its name.
+    pub cluster_name: String,
+    /// Its id.
+    pub cluster_id: Option<String>,
+    /// The node that replied.
+    pub node_id: u64,
+    /// Every broker group.
+    pub groups: Vec<GroupStatus>,
+}
+
+/// A broker group.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupStatus {
+    /// Its id.
+    pub id: u32,
+    /// Its term.
+    pub term: u64,
+    /// Its leader, if known.
+    pub leader: Option<u64>,
+    /// Its replicas.
+    pub replicas: Vec<ReplicaStatus>,
+}
+
+/// A replica of a broker group.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaStatus {
+    /// Its node.
+    pub node_id: u64,
+    /// Address for inter-node RPCs.
+    pub address: String,
+    /// Whether it votes.
+    pub voter: bool,
+    /// Whether it responded.
+    pub reachable: bool,
+    /// Whether the power-loss guard is active.
+    pub guarded: bool,
+    /// Whether the node is drained.
+    #[serde(default)]
+    pub drained: bool,
+    /// State of its disk.
+    #[serde(default)]
+    pub disk: DiskState,
+    /// Its last log index, if it responded.
+    pub last_index: Option<u64>,
+    /// Its last flushed log index.
+    pub flushed_index: Option<u64>,
+    /// Next log index that it will apply.
+    pub applied_next: u64,
+}
+
+/// Sends an admin request to a node.
+///
+/// # Errors
+/// The node is unreachable, or its reply cannot be parsed.
+pub async fn call(address: &str, request: &AdminRequest) -> Result<AdminReply, String> {
+    let (host, port) = address.rsplit_once(':').ok_or_else(|| format!("{address:?}: expected HOST:PORT"))?;
+    let port = port.parse().map_err(|_| format!("{address:?}: expected HOST:PORT, {port:?} is not a valid port"))?;
+    let timeout = match request {
+        // A backup copies all data.
+        AdminRequest::Backup { .. } => Duration::from_secs(86_400),
+        _ => Duration::from_secs(600),
+    };
+    call_within(host, port, request, Instant::now() + timeout).await
+}
+
+/// Sends an admin request with a deadline.
+pub(crate) async fn call_within(
+    host: &str,
+    grpc_port: u16,
+    request: &AdminRequest,
+    deadline: Instant,
+) -> Result<AdminReply, String> {
+    let address = format!("{host}:{grpc_port}");
+    let mut client = network::connect(host, grpc_port, None)?;
+    let json = serde_json::to_string(request).map_err(|error| error.to_string())?;
+    let mut message = Request::new(proto::AdminRequest { json });
+    message.set_timeout(deadline.saturating_duration_since(Instant::now()));
+    let reply = client.admin(message).await.map_err(|status| format!("{address} {}", fault(&status)))?;
+    serde_json::from_str(&reply.into_inner().json).map_err(|error| {
+        format!("failed to parse the response of {address} ({error}): it runs a different Duolog version")
+    })
+}
+
+/// Describes a failed RPC. A status sent by the peer has no source. For other errors tonic reports little more than
+/// "tcp connect error", so the root cause is appended.
+fn fault(status: &Status) -> String {
+    let mut cause: Option<&(dyn Error + 'static)> = status.source();
+    let mut root = None;
+    while let Some(error) = cause {
+        root = Some(error.to_string());
+        cause = error.source();
+    }
+    match root {
+        None if status.code() == Code::Unimplemented => {
+            "does not implement the admin API: is this the inter-node port (listen.grpc)?".to_owned()
+        }
+        None => format!("rejected the request: {}", status.message()),
+        Some(root) if root == status.message() => format!("is unreachable: {root}"),
+        Some(root) => format!("is unreachable: {}: {root}", status.message()),
+    }
+}
+
+/// Handles a JSON admin request.
+pub(crate) async fn handle(shared: &Arc<Shared>, json: &str) -> String {
+    let reply = match serde_json::from_str::<AdminRequest>(json) {
+        Ok(request) => dispatch(shared, request).await.unwrap_or_else(|reason| AdminReply::Failed { reason }),
+        Err(error) => AdminReply::Failed {
+            reason: format!("failed to parse the request ({error}): the node runs a different Duolog version"),
+        },
+    };
+    serde_json::to_string(&reply).expect("a reply is plain data")
+}
+
+async fn dispatch(shared: &Arc<Shared>, request: AdminRequest) -> Result<AdminReply, String> {
+    match request {
+        AdminRequest::Status => Ok(AdminReply::Status(status(shared).await)),
+        AdminRequest::AddLearner { broker_group, node, member } => {
+            Ok(membership::add_learner(shared, BrokerGroupId(broker_group), NodeId(node), member).await)
+        }
+        AdminRequest::ChangeVoters { broker_group, add, remove } => {
+            Ok(membership::change(shared, BrokerGroupId(broker_group), add.map(NodeId), remove.map(NodeId)).await)
+        }
+        AdminRequest::Retire { node } => retire(shared, NodeId(node)).await,
+        AdminRequest::Backup { path, with_uncommitted } => {
+            let lines = backup::write(shared, &path, with_uncommitted).await;
+            let lines = lines.map_err(|error| format!("backup failed: {error}"))?;
+            Ok(AdminReply::Done { lines })
+        }
+        AdminRequest::Drain { on } => drain(shared, on).await,
+        AdminRequest::Announced { node } => {
+            let known = shared.known_member(NodeId(node)).or_else(|| shared.announced_member(NodeId(node)));
+            Ok(AdminReply::Announced { member: known })
+        }
+        AdminRequest::RecoverPreview => Ok(AdminReply::Done { lines: describe_loss(shared).await }),
+        AdminRequest::RecoverAcceptLoss => {
+            let lines = describe_loss(shared).await;
+            let guarded = shared.guard.guarded();
+            shared.guard.release_all().map_err(|error| error.to_string())?;
+            for group in guarded.into_iter().filter_map(|id| shared.group(id)) {
+                guard_release::let_stand(&group, true);
+            }
+            Ok(AdminReply::Done { lines })
+        }
+        AdminRequest::HandToPreferred { broker_group } => {
+            let group = shared.group(BrokerGroupId(broker_group));
+            let group = group.ok_or_else(|| format!("this node has no replica of broker group {broker_group}"))?;
+            leader_balancer::hand_to_preferred(shared, &group).await?;
+            Ok(AdminReply::Done { lines: Vec::new() })
+        }
+    }
+}
+
+impl Cluster {
+    /// Queries every replica of a broker group for its status. `None` if this node has no such group.
+    pub async fn group_status(&self, group: BrokerGroupId) -> Option<GroupStatus> {
+        Some(group_status(self.shared(), self.group(group)?).await)
+    }
+}
+
+async fn status(shared: &Arc<Shared>) -> StatusReply {
+    let file = shared.identity.get();
+    let mut groups = Vec::new();
+    for group in shared.groups() {
+        groups.push(group_status(shared, group).await);
+    }
+    StatusReply { cluster_name: file.cluster_name, cluster_id: file.cluster_id, node_id: file.node_id.0, groups }
+}
+
+/// Queries the members of a broker group concurrently.
+pub(crate) async fn group_status(shared: &Shared, group: &BrokerGroup) -> GroupStatus {
+    let leadership = *group.leadership().borrow();
+    let members = group.members();
+    let asked = members.iter().map(|view| replica_status(shared, group, view));
+    GroupStatus {
+        id: group.id().0,
+        term: leadership.term.0,
+        leader: leadership.leader.map(|id| id.0),
+        replicas: futures_util::future::join_all(asked).await,
+    }
+}
+
+async fn replica_status(shared: &Shared, group: &BrokerGroup, view: &MemberView) -> ReplicaStatus {
+    let status = shared.ask_status(group.id(), view.node_id, &view.member).await;
+    ReplicaStatus {
+        node_id: view.node_id.0,
+        address: view.member.to_string(),
+        voter: view.voter,
+        reachable: status.is_some(),
+        guarded: status.as_ref().is_some_and(|status| status.guarded),
+        drained: status.as_ref().is_some_and(|status| status.drained),
+        disk: status.as_ref().map_or(DiskState::Writable, |status| codec::disk_from_wire(status.disk())),
+        last_index: status.as_ref().and_then(|status| status.last).map(|id| id.index),
+        flushed_index: status.as_ref().and_then(|status| status.flushed).map(|id| id.index),
+        applied_next: status.as_ref().map_or(0, |status| status.applied_next),
+    }
+}
+
+/// Describes, per guarded group, the local log, the other members' logs and the possible loss.
+async fn describe_loss(shared: &Arc<Shared>) -> Vec<String> {
+    let mut lines = Vec::new();
+    for group in shared.guard.guarded().into_iter().filter_map(|id| shared.group(id)) {
+        let own = group.log().last().map_or(0, |(_, index)| index.0 + 1);
+        let mut unreachable = BTreeSet::new();
+        let mut best = own;
+        for view in group.members().into_iter().filter(|view| view.voter && view.node_id != shared.node_id()) {
+            match shared.ask_status(group.id(), view.node_id, &view.member).await {
+                Some(status) => best = best.max(status.last.map_or(0, |id| id.index + 1)),
+                None => {
+                    unreachable.insert(view.node_id.0);
+                }
+            }
+        }
+        lines.push(format!(
+            "broker group {}: this node lost power and has {own} entries; reachable members have up to {best}. Unreachable \
+             members: {unreachable:?}. Accepting the loss discards each record of a flush=async topic that was \
+             acknowledged in the last flush interval before the power loss and that no reachable member holds. With \
+             replication=async it also discards records that only an unreachable member holds",
+            group.id()
+        ));
+    }
+    lines
+}
+
+/// Proposes the retirement to the leader of the system group.
+async fn retire(shared: &Shared, node: NodeId) -> Result<AdminReply, String> {
+    let command = Command::Catalog(CatalogCommand::RetireNode { node }).encode();
+    let deadline = Instant::now() + RETIRE_TIMEOUT;
+    let retired = shared.propose(BrokerGroupId::SYSTEM, command, FlushWish::Now, deadline).await;
+    retired.map_err(|error| format!("failed to retire node id {node}: {error}"))?;
+    Ok(AdminReply::Done { lines: vec![format!("node id {node} is retired and cannot be reused")] })
+}
+
+async fn drain(shared: &Arc<Shared>, on: bool) -> Result<AdminReply, String> {
+    shared.drain.set(on).map_err(|error| format!("failed to update drain.json: {error}"))?;
+    if on {
+        leader_balancer::hand_over_everything(shared).await;
+    }
+    let led: Vec<String> = shared
+        .groups()
+        .filter(|group| group.leadership().borrow().is_self)
+        .map(|group| group.id().to_string())
+        .collect();
+    let node = shared.node_id();
+    let line = match (on, led.is_empty()) {
+        (true, true) => format!("node {node} is drained: it leads no broker groups"),
+        (true, false) => {
+            let led = led.join(", ");
+            return Err(format!(
+                "node {node} still leads broker groups {led}: no other node is ready. It will transfer leadership as soon as one is"
+            ));
+        }
+        (false, _) => format!("node {node} is no longer drained: it resumes leadership once it has caught up"),
+    };
+    Ok(AdminReply::Done { lines: vec![line] })
+}

@@ -1,0 +1,67 @@
+//! Cache of the last known members and their addresses. The config may be outdated, and a replica with a corrupt state
+//! or log must contact peers before it can read the membership.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use duolog_types::{BrokerGroupId, NodeId};
+
+use crate::cluster::{ClusterOptions, Shared};
+use crate::model::type_config::Member;
+use crate::transport::codec::{member_from_wire, proto};
+use crate::util::files;
+
+/// File in the data directory. Only a hint: without it, the configured nodes are used.
+const FILE: &str = "members.json";
+
+/// By node id.
+pub(crate) type Members = BTreeMap<u64, Member>;
+
+fn path(data_dir: &Path) -> PathBuf {
+    data_dir.join(FILE)
+}
+
+/// Returns the peers to use until the membership is loaded: the last known members, then the configured nodes.
+pub(crate) fn to_ask(options: &ClusterOptions) -> Vec<(NodeId, Member)> {
+    let known: Members = match files::read_json(&path(&options.data_dir)) {
+        Ok(known) => known.unwrap_or_default(),
+        Err(error) => {
+            tracing::warn!(%error, "failed to read the last known members; using the configured nodes");
+            Members::new()
+        }
+    };
+    let configured = options.nodes.iter().filter(|node| !known.contains_key(&node.id.0));
+    let configured: Vec<_> = configured.map(|node| (node.id, node.member(String::new()))).collect();
+    known.into_iter().map(|(id, member)| (NodeId(id), member)).chain(configured).collect()
+}
+
+/// Persists the members if they have changed.
+pub(crate) fn keep(shared: &Shared, kept: &mut Members) {
+    let Some(system) = shared.group(BrokerGroupId::SYSTEM) else { return };
+    let now: Members = system.members().into_iter().map(|view| (view.node_id.0, view.member)).collect();
+    if now.is_empty() || now == *kept {
+        return;
+    }
+    match files::write_json(&path(&shared.options.data_dir), &now) {
+        Ok(()) => *kept = now,
+        Err(error) => tracing::warn!(%error, "failed to write members.json"),
+    }
+}
+
+impl Shared {
+    pub(crate) fn announced(&self, member: proto::Member) {
+        self.announced.lock().insert(member.node_id, member);
+    }
+
+    pub(crate) fn announced_member(&self, node: NodeId) -> Option<Member> {
+        let announced = self.announced.lock();
+        announced.get(&node.0).map(member_from_wire)
+    }
+
+    /// Ids and addresses.
+    pub(crate) fn announced_nodes(&self) -> Vec<(NodeId, String, u16)> {
+        let announced = self.announced.lock();
+        let members = announced.iter().map(|(id, member)| (NodeId(*id), member_from_wire(member)));
+        members.map(|(id, member)| (id, member.host, member.grpc_port)).collect()
+    }
+}

@@ -1,0 +1,154 @@
+//! RPC client for the members of a broker group: status queries, and proposals forwarded to the leader.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use duolog_types::{BrokerGroupId, FlushWish, LogIndex, NodeId};
+use tonic::{Request, Status};
+
+use crate::cluster::Shared;
+use crate::model::type_config::{CommandResponse, Member};
+use crate::raft::group::{BrokerGroup, ProposeError};
+use crate::raft::network::{self, Client};
+use crate::transport::codec::{self, proto};
+
+/// A node that does not respond to a probe in this time is unreachable.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(1_000);
+/// Timeout of a replica status query.
+const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Queries a node's identity, and optionally announces the caller.
+///
+/// # Errors
+/// The node is unreachable.
+pub(crate) async fn probe(mut client: Client, announced: Option<proto::Member>) -> Result<proto::ProbeReply, Status> {
+    let mut request = Request::new(proto::ProbeRequest { announced });
+    request.set_timeout(PROBE_TIMEOUT);
+    Ok(client.probe(request).await?.into_inner())
+}
+
+impl Shared {
+    /// Queries a member's replica status.
+    pub(crate) async fn ask_status(
+        &self,
+        group: BrokerGroupId,
+        node: NodeId,
+        member: &Member,
+    ) -> Option<proto::ReplicaStatusReply> {
+        if node == self.node_id() {
+            return self.group(group).map(|group| self.replica_status(&group));
+        }
+        let request = proto::ReplicaStatusRequest { group: group.0, with_flush: false };
+        self.ask_replica(request, (node, member), STATUS_TIMEOUT).await
+    }
+
+    /// Whether a member may vote and can persist its vote in time.
+    pub(crate) async fn flushes_in_time(&self, group: &BrokerGroup, node: NodeId, member: &Member) -> bool {
+        if node == self.node_id() {
+            return !group.guard.is_guarded(group.id()) && group.flushes_in_time().await;
+        }
+        let request = proto::ReplicaStatusRequest { group: group.id().0, with_flush: true };
+        let timeout = STATUS_TIMEOUT + group.flush_limit();
+        self.ask_replica(request, (node, member), timeout)
+            .await
+            .is_some_and(|status| !status.flushes_slowly && !status.guarded)
+    }
+
+    async fn ask_replica(
+        &self,
+        request: proto::ReplicaStatusRequest,
+        (node, member): (NodeId, &Member),
+        timeout: Duration,
+    ) -> Option<proto::ReplicaStatusReply> {
+        let mut client = self.hooks.connect(node, member).ok()?;
+        let mut request = Request::new(request);
+        self.identity.sign(&mut request, node, &member.incarnation);
+        request.set_timeout(timeout);
+        client.replica_status(request).await.ok().map(tonic::Response::into_inner)
+    }
+
+    /// Queries a node's identity and announces this node.
+    ///
+    /// # Errors
+    /// The node is unreachable.
+    pub(crate) async fn probe(&self, host: &str, grpc_port: u16) -> Result<proto::ProbeReply, String> {
+        let announced = Some(codec::member_to_wire(self.node_id(), self.own_member()));
+        let client = network::connect(host, grpc_port, self.hooks.net.clone())?;
+        let reply = probe(client, announced).await;
+        reply.map_err(|status| format!("{host}:{grpc_port} is unreachable: {}", status.message()))
+    }
+
+    pub(crate) async fn propose(
+        &self,
+        group_id: BrokerGroupId,
+        command: Bytes,
+        flush: FlushWish,
+        deadline: Instant,
+    ) -> Result<(LogIndex, CommandResponse), ProposeError> {
+        let group = self.group(group_id).ok_or_else(|| ProposeError::Unknown(format!("no broker group {group_id}")))?;
+        let mut leadership = group.leadership();
+        // Retries are safe, even after an append in a term that has ended: every command is idempotent or returns the
+        // existing result. A retry may undo an opposite change made between the attempts, as if it had been ordered
+        // after that change.
+        let not_leader = |_| ProposeError::NotLeader { leader: None };
+        loop {
+            let current = *leadership.borrow_and_update();
+            let attempt = async {
+                match current.leader {
+                    Some(_) if current.is_self => {
+                        group.propose_command(command.clone(), flush).await.map_err(not_leader)
+                    }
+                    Some(leader) => self.propose_at(&group, leader, command.clone(), flush).await,
+                    None => Err(ProposeError::NotLeader { leader: None }),
+                }
+            };
+            match tokio::time::timeout_at(deadline.into(), attempt).await {
+                Ok(Err(ProposeError::NotLeader { .. })) => {}
+                Ok(result) => return result,
+                Err(_) => return Err(ProposeError::Unknown("timed out waiting for a response".to_owned())),
+            }
+            if Instant::now() >= deadline {
+                return Err(ProposeError::Unknown("timed out waiting for a leader".to_owned()));
+            }
+            // Wait for another leader, or for this one's first quorum.
+            if let Ok(Err(_)) = tokio::time::timeout(Duration::from_millis(20), leadership.changed()).await {
+                // The channel is closed, so retrying would spin.
+                return Err(ProposeError::Unknown("this node is shutting down".to_owned()));
+            }
+        }
+    }
+
+    async fn propose_at(
+        &self,
+        group: &BrokerGroup,
+        leader: NodeId,
+        command: Bytes,
+        flush: FlushWish,
+    ) -> Result<(LogIndex, CommandResponse), ProposeError> {
+        let not_leader = || ProposeError::NotLeader { leader: None };
+        let member = group.members().into_iter().find(|view| view.node_id == leader).ok_or_else(not_leader)?.member;
+        let mut client = self.hooks.connect(leader, &member).map_err(ProposeError::Unknown)?;
+        let message = proto::ProposeRequest { group: group.id().0, command, flush: codec::flush_to_wire(flush) };
+        let mut request = Request::new(message);
+        self.identity.sign(&mut request, leader, &member.incarnation);
+        match client.propose(request).await {
+            Ok(reply) => {
+                let reply = reply.into_inner();
+                match reply.kind {
+                    Some(proto::propose_reply::Kind::Response(json)) => {
+                        serde_json::from_slice(&json).map(|response| (LogIndex(reply.index), response)).map_err(
+                            |error| ProposeError::Unknown(format!("invalid response from node {leader}: {error}")),
+                        )
+                    }
+                    Some(proto::propose_reply::Kind::NotLeader(_)) | None => Err(not_leader()),
+                }
+            }
+            // tonic reports a connection that breaks mid-request as `Unknown` or `Cancelled`. A deposed leader also
+            // returns `Unknown`.
+            Err(status) => match status.code() {
+                tonic::Code::Unavailable | tonic::Code::Unknown | tonic::Code::Cancelled => Err(not_leader()),
+                _ => Err(ProposeError::Unknown(status.message().to_owned())),
+            },
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! Relay for requests to clients of other nodes, such as transaction checks. A client may not be connected to the node
+//! that must contact it. The relay uses only the inter-node port, so that outsiders cannot make a node send requests to
+//! its clients.
+//!
+//! Only the front end interprets the payload. Nothing is stored: a request is either delivered to a client or dropped.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use duolog_types::{BrokerGroupId, NodeId};
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, oneshot};
+use tonic::Request;
+
+use crate::cluster::{Cluster, Shared};
+use crate::raft::group::MemberView;
+use crate::transport::codec::proto;
+
+/// Capacity of the queue to the front end. Further requests are dropped.
+const QUEUE_CAPACITY: usize = 256;
+/// Timeout of a relay RPC.
+const TIMEOUT: Duration = Duration::from_millis(500);
+
+/// A request relayed by another node.
+#[derive(Debug)]
+pub struct Question {
+    /// The request goes to one producer of this topic.
+    pub topic: String,
+    /// Payload, defined by the front end. If empty, the request only checks whether such a producer is connected.
+    pub question: Bytes,
+    /// Whether a client received the request.
+    pub asked: oneshot::Sender<bool>,
+}
+
+/// The queue of relayed requests.
+#[derive(Default)]
+pub(crate) struct Questions(Mutex<Option<mpsc::Sender<Question>>>);
+
+impl Questions {
+    fn subscribe(&self) -> mpsc::Receiver<Question> {
+        let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
+        *self.0.lock() = Some(sender);
+        receiver
+    }
+
+    /// Passes a request to the front end. Returns whether a client received it.
+    pub(crate) async fn pass(&self, request: proto::AskRequest) -> bool {
+        let Some(sender) = self.0.lock().clone() else { return false };
+        let (asked, answer) = oneshot::channel();
+        let question = Question { topic: request.topic, question: request.question, asked };
+        sender.try_send(question).is_ok() && answer.await.unwrap_or(false)
+    }
+}
+
+impl Cluster {
+    /// Subscribes to relayed requests, replacing any earlier subscriber.
+    #[must_use]
+    pub fn questions(&self) -> mpsc::Receiver<Question> {
+        self.shared().questions.subscribe()
+    }
+
+    /// Returns the other reachable nodes to which a producer of the topic is connected.
+    pub async fn nodes_with_publishers(&self, topic: &str) -> Vec<NodeId> {
+        let shared = self.shared();
+        let asked = others(shared).into_iter().map(|other| async move {
+            let is_there = shared.ask(&other, topic, Bytes::new()).await;
+            is_there.then_some(other.node_id)
+        });
+        join_all(asked).await.into_iter().flatten().collect()
+    }
+
+    /// Relays a request to a producer of the topic on another node. Returns whether there was one.
+    pub async fn ask(&self, node: NodeId, topic: &str, question: Bytes) -> bool {
+        let shared = self.shared();
+        match others(shared).into_iter().find(|other| other.node_id == node) {
+            Some(other) => shared.ask(&other, topic, question).await,
+            None => false,
+        }
+    }
+}
+
+/// Every node is a member of the system group.
+fn others(shared: &Shared) -> Vec<MemberView> {
+    let members = shared.group(BrokerGroupId::SYSTEM).map(|group| group.members()).unwrap_or_default();
+    members.into_iter().filter(|member| member.node_id != shared.node_id()).collect()
+}
+
+impl Shared {
+    async fn ask(&self, other: &MemberView, topic: &str, question: Bytes) -> bool {
+        let Ok(mut client) = self.hooks.connect(other.node_id, &other.member) else { return false };
+        let mut request = Request::new(proto::AskRequest { topic: topic.to_owned(), question });
+        self.identity.sign(&mut request, other.node_id, &other.member.incarnation);
+        request.set_timeout(TIMEOUT);
+        client.ask(request).await.is_ok_and(|reply| reply.into_inner().asked)
+    }
+}

@@ -1,0 +1,10 @@
+//! The types and the node-local state that the other folders share.
+
+pub(crate) mod drain;
+pub(crate) mod identity;
+pub(crate) mod lagging_replicas;
+pub(crate) mod lease;
+pub(crate) mod power_loss_guard;
+pub(crate) mod received_marks;
+pub(crate) mod type_config;
+pub(crate) mod watermarks;

@@ -1,0 +1,48 @@
+//! The followers' *received* marks, reported to the leader on the append streams.
+
+use std::collections::BTreeMap;
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use crate::model::watermarks::Mark;
+
+/// Last mark of each follower. A new mark replaces the old one: a follower's log may have been truncated.
+pub(crate) struct ReceivedMarks {
+    marks: Mutex<BTreeMap<u64, Mark>>,
+    changed: watch::Sender<()>,
+}
+
+impl ReceivedMarks {
+    pub(crate) fn new() -> Self {
+        Self { marks: Mutex::new(BTreeMap::new()), changed: watch::channel(()).0 }
+    }
+
+    /// Records a follower's received position. A flushed position also counts as received.
+    pub(crate) fn update(&self, node: u64, mark: Mark) {
+        let is_news = {
+            let mut marks = self.marks.lock();
+            let known = marks.get(&node).copied();
+            // Within a term a log only grows, so ignore a flush response behind the mark.
+            let new = known.filter(|known| known.term == mark.term).map_or(mark, |known| known.max(mark));
+            marks.insert(node, new);
+            known != Some(new)
+        };
+        if is_news {
+            self.changed.send_replace(());
+        }
+    }
+
+    /// Clears the marks for a new term. Followers report them again on the new streams.
+    pub(crate) fn reset(&self) {
+        self.marks.lock().clear();
+    }
+
+    pub(crate) fn get(&self) -> BTreeMap<u64, Mark> {
+        self.marks.lock().clone()
+    }
+
+    pub(crate) fn subscribe(&self) -> watch::Receiver<()> {
+        self.changed.subscribe()
+    }
+}

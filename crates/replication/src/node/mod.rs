@@ -1,0 +1,3 @@
+//! The start of a node and its gRPC server.
+
+pub(crate) mod service;

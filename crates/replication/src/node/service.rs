@@ -1,0 +1,449 @@
+//! The gRPC server for inter-node RPCs.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::stream::FuturesOrdered;
+use futures_util::{FutureExt, Stream, StreamExt};
+use openraft::Snapshot;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::raft::{AppendEntriesResponse, VoteRequest};
+use tokio::sync::{mpsc, oneshot};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status, Streaming};
+
+use duolog_types::{BrokerGroupId, LogIndex};
+
+use crate::cluster::{Shared, StartError};
+use crate::model::identity::{Caller, verify_member};
+use crate::model::type_config::{RaftVote, TypeConfig};
+use crate::model::watermarks::Mark;
+use crate::raft::group::{BrokerGroup, ProposeError};
+use crate::storage::snapshot::{self, Scratch, SnapshotHandle};
+use crate::transport::codec::{self, proto};
+use crate::transport::connector;
+use crate::util::disk_space::DiskState;
+
+/// Maximum bytes of in-flight appends per stream. Further requests wait in the connection.
+const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
+
+/// Maximum requests per connection that the client reset before this node accepted them.
+const RESET_CALLS_MAX: usize = 10_000;
+/// HTTP/2 keepalive. A connection is closed if a ping is not acknowledged within the timeout.
+const PING_INTERVAL: Duration = Duration::from_secs(10);
+const PING_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The gRPC service of a node.
+pub(crate) struct ClusterService(pub(crate) Arc<Shared>);
+
+type Answer = Result<(AppendEntriesResponse<TypeConfig>, usize), Status>;
+
+impl ClusterService {
+    fn group(&self, id: u32) -> Result<Arc<BrokerGroup>, Status> {
+        self.0.group(BrokerGroupId(id)).ok_or_else(|| {
+            Status::not_found(format!("this node has no broker group {id}; check broker_groups in node.toml"))
+        })
+    }
+
+    /// Checks the caller's identity against the local membership.
+    fn verify<T>(&self, request: &Request<T>) -> Result<Caller, Status> {
+        let caller = self.0.identity.verify(request.metadata())?;
+        let known = self.0.known_incarnation(caller.node_id);
+        verify_member(&caller, known.as_deref())?;
+        if known.is_none() && self.0.retired_nodes().contains(&caller.node_id) {
+            let left = format!("node {} was removed from the cluster, and node ids cannot be reused", caller.node_id);
+            return Err(Status::failed_precondition(left));
+        }
+        Ok(caller)
+    }
+
+    /// Rejects votes while the node may have lost acknowledged entries, or a lease from before its restart may be
+    /// valid.
+    fn may_vote(&self, group: &BrokerGroup, request: &VoteRequest<TypeConfig>) -> Result<(), Status> {
+        if self.0.lease_of_earlier_life_may_hold() {
+            return Err(Status::unavailable(
+                "this node has just started: a lease from before the restart may still be valid",
+            ));
+        }
+        if group.guard.is_guarded(group.id()) && !self.0.guarded_may_grant(group.id(), request.last_log_id.as_ref()) {
+            return Err(Status::unavailable("this node is guarded after a power loss and cannot vote yet"));
+        }
+        Ok(())
+    }
+}
+
+/// Starts the gRPC server.
+///
+/// # Errors
+/// The address cannot be bound.
+pub(crate) async fn listen(shared: Arc<Shared>) -> Result<(), StartError> {
+    let address = shared.options.grpc_listen;
+    let incoming = match &shared.hooks.net {
+        Some(net) => net.listen(address).await,
+        None => connector::listen_tcp(address).await,
+    };
+    let incoming = incoming.map_err(|source| StartError::Listen { address, source })?;
+    let service = proto::cluster_server::ClusterServer::new(ClusterService(shared))
+        .max_decoding_message_size(codec::MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(codec::MESSAGE_BYTES_MAX);
+    let server = tonic::transport::Server::builder()
+        // Clients reset requests that time out. After a pause, a node finds more resets than HTTP/2 servers allow by
+        // default. It would close the connections with all in-flight requests, and its peers would consider it dead
+        // again.
+        .http2_max_pending_accept_reset_streams(Some(RESET_CALLS_MAX))
+        // A snapshot receiver sends nothing, so without pings it would wait forever for a sender that has vanished.
+        .http2_keepalive_interval(Some(PING_INTERVAL))
+        .http2_keepalive_timeout(Some(PING_TIMEOUT))
+        .initial_stream_window_size(8 << 20)
+        .initial_connection_window_size(8 << 20)
+        .add_service(service)
+        .serve_with_incoming(incoming);
+    tokio::spawn(async move {
+        if let Err(error) = server.await {
+            tracing::error!(%error, "inter-node gRPC server failed");
+        }
+    });
+    Ok(())
+}
+
+/// Handles the requests of one append stream in order, and sends *received* marks as the log is written.
+async fn follow(
+    shared: Arc<Shared>,
+    group: Arc<BrokerGroup>,
+    mut first: Option<proto::AppendRequest>,
+    mut inbound: Streaming<proto::AppendRequest>,
+    replies: mpsc::Sender<Result<proto::AppendReply, Status>>,
+) {
+    let send_marks = !shared.drop_received_marks;
+    let mut pending: FuturesOrdered<Pin<Box<dyn Future<Output = Answer> + Send>>> = FuturesOrdered::new();
+    let mut pending_bytes = 0_usize;
+    let mut written = group.progress.written.clone();
+    // A new stream begins with the current mark.
+    written.mark_changed();
+    loop {
+        let reply = tokio::select! {
+            biased;
+            changed = written.changed(), if send_marks => {
+                if changed.is_err() {
+                    return;
+                }
+                let mark = *written.borrow_and_update();
+                let Some(mark) = mark else { continue };
+                Ok(proto::append_reply::Kind::Received(proto::LogId { term: mark.term, index: mark.index }))
+            }
+            Some(answer) = pending.next(), if !pending.is_empty() => answer.map(|(response, bytes)| {
+                pending_bytes -= bytes;
+                proto::append_reply::Kind::Answer(encode_response(&shared, &response))
+            }),
+            request = next_request(&mut first, &mut inbound), if pending_bytes < IN_FLIGHT_BYTES_MAX => match request {
+                Ok(Some(request)) => {
+                    let bytes: usize = request.entries.iter().map(|entry| entry.body.len()).sum();
+                    pending_bytes += bytes;
+                    match check_space_for(&shared, &request).and_then(|()| accept(&group, request, bytes)) {
+                        Ok(answer) => {
+                            pending.push_back(answer);
+                            continue;
+                        }
+                        Err(status) => Err(status),
+                    }
+                }
+                // The leader has closed the stream. Its entries may still be flushing.
+                Ok(None) if pending.is_empty() => return,
+                Ok(None) => {
+                    while let Some(answer) = pending.next().await {
+                        let reply = answer.map(|(response, _)| proto::AppendReply {
+                            kind: Some(proto::append_reply::Kind::Answer(encode_response(&shared, &response))),
+                        });
+                        if replies.send(reply).await.is_err() {
+                            return;
+                        }
+                    }
+                    return;
+                }
+                Err(_) => return,
+            },
+        };
+        let failed = reply.is_err();
+        let reply = reply.map(|kind| proto::AppendReply { kind: Some(kind) });
+        if replies.send(reply).await.is_err() || failed {
+            return;
+        }
+    }
+}
+
+async fn next_request(
+    first: &mut Option<proto::AppendRequest>,
+    inbound: &mut Streaming<proto::AppendRequest>,
+) -> Result<Option<proto::AppendRequest>, Status> {
+    match first.take() {
+        Some(request) => Ok(Some(request)),
+        None => inbound.message().await,
+    }
+}
+
+/// Rejects entries and snapshots before the disk is full. The leader retries, and the other replicas continue.
+fn check_disk_space(shared: &Shared) -> Result<(), Status> {
+    match shared.disk_space().state {
+        DiskState::Exhausted => Err(Status::resource_exhausted("the disk of this node is full")),
+        DiskState::ReadOnly | DiskState::Writable => Ok(()),
+    }
+}
+
+fn encode_response(shared: &Shared, response: &AppendEntriesResponse<TypeConfig>) -> proto::AppendAnswer {
+    proto::AppendAnswer { refuses_entries: check_disk_space(shared).is_err(), ..codec::answer_to_wire(response) }
+}
+
+fn check_space_for(shared: &Shared, request: &proto::AppendRequest) -> Result<(), Status> {
+    if request.entries.is_empty() { Ok(()) } else { check_disk_space(shared) }
+}
+
+/// Submits a request to Raft immediately, to preserve the order. The response follows the flush.
+fn accept(
+    group: &Arc<BrokerGroup>,
+    request: proto::AppendRequest,
+    bytes: usize,
+) -> Result<Pin<Box<dyn Future<Output = Answer> + Send>>, Status> {
+    let request = codec::append_from_wire(request)?;
+    let raft = group.raft.clone();
+    let mut answer = Box::pin(async move {
+        match raft.append_entries(request).await {
+            Ok(response) => Ok((response, bytes)),
+            Err(error) => Err(Status::unavailable(error.to_string())),
+        }
+    });
+    // The first poll puts the request into the core's queue.
+    match answer.as_mut().now_or_never() {
+        Some(done) => Ok(Box::pin(std::future::ready(done))),
+        None => Ok(answer),
+    }
+}
+
+/// Waits until the Raft core has processed all earlier messages. Returns whether it follows the leader of `vote`.
+async fn processed_under(group: &BrokerGroup, vote: RaftVote) -> bool {
+    let (sender, receiver) = oneshot::channel();
+    // The core flushes a vote before it handles the next message.
+    let look = move |state: &openraft::RaftState<TypeConfig>| {
+        // The receiver is dropped if Raft's own response came first.
+        let _ = sender.send(*state.vote_ref() == vote);
+    };
+    group.raft.external_request(look).await.is_ok() && receiver.await.unwrap_or(false)
+}
+
+#[tonic::async_trait]
+impl proto::cluster_server::Cluster for ClusterService {
+    type AppendStream = Pin<Box<dyn Stream<Item = Result<proto::AppendReply, Status>> + Send>>;
+
+    async fn append(
+        &self,
+        request: Request<Streaming<proto::AppendRequest>>,
+    ) -> Result<Response<Self::AppendStream>, Status> {
+        self.verify(&request)?;
+        // Reject the whole stream, because a leader retries individually rejected requests without backoff.
+        check_disk_space(&self.0)?;
+        let shared = self.0.clone();
+        let mut inbound = request.into_inner();
+        let (replies, stream) = mpsc::channel(64);
+        tokio::spawn(async move {
+            let Ok(Some(first)) = inbound.message().await else { return };
+            match shared.group(BrokerGroupId(first.group)) {
+                Some(group) => follow(shared.clone(), group, Some(first), inbound, replies).await,
+                None => {
+                    // The caller may have disconnected.
+                    let _ = replies.send(Err(Status::not_found(format!("no broker group {}", first.group)))).await;
+                }
+            }
+        });
+        Ok(Response::new(Box::pin(ReceiverStream::new(stream))))
+    }
+
+    /// Responds as soon as the core has processed the heartbeat, so that a slow disk does not look like a dead node.
+    /// Rejections come from Raft.
+    async fn heartbeat(&self, request: Request<proto::AppendRequest>) -> Result<Response<proto::AppendAnswer>, Status> {
+        self.verify(&request)?;
+        let request = request.into_inner();
+        let group = self.group(request.group)?;
+        let request = codec::append_from_wire(request)?;
+        let vote = request.vote;
+        let real = group.raft.append_entries(request);
+        tokio::pin!(real);
+        let early = async {
+            if !processed_under(&group, vote).await {
+                std::future::pending::<()>().await;
+            }
+        };
+        let response = tokio::select! {
+            biased;
+            response = &mut real => response.map_err(|error| Status::unavailable(error.to_string()))?,
+            () = early => AppendEntriesResponse::Success,
+        };
+        Ok(Response::new(encode_response(&self.0, &response)))
+    }
+
+    async fn vote(&self, request: Request<proto::VoteRequest>) -> Result<Response<proto::VoteReply>, Status> {
+        self.verify(&request)?;
+        let group = self.group(request.get_ref().group)?;
+        let request = codec::vote_request_from_wire(request.get_ref())?;
+        self.may_vote(&group, &request)?;
+        let response = group.raft.vote(request).await.map_err(|error| Status::unavailable(error.to_string()))?;
+        Ok(Response::new(codec::vote_reply_to_wire(&response)))
+    }
+
+    async fn pre_vote(&self, request: Request<proto::VoteRequest>) -> Result<Response<proto::VoteReply>, Status> {
+        self.verify(&request)?;
+        let group = self.group(request.get_ref().group)?;
+        let request = codec::vote_request_from_wire(request.get_ref())?;
+        self.may_vote(&group, &request)?;
+        let response = group.raft.pre_vote(request).await.map_err(|error| Status::unavailable(error.to_string()))?;
+        Ok(Response::new(codec::vote_reply_to_wire(&response)))
+    }
+
+    async fn transfer_leader(
+        &self,
+        request: Request<proto::TransferRequest>,
+    ) -> Result<Response<proto::TransferReply>, Status> {
+        self.verify(&request)?;
+        let group = self.group(request.get_ref().group)?;
+        if group.guard.is_guarded(group.id()) {
+            let refused = "this node is guarded after a power loss and cannot stand for election".to_owned();
+            return Ok(Response::new(proto::TransferReply { refused }));
+        }
+        let request = codec::transfer_from_wire(request.get_ref())?;
+        let outcome =
+            group.raft.handle_transfer_leader(request).await.map_err(|error| Status::unavailable(error.to_string()))?;
+        let refused = outcome.err().map(|error| error.to_string()).unwrap_or_default();
+        Ok(Response::new(proto::TransferReply { refused }))
+    }
+
+    async fn install_snapshot(
+        &self,
+        request: Request<Streaming<proto::SnapshotChunk>>,
+    ) -> Result<Response<proto::SnapshotReply>, Status> {
+        self.verify(&request)?;
+        let mut stream = request.into_inner();
+        let header = snapshot::receive_header(&mut stream).await?;
+        let group = self.group(header.group)?;
+        snapshot::check_first_index(&header, applied_next(&group))?;
+        let scratch = self.0.group_dir(group.id()).join("snapshot");
+        let shared = self.0.clone();
+        // Checked for every chunk, because the disk may fill up during a large transfer.
+        let stream = stream.map(move |chunk| check_disk_space(&shared).and(chunk));
+        let arrived = snapshot::receive(header, stream, &scratch, group.log()).await?;
+        let snapshot = Snapshot { meta: arrived.meta, snapshot: SnapshotHandle::Received(Scratch(arrived.dir)) };
+        let installed = group.raft.install_full_snapshot(arrived.vote, snapshot).await;
+        let response = installed.map_err(|error| Status::unavailable(error.to_string()))?;
+        Ok(Response::new(proto::SnapshotReply { vote: Some(codec::vote_to_wire(&response.vote)) }))
+    }
+
+    type FetchStateStream = Pin<Box<dyn Stream<Item = Result<proto::SnapshotChunk, Status>> + Send>>;
+
+    async fn fetch_state(
+        &self,
+        request: Request<proto::FetchStateRequest>,
+    ) -> Result<Response<Self::FetchStateStream>, Status> {
+        self.verify(&request)?;
+        let proto::FetchStateRequest { group, entries_from, committed } = request.into_inner();
+        let group = self.group(group)?;
+        let vote = current_vote(&group);
+        let committed = committed.map(|id| Mark { term: id.term, index: id.index });
+        let wanted = (entries_from, committed);
+        let chunks = snapshot::serve(group.cell.clone(), group.scrub.clone(), group.id().0, vote, wanted)
+            .await
+            .map_err(|error| Status::unavailable(error.to_string()))?;
+        Ok(Response::new(Box::pin(ReceiverStream::new(chunks))))
+    }
+
+    async fn replica_status(
+        &self,
+        request: Request<proto::ReplicaStatusRequest>,
+    ) -> Result<Response<proto::ReplicaStatusReply>, Status> {
+        self.verify(&request)?;
+        let proto::ReplicaStatusRequest { group, with_flush } = request.into_inner();
+        let group = self.group(group)?;
+        let flushes_slowly = with_flush && !group.flushes_in_time().await;
+        Ok(Response::new(proto::ReplicaStatusReply { flushes_slowly, ..self.0.replica_status(&group) }))
+    }
+
+    async fn read_entry(
+        &self,
+        request: Request<proto::ReadEntryRequest>,
+    ) -> Result<Response<proto::ReadEntryReply>, Status> {
+        self.verify(&request)?;
+        let proto::ReadEntryRequest { group, index } = request.into_inner();
+        let group = self.group(group)?;
+        let read = (index < applied_next(&group)).then(|| group.log().read_any(LogIndex(index)));
+        let deleted = matches!(read, Some(Ok(None)))
+            && group.entries().first_needed().await.is_ok_and(|first_needed| index < first_needed.0);
+        let entry = read.and_then(Result::ok).flatten();
+        Ok(Response::new(proto::ReadEntryReply { entry: entry.map(codec::log_entry_to_wire), deleted }))
+    }
+
+    type FetchEntriesStream = Pin<Box<dyn Stream<Item = Result<proto::Entry, Status>> + Send>>;
+
+    async fn fetch_entries(
+        &self,
+        request: Request<proto::FetchEntriesRequest>,
+    ) -> Result<Response<Self::FetchEntriesStream>, Status> {
+        self.verify(&request)?;
+        let proto::FetchEntriesRequest { group, from, end } = request.into_inner();
+        let group = self.group(group)?;
+        Ok(Response::new(Box::pin(group.entries().stream(from..end.min(applied_next(&group))))))
+    }
+
+    async fn propose(&self, request: Request<proto::ProposeRequest>) -> Result<Response<proto::ProposeReply>, Status> {
+        self.verify(&request)?;
+        let request = request.into_inner();
+        let group = self.group(request.group)?;
+        let flush = codec::flush_from_wire(request.flush);
+        match group.propose_command(request.command, flush).await {
+            Ok((index, response)) => {
+                let json = serde_json::to_vec(&response).map_err(|error| Status::internal(error.to_string()))?;
+                let kind = Some(proto::propose_reply::Kind::Response(json.into()));
+                Ok(Response::new(proto::ProposeReply { kind, index: index.0 }))
+            }
+            Err(error @ ProposeError::NotLeader { .. }) => Ok(Response::new(proto::ProposeReply {
+                kind: Some(proto::propose_reply::Kind::NotLeader(error.to_string())),
+                index: 0,
+            })),
+            Err(ProposeError::Unknown(reason)) => Err(Status::unknown(reason)),
+        }
+    }
+
+    async fn ask(&self, request: Request<proto::AskRequest>) -> Result<Response<proto::AskReply>, Status> {
+        self.verify(&request)?;
+        let asked = self.0.questions.pass(request.into_inner()).await;
+        Ok(Response::new(proto::AskReply { asked }))
+    }
+
+    async fn probe(&self, request: Request<proto::ProbeRequest>) -> Result<Response<proto::ProbeReply>, Status> {
+        if let Some(announced) = request.into_inner().announced {
+            self.0.announced(announced);
+        }
+        Ok(Response::new(self.0.probe_reply()))
+    }
+
+    async fn adopt(&self, request: Request<proto::AdoptRequest>) -> Result<Response<proto::AdoptReply>, Status> {
+        let request = request.into_inner();
+        let known = self.0.identity.get();
+        let refused = if request.cluster_name == known.cluster_name {
+            self.0.identity.adopt(&request.cluster_id).err().unwrap_or_default()
+        } else {
+            format!("this node belongs to cluster {:?}, not to {:?}", known.cluster_name, request.cluster_name)
+        };
+        Ok(Response::new(proto::AdoptReply { refused }))
+    }
+
+    async fn admin(&self, request: Request<proto::AdminRequest>) -> Result<Response<proto::AdminReply>, Status> {
+        let json = crate::admin::handle(&self.0, &request.into_inner().json).await;
+        Ok(Response::new(proto::AdminReply { json }))
+    }
+}
+
+fn applied_next(group: &BrokerGroup) -> u64 {
+    group.applied().borrow().map_or(0, |mark| mark.index + 1)
+}
+
+/// The replica's current vote.
+pub(crate) fn current_vote(group: &BrokerGroup) -> RaftVote {
+    group.raft.server_metrics().borrow_watched().vote
+}

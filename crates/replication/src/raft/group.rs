@@ -1,0 +1,596 @@
+//! One replica of a broker group: its log, Raft core, state and replication progress.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use duolog_commit_log::{CommitLog, Disk, LogOptions, Recovered};
+use duolog_state::EntryKind;
+use duolog_types::{BrokerGroupId, FlushWish, LogIndex, NodeId, Term};
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
+use openraft::impls::ProgressResponder;
+use openraft::raft::ClientWriteResult;
+use openraft::{Config, Raft, SnapshotPolicy};
+use parking_lot::Mutex;
+use tokio::sync::{oneshot, watch};
+
+use crate::RaftTimes;
+use crate::model::identity::Identity;
+use crate::model::lagging_replicas::Laggards;
+use crate::model::lease::{Lease, Support};
+use crate::model::power_loss_guard::Guard;
+use crate::model::received_marks::ReceivedMarks;
+use crate::model::type_config::{CommandResponse, CommittedLeaderId, Member, Proposal, TypeConfig};
+use crate::model::watermarks::{Mark, Watermarks};
+use crate::raft::network::{GroupNetwork, PeerFactory};
+use crate::raft::progress::Follow;
+use crate::raft::scrubber::{Peers, Scrub, ScrubCounts, ScrubOptions, Scrubber};
+use crate::raft::{heartbeat, log_recovery, state_recovery};
+use crate::storage::entries::Entries;
+use crate::storage::log_store::{EntryTap, LogProgress, LogStore, ProgressObserver};
+use crate::storage::snapshot;
+use crate::storage::state_dir::{StateCell, StateFactory};
+use crate::storage::state_machine::StateMachine;
+use crate::testing::{Early, Hooks};
+use crate::util::blocking::blocking;
+
+pub(crate) type GroupRaft = Raft<TypeConfig, StateMachine>;
+
+/// This node's view of a broker group's leadership.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Leadership {
+    /// The term of the newest vote that this node knows.
+    pub term: Term,
+    /// The leader of that term, once it is elected.
+    pub leader: Option<NodeId>,
+    /// Whether this node is that leader.
+    pub is_self: bool,
+}
+
+/// A failed proposal.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ProposeError {
+    /// Rejected before it was appended. Retry at the leader.
+    #[error("not the leader; leader: {leader:?}")]
+    NotLeader {
+        /// The leader, if known.
+        leader: Option<NodeId>,
+    },
+    /// The proposal may or may not be committed.
+    #[error("outcome unknown: {0}")]
+    Unknown(String),
+}
+
+/// A member of a broker group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MemberView {
+    /// Its node id.
+    pub node_id: NodeId,
+    /// Its addresses and incarnation.
+    pub member: Member,
+    /// Whether it votes.
+    pub voter: bool,
+}
+
+/// Options for opening a replica.
+pub(crate) struct GroupOptions {
+    pub(crate) id: BrokerGroupId,
+    pub(crate) node_id: NodeId,
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) log: LogOptions,
+    pub(crate) times: RaftTimes,
+    pub(crate) cluster_name: String,
+    pub(crate) tap: Arc<dyn EntryTap>,
+    pub(crate) factory: Arc<dyn StateFactory>,
+    pub(crate) identity: Arc<Identity>,
+    pub(crate) guard: Arc<Guard>,
+    pub(crate) hooks: Hooks,
+    /// Nodes that the scrubber queries until the membership is known.
+    pub(crate) nodes: Vec<(NodeId, Member)>,
+    pub(crate) scrub: ScrubOptions,
+}
+
+/// A replica of a broker group on this node.
+pub struct BrokerGroup {
+    id: BrokerGroupId,
+    node_id: NodeId,
+    pub(crate) raft: GroupRaft,
+    log: CommitLog,
+    pub(crate) progress: LogProgress,
+    pub(crate) cell: Arc<StateCell>,
+    pub(crate) guard: Arc<Guard>,
+    pub(crate) lease: Arc<Lease>,
+    pub(crate) lease_length: Duration,
+    pub(crate) watermarks: watch::Receiver<Watermarks>,
+    marks: Arc<ReceivedMarks>,
+    pub(crate) leadership: watch::Receiver<Leadership>,
+    recovered: Recovered,
+    caught_up: watch::Receiver<bool>,
+    laggards: Mutex<Laggards>,
+    /// See [`GroupNetwork::purging`].
+    purging: watch::Sender<u64>,
+    /// Blocks segment deletion while the log is copied from its start.
+    pub(crate) copying: Arc<Mutex<()>>,
+    pub(crate) scrub: Arc<Scrub>,
+    pub(crate) handing_over: watch::Sender<bool>,
+    /// Serializes leadership transfers.
+    pub(crate) transfer: tokio::sync::Mutex<()>,
+    early: Early,
+}
+
+/// Builds the openraft configuration. `docs/adr/0002-openraft.md` explains the settings.
+pub(crate) fn raft_config(cluster_name: &str, times: RaftTimes, hooks: &Hooks) -> Result<Config, String> {
+    let mut config = Config {
+        cluster_name: cluster_name.to_owned(),
+        // See `heartbeat`.
+        heartbeat_interval: heartbeat::patience_ms(times),
+        enable_heartbeat: false,
+        election_timeout_min: times.election_timeout_min_ms,
+        election_timeout_max: times.election_timeout_max_ms,
+        // A leader restored in the same term may lack entries that a quorum committed in that term.
+        enable_leader_restore: Some(false),
+        enable_pre_vote: Some(true),
+        // Retention deletes segments and triggers the snapshots.
+        snapshot_policy: SnapshotPolicy::Never,
+        // A snapshot must not trigger a purge. Only `purge_log` purges, and never past the slowest voter.
+        max_in_snapshot_log_to_keep: u64::MAX,
+        replication_lag_threshold: u64::MAX / 2,
+        max_payload_entries: 1_024,
+        install_snapshot_timeout: 600_000,
+        backoff: "20ms 50ms 100ms ...500ms".to_owned(),
+        ..Config::default()
+    };
+    if let Some(configure) = hooks.configure {
+        configure(&mut config);
+    }
+    if !hooks.skip_config_check {
+        check_raft_config(&config)?;
+    }
+    config.validate().map_err(|error| error.to_string())
+}
+
+/// Rejects settings that can lose acknowledged writes.
+pub(crate) fn check_raft_config(config: &Config) -> Result<(), String> {
+    if config.enable_leader_restore != Some(false) {
+        return Err(
+            "enable_leader_restore must be off: with it a restarted leader can overwrite committed entries".to_owned()
+        );
+    }
+    if config.enable_pre_vote != Some(true) {
+        return Err("enable_pre_vote must be on: without it a rejoining node disrupts a healthy leader".to_owned());
+    }
+    if config.snapshot_policy != SnapshotPolicy::Never {
+        return Err("snapshot_policy must be Never: retention decides when the log is purged".to_owned());
+    }
+    if config.max_in_snapshot_log_to_keep != u64::MAX {
+        return Err(
+            "max_in_snapshot_log_to_keep must be unlimited: retention decides how much of the log is purged".to_owned()
+        );
+    }
+    Ok(())
+}
+
+impl BrokerGroup {
+    /// Recovers the log and the state, and builds the Raft core without running it.
+    pub(crate) async fn open(dir: &Path, options: GroupOptions) -> io::Result<Arc<Self>> {
+        let scratch = dir.join("snapshot");
+        snapshot::clean_scratch(&scratch)?;
+        let (observer, progress) = ProgressObserver::new();
+        let (log, recovered) = log_recovery::open_log(dir, &options, observer.clone()).await?;
+        if let Some(torn) = &recovered.torn {
+            tracing::warn!(broker_group = %options.id, ?torn, "truncated an incomplete write at the end of the log");
+        }
+        let cell = state_recovery::open_state(dir, &log, &options).await?;
+        observer.recovered(log.last().map(|(term, index)| Mark { term: term.0, index: index.0 }));
+        let marks = Arc::new(ReceivedMarks::new());
+        let lease = Arc::new(Lease::new(options.node_id.0));
+        let scrub = Arc::new(Scrub::new(options.scrub));
+        let purging = watch::Sender::new(0);
+        let network = Arc::new(GroupNetwork {
+            group: options.id.0,
+            identity: options.identity.clone(),
+            marks: marks.clone(),
+            lease: lease.clone(),
+            snapshots: cell.clone(),
+            scrub: scrub.clone(),
+            hooks: options.hooks.clone(),
+            purging: purging.clone(),
+        });
+        let peers = Arc::new(Peers { configured: options.nodes, raft: OnceLock::new() });
+        let scrubber = Scrubber {
+            group: options.id,
+            node_id: options.node_id,
+            log: log.clone(),
+            identity: options.identity,
+            hooks: options.hooks.clone(),
+            peers: peers.clone(),
+            scrub: scrub.clone(),
+        };
+        tokio::spawn(scrubber.run());
+        let config = raft_config(&options.cluster_name, options.times, &options.hooks).map_err(io::Error::other)?;
+        let raft = Raft::build(
+            options.node_id.0,
+            Arc::new(config),
+            PeerFactory(network),
+            LogStore::new(log.clone(), options.tap, options.guard.clone(), scrub.clone()),
+            StateMachine::new(cell.clone(), progress.clone(), options.hooks.early),
+        )
+        .await
+        .map_err(io::Error::other)?;
+        // This is the only writer.
+        let _ = peers.raft.set(raft.clone());
+        let (watermarks_tx, watermarks) = watch::channel(Watermarks::default());
+        let (leadership_tx, leadership) = watch::channel(Leadership::default());
+        let follow = Follow {
+            node_id: options.node_id,
+            raft: raft.clone(),
+            progress: progress.clone(),
+            marks: marks.clone(),
+            lease: lease.clone(),
+            watermarks: watermarks_tx,
+            leadership: leadership_tx,
+            early: options.hooks.early,
+        };
+        tokio::spawn(follow.run());
+        let interval = Duration::from_millis(options.times.heartbeat_interval_ms);
+        tokio::spawn(heartbeat::beat(raft.clone(), leadership.clone(), interval));
+        let (caught_up_tx, caught_up) = watch::channel(false);
+        tokio::spawn(watch_recovery(raft.clone(), caught_up_tx));
+        Ok(Arc::new(Self {
+            id: options.id,
+            node_id: options.node_id,
+            raft,
+            log,
+            progress,
+            cell,
+            guard: options.guard,
+            lease,
+            lease_length: Duration::from_millis(options.times.election_timeout_min_ms),
+            watermarks,
+            marks,
+            leadership,
+            recovered,
+            caught_up,
+            laggards: Mutex::new(options.hooks.behind_bytes_max.map_or_else(Laggards::default, Laggards::new)),
+            purging,
+            copying: Arc::default(),
+            scrub,
+            handing_over: watch::channel(false).0,
+            transfer: tokio::sync::Mutex::default(),
+            early: options.hooks.early,
+        }))
+    }
+
+    /// The bugs injected by a test.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn early(&self) -> Early {
+        self.early
+    }
+
+    /// The group's id.
+    #[must_use]
+    pub fn id(&self) -> BrokerGroupId {
+        self.id
+    }
+
+    /// The commit log, for readers that serve consumers and for retention.
+    #[must_use]
+    pub fn log(&self) -> &CommitLog {
+        &self.log
+    }
+
+    /// Reports a corrupt log entry. The scrubber repairs it from another replica in the background.
+    pub fn suspect(&self, index: LogIndex) {
+        self.scrub.suspect(index);
+    }
+
+    /// The scrubber's counters.
+    #[must_use]
+    pub fn scrub_counts(&self) -> &ScrubCounts {
+        &self.scrub.counts
+    }
+
+    /// The scrubber's options, with this group's share of the read rate.
+    #[must_use]
+    pub fn scrub_options(&self) -> ScrubOptions {
+        self.scrub.options
+    }
+
+    /// The result of log recovery at startup.
+    #[must_use]
+    pub fn recovered(&self) -> &Recovered {
+        &self.recovered
+    }
+
+    /// Watches the four watermarks; zero while this node does not lead.
+    #[must_use]
+    pub fn watermarks(&self) -> watch::Receiver<Watermarks> {
+        self.watermarks.clone()
+    }
+
+    /// Watches leadership changes.
+    #[must_use]
+    pub fn leadership(&self) -> watch::Receiver<Leadership> {
+        self.leadership.clone()
+    }
+
+    /// Watches the last applied entry.
+    #[must_use]
+    pub fn applied(&self) -> watch::Receiver<Option<Mark>> {
+        self.cell.applied()
+    }
+
+    /// Number of snapshots installed since startup.
+    #[must_use]
+    pub fn installed_snapshots(&self) -> u64 {
+        self.cell.installed_snapshots()
+    }
+
+    /// Whether every entry that was in the log at startup is either applied or truncated. From then on, the state is at
+    /// least as new as before the restart.
+    #[must_use]
+    pub fn has_caught_up(&self) -> bool {
+        *self.caught_up.borrow()
+    }
+
+    /// Waits for [`BrokerGroup::has_caught_up`]; `false` if the Raft core stops first.
+    pub(crate) async fn wait_caught_up(&self) -> bool {
+        self.caught_up.clone().wait_for(|caught_up| *caught_up).await.is_ok()
+    }
+
+    /// A reader of the committed entries.
+    pub(crate) fn entries(&self) -> Entries {
+        Entries::new(self.cell.clone(), self.scrub.clone())
+    }
+
+    /// Waits until the Raft core stops. Returns the cause, or `None` after a requested shutdown.
+    pub(crate) async fn core_failure(&self) -> Option<String> {
+        // Server metrics rarely change and close with the core. The full metrics have the cause, but change with every
+        // entry.
+        let mut seldom = self.raft.server_metrics();
+        while seldom.changed().await.is_ok() {}
+        match &self.raft.metrics().borrow_watched().running_state {
+            Err(openraft::errors::Fatal::Stopped) => None,
+            Err(other) => Some(other.to_string()),
+            // A failed core reports its error, unless it panicked.
+            Ok(()) => Some("it panicked".to_owned()),
+        }
+    }
+
+    /// Members of the effective membership.
+    #[must_use]
+    pub fn members(&self) -> Vec<MemberView> {
+        members_of(&self.raft)
+    }
+
+    /// The voter sets. A joint configuration has two, the new one last, and needs a quorum of each.
+    #[must_use]
+    pub fn voter_sets(&self) -> Vec<BTreeSet<NodeId>> {
+        let metrics = self.raft.server_metrics();
+        let sets = metrics.borrow_watched().membership_config.membership().get_joint_config().clone();
+        sets.into_iter().map(|set| set.into_iter().map(NodeId).collect()).collect()
+    }
+
+    /// Number of voters, old and new ones in a joint configuration.
+    #[must_use]
+    pub fn voter_count(&self) -> usize {
+        self.raft.server_metrics().borrow_watched().membership_config.membership().voter_ids().count()
+    }
+
+    /// Waits until `count` voters, this leader among them, have written the entry at `index` of its `term` to their logs.
+    /// Returns `false` when the term ends first.
+    pub async fn received_by(&self, count: usize, term: Term, index: LogIndex) -> bool {
+        let (mut marks, mut leadership) = (self.marks.subscribe(), self.leadership());
+        loop {
+            let current = *leadership.borrow_and_update();
+            if !current.is_self || current.term != term {
+                return false;
+            }
+            let voters = self.voter_sets().pop().unwrap_or_default();
+            let received = self
+                .marks
+                .get()
+                .into_iter()
+                .filter(|(id, mark)| voters.contains(&NodeId(*id)) && mark.term == term.0 && mark.index >= index.0);
+            if 1 + received.count() >= count.min(voters.len()) {
+                return true;
+            }
+            tokio::select! {
+                _ = marks.changed() => {}
+                changed = leadership.changed() => if changed.is_err() { return false },
+            }
+        }
+    }
+
+    /// Voters in the order in which the group prefers them as leader.
+    #[must_use]
+    pub fn voters_by_preference(&self) -> Vec<NodeId> {
+        crate::cluster::leader_balancer::by_preference(self.id, &self.members())
+    }
+
+    /// Whether this node leads `term` and a quorum has confirmed it within the minimum election timeout. If so, no
+    /// other leader can have been elected.
+    #[must_use]
+    pub fn lease_is_valid(&self, term: Term) -> bool {
+        self.has_support(term, Support::Follows)
+    }
+
+    /// Like [`BrokerGroup::lease_is_valid`], but the quorum must also have free disk space. Required to acknowledge an
+    /// entry before a quorum has it.
+    #[must_use]
+    pub fn can_replicate(&self, term: Term) -> bool {
+        self.has_support(term, Support::TakesEntries)
+    }
+
+    fn has_support(&self, term: Term, support: Support) -> bool {
+        let leadership = *self.leadership.borrow();
+        leadership.is_self
+            && leadership.term == term
+            && (self.lease.is_valid(term.0, tokio::time::Instant::now(), self.lease_length, support)
+                || self.early.leases)
+    }
+
+    /// Proposes an entry as leader of `term`. It is rejected if the term has ended. The receiver yields the response
+    /// once the entry is applied, or an error.
+    ///
+    /// # Errors
+    /// The Raft core has stopped.
+    pub async fn propose_as(
+        &self,
+        term: Term,
+        proposal: Proposal,
+    ) -> Result<oneshot::Receiver<ClientWriteResult<TypeConfig>>, ProposeError> {
+        let (responder, receiver) = ProgressResponder::complete_only();
+        self.raft
+            .write(proposal)
+            .with_leader(CommittedLeaderId::new(term.0))
+            .responder(responder)
+            .await
+            .map_err(|fatal| ProposeError::Unknown(fatal.to_string()))?;
+        Ok(receiver)
+    }
+
+    /// Proposes a command on this node, which must lead; waits until it is applied here.
+    ///
+    /// # Errors
+    /// See [`ProposeError`].
+    pub async fn propose_command(
+        &self,
+        command: Bytes,
+        flush: FlushWish,
+    ) -> Result<(LogIndex, CommandResponse), ProposeError> {
+        let leadership = *self.leadership.borrow();
+        if !leadership.is_self {
+            return Err(ProposeError::NotLeader { leader: leadership.leader });
+        }
+        let proposal = Proposal { kind: EntryKind::Command, flush, body: command };
+        let receiver = self.propose_as(leadership.term, proposal).await?;
+        match receiver.await {
+            Ok(result) => outcome(result),
+            Err(_) => Err(ProposeError::Unknown("the Raft core has stopped".to_owned())),
+        }
+    }
+
+    /// Makes the applied state durable and advances Raft's purge mark towards `wanted`. The mark never passes the
+    /// durable state nor, on the leader, the slowest voter that is not lagging (see `laggards`). openraft takes the
+    /// snapshot in the background, so the mark may not move until the next call.
+    ///
+    /// # Errors
+    /// The state cannot be written, or the Raft core has stopped.
+    pub async fn release_log_below(&self, wanted: LogIndex) -> io::Result<()> {
+        self.raft.trigger().snapshot().await.map_err(io::Error::other)?;
+        let cell = self.cell.clone();
+        let durable = blocking(move || cell.make_durable()).await?.map_or(0, |mark| mark.index);
+        let slowest = self.slowest_voter_index().unwrap_or(u64::MAX);
+        let upto = wanted.0.min(durable).min(slowest);
+        if let Some(upto) = upto.checked_sub(1) {
+            self.raft.trigger().purge_log(upto).await.map_err(io::Error::other)?;
+            self.purging.send_replace(upto);
+        }
+        Ok(())
+    }
+
+    /// Deletes the log files entirely below `wanted` that Raft no longer needs, and returns the bytes freed. Deletes
+    /// nothing during a backup, which may need them.
+    ///
+    /// # Errors
+    /// [`BrokerGroup::release_log_below`] failed, or a file cannot be deleted.
+    pub async fn delete_log_below(&self, wanted: LogIndex) -> io::Result<u64> {
+        self.release_log_below(wanted).await?;
+        let (log, copying) = (self.log.clone(), self.copying.clone());
+        blocking(move || match copying.try_lock() {
+            Some(_deleting) => log.delete_segments_below(wanted).map_err(io::Error::other),
+            None => Ok(0),
+        })
+        .await
+    }
+
+    /// On the leader, the lowest match index of the voters that hold back the purge mark.
+    fn slowest_voter_index(&self) -> Option<u64> {
+        let voters: Vec<u64> = {
+            let metrics = self.raft.data_metrics();
+            let metrics = metrics.borrow_watched();
+            let replication = metrics.replication.as_ref()?;
+            replication.values().map(|log_id| log_id.as_ref().map_or(0, |id| id.index)).collect()
+        };
+        let last_index = self.log.last().map_or(0, |(_, index)| index.0);
+        let segments = self.log.segments();
+        let behind_bytes = |index: u64| {
+            let above = segments.iter().filter(|segment| segment.last_inclusive.is_none_or(|last| last.0 > index));
+            above.map(|segment| segment.size_bytes).sum()
+        };
+        self.laggards.lock().slowest(voters, last_index, Instant::now(), behind_bytes)
+    }
+
+    /// Stops the Raft core and closes the log; everything is flushed when this returns.
+    pub(crate) async fn close(&self) -> io::Result<()> {
+        self.raft.shutdown().await.map_err(io::Error::other)?;
+        let (cell, log) = (self.cell.clone(), self.log.clone());
+        let close = move || {
+            cell.make_durable()?;
+            log.close().map_err(io::Error::other)
+        };
+        blocking(close).await
+    }
+
+    /// This node's id.
+    #[must_use]
+    pub fn node_id(&self) -> NodeId {
+        self.node_id
+    }
+}
+
+/// After a restart the state lags the log. It has caught up once it has applied a commit that covers the log.
+async fn watch_recovery(raft: GroupRaft, caught_up: watch::Sender<bool>) {
+    // Wait only once: the target is the end of the log when the call starts.
+    tokio::select! {
+        recovered = raft.wait_for_recovery(None) => if recovered.is_ok() {
+            caught_up.send_replace(true);
+        },
+        () = caught_up.closed() => {}
+    }
+}
+
+/// Members of the effective membership.
+pub(crate) fn members_of(raft: &GroupRaft) -> Vec<MemberView> {
+    let metrics = raft.server_metrics();
+    let metrics = metrics.borrow_watched();
+    let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
+    let members = metrics.membership_config.nodes();
+    members
+        .map(|(id, member)| MemberView { node_id: NodeId(*id), member: member.clone(), voter: voters.contains(id) })
+        .collect()
+}
+
+/// Converts openraft's write result.
+///
+/// # Errors
+/// See [`ProposeError`].
+pub fn outcome(result: ClientWriteResult<TypeConfig>) -> Result<(LogIndex, CommandResponse), ProposeError> {
+    match result {
+        Ok(response) => Ok((LogIndex(response.log_id.index), response.data)),
+        Err(ClientWriteError::ForwardToLeader(forward)) => Err(ProposeError::NotLeader {
+            leader: match forward.reason {
+                // This node is the leader, but its lease has expired.
+                ForwardReason::LeaseExpired => None,
+                ForwardReason::NotLeader | ForwardReason::LeadershipTransfer => forward.leader_id.map(NodeId),
+            },
+        }),
+        Err(error) => Err(ProposeError::Unknown(error.to_string())),
+    }
+}
+
+/// Like [`outcome`], for openraft methods that await the result themselves.
+pub(crate) fn raft_error(error: &RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> ProposeError {
+    match error {
+        RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => {
+            ProposeError::NotLeader { leader: forward.leader_id.map(NodeId) }
+        }
+        other => ProposeError::Unknown(other.to_string()),
+    }
+}

@@ -1,0 +1,205 @@
+//! Recovery from missing log files: the entries are copied from another replica.
+//!
+//! A chain gap is handled before Raft starts. Another replica confirms a committed log id past the gap, and that id becomes the purge mark.
+//! Raft then needs nothing before it; a state that is behind it is copied (`raft/state_recovery.rs`). What remains is a hole below the purge mark.
+//! Holes are filled in the background, because only consumers and snapshots read there.
+//!
+//! The vote always survives, and so does every acknowledged entry that may be committed above the new purge mark.
+
+use std::io;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use duolog_commit_log::{ChainGap, CommitLog, Hole, LogError, LogObserver, Recovered, Resume, has_segments};
+use duolog_types::{LogIndex, NodeId, Term};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::cluster::Shared;
+use crate::model::type_config::Member;
+use crate::raft::group::{BrokerGroup, GroupOptions};
+use crate::raft::repair_source::{Peer, Sources};
+use crate::storage::log_store::decode_vote;
+use crate::storage::snapshot::SnapshotSource;
+use crate::transport::codec::{self, proto};
+use crate::util::blocking::blocking;
+use crate::util::disk_space::DiskState;
+
+/// Pause between two attempts to fill the holes.
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// Time between two reports of a hole that no replica could fill.
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
+/// Longest wait for the next entry. The sender may be waiting for the repair of a corrupt one.
+const ENTRY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Opens the log of the replica in `dir`. With a chain gap it waits until another replica confirms where the log can resume.
+///
+/// # Errors
+/// Those of [`CommitLog::open`]. A chain gap is an error only if there is no other node, or this node was removed from the cluster.
+pub(crate) async fn open_log(
+    dir: &Path,
+    options: &GroupOptions,
+    observer: Arc<dyn LogObserver>,
+) -> io::Result<(CommitLog, Recovered)> {
+    let (disk, log_dir) = (&options.disk, dir.join("log"));
+    // The state is created after the log. A new, empty log would let this replica vote twice in a term.
+    if dir.join("state").exists() && !has_segments(&**disk, &log_dir).map_err(io::Error::other)? {
+        return Err(io::Error::other(LogError::NewestSegmentMissing { dir: log_dir }));
+    }
+    let opened = match CommitLog::open(disk.clone(), &log_dir, options.log.clone(), observer.clone()) {
+        Err(LogError::SegmentMissing(gap)) => {
+            let resume = wait_for_resume(gap, options).await?;
+            CommitLog::resume(disk.clone(), &log_dir, options.log.clone(), observer, resume)
+        }
+        opened => opened,
+    };
+    opened.map_err(io::Error::other)
+}
+
+async fn wait_for_resume(gap: Arc<ChainGap>, options: &GroupOptions) -> io::Result<Resume> {
+    let error = LogError::SegmentMissing(gap.clone());
+    let mut sources = Sources::new(options);
+    if sources.is_empty() {
+        return Err(io::Error::other(format!(
+            "{error}. There is no other node to copy it from: restore the file, or restore a backup (duolog restore)"
+        )));
+    }
+    tracing::warn!(broker_group = %options.id, %error, "a log segment is missing; copying its entries from another node");
+    loop {
+        let mut last_failure = String::new();
+        for (node, member) in sources.iter() {
+            match query_resume(&gap, options, (node, member)).await {
+                Ok(resume) => return Ok(resume),
+                Err(reason) => last_failure = format!("node {node}: {reason}"),
+            }
+        }
+        sources.next_round("the missing log entries", &last_failure).await?;
+    }
+}
+
+async fn query_resume(gap: &ChainGap, options: &GroupOptions, node: (NodeId, &Member)) -> Result<Resume, String> {
+    let message = |status: tonic::Status| status.message().to_owned();
+    let mut peer = Peer::new(&options.hooks, &options.identity, options.id, node)?;
+    let applied = peer.applied().await.map_err(message)?.ok_or("it has applied nothing yet")?;
+    if let Some(purged) = gap.purged.filter(|(_, purged)| purged.0 + 1 >= gap.first_index.0) {
+        return Ok(Resume::Keep(purged));
+    }
+    // An entry with the same index and term is the same entry (Raft §5.3). The peer may have deleted the first one already.
+    for (term, index) in gap.entries.into_iter().flat_map(|(first, last)| [first, last]) {
+        if peer.entry(index.0).await.map_err(message)?.entry.is_some_and(|entry| entry.term == term.0) {
+            return Ok(Resume::Keep((term, index)));
+        }
+    }
+    // The remaining entries may be discarded once the peer has applied every committed one among them: it is past their end, or it
+    // has applied an entry of a term that this replica has never seen.
+    let end = gap.entries.map_or(gap.first_index.0, |(_, (_, last))| last.0 + 1);
+    let own_term = gap.vote.as_deref().map(decode_vote).transpose()?.map(|vote| vote.leader_id.term);
+    if applied.index + 1 >= end || own_term.is_some_and(|term| applied.term > term) {
+        return Ok(Resume::Discard((Term(applied.term), LogIndex(applied.index))));
+    }
+    Err(format!("it has applied only up to log index {}", applied.index))
+}
+
+/// Copies the needed entries that the log lacks from other replicas, and ends when none is missing.
+pub(crate) async fn fill_holes(shared: Arc<Shared>, group: Arc<BrokerGroup>) {
+    // Until then, the state may not reflect the deletions by retention.
+    if !group.wait_caught_up().await {
+        return;
+    }
+    let broker_group = group.id();
+    let (mut is_first_attempt, mut next_report) = (true, Instant::now());
+    loop {
+        let holes = match needed_holes(&group).await {
+            Ok(holes) if holes.is_empty() => break,
+            Ok(holes) => holes,
+            Err(error) => return tracing::warn!(%broker_group, %error, "failed to check the log for missing files"),
+        };
+        let mut failures = Vec::new();
+        for hole in holes {
+            if is_first_attempt {
+                tracing::warn!(%broker_group, %hole, "a log file is missing; copying its entries from another node");
+            }
+            if let Err(reason) = fill(&shared, &group, &hole).await {
+                failures.push((hole, reason));
+            }
+        }
+        is_first_attempt = false;
+        if failures.is_empty() {
+            continue;
+        }
+        if Instant::now() >= next_report {
+            next_report = Instant::now() + REPORT_INTERVAL;
+            for (hole, reason) in failures {
+                tracing::error!(
+                    %broker_group, %hole, reason,
+                    "failed to restore missing log entries; their records are not served. If no other node has them, stop this node \
+                     and restore the files, or restore a backup (duolog restore)"
+                );
+            }
+        }
+        sleep(RETRY_INTERVAL).await;
+    }
+    let log = group.log().clone();
+    if let Err(error) = blocking(move || log.remove_leftovers().map_err(io::Error::other)).await {
+        tracing::warn!(%broker_group, %error, "failed to delete unused log files");
+    }
+}
+
+async fn needed_holes(group: &BrokerGroup) -> io::Result<Vec<Hole>> {
+    let (log, cell) = (group.log().clone(), group.cell.clone());
+    blocking(move || {
+        // Read in this order, so that entries that retention deletes in between are not reported as needed.
+        let holes = log.holes().map_err(io::Error::other)?;
+        let first_needed = cell.first_needed()?;
+        Ok(holes.into_iter().filter_map(|hole| hole.needed_from(first_needed)).collect())
+    })
+    .await
+}
+
+/// Fills the beginning of a hole, or all of it, from the first replica that has it.
+async fn fill(shared: &Shared, group: &BrokerGroup, hole: &Hole) -> Result<(), String> {
+    let mut last_failure = "there is no other node".to_owned();
+    for view in group.members().iter().filter(|view| view.node_id != group.node_id()) {
+        let peer = Peer::new(&shared.hooks, &shared.identity, group.id(), (view.node_id, &view.member));
+        match async { copy(shared, group, peer?, hole.range.clone()).await }.await {
+            Ok(count) => {
+                let (broker_group, from, log_index) = (group.id(), view.node_id, hole.range.start);
+                tracing::info!(%broker_group, %from, %log_index, count, "restored missing log entries");
+                return Ok(());
+            }
+            Err(reason) => last_failure = format!("node {}: {reason}", view.node_id),
+        }
+    }
+    Err(last_failure)
+}
+
+/// Writes the entries that the peer sends into archives, and returns their number. What arrived before a failure is kept.
+async fn copy(shared: &Shared, group: &BrokerGroup, mut peer: Peer<'_>, range: Range<LogIndex>) -> Result<u64, String> {
+    let mut archive = group.log().archive_writer(range.start);
+    let mut count = 0;
+    let receive = async {
+        let timed_out = |_| "request timed out".to_owned();
+        let message = |status: tonic::Status| status.message().to_owned();
+        let request =
+            peer.request(proto::FetchEntriesRequest { group: group.id().0, from: range.start.0, end: range.end.0 });
+        let response = timeout(ENTRY_TIMEOUT, peer.client.fetch_entries(request)).await.map_err(timed_out)?;
+        let mut entries = response.map_err(message)?.into_inner();
+        for _ in range.start.0..range.end.0 {
+            if shared.disk_space().state != DiskState::Writable {
+                return Err("the disk of this node is too full for its entries".to_owned());
+            }
+            let entry = timeout(ENTRY_TIMEOUT, entries.message()).await.map_err(timed_out)?.map_err(message)?;
+            let entry = codec::log_entry_from_wire(entry.ok_or("its response ended early")?).map_err(message)?;
+            archive.append(&entry).map_err(|error| error.to_string())?;
+            count += 1;
+        }
+        Ok(())
+    };
+    let received: Result<(), String> = receive.await;
+    if count == 0 {
+        return received.map(|()| 0);
+    }
+    blocking(move || archive.finish().map_err(io::Error::other)).await.map_err(|error| error.to_string())?;
+    Ok(count)
+}

@@ -1,0 +1,141 @@
+//! Client for copying corrupt or missing data from other replicas.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use duolog_types::{BrokerGroupId, NodeId};
+use futures_util::future::join_all;
+use tokio::time::Instant;
+use tonic::{Request, Status};
+
+use crate::cluster::{decommission, peer_client};
+use crate::model::identity::Identity;
+use crate::model::type_config::Member;
+use crate::model::watermarks::Mark;
+use crate::raft::group::GroupOptions;
+use crate::raft::network::Client;
+use crate::testing::Hooks;
+use crate::transport::codec::{member_from_wire, proto};
+
+/// Request timeout. It allows for large entries.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Pause after a round in which no node could help.
+const ROUND_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between warnings while waiting for a source.
+const WARN_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A node that has a replica of a broker group.
+pub(crate) struct Peer<'a> {
+    pub(crate) client: Client,
+    group: BrokerGroupId,
+    identity: &'a Arc<Identity>,
+    node: NodeId,
+    member: &'a Member,
+}
+
+impl<'a> Peer<'a> {
+    /// Creates a lazily connected client.
+    ///
+    /// # Errors
+    /// The address is invalid.
+    pub(crate) fn new(
+        hooks: &Hooks,
+        identity: &'a Arc<Identity>,
+        group: BrokerGroupId,
+        (node, member): (NodeId, &'a Member),
+    ) -> Result<Self, String> {
+        Ok(Self { client: hooks.connect(node, member)?, group, identity, node, member })
+    }
+
+    /// Builds a request with the identity metadata.
+    pub(crate) fn request<T>(&self, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        self.identity.sign(&mut request, self.node, &self.member.incarnation);
+        request
+    }
+
+    fn timed<T>(&self, message: T) -> Request<T> {
+        let mut request = self.request(message);
+        request.set_timeout(REQUEST_TIMEOUT);
+        request
+    }
+
+    /// The peer's last applied entry.
+    ///
+    /// # Errors
+    /// The peer is unreachable.
+    pub(crate) async fn applied(&mut self) -> Result<Option<Mark>, Status> {
+        let request = self.timed(proto::ReplicaStatusRequest { group: self.group.0, with_flush: false });
+        let applied = self.client.replica_status(request).await?.into_inner().applied;
+        Ok(applied.map(|id| Mark { term: id.term, index: id.index }))
+    }
+
+    /// Reads an applied entry from the peer. The reply says whether an absent entry was deleted.
+    ///
+    /// # Errors
+    /// The peer is unreachable.
+    pub(crate) async fn entry(&mut self, index: u64) -> Result<proto::ReadEntryReply, Status> {
+        let request = self.timed(proto::ReadEntryRequest { group: self.group.0, index });
+        Ok(self.client.read_entry(request).await?.into_inner())
+    }
+}
+
+/// The nodes that a replica can copy from before its Raft core runs.
+pub(crate) struct Sources<'a> {
+    options: &'a GroupOptions,
+    nodes: BTreeMap<NodeId, Member>,
+    warned_at: Instant,
+}
+
+impl<'a> Sources<'a> {
+    /// The last known members and the configured nodes, without this one.
+    pub(crate) fn new(options: &'a GroupOptions) -> Self {
+        let nodes = options.nodes.iter().filter(|(id, _)| *id != options.node_id).cloned().collect();
+        Self { options, nodes, warned_at: Instant::now() }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.nodes.is_empty()
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (NodeId, &Member)> {
+        self.nodes.iter().map(|(node, member)| (*node, member))
+    }
+
+    /// Discovers new members and backs off. Called when no node could provide `what`.
+    ///
+    /// # Errors
+    /// This node was removed from the cluster, so no node will serve it.
+    pub(crate) async fn next_round(&mut self, what: &str, last_failure: &str) -> io::Result<()> {
+        let probes = self.nodes.iter().map(|(node, member)| self.probe(*node, member));
+        let replies = join_all(probes).await;
+        for reply in replies.into_iter().flatten() {
+            let own = self.options.identity.get();
+            if let Some(reason) = decommission::removal(&own, &reply) {
+                return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
+            }
+            // A node that joined after the config was written may be the only one that can help.
+            let members = reply.members.iter().filter(|member| member.node_id != own.node_id.0);
+            for member in members.filter(|_| own.cluster_id.as_ref() == Some(&reply.cluster_id)) {
+                self.nodes.entry(NodeId(member.node_id)).or_insert_with(|| member_from_wire(member));
+            }
+        }
+        if self.warned_at.elapsed() >= WARN_INTERVAL {
+            self.warned_at = Instant::now();
+            tracing::warn!(
+                broker_group = %self.options.id, last_failure,
+                "waiting for a node that can provide {what}. If no such node remains, replace this node: duolog \
+                 cluster replace"
+            );
+        }
+        tokio::time::sleep(ROUND_INTERVAL).await;
+        Ok(())
+    }
+
+    async fn probe(&self, node: NodeId, member: &Member) -> Option<proto::ProbeReply> {
+        let client = self.options.hooks.connect(node, member).ok()?;
+        peer_client::probe(client, None).await.ok()
+    }
+}

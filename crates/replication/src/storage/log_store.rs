@@ -1,0 +1,444 @@
+//! openraft's log storage on the commit log.
+//!
+//! Votes, appends, truncations and purge marks share the log's ordered queue. `IOFlushed` is called only after
+//! fdatasync. Only saving a vote waits for the disk.
+
+use std::fmt::Debug;
+use std::io;
+use std::ops::{Bound, RangeBounds};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use duolog_commit_log::{CommitLog, LogEntry, LogError, LogObserver};
+use duolog_state::EntryKind;
+use duolog_types::{FlushWish, LogIndex, Term};
+use futures_util::Stream;
+use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
+use openraft::{EntryPayload, OptionalSend};
+use tokio::sync::{oneshot, watch};
+
+use crate::model::power_loss_guard::Guard;
+use crate::model::type_config::{RaftEntry, RaftLogId, RaftMembership, RaftVote, TypeConfig, raft_log_id, term_of};
+use crate::model::watermarks::Mark;
+use crate::raft::scrubber::Scrub;
+
+/// Maximum bytes per replication read. A larger entry is returned alone.
+const READ_BYTES_MAX: usize = 1 << 20;
+/// Maximum entries scanned for corruption. One openraft read covers fewer.
+const READ_ENTRIES_MAX: u64 = 1 << 16;
+/// Maximum retries of a failed read when no corrupt entry is found.
+const READ_RETRIES_MAX: u32 = 3;
+
+/// Listener that sees every entry of this replica in log order, as it is appended.
+pub trait EntryTap: Send + Sync + 'static {
+    /// An entry was appended but not yet written. Called for all entry kinds, on leaders and followers.
+    fn entry_appended(&self, term: Term, index: LogIndex, kind: EntryKind, body: &Bytes);
+    /// The entries after this index were truncated.
+    fn truncated_after(&self, index: Option<LogIndex>);
+    /// Whether the entry may be acknowledged before it is flushed. If so, the power-loss guard must record that first.
+    fn is_answered_unflushed(&self, kind: EntryKind, body: &Bytes) -> bool;
+}
+
+/// Watches on a log's own progress.
+#[derive(Clone)]
+pub(crate) struct LogProgress {
+    /// Last entry written to the page cache.
+    pub written: watch::Receiver<Option<Mark>>,
+    /// Last entry flushed.
+    pub flushed: watch::Receiver<Option<Mark>>,
+    /// Set once the log has failed; the node must stop.
+    pub failed: watch::Receiver<Option<String>>,
+}
+
+/// Turns the log's callbacks into watches.
+pub(crate) struct ProgressObserver {
+    written: watch::Sender<Option<Mark>>,
+    flushed: watch::Sender<Option<Mark>>,
+    failed: watch::Sender<Option<String>>,
+}
+
+impl ProgressObserver {
+    pub(crate) fn new() -> (Arc<Self>, LogProgress) {
+        let (written, written_rx) = watch::channel(None);
+        let (flushed, flushed_rx) = watch::channel(None);
+        let (failed, failed_rx) = watch::channel(None);
+        let progress = LogProgress { written: written_rx, flushed: flushed_rx, failed: failed_rx };
+        (Arc::new(Self { written, flushed, failed }), progress)
+    }
+
+    /// Marks the recovered entries as written and flushed. Recovery has rewritten and flushed them.
+    pub(crate) fn recovered(&self, last: Option<Mark>) {
+        self.written.send_replace(last);
+        self.flushed.send_replace(last);
+    }
+}
+
+impl LogObserver for ProgressObserver {
+    fn written(&self, term: Term, index: LogIndex) {
+        self.written.send_replace(Some(Mark { term: term.0, index: index.0 }));
+    }
+
+    fn flushed(&self, term: Term, index: LogIndex) {
+        self.flushed.send_replace(Some(Mark { term: term.0, index: index.0 }));
+    }
+
+    fn failed(&self, error: &LogError) {
+        self.failed.send_replace(Some(error.to_string()));
+    }
+}
+
+/// The log of one broker group as openraft sees it.
+#[derive(Clone)]
+pub(crate) struct LogStore {
+    log: CommitLog,
+    tap: Arc<dyn EntryTap>,
+    guard: Arc<Guard>,
+    scrub: Arc<Scrub>,
+}
+
+impl LogStore {
+    pub(crate) fn new(log: CommitLog, tap: Arc<dyn EntryTap>, guard: Arc<Guard>, scrub: Arc<Scrub>) -> Self {
+        Self { log, tap, guard, scrub }
+    }
+
+    /// The first corrupt entry in the range of one read.
+    fn first_corrupt(&self, start: u64, end: u64) -> Option<LogIndex> {
+        (start..end.min(start + READ_ENTRIES_MAX)).map(LogIndex).find(|index| self.log.verify_stored(*index).is_err())
+    }
+}
+
+fn is_purged(error: &io::Error) -> bool {
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<LogError>());
+    matches!(cause, Some(LogError::Purged { .. }))
+}
+
+fn io_error(error: LogError) -> io::Error {
+    io::Error::other(error)
+}
+
+/// Encodes a vote for the log: term, node id, committed.
+pub(crate) fn encode_vote(vote: &RaftVote) -> Bytes {
+    let mut bytes = Vec::with_capacity(17);
+    bytes.extend_from_slice(&vote.leader_id.term.to_le_bytes());
+    bytes.extend_from_slice(&vote.leader_id.voted_for.to_le_bytes());
+    bytes.push(u8::from(vote.committed));
+    bytes.into()
+}
+
+pub(crate) fn decode_vote(bytes: &[u8]) -> Result<RaftVote, String> {
+    let fixed: &[u8; 17] = bytes.try_into().map_err(|_| format!("a vote has 17 bytes, found {}", bytes.len()))?;
+    let (term, rest) = fixed.split_at(8);
+    let (node, committed) = rest.split_at(8);
+    let number = |b: &[u8]| u64::from_le_bytes(b.try_into().expect("eight bytes"));
+    Ok(match committed[0] {
+        0 => RaftVote::new(number(term), number(node)),
+        _ => RaftVote::new_committed(number(term), number(node)),
+    })
+}
+
+/// Converts an openraft entry to a log entry. Memberships are rare and small, so they use JSON, which every version can
+/// read.
+pub(crate) fn to_log_entry(entry: &RaftEntry) -> LogEntry {
+    let (kind, flush, body) = match &entry.payload {
+        EntryPayload::Blank => (EntryKind::Blank, FlushWish::Now, Bytes::new()),
+        EntryPayload::Membership(membership) => {
+            let json = serde_json::to_vec(membership).expect("a membership is plain data");
+            (EntryKind::Membership, FlushWish::Now, json.into())
+        }
+        EntryPayload::Normal(proposal) => (proposal.kind, proposal.flush, proposal.body.clone()),
+    };
+    LogEntry {
+        index: LogIndex(entry.log_id.index),
+        term: Term(term_of(&entry.log_id)),
+        kind: kind.to_byte(),
+        flush,
+        body,
+    }
+}
+
+/// The inverse of [`to_log_entry`].
+pub(crate) fn from_log_entry(entry: LogEntry) -> Result<RaftEntry, io::Error> {
+    let log_id = raft_log_id(entry.term.0, entry.index.0);
+    let kind = EntryKind::from_byte(entry.kind)
+        .ok_or_else(|| io::Error::other(format!("entry {} has the unknown kind {}", entry.index, entry.kind)))?;
+    let payload = match kind {
+        EntryKind::Blank => EntryPayload::Blank,
+        EntryKind::Membership => {
+            let membership: RaftMembership = serde_json::from_slice(&entry.body)
+                .map_err(|e| io::Error::other(format!("membership of entry {}: {e}", entry.index)))?;
+            EntryPayload::Membership(membership)
+        }
+        EntryKind::Batches | EntryKind::Command | EntryKind::RunBarrier => {
+            EntryPayload::Normal(crate::Proposal { kind, flush: entry.flush, body: entry.body })
+        }
+    };
+    Ok(RaftEntry { log_id, payload })
+}
+
+fn half_open(range: &impl RangeBounds<u64>) -> (u64, u64) {
+    let start = match range.start_bound() {
+        Bound::Included(start) => *start,
+        Bound::Excluded(start) => start + 1,
+        Bound::Unbounded => 0,
+    };
+    let end = match range.end_bound() {
+        Bound::Included(end) => end + 1,
+        Bound::Excluded(end) => *end,
+        Bound::Unbounded => u64::MAX,
+    };
+    (start, end)
+}
+
+impl LogStore {
+    /// Reads entries and waits for the repair of corrupt ones, because a read error is fatal to openraft.
+    async fn read(&self, start: u64, end: u64, bytes_max: usize) -> Result<Vec<RaftEntry>, io::Error> {
+        if start >= end {
+            return Ok(Vec::new());
+        }
+        let mut retries = 0;
+        loop {
+            let error = match self.log.read(LogIndex(start)..LogIndex(end), bytes_max) {
+                Ok(entries) => return entries.into_iter().map(from_log_entry).collect(),
+                Err(error) => error,
+            };
+            if !matches!(error, LogError::Corrupt { .. }) {
+                return Err(io_error(error));
+            }
+            match self.first_corrupt(start, end) {
+                Some(index) if self.scrub.repaired(index).await => {}
+                // A repair has just completed, or the read error was transient.
+                None if retries < READ_RETRIES_MAX => retries += 1,
+                _ => return Err(io_error(error)),
+            }
+        }
+    }
+}
+
+impl RaftLogReader<TypeConfig> for LogStore {
+    async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
+        &mut self,
+        range: RB,
+    ) -> Result<Vec<RaftEntry>, io::Error> {
+        let (start, end) = half_open(&range);
+        self.read(start, end, usize::MAX).await
+    }
+
+    /// Streams committed entries in chunks, to bound memory during a long recovery.
+    async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = Result<RaftEntry, io::Error>> + OptionalSend
+    where
+        RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
+    {
+        let (start, end) = half_open(&range);
+        let store = self.clone();
+        futures_util::stream::unfold((start, Vec::new().into_iter()), move |(mut next, mut piece)| {
+            let store = store.clone();
+            async move {
+                loop {
+                    if let Some(entry) = piece.next() {
+                        return Some((Ok(entry), (next, piece)));
+                    }
+                    if next >= end {
+                        return None;
+                    }
+                    match store.read(next, end, READ_BYTES_MAX).await {
+                        Ok(entries) if entries.is_empty() => {
+                            let error = io::Error::other(format!("log entry {next} is missing"));
+                            return Some((Err(error), (end, piece)));
+                        }
+                        Ok(entries) => {
+                            next += entries.len() as u64;
+                            piece = entries.into_iter();
+                        }
+                        Err(error) => return Some((Err(error), (end, piece))),
+                    }
+                }
+            }
+        })
+    }
+
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<RaftEntry>, io::Error> {
+        match self.read(start, end, READ_BYTES_MAX).await {
+            // The follower's stream broke and the log was purged during this read. openraft treats an empty result as a
+            // heartbeat, while an error would be fatal.
+            Err(error) if is_purged(&error) => Ok(Vec::new()),
+            read => read,
+        }
+    }
+
+    async fn read_vote(&mut self) -> Result<Option<RaftVote>, io::Error> {
+        self.log.vote().map(|bytes| decode_vote(&bytes).map_err(io::Error::other)).transpose()
+    }
+}
+
+/// Durably truncates the entries after `keep`.
+pub(crate) async fn truncate_durably(log: &CommitLog, keep: Option<LogIndex>) -> io::Result<()> {
+    log.truncate_after(keep).map_err(io::Error::other)?;
+    flushed(log).await
+}
+
+/// Resolves once all earlier writes to the log are on disk.
+pub(crate) async fn flushed(log: &CommitLog) -> io::Result<()> {
+    let (sender, receiver) = oneshot::channel();
+    log.flush(Box::new(move |result| {
+        // The receiver is dropped on shutdown or timeout.
+        let _ = sender.send(result);
+    }));
+    receiver.await.map_err(io::Error::other)?.map_err(io::Error::other)
+}
+
+impl RaftLogStorage<TypeConfig> for LogStore {
+    type LogReader = Self;
+
+    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
+        let purged = self.log.purged().map(|(term, index)| raft_log_id(term.0, index.0));
+        let last = self.log.last().map(|(term, index)| raft_log_id(term.0, index.0));
+        Ok(LogState { last_purged_log_id: purged, last_log_id: last.max(purged) })
+    }
+
+    async fn get_log_reader(&mut self) -> Self {
+        self.clone()
+    }
+
+    async fn save_vote(&mut self, vote: &RaftVote) -> Result<(), io::Error> {
+        let (sender, receiver) = oneshot::channel();
+        self.log.save_vote(
+            encode_vote(vote),
+            Box::new(move |result| {
+                // The receiver is dropped if the core has stopped.
+                let _ = sender.send(result);
+            }),
+        );
+        receiver.await.map_err(|_| io::Error::other("the log was closed"))?.map_err(io_error)
+    }
+
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> Result<(), io::Error>
+    where
+        I: IntoIterator<Item = RaftEntry> + OptionalSend,
+        I::IntoIter: OptionalSend,
+    {
+        let mut log_entries = Vec::new();
+        let mut unflushed = false;
+        for entry in entries {
+            let log_entry = to_log_entry(&entry);
+            let kind = EntryKind::from_byte(log_entry.kind).expect("made by to_log_entry");
+            self.tap.entry_appended(log_entry.term, log_entry.index, kind, &log_entry.body);
+            unflushed |= !self.guard.is_exposed() && self.tap.is_answered_unflushed(kind, &log_entry.body);
+            log_entries.push(log_entry);
+        }
+        if unflushed {
+            // Must precede any acknowledgement of an unflushed entry: the leader's own count or the follower's mark.
+            self.guard.expose()?;
+        }
+        self.log
+            .append(
+                log_entries,
+                Some(Box::new(move |result: Result<(), LogError>| callback.io_completed(result.map_err(io_error)))),
+            )
+            .map_err(io_error)
+    }
+
+    async fn truncate_after(&mut self, last_log_id: Option<RaftLogId>) -> Result<(), io::Error> {
+        let index = last_log_id.map(|id| LogIndex(id.index));
+        self.tap.truncated_after(index);
+        self.log.truncate_after(index).map_err(io_error)
+    }
+
+    /// Records only the mark. Retention deletes the segments, and consumers can still read below the mark.
+    async fn purge(&mut self, log_id: RaftLogId) -> Result<(), io::Error> {
+        self.log.purge(LogIndex(log_id.index), Term(term_of(&log_id)));
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use duolog_commit_log::{Disk, DiskHook, HookedDisk, LogOptions, SimDisk};
+    use duolog_types::BrokerGroupId;
+
+    use super::*;
+
+    const EIO: i32 = 5;
+
+    struct NoTap;
+
+    impl EntryTap for NoTap {
+        fn entry_appended(&self, _: Term, _: LogIndex, _: EntryKind, _: &Bytes) {}
+        fn truncated_after(&self, _: Option<LogIndex>) {}
+        fn is_answered_unflushed(&self, _: EntryKind, _: &Bytes) -> bool {
+            false
+        }
+    }
+
+    fn store(bodies_bytes: &[usize]) -> LogStore {
+        store_on(Arc::new(SimDisk::new()), LogOptions::default(), bodies_bytes)
+    }
+
+    fn store_on(disk: Arc<dyn Disk>, options: LogOptions, bodies_bytes: &[usize]) -> LogStore {
+        let dir = tempfile::tempdir().unwrap();
+        let (observer, _) = ProgressObserver::new();
+        let (log, _) = CommitLog::open(disk, dir.path(), options, observer).unwrap();
+        let entries = (0..).zip(bodies_bytes).map(|(index, bytes)| LogEntry {
+            index: LogIndex(index),
+            term: Term(1),
+            kind: EntryKind::Batches.to_byte(),
+            flush: FlushWish::Now,
+            body: vec![0; *bytes].into(),
+        });
+        log.append(entries.collect(), None).unwrap();
+        log.flush_and_wait().unwrap();
+        let guard = Guard::open(dir.path(), &dir.path().join("boot_id"), &[BrokerGroupId(0)]).unwrap();
+        LogStore::new(log, Arc::new(NoTap), Arc::new(guard), Arc::new(Scrub::new(crate::ScrubOptions::default())))
+    }
+
+    async fn sizes(store: &mut LogStore, start: u64, end: u64) -> Vec<usize> {
+        let size = |entry: RaftEntry| match entry.payload {
+            EntryPayload::Normal(proposal) => proposal.body.len(),
+            EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+        };
+        store.limited_get_log_entries(start, end).await.unwrap().into_iter().map(size).collect()
+    }
+
+    #[tokio::test]
+    async fn what_could_not_be_read_once_is_read_again() {
+        #[derive(Default)]
+        struct Hiccup(AtomicBool);
+        impl DiskHook for Hiccup {
+            fn after_read(&self, _: &mut [u8]) -> io::Result<()> {
+                let now = self.0.swap(false, Ordering::Relaxed);
+                if now { Err(io::Error::from_raw_os_error(EIO)) } else { Ok(()) }
+            }
+        }
+        let hook = Arc::new(Hiccup::default());
+        let disk = Arc::new(HookedDisk::new(Arc::new(SimDisk::new()), hook.clone()));
+        let mut store = store_on(disk, LogOptions { tail_cache_bytes: 1, ..LogOptions::default() }, &[10, 20, 30]);
+        hook.0.store(true, Ordering::Relaxed);
+        assert_eq!(sizes(&mut store, 0, 2).await, [10, 20]);
+        assert!(!hook.0.load(Ordering::Relaxed), "a read failed");
+    }
+
+    #[tokio::test]
+    async fn raft_must_05_reads_for_replication_are_bounded_in_bytes() {
+        const KIB: usize = 1 << 10;
+        let mut store = store(&[300 * KIB, 300 * KIB, 300 * KIB, 300 * KIB, 5_000 * KIB, 10, READ_BYTES_MAX, 1, 1]);
+        for (start, end, expected) in [
+            (0, 9, vec![300 * KIB; 3]),
+            (0, 2, vec![300 * KIB; 2]),
+            (3, 9, vec![300 * KIB]),
+            // An oversized entry is returned alone.
+            (4, 9, vec![5_000 * KIB]),
+            (5, 9, vec![10]),
+            (6, 9, vec![READ_BYTES_MAX]),
+            (7, 9, vec![1, 1]),
+        ] {
+            assert_eq!(sizes(&mut store, start, end).await, expected, "{start}..{end}");
+        }
+        // Consecutive reads cover the whole log.
+        let mut next = 0;
+        while next < 9 {
+            next += sizes(&mut store, next, 9).await.len() as u64;
+        }
+        assert_eq!(next, 9);
+    }
+}

@@ -1,0 +1,8 @@
+//! openraft's log storage, state machine and snapshots, on the commit log and the state directory.
+
+pub(crate) mod entries;
+pub(crate) mod log_store;
+pub(crate) mod repair_queue;
+pub(crate) mod snapshot;
+pub(crate) mod state_dir;
+pub(crate) mod state_machine;

@@ -1,0 +1,152 @@
+//! openraft's state machine on a replica's state.
+//!
+//! Invariant: an entry is applied only when it is committed *and* flushed here, so the state is never ahead of the log.
+
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use duolog_commit_log::CommitLog;
+use duolog_state::{AppliedEntry, EntryKind};
+use duolog_types::{LogIndex, Term};
+use futures_util::{Stream, StreamExt};
+use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
+use openraft::{EntryPayload, OptionalSend, Snapshot, SnapshotMeta};
+
+use crate::model::type_config::{CommittedLeaderId, Member, RaftLogId, StoredMembership, TypeConfig, term_of};
+use crate::model::watermarks::Mark;
+use crate::storage::log_store::{LogProgress, to_log_entry};
+use crate::storage::snapshot::{SnapshotHandle, SnapshotSource};
+use crate::storage::state_dir::StateCell;
+use crate::testing::Early;
+use crate::util::blocking::blocking;
+
+/// Maximum entries and bytes of one applied run.
+pub(crate) const RUN_ENTRIES_MAX: usize = 256;
+pub(crate) const RUN_BYTES_MAX: usize = 4 << 20;
+
+/// The state machine that openraft drives.
+pub(crate) struct StateMachine {
+    cell: Arc<StateCell>,
+    log: CommitLog,
+    progress: LogProgress,
+    early: Early,
+}
+
+impl StateMachine {
+    pub(crate) fn new(cell: Arc<StateCell>, progress: LogProgress, early: Early) -> Self {
+        Self { log: cell.log(), cell, progress, early }
+    }
+
+    /// Rechecks the log after every flush, because the last reported mark may refer to entries that were truncated
+    /// since.
+    async fn wait_flushed(&mut self, index: LogIndex) -> io::Result<()> {
+        let log = &self.log;
+        self.progress
+            .flushed
+            .wait_for(|_| log.is_flushed(index))
+            .await
+            .map(|_| ())
+            .map_err(|_| io::Error::other("the log was closed"))
+    }
+
+    async fn apply_run(&mut self, run: &mut Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
+        let Some((last, _)) = run.last() else { return Ok(()) };
+        let last = Mark { term: term_of(&last.log_id), index: last.log_id.index };
+        if !self.early.apply {
+            self.wait_flushed(LogIndex(last.index)).await?;
+        }
+        let entries: Vec<AppliedEntry> = run.iter().map(|(entry, _)| applied_entry(entry)).collect();
+        // Apply inline: writing to RocksDB's memtable is faster than a round trip to a blocking thread.
+        let applied = catch_unwind(AssertUnwindSafe(|| self.cell.apply(&entries, last)));
+        // Otherwise openraft would notice the dead worker only at the next apply.
+        let panicked = |_| io::Error::other(format!("applying the entries up to log index {} panicked", last.index));
+        let responses = applied.map_err(panicked)??;
+        for ((_, responder), response) in run.drain(..).zip(responses) {
+            if let Some(responder) = responder {
+                responder.send(response);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn applied_entry(entry: &crate::model::type_config::RaftEntry) -> AppliedEntry {
+    let (kind, body) = match &entry.payload {
+        EntryPayload::Blank => (EntryKind::Blank, Bytes::new()),
+        EntryPayload::Membership(_) => (EntryKind::Membership, to_log_entry(entry).body),
+        EntryPayload::Normal(proposal) => (proposal.kind, proposal.body.clone()),
+    };
+    AppliedEntry { index: LogIndex(entry.log_id.index), term: Term(term_of(&entry.log_id)), kind, body }
+}
+
+fn entry_bytes(entry: &crate::model::type_config::RaftEntry) -> usize {
+    match &entry.payload {
+        EntryPayload::Normal(proposal) => proposal.body.len(),
+        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+    }
+}
+
+impl RaftStateMachine<TypeConfig> for StateMachine {
+    type SnapshotData = SnapshotHandle;
+    type SnapshotBuilder = SnapshotBuilder;
+
+    async fn applied_state(&mut self) -> Result<(Option<RaftLogId>, StoredMembership), io::Error> {
+        self.cell.position()
+    }
+
+    async fn apply<Strm>(&mut self, mut entries: Strm) -> Result<(), io::Error>
+    where
+        Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
+    {
+        let mut run = Vec::new();
+        let mut bytes = 0;
+        while let Some(item) = entries.next().await {
+            let item = item?;
+            bytes += entry_bytes(&item.0);
+            run.push(item);
+            if run.len() >= RUN_ENTRIES_MAX || bytes >= RUN_BYTES_MAX {
+                self.apply_run(&mut run).await?;
+                bytes = 0;
+            }
+        }
+        self.apply_run(&mut run).await
+    }
+
+    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
+        SnapshotBuilder { cell: self.cell.clone() }
+    }
+
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta<CommittedLeaderId, u64, Member>,
+        snapshot: SnapshotHandle,
+    ) -> Result<(), io::Error> {
+        match snapshot {
+            SnapshotHandle::Received(dir) => self.cell.install(meta, dir).await,
+            SnapshotHandle::Own => Err(io::Error::other("a snapshot of this replica itself is never installed")),
+        }
+    }
+
+    async fn get_current_snapshot(
+        &mut self,
+    ) -> Result<Option<Snapshot<CommittedLeaderId, u64, Member, SnapshotHandle>>, io::Error> {
+        Ok(self.cell.last_snapshot().map(|meta| Snapshot { meta, snapshot: SnapshotHandle::Own }))
+    }
+}
+
+/// Takes a snapshot by making the state durable. Files are created only when a follower needs them.
+pub(crate) struct SnapshotBuilder {
+    cell: Arc<StateCell>,
+}
+
+impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
+    type SnapshotData = SnapshotHandle;
+
+    async fn build_snapshot(&mut self) -> Result<Snapshot<CommittedLeaderId, u64, Member, SnapshotHandle>, io::Error> {
+        let cell = self.cell.clone();
+        let meta = blocking(move || cell.take_snapshot()).await?;
+        Ok(Snapshot { meta, snapshot: SnapshotHandle::Own })
+    }
+}

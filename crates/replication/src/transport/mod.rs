@@ -1,0 +1,4 @@
+//! The client side of node-to-node requests.
+
+pub(crate) mod codec;
+pub(crate) mod connector;

@@ -1,0 +1,5 @@
+//! File and runtime helpers that know nothing about Raft.
+
+pub(crate) mod blocking;
+pub(crate) mod disk_space;
+pub mod files;

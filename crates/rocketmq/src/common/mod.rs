@@ -1,0 +1,12 @@
+//! RocketMQ's rules for messages, handles and queues, independent of a connection.
+
+pub(crate) mod allocation;
+pub(crate) mod convert;
+pub(crate) mod describe;
+pub(crate) mod digest;
+pub(crate) mod error_codes;
+pub(crate) mod normalize;
+pub(crate) mod receipt_handle;
+pub(crate) mod signature;
+pub(crate) mod time;
+pub(crate) mod validator;

@@ -1,0 +1,168 @@
+//! Request authentication (signature) and authorization (ACLs).
+//!
+//! Every node checks every request. Forwarded requests carry the client's credentials and are checked too; the
+//! forwarding marker grants no permissions.
+
+use std::time::{Duration, Instant};
+
+use duolog_broker::api::messages::MessageApi;
+use duolog_types::{Access, AclOperation, AclResourceType, UserStatus};
+use tonic::codegen::http::HeaderMap;
+use tonic::metadata::MetadataMap;
+
+use crate::common::error_codes::Refusal;
+use crate::common::signature::{DATE_TIME, Signature, SignedAt};
+use crate::common::time::now;
+use crate::grpc::request_context::Caller;
+use crate::grpc::server_state::Context;
+use crate::proto::Code;
+
+/// Dummy secret for unknown users, so that rejecting them takes the same time.
+const NO_SECRET: &str = "no user has this secret: it has blanks";
+
+/// A request that ran longer is checked again, because users and permissions may have changed.
+const WAITED_MIN: Duration = Duration::from_secs(1);
+
+/// A required permission: any one of these operations on a resource.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Need {
+    pub(crate) any_of: &'static [AclOperation],
+    pub(crate) resource_type: AclResourceType,
+    pub(crate) name: String,
+}
+
+/// A request type with required permissions.
+pub(crate) trait Guarded {
+    /// # Errors
+    /// A name or a handle is malformed.
+    fn needs<B: MessageApi>(&self, context: &Context<B>) -> Result<Vec<Need>, Refusal>;
+}
+
+/// Rejects a request that lacks a client id, a valid signature or a required permission.
+pub(crate) fn admit<B: MessageApi>(
+    context: &Context<B>,
+    caller: &Caller,
+    request: &impl Guarded,
+) -> Result<(), Refusal> {
+    caller.check()?;
+    authenticate(context, caller)?;
+    authorize(context, caller, || request.needs(context))
+}
+
+/// Rejects a long-running request if its user or a permission was revoked while it waited.
+pub(crate) fn admit_again<B: MessageApi>(
+    context: &Context<B>,
+    caller: &Caller,
+    request: &impl Guarded,
+    began: Instant,
+) -> Result<(), Refusal> {
+    if began.elapsed() < WAITED_MIN {
+        return Ok(());
+    }
+    identify(context, caller)?;
+    authorize(context, caller, || request.needs(context))
+}
+
+/// Whether the headers authenticate the request, or authentication is off. Also true while this node cannot check yet;
+/// the request is then rejected later with a retriable error.
+pub(crate) fn is_signed<B: MessageApi>(context: &Context<B>, headers: &HeaderMap) -> bool {
+    if !context.config.access.authentication_enabled {
+        return true;
+    }
+    let caller = Caller::of(MetadataMap::from_headers(headers.clone()));
+    match authenticate(context, &caller) {
+        Ok(()) => true,
+        Err(refusal) => refusal.is_transient(),
+    }
+}
+
+/// Validates the request's signature and its age.
+pub(crate) fn authenticate<B: MessageApi>(context: &Context<B>, caller: &Caller) -> Result<(), Refusal> {
+    identify(context, caller)?;
+    match caller.date_time() {
+        Some(date_time) if context.config.access.authentication_enabled => check_age(context, date_time),
+        _ => Ok(()),
+    }
+}
+
+/// Validates the signature but not its age, for long-lived streams.
+pub(crate) fn identify<B: MessageApi>(context: &Context<B>, caller: &Caller) -> Result<(), Refusal> {
+    if !context.config.access.authentication_enabled {
+        return Ok(());
+    }
+    let reject = |message: String| Err(Refusal::new(Code::Unauthorized, message));
+    let Some(authorization) = caller.authorization() else {
+        return reject("the request is not signed: configure an access key and a secret in the client".to_owned());
+    };
+    let Some(date_time) = caller.date_time() else {
+        return reject(format!("the request has no metadata {DATE_TIME}"));
+    };
+    let signature = match Signature::parse(authorization) {
+        Ok(signature) => signature,
+        Err(why) => return reject(format!("metadata authorization: {why}")),
+    };
+    let user = context.broker.user(signature.access_key)?;
+    let secret = user.as_ref().map_or(NO_SECRET, |user| user.secret.reveal());
+    if !signature.is_of(secret, date_time) || user.is_none() {
+        return reject(format!("user {:?}: unknown user or wrong secret", signature.access_key));
+    }
+    if user.is_some_and(|user| user.status == UserStatus::Disabled) {
+        return reject(format!("user {:?} is disabled", signature.access_key));
+    }
+    Ok(())
+}
+
+fn check_age<B: MessageApi>(context: &Context<B>, date_time: &str) -> Result<(), Refusal> {
+    let access = &context.config.access;
+    let age_ms_max = i64::try_from(access.signature_age_ms_max).unwrap_or(i64::MAX);
+    if age_ms_max == 0 {
+        return Ok(());
+    }
+    let signed_at = SignedAt::parse(date_time);
+    if signed_at.is_some_and(|at| at.is_recent(now().0, age_ms_max, access.any_time_zone)) {
+        return Ok(());
+    }
+    let message = format!(
+        "{DATE_TIME} {date_time:?}: expected a time within {age_ms_max} ms of this node's clock; check clocks and time zones"
+    );
+    Err(Refusal::new(Code::Unauthorized, message))
+}
+
+/// Rejects a request whose user lacks a required permission. Call it after [`authenticate`].
+pub(crate) fn authorize<B: MessageApi>(
+    context: &Context<B>,
+    caller: &Caller,
+    needs: impl FnOnce() -> Result<Vec<Need>, Refusal>,
+) -> Result<(), Refusal> {
+    if !context.config.access.authorization_enabled {
+        return Ok(());
+    }
+    let user = caller
+        .authorization()
+        .and_then(|text| Signature::parse(text).ok())
+        .map_or("", |signature| signature.access_key);
+    for need in needs()? {
+        let is_permitted = |operation: &AclOperation| {
+            context.broker.is_allowed(&Access {
+                user,
+                host: &caller.host,
+                operation: *operation,
+                resource_type: need.resource_type,
+                name: &need.name,
+            })
+        };
+        let mut is_allowed = false;
+        for operation in need.any_of {
+            is_allowed = is_allowed || is_permitted(operation)?;
+        }
+        if !is_allowed {
+            let wanted: Vec<String> =
+                need.any_of.iter().map(|operation| format!("{operation:?}").to_uppercase()).collect();
+            let what = format!("{:?}", need.resource_type).to_lowercase();
+            let message =
+                format!("user {user:?} at {} lacks {} on {what} {:?}", caller.host, wanted.join(" or "), need.name);
+            return Err(Refusal::new(Code::Forbidden, message));
+        }
+    }
+    Ok(())
+}

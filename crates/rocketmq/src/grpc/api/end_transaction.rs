@@ -1,0 +1,30 @@
+//! EndTransaction: commits or rolls back a half message.
+
+use duolog_broker::api::messages::{MessageApi, Resolution};
+
+use crate::common::error_codes::Refusal;
+use crate::common::receipt_handle;
+use crate::grpc::request_context::Caller;
+use crate::grpc::route::at_leader;
+use crate::grpc::server_state::Context;
+use crate::proto::{Code, EndTransactionRequest, EndTransactionResponse, TransactionResolution};
+
+pub(crate) async fn handle<B: MessageApi>(
+    context: Context<B>,
+    caller: Caller,
+    request: EndTransactionRequest,
+) -> Result<EndTransactionResponse, Refusal> {
+    let named = |refusal: Refusal| refusal.with_receipt_code(Code::InvalidTransactionId);
+    let (handle, _) = receipt_handle::read_hidden(&request.transaction_id).map_err(named)?;
+    let resolution = match request.resolution() {
+        TransactionResolution::Commit => Resolution::Commit,
+        TransactionResolution::Rollback => Resolution::Rollback,
+        // The producer does not know the outcome yet and gets another check later.
+        TransactionResolution::Unspecified => return Ok(EndTransactionResponse::default()),
+    };
+    let here = || async {
+        context.broker.end_transaction(handle, resolution).await?;
+        Ok(EndTransactionResponse::default())
+    };
+    at_leader(&context, &caller, handle.partition, request, here).await.map_err(named)
+}

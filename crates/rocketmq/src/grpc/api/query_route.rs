@@ -1,0 +1,96 @@
+//! QueryRoute: one queue per partition, at its leader, plus a fallback if one node leads them all. Never creates a
+//! topic.
+
+use duolog_broker::api::messages::MessageApi;
+use duolog_broker::api::{PartitionView, TopicRef, TopicView};
+use duolog_types::NodeId;
+
+use crate::common::error_codes::Refusal;
+use crate::common::validator::accepted;
+use crate::grpc::names;
+use crate::grpc::request_context::Caller;
+use crate::grpc::server_state::Context;
+use crate::proto::{Broker, MessageQueue, Permission, QueryRouteRequest, QueryRouteResponse, Resource};
+
+pub(crate) async fn handle<B: MessageApi>(
+    context: Context<B>,
+    _: Caller,
+    request: QueryRouteRequest,
+) -> Result<QueryRouteResponse, Refusal> {
+    let topic = context.broker.topic(&TopicRef::Name(names::topic(request.topic.as_ref())?))?;
+    let resource = request.topic.unwrap_or_default();
+    let queues = topic.partitions.iter().map(|partition| queue(&context, &resource, &topic, partition));
+    let message_queues = queues.chain(fallback_queue(&context, &resource, &topic)).collect();
+    Ok(QueryRouteResponse { message_queues, status: None })
+}
+
+/// If one node leads the whole topic, lists the first queue at a second node too. Clients refresh the route only every
+/// 30 seconds and would otherwise have no node to fail over to.
+fn fallback_queue<B: MessageApi>(context: &Context<B>, resource: &Resource, topic: &TopicView) -> Option<MessageQueue> {
+    let first = topic.partitions.first()?;
+    let leader = first.leader.filter(|leader| topic.partitions.iter().all(|one| one.leader == Some(*leader)))?;
+    let mut others = first.in_sync_replicas.iter().copied().filter(|node| *node != leader);
+    let other = others.find(|node| context.peers.endpoints(*node).is_some())?;
+    let id = i32::try_from(first.partition).unwrap_or(i32::MAX);
+    Some(queue_of(context, resource, topic, id, other))
+}
+
+fn queue<B: MessageApi>(
+    context: &Context<B>,
+    resource: &Resource,
+    topic: &TopicView,
+    partition: &PartitionView,
+) -> MessageQueue {
+    // Without a leader any replica will do, because it waits for the next leader.
+    let leader = partition.leader.or(partition.in_sync_replicas.first().copied());
+    let id = i32::try_from(partition.partition).unwrap_or(i32::MAX);
+    queue_of(context, resource, topic, id, leader.unwrap_or_else(|| context.broker.node_id()))
+}
+
+/// A queue at a node.
+pub(super) fn queue_of<B: MessageApi>(
+    context: &Context<B>,
+    resource: &Resource,
+    topic: &TopicView,
+    id: i32,
+    leader: NodeId,
+) -> MessageQueue {
+    let own = || context.peers.endpoints(context.broker.node_id());
+    let mut queue = MessageQueue {
+        topic: Some(resource.clone()),
+        id,
+        broker: Some(Broker {
+            name: broker_name(leader),
+            id: 0,
+            // A node that serves no RocketMQ clients is reached through this one.
+            endpoints: context.peers.endpoints(leader).or_else(own),
+        }),
+        accept_message_types: accepted(topic.config.message_type()).iter().map(|kind| i32::from(*kind)).collect(),
+        ..MessageQueue::default()
+    };
+    queue.set_permission(Permission::ReadWrite);
+    queue
+}
+
+const BROKER_NAME_PREFIX: &str = "node-";
+
+/// A node's broker name in routes.
+fn broker_name(node: NodeId) -> String {
+    format!("{BROKER_NAME_PREFIX}{node}")
+}
+
+/// Parses a broker name.
+pub(super) fn node_named(name: &str) -> Option<NodeId> {
+    name.strip_prefix(BROKER_NAME_PREFIX)?.parse().ok().map(NodeId)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_of_nodes_go_both_ways() {
+        assert_eq!(node_named(&broker_name(NodeId(12))), Some(NodeId(12)));
+        assert_eq!((node_named("node-x"), node_named("12"), node_named("")), (None, None, None));
+    }
+}

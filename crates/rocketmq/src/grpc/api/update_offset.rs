@@ -1,0 +1,49 @@
+//! UpdateOffset: commits a group's offset for a queue. The group's Kafka consumers and other RocketMQ consumers resume
+//! from it too.
+
+use duolog_broker::BrokerError;
+use duolog_broker::api::messages::MessageApi;
+use duolog_broker::api::{OffsetCommits, PartitionOffset, TopicRef};
+use duolog_types::Offset;
+
+use super::queue::Queue;
+use crate::common::error_codes::Refusal;
+use crate::grpc::names;
+use crate::grpc::request_context::Caller;
+use crate::grpc::route::at_coordinator;
+use crate::grpc::server_state::Context;
+use crate::proto::{Code, UpdateOffsetRequest, UpdateOffsetResponse};
+
+pub(crate) async fn handle<B: MessageApi>(
+    context: Context<B>,
+    caller: Caller,
+    request: UpdateOffsetRequest,
+) -> Result<UpdateOffsetResponse, Refusal> {
+    let group = names::group(request.group.as_ref())?;
+    let group = context.broker.member_group(&group, &caller.client_id);
+    let queue = Queue::find(&context, request.message_queue.as_ref())?;
+    if request.offset < 0 {
+        let reason = format!("offset {}: expected 0 or greater", request.offset);
+        return Err(Refusal::new(Code::IllegalOffset, reason));
+    }
+    let commit = || OffsetCommits {
+        retention_ms: None,
+        group: group.clone(),
+        member_id: None,
+        instance_id: None,
+        generation: -1,
+        partitions: vec![PartitionOffset {
+            topic: TopicRef::Id(queue.topic.id),
+            partition: queue.id,
+            offset: Offset(request.offset),
+            leader_epoch: None,
+            metadata: String::new(),
+        }],
+    };
+    let here = || async {
+        let committed = context.broker.commit_offsets(commit()).await.pop();
+        committed.unwrap_or(Err(BrokerError::LeaderNotAvailable))?;
+        Ok(UpdateOffsetResponse::default())
+    };
+    at_coordinator(&context, &caller, &group.0, request.clone(), here).await
+}

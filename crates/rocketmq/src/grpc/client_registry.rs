@@ -1,0 +1,500 @@
+//! Registry of the clients connected to this node: type, last activity and telemetry streams.
+//!
+//! Clients of other nodes are not tracked. A client connects to every node that leads a queue of its topics.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use duolog_record::group::GroupId;
+use parking_lot::Mutex;
+use tokio::sync::mpsc::Sender;
+use tokio::time::Instant;
+
+use crate::common::error_codes::Refusal;
+use crate::grpc::request_context::Caller;
+use crate::proto::settings::PubSub;
+use crate::proto::{ClientType, Code, Settings, TelemetryCommand};
+
+/// Sender half of a client's telemetry stream.
+pub(crate) type Commands = Sender<Result<TelemetryCommand, tonic::Status>>;
+
+/// Maximum topics tracked per client.
+const TOPICS_MAX: usize = 10_000;
+
+pub(crate) struct Clients {
+    known: Mutex<Registry>,
+    clients_max: usize,
+    expiration: Duration,
+}
+
+#[derive(Default)]
+struct Registry {
+    clients: HashMap<String, Client>,
+    /// Client count per user.
+    of_user: HashMap<String, usize>,
+}
+
+/// The role in a client's settings, for which it was authorized.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Role {
+    /// No settings received yet.
+    Unknown,
+    Publishes,
+    Subscribes,
+}
+
+/// A telemetry stream.
+struct Stream {
+    number: u64,
+    /// The caller that opened the stream.
+    caller: Arc<Caller>,
+    commands: Commands,
+}
+
+struct Client {
+    seen: Instant,
+    kind: ClientType,
+    role: Role,
+    /// Topics that the client publishes or subscribes to.
+    topics: HashSet<String>,
+    /// Whether it has sent half messages, and so can resolve transaction checks.
+    sends_half_messages: bool,
+    /// Maximum delivery attempts from a consumer's settings.
+    attempts_max: Option<u32>,
+    /// A consumer's group.
+    group: Option<GroupId>,
+    /// Telemetry streams, newest last. A client opens one per address of this node.
+    streams: Vec<Stream>,
+    next_stream: u64,
+}
+
+impl Client {
+    fn new() -> Self {
+        Self {
+            seen: Instant::now(),
+            kind: ClientType::Unspecified,
+            role: Role::Unknown,
+            topics: HashSet::new(),
+            sends_half_messages: false,
+            attempts_max: None,
+            group: None,
+            streams: Vec::new(),
+            next_stream: 0,
+        }
+    }
+
+    fn is_producer_of(&self, topic: &str) -> bool {
+        self.role == Role::Publishes && self.topics.contains(topic)
+    }
+
+    fn set_role(&mut self, role: Role) {
+        // Settings always list all subscriptions, and these must never count as published topics.
+        if [self.role, role].contains(&Role::Subscribes) {
+            self.topics.clear();
+        }
+        self.role = role;
+    }
+
+    fn add(&mut self, topic: String) {
+        if self.topics.len() < TOPICS_MAX {
+            self.topics.insert(topic);
+        }
+    }
+}
+
+impl Clients {
+    pub(crate) fn new(clients_max: usize, expiration: Duration) -> Self {
+        Self { known: Mutex::default(), clients_max, expiration }
+    }
+
+    /// Records client activity.
+    ///
+    /// # Errors
+    /// The client limit of the node or of the user is reached.
+    pub(crate) fn heard(&self, id: &str, kind: ClientType) -> Result<(), Refusal> {
+        self.change(id, |client| {
+            if kind != ClientType::Unspecified {
+                client.kind = kind;
+            }
+        })
+    }
+
+    /// Records a client's settings. `topics` are those that it publishes or subscribes to.
+    ///
+    /// # Errors
+    /// As [`Clients::heard`].
+    pub(crate) fn described(
+        &self,
+        id: &str,
+        settings: &Settings,
+        topics: Vec<String>,
+        group: Option<GroupId>,
+    ) -> Result<(), Refusal> {
+        self.change(id, |client| {
+            client.kind = settings.client_type();
+            match settings.pub_sub {
+                Some(PubSub::Publishing(_)) => client.set_role(Role::Publishes),
+                Some(PubSub::Subscription(_)) => client.set_role(Role::Subscribes),
+                None => {}
+            }
+            client.group = group;
+            topics.into_iter().for_each(|topic| client.add(topic));
+            if let Some(PubSub::Subscription(_)) = settings.pub_sub {
+                let requested =
+                    settings.backoff_policy.as_ref().and_then(|policy| u32::try_from(policy.max_attempts).ok());
+                client.attempts_max = requested.filter(|attempts| *attempts > 0);
+            }
+        })
+    }
+
+    /// Registers a telemetry stream and returns its number.
+    ///
+    /// # Errors
+    /// As [`Clients::heard`].
+    pub(crate) fn attach(&self, caller: &Arc<Caller>, commands: Commands) -> Result<u64, Refusal> {
+        self.change(&caller.client_id, |client| {
+            client.next_stream += 1;
+            let number = client.next_stream;
+            client.streams.push(Stream { number, caller: caller.clone(), commands });
+            number
+        })
+    }
+
+    /// Unregisters a telemetry stream.
+    pub(crate) fn detach(&self, id: &str, stream: u64) {
+        if let Some(client) = self.known.lock().clients.get_mut(id) {
+            client.streams.retain(|open| open.number != stream);
+            client.seen = Instant::now();
+        }
+    }
+
+    /// Records that a known producer sends transactional messages to a topic.
+    pub(crate) fn publishes(&self, id: &str, topic: &str) {
+        if let Some(client) = self.known.lock().clients.get_mut(id)
+            && client.role != Role::Subscribes
+        {
+            client.sends_half_messages = true;
+            if !client.topics.contains(topic) {
+                client.add(topic.to_owned());
+            }
+        }
+    }
+
+    /// Removes a client that terminated.
+    pub(crate) fn remove(&self, id: &str) {
+        let known = &mut *self.known.lock();
+        if known.clients.remove(id).is_some() {
+            uncount(&mut known.of_user, id);
+        }
+    }
+
+    /// Maximum delivery attempts from a consumer's settings, if any.
+    pub(crate) fn attempts_max(&self, id: &str) -> Option<u32> {
+        self.known.lock().clients.get(id)?.attempts_max
+    }
+
+    /// Whether the client is a known simple consumer, which receives without a queue assignment.
+    pub(crate) fn is_simple_consumer(&self, id: &str) -> bool {
+        self.kind(id) == Some(ClientType::SimpleConsumer)
+    }
+
+    /// Whether the client is a known push consumer, which polls each node in its assignment.
+    pub(crate) fn is_push_consumer(&self, id: &str) -> bool {
+        self.kind(id) == Some(ClientType::PushConsumer)
+    }
+
+    fn kind(&self, id: &str) -> Option<ClientType> {
+        self.known.lock().clients.get(id).map(|client| client.kind)
+    }
+
+    /// A group's connected consumers of a topic, sorted. Always includes the caller.
+    pub(crate) fn consumers(&self, group: &GroupId, topic: &str, caller: &str) -> Vec<String> {
+        let known = self.known.lock();
+        let is_one = |client: &Client| {
+            client.group.as_ref() == Some(group) && client.topics.contains(topic) && !client.streams.is_empty()
+        };
+        let others = known.clients.iter().filter(|(_, client)| is_one(client)).map(|(id, _)| id.clone());
+        let consumers: BTreeSet<String> = others.chain([caller.to_owned()]).collect();
+        consumers.into_iter().collect()
+    }
+
+    /// Source address of the client's newest telemetry stream.
+    pub(crate) fn host(&self, id: &str) -> Option<String> {
+        self.known.lock().clients.get(id)?.streams.last().map(|stream| stream.caller.host.clone())
+    }
+
+    /// Whether a producer of the topic can receive a transaction check. `may` authorizes a stream's caller.
+    pub(crate) fn has_producer(&self, topic: &str, may: impl Fn(&Caller) -> bool) -> bool {
+        let mut streams = self.streams_of_producers(topic, 0).into_iter();
+        streams.any(|(caller, commands)| !commands.is_closed() && may(&caller))
+    }
+
+    /// Sends a command to one producer of the topic, rotating with `turn`. Returns whether it was queued. `may` is as
+    /// in [`Clients::has_producer`].
+    pub(crate) fn ask_producer(
+        &self,
+        topic: &str,
+        turn: u64,
+        command: &TelemetryCommand,
+        may: impl Fn(&Caller) -> bool,
+    ) -> bool {
+        let mut streams = self.streams_of_producers(topic, turn).into_iter();
+        streams.any(|(caller, commands)| may(&caller) && commands.try_send(Ok(command.clone())).is_ok())
+    }
+
+    /// Returns the streams of a topic's producers, rotated by `turn`, with each producer's newest stream first. On even
+    /// turns, producers that have sent half messages come first. The streams are cloned so that slow authorization runs
+    /// outside the lock, which every request needs.
+    fn streams_of_producers(&self, topic: &str, turn: u64) -> Vec<(Arc<Caller>, Commands)> {
+        let known = self.known.lock();
+        let mut producers: Vec<(&String, &Client)> =
+            known.clients.iter().filter(|(_, client)| client.is_producer_of(topic)).collect();
+        producers.sort_by_key(|(id, _)| *id);
+        // Odd turns do not prefer them: a producer that sent its half messages through another node may know the
+        // outcome too.
+        let first = (turn as usize / 2).checked_rem(producers.len()).unwrap_or(0);
+        producers.rotate_left(first);
+        if turn.is_multiple_of(2) {
+            producers.sort_by_key(|(_, client)| !client.sends_half_messages);
+        }
+        let streams = producers.iter().flat_map(|(_, client)| client.streams.iter().rev());
+        streams.map(|stream| (stream.caller.clone(), stream.commands.clone())).collect()
+    }
+
+    /// Expires inactive clients. A client with an open stream never expires.
+    pub(crate) fn expire(&self) {
+        let Registry { clients, of_user } = &mut *self.known.lock();
+        clients.retain(|id, client| {
+            client.streams.retain(|stream| !stream.commands.is_closed());
+            let stays = !client.streams.is_empty() || client.seen.elapsed() < self.expiration;
+            if !stays {
+                uncount(of_user, id);
+            }
+            stays
+        });
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.known.lock().clients.len()
+    }
+
+    fn change<T>(&self, id: &str, change: impl FnOnce(&mut Client) -> T) -> Result<T, Refusal> {
+        let known = &mut *self.known.lock();
+        if !known.clients.contains_key(id) {
+            self.check_capacity(known, id)?;
+            if let Some(user) = user_of(id) {
+                *known.of_user.entry(user.to_owned()).or_default() += 1;
+            }
+        }
+        let client = known.clients.entry(id.to_owned()).or_insert_with(Client::new);
+        client.seen = Instant::now();
+        Ok(change(client))
+    }
+
+    /// One user may take at most half of the capacity, so that it cannot lock out all others.
+    fn check_capacity(&self, known: &Registry, id: &str) -> Result<(), Refusal> {
+        let reject = |message: String| Err(Refusal::new(Code::TooManyRequests, message));
+        let count = known.clients.len();
+        if count >= self.clients_max {
+            return reject(format!("this node has reached its limit of {count} clients"));
+        }
+        let (Some(user), half) = (user_of(id), self.clients_max.div_ceil(2)) else { return Ok(()) };
+        if known.of_user.get(user).is_some_and(|count| *count >= half) {
+            return reject(format!("user {user:?} has reached its limit of {half} clients on this node"));
+        }
+        Ok(())
+    }
+}
+
+/// Decrements the client count of the id's user.
+fn uncount(of_user: &mut HashMap<String, usize>, id: &str) {
+    if let Some(user) = user_of(id)
+        && let Some(count) = of_user.get_mut(user)
+    {
+        *count -= 1;
+        if *count == 0 {
+            of_user.remove(user);
+        }
+    }
+}
+
+/// With authentication an id starts with the user name; see [`Caller::client_id`].
+fn user_of(id: &str) -> Option<&str> {
+    id.split_once('/').map(|(user, _)| user)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::mpsc;
+    use tonic::metadata::MetadataMap;
+
+    use super::*;
+    use crate::proto::{Publishing, RetryPolicy, Subscription};
+
+    fn clients() -> Clients {
+        Clients::new(3, Duration::from_secs(120))
+    }
+
+    fn caller(id: &str) -> Arc<Caller> {
+        let mut metadata = MetadataMap::new();
+        metadata.insert("x-mq-client-id", id.parse().unwrap());
+        Arc::new(Caller::of(metadata))
+    }
+
+    fn anybody(_: &Caller) -> bool {
+        true
+    }
+
+    fn producer() -> Settings {
+        let pub_sub = Some(PubSub::Publishing(Publishing::default()));
+        let mut settings = Settings { pub_sub, ..Settings::default() };
+        settings.set_client_type(ClientType::Producer);
+        settings
+    }
+
+    /// Connects producers "a" and "b" of topic "t" and returns their command streams.
+    fn two_producers(clients: &Clients) -> Vec<mpsc::Receiver<Result<TelemetryCommand, tonic::Status>>> {
+        let connect = |id| {
+            let (sender, receiver) = mpsc::channel(4);
+            clients.described(id, &producer(), vec!["t".to_owned()], None).unwrap();
+            clients.attach(&caller(id), sender).unwrap();
+            receiver
+        };
+        ["a", "b"].map(connect).into()
+    }
+
+    #[test]
+    fn a_producer_of_the_topic_is_asked_in_turn() {
+        let clients = clients();
+        let command = TelemetryCommand::default();
+        assert!(!clients.ask_producer("t", 0, &command, anybody));
+        let mut asked = two_producers(&clients);
+        assert!(clients.has_producer("t", anybody) && !clients.has_producer("other", anybody));
+        assert!(clients.ask_producer("t", 0, &command, anybody) && clients.ask_producer("t", 2, &command, anybody));
+        assert!(!clients.ask_producer("other", 0, &command, anybody));
+        assert!(asked.iter_mut().all(|receiver| receiver.try_recv().is_ok() && receiver.try_recv().is_err()));
+        drop(asked.remove(0));
+        assert!(clients.ask_producer("t", 0, &command, anybody), "the other one is there");
+        clients.remove("b");
+        assert!(!clients.ask_producer("t", 0, &command, anybody));
+    }
+
+    #[test]
+    fn who_sends_half_messages_is_asked_first() {
+        let clients = clients();
+        let ask = |turn| clients.ask_producer("t", turn, &TelemetryCommand::default(), anybody);
+        let mut asked = two_producers(&clients);
+        clients.publishes("b", "t");
+        assert!(ask(0) && ask(2));
+        assert_eq!((asked[0].len(), asked[1].len()), (0, 2));
+        assert!(ask(1));
+        assert_eq!((asked[0].len(), asked[1].len()), (1, 2), "the other one may know");
+        drop(asked.pop());
+        assert!(ask(0), "it is there");
+    }
+
+    #[test]
+    fn a_stream_that_ended_leaves_the_older_one() {
+        let clients = clients();
+        let (older, mut received) = mpsc::channel(4);
+        let (newer, _gone) = mpsc::channel(4);
+        clients.described("a", &producer(), vec!["t".to_owned()], None).unwrap();
+        clients.attach(&caller("a"), older).unwrap();
+        let newer = clients.attach(&caller("a"), newer).unwrap();
+        clients.detach("a", newer);
+        assert!(clients.ask_producer("t", 0, &TelemetryCommand::default(), anybody));
+        assert!(received.try_recv().is_ok());
+    }
+
+    #[test]
+    fn only_who_publishes_and_may_is_asked() {
+        let clients = clients();
+        let subscription =
+            Settings { pub_sub: Some(PubSub::Subscription(Subscription::default())), ..Settings::default() };
+        let (sender, mut received) = mpsc::channel(4);
+        clients.attach(&caller("a"), sender).unwrap();
+        let ask = |may: &dyn Fn(&Caller) -> bool| {
+            let asked = clients.ask_producer("t", 0, &TelemetryCommand::default(), may);
+            assert_eq!(clients.has_producer("t", may), asked);
+            asked
+        };
+        clients.publishes("a", "t");
+        assert!(!ask(&anybody), "its settings are not known yet");
+        // Without a group.
+        clients.described("a", &subscription, vec!["t".to_owned()], None).unwrap();
+        clients.publishes("a", "t");
+        assert!(!ask(&anybody), "it subscribes");
+        clients.described("a", &producer(), vec!["other".to_owned()], None).unwrap();
+        assert!(!ask(&anybody), "it has subscribed once, but publishes to another topic");
+        clients.publishes("a", "t");
+        assert!(!ask(&|caller| caller.client_id != "a"));
+        assert!(received.try_recv().is_err());
+        assert!(ask(&anybody) && received.try_recv().is_ok());
+    }
+
+    #[test]
+    fn rights_are_checked_without_the_lock() {
+        let clients = clients();
+        let (sender, mut received) = mpsc::channel(4);
+        clients.described("a", &producer(), vec!["t".to_owned()], None).unwrap();
+        clients.attach(&caller("a"), sender).unwrap();
+        let is_free = |_: &Caller| clients.known.try_lock().is_some();
+        assert!(clients.has_producer("t", is_free));
+        assert!(clients.ask_producer("t", 0, &TelemetryCommand::default(), is_free) && received.try_recv().is_ok());
+    }
+
+    #[test]
+    fn a_consumer_may_say_how_often_it_wants_a_message() {
+        let clients = clients();
+        assert_eq!(clients.attempts_max("c"), None);
+        let mut settings = Settings {
+            pub_sub: Some(PubSub::Subscription(Subscription::default())),
+            backoff_policy: Some(RetryPolicy { max_attempts: 5, strategy: None }),
+            ..Settings::default()
+        };
+        settings.set_client_type(ClientType::SimpleConsumer);
+        let group = GroupId("g".to_owned());
+        clients.described("c", &settings, vec!["t".to_owned()], Some(group.clone())).unwrap();
+        assert_eq!(clients.consumers(&group, "t", "b"), ["b"], "c has no stream");
+        let (sender, _receiver) = mpsc::channel(1);
+        clients.attach(&caller("c"), sender).unwrap();
+        assert_eq!(clients.consumers(&group, "t", "b"), ["b", "c"]);
+        assert_eq!(clients.consumers(&group, "other", "b"), ["b"]);
+        assert!(
+            !clients.has_producer("t", anybody) && !clients.ask_producer("t", 0, &TelemetryCommand::default(), anybody)
+        );
+        assert_eq!(clients.attempts_max("c"), Some(5));
+        assert!(clients.is_simple_consumer("c") && !clients.is_simple_consumer("d"));
+        clients.heard("p", ClientType::PushConsumer).unwrap();
+        assert!(clients.is_push_consumer("p") && !clients.is_push_consumer("c"));
+    }
+
+    #[test]
+    fn there_is_a_limit_and_silence_ends_it() {
+        let clients = Clients::new(2, Duration::ZERO);
+        let (sender, receiver) = mpsc::channel(1);
+        clients.attach(&caller("a"), sender).unwrap();
+        clients.heard("b", ClientType::Producer).unwrap();
+        assert_eq!(clients.heard("c", ClientType::Producer).unwrap_err().code(), Code::TooManyRequests);
+        clients.heard("a", ClientType::Producer).unwrap();
+        clients.expire();
+        assert_eq!(clients.count(), 1, "the one with a stream stays");
+        drop(receiver);
+        clients.expire();
+        assert_eq!(clients.count(), 0);
+    }
+
+    #[test]
+    fn a_user_has_half_of_the_places() {
+        let clients = Clients::new(4, Duration::ZERO);
+        let heard = |id: &str| clients.heard(id, ClientType::Producer).map_err(|refusal| refusal.code());
+        assert_eq!(["a/1", "a/2", "a/1", "a/3"].map(heard), [Ok(()), Ok(()), Ok(()), Err(Code::TooManyRequests)]);
+        clients.remove("a/1");
+        clients.remove("a/1");
+        assert_eq!(["a/3", "a/4", "b/1"].map(heard), [Ok(()), Err(Code::TooManyRequests), Ok(())]);
+        clients.expire();
+        assert!(clients.known.lock().of_user.is_empty());
+        assert_eq!(heard("a/4"), Ok(()));
+    }
+}

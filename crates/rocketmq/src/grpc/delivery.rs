@@ -1,0 +1,118 @@
+//! The ReceiveMessage response stream: a status, the messages and the delivery timestamp. Messages become visible again
+//! if the client disconnects, times out or stops reading. With auto-renewal they would otherwise stay invisible for the
+//! client's lifetime.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context as TaskContext, Poll};
+
+use duolog_broker::api::messages::MessageApi;
+use prost::Message as _;
+use tokio_stream::Stream;
+
+use crate::common::time::{now, to_duration, to_timestamp};
+use crate::grpc::api::change_invisible_duration;
+use crate::grpc::request_context::Caller;
+use crate::grpc::response_budget::Unread;
+use crate::grpc::server_state::Context;
+use crate::proto::receive_message_response::Content;
+use crate::proto::{ChangeInvisibleDurationRequest, Message, ReceiveMessageResponse, Resource, Status};
+
+/// The items not yet sent to the client.
+pub(crate) struct Delivery<B: MessageApi> {
+    receiver: Arc<Receiver<B>>,
+    status: Option<Status>,
+    messages: Unread<Message>,
+    /// Whether the delivery timestamp is still to be sent. The Python push consumer requires it.
+    wants_time: bool,
+}
+
+/// The recipient of the response.
+struct Receiver<B> {
+    context: Context<B>,
+    caller: Caller,
+    group: Option<Resource>,
+}
+
+impl<B: MessageApi> Delivery<B> {
+    pub(crate) fn new(
+        context: Context<B>,
+        caller: Caller,
+        group: Option<Resource>,
+        status: Status,
+        messages: Vec<Message>,
+    ) -> Self {
+        let wants_time = !messages.is_empty();
+        let receiver = Arc::new(Receiver { context, caller, group });
+        let (slow, answers) = (receiver.clone(), &receiver.context.answers);
+        let counted = answers.count(&receiver.caller, messages.iter().map(Message::encoded_len).sum());
+        let messages = Unread::new(answers, messages, move |left| {
+            drop(counted);
+            slow.give_back(left);
+        });
+        Self { receiver, status: Some(status), messages, wants_time }
+    }
+
+    fn next(&mut self) -> Result<Option<Content>, tonic::Status> {
+        if let Some(status) = self.status.take() {
+            return Ok(Some(Content::Status(status)));
+        }
+        if let Some(message) = self.messages.next()? {
+            return Ok(Some(Content::Message(message)));
+        }
+        let is_last = std::mem::take(&mut self.wants_time);
+        Ok(is_last.then(|| Content::DeliveryTimestamp(to_timestamp(now()))))
+    }
+}
+
+impl<B: MessageApi> Stream for Delivery<B> {
+    type Item = Result<ReceiveMessageResponse, tonic::Status>;
+
+    fn poll_next(mut self: Pin<&mut Self>, _: &mut TaskContext<'_>) -> Poll<Option<Self::Item>> {
+        let content = self.next().transpose();
+        Poll::Ready(content.map(|content| content.map(|content| ReceiveMessageResponse { content: Some(content) })))
+    }
+}
+
+// No field is pinned.
+impl<B: MessageApi> Unpin for Delivery<B> {}
+
+impl<B: MessageApi> Drop for Delivery<B> {
+    fn drop(&mut self) {
+        self.receiver.give_back(self.messages.take());
+    }
+}
+
+impl<B: MessageApi> Receiver<B> {
+    /// Makes undelivered messages visible again, in the background.
+    fn give_back(&self, left: Vec<Message>) {
+        let runtime = tokio::runtime::Handle::try_current();
+        let (false, Ok(runtime)) = (left.is_empty(), runtime) else { return };
+        tracing::debug!(messages = left.len(), client_id = self.caller.client_id, "releasing undelivered messages");
+        runtime.spawn(give_back(self.context.clone(), self.caller.giving_back(), self.group.clone(), left));
+    }
+}
+
+async fn give_back<B: MessageApi>(
+    context: Context<B>,
+    caller: Caller,
+    group: Option<Resource>,
+    messages: Vec<Message>,
+) {
+    // Release in reverse order. If the client retries meanwhile, the messages that it still holds have no released
+    // predecessor.
+    for message in messages.into_iter().rev() {
+        let system = message.system_properties.unwrap_or_default();
+        let request = ChangeInvisibleDurationRequest {
+            group: group.clone(),
+            topic: message.topic,
+            receipt_handle: system.receipt_handle.unwrap_or_default(),
+            invisible_duration: Some(to_duration(0)),
+            message_id: system.message_id,
+            ..ChangeInvisibleDurationRequest::default()
+        };
+        if let Err(refusal) = change_invisible_duration::change(context.clone(), caller.clone(), request).await {
+            tracing::debug!(?refusal, "failed to release an undelivered message; it stays invisible");
+        }
+    }
+}

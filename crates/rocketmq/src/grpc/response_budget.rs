@@ -1,0 +1,305 @@
+//! Limits on responses that clients have not read yet. A response that makes no progress for too long is aborted, so a
+//! client that never reads holds memory only temporarily.
+//!
+//! One task periodically scans all open responses. A promptly read response costs one map entry, and no task or timer.
+//!
+//! Unread bytes are also accounted. A host gets no new messages while its unread bytes exceed the remaining budget. No
+//! host can therefore take much more than half of the budget, and a host that keeps up is always served. Because a host
+//! may be a proxy, its clients without unread bytes are still served while an eighth of the budget is free.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+use std::vec::IntoIter;
+
+use parking_lot::Mutex;
+use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio_util::sync::CancellationToken;
+use tonic::Status;
+
+use crate::grpc::request_context::Caller;
+
+/// How long a response may make no progress. It allows for the largest message on a slow link.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+/// Scans per timeout period. A timeout is detected at most one scan interval late.
+const SCANS: u32 = 4;
+
+/// Budget for message bytes in open responses, across all hosts.
+const BYTES_MAX: usize = 256 << 20;
+/// Interval and number of capacity checks.
+const CAPACITY_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+const CAPACITY_CHECKS: u32 = 20;
+
+/// A front end's open responses.
+pub(crate) struct Answers {
+    patience: Duration,
+    bytes: Mutex<Bytes>,
+    open: Mutex<HashMap<u64, Weak<dyn Watched>>>,
+    next: AtomicU64,
+}
+
+/// Message bytes in open responses.
+#[derive(Default)]
+struct Bytes {
+    all: usize,
+    /// By host, and by client of a host.
+    of: HashMap<Reader, usize>,
+}
+
+/// A host, or one of its clients.
+type Reader = (String, Option<String>);
+
+/// Accounts a response's bytes until dropped.
+pub(crate) struct Counted {
+    answers: Arc<Answers>,
+    readers: [Reader; 2],
+    bytes: usize,
+}
+
+/// A type-erased open response.
+trait Watched: Send + Sync {
+    /// Aborts the response if no item was read for `patience`.
+    fn scan(&self, now: Instant, patience: Duration);
+}
+
+/// A response's remaining items, in order.
+pub(crate) struct Unread<T> {
+    answer: Arc<Answer<T>>,
+    /// The registry and this response's key; `None` if it never had items.
+    watched: Option<(Arc<Answers>, u64)>,
+}
+
+struct Answer<T>(Mutex<Left<T>>);
+
+struct Left<T> {
+    items: IntoIter<T>,
+    /// Item count and time at the last observed progress.
+    seen: (usize, Instant),
+    give_up: Option<Box<dyn FnOnce(Vec<T>) + Send>>,
+    /// Set until the timeout has been reported to the client.
+    is_aborted: bool,
+}
+
+impl Answers {
+    pub(crate) fn new(patience: Duration) -> Self {
+        Self { patience, bytes: Mutex::default(), open: Mutex::default(), next: AtomicU64::new(0) }
+    }
+
+    /// Whether a client may get more messages.
+    pub(crate) fn has_room(&self, caller: &Caller) -> bool {
+        let bytes = self.bytes.lock();
+        let [of_host, of_client] = readers(caller).map(|reader| bytes.of.get(&reader).copied().unwrap_or_default());
+        let left = BYTES_MAX.saturating_sub(bytes.all);
+        of_host <= left || of_client == 0 && left > BYTES_MAX / 8
+    }
+
+    /// Like `has_room`, but waits briefly for capacity.
+    pub(crate) async fn has_room_soon(&self, caller: &Caller) -> bool {
+        for _ in 0..CAPACITY_CHECKS {
+            if self.has_room(caller) {
+                return true;
+            }
+            sleep(CAPACITY_CHECK_INTERVAL).await;
+        }
+        false
+    }
+
+    /// Accounts a response to a client.
+    pub(crate) fn count(self: &Arc<Self>, caller: &Caller, bytes: usize) -> Counted {
+        let readers = readers(caller);
+        let mut counted = self.bytes.lock();
+        counted.all += bytes;
+        for reader in &readers {
+            *counted.of.entry(reader.clone()).or_default() += bytes;
+        }
+        Counted { answers: self.clone(), readers, bytes }
+    }
+
+    fn scan(&self, now: Instant) {
+        // Scan outside the lock, because aborting a response takes other locks.
+        let open: Vec<Arc<dyn Watched>> = self.open.lock().values().filter_map(Weak::upgrade).collect();
+        for answer in open {
+            answer.scan(now, self.patience);
+        }
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        let mut counted = self.answers.bytes.lock();
+        counted.all -= self.bytes;
+        for reader in &self.readers {
+            if let Some(own) = counted.of.get_mut(reader) {
+                *own -= self.bytes;
+                if *own == 0 {
+                    counted.of.remove(reader);
+                }
+            }
+        }
+    }
+}
+
+fn readers(caller: &Caller) -> [Reader; 2] {
+    [(caller.host.clone(), None), (caller.host.clone(), Some(caller.client_id.clone()))]
+}
+
+/// Scans the open responses until the front end stops.
+pub(crate) async fn run(answers: Arc<Answers>, stop: CancellationToken) {
+    let mut ticks = interval(answers.patience / SCANS);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            _ = ticks.tick() => answers.scan(Instant::now()),
+            () = stop.cancelled() => return,
+        }
+    }
+}
+
+impl<T: Send + 'static> Unread<T> {
+    /// `give_up` receives the remaining items if the client reads nothing for too long.
+    pub(crate) fn new(answers: &Arc<Answers>, items: Vec<T>, give_up: impl FnOnce(Vec<T>) + Send + 'static) -> Self {
+        let seen = (items.len(), Instant::now());
+        let left = Left { items: items.into_iter(), seen, give_up: Some(Box::new(give_up)), is_aborted: false };
+        let answer = Arc::new(Answer(Mutex::new(left)));
+        let watched = (seen.0 > 0).then(|| {
+            let number = answers.next.fetch_add(1, Ordering::Relaxed);
+            let weak: Weak<Answer<T>> = Arc::downgrade(&answer);
+            answers.open.lock().insert(number, weak);
+            (answers.clone(), number)
+        });
+        Self { answer, watched }
+    }
+
+    /// The next item.
+    ///
+    /// # Errors
+    /// Returned once after the response was aborted.
+    pub(crate) fn next(&self) -> Result<Option<T>, Status> {
+        let mut left = self.answer.0.lock();
+        if std::mem::take(&mut left.is_aborted) {
+            return Err(Status::deadline_exceeded("response aborted: the client did not read it in time"));
+        }
+        Ok(left.items.next())
+    }
+
+    /// Takes all remaining items.
+    pub(crate) fn take(&self) -> Vec<T> {
+        self.answer.0.lock().items.by_ref().collect()
+    }
+}
+
+impl<T> Drop for Unread<T> {
+    fn drop(&mut self) {
+        if let Some((answers, number)) = &self.watched {
+            answers.open.lock().remove(number);
+        }
+    }
+}
+
+impl<T: Send> Watched for Answer<T> {
+    fn scan(&self, now: Instant, patience: Duration) {
+        let mut left = self.0.lock();
+        let (before, since) = left.seen;
+        let count = left.items.len();
+        if count < before {
+            left.seen = (count, now);
+            return;
+        }
+        if count == 0 || now.saturating_duration_since(since) < patience {
+            return;
+        }
+        let Some(give_up) = left.give_up.take() else { return };
+        left.is_aborted = true;
+        let rest: Vec<T> = left.items.by_ref().collect();
+        drop(left);
+        give_up(rest);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::oneshot;
+    use tonic::Code;
+    use tonic::metadata::MetadataMap;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn what_is_not_taken_for_too_long_is_given_up() {
+        let answers = Arc::new(Answers::new(Duration::from_millis(50)));
+        let (give_up, given_up) = oneshot::channel();
+        let unread = Unread::new(&answers, vec![1, 2, 3], |rest| give_up.send(rest).unwrap());
+        assert_eq!(unread.next().unwrap(), Some(1));
+        let stop = CancellationToken::new();
+        let scanning = tokio::spawn(run(answers, stop.clone()));
+        assert_eq!(given_up.await.unwrap(), [2, 3]);
+        assert_eq!(unread.next().unwrap_err().code(), Code::DeadlineExceeded);
+        assert_eq!(unread.next().unwrap(), None, "the error is reported once");
+        stop.cancel();
+        scanning.await.unwrap();
+    }
+
+    #[test]
+    fn who_takes_what_there_is_loses_nothing() {
+        let answers = Arc::new(Answers::new(PATIENCE));
+        let unread = Unread::new(&answers, vec![1, 2, 3], |_| panic!("the reader was not slow"));
+        let begun = Instant::now();
+        assert_eq!(unread.next().unwrap(), Some(1));
+        answers.scan(begun + 2 * PATIENCE);
+        assert_eq!(unread.next().unwrap(), Some(2), "one was taken since");
+        answers.scan(begun + 3 * PATIENCE);
+        answers.scan(begun + 4 * PATIENCE - Duration::from_millis(1));
+        assert_eq!(unread.take(), [3]);
+        answers.scan(begun + 9 * PATIENCE);
+        assert_eq!(unread.next().unwrap(), None);
+    }
+
+    #[test]
+    fn who_reads_nothing_leaves_room_for_others() {
+        let caller = |host: &str, client_id: &str| {
+            let mut caller = Caller::of(MetadataMap::new());
+            (caller.host, caller.client_id) = (host.to_owned(), client_id.to_owned());
+            caller
+        };
+        let (greedy, neighbour, other) = (caller("proxy", "a"), caller("proxy", "b"), caller("other", "c"));
+        let answers = Arc::new(Answers::new(PATIENCE));
+        let mut unread = Vec::new();
+        while answers.has_room(&greedy) {
+            unread.push(answers.count(&greedy, BYTES_MAX / 8));
+        }
+        assert_eq!(unread.len(), 5, "half, and what is above it with the last");
+        let read = answers.count(&other, BYTES_MAX / 8);
+        assert!(answers.has_room(&other) && !answers.has_room(&greedy) && answers.has_room(&neighbour));
+        let more = [1, 2].map(|_| answers.count(&neighbour, BYTES_MAX / 8));
+        let another = caller("proxy", "of many names");
+        assert!(!answers.has_room(&another) && answers.has_room(&caller("a third", "d")), "nothing is left");
+        drop((unread, read, more));
+        assert!(answers.has_room(&greedy) && answers.bytes.lock().of.is_empty());
+    }
+
+    #[test]
+    fn what_is_read_or_dropped_is_not_looked_at() {
+        let answers = Arc::new(Answers::new(PATIENCE));
+        let given_up = Arc::new(Mutex::new(Vec::new()));
+        let give_up = || {
+            let given_up = given_up.clone();
+            move |rest: Vec<i32>| given_up.lock().extend(rest)
+        };
+        let begun = Instant::now();
+        let empty = Unread::new(&answers, Vec::new(), give_up());
+        assert_eq!((empty.next().unwrap(), answers.open.lock().len()), (None, 0));
+        let (kept, dropped) = (Unread::new(&answers, vec![1], give_up()), Unread::new(&answers, vec![2, 3], give_up()));
+        assert_eq!(answers.open.lock().len(), 2);
+        drop(dropped);
+        assert_eq!(answers.open.lock().len(), 1);
+        answers.scan(begun + PATIENCE / 2);
+        assert!(given_up.lock().is_empty(), "not timed out yet");
+        for _ in 0..2 {
+            answers.scan(begun + 2 * PATIENCE);
+            assert_eq!(*given_up.lock(), [1], "once");
+        }
+        drop(kept);
+        assert!(answers.open.lock().is_empty());
+    }
+}

@@ -1,0 +1,86 @@
+//! State shared by all handlers: broker, config, metrics, clients and peers.
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use duolog_broker::api::messages::MessageApi;
+use duolog_types::NodeId;
+use tokio_util::sync::CancellationToken;
+
+use crate::config::{RocketmqConfig, RocketmqNode};
+use crate::grpc::client_registry::Clients;
+use crate::grpc::forward::{LookUp, Peers};
+use crate::grpc::response_budget::{Answers, PATIENCE};
+use crate::metrics::RocketmqMetrics;
+
+/// Shared by all connections; cheap to clone.
+pub(crate) struct Context<B>(Arc<Shared<B>>);
+
+pub(crate) struct Shared<B> {
+    pub(crate) broker: B,
+    pub(crate) config: RocketmqConfig,
+    pub(crate) metrics: Arc<RocketmqMetrics>,
+    pub(crate) clients: Clients,
+    pub(crate) peers: Peers,
+    /// Responses that clients have not fully read yet.
+    pub(crate) answers: Arc<Answers>,
+    /// This node's advertised address.
+    pub(crate) own_address: String,
+    /// Cancelled on shutdown, which ends long polls and telemetry streams.
+    pub(crate) stop: CancellationToken,
+    turn: AtomicU32,
+}
+
+impl<B: MessageApi> Context<B> {
+    pub(crate) fn new(broker: B, own_id: NodeId, config: RocketmqConfig) -> Self {
+        let metrics = Arc::new(RocketmqMetrics::default());
+        let own = config.nodes.iter().find(|node| node.id == own_id);
+        Self(Arc::new(Shared {
+            own_address: own.map(|own| format!("{}:{}", own.host, own.port)).unwrap_or_default(),
+            clients: Clients::new(config.clients_max, Duration::from_millis(config.client_expiration_ms)),
+            peers: Peers::new(&config, look_up(broker.clone()), metrics.clone()),
+            answers: Arc::new(Answers::new(PATIENCE)),
+            stop: CancellationToken::new(),
+            turn: AtomicU32::new(0),
+            broker,
+            config,
+            metrics,
+        }))
+    }
+}
+
+/// Looks up the advertised address of a node that joined after this node's config was written.
+fn look_up(broker: impl MessageApi) -> LookUp {
+    Box::new(move |id| {
+        let member = broker.cluster().nodes.into_iter().find(|node| node.id == id)?;
+        (member.rocketmq_port > 0).then_some(RocketmqNode { id, host: member.host, port: member.rocketmq_port })
+    })
+}
+
+impl<B> Shared<B> {
+    /// How long a request is retried while there is no leader.
+    pub(crate) fn retry(&self) -> Duration {
+        Duration::from_millis(self.config.retry_ms)
+    }
+
+    /// Returns the next round-robin counter value.
+    pub(crate) fn next_turn(&self) -> u32 {
+        self.turn.fetch_add(1, Ordering::Relaxed)
+    }
+}
+
+impl<B> Clone for Context<B> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
+impl<B> Deref for Context<B> {
+    type Target = Shared<B>;
+
+    fn deref(&self) -> &Shared<B> {
+        &self.0
+    }
+}

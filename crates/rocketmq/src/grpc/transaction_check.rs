@@ -1,0 +1,138 @@
+//! Background tasks for transaction checks and client expiry.
+//!
+//! A check goes to a local producer if there is one. Otherwise another node relays it to one of its producers. A check
+//! contains the message, so only producers that currently may publish to the topic receive it.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::time::Duration;
+
+use bytes::Bytes;
+use duolog_broker::api::TopicRef;
+use duolog_broker::api::messages::{MessageApi, Orphan, Question};
+use duolog_broker::api::properties::CHECK_TIMES;
+use duolog_types::{MessageType, NodeId};
+use prost::Message as _;
+use tokio::time::{MissedTickBehavior, interval};
+
+use crate::common::convert::{Place, to_message};
+use crate::common::receipt_handle;
+use crate::grpc::access::{authorize, identify};
+use crate::grpc::permissions;
+use crate::grpc::request_context::Caller;
+use crate::grpc::server_state::Context;
+use crate::proto::telemetry_command::Command;
+use crate::proto::{RecoverOrphanedTransactionCommand, Resource, TelemetryCommand};
+
+const INTERVAL: Duration = Duration::from_millis(500);
+
+/// Runs until the front end stops.
+pub(crate) async fn run<B: MessageApi>(context: Context<B>) {
+    let mut ticks = interval(INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            _ = ticks.tick() => {}
+            () = context.stop.cancelled() => return,
+        }
+        context.clients.expire();
+        context.metrics.show_clients(context.clients.count());
+        tokio::select! {
+            () = send_due_checks(&context) => {}
+            () = context.stop.cancelled() => return,
+        }
+    }
+}
+
+/// Relays other nodes' transaction checks to local producers until the front end stops.
+pub(crate) async fn relay<B: MessageApi>(context: Context<B>) {
+    let mut questions = context.broker.questions();
+    loop {
+        let question = tokio::select! {
+            question = questions.recv() => question,
+            () = context.stop.cancelled() => None,
+        };
+        let Some(Question { topic, question, asked }) = question else { return };
+        let was_asked = match TelemetryCommand::decode(question.clone()) {
+            Ok(_) if question.is_empty() => {
+                context.clients.has_producer(&topic, |caller| is_authorized(&context, caller, &topic))
+            }
+            Ok(command) => check_locally(&context, &topic, context.next_turn().into(), &command),
+            // Sent by a node with another version.
+            Err(_) => false,
+        };
+        // The other node may have timed out.
+        let _ = asked.send(was_asked);
+    }
+}
+
+async fn send_due_checks<B: MessageApi>(context: &Context<B>) {
+    let mut elsewhere: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
+    let mut asked = Vec::new();
+    for orphan in context.broker.orphans().await {
+        let command = question(context, &orphan);
+        // Rotate per message. With a shared counter, a message could reach the same producer every time.
+        let turn = orphan.handle.index.0 + u64::from(orphan.checks);
+        if check_locally(context, &orphan.topic, turn, &command) {
+            asked.push((orphan.handle, orphan.checks));
+            continue;
+        }
+        let nodes = match elsewhere.entry(orphan.topic.clone()) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => new.insert(context.broker.nodes_with_publishers(&orphan.topic).await),
+        };
+        if check_remotely(context, nodes, &orphan.topic, turn, command.encode_to_vec().into()).await {
+            asked.push((orphan.handle, orphan.checks));
+        } else {
+            tracing::debug!(topic = orphan.topic, checks = orphan.checks, "no producer for transaction check");
+        }
+    }
+    if !asked.is_empty() {
+        context.metrics.count_checks(asked.len());
+        context.broker.asked(asked).await;
+    }
+}
+
+/// Whether a producer may see the topic's half messages. Its permissions may have been revoked since it registered.
+fn is_authorized<B: MessageApi>(context: &Context<B>, caller: &Caller, topic: &str) -> bool {
+    let admitted = identify(context, caller);
+    admitted.and_then(|()| authorize(context, caller, || Ok(vec![permissions::publishing(topic)]))).is_ok()
+}
+
+/// Sends a check to a local producer, rotating with `turn`.
+fn check_locally<B: MessageApi>(context: &Context<B>, topic: &str, turn: u64, command: &TelemetryCommand) -> bool {
+    let may = |caller: &Caller| is_authorized(context, caller, topic);
+    context.clients.ask_producer(topic, turn, command, may)
+}
+
+/// Sends a check through another node, rotating with `turn`.
+async fn check_remotely<B: MessageApi>(
+    context: &Context<B>,
+    nodes: &[NodeId],
+    topic: &str,
+    turn: u64,
+    question: Bytes,
+) -> bool {
+    let first = (turn as usize).checked_rem(nodes.len()).unwrap_or(0);
+    for node in nodes[first..].iter().chain(&nodes[..first]) {
+        if context.broker.ask_at(*node, topic, question.clone()).await {
+            return true;
+        }
+    }
+    false
+}
+
+fn question<B: MessageApi>(context: &Context<B>, orphan: &Orphan) -> TelemetryCommand {
+    let topic = Resource { resource_namespace: String::new(), name: orphan.topic.clone() };
+    let head = context.broker.topic_head(&TopicRef::Name(orphan.topic.clone()));
+    let is_fifo = head.is_ok_and(|head| head.message_type == MessageType::Fifo);
+    let host = context.own_address.as_str();
+    let mut message =
+        to_message(&orphan.record, Place { topic: &topic, partition: orphan.handle.partition, is_fifo, host });
+    message.user_properties.insert(CHECK_TIMES.to_owned(), (orphan.checks + 1).to_string());
+    message.system_properties.get_or_insert_default().delivery_attempt = Some(1);
+    let message_id = message.system_properties.as_ref().map(|system| system.message_id.clone()).unwrap_or_default();
+    let transaction_id = receipt_handle::write_hidden(&orphan.handle, &message_id);
+    let question = RecoverOrphanedTransactionCommand { message: Some(message), transaction_id };
+    TelemetryCommand { status: None, command: Some(Command::RecoverOrphanedTransactionCommand(question)) }
+}

@@ -1,0 +1,5 @@
+//! The subcommands that this crate implements; the others are in `duolog-cli`.
+
+pub(crate) mod chaos;
+pub(crate) mod config;
+pub(crate) mod restore;

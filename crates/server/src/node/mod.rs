@@ -1,0 +1,355 @@
+//! Node lifecycle: startup, serving until a signal or a fatal error, and clean shutdown.
+
+pub(crate) mod disk_faults;
+pub(crate) mod open_files;
+pub(crate) mod private_files;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use anyhow::Context;
+use duolog_broker::api::BrokerConfigValue;
+use duolog_broker::{Broker, FirstUser, Settings};
+use duolog_commit_log::LogOptions;
+use duolog_kafka::{KafkaConfig, KafkaServer};
+use duolog_replication::{ClusterOptions, NodeAddress, RaftTimes, ScrubOptions, StartError};
+use duolog_rocketmq::{AccessConfig, CertificateFiles, RocketmqConfig, RocketmqNode, RocketmqServer};
+use duolog_types::NodeId;
+use tokio::net::{TcpListener, TcpSocket};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+use tokio::task::{JoinHandle, JoinSet};
+
+use crate::config::{self, FromEnvironment, Loaded, LogFormat, Node, NodeConfig};
+use crate::http;
+use crate::http::listener::LimitedListener;
+use crate::node::open_files::ConnectionLimits;
+
+/// Longest time that the client ports stay closed while the node loads topics, groups and users. Until then its
+/// metadata may be as old as its previous start. Kafka brokers also wait, so clients treat an unknown topic as deleted.
+/// Without a quorum the ports open after this timeout, and clients get an error.
+const METADATA_LOAD_TIMEOUT: Duration = Duration::from_secs(5);
+/// Listen backlog.
+const LISTEN_BACKLOG: u32 = 1_024;
+/// Log filter if `RUST_LOG` is not set.
+const LOG_FILTER: &str =
+    "info,openraft=error,openraft::raft::raft_inner=off,openraft::core::heartbeat=off,h2=warn,hyper=warn,tonic=warn";
+
+/// Runs the node until a shutdown signal or a fatal error.
+pub fn run(loaded: Loaded) -> anyhow::Result<()> {
+    let Loaded { config, environment, warnings } = loaded;
+    log_to_stdout(config.logging.format);
+    open_files::raise_limit();
+    for FromEnvironment { key, variable, .. } in environment {
+        tracing::info!(key, variable, "config key set by environment variable");
+    }
+    for warning in warnings.into_iter().chain(private_files::warning(&config.data_dir)) {
+        tracing::warn!("{warning}");
+    }
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("client").build()?;
+    RocketmqConfig { certificate: certificate(&config), ..RocketmqConfig::default() }.check_certificate()?;
+    let Addresses { kafka, rocketmq, http } = Addresses::bind(&config)?;
+    let stage = http::Stage::default();
+    let listener = runtime.block_on(async { listen(http) })?;
+    let listener = LimitedListener::new(listener, ConnectionLimits::of_this_process().http);
+    let http = runtime.spawn(http::serve(listener, stage.clone()));
+    let broker = Broker::start(settings(&config), cluster_options(&config), runtime.handle()).map_err(start_error)?;
+    let result = runtime.block_on(serve(&config, broker.clone(), (kafka, rocketmq), (&stage, http)));
+    let result = match result {
+        Ok(()) => broker.stop().context("failed to shut down cleanly").inspect(|()| tracing::info!("stopped cleanly")),
+        // The node can no longer keep its guarantees: exit immediately, without flushing.
+        Err(error) => {
+            tracing::error!(reason = %error, "fatal error, exiting");
+            Err(error)
+        }
+    };
+    // Admin requests may take minutes, so do not wait for them.
+    runtime.shutdown_background();
+    result
+}
+
+fn log_to_stdout(format: LogFormat) {
+    let filter = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| LOG_FILTER.into());
+    let lines = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false);
+    match format {
+        LogFormat::Text => lines.init(),
+        LogFormat::Json => lines.json().init(),
+    }
+}
+
+/// The node's sockets. They are bound before recovery so that an unavailable address fails fast. Connections are
+/// refused until [`listen`], so clients try the next node instead of waiting.
+struct Addresses {
+    kafka: TcpSocket,
+    rocketmq: Option<TcpSocket>,
+    http: TcpSocket,
+}
+
+impl Addresses {
+    fn bind(config: &NodeConfig) -> anyhow::Result<Self> {
+        let bind = |what: &str, address: SocketAddr| {
+            let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+            socket.set_reuseaddr(true)?;
+            socket.bind(address).with_context(|| format!("cannot listen on {address} (listen.{what} in node.toml): check that the port is free and the address is local"))?;
+            // Otherwise another process could bind the address before `listen`.
+            socket.set_reuseaddr(false)?;
+            anyhow::Ok(socket)
+        };
+        Ok(Self {
+            kafka: bind("kafka", config.listen.kafka)?,
+            rocketmq: config.listen.rocketmq.map(|address| bind("rocketmq", address)).transpose()?,
+            http: bind("http", config.listen.http)?,
+        })
+    }
+}
+
+fn listen(socket: TcpSocket) -> anyhow::Result<TcpListener> {
+    let address = socket.local_addr()?;
+    // Lets the next start bind while connections of this process are in TIME_WAIT.
+    socket.set_reuseaddr(true)?;
+    socket.listen(LISTEN_BACKLOG).with_context(|| format!("cannot listen on {address}"))
+}
+
+/// Marks configuration errors, which a restart cannot fix.
+fn start_error(error: StartError) -> anyhow::Error {
+    match error {
+        StartError::NotListed(_) | StartError::GroupCount { .. } => config::Invalid(error.into()).into(),
+        error => error.into(),
+    }
+}
+
+async fn serve(
+    config: &NodeConfig,
+    broker: Broker,
+    (kafka_socket, rocketmq_socket): (TcpSocket, Option<TcpSocket>),
+    (stage, http): (&http::Stage, JoinHandle<()>),
+) -> anyhow::Result<()> {
+    let (stop, stopped) = watch::channel(false);
+    let limits = ConnectionLimits::of_this_process();
+    let kafka_config = KafkaConfig {
+        request_budget_bytes: config.memory.connection_bytes,
+        connections_max: limits.kafka,
+        ..KafkaConfig::default()
+    };
+    let kafka = KafkaServer::new(broker.clone(), kafka_config);
+    let rocketmq = match rocketmq_socket {
+        Some(socket) => {
+            // Fails only for an unusable certificate.
+            let server = RocketmqServer::new(broker.clone(), rocketmq_config(config, limits))
+                .map_err(|error| config::Invalid(error.into()))?;
+            Some((server, socket))
+        }
+        None => None,
+    };
+    let is_accepting = Arc::new(AtomicBool::new(false));
+    let metrics = http::FrontEndMetrics {
+        kafka: kafka.metrics(),
+        rocketmq: rocketmq.as_ref().map(|(rocketmq, _)| rocketmq.metrics()),
+    };
+    stage.open(config, broker.clone(), metrics, is_accepting.clone());
+    let shutdown = || {
+        let mut stopped = stopped.clone();
+        async move {
+            // The sender lives as long as the node.
+            let _ = stopped.wait_for(|stop| *stop).await;
+        }
+    };
+    let mut serving = JoinSet::new();
+    let (kafka_shutdown, rocketmq_shutdown, stops) = (shutdown(), shutdown(), shutdown());
+    let known = broker.clone();
+    serving.spawn(async move {
+        tokio::select! {
+            () = known.wait_whole(METADATA_LOAD_TIMEOUT) => {}
+            () = stops => {}
+        }
+        drop(known);
+        let kafka_listener = listen(kafka_socket)?;
+        let rocketmq = match rocketmq {
+            Some((server, socket)) => Some((server, listen(socket)?)),
+            None => None,
+        };
+        is_accepting.store(true, Ordering::Relaxed);
+        let serve_rocketmq = async {
+            if let Some((server, listener)) = rocketmq {
+                server.serve(listener, rocketmq_shutdown).await;
+            }
+        };
+        tokio::join!(kafka.serve(kafka_listener, kafka_shutdown), serve_rocketmq);
+        anyhow::Ok(())
+    });
+    let rocketmq_listen = config.listen.rocketmq.map(|address| address.to_string());
+    tracing::info!(node_id = config.node_id, kafka = %config.listen.kafka, rocketmq = rocketmq_listen, http = %config.listen.http, grpc = %config.listen.grpc, "node started");
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut fatal = broker.fatal();
+    let outcome = tokio::select! {
+        _ = terminate.recv() => Ok(()),
+        _ = interrupt.recv() => Ok(()),
+        reason = fatal.wait_for(Option::is_some) => {
+            Err(anyhow::anyhow!(reason.ok().and_then(|reason| reason.clone()).unwrap_or_default()))
+        }
+        Some(Ok(Err(error))) = serving.join_next() => Err(error),
+    };
+    if outcome.is_ok() {
+        // Transfer leadership first, so that no current leader rejects requests and long polls complete.
+        broker.hand_over().await;
+    }
+    stop.send_replace(true);
+    http.abort();
+    if outcome.is_ok() {
+        // Connections that are still open after the timeout are dropped.
+        let _ = tokio::time::timeout(Duration::from_secs(5), serving.join_all()).await;
+    }
+    outcome
+}
+
+fn rocketmq_config(config: &NodeConfig, limits: ConnectionLimits) -> RocketmqConfig {
+    let nodes = config.nodes.iter().filter(|node| node.rocketmq_port > 0);
+    let node = |node: &Node| RocketmqNode { id: NodeId(node.id), host: node.host.clone(), port: node.rocketmq_port };
+    let auth = &config.auth;
+    RocketmqConfig {
+        nodes: nodes.map(node).collect(),
+        connections_max: limits.rocketmq,
+        access: AccessConfig {
+            authentication_enabled: auth.authentication_enabled,
+            authorization_enabled: auth.authorization_enabled,
+            signature_age_ms_max: auth.signature_max_age_ms,
+            any_time_zone: auth.signature_any_time_zone,
+            ..AccessConfig::default()
+        },
+        certificate: certificate(config),
+        request_budget_bytes: config.memory.rocketmq_request_bytes,
+        ..RocketmqConfig::default()
+    }
+}
+
+fn certificate(config: &NodeConfig) -> Option<CertificateFiles> {
+    let (chain, key) = (config.listen.rocketmq_certificate_path.clone(), config.listen.rocketmq_key_path.clone());
+    chain.zip(key).map(|(chain, key)| CertificateFiles { chain, key })
+}
+
+fn first_user(config: &NodeConfig) -> Option<FirstUser> {
+    let name = config.auth.init_user.clone();
+    name.zip(config.auth.init_user_secret.clone()).map(|(name, secret)| FirstUser { name, secret })
+}
+
+fn settings(config: &NodeConfig) -> Settings {
+    Settings {
+        num_partitions: config.broker.num_partitions,
+        auto_create_topics: config.broker.auto_create_topics_enable,
+        retention_check_interval_ms: config.broker.retention_check_interval_ms,
+        offsets_retention_ms: config.broker.offsets_retention_ms,
+        offsets_retention_check_interval_ms: config.broker.offsets_retention_check_interval_ms,
+        producer_id_expiration_ms: config.broker.producer_id_expiration_ms,
+        producer_id_expiration_check_interval_ms: config.broker.producer_id_expiration_check_interval_ms,
+        consumer_offset_interval_ms: config.broker.consumer_offset_interval_ms,
+        renew_max_ms: config.broker.renew_max_ms,
+        write_buffer_bytes: config.memory.write_buffer_bytes,
+        block_cache_bytes: config.memory.block_cache_bytes,
+        group_initial_rebalance_delay_ms: u32::try_from(config.broker.group_initial_rebalance_delay_ms)
+            .unwrap_or(u32::MAX),
+        broker_configs: broker_configs(config),
+        first_user: first_user(config),
+    }
+}
+
+/// The node's configs under their Kafka names. All are read-only at runtime.
+fn broker_configs(config: &NodeConfig) -> Vec<BrokerConfigValue> {
+    const MS_PER_MINUTE: u64 = 60_000;
+    let (broker, default) = (&config.broker, crate::config::Broker::default());
+    let segment_bytes = crate::config::Log::default().segment_size_bytes;
+    let nodes = config.nodes.len().to_string();
+    let set = |name, value: u64, default: u64| value_of(name, value.to_string(), Some(default.to_string()));
+    let fixed = |name, value: &str| value_of(name, value.to_owned(), Some(value.to_owned()));
+    let own = config.nodes.iter().find(|node| node.id == config.node_id);
+    let advertised = own.map(|own| format!("PLAINTEXT://{}:{}", own.host, own.kafka_port)).unwrap_or_default();
+    let auto_create = (broker.auto_create_topics_enable, default.auto_create_topics_enable);
+    vec![
+        value_of("advertised.listeners", advertised, None),
+        value_of("broker.id", config.node_id.to_string(), None),
+        value_of("auto.create.topics.enable", auto_create.0.to_string(), Some(auto_create.1.to_string())),
+        fixed("default.replication.factor", &nodes),
+        set(
+            "group.initial.rebalance.delay.ms",
+            broker.group_initial_rebalance_delay_ms,
+            default.group_initial_rebalance_delay_ms,
+        ),
+        value_of("listeners", format!("PLAINTEXT://{}", config.listen.kafka), None),
+        value_of("log.dirs", config.data_dir.display().to_string(), None),
+        set("log.retention.check.interval.ms", broker.retention_check_interval_ms, default.retention_check_interval_ms),
+        fixed("log.retention.ms", "604800000"),
+        set("log.segment.bytes", config.log.segment_size_bytes, segment_bytes),
+        fixed("max.incremental.fetch.session.cache.slots", &KafkaConfig::default().fetch_sessions_max.to_string()),
+        fixed("message.max.bytes", "1048588"),
+        fixed("min.insync.replicas", &(config.nodes.len() / 2 + 1).to_string()),
+        set("num.partitions", u64::from(broker.num_partitions), u64::from(default.num_partitions)),
+        set(
+            "offsets.retention.check.interval.ms",
+            broker.offsets_retention_check_interval_ms,
+            default.offsets_retention_check_interval_ms,
+        ),
+        set(
+            "offsets.retention.minutes",
+            broker.offsets_retention_ms.div_ceil(MS_PER_MINUTE),
+            default.offsets_retention_ms / MS_PER_MINUTE,
+        ),
+        set(
+            "producer.id.expiration.check.interval.ms",
+            broker.producer_id_expiration_check_interval_ms,
+            default.producer_id_expiration_check_interval_ms,
+        ),
+        set("producer.id.expiration.ms", broker.producer_id_expiration_ms, default.producer_id_expiration_ms),
+    ]
+}
+
+fn value_of(name: &'static str, value: String, default: Option<String>) -> BrokerConfigValue {
+    BrokerConfigValue { name, value, default }
+}
+
+pub fn cluster_options(config: &NodeConfig) -> ClusterOptions {
+    let groups = usize::try_from(config.broker_groups).unwrap_or(1).max(1);
+    let log = LogOptions {
+        segment_size_bytes: config.log.segment_size_bytes,
+        flush_bytes: config.log.flush_bytes,
+        // openraft acknowledges only after a flush, and the leader lease must not expire meanwhile.
+        flush_delay_ms_max: u32::try_from(config.raft.election_timeout_min_ms / 4).unwrap_or(u32::MAX),
+        tail_cache_bytes: config.memory.log_tail_bytes / groups,
+        allocation_step_bytes: config.log.segment_size_bytes.min(64 << 20),
+        ..LogOptions::default()
+    };
+    ClusterOptions {
+        cluster_name: config.cluster_name.clone(),
+        node_id: NodeId(config.node_id),
+        data_dir: config.data_dir.clone(),
+        broker_groups: config.broker_groups,
+        boot_id_path: config.boot_id_path.clone(),
+        grpc_listen: config.listen.grpc,
+        nodes: config
+            .nodes
+            .iter()
+            .map(|node| NodeAddress {
+                id: NodeId(node.id),
+                host: node.host.clone(),
+                grpc_port: node.grpc_port,
+                kafka_port: node.kafka_port,
+                rocketmq_port: node.rocketmq_port,
+                http_port: node.http_port,
+            })
+            .collect(),
+        log,
+        disk: disk_faults::disk(&config.testing),
+        disk_free_bytes_min: config.log.disk_free_bytes_min,
+        scrub: ScrubOptions {
+            bytes_per_second: config.log.scrub_bytes_per_second,
+            interval_ms: config.log.scrub_interval_ms,
+        },
+        times: RaftTimes {
+            heartbeat_interval_ms: config.raft.heartbeat_interval_ms,
+            election_timeout_min_ms: config.raft.election_timeout_min_ms,
+            election_timeout_max_ms: config.raft.election_timeout_max_ms,
+        },
+        drop_received_marks: config.testing.drop_received_marks,
+    }
+}
