@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 
 use crate::check::{self, Findings, Verdict};
 use crate::cluster::{Cluster, Plan};
-use crate::faults::{self, Kind, Scene};
+use crate::faults::{self, FaultContext, Kind};
 use crate::history::{Event, History, Run};
 use crate::observe::{self, Leaders};
 use crate::recorder::{Recorder, wait_until};
@@ -90,7 +90,7 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     let producers = start_producers(&shared, settings.records_per_second);
     let messages = settings.with_messages.then(|| Messages::start(&shared, cluster.rocketmq_ports())).transpose()?;
     let load_begin_ms = shared.recorder.now_ms();
-    let mut scene = Scene::new(&shared, &leaders, &mut cluster, settings.seed, progress, on_fault);
+    let mut scene = FaultContext::new(&shared, &leaders, &mut cluster, settings.seed, progress, on_fault);
     faults::run(&mut scene, &settings.faults, settings.duration)?;
     let load_end_ms = shared.recorder.now_ms();
 
@@ -136,7 +136,7 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
 /// Restarts all nodes, waits for outstanding records and messages, and probes each topic. A failure to recover is
 /// recorded, not returned.
 fn recover(shared: &Arc<Shared>, cluster: &mut Cluster, producers: Threads, messages: Option<Messages>) -> Result<()> {
-    cluster.raise_all()?;
+    cluster.resume_all()?;
     let mut unhealthy = Vec::new();
     wait_until(RECOVERY_LIMIT, || {
         unhealthy = cluster.unhealthy();
@@ -204,7 +204,9 @@ pub fn start_readers(shared: &Arc<Shared>) -> Result<Threads> {
             threads.spawn(format!("member {id}"), move |stop| group::run_member(&of_member, topic, id, stop));
         }
         let of_asker = Arc::clone(shared);
-        threads.spawn(format!("offset observer of {topic}"), move |stop| group::run_asker(&of_asker, topic, stop));
+        threads.spawn(format!("offset observer of {topic}"), move |stop| {
+            group::run_offset_observer(&of_asker, topic, stop)
+        });
     }
     Ok(threads)
 }

@@ -45,7 +45,7 @@ pub fn flush_fails() -> bool {
     control().is_some_and(|control| control.flush_fails.load(Ordering::Relaxed) != 0)
 }
 
-pub fn has_room() -> bool {
+pub fn has_capacity() -> bool {
     control().is_none_or(|control| control.no_room.load(Ordering::Relaxed) == 0)
 }
 

@@ -46,7 +46,7 @@ const SHORT_WRITE_BYTES: usize = 4_096;
 /// The number of bytes that fit, or `None` if the write must fail.
 fn room(fd: c_int, length: usize) -> Option<usize> {
     let mut is_full = false;
-    if !control::has_room() {
+    if !control::has_capacity() {
         untracked(|| is_full = disk::is_watched(fd));
     }
     match is_full {

@@ -52,8 +52,9 @@ pub fn check(view: &View, findings: &mut Findings) {
 }
 
 fn check_answer(findings: &mut Findings, place: Place, partition: &Partition, answer: &Answer) {
-    let pulled_back = partition.pull_backs.iter().filter(|(time_ms, _)| *time_ms <= answer.time_ms).max();
-    let binding = |time_ms: u64| time_ms < answer.asked_ms && pulled_back.is_none_or(|(at_ms, _)| time_ms > *at_ms);
+    let truncated_offsets = partition.pull_backs.iter().filter(|(time_ms, _)| *time_ms <= answer.time_ms).max();
+    let binding =
+        |time_ms: u64| time_ms < answer.asked_ms && truncated_offsets.is_none_or(|(at_ms, _)| time_ms > *at_ms);
     let promised = partition.known.iter().filter(|(time_ms, _)| binding(*time_ms)).max_by_key(|(_, offset)| *offset);
     let Some(&(promised_ms, promised)) = promised else { return };
     let may_come_late =
@@ -167,7 +168,7 @@ mod tests {
         passes(&with([unknown.clone(), committed(20_010, 200), read(20_100, Some(190))]));
         // The commit can no longer take effect this much later.
         finds(&with([unknown, committed(40_000, 200), read(40_100, Some(190))]), "committed_offsets");
-        let pulled_back = Event::PulledBack { time_ms: 20_050, place: PLACE, offset: 180 };
-        passes(&with([committed(20_000, 200), pulled_back, read(20_100, Some(180))]));
+        let truncated_offsets = Event::PulledBack { time_ms: 20_050, place: PLACE, offset: 180 };
+        passes(&with([committed(20_000, 200), truncated_offsets, read(20_100, Some(180))]));
     }
 }

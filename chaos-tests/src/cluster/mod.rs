@@ -251,7 +251,7 @@ impl Cluster {
     }
 
     /// Resumes paused nodes and restarts stopped nodes.
-    pub fn raise_all(&mut self) -> Result<()> {
+    pub fn resume_all(&mut self) -> Result<()> {
         for id in 0..self.nodes.len() as u32 {
             let node = self.node(id);
             if node.is_paused() {
@@ -341,7 +341,7 @@ impl Cluster {
     }
 
     /// Waits up to `limit` for the removed guest to exit, and returns whether it did.
-    pub fn see_off(&mut self, limit: Duration) -> Result<bool> {
+    pub fn wait_guest_exit(&mut self, limit: Duration) -> Result<bool> {
         let Some(mut guest) = self.guest.take() else { return Ok(true) };
         let has_ended = guest.node.wait_end(limit).is_some();
         guest.node.kill()?;

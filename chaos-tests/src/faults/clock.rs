@@ -5,14 +5,14 @@ use std::ops::Range;
 use anyhow::Result;
 use rand::RngExt;
 
-use super::Scene;
+use super::FaultContext;
 use crate::history::Fault;
 
 /// Shorter than the final drain wait, because a jump can extend a message's invisible time by this much.
 const JUMP_MS: Range<i64> = 100..20_000;
 const LENGTH_MS: Range<u64> = 1_000..5_000;
 
-pub fn jump(scene: &mut Scene) -> Result<()> {
+pub fn jump(scene: &mut FaultContext) -> Result<()> {
     let node = scene.victim();
     let jump_ms = scene.random.random_range(JUMP_MS);
     let offset_ms = if scene.chance(1, 2) { jump_ms } else { -jump_ms };

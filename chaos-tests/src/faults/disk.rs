@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use super::Scene;
+use super::FaultContext;
 use crate::cluster::DISK_FREE_BYTES_MIN;
 use crate::history::Fault;
 use crate::preload::Control;
@@ -21,7 +21,7 @@ const SLOW_MS: Range<u64> = 1_500..6_000;
 const FAILS_LIMIT: Duration = Duration::from_secs(30);
 
 /// Slows down a node's flushes. Elections do not wait for record flushes, so leaders stay.
-pub fn slow(scene: &mut Scene) -> Result<()> {
+pub fn slow(scene: &mut FaultContext) -> Result<()> {
     let node = scene.victim();
     let delay = scene.millis(FLUSH_DELAY_MS);
     scene.begin(node, Fault::SlowDisk, &format!("every flush takes {} ms more", delay.as_millis()));
@@ -34,8 +34,8 @@ pub fn slow(scene: &mut Scene) -> Result<()> {
 }
 
 /// Fails a node's flushes or writes. The process must exit at the first failure, and unflushed data may be lost.
-pub fn failing(scene: &mut Scene) -> Result<()> {
-    if !scene.wait_whole()? {
+pub fn failing(scene: &mut FaultContext) -> Result<()> {
+    if !scene.wait_until_loaded()? {
         return Ok(());
     }
     let node = scene.victim();
@@ -56,7 +56,7 @@ pub fn failing(scene: &mut Scene) -> Result<()> {
 
 /// Simulates a full disk. Below the threshold, a node rejects records as leader. Below half of it, the node also
 /// rejects entries as follower. Reads continue, and the node recovers when space is free again.
-pub fn full(scene: &mut Scene) -> Result<()> {
+pub fn full(scene: &mut FaultContext) -> Result<()> {
     let node = scene.victim();
     let free_bytes = if scene.chance(1, 2) { DISK_FREE_BYTES_MIN * 3 / 4 } else { DISK_FREE_BYTES_MIN / 4 };
     let detail = format!("{free_bytes} bytes free, {DISK_FREE_BYTES_MIN} required");

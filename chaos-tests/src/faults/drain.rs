@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 
-use super::Scene;
+use super::FaultContext;
 use crate::history::Fault;
 
 const DRAINED_MS: Range<u64> = 500..4_000;
@@ -13,7 +13,7 @@ const DRAINED_MS: Range<u64> = 500..4_000;
 const LIMIT: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(200);
 
-pub fn drain(scene: &mut Scene) -> Result<()> {
+pub fn drain(scene: &mut FaultContext) -> Result<()> {
     let node = scene.victim();
     scene.begin(node, Fault::Transfer, "drained");
     ask(scene, node, &[])?;
@@ -24,7 +24,7 @@ pub fn drain(scene: &mut Scene) -> Result<()> {
     Ok(())
 }
 
-fn ask(scene: &mut Scene, node: u32, options: &[&str]) -> Result<()> {
+fn ask(scene: &mut FaultContext, node: u32, options: &[&str]) -> Result<()> {
     let end = Instant::now() + LIMIT;
     while !scene.cluster.drain(node, options)? {
         ensure!(

@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 
-use super::Scene;
+use super::FaultContext;
 use crate::cluster::SCRUB_BYTES_PER_SECOND;
 use crate::history::{Event, Fault};
 use crate::observe;
@@ -25,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The first byte after the segment header.
 const FIRST_BYTE: u64 = 4_096;
 
-pub fn flip(scene: &mut Scene) -> Result<()> {
+pub fn flip(scene: &mut FaultContext) -> Result<()> {
     let node = scene.victim();
     let sealed = scene.cluster.sealed_segments(node)?;
     let Some((path, size_bytes)) = sealed.choose(&mut scene.random).cloned() else { return Ok(()) };
@@ -41,7 +41,7 @@ pub fn flip(scene: &mut Scene) -> Result<()> {
 }
 
 fn wait_repaired(
-    scene: &mut Scene,
+    scene: &mut FaultContext,
     node: u32,
     path: &Path,
     (position, bit): (u64, u8),
@@ -79,7 +79,7 @@ fn wait_repaired(
     }
 }
 
-fn counts(scene: &Scene, node: u32) -> observe::Scrubbed {
+fn counts(scene: &FaultContext, node: u32) -> observe::Scrubbed {
     observe::scrubbed(&scene.cluster.nodes()[node as usize])
 }
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 use anyhow::Result;
 use rand::RngExt;
 
-use super::Scene;
+use super::FaultContext;
 use super::scene::DOWN_MS;
 use crate::history::Fault;
 
@@ -13,24 +13,24 @@ use crate::history::Fault;
 const STORM_KILLS: Range<u32> = 3..7;
 const STORM_UP_MS: Range<u64> = 20..900;
 
-pub fn one(scene: &mut Scene) -> Result<()> {
+pub fn one(scene: &mut FaultContext) -> Result<()> {
     let victim = scene.victim();
     kill(scene, &[victim], "")
 }
 
-pub fn all(scene: &mut Scene) -> Result<()> {
+pub fn all(scene: &mut FaultContext) -> Result<()> {
     let all: Vec<u32> = scene.nodes().collect();
     kill(scene, &all, "all at once")
 }
 
 /// Kills a node that is still recovering.
-pub fn again(scene: &mut Scene, node: u32) -> Result<()> {
+pub fn again(scene: &mut FaultContext, node: u32) -> Result<()> {
     kill(scene, &[node], "during recovery")
 }
 
 /// Kills a node and discards unflushed data.
-pub fn power(scene: &mut Scene) -> Result<()> {
-    if !scene.wait_whole()? {
+pub fn power(scene: &mut FaultContext) -> Result<()> {
+    if !scene.wait_until_loaded()? {
         return Ok(());
     }
     let node = scene.victim();
@@ -39,7 +39,7 @@ pub fn power(scene: &mut Scene) -> Result<()> {
     scene.lose_unflushed(node, true)
 }
 
-pub fn storm(scene: &mut Scene) -> Result<()> {
+pub fn storm(scene: &mut FaultContext) -> Result<()> {
     let victim = scene.victim();
     for number in 1..=scene.random.random_range(STORM_KILLS) {
         kill(scene, &[victim], &format!("kill {number} of a storm"))?;
@@ -49,7 +49,7 @@ pub fn storm(scene: &mut Scene) -> Result<()> {
     Ok(())
 }
 
-fn kill(scene: &mut Scene, victims: &[u32], detail: &str) -> Result<()> {
+fn kill(scene: &mut FaultContext, victims: &[u32], detail: &str) -> Result<()> {
     for node in victims {
         scene.begin(*node, Fault::Kill, detail);
         scene.cluster.kill(*node)?;

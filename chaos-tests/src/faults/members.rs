@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
-use super::Scene;
+use super::FaultContext;
 use crate::cluster::Step;
 use crate::history::{Event, Fault};
 
@@ -15,7 +15,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 const END_LIMIT: Duration = Duration::from_secs(30);
 
 /// Starts a change unless one is in progress.
-pub fn change(scene: &mut Scene) -> Result<()> {
+pub fn change(scene: &mut FaultContext) -> Result<()> {
     match scene.cluster.guest().map(|guest| (guest.id(), guest.is_member())) {
         None => {
             let node = scene.cluster.invite()?;
@@ -31,12 +31,12 @@ pub fn change(scene: &mut Scene) -> Result<()> {
 }
 
 /// Polls the change in progress, if any. Returns whether it has completed.
-pub fn tend(scene: &mut Scene) -> Result<bool> {
+pub fn tend(scene: &mut FaultContext) -> Result<bool> {
     if scene.cluster.guest().is_some_and(|guest| !guest.is_member()) { poll(scene) } else { Ok(false) }
 }
 
 /// Waits after the faults for the change in progress to complete.
-pub fn finish(scene: &mut Scene) -> Result<()> {
+pub fn finish(scene: &mut FaultContext) -> Result<()> {
     let end = Instant::now() + LIMIT;
     while let Some(node) = scene.cluster.guest().filter(|guest| !guest.is_member()).map(|guest| guest.id()) {
         if tend(scene)? {
@@ -52,7 +52,7 @@ pub fn finish(scene: &mut Scene) -> Result<()> {
     Ok(())
 }
 
-fn poll(scene: &mut Scene) -> Result<bool> {
+fn poll(scene: &mut FaultContext) -> Result<bool> {
     let Some((node, step)) = scene.cluster.guest_step()? else { return Ok(false) };
     match step {
         Step::Waits => return Ok(false),
@@ -62,7 +62,7 @@ fn poll(scene: &mut Scene) -> Result<bool> {
         }
         Step::Joined => {}
         Step::Left => {
-            if !scene.cluster.see_off(END_LIMIT)? {
+            if !scene.cluster.wait_guest_exit(END_LIMIT)? {
                 scene.not_ended(node, "it was removed from the cluster but is still running");
             }
         }

@@ -26,7 +26,7 @@ use anyhow::Result;
 use clap::ValueEnum;
 use rand::seq::SliceRandom;
 
-pub use scene::Scene;
+pub use scene::FaultContext;
 
 /// The longest wait for a healthy cluster before each remaining upgrade, after the faults have ended.
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -119,7 +119,7 @@ impl Kind {
         [Kind::Kill, Kind::KillAll, Kind::Pause].iter().any(|kind| kind.name() == name)
     }
 
-    fn inject(self, scene: &mut Scene) -> Result<()> {
+    fn inject(self, scene: &mut FaultContext) -> Result<()> {
         match self {
             Kind::Kill => kill::one(scene),
             Kind::KillAll => kill::all(scene),
@@ -148,7 +148,7 @@ impl Kind {
 /// Injects faults for `duration`. On return, all faults have ended and the nodes are running, but may not be healthy.
 ///
 /// Nodes with an older binary are upgraded one at a time, so that faults hit every mix of versions.
-pub fn run(scene: &mut Scene, kinds: &[Kind], duration: Duration) -> Result<()> {
+pub fn run(scene: &mut FaultContext, kinds: &[Kind], duration: Duration) -> Result<()> {
     let begin = Instant::now();
     let end = begin + duration;
     let mut upgrades = upgrade_times(begin, duration, scene.node_count()).into_iter().peekable();

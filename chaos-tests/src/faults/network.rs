@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use super::Scene;
+use super::FaultContext;
 use crate::history::Fault;
 use crate::net::Link;
 
@@ -18,7 +18,7 @@ const DELAY_MS: Range<u64> = 10..250;
 const RESETS: Range<u64> = 3..15;
 const BETWEEN_RESETS_MS: Range<u64> = 30..400;
 
-pub fn partition(scene: &mut Scene) -> Result<()> {
+pub fn partition(scene: &mut FaultContext) -> Result<()> {
     if scene.chance(1, 5) {
         let (all, links) = (scene.slots(), ordered_pairs(scene));
         return cut(scene, &all, &links, "all nodes isolated");
@@ -28,7 +28,7 @@ pub fn partition(scene: &mut Scene) -> Result<()> {
     cut(scene, &[node], &links, "alone")
 }
 
-pub fn one_way(scene: &mut Scene) -> Result<()> {
+pub fn one_way(scene: &mut FaultContext) -> Result<()> {
     let node = scene.victim();
     let is_deaf = scene.chance(1, 2);
     let is_cut = |(from, to): &(u32, u32)| if is_deaf { *to == node } else { *from == node };
@@ -36,7 +36,7 @@ pub fn one_way(scene: &mut Scene) -> Result<()> {
     cut(scene, &[node], &links, if is_deaf { "cannot receive" } else { "cannot send" })
 }
 
-pub fn ring(scene: &mut Scene) -> Result<()> {
+pub fn ring(scene: &mut FaultContext) -> Result<()> {
     let nodes = scene.shuffled_slots();
     let next = |node: u32| {
         let place = nodes.iter().position(|other| *other == node).expect("one of the nodes");
@@ -52,7 +52,7 @@ pub fn ring(scene: &mut Scene) -> Result<()> {
 }
 
 /// Cuts the link between two nodes. Both reach the third, so leadership may change at any moment.
-pub fn pair(scene: &mut Scene) -> Result<()> {
+pub fn pair(scene: &mut FaultContext) -> Result<()> {
     let slots = scene.shuffled_slots();
     let (one, other) = (slots[0], slots[1]);
     let nodes = [scene.node_at(one), scene.node_at(other)];
@@ -64,7 +64,7 @@ pub fn pair(scene: &mut Scene) -> Result<()> {
     Ok(())
 }
 
-pub fn delay(scene: &mut Scene) -> Result<()> {
+pub fn delay(scene: &mut FaultContext) -> Result<()> {
     let delay = scene.millis(DELAY_MS);
     let slots = if scene.chance(1, 3) { scene.slots() } else { vec![scene.victim()] };
     let nodes: Vec<u32> = slots.iter().map(|slot| scene.node_at(*slot)).collect();
@@ -83,7 +83,7 @@ pub fn delay(scene: &mut Scene) -> Result<()> {
     Ok(())
 }
 
-pub fn reset(scene: &mut Scene) -> Result<()> {
+pub fn reset(scene: &mut FaultContext) -> Result<()> {
     let node = scene.victim();
     let count = scene.millis(RESETS).as_millis();
     scene.begin(node, Fault::Links, &format!("{count} resets of all connections with its peers"));
@@ -99,7 +99,7 @@ pub fn reset(scene: &mut Scene) -> Result<()> {
 }
 
 /// Cuts `links`, which leaves the nodes in `slots` without a quorum.
-fn cut(scene: &mut Scene, slots: &[u32], links: &[(u32, u32)], detail: &str) -> Result<()> {
+fn cut(scene: &mut FaultContext, slots: &[u32], links: &[(u32, u32)], detail: &str) -> Result<()> {
     let nodes: Vec<u32> = slots.iter().map(|slot| scene.node_at(*slot)).collect();
     for node in &nodes {
         scene.begin(*node, Fault::CutOff, detail);
@@ -110,7 +110,7 @@ fn cut(scene: &mut Scene, slots: &[u32], links: &[(u32, u32)], detail: &str) -> 
 }
 
 /// Blocks `links` for a while. Half of the time the connections are also reset, which drops their buffered data.
-fn hold(scene: &mut Scene, links: &[(u32, u32)]) -> Result<()> {
+fn hold(scene: &mut FaultContext, links: &[(u32, u32)]) -> Result<()> {
     let length = scene.millis(CUT_MS);
     let is_reset = scene.chance(1, 2);
     for (from, to) in links {
@@ -125,7 +125,7 @@ fn hold(scene: &mut Scene, links: &[(u32, u32)]) -> Result<()> {
     Ok(())
 }
 
-fn ordered_pairs(scene: &Scene) -> Vec<(u32, u32)> {
+fn ordered_pairs(scene: &FaultContext) -> Vec<(u32, u32)> {
     let slots = scene.slots();
     let pairs = slots.iter().flat_map(|from| slots.iter().map(|to| (*from, *to)));
     pairs.filter(|(from, to)| from != to).collect()

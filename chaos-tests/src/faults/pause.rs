@@ -4,13 +4,13 @@ use std::ops::Range;
 
 use anyhow::Result;
 
-use super::Scene;
+use super::FaultContext;
 use crate::history::Fault;
 
 /// Longer than `lost::LATE_REPORT_MS`. The range spans the election timeout.
 const PAUSE_MS: Range<u64> = 500..2_500;
 
-pub fn pause(scene: &mut Scene) -> Result<()> {
+pub fn pause(scene: &mut FaultContext) -> Result<()> {
     let node = scene.victim();
     scene.begin(node, Fault::Pause, "");
     scene.cluster.pause(node)?;

@@ -26,7 +26,7 @@ const LONG_HEALTH_TIMEOUT: Duration = Duration::from_secs(30);
 
 const METRICS_EVERY: Duration = Duration::from_secs(1);
 
-pub struct Scene<'a> {
+pub struct FaultContext<'a> {
     pub shared: &'a Shared,
     pub cluster: &'a mut Cluster,
     pub random: StdRng,
@@ -40,7 +40,7 @@ pub struct Scene<'a> {
     on_fault: &'a mut dyn FnMut(&Event),
 }
 
-impl<'a> Scene<'a> {
+impl<'a> FaultContext<'a> {
     pub fn new(
         shared: &'a Shared,
         leaders: &'a Leaders,
@@ -48,9 +48,9 @@ impl<'a> Scene<'a> {
         seed: u64,
         progress: &'a dyn Fn(&str),
         on_fault: &'a mut dyn FnMut(&Event),
-    ) -> Scene<'a> {
+    ) -> FaultContext<'a> {
         let random = StdRng::seed_from_u64(seed);
-        Scene { shared, cluster, random, leaders, round: 0, unseen_flips: Some(0), again: 0, progress, on_fault }
+        FaultContext { shared, cluster, random, leaders, round: 0, unseen_flips: Some(0), again: 0, progress, on_fault }
     }
 
     pub fn node_count(&self) -> u32 {
@@ -137,7 +137,7 @@ impl<'a> Scene<'a> {
 
     /// Waits until no node is held by the power-loss guard, so that the next power loss is the only one in effect.
     /// Returns false on timeout.
-    pub fn wait_whole(&mut self) -> Result<bool> {
+    pub fn wait_until_loaded(&mut self) -> Result<bool> {
         let end = Instant::now() + LONG_HEALTH_TIMEOUT;
         while !self.cluster.is_whole() {
             if Instant::now() >= end {

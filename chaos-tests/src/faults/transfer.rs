@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
-use super::{Scene, clean_stop};
+use super::{FaultContext, clean_stop};
 use crate::history::Fault;
 
 /// The node must catch up before it can become leader.
@@ -21,7 +21,7 @@ const ELECT_LEADERS: i16 = 43;
 const VERSION: i16 = 1;
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
-pub fn transfer(scene: &mut Scene) -> Result<()> {
+pub fn transfer(scene: &mut FaultContext) -> Result<()> {
     let node = scene.victim();
     clean_stop::one(scene, node)?;
     scene.wait_healthy_within(READY_LIMIT, Instant::now() + READY_LIMIT)?;

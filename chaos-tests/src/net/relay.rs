@@ -82,7 +82,7 @@ async fn pass(shared: Arc<Shared>, source: Option<u32>, node: u32, mut from: Tcp
 }
 
 async fn one_way(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, link: watch::Receiver<Link>) -> io::Result<()> {
-    let (under_way, mut arriving) = mpsc::channel::<(Instant, Vec<u8>)>(CHUNKS_MAX);
+    let (in_flight, mut arriving) = mpsc::channel::<(Instant, Vec<u8>)>(CHUNKS_MAX);
     let mut gate = link.clone();
     let read = async move {
         loop {
@@ -94,7 +94,7 @@ async fn one_way(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, link: watch::Rec
                 Link::Slow(delay) => delay,
                 Link::Open | Link::Held => Duration::ZERO,
             };
-            if under_way.send((Instant::now() + delay, chunk)).await.is_err() {
+            if in_flight.send((Instant::now() + delay, chunk)).await.is_err() {
                 return Ok(());
             }
         }

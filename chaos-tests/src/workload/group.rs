@@ -87,7 +87,7 @@ fn finish_commit(consumer: &BaseConsumer<Assignments>) {
 }
 
 /// Polls the group's committed offsets until stopped, and once more afterwards.
-pub fn run_asker(shared: &Shared, topic: u16, stop: &Stop) -> Result<()> {
+pub fn run_offset_observer(shared: &Shared, topic: u16, stop: &Stop) -> Result<()> {
     let consumer: BaseConsumer =
         client::reader(&shared.bootstrap).set("group.id", group_name(shared, topic)).create()?;
     while !stop.is_wanted() {

@@ -16,10 +16,10 @@ mod pop;
 mod prometheus;
 mod replica;
 
-pub use controller::access::{AccessApi, FirstUser, UserEdit, UserError};
+pub use controller::access::{AccessApi, BootstrapUser, UserEdit, UserError};
 pub use deferred::{Transaction, TransactionState};
 pub use error::BrokerError;
-pub use memory_pool::{Admission, RequestBudget};
+pub use memory_pool::{MemoryPermit, MemoryPool};
 pub use node::broker::{Broker, Settings};
 pub use node::exposure::{LedExposure, TopicDurability};
 pub use prometheus::{Histogram, metric_head};

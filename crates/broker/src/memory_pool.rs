@@ -11,16 +11,16 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// A front end's memory pool. Permits are granted in FIFO order.
 #[derive(Debug, Clone)]
-pub struct RequestBudget {
+pub struct MemoryPool {
     free: Arc<Semaphore>,
     permit_bytes_max: u32,
 }
 
 /// A request's memory permit; released on drop.
 #[derive(Debug)]
-pub struct Admission(#[allow(dead_code, reason = "held for its drop")] OwnedSemaphorePermit);
+pub struct MemoryPermit(#[allow(dead_code, reason = "held for its drop")] OwnedSemaphorePermit);
 
-impl RequestBudget {
+impl MemoryPool {
     /// Creates a pool of `bytes`.
     #[must_use]
     pub fn new(bytes: usize) -> Self {
@@ -36,9 +36,9 @@ impl RequestBudget {
     ///
     /// # Cancel safety
     /// Nothing is held when the future is dropped; its place in the queue is lost.
-    pub async fn admit(&self, request_bytes: usize) -> Admission {
+    pub async fn admit(&self, request_bytes: usize) -> MemoryPermit {
         let permit_bytes = u32::try_from(request_bytes).unwrap_or(u32::MAX).min(self.permit_bytes_max);
-        Admission(self.free.clone().acquire_many_owned(permit_bytes).await.expect("the semaphore is never closed"))
+        MemoryPermit(self.free.clone().acquire_many_owned(permit_bytes).await.expect("the semaphore is never closed"))
     }
 }
 
@@ -50,7 +50,7 @@ mod tests {
 
     #[tokio::test]
     async fn one_oversized_request_is_admitted_and_a_second_waits() {
-        let budget = RequestBudget::new(1_000);
+        let budget = MemoryPool::new(1_000);
         let parked = budget.admit(100).await;
         let oversized = budget.admit(1_000_000).await;
         let mut second = Box::pin(budget.admit(1_000_000));

@@ -20,7 +20,7 @@ use crate::scan;
 use crate::segment::{Segment, corrupt};
 use crate::shared::Shared;
 use crate::staged::{EncodedRecord, RecordChain, slices};
-use crate::whole_file::{TEMPORARY_SUFFIX, remove_if_there};
+use crate::whole_file::{TEMPORARY_SUFFIX, remove_if_exists};
 
 pub(crate) const SUFFIX: &str = ".archive";
 const BUFFER_BYTES: u64 = 1 << 20;
@@ -200,7 +200,7 @@ impl ArchiveWriter {
         // Delete the sidecar of an older archive of this name first, also one from another writer: it must never
         // describe the new archive.
         for archive in &self.complete {
-            remove_if_there(disk, &index_file::path_of(&path_of(archive)))?;
+            remove_if_exists(disk, &index_file::path_of(&path_of(archive)))?;
         }
         sync_dir()?;
         for archive in &self.complete {
@@ -229,7 +229,7 @@ impl ArchiveWriter {
         let shorter: Vec<Complete> = self.complete.extract_if(.., is_longer_there).collect();
         drop(there);
         for path in shorter.iter().flat_map(|archive| [&archive.file, &archive.sidecar]) {
-            remove_if_there(&*self.shared.disk, path)?;
+            remove_if_exists(&*self.shared.disk, path)?;
         }
         Ok(())
     }
@@ -239,7 +239,7 @@ impl Drop for ArchiveWriter {
     fn drop(&mut self) {
         let complete = self.complete.iter().flat_map(|archive| [&archive.file, &archive.sidecar]);
         for path in complete.chain(self.writing.iter().map(|archive| &archive.path)) {
-            if let Err(error) = remove_if_there(&*self.shared.disk, path) {
+            if let Err(error) = remove_if_exists(&*self.shared.disk, path) {
                 tracing::debug!(%error, "failed to delete an unfinished archive; the next start deletes it");
             }
         }

@@ -1,7 +1,7 @@
 //! The log entry: an opaque body with its Raft log position.
 
 use bytes::Bytes;
-use duolog_types::{FlushWish, LogIndex, Term};
+use duolog_types::{FlushPolicy, LogIndex, Term};
 
 /// One Raft log entry. Cloning copies no payload.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -13,7 +13,7 @@ pub struct LogEntry {
     /// The type of the body. The log stores it without interpreting it.
     pub kind: u8,
     /// Its flush policy.
-    pub flush: FlushWish,
+    pub flush: FlushPolicy,
     /// The payload, at most [`BODY_BYTES_MAX`] bytes.
     pub body: Bytes,
 }

@@ -92,7 +92,7 @@ fn due(shared: &Shared, state: &FlushState) -> Option<Urgency> {
 /// Whether the unflushed bytes or the waiting appends have reached their limit.
 pub(crate) fn is_full(shared: &Shared, state: &FlushState) -> bool {
     let options = &shared.options;
-    state.unflushed_bytes >= options.flush_bytes || state.waiting.len() >= options.unanswered_appends_max
+    state.unflushed_bytes >= options.flush_bytes || state.waiting.len() >= options.pending_appends_max
 }
 
 fn begin(state: &mut FlushState) -> Flush {

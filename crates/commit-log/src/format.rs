@@ -32,7 +32,7 @@
 //! ```
 
 use bytes::{BufMut, Bytes};
-use duolog_types::{FlushWish, LogIndex, Term};
+use duolog_types::{FlushPolicy, LogIndex, Term};
 
 use crate::entry::{BODY_BYTES_MAX, LogId};
 
@@ -94,7 +94,7 @@ impl RecordKind {
 pub(crate) struct RecordHeader {
     pub(crate) kind: RecordKind,
     pub(crate) entry_kind: u8,
-    pub(crate) flush: FlushWish,
+    pub(crate) flush: FlushPolicy,
     pub(crate) index: LogIndex,
     pub(crate) term: Term,
     pub(crate) flushed: Extent,
@@ -158,7 +158,7 @@ impl RecordHeader {
         Self {
             kind,
             entry_kind: 0,
-            flush: FlushWish::Now,
+            flush: FlushPolicy::Now,
             index: LogIndex(0),
             term: Term(0),
             flushed,
@@ -173,8 +173,8 @@ impl RecordHeader {
         self.body_bytes = u32::try_from(body.len()).expect("checked against BODY_BYTES_MAX");
         self.previous_crc = previous_crc;
         let (flush_code, flush_ms) = match self.flush {
-            FlushWish::Now => (0, 0),
-            FlushWish::WithinMs(ms) => (1, ms),
+            FlushPolicy::Now => (0, 0),
+            FlushPolicy::WithinMs(ms) => (1, ms),
         };
         let mut bytes = [0; RECORD_HEADER_BYTES];
         let mut out = &mut bytes[..];
@@ -209,8 +209,8 @@ impl RecordHeader {
         }
         let kind = RecordKind::ALL.into_iter().find(|kind| kind.code() == bytes[9]).ok_or(Invalid::Field)?;
         let flush = match bytes[11] {
-            0 => FlushWish::Now,
-            1 => FlushWish::WithinMs(u32_at(12)),
+            0 => FlushPolicy::Now,
+            1 => FlushPolicy::WithinMs(u32_at(12)),
             _ => return Err(Invalid::Field),
         };
         let body_bytes = u32_at(16);
@@ -319,7 +319,7 @@ mod tests {
         let header = RecordHeader {
             kind: RecordKind::Entry,
             entry_kind: 3,
-            flush: FlushWish::WithinMs(77),
+            flush: FlushPolicy::WithinMs(77),
             index: LogIndex(9),
             term: Term(4),
             flushed: Extent { position: Position { sequence: 5, bytes: 600 }, index: None },

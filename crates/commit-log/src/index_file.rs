@@ -22,7 +22,7 @@ use duolog_types::{LogIndex, Term};
 
 use crate::disk::Disk;
 use crate::error::LogError;
-use crate::whole_file::write_whole;
+use crate::whole_file::write_atomically;
 
 const HEAD_BYTES: usize = 72;
 const ROW_BYTES: usize = 20;
@@ -61,7 +61,7 @@ pub(crate) fn path_of(segment: &Path) -> PathBuf {
 
 /// Writes and flushes a sidecar.
 pub(crate) fn write(disk: &dyn Disk, segment: &Path, summary: &SegmentSummary, rows: &[Row]) -> Result<(), LogError> {
-    write_whole(disk, &path_of(segment), &encode(summary, rows).each_ref().map(|part| IoSlice::new(part)))?;
+    write_atomically(disk, &path_of(segment), &encode(summary, rows).each_ref().map(|part| IoSlice::new(part)))?;
     Ok(())
 }
 

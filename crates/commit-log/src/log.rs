@@ -9,7 +9,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use duolog_types::{FlushWish, LogIndex, Term};
+use duolog_types::{FlushPolicy, LogIndex, Term};
 use parking_lot::{Condvar, Mutex, RwLock};
 
 use crate::disk::Disk;
@@ -169,9 +169,9 @@ impl CommitLog {
         }
         let shared = self.shared();
         let bytes: u64 = entries.iter().map(|entry| record_bytes(entry.body.len())).sum();
-        let urgency = match entries.iter().map(|entry| entry.flush).reduce(FlushWish::strictest) {
-            Some(FlushWish::Now) => Urgency::Now,
-            Some(FlushWish::WithinMs(ms)) => self.within(ms),
+        let urgency = match entries.iter().map(|entry| entry.flush).reduce(FlushPolicy::strictest) {
+            Some(FlushPolicy::Now) => Urgency::Now,
+            Some(FlushPolicy::WithinMs(ms)) => self.within(ms),
             None => self.within(u32::MAX),
         };
         let mut front = shared.front.lock();

@@ -27,7 +27,7 @@ use crate::log::CommitLog;
 use crate::recovery;
 use crate::segment::{SEGMENT_SUFFIX, parse_segment_name};
 use crate::table::SegmentTable;
-use crate::whole_file::remove_if_there;
+use crate::whole_file::remove_if_exists;
 
 /// Suffix of a segment that preceded a chain gap. The missing segment may have truncated its entries, so it is never read again.
 pub(crate) const DETACHED_SUFFIX: &str = ".detached";
@@ -106,7 +106,7 @@ impl CommitLog {
         let names = list(&*shared.disk, &shared.dir)?;
         let detached = names.iter().filter(|name| name.ends_with(DETACHED_SUFFIX)).cloned();
         let sidecars = orphaned(&names).map(|name| format!("{name}.index"));
-        detached.chain(sidecars).try_for_each(|name| remove_if_there(&*shared.disk, &shared.dir.join(name)))
+        detached.chain(sidecars).try_for_each(|name| remove_if_exists(&*shared.disk, &shared.dir.join(name)))
     }
 }
 

@@ -24,7 +24,7 @@ pub struct LogOptions {
     /// Upper limit of any flush deadline, in milliseconds: a quarter of the election timeout. Default 60.
     pub flush_delay_ms_max: u32,
     /// This many appends waiting for a flush trigger one. Default 32.
-    pub unanswered_appends_max: usize,
+    pub pending_appends_max: usize,
     /// The writer waits for a flush while more bytes than this are unflushed. This bounds how much recovery rewrites.
     /// Default 256 MiB.
     pub unflushed_bytes_max: u64,
@@ -71,7 +71,7 @@ impl Default for LogOptions {
             segment_records_max: 1 << 20,
             flush_bytes: 8 << 20,
             flush_delay_ms_max: 60,
-            unanswered_appends_max: 32,
+            pending_appends_max: 32,
             unflushed_bytes_max: 256 << 20,
             tail_cache_bytes: 16 << 20,
             idle_mark_after_ms: 10,

@@ -13,7 +13,7 @@ use crate::log::CommitLog;
 use crate::options::{SegmentInfo, SegmentRole};
 use crate::segment::{Segment, check_range};
 use crate::shared::{Front, Phase};
-use crate::whole_file::remove_if_there;
+use crate::whole_file::remove_if_exists;
 
 enum Location {
     Memory(LogEntry),
@@ -215,8 +215,8 @@ impl CommitLog {
         self.flush_and_wait()?;
         let remove = |segment: &Segment| {
             // Delete the sidecar first, so that it is never orphaned.
-            remove_if_there(disk, &index_file::path_of(&segment.path))?;
-            remove_if_there(disk, &segment.path)?;
+            remove_if_exists(disk, &index_file::path_of(&segment.path))?;
+            remove_if_exists(disk, &segment.path)?;
             disk.sync_dir(&shared.dir).map_err(|e| LogError::io("flush", &shared.dir, e))
         };
         let mut freed_bytes = 0;

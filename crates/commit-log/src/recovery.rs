@@ -42,7 +42,7 @@ use crate::scan::ScannedRecord;
 use crate::segment::{Rows, Segment, corrupt, segment_path};
 use crate::staged::{RecordChain, slices};
 use crate::table::SegmentTable;
-use crate::whole_file::{TEMPORARY_SUFFIX, remove_if_there, write_whole};
+use crate::whole_file::{TEMPORARY_SUFFIX, remove_if_exists, write_atomically};
 use crate::writer::ActiveSegment;
 
 /// An opened, fully flushed log.
@@ -107,7 +107,7 @@ pub(crate) fn open(disk: &Arc<dyn Disk>, dir: &Path, resume: Option<Resume>) -> 
         sidecar.write(&**disk)?;
     }
     for name in names.iter().filter(|name| name.ends_with(TEMPORARY_SUFFIX)) {
-        remove_if_there(&**disk, &dir.join(name))?;
+        remove_if_exists(&**disk, &dir.join(name))?;
     }
     Ok(opened)
 }
@@ -335,13 +335,13 @@ fn rewrite(disk: &Arc<dyn Disk>, dir: &Path, survey: Survey, archives: Archives)
         }
     }
     for segment in superseded {
-        remove_if_there(&**disk, &index_file::path_of(&segment.path))?;
-        remove_if_there(&**disk, &segment.path)?;
+        remove_if_exists(&**disk, &index_file::path_of(&segment.path))?;
+        remove_if_exists(&**disk, &segment.path)?;
     }
     // After a crash in this loop the next start finds the gap again, now below the purge mark.
     for segment in detached {
         let path = &segment.path;
-        remove_if_there(&**disk, &index_file::path_of(path))?;
+        remove_if_exists(&**disk, &index_file::path_of(path))?;
         let aside = PathBuf::from(format!("{}{DETACHED_SUFFIX}", path.display()));
         disk.rename(path, &aside).map_err(|e| LogError::io("rename", path, e))?;
         disk.sync_dir(dir).map_err(|e| LogError::io("flush", dir, e))?;
@@ -405,7 +405,7 @@ fn write_fresh(
     records.extend(
         tail.iter().map(|record| chain.encode(RecordHeader { flushed, ..record.scanned.header }, record.body.clone())),
     );
-    let file = write_whole(&**disk, &path, &slices(&records))?;
+    let file = write_atomically(&**disk, &path, &slices(&records))?;
     segment.remember_file(file.clone());
     disk.sync_dir(dir).map_err(|e| LogError::io("flush", dir, e))?;
     let last_crc = chain.last_crc;

@@ -70,13 +70,13 @@ fn weight(entry: &LogEntry) -> usize {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use duolog_types::{FlushWish, Term};
+    use duolog_types::{FlushPolicy, Term};
 
     use super::*;
 
     fn entry(index: u64) -> LogEntry {
         let body = Bytes::from(vec![0; 36]);
-        LogEntry { index: LogIndex(index), term: Term(1), kind: 0, flush: FlushWish::Now, body }
+        LogEntry { index: LogIndex(index), term: Term(1), kind: 0, flush: FlushPolicy::Now, body }
     }
 
     #[test]

@@ -11,7 +11,11 @@ use crate::error::LogError;
 pub(crate) const TEMPORARY_SUFFIX: &str = ".tmp";
 
 /// Writes and flushes a temporary file, then renames it to `path`. The rename is not durable yet.
-pub(crate) fn write_whole(disk: &dyn Disk, path: &Path, slices: &[IoSlice<'_>]) -> Result<Arc<dyn DiskFile>, LogError> {
+pub(crate) fn write_atomically(
+    disk: &dyn Disk,
+    path: &Path,
+    slices: &[IoSlice<'_>],
+) -> Result<Arc<dyn DiskFile>, LogError> {
     let temporary = PathBuf::from(format!("{}{TEMPORARY_SUFFIX}", path.display()));
     let io = |action| move |error| LogError::io(action, path, error);
     let file = disk.create(&temporary).map_err(io("create"))?;
@@ -21,7 +25,7 @@ pub(crate) fn write_whole(disk: &dyn Disk, path: &Path, slices: &[IoSlice<'_>]) 
     Ok(file)
 }
 
-pub(crate) fn remove_if_there(disk: &dyn Disk, path: &Path) -> Result<(), LogError> {
+pub(crate) fn remove_if_exists(disk: &dyn Disk, path: &Path) -> Result<(), LogError> {
     match disk.remove(path) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(LogError::io("remove", path, error)),
         _ => Ok(()),

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use duolog_commit_log::{CommitLog, LogEntry, LogId, LogOptions, SimDisk};
-use duolog_types::{FlushWish, LogIndex, Term};
+use duolog_types::{FlushPolicy, LogIndex, Term};
 
 use crate::log_support::{append_and_wait, entry, open_with};
 
@@ -120,7 +120,7 @@ impl Recorder {
     fn late(&mut self, indexes: std::ops::Range<u64>) {
         let term = self.states.last().and_then(|state| state.last).map_or(1, |(term, _)| term.0);
         for index in indexes {
-            let late = entry(index, term, format!("late {index}"), FlushWish::WithinMs(NEVER_MS));
+            let late = entry(index, term, format!("late {index}"), FlushPolicy::WithinMs(NEVER_MS));
             self.log.append(vec![late], None).expect("the next index");
             while self.log.written() != Some((Term(term), LogIndex(index))) {
                 std::thread::yield_now();

@@ -53,7 +53,7 @@ pub(crate) struct SessionRequest {
 
 /// A validated fetch.
 #[derive(Debug)]
-pub(crate) struct Turn {
+pub(crate) struct SessionFetch {
     /// Partitions to fetch, in order.
     pub(crate) partitions: Vec<FetchPartition>,
     /// Passed back to `end` with the results.
@@ -70,7 +70,7 @@ pub(crate) enum Kind {
 
 /// Session id and partition selection of a response.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Told {
+pub(crate) struct ResponseSelection {
     pub(crate) session_id: i32,
     /// Whether each fetched partition is included in the response.
     pub(crate) partitions: Vec<bool>,
@@ -127,7 +127,7 @@ impl FetchSessions {
     /// # Errors
     /// `FetchSessionIdNotFound`, `InvalidFetchSessionEpoch` or `FetchSessionTopicIdError`. The client then sends a full
     /// request.
-    pub(crate) fn begin(&self, request: SessionRequest, now: Instant) -> Result<Turn, ResponseError> {
+    pub(crate) fn begin(&self, request: SessionRequest, now: Instant) -> Result<SessionFetch, ResponseError> {
         let mut slots = self.slots.lock();
         let turn = match request.epoch {
             EPOCH_FIRST | EPOCH_NONE => {
@@ -136,7 +136,7 @@ impl FetchSessions {
                     EPOCH_FIRST => Kind::Opening { uses_topic_ids: request.uses_topic_ids },
                     _ => Kind::Sessionless,
                 };
-                Ok(Turn { partitions: request.partitions, kind })
+                Ok(SessionFetch { partitions: request.partitions, kind })
             }
             _ => slots.advance(request, now, self.partitions_max),
         };
@@ -155,8 +155,8 @@ impl FetchSessions {
         partitions: &[FetchPartition],
         results: &[Option<ItemResult<Fetched>>],
         now: Instant,
-    ) -> Result<Told, ResponseError> {
-        let everything = |session_id| Told { session_id, partitions: vec![true; results.len()] };
+    ) -> Result<ResponseSelection, ResponseError> {
+        let everything = |session_id| ResponseSelection { session_id, partitions: vec![true; results.len()] };
         let (id, epoch) = match kind {
             Kind::Sessionless => return Ok(everything(NO_SESSION)),
             Kind::Opening { uses_topic_ids } => {
@@ -172,7 +172,7 @@ impl FetchSessions {
         }
         session.used = now;
         let told = partitions.iter().zip(results).map(|(partition, result)| session.record_sent(partition, result));
-        Ok(Told { session_id: id, partitions: told.collect() })
+        Ok(ResponseSelection { session_id: id, partitions: told.collect() })
     }
 
     /// Returns the new session's id, or [`NO_SESSION`] if the cache is full.
@@ -206,7 +206,12 @@ impl Slots {
         }
     }
 
-    fn advance(&mut self, request: SessionRequest, now: Instant, partitions_max: usize) -> Result<Turn, ResponseError> {
+    fn advance(
+        &mut self,
+        request: SessionRequest,
+        now: Instant,
+        partitions_max: usize,
+    ) -> Result<SessionFetch, ResponseError> {
         let session = self.sessions.get_mut(&request.id).ok_or(ResponseError::FetchSessionIdNotFound)?;
         if session.epoch != request.epoch {
             return Err(ResponseError::InvalidFetchSessionEpoch);
@@ -223,13 +228,13 @@ impl Slots {
         self.partitions = self.partitions - before + size;
         if size == 0 {
             self.remove(request.id);
-            return Ok(Turn { partitions, kind: Kind::Sessionless });
+            return Ok(SessionFetch { partitions, kind: Kind::Sessionless });
         }
         if self.partitions > partitions_max {
             self.remove(request.id);
             return Err(ResponseError::FetchSessionIdNotFound);
         }
-        Ok(Turn { partitions, kind: Kind::Going { id: request.id, epoch } })
+        Ok(SessionFetch { partitions, kind: Kind::Going { id: request.id, epoch } })
     }
 
     /// Evicts the least recently used session if it has been idle long enough.

@@ -15,7 +15,7 @@ use crate::metrics::KafkaMetrics;
 use crate::protocol::convert::group_id;
 use crate::protocol::error_codes;
 use crate::protocol::header::Caller;
-use crate::response_budget::UnwrittenAnswers;
+use crate::response_budget::UnwrittenResponses;
 
 /// Shared by all connections; cheap to clone.
 pub(crate) struct Context<B>(Arc<Shared<B>>);
@@ -25,13 +25,13 @@ pub(crate) struct Shared<B> {
     pub(crate) config: KafkaConfig,
     pub(crate) metrics: Arc<KafkaMetrics>,
     pub(crate) sessions: FetchSessions,
-    pub(crate) unwritten: UnwrittenAnswers,
+    pub(crate) unwritten: UnwrittenResponses,
 }
 
 impl<B> Context<B> {
     pub(crate) fn new(broker: B, config: KafkaConfig, metrics: Arc<KafkaMetrics>) -> Self {
         let sessions = FetchSessions::new(config.fetch_sessions_max, metrics.clone());
-        Self(Arc::new(Shared { broker, config, metrics, sessions, unwritten: UnwrittenAnswers::default() }))
+        Self(Arc::new(Shared { broker, config, metrics, sessions, unwritten: UnwrittenResponses::default() }))
     }
 
     /// Maps an error to a Kafka code and message, and counts it.

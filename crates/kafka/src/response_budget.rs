@@ -17,9 +17,9 @@ const ANSWER_BYTES_MIN: usize = 64 << 10;
 
 /// Unwritten response bytes across all connections.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct UnwrittenAnswers(Arc<AtomicUsize>);
+pub(crate) struct UnwrittenResponses(Arc<AtomicUsize>);
 
-impl UnwrittenAnswers {
+impl UnwrittenResponses {
     /// Current size limit for a new fetch response.
     pub(crate) fn answer_bytes_max(&self) -> usize {
         let left = UNWRITTEN_BYTES.saturating_sub(self.0.load(Ordering::Relaxed));
@@ -34,7 +34,7 @@ impl UnwrittenAnswers {
 }
 
 struct Counted {
-    all: UnwrittenAnswers,
+    all: UnwrittenResponses,
     bytes: usize,
 }
 
@@ -46,30 +46,30 @@ impl Drop for Counted {
 
 /// A connection's single slot for a fetch response.
 #[derive(Debug, Clone)]
-pub(crate) struct FetchPlace(Arc<Semaphore>);
+pub(crate) struct ResponseSlot(Arc<Semaphore>);
 
 /// Holds the slot until the response is written.
-pub(crate) struct FetchPlaceTaken {
+pub(crate) struct ResponseSlotGuard {
     #[allow(dead_code, reason = "held for its drop")]
     place: OwnedSemaphorePermit,
     counted: Option<Counted>,
 }
 
-impl FetchPlace {
+impl ResponseSlot {
     pub(crate) fn new() -> Self {
         Self(Arc::new(Semaphore::new(1)))
     }
 
     /// Waits until earlier responses are written. Waiters are served in the order of their first poll.
-    pub(crate) async fn take(&self) -> FetchPlaceTaken {
+    pub(crate) async fn take(&self) -> ResponseSlotGuard {
         let place = self.0.clone().acquire_owned().await.expect("the semaphore is never closed");
-        FetchPlaceTaken { place, counted: None }
+        ResponseSlotGuard { place, counted: None }
     }
 }
 
-impl FetchPlaceTaken {
+impl ResponseSlotGuard {
     /// Records the size of the built response.
-    pub(crate) fn holds(&mut self, all: &UnwrittenAnswers, bytes: usize) {
+    pub(crate) fn holds(&mut self, all: &UnwrittenResponses, bytes: usize) {
         self.counted = Some(all.count(bytes));
     }
 }
@@ -82,9 +82,9 @@ mod tests {
 
     #[tokio::test]
     async fn answers_shrink_while_others_wait_and_grow_again() {
-        let all = UnwrittenAnswers::default();
+        let all = UnwrittenResponses::default();
         assert_eq!(all.answer_bytes_max(), UNWRITTEN_BYTES / 2);
-        let place = FetchPlace::new();
+        let place = ResponseSlot::new();
         let mut taken = place.take().await;
         taken.holds(&all, UNWRITTEN_BYTES / 2);
         assert_eq!(all.answer_bytes_max(), UNWRITTEN_BYTES / 4);

@@ -19,7 +19,7 @@ const ANSWER_BYTES_MAX: usize = 32 << 20;
 const ITEMS_AT_A_TIME: usize = 128;
 
 /// Keeps the first item of each name.
-pub(crate) fn each_once<T, K: Ord>(items: &mut Vec<T>, name: impl Fn(&T) -> K) {
+pub(crate) fn dedup_by_key<T, K: Ord>(items: &mut Vec<T>, name: impl Fn(&T) -> K) {
     let mut seen = BTreeSet::new();
     items.retain(|item| seen.insert(name(item)));
 }
@@ -36,7 +36,7 @@ pub(crate) fn each_partition_once<'a, K: Ord + Clone, P: 'a>(
 }
 
 /// Processes items in concurrent chunks and returns the results in order.
-pub(crate) async fn a_few_at_a_time<T, F: Future>(items: Vec<T>, mut answer: impl FnMut(T) -> F) -> Vec<F::Output> {
+pub(crate) async fn map_in_chunks<T, F: Future>(items: Vec<T>, mut answer: impl FnMut(T) -> F) -> Vec<F::Output> {
     let mut answers = Vec::with_capacity(items.len());
     let mut items = items.into_iter();
     loop {
@@ -50,11 +50,11 @@ pub(crate) async fn a_few_at_a_time<T, F: Future>(items: Vec<T>, mut answer: imp
 
 /// Tracks the size of a response against its limit.
 #[derive(Debug, Default)]
-pub(crate) struct AnswerRoom {
+pub(crate) struct ResponseSizeLimit {
     used_bytes: AtomicUsize,
 }
 
-impl AnswerRoom {
+impl ResponseSizeLimit {
     /// Returns an error code and message once the response is full.
     pub(crate) fn refusal<B>(&self, context: &Context<B>) -> Option<(i16, Option<StrBytes>)> {
         let is_full = self.used_bytes.load(Ordering::Relaxed) >= ANSWER_BYTES_MAX;
@@ -87,7 +87,7 @@ mod tests {
             assert!(ahead <= ITEMS_AT_A_TIME, "{ahead} at a time");
             item
         };
-        let answers = a_few_at_a_time((0..count).collect(), answer).await;
+        let answers = map_in_chunks((0..count).collect(), answer).await;
         assert_eq!(answers, (0..count).collect::<Vec<_>>());
     }
 }

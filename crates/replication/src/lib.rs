@@ -6,7 +6,7 @@
 //!                 └─▶ StateMachine ─▶ ReplicatedState (applied only when flushed here)
 //! ```
 //!
-//! A node runs one [`BrokerGroup`] replica per broker group, on a dedicated runtime. `docs/adr/0002-openraft.md` lists
+//! A node runs one [`RaftGroup`] replica per broker group, on a dedicated runtime. `docs/adr/0002-openraft.md` lists
 //! the invariants and their tests.
 #![warn(missing_docs)]
 
@@ -22,15 +22,15 @@ mod transport;
 mod util;
 
 pub use admin::backup::restore;
-pub use cluster::relay::Question;
+pub use cluster::relay::RelayRequest;
 pub use cluster::{Cluster, ClusterOptions, NodeAddress, RaftTimes, StartError, lock_data_dir};
 pub use model::identity::{Identity, IdentityError, NodeFile};
-pub use model::power_loss_guard::Guard;
+pub use model::power_loss_guard::PowerLossGuard;
 pub use model::type_config::{CommandResponse, Member, Proposal, TypeConfig};
 pub use model::watermarks::{Mark, Watermarks, quorum_received_next};
-pub use raft::group::{BrokerGroup, Leadership, MemberView, ProposeError, outcome};
+pub use raft::group::{Leadership, MemberView, ProposeError, RaftGroup, outcome};
 pub use raft::scrubber::{ScrubCounts, ScrubOptions};
-pub use storage::log_store::EntryTap;
+pub use storage::log_store::AppendListener;
 pub use storage::state_dir::{ReplicatedState, StateFactory, StateFiles};
 pub use transport::connector::{Connection, Incoming, Net};
 pub use util::blocking::blocking;

@@ -37,12 +37,12 @@ pub struct Hooks {
     /// Overrides the maximum lag, in bytes, of a voter that holds back the purge mark.
     pub behind_bytes_max: Option<u64>,
     /// Injected bugs.
-    pub early: Early,
+    pub early: InjectedBugs,
 }
 
 /// Bugs that a simulation injects to prove that it detects them. Each makes a node act too early.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Early {
+pub struct InjectedBugs {
     /// Records are acknowledged as committed once the leader has written them.
     pub acks: bool,
     /// Committed entries are applied before they are flushed here.

@@ -474,6 +474,6 @@ fn settings() -> Settings {
         block_cache_bytes: 1 << 20,
         group_initial_rebalance_delay_ms: 0,
         broker_configs: Vec::new(),
-        first_user: None,
+        bootstrap_user: None,
     }
 }

@@ -2,7 +2,7 @@
 
 use duolog_record::TagFilter;
 use duolog_record::entry::{Address, HiddenReason};
-use duolog_replication::testing::Early;
+use duolog_replication::testing::InjectedBugs;
 use duolog_state::keys::{self, TimerKind};
 use duolog_state::rows::{BatchRow, HiddenRow, HiddenState};
 use duolog_state::{StateError, TableId, WriteSet, codec};
@@ -39,8 +39,8 @@ pub enum Plant {
 
 impl Plant {
     /// What is done too early.
-    pub fn early(plant: Option<Self>) -> Early {
-        Early {
+    pub fn early(plant: Option<Self>) -> InjectedBugs {
+        InjectedBugs {
             acks: plant == Some(Self::EarlyAck),
             apply: plant == Some(Self::EarlyApply),
             offset_commits: plant == Some(Self::EarlyCommit),

@@ -118,7 +118,7 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
     let mut errors: Vec<String> = world.live(plan.load).err().map(|error| error.to_string()).into_iter().collect();
     let World { load, broken, faults, told, clients, .. } = world;
     errors.extend(broken);
-    errors.extend(clients.take_broken());
+    errors.extend(clients.take_violations());
     let run = Run {
         seed: plan.seed,
         node_count: NODES,

@@ -80,7 +80,7 @@ impl From<StoreError> for StateError {
     fn from(error: StoreError) -> Self {
         match error {
             StoreError::Corrupt { .. } => Self::Damaged(error.to_string()),
-            StoreError::State { ref source, .. } if source.is_damage() => Self::Damaged(error.to_string()),
+            StoreError::State { ref source, .. } if source.is_corruption() => Self::Damaged(error.to_string()),
             _ => Self::Storage(error.to_string()),
         }
     }

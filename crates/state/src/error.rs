@@ -75,7 +75,7 @@ pub enum StateError {
 impl StateError {
     /// Whether stored data is corrupt. A newer version, a full disk and a bad entry are not corruption.
     #[must_use]
-    pub fn is_damage(&self) -> bool {
+    pub fn is_corruption(&self) -> bool {
         matches!(self, Self::Damaged(_) | Self::Undecodable { .. } | Self::BadKey { .. })
     }
 }
@@ -83,7 +83,7 @@ impl StateError {
 impl From<StateError> for io::Error {
     /// Corruption maps to [`io::ErrorKind::InvalidData`].
     fn from(error: StateError) -> Self {
-        let kind = if error.is_damage() { io::ErrorKind::InvalidData } else { io::ErrorKind::Other };
+        let kind = if error.is_corruption() { io::ErrorKind::InvalidData } else { io::ErrorKind::Other };
         Self::new(kind, error)
     }
 }

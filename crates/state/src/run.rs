@@ -89,7 +89,7 @@ pub enum Verdict {
     /// The entry is accepted, except for these slots (usually none).
     Counts {
         /// Slots whose partition is unknown or deleted here, ascending.
-        void_slots: Vec<u32>,
+        skipped_slots: Vec<u32>,
     },
     /// The entry is skipped.
     Refused(Refusal),
@@ -109,11 +109,11 @@ pub trait LogEnds {
 
 /// The entry validator. Its only state is the open run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct RunJudge {
+pub struct EntryValidator {
     open: Option<OpenRun>,
 }
 
-impl RunJudge {
+impl EntryValidator {
     /// Creates a validator that resumes from an open run.
     #[must_use]
     pub fn new(open: Option<OpenRun>) -> Self {
@@ -150,7 +150,7 @@ impl RunJudge {
             Ok(open) => open,
             Err(refusal) => return Ok(Verdict::Refused(refusal)),
         };
-        let (moved, void_slots) = match check_offsets(slots, ends)? {
+        let (moved, skipped_slots) = match check_offsets(slots, ends)? {
             Ok(checked) => checked,
             Err(refusal) => return Ok(Verdict::Refused(refusal)),
         };
@@ -158,7 +158,7 @@ impl RunJudge {
             ends.advance(partition, end);
         }
         self.open = Some(OpenRun { next_number: open.next_number + 1, ..open });
-        Ok(Verdict::Counts { void_slots })
+        Ok(Verdict::Counts { skipped_slots })
     }
 
     fn check_run(&self, entry_term: Term, header: EntryHeader) -> Result<OpenRun, Refusal> {
@@ -182,17 +182,17 @@ fn check_offsets(
     ends: &mut impl LogEnds,
 ) -> Result<Result<Checked, Refusal>, StateError> {
     let mut moved = BTreeMap::new();
-    let mut void_slots = Vec::new();
+    let mut skipped_slots = Vec::new();
     for (slot, number) in slots.zip(0_u32..) {
         let end = match moved.get(&slot.partition) {
             Some(end) => Some(*end),
             None => ends.log_end(slot.partition)?,
         };
         match end {
-            None => void_slots.push(number),
+            None => skipped_slots.push(number),
             Some(_) if !slot.takes_offsets() => {}
             // The sequencer never creates an empty slot; it would share its base offset with the next batch.
-            Some(_) if slot.record_count == 0 => void_slots.push(number),
+            Some(_) if slot.record_count == 0 => skipped_slots.push(number),
             Some(end) if end != slot.base_offset => {
                 return Ok(Err(Refusal::WrongOffset { slot: number, found: slot.base_offset, expected: end }));
             }
@@ -201,7 +201,7 @@ fn check_offsets(
             }
         }
     }
-    Ok(Ok((moved, void_slots)))
+    Ok(Ok((moved, skipped_slots)))
 }
 
 /// Log ends of entries that are appended and not yet applied, layered over the applied log ends.
@@ -287,12 +287,12 @@ mod tests {
     }
 
     fn accepted() -> Verdict {
-        Verdict::Counts { void_slots: Vec::new() }
+        Verdict::Counts { skipped_slots: Vec::new() }
     }
 
     #[test]
     fn a_run_counts_in_order_and_a_gap_refuses_the_rest() {
-        let (mut judge, mut ends) = (RunJudge::default(), ends());
+        let (mut judge, mut ends) = (EntryValidator::default(), ends());
         assert!(judge.barrier(Term(3), barrier(3, 0)));
         for (entry, expected) in [
             (header(3, 0, 0), accepted()),
@@ -309,7 +309,7 @@ mod tests {
 
     #[test]
     fn only_a_newer_run_of_the_entrys_own_term_opens() {
-        let mut judge = RunJudge::default();
+        let mut judge = EntryValidator::default();
         for (entry_term, barrier, opens) in [
             (2, barrier(3, 0), false),
             (3, barrier(3, 1), true),
@@ -325,7 +325,7 @@ mod tests {
 
     #[test]
     fn base_offsets_follow_the_log_end_within_and_between_entries() {
-        let (mut judge, mut ends) = (RunJudge::default(), ends());
+        let (mut judge, mut ends) = (EntryValidator::default(), ends());
         judge.barrier(Term(1), barrier(1, 0));
         let mut validate = |number, slots: Vec<Slot>| {
             judge.batches(Term(1), header(1, 0, number), slots.into_iter(), &mut ends).unwrap()
@@ -338,7 +338,7 @@ mod tests {
 
     #[test]
     fn a_reference_takes_an_offset_and_a_hidden_batch_none() {
-        let (mut judge, mut ends) = (RunJudge::default(), ends());
+        let (mut judge, mut ends) = (EntryValidator::default(), ends());
         judge.barrier(Term(1), barrier(1, 0));
         let address = Address { index: LogIndex(3), slot: 0 };
         let without = |partition, kind| Slot { kind, ..slot(partition, NO_OFFSET.0, 1) };
@@ -355,7 +355,7 @@ mod tests {
             slot(0, 3, 1),
         ];
         let found = judge.batches(Term(1), header(1, 0, 0), slots.into_iter(), &mut ends).unwrap();
-        assert_eq!(found, Verdict::Counts { void_slots: vec![2] });
+        assert_eq!(found, Verdict::Counts { skipped_slots: vec![2] });
         assert_eq!(ends.log_end(tp(0)), Ok(Some(Offset(4))));
         let again = judge.batches(Term(1), header(1, 0, 1), [reference(2)].into_iter(), &mut ends).unwrap();
         let refusal = Refusal::WrongOffset { slot: 0, found: Offset(2), expected: Offset(4) };
@@ -364,11 +364,11 @@ mod tests {
 
     #[test]
     fn a_batch_for_an_unknown_partition_is_void_by_itself() {
-        let (mut judge, mut ends) = (RunJudge::default(), ends());
+        let (mut judge, mut ends) = (EntryValidator::default(), ends());
         judge.barrier(Term(1), barrier(1, 0));
         let slots = vec![slot(0, 0, 1), slot(99, 7, 1), slot(0, 1, 1)];
         let found = judge.batches(Term(1), header(1, 0, 0), slots.into_iter(), &mut ends).unwrap();
-        assert_eq!(found, Verdict::Counts { void_slots: vec![1] });
+        assert_eq!(found, Verdict::Counts { skipped_slots: vec![1] });
         assert_eq!(ends.log_end(tp(0)), Ok(Some(Offset(2))));
     }
 }

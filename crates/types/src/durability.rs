@@ -59,14 +59,14 @@ pub enum VisibilityPoint {
 
 /// The flush policy of an entry. It is replicated with the entry, so followers need no topic config.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum FlushWish {
+pub enum FlushPolicy {
     /// Flush immediately.
     Now,
     /// Flush within this many milliseconds of the append.
     WithinMs(u32),
 }
 
-impl FlushWish {
+impl FlushPolicy {
     /// The stricter of two policies, for an entry that carries both batches.
     #[must_use]
     pub fn strictest(self, other: Self) -> Self {
@@ -174,7 +174,7 @@ mod tests {
 
     #[test]
     fn the_strictest_wish_wins() {
-        assert_eq!(FlushWish::Now.strictest(FlushWish::WithinMs(0)), FlushWish::Now);
-        assert_eq!(FlushWish::WithinMs(100).strictest(FlushWish::WithinMs(5)), FlushWish::WithinMs(5));
+        assert_eq!(FlushPolicy::Now.strictest(FlushPolicy::WithinMs(0)), FlushPolicy::Now);
+        assert_eq!(FlushPolicy::WithinMs(100).strictest(FlushPolicy::WithinMs(5)), FlushPolicy::WithinMs(5));
     }
 }

@@ -18,7 +18,7 @@ pub use access::{
     Secret, User, UserStatus, UserType, check_user_name, is_allowed,
 };
 pub use config::{ConfigError, ConfigKey, ConfigSource, ConfigValue};
-pub use durability::{AckPoint, Durability, FlushMode, FlushWish, ReplicationMode, VisibilityPoint};
+pub use durability::{AckPoint, Durability, FlushMode, FlushPolicy, ReplicationMode, VisibilityPoint};
 pub use group_config::{
     AssignmentStrategy, ConsumptionMode, ConsumptionOrder, ConsumptionStart, GROUP_CONFIG_KEYS, GroupConfig,
     RetryPolicy,

@@ -8,7 +8,7 @@ use crate::error::BrokerError;
 
 /// A rejected JoinGroup.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct JoinRefusal {
+pub struct JoinError {
     /// The cause.
     pub error: BrokerError,
     /// The member id for the response: the request's, a new one to rejoin with (KIP-394), or none.

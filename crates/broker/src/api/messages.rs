@@ -14,7 +14,7 @@ use duolog_record::Record;
 use duolog_record::entry::Address;
 use duolog_record::group::GroupId;
 pub use duolog_record::{KEYS_HEADER, MESSAGE_ID_HEADER, TAG_HEADER};
-pub use duolog_replication::Question;
+pub use duolog_replication::RelayRequest;
 pub use duolog_types::DeliveryId;
 use duolog_types::{
     LogIndex, MessageType, NodeId, Offset, Term, TimestampMs, TimestampType, TopicId, TopicPartition, limits,
@@ -82,14 +82,14 @@ pub struct Sent {
     /// Its offset, when it is visible at once.
     pub offset: Option<Offset>,
     /// Identifies a deferred message.
-    pub handle: Option<HiddenHandle>,
+    pub handle: Option<DeferredHandle>,
     /// See [`BrokerApi::confirm`].
     pub lease: Option<AckLease>,
 }
 
 /// Identifies a half or delayed message until it becomes visible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct HiddenHandle {
+pub struct DeferredHandle {
     /// The target partition.
     pub partition: TopicPartition,
     /// The entry that carries it.
@@ -100,7 +100,7 @@ pub struct HiddenHandle {
     pub slot: u32,
 }
 
-impl HiddenHandle {
+impl DeferredHandle {
     pub(crate) fn address(&self) -> Address {
         Address { index: self.index, slot: self.slot }
     }
@@ -200,12 +200,12 @@ pub struct DeliveredMessage {
     /// How many times it was delivered, from 1.
     pub attempt: u32,
     /// The receipt handle of this delivery.
-    pub receipt: Receipt,
+    pub receipt: ReceiptHandle,
 }
 
 /// A receipt handle. It identifies one delivery and becomes invalid with the next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Receipt {
+pub struct ReceiptHandle {
     /// The partition.
     pub partition: TopicPartition,
     /// The message.
@@ -216,9 +216,9 @@ pub struct Receipt {
 
 /// A half message that is due for a transaction check.
 #[derive(Debug, Clone)]
-pub struct Orphan {
+pub struct TransactionCheck {
     /// Its handle.
-    pub handle: HiddenHandle,
+    pub handle: DeferredHandle,
     /// The topic's name.
     pub topic: String,
     /// The message.
@@ -282,14 +282,14 @@ pub trait MessageApi: BrokerApi {
     fn acknowledge(
         &self,
         consumer: Consumer,
-        receipts: Vec<Receipt>,
+        receipts: Vec<ReceiptHandle>,
     ) -> impl Future<Output = Vec<ItemResult<()>>> + Send;
 
     /// The number of delivery attempts of an in-flight message.
     ///
     /// # Errors
     /// `InvalidReceipt`.
-    fn attempts(&self, consumer: Consumer, receipt: Receipt) -> impl Future<Output = ItemResult<u32>> + Send;
+    fn attempts(&self, consumer: Consumer, receipt: ReceiptHandle) -> impl Future<Output = ItemResult<u32>> + Send;
 
     /// Makes an in-flight message visible after `invisible_ms`. Returns the new receipt.
     ///
@@ -298,9 +298,9 @@ pub trait MessageApi: BrokerApi {
     fn change_invisible(
         &self,
         consumer: Consumer,
-        receipt: Receipt,
+        receipt: ReceiptHandle,
         invisible_ms: u64,
-    ) -> impl Future<Output = ItemResult<Receipt>> + Send;
+    ) -> impl Future<Output = ItemResult<ReceiptHandle>> + Send;
 
     /// As [`MessageApi::change_invisible`], but the last delivery does not count as an attempt.
     ///
@@ -309,22 +309,26 @@ pub trait MessageApi: BrokerApi {
     fn suspend(
         &self,
         consumer: Consumer,
-        receipt: Receipt,
+        receipt: ReceiptHandle,
         invisible_ms: u64,
-    ) -> impl Future<Output = ItemResult<Receipt>> + Send;
+    ) -> impl Future<Output = ItemResult<ReceiptHandle>> + Send;
 
     /// Releases a message that never reached its consumer. It is visible again at once, and the delivery does not count
     /// as an attempt. Returns the new receipt.
     ///
     /// # Errors
     /// `InvalidReceipt`.
-    fn give_back(&self, consumer: Consumer, receipt: Receipt) -> impl Future<Output = ItemResult<Receipt>> + Send;
+    fn give_back(
+        &self,
+        consumer: Consumer,
+        receipt: ReceiptHandle,
+    ) -> impl Future<Output = ItemResult<ReceiptHandle>> + Send;
 
     /// Puts a delivered message into the group's dead-letter topic; it counts as consumed.
     ///
     /// # Errors
     /// `InvalidReceipt`.
-    fn dead_letter(&self, consumer: Consumer, receipt: Receipt) -> impl Future<Output = ItemResult<()>> + Send;
+    fn dead_letter(&self, consumer: Consumer, receipt: ReceiptHandle) -> impl Future<Output = ItemResult<()>> + Send;
 
     /// Handles a consumer heartbeat: renews its `auto_renew` deliveries in partitions that this node leads. A delivery
     /// is renewed only if its response used this connection or one of that response's messages is settled. Any other
@@ -341,32 +345,32 @@ pub trait MessageApi: BrokerApi {
     /// `InvalidReceipt` when there is no such half message, or when it ended the other way.
     fn end_transaction(
         &self,
-        handle: HiddenHandle,
+        handle: DeferredHandle,
         resolution: Resolution,
     ) -> impl Future<Output = ItemResult<()>> + Send;
 
     /// Half messages that are due for a transaction check, in partitions that this node leads. An unresolved message is
     /// returned again after 10 s, or 30 s after a [recorded check](MessageApi::asked).
-    fn orphans(&self) -> impl Future<Output = Vec<Orphan>> + Send;
+    fn orphans(&self) -> impl Future<Output = Vec<TransactionCheck>> + Send;
 
     /// Records checks that were sent to producers, each with its previous check count. A message with too many checks
     /// is rolled back.
-    fn asked(&self, orphans: Vec<(HiddenHandle, u32)>) -> impl Future<Output = ()> + Send;
+    fn asked(&self, orphans: Vec<(DeferredHandle, u32)>) -> impl Future<Output = ()> + Send;
 
     /// The other nodes with a connected producer of a topic.
     fn nodes_with_publishers(&self, topic: &str) -> impl Future<Output = Vec<NodeId>> + Send;
 
     /// Relays an opaque front-end request to a producer of the topic on another node. Returns whether one was reached.
-    fn ask_at(&self, node: NodeId, topic: &str, question: Bytes) -> impl Future<Output = bool> + Send;
+    fn relay_to(&self, node: NodeId, topic: &str, question: Bytes) -> impl Future<Output = bool> + Send;
 
     /// Subscribes to requests that other nodes relay.
-    fn questions(&self) -> mpsc::Receiver<Question>;
+    fn questions(&self) -> mpsc::Receiver<RelayRequest>;
 
     /// Recalls a delayed message. Idempotent.
     ///
     /// # Errors
     /// `InvalidReceipt` when it is visible already.
-    fn recall(&self, handle: HiddenHandle) -> impl Future<Output = ItemResult<()>> + Send;
+    fn recall(&self, handle: DeferredHandle) -> impl Future<Output = ItemResult<()>> + Send;
 }
 
 /// The dead-letter topic of a consumer group.

@@ -17,7 +17,7 @@ use duolog_types::{
 };
 
 use crate::error::BrokerError;
-use crate::memory_pool::Admission;
+use crate::memory_pool::MemoryPermit;
 
 pub use crate::controller::access::AccessApi;
 pub use configs::{BrokerConfigValue, ConfigChange, ConfigEdit};
@@ -27,7 +27,7 @@ pub use duolog_coordinator::groups::{
 };
 pub use duolog_record::group::{CommittedOffset, GroupId, InstanceId, MemberId, MemberProtocol};
 pub use duolog_record::{NameFilter, NameSearch};
-pub use groups::{GroupOffset, JoinRefusal, OffsetCommits, PartitionOffset};
+pub use groups::{GroupOffset, JoinError, OffsetCommits, PartitionOffset};
 
 /// The result of an operation on one item.
 pub type ItemResult<T> = Result<T, BrokerError>;
@@ -519,8 +519,8 @@ pub trait BrokerApi: AccessApi + Clone + Send + Sync + 'static {
     fn join_group(
         &self,
         request: JoinRequest,
-        share: Option<Admission>,
-    ) -> impl Future<Output = Result<JoinReply, JoinRefusal>> + Send;
+        share: Option<MemoryPermit>,
+    ) -> impl Future<Output = Result<JoinReply, JoinError>> + Send;
 
     /// Returns a member's assignment once the leader's assignments are committed. Waits like [`BrokerApi::join_group`].
     ///
@@ -529,7 +529,7 @@ pub trait BrokerApi: AccessApi + Clone + Send + Sync + 'static {
     fn sync_group(
         &self,
         request: SyncRequest,
-        share: Option<Admission>,
+        share: Option<MemoryPermit>,
     ) -> impl Future<Output = ItemResult<SyncReply>> + Send;
 
     /// Keeps a member's session alive.

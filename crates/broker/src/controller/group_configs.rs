@@ -5,14 +5,14 @@ use std::time::Duration;
 use duolog_record::group::GroupId;
 use duolog_state::Response;
 use duolog_state::command::{CatalogCommand, Command};
-use duolog_types::{BrokerGroupId, FlushWish, limits};
+use duolog_types::{BrokerGroupId, FlushPolicy, limits};
 use tokio::time::Instant;
 
 use crate::api::{ConfigEdit, ItemResult};
 use crate::controller::configs;
 use crate::error::BrokerError;
 use crate::group::GROUP_ID_BYTES_MAX;
-use crate::metadata::image::Catalog;
+use crate::metadata::image::MetadataImage;
 use crate::node::broker::Broker;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -35,7 +35,7 @@ pub(crate) async fn alter(broker: &Broker, group: GroupId, edit: ConfigEdit, val
         }
         let command =
             Command::Catalog(CatalogCommand::PutGroupConfig { group: group.clone(), config, expected_version });
-        match broker.propose(BrokerGroupId::SYSTEM, &command, FlushWish::Now, deadline).await? {
+        match broker.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
             Response::GroupConfigChanged { version } => return broker.wait_catalog(version, deadline).await,
             // The local catalog lacks a change: a concurrent one, or this one if its first response was lost.
             Response::VersionConflict { .. } => broker.wait_catalog(catalog.version + 1, deadline).await?,
@@ -56,7 +56,7 @@ fn check_name(group: &GroupId) -> ItemResult<()> {
 
 /// Limits the number of groups with configs. Concurrent changes may exceed the limit slightly: the check is not
 /// replicated, so that the limit can change.
-fn check_capacity(catalog: &Catalog, group: &GroupId) -> ItemResult<()> {
+fn check_capacity(catalog: &MetadataImage, group: &GroupId) -> ItemResult<()> {
     if catalog.group(&group.0).is_some() || catalog.groups().count() < limits::GROUP_CONFIGS_MAX {
         return Ok(());
     }
@@ -81,13 +81,13 @@ mod tests {
     fn a_full_catalog_takes_no_new_group_and_changes_the_others() {
         let group = |number: usize| GroupId(number.to_string());
         let row = || CatalogGroup { config: Default::default(), version: 1 };
-        let full = Catalog::with_groups((0..limits::GROUP_CONFIGS_MAX).map(|number| (group(number), row())));
+        let full = MetadataImage::with_groups((0..limits::GROUP_CONFIGS_MAX).map(|number| (group(number), row())));
         assert_eq!(check_capacity(&full, &group(0)), Ok(()));
         assert!(matches!(
             check_capacity(&full, &group(limits::GROUP_CONFIGS_MAX)),
             Err(BrokerError::InvalidRequest(_))
         ));
-        let nearly = Catalog::with_groups((1..limits::GROUP_CONFIGS_MAX).map(|number| (group(number), row())));
+        let nearly = MetadataImage::with_groups((1..limits::GROUP_CONFIGS_MAX).map(|number| (group(number), row())));
         assert_eq!(check_capacity(&nearly, &group(0)), Ok(()));
     }
 }

@@ -21,7 +21,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 ///
 /// # Errors
 /// The operation timed out, or the existing topic cannot grow.
-pub(crate) async fn partition_beside(
+pub(crate) async fn ensure_colocated_partition(
     broker: &Broker,
     topic: &str,
     configs: &[(&str, &str)],

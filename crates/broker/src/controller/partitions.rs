@@ -2,7 +2,7 @@
 
 use duolog_state::Response;
 use duolog_state::command::{CatalogCommand, Command};
-use duolog_types::{BrokerGroupId, FlushWish, limits};
+use duolog_types::{BrokerGroupId, FlushPolicy, limits};
 use tokio::time::Instant;
 
 use crate::api::{ItemResult, NewPartitions, TopicRef};
@@ -36,7 +36,7 @@ async fn create_one(broker: &Broker, wanted: NewPartitions, deadline: Instant, v
     let mut proposed: Option<Vec<BrokerGroupId>> = None;
     loop {
         let catalog = broker.catalog();
-        let topic = broker.known_yet(&catalog, catalog.find(&TopicRef::Name(wanted.topic.clone())))?.clone();
+        let topic = broker.retriable_if_loading(&catalog, catalog.find(&TopicRef::Name(wanted.topic.clone())))?.clone();
         // The command was applied, but its response was lost.
         if proposed.as_ref() == Some(&topic.row.partitions) {
             return wait_hosted(broker, topic.id, topic.row.version, deadline).await;
@@ -55,7 +55,7 @@ async fn create_one(broker: &Broker, wanted: NewPartitions, deadline: Instant, v
             expected_version: topic.row.version,
         });
         proposed = Some(partitions);
-        match broker.propose(BrokerGroupId::SYSTEM, &command, FlushWish::Now, deadline).await? {
+        match broker.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
             Response::TopicChanged { version } => return wait_hosted(broker, topic.id, version, deadline).await,
             Response::VersionConflict { found, .. } => broker.wait_topic_version(topic.id, found, deadline).await?,
             Response::NoSuchTopic | Response::TopicDeleted => return Err(BrokerError::UnknownTopic(wanted.topic)),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use duolog_state::Response;
 use duolog_state::command::{CatalogCommand, Command};
-use duolog_types::{BrokerGroupId, FlushWish, ProducerEpoch, ProducerId};
+use duolog_types::{BrokerGroupId, FlushPolicy, ProducerEpoch, ProducerId};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -24,7 +24,7 @@ impl ProducerIds {
         let mut left = self.0.lock().await;
         if left.is_empty() {
             let command = Command::Catalog(CatalogCommand::AllocateProducerIds { node: broker.own_id() });
-            match broker.propose(BrokerGroupId::SYSTEM, &command, FlushWish::Now, deadline).await? {
+            match broker.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
                 Response::ProducerIds { first, count } => *left = first.0..first.0 + count,
                 other => return Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}"))),
             }

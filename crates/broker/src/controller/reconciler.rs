@@ -8,22 +8,22 @@ use duolog_state::Response;
 use duolog_state::command::{CatalogCommand, ClusterNode, Command, PartitionCommand};
 use duolog_state::rows::TopicRow;
 use duolog_state::{StateError, reader};
-use duolog_types::{BrokerGroupId, FlushWish, limits};
+use duolog_types::{BrokerGroupId, FlushPolicy, limits};
 
-use crate::metadata::image::Catalog;
+use crate::metadata::image::MetadataImage;
 use crate::node::broker::Broker;
-use crate::replica::GroupRuntime;
+use crate::replica::Replica;
 
 /// Fallback poll interval, in case a wakeup is lost.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Keeps the in-memory catalog up to date with this node's replica of the system group.
-pub(crate) async fn follow_catalog(broker: Broker) {
+pub(crate) async fn load_metadata(broker: Broker) {
     let system = broker.system();
     let mut changed = system.subscribe_catalog();
     loop {
         changed.mark_unchanged();
-        match Catalog::read(&*system.tables()) {
+        match MetadataImage::read(&*system.tables()) {
             Ok(catalog) => broker.publish_catalog(catalog),
             Err(error) => tracing::error!(%error, "failed to read the catalog"),
         }
@@ -70,7 +70,7 @@ async fn propose_first_entry(broker: &Broker) {
         data_groups,
         coordinator_slots: slots,
     });
-    match broker.system().group().propose_command(command.encode(), FlushWish::Now).await {
+    match broker.system().group().propose_command(command.encode(), FlushPolicy::Now).await {
         Ok((_, CommandResponse(Response::ClusterInitialized { .. }))) => tracing::info!("initialized the catalog"),
         Ok((_, other)) => tracing::error!(response = %other, "the catalog rejected its first entry"),
         Err(error) => tracing::warn!(%error, "failed to initialize the catalog; retrying"),
@@ -79,7 +79,7 @@ async fn propose_first_entry(broker: &Broker) {
 
 /// Commands that bring a data group up to date. Deletions come first, so that a recreated topic is not confused with
 /// its predecessor.
-fn missing(catalog: &Catalog, group: &GroupRuntime) -> Result<Vec<Command>, StateError> {
+fn missing(catalog: &MetadataImage, group: &Replica) -> Result<Vec<Command>, StateError> {
     let tables = group.tables();
     let mut commands = Vec::new();
     for (id, row) in reader::hosted_topics(&*tables)? {
@@ -110,7 +110,7 @@ fn missing(catalog: &Catalog, group: &GroupRuntime) -> Result<Vec<Command>, Stat
 }
 
 /// Proposes catalog changes to a data group that this node leads. Idempotent by topic id and catalog version.
-pub(crate) async fn reconcile(broker: Broker, group: Arc<GroupRuntime>) {
+pub(crate) async fn reconcile(broker: Broker, group: Arc<Replica>) {
     let mut catalog = broker.subscribe_catalog();
     let mut serving = group.subscribe_serving();
     // The term and catalog version that were last found in sync; only this task changes the group's topics.
@@ -124,7 +124,7 @@ pub(crate) async fn reconcile(broker: Broker, group: Arc<GroupRuntime>) {
                 Ok(commands) if commands.is_empty() => complete = current,
                 Ok(commands) => {
                     for command in commands {
-                        if let Err(error) = group.group().propose_command(command.encode(), FlushWish::Now).await {
+                        if let Err(error) = group.group().propose_command(command.encode(), FlushPolicy::Now).await {
                             tracing::debug!(broker_group = %group.id(), %error, "failed to propagate a catalog change; retrying");
                             break;
                         }

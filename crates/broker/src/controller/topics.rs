@@ -6,7 +6,7 @@ use std::time::Duration;
 use duolog_state::command::{CatalogCommand, Command};
 use duolog_state::rows::TopicRow;
 use duolog_state::{Response, reader};
-use duolog_types::{BrokerGroupId, FlushWish, TopicConfig, TopicId, limits};
+use duolog_types::{BrokerGroupId, FlushPolicy, TopicConfig, TopicId, limits};
 use tokio::time::Instant;
 
 use crate::api::{ConfigEdit, CreatedTopic, ItemResult, NewTopic, TopicRef, TopicView};
@@ -163,7 +163,7 @@ async fn create_one(
         config: topic.config.clone(),
         timestamp: now(),
     });
-    match broker.propose(BrokerGroupId::SYSTEM, &command, FlushWish::Now, deadline).await? {
+    match broker.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
         Response::TopicCreated { id, version } => {
             wait_hosted(broker, id, version, deadline).await?;
             Ok(created(id))
@@ -242,10 +242,10 @@ pub(crate) async fn delete(broker: &Broker, topics: Vec<TopicRef>, timeout_ms: i
 
 async fn delete_one(broker: &Broker, topic: &TopicRef, deadline: Instant) -> ItemResult<TopicView> {
     let catalog = broker.catalog();
-    let found = broker.known_yet(&catalog, catalog.find(topic))?.clone();
+    let found = broker.retriable_if_loading(&catalog, catalog.find(topic))?.clone();
     let view = describe::topic(broker, &found);
     let command = Command::Catalog(CatalogCommand::DeleteTopic { id: found.id });
-    let version = match broker.propose(BrokerGroupId::SYSTEM, &command, FlushWish::Now, deadline).await? {
+    let version = match broker.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
         Response::TopicChanged { version } => version,
         // Deleted by this request, whose first response was lost, or by another one.
         Response::TopicDeleted => {
@@ -274,7 +274,7 @@ pub(crate) async fn alter(broker: &Broker, name: String, edit: ConfigEdit, valid
     broker.catch_up_catalog(deadline).await?;
     loop {
         let catalog = broker.catalog();
-        let topic = broker.known_yet(&catalog, catalog.find(&TopicRef::Name(name.clone())))?.clone();
+        let topic = broker.retriable_if_loading(&catalog, catalog.find(&TopicRef::Name(name.clone())))?.clone();
         let config = configs::apply(&edit, &topic.row.config)?;
         if validate_only {
             return Ok(());
@@ -284,7 +284,7 @@ pub(crate) async fn alter(broker: &Broker, name: String, edit: ConfigEdit, valid
             config,
             expected_version: topic.row.version,
         });
-        match broker.propose(BrokerGroupId::SYSTEM, &command, FlushWish::Now, deadline).await? {
+        match broker.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
             Response::TopicChanged { version } => return wait_hosted(broker, topic.id, version, deadline).await,
             Response::Unchanged | Response::Ok => return Ok(()),
             Response::VersionConflict { found, .. } => broker.wait_topic_version(topic.id, found, deadline).await?,

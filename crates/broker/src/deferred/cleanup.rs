@@ -7,15 +7,15 @@ use duolog_replication::CommandResponse;
 use duolog_state::command::{Command, HiddenCommand};
 use duolog_state::keys::TimerKind;
 use duolog_state::{Response, StateError, reader};
-use duolog_types::{FlushWish, TimestampMs};
+use duolog_types::{FlushPolicy, TimestampMs};
 
 use crate::partition::produce::now;
-use crate::replica::GroupRuntime;
+use crate::replica::Replica;
 
 const SCAN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Runs until the broker group stops.
-pub(crate) async fn forget(runtime: Arc<GroupRuntime>) {
+pub(crate) async fn forget(runtime: Arc<Replica>) {
     let mut tick = tokio::time::interval(SCAN_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -35,15 +35,15 @@ pub(crate) async fn forget(runtime: Arc<GroupRuntime>) {
     }
 }
 
-fn is_any_expired(runtime: &GroupRuntime, now: TimestampMs) -> Result<bool, StateError> {
+fn is_any_expired(runtime: &Replica, now: TimestampMs) -> Result<bool, StateError> {
     let first = reader::timers(&*runtime.tables(), TimerKind::Expiry, TimestampMs(i64::MIN), 1)?;
     Ok(first.first().is_some_and(|timer| timer.time <= now))
 }
 
 /// Returns whether anything was deleted.
-async fn propose(runtime: &GroupRuntime, now: TimestampMs) -> bool {
+async fn propose(runtime: &Replica, now: TimestampMs) -> bool {
     let command = Command::Hidden(HiddenCommand::Forget { now });
-    match runtime.group().propose_command(command.encode(), FlushWish::Now).await {
+    match runtime.group().propose_command(command.encode(), FlushPolicy::Now).await {
         Ok((_, CommandResponse(response))) => response == Response::Ok,
         Err(error) => {
             tracing::debug!(broker_group = %runtime.id(), %error, "failed to delete expired half and delayed messages");

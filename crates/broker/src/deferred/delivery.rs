@@ -20,10 +20,10 @@ use tokio::time::Instant;
 
 use super::end_transaction::{locate, submit_end};
 use crate::api::ItemResult;
-use crate::api::messages::HiddenHandle;
+use crate::api::messages::DeferredHandle;
 use crate::node::broker::Broker;
 use crate::partition::produce::now;
-use crate::replica::{GroupRuntime, Sequenced, storage};
+use crate::replica::{Replica, Sequenced, storage};
 
 /// Maximum submitted references that are not yet applied.
 const SUBMITTED_MAX: usize = 1_024;
@@ -37,7 +37,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 const SLEEP_MAX_MS: i64 = 1_000;
 
 /// Runs until the broker group stops.
-pub(crate) async fn deliver(broker: Broker, runtime: Arc<GroupRuntime>) {
+pub(crate) async fn deliver(broker: Broker, runtime: Arc<Replica>) {
     let mut serving = runtime.subscribe_serving();
     let mut task = Task {
         broker,
@@ -61,7 +61,7 @@ pub(crate) async fn deliver(broker: Broker, runtime: Arc<GroupRuntime>) {
 
 struct Task {
     broker: Broker,
-    runtime: Arc<GroupRuntime>,
+    runtime: Arc<Replica>,
     /// The term in which this node leads.
     term: Option<Term>,
     submitted: BTreeSet<Address>,
@@ -139,7 +139,7 @@ impl Task {
         let Some(row) = reader::hidden(&*self.runtime.tables(), partition, address).map_err(storage)? else {
             return Ok(());
         };
-        let handle = HiddenHandle { partition, index: address.index, term: row.term, slot: address.slot };
+        let handle = DeferredHandle { partition, index: address.index, term: row.term, slot: address.slot };
         let response = locate(&self.broker, &handle)
             .and_then(|place| submit_end(&self.runtime, &place, &handle, HiddenEnd::Deliver));
         let runtime = self.runtime.clone();
@@ -182,7 +182,7 @@ fn due(
 }
 
 /// Waits until the reference is applied. The task drops this future if the term ends first.
-async fn applied(runtime: &GroupRuntime, sequenced: Sequenced) {
+async fn applied(runtime: &Replica, sequenced: Sequenced) {
     if let Some((_, index)) = sequenced.entry {
         // The watch closes when the node stops.
         let _ = runtime.group().applied().wait_for(|mark| mark.is_some_and(|mark| mark.index >= index.0)).await;

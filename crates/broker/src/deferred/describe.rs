@@ -10,16 +10,16 @@ use duolog_state::rows::{HiddenRow, HiddenState};
 use duolog_types::{TimestampMs, TopicId, TopicPartition};
 
 use super::record;
-use crate::api::messages::HiddenHandle;
+use crate::api::messages::DeferredHandle;
 use crate::api::{ItemResult, TopicRef};
 use crate::node::broker::Broker;
-use crate::replica::{GroupRuntime, storage};
+use crate::replica::{Replica, storage};
 
 /// A half message that is not visible.
 #[derive(Debug, Clone)]
 pub struct Transaction {
     /// Its handle.
-    pub handle: HiddenHandle,
+    pub handle: DeferredHandle,
     /// The topic's name.
     pub topic: String,
     /// Its state.
@@ -100,7 +100,7 @@ impl Broker {
     ///
     /// # Errors
     /// `NotLeader`; `Storage`.
-    pub fn transaction(&self, handle: HiddenHandle) -> ItemResult<Option<Transaction>> {
+    pub fn transaction(&self, handle: DeferredHandle) -> ItemResult<Option<Transaction>> {
         let place = super::end_transaction::locate(self, &handle)?;
         let runtime = self.runtime(place.group)?;
         if runtime.subscribe_serving().borrow().is_none() {
@@ -112,7 +112,7 @@ impl Broker {
 
     fn transaction_at(
         &self,
-        runtime: &Arc<GroupRuntime>,
+        runtime: &Arc<Replica>,
         partition: TopicPartition,
         address: Address,
     ) -> ItemResult<Option<Transaction>> {
@@ -120,14 +120,14 @@ impl Broker {
         let catalog = self.catalog();
         let (Some(row), Some(topic)) = (row, catalog.by_id(partition.topic)) else { return Ok(None) };
         let Some(state) = TransactionState::of(&row.state) else { return Ok(None) };
-        let handle = HiddenHandle { partition, index: address.index, term: row.term, slot: address.slot };
+        let handle = DeferredHandle { partition, index: address.index, term: row.term, slot: address.slot };
         let record = record(runtime, handle, &row)?;
         Ok(Some(Transaction { handle, topic: topic.row.name.clone(), state, record }))
     }
 }
 
 /// Messages awaiting a transaction check, oldest first, then those awaiting expiry.
-fn waiting(runtime: &GroupRuntime, limit: usize) -> ItemResult<Vec<(TopicPartition, Address)>> {
+fn waiting(runtime: &Replica, limit: usize) -> ItemResult<Vec<(TopicPartition, Address)>> {
     let mut places = Vec::new();
     for kind in [TimerKind::CheckBack, TimerKind::Expiry] {
         let timers = reader::timers(&*runtime.tables(), kind, TimestampMs(i64::MIN), limit - places.len());
@@ -137,7 +137,7 @@ fn waiting(runtime: &GroupRuntime, limit: usize) -> ItemResult<Vec<(TopicPartiti
 }
 
 /// Like `waiting`, for one topic, by partition.
-fn waiting_of(runtime: &GroupRuntime, topic: TopicId, limit: usize) -> ItemResult<Vec<(TopicPartition, Address)>> {
+fn waiting_of(runtime: &Replica, topic: TopicId, limit: usize) -> ItemResult<Vec<(TopicPartition, Address)>> {
     let mut left = limit;
     let is_wanted = |row: &HiddenRow| {
         let is_wanted = left > 0 && TransactionState::of(&row.state).is_some();

@@ -8,14 +8,14 @@ use duolog_state::reader;
 use duolog_types::{LogIndex, TimestampMs};
 use tokio::time::Instant;
 
-use crate::api::messages::{HiddenHandle, Resolution};
+use crate::api::messages::{DeferredHandle, Resolution};
 use crate::api::{ItemResult, TopicRef};
 use crate::error::BrokerError;
-use crate::metadata::image::Located;
+use crate::metadata::image::PartitionLocation;
 use crate::node::broker::Broker;
 use crate::partition::fetch::PARK_MAX;
 use crate::partition::produce::{Answer, now, submit, wait};
-use crate::replica::{GroupRuntime, outcome_unknown, storage};
+use crate::replica::{Replica, outcome_unknown, storage};
 
 /// Timeout for the acknowledgement.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
@@ -27,7 +27,7 @@ const GIVEN_UP_KEPT_MS: i64 = 72 * 3_600_000;
 const END_BYTES: usize = 256;
 
 /// See [`crate::api::messages::MessageApi::end_transaction`].
-pub(crate) async fn end_transaction(broker: &Broker, handle: HiddenHandle, resolution: Resolution) -> ItemResult<()> {
+pub(crate) async fn end_transaction(broker: &Broker, handle: DeferredHandle, resolution: Resolution) -> ItemResult<()> {
     let end = match resolution {
         Resolution::Commit => HiddenEnd::Commit,
         Resolution::Rollback => HiddenEnd::RollBack,
@@ -36,7 +36,7 @@ pub(crate) async fn end_transaction(broker: &Broker, handle: HiddenHandle, resol
 }
 
 /// See [`crate::api::messages::MessageApi::recall`].
-pub(crate) async fn recall(broker: &Broker, handle: HiddenHandle) -> ItemResult<()> {
+pub(crate) async fn recall(broker: &Broker, handle: DeferredHandle) -> ItemResult<()> {
     let recalled = end_hidden(broker, handle, HiddenEnd::Recall).await;
     if let Err(BrokerError::InvalidReceipt(_)) = recalled {
         // A recall deletes the message's row. One that was delivered keeps its row until retention deletes the message.
@@ -48,7 +48,7 @@ pub(crate) async fn recall(broker: &Broker, handle: HiddenHandle) -> ItemResult<
     recalled
 }
 
-pub(super) async fn end_hidden(broker: &Broker, handle: HiddenHandle, end: HiddenEnd) -> ItemResult<()> {
+pub(super) async fn end_hidden(broker: &Broker, handle: DeferredHandle, end: HiddenEnd) -> ItemResult<()> {
     let deadline = Instant::now() + END_TIMEOUT;
     if broker.catalog().by_id(handle.partition.topic).is_none() {
         // The topic was either deleted with its messages or is newer than the local catalog.
@@ -67,7 +67,7 @@ pub(super) async fn end_hidden(broker: &Broker, handle: HiddenHandle, end: Hidde
 }
 
 /// Looks up the handle's partition in the catalog.
-pub(super) fn locate(broker: &Broker, handle: &HiddenHandle) -> ItemResult<Located> {
+pub(super) fn locate(broker: &Broker, handle: &DeferredHandle) -> ItemResult<PartitionLocation> {
     let number = i32::try_from(handle.partition.partition).map_err(|_| no_such_message())?;
     broker.locate(&TopicRef::Id(handle.partition.topic), number).map_err(|error| match error {
         // Its messages were deleted with it.
@@ -78,9 +78,9 @@ pub(super) fn locate(broker: &Broker, handle: &HiddenHandle) -> ItemResult<Locat
 
 /// Submits the outcome of an applied deferred message to the sequencer.
 pub(super) fn submit_end(
-    runtime: &Arc<GroupRuntime>,
-    place: &Located,
-    handle: &HiddenHandle,
+    runtime: &Arc<Replica>,
+    place: &PartitionLocation,
+    handle: &DeferredHandle,
     end: HiddenEnd,
 ) -> ItemResult<Answer> {
     let ((durability, flush), now) = (place.durability(), now());
@@ -101,7 +101,7 @@ pub(super) fn submit_end(
 }
 
 /// A message may be acknowledged before it is applied, but can be resolved only afterwards.
-async fn wait_applied(runtime: &Arc<GroupRuntime>, handle: &HiddenHandle, deadline: Instant) -> ItemResult<()> {
+async fn wait_applied(runtime: &Arc<Replica>, handle: &DeferredHandle, deadline: Instant) -> ItemResult<()> {
     let term = runtime.served_term(Instant::now() + PARK_MAX).await?;
     let mut applied = runtime.group().applied();
     let is_applied = |index: LogIndex| applied.borrow().is_some_and(|mark| mark.index >= index.0);

@@ -23,16 +23,16 @@ use duolog_state::rows::HiddenRow;
 use duolog_types::{TimestampMs, limits};
 
 use crate::api::ItemResult;
-use crate::api::messages::HiddenHandle;
+use crate::api::messages::DeferredHandle;
 use crate::replica::read::{self, StoredBatch};
-use crate::replica::{GroupRuntime, storage};
+use crate::replica::{Replica, storage};
 
 pub(crate) use cleanup::forget;
 pub(crate) use delivery::deliver;
 pub use describe::{Transaction, TransactionState};
 pub(crate) use end_transaction::{end_transaction, recall};
 pub(crate) use send::send;
-pub(crate) use timers::HiddenTimes;
+pub(crate) use timers::Timers;
 pub(crate) use transaction_check::{asked, orphans};
 
 /// Maximum decompressed size of a record.
@@ -51,7 +51,7 @@ pub(crate) fn delayed(time: TimestampMs, now: TimestampMs) -> Result<Option<Hidd
 }
 
 /// The record of a deferred batch.
-fn record(runtime: &GroupRuntime, handle: HiddenHandle, row: &HiddenRow) -> ItemResult<Record> {
+fn record(runtime: &Replica, handle: DeferredHandle, row: &HiddenRow) -> ItemResult<Record> {
     let range = row.start..row.start + row.size_bytes;
     let leader_epoch = row.term.leader_epoch();
     let batch = StoredBatch { index: handle.index, range, base_offset: NO_OFFSET, leader_epoch, is_reference: false };

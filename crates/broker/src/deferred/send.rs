@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::delayed;
 use super::transaction_check::AGE_MS_MAX;
-use crate::api::messages::{Delivery, HiddenHandle, SendMessage, Sent};
+use crate::api::messages::{DeferredHandle, Delivery, SendMessage, Sent};
 use crate::api::{Acks, ItemResult};
 use crate::error::BrokerError;
 use crate::node::broker::Broker;
@@ -36,7 +36,7 @@ async fn send_one(broker: &Broker, message: SendMessage, timeout_ms: i32) -> Ite
     let Sequenced { base_offset, lease, entry, hidden_slot, .. } = wait(&runtime, response, deadline).await?;
     extra_replicas.wait(&runtime, entry, deadline).await?;
     let partition = place.partition;
-    let handle = entry.zip(hidden_slot).map(|((term, index), slot)| HiddenHandle { partition, index, term, slot });
+    let handle = entry.zip(hidden_slot).map(|((term, index), slot)| DeferredHandle { partition, index, term, slot });
     let offset = handle.is_none().then_some(base_offset);
     Ok(Sent { partition, offset, handle, lease })
 }

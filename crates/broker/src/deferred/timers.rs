@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// Notifies the leader's tasks of stored deferred messages.
-pub(crate) struct HiddenTimes {
+pub(crate) struct Timers {
     pub(super) deliveries: LowTime,
     pub(super) check_backs: LowTime,
     /// The wakeup time of the delivery task; `i64::MAX` while it is awake.
@@ -21,7 +21,7 @@ pub(crate) struct HiddenTimes {
     earlier: Notify,
 }
 
-impl Default for HiddenTimes {
+impl Default for Timers {
     fn default() -> Self {
         Self {
             deliveries: LowTime::default(),
@@ -32,7 +32,7 @@ impl Default for HiddenTimes {
     }
 }
 
-impl HiddenTimes {
+impl Timers {
     /// Resets the lower bounds when this node becomes leader.
     pub(crate) fn begin_term(&self) {
         self.deliveries.told(TimestampMs(i64::MIN));
@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn the_sleeper_hears_of_what_comes_before_it_wakes() {
-        let times = HiddenTimes::default();
+        let times = Timers::default();
         let delayed = |time| Hidden { reason: HiddenReason::Delayed, time: TimestampMs(time) };
         let is_woken = || times.earlier().now_or_never().is_some();
         times.stored(delayed(500));

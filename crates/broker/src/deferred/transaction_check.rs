@@ -20,18 +20,18 @@ use duolog_state::command::{CheckBack, Command, HiddenCommand};
 use duolog_state::keys::TimerKind;
 use duolog_state::rows::{HiddenRow, HiddenState};
 use duolog_state::{Response, reader};
-use duolog_types::{BrokerGroupId, FlushWish, TimestampMs};
+use duolog_types::{BrokerGroupId, FlushPolicy, TimestampMs};
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
 use super::end_transaction::{end_hidden, locate};
 use super::record;
 use crate::api::ItemResult;
-use crate::api::messages::{HiddenHandle, Orphan, STORE_TIME_HEADER};
+use crate::api::messages::{DeferredHandle, STORE_TIME_HEADER, TransactionCheck};
 use crate::error::BrokerError;
 use crate::node::broker::Broker;
 use crate::partition::produce::now;
-use crate::replica::{GroupRuntime, storage};
+use crate::replica::{Replica, storage};
 
 /// Interval between two checks of a message.
 const CHECK_INTERVAL_MS: i64 = 30_000;
@@ -53,15 +53,15 @@ const SCAN_BYTES_MAX: usize = 8 << 20;
 
 /// A half message that is due.
 struct Due {
-    handle: HiddenHandle,
+    handle: DeferredHandle,
     row: HiddenRow,
     checks: u32,
 }
 
 /// See [`crate::api::messages::MessageApi::orphans`].
-pub(crate) async fn orphans(broker: &Broker) -> Vec<Orphan> {
+pub(crate) async fn orphans(broker: &Broker) -> Vec<TransactionCheck> {
     // Concurrently, so that a broker group without a quorum does not block the others.
-    let scan_group = |runtime: &Arc<GroupRuntime>| {
+    let scan_group = |runtime: &Arc<Replica>| {
         let runtime = runtime.clone();
         async move {
             of_group(broker, &runtime).await.unwrap_or_else(|error| {
@@ -73,7 +73,7 @@ pub(crate) async fn orphans(broker: &Broker) -> Vec<Orphan> {
     join_all(broker.runtimes().map(scan_group)).await.into_iter().flatten().collect()
 }
 
-async fn of_group(broker: &Broker, runtime: &Arc<GroupRuntime>) -> ItemResult<Vec<Orphan>> {
+async fn of_group(broker: &Broker, runtime: &Arc<Replica>) -> ItemResult<Vec<TransactionCheck>> {
     if runtime.subscribe_serving().borrow().is_none() {
         return Ok(Vec::new());
     }
@@ -92,7 +92,7 @@ async fn of_group(broker: &Broker, runtime: &Arc<GroupRuntime>) -> ItemResult<Ve
             Ok(record) if now.0.saturating_sub(stored_at(&record).0) > AGE_MS_MAX => too_old.push(due),
             Ok(record) => orphans.extend(orphan(broker, &due, record)),
             Err(error) => {
-                let HiddenHandle { partition, index, .. } = due.handle;
+                let DeferredHandle { partition, index, .. } = due.handle;
                 tracing::error!(%partition, log_index = %index, %error, "failed to read a half message");
                 let again_in_ms = (CHECK_INTERVAL_MS << due.checks).min(UNREADABLE_MS_MAX);
                 unreadable.push(check(due.handle, due.checks, now, again_in_ms));
@@ -113,7 +113,7 @@ fn stored_at(record: &Record) -> TimestampMs {
 }
 
 /// See [`crate::api::messages::MessageApi::asked`].
-pub(crate) async fn asked(broker: &Broker, asked: &[(HiddenHandle, u32)]) {
+pub(crate) async fn asked(broker: &Broker, asked: &[(DeferredHandle, u32)]) {
     let now = now();
     let mut by_group: BTreeMap<BrokerGroupId, Vec<CheckBack>> = BTreeMap::new();
     for (handle, checks) in asked.iter().copied() {
@@ -131,7 +131,7 @@ pub(crate) async fn asked(broker: &Broker, asked: &[(HiddenHandle, u32)]) {
 }
 
 /// Due half messages, oldest first, up to the limits of one scan.
-fn due(runtime: &GroupRuntime, now: TimestampMs) -> ItemResult<Vec<Due>> {
+fn due(runtime: &Replica, now: TimestampMs) -> ItemResult<Vec<Due>> {
     let tables = runtime.tables();
     let read = |from| reader::timers_from(&*tables, TimerKind::CheckBack, from, SCAN_MESSAGES_MAX);
     let timers = runtime.hidden().check_backs.scan(read).map_err(storage)?;
@@ -146,14 +146,14 @@ fn due(runtime: &GroupRuntime, now: TimestampMs) -> ItemResult<Vec<Due>> {
             break;
         }
         let (partition, address) = (timer.partition, timer.address);
-        let handle = HiddenHandle { partition, index: address.index, term: row.term, slot: address.slot };
+        let handle = DeferredHandle { partition, index: address.index, term: row.term, slot: address.slot };
         due.push(Due { handle, row, checks });
     }
     Ok(due)
 }
 
 async fn give_up(broker: &Broker, due: &Due) {
-    let HiddenHandle { partition, index, .. } = due.handle;
+    let DeferredHandle { partition, index, .. } = due.handle;
     match end_hidden(broker, due.handle, HiddenEnd::GiveUp).await {
         Ok(()) => tracing::warn!(%partition, log_index = %index, checks = due.checks,
             "rolled back a half message whose producer never responded"),
@@ -161,18 +161,18 @@ async fn give_up(broker: &Broker, due: &Due) {
     }
 }
 
-fn check(handle: HiddenHandle, checks: u32, now: TimestampMs, again_in_ms: i64) -> CheckBack {
+fn check(handle: DeferredHandle, checks: u32, now: TimestampMs, again_in_ms: i64) -> CheckBack {
     let next = TimestampMs(now.0.saturating_add(again_in_ms));
     CheckBack { partition: handle.partition, address: handle.address(), checks, next }
 }
 
-async fn count(runtime: &GroupRuntime, due: Vec<CheckBack>) -> ItemResult<()> {
+async fn count(runtime: &Replica, due: Vec<CheckBack>) -> ItemResult<()> {
     propose(runtime, due, |due| HiddenCommand::CheckBack { due }).await.map(drop)
 }
 
 /// Returns the positions in `due` that were updated.
 async fn propose(
-    runtime: &GroupRuntime,
+    runtime: &Replica,
     due: Vec<CheckBack>,
     command: impl FnOnce(Vec<CheckBack>) -> HiddenCommand,
 ) -> ItemResult<Vec<u32>> {
@@ -181,7 +181,7 @@ async fn propose(
     }
     let next = due.iter().map(|check| check.next).min();
     let command = Command::Hidden(command(due));
-    let proposed = timeout(PROPOSE_TIMEOUT, runtime.group().propose_command(command.encode(), FlushWish::Now)).await;
+    let proposed = timeout(PROPOSE_TIMEOUT, runtime.group().propose_command(command.encode(), FlushPolicy::Now)).await;
     // The clock may have been set back since the last scan.
     next.into_iter().for_each(|next| runtime.hidden().check_backs.told(next));
     let proposed = proposed.map_err(|_| BrokerError::RequestTimedOut("no quorum in time".to_owned()))?;
@@ -192,9 +192,9 @@ async fn propose(
 }
 
 /// `None` if the topic was deleted.
-fn orphan(broker: &Broker, due: &Due, record: Record) -> Option<Orphan> {
+fn orphan(broker: &Broker, due: &Due, record: Record) -> Option<TransactionCheck> {
     let topic = broker.catalog().by_id(due.handle.partition.topic)?.row.name.clone();
-    Some(Orphan { handle: due.handle, topic, record, checks: due.checks })
+    Some(TransactionCheck { handle: due.handle, topic, record, checks: due.checks })
 }
 
 #[cfg(test)]

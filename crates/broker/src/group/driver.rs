@@ -16,7 +16,7 @@ use duolog_record::group::{GroupRecord, GroupState, OffsetCommit};
 use duolog_replication::{ProposeError, outcome};
 use duolog_state::command::{self, Command};
 use duolog_state::{EntryKind, StateError, TableReader, reader};
-use duolog_types::{FlushWish, Term, TimestampMs};
+use duolog_types::{FlushPolicy, Term, TimestampMs};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
@@ -24,7 +24,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use crate::partition::produce::now;
-use crate::replica::GroupRuntime;
+use crate::replica::Replica;
 
 /// Maximum proposals in flight; further requests wait in the queue.
 const PROPOSALS_MAX: usize = 4_096;
@@ -76,7 +76,7 @@ impl Clock {
 }
 
 struct Driver {
-    runtime: Arc<GroupRuntime>,
+    runtime: Arc<Replica>,
     clock: Clock,
     /// As of the last scan for groups.
     had_lease: bool,
@@ -91,7 +91,7 @@ struct Driver {
 }
 
 /// Runs until the node stops.
-pub(super) async fn run(runtime: Arc<GroupRuntime>, config: GroupConfig, mut requests: mpsc::Receiver<GroupRequest>) {
+pub(super) async fn run(runtime: Arc<Replica>, config: GroupConfig, mut requests: mpsc::Receiver<GroupRequest>) {
     let mut serving = runtime.subscribe_serving();
     let mut ticks = tokio::time::interval(LEARN_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -264,7 +264,7 @@ impl Driver {
             self.outcomes.push_back(Box::pin(std::future::ready(Outcome { id, command, result })));
             return;
         }
-        let proposal = duolog_replication::Proposal { kind: EntryKind::Command, flush: FlushWish::Now, body };
+        let proposal = duolog_replication::Proposal { kind: EntryKind::Command, flush: FlushPolicy::Now, body };
         let proposed = self.runtime.group().propose_as(term, proposal).await;
         let is_early = self.runtime.group().early().offset_commits && matches!(command, GroupCommand::Offsets(_));
         self.outcomes.push_back(Box::pin(async move {

@@ -31,17 +31,17 @@ pub(crate) use admin::{delete, delete_offsets, describe, list};
 pub(crate) use offset_commit::commit;
 pub(crate) use offset_expiry::expire;
 pub(crate) use offset_fetch::fetch;
-pub(crate) use offset_truncation::place_at_leader;
+pub(crate) use offset_truncation::resume_offset;
 
 use self::driver::GroupRequest;
 use self::offset_truncation::CheckedOffsets;
-use crate::api::{ItemResult, JoinRefusal, TopicRef};
+use crate::api::{ItemResult, JoinError, TopicRef};
 use crate::error::BrokerError;
-use crate::memory_pool::Admission;
-use crate::metadata::image::Located;
+use crate::memory_pool::MemoryPermit;
+use crate::metadata::image::PartitionLocation;
 use crate::node::broker::Broker;
 use crate::partition::fetch::PARK_MAX;
-use crate::replica::GroupRuntime;
+use crate::replica::Replica;
 
 /// Capacity of a driver's request queue.
 const REQUESTS_MAX: usize = 4_096;
@@ -50,23 +50,23 @@ pub(crate) const GROUP_ID_BYTES_MAX: usize = 32_767;
 
 /// The coordinator of the consumer groups that hash to one broker group. Active only on its leader.
 pub(crate) struct Coordinator {
-    runtime: Arc<GroupRuntime>,
+    runtime: Arc<Replica>,
     requests: mpsc::Sender<GroupRequest>,
     checked: CheckedOffsets,
-    pulled_back: AtomicU64,
+    truncated_offsets: AtomicU64,
 }
 
 impl Coordinator {
     /// Starts the driver of a broker group on the current runtime.
-    pub(crate) fn start(runtime: Arc<GroupRuntime>, config: GroupConfig, handle: &tokio::runtime::Handle) -> Arc<Self> {
+    pub(crate) fn start(runtime: Arc<Replica>, config: GroupConfig, handle: &tokio::runtime::Handle) -> Arc<Self> {
         let (requests, queue) = mpsc::channel(REQUESTS_MAX);
         handle.spawn(driver::run(runtime.clone(), config, queue));
-        Arc::new(Self { runtime, requests, checked: CheckedOffsets::default(), pulled_back: AtomicU64::new(0) })
+        Arc::new(Self { runtime, requests, checked: CheckedOffsets::default(), truncated_offsets: AtomicU64::new(0) })
     }
 
     /// The number of committed offsets that this node has truncated since it started.
-    pub(crate) fn pulled_back(&self) -> u64 {
-        self.pulled_back.load(Ordering::Relaxed)
+    pub(crate) fn truncated_offsets(&self) -> u64 {
+        self.truncated_offsets.load(Ordering::Relaxed)
     }
 
     /// The term in which this node coordinates now.
@@ -114,7 +114,7 @@ fn coordinator(broker: &Broker, group: &GroupId) -> ItemResult<Arc<Coordinator>>
 }
 
 /// Finds a partition. While the catalog is loading, the coordinator also reports that it is loading.
-fn locate(broker: &Broker, topic: &TopicRef, partition: i32) -> ItemResult<Located> {
+fn locate(broker: &Broker, topic: &TopicRef, partition: i32) -> ItemResult<PartitionLocation> {
     broker.locate(topic, partition).map_err(|error| match error {
         BrokerError::LeaderNotAvailable => BrokerError::CoordinatorLoading,
         error => error,
@@ -125,10 +125,10 @@ fn locate(broker: &Broker, topic: &TopicRef, partition: i32) -> ItemResult<Locat
 pub(crate) async fn join(
     broker: &Broker,
     request: JoinRequest,
-    share: Option<Admission>,
-) -> Result<JoinReply, JoinRefusal> {
+    share: Option<MemoryPermit>,
+) -> Result<JoinReply, JoinError> {
     let member_id = request.member_id.clone();
-    let rejected = |error| JoinRefusal { error, member_id };
+    let rejected = |error| JoinError { error, member_id };
     let coordinator = match coordinator(broker, &request.group) {
         Ok(coordinator) => coordinator,
         Err(error) => return Err(rejected(error)),
@@ -140,7 +140,7 @@ pub(crate) async fn join(
     };
     match coordinator.ask(event).await {
         Ok(ReplyBody::Join(result)) => {
-            result.map_err(|refusal| JoinRefusal { error: refusal.error.into(), member_id: refusal.member_id })
+            result.map_err(|refusal| JoinError { error: refusal.error.into(), member_id: refusal.member_id })
         }
         Ok(other) => unreachable!("expected a JoinGroup response, found {other:?}"),
         Err(error) => Err(rejected(error)),
@@ -148,7 +148,7 @@ pub(crate) async fn join(
 }
 
 /// SyncGroup; returns when the leader's assignments are committed.
-pub(crate) async fn sync(broker: &Broker, request: SyncRequest, share: Option<Admission>) -> ItemResult<SyncReply> {
+pub(crate) async fn sync(broker: &Broker, request: SyncRequest, share: Option<MemoryPermit>) -> ItemResult<SyncReply> {
     let coordinator = coordinator(broker, &request.group)?;
     let event = |reply_to| {
         drop(share);

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::{Coordinator, coordinator, locate, offset_truncation};
 use crate::api::{ItemResult, OffsetCommits, PartitionOffset};
-use crate::metadata::image::Located;
+use crate::metadata::image::PartitionLocation;
 use crate::node::broker::Broker;
 use crate::partition::fetch::PARK_MAX;
 use crate::partition::produce::now;
@@ -22,7 +22,7 @@ pub(crate) async fn commit(broker: &Broker, request: OffsetCommits) -> Vec<ItemR
     if let Err(error) = serving.await {
         return vec![Err(error); request.partitions.len()];
     }
-    let located: Vec<ItemResult<Located>> =
+    let located: Vec<ItemResult<PartitionLocation>> =
         request.partitions.iter().map(|wanted| locate(broker, &wanted.topic, wanted.partition)).collect();
     let response = commit_located(broker, request, &located).await;
     located
@@ -40,7 +40,7 @@ async fn is_epoch_stale(
     broker: &Broker,
     coordinator: &Coordinator,
     group: &GroupId,
-    place: &Located,
+    place: &PartitionLocation,
     wanted: &PartitionOffset,
     deadline: Instant,
 ) -> bool {
@@ -66,7 +66,7 @@ type Results = BTreeMap<TopicPartition, ItemResult<()>>;
 async fn commit_located(
     broker: &Broker,
     request: OffsetCommits,
-    located: &[ItemResult<Located>],
+    located: &[ItemResult<PartitionLocation>],
 ) -> ItemResult<Results> {
     let coordinator = coordinator(broker, &request.group)?;
     let deadline = Instant::now() + PARK_MAX;

@@ -13,13 +13,13 @@ use duolog_state::{StateError, TableReader, reader};
 use duolog_types::TopicId;
 
 use super::Coordinator;
-use crate::metadata::image::Catalog;
+use crate::metadata::image::MetadataImage;
 use crate::node::broker::Broker;
 use crate::partition::produce::now;
 
 /// The inputs of a scan, besides the machine.
 struct ScanContext {
-    catalog: Arc<Catalog>,
+    catalog: Arc<MetadataImage>,
     system: Arc<dyn TableReader>,
     own: Arc<dyn TableReader>,
     retention_ms: i64,
@@ -112,7 +112,7 @@ impl ScanContext {
 }
 
 /// A topic counts as deleted only if the catalog records the deletion, because the local replica may lag.
-pub(super) fn known(catalog: &Catalog, system: &dyn TableReader, id: TopicId) -> Result<Known, StateError> {
+pub(super) fn known(catalog: &MetadataImage, system: &dyn TableReader, id: TopicId) -> Result<Known, StateError> {
     if let Some(topic) = catalog.by_id(id) {
         return Ok(Known::Live(topic.row.name.clone()));
     }

@@ -13,10 +13,10 @@ use std::sync::atomic::Ordering;
 
 use duolog_record::group::{CommittedOffset, GroupId};
 use duolog_replication::outcome;
-use duolog_state::command::{Command, GroupCommand, PullBack};
+use duolog_state::command::{Command, GroupCommand, OffsetTruncation};
 use duolog_state::rows::TopicRow;
 use duolog_state::{EntryKind, Response, StateError, TableReader, reader};
-use duolog_types::{BrokerGroupId, FlushWish, LeaderEpoch, Offset, Term, TopicPartition};
+use duolog_types::{BrokerGroupId, FlushPolicy, LeaderEpoch, Offset, Term, TopicPartition};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -26,7 +26,7 @@ use crate::api::ItemResult;
 use crate::error::BrokerError;
 use crate::node::broker::Broker;
 use crate::partition::fetch::PARK_MAX;
-use crate::replica::{GroupRuntime, storage};
+use crate::replica::{Replica, storage};
 
 /// Cache capacity. A full cache is cleared, and offsets are checked again on demand.
 const CHECKED_MAX: usize = 100_000;
@@ -90,7 +90,7 @@ pub(super) async fn check(
             check_hosted(&*runtime.tables(), offset.partition)?;
             let beyond = beyond_end(&*runtime.tables(), offset.partition, &offset.committed, partition_term);
             if let Some((to, to_leader_epoch)) = beyond.map_err(storage)? {
-                let pull_back = PullBack {
+                let pull_back = OffsetTruncation {
                     group: group.clone(),
                     partition: offset.partition,
                     from: offset.committed.offset,
@@ -118,8 +118,8 @@ fn check_hosted(tables: &dyn TableReader, partition: TopicPartition) -> ItemResu
 }
 
 /// The offset at which the partition leader resumes a RocketMQ group. Never beyond the log end.
-pub(crate) fn place_at_leader(
-    runtime: &GroupRuntime,
+pub(crate) fn resume_offset(
+    runtime: &Replica,
     partition: TopicPartition,
     committed: &CommittedOffset,
 ) -> ItemResult<Offset> {
@@ -171,15 +171,19 @@ fn compare(
 }
 
 /// Proposes the truncation and returns the resulting offset, which a concurrent commit may have changed.
-async fn truncate_offset(coordinator: &Coordinator, term: Term, pull_back: PullBack) -> ItemResult<CommittedOffset> {
+async fn truncate_offset(
+    coordinator: &Coordinator,
+    term: Term,
+    pull_back: OffsetTruncation,
+) -> ItemResult<CommittedOffset> {
     let (group, partition) = (pull_back.group.clone(), pull_back.partition);
     let body = Command::Groups(GroupCommand::PullBackOffset(pull_back)).encode();
-    let proposal = duolog_replication::Proposal { kind: EntryKind::Command, flush: FlushWish::Now, body };
+    let proposal = duolog_replication::Proposal { kind: EntryKind::Command, flush: FlushPolicy::Now, body };
     let unknown = || BrokerError::CoordinatorNotAvailable;
     let proposed = coordinator.runtime.group().propose_as(term, proposal).await.map_err(|_| unknown())?;
     let (_, response) = outcome(proposed.await.map_err(|_| unknown())?).map_err(|_| BrokerError::NotCoordinator)?;
     if response.0 == Response::Ok {
-        coordinator.pulled_back.fetch_add(1, Ordering::Relaxed);
+        coordinator.truncated_offsets.fetch_add(1, Ordering::Relaxed);
     }
     let tables = coordinator.runtime.tables();
     reader::committed_offset(&*tables, &group, partition).map_err(storage)?.ok_or_else(unknown)

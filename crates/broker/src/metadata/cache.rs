@@ -9,17 +9,17 @@ use tokio::time::{Instant, sleep};
 
 use crate::api::ItemResult;
 use crate::error::BrokerError;
-use crate::metadata::image::Catalog;
+use crate::metadata::image::MetadataImage;
 use crate::node::broker::Broker;
 use crate::partition::fetch::PARK_MAX;
-use crate::replica::{GroupRuntime, storage};
+use crate::replica::{Replica, storage};
 
 /// Poll interval while catching up.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Broker {
     /// Turns an unknown topic or partition into a retriable error while the catalog is loading.
-    pub(crate) fn known_yet<T>(&self, catalog: &Catalog, found: ItemResult<T>) -> ItemResult<T> {
+    pub(crate) fn retriable_if_loading<T>(&self, catalog: &MetadataImage, found: ItemResult<T>) -> ItemResult<T> {
         match found {
             Err(
                 BrokerError::UnknownTopic(_) | BrokerError::UnknownTopicId(_) | BrokerError::UnknownPartition { .. },
@@ -29,7 +29,7 @@ impl Broker {
     }
 
     /// Whether `catalog` may lack state from before the restart, because the log is not yet applied or loaded.
-    pub(crate) fn is_behind(&self, catalog: &Catalog) -> bool {
+    pub(crate) fn is_behind(&self, catalog: &MetadataImage) -> bool {
         let system = self.system();
         if !system.group().has_caught_up() {
             return true;
@@ -40,13 +40,13 @@ impl Broker {
     }
 
     /// Waits briefly for the catalog to load, then returns it even if it is incomplete.
-    pub(crate) async fn whole_catalog(&self) -> Arc<Catalog> {
-        self.wait_whole(PARK_MAX).await;
+    pub(crate) async fn loaded_catalog(&self) -> Arc<MetadataImage> {
+        self.wait_until_loaded(PARK_MAX).await;
         self.catalog()
     }
 
     /// Waits up to `limit` until the catalog has all state from before the restart.
-    pub async fn wait_whole(&self, limit: Duration) {
+    pub async fn wait_until_loaded(&self, limit: Duration) {
         let deadline = Instant::now() + limit;
         while !self.system().group().has_caught_up() && Instant::now() < deadline {
             sleep(POLL_INTERVAL).await;
@@ -59,7 +59,7 @@ impl Broker {
 
     /// Waits until the local replica has applied the leader's current log, and returns the leader's term. `None` on
     /// timeout or if the replica is closed.
-    pub(crate) async fn catch_up(&self, runtime: &GroupRuntime, deadline: Instant) -> Option<Term> {
+    pub(crate) async fn catch_up(&self, runtime: &Replica, deadline: Instant) -> Option<Term> {
         let caught_up = async {
             let (term, last) = loop {
                 match self.cluster_handle().leader_last(runtime.id()).await {

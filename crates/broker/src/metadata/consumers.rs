@@ -11,12 +11,12 @@
 use duolog_record::group::GroupId;
 use duolog_types::{ConsumptionMode, GroupConfig};
 
-use crate::metadata::image::Catalog;
+use crate::metadata::image::MetadataImage;
 
 const SEPARATOR: char = '@';
 
 /// The group that holds a client's state.
-pub(crate) fn member(catalog: &Catalog, group: &GroupId, client_id: &str) -> GroupId {
+pub(crate) fn member(catalog: &MetadataImage, group: &GroupId, client_id: &str) -> GroupId {
     match catalog.group(&group.0).map(|row| row.config.mode()) {
         Some(ConsumptionMode::Broadcasting) => GroupId(format!("{}{SEPARATOR}{client_id}", group.0)),
         Some(ConsumptionMode::Clustering) | None => group.clone(),
@@ -24,7 +24,7 @@ pub(crate) fn member(catalog: &Catalog, group: &GroupId, client_id: &str) -> Gro
 }
 
 /// The broadcasting group that a consumer's own group belongs to.
-pub(crate) fn broadcasting(catalog: &Catalog, group: &GroupId) -> Option<GroupId> {
+pub(crate) fn broadcasting(catalog: &MetadataImage, group: &GroupId) -> Option<GroupId> {
     // A name may consist entirely of separators, so prefixes are not copied.
     let mut prefixes = group.0.match_indices(SEPARATOR).map(|(end, _)| &group.0[..end]);
     let is_broadcasting =
@@ -33,7 +33,7 @@ pub(crate) fn broadcasting(catalog: &Catalog, group: &GroupId) -> Option<GroupId
 }
 
 /// The user-visible group and its configs.
-pub(crate) fn configured(catalog: &Catalog, group: &GroupId) -> (GroupId, GroupConfig) {
+pub(crate) fn configured(catalog: &MetadataImage, group: &GroupId) -> (GroupId, GroupConfig) {
     let name = broadcasting(catalog, group).unwrap_or_else(|| group.clone());
     let config = catalog.group(&name.0).map(|row| row.config.clone()).unwrap_or_default();
     (name, config)
@@ -53,7 +53,7 @@ mod tests {
     fn a_consumer_of_a_broadcasting_group_has_a_group_of_its_own() {
         let config = |mode| GroupConfig::new([("consumption.mode", mode), ("retry.max.times", "3")]).unwrap();
         let row = |mode| CatalogGroup { config: config(mode), version: 1 };
-        let catalog = Catalog::with_groups([(id("all"), row("broadcasting")), (id("one"), row("clustering"))]);
+        let catalog = MetadataImage::with_groups([(id("all"), row("broadcasting")), (id("one"), row("clustering"))]);
         let own = member(&catalog, &id("all"), "host@1@x");
         assert_eq!(own, id("all@host@1@x"));
         assert_eq!(configured(&catalog, &own), (id("all"), config("broadcasting")));

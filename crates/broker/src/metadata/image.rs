@@ -9,7 +9,7 @@ use duolog_record::group::GroupId;
 use duolog_state::reader;
 use duolog_state::rows::{CatalogGroup, CatalogTopic, CatalogUser, TopicRow};
 use duolog_state::{StateError, TableReader};
-use duolog_types::{Acl, BrokerGroupId, Durability, FlushWish, TopicId, TopicPartition};
+use duolog_types::{Acl, BrokerGroupId, Durability, FlushPolicy, TopicId, TopicPartition};
 
 use crate::api::TopicRef;
 use crate::error::BrokerError;
@@ -23,7 +23,7 @@ pub(crate) struct Topic {
 
 /// All topics, configs of consumer groups, users and ACLs, at one version of the catalog.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Catalog {
+pub(crate) struct MetadataImage {
     pub(crate) version: u64,
     pub(crate) data_groups: Vec<BrokerGroupId>,
     pub(crate) coordinator_slots: Vec<BrokerGroupId>,
@@ -36,7 +36,7 @@ pub(crate) struct Catalog {
     acls: BTreeMap<String, Vec<Acl>>,
 }
 
-impl Catalog {
+impl MetadataImage {
     /// Reads the applied catalog.
     pub(crate) fn read(tables: &dyn TableReader) -> Result<Self, StateError> {
         let mut catalog = Self { version: reader::catalog_version(tables)?, ..Self::default() };
@@ -113,11 +113,11 @@ impl Catalog {
     }
 
     /// A partition and the broker group that holds it.
-    pub(crate) fn partition(&self, topic: &TopicRef, partition: i32) -> Result<Located, BrokerError> {
+    pub(crate) fn partition(&self, topic: &TopicRef, partition: i32) -> Result<PartitionLocation, BrokerError> {
         let topic = self.find(topic)?;
         let group = usize::try_from(partition).ok().and_then(|index| topic.row.partitions.get(index));
         match (group, u32::try_from(partition)) {
-            (Some(group), Ok(number)) => Ok(Located {
+            (Some(group), Ok(number)) => Ok(PartitionLocation {
                 topic: topic.clone(),
                 partition: TopicPartition { topic: topic.id, partition: number },
                 group: *group,
@@ -145,7 +145,7 @@ impl Catalog {
 
 /// A partition that was found in the catalog.
 #[derive(Debug, Clone)]
-pub(crate) struct Located {
+pub(crate) struct PartitionLocation {
     pub(crate) topic: Arc<Topic>,
     pub(crate) partition: TopicPartition,
     pub(crate) group: BrokerGroupId,
@@ -153,12 +153,16 @@ pub(crate) struct Located {
     pub(crate) is_settled: bool,
 }
 
-impl Located {
+impl PartitionLocation {
     /// The durability mode and flush policy for a batch. Returns the strictest until the configs are current, because a
     /// weaker config may have been replaced by an acknowledged change.
-    pub(crate) fn durability(&self) -> (Durability, FlushWish) {
+    pub(crate) fn durability(&self) -> (Durability, FlushPolicy) {
         let config = &self.topic.row.config;
-        if self.is_settled { (config.durability(), config.flush_wish()) } else { (Durability::ALL[0], FlushWish::Now) }
+        if self.is_settled {
+            (config.durability(), config.flush_policy())
+        } else {
+            (Durability::ALL[0], FlushPolicy::Now)
+        }
     }
 
     /// Substitutes the topic configs of the hosting broker group if they are newer. The local catalog replica may lag,
@@ -206,12 +210,16 @@ mod tests {
                 version,
             };
             let partition = TopicPartition { topic: id, partition: 0 };
-            let place =
-                Located { topic: Arc::new(Topic { id, row }), partition, group: BrokerGroupId(1), is_settled: true };
+            let place = PartitionLocation {
+                topic: Arc::new(Topic { id, row }),
+                partition,
+                group: BrokerGroupId(1),
+                is_settled: true,
+            };
             let newest = place.with_newest_config(hosting.tables()).unwrap().unwrap();
             assert_eq!(newest.durability().0.replication, expected, "{version}");
-            let unsettled = Located { is_settled: false, ..newest };
-            assert_eq!(unsettled.durability(), (Durability::ALL[0], FlushWish::Now));
+            let unsettled = PartitionLocation { is_settled: false, ..newest };
+            assert_eq!(unsettled.durability(), (Durability::ALL[0], FlushPolicy::Now));
         }
     }
 }

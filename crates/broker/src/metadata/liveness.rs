@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use crate::node::broker::Broker;
-use crate::replica::Others;
+use crate::replica::PeerHealth;
 
 /// Interval between liveness probes.
 const LIVENESS_INTERVAL: Duration = Duration::from_millis(500);
@@ -18,7 +18,7 @@ const LEADER_PROBE_ROUNDS: u64 = 4;
 /// Consecutive missed probes after which a leader is considered lost.
 pub(crate) const LEADER_MISSED_MAX: u32 = 2;
 /// Consecutive missed probes after which a node is considered unreachable, not just busy.
-pub(crate) const SILENT_MIN: u32 = 6;
+pub(crate) const UNREACHABLE_AFTER_PROBES: u32 = 6;
 /// How long the disk state of an unreachable node is kept; it may only be restarting.
 const DISK_STATE_TTL: Duration = Duration::from_secs(30);
 
@@ -35,7 +35,7 @@ pub(crate) async fn watch(broker: Broker) {
         let reachable = cluster.reachable().await;
         let members = broker.system().group().members();
         let silent = members.into_iter().map(|view| view.node_id).filter(|id| !reachable.contains_key(id)).collect();
-        broker.set_silent(silent);
+        broker.set_unreachable(silent);
         disks.extend(reachable.into_iter().map(|(node, disk)| (node, (disk, Instant::now()))));
         disks.retain(|_, (_, heard_at)| heard_at.elapsed() < DISK_STATE_TTL);
         let is_time_for_leaders = turn.is_multiple_of(LEADER_PROBE_ROUNDS);
@@ -44,13 +44,13 @@ pub(crate) async fn watch(broker: Broker) {
             async move {
                 let members = runtime.group().members().into_iter().filter(|view| view.voter);
                 let voters: Vec<NodeId> = members.map(|view| view.node_id).collect();
-                let Others { mut leader_missed, .. } = runtime.others();
+                let PeerHealth { mut leader_missed, .. } = runtime.others();
                 if is_time_for_leaders {
                     let has_leader = cluster.leader_last(runtime.id()).await.is_some();
                     leader_missed = if has_leader { 0 } else { leader_missed.saturating_add(1) };
                 }
                 let are_short_of_disk = are_short_of_disk(own, &voters, disks);
-                runtime.set_others(Others { leader_missed, are_short_of_disk });
+                runtime.set_others(PeerHealth { leader_missed, are_short_of_disk });
             }
         });
         join_all(probes).await;

@@ -13,7 +13,7 @@ use duolog_replication::{Cluster, ProposeError};
 use duolog_state::Response;
 use duolog_state::command::Command;
 use duolog_types::GroupConfig as ConsumerGroupConfig;
-use duolog_types::{BrokerGroupId, ConfigValue, FlushWish, LeaderEpoch, NodeId, Offset};
+use duolog_types::{BrokerGroupId, ConfigValue, FlushPolicy, LeaderEpoch, NodeId, Offset};
 use parking_lot::RwLock;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -21,22 +21,22 @@ use tokio::time::Instant;
 use crate::api::messages::Consumer;
 use crate::api::{
     Acks, BrokerApi, BrokerConfigValue, ClusterView, ConfigEdit, CreatedTopic, Elected, Election, EpochCheck, EpochEnd,
-    Fetch, Fetched, FoundOffset, GroupDescription, GroupListing, GroupOffset, ItemResult, JoinRefusal, LogDirView,
+    Fetch, Fetched, FoundOffset, GroupDescription, GroupListing, GroupOffset, ItemResult, JoinError, LogDirView,
     NewPartitions, NewTopic, NodeView, OffsetCommits, OffsetQuery, ProducePartition, Produced, ProducerIdentity,
     ProducerView, QuorumView, TopicRef, TopicView,
 };
-use crate::controller::access::FirstUser;
+use crate::controller::access::BootstrapUser;
 use crate::controller::producer_ids::ProducerIds;
 use crate::controller::{elections, group_configs, partitions, producer_ids, topics};
 use crate::error::BrokerError;
 use crate::group::{self, Coordinator};
-use crate::memory_pool::Admission;
-use crate::metadata::image::{Catalog, Located};
-use crate::metadata::liveness::{LEADER_MISSED_MAX, SILENT_MIN};
+use crate::memory_pool::MemoryPermit;
+use crate::metadata::image::{MetadataImage, PartitionLocation};
+use crate::metadata::liveness::{LEADER_MISSED_MAX, UNREACHABLE_AFTER_PROBES};
 use crate::metadata::{consumers, describe};
 use crate::partition::{delete_records, fetch, list_offsets, produce};
 use crate::pop::trace::Traces;
-use crate::replica::{GroupRuntime, storage};
+use crate::replica::{Replica, storage};
 
 /// Settings of a node's broker.
 #[derive(Debug, Clone)]
@@ -68,7 +68,7 @@ pub struct Settings {
     /// The node's configs by Kafka's names.
     pub broker_configs: Vec<BrokerConfigValue>,
     /// The super user that is created when there are no users.
-    pub first_user: Option<FirstUser>,
+    pub bootstrap_user: Option<BootstrapUser>,
 }
 
 /// The broker of a node; a clone is a handle.
@@ -80,9 +80,9 @@ struct Inner {
     own_id: NodeId,
     data_dir: PathBuf,
     cluster: Cluster,
-    runtimes: BTreeMap<BrokerGroupId, Arc<GroupRuntime>>,
+    runtimes: BTreeMap<BrokerGroupId, Arc<Replica>>,
     coordinators: BTreeMap<BrokerGroupId, Arc<Coordinator>>,
-    catalog: RwLock<Arc<Catalog>>,
+    catalog: RwLock<Arc<MetadataImage>>,
     catalog_version: watch::Sender<u64>,
     producer_ids: ProducerIds,
     recovered_catalog_version: OnceLock<u64>,
@@ -96,7 +96,7 @@ impl Broker {
         settings: Settings,
         (own_id, data_dir): (NodeId, PathBuf),
         cluster: Cluster,
-        runtimes: BTreeMap<BrokerGroupId, Arc<GroupRuntime>>,
+        runtimes: BTreeMap<BrokerGroupId, Arc<Replica>>,
         coordinators: BTreeMap<BrokerGroupId, Arc<Coordinator>>,
         traces: Traces,
     ) -> Self {
@@ -107,7 +107,7 @@ impl Broker {
             cluster,
             runtimes,
             coordinators,
-            catalog: RwLock::new(Arc::new(Catalog::default())),
+            catalog: RwLock::new(Arc::new(MetadataImage::default())),
             catalog_version: watch::channel(0).0,
             producer_ids: ProducerIds::default(),
             recovered_catalog_version: OnceLock::new(),
@@ -151,7 +151,7 @@ impl Broker {
     /// A local replica. The simulation uses it to move leaders.
     #[doc(hidden)]
     #[must_use]
-    pub fn replica(&self, group: BrokerGroupId) -> Option<Arc<duolog_replication::BrokerGroup>> {
+    pub fn replica(&self, group: BrokerGroupId) -> Option<Arc<duolog_replication::RaftGroup>> {
         self.0.cluster.group(group).cloned()
     }
 
@@ -181,7 +181,7 @@ impl Broker {
         if !self.catalog().initialized {
             return vec!["this node is waiting to form or join a cluster".to_owned()];
         }
-        let reason = |runtime: &GroupRuntime| match runtime.leadership().leader {
+        let reason = |runtime: &Replica| match runtime.leadership().leader {
             None => Some(format!("broker group {} has no known leader", runtime.id())),
             Some(leader) if runtime.others().leader_missed >= LEADER_MISSED_MAX => Some(format!(
                 "broker group {} has no reachable leader with a quorum: the last leader was node {leader}",
@@ -226,11 +226,11 @@ impl Broker {
         &self.0.producer_ids
     }
 
-    pub(crate) fn runtimes(&self) -> impl Iterator<Item = &Arc<GroupRuntime>> {
+    pub(crate) fn runtimes(&self) -> impl Iterator<Item = &Arc<Replica>> {
         self.0.runtimes.values()
     }
 
-    pub(crate) fn runtime(&self, id: BrokerGroupId) -> ItemResult<Arc<GroupRuntime>> {
+    pub(crate) fn runtime(&self, id: BrokerGroupId) -> ItemResult<Arc<Replica>> {
         self.0.runtimes.get(&id).cloned().ok_or(BrokerError::LeaderNotAvailable)
     }
 
@@ -260,21 +260,21 @@ impl Broker {
         group.copied().ok_or(BrokerError::CoordinatorNotAvailable)
     }
 
-    pub(crate) fn system(&self) -> Arc<GroupRuntime> {
+    pub(crate) fn system(&self) -> Arc<Replica> {
         self.0.runtimes[&BrokerGroupId::SYSTEM].clone()
     }
 
-    pub(crate) fn catalog(&self) -> Arc<Catalog> {
+    pub(crate) fn catalog(&self) -> Arc<MetadataImage> {
         self.0.catalog.read().clone()
     }
 
     /// Finds a partition. While the catalog is loading after a restart, an unknown topic is a retriable error.
-    pub(crate) fn locate(&self, topic: &TopicRef, partition: i32) -> ItemResult<Located> {
+    pub(crate) fn locate(&self, topic: &TopicRef, partition: i32) -> ItemResult<PartitionLocation> {
         let catalog = self.catalog();
-        let place = self.known_yet(&catalog, catalog.partition(topic, partition))?;
+        let place = self.retriable_if_loading(&catalog, catalog.partition(topic, partition))?;
         let Some(hosting) = self.0.runtimes.get(&place.group) else { return Ok(place) };
         // Read this first, so that the check below sees anything applied in between.
-        let place = Located { is_settled: hosting.serves(), ..place };
+        let place = PartitionLocation { is_settled: hosting.serves(), ..place };
         if hosting.topics_version() > catalog.version {
             let place = place.with_newest_config(&*hosting.tables()).map_err(storage)?;
             return place.ok_or(BrokerError::LeaderNotAvailable);
@@ -282,7 +282,7 @@ impl Broker {
         Ok(place)
     }
 
-    pub(crate) fn publish_catalog(&self, catalog: Catalog) {
+    pub(crate) fn publish_catalog(&self, catalog: MetadataImage) {
         let version = catalog.version;
         *self.0.catalog.write() = Arc::new(catalog);
         self.0.catalog_version.send_replace(version);
@@ -293,7 +293,7 @@ impl Broker {
     }
 
     /// Marks these nodes as unreachable and all others as reachable.
-    pub(crate) fn set_silent(&self, nodes: BTreeSet<NodeId>) {
+    pub(crate) fn set_unreachable(&self, nodes: BTreeSet<NodeId>) {
         let mut silent = self.0.silent.write();
         *silent = nodes.into_iter().map(|node| (node, silent.get(&node).map_or(1, |missed| missed + 1))).collect();
     }
@@ -307,7 +307,7 @@ impl Broker {
         &self,
         group: BrokerGroupId,
         command: &Command,
-        flush: FlushWish,
+        flush: FlushPolicy,
         deadline: Instant,
     ) -> ItemResult<Response> {
         match self.cluster_handle().propose(group, command.encode(), flush, deadline.into_std()).await {
@@ -319,7 +319,7 @@ impl Broker {
 }
 
 /// Stops the node when a replica fails.
-pub(crate) async fn watch_failure(broker: Broker, runtime: Arc<GroupRuntime>) {
+pub(crate) async fn watch_failure(broker: Broker, runtime: Arc<Replica>) {
     let mut failed = runtime.subscribe_failed();
     if let Ok(reason) = failed.wait_for(Option::is_some).await {
         broker.cluster_handle().fail(reason.clone().unwrap_or_default());
@@ -336,17 +336,17 @@ impl BrokerApi for Broker {
     }
 
     fn answers(&self, node: NodeId) -> bool {
-        self.0.silent.read().get(&node).is_none_or(|missed| *missed < SILENT_MIN)
+        self.0.silent.read().get(&node).is_none_or(|missed| *missed < UNREACHABLE_AFTER_PROBES)
     }
 
     async fn topics(&self) -> Vec<TopicView> {
-        let catalog = self.whole_catalog().await;
+        let catalog = self.loaded_catalog().await;
         catalog.topics().map(|topic| describe::topic(self, topic)).collect()
     }
 
     fn topic(&self, topic: &TopicRef) -> ItemResult<TopicView> {
         let catalog = self.catalog();
-        Ok(describe::topic(self, self.known_yet(&catalog, catalog.find(topic))?))
+        Ok(describe::topic(self, self.retriable_if_loading(&catalog, catalog.find(topic))?))
     }
 
     fn auto_create_topics(&self) -> bool {
@@ -473,11 +473,11 @@ impl BrokerApi for Broker {
         nodes.into_iter().find(|node| node.id == leader).ok_or(BrokerError::CoordinatorNotAvailable)
     }
 
-    async fn join_group(&self, request: JoinRequest, share: Option<Admission>) -> Result<JoinReply, JoinRefusal> {
+    async fn join_group(&self, request: JoinRequest, share: Option<MemoryPermit>) -> Result<JoinReply, JoinError> {
         group::join(self, request, share).await
     }
 
-    async fn sync_group(&self, request: SyncRequest, share: Option<Admission>) -> ItemResult<SyncReply> {
+    async fn sync_group(&self, request: SyncRequest, share: Option<MemoryPermit>) -> ItemResult<SyncReply> {
         group::sync(self, request, share).await
     }
 
@@ -526,7 +526,7 @@ impl BrokerApi for Broker {
         if let (TopicRef::Name(name), Err(_)) = (topic, catalog.find(topic)) {
             topics::check_name(name, false)?;
         }
-        Ok(self.known_yet(&catalog, catalog.find(topic))?.row.config.describe(self.topic_environment()))
+        Ok(self.retriable_if_loading(&catalog, catalog.find(topic))?.row.config.describe(self.topic_environment()))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Durability reports: each topic's guarantee, and the acknowledged records that this leader could still lose.
 
-use duolog_types::{Durability, FlushWish, TopicEnvironment, TopicPartition};
+use duolog_types::{Durability, FlushPolicy, TopicEnvironment, TopicPartition};
 
 use crate::metadata::image::Topic;
 use crate::node::broker::Broker;
@@ -63,9 +63,9 @@ impl Broker {
             topic: topic.row.name.clone(),
             durability: config.durability(),
             acks_select_replication: config.acks_select_replication(),
-            flush_ms: match config.flush_wish() {
-                FlushWish::Now => None,
-                FlushWish::WithinMs(ms) => Some(ms.min(self.topic_environment().flush_ms_max)),
+            flush_ms: match config.flush_policy() {
+                FlushPolicy::Now => None,
+                FlushPolicy::WithinMs(ms) => Some(ms.min(self.topic_environment().flush_ms_max)),
             },
             replicas: topic.row.partitions.iter().filter_map(voters).min().unwrap_or(0),
             partitions: topic.row.partitions.len(),

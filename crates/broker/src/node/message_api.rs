@@ -6,19 +6,19 @@ use duolog_types::{BrokerGroupId, NodeId, Offset, TopicId, TopicPartition};
 use tokio::sync::mpsc;
 
 use crate::api::messages::{
-    ConnectionId, Consumer, DeliveredMessage, HiddenHandle, MessageApi, Orphan, Pull, Pulled, Question, Receipt,
-    Receive, Resolution, SendMessage, Sent, TopicHead,
+    ConnectionId, Consumer, DeferredHandle, DeliveredMessage, MessageApi, Pull, Pulled, ReceiptHandle, Receive,
+    RelayRequest, Resolution, SendMessage, Sent, TopicHead, TransactionCheck,
 };
 use crate::api::{ItemResult, TopicRef};
 use crate::deferred;
 use crate::node::broker::Broker;
 use crate::pop;
-use crate::pop::trace::Fate;
+use crate::pop::trace::TraceKind;
 
 impl MessageApi for Broker {
     fn topic_head(&self, topic: &TopicRef) -> ItemResult<TopicHead> {
         let catalog = self.catalog();
-        let topic = self.known_yet(&catalog, catalog.find(topic))?;
+        let topic = self.retriable_if_loading(&catalog, catalog.find(topic))?;
         let config = &topic.row.config;
         Ok(TopicHead {
             id: topic.id,
@@ -52,7 +52,7 @@ impl MessageApi for Broker {
         let Consumer { group, client_id, .. } = request.consumer.clone();
         let delivered = pop::receive(self, request).await?;
         for message in &delivered {
-            let fate = || Fate::Delivered { client_id: client_id.clone(), attempt: message.attempt };
+            let fate = || TraceKind::Delivered { client_id: client_id.clone(), attempt: message.attempt };
             self.trace(&group, (message.partition, message.record.offset), fate);
         }
         Ok(delivered)
@@ -66,32 +66,42 @@ impl MessageApi for Broker {
         pop::missed_from(self, &group, partition).await
     }
 
-    async fn acknowledge(&self, consumer: Consumer, receipts: Vec<Receipt>) -> Vec<ItemResult<()>> {
+    async fn acknowledge(&self, consumer: Consumer, receipts: Vec<ReceiptHandle>) -> Vec<ItemResult<()>> {
         let results = pop::acknowledge(self, &self.group_of(&consumer), &receipts).await;
         for (receipt, _) in receipts.iter().zip(&results).filter(|(_, result)| result.is_ok()) {
-            let fate = || Fate::Acknowledged { client_id: consumer.client_id.clone() };
+            let fate = || TraceKind::Acknowledged { client_id: consumer.client_id.clone() };
             self.trace(&consumer.group, (receipt.partition, receipt.offset), fate);
         }
         results
     }
 
-    async fn attempts(&self, consumer: Consumer, receipt: Receipt) -> ItemResult<u32> {
+    async fn attempts(&self, consumer: Consumer, receipt: ReceiptHandle) -> ItemResult<u32> {
         pop::attempts(self, &self.group_of(&consumer), receipt).await
     }
 
-    async fn change_invisible(&self, consumer: Consumer, receipt: Receipt, invisible_ms: u64) -> ItemResult<Receipt> {
+    async fn change_invisible(
+        &self,
+        consumer: Consumer,
+        receipt: ReceiptHandle,
+        invisible_ms: u64,
+    ) -> ItemResult<ReceiptHandle> {
         pop::change_invisible(self, &self.group_of(&consumer), receipt, invisible_ms).await
     }
 
-    async fn suspend(&self, consumer: Consumer, receipt: Receipt, invisible_ms: u64) -> ItemResult<Receipt> {
+    async fn suspend(
+        &self,
+        consumer: Consumer,
+        receipt: ReceiptHandle,
+        invisible_ms: u64,
+    ) -> ItemResult<ReceiptHandle> {
         pop::suspend(self, &self.group_of(&consumer), receipt, invisible_ms).await
     }
 
-    async fn give_back(&self, consumer: Consumer, receipt: Receipt) -> ItemResult<Receipt> {
+    async fn give_back(&self, consumer: Consumer, receipt: ReceiptHandle) -> ItemResult<ReceiptHandle> {
         pop::give_back(self, &self.group_of(&consumer), receipt).await
     }
 
-    async fn dead_letter(&self, consumer: Consumer, receipt: Receipt) -> ItemResult<()> {
+    async fn dead_letter(&self, consumer: Consumer, receipt: ReceiptHandle) -> ItemResult<()> {
         pop::dead_letter(self, &self.group_of(&consumer), receipt).await
     }
 
@@ -103,15 +113,15 @@ impl MessageApi for Broker {
         pop::release(self, client_id).await;
     }
 
-    async fn end_transaction(&self, handle: HiddenHandle, resolution: Resolution) -> ItemResult<()> {
+    async fn end_transaction(&self, handle: DeferredHandle, resolution: Resolution) -> ItemResult<()> {
         deferred::end_transaction(self, handle, resolution).await
     }
 
-    async fn orphans(&self) -> Vec<Orphan> {
+    async fn orphans(&self) -> Vec<TransactionCheck> {
         deferred::orphans(self).await
     }
 
-    async fn asked(&self, orphans: Vec<(HiddenHandle, u32)>) {
+    async fn asked(&self, orphans: Vec<(DeferredHandle, u32)>) {
         deferred::asked(self, &orphans).await;
     }
 
@@ -119,15 +129,15 @@ impl MessageApi for Broker {
         self.cluster_handle().nodes_with_publishers(topic).await
     }
 
-    async fn ask_at(&self, node: NodeId, topic: &str, question: Bytes) -> bool {
+    async fn relay_to(&self, node: NodeId, topic: &str, question: Bytes) -> bool {
         self.cluster_handle().ask(node, topic, question).await
     }
 
-    fn questions(&self) -> mpsc::Receiver<Question> {
+    fn questions(&self) -> mpsc::Receiver<RelayRequest> {
         self.cluster_handle().questions()
     }
 
-    async fn recall(&self, handle: HiddenHandle) -> ItemResult<()> {
+    async fn recall(&self, handle: DeferredHandle) -> ItemResult<()> {
         deferred::recall(self, handle).await
     }
 }

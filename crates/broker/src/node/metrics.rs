@@ -8,10 +8,10 @@ use duolog_state::reader;
 use duolog_types::{BrokerGroupId, Offset, TopicPartition};
 
 use crate::metadata::consumers;
-use crate::metadata::image::{Catalog, Topic};
+use crate::metadata::image::{MetadataImage, Topic};
 use crate::node::broker::Broker;
 use crate::prometheus::{label_value, metric_head};
-use crate::replica::GroupRuntime;
+use crate::replica::Replica;
 
 /// Byte limit for all lag lines. Any offset commit creates a group, and group names may be long.
 const LAG_BYTES_MAX: usize = 8 << 20;
@@ -20,7 +20,7 @@ const LAG_BYTES_MAX: usize = 8 << 20;
 struct Metric(&'static str, &'static str, &'static str);
 
 /// A metric with one value per broker group.
-struct OfGroup(Metric, fn(&GroupRuntime) -> u64);
+struct OfGroup(Metric, fn(&Replica) -> u64);
 
 const BUILD_INFO: Metric = Metric("duolog_build_info", "gauge", "1, with the version of the binary.");
 const DISK_FREE: Metric = Metric("duolog_node_disk_free_bytes", "gauge", "Free bytes of the data directory's disk.");
@@ -83,7 +83,7 @@ const OF_GROUPS: &[OfGroup] = &[
             "counter",
             "Batches accepted ahead of the replicated sequence after an allowed loss.",
         ),
-        GroupRuntime::ahead,
+        Replica::ahead,
     ),
     OfGroup(
         Metric(
@@ -91,15 +91,15 @@ const OF_GROUPS: &[OfGroup] = &[
             "counter",
             "Records skipped for RocketMQ consumers: they decompress to more than 64 MiB.",
         ),
-        GroupRuntime::unreadable,
+        Replica::unreadable,
     ),
     OfGroup(
         Metric("duolog_broker_group_producers_expired_total", "counter", "Idle idempotent producers expired."),
-        GroupRuntime::expired_producers,
+        Replica::expired_producers,
     ),
     OfGroup(
         Metric("duolog_group_offsets_expired_total", "counter", "Committed offsets that expired."),
-        GroupRuntime::expired_offsets,
+        Replica::expired_offsets,
     ),
 ];
 
@@ -225,7 +225,7 @@ impl Broker {
     fn render_coordinators(&self, text: &mut String) {
         OFFSETS_PULLED_BACK.head(text);
         for (group, coordinator) in self.coordinators() {
-            OFFSETS_PULLED_BACK.line(text, &of_group(*group), coordinator.pulled_back());
+            OFFSETS_PULLED_BACK.line(text, &of_group(*group), coordinator.truncated_offsets());
         }
     }
 
@@ -246,7 +246,7 @@ impl Broker {
     /// Returns whether the output was truncated.
     fn render_lags_in(
         &self,
-        catalog: &Catalog,
+        catalog: &MetadataImage,
         led: &HashMap<TopicPartition, (&Topic, Offset)>,
         lags: &mut String,
     ) -> bool {
@@ -275,7 +275,7 @@ impl Broker {
     /// The partitions that this node leads, with their topics, high watermarks and log ends.
     fn led_partitions<'a>(
         &'a self,
-        catalog: &'a Catalog,
+        catalog: &'a MetadataImage,
     ) -> impl Iterator<Item = (&'a Topic, TopicPartition, (Offset, Offset))> {
         catalog.topics().flat_map(move |topic| {
             topic.row.partitions.iter().zip(0_u32..).filter_map(move |(group, number)| {

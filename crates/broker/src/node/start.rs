@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use duolog_coordinator::groups::GroupConfig;
 use duolog_replication::testing::Hooks;
-use duolog_replication::{Cluster, ClusterOptions, EntryTap, StartError, StateFactory};
+use duolog_replication::{AppendListener, Cluster, ClusterOptions, StartError, StateFactory};
 use duolog_state_store::StoreBudget;
 use duolog_types::{BrokerGroupId, NodeId};
 use tokio::sync::mpsc;
 
-use crate::controller::access::create_first_user;
+use crate::controller::access::create_bootstrap_user;
 use crate::controller::reconciler;
 use crate::deferred;
 use crate::group::{self, Coordinator};
@@ -22,8 +22,8 @@ use crate::partition::{producer_expiry, retention};
 use crate::pop::Submitted;
 use crate::pop::trace::Traces;
 use crate::pop::{self, trace};
-use crate::replica::GroupRuntime;
-use crate::replica::append_hook::Hook;
+use crate::replica::Replica;
+use crate::replica::append_hook::AppendHook;
 use crate::replica::sequencer::SequencerQueues;
 use crate::replica::store::{Factory, RocksStore, StateSink, StateStore};
 use crate::replica::{scrubber, sequencer};
@@ -32,8 +32,8 @@ use crate::replica::{scrubber, sequencer};
 struct Parts {
     own_id: NodeId,
     data_dir: PathBuf,
-    runtimes: BTreeMap<BrokerGroupId, Arc<GroupRuntime>>,
-    queues: Vec<(Arc<GroupRuntime>, SequencerQueues, mpsc::UnboundedReceiver<Submitted>)>,
+    runtimes: BTreeMap<BrokerGroupId, Arc<Replica>>,
+    queues: Vec<(Arc<Replica>, SequencerQueues, mpsc::UnboundedReceiver<Submitted>)>,
 }
 
 impl Parts {
@@ -41,7 +41,7 @@ impl Parts {
         let mut runtimes = BTreeMap::new();
         let mut queues = Vec::new();
         for id in (0..options.broker_groups).map(BrokerGroupId) {
-            let (runtime, queue, submitted) = GroupRuntime::new(id, options.node_id);
+            let (runtime, queue, submitted) = Replica::new(id, options.node_id);
             queues.push((runtime.clone(), queue, submitted));
             runtimes.insert(id, runtime);
         }
@@ -54,9 +54,9 @@ impl Parts {
         Arc::new(Factory { store, sink })
     }
 
-    fn taps(&self) -> impl Fn(BrokerGroupId) -> Arc<dyn EntryTap> + use<> {
+    fn taps(&self) -> impl Fn(BrokerGroupId) -> Arc<dyn AppendListener> + use<> {
         let taps = self.runtimes.clone();
-        move |id| Arc::new(Hook(taps.get(&id).expect("a runtime per group").clone()))
+        move |id| Arc::new(AppendHook(taps.get(&id).expect("a runtime per group").clone()))
     }
 }
 
@@ -122,18 +122,18 @@ impl Broker {
             handle.spawn(deferred::forget(runtime.clone()));
             handle.spawn(reconciler::reconcile(broker.clone(), runtime));
         }
-        handle.spawn(reconciler::follow_catalog(broker.clone()));
+        handle.spawn(reconciler::load_metadata(broker.clone()));
         handle.spawn(reconciler::initialize_catalog(broker.clone()));
         handle.spawn(liveness::watch(broker.clone()));
         handle.spawn(trace::run(broker.clone(), events));
-        if let Some(first) = broker.settings().first_user.clone() {
-            handle.spawn(create_first_user(broker.clone(), first));
+        if let Some(first) = broker.settings().bootstrap_user.clone() {
+            handle.spawn(create_bootstrap_user(broker.clone(), first));
         }
         broker
     }
 
     /// Spawns the expiry tasks for records, idle producers and committed offsets.
-    fn spawn_expiry(&self, runtime: &Arc<GroupRuntime>, handle: &tokio::runtime::Handle) {
+    fn spawn_expiry(&self, runtime: &Arc<Replica>, handle: &tokio::runtime::Handle) {
         let settings = self.settings();
         let every = |interval_ms: u64| Duration::from_millis(interval_ms.max(1));
         let age = |age_ms: u64| i64::try_from(age_ms).unwrap_or(i64::MAX);

@@ -12,12 +12,12 @@ use tokio::time::Instant;
 
 use crate::api::{EpochCheck, EpochEnd, Fetch, FetchPartition, Fetched, ItemResult};
 use crate::error::BrokerError;
-use crate::metadata::image::Located;
+use crate::metadata::image::PartitionLocation;
 use crate::node::broker::Broker;
 use crate::replica::leader_log::TailBatch;
 use crate::replica::purgatory::Registration;
 use crate::replica::read::{self, StoredBatch};
-use crate::replica::{GroupRuntime, storage};
+use crate::replica::{Replica, storage};
 
 /// Longest time that a request waits for a leader that is about to serve.
 pub(crate) const PARK_MAX: Duration = Duration::from_millis(1_500);
@@ -33,7 +33,7 @@ const BATCHES_MAX: usize = 1_024;
 pub(crate) async fn fetch(broker: &Broker, fetch: Fetch) -> Vec<ItemResult<Fetched>> {
     let wait = Duration::from_millis(u64::try_from(fetch.wait_ms_max).unwrap_or(0));
     let begun = Instant::now();
-    let located: Vec<ItemResult<(Located, Arc<GroupRuntime>)>> = fetch
+    let located: Vec<ItemResult<(PartitionLocation, Arc<Replica>)>> = fetch
         .partitions
         .iter()
         .map(|wanted| {
@@ -80,8 +80,8 @@ fn is_final(response: &ItemResult<Fetched>) -> bool {
 }
 
 /// Registers for wakeups with each broker group of the request.
-fn register(located: &[ItemResult<(Located, Arc<GroupRuntime>)>], poll: &Arc<Notify>) -> Vec<Registration> {
-    let mut by_group: BTreeMap<BrokerGroupId, (&GroupRuntime, Vec<TopicPartition>)> = BTreeMap::new();
+fn register(located: &[ItemResult<(PartitionLocation, Arc<Replica>)>], poll: &Arc<Notify>) -> Vec<Registration> {
+    let mut by_group: BTreeMap<BrokerGroupId, (&Replica, Vec<TopicPartition>)> = BTreeMap::new();
     for (place, runtime) in located.iter().flatten() {
         by_group.entry(runtime.id()).or_insert_with(|| (runtime, Vec::new())).1.push(place.partition);
     }
@@ -92,7 +92,7 @@ fn register(located: &[ItemResult<(Located, Arc<GroupRuntime>)>], poll: &Arc<Not
 /// bytes if the next batch does not fit.
 async fn collect(
     fetch: &Fetch,
-    located: &[ItemResult<(Located, Arc<GroupRuntime>)>],
+    located: &[ItemResult<(PartitionLocation, Arc<Replica>)>],
 ) -> (Vec<ItemResult<Fetched>>, usize) {
     // One deadline for all partitions, so that their waits do not add up.
     let parked_until = Instant::now() + PARK_MAX;
@@ -134,13 +134,13 @@ pub(crate) struct Served {
 }
 
 /// Checks that this node serves the partition now, and the client's leader epoch.
-pub(crate) async fn serve(place: &Located, runtime: &GroupRuntime, epoch: EpochCheck) -> ItemResult<Served> {
+pub(crate) async fn serve(place: &PartitionLocation, runtime: &Replica, epoch: EpochCheck) -> ItemResult<Served> {
     serve_by(place, runtime, epoch, Instant::now() + PARK_MAX).await
 }
 
 async fn serve_by(
-    place: &Located,
-    runtime: &GroupRuntime,
+    place: &PartitionLocation,
+    runtime: &Replica,
     epoch: EpochCheck,
     parked_until: Instant,
 ) -> ItemResult<Served> {
@@ -162,8 +162,8 @@ async fn serve_by(
 
 /// Also returns whether the limit cut the read short.
 fn read_partition(
-    place: &Located,
-    runtime: &GroupRuntime,
+    place: &PartitionLocation,
+    runtime: &Replica,
     wanted: &FetchPartition,
     &Served { term, high_watermark, log_end }: &Served,
     (bytes_max, first): (usize, bool),
@@ -208,7 +208,7 @@ fn read_partition(
 
 /// Whether the epoch of the client's last record ended before that record in this log (KIP-595).
 fn diverging(
-    runtime: &GroupRuntime,
+    runtime: &Replica,
     partition: TopicPartition,
     term: Term,
     log_end: Offset,
@@ -241,7 +241,7 @@ pub(crate) struct Batches {
 
 /// Batches from the one that holds `offset`, below the high watermark.
 pub(crate) fn read_batches(
-    runtime: &GroupRuntime,
+    runtime: &Replica,
     partition: TopicPartition,
     (offset, high_watermark): (Offset, Offset),
     amount: Amount,
@@ -281,7 +281,7 @@ pub(crate) fn read_batches(
 /// Returns some of the next batches and their end offset. Checks the tail first: it evicts only applied batches, so
 /// anything it lacks is in the consume queue.
 fn locate(
-    runtime: &GroupRuntime,
+    runtime: &Replica,
     partition: TopicPartition,
     (offset, high_watermark): (Offset, Offset),
     batches_max: usize,
@@ -300,7 +300,7 @@ fn locate(
 
 /// The visible batches of the tail, and its term.
 pub(crate) fn visible_tail(
-    runtime: &GroupRuntime,
+    runtime: &Replica,
     partition: TopicPartition,
     offset: Offset,
     batches_max: usize,
@@ -342,7 +342,7 @@ pub(crate) enum Timed {
 
 /// One batch of the tail.
 pub(crate) fn tail_batch(
-    runtime: &GroupRuntime,
+    runtime: &Replica,
     partition: TopicPartition,
     term: Term,
     batch: &TailBatch,
@@ -354,11 +354,7 @@ pub(crate) fn tail_batch(
 }
 
 /// One batch of the consume queue.
-pub(crate) fn queue_batch(
-    runtime: &GroupRuntime,
-    partition: TopicPartition,
-    batch: &reader::Batch,
-) -> ItemResult<Timed> {
+pub(crate) fn queue_batch(runtime: &Replica, partition: TopicPartition, batch: &reader::Batch) -> ItemResult<Timed> {
     if batch.row.is_reference() {
         return Ok(Timed::Reference(batch.base_offset, batch.row.max_timestamp));
     }

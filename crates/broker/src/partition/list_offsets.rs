@@ -10,7 +10,7 @@ use crate::error::BrokerError;
 use crate::node::broker::Broker;
 use crate::partition::fetch::{Served, Timed, queue_batch, serve, tail_batch, visible_tail};
 use crate::replica::leader_log::TailBatch;
-use crate::replica::{GroupRuntime, storage};
+use crate::replica::{Replica, storage};
 
 /// Consume queue rows per page, and pages per request, of a search by name. The client continues with another request.
 const SEARCHED_ROWS: usize = 1_024;
@@ -74,31 +74,26 @@ struct Tail {
 }
 
 impl Tail {
-    fn take(runtime: &GroupRuntime, tp: TopicPartition) -> ItemResult<Self> {
+    fn take(runtime: &Replica, tp: TopicPartition) -> ItemResult<Self> {
         let (term, batches) = visible_tail(runtime, tp, Offset(0), usize::MAX)?;
         let (high_watermark, _) = runtime.ends(tp)?.ok_or(BrokerError::LeaderNotAvailable)?;
         Ok(Self { term, batches, high_watermark })
     }
 
-    fn from(
-        &self,
-        runtime: &GroupRuntime,
-        tp: TopicPartition,
-        from: Offset,
-    ) -> impl Iterator<Item = ItemResult<Timed>> {
+    fn from(&self, runtime: &Replica, tp: TopicPartition, from: Offset) -> impl Iterator<Item = ItemResult<Timed>> {
         let wanted = self.batches.iter().filter(move |batch| batch.end_offset > from);
         wanted.map(move |batch| tail_batch(runtime, tp, self.term, batch))
     }
 }
 
 /// The first retained, visible record at or after a timestamp.
-fn at_or_after(runtime: &GroupRuntime, tp: TopicPartition, time: TimestampMs) -> ItemResult<Option<Stamp>> {
+fn at_or_after(runtime: &Replica, tp: TopicPartition, time: TimestampMs) -> ItemResult<Option<Stamp>> {
     search_time(runtime, tp, time, &Tail::take(runtime, tp)?)
 }
 
 /// Like `at_or_after`, for applied records before `end`. Works on any replica.
 pub(crate) fn applied_at_or_after(
-    runtime: &GroupRuntime,
+    runtime: &Replica,
     tp: TopicPartition,
     time: TimestampMs,
     end: Offset,
@@ -107,12 +102,7 @@ pub(crate) fn applied_at_or_after(
     Ok(search_time(runtime, tp, time, &tail)?.map(|(offset, _)| offset))
 }
 
-fn search_time(
-    runtime: &GroupRuntime,
-    tp: TopicPartition,
-    time: TimestampMs,
-    tail: &Tail,
-) -> ItemResult<Option<Stamp>> {
+fn search_time(runtime: &Replica, tp: TopicPartition, time: TimestampMs, tail: &Tail) -> ItemResult<Option<Stamp>> {
     let tables = runtime.tables();
     let mut from = reader::log_start(&*tables, tp).map_err(storage)?;
     while let Some(batch) = reader::find_batch_by_time(&*tables, tp, from, time).map_err(storage)?
@@ -134,7 +124,7 @@ fn search_time(
 }
 
 /// The first retained, visible record with the greatest timestamp.
-fn greatest(runtime: &GroupRuntime, tp: TopicPartition) -> ItemResult<Option<Stamp>> {
+fn greatest(runtime: &Replica, tp: TopicPartition) -> ItemResult<Option<Stamp>> {
     let tail = Tail::take(runtime, tp)?;
     let tables = runtime.tables();
     let start = reader::log_start(&*tables, tp).map_err(storage)?;
@@ -164,7 +154,7 @@ fn later(known: Option<Stamp>, found: Option<Stamp>) -> Option<Stamp> {
 
 /// Skips batches whose consume queue filter excludes the name, without reading them. Stops at unapplied batches.
 fn may_hold(
-    runtime: &GroupRuntime,
+    runtime: &Replica,
     tp: TopicPartition,
     high_watermark: Offset,
     NameSearch { from, name }: NameSearch,

@@ -6,16 +6,16 @@
 use duolog_replication::{CommandResponse, ProposeError};
 use duolog_state::command::{Command, PartitionCommand};
 use duolog_state::{Response, reader};
-use duolog_types::{FlushWish, Offset, TopicPartition};
+use duolog_types::{FlushPolicy, Offset, TopicPartition};
 
-use crate::replica::GroupRuntime;
+use crate::replica::Replica;
 
 /// Maximum deferred messages per step.
 pub(crate) const LATE_MAX: usize = 5_000;
 
 /// Advances a log start offset past at most `late_max` deferred messages per step. Returns the last response.
 pub(crate) async fn advance(
-    runtime: &GroupRuntime,
+    runtime: &Replica,
     partition: TopicPartition,
     offset: Offset,
     late_max: usize,
@@ -25,7 +25,8 @@ pub(crate) async fn advance(
         let step = step.map_err(|error| ProposeError::Unknown(error.to_string()))?;
         let to = step.map_or(offset, |step| step.min(offset));
         let command = Command::Partitions(PartitionCommand::AdvanceLogStart { partition, offset: to });
-        let (_, CommandResponse(response)) = runtime.group().propose_command(command.encode(), FlushWish::Now).await?;
+        let (_, CommandResponse(response)) =
+            runtime.group().propose_command(command.encode(), FlushPolicy::Now).await?;
         if to == offset || !matches!(response, Response::LogStart { .. }) {
             return Ok(response);
         }

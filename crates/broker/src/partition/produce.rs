@@ -9,19 +9,19 @@ use duolog_record::entry::{Hidden, HiddenReason};
 use duolog_record::{RecordBatch, ValidationRules, validate_produced};
 use duolog_replication::DiskState;
 use duolog_state::reader;
-use duolog_types::{FlushWish, LogIndex, Offset, ReplicationMode, Term, TimestampMs, TimestampType};
+use duolog_types::{FlushPolicy, LogIndex, Offset, ReplicationMode, Term, TimestampMs, TimestampType};
 use futures_util::future::join_all;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::api::{Acks, ItemResult, ProducePartition, Produced};
 use crate::error::BrokerError;
-use crate::metadata::image::Located;
+use crate::metadata::image::PartitionLocation;
 use crate::node::broker::Broker;
-use crate::partition::split_delayed::{Part, unpack};
+use crate::partition::split_delayed::{Part, split};
 use crate::partition::validator::{batch_error, kafka_rules};
 use crate::replica::sequencer::SequenceRequest;
-use crate::replica::{GroupRuntime, Sequenced, outcome_unknown, storage};
+use crate::replica::{Replica, Sequenced, outcome_unknown, storage};
 
 /// Maximum flush delay for half messages in topics with asynchronous flush.
 const HALF_FLUSH_MS: u32 = 2;
@@ -71,7 +71,7 @@ enum Origin {
 
 /// A partition's batch that was submitted to the sequencer.
 struct PendingBatch {
-    runtime: Arc<GroupRuntime>,
+    runtime: Arc<Replica>,
     /// One per batch, or one per record if the batch was split.
     responses: Vec<Answer>,
     is_split: bool,
@@ -90,7 +90,7 @@ fn begin(broker: &Broker, wanted: ProducePartition, acks: Acks, origin: Origin) 
     let batch = checked(broker, &runtime, wanted.records, &rules)?;
     let log_start = reader::log_start(&*runtime.tables(), place.partition).map_err(storage)?;
     let split = match origin {
-        Origin::Producer => unpack(&batch, config, now())?,
+        Origin::Producer => split(&batch, config, now())?,
         Origin::Broker => None,
     };
     // As in Kafka, the timeout bounds only the wait for other replicas.
@@ -135,7 +135,7 @@ impl ExtraReplicas {
 
     /// # Errors
     /// `NotEnoughReplicas` if too few are reachable. As in Kafka, the requirement is capped at the replica count.
-    pub(crate) fn required(broker: &Broker, place: &Located, runtime: &GroupRuntime) -> ItemResult<Self> {
+    pub(crate) fn required(broker: &Broker, place: &PartitionLocation, runtime: &Replica) -> ItemResult<Self> {
         // Two replicas or fewer are never more than a quorum.
         let Some(required) = place.topic.row.config.min_insync_replicas().filter(|required| *required > 2) else {
             return Ok(Self::NONE);
@@ -153,7 +153,7 @@ impl ExtraReplicas {
     /// has no entry and uses the last committed one.
     pub(crate) async fn wait(
         self,
-        runtime: &GroupRuntime,
+        runtime: &Replica,
         entry: Option<(Term, LogIndex)>,
         deadline: Instant,
     ) -> ItemResult<()> {
@@ -175,7 +175,7 @@ impl ExtraReplicas {
 /// Validates a partition's batch and checks that this node can accept it now.
 pub(crate) fn checked(
     broker: &Broker,
-    runtime: &GroupRuntime,
+    runtime: &Replica,
     records: Bytes,
     rules: &ValidationRules,
 ) -> ItemResult<RecordBatch> {
@@ -204,7 +204,7 @@ pub(crate) fn checked(
 }
 
 /// Submits a validated batch to the sequencer.
-pub(crate) fn hand_over(place: &Located, runtime: &GroupRuntime, part: Part, acks: Acks) -> ItemResult<Answer> {
+pub(crate) fn hand_over(place: &PartitionLocation, runtime: &Replica, part: Part, acks: Acks) -> ItemResult<Answer> {
     let (Part { batch, hidden, split_position }, config, arrival) = (part, &place.topic.row.config, now());
     let (mut durability, flush) = place.durability();
     if acks == Acks::Leader && place.is_settled && config.acks_select_replication() {
@@ -220,7 +220,7 @@ pub(crate) fn hand_over(place: &Located, runtime: &GroupRuntime, part: Part, ack
         arrival,
         durability,
         allows_sequence_gap: config.durability().replication == ReplicationMode::Async,
-        flush: flush_wish(flush, hidden),
+        flush: flush_policy(flush, hidden),
         flush_records: config.flush_messages(),
         log_append_time: (config.timestamp_type() == TimestampType::LogAppendTime).then_some(arrival),
     };
@@ -229,16 +229,16 @@ pub(crate) fn hand_over(place: &Located, runtime: &GroupRuntime, part: Part, ack
 
 /// Shortens the flush delay of a half message: its producer is about to end the transaction, which needs the message
 /// committed.
-fn flush_wish(wish: FlushWish, hidden: Option<Hidden>) -> FlushWish {
+fn flush_policy(wish: FlushPolicy, hidden: Option<Hidden>) -> FlushPolicy {
     let is_half = hidden.is_some_and(|hidden| hidden.reason == HiddenReason::Half);
-    let longest = if is_half { FlushWish::WithinMs(HALF_FLUSH_MS) } else { FlushWish::WithinMs(u32::MAX) };
+    let longest = if is_half { FlushPolicy::WithinMs(HALF_FLUSH_MS) } else { FlushPolicy::WithinMs(u32::MAX) };
     wish.strictest(longest)
 }
 
 /// Submits an item to the sequencer.
-pub(crate) fn submit(runtime: &GroupRuntime, item: Item, size_bytes: usize) -> ItemResult<Answer> {
+pub(crate) fn submit(runtime: &Replica, item: Item, size_bytes: usize) -> ItemResult<Answer> {
     // Bounds the abandoned batches that a stalled group retains.
-    let room = runtime.sequencer().room_for(size_bytes).ok_or_else(|| runtime.not_leader())?;
+    let room = runtime.sequencer().try_acquire(size_bytes).ok_or_else(|| runtime.not_leader())?;
     let (reply, response) = oneshot::channel();
     let request = SequenceRequest { item, reply, room };
     runtime.sequencer().requests.send(request).map_err(|_| runtime.not_leader())?;
@@ -246,7 +246,7 @@ pub(crate) fn submit(runtime: &GroupRuntime, item: Item, size_bytes: usize) -> I
 }
 
 /// Waits for the result of [`submit`].
-pub(crate) async fn wait(runtime: &GroupRuntime, response: Answer, deadline: Instant) -> ItemResult<Sequenced> {
+pub(crate) async fn wait(runtime: &Replica, response: Answer, deadline: Instant) -> ItemResult<Sequenced> {
     match tokio::time::timeout_at(deadline, response).await {
         Ok(Ok(result)) => result,
         Ok(Err(_)) => Err(runtime.not_leader()),
@@ -269,12 +269,12 @@ mod tests {
     #[test]
     fn a_half_message_is_flushed_soon_and_no_other() {
         let hidden = |reason| Some(Hidden { reason, time: TimestampMs(1) });
-        let relaxed = FlushWish::WithinMs(50);
-        assert_eq!(flush_wish(relaxed, hidden(HiddenReason::Half)), FlushWish::WithinMs(HALF_FLUSH_MS));
+        let relaxed = FlushPolicy::WithinMs(50);
+        assert_eq!(flush_policy(relaxed, hidden(HiddenReason::Half)), FlushPolicy::WithinMs(HALF_FLUSH_MS));
         for other in [None, hidden(HiddenReason::Delayed)] {
-            assert_eq!(flush_wish(relaxed, other), FlushWish::WithinMs(50));
+            assert_eq!(flush_policy(relaxed, other), FlushPolicy::WithinMs(50));
         }
-        assert_eq!(flush_wish(FlushWish::WithinMs(0), hidden(HiddenReason::Half)), FlushWish::WithinMs(0));
-        assert_eq!(flush_wish(FlushWish::Now, hidden(HiddenReason::Half)), FlushWish::Now);
+        assert_eq!(flush_policy(FlushPolicy::WithinMs(0), hidden(HiddenReason::Half)), FlushPolicy::WithinMs(0));
+        assert_eq!(flush_policy(FlushPolicy::Now, hidden(HiddenReason::Half)), FlushPolicy::Now);
     }
 }

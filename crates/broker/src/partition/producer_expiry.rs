@@ -14,11 +14,11 @@ use duolog_replication::blocking;
 use duolog_state::command::{Command, PartitionCommand};
 use duolog_state::rows::ProducerRow;
 use duolog_state::{StateError, reader};
-use duolog_types::{FlushWish, Offset, ProducerId, TimestampMs, TopicPartition};
+use duolog_types::{FlushPolicy, Offset, ProducerId, TimestampMs, TopicPartition};
 
 use crate::node::broker::Broker;
 use crate::partition::produce::now;
-use crate::replica::GroupRuntime;
+use crate::replica::Replica;
 
 /// Maximum producers per command.
 const PRODUCERS_PER_COMMAND: usize = 1_000;
@@ -28,7 +28,7 @@ const PRODUCERS_PER_COMMAND: usize = 1_000;
 type Idle = BTreeMap<TopicPartition, Vec<(ProducerId, (Offset, i32))>>;
 
 /// Runs until the node stops.
-pub(crate) async fn run(broker: Broker, runtime: Arc<GroupRuntime>, interval: Duration, expiration_ms: i64) {
+pub(crate) async fn run(broker: Broker, runtime: Arc<Replica>, interval: Duration, expiration_ms: i64) {
     let mut tick = tokio::time::interval(interval);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut before = Idle::new();
@@ -49,7 +49,7 @@ pub(crate) async fn run(broker: Broker, runtime: Arc<GroupRuntime>, interval: Du
     }
 }
 
-fn idle(broker: &Broker, runtime: &GroupRuntime, now: TimestampMs, expiration_ms: i64) -> Result<Idle, StateError> {
+fn idle(broker: &Broker, runtime: &Replica, now: TimestampMs, expiration_ms: i64) -> Result<Idle, StateError> {
     let tables = runtime.tables();
     let mut idle = Idle::new();
     for partition in broker.hosted_partitions(runtime.id()) {
@@ -88,9 +88,9 @@ fn expired(
     (age_ms >= expiration_ms).then_some((id, (last.base_offset, last.last_sequence)))
 }
 
-async fn propose(runtime: &GroupRuntime, commands: Vec<Command>) {
+async fn propose(runtime: &Replica, commands: Vec<Command>) {
     for command in commands {
-        if let Err(error) = runtime.group().propose_command(command.encode(), FlushWish::Now).await {
+        if let Err(error) = runtime.group().propose_command(command.encode(), FlushPolicy::Now).await {
             tracing::debug!(broker_group = %runtime.id(), %error, "failed to expire idle producers");
             return;
         }

@@ -16,14 +16,14 @@ use futures_util::{StreamExt, TryFutureExt, TryStreamExt, stream};
 use crate::node::broker::Broker;
 use crate::partition::log_start;
 use crate::partition::produce::now;
-use crate::replica::GroupRuntime;
+use crate::replica::Replica;
 
 /// After this time, the remaining work is left to the next check.
 const ADVANCE_TIMEOUT: Duration = Duration::from_secs(60);
 const ADVANCED_AT_ONCE: usize = 256;
 
 /// Periodically applies retention to one broker group.
-pub(crate) async fn run(broker: Broker, runtime: Arc<GroupRuntime>, interval: Duration) {
+pub(crate) async fn run(broker: Broker, runtime: Arc<Replica>, interval: Duration) {
     let mut tick = tokio::time::interval(interval);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -42,7 +42,7 @@ pub(crate) async fn run(broker: Broker, runtime: Arc<GroupRuntime>, interval: Du
 }
 
 /// The new log start offsets that retention requires.
-fn overdue(broker: &Broker, runtime: &GroupRuntime) -> Result<Vec<(TopicPartition, Offset)>, StateError> {
+fn overdue(broker: &Broker, runtime: &Replica) -> Result<Vec<(TopicPartition, Offset)>, StateError> {
     let tables = runtime.tables();
     let mut log_starts = Vec::new();
     for partition in broker.hosted_partitions(runtime.id()) {
@@ -64,7 +64,7 @@ fn overdue(broker: &Broker, runtime: &GroupRuntime) -> Result<Vec<(TopicPartitio
 }
 
 /// Bounded by a timeout, so that obsolete segments are still deleted without a quorum.
-async fn advance(runtime: &GroupRuntime, log_starts: Vec<(TopicPartition, Offset)>) {
+async fn advance(runtime: &Replica, log_starts: Vec<(TopicPartition, Offset)>) {
     // Advances that are applied together cost little more than one.
     let late_max = log_start::LATE_MAX / log_starts.len().clamp(1, ADVANCED_AT_ONCE);
     let advanced = stream::iter(log_starts).map(Ok).try_for_each_concurrent(ADVANCED_AT_ONCE, |(partition, offset)| {
@@ -81,7 +81,7 @@ async fn advance(runtime: &GroupRuntime, log_starts: Vec<(TopicPartition, Offset
     }
 }
 
-async fn delete_obsolete(runtime: &Arc<GroupRuntime>) -> Result<(), String> {
+async fn delete_obsolete(runtime: &Arc<Replica>) -> Result<(), String> {
     let (log, group) = (runtime.group().log(), runtime.clone());
     let wanted = blocking(move || reader::first_needed_index(&*group.tables()).map_err(io::Error::other)).await;
     let wanted = wanted.map_err(|error| error.to_string())?;

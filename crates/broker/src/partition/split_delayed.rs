@@ -33,7 +33,7 @@ pub(crate) struct Part {
 ///
 /// # Errors
 /// `InvalidRecord` if a delivery time is malformed or too far ahead, or the batch is too large to split.
-pub(crate) fn unpack(batch: &RecordBatch, config: &TopicConfig, now: TimestampMs) -> ItemResult<Option<Vec<Part>>> {
+pub(crate) fn split(batch: &RecordBatch, config: &TopicConfig, now: TimestampMs) -> ItemResult<Option<Vec<Part>>> {
     if !matches!(config.message_type(), MessageType::Delay | MessageType::Mixed) {
         return Ok(None);
     }
@@ -118,7 +118,7 @@ mod tests {
     }
 
     fn times(batch: &RecordBatch) -> Vec<Option<i64>> {
-        let parts = unpack(batch, &config("DELAY"), NOW).unwrap().unwrap();
+        let parts = split(batch, &config("DELAY"), NOW).unwrap().unwrap();
         parts.iter().map(|part| part.hidden.map(|hidden| hidden.time.0)).collect()
     }
 
@@ -126,9 +126,9 @@ mod tests {
     fn a_batch_without_delayed_records_stays_whole() {
         let delayed = batch(&[Some("5000")]);
         for kind in ["NORMAL", "FIFO", "TRANSACTION", "PRIORITY"] {
-            assert!(unpack(&delayed, &config(kind), NOW).unwrap().is_none(), "{kind}");
+            assert!(split(&delayed, &config(kind), NOW).unwrap().is_none(), "{kind}");
         }
-        assert!(unpack(&batch(&[None, None]), &config("MIXED"), NOW).unwrap().is_none());
+        assert!(split(&batch(&[None, None]), &config("MIXED"), NOW).unwrap().is_none());
     }
 
     #[test]
@@ -140,7 +140,7 @@ mod tests {
     #[test]
     fn a_record_on_its_own_is_what_it_was_and_has_its_own_sequence() {
         let batch = batch(&[Some("5000"), None]);
-        let parts = unpack(&batch, &config("MIXED"), NOW).unwrap().unwrap();
+        let parts = split(&batch, &config("MIXED"), NOW).unwrap().unwrap();
         let whole = batch.records(1 << 20).unwrap().map(Result::unwrap);
         for ((part, record), sequence) in parts.iter().zip(whole).zip([i32::MAX, 0]) {
             let view = part.batch.view();
@@ -158,7 +158,7 @@ mod tests {
         assert_eq!(times(&batch(&[Some(&(1_000 + max).to_string())])), [Some(1_000 + max)]);
         for (time, what) in [("soon", "found \"soon\""), ("", "found \"\""), (&(1_001 + max).to_string(), "ms at most")]
         {
-            match unpack(&batch(&[None, Some(time)]), &config("DELAY"), NOW) {
+            match split(&batch(&[None, Some(time)]), &config("DELAY"), NOW) {
                 Err(BrokerError::InvalidRecord(reason)) => {
                     assert!(reason.starts_with("record 1: ") && reason.contains(what), "{reason}");
                 }
@@ -170,9 +170,9 @@ mod tests {
     #[test]
     fn a_batch_is_unpacked_up_to_a_size() {
         let many = vec![Some("5000"); usize::try_from(RECORDS_MAX).unwrap() + 1];
-        assert!(matches!(unpack(&batch(&many), &config("DELAY"), NOW), Err(BrokerError::InvalidRecord(_))));
+        assert!(matches!(split(&batch(&many), &config("DELAY"), NOW), Err(BrokerError::InvalidRecord(_))));
         assert_eq!(times(&batch(&many[1..])).len(), many.len() - 1);
         let plain = vec![None; many.len()];
-        assert!(unpack(&batch(&plain), &config("DELAY"), NOW).unwrap().is_none());
+        assert!(split(&batch(&plain), &config("DELAY"), NOW).unwrap().is_none());
     }
 }

@@ -11,12 +11,12 @@ use tokio::time::Instant;
 
 use super::queues::{Queue, QueueHandle};
 use super::{after, bad_receipt, place_of, start_position};
-use crate::api::messages::Receipt;
+use crate::api::messages::ReceiptHandle;
 use crate::api::{EpochCheck, ItemResult};
 use crate::node::broker::Broker;
 use crate::partition::fetch::{PARK_MAX, serve};
 use crate::partition::produce::now;
-use crate::replica::GroupRuntime;
+use crate::replica::Replica;
 
 /// A live consumer keeps its messages for this long after its last heartbeat.
 const KEEP_MS: i64 = 60_000;
@@ -26,14 +26,14 @@ const KEEP_BELOW_MS: i64 = 40_000;
 const RELEASE_MS: u64 = 1_000;
 
 /// See [`crate::api::messages::MessageApi::acknowledge`].
-pub(crate) async fn acknowledge(broker: &Broker, group: &GroupId, receipts: &[Receipt]) -> Vec<ItemResult<()>> {
+pub(crate) async fn acknowledge(broker: &Broker, group: &GroupId, receipts: &[ReceiptHandle]) -> Vec<ItemResult<()>> {
     let mut by_partition: BTreeMap<TopicPartition, Vec<usize>> = BTreeMap::new();
     for (at, receipt) in receipts.iter().enumerate() {
         by_partition.entry(receipt.partition).or_default().push(at);
     }
     let mut results = vec![Ok(()); receipts.len()];
     for (partition, places) in by_partition {
-        let wanted: Vec<Receipt> = places.iter().map(|at| receipts[*at]).collect();
+        let wanted: Vec<ReceiptHandle> = places.iter().map(|at| receipts[*at]).collect();
         match settle(broker, group, partition, &wanted).await {
             Ok(good) => {
                 for (at, is_good) in places.into_iter().zip(good) {
@@ -51,7 +51,7 @@ pub(super) async fn settle(
     broker: &Broker,
     group: &GroupId,
     partition: TopicPartition,
-    receipts: &[Receipt],
+    receipts: &[ReceiptHandle],
 ) -> ItemResult<Vec<bool>> {
     let Led { runtime, handle } = led(broker, group, partition).await?;
     let receipts: Vec<_> = receipts.iter().map(|receipt| (receipt.delivery, receipt.offset)).collect();
@@ -78,7 +78,7 @@ pub(super) async fn settle(
 }
 
 /// See [`crate::api::messages::MessageApi::attempts`].
-pub(crate) async fn attempts(broker: &Broker, group: &GroupId, receipt: Receipt) -> ItemResult<u32> {
+pub(crate) async fn attempts(broker: &Broker, group: &GroupId, receipt: ReceiptHandle) -> ItemResult<u32> {
     let Led { handle, .. } = led(broker, group, receipt.partition).await?;
     let queue = handle.lock().await;
     queue.pop.attempts(receipt.delivery, receipt.offset).ok_or_else(bad_receipt)
@@ -88,9 +88,9 @@ pub(crate) async fn attempts(broker: &Broker, group: &GroupId, receipt: Receipt)
 pub(crate) async fn change_invisible(
     broker: &Broker,
     group: &GroupId,
-    receipt: Receipt,
+    receipt: ReceiptHandle,
     invisible_ms: u64,
-) -> ItemResult<Receipt> {
+) -> ItemResult<ReceiptHandle> {
     let change = |queue: &mut Queue, at, new| {
         queue.forget_answer(receipt.delivery);
         queue.pop.move_message(at, new, after(invisible_ms))
@@ -102,9 +102,9 @@ pub(crate) async fn change_invisible(
 pub(crate) async fn suspend(
     broker: &Broker,
     group: &GroupId,
-    receipt: Receipt,
+    receipt: ReceiptHandle,
     invisible_ms: u64,
-) -> ItemResult<Receipt> {
+) -> ItemResult<ReceiptHandle> {
     let change = |queue: &mut Queue, at, new| {
         queue.forget_answer(receipt.delivery);
         queue.pop.suspend(at, new, after(invisible_ms))
@@ -113,7 +113,7 @@ pub(crate) async fn suspend(
 }
 
 /// See [`crate::api::messages::MessageApi::give_back`].
-pub(crate) async fn give_back(broker: &Broker, group: &GroupId, receipt: Receipt) -> ItemResult<Receipt> {
+pub(crate) async fn give_back(broker: &Broker, group: &GroupId, receipt: ReceiptHandle) -> ItemResult<ReceiptHandle> {
     move_to_new_delivery(broker, group, receipt, |queue, at, new| queue.pop.give_back(at, new, now())).await
 }
 
@@ -121,9 +121,9 @@ pub(crate) async fn give_back(broker: &Broker, group: &GroupId, receipt: Receipt
 async fn move_to_new_delivery(
     broker: &Broker,
     group: &GroupId,
-    receipt: Receipt,
+    receipt: ReceiptHandle,
     change: impl FnOnce(&mut Queue, (DeliveryId, Offset), DeliveryId) -> Option<PopUpdate>,
-) -> ItemResult<Receipt> {
+) -> ItemResult<ReceiptHandle> {
     let Led { runtime, handle } = led(broker, group, receipt.partition).await?;
     let delivery = DeliveryId(rand::random());
     let mut queue = handle.lock().await;
@@ -140,7 +140,7 @@ async fn move_to_new_delivery(
     applied.await.map_err(|_| runtime.not_leader())??;
     // Wake a waiting poll to pick up the new due time.
     runtime.wakeups().wake_one(receipt.partition, group);
-    Ok(Receipt { delivery, ..receipt })
+    Ok(ReceiptHandle { delivery, ..receipt })
 }
 
 /// See [`crate::api::messages::MessageApi::renew`].
@@ -155,7 +155,7 @@ pub(crate) async fn renew(broker: &Broker, client_id: &str, connection: Connecti
 /// See [`crate::api::messages::MessageApi::release`].
 pub(crate) async fn release(broker: &Broker, client_id: &str) {
     let due = after(RELEASE_MS);
-    let release = |queue: &mut PopQueue, runtime: &GroupRuntime| {
+    let release = |queue: &mut PopQueue, runtime: &Replica| {
         let update = queue.release(client_id, due);
         if !update.is_empty() {
             // Wake a waiting poll to pick up the new due time.
@@ -167,7 +167,7 @@ pub(crate) async fn release(broker: &Broker, client_id: &str) {
 }
 
 /// Updates all queues that this node leads. Ignores updates that fail to commit.
-async fn change_all(broker: &Broker, change: impl Fn(&mut PopQueue, &GroupRuntime) -> PopUpdate) {
+async fn change_all(broker: &Broker, change: impl Fn(&mut PopQueue, &Replica) -> PopUpdate) {
     for runtime in broker.runtimes() {
         let Some(term) = *runtime.subscribe_serving().borrow() else { continue };
         let mut in_flight = Vec::new();
@@ -187,7 +187,7 @@ async fn change_all(broker: &Broker, change: impl Fn(&mut PopQueue, &GroupRuntim
 
 /// A queue of a partition that this node leads.
 pub(super) struct Led {
-    pub(super) runtime: Arc<GroupRuntime>,
+    pub(super) runtime: Arc<Replica>,
     pub(super) handle: QueueHandle,
 }
 

@@ -9,22 +9,22 @@ use duolog_types::{TimestampMs, limits};
 
 use super::ack::{Led, led, settle};
 use super::{bad_receipt, place_of, read};
-use crate::api::messages::{BORN_TIME_HEADER, Receipt, dead_letter_topic};
+use crate::api::messages::{BORN_TIME_HEADER, ReceiptHandle, dead_letter_topic};
 use crate::api::properties::ORIGIN_TOPIC_HEADER;
 use crate::api::{ItemResult, ProducePartition, TopicRef};
-use crate::controller::internal_topics::{self, partition_beside};
+use crate::controller::internal_topics::{self, ensure_colocated_partition};
 use crate::error::BrokerError;
 use crate::metadata::consumers;
-use crate::metadata::image::Catalog;
+use crate::metadata::image::MetadataImage;
 use crate::node::broker::Broker;
 use crate::partition::produce::{now, produce_own};
-use crate::pop::trace::Fate;
+use crate::pop::trace::TraceKind;
 
 /// Maximum dead-letter topics. Every node keeps them in memory, and any reader of a topic can invent new groups.
 const TOPICS_MAX: usize = 10_000;
 
 /// See [`crate::api::messages::MessageApi::dead_letter`].
-pub(crate) async fn dead_letter(broker: &Broker, group: &GroupId, receipt: Receipt) -> ItemResult<()> {
+pub(crate) async fn dead_letter(broker: &Broker, group: &GroupId, receipt: ReceiptHandle) -> ItemResult<()> {
     let Led { runtime, handle } = led(broker, group, receipt.partition).await?;
     if !handle.lock().await.pop.is_out(receipt.delivery, receipt.offset) {
         return Err(bad_receipt());
@@ -39,7 +39,7 @@ pub(crate) async fn dead_letter(broker: &Broker, group: &GroupId, receipt: Recei
 }
 
 /// Dead-letters a message in the background. On failure the message becomes due again.
-pub(super) fn bury_later(broker: &Broker, group: GroupId, receipt: Receipt, record: Record) {
+pub(super) fn spawn_dead_letter(broker: &Broker, group: GroupId, receipt: ReceiptHandle, record: Record) {
     let broker = broker.clone();
     tokio::spawn(async move {
         if let Err(error) = move_to_dead_letters(&broker, &group, receipt, record).await {
@@ -49,22 +49,27 @@ pub(super) fn bury_later(broker: &Broker, group: GroupId, receipt: Receipt, reco
     });
 }
 
-async fn move_to_dead_letters(broker: &Broker, group: &GroupId, receipt: Receipt, record: Record) -> ItemResult<()> {
+async fn move_to_dead_letters(
+    broker: &Broker,
+    group: &GroupId,
+    receipt: ReceiptHandle,
+    record: Record,
+) -> ItemResult<()> {
     let (origin, _) = place_of(broker, receipt.partition)?;
     let (name, _) = consumers::configured(&broker.catalog(), group);
     let topic = dead_letter_topic(&name);
     check_capacity(&broker.catalog(), &topic)?;
-    let partition = partition_beside(broker, &topic, &[], origin.group).await?;
+    let partition = ensure_colocated_partition(broker, &topic, &[], origin.group).await?;
     let records = letter(&origin.topic.row.name, receipt, record, now())?;
     let produce = ProducePartition { topic: TopicRef::Name(topic), partition, records };
     produce_own(broker, produce, internal_topics::TIMEOUT_MS).await?;
     settle(broker, group, receipt.partition, &[receipt]).await?;
-    broker.trace(&name, (receipt.partition, receipt.offset), || Fate::DeadLetter);
+    broker.trace(&name, (receipt.partition, receipt.offset), || TraceKind::DeadLetter);
     Ok(())
 }
 
 /// Limits the number of dead-letter topics. Concurrent requests may exceed the limit slightly.
-fn check_capacity(catalog: &Catalog, topic: &str) -> ItemResult<()> {
+fn check_capacity(catalog: &MetadataImage, topic: &str) -> ItemResult<()> {
     if catalog.find(&TopicRef::Name(topic.to_owned())).is_ok() {
         return Ok(());
     }
@@ -81,7 +86,7 @@ fn check_capacity(catalog: &Catalog, topic: &str) -> ItemResult<()> {
 
 /// Builds the dead letter, with origin headers. Its timestamp is now, which restarts retention; a header keeps the born
 /// time.
-fn letter(topic: &str, receipt: Receipt, record: Record, now: TimestampMs) -> ItemResult<Bytes> {
+fn letter(topic: &str, receipt: ReceiptHandle, record: Record, now: TimestampMs) -> ItemResult<Bytes> {
     let mut headers = record.headers;
     let has_born_time = headers.iter().any(|header| header.key == BORN_TIME_HEADER.as_bytes());
     headers.push(RecordHeader::text(ORIGIN_TOPIC_HEADER, topic));
@@ -105,7 +110,7 @@ mod tests {
 
     use super::*;
 
-    fn catalog(names: impl Iterator<Item = String>) -> Catalog {
+    fn catalog(names: impl Iterator<Item = String>) -> MetadataImage {
         let (mut tables, mut rows) = (MemoryTables::new(), WriteSet::default());
         for (name, number) in names.zip(0_u128..) {
             let (partitions, config) = (vec![BrokerGroupId(1)], TopicConfig::default());
@@ -113,7 +118,7 @@ mod tests {
             rows.put(TableId::Catalog, keys::catalog_topic(TopicId(number.to_be_bytes())), codec::encode(&row));
         }
         tables.write(&rows).unwrap();
-        Catalog::read(&tables).unwrap()
+        MetadataImage::read(&tables).unwrap()
     }
 
     #[test]

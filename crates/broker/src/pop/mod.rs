@@ -29,10 +29,10 @@ use duolog_types::{TimestampMs, TopicPartition};
 
 use crate::api::{ItemResult, TopicRef};
 use crate::error::BrokerError;
-use crate::metadata::image::Located;
+use crate::metadata::image::PartitionLocation;
 use crate::node::broker::Broker;
 use crate::partition::produce::now;
-use crate::replica::GroupRuntime;
+use crate::replica::Replica;
 
 pub(crate) use ack::{acknowledge, attempts, change_invisible, give_back, release, renew, suspend};
 pub(crate) use dead_letters::dead_letter;
@@ -44,7 +44,7 @@ pub(crate) use receive::receive;
 pub(crate) use start_position::missed_from;
 
 /// Looks up a receipt's partition.
-fn place_of(broker: &Broker, partition: TopicPartition) -> ItemResult<(Located, Arc<GroupRuntime>)> {
+fn place_of(broker: &Broker, partition: TopicPartition) -> ItemResult<(PartitionLocation, Arc<Replica>)> {
     let number = i32::try_from(partition.partition).unwrap_or(i32::MAX);
     let located = broker.locate(&TopicRef::Id(partition.topic), number)?;
     let runtime = broker.runtime(located.group)?;

@@ -17,7 +17,7 @@ use std::time::Duration;
 use duolog_record::group::{CommittedOffset, GroupId};
 use duolog_state::command::{Command, GroupCommand, PopUpdate, Progress};
 use duolog_state::{Response, reader};
-use duolog_types::{FlushWish, Offset, TimestampMs, TopicPartition};
+use duolog_types::{FlushPolicy, Offset, TimestampMs, TopicPartition};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
@@ -25,11 +25,11 @@ use super::ack::{Led, led};
 use super::queues::{Queue, QueueHandle};
 use super::start_position::committed;
 use crate::api::ItemResult;
-use crate::group::place_at_leader;
+use crate::group::resume_offset;
 use crate::metadata::consumers;
 use crate::node::broker::Broker;
 use crate::partition::produce::now;
-use crate::replica::{GroupRuntime, storage};
+use crate::replica::{Replica, storage};
 
 const TIMEOUT: Duration = Duration::from_secs(4);
 /// Poll interval during a seek. Until the seek is published, a new leader would repeat it.
@@ -64,7 +64,7 @@ pub(super) fn has_members(broker: &Broker, group: &GroupId) -> ItemResult<bool> 
 
 /// The offset sync state of a queue.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Told {
+pub(super) struct PublishedOffset {
     /// The last published progress, if any.
     offset: Option<Offset>,
     /// The group's last activity before the queue was loaded. The load time would be wrong: the local replica of the
@@ -76,7 +76,7 @@ pub(super) struct Told {
     alive: TimestampMs,
 }
 
-impl Told {
+impl PublishedOffset {
     /// The state of a newly loaded queue; `followed` is the commit that it starts at, if any.
     pub(super) fn nothing(since: TimestampMs, followed: Option<&CommittedOffset>) -> Self {
         Self { offset: None, since, followed: followed.map(place_and_time), alive: now() }
@@ -92,7 +92,7 @@ fn place_and_time(committed: &CommittedOffset) -> (Offset, TimestampMs) {
 }
 
 /// Runs until the node stops.
-pub(crate) async fn publish(broker: Broker, runtime: Arc<GroupRuntime>) {
+pub(crate) async fn publish(broker: Broker, runtime: Arc<Replica>) {
     let mut tick = interval(Duration::from_millis(broker.settings().consumer_offset_interval_ms.max(1)));
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut expiry = Instant::now() + EXPIRY_INTERVAL;
@@ -141,7 +141,7 @@ struct Published {
 /// Seeks to an external commit. Returns the committed offset and the progress if there is progress to publish.
 fn sync_queue(
     broker: &Broker,
-    runtime: &GroupRuntime,
+    runtime: &Replica,
     queue: &mut Queue,
 ) -> ItemResult<Option<(Option<CommittedOffset>, Offset)>> {
     // Keep an external commit until the seek completes. If the seek fails, the reloaded queue follows the commit again.
@@ -160,8 +160,8 @@ fn sync_queue(
     queue.told.since = queue.told.since.min(now());
     if let Some(sought) = seen.as_ref().filter(|found| queue.told.is_new_commit(found)) {
         tracing::info!(consumer_group = %group, %partition, offset = %sought.offset, "resetting a consumer group to an externally committed offset");
-        let update = queue.pop.seek(place_at_leader(runtime, partition, sought)?, now());
-        queue.told = Told::nothing(queue.told.since, Some(sought));
+        let update = queue.pop.seek(resume_offset(runtime, partition, sought)?, now());
+        queue.told = PublishedOffset::nothing(queue.told.since, Some(sought));
         queue.seeking = Some(submit(runtime, queue, update));
         return Ok(None);
     }
@@ -187,7 +187,7 @@ fn sync_queue(
 }
 
 /// On failure the queue is reloaded and scanned again.
-fn submit(runtime: &GroupRuntime, queue: &Queue, update: PopUpdate) -> oneshot::Receiver<ItemResult<()>> {
+fn submit(runtime: &Replica, queue: &Queue, update: PopUpdate) -> oneshot::Receiver<ItemResult<()>> {
     let response = runtime.pop().submit(queue, update);
     runtime.wakeups().wake_one(queue.pop.partition(), queue.pop.group());
     response
@@ -203,7 +203,7 @@ async fn commit(broker: &Broker, group: GroupId, published: Vec<Published>) {
     let progress = published.iter().map(progress).collect();
     let command = Command::Groups(GroupCommand::PublishProgress { group: group.clone(), progress });
     let Ok(coordinator) = broker.coordinating_group(&group.0) else { return };
-    match broker.propose(coordinator, &command, FlushWish::Now, Instant::now() + TIMEOUT).await {
+    match broker.propose(coordinator, &command, FlushPolicy::Now, Instant::now() + TIMEOUT).await {
         // An external commit won, or the first response was lost. The next scan retries.
         Ok(Response::Unchanged) => {}
         Ok(_) => {
@@ -218,7 +218,7 @@ async fn commit(broker: &Broker, group: GroupId, published: Vec<Published>) {
 }
 
 /// Deletes the consumers of broadcasting groups that have been idle for the offset retention time.
-async fn expire_idle(broker: &Broker, runtime: &GroupRuntime) -> ItemResult<()> {
+async fn expire_idle(broker: &Broker, runtime: &Replica) -> ItemResult<()> {
     let before = now().0.saturating_sub(i64::try_from(broker.settings().offsets_retention_ms).unwrap_or(i64::MAX));
     let catalog = broker.catalog();
     let tables = runtime.tables();
@@ -260,7 +260,7 @@ mod tests {
     #[test]
     fn a_commit_of_somebody_else_is_news_once() {
         let last_here = 1_000_000;
-        let told = Told::nothing(TimestampMs(last_here), None);
+        let told = PublishedOffset::nothing(TimestampMs(last_here), None);
         for (at, metadata, is_new_commit) in [
             // This node sees the commit long after loading the queue.
             (last_here + 1, "", true),
@@ -273,7 +273,7 @@ mod tests {
             assert_eq!(told.is_new_commit(&committed(7, at, metadata)), is_new_commit, "{at} {metadata:?}");
         }
         let sought = committed(7, last_here + 1, "");
-        let told = Told::nothing(told.since, Some(&sought));
+        let told = PublishedOffset::nothing(told.since, Some(&sought));
         assert!(!told.is_new_commit(&sought), "it was followed");
         assert!(told.is_new_commit(&committed(7, last_here + 2, "")), "the same offset once more");
     }

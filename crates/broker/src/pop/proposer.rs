@@ -10,14 +10,14 @@ use duolog_coordinator::pop::PopUpdate;
 use duolog_replication::{Proposal, ProposeError, outcome};
 use duolog_state::EntryKind;
 use duolog_state::command::Command;
-use duolog_types::FlushWish;
+use duolog_types::FlushPolicy;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
-use super::queues::{Life, Submitted};
+use super::queues::{QueueEpoch, Submitted};
 use crate::api::ItemResult;
 use crate::error::BrokerError;
-use crate::replica::GroupRuntime;
+use crate::replica::Replica;
 
 /// Maximum updates per entry; an update has at most as many messages.
 const UPDATES_MAX: usize = 1_024;
@@ -28,7 +28,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 type Replies = Vec<oneshot::Sender<ItemResult<()>>>;
 
 /// Runs until the node stops.
-pub(crate) async fn run(runtime: Arc<GroupRuntime>, mut submitted: mpsc::UnboundedReceiver<Submitted>) {
+pub(crate) async fn run(runtime: Arc<Replica>, mut submitted: mpsc::UnboundedReceiver<Submitted>) {
     let mut left_over = None;
     while let Some(first) = next(&mut left_over, &mut submitted).await {
         let life = first.life;
@@ -40,11 +40,11 @@ pub(crate) async fn run(runtime: Arc<GroupRuntime>, mut submitted: mpsc::Unbound
 }
 
 /// Returns whether the updates were applied; `false` as soon as the term ends.
-async fn propose(runtime: &GroupRuntime, life: Life, updates: Vec<PopUpdate>) -> bool {
+async fn propose(runtime: &Replica, life: QueueEpoch, updates: Vec<PopUpdate>) -> bool {
     let body = Command::Pop(updates).encode();
     let retry_until = Instant::now() + RETRY_MAX;
     loop {
-        let proposal = Proposal { kind: EntryKind::Command, flush: FlushWish::Now, body: body.clone() };
+        let proposal = Proposal { kind: EntryKind::Command, flush: FlushPolicy::Now, body: body.clone() };
         let Ok(receiver) = runtime.group().propose_as(life.term, proposal).await else { return false };
         if runtime.group().early().deliveries {
             return true;
@@ -65,7 +65,7 @@ async fn propose(runtime: &GroupRuntime, life: Life, updates: Vec<PopUpdate>) ->
     }
 }
 
-fn end(runtime: &GroupRuntime, life: Life, replies: Replies, is_applied: bool) {
+fn end(runtime: &Replica, life: QueueEpoch, replies: Replies, is_applied: bool) {
     runtime.pop().ended(life, replies.len(), is_applied);
     respond(runtime, replies, is_applied);
 }
@@ -104,7 +104,7 @@ fn gather(
     (updates, replies)
 }
 
-fn respond(runtime: &GroupRuntime, replies: Replies, is_applied: bool) {
+fn respond(runtime: &Replica, replies: Replies, is_applied: bool) {
     for reply in replies {
         let result = if is_applied { Ok(()) } else { Err(unknown(runtime)) };
         // The receiver may be gone.
@@ -113,7 +113,7 @@ fn respond(runtime: &GroupRuntime, replies: Replies, is_applied: bool) {
 }
 
 /// The outcome is unknown: a consumer that retries gets the messages after their invisible time.
-fn unknown(runtime: &GroupRuntime) -> BrokerError {
+fn unknown(runtime: &Replica) -> BrokerError {
     match runtime.not_leader() {
         BrokerError::NotLeader { leader: Some(leader), epoch } => {
             BrokerError::NotLeader { leader: Some(leader), epoch }

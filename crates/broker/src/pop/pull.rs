@@ -13,10 +13,10 @@ use super::read::{self, READ_BYTES, SCAN_BYTES_MAX, UNPACKED_BYTES_MAX};
 use crate::api::messages::{Pull, Pulled};
 use crate::api::{EpochCheck, ItemResult};
 use crate::error::BrokerError;
-use crate::metadata::image::Located;
+use crate::metadata::image::PartitionLocation;
 use crate::node::broker::Broker;
 use crate::partition::fetch::serve;
-use crate::replica::{GroupRuntime, storage};
+use crate::replica::{Replica, storage};
 
 /// See [`crate::api::messages::MessageApi::pull`].
 pub(crate) async fn pull(broker: &Broker, pull: Pull) -> ItemResult<Pulled> {
@@ -46,12 +46,7 @@ pub(crate) async fn pull(broker: &Broker, pull: Pull) -> ItemResult<Pulled> {
     }
 }
 
-fn check_range(
-    runtime: &GroupRuntime,
-    partition: TopicPartition,
-    offset: Offset,
-    high_watermark: Offset,
-) -> ItemResult<()> {
+fn check_range(runtime: &Replica, partition: TopicPartition, offset: Offset, high_watermark: Offset) -> ItemResult<()> {
     let log_start = reader::log_start(&*runtime.tables(), partition).map_err(storage)?;
     if (log_start..=high_watermark).contains(&offset) {
         return Ok(());
@@ -60,8 +55,8 @@ fn check_range(
 }
 
 fn read(
-    runtime: &GroupRuntime,
-    place: &Located,
+    runtime: &Replica,
+    place: &PartitionLocation,
     pull: &Pull,
     high_watermark: Offset,
     filter: &Compiled,

@@ -10,12 +10,12 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use super::acked::Settled;
-use super::offset_sync::Told;
+use super::offset_sync::PublishedOffset;
 use super::start_position;
 use crate::api::ItemResult;
 use crate::error::BrokerError;
 use crate::node::broker::Broker;
-use crate::replica::GroupRuntime;
+use crate::replica::Replica;
 
 /// Bounds of the per-queue response cache for retries with the same attempt id. A response is kept while any of its
 /// messages is in flight. The cache is pruned when it has doubled, starting at the lower bound.
@@ -23,14 +23,14 @@ const ATTEMPTS_REMEMBERED: std::ops::RangeInclusive<usize> = 64..=1_024;
 
 /// The epoch of a set of queues. It ends with the term or when an update fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Life {
+pub(crate) struct QueueEpoch {
     pub(crate) term: Term,
     number: u64,
 }
 
 /// An update waiting to be proposed.
 pub(crate) struct Submitted {
-    pub(crate) life: Life,
+    pub(crate) life: QueueEpoch,
     pub(crate) update: PopUpdate,
     pub(crate) reply: oneshot::Sender<ItemResult<()>>,
 }
@@ -38,12 +38,12 @@ pub(crate) struct Submitted {
 /// The pop state of one consumer group in one partition, plus leader-only state.
 pub(crate) struct Queue {
     pub(crate) pop: PopQueue,
-    life: Life,
+    life: QueueEpoch,
     answered: VecDeque<(String, DeliveryId)>,
     /// The cache size that triggers pruning.
     prune_at: usize,
     /// The offset sync state.
-    pub(super) told: Told,
+    pub(super) told: PublishedOffset,
     /// The pending result of a seek to an external commit.
     pub(super) seeking: Option<oneshot::Receiver<ItemResult<()>>>,
     /// Whether a consumer has polled since the last refresh.
@@ -51,7 +51,12 @@ pub(crate) struct Queue {
 }
 
 impl Queue {
-    fn new(pop: PopQueue, life: Life, told: Told, seeking: Option<oneshot::Receiver<ItemResult<()>>>) -> Self {
+    fn new(
+        pop: PopQueue,
+        life: QueueEpoch,
+        told: PublishedOffset,
+        seeking: Option<oneshot::Receiver<ItemResult<()>>>,
+    ) -> Self {
         Self {
             pop,
             life,
@@ -101,7 +106,7 @@ pub(crate) struct PopQueues {
 
 #[derive(Default)]
 struct Inner {
-    life: Option<Life>,
+    life: Option<QueueEpoch>,
     queues: HashMap<(GroupId, TopicPartition), QueueHandle>,
     /// Updates of all epochs of this term that are queued or in flight.
     in_flight: usize,
@@ -114,7 +119,7 @@ impl Inner {
     fn send(
         &mut self,
         submit: &mpsc::UnboundedSender<Submitted>,
-        life: Life,
+        life: QueueEpoch,
         update: PopUpdate,
         reply: oneshot::Sender<ItemResult<()>>,
     ) {
@@ -142,7 +147,7 @@ impl PopQueues {
     pub(super) fn queue(
         &self,
         broker: &Broker,
-        runtime: &GroupRuntime,
+        runtime: &Replica,
         term: Term,
         group: &GroupId,
         partition: TopicPartition,
@@ -153,12 +158,12 @@ impl PopQueues {
         }
         if inner.life.is_none_or(|life| life.term < term) {
             // Entries of earlier terms are either applied or lost.
-            *inner = Inner { life: Some(Life { term, number: 0 }), ..Inner::default() };
+            *inner = Inner { life: Some(QueueEpoch { term, number: 0 }), ..Inner::default() };
         }
         if inner.has_failed {
             return Err(BrokerError::LeaderNotAvailable);
         }
-        let life = inner.life.unwrap_or(Life { term, number: 0 });
+        let life = inner.life.unwrap_or(QueueEpoch { term, number: 0 });
         if let Some(queue) = inner.queues.get(&(group.clone(), partition)) {
             return Ok(queue.clone());
         }
@@ -206,12 +211,12 @@ impl PopQueues {
     }
 
     /// Whether updates of this epoch may still be proposed.
-    pub(crate) fn is_alive(&self, life: Life) -> bool {
+    pub(crate) fn is_alive(&self, life: QueueEpoch) -> bool {
         self.inner.lock().life == Some(life)
     }
 
     /// Records that updates were applied or have failed.
-    pub(crate) fn ended(&self, life: Life, count: usize, is_applied: bool) {
+    pub(crate) fn ended(&self, life: QueueEpoch, count: usize, is_applied: bool) {
         let mut inner = self.inner.lock();
         if inner.life.is_none_or(|current| current.term != life.term) {
             return;
@@ -221,7 +226,7 @@ impl PopQueues {
             inner.queues.clear();
             inner.settled = Settled::default();
             inner.has_failed = true;
-            inner.life = Some(Life { number: life.number + 1, ..life });
+            inner.life = Some(QueueEpoch { number: life.number + 1, ..life });
         }
         if inner.in_flight == 0 {
             inner.has_failed = false;
@@ -257,14 +262,14 @@ mod tests {
 
     const PARTITION: TopicPartition = TopicPartition { topic: TopicId([1; 16]), partition: 0 };
 
-    fn queue(life: Life) -> Queue {
+    fn queue(life: QueueEpoch) -> Queue {
         let pop = PopQueue::load(GroupId("g".to_owned()), PARTITION, Offset(0), reader::PopState::default());
-        Queue::new(pop, life, Told::nothing(TimestampMs(0), None), None)
+        Queue::new(pop, life, PublishedOffset::nothing(TimestampMs(0), None), None)
     }
 
     #[test]
     fn the_last_answer_to_an_attempt_is_remembered_as_long_as_it_is_out() {
-        let mut queue = queue(Life { term: Term(3), number: 0 });
+        let mut queue = queue(QueueEpoch { term: Term(3), number: 0 });
         let response = |queue: &mut Queue, attempt: &str, id: u128| {
             let mut taking = queue.pop.take(TimestampMs(1), 1, 9);
             let offset = queue.pop.cursor();
@@ -292,7 +297,7 @@ mod tests {
     #[test]
     fn nothing_is_proposed_that_rests_on_a_change_that_failed() {
         let (queues, mut submitted) = PopQueues::new();
-        let first = Life { term: Term(3), number: 0 };
+        let first = QueueEpoch { term: Term(3), number: 0 };
         queues.inner.lock().life = Some(first);
         let mut queue = queue(first);
         let take = |queue: &mut Queue, id| {
@@ -307,7 +312,8 @@ mod tests {
             queues.submit(queue, update)
         };
         let (mut one, mut two) = (take(&mut queue, 10), take(&mut queue, 20));
-        let epochs: Vec<Life> = std::iter::from_fn(|| submitted.try_recv().ok()).map(|change| change.life).collect();
+        let epochs: Vec<QueueEpoch> =
+            std::iter::from_fn(|| submitted.try_recv().ok()).map(|change| change.life).collect();
         assert_eq!(epochs, [first, first]);
         queues.ended(first, 1, false);
         assert!(!queues.is_alive(first), "the second one must not be proposed");
@@ -316,7 +322,7 @@ mod tests {
         assert!(queues.inner.lock().has_failed, "an update is still in flight");
         queues.ended(first, 1, false);
         let inner = queues.inner.lock();
-        assert_eq!((inner.has_failed, inner.life), (false, Some(Life { term: Term(3), number: 1 })));
+        assert_eq!((inner.has_failed, inner.life), (false, Some(QueueEpoch { term: Term(3), number: 1 })));
         drop(inner);
         assert!(one.try_recv().is_err() && two.try_recv().is_err());
     }

@@ -14,7 +14,7 @@ use crate::api::ItemResult;
 use crate::api::properties::{CHECK_TIMES, is_transactional, message_group};
 use crate::error::BrokerError;
 use crate::partition::fetch::{Amount, read_batches};
-use crate::replica::{GroupRuntime, storage};
+use crate::replica::{Replica, storage};
 
 /// Bytes per read.
 pub(super) const READ_BYTES: usize = 256 << 10;
@@ -36,7 +36,7 @@ const RECORD_BYTES_MAX: usize = 64 << 20;
 /// Skips batches that the filter excludes, then reads below the high watermark for a caller that needs `room` records.
 /// Returns the offset reached and the records there.
 pub(super) fn wanted(
-    runtime: &GroupRuntime,
+    runtime: &Replica,
     partition: TopicPartition,
     (offset, high_watermark): (Offset, Offset),
     (filter, room): (&Compiled, usize),
@@ -55,7 +55,7 @@ pub(super) fn wanted(
 /// The offset of the first batch that may match the filter, from `offset` up to the high watermark. Uses the tags in
 /// the consume queue and reads no batch.
 fn wanted_from(
-    runtime: &GroupRuntime,
+    runtime: &Replica,
     partition: TopicPartition,
     (offset, high_watermark): (Offset, Offset),
     filter: &Compiled,
@@ -82,7 +82,7 @@ struct Found {
 
 /// The records from `offset` on and before `end`, of `batches_max` batches at most, below the high watermark.
 fn from(
-    runtime: &GroupRuntime,
+    runtime: &Replica,
     partition: TopicPartition,
     range: (Offset, Offset),
     (end, batches_max): (Offset, usize),
@@ -135,7 +135,7 @@ pub(super) fn size_bytes(record: &Record) -> usize {
 
 /// Reads one record; `None` if it was deleted. Fails at or beyond the high watermark, where it may still appear.
 pub(super) fn at(
-    runtime: &GroupRuntime,
+    runtime: &Replica,
     partition: TopicPartition,
     offset: Offset,
     high_watermark: Offset,
@@ -208,7 +208,7 @@ pub(super) fn order(config: &TopicConfig, wanted: ConsumptionOrder, record: &Rec
 }
 
 /// Adds the number of transaction checks to a committed half message.
-fn add_check_times(runtime: &GroupRuntime, partition: TopicPartition, record: &mut Record) -> ItemResult<()> {
+fn add_check_times(runtime: &Replica, partition: TopicPartition, record: &mut Record) -> ItemResult<()> {
     let tables = runtime.tables();
     let offsets = record.offset..Offset(record.offset.0 + 1);
     let Some((_, address)) = reader::references(&*tables, partition, offsets).map_err(storage)?.pop() else {
@@ -230,7 +230,7 @@ mod tests {
     /// A missing record would count as consumed.
     #[test]
     fn what_is_not_visible_yet_is_not_gone() {
-        let (runtime, ..) = GroupRuntime::new(BrokerGroupId(1), NodeId(0));
+        let (runtime, ..) = Replica::new(BrokerGroupId(1), NodeId(0));
         let partition = TopicPartition { topic: TopicId([1; 16]), partition: 0 };
         assert!(at(&runtime, partition, Offset(5), Offset(5)).is_err());
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use duolog_coordinator::pop::{Offer, QUEUE_ORDER, Taken, Taking};
+use duolog_coordinator::pop::{Acquisition, Offer, QUEUE_ORDER, Taken};
 use duolog_record::Record;
 use duolog_record::group::GroupId;
 use duolog_state::reader;
@@ -20,15 +20,15 @@ use super::queues::{Queue, QueueHandle};
 use super::read::{READ_BYTES, SCAN_BYTES_MAX, UNPACKED_BYTES_MAX};
 use super::undelivered::Undelivered;
 use super::{after, place_of, read, start_position};
-use crate::api::messages::{DeliveredMessage, Receipt, Receive};
+use crate::api::messages::{DeliveredMessage, ReceiptHandle, Receive};
 use crate::api::{EpochCheck, ItemResult};
 use crate::metadata::consumers;
-use crate::metadata::image::Located;
+use crate::metadata::image::PartitionLocation;
 use crate::node::broker::Broker;
 use crate::partition::fetch::{PARK_MAX, serve};
 use crate::partition::produce::now;
 use crate::replica::purgatory::Registration;
-use crate::replica::{GroupRuntime, storage};
+use crate::replica::{Replica, storage};
 
 /// Maximum messages per response.
 const COUNT_MAX: usize = 1_024;
@@ -43,14 +43,14 @@ const SLEEP_MAX: Duration = Duration::from_secs(5);
 /// The starting position of the next request, so that no partition is always last.
 static TURN: AtomicUsize = AtomicUsize::new(0);
 
-type Place = (Located, Arc<GroupRuntime>);
+type Place = (PartitionLocation, Arc<Replica>);
 
 /// See [`crate::api::messages::MessageApi::receive`].
 pub(crate) async fn receive(broker: &Broker, request: Receive) -> ItemResult<Vec<DeliveredMessage>> {
     let filter = Compiled::new(&request.filter)?;
     let group = broker.group_of(&request.consumer);
     let (_, config) = consumers::configured(&broker.catalog(), &group);
-    let consumer = Taker { group: &group, order: config.order(), request: &request, filter: &filter };
+    let consumer = PopRequest { group: &group, order: config.order(), request: &request, filter: &filter };
     let deadline = Instant::now() + Duration::from_millis(request.wait_ms_max);
     let poll = Arc::new(Notify::new());
     let mut registrations: Vec<Registration> = Vec::new();
@@ -154,7 +154,7 @@ fn retried_first(places: &mut [Place], group: &GroupId, request: &Receive) {
 }
 
 /// The parameters of a pop request.
-struct Taker<'a> {
+struct PopRequest<'a> {
     /// The group that holds the state.
     group: &'a GroupId,
     order: ConsumptionOrder,
@@ -178,11 +178,11 @@ struct Look {
 async fn look_at(
     broker: &Broker,
     (located, runtime): &Place,
-    taker: &Taker<'_>,
+    taker: &PopRequest<'_>,
     look: &mut Look,
     undelivered: &mut Undelivered<'_>,
 ) -> ItemResult<()> {
-    let Taker { group, request, .. } = *taker;
+    let PopRequest { group, request, .. } = *taker;
     let served = serve(located, runtime, EpochCheck::default()).await?;
     let partition = located.partition;
     let handle = start_position::queue(broker, runtime, &served, (group, located), look.parked_until).await?;
@@ -194,7 +194,7 @@ async fn look_at(
         // Unreadable messages wait out their invisible time, or this consumer would retry forever.
         let messages = read_again(runtime, &queue, partition, high_watermark, again).unwrap_or_default();
         if let Some((delivery, messages)) = messages {
-            let update = queue.pop.answer_again(again, delivery, after(request.invisible_ms));
+            let update = queue.pop.resend(again, delivery, after(request.invisible_ms));
             answered(&mut queue, delivery, request);
             queue.forget_answer(again);
             queue.remember(request.attempt_id.clone().unwrap_or_default(), delivery);
@@ -241,12 +241,12 @@ async fn look_at(
             }
         }
     }
-    queue.pop.pass_over(log_start);
+    queue.pop.skip_to(log_start);
     let places = (&mut taking, &mut found);
     // Deliver the readable records; report the error only if there are none.
     let error = fill((located, runtime), taker, &mut queue, places, (high_watermark, look)).err();
     look.has_more |= look.held_bytes >= UNPACKED_BYTES_MAX;
-    let is_full = !taking.has_room() || look.held_bytes >= UNPACKED_BYTES_MAX;
+    let is_full = !taking.has_capacity() || look.held_bytes >= UNPACKED_BYTES_MAX;
     let taken: Vec<Taken> = taking.taken().filter(|taken| found.contains_key(&taken.offset)).collect();
     let exhausted: Vec<Offset> = taking.exhausted().collect();
     let [delivery, aside, given_back] = rand::random::<[u128; 3]>().map(DeliveryId);
@@ -267,17 +267,17 @@ async fn look_at(
         // There may be more than this request takes.
         runtime.wakeups().wake_one(partition, group);
     }
-    undelivered.extend(taken.iter().map(|taken| Receipt { partition, offset: taken.offset, delivery }));
+    undelivered.extend(taken.iter().map(|taken| ReceiptHandle { partition, offset: taken.offset, delivery }));
     applied.await.map_err(|_| runtime.not_leader())??;
     for offset in exhausted {
         if let Some(record) = found.remove(&offset) {
-            let receipt = Receipt { partition, offset, delivery: aside };
-            dead_letters::bury_later(broker, group.clone(), receipt, record);
+            let receipt = ReceiptHandle { partition, offset, delivery: aside };
+            dead_letters::spawn_dead_letter(broker, group.clone(), receipt, record);
         }
     }
     look.delivered.extend(taken.into_iter().filter_map(|taken| {
         let record = found.remove(&taken.offset)?;
-        let receipt = Receipt { partition, offset: taken.offset, delivery };
+        let receipt = ReceiptHandle { partition, offset: taken.offset, delivery };
         Some(DeliveredMessage { partition, record, attempt: taken.attempt, receipt })
     }));
     Ok(())
@@ -293,10 +293,10 @@ type Found = HashMap<Offset, Record>;
 
 /// Offers records from the cursor until the delivery is full. Sets `has_more` if a byte limit stops the scan.
 fn fill(
-    (located, runtime): (&Located, &GroupRuntime),
-    taker: &Taker<'_>,
+    (located, runtime): (&PartitionLocation, &Replica),
+    taker: &PopRequest<'_>,
     queue: &mut Queue,
-    (taking, found): (&mut Taking, &mut Found),
+    (taking, found): (&mut Acquisition, &mut Found),
     (high_watermark, look): (Offset, &mut Look),
 ) -> ItemResult<()> {
     let mut scanned = 0;
@@ -308,7 +308,7 @@ fn fill(
         // Every record would only be held.
         return Ok(());
     }
-    while taking.has_room() && queue.pop.cursor() < high_watermark {
+    while taking.has_capacity() && queue.pop.cursor() < high_watermark {
         if scanned >= SCAN_BYTES_MAX || look.held_bytes >= UNPACKED_BYTES_MAX {
             look.has_more = true;
             return Ok(());
@@ -317,7 +317,7 @@ fn fill(
         let wanted = (taker.filter, taking.room());
         let (reached, records) = read::wanted(runtime, located.partition, (from, high_watermark), wanted)?;
         scanned += READ_BYTES + records.len() * taker.filter.cost_bytes();
-        queue.pop.pass_over(reached);
+        queue.pop.skip_to(reached);
         for record in records {
             let (offset, is_wanted) = (record.offset, taker.filter.wants(&located.topic.row.config, &record));
             let order = read::order(&located.topic.row.config, taker.order, &record);
@@ -346,7 +346,7 @@ fn previous_delivery(queue: &Queue, request: &Receive) -> Option<DeliveryId> {
 /// Rereads the messages of a lost response under a new delivery id. The old receipts must become invalid, because
 /// detecting the loss releases their messages. `None` if all were deleted.
 fn read_again(
-    runtime: &GroupRuntime,
+    runtime: &Replica,
     queue: &Queue,
     partition: TopicPartition,
     high_watermark: Offset,
@@ -356,7 +356,7 @@ fn read_again(
     let mut again = Vec::new();
     for message in queue.pop.delivery(before) {
         if let Some(record) = read::at(runtime, partition, message.offset, high_watermark)? {
-            let receipt = Receipt { partition, offset: message.offset, delivery };
+            let receipt = ReceiptHandle { partition, offset: message.offset, delivery };
             again.push(DeliveredMessage { partition, record, attempt: message.attempts, receipt });
         }
     }

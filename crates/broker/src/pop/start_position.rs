@@ -10,30 +10,30 @@ use duolog_coordinator::pop::{PopQueue, PopUpdate};
 use duolog_record::group::{CommittedOffset, GroupId};
 use duolog_state::command::{Command, GroupCommand, Progress};
 use duolog_state::reader;
-use duolog_types::{BrokerGroupId, ConsumptionStart, FlushWish, Offset, TopicId, TopicPartition};
+use duolog_types::{BrokerGroupId, ConsumptionStart, FlushPolicy, Offset, TopicId, TopicPartition};
 use futures_util::future::try_join_all;
 use tokio::time::Instant;
 
-use super::offset_sync::{self, Told};
+use super::offset_sync::{self, PublishedOffset};
 use super::place_of;
 use super::queues::QueueHandle;
 use crate::api::ItemResult;
 use crate::error::BrokerError;
-use crate::group::place_at_leader;
+use crate::group::resume_offset;
 use crate::metadata::consumers;
-use crate::metadata::image::{Located, Topic};
+use crate::metadata::image::{PartitionLocation, Topic};
 use crate::node::broker::Broker;
 use crate::partition::fetch::{PARK_MAX, Served};
 use crate::partition::list_offsets;
 use crate::partition::produce::now;
-use crate::replica::{GroupRuntime, storage};
+use crate::replica::{Replica, storage};
 
 /// The queue of a group in a partition that this node serves.
 pub(super) async fn queue(
     broker: &Broker,
-    runtime: &GroupRuntime,
+    runtime: &Replica,
     served: &Served,
-    (group, located): (&GroupId, &Located),
+    (group, located): (&GroupId, &PartitionLocation),
     deadline: Instant,
 ) -> ItemResult<QueueHandle> {
     let partition = located.partition;
@@ -109,12 +109,12 @@ async fn begin_topic(
     }
     // A no-op if another node was faster.
     let command = Command::Groups(GroupCommand::PublishProgress { group: group.clone(), progress });
-    let committed = broker.propose(broker.coordinating_group(&group.0)?, &command, FlushWish::Now, deadline).await;
+    let committed = broker.propose(broker.coordinating_group(&group.0)?, &command, FlushPolicy::Now, deadline).await;
     committed.map(drop).map_err(|_| BrokerError::LeaderNotAvailable)
 }
 
 /// Uses the applied state of the local replica, which need not be the leader.
-fn start_offset(runtime: &GroupRuntime, partition: TopicPartition, start: ConsumptionStart) -> ItemResult<Offset> {
+fn start_offset(runtime: &Replica, partition: TopicPartition, start: ConsumptionStart) -> ItemResult<Offset> {
     let end = reader::log_end(&*runtime.tables(), partition).map_err(storage)?.unwrap_or_default();
     match start {
         ConsumptionStart::First => reader::log_start(&*runtime.tables(), partition).map_err(storage),
@@ -129,21 +129,21 @@ fn start_offset(runtime: &GroupRuntime, partition: TopicPartition, start: Consum
 /// an external commit.
 pub(super) fn load(
     broker: &Broker,
-    runtime: &GroupRuntime,
+    runtime: &Replica,
     group: &GroupId,
     partition: TopicPartition,
-) -> ItemResult<(PopQueue, Told, Option<PopUpdate>)> {
+) -> ItemResult<(PopQueue, PublishedOffset, Option<PopUpdate>)> {
     let state = reader::pop_state(&*runtime.tables(), partition, group).map_err(storage)?;
     let committed = committed(broker, group, partition)?;
     let queue = |start, state| PopQueue::load(group.clone(), partition, start, state);
     let Some(cursor) = state.cursor else {
         let start = match &committed {
-            Some(committed) => place_at_leader(runtime, partition, committed)?,
+            Some(committed) => resume_offset(runtime, partition, committed)?,
             None => start_offset(runtime, partition, ConsumptionStart::First)?,
         };
         let mut queue = queue(start, state);
         let begin = queue.touch(now());
-        return Ok((queue, Told::nothing(now(), committed.as_ref()), Some(begin)));
+        return Ok((queue, PublishedOffset::nothing(now(), committed.as_ref()), Some(begin)));
     };
     let mut queue = queue(cursor.offset, state);
     let seen = cursor.at.min(now());
@@ -152,9 +152,9 @@ pub(super) fn load(
         Some(foreign) if !offset_sync::has_members(broker, group)? => Some(foreign),
         Some(_) | None => None,
     };
-    let to = sought.as_ref().map(|sought| place_at_leader(runtime, partition, sought)).transpose()?;
+    let to = sought.as_ref().map(|sought| resume_offset(runtime, partition, sought)).transpose()?;
     let update = to.map(|to| queue.seek(to, now()));
-    Ok((queue, Told::nothing(seen, sought.as_ref()), update))
+    Ok((queue, PublishedOffset::nothing(seen, sought.as_ref()), update))
 }
 
 /// The committed offset in the local replica of the coordinating broker group.

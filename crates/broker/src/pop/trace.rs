@@ -19,7 +19,7 @@ use duolog_types::{BrokerGroupId, Offset, TimestampMs, TopicPartition};
 use tokio::sync::mpsc;
 
 use crate::api::{Acks, BrokerApi, ItemResult, ProducePartition, TopicRef};
-use crate::controller::internal_topics::{TIMEOUT_MS, partition_beside};
+use crate::controller::internal_topics::{TIMEOUT_MS, ensure_colocated_partition};
 use crate::error::BrokerError;
 use crate::node::broker::Broker;
 use crate::partition::produce::now;
@@ -35,7 +35,7 @@ const BATCH_RECORDS: usize = 8;
 
 /// A traced event of a message.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum TraceKind {
     /// Delivered to a consumer.
     Delivered { client_id: String, attempt: u32 },
     /// Acknowledged by a consumer.
@@ -49,7 +49,7 @@ pub(crate) struct Event {
     partition: TopicPartition,
     offset: Offset,
     group: GroupId,
-    fate: Fate,
+    fate: TraceKind,
     at: TimestampMs,
 }
 
@@ -79,7 +79,7 @@ impl Broker {
         &self,
         group: &GroupId,
         (partition, offset): (TopicPartition, Offset),
-        fate: impl FnOnce() -> Fate,
+        fate: impl FnOnce() -> TraceKind,
     ) {
         let is_wanted = self.catalog().by_id(partition.topic).is_some_and(|topic| topic.row.config.is_traced());
         if is_wanted {
@@ -113,7 +113,7 @@ pub(crate) async fn run(broker: Broker, mut queue: mpsc::Receiver<Event>) {
 }
 
 async fn write(broker: &Broker, group: BrokerGroupId, events: &[(String, Event)]) -> ItemResult<()> {
-    let partition = partition_beside(broker, TRACE_TOPIC, CONFIGS, group).await?;
+    let partition = ensure_colocated_partition(broker, TRACE_TOPIC, CONFIGS, group).await?;
     let mut batches = Vec::new();
     for events in events.chunks(BATCH_RECORDS) {
         let records = batch(events).map_err(|error| BrokerError::InvalidRecord(error.to_string()))?;
@@ -132,9 +132,9 @@ fn batch(events: &[(String, Event)]) -> Result<Bytes, BuildError> {
     let mut builder = BatchBuilder::new();
     for (topic, event) in events {
         let (name, client_id, attempt) = match &event.fate {
-            Fate::Delivered { client_id, attempt } => ("delivered", Some(client_id), Some(attempt)),
-            Fate::Acknowledged { client_id } => ("acknowledged", Some(client_id), None),
-            Fate::DeadLetter => ("dead-letter", None, None),
+            TraceKind::Delivered { client_id, attempt } => ("delivered", Some(client_id), Some(attempt)),
+            TraceKind::Acknowledged { client_id } => ("acknowledged", Some(client_id), None),
+            TraceKind::DeadLetter => ("dead-letter", None, None),
         };
         let mut headers = vec![RecordHeader::text("event", name), RecordHeader::text("group", &*event.group.0)];
         headers.extend(client_id.map(|client_id| RecordHeader::text("client", client_id)));

@@ -3,7 +3,7 @@
 use duolog_record::group::GroupId;
 
 use super::ack::{change_invisible, give_back};
-use crate::api::messages::Receipt;
+use crate::api::messages::ReceiptHandle;
 use crate::node::broker::Broker;
 
 /// Messages acquired for a pending response. If the request is dropped they are released; automatic renewal would
@@ -15,7 +15,7 @@ pub(super) struct Undelivered<'a> {
     broker: &'a Broker,
     group: &'a GroupId,
     /// Each with its invisible time in milliseconds if it was in an earlier response.
-    receipts: Vec<(Receipt, Option<u64>)>,
+    receipts: Vec<(ReceiptHandle, Option<u64>)>,
 }
 
 impl<'a> Undelivered<'a> {
@@ -23,12 +23,12 @@ impl<'a> Undelivered<'a> {
         Self { broker, group, receipts: Vec::new() }
     }
 
-    pub(super) fn extend(&mut self, receipts: impl Iterator<Item = Receipt>) {
+    pub(super) fn extend(&mut self, receipts: impl Iterator<Item = ReceiptHandle>) {
         self.receipts.extend(receipts.map(|receipt| (receipt, None)));
     }
 
     /// Adds messages that were in an earlier response.
-    pub(super) fn extend_again(&mut self, receipts: impl Iterator<Item = Receipt>, invisible_ms: u64) {
+    pub(super) fn extend_again(&mut self, receipts: impl Iterator<Item = ReceiptHandle>, invisible_ms: u64) {
         self.receipts.extend(receipts.map(|receipt| (receipt, Some(invisible_ms))));
     }
 

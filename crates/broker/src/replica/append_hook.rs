@@ -5,18 +5,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use duolog_record::entry::{EntryView, Slot, SlotKind};
-use duolog_replication::EntryTap;
+use duolog_replication::AppendListener;
 use duolog_state::command::{Command, PartitionCommand};
 use duolog_state::run::{LogEnds, RunBarrier, Verdict};
 use duolog_state::{EntryKind, StateError, TableReader, reader};
 use duolog_types::{AckPoint, LogIndex, Offset, Term, TopicPartition};
 
-use crate::replica::leader_log::{LeaderLog, Stake, TailBatch, TailReference};
+use crate::replica::leader_log::{ExposedBatch, LeaderLog, TailBatch, TailReference};
 use crate::replica::sequencer::SequencerEvent;
-use crate::replica::{GroupRuntime, Waiter};
+use crate::replica::{Replica, Waiter};
 
 /// The hook of one broker group.
-pub(crate) struct Hook(pub(crate) Arc<GroupRuntime>);
+pub(crate) struct AppendHook(pub(crate) Arc<Replica>);
 
 /// The log ends for validation: the leader's if known, else the applied ones.
 struct Ends<'a> {
@@ -40,7 +40,7 @@ impl LogEnds for Ends<'_> {
     }
 }
 
-impl EntryTap for Hook {
+impl AppendListener for AppendHook {
     fn entry_appended(&self, term: Term, index: LogIndex, kind: EntryKind, body: &Bytes) {
         match kind {
             EntryKind::RunBarrier => {
@@ -61,14 +61,14 @@ impl EntryTap for Hook {
 
     /// Checks every batch: an entry that is flushed at once for one batch may hold another that is acknowledged
     /// earlier.
-    fn is_answered_unflushed(&self, kind: EntryKind, body: &Bytes) -> bool {
+    fn is_acked_unflushed(&self, kind: EntryKind, body: &Bytes) -> bool {
         kind == EntryKind::Batches
             && EntryView::parse(body.clone())
                 .map_or(true, |view| view.slots().any(|slot| slot.durability.ack_point() != AckPoint::Committed))
     }
 }
 
-impl Hook {
+impl AppendHook {
     fn batches(&self, term: Term, index: LogIndex, body: &Bytes) {
         let mut leader = self.0.leader().lock();
         let Some(log) = leader.as_mut().filter(|log| log.term() == term) else { return };
@@ -79,11 +79,11 @@ impl Hook {
         let verdict = judge.batches(term, header, view.slots(), &mut Ends { log, tables: tables.clone() });
         drop(judge);
         let event = match verdict {
-            Ok(Verdict::Counts { void_slots }) => {
+            Ok(Verdict::Counts { skipped_slots }) => {
                 let now_ms = self.0.now_ms();
                 let accepted = || {
                     let slots = view.slots().zip(0_u32..);
-                    slots.filter(|(_, number)| void_slots.binary_search(number).is_err()).map(|(slot, _)| slot)
+                    slots.filter(|(_, number)| skipped_slots.binary_search(number).is_err()).map(|(slot, _)| slot)
                 };
                 log.hidden(
                     index,
@@ -98,11 +98,11 @@ impl Hook {
             }
             Ok(Verdict::Refused(refusal)) => {
                 tracing::warn!(broker_group = %self.0.id(), log_index = %index, ?refusal, "skipped a log entry");
-                SequencerEvent::DoesNotCount(header)
+                SequencerEvent::Skipped(header)
             }
             Err(error) => {
                 tracing::error!(broker_group = %self.0.id(), log_index = %index, %error, "failed to validate a log entry");
-                SequencerEvent::DoesNotCount(header)
+                SequencerEvent::Skipped(header)
             }
         };
         drop(leader);
@@ -120,10 +120,10 @@ impl Hook {
     }
 }
 
-fn hidden_stake(index: LogIndex, slot: &Slot, appended_ms: u64) -> Option<Stake> {
+fn hidden_stake(index: LogIndex, slot: &Slot, appended_ms: u64) -> Option<ExposedBatch> {
     let is_hidden = matches!(slot.kind, SlotKind::Hidden(_));
     let (records, bytes) = (slot.record_count, slot.end - slot.start);
-    is_hidden.then_some(Stake { index, records, bytes, durability: slot.durability, appended_ms })
+    is_hidden.then_some(ExposedBatch { index, records, bytes, durability: slot.durability, appended_ms })
 }
 
 /// The batch that the slot adds to its partition; `None` for a deferred batch or a close.

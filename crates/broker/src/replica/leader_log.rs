@@ -44,7 +44,7 @@ pub(crate) struct TailReference {
 
 /// The exposure of a batch that is in flight to a quorum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Stake {
+pub(crate) struct ExposedBatch {
     pub(crate) index: LogIndex,
     pub(crate) records: u32,
     pub(crate) bytes: u32,
@@ -54,10 +54,10 @@ pub(crate) struct Stake {
 }
 
 impl TailBatch {
-    fn stake(&self) -> Stake {
+    fn stake(&self) -> ExposedBatch {
         let records = u32::try_from(self.end_offset.0 - self.base_offset.0).unwrap_or(0);
         let (index, durability, appended_ms) = (self.index, self.durability, self.appended_ms);
-        Stake { index, records, bytes: self.end - self.start, durability, appended_ms }
+        ExposedBatch { index, records, bytes: self.end - self.start, durability, appended_ms }
     }
 
     fn is_visible(&self, marks: &Watermarks) -> bool {
@@ -110,7 +110,7 @@ pub struct Exposure {
 }
 
 impl Exposure {
-    fn add(&mut self, batch: Stake, now_ms: u64) {
+    fn add(&mut self, batch: ExposedBatch, now_ms: u64) {
         self.records += u64::from(batch.records);
         self.bytes += u64::from(batch.bytes);
         self.age_ms = self.age_ms.max(now_ms.saturating_sub(batch.appended_ms));
@@ -140,7 +140,7 @@ pub(crate) struct LeaderLog<W> {
     marks: Watermarks,
     partitions: HashMap<TopicPartition, PartitionTail>,
     /// Uncommitted deferred messages, in order. They have no offsets yet, but can be acknowledged and lost.
-    hidden: HashMap<TopicPartition, VecDeque<Stake>>,
+    hidden: HashMap<TopicPartition, VecDeque<ExposedBatch>>,
     /// Topics deleted in this term's log. Topic ids are never reused.
     deleted: HashSet<TopicId>,
     /// Partitions of each entry, in log order, until the entry is committed.
@@ -222,7 +222,11 @@ impl<W> LeaderLog<W> {
     }
 
     /// Records the deferred batches of an appended entry, in order.
-    pub(crate) fn hidden(&mut self, index: LogIndex, batches: impl IntoIterator<Item = (TopicPartition, Stake)>) {
+    pub(crate) fn hidden(
+        &mut self,
+        index: LogIndex,
+        batches: impl IntoIterator<Item = (TopicPartition, ExposedBatch)>,
+    ) {
         let mut partitions = Vec::new();
         for (partition, batch) in batches {
             self.hidden.entry(partition).or_default().push_back(batch);
@@ -429,7 +433,8 @@ mod tests {
     fn what_is_hidden_may_be_lost_until_it_is_committed() {
         let mut log = log(&[]);
         let durability = Durability::ALL[3];
-        let hidden = |index| (P, Stake { index: LogIndex(index), records: 1, bytes: 10, durability, appended_ms: 0 });
+        let hidden =
+            |index| (P, ExposedBatch { index: LogIndex(index), records: 1, bytes: 10, durability, appended_ms: 0 });
         log.hidden(LogIndex(0), [hidden(0)]);
         log.hidden(LogIndex(1), [hidden(1)]);
         let exposed = |records| Exposure { records, bytes: 10 * records, age_ms: 7 * records.min(1) };

@@ -14,20 +14,20 @@ use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use duolog_record::group::GroupId;
-use duolog_replication::{BrokerGroup, Leadership};
+use duolog_replication::{Leadership, RaftGroup};
 use duolog_state::rows::TopicRow;
-use duolog_state::run::RunJudge;
+use duolog_state::run::EntryValidator;
 use duolog_state::{StateEvent, reader};
 use duolog_types::{BrokerGroupId, LogIndex, NodeId, Offset, Term, TimestampMs, TopicPartition};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::api::{AckLease, ItemResult};
-use crate::deferred::HiddenTimes;
+use crate::deferred::Timers;
 use crate::error::BrokerError;
 use crate::pop::{PopQueues, Submitted};
 use crate::replica::leader_log::LeaderLog;
-use crate::replica::purgatory::Wakeups;
+use crate::replica::purgatory::FetchPurgatory;
 use crate::replica::sequencer::{SequencerEvent, SequencerHandle, SequencerQueues};
 use crate::replica::store::{StateReader, StateSink};
 
@@ -54,23 +54,23 @@ pub(crate) struct Waiter {
 }
 
 /// A broker group on this node.
-pub(crate) struct GroupRuntime {
+pub(crate) struct Replica {
     id: BrokerGroupId,
     node_id: NodeId,
     started: Instant,
     tables: RwLock<Option<Arc<dyn StateReader>>>,
-    group: OnceLock<Arc<BrokerGroup>>,
+    group: OnceLock<Arc<RaftGroup>>,
     leader: Mutex<Option<LeaderLog<Waiter>>>,
-    wakeups: Wakeups,
+    wakeups: FetchPurgatory,
     /// The term that this node serves: it is the leader and has applied all earlier terms.
     serving: watch::Sender<Option<Term>>,
     /// Change notifications of the applied state, by kind.
     catalog_changed: watch::Sender<u64>,
     topics_changed: watch::Sender<u64>,
     sequencer: SequencerHandle,
-    judge: Mutex<RunJudge>,
+    judge: Mutex<EntryValidator>,
     pop: PopQueues,
-    hidden: HiddenTimes,
+    hidden: Timers,
     /// Batches accepted ahead of the replicated sequence since startup.
     ahead: AtomicU64,
     /// Oversized records skipped since startup.
@@ -83,21 +83,21 @@ pub(crate) struct GroupRuntime {
     /// Consumer groups that have committed offsets since the coordinator last checked.
     committing: Mutex<HashSet<GroupId>>,
     /// The latest probe results.
-    others: Mutex<Others>,
+    others: Mutex<PeerHealth>,
     /// The cause of a fatal replica failure.
     failed: watch::Sender<Option<String>>,
 }
 
 /// Probe results for the nodes of a broker group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Others {
+pub(crate) struct PeerHealth {
     /// Consecutive probes in which the leader was unreachable or had no quorum.
     pub(crate) leader_missed: u32,
     /// Whether too few voters have free disk space for a quorum.
     pub(crate) are_short_of_disk: bool,
 }
 
-impl GroupRuntime {
+impl Replica {
     /// Returns the runtime and the queues of its sequencer and pop proposer tasks.
     pub(crate) fn new(
         id: BrokerGroupId,
@@ -112,14 +112,14 @@ impl GroupRuntime {
             tables: RwLock::new(None),
             group: OnceLock::new(),
             leader: Mutex::new(None),
-            wakeups: Wakeups::default(),
+            wakeups: FetchPurgatory::default(),
             serving: watch::channel(None).0,
             catalog_changed: watch::channel(0).0,
             topics_changed: watch::channel(0).0,
             sequencer,
-            judge: Mutex::new(RunJudge::default()),
+            judge: Mutex::new(EntryValidator::default()),
             pop,
-            hidden: HiddenTimes::default(),
+            hidden: Timers::default(),
             ahead: AtomicU64::new(0),
             unreadable: AtomicU64::new(0),
             expired_offsets: AtomicU64::new(0),
@@ -127,14 +127,14 @@ impl GroupRuntime {
             topics_version: AtomicU64::new(0),
             committing: Mutex::default(),
             // Assume healthy peers until the first probe.
-            others: Mutex::new(Others { leader_missed: 0, are_short_of_disk: false }),
+            others: Mutex::new(PeerHealth { leader_missed: 0, are_short_of_disk: false }),
             failed: watch::channel(None).0,
         });
         (runtime, queues, submitted)
     }
 
     /// Connects the replica, once it is open.
-    pub(crate) fn attach(&self, group: Arc<BrokerGroup>) {
+    pub(crate) fn attach(&self, group: Arc<RaftGroup>) {
         assert!(self.group.set(group).is_ok(), "a runtime is attached once");
     }
 
@@ -148,7 +148,7 @@ impl GroupRuntime {
     }
 
     /// The replica.
-    pub(crate) fn group(&self) -> &Arc<BrokerGroup> {
+    pub(crate) fn group(&self) -> &Arc<RaftGroup> {
         self.group.get().expect("attached before requests come in")
     }
 
@@ -182,7 +182,7 @@ impl GroupRuntime {
     }
 
     /// The long polls of this broker group.
-    pub(crate) fn wakeups(&self) -> &Wakeups {
+    pub(crate) fn wakeups(&self) -> &FetchPurgatory {
         &self.wakeups
     }
 
@@ -272,7 +272,7 @@ impl GroupRuntime {
     }
 
     /// The timers of deferred messages.
-    pub(crate) fn hidden(&self) -> &HiddenTimes {
+    pub(crate) fn hidden(&self) -> &Timers {
         &self.hidden
     }
 
@@ -298,11 +298,11 @@ impl GroupRuntime {
         self.topics_version.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn others(&self) -> Others {
+    pub(crate) fn others(&self) -> PeerHealth {
         *self.others.lock()
     }
 
-    pub(crate) fn set_others(&self, others: Others) {
+    pub(crate) fn set_others(&self, others: PeerHealth) {
         *self.others.lock() = others;
     }
 
@@ -345,7 +345,7 @@ impl GroupRuntime {
     }
 
     /// The entry validator of the append hook.
-    pub(crate) fn judge(&self) -> &Mutex<RunJudge> {
+    pub(crate) fn judge(&self) -> &Mutex<EntryValidator> {
         &self.judge
     }
 }
@@ -362,7 +362,7 @@ pub(crate) fn storage(error: impl std::fmt::Display) -> BrokerError {
     BrokerError::Storage(error.to_string())
 }
 
-impl StateSink for GroupRuntime {
+impl StateSink for Replica {
     fn opened(&self, tables: Arc<dyn StateReader>) {
         match reader::hosted_topics(&*tables) {
             Ok(topics) => {

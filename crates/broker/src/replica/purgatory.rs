@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 
 /// Registered polls.
 #[derive(Default)]
-pub(crate) struct Wakeups(Arc<Mutex<Waiting>>);
+pub(crate) struct FetchPurgatory(Arc<Mutex<Waiting>>);
 
 #[derive(Default)]
 struct Waiting {
@@ -42,7 +42,7 @@ pub(crate) struct Registration {
     group: Option<GroupId>,
 }
 
-impl Wakeups {
+impl FetchPurgatory {
     /// Notifies `poll` whenever one of the partitions changes. Only one task may wait on `poll`.
     pub(crate) fn register(&self, partitions: Vec<TopicPartition>, poll: &Arc<Notify>) -> Registration {
         self.add(partitions, None, poll)
@@ -159,7 +159,7 @@ mod tests {
 
     #[test]
     fn a_poll_hears_of_its_partitions_only_and_until_it_ends() {
-        let wakeups = Wakeups::default();
+        let wakeups = FetchPurgatory::default();
         let (first, second) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
         let registration = wakeups.register(vec![partition(0), partition(1)], &first);
         let _other = wakeups.register(vec![partition(1)], &second);
@@ -177,7 +177,7 @@ mod tests {
 
     #[test]
     fn one_member_of_a_group_is_woken_and_passes_it_on_when_it_ends() {
-        let wakeups = Wakeups::default();
+        let wakeups = FetchPurgatory::default();
         let polls: Vec<Arc<Notify>> = (0..4).map(|_| Arc::default()).collect();
         let group = |name: &str| GroupId(name.to_owned());
         let mut members: Vec<Option<Registration>> =

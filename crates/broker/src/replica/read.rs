@@ -11,7 +11,7 @@ use duolog_types::{LeaderEpoch, LogIndex, Offset, TopicPartition};
 
 use crate::api::ItemResult;
 use crate::error::BrokerError;
-use crate::replica::{GroupRuntime, storage};
+use crate::replica::{Replica, storage};
 
 /// The location of a batch.
 #[derive(Debug, Clone)]
@@ -36,7 +36,7 @@ impl StoredBatch {
 ///
 /// # Errors
 /// `Storage` if the batch is unreadable or corrupt.
-pub(crate) fn read(runtime: &GroupRuntime, partition: TopicPartition, batch: &StoredBatch) -> ItemResult<Bytes> {
+pub(crate) fn read(runtime: &Replica, partition: TopicPartition, batch: &StoredBatch) -> ItemResult<Bytes> {
     let log = runtime.group().log();
     let index = batch.index;
     let read = log.read_slice(index, batch.range.clone());

@@ -11,7 +11,7 @@ use duolog_replication::ScrubOptions;
 use duolog_state::{StateError, TableId};
 use tokio::time::sleep;
 
-use crate::replica::GroupRuntime;
+use crate::replica::Replica;
 
 /// Bytes verified per step.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -19,7 +19,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Verifies all tables periodically until the replica stops.
-pub(crate) async fn verify(runtime: Arc<GroupRuntime>) {
+pub(crate) async fn verify(runtime: Arc<Replica>) {
     let options = runtime.group().scrub_options();
     if options.bytes_per_second == 0 {
         return;
@@ -34,7 +34,7 @@ pub(crate) async fn verify(runtime: Arc<GroupRuntime>) {
     }
 }
 
-async fn pass(runtime: &GroupRuntime, options: ScrubOptions) -> Result<(), StateError> {
+async fn pass(runtime: &Replica, options: ScrubOptions) -> Result<(), StateError> {
     for table in TableId::ALL {
         let mut from = Some(Vec::new());
         while let Some(row) = from {
@@ -48,7 +48,7 @@ async fn pass(runtime: &GroupRuntime, options: ScrubOptions) -> Result<(), State
 }
 
 /// Stops the node when its tables are found corrupt.
-pub(crate) async fn watch(runtime: Arc<GroupRuntime>) {
+pub(crate) async fn watch(runtime: Arc<Replica>) {
     loop {
         sleep(POLL_INTERVAL).await;
         if let Some(damage) = runtime.tables().damage() {

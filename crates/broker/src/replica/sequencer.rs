@@ -15,14 +15,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use duolog_coordinator::sequencer::{
-    Answer, Item, Output, ProduceRefusal, Produced, Proposal as SequencerProposal, ProposedEntry, Reply, Sequencer,
+    Answer, Item, Output, ProduceError, Produced, Proposal as SequencerProposal, ProposedEntry, Reply, Sequencer,
     TableState, WaiterId,
 };
 use duolog_record::entry::EntryHeader;
 use duolog_replication::{Leadership, Proposal, Watermarks, outcome};
 use duolog_state::run::RunBarrier;
 use duolog_state::{EntryKind, Response};
-use duolog_types::{AckPoint, FlushWish, LogIndex, Term, TopicPartition};
+use duolog_types::{AckPoint, FlushPolicy, LogIndex, Term, TopicPartition};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -30,7 +30,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use crate::api::{AckLease, ItemResult};
 use crate::error::BrokerError;
-use crate::replica::{GroupRuntime, Sequenced, Waiter, outcome_unknown};
+use crate::replica::{Replica, Sequenced, Waiter, outcome_unknown};
 
 /// Byte limit of the task's queue. Front ends have a smaller limit for in-flight requests, so this bounds the abandoned
 /// batches of a group without a quorum. Each holds at most about twice its size: see
@@ -56,14 +56,14 @@ pub(crate) enum SequencerEvent {
     /// An entry was appended to this leader's log and accepted.
     Appended(EntryHeader, LogIndex),
     /// An entry was appended to this leader's log and skipped.
-    DoesNotCount(EntryHeader),
+    Skipped(EntryHeader),
     /// Partitions were deleted.
     PartitionsDeleted(BTreeSet<TopicPartition>),
 }
 
 /// The senders of the task's queues.
 pub(crate) struct SequencerHandle {
-    /// Never blocks, so that pipelined batches keep their order; bounded by [`SequencerHandle::room_for`].
+    /// Never blocks, so that pipelined batches keep their order; bounded by [`SequencerHandle::try_acquire`].
     pub(crate) requests: mpsc::UnboundedSender<SequenceRequest>,
     pub(crate) events: mpsc::UnboundedSender<SequencerEvent>,
     room: Arc<Semaphore>,
@@ -80,7 +80,7 @@ impl SequencerHandle {
     }
 
     /// Acquires a queue permit for a batch; `None` if the queue is full.
-    pub(crate) fn room_for(&self, batch_bytes: usize) -> Option<OwnedSemaphorePermit> {
+    pub(crate) fn try_acquire(&self, batch_bytes: usize) -> Option<OwnedSemaphorePermit> {
         if self.is_full.load(Ordering::Relaxed) {
             if self.room.available_permits() < WAITING_BYTES_MAX / 2 {
                 return None;
@@ -124,7 +124,7 @@ enum Outcome {
 }
 
 struct Task {
-    runtime: Arc<GroupRuntime>,
+    runtime: Arc<Replica>,
     sequencer: Sequencer,
     leading: Option<Term>,
     waiting: HashMap<WaiterId, Unsequenced>,
@@ -133,10 +133,10 @@ struct Task {
 }
 
 /// Runs until the broker group stops.
-pub(crate) async fn run(runtime: Arc<GroupRuntime>, mut queues: SequencerQueues) {
+pub(crate) async fn run(runtime: Arc<Replica>, mut queues: SequencerQueues) {
     let mut leadership = runtime.group().leadership();
     let mut applied = runtime.group().applied();
-    let mut handing_over = runtime.group().handing_over();
+    let mut transferring_leadership = runtime.group().transferring_leadership();
     let mut task = Task {
         runtime,
         sequencer: Sequencer::new(),
@@ -152,7 +152,7 @@ pub(crate) async fn run(runtime: Arc<GroupRuntime>, mut queues: SequencerQueues)
         tokio::select! {
             biased;
             changed = leadership.changed() => if changed.is_err() { break },
-            changed = handing_over.changed() => if changed.is_err() { break },
+            changed = transferring_leadership.changed() => if changed.is_err() { break },
             Some(event) = queues.events.recv() => task.on_event(event).await,
             Some(outcome) = task.outcomes.next(), if !task.outcomes.is_empty() => task.on_outcome(outcome).await,
             changed = applied.changed() => {
@@ -165,13 +165,13 @@ pub(crate) async fn run(runtime: Arc<GroupRuntime>, mut queues: SequencerQueues)
                 let output = task.sequencer.reopen();
                 task.execute(output).await;
             }
-            request = queues.requests.recv(), if task.sequencer.has_room() => match request {
+            request = queues.requests.recv(), if task.sequencer.has_capacity() => match request {
                 Some(request) => {
                     task.submit(request).await;
                     // Tokio runs a woken task first. Without this yield, each message would get its own entry.
                     tokio::task::yield_now().await;
                     // Batch all queued requests into the same entries.
-                    while task.sequencer.has_room() && let Ok(more) = queues.requests.try_recv() {
+                    while task.sequencer.has_capacity() && let Ok(more) = queues.requests.try_recv() {
                         task.submit(more).await;
                     }
                 }
@@ -179,7 +179,7 @@ pub(crate) async fn run(runtime: Arc<GroupRuntime>, mut queues: SequencerQueues)
             },
         }
         // During a leadership transfer, requests wait. They are then rejected with a definite failure.
-        if !*handing_over.borrow_and_update() {
+        if !*transferring_leadership.borrow_and_update() {
             task.propose().await;
         }
     }
@@ -230,7 +230,7 @@ impl Task {
     async fn on_event(&mut self, event: SequencerEvent) {
         let output = match event {
             SequencerEvent::Appended(header, index) => self.sequencer.proposal_appended(header, index),
-            SequencerEvent::DoesNotCount(header) => self.sequencer.proposal_refused(header),
+            SequencerEvent::Skipped(header) => self.sequencer.proposal_rejected(header),
             SequencerEvent::PartitionsDeleted(partitions) => {
                 self.sequencer.partitions_deleted(&partitions);
                 return;
@@ -249,12 +249,12 @@ impl Task {
                 self.execute(output).await;
             }
             Outcome::Barrier(barrier, false) => {
-                self.sequencer.barrier_refused(barrier);
+                self.sequencer.barrier_rejected(barrier);
                 self.reopen_at = Some(tokio::time::Instant::now() + REOPEN_AFTER);
             }
             Outcome::Batches(_, true) => {}
             Outcome::Batches(header, false) => {
-                let output = self.sequencer.proposal_refused(header);
+                let output = self.sequencer.proposal_rejected(header);
                 self.execute(output).await;
             }
         }
@@ -285,7 +285,7 @@ impl Task {
     }
 
     async fn propose_barrier(&mut self, barrier: RunBarrier) {
-        let proposal = Proposal { kind: EntryKind::RunBarrier, flush: FlushWish::Now, body: barrier.encode() };
+        let proposal = Proposal { kind: EntryKind::RunBarrier, flush: FlushPolicy::Now, body: barrier.encode() };
         match self.runtime.group().propose_as(barrier.term, proposal).await {
             Ok(receiver) => self.outcomes.push(Box::pin(async move {
                 let opened = match receiver.await.map(outcome) {
@@ -358,33 +358,31 @@ impl Task {
     }
 }
 
-fn rejection_error(runtime: &GroupRuntime, refusal: ProduceRefusal) -> BrokerError {
+fn rejection_error(runtime: &Replica, refusal: ProduceError) -> BrokerError {
     match refusal {
-        ProduceRefusal::Unknown => outcome_unknown(),
-        ProduceRefusal::NotLeading => runtime.not_leader(),
-        ProduceRefusal::UnknownPartition => BrokerError::LeaderNotAvailable,
-        ProduceRefusal::NoSuchHidden | ProduceRefusal::EndedOtherwise => {
-            BrokerError::InvalidReceipt(refusal.to_string())
-        }
-        ProduceRefusal::OutOfOrderSequence { found, last } => {
+        ProduceError::Unknown => outcome_unknown(),
+        ProduceError::NotLeading => runtime.not_leader(),
+        ProduceError::UnknownPartition => BrokerError::LeaderNotAvailable,
+        ProduceError::NoSuchHidden | ProduceError::ConflictingEnd => BrokerError::InvalidReceipt(refusal.to_string()),
+        ProduceError::OutOfOrderSequence { found, last } => {
             tracing::info!(broker_group = %runtime.id(), found, last, "a producer's batch is out of order");
             BrokerError::OutOfOrderSequence { found, last }
         }
-        ProduceRefusal::StaleEpoch { found, current } => {
+        ProduceError::StaleEpoch { found, current } => {
             BrokerError::InvalidProducerEpoch { found: found.0, current: current.0 }
         }
     }
 }
 
-fn rejection_error_without_lease(runtime: &GroupRuntime, refusal: ProduceRefusal) -> BrokerError {
+fn rejection_error_without_lease(runtime: &Replica, refusal: ProduceError) -> BrokerError {
     match refusal {
-        ProduceRefusal::Unknown => outcome_unknown(),
-        ProduceRefusal::NotLeading
-        | ProduceRefusal::UnknownPartition
-        | ProduceRefusal::NoSuchHidden
-        | ProduceRefusal::EndedOtherwise
-        | ProduceRefusal::OutOfOrderSequence { .. }
-        | ProduceRefusal::StaleEpoch { .. } => runtime.not_leader(),
+        ProduceError::Unknown => outcome_unknown(),
+        ProduceError::NotLeading
+        | ProduceError::UnknownPartition
+        | ProduceError::NoSuchHidden
+        | ProduceError::ConflictingEnd
+        | ProduceError::OutOfOrderSequence { .. }
+        | ProduceError::StaleEpoch { .. } => runtime.not_leader(),
     }
 }
 
@@ -399,7 +397,7 @@ fn acknowledge_all(waiters: Vec<Waiter>) {
 const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Follows the watermarks: releases acks, moves high watermarks, wakes long polls.
-pub(crate) async fn release(runtime: Arc<GroupRuntime>) {
+pub(crate) async fn release(runtime: Arc<Replica>) {
     let mut watermarks = runtime.group().watermarks();
     loop {
         let marks = *watermarks.borrow_and_update();
@@ -440,15 +438,15 @@ mod tests {
     #[test]
     fn what_waits_is_bounded_in_bytes_and_in_number() {
         let (handle, _queues) = queues();
-        let mut large: Vec<_> = std::iter::from_fn(|| handle.room_for(1 << 20)).collect();
+        let mut large: Vec<_> = std::iter::from_fn(|| handle.try_acquire(1 << 20)).collect();
         assert_eq!(large.len(), 64);
-        assert!(handle.room_for(1).is_none(), "not even a small one");
+        assert!(handle.try_acquire(1).is_none(), "not even a small one");
         large.truncate(33);
-        assert!(handle.room_for(1).is_none(), "an earlier batch was rejected");
+        assert!(handle.try_acquire(1).is_none(), "an earlier batch was rejected");
         large.truncate(32);
-        assert!(handle.room_for(1).is_some());
+        assert!(handle.try_acquire(1).is_some());
         drop(large);
-        assert_eq!(std::iter::from_fn(|| handle.room_for(1)).collect::<Vec<_>>().len(), WAITING_BYTES_MAX / 256);
-        assert!(handle.room_for(usize::MAX).is_some(), "one alone always fits");
+        assert_eq!(std::iter::from_fn(|| handle.try_acquire(1)).collect::<Vec<_>>().len(), WAITING_BYTES_MAX / 256);
+        assert!(handle.try_acquire(usize::MAX).is_some(), "one alone always fits");
     }
 }

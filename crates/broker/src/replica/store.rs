@@ -72,7 +72,7 @@ pub(crate) struct Factory<S> {
     pub(crate) sink: SinkOf,
 }
 
-struct Replica<T> {
+struct StoredState<T> {
     machine: Machine<T>,
     sink: Arc<dyn StateSink>,
 }
@@ -95,7 +95,7 @@ impl<S: StateStore> Factory<S> {
         let tables = self.store.open(group, dir)?;
         sink.opened(tables.reader());
         let machine = Machine::open(tables)?;
-        Ok(Box::new(Replica { machine, sink }))
+        Ok(Box::new(StoredState { machine, sink }))
     }
 }
 
@@ -113,7 +113,7 @@ fn mark(applied: Applied) -> Mark {
     Mark { term: applied.term.0, index: applied.index.0 }
 }
 
-impl<T: StoredTables> ReplicatedState for Replica<T> {
+impl<T: StoredTables> ReplicatedState for StoredState<T> {
     fn applied(&self) -> Option<Mark> {
         self.machine.applied().map(mark)
     }

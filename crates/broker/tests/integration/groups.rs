@@ -8,13 +8,13 @@ use duolog_broker::api::{
     Acks, BrokerApi, ConfigEdit, GroupError, GroupId, HeartbeatRequest, JoinReply, JoinRequest, LeaveRequest,
     LeavingMember, MemberId, MemberProtocol, OffsetCommits, PartitionOffset, ProducePartition, SyncRequest, TopicRef,
 };
-use duolog_broker::{BrokerError, RequestBudget};
+use duolog_broker::{BrokerError, MemoryPool};
 use duolog_record::BatchBuilder;
 use duolog_record::group::{CommittedOffset, OffsetCommit};
 use duolog_replication::Proposal;
 use duolog_state::EntryKind;
 use duolog_state::command::{Command, GroupCommand};
-use duolog_types::{BrokerGroupId, FlushWish, LeaderEpoch, Offset, TimestampMs, TopicPartition};
+use duolog_types::{BrokerGroupId, FlushPolicy, LeaderEpoch, Offset, TimestampMs, TopicPartition};
 
 fn join_of(group: &str) -> JoinRequest {
     JoinRequest {
@@ -134,7 +134,7 @@ impl Node {
         lags
     }
 
-    fn pulled_back(&self) -> u64 {
+    fn truncated_offsets(&self) -> u64 {
         let metrics = self.broker.render_metrics();
         let lines = metrics.lines().filter(|line| line.starts_with("duolog_group_offsets_pulled_back_total{"));
         lines.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum()
@@ -174,7 +174,7 @@ fn a_group_outlives_its_coordinator_without_a_rebalance() {
     assert_eq!(node.leave("g", &joined.member_id), [Ok(())]);
     assert_eq!(node.beat("g", &joined.member_id, 1), Err(GroupError::UnknownMemberId.into()));
     assert_eq!(node.join("g").generation, 3, "the empty group is a generation too");
-    assert_eq!(node.pulled_back(), 0);
+    assert_eq!(node.truncated_offsets(), 0);
     node.stop();
 }
 
@@ -203,7 +203,7 @@ fn a_join_that_waits_for_other_members_gives_back_its_share_of_the_budget() {
     let node = Node::start(dir.path());
     let joined = node.join("g");
     node.sync("g", &joined, b"mine");
-    let budget = RequestBudget::new(1_000);
+    let budget = MemoryPool::new(1_000);
     let share = node.runtime.block_on(budget.admit(700));
     let broker = node.broker.clone();
     // The existing member has not rejoined yet.
@@ -225,7 +225,7 @@ fn an_offset_beyond_the_log_end_is_returned_as_it_was_committed() {
     assert_eq!(node.commit_with("g", None, &[("t", 1, 9)], epoch), [Ok(())]);
     let expected = [("t".to_owned(), 0, 7, "at 7".to_owned()), ("t".to_owned(), 1, 9, "at 9".to_owned())];
     assert_eq!(node.committed_offsets("g", None), expected);
-    assert_eq!(node.pulled_back(), 0);
+    assert_eq!(node.truncated_offsets(), 0);
     node.stop();
 }
 
@@ -249,7 +249,7 @@ fn an_offset_beyond_the_end_of_its_leader_epoch_is_truncated_when_it_is_first_fe
         assert_eq!(node.committed_offsets("g", None), [("t".to_owned(), 0, 5, "at 7".to_owned())]);
         assert_eq!(node.committed_offsets("old", None), [("t".to_owned(), 0, 100, "at 100".to_owned())]);
     }
-    assert_eq!(node.pulled_back(), 1);
+    assert_eq!(node.truncated_offsets(), 1);
     node.stop();
 }
 
@@ -264,7 +264,7 @@ fn epoch_0_pulls_nothing_back() {
     let found = node.runtime.block_on(node.broker.fetch_offsets(GroupId("g".to_owned()), None)).unwrap();
     let committed = found[0].committed.as_ref().unwrap();
     assert_eq!((committed.offset, committed.leader_epoch), (Offset(5), Some(LeaderEpoch(0))));
-    assert_eq!(node.pulled_back(), 0);
+    assert_eq!(node.truncated_offsets(), 0);
     node.stop();
 }
 
@@ -288,7 +288,7 @@ fn a_coordinator_that_does_not_know_the_partition_yet_does_not_say_that_nothing_
     let commit = OffsetCommit { group: GroupId("g".to_owned()), offsets: vec![(partition, committed)] };
     let body = Command::Groups(GroupCommand::CommitOffsets(commit)).encode();
     for group in (1..).map_while(|id| node.broker.replica(BrokerGroupId(id))) {
-        let proposal = Proposal { kind: EntryKind::Command, flush: FlushWish::Now, body: body.clone() };
+        let proposal = Proposal { kind: EntryKind::Command, flush: FlushPolicy::Now, body: body.clone() };
         node.runtime.block_on(async {
             let term = group.leadership().borrow().term;
             group.propose_as(term, proposal).await.unwrap().await.unwrap().unwrap();

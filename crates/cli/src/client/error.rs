@@ -58,14 +58,14 @@ pub enum ClientError {
         reason: String,
     },
     /// The node returned a Kafka error code.
-    #[error("{what}: {sentence} ({code})")]
+    #[error("{what}: {message} ({code})")]
     Refused {
         /// The operation or resource.
         what: String,
         /// Kafka's code.
         code: ResponseError,
         /// The node's error message, or a description of the code.
-        sentence: String,
+        message: String,
     },
     /// A partition currently has no leader, or a group no coordinator.
     #[error("{what} currently has no leader; run `duolog cluster health` for the cause")]
@@ -78,8 +78,8 @@ pub enum ClientError {
 impl ClientError {
     /// Builds the error for a Kafka error code; `message` is the node's error message.
     pub(crate) fn refused(what: impl Into<String>, code: ResponseError, message: Option<&str>) -> Self {
-        let sentence = message.filter(|message| !message.is_empty()).unwrap_or_else(|| meaning(code)).to_owned();
-        Self::Refused { what: what.into(), code, sentence }
+        let message = message.filter(|message| !message.is_empty()).unwrap_or_else(|| meaning(code)).to_owned();
+        Self::Refused { what: what.into(), code, message }
     }
 
     /// Whether a retry, possibly at another node, can succeed.

@@ -36,7 +36,7 @@ pub use configs::{ConfigChange, ConfigEntry, ConfigOrigin, Resource};
 pub use error::ClientError;
 pub use groups::{GroupMember, Joined, MemberState, OffsetToCommit};
 pub use metadata::TopicInfo;
-pub use offsets::Asked;
+pub use offsets::OffsetSpec;
 pub(crate) use records::FETCH_PARTITION_BYTES_MAX;
 pub use records::{FetchFrom, FetchedPartition};
 

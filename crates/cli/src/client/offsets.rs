@@ -15,7 +15,7 @@ const LIST_OFFSETS: Api = api("ListOffsets", 1, 7);
 
 /// The offset to look up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Asked {
+pub enum OffsetSpec {
     /// The log start offset.
     Earliest,
     /// The next that consumers will see.
@@ -24,7 +24,7 @@ pub enum Asked {
     AtOrAfter(i64),
 }
 
-impl Asked {
+impl OffsetSpec {
     fn timestamp(self) -> i64 {
         match self {
             Self::Latest => -1,
@@ -38,7 +38,7 @@ impl Asked {
 #[derive(Clone, Copy)]
 enum Query<'a> {
     /// The same query for each partition.
-    Of(Asked),
+    Of(OffsetSpec),
     /// The first offset that may match a name, from a start offset per partition. Other partitions are not queried.
     MayHold(&'a BTreeMap<i32, i64>, NameFilter),
 }
@@ -59,7 +59,7 @@ impl Query<'_> {
                 let from = Offset(from.get(&partition).copied().unwrap_or(0));
                 let fields = BTreeMap::from([(NameSearch::FIELD, NameSearch { from, name }.encode())]);
                 // A broker that ignores the field returns the earliest offset, so nothing is skipped.
-                query.with_timestamp(Asked::Earliest.timestamp()).with_unknown_tagged_fields(fields)
+                query.with_timestamp(OffsetSpec::Earliest.timestamp()).with_unknown_tagged_fields(fields)
             }
         }
     }
@@ -76,7 +76,7 @@ impl Client {
     pub async fn try_offsets(
         &self,
         topics: &[TopicInfo],
-        asked: Asked,
+        asked: OffsetSpec,
     ) -> BTreeMap<Partition, Result<FoundOffset, ClientError>> {
         self.query_leaders(topics, Query::Of(asked)).await
     }
@@ -109,7 +109,7 @@ impl Client {
     ///
     /// # Errors
     /// The topic is unknown, or a partition has no leader within the time-out.
-    pub async fn offsets(&self, topic: &str, asked: Asked) -> Result<BTreeMap<i32, FoundOffset>, ClientError> {
+    pub async fn offsets(&self, topic: &str, asked: OffsetSpec) -> Result<BTreeMap<i32, FoundOffset>, ClientError> {
         self.query_topic(topic, Query::Of(asked)).await
     }
 

@@ -17,7 +17,7 @@ use kafka_protocol::ResponseError;
 use super::printer::Printer;
 use super::reader::{Reader, Sink};
 use super::{assignor, known, protocol};
-use crate::client::{Asked, Client, ClientError, Joined, MemberState, OffsetToCommit};
+use crate::client::{Client, ClientError, Joined, MemberState, OffsetSpec, OffsetToCommit};
 use crate::run;
 
 /// Longer than a fetch round with an unresponsive leader, during which no heartbeat is sent.
@@ -172,7 +172,7 @@ impl Member<'_> {
         partitions: &[i32],
         committed: &BTreeMap<(String, i32), i64>,
     ) -> anyhow::Result<BTreeMap<i32, i64>> {
-        let asked = if self.from_beginning { Asked::Earliest } else { Asked::Latest };
+        let asked = if self.from_beginning { OffsetSpec::Earliest } else { OffsetSpec::Latest };
         let start = known(self.client.offsets(self.topic, asked).await?);
         let position = |partition: &i32| {
             let of_group = committed.get(&(self.topic.to_owned(), *partition)).copied();

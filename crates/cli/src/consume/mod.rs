@@ -17,7 +17,7 @@ use anyhow::{Context, bail, ensure};
 use clap::{Args, ValueEnum};
 
 use crate::arguments::ConnectionArgs;
-use crate::client::{Asked, Client};
+use crate::client::{Client, OffsetSpec};
 use crate::exit::Exit;
 use crate::run;
 use format::Format;
@@ -115,13 +115,13 @@ async fn consume(command: ConsumeCommand) -> anyhow::Result<Exit> {
 
 /// Consumes without a group.
 async fn alone(client: &Client, command: &ConsumeCommand, printer: &mut Printer) -> anyhow::Result<()> {
-    let latest = known(client.offsets(&command.topic, Asked::Latest).await?);
+    let latest = known(client.offsets(&command.topic, OffsetSpec::Latest).await?);
     let wanted = wanted_partitions(&command.topic, &latest, &command.partitions)?;
     let mut positions = match (command.from_beginning, command.offset) {
-        (true, _) => known(client.offsets(&command.topic, Asked::Earliest).await?),
+        (true, _) => known(client.offsets(&command.topic, OffsetSpec::Earliest).await?),
         (false, None) => latest.clone(),
         (false, Some(offset)) => {
-            let earliest = known(client.offsets(&command.topic, Asked::Earliest).await?);
+            let earliest = known(client.offsets(&command.topic, OffsetSpec::Earliest).await?);
             check_offset(offset, &wanted, &earliest, &latest)?
         }
     };

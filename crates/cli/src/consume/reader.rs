@@ -7,7 +7,7 @@ use duolog_record::RecordBatch;
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
 
-use crate::client::{Asked, Client, ClientError, FETCH_PARTITION_BYTES_MAX, FetchFrom, FetchedPartition};
+use crate::client::{Client, ClientError, FETCH_PARTITION_BYTES_MAX, FetchFrom, FetchedPartition, OffsetSpec};
 
 /// How long a leader waits for records. With several leaders, an available record may be delayed this long by the
 /// others.
@@ -150,8 +150,8 @@ impl<'a> Reader<'a> {
     /// Resets an out-of-range position. The cause is retention, or a data loss that the topic's durability allows.
     async fn back_in_range(&self, partition: i32, position: i64) -> Result<i64, ClientError> {
         let of = |found: BTreeMap<i32, Option<i64>>| found.get(&partition).copied().flatten().unwrap_or(0);
-        let earliest = of(self.client.offsets(self.topic, Asked::Earliest).await?);
-        let latest = of(self.client.offsets(self.topic, Asked::Latest).await?);
+        let earliest = of(self.client.offsets(self.topic, OffsetSpec::Earliest).await?);
+        let latest = of(self.client.offsets(self.topic, OffsetSpec::Latest).await?);
         let back = position.clamp(earliest, latest.max(earliest));
         if back != position {
             eprintln!(

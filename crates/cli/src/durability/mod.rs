@@ -16,7 +16,7 @@ use clap::Args;
 use crate::arguments::{OutputArgs, addresses};
 use crate::client::Address;
 use crate::exit::Exit;
-use crate::http::{NodeAnswer, ask_all};
+use crate::http::{NodeResponse, query_all};
 use crate::output::{Out, OutputFormat};
 use crate::run;
 use report::{NodeHttp, NodeReport};
@@ -84,11 +84,11 @@ async fn show(command: DurabilityCommand) -> anyhow::Result<()> {
 }
 
 async fn fetch_view(http: &[Address], topics: &[String]) -> anyhow::Result<View> {
-    let (reports, silent) = ask_all::<NodeReport>(http, "/durability").await?;
+    let (reports, silent) = query_all::<NodeReport>(http, "/durability").await?;
     View::new(reports.into_values().collect(), silent, topics)
 }
 
-impl NodeAnswer for NodeReport {
+impl NodeResponse for NodeReport {
     fn node_id(&self) -> u64 {
         self.node_id
     }

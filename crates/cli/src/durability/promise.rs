@@ -8,7 +8,7 @@ pub(super) const REPLICAS_FOR_PROMISES: usize = 3;
 
 /// When a record is acknowledged, and which failures it then survives.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(super) struct Promise {
+pub(super) struct Guarantee {
     pub(super) ack_point: &'static str,
     pub(super) answered_when: &'static str,
     /// kill -9 of any minority of nodes.
@@ -22,7 +22,7 @@ const TAIL: &str = "unreplicated records may be lost";
 const INTERVAL: &str = "the last flush interval may be lost";
 
 /// The guarantees with three or more replicas.
-pub(super) fn promise(durability: Durability) -> Promise {
+pub(super) fn promise(durability: Durability) -> Guarantee {
     let (ack_point, answered_when) = match durability.ack_point() {
         AckPoint::Committed => ("committed", "on the disks of a quorum"),
         AckPoint::Received => ("received", "in the page cache of a quorum"),
@@ -38,7 +38,7 @@ pub(super) fn promise(durability: Durability) -> Promise {
         (ReplicationMode::Sync, FlushMode::Sync) => KEPT,
         (ReplicationMode::Async, FlushMode::Sync) => "kept, if that machine returns before a leader is elected",
     };
-    Promise {
+    Guarantee {
         ack_point,
         answered_when,
         kill_of_minority: one,
@@ -67,8 +67,9 @@ mod tests {
     #[test]
     fn the_contract_table_holds() {
         let rows = Durability::ALL.map(|mode| {
-            let Promise { ack_point, kill_of_minority, power_loss_of_one_machine, power_loss_of_all_machines, .. } =
-                promise(mode);
+            let Guarantee {
+                ack_point, kill_of_minority, power_loss_of_one_machine, power_loss_of_all_machines, ..
+            } = promise(mode);
             (ack_point, kill_of_minority, power_loss_of_one_machine, power_loss_of_all_machines)
         });
         assert_eq!(

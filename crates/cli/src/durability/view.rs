@@ -7,7 +7,7 @@ use anyhow::ensure;
 use duolog_types::Durability;
 use serde::Serialize;
 
-use super::promise::{Promise, note, promise};
+use super::promise::{Guarantee, note, promise};
 use super::report::{Exposure, NodeReport};
 use crate::output::{Table, list};
 
@@ -29,7 +29,7 @@ struct TopicView {
     /// Partitions whose leader responded. The exposure covers only these.
     partitions_seen: usize,
     /// `None` for a mode unknown to this command.
-    promise: Option<Promise>,
+    promise: Option<Guarantee>,
     note: Option<String>,
     exposure: Losses,
     /// The exposure per leader.

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::DEAD;
 use crate::arguments::{ConnectionArgs, OutputArgs};
-use crate::client::{Asked, Client, ConfigOrigin, GroupMember, Resource, TopicInfo};
+use crate::client::{Client, ConfigOrigin, GroupMember, OffsetSpec, Resource, TopicInfo};
 use crate::consume::assigned_partitions;
 use crate::output::{Out, OutputFormat, Table, count, or_dash};
 
@@ -164,7 +164,7 @@ async fn high_watermarks(
     let wanted: BTreeSet<&String> = keys.iter().map(|(topic, _)| topic).collect();
     let topics: Vec<TopicInfo> =
         client.all_topics().await?.into_iter().filter(|topic| wanted.contains(&topic.name)).collect();
-    let found = client.try_offsets(&topics, Asked::Latest).await;
+    let found = client.try_offsets(&topics, OffsetSpec::Latest).await;
     Ok(found.into_iter().filter_map(|(key, offset)| Some((key, offset.ok()??))).collect())
 }
 

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::DEAD;
 use crate::arguments::{ConnectionArgs, OutputArgs};
-use crate::client::{Asked, Client, OffsetToCommit};
+use crate::client::{Client, OffsetSpec, OffsetToCommit};
 use crate::output::{Out, OutputFormat, Table, count, or_dash};
 use crate::time;
 
@@ -186,10 +186,10 @@ async fn known(
     target: Target,
     committed: &BTreeMap<(String, i32), i64>,
 ) -> anyhow::Result<BTreeMap<i32, PartitionOffsets>> {
-    let earliest = client.offsets(topic, Asked::Earliest).await?;
-    let latest = client.offsets(topic, Asked::Latest).await?;
+    let earliest = client.offsets(topic, OffsetSpec::Earliest).await?;
+    let latest = client.offsets(topic, OffsetSpec::Latest).await?;
     let at_time = match target {
-        Target::Time(ms) => client.offsets(topic, Asked::AtOrAfter(ms)).await?,
+        Target::Time(ms) => client.offsets(topic, OffsetSpec::AtOrAfter(ms)).await?,
         _ => BTreeMap::new(),
     };
     let of = |offsets: &BTreeMap<i32, Option<i64>>, partition| offsets.get(&partition).copied().flatten();

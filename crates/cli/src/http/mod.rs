@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use crate::client::Address;
 
-pub(crate) use nodes::{NodeAnswer, ask_all};
+pub(crate) use nodes::{NodeResponse, query_all};
 
 const LIMIT: Duration = Duration::from_secs(5);
 /// The timeout of changes, which a node retries for up to 30 s.
@@ -21,7 +21,7 @@ const RESPONSE_BYTES_MAX: u64 = 64 << 20;
 
 /// An HTTP response.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Answer {
+pub(crate) struct Response {
     pub(crate) status: u16,
     pub(crate) body: String,
 }
@@ -39,7 +39,7 @@ pub(crate) async fn get(address: &Address, path: &str) -> anyhow::Result<String>
 /// # Errors
 /// As [`get`].
 pub(crate) async fn get_within(address: &Address, path: &str, limit: Duration) -> anyhow::Result<String> {
-    let Answer { status, body } = exchange_within(address, "GET", path, "", limit).await?;
+    let Response { status, body } = exchange_within(address, "GET", path, "", limit).await?;
     match status {
         200 => Ok(body),
         404 if body.is_empty() => {
@@ -53,7 +53,7 @@ pub(crate) async fn get_within(address: &Address, path: &str, limit: Duration) -
 ///
 /// # Errors
 /// The node is unreachable, or the response is not HTTP.
-pub(crate) async fn call(address: &Address, method: &str, path: &str) -> anyhow::Result<Answer> {
+pub(crate) async fn call(address: &Address, method: &str, path: &str) -> anyhow::Result<Response> {
     call_with(address, method, path, "").await
 }
 
@@ -61,7 +61,7 @@ pub(crate) async fn call(address: &Address, method: &str, path: &str) -> anyhow:
 ///
 /// # Errors
 /// As [`call`].
-pub(crate) async fn call_with(address: &Address, method: &str, path: &str, body: &str) -> anyhow::Result<Answer> {
+pub(crate) async fn call_with(address: &Address, method: &str, path: &str, body: &str) -> anyhow::Result<Response> {
     exchange_within(address, method, path, body, if method == "GET" { LIMIT } else { CHANGE_LIMIT }).await
 }
 
@@ -71,7 +71,7 @@ async fn exchange_within(
     path: &str,
     body: &str,
     limit: Duration,
-) -> anyhow::Result<Answer> {
+) -> anyhow::Result<Response> {
     let response = timeout(limit, exchange(address, method, path, body)).await;
     let response = response.with_context(|| format!("{address}: no response within {limit:?}"))??;
     parse(&response).with_context(|| format!("{method} {path} at {address}"))
@@ -93,7 +93,7 @@ async fn exchange(address: &Address, method: &str, path: &str, body: &str) -> an
     String::from_utf8(response).with_context(|| format!("the response of {address} is not UTF-8"))
 }
 
-fn parse(response: &str) -> anyhow::Result<Answer> {
+fn parse(response: &str) -> anyhow::Result<Response> {
     let (head, body) =
         response.split_once("\r\n\r\n").context("expected HTTP, found something else; is this the HTTP port?")?;
     let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
@@ -105,7 +105,7 @@ fn parse(response: &str) -> anyhow::Result<Answer> {
     if let Some(length) = length {
         ensure!(body.len() == length, "the response was truncated after {} of {length} bytes", body.len());
     }
-    Ok(Answer { status, body: body.to_owned() })
+    Ok(Response { status, body: body.to_owned() })
 }
 
 #[cfg(test)]
@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn only_a_whole_answer_is_taken() {
-        let of = |status, body: &str| Answer { status, body: body.to_owned() };
+        let of = |status, body: &str| Response { status, body: body.to_owned() };
         assert_eq!(parse("HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok").unwrap(), of(200, "ok"));
         assert_eq!(parse("HTTP/1.1 500 x\r\n\r\nbroken").unwrap(), of(500, "broken"));
         for (response, expected) in [

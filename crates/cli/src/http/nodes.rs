@@ -11,7 +11,7 @@ use crate::client::Address;
 use crate::durability::report::NodeHttp;
 
 /// A response that identifies its node and lists the known nodes.
-pub(crate) trait NodeAnswer: DeserializeOwned {
+pub(crate) trait NodeResponse: DeserializeOwned {
     fn node_id(&self) -> u64;
 
     fn nodes(&self) -> &[NodeHttp];
@@ -21,7 +21,7 @@ pub(crate) trait NodeAnswer: DeserializeOwned {
 ///
 /// # Errors
 /// No node is reachable.
-pub(crate) async fn ask_all<A: NodeAnswer>(
+pub(crate) async fn query_all<A: NodeResponse>(
     http: &[Address],
     path: &str,
 ) -> anyhow::Result<(BTreeMap<u64, A>, Vec<String>)> {
@@ -52,11 +52,11 @@ pub(crate) async fn ask_all<A: NodeAnswer>(
     Ok((responses, errors))
 }
 
-async fn query_unparsed<A: NodeAnswer>(address: &str, path: &str) -> anyhow::Result<A> {
+async fn query_unparsed<A: NodeResponse>(address: &str, path: &str) -> anyhow::Result<A> {
     query(&address.parse()?, path).await
 }
 
-async fn query<A: NodeAnswer>(address: &Address, path: &str) -> anyhow::Result<A> {
+async fn query<A: NodeResponse>(address: &Address, path: &str) -> anyhow::Result<A> {
     let body = get(address, path).await?;
     serde_json::from_str(&body).with_context(|| format!("invalid response from {address} to GET {path}"))
 }

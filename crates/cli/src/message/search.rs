@@ -7,7 +7,7 @@ use anyhow::{Context, ensure};
 use duolog_record::{Record, RecordBatch};
 
 use super::parts::{Message, Wanted};
-use crate::client::{Asked, Client, FETCH_PARTITION_BYTES_MAX};
+use crate::client::{Client, FETCH_PARTITION_BYTES_MAX, OffsetSpec};
 use crate::consume::{RECORDS_BYTES_MAX, Reader, Sink};
 
 /// The fetch size at a candidate batch after others were skipped.
@@ -75,8 +75,9 @@ pub(super) async fn search(
     let of = |found: BTreeMap<i32, Option<i64>>| -> BTreeMap<i32, i64> {
         found.into_iter().map(|(partition, offset)| (partition, offset.unwrap_or(i64::MAX))).collect()
     };
-    let ends = of(client.offsets(topic, Asked::Latest).await?);
-    let mut positions = of(client.offsets(topic, range.since_ms.map_or(Asked::Earliest, Asked::AtOrAfter)).await?);
+    let ends = of(client.offsets(topic, OffsetSpec::Latest).await?);
+    let mut positions =
+        of(client.offsets(topic, range.since_ms.map_or(OffsetSpec::Earliest, OffsetSpec::AtOrAfter)).await?);
     let is_before_end = |partition: &i32, next: i64| ends.get(partition).is_some_and(|end| next < *end);
     let name = wanted.filter();
     let mut found =
@@ -104,7 +105,8 @@ pub(super) async fn search(
 /// # Errors
 /// No record has that offset. The error names the valid range.
 pub(super) async fn record_at(client: &Client, topic: &str, partition: i32, offset: i64) -> anyhow::Result<Record> {
-    let (first, end) = (client.offsets(topic, Asked::Earliest).await?, client.offsets(topic, Asked::Latest).await?);
+    let (first, end) =
+        (client.offsets(topic, OffsetSpec::Earliest).await?, client.offsets(topic, OffsetSpec::Latest).await?);
     check_offset(topic, (partition, offset), &first, &end)?;
     let mut reader = Reader::new(client, topic, BTreeMap::from([(partition, offset)]));
     let mut one = One { offset, record: None };

@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use super::durability_of;
 use crate::arguments::{ConnectionArgs, OutputArgs};
-use crate::client::{Asked, Client, ConfigOrigin, Resource};
+use crate::client::{Client, ConfigOrigin, OffsetSpec, Resource};
 use crate::output::{Out, OutputFormat, Table, list, or_dash};
 
 #[derive(Debug, Args)]
@@ -98,8 +98,8 @@ async fn describe(client: &Client, name: &str) -> anyhow::Result<Description> {
     let topic = client.topic(name).await?;
     let configs = client.configs(Resource::Topic, &[name], None).await?.remove(name).unwrap_or_default();
     let topics = std::slice::from_ref(&topic);
-    let earliest = client.try_offsets(topics, Asked::Earliest).await;
-    let latest = client.try_offsets(topics, Asked::Latest).await;
+    let earliest = client.try_offsets(topics, OffsetSpec::Earliest).await;
+    let latest = client.try_offsets(topics, OffsetSpec::Latest).await;
     let partitions = topic.partitions.iter().map(|partition| {
         let key = (name.to_owned(), partition.partition);
         PartitionRow {

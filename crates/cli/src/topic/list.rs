@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use super::{FLUSH_KEY, REPLICATION_KEY, durability_of};
 use crate::arguments::{ConnectionArgs, OutputArgs};
-use crate::client::{Asked, Client, Resource, TopicInfo};
+use crate::client::{Client, OffsetSpec, Resource, TopicInfo};
 use crate::output::{Out, OutputFormat, Table, or_dash};
 
 #[derive(Debug, Args)]
@@ -53,8 +53,8 @@ async fn rows(client: &Client) -> anyhow::Result<Vec<Row>> {
     let topics = client.all_topics().await?;
     let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
     let configs = client.configs(Resource::Topic, &names, Some(&[REPLICATION_KEY, FLUSH_KEY])).await?;
-    let earliest = client.try_offsets(&topics, Asked::Earliest).await;
-    let latest = client.try_offsets(&topics, Asked::Latest).await;
+    let earliest = client.try_offsets(&topics, OffsetSpec::Earliest).await;
+    let latest = client.try_offsets(&topics, OffsetSpec::Latest).await;
     let records = |topic: &TopicInfo| -> Option<i64> {
         let of_partition = |partition: i32| {
             let key = (topic.name.clone(), partition);

@@ -12,7 +12,7 @@ use crate::arguments::{OutputArgs, addresses};
 use crate::client::Address;
 use crate::durability::report::NodeHttp;
 use crate::exit::Exit;
-use crate::http::{self, Answer, NodeAnswer, ask_all};
+use crate::http::{self, NodeResponse, Response, query_all};
 use crate::output::{Out, OutputFormat, Table, count};
 use crate::run::{block_on, confirm};
 use crate::time::format_ms;
@@ -108,7 +108,7 @@ impl TransactionCommand {
     }
 }
 
-impl NodeAnswer for TransactionReport {
+impl NodeResponse for TransactionReport {
     fn node_id(&self) -> u64 {
         self.node_id
     }
@@ -127,7 +127,7 @@ async fn list(command: ListCommand) -> anyhow::Result<()> {
         }
         None => "/transactions".to_owned(),
     };
-    let (reports, errors) = ask_all::<TransactionReport>(&command.http.addresses()?, &path).await?;
+    let (reports, errors) = query_all::<TransactionReport>(&command.http.addresses()?, &path).await?;
     let rows: Vec<TransactionRow> = reports.into_values().flat_map(|report| report.transactions).collect();
     let mut out = Out::default();
     if command.output.output == OutputFormat::Json {
@@ -211,15 +211,15 @@ fn checked(id: &str) -> anyhow::Result<&str> {
 
 /// Returns the response body from the leader of the transaction's partition.
 async fn at_leader(http: &[Address], method: &str, path: &str) -> anyhow::Result<String> {
-    let (reports, errors) = ask_all::<TransactionReport>(http, "/transactions?limit=0").await?;
+    let (reports, errors) = query_all::<TransactionReport>(http, "/transactions?limit=0").await?;
     let known = reports.values().flat_map(|report| report.nodes.iter().map(|node| node.http.clone()));
     let addresses: BTreeSet<String> = http.iter().map(ToString::to_string).chain(known).collect();
     let mut others = errors;
     for address in addresses {
         match http::call(&address.parse()?, method, path).await {
-            Ok(Answer { status: 200, body }) => return Ok(body),
-            Ok(Answer { status: NOT_LEADER, .. }) => {}
-            Ok(Answer { status, body }) => bail!("{} (status {status} of {address})", body.trim()),
+            Ok(Response { status: 200, body }) => return Ok(body),
+            Ok(Response { status: NOT_LEADER, .. }) => {}
+            Ok(Response { status, body }) => bail!("{} (status {status} of {address})", body.trim()),
             Err(error) => others.push(format!("{error:#}")),
         }
     }

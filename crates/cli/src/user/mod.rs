@@ -13,7 +13,7 @@ use serde_json::json;
 use crate::arguments::{OutputArgs, addresses};
 use crate::client::Address;
 use crate::exit::Exit;
-use crate::http::{self, Answer};
+use crate::http::{self, Response};
 use crate::output::{Out, OutputFormat, Table, count};
 use crate::run::{block_on, confirm};
 use report::{UserChange, UserReport, UserRow};
@@ -310,11 +310,11 @@ async fn at_any(http: &HttpArgs, method: &str, path: &str, body: &str) -> anyhow
     let mut errors = Vec::new();
     for address in &addresses {
         match http::call_with(address, method, path, body).await {
-            Ok(Answer { status: 200, body }) => return Ok(body),
-            Ok(Answer { status: 404, body }) if body.is_empty() => {
+            Ok(Response { status: 200, body }) => return Ok(body),
+            Ok(Response { status: 404, body }) if body.is_empty() => {
                 bail!("{address} does not support {path}: its Duolog version differs from this command's")
             }
-            Ok(Answer { status, body }) => bail!("{} (status {status} of {address})", body.trim()),
+            Ok(Response { status, body }) => bail!("{} (status {status} of {address})", body.trim()),
             Err(error) => errors.push(format!("{error:#}")),
         }
     }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::client::Address;
 use crate::durability::report::NodeReport;
-use crate::http::{ask_all, get_within};
+use crate::http::{get_within, query_all};
 use crate::output::{Out, Table, list};
 
 /// Under load, replicas are rarely at the same index in any one poll.
@@ -56,7 +56,7 @@ type Seen = BTreeMap<u32, BTreeMap<u64, BTreeMap<u64, String>>>;
 /// # Errors
 /// No node is reachable, or the reachable nodes know no members.
 pub(super) async fn compare(http: &[Address]) -> anyhow::Result<ReplicasReport> {
-    let (responses, mut silent) = ask_all::<NodeReport>(http, "/durability").await?;
+    let (responses, mut silent) = query_all::<NodeReport>(http, "/durability").await?;
     let known: BTreeMap<u64, String> = responses
         .values()
         .flat_map(|node| node.nodes.iter().map(|known| (known.node_id, known.http.clone())))

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use crate::common::*;
 use duolog_commit_log::*;
-use duolog_types::{FlushWish, LogIndex, Term};
+use duolog_types::{FlushPolicy, LogIndex, Term};
 
-const NEVER: FlushWish = FlushWish::WithinMs(u32::MAX);
+const NEVER: FlushPolicy = FlushPolicy::WithinMs(u32::MAX);
 
 /// A killed log with ten entries recorded as flushed, then five that are not. Returns the disk, the segment, its bytes
 /// without trailing zeros, and the position of the five.
@@ -154,7 +154,7 @@ fn a_copy_of_a_segment_in_a_message_is_no_damage() {
     append_and_wait(&log, 0..3, 1);
     // Large enough that the next entry starts a segment.
     for (index, body) in [(3, vec![1; 5_000]), (4, copy.clone())] {
-        log.append(vec![entry(index, 1, body, FlushWish::WithinMs(60_000))], None).unwrap();
+        log.append(vec![entry(index, 1, body, FlushPolicy::WithinMs(60_000))], None).unwrap();
     }
     let holder =
         || segment_files(&disk).into_iter().find(|path| disk.file(path).windows(64).any(|at| *at == copy[..64]));
@@ -288,7 +288,7 @@ fn a_refusal_writes_no_sidecar_and_removes_no_leftover() {
     let (log, _) = open(&disk);
     for first in [100, 200] {
         let mut archive = log.archive_writer(LogIndex(first));
-        archive.append(&entry(first, 1, "archived", FlushWish::Now)).unwrap();
+        archive.append(&entry(first, 1, "archived", FlushPolicy::Now)).unwrap();
         archive.finish().unwrap();
     }
     log.close().unwrap();

@@ -9,9 +9,9 @@ use std::time::Duration;
 use crate::common::*;
 use bytes::Bytes;
 use duolog_commit_log::*;
-use duolog_types::{FlushWish, LogIndex, Term};
+use duolog_types::{FlushPolicy, LogIndex, Term};
 
-const NEVER: FlushWish = FlushWish::WithinMs(u32::MAX);
+const NEVER: FlushPolicy = FlushPolicy::WithinMs(u32::MAX);
 
 /// Options without timed flushes or idle marks.
 fn quiet() -> LogOptions {
@@ -53,7 +53,7 @@ fn entries_are_readable_at_once_and_after_reopening() {
 #[test]
 fn many_appends_share_few_flushes() {
     let disk = SimDisk::new();
-    let (log, _) = open_with(&disk, LogOptions { unanswered_appends_max: 32, ..quiet() }).unwrap();
+    let (log, _) = open_with(&disk, LogOptions { pending_appends_max: 32, ..quiet() }).unwrap();
     let before = disk.syncs();
     let (sender, receiver) = mpsc::channel();
     for i in 0..32 {
@@ -74,8 +74,8 @@ fn many_appends_share_few_flushes() {
 fn deadlines_and_bytes_make_a_flush_due() {
     for (options, wish, length) in [
         (LogOptions { flush_delay_ms_max: 5, ..quiet() }, NEVER, 1),
-        (quiet(), FlushWish::WithinMs(5), 1),
-        (quiet(), FlushWish::Now, 1),
+        (quiet(), FlushPolicy::WithinMs(5), 1),
+        (quiet(), FlushPolicy::Now, 1),
         (LogOptions { flush_bytes: 1000, ..quiet() }, NEVER, 1000),
     ] {
         let (log, _) = open_with(&SimDisk::new(), options).unwrap();
@@ -102,11 +102,11 @@ fn written_does_not_wait_for_a_flush_under_way() {
     let (log, _) = CommitLog::open(Arc::new(disk.process()), Path::new(DIR), quiet(), Arc::new(Watch(sender))).unwrap();
     disk.set_flush_delay(Duration::from_millis(200));
     let before = disk.syncs();
-    log.append(vec![entry(0, 1, "a", FlushWish::Now)], None).unwrap();
+    log.append(vec![entry(0, 1, "a", FlushPolicy::Now)], None).unwrap();
     while disk.syncs() == before {
         std::thread::yield_now();
     }
-    log.append(vec![entry(1, 1, "b", FlushWish::Now)], None).unwrap();
+    log.append(vec![entry(1, 1, "b", FlushPolicy::Now)], None).unwrap();
     let events: Vec<_> = receiver.iter().take(4).collect();
     assert_eq!(events.iter().filter(|e| e.0 == "written").map(|e| e.1).collect::<Vec<_>>(), [0, 1]);
     assert_eq!(events.iter().filter(|e| e.0 == "flushed").map(|e| e.1).collect::<Vec<_>>(), [0, 1], "two flushes");
@@ -119,7 +119,7 @@ fn what_replaces_a_flushed_entry_is_not_flushed_with_it() {
     let (log, _) = open_with(&SimDisk::new(), LogOptions { driver, ..quiet() }).unwrap();
     let steps = receiver.recv().unwrap();
     let append = |indexes: std::ops::Range<u64>, term| {
-        log.append(indexes.map(|index| entry(index, term, "x", FlushWish::Now)).collect(), None).unwrap();
+        log.append(indexes.map(|index| entry(index, term, "x", FlushPolicy::Now)).collect(), None).unwrap();
     };
     // The number of leading entries that are flushed.
     let flushed = || (0..20).take_while(|index| log.is_flushed(LogIndex(*index))).count();
@@ -187,10 +187,10 @@ fn a_panic_of_a_thread_kills_the_log() {
         let (log, _) = CommitLog::open(Arc::new(disk), Path::new(DIR), quiet(), Arc::new(Failures(sender))).unwrap();
         append_and_wait(&log, 0..3, 1);
         hook.is_armed.store(true, Ordering::SeqCst);
-        log.append(vec![entry(3, 1, "x", FlushWish::Now)], None).unwrap();
+        log.append(vec![entry(3, 1, "x", FlushPolicy::Now)], None).unwrap();
         let failure = receiver.recv_timeout(Duration::from_secs(30)).expect("the observer is notified");
         assert!(failure.contains("panicked"), "{failure}");
-        assert!(log.append(vec![entry(4, 1, "x", FlushWish::Now)], None).is_err());
+        assert!(log.append(vec![entry(4, 1, "x", FlushPolicy::Now)], None).is_err());
         assert!(log.close().is_err());
     }
 }
@@ -208,13 +208,13 @@ fn a_failed_flush_or_write_kills_the_log() {
         let (done, waited) = mpsc::channel();
         let asked = log.clone();
         let on_flushed = move |result: Result<(), LogError>| done.send((result, asked.failure())).unwrap();
-        log.append(vec![entry(3, 1, "x", FlushWish::Now)], Some(Box::new(on_flushed))).unwrap();
+        log.append(vec![entry(3, 1, "x", FlushPolicy::Now)], Some(Box::new(on_flushed))).unwrap();
         let (result, failure) = waited.recv().unwrap();
         assert!(matches!(result, Err(LogError::Io { .. })));
         assert!(matches!(failure, Some(LogError::Io { .. })), "the failure is set before the callback runs");
         assert!(receiver.recv().unwrap().contains("simulated"));
         let syncs = disk.syncs();
-        assert!(log.append(vec![entry(4, 1, "x", FlushWish::Now)], None).is_err());
+        assert!(log.append(vec![entry(4, 1, "x", FlushPolicy::Now)], None).is_err());
         assert!(log.flush_and_wait().is_err());
         assert!(log.truncate_after(None).is_err());
         assert!(log.read_any(LogIndex(0)).is_err());
@@ -233,7 +233,7 @@ fn a_full_disk_refuses_entries_and_heals() {
     disk.set_space_bytes_max(Some(used));
     let mut next = 3;
     let error = loop {
-        match log.append(vec![entry(next, 1, vec![1; 500], FlushWish::Now)], None) {
+        match log.append(vec![entry(next, 1, vec![1; 500], FlushPolicy::Now)], None) {
             Ok(()) => next += 1,
             Err(error) => break error,
         }
@@ -245,7 +245,7 @@ fn a_full_disk_refuses_entries_and_heals() {
     receiver.recv().unwrap().expect("votes still find space");
     assert_eq!(log.read_any(LogIndex(0)).unwrap().unwrap().index, LogIndex(0));
     disk.set_space_bytes_max(None);
-    while log.append(vec![entry(next, 1, "x", FlushWish::Now)], None).is_err() {
+    while log.append(vec![entry(next, 1, "x", FlushPolicy::Now)], None).is_err() {
         std::thread::yield_now();
     }
     log.flush_and_wait().unwrap();
@@ -440,7 +440,7 @@ fn readers_run_beside_appends_and_truncations() {
         }
         for term in 2..30 {
             log.truncate_after(Some(LogIndex(80))).unwrap();
-            let entries = (81..140).map(|i| entry(i, term, format!("body {i} of {term}"), FlushWish::Now)).collect();
+            let entries = (81..140).map(|i| entry(i, term, format!("body {i} of {term}"), FlushPolicy::Now)).collect();
             log.append(entries, None).unwrap();
         }
     });

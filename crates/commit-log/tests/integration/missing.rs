@@ -106,7 +106,7 @@ fn a_missing_purged_file_is_a_hole() {
     let intact = closed_log(Some(END - 1));
     let (log, _) = open(&intact);
     let mut archive = log.archive_writer(LogIndex(END));
-    archive.append(&entry(END, 1, "archived", duolog_types::FlushWish::Now)).unwrap();
+    archive.append(&entry(END, 1, "archived", duolog_types::FlushPolicy::Now)).unwrap();
     archive.finish().unwrap();
     log.purge(LogIndex(END), Term(1));
     assert_eq!(log.holes().unwrap(), []);

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use crate::common::*;
 use duolog_commit_log::*;
-use duolog_types::{FlushWish, LogIndex, Term};
+use duolog_types::{FlushPolicy, LogIndex, Term};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -172,7 +172,7 @@ fn retention_leaves_what_is_sealed_while_it_goes_on() {
         log.purge(LogIndex(500), Term(1));
         let appends = log.clone();
         hook.at_next_removal(move || {
-            appends.append(vec![entry(501, 1, "new", FlushWish::WithinMs(60_000))], None).expect("an open log");
+            appends.append(vec![entry(501, 1, "new", FlushPolicy::WithinMs(60_000))], None).expect("an open log");
             while appends.segments().iter().all(|file| file.first != LogIndex(501)) {
                 std::thread::yield_now();
             }

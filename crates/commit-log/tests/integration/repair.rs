@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use crate::common::*;
 use duolog_commit_log::*;
-use duolog_types::{FlushWish, LogIndex, Term};
+use duolog_types::{FlushPolicy, LogIndex, Term};
 
 const HEADER_BYTES: usize = 64;
 const PAGE_BYTES: usize = 4096;
@@ -148,7 +148,7 @@ fn entries_that_are_gone_altogether_come_back_where_their_neighbours_tell_enough
 fn an_entry_on_a_page_that_the_disk_cannot_read_is_damaged_and_comes_back_where_the_page_is_its_own() {
     let sealed = sealed_by(64 << 10, |log, next| {
         let body = format!("entry {next}, ").repeat(2_000);
-        log.append(vec![entry(next, 1, body, FlushWish::Now)], None).unwrap();
+        log.append(vec![entry(next, 1, body, FlushPolicy::Now)], None).unwrap();
         log.flush_and_wait().unwrap();
         next + 1
     });
@@ -208,7 +208,7 @@ fn a_repair_whose_flush_fails_ends_the_log_if_others_wait_for_it() {
     let path = segment_files(&disk)[0].clone();
     let at = disk.file(&path).windows(good.body.len()).position(|bytes| bytes == &good.body[..]).unwrap();
     disk.flip_bit(&path, at as u64, 0);
-    log.append(vec![entry(3, 1, "new", FlushWish::WithinMs(60_000))], None).unwrap();
+    log.append(vec![entry(3, 1, "new", FlushPolicy::WithinMs(60_000))], None).unwrap();
     disk.fail_sync(0);
     assert!(log.repair(&good).is_err());
     assert!(log.flush_and_wait().is_err(), "entry 3 may be lost");

@@ -60,7 +60,7 @@ pub enum GroupError {
 
 /// A rejected JoinGroup.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct JoinRefused {
+pub struct JoinRejection {
     /// The cause.
     pub error: GroupError,
     /// The member id for the response: the request's, a new one with `MemberIdRequired`, or none.

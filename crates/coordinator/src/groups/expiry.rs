@@ -3,23 +3,23 @@
 use duolog_record::group::MemberId;
 
 use super::group::{Group, Phase};
-use super::turn::Turn;
+use super::turn::EventContext;
 
 impl Group {
     /// Processes all due deadlines. Afterwards the next deadline is after `turn.now`, or the group is due again
     /// immediately.
-    pub fn expire(&mut self, turn: &mut Turn<'_>) {
+    pub fn expire(&mut self, turn: &mut EventContext<'_>) {
         let before = self.counts();
         self.pending_members.retain(|_, deadline| *deadline > turn.now);
         self.expire_sessions(turn);
         self.expire_sync(turn);
-        self.go_on_without(turn, before);
+        self.handle_removals(turn, before);
         if self.join_deadline.is_some_and(|deadline| deadline <= turn.now) {
             self.join_deadline_passed(turn);
         }
     }
 
-    fn expire_sessions(&mut self, turn: &mut Turn<'_>) {
+    fn expire_sessions(&mut self, turn: &mut EventContext<'_>) {
         let ended = |deadline: Option<u64>| deadline.is_some_and(|deadline| deadline <= turn.now);
         let expired: Vec<MemberId> =
             self.members.iter().filter(|(_, m)| ended(m.session_deadline())).map(|(id, _)| id.clone()).collect();
@@ -29,7 +29,7 @@ impl Group {
     }
 
     /// Removes members that got a JoinGroup response but sent no SyncGroup within the rebalance timeout.
-    fn expire_sync(&mut self, turn: &mut Turn<'_>) {
+    fn expire_sync(&mut self, turn: &mut EventContext<'_>) {
         if self.sync_deadline.is_none_or(|deadline| deadline > turn.now) {
             return;
         }

@@ -12,7 +12,7 @@ use duolog_record::group::{GroupId, GroupMember, GroupMetadata, GroupState, Inst
 use super::error::GroupError;
 use super::event::ProposalId;
 use super::member::Member;
-use super::turn::{JoinReply, JoinedMember, SyncReply, Turn};
+use super::turn::{EventContext, JoinReply, JoinedMember, SyncReply};
 
 /// The state of a group, with Kafka's names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -85,7 +85,7 @@ impl Group {
     }
 
     /// Loads a group from its last committed snapshot. Every session gets its full timeout.
-    pub fn load(metadata: &GroupMetadata, turn: &Turn<'_>) -> Self {
+    pub fn load(metadata: &GroupMetadata, turn: &EventContext<'_>) -> Self {
         let mut group = Self::new(metadata.group.clone());
         group.generation = metadata.generation;
         group.protocol_type.clone_from(&metadata.protocol_type);
@@ -157,7 +157,7 @@ impl Group {
     }
 
     /// Removes a member. Its parked requests fail with `UnknownMemberId`.
-    pub fn remove(&mut self, turn: &mut Turn<'_>, id: &MemberId) {
+    pub fn remove(&mut self, turn: &mut EventContext<'_>, id: &MemberId) {
         let Some(mut member) = self.members.remove(id) else { return };
         member.refuse_all(turn, GroupError::UnknownMemberId);
         if let Some(instance) = &member.durable.instance_id {
@@ -170,7 +170,7 @@ impl Group {
     }
 
     /// Gives a static member a new id and fences the old one.
-    pub fn replace_static(&mut self, turn: &mut Turn<'_>, old: &MemberId, new: &MemberId) {
+    pub fn replace_static(&mut self, turn: &mut EventContext<'_>, old: &MemberId, new: &MemberId) {
         let mut member = self.members.remove(old).expect("static members name members");
         member.refuse_all(turn, GroupError::FencedInstanceId);
         member.durable.member_id = new.clone();

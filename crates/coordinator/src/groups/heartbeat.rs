@@ -3,15 +3,15 @@
 use super::error::GroupError;
 use super::event::{HeartbeatRequest, RequestId};
 use super::group::{Group, Phase};
-use super::turn::{ReplyBody, Turn};
+use super::turn::{EventContext, ReplyBody};
 
 impl Group {
-    pub fn heartbeat(&mut self, turn: &mut Turn<'_>, reply_to: RequestId, request: &HeartbeatRequest) {
+    pub fn heartbeat(&mut self, turn: &mut EventContext<'_>, reply_to: RequestId, request: &HeartbeatRequest) {
         let result = self.beat(turn, request);
         turn.reply(reply_to, ReplyBody::Heartbeat(result));
     }
 
-    fn beat(&mut self, turn: &Turn<'_>, request: &HeartbeatRequest) -> Result<(), GroupError> {
+    fn beat(&mut self, turn: &EventContext<'_>, request: &HeartbeatRequest) -> Result<(), GroupError> {
         if self.phase == Phase::Dead {
             return Err(GroupError::CoordinatorNotAvailable);
         }

@@ -7,7 +7,7 @@ use super::error::GroupError;
 use super::event::{JoinRequest, RequestId};
 use super::group::{Group, Phase};
 use super::member::Member;
-use super::turn::{GroupCommand, Purpose, ReplyBody, Turn};
+use super::turn::{EventContext, GroupCommand, Purpose, ReplyBody};
 
 /// Maximum protocols per member. Clients send one per assignor, and the names are compared across all members.
 const PROTOCOLS_MAX: usize = 64;
@@ -16,7 +16,7 @@ const PROTOCOLS_MAX: usize = 64;
 const PROTOCOLS_BYTES_MAX: usize = 4 << 20;
 
 impl Group {
-    pub fn join(&mut self, turn: &mut Turn<'_>, reply_to: RequestId, request: JoinRequest) {
+    pub fn join(&mut self, turn: &mut EventContext<'_>, reply_to: RequestId, request: JoinRequest) {
         if self.phase == Phase::Dead {
             return turn.refuse_join(reply_to, GroupError::CoordinatorNotAvailable, request.member_id);
         }
@@ -38,7 +38,7 @@ impl Group {
     }
 
     /// During a rebalance only joined members are counted, so an oversized group rejects the last to join.
-    fn has_capacity_for(&self, turn: &Turn<'_>, id: Option<&MemberId>) -> bool {
+    fn has_capacity_for(&self, turn: &EventContext<'_>, id: Option<&MemberId>) -> bool {
         let member = id.and_then(|id| self.members.get(id));
         let size_max = turn.config.group_size_max;
         match self.phase {
@@ -50,7 +50,7 @@ impl Group {
         }
     }
 
-    fn join_without_id(&mut self, turn: &mut Turn<'_>, reply_to: RequestId, request: JoinRequest) {
+    fn join_without_id(&mut self, turn: &mut EventContext<'_>, reply_to: RequestId, request: JoinRequest) {
         if let Some(instance) = request.instance_id.clone() {
             let id = MemberId(format!("{instance}-{}", request.uuid));
             match self.static_members.get(&instance).cloned() {
@@ -68,7 +68,7 @@ impl Group {
         }
     }
 
-    fn join_with_id(&mut self, turn: &mut Turn<'_>, reply_to: RequestId, id: MemberId, request: JoinRequest) {
+    fn join_with_id(&mut self, turn: &mut EventContext<'_>, reply_to: RequestId, id: MemberId, request: JoinRequest) {
         if self.pending_members.contains_key(&id) && request.instance_id.is_none() {
             return self.add_and_rebalance(turn, reply_to, id, request);
         }
@@ -91,19 +91,31 @@ impl Group {
         }
     }
 
-    fn reply_with_current_generation(&mut self, turn: &mut Turn<'_>, reply_to: RequestId, id: &MemberId) {
+    fn reply_with_current_generation(&mut self, turn: &mut EventContext<'_>, reply_to: RequestId, id: &MemberId) {
         let reply = self.join_reply(id);
         self.member_mut(id).renew(turn);
         turn.reply(reply_to, ReplyBody::Join(Ok(reply)));
     }
 
-    fn update_and_park(&mut self, turn: &mut Turn<'_>, reply_to: RequestId, id: &MemberId, request: JoinRequest) {
+    fn update_and_park(
+        &mut self,
+        turn: &mut EventContext<'_>,
+        reply_to: RequestId,
+        id: &MemberId,
+        request: JoinRequest,
+    ) {
         let member = self.member_mut(id);
         member.update(request);
         member.park_join(turn, reply_to);
     }
 
-    fn add_and_rebalance(&mut self, turn: &mut Turn<'_>, reply_to: RequestId, id: MemberId, request: JoinRequest) {
+    fn add_and_rebalance(
+        &mut self,
+        turn: &mut EventContext<'_>,
+        reply_to: RequestId,
+        id: MemberId,
+        request: JoinRequest,
+    ) {
         let mut member = Member::new(
             GroupMember {
                 member_id: id,
@@ -127,7 +139,7 @@ impl Group {
     /// (KIP-345).
     fn rejoin_static(
         &mut self,
-        turn: &mut Turn<'_>,
+        turn: &mut EventContext<'_>,
         reply_to: RequestId,
         old: &MemberId,
         id: MemberId,

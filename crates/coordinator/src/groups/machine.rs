@@ -6,12 +6,12 @@ use duolog_record::group::{GroupId, GroupMetadata, GroupRecord};
 
 use super::config::GroupConfig;
 use super::describe::{GroupDescription, GroupListing};
-use super::error::{GroupError, JoinRefused};
+use super::error::{GroupError, JoinRejection};
 use super::event::{Event, Expired, JoinRequest, ProposalFailure, ProposalId, RequestId};
 use super::group::{Group, Phase};
 use super::offset_expiry::{ExpiryRule, StoredOffset};
 use super::outcome;
-use super::turn::{GroupCommand, Output, Proposals, Purpose, ReplyBody, Turn};
+use super::turn::{EventContext, GroupCommand, Output, Proposals, Purpose, ReplyBody};
 
 /// All classic groups of one broker group.
 ///
@@ -135,7 +135,7 @@ impl GroupMachine {
     fn lead(&mut self, now: u64, out: &mut Output) {
         self.resign(now, out);
         self.leads = true;
-        let turn = Turn { now, config: &self.config, proposals: &mut self.proposals, out };
+        let turn = EventContext { now, config: &self.config, proposals: &mut self.proposals, out };
         for (id, metadata) in &self.durable {
             let group = match metadata {
                 Some(metadata) => Group::load(metadata, &turn),
@@ -153,7 +153,7 @@ impl GroupMachine {
         self.deadlines.clear();
         self.deadline_of.clear();
         let open = std::mem::take(&mut self.proposals.open);
-        let mut turn = Turn { now, config: &self.config, proposals: &mut self.proposals, out };
+        let mut turn = EventContext { now, config: &self.config, proposals: &mut self.proposals, out };
         for (_, purpose) in open.into_values() {
             outcome::refuse(&mut turn, purpose, GroupError::NotCoordinator);
         }
@@ -175,7 +175,7 @@ impl GroupMachine {
     fn request(&mut self, event: Event, now: u64, out: &mut Output) {
         let (reply_to, group) = address(&event);
         if let Err(error) = self.check_request(&event, &group) {
-            let mut turn = Turn { now, config: &self.config, proposals: &mut self.proposals, out };
+            let mut turn = EventContext { now, config: &self.config, proposals: &mut self.proposals, out };
             return turn.reply(reply_to, error_reply(&event, error));
         }
         // Only a valid request creates a group. The group is dropped below if it stays unused.
@@ -233,7 +233,7 @@ impl GroupMachine {
         if let Purpose::Delete { .. } = purpose {
             self.live.remove(&id);
         }
-        let mut turn = Turn { now, config: &self.config, proposals: &mut self.proposals, out };
+        let mut turn = EventContext { now, config: &self.config, proposals: &mut self.proposals, out };
         let group = self.live.get_mut(&id);
         match (purpose, group) {
             (Purpose::Assignment { generation, assignments }, Some(group)) => {
@@ -272,9 +272,9 @@ impl GroupMachine {
     }
 
     /// Runs a step on a group, creating the group if needed, and updates its deadline.
-    fn with(&mut self, id: &GroupId, now: u64, out: &mut Output, step: impl FnOnce(&mut Group, &mut Turn<'_>)) {
+    fn with(&mut self, id: &GroupId, now: u64, out: &mut Output, step: impl FnOnce(&mut Group, &mut EventContext<'_>)) {
         let group = self.live.entry(id.clone()).or_insert_with(|| Group::new(id.clone()));
-        let mut turn = Turn { now, config: &self.config, proposals: &mut self.proposals, out };
+        let mut turn = EventContext { now, config: &self.config, proposals: &mut self.proposals, out };
         step(group, &mut turn);
         self.update_deadline(id);
     }
@@ -295,7 +295,7 @@ impl GroupMachine {
     }
 }
 
-fn delete(group: &mut Group, turn: &mut Turn<'_>, reply_to: RequestId) {
+fn delete(group: &mut Group, turn: &mut EventContext<'_>, reply_to: RequestId) {
     match group.phase {
         Phase::Empty => {
             group.phase = Phase::Dead;
@@ -330,7 +330,7 @@ fn address(event: &Event) -> (RequestId, GroupId) {
 fn error_reply(event: &Event, error: GroupError) -> ReplyBody {
     match event {
         Event::Join { request, .. } => {
-            ReplyBody::Join(Err(JoinRefused { error, member_id: request.member_id.clone() }))
+            ReplyBody::Join(Err(JoinRejection { error, member_id: request.member_id.clone() }))
         }
         Event::Sync { .. } => ReplyBody::Sync(Err(error)),
         Event::Heartbeat { .. } => ReplyBody::Heartbeat(Err(error)),

@@ -10,7 +10,7 @@ use duolog_record::group::{GroupMember, MemberProtocol};
 
 use super::error::GroupError;
 use super::event::{JoinRequest, RequestId};
-use super::turn::{JoinReply, ReplyBody, SyncReply, Turn};
+use super::turn::{EventContext, JoinReply, ReplyBody, SyncReply};
 
 #[derive(Debug)]
 pub(super) struct Member {
@@ -52,12 +52,12 @@ impl Member {
     }
 
     /// Restarts the session timeout.
-    pub fn renew(&mut self, turn: &Turn<'_>) {
+    pub fn renew(&mut self, turn: &EventContext<'_>) {
         self.session_deadline = turn.deadline(self.durable.session_timeout_ms);
     }
 
     /// Gives a new member the longer join timeout, because its parked JoinGroup is the only sign that it is alive.
-    pub fn renew_as_new(&mut self, turn: &Turn<'_>) {
+    pub fn renew_as_new(&mut self, turn: &EventContext<'_>) {
         self.session_deadline = turn.deadline(turn.config.new_member_join_timeout_ms);
     }
 
@@ -68,25 +68,25 @@ impl Member {
     }
 
     /// Parks a JoinGroup. An older one, from an abandoned connection, gets a retriable error.
-    pub fn park_join(&mut self, turn: &mut Turn<'_>, reply_to: RequestId) {
+    pub fn park_join(&mut self, turn: &mut EventContext<'_>, reply_to: RequestId) {
         self.refuse_join(turn, GroupError::RebalanceInProgress);
         self.join_waiter = Some(reply_to);
     }
 
     /// Parks a SyncGroup. An older one gets a retriable error.
-    pub fn park_sync(&mut self, turn: &mut Turn<'_>, reply_to: RequestId) {
+    pub fn park_sync(&mut self, turn: &mut EventContext<'_>, reply_to: RequestId) {
         self.answer_sync(turn, Err(GroupError::RebalanceInProgress));
         self.sync_waiter = Some(reply_to);
     }
 
-    pub fn answer_join(&mut self, turn: &mut Turn<'_>, reply: JoinReply) {
+    pub fn answer_join(&mut self, turn: &mut EventContext<'_>, reply: JoinReply) {
         if let Some(to) = self.join_waiter.take() {
             turn.reply(to, ReplyBody::Join(Ok(reply)));
             self.is_new = false;
         }
     }
 
-    pub fn answer_sync(&mut self, turn: &mut Turn<'_>, reply: Result<SyncReply, GroupError>) {
+    pub fn answer_sync(&mut self, turn: &mut EventContext<'_>, reply: Result<SyncReply, GroupError>) {
         if let Some(to) = self.sync_waiter.take() {
             turn.reply(to, ReplyBody::Sync(reply));
             self.renew(turn);
@@ -94,12 +94,12 @@ impl Member {
     }
 
     /// Fails all parked requests.
-    pub fn refuse_all(&mut self, turn: &mut Turn<'_>, error: GroupError) {
+    pub fn refuse_all(&mut self, turn: &mut EventContext<'_>, error: GroupError) {
         self.refuse_join(turn, error);
         self.answer_sync(turn, Err(error));
     }
 
-    fn refuse_join(&mut self, turn: &mut Turn<'_>, error: GroupError) {
+    fn refuse_join(&mut self, turn: &mut EventContext<'_>, error: GroupError) {
         if let Some(to) = self.join_waiter.take() {
             let member_id = (error != GroupError::UnknownMemberId).then(|| self.durable.member_id.clone());
             turn.refuse_join(to, error, member_id);

@@ -42,7 +42,7 @@ mod turn;
 
 pub use config::GroupConfig;
 pub use describe::{GroupDescription, GroupListing, MemberDescription};
-pub use error::{GroupError, JoinRefused};
+pub use error::{GroupError, JoinRejection};
 pub use event::{
     Event, Expired, HeartbeatRequest, JoinRequest, LeaveRequest, LeavingMember, OffsetCommitRequest,
     OffsetDeleteRequest, PartitionCommit, ProposalFailure, ProposalId, RequestId, SyncRequest,

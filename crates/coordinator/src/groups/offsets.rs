@@ -6,10 +6,10 @@ use duolog_types::{TimestampMs, TopicPartition};
 use super::error::GroupError;
 use super::event::{OffsetCommitRequest, OffsetDeleteRequest, RequestId};
 use super::group::{Group, Phase};
-use super::turn::{GroupCommand, OffsetResults, Purpose, ReplyBody, Turn};
+use super::turn::{EventContext, GroupCommand, OffsetResults, Purpose, ReplyBody};
 
 impl Group {
-    pub fn commit_offsets(&mut self, turn: &mut Turn<'_>, reply_to: RequestId, request: OffsetCommitRequest) {
+    pub fn commit_offsets(&mut self, turn: &mut EventContext<'_>, reply_to: RequestId, request: OffsetCommitRequest) {
         if let Err(error) = self.check_commit(&request) {
             return turn.reply(reply_to, ReplyBody::CommitOffsets(Err(error)));
         }
@@ -24,7 +24,7 @@ impl Group {
         turn.propose(&self.id, commit, Purpose::Offsets { reply_to, results });
     }
 
-    pub fn delete_offsets(&mut self, turn: &mut Turn<'_>, reply_to: RequestId, request: OffsetDeleteRequest) {
+    pub fn delete_offsets(&mut self, turn: &mut EventContext<'_>, reply_to: RequestId, request: OffsetDeleteRequest) {
         if let Err(error) = self.check_delete_offsets() {
             return turn.reply(reply_to, ReplyBody::DeleteOffsets(Err(error)));
         }

@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use duolog_record::group::{InstanceId, MemberId};
 
-use super::error::{GroupError, JoinRefused};
+use super::error::{GroupError, JoinRejection};
 use super::event::{ProposalFailure, ProposalId};
 use super::group::{Group, Phase};
-use super::turn::{JoinReply, Purpose, ReplyBody, Turn};
+use super::turn::{EventContext, JoinReply, Purpose, ReplyBody};
 
 impl Group {
     /// Sends the committed assignments to the members, unless another rebalance has started.
     pub fn assignments_committed(
         &mut self,
-        turn: &mut Turn<'_>,
+        turn: &mut EventContext<'_>,
         proposal: ProposalId,
         generation: i32,
         mut assignments: BTreeMap<MemberId, Bytes>,
@@ -36,7 +36,7 @@ impl Group {
 
     /// Handles assignments that may never be committed. Parked requests fail and the group rebalances, so that the live
     /// and durable states agree in the next generation.
-    pub fn assignments_failed(&mut self, turn: &mut Turn<'_>, proposal: ProposalId, error: GroupError) {
+    pub fn assignments_failed(&mut self, turn: &mut EventContext<'_>, proposal: ProposalId, error: GroupError) {
         if self.assignment_in_flight == Some(proposal) {
             self.reset_assignments(turn, error);
             self.rebalance(turn);
@@ -44,10 +44,10 @@ impl Group {
     }
 
     /// The response to a static member whose new id is committed, unless that id has been replaced.
-    pub fn static_rejoin_committed(&self, instance: &InstanceId, reply: JoinReply) -> Result<JoinReply, JoinRefused> {
+    pub fn static_rejoin_committed(&self, instance: &InstanceId, reply: JoinReply) -> Result<JoinReply, JoinRejection> {
         match self.check_member(&reply.member_id, Some(instance)) {
             Ok(()) => Ok(reply),
-            Err(error) => Err(JoinRefused { error, member_id: Some(reply.member_id) }),
+            Err(error) => Err(JoinRejection { error, member_id: Some(reply.member_id) }),
         }
     }
 }
@@ -65,7 +65,7 @@ pub(super) fn error_of(reason: ProposalFailure, purpose: &Purpose) -> GroupError
 }
 
 /// Fails the proposal's request, if there is one.
-pub(super) fn refuse(turn: &mut Turn<'_>, purpose: Purpose, error: GroupError) {
+pub(super) fn refuse(turn: &mut EventContext<'_>, purpose: Purpose, error: GroupError) {
     match purpose {
         Purpose::Assignment { .. } | Purpose::Emptied | Purpose::Expired | Purpose::Delete { reply_to: None } => {}
         // The new id is already in effect here, so the member's next JoinGroup replaces it again.

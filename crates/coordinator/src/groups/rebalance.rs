@@ -4,11 +4,11 @@ use duolog_record::group::{GroupRecord, MemberId};
 
 use super::error::GroupError;
 use super::group::{Group, InitialDelay, Phase};
-use super::turn::{GroupCommand, Purpose, Turn};
+use super::turn::{EventContext, GroupCommand, Purpose};
 
 impl Group {
     /// Starts a rebalance, or advances the running one.
-    pub fn rebalance(&mut self, turn: &mut Turn<'_>) {
+    pub fn rebalance(&mut self, turn: &mut EventContext<'_>) {
         match self.phase {
             Phase::Empty | Phase::CompletingRebalance | Phase::Stable => self.prepare(turn),
             Phase::PreparingRebalance => self.complete_if_all_joined(turn),
@@ -16,7 +16,7 @@ impl Group {
         }
     }
 
-    fn prepare(&mut self, turn: &mut Turn<'_>) {
+    fn prepare(&mut self, turn: &mut EventContext<'_>) {
         // After a stable generation the members keep their assignments until they get new ones.
         if self.phase == Phase::CompletingRebalance {
             self.reset_assignments(turn, GroupError::RebalanceInProgress);
@@ -36,7 +36,7 @@ impl Group {
     }
 
     /// Clears the assignments. Parked SyncGroup requests fail with `error`.
-    pub fn reset_assignments(&mut self, turn: &mut Turn<'_>, error: GroupError) {
+    pub fn reset_assignments(&mut self, turn: &mut EventContext<'_>, error: GroupError) {
         self.assignment_in_flight = None;
         for member in self.members.values_mut() {
             member.durable.assignment.clear();
@@ -45,7 +45,7 @@ impl Group {
     }
 
     /// Completes the join phase once all members have joined. The initial delay is never cut short.
-    pub fn complete_if_all_joined(&mut self, turn: &mut Turn<'_>) {
+    pub fn complete_if_all_joined(&mut self, turn: &mut EventContext<'_>) {
         if self.phase != Phase::PreparingRebalance || self.initial.is_some() {
             return;
         }
@@ -57,7 +57,7 @@ impl Group {
     }
 
     /// At the join deadline, extends the initial delay or proceeds without the missing members.
-    pub fn join_deadline_passed(&mut self, turn: &mut Turn<'_>) {
+    pub fn join_deadline_passed(&mut self, turn: &mut EventContext<'_>) {
         if let Some(initial) = &mut self.initial
             && initial.member_added
             && initial.remaining_ms > 0
@@ -72,7 +72,7 @@ impl Group {
         self.complete_join(turn);
     }
 
-    fn complete_join(&mut self, turn: &mut Turn<'_>) {
+    fn complete_join(&mut self, turn: &mut EventContext<'_>) {
         self.initial = None;
         self.join_deadline = None;
         let missing: Vec<MemberId> = self
@@ -109,7 +109,7 @@ impl Group {
         found
     }
 
-    fn become_empty(&mut self, turn: &mut Turn<'_>) {
+    fn become_empty(&mut self, turn: &mut EventContext<'_>) {
         self.advance_generation();
         self.phase = Phase::Empty;
         self.protocol_name = None;
@@ -117,7 +117,7 @@ impl Group {
         turn.propose(&self.id, GroupCommand::Group(GroupRecord::Snapshot(snapshot)), Purpose::Emptied);
     }
 
-    fn next_generation(&mut self, turn: &mut Turn<'_>) {
+    fn next_generation(&mut self, turn: &mut EventContext<'_>) {
         self.advance_generation();
         self.phase = Phase::CompletingRebalance;
         self.protocol_name = self.select_protocol();

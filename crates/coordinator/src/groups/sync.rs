@@ -8,10 +8,10 @@ use duolog_record::group::{GroupRecord, MemberId};
 use super::error::GroupError;
 use super::event::{RequestId, SyncRequest};
 use super::group::{Group, Phase};
-use super::turn::{GroupCommand, Purpose, ReplyBody, Turn};
+use super::turn::{EventContext, GroupCommand, Purpose, ReplyBody};
 
 impl Group {
-    pub fn sync(&mut self, turn: &mut Turn<'_>, reply_to: RequestId, request: SyncRequest) {
+    pub fn sync(&mut self, turn: &mut EventContext<'_>, reply_to: RequestId, request: SyncRequest) {
         if let Err(error) = self.check_sync(&request) {
             return turn.reply(reply_to, ReplyBody::Sync(Err(error)));
         }
@@ -49,7 +49,7 @@ impl Group {
     }
 
     /// Members that the leader omitted get an empty assignment. Assignments for unknown members are ignored.
-    fn propose_assignments(&mut self, turn: &mut Turn<'_>, mut given: BTreeMap<MemberId, Bytes>) {
+    fn propose_assignments(&mut self, turn: &mut EventContext<'_>, mut given: BTreeMap<MemberId, Bytes>) {
         let assignments: BTreeMap<MemberId, Bytes> =
             self.members.keys().map(|id| (id.clone(), given.remove(id).unwrap_or_default())).collect();
         let snapshot = self.snapshot(|m| assignments[&m.member_id].clone());

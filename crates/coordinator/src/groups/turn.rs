@@ -8,7 +8,7 @@ use duolog_types::{TimestampMs, TopicPartition};
 use serde::{Deserialize, Serialize};
 
 use super::config::GroupConfig;
-use super::error::{GroupError, JoinRefused};
+use super::error::{GroupError, JoinRejection};
 use super::event::{ProposalId, RequestId};
 
 /// The result of an event.
@@ -70,7 +70,7 @@ pub type OffsetResults = Vec<(TopicPartition, Result<(), GroupError>)>;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ReplyBody {
     /// To JoinGroup.
-    Join(Result<JoinReply, JoinRefused>),
+    Join(Result<JoinReply, JoinRejection>),
     /// To SyncGroup.
     Sync(Result<SyncReply, GroupError>),
     /// To Heartbeat.
@@ -154,14 +154,14 @@ pub(super) struct Proposals {
 }
 
 /// The context of one event: the time, the config and the output.
-pub(super) struct Turn<'a> {
+pub(super) struct EventContext<'a> {
     pub now: u64,
     pub config: &'a GroupConfig,
     pub proposals: &'a mut Proposals,
     pub out: &'a mut Output,
 }
 
-impl Turn<'_> {
+impl EventContext<'_> {
     pub fn deadline(&self, after_ms: u32) -> u64 {
         self.now.saturating_add(u64::from(after_ms))
     }
@@ -171,7 +171,7 @@ impl Turn<'_> {
     }
 
     pub fn refuse_join(&mut self, to: RequestId, error: GroupError, member_id: Option<MemberId>) {
-        self.reply(to, ReplyBody::Join(Err(JoinRefused { error, member_id })));
+        self.reply(to, ReplyBody::Join(Err(JoinRejection { error, member_id })));
     }
 
     pub fn propose(&mut self, group: &GroupId, command: GroupCommand, purpose: Purpose) -> ProposalId {

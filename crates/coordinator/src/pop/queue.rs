@@ -267,7 +267,7 @@ impl PopQueue {
     }
 
     /// Resends a delivery under a new id and due time. The old receipt handles become invalid.
-    pub fn answer_again(&mut self, old: DeliveryId, new: DeliveryId, due: TimestampMs) -> PopUpdate {
+    pub fn resend(&mut self, old: DeliveryId, new: DeliveryId, due: TimestampMs) -> PopUpdate {
         let mut update = PopUpdate::new(self.group.clone(), self.partition);
         let Some(row) = self.deliveries.get(&old).cloned().filter(|_| old != HELD) else { return update };
         for message in &row.messages {

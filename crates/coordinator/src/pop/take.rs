@@ -24,7 +24,7 @@ impl Default for Bounds {
 /// An acquisition in progress. It starts with [`PopQueue::take`] and MUST end with [`PopQueue::deliver`]. The queue
 /// must serve no other request in between.
 #[derive(Debug)]
-pub struct Taking {
+pub struct Acquisition {
     update: PopUpdate,
     now: TimestampMs,
     /// By offset.
@@ -55,10 +55,10 @@ pub struct Taken {
     pub attempt: u32,
 }
 
-impl Taking {
+impl Acquisition {
     /// Whether more messages can be acquired.
     #[must_use]
-    pub fn has_room(&self) -> bool {
+    pub fn has_capacity(&self) -> bool {
         self.room() > 0
     }
 
@@ -108,9 +108,9 @@ impl Taking {
 
 impl PopQueue {
     /// Starts acquiring at most `count_max` messages, beginning with those due for redelivery. Messages delivered
-    /// `attempts_max` times are [`Taking::exhausted`].
-    pub fn take(&mut self, now: TimestampMs, count_max: usize, attempts_max: u32) -> Taking {
-        let mut taking = Taking {
+    /// `attempts_max` times are [`Acquisition::exhausted`].
+    pub fn take(&mut self, now: TimestampMs, count_max: usize, attempts_max: u32) -> Acquisition {
+        let mut taking = Acquisition {
             update: PopUpdate::new(self.group.clone(), self.partition),
             now,
             messages: Vec::new(),
@@ -136,7 +136,7 @@ impl PopQueue {
         }
         again.sort_unstable_by_key(|(message, _)| message.offset);
         for (message, id) in again {
-            if !taking.has_room() {
+            if !taking.has_capacity() {
                 break;
             }
             self.take_again(&mut taking, id, message);
@@ -144,7 +144,7 @@ impl PopQueue {
         taking
     }
 
-    fn take_again(&mut self, taking: &mut Taking, id: DeliveryId, message: PendingMessage) {
+    fn take_again(&mut self, taking: &mut Acquisition, id: DeliveryId, message: PendingMessage) {
         let offset = message.offset;
         // An exhausted message is acquired but not consumed yet, so it still blocks its message group.
         if self.orders.is_blocked(message.order, offset, |earlier| taking.is_taken(earlier)) {
@@ -162,12 +162,12 @@ impl PopQueue {
 
     /// Whether a pending message blocks a new message with this ordering key.
     #[must_use]
-    pub fn waits(&self, taking: &Taking, order: Option<u64>) -> bool {
+    pub fn waits(&self, taking: &Acquisition, order: Option<u64>) -> bool {
         self.orders.is_blocked(order, self.cursor, |earlier| taking.is_taken(earlier))
     }
 
     /// Offers the next record at or after the cursor. `order` is the hash of its message group, if ordering applies.
-    pub fn offer(&mut self, taking: &mut Taking, offset: Offset, order: Option<u64>, is_wanted: bool) -> Offer {
+    pub fn offer(&mut self, taking: &mut Acquisition, offset: Offset, order: Option<u64>, is_wanted: bool) -> Offer {
         if !is_wanted {
             self.cursor = Offset(offset.0 + 1);
             return Offer::Done;
@@ -179,7 +179,7 @@ impl PopQueue {
                 return Offer::Full;
             }
             taking.held.push(PendingMessage { attempts: 0, ..message });
-        } else if taking.has_room() {
+        } else if taking.has_capacity() {
             taking.messages.push(message);
         } else {
             return Offer::Full;
@@ -190,12 +190,12 @@ impl PopQueue {
     }
 
     /// Skips to a later offset.
-    pub fn pass_over(&mut self, to: Offset) {
+    pub fn skip_to(&mut self, to: Offset) {
         self.cursor = self.cursor.max(to);
     }
 
     /// Drops an acquired message whose record is deleted or does not match the filter. It is treated as consumed.
-    pub fn drop_taken(&mut self, taking: &mut Taking, offset: Offset) {
+    pub fn drop_taken(&mut self, taking: &mut Acquisition, offset: Offset) {
         for list in [&mut taking.messages, &mut taking.exhausted] {
             list.retain(|message| {
                 if message.offset == offset {
@@ -211,12 +211,12 @@ impl PopQueue {
     /// `given_back_id`. Returns `None` if nothing changed.
     pub fn deliver(
         &mut self,
-        taking: Taking,
+        taking: Acquisition,
         (id, due, keeper): (DeliveryId, TimestampMs, Option<String>),
         (aside_id, aside_due): (DeliveryId, TimestampMs),
         given_back_id: DeliveryId,
     ) -> Option<PopUpdate> {
-        let Taking { mut update, now, messages, exhausted, missed, held, given_back, .. } = taking;
+        let Acquisition { mut update, now, messages, exhausted, missed, held, given_back, .. } = taking;
         if !messages.is_empty() {
             update.added.push((id, DeliveryRow { due, keeper, messages }));
         }

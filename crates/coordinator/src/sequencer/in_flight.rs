@@ -6,7 +6,7 @@ use duolog_record::entry::{Address, EntryHeader};
 use duolog_types::{AckPoint, LogIndex, ProducerId, TopicPartition};
 
 use super::producer::Claim;
-use super::{Answer, ProduceRefusal, Produced, Reply, WaiterId};
+use super::{Answer, ProduceError, Produced, Reply, WaiterId};
 
 /// A waiter for a batch: the original request or a duplicate.
 #[derive(Debug, Clone, Copy)]
@@ -59,7 +59,7 @@ impl InFlightEntry {
     /// Fails all remaining waiters with an unknown outcome.
     pub(super) fn refuse(self, replies: &mut Vec<Reply>) {
         let unknown =
-            |waiting: Waiting| Reply { waiter: waiting.waiter, answer: Answer::Refused(ProduceRefusal::Unknown) };
+            |waiting: Waiting| Reply { waiter: waiting.waiter, answer: Answer::Refused(ProduceError::Unknown) };
         replies.extend(self.waiting.into_iter().map(unknown));
     }
 }

@@ -2,7 +2,7 @@
 
 use duolog_record::RecordBatch;
 use duolog_record::entry::{Address, CLOSE_BYTES, HIDDEN_HEAD_BYTES, Hidden, PAYLOAD_BYTES};
-use duolog_types::{Durability, FlushWish, Term, TimestampMs, TopicPartition};
+use duolog_types::{Durability, FlushPolicy, Term, TimestampMs, TopicPartition};
 
 /// Identifies a waiter. The driver chooses it and never reuses it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -38,7 +38,7 @@ pub struct ProduceItem {
     /// It does not follow from `durability`: a new leader stamps `sync/sync` until it has applied its whole log.
     pub allows_sequence_gap: bool,
     /// The batch's flush policy.
-    pub flush: FlushWish,
+    pub flush: FlushPolicy,
     /// `flush.messages`: flush immediately once the partition has this many records since the last immediate flush.
     pub flush_records: Option<i64>,
     /// The leader's clock, for topics with log append time.
@@ -65,7 +65,7 @@ pub struct EndItem {
     /// See [`ProduceItem::durability`].
     pub durability: Durability,
     /// See [`ProduceItem::flush`].
-    pub flush: FlushWish,
+    pub flush: FlushPolicy,
     /// See [`ProduceItem::flush_records`].
     pub flush_records: Option<i64>,
 }

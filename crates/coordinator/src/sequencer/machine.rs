@@ -9,11 +9,11 @@ use duolog_state::run::RunBarrier;
 use duolog_types::{LogIndex, ProducerId, Term, TimestampMs, TopicPartition, limits};
 
 use super::ending::{self, Ending, Endings};
-use super::filling::{Filling, Partition};
 use super::in_flight::{InFlight, InFlightEntry, Waiting};
-use super::output::{AheadBatch, Answer, Output, ProduceRefusal, Produced, Proposal, ProposedEntry, Reply};
+use super::open_entry::{OpenEntry, Partition};
+use super::output::{Answer, Output, ProduceError, Produced, Proposal, ProposedEntry, Reply, SequenceGap};
 use super::producer::{self, Claim, Origin, ProducerWindow, Verdict};
-use super::refused::RefusedSequences;
+use super::refused::RejectedSequences;
 use super::state::SequencerState;
 use super::{EndItem, Item, ProduceItem, WaiterId};
 
@@ -42,9 +42,9 @@ pub struct Sequencer {
     endings: Endings,
     /// Producers of `async` topics that had batches accepted in this term, and the entries with the first ones.
     seen_in_term: BTreeMap<ProducerKey, Vec<EntryHeader>>,
-    refused: RefusedSequences,
+    refused: RejectedSequences,
     /// Each producer's first batch after a sequence gap, until one of its batches is accepted.
-    gaps: RefusedSequences,
+    gaps: RejectedSequences,
     last_term: Option<Term>,
 }
 
@@ -94,14 +94,14 @@ impl Sequencer {
         let mut output = Output::default();
         let entries = self.in_flight.take_all().into_iter().map(|(_, entry)| entry).collect();
         // Queued items were never proposed, so they are certainly not stored.
-        self.refuse(entries, ProduceRefusal::NotLeading, &mut output);
+        self.refuse(entries, ProduceError::NotLeading, &mut output);
         self.phase = Phase::Stopped;
         output
     }
 
     /// Reports that Raft rejected the barrier, or that it was applied without opening its run. [`Sequencer::reopen`]
     /// retries.
-    pub fn barrier_refused(&mut self, barrier: RunBarrier) {
+    pub fn barrier_rejected(&mut self, barrier: RunBarrier) {
         if self.phase == Phase::Opening(barrier) {
             self.phase = Phase::Closed(barrier);
         }
@@ -136,7 +136,7 @@ impl Sequencer {
         let mut output = Output::default();
         let item = item.into();
         if self.phase == Phase::Stopped {
-            output.refuse(item.waiter(), ProduceRefusal::NotLeading);
+            output.refuse(item.waiter(), ProduceError::NotLeading);
             return output;
         }
         self.queued_bytes += item.size_bytes();
@@ -146,7 +146,7 @@ impl Sequencer {
 
     /// Whether the queue has capacity. The driver bounds its own queue separately.
     #[must_use]
-    pub fn has_room(&self) -> bool {
+    pub fn has_capacity(&self) -> bool {
         self.queued_bytes < QUEUE_BYTES_MAX
     }
 
@@ -172,25 +172,25 @@ impl Sequencer {
             return output;
         };
         let id = EntryHeader { run_term: run.term, run: run.run, number: next_number };
-        let mut filling = Filling::new(id);
-        while let Some(item) = self.next_item(&filling) {
-            if let Err(error) = self.sequence(&item, state, &mut filling, &mut output) {
+        let mut open_entry = OpenEntry::new(id);
+        while let Some(item) = self.next_item(&open_entry) {
+            if let Err(error) = self.sequence(&item, state, &mut open_entry, &mut output) {
                 // Keep all waiters, so that `stop` replies to them.
                 self.queued_bytes += item.size_bytes();
                 self.queue.push_front(item);
-                self.in_flight.insert(id, filling.entry);
+                self.in_flight.insert(id, open_entry.entry);
                 self.phase = Phase::Closed(run);
                 output.failed = Some(error);
                 return output;
             }
         }
-        let Some(flush) = filling.flush else {
+        let Some(flush) = open_entry.flush else {
             return output;
         };
         self.phase = Phase::Running { run, next_number: next_number + 1 };
-        filling.entry.size_bytes = filling.builder.size_bytes();
-        self.in_flight.insert(id, filling.entry);
-        let body = filling.builder.finish();
+        open_entry.entry.size_bytes = open_entry.builder.size_bytes();
+        self.in_flight.insert(id, open_entry.entry);
+        let body = open_entry.builder.finish();
         output.proposals.push(Proposal::Batches(ProposedEntry { header: id, body, flush }));
         self.trim_windows();
         output
@@ -202,7 +202,7 @@ impl Sequencer {
     /// An unreported earlier entry of the run was rejected, so this entry is then skipped too.
     pub fn proposal_appended(&mut self, id: EntryHeader, index: LogIndex) -> Output {
         if let Some(missing) = self.in_flight.first_missing_before(id) {
-            return self.proposal_refused(missing);
+            return self.proposal_rejected(missing);
         }
         let mut output = Output::default();
         self.in_flight.appended(id, index, &mut output.replies);
@@ -214,7 +214,7 @@ impl Sequencer {
 
     /// Reports that Raft rejected the entry or the validator skipped it. The rest of the run and the queue are
     /// rejected, which preserves each producer's order. A new run starts.
-    pub fn proposal_refused(&mut self, id: EntryHeader) -> Output {
+    pub fn proposal_rejected(&mut self, id: EntryHeader) -> Output {
         let mut output = Output::default();
         let is_current = self.run().is_some_and(|run| (run.term, run.run) == (id.run_term, id.run));
         if !is_current || !self.in_flight.contains(id) {
@@ -225,7 +225,7 @@ impl Sequencer {
             self.remove_seen(*id, entry);
         }
         let entries = entries.into_iter().map(|(_, entry)| entry).collect();
-        self.refuse(entries, ProduceRefusal::Unknown, &mut output);
+        self.refuse(entries, ProduceError::Unknown, &mut output);
         self.open(RunBarrier { term: id.run_term, run: id.run + 1 }, &mut output);
         output
     }
@@ -264,7 +264,7 @@ impl Sequencer {
     }
 
     /// Fails the waiters of these entries and of the queue, and records where their producers must resume.
-    fn refuse(&mut self, entries: Vec<InFlightEntry>, queued: ProduceRefusal, output: &mut Output) {
+    fn refuse(&mut self, entries: Vec<InFlightEntry>, queued: ProduceError, output: &mut Output) {
         for entry in entries {
             for (key, claim) in entry.claims_to_retry() {
                 self.refused.note(key, claim);
@@ -299,12 +299,12 @@ impl Sequencer {
     }
 
     /// The next item, if it fits into the entry.
-    fn next_item(&mut self, filling: &Filling) -> Option<Item> {
+    fn next_item(&mut self, open_entry: &OpenEntry) -> Option<Item> {
         let item = self.queue.front()?;
-        let size_bytes = filling.builder.size_bytes() + SLOT_BYTES + item.size_bytes();
+        let size_bytes = open_entry.builder.size_bytes() + SLOT_BYTES + item.size_bytes();
         let is_fitting = size_bytes <= limits::ENTRY_BYTES_TARGET
             && self.in_flight.size_bytes() + size_bytes <= limits::IN_FLIGHT_BYTES_MAX;
-        if !(is_fitting || filling.builder.is_empty() && self.has_space_for(item)) {
+        if !(is_fitting || open_entry.builder.is_empty() && self.has_space_for(item)) {
             return None;
         }
         self.queued_bytes -= item.size_bytes();
@@ -322,16 +322,16 @@ impl Sequencer {
         &mut self,
         item: &Item,
         state: &dyn SequencerState,
-        filling: &mut Filling,
+        open_entry: &mut OpenEntry,
         output: &mut Output,
     ) -> Result<(), StateError> {
         if !self.load_partition(item.partition(), state)? {
-            output.refuse(item.waiter(), ProduceRefusal::UnknownPartition);
+            output.refuse(item.waiter(), ProduceError::UnknownPartition);
             return Ok(());
         }
         match item {
-            Item::Produce(item) => self.sequence_batch(item, state, filling, output),
-            Item::End(item) => self.sequence_end(item, state, filling, output),
+            Item::Produce(item) => self.sequence_batch(item, state, open_entry, output),
+            Item::End(item) => self.sequence_end(item, state, open_entry, output),
         }
     }
 
@@ -339,11 +339,11 @@ impl Sequencer {
         &mut self,
         item: &ProduceItem,
         state: &dyn SequencerState,
-        filling: &mut Filling,
+        open_entry: &mut OpenEntry,
         output: &mut Output,
     ) -> Result<(), StateError> {
         let Some((producer_id, claim)) = claim_of(item) else {
-            self.accept(item, filling);
+            self.accept(item, open_entry);
             return Ok(());
         };
         let key = (item.partition, producer_id);
@@ -353,18 +353,18 @@ impl Sequencer {
                 Some(missing) => output.refuse(item.waiter, self.gap_error(key, &claim, missing - 1)),
                 // Nothing can come before sequence 0.
                 None if claim.base_sequence == 0 || self.is_first_to_resend(key, &claim) => {
-                    self.accept_claim(item, key, &claim, filling);
+                    self.accept_claim(item, key, &claim, open_entry);
                 }
-                None => output.refuse(item.waiter, ProduceRefusal::NotLeading),
+                None => output.refuse(item.waiter, ProduceError::NotLeading),
             },
-            Verdict::Next => self.accept_claim(item, key, &claim, filling),
+            Verdict::Next => self.accept_claim(item, key, &claim, open_entry),
             Verdict::Ahead { last } if self.allows_gap(item, key, &claim) => {
                 if self.is_first_to_resend(key, &claim) {
                     let found = claim.base_sequence;
-                    output.ahead.push(AheadBatch { partition: item.partition, producer_id, last, found });
-                    self.accept_claim(item, key, &claim, filling);
+                    output.ahead.push(SequenceGap { partition: item.partition, producer_id, last, found });
+                    self.accept_claim(item, key, &claim, open_entry);
                 } else {
-                    output.refuse(item.waiter, ProduceRefusal::NotLeading);
+                    output.refuse(item.waiter, ProduceError::NotLeading);
                 }
             }
             Verdict::Ahead { last } => output.refuse(item.waiter, self.gap_error(key, &claim, last)),
@@ -372,10 +372,10 @@ impl Sequencer {
             Verdict::Duplicate(original) => {
                 // The previously rejected batches were stored after all.
                 self.refused.forget(key);
-                self.join(item.waiter, original.produced, original.origin, filling, output);
+                self.join(item.waiter, original.produced, original.origin, open_entry, output);
             }
             Verdict::StaleEpoch { current } => {
-                output.refuse(item.waiter, ProduceRefusal::StaleEpoch { found: claim.epoch, current });
+                output.refuse(item.waiter, ProduceError::StaleEpoch { found: claim.epoch, current });
             }
         }
         Ok(())
@@ -386,20 +386,20 @@ impl Sequencer {
         &mut self,
         item: &EndItem,
         state: &dyn SequencerState,
-        filling: &mut Filling,
+        open_entry: &mut OpenEntry,
         output: &mut Output,
     ) -> Result<(), StateError> {
         match self.endings.get(&item.address).copied() {
-            Some(ending) if ending.term != item.term => output.refuse(item.waiter, ProduceRefusal::NoSuchHidden),
+            Some(ending) if ending.term != item.term => output.refuse(item.waiter, ProduceError::NoSuchHidden),
             Some(ending) if ending.end == item.end => {
-                self.join(item.waiter, ending.produced, Some(ending.origin), filling, output);
+                self.join(item.waiter, ending.produced, Some(ending.origin), open_entry, output);
             }
             // The other end may still be lost, so the outcome is unknown.
-            Some(_) => output.refuse(item.waiter, ProduceRefusal::Unknown),
+            Some(_) => output.refuse(item.waiter, ProduceError::Unknown),
             None => match state.hidden(item.partition, item.address)?.filter(|row| row.term == item.term) {
-                None => output.refuse(item.waiter, ProduceRefusal::NoSuchHidden),
+                None => output.refuse(item.waiter, ProduceError::NoSuchHidden),
                 Some(row) => match ending::judge(&row.state, item.end) {
-                    ending::Verdict::Accept => self.accept_end(item, row.payload(item.address), filling),
+                    ending::Verdict::Accept => self.accept_end(item, row.payload(item.address), open_entry),
                     ending::Verdict::Done(offset) => {
                         let produced = Produced {
                             base_offset: offset.unwrap_or(NO_OFFSET),
@@ -408,7 +408,7 @@ impl Sequencer {
                         };
                         output.replies.push(Reply { waiter: item.waiter, answer: Answer::Done(produced) });
                     }
-                    ending::Verdict::Refuse => output.refuse(item.waiter, ProduceRefusal::EndedOtherwise),
+                    ending::Verdict::Refuse => output.refuse(item.waiter, ProduceError::ConflictingEnd),
                 },
             },
         }
@@ -465,40 +465,40 @@ impl Sequencer {
     /// Requests are pipelined: the previous batch may have just been rejected, here or by the previous leader, and be
     /// in flight again. After OUT_OF_ORDER, librdkafka bumps its epoch in all partitions, which duplicates batches that
     /// were stored but not acknowledged.
-    fn gap_error(&mut self, key: ProducerKey, claim: &Claim, last: i32) -> ProduceRefusal {
+    fn gap_error(&mut self, key: ProducerKey, claim: &Claim, last: i32) -> ProduceError {
         if self.gaps.is_noted(key, claim) {
             // A producer that abandons this batch must get the same treatment for its next one.
             self.gaps.forget(key);
             return out_of_order(claim, last);
         }
         self.gaps.note(key, claim);
-        ProduceRefusal::NotLeading
+        ProduceError::NotLeading
     }
 
-    fn accept_claim(&mut self, item: &ProduceItem, key: ProducerKey, claim: &Claim, filling: &mut Filling) {
-        let produced = self.accept(item, filling);
-        let origin = Origin { entry: filling.id, ack_point: item.durability.ack_point() };
+    fn accept_claim(&mut self, item: &ProduceItem, key: ProducerKey, claim: &Claim, open_entry: &mut OpenEntry) {
+        let produced = self.accept(item, open_entry);
+        let origin = Origin { entry: open_entry.id, ack_point: item.durability.ack_point() };
         let in_flight = &self.in_flight;
-        let is_in_flight = |entry| entry == filling.id || in_flight.contains(entry);
+        let is_in_flight = |entry| entry == open_entry.id || in_flight.contains(entry);
         match self.windows.get_mut(&key) {
             Some(window) => window.push(claim, produced, origin, is_in_flight),
             None => drop(self.windows.insert(key, ProducerWindow::new(claim, produced, origin))),
         }
-        filling.entry.claims.push((key, *claim, origin.ack_point));
+        open_entry.entry.claims.push((key, *claim, origin.ack_point));
         self.refused.forget(key);
         self.gaps.forget(key);
         if item.allows_sequence_gap && self.seen_in_term.len() < SEEN_PRODUCERS_MAX {
             let seen = self.seen_in_term.entry(key).or_default();
-            seen.push(filling.id);
+            seen.push(open_entry.id);
             seen.truncate(limits::PRODUCER_BATCHES_REMEMBERED);
         }
     }
 
     /// Assigns the offset and puts the batch into the entry.
-    fn accept(&mut self, item: &ProduceItem, filling: &mut Filling) -> Produced {
+    fn accept(&mut self, item: &ProduceItem, open_entry: &mut OpenEntry) -> Produced {
         let partition = self.partitions.get_mut(&item.partition).expect("loaded before validation");
         let records = i64::from(item.batch.view().record_count());
-        filling.wish(partition.flush_wish(item.flush, item.flush_records, records));
+        open_entry.wish(partition.flush_policy(item.flush, item.flush_records, records));
         let base_offset = if item.hidden.is_some() { NO_OFFSET } else { partition.take_offsets(records) };
         let meta = BatchMeta {
             partition: item.partition,
@@ -507,39 +507,39 @@ impl Sequencer {
             flags: if item.split_position > Some(0) { Slot::CONTINUES_BATCH } else { 0 },
             log_append_time: item.log_append_time,
         };
-        filling.builder.note_arrival(item.arrival);
-        let hidden_slot = item.hidden.map(|_| filling.builder.len() as u32);
+        open_entry.builder.note_arrival(item.arrival);
+        let hidden_slot = item.hidden.map(|_| open_entry.builder.len() as u32);
         let log_append_time = match item.hidden {
             Some(hidden) => {
-                filling.builder.push_hidden(meta, hidden, &item.batch);
+                open_entry.builder.push_hidden(meta, hidden, &item.batch);
                 meta.log_append_time
             }
-            None => filling.push(meta, &item.batch).log_append_time,
+            None => open_entry.push(meta, &item.batch).log_append_time,
         };
         let max_timestamp = log_append_time.unwrap_or(item.batch.view().max_timestamp());
         let produced = Produced { base_offset, max_timestamp, hidden_slot };
         let ack_point = item.durability.ack_point();
-        filling.entry.push_waiting(Waiting { waiter: item.waiter, ack_point, produced });
+        open_entry.entry.push_waiting(Waiting { waiter: item.waiter, ack_point, produced });
         produced
     }
 
-    fn accept_end(&mut self, item: &EndItem, payload: Payload, filling: &mut Filling) {
+    fn accept_end(&mut self, item: &EndItem, payload: Payload, open_entry: &mut OpenEntry) {
         let partition = self.partitions.get_mut(&item.partition).expect("loaded before validation");
         let records = i64::from(item.end.makes_visible());
-        filling.wish(partition.flush_wish(item.flush, item.flush_records, records));
+        open_entry.wish(partition.flush_policy(item.flush, item.flush_records, records));
         let close = item.close();
         let base_offset = if close.is_some() { NO_OFFSET } else { partition.take_offsets(records) };
         let (partition, durability) = (item.partition, item.durability);
         let meta = BatchMeta { partition, base_offset, durability, flags: 0, log_append_time: None };
         match close {
-            Some(close) => filling.builder.push_close(meta, close),
-            None => filling.push_reference(meta, payload, item.now),
+            Some(close) => open_entry.builder.push_close(meta, close),
+            None => open_entry.push_reference(meta, payload, item.now),
         }
         let produced = Produced { base_offset, max_timestamp: item.now, hidden_slot: None };
         let ack_point = item.durability.ack_point();
-        filling.entry.push_waiting(Waiting { waiter: item.waiter, ack_point, produced });
-        filling.entry.ends.push(item.address);
-        let origin = Origin { entry: filling.id, ack_point };
+        open_entry.entry.push_waiting(Waiting { waiter: item.waiter, ack_point, produced });
+        open_entry.entry.ends.push(item.address);
+        let origin = Origin { entry: open_entry.id, ack_point };
         self.endings.insert(item.address, Ending { end: item.end, term: item.term, produced, origin });
     }
 
@@ -549,11 +549,11 @@ impl Sequencer {
         waiter: WaiterId,
         produced: Produced,
         origin: Option<Origin>,
-        filling: &mut Filling,
+        open_entry: &mut OpenEntry,
         output: &mut Output,
     ) {
         let in_flight = origin.and_then(|Origin { entry: id, ack_point }| {
-            let entry = if id == filling.id { Some(&mut filling.entry) } else { self.in_flight.get_mut(id) };
+            let entry = if id == open_entry.id { Some(&mut open_entry.entry) } else { self.in_flight.get_mut(id) };
             entry.map(|entry| (id, entry, ack_point))
         });
         match in_flight {
@@ -574,7 +574,7 @@ impl Sequencer {
 }
 
 impl Output {
-    fn refuse(&mut self, waiter: WaiterId, refusal: ProduceRefusal) {
+    fn refuse(&mut self, waiter: WaiterId, refusal: ProduceError) {
         self.replies.push(Reply { waiter, answer: Answer::Refused(refusal) });
     }
 }
@@ -592,6 +592,6 @@ fn claim_of(item: &ProduceItem) -> Option<(ProducerId, Claim)> {
     (view.producer_id() >= ProducerId(0)).then_some((view.producer_id(), claim))
 }
 
-fn out_of_order(claim: &Claim, last: i32) -> ProduceRefusal {
-    ProduceRefusal::OutOfOrderSequence { found: claim.base_sequence, last }
+fn out_of_order(claim: &Claim, last: i32) -> ProduceError {
+    ProduceError::OutOfOrderSequence { found: claim.base_sequence, last }
 }

@@ -24,10 +24,10 @@
 //! gets an index to wait for), Kafka transactions.
 
 mod ending;
-mod filling;
 mod in_flight;
 mod item;
 mod machine;
+mod open_entry;
 mod output;
 mod producer;
 mod refused;
@@ -35,5 +35,5 @@ mod state;
 
 pub use item::{EndItem, HiddenEnd, Item, ProduceItem, WaiterId};
 pub use machine::Sequencer;
-pub use output::{AheadBatch, Answer, Output, ProduceRefusal, Produced, Proposal, ProposedEntry, Reply};
+pub use output::{Answer, Output, ProduceError, Produced, Proposal, ProposedEntry, Reply, SequenceGap};
 pub use state::{SequencerState, TableState};

@@ -5,7 +5,7 @@ use duolog_record::entry::EntryHeader;
 use duolog_state::StateError;
 use duolog_state::run::RunBarrier;
 use duolog_types::{
-    AckPoint, FlushWish, LogIndex, Offset, ProducerEpoch, ProducerId, Term, TimestampMs, TopicPartition,
+    AckPoint, FlushPolicy, LogIndex, Offset, ProducerEpoch, ProducerId, Term, TimestampMs, TopicPartition,
 };
 
 use super::WaiterId;
@@ -19,7 +19,7 @@ pub struct Output {
     /// Replies to waiters.
     pub replies: Vec<Reply>,
     /// Batches accepted despite a sequence gap, for metrics and logs.
-    pub ahead: Vec<AheadBatch>,
+    pub ahead: Vec<SequenceGap>,
     /// The state could not be read: the replica must stop.
     pub failed: Option<StateError>,
 }
@@ -41,7 +41,7 @@ pub struct ProposedEntry {
     /// Its body.
     pub body: Bytes,
     /// The strictest flush policy of its batches.
-    pub flush: FlushWish,
+    pub flush: FlushPolicy,
 }
 
 /// The only reply to a waiter.
@@ -70,7 +70,7 @@ pub enum Answer {
     /// Acknowledge now: the batch duplicates an applied one.
     Done(Produced),
     /// The item was rejected, or its outcome is unknown.
-    Refused(ProduceRefusal),
+    Refused(ProduceError),
 }
 
 /// The content of a produce acknowledgement.
@@ -86,7 +86,7 @@ pub struct Produced {
 
 /// Why a batch was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum ProduceRefusal {
+pub enum ProduceError {
     /// The batch may or may not be stored. Retriable.
     #[error("the outcome is unknown; retry")]
     Unknown,
@@ -101,7 +101,7 @@ pub enum ProduceRefusal {
     NoSuchHidden,
     /// The deferred message ended differently, or cannot end this way.
     #[error("the operation conflicts with the current state of the half or delayed message")]
-    EndedOtherwise,
+    ConflictingEnd,
     /// The batch neither follows the producer's last batch nor duplicates one in its window.
     #[error("producer sequence {found} does not follow {last}")]
     OutOfOrderSequence {
@@ -122,7 +122,7 @@ pub enum ProduceRefusal {
 
 /// A batch accepted despite a sequence gap, after a loss that the durability mode allows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct AheadBatch {
+pub struct SequenceGap {
     /// The partition.
     pub partition: TopicPartition,
     /// The producer.

@@ -15,11 +15,11 @@ use super::producer::Claim;
 const NOTES_MAX: usize = 65_536;
 
 #[derive(Debug, Default)]
-pub(super) struct RefusedSequences {
+pub(super) struct RejectedSequences {
     first: BTreeMap<(TopicPartition, ProducerId), (ProducerEpoch, i32)>,
 }
 
-impl RefusedSequences {
+impl RejectedSequences {
     /// Records a rejected batch. Keeps the earliest of the newest epoch, because a later run may be rejected first.
     pub(super) fn note(&mut self, key: (TopicPartition, ProducerId), claim: &Claim) {
         if self.first.len() >= NOTES_MAX {

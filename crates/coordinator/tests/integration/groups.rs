@@ -143,7 +143,7 @@ fn a_member_id_is_required_of_clients_that_can_carry_one() {
     let mut w = World::new();
     let first = w.join(JoinRequest { requires_member_id: true, ..join("a", "") });
     let Some(ReplyBody::Join(Err(refused))) = w.replies.get(&first) else { panic!() };
-    assert_eq!(refused, &JoinRefused { error: GroupError::MemberIdRequired, member_id: Some(id("a-1")) });
+    assert_eq!(refused, &JoinRejection { error: GroupError::MemberIdRequired, member_id: Some(id("a-1")) });
     assert_eq!(w.phase(), Some(Phase::Empty));
     let second = w.join(join("a", "a-1"));
     w.pass(DELAY_MS);

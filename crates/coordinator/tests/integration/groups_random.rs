@@ -200,10 +200,10 @@ impl Run {
                     let members = reply.members.iter().map(|m| m.member_id.clone()).collect();
                     *known = Client { member_id: reply.member_id.0.clone(), generation: reply.generation, members };
                 }
-                Some(ReplyBody::Join(Err(JoinRefused { error: GroupError::MemberIdRequired, member_id }))) => {
+                Some(ReplyBody::Join(Err(JoinRejection { error: GroupError::MemberIdRequired, member_id }))) => {
                     known.member_id = member_id.clone().expect("it comes with an id").0;
                 }
-                Some(ReplyBody::Join(Err(JoinRefused {
+                Some(ReplyBody::Join(Err(JoinRejection {
                     error: GroupError::UnknownMemberId | GroupError::FencedInstanceId,
                     ..
                 }))) => *known = Client::default(),

@@ -156,7 +156,7 @@ impl World {
             taking.give_back(offset);
             self.due.insert(offset, self.now);
         }
-        while !is_too_much && taking.has_room() {
+        while !is_too_much && taking.has_capacity() {
             let cursor = self.queue.cursor();
             let Some((order, is_wanted)) = self.log.get(cursor.0 as usize).copied() else { break };
             if self.queue.offer(&mut taking, cursor, order, is_wanted) == Offer::Full {
@@ -258,7 +258,7 @@ impl World {
                 let out: Vec<Offset> = self.queue.delivery(old).iter().map(|message| message.offset).collect();
                 out.iter().enumerate().for_each(|(at, offset)| self.check_order(*offset, &out[..at]));
                 let due = self.now + 70;
-                let update = self.queue.answer_again(old, new, TimestampMs(due));
+                let update = self.queue.resend(old, new, TimestampMs(due));
                 assert!(!update.is_empty() && !out.is_empty());
                 self.propose(update);
                 for offset in out {
@@ -411,7 +411,7 @@ fn the_rest_of_a_lost_answer_waits_for_what_another_consumer_has() {
     let mut queue = PopQueue::load(group(), TP, Offset(0), PopState::default());
     let take = |queue: &mut PopQueue, id: u128, count: usize, now: i64| {
         let mut taking = queue.take(TimestampMs(now), count, 9);
-        while taking.has_room() && queue.cursor() < Offset(4) {
+        while taking.has_capacity() && queue.cursor() < Offset(4) {
             queue.offer(&mut taking, queue.cursor(), Some(1), true);
         }
         let due = TimestampMs(now + 10);
@@ -556,7 +556,7 @@ fn what_follows_a_message_that_cannot_be_read_waits_for_it() {
     let mut queue = PopQueue::load(group(), TP, Offset(0), PopState::default());
     let mut take = |now: i64, unreadable: Option<Offset>| {
         let mut taking = queue.take(TimestampMs(now), 9, 9);
-        while taking.has_room() && queue.cursor() < Offset(6) {
+        while taking.has_capacity() && queue.cursor() < Offset(6) {
             queue.offer(&mut taking, queue.cursor(), Some(queue.cursor().0 as u64 % 2), true);
         }
         unreadable.into_iter().for_each(|offset| taking.miss(offset));

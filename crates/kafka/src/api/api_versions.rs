@@ -7,12 +7,12 @@ use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use kafka_protocol::protocol::StrBytes;
 
 use crate::protocol::header::Caller;
-use crate::protocol::schema::{Kind, Shape, field};
+use crate::protocol::schema::{Kind, Schema, field};
 use crate::request_context::Context;
 use crate::server::registry::supported_apis;
 
-pub(crate) const SHAPE: Shape =
-    Shape { flexible_from: 3, fields: &[field(Kind::String).from(3), field(Kind::String).from(3)] };
+pub(crate) const SCHEMA: Schema =
+    Schema { flexible_from: 3, fields: &[field(Kind::String).from(3), field(Kind::String).from(3)] };
 
 /// `kafka-features describe` needs at least one feature. The level names the Kafka release whose metadata the catalog
 /// resembles, and has no effect. Features that clients act on (`transaction.version`, `group.version`, …) are omitted

@@ -10,7 +10,7 @@ use kafka_protocol::ResponseError;
 pub(crate) const TRANSACTIONS_REFUSED: ResponseError = ResponseError::TransactionalIdAuthorizationFailed;
 
 /// Message for [`TRANSACTIONS_REFUSED`] in responses that can carry one.
-pub(crate) const TRANSACTIONS_REFUSED_SENTENCE: &str =
+pub(crate) const TRANSACTIONS_UNSUPPORTED_MESSAGE: &str =
     "transactions are not supported yet: remove transactional.id from the producer's configuration";
 
 /// Kafka's code for an error.

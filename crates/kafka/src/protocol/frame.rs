@@ -16,7 +16,7 @@ use std::io;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use duolog_broker::{Admission, RequestBudget};
+use duolog_broker::{MemoryPermit, MemoryPool};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt};
 use tokio::time::timeout;
 
@@ -36,7 +36,7 @@ pub(crate) struct Frame {
     /// Header and body, without the length.
     pub(crate) bytes: Bytes,
     /// Held until the response is built, or until a waiting request no longer needs its frame.
-    pub(crate) admission: Admission,
+    pub(crate) admission: MemoryPermit,
 }
 
 /// Frame read errors.
@@ -78,7 +78,7 @@ pub(crate) async fn next_begins<R: AsyncBufRead + Unpin>(reader: &mut R) -> io::
 /// Reads a frame whose first byte has arrived.
 pub(crate) async fn read_frame<R: AsyncRead + Unpin>(
     reader: &mut R,
-    budget: &RequestBudget,
+    budget: &MemoryPool,
     frame_bytes_max: usize,
     timeout_ms: u64,
 ) -> Result<Frame, FrameError> {
@@ -133,7 +133,7 @@ mod tests {
 
     async fn read(bytes: &[u8]) -> Result<Bytes, String> {
         let mut reader = bytes;
-        read_frame(&mut reader, &RequestBudget::new(1_000), 20, 1_000).await.map(|f| f.bytes).map_err(|e| e.to_string())
+        read_frame(&mut reader, &MemoryPool::new(1_000), 20, 1_000).await.map(|f| f.bytes).map_err(|e| e.to_string())
     }
 
     #[tokio::test]

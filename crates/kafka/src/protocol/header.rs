@@ -21,7 +21,7 @@ const JAVA: &str = "apache-kafka-java";
 
 /// The first eight bytes, which every version of every API has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Head {
+pub(crate) struct RequestHead {
     pub(crate) api_key: i16,
     pub(crate) version: i16,
     pub(crate) correlation_id: i32,
@@ -76,7 +76,7 @@ impl Caller {
     }
 }
 
-impl Head {
+impl RequestHead {
     /// Reads the first eight bytes; `None` when there are fewer.
     pub(crate) fn read(frame: &[u8]) -> Option<Self> {
         let bytes: [u8; 8] = frame.get(..8)?.try_into().ok()?;

@@ -10,7 +10,7 @@ use kafka_protocol::protocol::{Encodable, HeaderVersion};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
-use crate::protocol::header::Head;
+use crate::protocol::header::RequestHead;
 
 /// Maximum buffers per system call.
 const PIECES_PER_WRITE_MAX: usize = 64;
@@ -101,7 +101,7 @@ impl Pieces {
 }
 
 /// Starts a frame: a length placeholder, then the response header.
-pub(crate) fn begin(head: Head, header_version: i16) -> BytesMut {
+pub(crate) fn begin(head: RequestHead, header_version: i16) -> BytesMut {
     let mut buffer = BytesMut::with_capacity(256);
     buffer.put_i32(0);
     let header = ResponseHeader::default().with_correlation_id(head.correlation_id);
@@ -111,7 +111,7 @@ pub(crate) fn begin(head: Head, header_version: i16) -> BytesMut {
 
 /// Encodes a message of kafka-protocol in a version.
 pub(crate) fn encode<M: Encodable + HeaderVersion>(
-    head: Head,
+    head: RequestHead,
     version: i16,
     message: &M,
 ) -> Result<Answer, CloseReason> {

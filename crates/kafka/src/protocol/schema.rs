@@ -39,7 +39,7 @@ pub(crate) struct Field {
 
 /// A request schema.
 #[derive(Debug)]
-pub(crate) struct Shape {
+pub(crate) struct Schema {
     /// First version with compact lengths and tagged fields.
     pub(crate) flexible_from: i16,
     /// Fields in wire order. Tagged fields may be listed anywhere.
@@ -107,7 +107,7 @@ pub(crate) enum ShapeError {
 }
 
 /// Validates a body against its schema. Trailing bytes are ignored, as in Kafka.
-pub(crate) fn check(shape: &Shape, version: i16, body: &[u8]) -> Result<(), ShapeError> {
+pub(crate) fn check(shape: &Schema, version: i16, body: &[u8]) -> Result<(), ShapeError> {
     let flexible = version >= shape.flexible_from;
     let mut walk = Walk { bytes: body, position: 0, elements_left: ELEMENTS_MAX, flexible, version };
     walk.fields(shape.fields)
@@ -257,7 +257,7 @@ fn length(position: usize, found: i64) -> Result<usize, ShapeError> {
 mod tests {
     use super::*;
 
-    const SHAPE: Shape = Shape {
+    const SCHEMA: Schema = Schema {
         flexible_from: 1,
         fields: &[
             field(Kind::Array(&Kind::Struct(&[field(Kind::String)]))),
@@ -281,7 +281,7 @@ mod tests {
             (1, b"\xff\xff\xff\xff\x1f", Err(ShapeError::Length { position: 0, found: 0x1_ffff_ffff })),
             (2, b"\x01", Err(ShapeError::Short { position: 1, missing: 1 })),
         ] {
-            assert_eq!(check(&SHAPE, version, body), expected, "version {version}, {body:?}");
+            assert_eq!(check(&SCHEMA, version, body), expected, "version {version}, {body:?}");
         }
     }
 
@@ -290,6 +290,6 @@ mod tests {
         let count = ELEMENTS_MAX + 1;
         let mut body = (count as i32).to_be_bytes().to_vec();
         body.resize(body.len() + 2 * count, 0);
-        assert_eq!(check(&SHAPE, 0, &body), Err(ShapeError::TooManyElements));
+        assert_eq!(check(&SCHEMA, 0, &body), Err(ShapeError::TooManyElements));
     }
 }

@@ -24,7 +24,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use duolog_broker::RequestBudget;
+use duolog_broker::MemoryPool;
 use duolog_broker::api::BrokerApi;
 use futures_util::poll;
 use kafka_protocol::messages::ApiKey;
@@ -38,10 +38,10 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::metrics::KafkaMetrics;
 use crate::protocol::frame::{self, FrameError};
-use crate::protocol::header::{Head, Peer};
+use crate::protocol::header::{Peer, RequestHead};
 use crate::protocol::response::{Answer, CloseReason};
 use crate::request_context::Context;
-use crate::response_budget::{FetchPlace, FetchPlaceTaken};
+use crate::response_budget::{ResponseSlot, ResponseSlotGuard};
 use crate::server::registry::{Pending, dispatch};
 
 /// Read size for small frames.
@@ -94,7 +94,7 @@ impl Slot {
 /// A response. For Fetch and [`LARGE`] APIs it also holds the connection's response slot.
 struct Computed {
     response: Answer,
-    place: Option<FetchPlaceTaken>,
+    place: Option<ResponseSlotGuard>,
 }
 
 /// A connection's in-flight offset commits.
@@ -154,7 +154,7 @@ enum ConnectionError {
 /// responses are written until the caller drops the future.
 pub(crate) async fn run<B: BrokerApi>(
     context: Context<B>,
-    budget: RequestBudget,
+    budget: MemoryPool,
     stream: TcpStream,
     peer: SocketAddr,
     stop: CancellationToken,
@@ -190,14 +190,14 @@ pub(crate) async fn run<B: BrokerApi>(
 
 async fn read_requests<B: BrokerApi, R: AsyncRead + Unpin>(
     context: &Context<B>,
-    budget: &RequestBudget,
+    budget: &MemoryPool,
     peer: IpAddr,
     input: R,
     (slots, pending_responses, mut commits): (mpsc::Sender<Slot>, &AtomicUsize, Commits),
     stop: &CancellationToken,
 ) -> Result<End, ConnectionError> {
     let mut reader = BufReader::with_capacity(READ_BUFFER_BYTES, input);
-    let fetch_place = FetchPlace::new();
+    let fetch_place = ResponseSlot::new();
     let peer = Peer::new(peer);
     loop {
         // Backpressure: a client that does not read its responses blocks here.
@@ -243,11 +243,11 @@ async fn next_request<B: BrokerApi, R: AsyncRead + Unpin>(
 async fn begin<B: BrokerApi>(
     context: &Context<B>,
     peer: &Peer,
-    (fetch_place, commits): (&FetchPlace, &mut Commits),
+    (fetch_place, commits): (&ResponseSlot, &mut Commits),
     frame: frame::Frame,
 ) -> Result<Slot, CloseReason> {
     let frame_bytes = frame.bytes.len();
-    let api_key = Head::read(&frame.bytes).map(|head| head.api_key);
+    let api_key = RequestHead::read(&frame.bytes).map(|head| head.api_key);
     let is = |key: ApiKey| api_key == Some(key as i16);
     let is_large = LARGE.into_iter().any(is);
     let taken = if is_large && frame_bytes > WAITING_BYTES_MAX { Some(fetch_place.take().await) } else { None };
@@ -307,7 +307,7 @@ async fn timed(metrics: Arc<KafkaMetrics>, api: usize, response: Pending) -> Res
 async fn compute<B: BrokerApi>(
     context: Context<B>,
     response: impl Future<Output = Result<Answer, CloseReason>>,
-    place: impl Future<Output = Option<FetchPlaceTaken>>,
+    place: impl Future<Output = Option<ResponseSlotGuard>>,
 ) -> Result<Computed, CloseReason> {
     let mut place = place.await;
     let response = response.await?;

@@ -8,7 +8,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_broker::RequestBudget;
+use duolog_broker::MemoryPool;
 use duolog_broker::api::BrokerApi;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
@@ -25,7 +25,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// A Kafka front end. It can serve several listeners, which share its budget and metrics.
 pub struct KafkaServer<B> {
     context: Context<B>,
-    budget: RequestBudget,
+    budget: MemoryPool,
 }
 
 /// Serves Kafka clients on a listener until `shutdown` is ready; see [`KafkaServer::serve`].
@@ -42,7 +42,7 @@ impl<B: BrokerApi> KafkaServer<B> {
     /// Creates a front end for a broker.
     #[must_use]
     pub fn new(broker: B, config: KafkaConfig) -> Self {
-        let budget = RequestBudget::new(config.request_budget_bytes);
+        let budget = MemoryPool::new(config.request_budget_bytes);
         Self { context: Context::new(broker, config, Arc::new(KafkaMetrics::default())), budget }
     }
 

@@ -1,6 +1,6 @@
 //! The API table: advertised and served versions, request schemas and handlers.
 //!
-//! To add an API, add a file in `api/` with `SHAPE` and `handle`, a line in [`TABLE`], an arm in [`route`], and a
+//! To add an API, add a file in `api/` with `SCHEMA` and `handle`, a line in [`TABLE`], an arm in [`route`], and a
 //! sample request to the tests below. The tests compare every schema with what kafka-protocol encodes.
 
 use std::any::Any;
@@ -9,7 +9,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 
 use bytes::Bytes;
-use duolog_broker::Admission;
+use duolog_broker::MemoryPermit;
 use duolog_broker::api::BrokerApi;
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::{Decodable, Request};
@@ -29,9 +29,9 @@ use crate::api::log::{
     fetch, init_producer_id, list_offsets, metadata, offset_for_leader_epoch, produce, produce_legacy,
 };
 use crate::api::security::{create_acls, delete_acls, describe_acls};
-use crate::protocol::header::{Caller, Head, Peer};
+use crate::protocol::header::{Caller, Peer, RequestHead};
 use crate::protocol::response::{self, Answer, CloseReason};
-use crate::protocol::schema::{self, Shape};
+use crate::protocol::schema::{self, Schema};
 use crate::request_context::Context;
 
 /// An API as ApiVersions advertises it.
@@ -43,7 +43,7 @@ pub struct SupportedApi {
     pub version_min: i16,
     /// Highest version.
     pub version_max_inclusive: i16,
-    shape: &'static Shape,
+    shape: &'static Schema,
 }
 
 /// Number of APIs in the table.
@@ -51,48 +51,48 @@ pub(crate) const API_COUNT: usize = TABLE.len();
 
 const TABLE: &[SupportedApi] = &[
     // librdkafka's feature detection needs Produce from version 0. Versions 0 to 2 return an error.
-    api(ApiKey::Produce, 0, 13, &produce::SHAPE),
-    api(ApiKey::Fetch, 4, 18, &fetch::SHAPE),
-    api(ApiKey::ListOffsets, 1, 10, &list_offsets::SHAPE),
-    api(ApiKey::Metadata, 0, 13, &metadata::SHAPE),
+    api(ApiKey::Produce, 0, 13, &produce::SCHEMA),
+    api(ApiKey::Fetch, 4, 18, &fetch::SCHEMA),
+    api(ApiKey::ListOffsets, 1, 10, &list_offsets::SCHEMA),
+    api(ApiKey::Metadata, 0, 13, &metadata::SCHEMA),
     // kafka-protocol 0.18 has no later request versions of these two.
-    api(ApiKey::OffsetCommit, 2, 9, &offset_commit::SHAPE),
-    api(ApiKey::OffsetFetch, 1, 9, &offset_fetch::SHAPE),
-    api(ApiKey::FindCoordinator, 0, 6, &find_coordinator::SHAPE),
-    api(ApiKey::JoinGroup, 0, 9, &join_group::SHAPE),
-    api(ApiKey::Heartbeat, 0, 4, &heartbeat::SHAPE),
-    api(ApiKey::LeaveGroup, 0, 5, &leave_group::SHAPE),
-    api(ApiKey::SyncGroup, 0, 5, &sync_group::SHAPE),
-    api(ApiKey::DescribeGroups, 0, 6, &describe_groups::SHAPE),
-    api(ApiKey::ListGroups, 0, 5, &list_groups::SHAPE),
-    api(ApiKey::ApiVersions, 0, 4, &api_versions::SHAPE),
-    api(ApiKey::CreateTopics, 2, 7, &create_topics::SHAPE),
-    api(ApiKey::DeleteTopics, 1, 6, &delete_topics::SHAPE),
-    api(ApiKey::DeleteRecords, 0, 2, &delete_records::SHAPE),
-    api(ApiKey::InitProducerId, 0, 5, &init_producer_id::SHAPE),
-    api(ApiKey::OffsetForLeaderEpoch, 2, 4, &offset_for_leader_epoch::SHAPE),
-    api(ApiKey::DescribeAcls, 1, 3, &describe_acls::SHAPE),
-    api(ApiKey::CreateAcls, 1, 3, &create_acls::SHAPE),
-    api(ApiKey::DeleteAcls, 1, 3, &delete_acls::SHAPE),
-    api(ApiKey::DescribeConfigs, 1, 4, &describe_configs::SHAPE),
-    api(ApiKey::AlterConfigs, 0, 2, &alter_configs::SHAPE),
+    api(ApiKey::OffsetCommit, 2, 9, &offset_commit::SCHEMA),
+    api(ApiKey::OffsetFetch, 1, 9, &offset_fetch::SCHEMA),
+    api(ApiKey::FindCoordinator, 0, 6, &find_coordinator::SCHEMA),
+    api(ApiKey::JoinGroup, 0, 9, &join_group::SCHEMA),
+    api(ApiKey::Heartbeat, 0, 4, &heartbeat::SCHEMA),
+    api(ApiKey::LeaveGroup, 0, 5, &leave_group::SCHEMA),
+    api(ApiKey::SyncGroup, 0, 5, &sync_group::SCHEMA),
+    api(ApiKey::DescribeGroups, 0, 6, &describe_groups::SCHEMA),
+    api(ApiKey::ListGroups, 0, 5, &list_groups::SCHEMA),
+    api(ApiKey::ApiVersions, 0, 4, &api_versions::SCHEMA),
+    api(ApiKey::CreateTopics, 2, 7, &create_topics::SCHEMA),
+    api(ApiKey::DeleteTopics, 1, 6, &delete_topics::SCHEMA),
+    api(ApiKey::DeleteRecords, 0, 2, &delete_records::SCHEMA),
+    api(ApiKey::InitProducerId, 0, 5, &init_producer_id::SCHEMA),
+    api(ApiKey::OffsetForLeaderEpoch, 2, 4, &offset_for_leader_epoch::SCHEMA),
+    api(ApiKey::DescribeAcls, 1, 3, &describe_acls::SCHEMA),
+    api(ApiKey::CreateAcls, 1, 3, &create_acls::SCHEMA),
+    api(ApiKey::DeleteAcls, 1, 3, &delete_acls::SCHEMA),
+    api(ApiKey::DescribeConfigs, 1, 4, &describe_configs::SCHEMA),
+    api(ApiKey::AlterConfigs, 0, 2, &alter_configs::SCHEMA),
     // Later versions of these two are not in kafka-protocol 0.18 either.
-    api(ApiKey::DescribeLogDirs, 1, 4, &describe_log_dirs::SHAPE),
-    api(ApiKey::DeleteGroups, 0, 2, &delete_groups::SHAPE),
-    api(ApiKey::CreatePartitions, 0, 3, &create_partitions::SHAPE),
-    api(ApiKey::ElectLeaders, 0, 2, &elect_leaders::SHAPE),
-    api(ApiKey::IncrementalAlterConfigs, 0, 1, &incremental_alter_configs::SHAPE),
-    api(ApiKey::AlterPartitionReassignments, 0, 1, &alter_partition_reassignments::SHAPE),
-    api(ApiKey::ListPartitionReassignments, 0, 0, &list_partition_reassignments::SHAPE),
-    api(ApiKey::OffsetDelete, 0, 0, &offset_delete::SHAPE),
-    api(ApiKey::DescribeQuorum, 0, 2, &describe_quorum::SHAPE),
-    api(ApiKey::DescribeCluster, 0, 2, &describe_cluster::SHAPE),
-    api(ApiKey::DescribeProducers, 0, 0, &describe_producers::SHAPE),
-    api(ApiKey::ListConfigResources, 0, 1, &list_config_resources::SHAPE),
-    api(ApiKey::DescribeTopicPartitions, 0, 0, &describe_topic_partitions::SHAPE),
+    api(ApiKey::DescribeLogDirs, 1, 4, &describe_log_dirs::SCHEMA),
+    api(ApiKey::DeleteGroups, 0, 2, &delete_groups::SCHEMA),
+    api(ApiKey::CreatePartitions, 0, 3, &create_partitions::SCHEMA),
+    api(ApiKey::ElectLeaders, 0, 2, &elect_leaders::SCHEMA),
+    api(ApiKey::IncrementalAlterConfigs, 0, 1, &incremental_alter_configs::SCHEMA),
+    api(ApiKey::AlterPartitionReassignments, 0, 1, &alter_partition_reassignments::SCHEMA),
+    api(ApiKey::ListPartitionReassignments, 0, 0, &list_partition_reassignments::SCHEMA),
+    api(ApiKey::OffsetDelete, 0, 0, &offset_delete::SCHEMA),
+    api(ApiKey::DescribeQuorum, 0, 2, &describe_quorum::SCHEMA),
+    api(ApiKey::DescribeCluster, 0, 2, &describe_cluster::SCHEMA),
+    api(ApiKey::DescribeProducers, 0, 0, &describe_producers::SCHEMA),
+    api(ApiKey::ListConfigResources, 0, 1, &list_config_resources::SCHEMA),
+    api(ApiKey::DescribeTopicPartitions, 0, 0, &describe_topic_partitions::SCHEMA),
 ];
 
-const fn api(key: ApiKey, version_min: i16, version_max_inclusive: i16, shape: &'static Shape) -> SupportedApi {
+const fn api(key: ApiKey, version_min: i16, version_max_inclusive: i16, shape: &'static Schema) -> SupportedApi {
     SupportedApi { key, version_min, version_max_inclusive, shape }
 }
 
@@ -123,9 +123,10 @@ pub(crate) fn dispatch<B: BrokerApi>(
     context: &Context<B>,
     peer: &Peer,
     frame: Bytes,
-    share: &mut Option<Admission>,
+    share: &mut Option<MemoryPermit>,
 ) -> Result<(usize, Pending), CloseReason> {
-    let head = Head::read(&frame).ok_or_else(|| CloseReason("request is shorter than a request header".to_owned()))?;
+    let head =
+        RequestHead::read(&frame).ok_or_else(|| CloseReason("request is shorter than a request header".to_owned()))?;
     let (index, api) = TABLE
         .iter()
         .enumerate()
@@ -147,11 +148,11 @@ pub(crate) fn dispatch<B: BrokerApi>(
 
 fn route<B: BrokerApi>(
     context: &Context<B>,
-    head: Head,
+    head: RequestHead,
     api: ApiKey,
     caller: Caller,
     body: Bytes,
-    share: &mut Option<Admission>,
+    share: &mut Option<MemoryPermit>,
 ) -> Result<Pending, CloseReason> {
     let (context, version) = (context.clone(), head.version);
     match api {
@@ -212,7 +213,7 @@ fn route<B: BrokerApi>(
     }
 }
 
-fn respond<R, F>(head: Head, body: Bytes, handle: impl FnOnce(R) -> F) -> Result<Pending, CloseReason>
+fn respond<R, F>(head: RequestHead, body: Bytes, handle: impl FnOnce(R) -> F) -> Result<Pending, CloseReason>
 where
     R: Request,
     F: Future<Output = R::Response> + Send + 'static,
@@ -221,18 +222,22 @@ where
     Ok(Box::pin(async move { response::encode(head, head.version, &response.await) }))
 }
 
-fn decode<R: Decodable>(head: Head, mut body: Bytes) -> Result<R, CloseReason> {
+fn decode<R: Decodable>(head: RequestHead, mut body: Bytes) -> Result<R, CloseReason> {
     R::decode(&mut body, head.version).map_err(|error| CloseReason(format!("{}: {error}", described(head))))
 }
 
-fn checked_body(head: Head, api: &SupportedApi, frame: Bytes) -> Result<Bytes, CloseReason> {
+fn checked_body(head: RequestHead, api: &SupportedApi, frame: Bytes) -> Result<Bytes, CloseReason> {
     let reason = |error| CloseReason(format!("{}: {error}", described(head)));
     let body = frame.slice(head.body_position(api.key, &frame).map_err(reason)?..);
     schema::check(api.shape, head.version, &body).map_err(reason)?;
     Ok(body)
 }
 
-fn reject_version<B: BrokerApi>(context: &Context<B>, head: Head, api: &SupportedApi) -> Result<Pending, CloseReason> {
+fn reject_version<B: BrokerApi>(
+    context: &Context<B>,
+    head: RequestHead,
+    api: &SupportedApi,
+) -> Result<Pending, CloseReason> {
     match api.key {
         ApiKey::ApiVersions => {
             let response = api_versions::unsupported_version(context);
@@ -247,7 +252,7 @@ fn reject_version<B: BrokerApi>(context: &Context<B>, head: Head, api: &Supporte
     }
 }
 
-fn described(head: Head) -> String {
+fn described(head: RequestHead) -> String {
     match ApiKey::try_from(head.api_key) {
         Ok(api) => format!("{api:?} version {}", head.version),
         Err(()) => format!("API key {} version {}", head.api_key, head.version),
@@ -548,7 +553,7 @@ mod tests {
         let mut body = BytesMut::new();
         ProduceRequest::default().with_topic_data(vec![topic]).encode(&mut body, 9).unwrap();
         let body = body.freeze();
-        let head = Head { api_key: 0, version: 9, correlation_id: 0 };
+        let head = RequestHead { api_key: 0, version: 9, correlation_id: 0 };
         let request: ProduceRequest = decode(head, body.clone()).unwrap();
         let records = request.topic_data[0].partition_data[0].records.as_ref().unwrap();
         assert!(body.as_ptr_range().contains(&records.as_ptr()), "the records were copied");

@@ -24,7 +24,7 @@ use bytes::Bytes;
 use duolog_commit_log::{ArchiveWriter, CommitLog, LogEntry, LogError, LogOptions, RealDisk};
 use duolog_state::EntryKind;
 use duolog_state::command::{CatalogCommand, Command};
-use duolog_types::{BrokerGroupId, FlushWish, Incarnation, LogIndex, NodeId, ProducerId, Term};
+use duolog_types::{BrokerGroupId, FlushPolicy, Incarnation, LogIndex, NodeId, ProducerId, Term};
 use openraft::{EntryPayload, Membership};
 use parking_lot::MutexGuard;
 use prost::Message;
@@ -35,7 +35,7 @@ use crate::cluster::{NodeAddress, Shared};
 use crate::model::identity::{FORMAT_VERSION, NodeFile};
 use crate::model::type_config::{RaftEntry, RaftVote, raft_log_id};
 use crate::model::watermarks::Mark;
-use crate::raft::group::BrokerGroup;
+use crate::raft::group::RaftGroup;
 use crate::storage::entries;
 use crate::storage::log_store::{ProgressObserver, encode_vote, to_log_entry};
 use crate::storage::snapshot::SnapshotSource;
@@ -103,7 +103,7 @@ fn begin(dir: &Path) -> io::Result<()> {
 /// # Errors
 /// The directory is not empty, I/O failed, or uncommitted entries changed during the backup.
 pub(crate) async fn write(shared: &Arc<Shared>, dir: &Path, with_uncommitted: bool) -> io::Result<Vec<String>> {
-    let mut groups: Vec<Arc<BrokerGroup>> = shared.groups().cloned().collect();
+    let mut groups: Vec<Arc<RaftGroup>> = shared.groups().cloned().collect();
     groups.sort_unstable_by_key(|group| (group.id() == BrokerGroupId::SYSTEM, group.id()));
     let file = shared.identity.get();
     let (shared, dir, runtime) = (shared.clone(), dir.to_owned(), Handle::current());
@@ -151,7 +151,7 @@ pub(crate) async fn write(shared: &Arc<Shared>, dir: &Path, with_uncommitted: bo
 }
 
 /// Waits, with a timeout, until this replica has caught up with its leader, if there is one.
-async fn catch_up(shared: &Shared, group: &BrokerGroup) {
+async fn catch_up(shared: &Shared, group: &RaftGroup) {
     let caught_up = async {
         let Some((_, last)) = shared.leader_last(group).await else { return };
         // The watch closes on shutdown.
@@ -164,7 +164,7 @@ async fn catch_up(shared: &Shared, group: &BrokerGroup) {
 
 /// A broker group whose state has been checkpointed.
 struct Checkpointed<'a> {
-    group: &'a BrokerGroup,
+    group: &'a RaftGroup,
     dir: PathBuf,
     first: LogIndex,
     /// An absent entry from here on was not deleted by retention.
@@ -175,7 +175,7 @@ struct Checkpointed<'a> {
     _copying: MutexGuard<'a, ()>,
 }
 
-fn begin_group<'a>(group: &'a Arc<BrokerGroup>, dir: &Path, with_uncommitted: bool) -> io::Result<Checkpointed<'a>> {
+fn begin_group<'a>(group: &'a Arc<RaftGroup>, dir: &Path, with_uncommitted: bool) -> io::Result<Checkpointed<'a>> {
     let dir = dir.join(group.id().to_string());
     files::create_dir_all(&dir).map_err(named(&dir))?;
     let copying = group.copying.lock();
@@ -255,7 +255,7 @@ fn write_entries(
 
 /// A placeholder for a lost entry.
 fn empty(index: LogIndex, term: Term) -> LogEntry {
-    LogEntry { index, term, kind: EntryKind::Blank.to_byte(), flush: FlushWish::Now, body: Bytes::new() }
+    LogEntry { index, term, kind: EntryKind::Blank.to_byte(), flush: FlushPolicy::Now, body: Bytes::new() }
 }
 
 /// Whether the entry is corrupt or missing. Other errors may be transient.
@@ -371,7 +371,7 @@ fn restore_group(
 fn skip_producer_ids(now: Duration, term: Term, index: LogIndex) -> LogEntry {
     let next = ProducerId(i64::try_from(now.as_millis()).unwrap_or(i64::MAX / 2));
     let body = Command::Catalog(CatalogCommand::SkipProducerIds { next }).encode();
-    LogEntry { index, term, kind: EntryKind::Command.to_byte(), flush: FlushWish::Now, body }
+    LogEntry { index, term, kind: EntryKind::Command.to_byte(), flush: FlushPolicy::Now, body }
 }
 
 /// Reads the entries into archives, one per contiguous range.

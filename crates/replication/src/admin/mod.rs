@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use duolog_state::Command;
 use duolog_state::command::CatalogCommand;
-use duolog_types::{BrokerGroupId, FlushWish, NodeId};
+use duolog_types::{BrokerGroupId, FlushPolicy, NodeId};
 use serde::{Deserialize, Serialize};
 use tonic::{Code, Request, Status};
 
@@ -21,7 +21,7 @@ use crate::cluster::leader_balancer;
 use crate::cluster::{Cluster, Shared};
 use crate::cluster::{guard_release, membership};
 use crate::model::type_config::Member;
-use crate::raft::group::{BrokerGroup, MemberView};
+use crate::raft::group::{MemberView, RaftGroup};
 use crate::raft::network;
 use crate::transport::codec::{self, proto};
 use crate::util::disk_space::DiskState;
@@ -257,7 +257,7 @@ async fn dispatch(shared: &Arc<Shared>, request: AdminRequest) -> Result<AdminRe
             let guarded = shared.guard.guarded();
             shared.guard.release_all().map_err(|error| error.to_string())?;
             for group in guarded.into_iter().filter_map(|id| shared.group(id)) {
-                guard_release::let_stand(&group, true);
+                guard_release::update_election_flag(&group, true);
             }
             Ok(AdminReply::Done { lines })
         }
@@ -287,7 +287,7 @@ async fn status(shared: &Arc<Shared>) -> StatusReply {
 }
 
 /// Queries the members of a broker group concurrently.
-pub(crate) async fn group_status(shared: &Shared, group: &BrokerGroup) -> GroupStatus {
+pub(crate) async fn group_status(shared: &Shared, group: &RaftGroup) -> GroupStatus {
     let leadership = *group.leadership().borrow();
     let members = group.members();
     let asked = members.iter().map(|view| replica_status(shared, group, view));
@@ -299,8 +299,8 @@ pub(crate) async fn group_status(shared: &Shared, group: &BrokerGroup) -> GroupS
     }
 }
 
-async fn replica_status(shared: &Shared, group: &BrokerGroup, view: &MemberView) -> ReplicaStatus {
-    let status = shared.ask_status(group.id(), view.node_id, &view.member).await;
+async fn replica_status(shared: &Shared, group: &RaftGroup, view: &MemberView) -> ReplicaStatus {
+    let status = shared.query_status(group.id(), view.node_id, &view.member).await;
     ReplicaStatus {
         node_id: view.node_id.0,
         address: view.member.to_string(),
@@ -323,7 +323,7 @@ async fn describe_loss(shared: &Arc<Shared>) -> Vec<String> {
         let mut unreachable = BTreeSet::new();
         let mut best = own;
         for view in group.members().into_iter().filter(|view| view.voter && view.node_id != shared.node_id()) {
-            match shared.ask_status(group.id(), view.node_id, &view.member).await {
+            match shared.query_status(group.id(), view.node_id, &view.member).await {
                 Some(status) => best = best.max(status.last.map_or(0, |id| id.index + 1)),
                 None => {
                     unreachable.insert(view.node_id.0);
@@ -345,7 +345,7 @@ async fn describe_loss(shared: &Arc<Shared>) -> Vec<String> {
 async fn retire(shared: &Shared, node: NodeId) -> Result<AdminReply, String> {
     let command = Command::Catalog(CatalogCommand::RetireNode { node }).encode();
     let deadline = Instant::now() + RETIRE_TIMEOUT;
-    let retired = shared.propose(BrokerGroupId::SYSTEM, command, FlushWish::Now, deadline).await;
+    let retired = shared.propose(BrokerGroupId::SYSTEM, command, FlushPolicy::Now, deadline).await;
     retired.map_err(|error| format!("failed to retire node id {node}: {error}"))?;
     Ok(AdminReply::Done { lines: vec![format!("node id {node} is retired and cannot be reused")] })
 }

@@ -19,7 +19,7 @@ use tonic::Request;
 use crate::cluster::decommission;
 use crate::cluster::{NodeAddress, Shared};
 use crate::model::type_config::Member;
-use crate::raft::group::BrokerGroup;
+use crate::raft::group::RaftGroup;
 use crate::raft::network;
 use crate::transport::codec::proto;
 use crate::util::files;
@@ -52,7 +52,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 }
 
 /// Whether the local replica is uninitialized.
-fn is_empty(group: &BrokerGroup) -> bool {
+fn is_empty(group: &RaftGroup) -> bool {
     group.log().vote().is_none() && group.log().last().is_none()
 }
 

@@ -10,7 +10,7 @@ use duolog_types::{BrokerGroupId, NodeId};
 use crate::cluster::Shared;
 use crate::model::type_config::{RaftLogId, term_of};
 use crate::model::watermarks::Mark;
-use crate::raft::group::{BrokerGroup, MemberView};
+use crate::raft::group::{MemberView, RaftGroup};
 use crate::transport::codec::proto;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -19,9 +19,9 @@ const HEARD_VALID: Duration = Duration::from_secs(2);
 
 /// The last log ids that the members reported since startup.
 #[derive(Debug, Default)]
-pub(crate) struct Heard(BTreeMap<(BrokerGroupId, NodeId), (Option<Mark>, Instant)>);
+pub(crate) struct PeerLogIds(BTreeMap<(BrokerGroupId, NodeId), (Option<Mark>, Instant)>);
 
-impl Heard {
+impl PeerLogIds {
     fn note(&mut self, group: BrokerGroupId, node: NodeId, last: Option<Mark>) {
         self.0.insert((group, node), (last, Instant::now()));
     }
@@ -54,7 +54,7 @@ struct Goal {
 /// Lets a replica stand for election if it is not guarded or has the newest log.
 ///
 /// The guard is checked again at the end, so that a concurrent release is not undone.
-pub(crate) fn let_stand(group: &BrokerGroup, has_everything: bool) {
+pub(crate) fn update_election_flag(group: &RaftGroup, has_everything: bool) {
     let is_guarded = || group.guard.is_guarded(group.id());
     let stands = has_everything || !is_guarded();
     group.raft.runtime_config().elect(stands);
@@ -85,13 +85,13 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 
 async fn step(
     shared: &Arc<Shared>,
-    group: &Arc<BrokerGroup>,
+    group: &Arc<RaftGroup>,
     goals: &mut BTreeMap<BrokerGroupId, Goal>,
 ) -> std::io::Result<()> {
     let members = group.members();
     let mut leader: Option<proto::ReplicaStatusReply> = None;
     for view in &members {
-        let Some(status) = shared.ask_status(group.id(), view.node_id, &view.member).await else { continue };
+        let Some(status) = shared.query_status(group.id(), view.node_id, &view.member).await else { continue };
         let last = status.last.map(|id| Mark { term: id.term, index: id.index });
         shared.heard().lock().note(group.id(), view.node_id, last);
         let term = |status: &proto::ReplicaStatusReply| status.vote.map_or(0, |vote| vote.term);
@@ -114,21 +114,21 @@ async fn step(
             // that it lost.
             let own = group.log().last().map(|(term, index)| crate::model::type_config::raft_log_id(term.0, index.0));
             let complete = shared.heard().lock().candidate_has_everything(group.id(), &members, own.as_ref());
-            let_stand(group, complete);
+            update_election_flag(group, complete);
             Ok(())
         }
     }
 }
 
 /// Releases the guard once the goal is flushed locally.
-fn release_when_flushed(shared: &Shared, group: &BrokerGroup, goal: Goal) -> std::io::Result<()> {
+fn release_when_flushed(shared: &Shared, group: &RaftGroup, goal: Goal) -> std::io::Result<()> {
     let follows = group.leadership().borrow().term.0 == goal.leader_term;
     let flushed = *group.progress.flushed.borrow();
     // A log that has flushed an entry of the leader's term has the leader's log up to there (log matching).
     let caught_up = flushed.is_some_and(|mark| mark.term == goal.leader_term) && flushed >= goal.last;
     if follows && caught_up {
         shared.guard.release(group.id())?;
-        let_stand(group, true);
+        update_election_flag(group, true);
         tracing::info!(broker_group = %group.id(), "power-loss guard released: caught up with the leader, voting again");
     }
     Ok(())

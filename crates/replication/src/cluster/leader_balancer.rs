@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 
 use crate::admin::{self, AdminReply, AdminRequest};
 use crate::cluster::{Cluster, Shared};
-use crate::raft::group::{BrokerGroup, MemberView};
+use crate::raft::group::{MemberView, RaftGroup};
 use crate::transport::codec::proto;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -33,7 +33,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             if *checks >= STEADY_CHECKS {
                 *checks = 0;
                 tracing::info!(broker_group = %group.id(), to = ?ready, "transferring leadership to the preferred leader");
-                group.hand_to_one_of(ready).await;
+                group.transfer_to_any(ready).await;
             }
         }
     }
@@ -90,7 +90,7 @@ impl Cluster {
 ///
 /// # Errors
 /// The reason why leadership was not transferred.
-pub(crate) async fn hand_to_preferred(shared: &Shared, group: &BrokerGroup) -> Result<(), String> {
+pub(crate) async fn hand_to_preferred(shared: &Shared, group: &RaftGroup) -> Result<(), String> {
     let members = group.members();
     let preferred = by_preference(group.id(), &members).first().copied();
     let preferred = preferred.ok_or_else(|| format!("broker group {} has no voters yet", group.id()))?;
@@ -117,12 +117,12 @@ pub(crate) async fn hand_to_preferred(shared: &Shared, group: &BrokerGroup) -> R
 
 /// Returns the preferred leader if it is ready to take over from this node. If this node is drained or its disk is
 /// stalled, returns all ready voters, best first.
-async fn transfer_targets(shared: &Shared, group: &BrokerGroup) -> Vec<NodeId> {
+async fn transfer_targets(shared: &Shared, group: &RaftGroup) -> Vec<NodeId> {
     if !group.leadership().borrow().is_self {
         return Vec::new();
     }
     let members = group.members();
-    let must_step_down = shared.drain.wants_none() || group.is_held_up().await;
+    let must_step_down = shared.drain.avoids_leadership() || group.is_disk_stalled().await;
     let (mut ready, mut low_on_space) = (Vec::new(), Vec::new());
     for voter in by_preference(group.id(), &members) {
         if voter == shared.node_id() {
@@ -173,13 +173,13 @@ async fn has_caught_up(shared: &Shared, node: NodeId) -> bool {
     true
 }
 
-async fn can_be_elected(shared: &Shared, group: &BrokerGroup, members: &[MemberView], node: NodeId) -> bool {
+async fn can_be_elected(shared: &Shared, group: &RaftGroup, members: &[MemberView], node: NodeId) -> bool {
     electable(shared, group, members).await.contains(&node)
 }
 
 /// Returns the voters that can persist a vote in time. Empty if they are not a majority, since no election could
 /// succeed.
-pub(crate) async fn electable(shared: &Shared, group: &BrokerGroup, members: &[MemberView]) -> Vec<NodeId> {
+pub(crate) async fn electable(shared: &Shared, group: &RaftGroup, members: &[MemberView]) -> Vec<NodeId> {
     let voters: Vec<&MemberView> = members.iter().filter(|view| view.voter).collect();
     let asked = voters.iter().map(|view| shared.flushes_in_time(group, view.node_id, &view.member));
     let answers = join_all(asked).await;
@@ -189,7 +189,7 @@ pub(crate) async fn electable(shared: &Shared, group: &BrokerGroup, members: &[M
 }
 
 /// Like [`electable`], but retries in case the disks are briefly busy.
-async fn soon_electable(shared: &Shared, group: &BrokerGroup, members: &[MemberView]) -> Vec<NodeId> {
+async fn soon_electable(shared: &Shared, group: &RaftGroup, members: &[MemberView]) -> Vec<NodeId> {
     for _ in 1..ELECTABLE_CHECKS {
         let electable = electable(shared, group, members).await;
         if !electable.is_empty() {
@@ -200,7 +200,7 @@ async fn soon_electable(shared: &Shared, group: &BrokerGroup, members: &[MemberV
 }
 
 /// Whether a voter has caught up, is not drained and has free disk space.
-async fn is_ready(shared: &Shared, group: &BrokerGroup, members: &[MemberView], node: NodeId) -> bool {
+async fn is_ready(shared: &Shared, group: &RaftGroup, members: &[MemberView], node: NodeId) -> bool {
     let status = status_if_ready(shared, group, members, node).await;
     status.is_some_and(|status| !status.drained && status.disk() == proto::DiskState::Writable)
         && has_caught_up(shared, node).await
@@ -209,12 +209,12 @@ async fn is_ready(shared: &Shared, group: &BrokerGroup, members: &[MemberView], 
 /// Returns a member's status if it is reachable, has caught up and may vote.
 pub(crate) async fn status_if_ready(
     shared: &Shared,
-    group: &BrokerGroup,
+    group: &RaftGroup,
     members: &[MemberView],
     node: NodeId,
 ) -> Option<proto::ReplicaStatusReply> {
     let view = members.iter().find(|view| view.node_id == node)?;
-    let status = shared.ask_status(group.id(), node, &view.member).await?;
+    let status = shared.query_status(group.id(), node, &view.member).await?;
     let own_last = group.log().last().map_or(0, |(_, index)| index.0);
     let its_last = status.flushed.map_or(0, |id| id.index);
     // A leader appends to its own log regardless of its disk state.
@@ -246,6 +246,6 @@ pub(crate) async fn hand_over_everything(shared: &Arc<Shared>) {
         // Prefer nodes with free disk space, then nodes that have caught up in all groups.
         ready.sort_unstable();
         // If the transfer fails, the other nodes elect a leader after the lease expires.
-        group.hand_to_one_of(ready.into_iter().map(|(.., to)| to)).await;
+        group.transfer_to_any(ready.into_iter().map(|(.., to)| to)).await;
     }
 }

@@ -22,14 +22,14 @@ use crate::cluster::Shared;
 use crate::cluster::leader_balancer;
 use crate::cluster::peer_client;
 use crate::model::type_config::{Member, RaftLogId};
-use crate::raft::group::{BrokerGroup, MemberView, ProposeError, raft_error};
+use crate::raft::group::{MemberView, ProposeError, RaftGroup, raft_error};
 
 fn done(line: String) -> AdminReply {
     AdminReply::Done { lines: vec![line] }
 }
 
 /// Returns the group if this node leads it, or else a redirect to the leader.
-fn led(shared: &Shared, id: BrokerGroupId) -> Result<Arc<BrokerGroup>, AdminReply> {
+fn led(shared: &Shared, id: BrokerGroupId) -> Result<Arc<RaftGroup>, AdminReply> {
     let failed = |reason| AdminReply::Failed { reason };
     let group = shared.group(id).ok_or_else(|| failed(format!("there is no broker group {id}")))?;
     let leadership = *group.leadership().borrow();
@@ -49,12 +49,12 @@ struct Effective(Option<RaftLogId>);
 
 impl Effective {
     /// Must be called before the members are read.
-    fn of(group: &BrokerGroup) -> Self {
+    fn of(group: &RaftGroup) -> Self {
         Self(*group.raft.server_metrics().borrow_watched().membership_config.log_id())
     }
 
     /// Replies with `line` once the membership is committed.
-    async fn confirm(self, group: &BrokerGroup, line: String) -> AdminReply {
+    async fn confirm(self, group: &RaftGroup, line: String) -> AdminReply {
         let wait = group.raft.wait(Some(COMMIT_TIMEOUT));
         let committed = wait.committed_index_at_least(self.0.map(|id| id.index), "the membership is committed").await;
         match committed {
@@ -206,7 +206,7 @@ async fn try_change(
 /// Returns the nodes that are reachable, have caught up and may vote.
 async fn ready(
     shared: &Shared,
-    group: &BrokerGroup,
+    group: &RaftGroup,
     members: &[MemberView],
     wanted: &BTreeSet<NodeId>,
 ) -> BTreeSet<NodeId> {
@@ -220,7 +220,7 @@ async fn ready(
 /// Transfers leadership and redirects the request, because a leader does not remove itself.
 async fn hand_over(
     shared: &Shared,
-    group: &BrokerGroup,
+    group: &RaftGroup,
     members: &[MemberView],
     ready: impl Iterator<Item = NodeId>,
 ) -> AdminReply {
@@ -233,7 +233,7 @@ async fn hand_over(
     let electable = leader_balancer::electable(shared, group, members).await;
     others.retain(|node| electable.contains(node));
     // If no other voter has caught up or is electable, this node stays the leader and the caller retries.
-    let leader = group.hand_to_one_of(others).await.unwrap_or(own);
+    let leader = group.transfer_to_any(others).await.unwrap_or(own);
     AdminReply::NotLeader { leader: Some(leader.0) }
 }
 

@@ -20,21 +20,21 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use duolog_commit_log::{Disk, LogOptions};
-use duolog_types::{BrokerGroupId, FlushWish, LogIndex, NodeId, Term};
+use duolog_types::{BrokerGroupId, FlushPolicy, LogIndex, NodeId, Term};
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
-use crate::cluster::guard_release::Heard;
-use crate::cluster::relay::Questions;
+use crate::cluster::guard_release::PeerLogIds;
+use crate::cluster::relay::RelayRequests;
 use crate::model::drain::Drain;
 use crate::model::identity::{Identity, IdentityError};
-use crate::model::power_loss_guard::Guard;
+use crate::model::power_loss_guard::PowerLossGuard;
 use crate::model::type_config::{CommandResponse, Member, RaftLogId};
 use crate::node::service;
-use crate::raft::group::{BrokerGroup, GroupOptions, ProposeError};
+use crate::raft::group::{GroupOptions, ProposeError, RaftGroup};
 use crate::raft::scrubber::ScrubOptions;
-use crate::storage::log_store::EntryTap;
+use crate::storage::log_store::AppendListener;
 use crate::storage::state_dir::StateFactory;
 use crate::testing::Hooks;
 use crate::transport::codec::{self, proto};
@@ -158,16 +158,16 @@ pub enum StartError {
 /// State shared by the node's background tasks and its gRPC service.
 pub(crate) struct Shared {
     pub(crate) identity: Arc<Identity>,
-    pub(crate) guard: Arc<Guard>,
+    pub(crate) guard: Arc<PowerLossGuard>,
     pub(crate) options: ClusterOptions,
     pub(crate) drop_received_marks: bool,
     pub(crate) hooks: Hooks,
-    pub(crate) questions: Questions,
+    pub(crate) questions: RelayRequests,
     pub(crate) drain: Drain,
-    groups: BTreeMap<BrokerGroupId, Arc<BrokerGroup>>,
+    groups: BTreeMap<BrokerGroupId, Arc<RaftGroup>>,
     started: Instant,
     had_data: bool,
-    heard: Mutex<Heard>,
+    heard: Mutex<PeerLogIds>,
     pub(crate) announced: Mutex<BTreeMap<u64, proto::Member>>,
     disk_space: watch::Receiver<DiskSpace>,
     fatal: watch::Sender<Option<String>>,
@@ -213,7 +213,7 @@ impl Cluster {
     pub fn start(
         options: ClusterOptions,
         factory: Arc<dyn StateFactory>,
-        tap: impl Fn(BrokerGroupId) -> Arc<dyn EntryTap>,
+        tap: impl Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
     ) -> Result<Self, StartError> {
         Self::start_with(options, factory, tap, Hooks::default())
     }
@@ -226,7 +226,7 @@ impl Cluster {
     pub fn start_with(
         options: ClusterOptions,
         factory: Arc<dyn StateFactory>,
-        tap: impl Fn(BrokerGroupId) -> Arc<dyn EntryTap>,
+        tap: impl Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
         hooks: Hooks,
     ) -> Result<Self, StartError> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -248,7 +248,7 @@ impl Cluster {
     pub async fn join_here(
         options: ClusterOptions,
         factory: Arc<dyn StateFactory>,
-        tap: impl Fn(BrokerGroupId) -> Arc<dyn EntryTap>,
+        tap: impl Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
         hooks: Hooks,
     ) -> Result<Self, StartError> {
         if !options.nodes.iter().any(|node| node.id == options.node_id) {
@@ -258,7 +258,7 @@ impl Cluster {
         group_count::check(&options)?;
         let identity = Arc::new(Identity::open(&options.data_dir, &options.cluster_name, options.node_id)?);
         let ids: Vec<BrokerGroupId> = (0..options.broker_groups).map(BrokerGroupId).collect();
-        let guard = Guard::open(&options.data_dir, &options.boot_id_path, &ids)
+        let guard = PowerLossGuard::open(&options.data_dir, &options.boot_id_path, &ids)
             .map_err(context("failed to open the power-loss guard"))?;
         let guard = Arc::new(guard);
         let drain = Drain::open(&options.data_dir).map_err(context("failed to read the drain marker"))?;
@@ -277,12 +277,12 @@ impl Cluster {
             guard,
             drop_received_marks: options.drop_received_marks,
             hooks,
-            questions: Questions::default(),
+            questions: RelayRequests::default(),
             drain,
             groups,
             started: Instant::now(),
             had_data,
-            heard: Mutex::new(Heard::default()),
+            heard: Mutex::new(PeerLogIds::default()),
             announced: Mutex::new(BTreeMap::new()),
             disk_space,
             fatal: watch::channel(None).0,
@@ -325,7 +325,7 @@ impl Cluster {
 
     /// The power-loss guard.
     #[must_use]
-    pub fn guard(&self) -> &Guard {
+    pub fn guard(&self) -> &PowerLossGuard {
         &self.shared.guard
     }
 
@@ -336,13 +336,13 @@ impl Cluster {
     }
 
     /// Every broker group of this node, by id.
-    pub fn groups(&self) -> impl Iterator<Item = &Arc<BrokerGroup>> {
+    pub fn groups(&self) -> impl Iterator<Item = &Arc<RaftGroup>> {
         self.shared.groups.values()
     }
 
     /// A broker group.
     #[must_use]
-    pub fn group(&self, id: BrokerGroupId) -> Option<&Arc<BrokerGroup>> {
+    pub fn group(&self, id: BrokerGroupId) -> Option<&Arc<RaftGroup>> {
         self.shared.groups.get(&id)
     }
 
@@ -366,7 +366,7 @@ impl Cluster {
         &self,
         group: BrokerGroupId,
         command: Bytes,
-        flush: FlushWish,
+        flush: FlushPolicy,
         deadline: Instant,
     ) -> Result<(LogIndex, CommandResponse), ProposeError> {
         self.shared.propose(group, command, flush, deadline).await
@@ -383,7 +383,7 @@ impl Cluster {
         let Some(group) = self.shared.group(BrokerGroupId::SYSTEM) else { return BTreeMap::new() };
         let shared = &self.shared;
         let asked = group.members().into_iter().map(|view| async move {
-            let answer = shared.ask_status(BrokerGroupId::SYSTEM, view.node_id, &view.member).await;
+            let answer = shared.query_status(BrokerGroupId::SYSTEM, view.node_id, &view.member).await;
             answer.map(|status| (view.node_id, codec::disk_from_wire(status.disk())))
         });
         futures_util::future::join_all(asked).await.into_iter().flatten().collect()
@@ -427,11 +427,11 @@ impl Drop for Cluster {
 async fn recover(
     options: &ClusterOptions,
     ids: &[BrokerGroupId],
-    (identity, guard): (Arc<Identity>, Arc<Guard>),
+    (identity, guard): (Arc<Identity>, Arc<PowerLossGuard>),
     factory: Arc<dyn StateFactory>,
-    tap: impl Fn(BrokerGroupId) -> Arc<dyn EntryTap>,
+    tap: impl Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
     hooks: &Hooks,
-) -> Result<BTreeMap<BrokerGroupId, Arc<BrokerGroup>>, StartError> {
+) -> Result<BTreeMap<BrokerGroupId, Arc<RaftGroup>>, StartError> {
     let nodes = member_cache::to_ask(options);
     let mut opening = Vec::new();
     for id in ids.iter().copied() {
@@ -456,7 +456,7 @@ async fn recover(
             },
         };
         let opened = tokio::spawn(async move {
-            let group = BrokerGroup::open(&dir, group_options).await;
+            let group = RaftGroup::open(&dir, group_options).await;
             group.map_err(context(format!("failed to open broker group {id} in {}", dir.display())))
         });
         opening.push((id, opened));
@@ -464,14 +464,14 @@ async fn recover(
     let mut groups = BTreeMap::new();
     for (id, opened) in opening {
         let group = opened.await.map_err(|panic| context("log recovery failed")(io::Error::other(panic)))??;
-        guard_release::let_stand(&group, false);
+        guard_release::update_election_flag(&group, false);
         groups.insert(id, group);
     }
     Ok(groups)
 }
 
 /// Stops the node on the first failed write or flush, which is treated as a power loss.
-async fn watch_failure(shared: Arc<Shared>, group: Arc<BrokerGroup>) {
+async fn watch_failure(shared: Arc<Shared>, group: Arc<RaftGroup>) {
     let mut failed = group.progress.failed.clone();
     if let Ok(reason) = failed.wait_for(Option::is_some).await {
         let reason = reason.clone().unwrap_or_default();
@@ -481,7 +481,7 @@ async fn watch_failure(shared: Arc<Shared>, group: Arc<BrokerGroup>) {
 }
 
 /// Stops the node if a Raft core fails, for example on a full disk or a corrupt state.
-async fn watch_core(shared: Arc<Shared>, group: Arc<BrokerGroup>) {
+async fn watch_core(shared: Arc<Shared>, group: Arc<RaftGroup>) {
     if let Some(reason) = group.core_failure().await {
         // This task may see an I/O error before `watch_failure`, and the process exits on the first reason.
         if group.log().failure().is_some() {
@@ -492,11 +492,11 @@ async fn watch_core(shared: Arc<Shared>, group: Arc<BrokerGroup>) {
 }
 
 impl Shared {
-    pub(crate) fn group(&self, id: BrokerGroupId) -> Option<Arc<BrokerGroup>> {
+    pub(crate) fn group(&self, id: BrokerGroupId) -> Option<Arc<RaftGroup>> {
         self.groups.get(&id).cloned()
     }
 
-    pub(crate) fn groups(&self) -> impl Iterator<Item = &Arc<BrokerGroup>> {
+    pub(crate) fn groups(&self) -> impl Iterator<Item = &Arc<RaftGroup>> {
         self.groups.values()
     }
 
@@ -520,7 +520,7 @@ impl Shared {
     }
 
     /// Whether a lease that this node granted before its restart may still be valid.
-    pub(crate) fn lease_of_earlier_life_may_hold(&self) -> bool {
+    pub(crate) fn pre_restart_lease_may_be_valid(&self) -> bool {
         self.had_data && self.started.elapsed() < Duration::from_millis(self.options.times.election_timeout_max_ms)
     }
 
@@ -561,7 +561,7 @@ impl Shared {
         }
     }
 
-    pub(crate) fn replica_status(&self, group: &BrokerGroup) -> proto::ReplicaStatusReply {
+    pub(crate) fn replica_status(&self, group: &RaftGroup) -> proto::ReplicaStatusReply {
         let leadership = *group.leadership().borrow();
         let applied = *group.applied().borrow();
         let wire = |mark: crate::Mark| proto::LogId { term: mark.term, index: mark.index };
@@ -575,7 +575,7 @@ impl Shared {
             guarded: self.guard.is_guarded(group.id()),
             applied: applied.map(wire),
             boot: self.guard.boot(),
-            drained: self.drain.wants_none(),
+            drained: self.drain.avoids_leadership(),
             disk: codec::disk_to_wire(self.disk_space().state).into(),
             flushes_slowly: false,
             recovering: !group.has_caught_up(),
@@ -583,10 +583,10 @@ impl Shared {
     }
 
     /// See [`Cluster::leader_last`].
-    pub(crate) async fn leader_last(&self, group: &BrokerGroup) -> Option<(Term, LogIndex)> {
+    pub(crate) async fn leader_last(&self, group: &RaftGroup) -> Option<(Term, LogIndex)> {
         let leader = group.leadership().borrow().leader?;
         let member = group.members().into_iter().find(|view| view.node_id == leader)?.member;
-        let status = self.ask_status(group.id(), leader, &member).await.filter(|status| status.is_leader)?;
+        let status = self.query_status(group.id(), leader, &member).await.filter(|status| status.is_leader)?;
         Some((Term(status.vote?.term), LogIndex(status.last?.index)))
     }
 
@@ -594,7 +594,7 @@ impl Shared {
         *self.disk_space.borrow()
     }
 
-    pub(crate) fn heard(&self) -> &Mutex<Heard> {
+    pub(crate) fn heard(&self) -> &Mutex<PeerLogIds> {
         &self.heard
     }
 

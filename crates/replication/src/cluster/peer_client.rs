@@ -3,12 +3,12 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use duolog_types::{BrokerGroupId, FlushWish, LogIndex, NodeId};
+use duolog_types::{BrokerGroupId, FlushPolicy, LogIndex, NodeId};
 use tonic::{Request, Status};
 
 use crate::cluster::Shared;
 use crate::model::type_config::{CommandResponse, Member};
-use crate::raft::group::{BrokerGroup, ProposeError};
+use crate::raft::group::{ProposeError, RaftGroup};
 use crate::raft::network::{self, Client};
 use crate::transport::codec::{self, proto};
 
@@ -29,7 +29,7 @@ pub(crate) async fn probe(mut client: Client, announced: Option<proto::Member>) 
 
 impl Shared {
     /// Queries a member's replica status.
-    pub(crate) async fn ask_status(
+    pub(crate) async fn query_status(
         &self,
         group: BrokerGroupId,
         node: NodeId,
@@ -43,7 +43,7 @@ impl Shared {
     }
 
     /// Whether a member may vote and can persist its vote in time.
-    pub(crate) async fn flushes_in_time(&self, group: &BrokerGroup, node: NodeId, member: &Member) -> bool {
+    pub(crate) async fn flushes_in_time(&self, group: &RaftGroup, node: NodeId, member: &Member) -> bool {
         if node == self.node_id() {
             return !group.guard.is_guarded(group.id()) && group.flushes_in_time().await;
         }
@@ -82,7 +82,7 @@ impl Shared {
         &self,
         group_id: BrokerGroupId,
         command: Bytes,
-        flush: FlushWish,
+        flush: FlushPolicy,
         deadline: Instant,
     ) -> Result<(LogIndex, CommandResponse), ProposeError> {
         let group = self.group(group_id).ok_or_else(|| ProposeError::Unknown(format!("no broker group {group_id}")))?;
@@ -120,10 +120,10 @@ impl Shared {
 
     async fn propose_at(
         &self,
-        group: &BrokerGroup,
+        group: &RaftGroup,
         leader: NodeId,
         command: Bytes,
-        flush: FlushWish,
+        flush: FlushPolicy,
     ) -> Result<(LogIndex, CommandResponse), ProposeError> {
         let not_leader = || ProposeError::NotLeader { leader: None };
         let member = group.members().into_iter().find(|view| view.node_id == leader).ok_or_else(not_leader)?.member;

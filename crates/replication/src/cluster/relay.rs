@@ -24,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A request relayed by another node.
 #[derive(Debug)]
-pub struct Question {
+pub struct RelayRequest {
     /// The request goes to one producer of this topic.
     pub topic: String,
     /// Payload, defined by the front end. If empty, the request only checks whether such a producer is connected.
@@ -35,10 +35,10 @@ pub struct Question {
 
 /// The queue of relayed requests.
 #[derive(Default)]
-pub(crate) struct Questions(Mutex<Option<mpsc::Sender<Question>>>);
+pub(crate) struct RelayRequests(Mutex<Option<mpsc::Sender<RelayRequest>>>);
 
-impl Questions {
-    fn subscribe(&self) -> mpsc::Receiver<Question> {
+impl RelayRequests {
+    fn subscribe(&self) -> mpsc::Receiver<RelayRequest> {
         let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
         *self.0.lock() = Some(sender);
         receiver
@@ -48,7 +48,7 @@ impl Questions {
     pub(crate) async fn pass(&self, request: proto::AskRequest) -> bool {
         let Some(sender) = self.0.lock().clone() else { return false };
         let (asked, answer) = oneshot::channel();
-        let question = Question { topic: request.topic, question: request.question, asked };
+        let question = RelayRequest { topic: request.topic, question: request.question, asked };
         sender.try_send(question).is_ok() && answer.await.unwrap_or(false)
     }
 }
@@ -56,7 +56,7 @@ impl Questions {
 impl Cluster {
     /// Subscribes to relayed requests, replacing any earlier subscriber.
     #[must_use]
-    pub fn questions(&self) -> mpsc::Receiver<Question> {
+    pub fn questions(&self) -> mpsc::Receiver<RelayRequest> {
         self.shared().questions.subscribe()
     }
 

@@ -37,7 +37,7 @@ impl Drain {
     }
 
     /// Whether this node should avoid leadership.
-    pub(crate) fn wants_none(&self) -> bool {
+    pub(crate) fn avoids_leadership(&self) -> bool {
         self.is_on() || self.is_stopping()
     }
 
@@ -75,7 +75,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let first = Drain::open(dir.path()).unwrap();
         first.stop();
-        assert!(first.wants_none() && !first.is_on());
-        assert!(!Drain::open(dir.path()).unwrap().wants_none());
+        assert!(first.avoids_leadership() && !first.is_on());
+        assert!(!Drain::open(dir.path()).unwrap().avoids_leadership());
     }
 }

@@ -17,18 +17,18 @@ const SAMPLE_EVERY: Duration = Duration::from_secs(60);
 
 /// Samples of the leader's last index. The first is at least an hour old, once such a sample exists.
 #[derive(Debug)]
-pub(crate) struct Laggards {
+pub(crate) struct LaggingReplicas {
     behind_bytes_max: u64,
     samples: VecDeque<(Instant, u64)>,
 }
 
-impl Default for Laggards {
+impl Default for LaggingReplicas {
     fn default() -> Self {
         Self::new(BEHIND_BYTES_MAX)
     }
 }
 
-impl Laggards {
+impl LaggingReplicas {
     pub(crate) fn new(behind_bytes_max: u64) -> Self {
         Self { behind_bytes_max, samples: VecDeque::new() }
     }
@@ -67,33 +67,33 @@ mod tests {
 
     #[test]
     fn a_voter_is_waited_for_until_it_is_an_hour_behind() {
-        let mut laggards = Laggards::default();
+        let mut lagging_replicas = LaggingReplicas::default();
         let start = Instant::now();
         // The leader appends 100 entries a minute; one voter stays at 150, another follows.
         for minute in 0..200_u32 {
             let last = u64::from(minute) * 100;
-            let slowest = laggards.slowest([150, last, last], last, start + MINUTE * minute, |_| 0);
+            let slowest = lagging_replicas.slowest([150, last, last], last, start + MINUTE * minute, |_| 0);
             // In minute 62 the leader's log of an hour ago ended with 200.
             let expected = if minute < 62 { last.min(150) } else { last };
             assert_eq!(slowest, Some(expected), "minute {minute}");
         }
-        assert!(laggards.samples.len() <= 62, "{} samples are kept", laggards.samples.len());
+        assert!(lagging_replicas.samples.len() <= 62, "{} samples are kept", lagging_replicas.samples.len());
     }
 
     #[test]
     fn an_idle_leader_waits_for_everybody() {
-        let mut laggards = Laggards::default();
+        let mut lagging_replicas = LaggingReplicas::default();
         let start = Instant::now();
         for minute in 0..200 {
-            assert_eq!(laggards.slowest([7, 7], 7, start + MINUTE * minute, |_| 0), Some(7));
+            assert_eq!(lagging_replicas.slowest([7, 7], 7, start + MINUTE * minute, |_| 0), Some(7));
         }
     }
 
     #[test]
     fn a_voter_is_waited_for_until_it_is_too_many_bytes_behind() {
-        let mut laggards = Laggards::default();
+        let mut lagging_replicas = LaggingReplicas::default();
         let behind_bytes = |index: u64| if index < 10 { BEHIND_BYTES_MAX } else { BEHIND_BYTES_MAX - 1 };
-        assert_eq!(laggards.slowest([9, 10, 11], 20, Instant::now(), behind_bytes), Some(10));
-        assert_eq!(laggards.slowest([9], 20, Instant::now(), behind_bytes), None);
+        assert_eq!(lagging_replicas.slowest([9, 10, 11], 20, Instant::now(), behind_bytes), Some(10));
+        assert_eq!(lagging_replicas.slowest([9], 20, Instant::now(), behind_bytes), None);
     }
 }

@@ -56,7 +56,7 @@ struct Responses {
 #[derive(Debug, Default)]
 struct Inner {
     term: u64,
-    handing_over: bool,
+    transferring_leadership: bool,
     configurations: Vec<BTreeSet<u64>>,
     following: Responses,
     taking_entries: Responses,
@@ -99,7 +99,7 @@ impl Lease {
     pub(crate) fn hand_over(&self, term: u64) {
         let mut inner = self.inner.lock();
         if inner.enter(term) {
-            inner.handing_over = true;
+            inner.transferring_leadership = true;
         }
     }
 
@@ -111,7 +111,7 @@ impl Lease {
             Support::TakesEntries => &inner.taking_entries,
         };
         inner.term == term
-            && !inner.handing_over
+            && !inner.transferring_leadership
             && match responses.quorum {
                 Confirmed::Never => false,
                 Confirmed::At(at) => now.saturating_duration_since(at) < length,

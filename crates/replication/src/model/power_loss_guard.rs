@@ -40,13 +40,13 @@ struct GuardFile {
 }
 
 /// The guard of a node. Every change is on disk before the call returns.
-pub struct Guard {
+pub struct PowerLossGuard {
     path: PathBuf,
     boot_id: Option<String>,
     file: Mutex<GuardFile>,
 }
 
-impl Guard {
+impl PowerLossGuard {
     /// Loads the state, determines the guarded groups and clears the clean marker. Must run before Raft starts.
     ///
     /// # Errors
@@ -201,10 +201,10 @@ mod tests {
             Self { dir: tempfile::tempdir().unwrap() }
         }
 
-        fn start(&self, boot: &str) -> Guard {
+        fn start(&self, boot: &str) -> PowerLossGuard {
             let boot_path = self.dir.path().join("boot_id");
             std::fs::write(&boot_path, boot).unwrap();
-            Guard::open(self.dir.path(), &boot_path, &GROUPS).unwrap()
+            PowerLossGuard::open(self.dir.path(), &boot_path, &GROUPS).unwrap()
         }
     }
 

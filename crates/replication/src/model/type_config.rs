@@ -4,7 +4,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use duolog_state::{EntryKind, Response};
-use duolog_types::FlushWish;
+use duolog_types::FlushPolicy;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 openraft::declare_raft_types!(
@@ -57,7 +57,7 @@ pub struct Proposal {
     /// The kind of the body.
     pub kind: EntryKind,
     /// The entry's flush policy.
-    pub flush: FlushWish,
+    pub flush: FlushPolicy,
     /// The entry's body.
     pub body: Bytes,
 }

@@ -19,7 +19,7 @@ use crate::cluster::{Shared, StartError};
 use crate::model::identity::{Caller, verify_member};
 use crate::model::type_config::{RaftVote, TypeConfig};
 use crate::model::watermarks::Mark;
-use crate::raft::group::{BrokerGroup, ProposeError};
+use crate::raft::group::{ProposeError, RaftGroup};
 use crate::storage::snapshot::{self, Scratch, SnapshotHandle};
 use crate::transport::codec::{self, proto};
 use crate::transport::connector;
@@ -40,7 +40,7 @@ pub(crate) struct ClusterService(pub(crate) Arc<Shared>);
 type Answer = Result<(AppendEntriesResponse<TypeConfig>, usize), Status>;
 
 impl ClusterService {
-    fn group(&self, id: u32) -> Result<Arc<BrokerGroup>, Status> {
+    fn group(&self, id: u32) -> Result<Arc<RaftGroup>, Status> {
         self.0.group(BrokerGroupId(id)).ok_or_else(|| {
             Status::not_found(format!("this node has no broker group {id}; check broker_groups in node.toml"))
         })
@@ -60,8 +60,8 @@ impl ClusterService {
 
     /// Rejects votes while the node may have lost acknowledged entries, or a lease from before its restart may be
     /// valid.
-    fn may_vote(&self, group: &BrokerGroup, request: &VoteRequest<TypeConfig>) -> Result<(), Status> {
-        if self.0.lease_of_earlier_life_may_hold() {
+    fn may_vote(&self, group: &RaftGroup, request: &VoteRequest<TypeConfig>) -> Result<(), Status> {
+        if self.0.pre_restart_lease_may_be_valid() {
             return Err(Status::unavailable(
                 "this node has just started: a lease from before the restart may still be valid",
             ));
@@ -110,7 +110,7 @@ pub(crate) async fn listen(shared: Arc<Shared>) -> Result<(), StartError> {
 /// Handles the requests of one append stream in order, and sends *received* marks as the log is written.
 async fn follow(
     shared: Arc<Shared>,
-    group: Arc<BrokerGroup>,
+    group: Arc<RaftGroup>,
     mut first: Option<proto::AppendRequest>,
     mut inbound: Streaming<proto::AppendRequest>,
     replies: mpsc::Sender<Result<proto::AppendReply, Status>>,
@@ -200,7 +200,7 @@ fn check_space_for(shared: &Shared, request: &proto::AppendRequest) -> Result<()
 
 /// Submits a request to Raft immediately, to preserve the order. The response follows the flush.
 fn accept(
-    group: &Arc<BrokerGroup>,
+    group: &Arc<RaftGroup>,
     request: proto::AppendRequest,
     bytes: usize,
 ) -> Result<Pin<Box<dyn Future<Output = Answer> + Send>>, Status> {
@@ -220,7 +220,7 @@ fn accept(
 }
 
 /// Waits until the Raft core has processed all earlier messages. Returns whether it follows the leader of `vote`.
-async fn processed_under(group: &BrokerGroup, vote: RaftVote) -> bool {
+async fn processed_under(group: &RaftGroup, vote: RaftVote) -> bool {
     let (sender, receiver) = oneshot::channel();
     // The core flushes a vote before it handles the next message.
     let look = move |state: &openraft::RaftState<TypeConfig>| {
@@ -439,11 +439,11 @@ impl proto::cluster_server::Cluster for ClusterService {
     }
 }
 
-fn applied_next(group: &BrokerGroup) -> u64 {
+fn applied_next(group: &RaftGroup) -> u64 {
     group.applied().borrow().map_or(0, |mark| mark.index + 1)
 }
 
 /// The replica's current vote.
-pub(crate) fn current_vote(group: &BrokerGroup) -> RaftVote {
+pub(crate) fn current_vote(group: &RaftGroup) -> RaftVote {
     group.raft.server_metrics().borrow_watched().vote
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use duolog_commit_log::{CommitLog, Disk, LogOptions, Recovered};
 use duolog_state::EntryKind;
-use duolog_types::{BrokerGroupId, FlushWish, LogIndex, NodeId, Term};
+use duolog_types::{BrokerGroupId, FlushPolicy, LogIndex, NodeId, Term};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
 use openraft::impls::ProgressResponder;
@@ -20,22 +20,22 @@ use tokio::sync::{oneshot, watch};
 
 use crate::RaftTimes;
 use crate::model::identity::Identity;
-use crate::model::lagging_replicas::Laggards;
+use crate::model::lagging_replicas::LaggingReplicas;
 use crate::model::lease::{Lease, Support};
-use crate::model::power_loss_guard::Guard;
+use crate::model::power_loss_guard::PowerLossGuard;
 use crate::model::received_marks::ReceivedMarks;
 use crate::model::type_config::{CommandResponse, CommittedLeaderId, Member, Proposal, TypeConfig};
 use crate::model::watermarks::{Mark, Watermarks};
 use crate::raft::network::{GroupNetwork, PeerFactory};
-use crate::raft::progress::Follow;
+use crate::raft::progress::ProgressTracker;
 use crate::raft::scrubber::{Peers, Scrub, ScrubCounts, ScrubOptions, Scrubber};
 use crate::raft::{heartbeat, log_recovery, state_recovery};
 use crate::storage::entries::Entries;
-use crate::storage::log_store::{EntryTap, LogProgress, LogStore, ProgressObserver};
+use crate::storage::log_store::{AppendListener, LogProgress, LogStore, ProgressObserver};
 use crate::storage::snapshot;
-use crate::storage::state_dir::{StateCell, StateFactory};
+use crate::storage::state_dir::{StateDir, StateFactory};
 use crate::storage::state_machine::StateMachine;
-use crate::testing::{Early, Hooks};
+use crate::testing::{Hooks, InjectedBugs};
 use crate::util::blocking::blocking;
 
 pub(crate) type GroupRaft = Raft<TypeConfig, StateMachine>;
@@ -84,10 +84,10 @@ pub(crate) struct GroupOptions {
     pub(crate) log: LogOptions,
     pub(crate) times: RaftTimes,
     pub(crate) cluster_name: String,
-    pub(crate) tap: Arc<dyn EntryTap>,
+    pub(crate) tap: Arc<dyn AppendListener>,
     pub(crate) factory: Arc<dyn StateFactory>,
     pub(crate) identity: Arc<Identity>,
-    pub(crate) guard: Arc<Guard>,
+    pub(crate) guard: Arc<PowerLossGuard>,
     pub(crate) hooks: Hooks,
     /// Nodes that the scrubber queries until the membership is known.
     pub(crate) nodes: Vec<(NodeId, Member)>,
@@ -95,14 +95,14 @@ pub(crate) struct GroupOptions {
 }
 
 /// A replica of a broker group on this node.
-pub struct BrokerGroup {
+pub struct RaftGroup {
     id: BrokerGroupId,
     node_id: NodeId,
     pub(crate) raft: GroupRaft,
     log: CommitLog,
     pub(crate) progress: LogProgress,
-    pub(crate) cell: Arc<StateCell>,
-    pub(crate) guard: Arc<Guard>,
+    pub(crate) cell: Arc<StateDir>,
+    pub(crate) guard: Arc<PowerLossGuard>,
     pub(crate) lease: Arc<Lease>,
     pub(crate) lease_length: Duration,
     pub(crate) watermarks: watch::Receiver<Watermarks>,
@@ -110,16 +110,16 @@ pub struct BrokerGroup {
     pub(crate) leadership: watch::Receiver<Leadership>,
     recovered: Recovered,
     caught_up: watch::Receiver<bool>,
-    laggards: Mutex<Laggards>,
+    lagging_replicas: Mutex<LaggingReplicas>,
     /// See [`GroupNetwork::purging`].
     purging: watch::Sender<u64>,
     /// Blocks segment deletion while the log is copied from its start.
     pub(crate) copying: Arc<Mutex<()>>,
     pub(crate) scrub: Arc<Scrub>,
-    pub(crate) handing_over: watch::Sender<bool>,
+    pub(crate) transferring_leadership: watch::Sender<bool>,
     /// Serializes leadership transfers.
     pub(crate) transfer: tokio::sync::Mutex<()>,
-    early: Early,
+    early: InjectedBugs,
 }
 
 /// Builds the openraft configuration. `docs/adr/0002-openraft.md` explains the settings.
@@ -127,7 +127,7 @@ pub(crate) fn raft_config(cluster_name: &str, times: RaftTimes, hooks: &Hooks) -
     let mut config = Config {
         cluster_name: cluster_name.to_owned(),
         // See `heartbeat`.
-        heartbeat_interval: heartbeat::patience_ms(times),
+        heartbeat_interval: heartbeat::timeout_ms(times),
         enable_heartbeat: false,
         election_timeout_min: times.election_timeout_min_ms,
         election_timeout_max: times.election_timeout_max_ms,
@@ -174,7 +174,7 @@ pub(crate) fn check_raft_config(config: &Config) -> Result<(), String> {
     Ok(())
 }
 
-impl BrokerGroup {
+impl RaftGroup {
     /// Recovers the log and the state, and builds the Raft core without running it.
     pub(crate) async fn open(dir: &Path, options: GroupOptions) -> io::Result<Arc<Self>> {
         let scratch = dir.join("snapshot");
@@ -225,7 +225,7 @@ impl BrokerGroup {
         let _ = peers.raft.set(raft.clone());
         let (watermarks_tx, watermarks) = watch::channel(Watermarks::default());
         let (leadership_tx, leadership) = watch::channel(Leadership::default());
-        let follow = Follow {
+        let follow = ProgressTracker {
             node_id: options.node_id,
             raft: raft.clone(),
             progress: progress.clone(),
@@ -255,11 +255,13 @@ impl BrokerGroup {
             leadership,
             recovered,
             caught_up,
-            laggards: Mutex::new(options.hooks.behind_bytes_max.map_or_else(Laggards::default, Laggards::new)),
+            lagging_replicas: Mutex::new(
+                options.hooks.behind_bytes_max.map_or_else(LaggingReplicas::default, LaggingReplicas::new),
+            ),
             purging,
             copying: Arc::default(),
             scrub,
-            handing_over: watch::channel(false).0,
+            transferring_leadership: watch::channel(false).0,
             transfer: tokio::sync::Mutex::default(),
             early: options.hooks.early,
         }))
@@ -268,7 +270,7 @@ impl BrokerGroup {
     /// The bugs injected by a test.
     #[doc(hidden)]
     #[must_use]
-    pub fn early(&self) -> Early {
+    pub fn early(&self) -> InjectedBugs {
         self.early
     }
 
@@ -338,7 +340,7 @@ impl BrokerGroup {
         *self.caught_up.borrow()
     }
 
-    /// Waits for [`BrokerGroup::has_caught_up`]; `false` if the Raft core stops first.
+    /// Waits for [`RaftGroup::has_caught_up`]; `false` if the Raft core stops first.
     pub(crate) async fn wait_caught_up(&self) -> bool {
         self.caught_up.clone().wait_for(|caught_up| *caught_up).await.is_ok()
     }
@@ -420,7 +422,7 @@ impl BrokerGroup {
         self.has_support(term, Support::Follows)
     }
 
-    /// Like [`BrokerGroup::lease_is_valid`], but the quorum must also have free disk space. Required to acknowledge an
+    /// Like [`RaftGroup::lease_is_valid`], but the quorum must also have free disk space. Required to acknowledge an
     /// entry before a quorum has it.
     #[must_use]
     pub fn can_replicate(&self, term: Term) -> bool {
@@ -462,7 +464,7 @@ impl BrokerGroup {
     pub async fn propose_command(
         &self,
         command: Bytes,
-        flush: FlushWish,
+        flush: FlushPolicy,
     ) -> Result<(LogIndex, CommandResponse), ProposeError> {
         let leadership = *self.leadership.borrow();
         if !leadership.is_self {
@@ -477,7 +479,7 @@ impl BrokerGroup {
     }
 
     /// Makes the applied state durable and advances Raft's purge mark towards `wanted`. The mark never passes the
-    /// durable state nor, on the leader, the slowest voter that is not lagging (see `laggards`). openraft takes the
+    /// durable state nor, on the leader, the slowest voter that is not lagging (see `lagging_replicas`). openraft takes the
     /// snapshot in the background, so the mark may not move until the next call.
     ///
     /// # Errors
@@ -499,7 +501,7 @@ impl BrokerGroup {
     /// nothing during a backup, which may need them.
     ///
     /// # Errors
-    /// [`BrokerGroup::release_log_below`] failed, or a file cannot be deleted.
+    /// [`RaftGroup::release_log_below`] failed, or a file cannot be deleted.
     pub async fn delete_log_below(&self, wanted: LogIndex) -> io::Result<u64> {
         self.release_log_below(wanted).await?;
         let (log, copying) = (self.log.clone(), self.copying.clone());
@@ -524,7 +526,7 @@ impl BrokerGroup {
             let above = segments.iter().filter(|segment| segment.last_inclusive.is_none_or(|last| last.0 > index));
             above.map(|segment| segment.size_bytes).sum()
         };
-        self.laggards.lock().slowest(voters, last_index, Instant::now(), behind_bytes)
+        self.lagging_replicas.lock().slowest(voters, last_index, Instant::now(), behind_bytes)
     }
 
     /// Stops the Raft core and closes the log; everything is flushed when this returns.

@@ -14,7 +14,7 @@ use crate::RaftTimes;
 use crate::raft::group::{GroupRaft, Leadership};
 
 /// Heartbeat response timeout, in milliseconds: half a lease.
-pub(crate) fn patience_ms(times: RaftTimes) -> u64 {
+pub(crate) fn timeout_ms(times: RaftTimes) -> u64 {
     times.election_timeout_min_ms / 2
 }
 

@@ -7,7 +7,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::watch;
 
 use crate::model::watermarks::Watermarks;
-use crate::raft::group::BrokerGroup;
+use crate::raft::group::RaftGroup;
 use crate::storage::log_store::flushed;
 
 /// Time before a transfer for in-flight proposals to reach the log (minimum) and to commit (maximum).
@@ -21,10 +21,10 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 /// A disk is considered stalled if a flush takes longer.
 const STALL_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-impl BrokerGroup {
+impl RaftGroup {
     /// Transfers leadership to another voter if this node is the leader. Waits for the transfer, with a timeout.
     ///
-    /// The sequencer pauses ([`BrokerGroup::handing_over`]) while pending proposals commit. Those are acknowledged, and
+    /// The sequencer pauses ([`RaftGroup::transferring_leadership`]) while pending proposals commit. Those are acknowledged, and
     /// later requests can be rejected as definitely not written.
     ///
     /// # Errors
@@ -39,7 +39,7 @@ impl BrokerGroup {
         if !self.wait_replicated(to).await {
             return Err(behind());
         }
-        let _handing_over = TransferGuard::begin(&self.handing_over);
+        let _handing_over = TransferGuard::begin(&self.transferring_leadership);
         // Let in-flight proposals reach the log.
         tokio::time::sleep(DRAIN_MIN).await;
         let mut watermarks = self.watermarks.clone();
@@ -70,18 +70,18 @@ impl BrokerGroup {
 
     /// Whether a flush is stalled, which blocks applying committed entries. A disk that is only slow from the leader's
     /// load must not count, or leadership would keep moving.
-    pub(crate) async fn is_held_up(&self) -> bool {
+    pub(crate) async fn is_disk_stalled(&self) -> bool {
         let is_idle = self.log().last() == self.log().flushed();
         !is_idle && tokio::time::timeout(STALL_TIMEOUT, flushed(self.log())).await.is_err()
     }
 
-    /// Maximum flush time for [`BrokerGroup::flushes_in_time`].
+    /// Maximum flush time for [`RaftGroup::flushes_in_time`].
     pub(crate) fn flush_limit(&self) -> Duration {
         self.lease_length / 2
     }
 
     /// Transfers leadership to the first of `nodes` that catches up in time. `None` if this node stays the leader.
-    pub(crate) async fn hand_to_one_of(&self, nodes: impl IntoIterator<Item = NodeId>) -> Option<NodeId> {
+    pub(crate) async fn transfer_to_any(&self, nodes: impl IntoIterator<Item = NodeId>) -> Option<NodeId> {
         for to in nodes {
             match self.transfer_leadership(to).await {
                 Ok(()) => return Some(to),
@@ -113,8 +113,8 @@ impl BrokerGroup {
 
     /// Watches whether a leadership transfer is in progress. Batches should wait during one.
     #[must_use]
-    pub fn handing_over(&self) -> watch::Receiver<bool> {
-        self.handing_over.subscribe()
+    pub fn transferring_leadership(&self) -> watch::Receiver<bool> {
+        self.transferring_leadership.subscribe()
     }
 }
 

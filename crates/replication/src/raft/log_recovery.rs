@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::Shared;
 use crate::model::type_config::Member;
-use crate::raft::group::{BrokerGroup, GroupOptions};
+use crate::raft::group::{GroupOptions, RaftGroup};
 use crate::raft::repair_source::{Peer, Sources};
 use crate::storage::log_store::decode_vote;
 use crate::storage::snapshot::SnapshotSource;
@@ -102,7 +102,7 @@ async fn query_resume(gap: &ChainGap, options: &GroupOptions, node: (NodeId, &Me
 }
 
 /// Copies the needed entries that the log lacks from other replicas, and ends when none is missing.
-pub(crate) async fn fill_holes(shared: Arc<Shared>, group: Arc<BrokerGroup>) {
+pub(crate) async fn fill_holes(shared: Arc<Shared>, group: Arc<RaftGroup>) {
     // Until then, the state may not reflect the deletions by retention.
     if !group.wait_caught_up().await {
         return;
@@ -146,7 +146,7 @@ pub(crate) async fn fill_holes(shared: Arc<Shared>, group: Arc<BrokerGroup>) {
     }
 }
 
-async fn needed_holes(group: &BrokerGroup) -> io::Result<Vec<Hole>> {
+async fn needed_holes(group: &RaftGroup) -> io::Result<Vec<Hole>> {
     let (log, cell) = (group.log().clone(), group.cell.clone());
     blocking(move || {
         // Read in this order, so that entries that retention deletes in between are not reported as needed.
@@ -158,7 +158,7 @@ async fn needed_holes(group: &BrokerGroup) -> io::Result<Vec<Hole>> {
 }
 
 /// Fills the beginning of a hole, or all of it, from the first replica that has it.
-async fn fill(shared: &Shared, group: &BrokerGroup, hole: &Hole) -> Result<(), String> {
+async fn fill(shared: &Shared, group: &RaftGroup, hole: &Hole) -> Result<(), String> {
     let mut last_failure = "there is no other node".to_owned();
     for view in group.members().iter().filter(|view| view.node_id != group.node_id()) {
         let peer = Peer::new(&shared.hooks, &shared.identity, group.id(), (view.node_id, &view.member));
@@ -175,7 +175,7 @@ async fn fill(shared: &Shared, group: &BrokerGroup, hole: &Hole) -> Result<(), S
 }
 
 /// Writes the entries that the peer sends into archives, and returns their number. What arrived before a failure is kept.
-async fn copy(shared: &Shared, group: &BrokerGroup, mut peer: Peer<'_>, range: Range<LogIndex>) -> Result<u64, String> {
+async fn copy(shared: &Shared, group: &RaftGroup, mut peer: Peer<'_>, range: Range<LogIndex>) -> Result<u64, String> {
     let mut archive = group.log().archive_writer(range.start);
     let mut count = 0;
     let receive = async {

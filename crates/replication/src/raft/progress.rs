@@ -13,10 +13,10 @@ use crate::model::received_marks::ReceivedMarks;
 use crate::model::watermarks::{Mark, Watermarks, quorum_received_next};
 use crate::raft::group::{GroupRaft, Leadership};
 use crate::storage::log_store::LogProgress;
-use crate::testing::Early;
+use crate::testing::InjectedBugs;
 
 /// Watches openraft, the log and the received marks, and publishes leadership and watermarks.
-pub(crate) struct Follow {
+pub(crate) struct ProgressTracker {
     pub(crate) node_id: NodeId,
     pub(crate) raft: GroupRaft,
     pub(crate) progress: LogProgress,
@@ -24,10 +24,10 @@ pub(crate) struct Follow {
     pub(crate) lease: Arc<Lease>,
     pub(crate) watermarks: watch::Sender<Watermarks>,
     pub(crate) leadership: watch::Sender<Leadership>,
-    pub(crate) early: Early,
+    pub(crate) early: InjectedBugs,
 }
 
-impl Follow {
+impl ProgressTracker {
     pub(crate) async fn run(mut self) {
         let mut server = self.raft.server_metrics();
         let mut commit = self.raft.watch_commit_progress();

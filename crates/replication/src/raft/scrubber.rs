@@ -222,7 +222,7 @@ impl Scrubber {
                 biased;
                 Some(search) = searches.next(), if !searches.is_empty() => {
                     let index = search.index;
-                    let is_intact = self.repair(search, repairs.is_hopeless(index)).await;
+                    let is_intact = self.repair(search, repairs.has_failed(index)).await;
                     repairs.ended(index, is_intact, Instant::now());
                     continue;
                 }
@@ -233,18 +233,18 @@ impl Scrubber {
                 index = backoff_elapsed(due), if is_free => (index, None),
             };
             if repairs.suspect(index, waiter, Instant::now()) {
-                searches.push(self.search(index, repairs.is_hopeless(index)).boxed());
+                searches.push(self.search(index, repairs.has_failed(index)).boxed());
             }
         }
     }
 
     /// Verifies an entry and, if it is corrupt, fetches it from the peers. Applied entries are identical on all
     /// replicas.
-    async fn search(&self, index: LogIndex, is_hopeless: bool) -> Search {
+    async fn search(&self, index: LogIndex, has_failed: bool) -> Search {
         let log = self.log.clone();
         let verified = blocking(move || log.verify_stored(index).map_err(io::Error::other)).await;
         let Err(damage) = verified else { return Search { index, damage: None, good: None } };
-        if !is_hopeless {
+        if !has_failed {
             self.scrub.counts.damaged.fetch_add(1, Ordering::Relaxed);
             tracing::warn!(broker_group = %self.group, log_index = %index, %damage, "found a corrupt log entry");
         }
@@ -257,7 +257,7 @@ impl Scrubber {
     }
 
     /// Repairs an entry with a peer's copy. Returns whether it is now intact or deleted. Logs only the first failure.
-    async fn repair(&self, Search { index, damage, good }: Search, is_hopeless: bool) -> bool {
+    async fn repair(&self, Search { index, damage, good }: Search, has_failed: bool) -> bool {
         let Some(damage) = damage else { return true };
         let (broker_group, log_index) = (self.group, index);
         if let Some((node, entry)) = good {
@@ -269,13 +269,13 @@ impl Scrubber {
                     return true;
                 }
                 Ok(Repair::NotNeeded) => return true,
-                Err(error) if !is_hopeless => {
+                Err(error) if !has_failed => {
                     tracing::warn!(%broker_group, %log_index, %error, "failed to write the repaired log entry")
                 }
                 Ok(Repair::Impossible) | Err(_) => {}
             }
         }
-        if !is_hopeless {
+        if !has_failed {
             tracing::error!(
                 %broker_group, %log_index, %damage,
                 "failed to repair a corrupt log entry: no reachable node has it, too \

@@ -27,7 +27,7 @@ use crate::raft::group::GroupOptions;
 use crate::raft::repair_source::{Peer, Sources};
 use crate::storage::log_store::truncate_durably;
 use crate::storage::snapshot;
-use crate::storage::state_dir::{Received, StateCell};
+use crate::storage::state_dir::{Received, StateDir};
 use crate::transport::codec::proto;
 
 /// Opens a replica's state. A corrupt state is first copied from another node. If no node can provide it and the log
@@ -35,19 +35,19 @@ use crate::transport::codec::proto;
 ///
 /// # Errors
 /// The state cannot be opened, or it is corrupt and cannot be recovered.
-pub(crate) async fn open_state(dir: &Path, log: &CommitLog, options: &GroupOptions) -> io::Result<Arc<StateCell>> {
-    let opened = StateCell::open(options.id, dir, log.clone(), options.factory.clone());
+pub(crate) async fn open_state(dir: &Path, log: &CommitLog, options: &GroupOptions) -> io::Result<Arc<StateDir>> {
+    let opened = StateDir::open(options.id, dir, log.clone(), options.factory.clone());
     let damage = match opened.and_then(|cell| not_behind(log, cell)) {
         Err(damage) if damage.kind() == io::ErrorKind::InvalidData => damage,
         opened => return opened,
     };
     tracing::warn!(broker_group = %options.id, %damage, "replica state is corrupt; starting state recovery");
     let intact = Rebuild { log, scratch_dir: &dir.join("snapshot"), options }.run(&damage).await?;
-    StateCell::replace_damaged(options.id, dir, log.clone(), options.factory.clone(), &intact)
+    StateDir::replace_corrupt(options.id, dir, log.clone(), options.factory.clone(), &intact)
 }
 
 /// Checks that the state covers the purged log. A missing state directory opens as an empty state.
-fn not_behind(log: &CommitLog, cell: Arc<StateCell>) -> io::Result<Arc<StateCell>> {
+fn not_behind(log: &CommitLog, cell: Arc<StateDir>) -> io::Result<Arc<StateDir>> {
     let next = cell.applied().borrow().map_or(0, |mark| mark.index + 1);
     match log.purged() {
         Some((_, purged)) if next <= purged.0 => {

@@ -11,13 +11,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use duolog_commit_log::{CommitLog, LogEntry, LogError, LogObserver};
 use duolog_state::EntryKind;
-use duolog_types::{FlushWish, LogIndex, Term};
+use duolog_types::{FlushPolicy, LogIndex, Term};
 use futures_util::Stream;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend};
 use tokio::sync::{oneshot, watch};
 
-use crate::model::power_loss_guard::Guard;
+use crate::model::power_loss_guard::PowerLossGuard;
 use crate::model::type_config::{RaftEntry, RaftLogId, RaftMembership, RaftVote, TypeConfig, raft_log_id, term_of};
 use crate::model::watermarks::Mark;
 use crate::raft::scrubber::Scrub;
@@ -30,13 +30,13 @@ const READ_ENTRIES_MAX: u64 = 1 << 16;
 const READ_RETRIES_MAX: u32 = 3;
 
 /// Listener that sees every entry of this replica in log order, as it is appended.
-pub trait EntryTap: Send + Sync + 'static {
+pub trait AppendListener: Send + Sync + 'static {
     /// An entry was appended but not yet written. Called for all entry kinds, on leaders and followers.
     fn entry_appended(&self, term: Term, index: LogIndex, kind: EntryKind, body: &Bytes);
     /// The entries after this index were truncated.
     fn truncated_after(&self, index: Option<LogIndex>);
     /// Whether the entry may be acknowledged before it is flushed. If so, the power-loss guard must record that first.
-    fn is_answered_unflushed(&self, kind: EntryKind, body: &Bytes) -> bool;
+    fn is_acked_unflushed(&self, kind: EntryKind, body: &Bytes) -> bool;
 }
 
 /// Watches on a log's own progress.
@@ -91,13 +91,18 @@ impl LogObserver for ProgressObserver {
 #[derive(Clone)]
 pub(crate) struct LogStore {
     log: CommitLog,
-    tap: Arc<dyn EntryTap>,
-    guard: Arc<Guard>,
+    tap: Arc<dyn AppendListener>,
+    guard: Arc<PowerLossGuard>,
     scrub: Arc<Scrub>,
 }
 
 impl LogStore {
-    pub(crate) fn new(log: CommitLog, tap: Arc<dyn EntryTap>, guard: Arc<Guard>, scrub: Arc<Scrub>) -> Self {
+    pub(crate) fn new(
+        log: CommitLog,
+        tap: Arc<dyn AppendListener>,
+        guard: Arc<PowerLossGuard>,
+        scrub: Arc<Scrub>,
+    ) -> Self {
         Self { log, tap, guard, scrub }
     }
 
@@ -140,10 +145,10 @@ pub(crate) fn decode_vote(bytes: &[u8]) -> Result<RaftVote, String> {
 /// read.
 pub(crate) fn to_log_entry(entry: &RaftEntry) -> LogEntry {
     let (kind, flush, body) = match &entry.payload {
-        EntryPayload::Blank => (EntryKind::Blank, FlushWish::Now, Bytes::new()),
+        EntryPayload::Blank => (EntryKind::Blank, FlushPolicy::Now, Bytes::new()),
         EntryPayload::Membership(membership) => {
             let json = serde_json::to_vec(membership).expect("a membership is plain data");
-            (EntryKind::Membership, FlushWish::Now, json.into())
+            (EntryKind::Membership, FlushPolicy::Now, json.into())
         }
         EntryPayload::Normal(proposal) => (proposal.kind, proposal.flush, proposal.body.clone()),
     };
@@ -322,7 +327,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let log_entry = to_log_entry(&entry);
             let kind = EntryKind::from_byte(log_entry.kind).expect("made by to_log_entry");
             self.tap.entry_appended(log_entry.term, log_entry.index, kind, &log_entry.body);
-            unflushed |= !self.guard.is_exposed() && self.tap.is_answered_unflushed(kind, &log_entry.body);
+            unflushed |= !self.guard.is_exposed() && self.tap.is_acked_unflushed(kind, &log_entry.body);
             log_entries.push(log_entry);
         }
         if unflushed {
@@ -363,10 +368,10 @@ mod tests {
 
     struct NoTap;
 
-    impl EntryTap for NoTap {
+    impl AppendListener for NoTap {
         fn entry_appended(&self, _: Term, _: LogIndex, _: EntryKind, _: &Bytes) {}
         fn truncated_after(&self, _: Option<LogIndex>) {}
-        fn is_answered_unflushed(&self, _: EntryKind, _: &Bytes) -> bool {
+        fn is_acked_unflushed(&self, _: EntryKind, _: &Bytes) -> bool {
             false
         }
     }
@@ -383,12 +388,12 @@ mod tests {
             index: LogIndex(index),
             term: Term(1),
             kind: EntryKind::Batches.to_byte(),
-            flush: FlushWish::Now,
+            flush: FlushPolicy::Now,
             body: vec![0; *bytes].into(),
         });
         log.append(entries.collect(), None).unwrap();
         log.flush_and_wait().unwrap();
-        let guard = Guard::open(dir.path(), &dir.path().join("boot_id"), &[BrokerGroupId(0)]).unwrap();
+        let guard = PowerLossGuard::open(dir.path(), &dir.path().join("boot_id"), &[BrokerGroupId(0)]).unwrap();
         LogStore::new(log, Arc::new(NoTap), Arc::new(guard), Arc::new(Scrub::new(crate::ScrubOptions::default())))
     }
 

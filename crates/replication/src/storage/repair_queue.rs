@@ -33,13 +33,13 @@ struct Case {
     waiters: Vec<Waiter>,
     /// End of the backoff; `None` during a search.
     backoff_until: Option<Instant>,
-    is_hopeless: bool,
+    has_failed: bool,
 }
 
 impl Repairs {
     /// Records a suspected entry. Returns whether to search for it now; if so, [`Repairs::ended`] must follow.
     pub(crate) fn suspect(&mut self, index: LogIndex, waiter: Option<Waiter>, now: Instant) -> bool {
-        let new = || Case { waiters: Vec::new(), backoff_until: Some(now), is_hopeless: false };
+        let new = || Case { waiters: Vec::new(), backoff_until: Some(now), has_failed: false };
         let case = self.cases.entry(index).or_insert_with(new);
         case.waiters.extend(waiter);
         let is_due = case.backoff_until.is_some_and(|until| until <= now);
@@ -50,8 +50,8 @@ impl Repairs {
     }
 
     /// Whether an earlier search for the entry failed.
-    pub(crate) fn is_hopeless(&self, index: LogIndex) -> bool {
-        self.cases.get(&index).is_some_and(|case| case.is_hopeless)
+    pub(crate) fn has_failed(&self, index: LogIndex) -> bool {
+        self.cases.get(&index).is_some_and(|case| case.has_failed)
     }
 
     /// The entry with waiters whose backoff ends first, and that time.
@@ -72,7 +72,7 @@ impl Repairs {
             }
         } else {
             case.waiters.retain(|waiter| !waiter.is_closed());
-            self.cases.insert(index, Case { backoff_until: Some(now + BACKOFF), is_hopeless: true, ..case });
+            self.cases.insert(index, Case { backoff_until: Some(now + BACKOFF), has_failed: true, ..case });
         }
     }
 }
@@ -108,9 +108,9 @@ mod tests {
     fn a_hopeless_entry_rests_and_is_sought_again() {
         let (mut repairs, now) = (Repairs::default(), Instant::now());
         assert!(repairs.suspect(ENTRY, None, now));
-        assert!(!repairs.is_hopeless(ENTRY));
+        assert!(!repairs.has_failed(ENTRY));
         repairs.ended(ENTRY, false, now);
-        assert!(repairs.is_hopeless(ENTRY));
+        assert!(repairs.has_failed(ENTRY));
         let later = now + BACKOFF;
         assert!(!repairs.suspect(ENTRY, None, later - Duration::from_millis(1)));
         assert_eq!(repairs.next_due(), None, "no waiters");
@@ -123,7 +123,7 @@ mod tests {
         assert!(repairs.suspect(ENTRY, None, later + BACKOFF));
         repairs.ended(ENTRY, true, later + BACKOFF);
         assert_eq!(hears.try_recv(), Ok(()));
-        assert!(!repairs.is_hopeless(ENTRY));
+        assert!(!repairs.has_failed(ENTRY));
     }
 
     #[test]

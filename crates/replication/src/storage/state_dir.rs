@@ -98,7 +98,7 @@ fn membership(state: &dyn ReplicatedState) -> io::Result<StoredMembership> {
 }
 
 /// A replica's state and its directory. Shared by openraft's worker and the snapshot sender.
-pub(crate) struct StateCell {
+pub(crate) struct StateDir {
     group: BrokerGroupId,
     /// `groups/<id>`.
     dir: PathBuf,
@@ -113,7 +113,7 @@ pub(crate) struct StateCell {
     installed_snapshots: AtomicU64,
 }
 
-impl StateCell {
+impl StateDir {
     pub(crate) fn open(
         group: BrokerGroupId,
         dir: &Path,
@@ -132,7 +132,7 @@ impl StateCell {
     /// # Errors
     /// See [`StateFactory::open`]. [`io::ErrorKind::InvalidData`] if the copy is not at the announced position; the
     /// corrupt state is then kept.
-    pub(crate) fn replace_damaged(
+    pub(crate) fn replace_corrupt(
         group: BrokerGroupId,
         dir: &Path,
         log: CommitLog,
@@ -188,7 +188,7 @@ impl StateCell {
         self.files().checkpoint(dir)
     }
 
-    /// Applies the log entries below `end` to a copy from [`StateCell::copy_to`]. Returns the durable copy. Blocks.
+    /// Applies the log entries below `end` to a copy from [`StateDir::copy_to`]. Returns the durable copy. Blocks.
     pub(crate) fn apply_to_copy(&self, dir: &Path, end: u64) -> io::Result<Box<dyn ReplicatedState>> {
         let mut state = self.factory.open_copy(self.group, dir)?;
         let mut next = state.applied().map_or(0, |mark| mark.index + 1);
@@ -390,7 +390,7 @@ pub(crate) fn write_current(state_dir: &Path, dir: &Path) -> io::Result<()> {
     files::sync_dir(state_dir)
 }
 
-impl SnapshotSource for StateCell {
+impl SnapshotSource for StateDir {
     fn materialize(&self, dir: &Path, committed: Option<Mark>) -> io::Result<SnapshotPoint> {
         let _writing = self.writing.lock();
         loop {
@@ -536,7 +536,7 @@ mod tests {
     fn a_received_state_that_stands_elsewhere_than_said_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let (log, opener) = (empty_log(), Opener::new());
-        let cell = StateCell::open(GROUP, dir.path(), log.clone(), Arc::new(opener.clone())).unwrap();
+        let cell = StateDir::open(GROUP, dir.path(), log.clone(), Arc::new(opener.clone())).unwrap();
         let state_dir = dir.path().join("state");
         let before = current_dir(&state_dir).unwrap();
         for expected in [None, Some(Mark { term: 2, index: 6 }), Some(Mark { term: 1, index: 5 })] {
@@ -544,7 +544,7 @@ mod tests {
             assert_eq!(refused.kind(), io::ErrorKind::InvalidData, "{expected:?}: {refused}");
             let received = received(dir.path(), (2, 5), expected);
             let replaced =
-                StateCell::replace_damaged(GROUP, dir.path(), log.clone(), Arc::new(opener.clone()), &received);
+                StateDir::replace_corrupt(GROUP, dir.path(), log.clone(), Arc::new(opener.clone()), &received);
             assert!(replaced.is_err_and(|refused| refused.kind() == io::ErrorKind::InvalidData), "{expected:?}");
             assert_eq!(current_dir(&state_dir).unwrap(), before, "{expected:?}");
             assert_eq!(*cell.applied().borrow(), None, "{expected:?}");
@@ -559,8 +559,8 @@ mod tests {
     fn entries_can_be_applied_while_the_state_is_written() {
         let dir = tempfile::tempdir().unwrap();
         let opener = Opener::new();
-        let cell = StateCell::open(GROUP, dir.path(), empty_log(), Arc::new(opener.clone())).unwrap();
-        let writes: [fn(&StateCell) -> bool; 3] = [
+        let cell = StateDir::open(GROUP, dir.path(), empty_log(), Arc::new(opener.clone())).unwrap();
+        let writes: [fn(&StateDir) -> bool; 3] = [
             |cell| cell.make_durable().is_ok(),
             |cell| cell.take_snapshot().is_ok(),
             |cell| cell.materialize(Path::new("copy"), None).is_ok(),

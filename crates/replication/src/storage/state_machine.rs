@@ -18,8 +18,8 @@ use crate::model::type_config::{CommittedLeaderId, Member, RaftLogId, StoredMemb
 use crate::model::watermarks::Mark;
 use crate::storage::log_store::{LogProgress, to_log_entry};
 use crate::storage::snapshot::{SnapshotHandle, SnapshotSource};
-use crate::storage::state_dir::StateCell;
-use crate::testing::Early;
+use crate::storage::state_dir::StateDir;
+use crate::testing::InjectedBugs;
 use crate::util::blocking::blocking;
 
 /// Maximum entries and bytes of one applied run.
@@ -28,14 +28,14 @@ pub(crate) const RUN_BYTES_MAX: usize = 4 << 20;
 
 /// The state machine that openraft drives.
 pub(crate) struct StateMachine {
-    cell: Arc<StateCell>,
+    cell: Arc<StateDir>,
     log: CommitLog,
     progress: LogProgress,
-    early: Early,
+    early: InjectedBugs,
 }
 
 impl StateMachine {
-    pub(crate) fn new(cell: Arc<StateCell>, progress: LogProgress, early: Early) -> Self {
+    pub(crate) fn new(cell: Arc<StateDir>, progress: LogProgress, early: InjectedBugs) -> Self {
         Self { log: cell.log(), cell, progress, early }
     }
 
@@ -138,7 +138,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
 /// Takes a snapshot by making the state durable. Files are created only when a follower needs them.
 pub(crate) struct SnapshotBuilder {
-    cell: Arc<StateCell>,
+    cell: Arc<StateDir>,
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use duolog_commit_log::LogEntry;
-use duolog_types::{FlushWish, LogIndex, NodeId, Term};
+use duolog_types::{FlushPolicy, LogIndex, NodeId, Term};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse};
 use tonic::Status;
 
@@ -40,17 +40,17 @@ pub(crate) fn vote_from_wire(vote: Option<&proto::Vote>) -> Result<RaftVote, Sta
     })
 }
 
-pub(crate) fn flush_to_wire(flush: FlushWish) -> u32 {
+pub(crate) fn flush_to_wire(flush: FlushPolicy) -> u32 {
     match flush {
-        FlushWish::Now => 0,
-        FlushWish::WithinMs(ms) => ms.saturating_add(1),
+        FlushPolicy::Now => 0,
+        FlushPolicy::WithinMs(ms) => ms.saturating_add(1),
     }
 }
 
-pub(crate) fn flush_from_wire(flush: u32) -> FlushWish {
+pub(crate) fn flush_from_wire(flush: u32) -> FlushPolicy {
     match flush {
-        0 => FlushWish::Now,
-        ms => FlushWish::WithinMs(ms - 1),
+        0 => FlushPolicy::Now,
+        ms => FlushPolicy::WithinMs(ms - 1),
     }
 }
 

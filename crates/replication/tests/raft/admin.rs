@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use duolog_replication::admin::{AdminReply, AdminRequest, call};
 use duolog_replication::{Mark, Member, quorum_received_next};
-use duolog_types::{FlushWish, LogIndex};
+use duolog_types::{FlushPolicy, LogIndex};
 
 use crate::common::disk::Door;
 use crate::common::nodes::{add_learner, announced, ask, body, change};
@@ -40,7 +40,7 @@ fn raft_must_14_an_emptied_node_is_refused_under_its_old_identity() {
     // The leader does not replicate to it either; later writes commit without it.
     for number in 0..20 {
         nodes.node(1);
-        let (index, answer) = nodes.append(1, body(&format!("without it {number}"), 0), FlushWish::Now);
+        let (index, answer) = nodes.append(1, body(&format!("without it {number}"), 0), FlushPolicy::Now);
         assert_eq!(nodes.answer(answer).unwrap().0, index);
     }
     let log = nodes.group(3).log().clone();
@@ -294,7 +294,7 @@ fn raft_must_14_received_starts_anew_with_each_term() {
     nodes.until_true("the old leader follows", || {
         nodes.group(1).leadership().borrow().leader.is_some_and(|id| id.0 == new)
     });
-    let (index, answer) = nodes.append(new, body("after", 0), FlushWish::Now);
+    let (index, answer) = nodes.append(new, body("after", 0), FlushPolicy::Now);
     nodes.answer(answer).unwrap();
     nodes.until_received(new, LogIndex(index.0 + 1));
     let watermarks = *nodes.group(new).watermarks().borrow();

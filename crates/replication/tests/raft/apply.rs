@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use duolog_types::{FlushWish, LogIndex};
+use duolog_types::{FlushPolicy, LogIndex};
 
 use crate::common::disk::Door;
 use crate::common::nodes::{PATIENCE, body};
@@ -20,7 +20,7 @@ fn raft_must_09_apply_waits_for_the_local_flush() {
     let mut answers = Vec::new();
     let mut last = LogIndex(0);
     for number in 0..20 {
-        let (index, answer) = nodes.append(leader, body(&format!("record {number}"), 0), FlushWish::Now);
+        let (index, answer) = nodes.append(leader, body(&format!("record {number}"), 0), FlushPolicy::Now);
         let watermarks = group.watermarks();
         nodes.until_true("committed by the followers", || watermarks.borrow().committed_next > index.0);
         for follower in nodes.others(leader) {
@@ -55,7 +55,7 @@ fn raft_must_09_apply_waits_for_the_flush_of_what_replaces_a_tail() {
     let new = nodes.until("another leader", || {
         nodes.others(old).into_iter().find(|id| nodes.group(*id).leadership().borrow().is_self)
     });
-    let write = nodes.node(new).propose(GROUP, body("instead", 0), FlushWish::Now, Instant::now() + PATIENCE);
+    let write = nodes.node(new).propose(GROUP, body("instead", 0), FlushPolicy::Now, Instant::now() + PATIENCE);
     nodes.runtime.block_on(write).unwrap();
     nodes.disk(old).set_flush_delay(Duration::from_millis(300));
     nodes.links.rejoin(old);

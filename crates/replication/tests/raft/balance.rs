@@ -4,7 +4,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use duolog_replication::admin::{AdminReply, AdminRequest};
-use duolog_types::{BrokerGroupId, FlushWish, NodeId};
+use duolog_types::{BrokerGroupId, FlushPolicy, NodeId};
 
 use crate::common::disk::Door;
 use crate::common::nodes::{ask, body};
@@ -122,7 +122,7 @@ fn the_preferred_leader_gives_way_while_its_disk_hangs() {
     nodes.make_leader(1);
     nodes.gate(1).hold(Door::Flush);
     nodes.until_true("another node leads", || {
-        drop(nodes.propose(1, body("record", 0), FlushWish::Now));
+        drop(nodes.propose(1, body("record", 0), FlushPolicy::Now));
         sleep(Duration::from_millis(50));
         // Node 1 itself learns of it when it has saved its vote.
         [2, 3].iter().any(|id| nodes.group(*id).leadership().borrow().is_self)

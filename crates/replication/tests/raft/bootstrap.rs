@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use duolog_types::{BrokerGroupId, FlushWish};
+use duolog_types::{BrokerGroupId, FlushPolicy};
 
 use crate::common::nodes::{PATIENCE, body};
 use crate::common::{Nodes, Settings};
@@ -23,7 +23,7 @@ fn groups_that_had_not_begun_when_their_node_was_killed_begin_later() {
     nodes.leader();
     nodes.start_node(3);
     for group in (0..3).map(BrokerGroupId) {
-        let write = nodes.node(3).propose(group, body("begun", 0), FlushWish::Now, Instant::now() + PATIENCE);
+        let write = nodes.node(3).propose(group, body("begun", 0), FlushPolicy::Now, Instant::now() + PATIENCE);
         nodes.runtime.block_on(write).unwrap();
     }
     nodes.until_true("it has come to the end", || !nodes.data_dir(1).join("initializing.json").exists());

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use duolog_replication::admin::{AdminReply, AdminRequest, call};
 use duolog_replication::testing::{Ballot, ask};
-use duolog_types::{FlushWish, NodeId};
+use duolog_types::{FlushPolicy, NodeId};
 
 use crate::common::disk::Door;
 use crate::common::nodes::body;
 use crate::common::{GROUP, Nodes, Settings};
 
-const LATER: FlushWish = FlushWish::WithinMs(1_000);
+const LATER: FlushPolicy = FlushPolicy::WithinMs(1_000);
 /// Enough pages that a power loss always loses some.
 const BODY_BYTES: usize = 256 << 10;
 const SEED: u64 = 7;
@@ -178,7 +178,7 @@ fn an_io_error_is_recorded_before_the_node_is_told_to_end() {
     let fatal = nodes.node(failed).fatal();
     nodes.disk(failed).fail_sync(0);
     let leader = nodes.leader();
-    drop(nodes.propose(leader, body("meets the failure", 0), FlushWish::Now));
+    drop(nodes.propose(leader, body("meets the failure", 0), FlushPolicy::Now));
     nodes.until_true("the node must exit", || fatal.borrow().is_some());
     let guard = nodes.data_dir(failed).join("guard.json");
     let recorded: serde_json::Value = duolog_replication::files::read_json(&guard).unwrap().unwrap();

@@ -7,7 +7,7 @@
 //!                                                        no:  a follower leads, K stays
 //! ```
 
-use duolog_types::FlushWish;
+use duolog_types::FlushPolicy;
 
 use crate::common::disk::Door;
 use crate::common::nodes::body;
@@ -21,7 +21,7 @@ fn kill_a_leader_without_its_log(nodes: &mut Nodes) -> (u64, u64, u64) {
     nodes.write("before");
     nodes.until_everywhere("before");
     nodes.gate(leader).hold(Door::Write);
-    let (index, _answer) = nodes.append(leader, body("kept", 0), FlushWish::Now);
+    let (index, _answer) = nodes.append(leader, body("kept", 0), FlushPolicy::Now);
     let watermarks = nodes.group(leader).watermarks();
     nodes.until_true("committed by the followers", || watermarks.borrow().committed_next > index.0);
     assert!(
@@ -44,7 +44,7 @@ fn raft_must_01_with_leader_restore_replicas_diverge() {
         let now = *group.leadership().borrow();
         now.is_self && now.term.0 == term && group.lease_is_valid(now.term)
     });
-    let (again, answer) = nodes.append(leader, body("overwritten", 0), FlushWish::Now);
+    let (again, answer) = nodes.append(leader, body("overwritten", 0), FlushPolicy::Now);
     assert_eq!(again.0, index, "the place of the committed entry is given away again");
     nodes.answer(answer).expect("acknowledged, too");
     let at = |id: u64| nodes.recorder(id).seen(GROUP).into_iter().find(|seen| (seen.term, seen.index) == (term, index));

@@ -4,13 +4,13 @@ use std::time::Instant;
 
 use duolog_replication::{Proposal, ProposeError};
 use duolog_state::EntryKind;
-use duolog_types::{FlushWish, Term};
+use duolog_types::{FlushPolicy, Term};
 
 use crate::common::nodes::{PATIENCE, body};
 use crate::common::{GROUP, Nodes, Settings};
 
 fn proposal(text: &str) -> Proposal {
-    Proposal { kind: EntryKind::Command, flush: FlushWish::Now, body: body(text, 0) }
+    Proposal { kind: EntryKind::Command, flush: FlushPolicy::Now, body: body(text, 0) }
 }
 
 /// Isolates the leader with unreplicated proposals until another node is elected. Returns the old and the new leader.
@@ -34,10 +34,10 @@ fn raft_must_10_on_loss_of_leadership_waiting_proposals_are_unknown() {
     nodes.until_true("the lease ends", || !lease.lease_is_valid(Term(nodes.term(old))));
     // The isolated leader rejects further proposals and appends none.
     let last = nodes.group(old).log().last();
-    let refused = nodes.answer(nodes.propose(old, body("refused", 0), FlushWish::Now)).unwrap_err();
+    let refused = nodes.answer(nodes.propose(old, body("refused", 0), FlushPolicy::Now)).unwrap_err();
     assert_eq!(refused, ProposeError::NotLeader { leader: None }, "lease expired: retry");
     assert_eq!(nodes.group(old).log().last(), last);
-    let write = nodes.node(new).propose(GROUP, body("after", 0), FlushWish::Now, Instant::now() + PATIENCE);
+    let write = nodes.node(new).propose(GROUP, body("after", 0), FlushPolicy::Now, Instant::now() + PATIENCE);
     nodes.runtime.block_on(write).expect("LeaseExpired of a new leader is retried");
     nodes.links.rejoin(old);
     for answer in waiting {
@@ -65,7 +65,7 @@ fn a_command_of_a_leader_that_is_cut_off_goes_to_the_next_one() {
     std::thread::scope(|scope| {
         let command = scope.spawn(|| {
             let (command, deadline) = (body("command", 0), Instant::now() + PATIENCE);
-            nodes.runtime.block_on(nodes.node(old).propose(GROUP, command, FlushWish::Now, deadline))
+            nodes.runtime.block_on(nodes.node(old).propose(GROUP, command, FlushPolicy::Now, deadline))
         });
         nodes.until_true("only it has the command", || nodes.group(old).log().last() > before);
         nodes.until_true("another leader", || {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use duolog_commit_log::{Disk, SegmentRole};
 use duolog_replication::admin::AdminRequest;
 use duolog_replication::testing;
-use duolog_types::{FlushWish, LogIndex, NodeId};
+use duolog_types::{FlushPolicy, LogIndex, NodeId};
 use tokio::time::timeout;
 
 use crate::common::disk::Door;
@@ -20,7 +20,7 @@ fn nodes_with_segments() -> Nodes {
     let nodes = Nodes::start_with(Settings::small_segments());
     nodes.make_leader(1);
     for number in 0..60 {
-        let answer = nodes.propose(1, body(&format!("record {number}"), RECORD_BYTES), FlushWish::Now);
+        let answer = nodes.propose(1, body(&format!("record {number}"), RECORD_BYTES), FlushPolicy::Now);
         nodes.answer(answer).unwrap();
     }
     nodes.until_everywhere("record 59");
@@ -97,7 +97,7 @@ fn a_gap_in_entries_that_were_never_committed_is_discarded() {
     nodes.links.isolate(1);
     let (_, committed) = nodes.group(1).log().last().expect("entries");
     for number in 0..60 {
-        drop(nodes.propose(1, body(&format!("lost {number}"), RECORD_BYTES), FlushWish::Now));
+        drop(nodes.propose(1, body(&format!("lost {number}"), RECORD_BYTES), FlushPolicy::Now));
     }
     let log = nodes.group(1).log().clone();
     nodes.until_true("flushed", || log.flushed().is_some_and(|(_, index)| index.0 >= committed.0 + 60));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use duolog_commit_log::{CommitLog, LogError, LogObserver, LogOptions, Recovered, SimDisk};
-use duolog_types::{FlushWish, LogIndex, Term};
+use duolog_types::{FlushPolicy, LogIndex, Term};
 
 use crate::common::disk::Door;
 use crate::common::nodes::body;
@@ -48,7 +48,7 @@ fn raft_must_02_nothing_commits_before_a_quorum_has_flushed_it() {
     followers.iter().for_each(|id| nodes.gate(*id).hold(Door::Flush));
     let mut answers = Vec::new();
     for number in 0..50 {
-        let (index, answer) = nodes.append(leader, body(&format!("record {number}"), 0), FlushWish::Now);
+        let (index, answer) = nodes.append(leader, body(&format!("record {number}"), 0), FlushPolicy::Now);
         // The followers have it. A premature flush report would arrive long before the fiftieth record.
         nodes.until_received(leader, LogIndex(index.0 + 1));
         answers.push(answer);
@@ -126,7 +126,7 @@ fn raft_must_02_votes_appends_and_truncations_keep_their_order() {
         nodes.make_leader(1 + round % 3);
         let leader = nodes.leader();
         let answers: Vec<_> =
-            (0..40).map(|_| nodes.propose(leader, body("load", 2_000), FlushWish::WithinMs(20))).collect();
+            (0..40).map(|_| nodes.propose(leader, body("load", 2_000), FlushPolicy::WithinMs(20))).collect();
         for id in nodes.running() {
             for seed in 0..4 {
                 let after = nodes.disk(id).fork();

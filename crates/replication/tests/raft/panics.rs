@@ -1,6 +1,6 @@
 //! A replica that has panicked must not appear healthy.
 
-use duolog_types::FlushWish;
+use duolog_types::FlushPolicy;
 
 use crate::common::Nodes;
 use crate::common::nodes::body;
@@ -21,7 +21,7 @@ fn ends_its_node(text: &str) {
     let nodes = Nodes::start();
     let leader = nodes.leader();
     let fatal = nodes.node(leader).fatal();
-    drop(nodes.propose(leader, body(text, 0), FlushWish::Now));
+    drop(nodes.propose(leader, body(text, 0), FlushPolicy::Now));
     let reason = nodes.until("the node must exit", || fatal.borrow().clone());
     assert!(reason.contains("panicked"), "{reason}");
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use duolog_replication::ScrubOptions;
 use duolog_replication::admin::{AdminReply, AdminRequest};
-use duolog_types::{FlushWish, LogIndex};
+use duolog_types::{FlushPolicy, LogIndex};
 
 use crate::common::damage as disk_damage;
 use crate::common::nodes::{PATIENCE, add_learner, ask, body, change};
@@ -55,7 +55,7 @@ fn records(number: u32) -> Vec<String> {
 /// Node 1, which leads, writes records that fill several files.
 fn fill(nodes: &Nodes, texts: &[String]) {
     for text in texts {
-        let answer = nodes.propose(1, body(text, 4 << 10), FlushWish::Now);
+        let answer = nodes.propose(1, body(text, 4 << 10), FlushPolicy::Now);
         nodes.answer(answer).unwrap();
     }
 }
@@ -118,7 +118,7 @@ fn entries_that_never_counted_are_cut_off_although_the_peer_went_on_meanwhile() 
     nodes.links.cut(1, 2);
     nodes.links.cut(2, 1);
     nodes.links.isolate(3);
-    let (lost, _) = nodes.append(3, body("lost", 0), FlushWish::Now);
+    let (lost, _) = nodes.append(3, body("lost", 0), FlushPolicy::Now);
     nodes.kill(3);
     damage(&nodes, 3);
     nodes.links.rejoin(3);
@@ -135,7 +135,7 @@ fn entries_that_never_counted_are_cut_off_although_the_peer_went_on_meanwhile() 
                 assert!(Instant::now() < deadline, "nothing was applied instead");
                 for peer in &peers {
                     // The follower rejects it, and so does the leader until its lease is valid.
-                    let _ = handle.block_on(peer.propose_command(body("instead", 0), FlushWish::Now));
+                    let _ = handle.block_on(peer.propose_command(body("instead", 0), FlushPolicy::Now));
                 }
                 std::thread::sleep(Duration::from_millis(2));
             }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use duolog_commit_log::SegmentRole;
 use duolog_replication::ScrubOptions;
-use duolog_types::{FlushWish, LogIndex};
+use duolog_types::{FlushPolicy, LogIndex};
 
 use crate::common::damage::{damage, damage_entry, sealed_segment};
 use crate::common::nodes::body;
@@ -21,7 +21,7 @@ fn settings(scrub: ScrubOptions) -> Settings {
 
 fn load(nodes: &Nodes, leader: u64) {
     let propose =
-        |number| nodes.propose(leader, body(&format!("record {number}"), RECORD_BYTES), FlushWish::WithinMs(20));
+        |number| nodes.propose(leader, body(&format!("record {number}"), RECORD_BYTES), FlushPolicy::WithinMs(20));
     let answers: Vec<_> = (0..RECORDS).map(propose).collect();
     answers.into_iter().for_each(|answer| {
         nodes.answer(answer).unwrap();

@@ -2,13 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use duolog_types::{FlushWish, LogIndex};
+use duolog_types::{FlushPolicy, LogIndex};
 
 use crate::common::disk::Door;
 use crate::common::nodes::body;
 use crate::common::{GROUP, Nodes, Settings};
 
-const LATER: FlushWish = FlushWish::WithinMs(1_000);
+const LATER: FlushPolicy = FlushPolicy::WithinMs(1_000);
 
 #[test]
 fn raft_must_11_received_marks_come_before_the_flush_and_are_not_limited_in_number() {

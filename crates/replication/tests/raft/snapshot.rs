@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use duolog_commit_log::LogError;
 use duolog_replication::admin::{AdminReply, AdminRequest};
-use duolog_replication::{BrokerGroup, ScrubOptions, testing};
-use duolog_types::{FlushWish, LogIndex, NodeId};
+use duolog_replication::{RaftGroup, ScrubOptions, testing};
+use duolog_types::{FlushPolicy, LogIndex, NodeId};
 
 use crate::common::damage::{damage, sealed_segment};
 use crate::common::disk::Door;
@@ -17,13 +17,13 @@ const RECORD_BYTES: usize = 4 << 10;
 /// Writes this many records, and waits for the last.
 fn load(nodes: &Nodes, leader: u64, name: &str, count: u64) -> LogIndex {
     let answers: Vec<_> = (0..count)
-        .map(|number| nodes.propose(leader, body(&format!("{name} {number}"), RECORD_BYTES), FlushWish::WithinMs(20)))
+        .map(|number| nodes.propose(leader, body(&format!("{name} {number}"), RECORD_BYTES), FlushPolicy::WithinMs(20)))
         .collect();
     let applied = answers.into_iter().map(|answer| nodes.answer(answer).unwrap().0);
     applied.max().expect("at least one record")
 }
 
-fn release(nodes: &Nodes, group: &BrokerGroup, wanted: u64) {
+fn release(nodes: &Nodes, group: &RaftGroup, wanted: u64) {
     nodes.runtime.block_on(group.release_log_below(LogIndex(wanted))).unwrap();
 }
 
@@ -159,7 +159,7 @@ fn raft_must_07_after_a_snapshot_consumers_read_below_the_purge_mark() {
     let group = nodes.group(3);
     let mut number = 0;
     nodes.until_true("a snapshot", || {
-        drop(nodes.propose(2, body(&format!("load {number}"), RECORD_BYTES), FlushWish::WithinMs(20)));
+        drop(nodes.propose(2, body(&format!("load {number}"), RECORD_BYTES), FlushPolicy::WithinMs(20)));
         number += 1;
         group.installed_snapshots() > 0
     });

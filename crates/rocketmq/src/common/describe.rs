@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use duolog_broker::api::messages::HiddenHandle;
+use duolog_broker::api::messages::DeferredHandle;
 use duolog_record::Record;
 use duolog_types::TopicPartition;
 
@@ -49,12 +49,12 @@ pub fn parts_of(record: &Record, partition: TopicPartition, is_fifo: bool) -> Me
 
 /// Returns the transaction id that the producer received.
 #[must_use]
-pub fn transaction_id(handle: &HiddenHandle, message_id: &str) -> String {
+pub fn transaction_id(handle: &DeferredHandle, message_id: &str) -> String {
     receipt_handle::write_hidden(handle, message_id)
 }
 
 /// Parses a transaction id into its half message's handle; `None` if it is malformed.
 #[must_use]
-pub fn read_transaction_id(text: &str) -> Option<HiddenHandle> {
+pub fn read_transaction_id(text: &str) -> Option<DeferredHandle> {
     receipt_handle::read_hidden(text).ok().map(|(handle, _)| handle)
 }

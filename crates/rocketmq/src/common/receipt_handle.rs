@@ -10,7 +10,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::{Buf, BufMut};
-use duolog_broker::api::messages::{DeliveryId, HiddenHandle, Receipt};
+use duolog_broker::api::messages::{DeferredHandle, DeliveryId, ReceiptHandle};
 use duolog_types::{LogIndex, Offset, Term, TopicId, TopicPartition};
 
 use crate::common::error_codes::Refusal;
@@ -23,7 +23,7 @@ const HIDDEN_BYTES_MIN: usize = 1 + 20 + 8 + 4 + 8;
 /// Longer handles are rejected without decoding.
 const TEXT_BYTES_MAX: usize = 1_024;
 
-pub(crate) fn write_receipt(receipt: &Receipt) -> String {
+pub(crate) fn write_receipt(receipt: &ReceiptHandle) -> String {
     let mut bytes = Vec::with_capacity(RECEIPT_BYTES);
     bytes.put_u8(RECEIPT);
     put_partition(&mut bytes, receipt.partition);
@@ -32,16 +32,16 @@ pub(crate) fn write_receipt(receipt: &Receipt) -> String {
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
-pub(crate) fn read_receipt(text: &str) -> Result<Receipt, Refusal> {
+pub(crate) fn read_receipt(text: &str) -> Result<ReceiptHandle, Refusal> {
     let bytes = decode(text).filter(|bytes| bytes.len() == RECEIPT_BYTES && bytes[0] == RECEIPT);
     let bytes = bytes.ok_or_else(|| invalid_handle(text))?;
     let mut rest = &bytes[1..];
     let partition = get_partition(&mut rest);
-    Ok(Receipt { partition, offset: Offset(rest.get_i64()), delivery: DeliveryId(rest.get_u128()) })
+    Ok(ReceiptHandle { partition, offset: Offset(rest.get_i64()), delivery: DeliveryId(rest.get_u128()) })
 }
 
 /// The handle of a half or delayed message, with the message's id.
-pub(crate) fn write_hidden(handle: &HiddenHandle, message_id: &str) -> String {
+pub(crate) fn write_hidden(handle: &DeferredHandle, message_id: &str) -> String {
     let mut bytes = Vec::with_capacity(HIDDEN_BYTES_MIN + message_id.len());
     bytes.put_u8(HIDDEN);
     put_partition(&mut bytes, handle.partition);
@@ -52,13 +52,13 @@ pub(crate) fn write_hidden(handle: &HiddenHandle, message_id: &str) -> String {
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
-pub(crate) fn read_hidden(text: &str) -> Result<(HiddenHandle, String), Refusal> {
+pub(crate) fn read_hidden(text: &str) -> Result<(DeferredHandle, String), Refusal> {
     let bytes = decode(text).filter(|bytes| bytes.len() >= HIDDEN_BYTES_MIN && bytes[0] == HIDDEN);
     let bytes = bytes.ok_or_else(|| invalid_handle(text))?;
     let mut rest = &bytes[1..];
     let partition = get_partition(&mut rest);
     let (index, slot, term) = (LogIndex(rest.get_u64()), rest.get_u32(), Term(rest.get_u64()));
-    let handle = HiddenHandle { partition, index, slot, term };
+    let handle = DeferredHandle { partition, index, slot, term };
     let message_id = String::from_utf8(rest.to_vec()).map_err(|_| invalid_handle(text))?;
     Ok((handle, message_id))
 }
@@ -97,9 +97,9 @@ mod tests {
     proptest! {
         #[test]
         fn what_is_written_is_read(offset in any::<i64>(), delivery in any::<u128>(), slot in any::<u32>(), id in ".{0,40}") {
-            let receipt = Receipt { partition: PARTITION, offset: Offset(offset), delivery: DeliveryId(delivery) };
+            let receipt = ReceiptHandle { partition: PARTITION, offset: Offset(offset), delivery: DeliveryId(delivery) };
             prop_assert_eq!(read_receipt(&write_receipt(&receipt)).unwrap(), receipt);
-            let handle = HiddenHandle { partition: PARTITION, index: LogIndex(offset as u64), slot, term: Term(offset as u64) };
+            let handle = DeferredHandle { partition: PARTITION, index: LogIndex(offset as u64), slot, term: Term(offset as u64) };
             prop_assert_eq!(read_hidden(&write_hidden(&handle, &id)).unwrap(), (handle, id));
         }
 
@@ -112,10 +112,10 @@ mod tests {
 
     #[test]
     fn what_is_no_handle_is_refused() {
-        let receipt = Receipt { partition: PARTITION, offset: Offset(1), delivery: DeliveryId(2) };
+        let receipt = ReceiptHandle { partition: PARTITION, offset: Offset(1), delivery: DeliveryId(2) };
         let receipt = write_receipt(&receipt);
         let hidden =
-            write_hidden(&HiddenHandle { partition: PARTITION, index: LogIndex(1), slot: 0, term: Term(1) }, "");
+            write_hidden(&DeferredHandle { partition: PARTITION, index: LogIndex(1), slot: 0, term: Term(1) }, "");
         for bad in ["", "nonsense", &receipt[1..], &receipt[..20], &format!("{receipt}AA"), hidden.as_str()] {
             assert_eq!(read_receipt(bad).unwrap_err().code(), Code::InvalidReceiptHandle, "{bad}");
         }

@@ -25,24 +25,24 @@ const WAITED_MIN: Duration = Duration::from_secs(1);
 
 /// A required permission: any one of these operations on a resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Need {
+pub(crate) struct Action {
     pub(crate) any_of: &'static [AclOperation],
     pub(crate) resource_type: AclResourceType,
     pub(crate) name: String,
 }
 
 /// A request type with required permissions.
-pub(crate) trait Guarded {
+pub(crate) trait RequiredActions {
     /// # Errors
     /// A name or a handle is malformed.
-    fn needs<B: MessageApi>(&self, context: &Context<B>) -> Result<Vec<Need>, Refusal>;
+    fn needs<B: MessageApi>(&self, context: &Context<B>) -> Result<Vec<Action>, Refusal>;
 }
 
 /// Rejects a request that lacks a client id, a valid signature or a required permission.
 pub(crate) fn admit<B: MessageApi>(
     context: &Context<B>,
     caller: &Caller,
-    request: &impl Guarded,
+    request: &impl RequiredActions,
 ) -> Result<(), Refusal> {
     caller.check()?;
     authenticate(context, caller)?;
@@ -53,7 +53,7 @@ pub(crate) fn admit<B: MessageApi>(
 pub(crate) fn admit_again<B: MessageApi>(
     context: &Context<B>,
     caller: &Caller,
-    request: &impl Guarded,
+    request: &impl RequiredActions,
     began: Instant,
 ) -> Result<(), Refusal> {
     if began.elapsed() < WAITED_MIN {
@@ -132,7 +132,7 @@ fn check_age<B: MessageApi>(context: &Context<B>, date_time: &str) -> Result<(),
 pub(crate) fn authorize<B: MessageApi>(
     context: &Context<B>,
     caller: &Caller,
-    needs: impl FnOnce() -> Result<Vec<Need>, Refusal>,
+    needs: impl FnOnce() -> Result<Vec<Action>, Refusal>,
 ) -> Result<(), Refusal> {
     if !context.config.access.authorization_enabled {
         return Ok(());

@@ -232,7 +232,7 @@ impl Clients {
 
     /// Sends a command to one producer of the topic, rotating with `turn`. Returns whether it was queued. `may` is as
     /// in [`Clients::has_producer`].
-    pub(crate) fn ask_producer(
+    pub(crate) fn send_to_producer(
         &self,
         topic: &str,
         turn: u64,
@@ -368,22 +368,24 @@ mod tests {
     fn a_producer_of_the_topic_is_asked_in_turn() {
         let clients = clients();
         let command = TelemetryCommand::default();
-        assert!(!clients.ask_producer("t", 0, &command, anybody));
+        assert!(!clients.send_to_producer("t", 0, &command, anybody));
         let mut asked = two_producers(&clients);
         assert!(clients.has_producer("t", anybody) && !clients.has_producer("other", anybody));
-        assert!(clients.ask_producer("t", 0, &command, anybody) && clients.ask_producer("t", 2, &command, anybody));
-        assert!(!clients.ask_producer("other", 0, &command, anybody));
+        assert!(
+            clients.send_to_producer("t", 0, &command, anybody) && clients.send_to_producer("t", 2, &command, anybody)
+        );
+        assert!(!clients.send_to_producer("other", 0, &command, anybody));
         assert!(asked.iter_mut().all(|receiver| receiver.try_recv().is_ok() && receiver.try_recv().is_err()));
         drop(asked.remove(0));
-        assert!(clients.ask_producer("t", 0, &command, anybody), "the other one is there");
+        assert!(clients.send_to_producer("t", 0, &command, anybody), "the other one is there");
         clients.remove("b");
-        assert!(!clients.ask_producer("t", 0, &command, anybody));
+        assert!(!clients.send_to_producer("t", 0, &command, anybody));
     }
 
     #[test]
     fn who_sends_half_messages_is_asked_first() {
         let clients = clients();
-        let ask = |turn| clients.ask_producer("t", turn, &TelemetryCommand::default(), anybody);
+        let ask = |turn| clients.send_to_producer("t", turn, &TelemetryCommand::default(), anybody);
         let mut asked = two_producers(&clients);
         clients.publishes("b", "t");
         assert!(ask(0) && ask(2));
@@ -403,7 +405,7 @@ mod tests {
         clients.attach(&caller("a"), older).unwrap();
         let newer = clients.attach(&caller("a"), newer).unwrap();
         clients.detach("a", newer);
-        assert!(clients.ask_producer("t", 0, &TelemetryCommand::default(), anybody));
+        assert!(clients.send_to_producer("t", 0, &TelemetryCommand::default(), anybody));
         assert!(received.try_recv().is_ok());
     }
 
@@ -415,7 +417,7 @@ mod tests {
         let (sender, mut received) = mpsc::channel(4);
         clients.attach(&caller("a"), sender).unwrap();
         let ask = |may: &dyn Fn(&Caller) -> bool| {
-            let asked = clients.ask_producer("t", 0, &TelemetryCommand::default(), may);
+            let asked = clients.send_to_producer("t", 0, &TelemetryCommand::default(), may);
             assert_eq!(clients.has_producer("t", may), asked);
             asked
         };
@@ -441,7 +443,7 @@ mod tests {
         clients.attach(&caller("a"), sender).unwrap();
         let is_free = |_: &Caller| clients.known.try_lock().is_some();
         assert!(clients.has_producer("t", is_free));
-        assert!(clients.ask_producer("t", 0, &TelemetryCommand::default(), is_free) && received.try_recv().is_ok());
+        assert!(clients.send_to_producer("t", 0, &TelemetryCommand::default(), is_free) && received.try_recv().is_ok());
     }
 
     #[test]
@@ -462,7 +464,8 @@ mod tests {
         assert_eq!(clients.consumers(&group, "t", "b"), ["b", "c"]);
         assert_eq!(clients.consumers(&group, "other", "b"), ["b"]);
         assert!(
-            !clients.has_producer("t", anybody) && !clients.ask_producer("t", 0, &TelemetryCommand::default(), anybody)
+            !clients.has_producer("t", anybody)
+                && !clients.send_to_producer("t", 0, &TelemetryCommand::default(), anybody)
         );
         assert_eq!(clients.attempts_max("c"), Some(5));
         assert!(clients.is_simple_consumer("c") && !clients.is_simple_consumer("d"));

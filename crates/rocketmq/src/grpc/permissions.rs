@@ -11,7 +11,7 @@ use duolog_types::{AclOperation, AclResourceType, TopicId};
 
 use crate::common::error_codes::Refusal;
 use crate::common::receipt_handle;
-use crate::grpc::access::{Guarded, Need};
+use crate::grpc::access::{Action, RequiredActions};
 use crate::grpc::names;
 use crate::grpc::server_state::Context;
 use crate::proto::settings::PubSub;
@@ -22,23 +22,23 @@ use crate::proto::{
     Resource, SendMessageRequest, Settings, SyncLiteSubscriptionRequest, UpdateOffsetRequest,
 };
 
-type Needs = Result<Vec<Need>, Refusal>;
+type Needs = Result<Vec<Action>, Refusal>;
 
 const PUB: &[AclOperation] = &[AclOperation::Write];
 const SUB: &[AclOperation] = &[AclOperation::Read];
 const PUB_OR_SUB: &[AclOperation] = &[AclOperation::Write, AclOperation::Read];
 
-fn topic(any_of: &'static [AclOperation], resource: Option<&Resource>) -> Result<Need, Refusal> {
-    Ok(Need { any_of, resource_type: AclResourceType::Topic, name: names::topic(resource)? })
+fn topic(any_of: &'static [AclOperation], resource: Option<&Resource>) -> Result<Action, Refusal> {
+    Ok(Action { any_of, resource_type: AclResourceType::Topic, name: names::topic(resource)? })
 }
 
 /// Permission to publish to a topic, which also allows receiving its transaction checks.
-pub(crate) fn publishing(topic: &str) -> Need {
-    Need { any_of: PUB, resource_type: AclResourceType::Topic, name: topic.to_owned() }
+pub(crate) fn publishing(topic: &str) -> Action {
+    Action { any_of: PUB, resource_type: AclResourceType::Topic, name: topic.to_owned() }
 }
 
-fn group(resource: Option<&Resource>) -> Result<Need, Refusal> {
-    Ok(Need { any_of: SUB, resource_type: AclResourceType::Group, name: names::group(resource)?.0 })
+fn group(resource: Option<&Resource>) -> Result<Action, Refusal> {
+    Ok(Action { any_of: SUB, resource_type: AclResourceType::Group, name: names::group(resource)?.0 })
 }
 
 /// Producers name no group.
@@ -52,15 +52,15 @@ fn topic_of<B: MessageApi>(
     context: &Context<B>,
     any_of: &'static [AclOperation],
     id: TopicId,
-) -> Result<Option<Need>, Refusal> {
+) -> Result<Option<Action>, Refusal> {
     match context.broker.topic(&TopicRef::Id(id)) {
-        Ok(topic) => Ok(Some(Need { any_of, resource_type: AclResourceType::Topic, name: topic.name })),
+        Ok(topic) => Ok(Some(Action { any_of, resource_type: AclResourceType::Topic, name: topic.name })),
         Err(BrokerError::UnknownTopicId(_)) => Ok(None),
         Err(error) => Err(error.into()),
     }
 }
 
-fn queue(queue: Option<&MessageQueue>) -> Result<Need, Refusal> {
+fn queue(queue: Option<&MessageQueue>) -> Result<Action, Refusal> {
     topic(SUB, queue.and_then(|queue| queue.topic.as_ref()))
 }
 
@@ -100,7 +100,7 @@ fn sent<B: MessageApi>(context: &Context<B>, named: Option<&Resource>, handle: &
 
 macro_rules! guarded {
     ($($request:ident: |$self:ident, $context:ident| $needs:expr;)*) => {$(
-        impl Guarded for $request {
+        impl RequiredActions for $request {
             fn needs<B: MessageApi>(&self, $context: &Context<B>) -> Needs {
                 let $self = self;
                 $needs

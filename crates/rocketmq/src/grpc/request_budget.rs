@@ -25,7 +25,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_broker::{Admission, RequestBudget};
+use duolog_broker::{MemoryPermit, MemoryPool};
 use http_body::{Body, Frame, SizeHint};
 use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep, sleep_until, timeout};
@@ -36,7 +36,7 @@ use tonic::server::NamedService;
 
 use crate::config::RocketmqConfig;
 use crate::grpc::request_context::FORWARDED;
-use crate::grpc::request_limits::{Shape, Walk};
+use crate::grpc::request_limits::{Scanner, Shape};
 use crate::metrics::RocketmqMetrics;
 
 /// gRPC message prefix: compression flag and length.
@@ -54,8 +54,8 @@ type IsSigned = Arc<dyn Fn(&http::HeaderMap) -> bool + Send + Sync>;
 /// A front end's budgets. Clones share them.
 #[derive(Clone)]
 pub(crate) struct Budgets {
-    clients: RequestBudget,
-    nodes: RequestBudget,
+    clients: MemoryPool,
+    nodes: MemoryPool,
     message_bytes_max: usize,
     stall_max: Duration,
     metrics: Arc<RocketmqMetrics>,
@@ -69,8 +69,8 @@ impl Budgets {
         is_signed: impl Fn(&http::HeaderMap) -> bool + Send + Sync + 'static,
     ) -> Self {
         Self {
-            clients: RequestBudget::new(config.request_budget_bytes),
-            nodes: RequestBudget::new(config.request_budget_bytes),
+            clients: MemoryPool::new(config.request_budget_bytes),
+            nodes: MemoryPool::new(config.request_budget_bytes),
             message_bytes_max: config.message_bytes_max,
             stall_max: Duration::from_millis(config.request_stall_ms_max),
             metrics,
@@ -140,7 +140,7 @@ where
 
 /// The permits that a request holds.
 struct Permits {
-    held: Mutex<Vec<(Admission, usize)>>,
+    held: Mutex<Vec<(MemoryPermit, usize)>>,
     metrics: Arc<RocketmqMetrics>,
 }
 
@@ -149,7 +149,7 @@ impl Permits {
         Self { held: Mutex::new(Vec::new()), metrics }
     }
 
-    fn hold(&self, permit: Admission, bytes: usize) {
+    fn hold(&self, permit: MemoryPermit, bytes: usize) {
         self.metrics.request_began(bytes);
         self.held.lock().push((permit, bytes));
     }
@@ -169,12 +169,12 @@ impl Drop for Permits {
 }
 
 /// Resolves to `None` if the wait for a permit times out.
-type Admitting = Pin<Box<dyn Future<Output = Option<Admission>> + Send>>;
+type Admitting = Pin<Box<dyn Future<Output = Option<MemoryPermit>> + Send>>;
 
 /// A request body. A unary request with more than one message is rejected.
 pub(crate) struct BudgetedBody<T> {
     inner: T,
-    budget: RequestBudget,
+    budget: MemoryPool,
     metrics: Arc<RocketmqMetrics>,
     permits: Arc<Permits>,
     messages: Messages,
@@ -257,7 +257,7 @@ where
 impl<T> BudgetedBody<T> {
     fn admitted(
         &mut self,
-        permit: Option<Admission>,
+        permit: Option<MemoryPermit>,
         bytes: usize,
         frame: Frame<Bytes>,
     ) -> Result<Frame<Bytes>, Status> {
@@ -299,7 +299,7 @@ struct Messages {
     length: usize,
     read: usize,
     has_permit: bool,
-    walk: Walk,
+    walk: Scanner,
     /// Messages of which at least the prefix was read.
     begun: usize,
 }
@@ -314,7 +314,7 @@ impl Messages {
             length: 0,
             read: 0,
             has_permit: false,
-            walk: Walk::new(Shape::Plain, 0),
+            walk: Scanner::new(Shape::Plain, 0),
             begun: 0,
         }
     }
@@ -329,7 +329,7 @@ impl Messages {
     /// compressed messages.
     ///
     /// # Errors
-    /// As [`Walk::read`].
+    /// As [`Scanner::read`].
     fn read(&mut self, mut bytes: &[u8]) -> Result<usize, Status> {
         let mut wanted = 0;
         while !bytes.is_empty() {
@@ -344,7 +344,7 @@ impl Messages {
                 let [is_compressed, length @ ..] = self.prefix;
                 self.length = usize::try_from(u32::from_be_bytes(length)).unwrap_or(usize::MAX);
                 let is_decoded = is_compressed == 0 && self.length <= self.bytes_max;
-                self.walk = Walk::new(if is_decoded { self.shape } else { Shape::Plain }, self.length);
+                self.walk = Scanner::new(if is_decoded { self.shape } else { Shape::Plain }, self.length);
                 self.begun += 1;
             }
             let (now, rest) = bytes.split_at(bytes.len().min(self.length - self.read));

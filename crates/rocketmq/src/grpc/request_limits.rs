@@ -115,7 +115,7 @@ enum Next {
 
 /// Incremental scanner for one request.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Walk {
+pub(crate) struct Scanner {
     /// Bytes read or skipped.
     position: usize,
     /// Enclosing messages and their end positions, innermost last. The schema bounds the depth.
@@ -130,7 +130,7 @@ pub(crate) struct Walk {
     properties: usize,
 }
 
-impl Walk {
+impl Scanner {
     /// Creates a scanner for a request of `length` bytes.
     pub(crate) fn new(shape: Shape, length: usize) -> Self {
         let mut walk = Self {
@@ -303,7 +303,7 @@ mod tests {
     /// Returns the scan result and asserts that it does not depend on the framing.
     fn walk(shape: Shape, bytes: &[u8]) -> Result<(), (Code, String)> {
         let in_frames_of = |size: usize| -> Result<(), Status> {
-            let mut walk = Walk::new(shape, bytes.len());
+            let mut walk = Scanner::new(shape, bytes.len());
             bytes.chunks(size).try_for_each(|frame| walk.read(frame))?;
             assert_eq!(
                 (walk.position, walk.enclosing.len(), walk.skipping),

@@ -87,17 +87,17 @@ impl Answers {
     }
 
     /// Whether a client may get more messages.
-    pub(crate) fn has_room(&self, caller: &Caller) -> bool {
+    pub(crate) fn has_capacity(&self, caller: &Caller) -> bool {
         let bytes = self.bytes.lock();
         let [of_host, of_client] = readers(caller).map(|reader| bytes.of.get(&reader).copied().unwrap_or_default());
         let left = BYTES_MAX.saturating_sub(bytes.all);
         of_host <= left || of_client == 0 && left > BYTES_MAX / 8
     }
 
-    /// Like `has_room`, but waits briefly for capacity.
+    /// Like `has_capacity`, but waits briefly for capacity.
     pub(crate) async fn has_room_soon(&self, caller: &Caller) -> bool {
         for _ in 0..CAPACITY_CHECKS {
-            if self.has_room(caller) {
+            if self.has_capacity(caller) {
                 return true;
             }
             sleep(CAPACITY_CHECK_INTERVAL).await;
@@ -265,17 +265,17 @@ mod tests {
         let (greedy, neighbour, other) = (caller("proxy", "a"), caller("proxy", "b"), caller("other", "c"));
         let answers = Arc::new(Answers::new(PATIENCE));
         let mut unread = Vec::new();
-        while answers.has_room(&greedy) {
+        while answers.has_capacity(&greedy) {
             unread.push(answers.count(&greedy, BYTES_MAX / 8));
         }
         assert_eq!(unread.len(), 5, "half, and what is above it with the last");
         let read = answers.count(&other, BYTES_MAX / 8);
-        assert!(answers.has_room(&other) && !answers.has_room(&greedy) && answers.has_room(&neighbour));
+        assert!(answers.has_capacity(&other) && !answers.has_capacity(&greedy) && answers.has_capacity(&neighbour));
         let more = [1, 2].map(|_| answers.count(&neighbour, BYTES_MAX / 8));
         let another = caller("proxy", "of many names");
-        assert!(!answers.has_room(&another) && answers.has_room(&caller("a third", "d")), "nothing is left");
+        assert!(!answers.has_capacity(&another) && answers.has_capacity(&caller("a third", "d")), "nothing is left");
         drop((unread, read, more));
-        assert!(answers.has_room(&greedy) && answers.bytes.lock().of.is_empty());
+        assert!(answers.has_capacity(&greedy) && answers.bytes.lock().of.is_empty());
     }
 
     #[test]

@@ -36,12 +36,12 @@ pub(crate) enum Leader {
 }
 
 /// Retry backoff of a request.
-pub(crate) struct Patience {
+pub(crate) struct Backoff {
     deadline: Instant,
     pause: Duration,
 }
 
-impl Patience {
+impl Backoff {
     /// A forwarded request gets no retries.
     pub(crate) fn new(caller: &Caller, deadline: Instant) -> Self {
         let deadline = if caller.is_forwarded { Instant::now() } else { deadline };
@@ -106,7 +106,7 @@ where
 {
     let mut results: Vec<Option<Result<O, Refusal>>> = items.iter().map(|_| None).collect();
     let mut pending: Vec<usize> = (0..items.len()).collect();
-    let mut backoff = Patience::new(caller, deadline);
+    let mut backoff = Backoff::new(caller, deadline);
     loop {
         let mut led: BTreeMap<Leader, Vec<usize>> = BTreeMap::new();
         for at in pending {
@@ -195,7 +195,7 @@ where
     HF: Future<Output = Result<R::Answer, Refusal>>,
 {
     let deadline = caller.deadline(context.retry());
-    let mut backoff = Patience::new(caller, deadline);
+    let mut backoff = Backoff::new(caller, deadline);
     loop {
         let result = match find() {
             Ok(Leader::Here) => here().await,

@@ -9,7 +9,7 @@ use tokio_stream::{Stream, iter};
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
 use crate::common::error_codes::{Refusal, ok};
-use crate::grpc::access::{Guarded, admit, admit_again};
+use crate::grpc::access::{RequiredActions, admit, admit_again};
 use crate::grpc::api;
 use crate::grpc::delivery::Delivery;
 use crate::grpc::request_context::Caller;
@@ -45,7 +45,7 @@ impl<B: MessageApi> Service<B> {
         handle: impl FnOnce(Context<B>, Caller, R) -> F,
     ) -> Result<Response<A>, Status>
     where
-        R: Guarded,
+        R: RequiredActions,
         A: Answer,
         F: Future<Output = Result<A, Refusal>>,
     {
@@ -66,7 +66,7 @@ impl<B: MessageApi> Service<B> {
     }
 
     /// Rejects an RPC that is not implemented.
-    async fn reject<R: Guarded, A: Answer>(
+    async fn reject<R: RequiredActions, A: Answer>(
         &self,
         call: Call,
         request: Request<R>,

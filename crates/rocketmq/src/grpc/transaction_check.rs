@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_broker::api::TopicRef;
-use duolog_broker::api::messages::{MessageApi, Orphan, Question};
+use duolog_broker::api::messages::{MessageApi, RelayRequest, TransactionCheck};
 use duolog_broker::api::properties::CHECK_TIMES;
 use duolog_types::{MessageType, NodeId};
 use prost::Message as _;
@@ -52,7 +52,7 @@ pub(crate) async fn relay<B: MessageApi>(context: Context<B>) {
             question = questions.recv() => question,
             () = context.stop.cancelled() => None,
         };
-        let Some(Question { topic, question, asked }) = question else { return };
+        let Some(RelayRequest { topic, question, asked }) = question else { return };
         let was_asked = match TelemetryCommand::decode(question.clone()) {
             Ok(_) if question.is_empty() => {
                 context.clients.has_producer(&topic, |caller| is_authorized(&context, caller, &topic))
@@ -102,7 +102,7 @@ fn is_authorized<B: MessageApi>(context: &Context<B>, caller: &Caller, topic: &s
 /// Sends a check to a local producer, rotating with `turn`.
 fn check_locally<B: MessageApi>(context: &Context<B>, topic: &str, turn: u64, command: &TelemetryCommand) -> bool {
     let may = |caller: &Caller| is_authorized(context, caller, topic);
-    context.clients.ask_producer(topic, turn, command, may)
+    context.clients.send_to_producer(topic, turn, command, may)
 }
 
 /// Sends a check through another node, rotating with `turn`.
@@ -115,14 +115,14 @@ async fn check_remotely<B: MessageApi>(
 ) -> bool {
     let first = (turn as usize).checked_rem(nodes.len()).unwrap_or(0);
     for node in nodes[first..].iter().chain(&nodes[..first]) {
-        if context.broker.ask_at(*node, topic, question.clone()).await {
+        if context.broker.relay_to(*node, topic, question.clone()).await {
             return true;
         }
     }
     false
 }
 
-fn question<B: MessageApi>(context: &Context<B>, orphan: &Orphan) -> TelemetryCommand {
+fn question<B: MessageApi>(context: &Context<B>, orphan: &TransactionCheck) -> TelemetryCommand {
     let topic = Resource { resource_namespace: String::new(), name: orphan.topic.clone() };
     let head = context.broker.topic_head(&TopicRef::Name(orphan.topic.clone()));
     let is_fifo = head.is_ok_and(|head| head.message_type == MessageType::Fifo);

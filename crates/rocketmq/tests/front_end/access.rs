@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use duolog_broker::api::messages::{HiddenHandle, Orphan};
+use duolog_broker::api::messages::{DeferredHandle, TransactionCheck};
 use duolog_record::Record;
 use duolog_rocketmq::proto::*;
 use duolog_rocketmq::{AccessConfig, RocketmqConfig};
@@ -330,12 +330,12 @@ async fn a_user_that_is_disabled_loses_its_stream() {
 }
 
 /// An unresolved half message of topic `t-here`.
-fn orphan() -> Orphan {
+fn orphan() -> TransactionCheck {
     let partition = TopicPartition { topic: TopicId([1; 16]), partition: 0 };
-    let handle = HiddenHandle { partition, index: LogIndex(3), slot: 0, term: Term(1) };
+    let handle = DeferredHandle { partition, index: LogIndex(3), slot: 0, term: Term(1) };
     let value = Some(Bytes::from_static(b"half"));
     let record = Record { offset: Offset(-1), timestamp: TimestampMs(1), key: None, value, headers: Vec::new() };
-    Orphan { handle, topic: "t-here".to_owned(), record, checks: 0 }
+    TransactionCheck { handle, topic: "t-here".to_owned(), record, checks: 0 }
 }
 
 /// The stream stays open, because its permissions are checked rarely.

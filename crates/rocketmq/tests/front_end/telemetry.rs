@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::support::{Client, FakeBroker, start};
 use bytes::Bytes;
-use duolog_broker::api::messages::{HiddenHandle, Orphan};
+use duolog_broker::api::messages::{DeferredHandle, TransactionCheck};
 use duolog_record::Record;
 use duolog_rocketmq::proto::settings::PubSub;
 use duolog_rocketmq::proto::telemetry_command::Command;
@@ -100,7 +100,7 @@ async fn a_client_without_a_name_is_told_so() {
 }
 
 /// An unresolved half message in a topic's partition.
-fn orphan(broker: &FakeBroker, index: u64, checks: u32) -> HiddenHandle {
+fn orphan(broker: &FakeBroker, index: u64, checks: u32) -> DeferredHandle {
     let partition = TopicPartition { topic: TopicId([1; 16]), partition: 0 };
     let record = Record {
         offset: Offset(-1),
@@ -109,10 +109,10 @@ fn orphan(broker: &FakeBroker, index: u64, checks: u32) -> HiddenHandle {
         value: Some(Bytes::from_static(b"half")),
         headers: Vec::new(),
     };
-    let handle = HiddenHandle { partition, index: LogIndex(index), slot: 0, term: duolog_types::Term(1) };
+    let handle = DeferredHandle { partition, index: LogIndex(index), slot: 0, term: duolog_types::Term(1) };
     let mut state = broker.state.lock();
     state.hidden.push((handle, record.clone()));
-    state.orphans.push(Orphan { handle, topic: "tx".to_owned(), record, checks });
+    state.orphans.push(TransactionCheck { handle, topic: "tx".to_owned(), record, checks });
     handle
 }
 

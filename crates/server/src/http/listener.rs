@@ -44,7 +44,7 @@ impl Listener for LimitedListener {
                     Ok(permit) => {
                         let end = Box::pin(sleep(LIFETIME));
                         return (
-                            LimitedStream { stream, end, long_answers: LongAnswers::default(), _permit: permit },
+                            LimitedStream { stream, end, long_answers: LongRequests::default(), _permit: permit },
                             peer,
                         );
                     }
@@ -65,9 +65,9 @@ impl Listener for LimitedListener {
 
 /// Number of in-flight requests on a connection that may outlast its lifetime.
 #[derive(Clone, Default)]
-pub struct LongAnswers(Arc<AtomicUsize>);
+pub struct LongRequests(Arc<AtomicUsize>);
 
-impl LongAnswers {
+impl LongRequests {
     /// Keeps the connection open until the returned guard is dropped.
     pub fn begin(&self) -> LongAnswer {
         self.0.fetch_add(1, Ordering::Relaxed);
@@ -84,7 +84,7 @@ impl Drop for LongAnswer {
     }
 }
 
-impl Connected<IncomingStream<'_, LimitedListener>> for LongAnswers {
+impl Connected<IncomingStream<'_, LimitedListener>> for LongRequests {
     fn connect_info(connection: IncomingStream<'_, LimitedListener>) -> Self {
         connection.io().long_answers.clone()
     }
@@ -94,7 +94,7 @@ impl Connected<IncomingStream<'_, LimitedListener>> for LongAnswers {
 pub struct LimitedStream {
     stream: TcpStream,
     end: Pin<Box<Sleep>>,
-    long_answers: LongAnswers,
+    long_answers: LongRequests,
     _permit: OwnedSemaphorePermit,
 }
 

@@ -20,10 +20,10 @@ use duolog_kafka::KafkaMetrics;
 use duolog_rocketmq::RocketmqMetrics;
 
 use crate::config::NodeConfig;
-use crate::http::listener::{LimitedListener, LongAnswers};
+use crate::http::listener::{LimitedListener, LongRequests};
 
 #[derive(Clone)]
-struct Parts {
+struct NodeHandles {
     broker: Broker,
     front_ends: FrontEndMetrics,
     node_id: u64,
@@ -31,7 +31,7 @@ struct Parts {
     is_accepting: Arc<AtomicBool>,
 }
 
-impl Parts {
+impl NodeHandles {
     /// HTTP addresses of the cluster members, from the membership or else from this node's config.
     fn nodes(&self) -> Vec<NodeHttp> {
         let configured = |id: u64| self.configured.iter().find(|node| node.node_id == id).cloned();
@@ -53,9 +53,9 @@ pub struct FrontEndMetrics {
 
 /// State of the HTTP handlers. Empty until recovery completes.
 #[derive(Clone, Default)]
-pub struct Stage(Arc<OnceLock<Parts>>);
+pub struct HttpState(Arc<OnceLock<NodeHandles>>);
 
-impl Stage {
+impl HttpState {
     /// Marks recovery as complete. `is_accepting` is set once the client ports are open. Must be called only once.
     pub fn open(
         &self,
@@ -67,22 +67,22 @@ impl Stage {
         let known = config.nodes.iter().filter(|node| node.http_port > 0);
         let nodes = known.map(|node| NodeHttp { node_id: node.id, http: format!("{}:{}", node.host, node.http_port) });
         let (node_id, configured) = (config.node_id, Arc::new(nodes.collect()));
-        let opened = self.0.set(Parts { broker, front_ends, node_id, configured, is_accepting });
+        let opened = self.0.set(NodeHandles { broker, front_ends, node_id, configured, is_accepting });
         assert!(opened.is_ok(), "a node recovers once");
     }
 }
 
-impl FromRequestParts<Stage> for Parts {
+impl FromRequestParts<HttpState> for NodeHandles {
     type Rejection = (StatusCode, &'static str);
 
-    async fn from_request_parts(_: &mut request::Parts, stage: &Stage) -> Result<Self, Self::Rejection> {
+    async fn from_request_parts(_: &mut request::Parts, stage: &HttpState) -> Result<Self, Self::Rejection> {
         let recovering = "not ready: log recovery in progress\n";
         stage.0.get().cloned().ok_or((StatusCode::SERVICE_UNAVAILABLE, recovering))
     }
 }
 
 /// Serves HTTP until aborted. Starts before recovery so that a liveness probe does not kill a recovering node.
-pub async fn serve(listener: LimitedListener, stage: Stage) {
+pub async fn serve(listener: LimitedListener, stage: HttpState) {
     let router = Router::new()
         .route("/health", get(health))
         .route("/live", get(live))
@@ -99,7 +99,7 @@ pub async fn serve(listener: LimitedListener, stage: Stage) {
         .route("/debug/state-hash", get(state_hash))
         .layer(middleware::from_fn(reject_browser_writes))
         .with_state(stage);
-    if let Err(error) = axum::serve(listener, router.into_make_service_with_connect_info::<LongAnswers>()).await {
+    if let Err(error) = axum::serve(listener, router.into_make_service_with_connect_info::<LongRequests>()).await {
         tracing::error!(%error, "HTTP server failed");
     }
 }
@@ -114,7 +114,7 @@ async fn reject_browser_writes(request: Request, next: Next) -> Result<Response,
 }
 
 /// Readiness check for load balancers and orchestrators.
-async fn health(parts: Parts) -> (StatusCode, String) {
+async fn health(parts: NodeHandles) -> (StatusCode, String) {
     match parts.broker.unready() {
         reasons if reasons.is_empty() && parts.is_accepting.load(Ordering::Relaxed) => {
             (StatusCode::OK, "ready\n".to_owned())
@@ -131,7 +131,7 @@ async fn live() -> &'static str {
     "alive\n"
 }
 
-async fn metrics(parts: Parts) -> (StatusCode, String) {
+async fn metrics(parts: NodeHandles) -> (StatusCode, String) {
     let render = move || {
         let rocketmq = parts.front_ends.rocketmq.map(|metrics| metrics.render()).unwrap_or_default();
         parts.broker.render_metrics() + &parts.front_ends.kafka.render() + &rocketmq
@@ -144,7 +144,7 @@ async fn metrics(parts: Parts) -> (StatusCode, String) {
 }
 
 /// JSON for `duolog durability`.
-async fn durability(parts: Parts) -> String {
+async fn durability(parts: NodeHandles) -> String {
     let topics = parts.broker.topic_durability().into_iter().map(topic_report).collect();
     let report = NodeReport { node_id: parts.node_id, nodes: parts.nodes(), topics };
     serde_json::to_string(&report).expect("a report is plain data")
@@ -165,7 +165,7 @@ fn topic_report(topic: TopicDurability) -> TopicReport {
     }
 }
 
-async fn state_hash(parts: Parts, ConnectInfo(connection): ConnectInfo<LongAnswers>) -> (StatusCode, String) {
+async fn state_hash(parts: NodeHandles, ConnectInfo(connection): ConnectInfo<LongRequests>) -> (StatusCode, String) {
     let _lasts = connection.begin();
     match tokio::task::spawn_blocking(move || parts.broker.state_hashes()).await {
         Ok(Ok(hashes)) => {

@@ -2,19 +2,19 @@
 
 use axum::extract::{Path, RawQuery};
 use axum::http::StatusCode;
-use duolog_broker::api::messages::{HiddenHandle, MessageApi, Resolution};
+use duolog_broker::api::messages::{DeferredHandle, MessageApi, Resolution};
 use duolog_broker::{BrokerError, Transaction, TransactionState};
 use duolog_cli::transaction_report::{State as Fate, TransactionDetails, TransactionReport, TransactionRow};
 use duolog_rocketmq::{parts_of, read_transaction_id, transaction_id};
 
-use super::Parts;
+use super::NodeHandles;
 
 /// Maximum half messages per response.
 const LIMIT_MAX: usize = 10_000;
 
 type HttpError = (StatusCode, String);
 
-pub(super) async fn list(parts: Parts, RawQuery(query): RawQuery) -> Result<String, HttpError> {
+pub(super) async fn list(parts: NodeHandles, RawQuery(query): RawQuery) -> Result<String, HttpError> {
     let query = query.unwrap_or_default();
     let find = |name: &str| query.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
     // `%` is the only character in topic names that needs escaping.
@@ -30,7 +30,7 @@ pub(super) async fn list(parts: Parts, RawQuery(query): RawQuery) -> Result<Stri
     Ok(json(&TransactionReport { node_id, nodes, transactions: transactions.map_err(http_error)? }))
 }
 
-pub(super) async fn describe(parts: Parts, Path(id): Path<String>) -> Result<String, HttpError> {
+pub(super) async fn describe(parts: NodeHandles, Path(id): Path<String>) -> Result<String, HttpError> {
     let found = parts.broker.transaction(handle(&id)?).map_err(http_error)?.ok_or_else(|| unknown(&id))?;
     let value = found.record.value.as_deref().unwrap_or_default();
     let message = parts_of(&found.record, found.handle.partition, false);
@@ -45,15 +45,15 @@ pub(super) async fn describe(parts: Parts, Path(id): Path<String>) -> Result<Str
     }))
 }
 
-pub(super) async fn commit(parts: Parts, Path(id): Path<String>) -> Result<&'static str, HttpError> {
+pub(super) async fn commit(parts: NodeHandles, Path(id): Path<String>) -> Result<&'static str, HttpError> {
     end(&parts, &id, Resolution::Commit).await
 }
 
-pub(super) async fn rollback(parts: Parts, Path(id): Path<String>) -> Result<&'static str, HttpError> {
+pub(super) async fn rollback(parts: NodeHandles, Path(id): Path<String>) -> Result<&'static str, HttpError> {
     end(&parts, &id, Resolution::Rollback).await
 }
 
-async fn end(parts: &Parts, id: &str, resolution: Resolution) -> Result<&'static str, HttpError> {
+async fn end(parts: &NodeHandles, id: &str, resolution: Resolution) -> Result<&'static str, HttpError> {
     parts.broker.end_transaction(handle(id)?, resolution).await.map_err(http_error)?;
     tracing::info!(transaction = id, ?resolution, "transaction resolved by operator");
     Ok("done\n")
@@ -79,7 +79,7 @@ fn row(transaction: &Transaction) -> TransactionRow {
     }
 }
 
-fn handle(id: &str) -> Result<HiddenHandle, HttpError> {
+fn handle(id: &str) -> Result<DeferredHandle, HttpError> {
     read_transaction_id(id).ok_or_else(|| (StatusCode::BAD_REQUEST, format!("{id:?} is not a valid transaction id\n")))
 }
 

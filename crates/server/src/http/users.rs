@@ -7,11 +7,11 @@ use duolog_broker::{BrokerError, UserEdit, UserError};
 use duolog_cli::user_report::{UserChange, UserReport, UserRow};
 use duolog_types::{Acl, AclFilter, User};
 
-use super::Parts;
+use super::NodeHandles;
 
 type HttpError = (StatusCode, String);
 
-pub(super) async fn list(parts: Parts) -> String {
+pub(super) async fn list(parts: NodeHandles) -> String {
     let rules = parts.broker.acls(&AclFilter::default()).await;
     let row = |(name, user): (String, User)| {
         let principal = Acl::principal_of(&name);
@@ -23,7 +23,11 @@ pub(super) async fn list(parts: Parts) -> String {
     serde_json::to_string(&report).expect("a report is plain data")
 }
 
-pub(super) async fn create(parts: Parts, Path(name): Path<String>, body: String) -> Result<&'static str, HttpError> {
+pub(super) async fn create(
+    parts: NodeHandles,
+    Path(name): Path<String>,
+    body: String,
+) -> Result<&'static str, HttpError> {
     let change = read(&body)?;
     let secret = change.secret.ok_or_else(|| (StatusCode::BAD_REQUEST, "a new user needs a secret\n".to_owned()))?;
     let user =
@@ -34,7 +38,11 @@ pub(super) async fn create(parts: Parts, Path(name): Path<String>, body: String)
     Ok("done\n")
 }
 
-pub(super) async fn alter(parts: Parts, Path(name): Path<String>, body: String) -> Result<&'static str, HttpError> {
+pub(super) async fn alter(
+    parts: NodeHandles,
+    Path(name): Path<String>,
+    body: String,
+) -> Result<&'static str, HttpError> {
     let UserChange { secret, user_type, status } = read(&body)?;
     let has_new_secret = secret.is_some();
     parts.broker.alter_user(&name, UserEdit { secret, user_type, status }).await.map_err(http_error)?;
@@ -42,7 +50,7 @@ pub(super) async fn alter(parts: Parts, Path(name): Path<String>, body: String) 
     Ok("done\n")
 }
 
-pub(super) async fn delete(parts: Parts, Path(name): Path<String>) -> Result<&'static str, HttpError> {
+pub(super) async fn delete(parts: NodeHandles, Path(name): Path<String>) -> Result<&'static str, HttpError> {
     parts.broker.delete_user(&name).await.map_err(http_error)?;
     tracing::info!(user = name, "user deleted by operator");
     Ok("done\n")

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use duolog_broker::api::BrokerConfigValue;
-use duolog_broker::{Broker, FirstUser, Settings};
+use duolog_broker::{BootstrapUser, Broker, Settings};
 use duolog_commit_log::LogOptions;
 use duolog_kafka::{KafkaConfig, KafkaServer};
 use duolog_replication::{ClusterOptions, NodeAddress, RaftTimes, ScrubOptions, StartError};
@@ -51,7 +51,7 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("client").build()?;
     RocketmqConfig { certificate: certificate(&config), ..RocketmqConfig::default() }.check_certificate()?;
     let Addresses { kafka, rocketmq, http } = Addresses::bind(&config)?;
-    let stage = http::Stage::default();
+    let stage = http::HttpState::default();
     let listener = runtime.block_on(async { listen(http) })?;
     let listener = LimitedListener::new(listener, ConnectionLimits::of_this_process().http);
     let http = runtime.spawn(http::serve(listener, stage.clone()));
@@ -124,7 +124,7 @@ async fn serve(
     config: &NodeConfig,
     broker: Broker,
     (kafka_socket, rocketmq_socket): (TcpSocket, Option<TcpSocket>),
-    (stage, http): (&http::Stage, JoinHandle<()>),
+    (stage, http): (&http::HttpState, JoinHandle<()>),
 ) -> anyhow::Result<()> {
     let (stop, stopped) = watch::channel(false);
     let limits = ConnectionLimits::of_this_process();
@@ -161,7 +161,7 @@ async fn serve(
     let known = broker.clone();
     serving.spawn(async move {
         tokio::select! {
-            () = known.wait_whole(METADATA_LOAD_TIMEOUT) => {}
+            () = known.wait_until_loaded(METADATA_LOAD_TIMEOUT) => {}
             () = stops => {}
         }
         drop(known);
@@ -230,9 +230,9 @@ fn certificate(config: &NodeConfig) -> Option<CertificateFiles> {
     chain.zip(key).map(|(chain, key)| CertificateFiles { chain, key })
 }
 
-fn first_user(config: &NodeConfig) -> Option<FirstUser> {
+fn bootstrap_user(config: &NodeConfig) -> Option<BootstrapUser> {
     let name = config.auth.init_user.clone();
-    name.zip(config.auth.init_user_secret.clone()).map(|(name, secret)| FirstUser { name, secret })
+    name.zip(config.auth.init_user_secret.clone()).map(|(name, secret)| BootstrapUser { name, secret })
 }
 
 fn settings(config: &NodeConfig) -> Settings {
@@ -251,7 +251,7 @@ fn settings(config: &NodeConfig) -> Settings {
         group_initial_rebalance_delay_ms: u32::try_from(config.broker.group_initial_rebalance_delay_ms)
             .unwrap_or(u32::MAX),
         broker_configs: broker_configs(config),
-        first_user: first_user(config),
+        bootstrap_user: bootstrap_user(config),
     }
 }
 

@@ -12,7 +12,7 @@ const SLOW_MS: std::ops::Range<u64> = 50..300;
 impl World {
     /// Fails a flush or a write, or stops the machine during one. The node must exit and never claim data that it
     /// lacks.
-    pub(super) fn hurt_disk(&mut self, node: u32) {
+    pub(super) fn fail_disk(&mut self, node: u32) {
         // A node whose disk has failed does not vote until it has heard from every voter.
         if !self.reach.is_up(node) || self.is_voter_lost() {
             return;
@@ -31,7 +31,7 @@ impl World {
 
     /// Fills the disk for a while. The node rejects new records and still serves reads.
     pub(super) fn fill_disk(&mut self, node: u32) {
-        if !self.reach.is_up(node) || self.is_under_way(|ending| matches!(ending, Ending::Full(_))) {
+        if !self.reach.is_up(node) || self.is_active(|ending| matches!(ending, Ending::Full(_))) {
             return;
         }
         let free_bytes = self.random.within(DISK_FREE_BYTES_MIN / 4..DISK_FREE_BYTES_MIN);
@@ -56,7 +56,7 @@ impl World {
     }
 
     pub(super) fn slow_for(&mut self, node: u32, added: Duration, time: Duration) {
-        if self.is_under_way(|ending| matches!(ending, Ending::Slow(_))) {
+        if self.is_active(|ending| matches!(ending, Ending::Slow(_))) {
             return;
         }
         self.count("fault: slow disk");
@@ -72,7 +72,7 @@ impl World {
     /// Flips a bit in a sealed segment and restores it later. The corrupt record must not be served, and the node may
     /// exit.
     pub(super) fn flip_bit(&mut self, node: u32) {
-        if self.is_under_way(|ending| matches!(ending, Ending::Flipped { .. })) || self.is_voter_lost() {
+        if self.is_active(|ending| matches!(ending, Ending::Flipped { .. })) || self.is_voter_lost() {
             return;
         }
         let disk = self.node_disk(node);
@@ -121,7 +121,7 @@ impl World {
     pub(super) fn is_disk_failing(&self) -> bool {
         let nodes = &self.clients.cluster.nodes;
         nodes.iter().any(|node| node.is_disk_failing())
-            || self.is_under_way(|ending| matches!(ending, Ending::Flipped { .. }))
+            || self.is_active(|ending| matches!(ending, Ending::Flipped { .. }))
     }
 
     fn node_disk(&self, node: u32) -> duolog_commit_log::SimDisk {

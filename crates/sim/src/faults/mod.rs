@@ -65,7 +65,7 @@ impl World {
             44..62 => self.cut(),
             62..66 => self.reset(),
             66..70 => self.delay(),
-            70..80 => self.hurt_disk(node),
+            70..80 => self.fail_disk(node),
             80..84 => self.fill_disk(node),
             84..88 => self.flip_bit(node),
             88..92 => self.stop(node),
@@ -132,7 +132,7 @@ impl World {
         self.endings.push((self.sim.elapsed() + time, ending));
     }
 
-    fn is_under_way(&self, is_it: impl Fn(&Ending) -> bool) -> bool {
+    fn is_active(&self, is_it: impl Fn(&Ending) -> bool) -> bool {
         self.endings.iter().any(|(_, ending)| is_it(ending))
     }
 

@@ -65,7 +65,7 @@ impl World {
 
     /// Starts a cut that holds or drops data, unless one is active.
     pub(super) fn cut(&mut self) {
-        if self.is_under_way(|ending| matches!(ending, Ending::Held(_) | Ending::Lossy(_))) {
+        if self.is_active(|ending| matches!(ending, Ending::Held(_) | Ending::Lossy(_))) {
             return;
         }
         let cut = self.some_cut();
@@ -136,7 +136,7 @@ impl World {
 
     /// Adds latency to one link.
     pub(super) fn delay(&mut self) {
-        if self.is_under_way(|ending| matches!(ending, Ending::Delayed(..))) {
+        if self.is_active(|ending| matches!(ending, Ending::Delayed(..))) {
             return;
         }
         let (a, b) = self.some_pair();

@@ -25,7 +25,7 @@ const FLUSH_MS: std::ops::Range<u64> = 100..300;
 impl World {
     /// Starts the scenario if all three nodes are up and no link is cut.
     pub(super) fn lose_witness(&mut self) {
-        let is_cut = self.is_under_way(|ending| matches!(ending, Ending::Held(_) | Ending::Lossy(_)));
+        let is_cut = self.is_active(|ending| matches!(ending, Ending::Held(_) | Ending::Lossy(_)));
         // Skip the system group, which acknowledges nothing before the commit.
         let group = BrokerGroupId(1 + self.random.below(u64::from(BROKER_GROUPS) - 1) as u32);
         let nodes = &self.clients.cluster.nodes;

@@ -25,7 +25,7 @@ pub async fn final_read(clients: &Clients) {
     groups::drain(clients).await;
     clients.phase.set(Phase::Over);
     messages::read_back(clients).await;
-    groups::ask_all(clients).await;
+    groups::query_all(clients).await;
     for (topic, of_topic) in (0_u16..).zip(cluster.topics.iter()) {
         let places: Vec<Place> = (0..of_topic.partition_count).map(|partition| Place { topic, partition }).collect();
         let begun = Instant::now();

@@ -38,7 +38,7 @@ const LEAVES_ONE_IN: u64 = 300;
 pub fn spawn(clients: &Clients, topic: u16, random: &mut Random) -> Vec<JoinHandle<()>> {
     let mut tasks: Vec<JoinHandle<()>> =
         (0..MEMBERS_PER_GROUP).map(|_| spawn_local(run_member(clients.clone(), topic, random.fork()))).collect();
-    tasks.push(spawn_local(run_asker(clients.clone(), topic)));
+    tasks.push(spawn_local(run_offset_observer(clients.clone(), topic)));
     tasks
 }
 
@@ -397,7 +397,7 @@ fn all_partitions(clients: &Clients, topic: u16) -> Vec<i32> {
     (0..clients.cluster.topics[usize::from(topic)].partition_count).collect()
 }
 
-async fn run_asker(clients: Clients, topic: u16) {
+async fn run_offset_observer(clients: Clients, topic: u16) {
     let (mut node, partitions) = (0, all_partitions(&clients, topic));
     while clients.phase.get() == Phase::Load {
         // The next query uses another node.
@@ -407,7 +407,7 @@ async fn run_asker(clients: Clients, topic: u16) {
 }
 
 /// Fetches all committed offsets at the end of the run.
-pub async fn ask_all(clients: &Clients) {
+pub async fn query_all(clients: &Clients) {
     for topic in 0..clients.cluster.topics.len() as u16 {
         let (mut node, partitions) = (0, all_partitions(clients, topic));
         let end = Instant::now() + super::RECOVERY;

@@ -112,7 +112,7 @@ impl Clients {
     }
 
     /// Takes the violations that are not in the history.
-    pub fn take_broken(&self) -> Vec<String> {
+    pub fn take_violations(&self) -> Vec<String> {
         self.broken.take()
     }
 

@@ -16,7 +16,7 @@ use crate::command::{BatchesOutcome, Response};
 use crate::event::StateEvent;
 use crate::kinds::AppliedEntry;
 use crate::rows::{BatchRow, EpochRow, ProducerBatch, ProducerRow, Tail, TimeRow};
-use crate::run::{LogEnds, RunJudge, Verdict};
+use crate::run::{EntryValidator, LogEnds, Verdict};
 use crate::tables::{Overlay, TableId};
 use crate::{StateError, keys, reader, sequence};
 
@@ -25,22 +25,22 @@ const TIME_INDEX_BYTES_MIN: u64 = 64 << 10;
 
 pub(super) fn apply(
     context: &mut Context<'_>,
-    judge: &mut RunJudge,
+    judge: &mut EntryValidator,
     entry: &AppliedEntry,
 ) -> Result<Response, StateError> {
     let view = EntryView::parse(entry.body.clone())
         .map_err(|error| StateError::BadEntry { index: entry.index, reason: error.to_string() })?;
     let mut ends = AppliedEnds { tables: &context.tables, caches: context.caches };
-    let void_slots = match judge.batches(entry.term, view.header(), view.slots(), &mut ends)? {
-        Verdict::Counts { void_slots } => void_slots,
+    let skipped_slots = match judge.batches(entry.term, view.header(), view.slots(), &mut ends)? {
+        Verdict::Counts { skipped_slots } => skipped_slots,
         Verdict::Refused(refusal) => return Ok(Response::Batches(BatchesOutcome::Refused(refusal))),
     };
     for (slot, number) in view.slots().zip(0_u32..) {
-        if void_slots.binary_search(&number).is_err() {
+        if skipped_slots.binary_search(&number).is_err() {
             apply_slot(context, (entry.index, entry.term), &view, &slot, number)?;
         }
     }
-    Ok(Response::Batches(BatchesOutcome::Counted { void_slots }))
+    Ok(Response::Batches(BatchesOutcome::Counted { skipped_slots }))
 }
 
 /// The applied log ends, for the validator. `index_records` advances them.

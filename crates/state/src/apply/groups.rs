@@ -4,7 +4,7 @@ use duolog_record::group::{CommittedOffset, GroupId, GroupRecord, OffsetCommit};
 use duolog_types::{TimestampMs, TopicPartition};
 
 use super::context::Context;
-use crate::command::{GroupCommand, Progress, PullBack, Response};
+use crate::command::{GroupCommand, OffsetTruncation, Progress, Response};
 use crate::event::StateEvent;
 use crate::rows::{EmptyGroupRow, GroupRow, OffsetRow};
 use crate::tables::TableId;
@@ -66,8 +66,8 @@ fn publish_progress(
     Ok(commit_offsets(context, OffsetCommit { group, offsets }))
 }
 
-fn truncate_offset(context: &mut Context<'_>, pull_back: PullBack) -> Result<Response, StateError> {
-    let PullBack { group, partition, from, from_leader_epoch, to, to_leader_epoch } = pull_back;
+fn truncate_offset(context: &mut Context<'_>, pull_back: OffsetTruncation) -> Result<Response, StateError> {
+    let OffsetTruncation { group, partition, from, from_leader_epoch, to, to_leader_epoch } = pull_back;
     let seen = reader::committed_offset(&context.tables, &group, partition)?
         .filter(|stored| stored.offset == from && stored.leader_epoch == from_leader_epoch && to < from);
     let Some(stored) = seen else {

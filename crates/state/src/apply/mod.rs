@@ -22,7 +22,7 @@ use crate::command::{Command, Response};
 use crate::event::StateEvent;
 use crate::kinds::{AppliedEntry, EntryKind};
 use crate::rows::{Applied, MembershipRow};
-use crate::run::{RunBarrier, RunJudge};
+use crate::run::{EntryValidator, RunBarrier};
 use crate::tables::{Overlay, TableId, TableWriter};
 use crate::{StateError, keys, reader};
 use cache::Caches;
@@ -41,7 +41,7 @@ pub struct AppliedRun {
 pub struct Machine<T> {
     tables: T,
     applied: Option<Applied>,
-    judge: RunJudge,
+    judge: EntryValidator,
     caches: Caches,
     has_failed: bool,
 }
@@ -53,7 +53,7 @@ impl<T: TableWriter> Machine<T> {
     /// If the tables fail or a row cannot be decoded.
     pub fn open(tables: T) -> Result<Self, StateError> {
         let applied = reader::applied(&tables)?;
-        let judge = RunJudge::new(reader::open_run(&tables)?);
+        let judge = EntryValidator::new(reader::open_run(&tables)?);
         Ok(Self { tables, applied, judge, caches: Caches::default(), has_failed: false })
     }
 
@@ -79,7 +79,7 @@ impl<T: TableWriter> Machine<T> {
 
     /// The validator at the applied index. The leader's append hook starts from a copy.
     #[must_use]
-    pub fn judge(&self) -> RunJudge {
+    pub fn judge(&self) -> EntryValidator {
         self.judge
     }
 
@@ -136,7 +136,11 @@ fn check_follows(applied: Option<Applied>, entry: &AppliedEntry) -> Result<(), S
     }
 }
 
-fn apply_entry(context: &mut Context<'_>, judge: &mut RunJudge, entry: &AppliedEntry) -> Result<Response, StateError> {
+fn apply_entry(
+    context: &mut Context<'_>,
+    judge: &mut EntryValidator,
+    entry: &AppliedEntry,
+) -> Result<Response, StateError> {
     let bad = |error: StateError| StateError::BadEntry { index: entry.index, reason: error.to_string() };
     match entry.kind {
         EntryKind::Blank => Ok(Response::Ok),

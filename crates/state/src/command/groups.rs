@@ -12,7 +12,7 @@ pub enum GroupCommand {
     /// Commits offsets atomically.
     CommitOffsets(OffsetCommit),
     /// Truncates a committed offset after a loss that the topic's durability allows.
-    PullBackOffset(PullBack),
+    PullBackOffset(OffsetTruncation),
     /// Deletes committed offsets.
     DeleteOffsets {
         /// The group.
@@ -56,7 +56,7 @@ pub struct Progress {
 
 /// Truncates a committed offset that is beyond the log end, unless it changed since the proposer read it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PullBack {
+pub struct OffsetTruncation {
     /// The group.
     pub group: GroupId,
     /// The partition.

@@ -14,7 +14,7 @@ use duolog_types::{Offset, ProducerId, TopicId};
 use serde::{Deserialize, Serialize};
 
 pub use catalog::{CatalogCommand, ClusterNode};
-pub use groups::{GroupCommand, Progress, PullBack};
+pub use groups::{GroupCommand, OffsetTruncation, Progress};
 pub use hidden::{CheckBack, HiddenCommand};
 pub use partitions::PartitionCommand;
 pub use pop::PopUpdate;
@@ -143,7 +143,7 @@ pub enum BatchesOutcome {
     /// The entry is accepted, except for slots whose partition is unknown or deleted here.
     Counted {
         /// The skipped slots.
-        void_slots: Vec<u32>,
+        skipped_slots: Vec<u32>,
     },
     /// The entry is skipped; none of it is stored.
     Refused(crate::run::Refusal),

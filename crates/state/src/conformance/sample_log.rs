@@ -17,7 +17,9 @@ use duolog_types::{
     TopicConfig, TopicId, TopicPartition,
 };
 
-use crate::command::{CatalogCommand, ClusterNode, Command, GroupCommand, PartitionCommand, Progress, PullBack};
+use crate::command::{
+    CatalogCommand, ClusterNode, Command, GroupCommand, OffsetTruncation, PartitionCommand, Progress,
+};
 use crate::kinds::{AppliedEntry, EntryKind};
 use crate::rows::{HiddenRow, HiddenState};
 use crate::run::RunBarrier;
@@ -301,7 +303,7 @@ impl SampleLog {
             8 => GroupCommand::EmptyGroup { metadata: metadata(group, self.next_index as i32), since: seen },
             9 => GroupCommand::ExpireOffsets { group, seen: vec![(partition, seen)] },
             2 => GroupCommand::DeleteOffsets { group, partitions: vec![partition] },
-            3 => GroupCommand::PullBackOffset(PullBack {
+            3 => GroupCommand::PullBackOffset(OffsetTruncation {
                 group,
                 partition,
                 from: offset,

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::keys::TOPIC_CONFIG_KEYS;
 use crate::config::{ConfigError, ConfigKey, ConfigKeys, ConfigSource, ConfigValue};
-use crate::{Durability, FlushMode, FlushWish, ReplicationMode};
+use crate::{Durability, FlushMode, FlushPolicy, ReplicationMode};
 
 const KEYS: ConfigKeys = ConfigKeys { what: "topic", keys: TOPIC_CONFIG_KEYS };
 
@@ -145,10 +145,10 @@ impl TopicConfig {
 
     /// The flush policy for this topic's batches. The sequencer applies `flush.messages`.
     #[must_use]
-    pub fn flush_wish(&self) -> FlushWish {
+    pub fn flush_policy(&self) -> FlushPolicy {
         match self.durability().flush {
-            FlushMode::Sync => FlushWish::Now,
-            FlushMode::Async => FlushWish::WithinMs(u32::try_from(self.integer("flush.ms")).unwrap_or(u32::MAX)),
+            FlushMode::Sync => FlushPolicy::Now,
+            FlushMode::Async => FlushPolicy::WithinMs(u32::try_from(self.integer("flush.ms")).unwrap_or(u32::MAX)),
         }
     }
 

@@ -56,7 +56,7 @@ fn an_alteration_sets_and_deletes() {
     let after = before.altered([("duolog.flush", None), ("flush.ms", Some("7"))]).unwrap();
     assert_eq!(after.durability().to_string(), "sync/sync");
     assert_eq!(after.retention_ms(), Some(5));
-    assert_eq!(after.flush_wish(), FlushWish::Now);
+    assert_eq!(after.flush_policy(), FlushPolicy::Now);
     before.altered([("no.such.key", None)]).unwrap_err();
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use duolog_state::Response;
 use duolog_state::command::{CatalogCommand, Command};
-use duolog_types::{Acl, AclFilter, BrokerGroupId, FlushWish, limits};
+use duolog_types::{Acl, AclFilter, BrokerGroupId, FlushPolicy, limits};
 use tokio::time::Instant;
 
 use crate::api::ItemResult;
@@ -43,7 +43,7 @@ async fn change(broker: &Broker, acls: Vec<Acl>, command: impl Fn(Vec<Acl>) -> C
     let mut version = 0;
     for some in acls.chunks(limits::ACLS_PER_COMMAND_MAX) {
         let command = Command::Catalog(command(some.to_vec()));
-        match broker.propose(BrokerGroupId::SYSTEM, &command, FlushWish::Now, deadline).await? {
+        match broker.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
             Response::AccessChanged { version: now } => version = now,
             Response::Invalid(reason) => return Err(BrokerError::InvalidRequest(reason)),
             other => return Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}"))),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use duolog_state::Response;
 use duolog_state::command::{CatalogCommand, Command};
-use duolog_types::{BrokerGroupId, FlushWish, Secret, User, UserStatus, UserType};
+use duolog_types::{BrokerGroupId, FlushPolicy, Secret, User, UserStatus, UserType};
 use tokio::time::{Instant, sleep};
 
 use crate::node::broker::Broker;
@@ -14,7 +14,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 /// The user that is created when the cluster has no users.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FirstUser {
+pub struct BootstrapUser {
     /// Its name.
     pub name: String,
     /// Its secret.
@@ -22,7 +22,7 @@ pub struct FirstUser {
 }
 
 /// Creates the user once the catalog is ready, unless users exist. Every node tries; the first one wins.
-pub(crate) async fn create(broker: Broker, first: FirstUser) {
+pub(crate) async fn create(broker: Broker, first: BootstrapUser) {
     let user = User { secret: first.secret, user_type: UserType::Super, status: UserStatus::Enabled };
     let command = Command::Catalog(CatalogCommand::InitUser { name: first.name.clone(), user });
     loop {
@@ -31,7 +31,7 @@ pub(crate) async fn create(broker: Broker, first: FirstUser) {
                 return;
             }
             let deadline = Instant::now() + TIMEOUT;
-            match broker.propose(BrokerGroupId::SYSTEM, &command, FlushWish::Now, deadline).await {
+            match broker.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await {
                 Ok(Response::AccessChanged { .. }) => {
                     tracing::info!(user = first.name, "created the first super user");
                     return;

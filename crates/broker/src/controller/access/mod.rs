@@ -10,8 +10,8 @@ use std::future::Future;
 
 use duolog_types::{Access, Acl, AclFilter, User, UserType, is_allowed};
 
-pub use bootstrap_user::FirstUser;
-pub(crate) use bootstrap_user::create as create_first_user;
+pub use bootstrap_user::BootstrapUser;
+pub(crate) use bootstrap_user::create as create_bootstrap_user;
 pub use users::{UserEdit, UserError};
 
 use crate::api::ItemResult;
@@ -64,7 +64,7 @@ impl AccessApi for Broker {
     }
 
     async fn acls(&self, filter: &AclFilter) -> Vec<Acl> {
-        self.whole_catalog().await.acls().filter(|acl| filter.finds(acl)).cloned().collect()
+        self.loaded_catalog().await.acls().filter(|acl| filter.finds(acl)).cloned().collect()
     }
 
     async fn create_acls(&self, acls: Vec<Acl>) -> Vec<ItemResult<()>> {

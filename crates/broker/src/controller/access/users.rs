@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use duolog_state::Response;
 use duolog_state::command::{CatalogCommand, Command};
-use duolog_types::{BrokerGroupId, FlushWish, Secret, User, UserStatus, UserType, check_user_name};
+use duolog_types::{BrokerGroupId, FlushPolicy, Secret, User, UserStatus, UserType, check_user_name};
 use tokio::time::Instant;
 
 use crate::error::BrokerError;
-use crate::metadata::image::Catalog;
+use crate::metadata::image::MetadataImage;
 use crate::node::broker::Broker;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -44,7 +44,7 @@ pub enum UserError {
 impl Broker {
     /// All users, by name. After a restart, waits briefly for the catalog to load.
     pub async fn users(&self) -> Vec<(String, User)> {
-        self.whole_catalog().await.users().map(|(name, row)| (name.clone(), row.user.clone())).collect()
+        self.loaded_catalog().await.users().map(|(name, row)| (name.clone(), row.user.clone())).collect()
     }
 
     /// Creates a user and returns once this node has applied the change.
@@ -104,7 +104,7 @@ impl Broker {
         match self.change_user(command, deadline).await {
             // Deleted by this request, whose first response was lost, or by a concurrent one.
             Err(UserError::Unknown(_)) if catalog.user(name).is_some() => {
-                let version = |catalog: &Catalog| catalog.user(name).map(|row| row.version);
+                let version = |catalog: &MetadataImage| catalog.user(name).map(|row| row.version);
                 loop {
                     let now = self.catalog();
                     if version(&now) != version(&catalog) {
@@ -123,7 +123,7 @@ impl Broker {
             _ => String::new(),
         };
         let command = Command::Catalog(command);
-        match self.propose(BrokerGroupId::SYSTEM, &command, FlushWish::Now, deadline).await? {
+        match self.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
             Response::AccessChanged { version } => {
                 self.wait_catalog(version, deadline).await?;
                 Ok(Changed::Done)

@@ -63,7 +63,7 @@ impl Node {
             block_cache_bytes: 8 << 20,
             group_initial_rebalance_delay_ms: 0,
             broker_configs: Vec::new(),
-            first_user: None,
+            bootstrap_user: None,
         };
         let own = NodeAddress {
             id: NodeId(0),

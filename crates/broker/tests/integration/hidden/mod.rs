@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::messages::{Delivery, HiddenHandle, MessageApi, Resolution, STORE_TIME_HEADER, SendMessage};
+use duolog_broker::api::messages::{DeferredHandle, Delivery, MessageApi, Resolution, STORE_TIME_HEADER, SendMessage};
 use duolog_broker::api::{BrokerApi, EpochCheck, OffsetQuery, TopicRef};
 use duolog_record::{BatchBuilder, RecordHeader};
 use duolog_types::{LogIndex, Offset};
@@ -77,9 +77,9 @@ fn a_transaction_ends_once_and_the_same_way_again() {
     wait_invalid(|| node.end(rolled_back, Resolution::Commit));
     assert!(is_invalid(node.recall(committed)), "it is not a delayed message");
     for unknown in [
-        HiddenHandle { slot: 9, ..committed },
-        HiddenHandle { index: LogIndex(1_000_000), ..committed },
-        HiddenHandle { term: duolog_types::Term(9_999), ..committed },
+        DeferredHandle { slot: 9, ..committed },
+        DeferredHandle { index: LogIndex(1_000_000), ..committed },
+        DeferredHandle { term: duolog_types::Term(9_999), ..committed },
     ] {
         assert!(is_invalid(node.end(unknown, Resolution::Commit)), "{unknown:?}");
     }
@@ -140,7 +140,7 @@ fn what_is_hidden_outlives_a_restart() {
 }
 
 /// Acknowledged entries are applied shortly afterwards.
-fn wait_applied(node: &Node, half: HiddenHandle) {
+fn wait_applied(node: &Node, half: DeferredHandle) {
     let begun = Instant::now();
     while node.broker.transaction(half).unwrap().is_none() {
         assert!(begun.elapsed() < PATIENCE, "it is not applied");
@@ -191,7 +191,7 @@ fn what_is_too_old_is_given_up() {
     };
     let (young, old) = (half(71), half(73));
     wait_applied(&node, old);
-    let found: Vec<HiddenHandle> = node.orphans().iter().map(|orphan| orphan.handle).collect();
+    let found: Vec<DeferredHandle> = node.orphans().iter().map(|orphan| orphan.handle).collect();
     assert_eq!(found, [young]);
     wait_invalid(|| node.end(old, Resolution::Commit));
     assert_eq!(node.end(young, Resolution::Commit), Ok(()));

@@ -5,7 +5,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use duolog_broker::TransactionState;
-use duolog_broker::api::messages::{Delivery, HiddenHandle, MessageApi, Orphan, Resolution, SendMessage, Sent};
+use duolog_broker::api::messages::{
+    DeferredHandle, Delivery, MessageApi, Resolution, SendMessage, Sent, TransactionCheck,
+};
 use duolog_broker::api::{BrokerApi, EpochCheck, Fetch, FetchPartition, ItemResult, TopicRef};
 use duolog_record::{BatchBuilder, Record, RecordBatch};
 use duolog_types::{Offset, TimestampMs};
@@ -76,34 +78,34 @@ impl Node {
     }
 
     /// Sends a deferred message.
-    pub fn hide(&self, value: &str, delivery: Delivery) -> HiddenHandle {
+    pub fn hide(&self, value: &str, delivery: Delivery) -> DeferredHandle {
         let sent = self.send_message(value, delivery);
         assert_eq!(sent.offset, None, "{sent:?}");
         sent.handle.expect("it is deferred")
     }
 
-    pub fn half(&self, value: &str) -> HiddenHandle {
+    pub fn half(&self, value: &str) -> DeferredHandle {
         self.hide(value, Delivery::OnCommit { check_at: after(600_000) })
     }
 
-    pub fn end(&self, handle: HiddenHandle, resolution: Resolution) -> ItemResult<()> {
+    pub fn end(&self, handle: DeferredHandle, resolution: Resolution) -> ItemResult<()> {
         self.runtime.block_on(self.broker.end_transaction(handle, resolution))
     }
 
-    pub fn recall(&self, handle: HiddenHandle) -> ItemResult<()> {
+    pub fn recall(&self, handle: DeferredHandle) -> ItemResult<()> {
         self.runtime.block_on(self.broker.recall(handle))
     }
 
-    pub fn orphans(&self) -> Vec<Orphan> {
+    pub fn orphans(&self) -> Vec<TransactionCheck> {
         self.runtime.block_on(self.broker.orphans())
     }
 
-    pub fn asked(&self, orphan: &Orphan) {
+    pub fn asked(&self, orphan: &TransactionCheck) {
         self.runtime.block_on(self.broker.asked(vec![(orphan.handle, orphan.checks)]));
     }
 
     /// The number of transaction checks of an open half message.
-    pub fn checks(&self, handle: HiddenHandle) -> u32 {
+    pub fn checks(&self, handle: DeferredHandle) -> u32 {
         match self.broker.transaction(handle).unwrap().expect("it is retained").state {
             TransactionState::Open { checks, .. } => checks,
             other => panic!("{other:?}"),

@@ -2,7 +2,7 @@
 
 use duolog_broker::BrokerError;
 use duolog_broker::api::messages::{
-    Consumer, DeliveredMessage, Delivery, Filter, MessageApi, Receipt, Receive, SendMessage,
+    Consumer, DeliveredMessage, Delivery, Filter, MessageApi, ReceiptHandle, Receive, SendMessage,
 };
 use duolog_broker::api::{GroupId, TopicRef};
 use duolog_record::{BatchBuilder, RecordHeader};
@@ -75,7 +75,7 @@ impl Node {
         self.receive_with(|request| (request.count_max, request.invisible_ms) = (count_max, invisible_ms)).unwrap()
     }
 
-    pub fn acknowledge(&self, receipt: Receipt) -> Result<(), BrokerError> {
+    pub fn acknowledge(&self, receipt: ReceiptHandle) -> Result<(), BrokerError> {
         self.runtime.block_on(self.broker.acknowledge(consumer(), vec![receipt])).remove(0)
     }
 }

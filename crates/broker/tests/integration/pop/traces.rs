@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use duolog_broker::api::messages::{DeliveredMessage, DeliveryId, MessageApi, Receipt};
+use duolog_broker::api::messages::{DeliveredMessage, DeliveryId, MessageApi, ReceiptHandle};
 use duolog_broker::api::{GroupId, TopicRef};
 
 use crate::common::{Node, PATIENCE};
@@ -47,7 +47,7 @@ fn deliveries_acknowledgements_and_dead_letters_are_noted() {
     let got = node.receive(16, HOUR_MS);
     assert_eq!(values(&got), ["a", "b"]);
     node.acknowledge(got[0].receipt).unwrap();
-    node.acknowledge(Receipt { delivery: DeliveryId(1), ..got[0].receipt }).unwrap_err();
+    node.acknowledge(ReceiptHandle { delivery: DeliveryId(1), ..got[0].receipt }).unwrap_err();
     node.runtime.block_on(node.broker.dead_letter(consumer(), got[1].receipt)).unwrap();
     let expected = [
         "t/0/0: event=acknowledged group=g client=c",

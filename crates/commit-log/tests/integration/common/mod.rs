@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use duolog_commit_log::*;
-use duolog_types::{FlushWish, LogIndex, Term};
+use duolog_types::{FlushPolicy, LogIndex, Term};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -42,12 +42,12 @@ pub fn open(disk: &SimDisk) -> (CommitLog, Recovered) {
     open_with(disk, small()).expect("the log opens")
 }
 
-pub fn entry(index: u64, term: u64, body: impl Into<Bytes>, flush: FlushWish) -> LogEntry {
+pub fn entry(index: u64, term: u64, body: impl Into<Bytes>, flush: FlushPolicy) -> LogEntry {
     LogEntry { index: LogIndex(index), term: Term(term), kind: (index % 7) as u8, flush, body: body.into() }
 }
 
 pub fn append_and_wait(log: &CommitLog, indexes: std::ops::Range<u64>, term: u64) {
-    let entries = indexes.map(|i| entry(i, term, format!("body {i} of {term}"), FlushWish::Now)).collect();
+    let entries = indexes.map(|i| entry(i, term, format!("body {i} of {term}"), FlushPolicy::Now)).collect();
     let (sender, receiver) = std::sync::mpsc::channel();
     log.append(entries, Some(Box::new(move |result| sender.send(result).unwrap()))).unwrap();
     receiver.recv().unwrap().unwrap();
@@ -152,8 +152,8 @@ impl History {
             0..=11 => {
                 let count = self.random.random_range(1..5);
                 let flush = match self.random.random_range(0..3) {
-                    0 => FlushWish::Now,
-                    n => FlushWish::WithinMs(n),
+                    0 => FlushPolicy::Now,
+                    n => FlushPolicy::WithinMs(n),
                 };
                 let mut entries = Vec::new();
                 for _ in 0..count {

@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use duolog_coordinator::sequencer::{
-    Answer, EndItem, HiddenEnd, Output, ProduceItem, ProduceRefusal, Proposal, Reply, Sequencer, TableState, WaiterId,
+    Answer, EndItem, HiddenEnd, Output, ProduceError, ProduceItem, Proposal, Reply, Sequencer, TableState, WaiterId,
 };
 use duolog_record::entry::{Address, EntryView, Hidden, HiddenReason};
 use duolog_record::{BatchBuilder, RecordBatch};
 use duolog_state::command::PartitionCommand;
-use duolog_state::run::{PendingEnds, RunBarrier, RunJudge, Verdict};
+use duolog_state::run::{EntryValidator, PendingEnds, RunBarrier, Verdict};
 use duolog_state::{AppliedEntry, Command, EntryKind, Machine, MemoryTables, Response, reader};
 use duolog_types::{
-    Durability, FlushWish, LogIndex, Offset, ProducerEpoch, ProducerId, Term, TimestampMs, TopicConfig, TopicId,
+    Durability, FlushPolicy, LogIndex, Offset, ProducerEpoch, ProducerId, Term, TimestampMs, TopicConfig, TopicId,
     TopicPartition,
 };
 
@@ -46,7 +46,7 @@ pub struct Cluster {
     pub machine: Machine<MemoryTables>,
     pub log: Vec<AppliedEntry>,
     /// Validator and log ends of the append hook, set once the barrier is applied.
-    pub hook: Option<(RunJudge, BTreeMap<TopicPartition, Offset>)>,
+    pub hook: Option<(EntryValidator, BTreeMap<TopicPartition, Offset>)>,
     pub proposals: VecDeque<Proposal>,
     pub next_waiter: u64,
     pub answers: BTreeMap<WaiterId, Answer>,
@@ -133,7 +133,7 @@ impl Cluster {
             hidden,
             durability,
             allows_sequence_gap: durability.replication == duolog_types::ReplicationMode::Async,
-            flush: FlushWish::WithinMs(100),
+            flush: FlushPolicy::WithinMs(100),
             flush_records: None,
             log_append_time: None,
         };
@@ -153,7 +153,7 @@ impl Cluster {
             now: TimestampMs(60),
             keep_until: TimestampMs(90),
             durability: SYNC,
-            flush: FlushWish::WithinMs(100),
+            flush: FlushPolicy::WithinMs(100),
             flush_records: None,
         };
         let output = self.sequencer.submit(item);
@@ -199,7 +199,7 @@ impl Cluster {
                 self.append(EntryKind::RunBarrier, barrier.encode());
             }
             Some(Proposal::Barrier(barrier)) => {
-                self.sequencer.barrier_refused(barrier);
+                self.sequencer.barrier_rejected(barrier);
                 let output = self.sequencer.reopen();
                 self.take(output);
             }
@@ -209,7 +209,7 @@ impl Cluster {
                     let index = LogIndex(self.log.len() as u64 - 1);
                     self.sequencer.proposal_appended(entry.header, index)
                 } else {
-                    self.sequencer.proposal_refused(entry.header)
+                    self.sequencer.proposal_rejected(entry.header)
                 };
                 self.take(output);
             }
@@ -283,7 +283,7 @@ impl Cluster {
         }
     }
 
-    pub fn refusal(&self, waiter: WaiterId) -> Option<ProduceRefusal> {
+    pub fn refusal(&self, waiter: WaiterId) -> Option<ProduceError> {
         match self.answers.get(&waiter)? {
             Answer::Refused(refusal) => Some(*refusal),
             _ => None,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use duolog_coordinator::sequencer::{Answer, HiddenEnd, ProduceRefusal, WaiterId};
+use duolog_coordinator::sequencer::{Answer, HiddenEnd, ProduceError, WaiterId};
 use duolog_record::entry::{Address, EntryView, HiddenReason, SlotKind};
 use duolog_state::reader;
 use duolog_state::rows::HiddenState;
@@ -14,7 +14,7 @@ use super::cluster::*;
 pub const ENDS: [HiddenEnd; 5] =
     [HiddenEnd::Commit, HiddenEnd::RollBack, HiddenEnd::GiveUp, HiddenEnd::Deliver, HiddenEnd::Recall];
 
-const OTHERWISE: Option<ProduceRefusal> = Some(ProduceRefusal::EndedOtherwise);
+const OTHERWISE: Option<ProduceError> = Some(ProduceError::ConflictingEnd);
 
 /// A half message of partition 0 that is applied.
 fn half(cluster: &mut Cluster) -> (Address, Term) {
@@ -60,7 +60,7 @@ fn an_end_again_is_answered_as_the_first_one_and_another_end_is_refused() {
     for waiter in [in_the_same_entry, in_flight] {
         assert_eq!(cluster.answers[&waiter], cluster.answers[&first]);
     }
-    assert_eq!(cluster.refusal(against), Some(ProduceRefusal::Unknown), "the commit may still be lost");
+    assert_eq!(cluster.refusal(against), Some(ProduceError::Unknown), "the commit may still be lost");
     let applied = ENDS.map(|end| cluster.end(0, handle, end));
     cluster.settle();
     assert!(matches!(cluster.answers[&applied[0]], Answer::Done(produced) if produced.base_offset.0 == 0));
@@ -118,7 +118,7 @@ fn a_handle_of_a_lost_entry_ends_nothing_that_lies_there_now() {
     assert_eq!(lost.0, other.0);
     let commit = cluster.end(0, lost, HiddenEnd::Commit);
     cluster.settle();
-    assert_eq!(cluster.refusal(commit), Some(ProduceRefusal::NoSuchHidden));
+    assert_eq!(cluster.refusal(commit), Some(ProduceError::NoSuchHidden));
     assert!(matches!(state(&cluster, other), Some(HiddenState::Half { .. })));
 }
 

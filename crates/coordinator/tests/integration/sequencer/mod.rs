@@ -9,12 +9,12 @@ mod hidden;
 
 use std::collections::BTreeMap;
 
-use duolog_coordinator::sequencer::{Answer, HiddenEnd, ProduceItem, ProduceRefusal, Produced, Proposal, WaiterId};
+use duolog_coordinator::sequencer::{Answer, HiddenEnd, ProduceError, ProduceItem, Produced, Proposal, WaiterId};
 use duolog_record::entry::{EntryView, HiddenReason, NO_OFFSET};
 use duolog_state::command::PartitionCommand;
 use duolog_state::run::RunBarrier;
 use duolog_state::{Command, EntryKind, reader};
-use duolog_types::{AckPoint, Durability, FlushWish, LogIndex, Offset, ProducerEpoch, Term, TimestampMs, limits};
+use duolog_types::{AckPoint, Durability, FlushPolicy, LogIndex, Offset, ProducerEpoch, Term, TimestampMs, limits};
 use proptest::prelude::*;
 
 use cluster::*;
@@ -54,7 +54,7 @@ fn neighbours_of_one_record_become_one_batch() {
 fn nothing_is_proposed_before_the_barrier_is_applied() {
     let mut cluster = Cluster::new();
     let refused = cluster.submit(0, None, 1, SYNC);
-    assert_eq!(cluster.refusal(refused), Some(ProduceRefusal::NotLeading));
+    assert_eq!(cluster.refusal(refused), Some(ProduceError::NotLeading));
     cluster.elect(1);
     let waiter = cluster.submit(0, None, 1, SYNC);
     cluster.propose();
@@ -89,18 +89,18 @@ fn duplicates_get_the_originals_offset_and_ack_point() {
 fn sequences_are_judged_as_kafka_does() {
     let cases = [
         // A batch after a gap is out of order only on its retry, because the missing batch may be in flight.
-        ((7, 1, 8), Some(ProduceRefusal::NotLeading)),
-        ((7, 1, 8), Some(ProduceRefusal::OutOfOrderSequence { found: 8, last: 6 })),
-        ((7, 1, 9), Some(ProduceRefusal::NotLeading)),
-        ((7, 1, 9), Some(ProduceRefusal::OutOfOrderSequence { found: 9, last: 6 })),
+        ((7, 1, 8), Some(ProduceError::NotLeading)),
+        ((7, 1, 8), Some(ProduceError::OutOfOrderSequence { found: 8, last: 6 })),
+        ((7, 1, 9), Some(ProduceError::NotLeading)),
+        ((7, 1, 9), Some(ProduceError::OutOfOrderSequence { found: 9, last: 6 })),
         // A batch stays in the window while in flight and for five more batches. After that Kafka 4.4.0 responds with 45.
-        ((7, 1, 0), Some(ProduceRefusal::OutOfOrderSequence { found: 0, last: 6 })),
-        ((7, 0, 7), Some(ProduceRefusal::StaleEpoch { found: ProducerEpoch(0), current: ProducerEpoch(1) })),
-        ((7, 2, 5), Some(ProduceRefusal::NotLeading)),
-        ((7, 2, 5), Some(ProduceRefusal::OutOfOrderSequence { found: 5, last: -1 })),
+        ((7, 1, 0), Some(ProduceError::OutOfOrderSequence { found: 0, last: 6 })),
+        ((7, 0, 7), Some(ProduceError::StaleEpoch { found: ProducerEpoch(0), current: ProducerEpoch(1) })),
+        ((7, 2, 5), Some(ProduceError::NotLeading)),
+        ((7, 2, 5), Some(ProduceError::OutOfOrderSequence { found: 5, last: -1 })),
         ((7, 2, 0), None),
         // An unknown producer may start at any sequence, but only on a retry; see the next tests.
-        ((8, 0, 55), Some(ProduceRefusal::NotLeading)),
+        ((8, 0, 55), Some(ProduceError::NotLeading)),
         ((8, 0, 55), None),
     ];
     // Once against batches in flight, once against the loaded state.
@@ -130,14 +130,14 @@ fn an_unknown_partition_is_refused_and_a_deleted_one_too() {
     let unknown = cluster.submit(99, None, 1, SYNC);
     cluster.submit(0, None, 1, SYNC);
     cluster.settle();
-    assert_eq!(cluster.refusal(unknown), Some(ProduceRefusal::UnknownPartition));
+    assert_eq!(cluster.refusal(unknown), Some(ProduceError::UnknownPartition));
     let delete = PartitionCommand::DeleteTopic { topic_id: TOPIC, catalog_version: 2 };
     cluster.append(EntryKind::Command, Command::Partitions(delete).encode());
     cluster.apply(1);
     cluster.sequencer.partitions_deleted(&[tp(0)].into());
     let deleted = cluster.submit(0, None, 1, SYNC);
     cluster.settle();
-    assert_eq!(cluster.refusal(deleted), Some(ProduceRefusal::UnknownPartition));
+    assert_eq!(cluster.refusal(deleted), Some(ProduceError::UnknownPartition));
 }
 
 #[test]
@@ -157,7 +157,7 @@ fn a_refusal_ends_the_run_and_a_new_one_goes_on() {
     cluster.deliver(true);
     assert_eq!(cluster.base_offset(waiters[0]), Some(0));
     for waiter in [waiters[1], waiters[2], queued] {
-        assert_eq!(cluster.refusal(waiter), Some(ProduceRefusal::Unknown));
+        assert_eq!(cluster.refusal(waiter), Some(ProduceError::Unknown));
     }
     cluster.settle();
     let retried: Vec<_> = (1..4).map(|sequence| cluster.submit(0, Some((7, 0, sequence)), 1, SYNC)).collect();
@@ -172,11 +172,11 @@ fn the_second_batch_of_an_unknown_producer_waits_for_the_retry_of_the_first() {
     let first = cluster.submit(0, Some((7, 0, 0)), 1, ASYNC);
     cluster.propose();
     cluster.deliver(false);
-    assert_eq!(cluster.refusal(first), Some(ProduceRefusal::Unknown));
+    assert_eq!(cluster.refusal(first), Some(ProduceError::Unknown));
     // It was already in flight when the first was rejected.
     let second = cluster.submit(0, Some((7, 0, 1)), 1, ASYNC);
     cluster.settle();
-    assert_eq!(cluster.refusal(second), Some(ProduceRefusal::NotLeading));
+    assert_eq!(cluster.refusal(second), Some(ProduceError::NotLeading));
     let retried = [0, 1].map(|sequence| cluster.submit(0, Some((7, 0, sequence)), 1, ASYNC));
     cluster.settle();
     assert_eq!(retried.map(|waiter| cluster.base_offset(waiter)), [Some(0), Some(1)]);
@@ -193,12 +193,12 @@ fn a_pipeline_that_arrives_in_the_wrong_order_at_a_new_leader_goes_on_with_its_r
         let early = [2, 3, 4].map(|sequence| cluster.submit(0, Some((7, 0, sequence)), 1, durability));
         let retried = [1, 2, 3, 4, 5].map(|sequence| cluster.submit(0, Some((7, 0, sequence)), 1, durability));
         cluster.settle();
-        assert_eq!(early.map(|waiter| cluster.refusal(waiter)), [Some(ProduceRefusal::NotLeading); 3]);
+        assert_eq!(early.map(|waiter| cluster.refusal(waiter)), [Some(ProduceError::NotLeading); 3]);
         assert_eq!(retried.map(|waiter| cluster.base_offset(waiter)), [1, 2, 3, 4, 5].map(Some));
         let gap = [7, 7].map(|sequence| cluster.submit(0, Some((7, 0, sequence)), 1, durability));
         cluster.settle();
-        let out_of_order = ProduceRefusal::OutOfOrderSequence { found: 7, last: 5 };
-        assert_eq!(gap.map(|waiter| cluster.refusal(waiter)), [ProduceRefusal::NotLeading, out_of_order].map(Some));
+        let out_of_order = ProduceError::OutOfOrderSequence { found: 7, last: 5 };
+        assert_eq!(gap.map(|waiter| cluster.refusal(waiter)), [ProduceError::NotLeading, out_of_order].map(Some));
     }
 }
 
@@ -245,7 +245,7 @@ fn a_sequence_gap_depends_on_the_topic_and_not_on_the_stamped_durability() {
             batch: batch(Some((7, 0, 2)), 1, 10),
             durability: SYNC,
             allows_sequence_gap: true,
-            flush: FlushWish::Now,
+            flush: FlushPolicy::Now,
             flush_records: None,
             log_append_time: None,
             hidden: None,
@@ -265,7 +265,7 @@ fn a_batch_that_was_taken_ahead_and_not_kept_may_come_again() {
     cluster.propose();
     cluster.deliver(false);
     let refusals = attempts.map(|waiter| cluster.refusal(waiter));
-    assert_eq!(refusals, [ProduceRefusal::NotLeading, ProduceRefusal::Unknown].map(Some));
+    assert_eq!(refusals, [ProduceError::NotLeading, ProduceError::Unknown].map(Some));
     cluster.settle();
     let retried = [2, 3].map(|sequence| cluster.submit(0, Some((7, 0, sequence)), 1, ASYNC));
     cluster.settle();
@@ -301,7 +301,7 @@ fn a_later_batch_of_the_pipeline_is_never_taken_for_the_first_one() {
     // Sequences in the gap were never stored, so they are never acknowledged as duplicates.
     let lost = cluster.submit(0, Some((7, 0, 1)), 1, ASYNC);
     cluster.settle();
-    assert!(matches!(cluster.refusal(lost), Some(ProduceRefusal::OutOfOrderSequence { .. })));
+    assert!(matches!(cluster.refusal(lost), Some(ProduceError::OutOfOrderSequence { .. })));
 }
 
 #[test]
@@ -309,7 +309,7 @@ fn sequences_wrap_through_the_sequencer() {
     let mut cluster = Cluster::leading();
     let first_attempt = cluster.submit(0, Some((7, 0, i32::MAX - 1)), 3, SYNC);
     cluster.settle();
-    assert_eq!(cluster.refusal(first_attempt), Some(ProduceRefusal::NotLeading));
+    assert_eq!(cluster.refusal(first_attempt), Some(ProduceError::NotLeading));
     let waiters = [(i32::MAX - 1, 3), (1 + 1, 2), (4, 1)]
         .map(|(sequence, count)| cluster.submit(0, Some((7, 0, sequence)), count, SYNC));
     cluster.settle();
@@ -331,7 +331,7 @@ fn entries_and_bytes_in_flight_are_bounded() {
     for _ in 0..20 {
         cluster.submit_batch(0, megabyte.clone(), SYNC);
     }
-    assert!(!cluster.sequencer.has_room());
+    assert!(!cluster.sequencer.has_capacity());
     while cluster.sequencer.ready_to_propose() {
         cluster.propose();
         assert!(cluster.sequencer.in_flight_bytes() <= limits::IN_FLIGHT_BYTES_MAX);
@@ -364,7 +364,7 @@ fn flush_messages_asks_for_a_flush_at_every_nth_record() {
             batch: batch(None, 2, 1),
             durability: ASYNC,
             allows_sequence_gap: true,
-            flush: FlushWish::WithinMs(100),
+            flush: FlushPolicy::WithinMs(100),
             flush_records: Some(5),
             log_append_time: Some(TimestampMs(9)),
             hidden: None,
@@ -372,7 +372,7 @@ fn flush_messages_asks_for_a_flush_at_every_nth_record() {
         cluster.take(output);
         cluster.propose();
         if let Some(Proposal::Batches(entry)) = cluster.proposals.back() {
-            wishes.push(entry.flush == FlushWish::Now);
+            wishes.push(entry.flush == FlushPolicy::Now);
         }
     }
     assert_eq!(wishes, [false, false, true, false, false, true, false]);
@@ -493,9 +493,9 @@ fn check_promises(cluster: &Cluster) {
     let references: Vec<_> = (0..PARTITIONS).flat_map(|partition| cluster.references(partition)).collect();
     for (waiter, answer) in &cluster.answers {
         match answer {
-            Answer::Refused(ProduceRefusal::Unknown | ProduceRefusal::NotLeading) => {}
-            Answer::Refused(ProduceRefusal::OutOfOrderSequence { .. }) => {}
-            Answer::Refused(ProduceRefusal::NoSuchHidden | ProduceRefusal::EndedOtherwise) => {}
+            Answer::Refused(ProduceError::Unknown | ProduceError::NotLeading) => {}
+            Answer::Refused(ProduceError::OutOfOrderSequence { .. }) => {}
+            Answer::Refused(ProduceError::NoSuchHidden | ProduceError::ConflictingEnd) => {}
             // Checked with the deferred messages.
             Answer::Done(produced) | Answer::WaitFor { produced, .. } if produced.base_offset == NO_OFFSET => {}
             Answer::Refused(refusal) => panic!("{waiter:?}: {refusal}"),

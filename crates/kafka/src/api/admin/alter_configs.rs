@@ -10,10 +10,10 @@ use kafka_protocol::messages::alter_configs_response::{AlterConfigsResourceRespo
 
 use super::incremental_alter_configs::{Refused, refuse_broker_configs, refuse_resource_type};
 use crate::api::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
-use crate::protocol::schema::{BOOL, INT8, Kind, Shape, field};
+use crate::protocol::schema::{BOOL, INT8, Kind, Schema, field};
 use crate::request_context::Context;
 
-pub(crate) const SHAPE: Shape = Shape {
+pub(crate) const SCHEMA: Schema = Schema {
     flexible_from: 2,
     fields: &[
         field(Kind::Array(&Kind::Struct(&[

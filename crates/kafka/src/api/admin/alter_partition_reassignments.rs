@@ -15,11 +15,11 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 
 use crate::protocol::convert::broker_ids;
-use crate::protocol::schema::{BOOL, INT32, Kind, Shape, field};
+use crate::protocol::schema::{BOOL, INT32, Kind, Schema, field};
 use crate::request_context::Context;
 use crate::response_limits::each_partition_once;
 
-pub(crate) const SHAPE: Shape = Shape {
+pub(crate) const SCHEMA: Schema = Schema {
     flexible_from: 0,
     fields: &[
         field(INT32),

@@ -11,11 +11,11 @@ use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse
 use kafka_protocol::protocol::StrBytes;
 
 use crate::protocol::convert::node_ids;
-use crate::protocol::schema::{BOOL, INT32, Kind, Shape, field};
+use crate::protocol::schema::{BOOL, INT32, Kind, Schema, field};
 use crate::request_context::Context;
-use crate::response_limits::each_once;
+use crate::response_limits::dedup_by_key;
 
-pub(crate) const SHAPE: Shape = Shape {
+pub(crate) const SCHEMA: Schema = Schema {
     flexible_from: 2,
     fields: &[
         field(Kind::Array(&Kind::Struct(&[
@@ -39,7 +39,7 @@ pub(crate) async fn handle<B: BrokerApi>(
     }
     // A duplicate topic gets one result, as in Kafka.
     let mut names: Vec<_> = request.topics.iter().map(|topic| topic.name.clone()).collect();
-    each_once(&mut names, Clone::clone);
+    dedup_by_key(&mut names, Clone::clone);
     let wanted: Vec<NewPartitions> =
         request.topics.into_iter().filter(|topic| times_named[&topic.name.0] == 1).map(new_partitions).collect();
     let created = match wanted.is_empty() {

@@ -13,11 +13,11 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::describe_configs::topic_config_source;
 use crate::protocol::convert::{node_ids, string, uuid};
-use crate::protocol::schema::{BOOL, INT16, INT32, Kind, Shape, field};
+use crate::protocol::schema::{BOOL, INT16, INT32, Kind, Schema, field};
 use crate::request_context::Context;
-use crate::response_limits::each_once;
+use crate::response_limits::dedup_by_key;
 
-pub(crate) const SHAPE: Shape = Shape {
+pub(crate) const SCHEMA: Schema = Schema {
     flexible_from: 5,
     fields: &[
         field(Kind::Array(&Kind::Struct(&[
@@ -42,7 +42,7 @@ pub(crate) async fn handle<B: BrokerApi>(
         *times_named.entry(topic.name.0.clone()).or_default() += 1;
     }
     let mut names: Vec<_> = request.topics.iter().map(|topic| topic.name.clone()).collect();
-    each_once(&mut names, Clone::clone);
+    dedup_by_key(&mut names, Clone::clone);
     let wanted =
         request.topics.into_iter().filter(|topic| times_named[&topic.name.0] == 1).map(new_topic).collect::<Vec<_>>();
     let created = match wanted.is_empty() {

@@ -8,10 +8,10 @@ use futures_util::future::join_all;
 use kafka_protocol::messages::delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
 use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse, TopicName};
 
-use crate::protocol::schema::{INT32, INT64, Kind, Shape, field};
+use crate::protocol::schema::{INT32, INT64, Kind, Schema, field};
 use crate::request_context::Context;
 
-pub(crate) const SHAPE: Shape = Shape {
+pub(crate) const SCHEMA: Schema = Schema {
     flexible_from: 2,
     fields: &[
         field(Kind::Array(&Kind::Struct(&[

@@ -9,11 +9,11 @@ use kafka_protocol::messages::delete_topics_response::{DeletableTopicResult, Del
 use kafka_protocol::protocol::StrBytes;
 
 use crate::protocol::convert::{topic_id, topic_name, uuid};
-use crate::protocol::schema::{INT32, Kind, Shape, UUID, field};
+use crate::protocol::schema::{INT32, Kind, Schema, UUID, field};
 use crate::request_context::Context;
-use crate::response_limits::each_once;
+use crate::response_limits::dedup_by_key;
 
-pub(crate) const SHAPE: Shape = Shape {
+pub(crate) const SCHEMA: Schema = Schema {
     flexible_from: 4,
     fields: &[
         field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(UUID)]))).from(6),
@@ -36,7 +36,7 @@ pub(crate) async fn handle<B: BrokerApi>(
     for state in &states {
         *times_named.entry(wanted(state)).or_insert(0) += 1;
     }
-    each_once(&mut states, |state| (state.name.clone(), state.topic_id));
+    dedup_by_key(&mut states, |state| (state.name.clone(), state.topic_id));
     let named: Vec<(DeleteTopicState, Option<TopicRef>)> = states
         .into_iter()
         .map(|state| {

@@ -7,11 +7,11 @@ use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 
 use crate::protocol::convert::{CLUSTER_OPERATIONS, OPERATIONS_NOT_ASKED, broker_id, optional_broker_id, string};
 use crate::protocol::header::Caller;
-use crate::protocol::schema::{BOOL, INT8, Shape, field};
+use crate::protocol::schema::{BOOL, INT8, Schema, field};
 use crate::request_context::Context;
 
-pub(crate) const SHAPE: Shape =
-    Shape { flexible_from: 0, fields: &[field(BOOL), field(INT8).from(1), field(BOOL).from(2)] };
+pub(crate) const SCHEMA: Schema =
+    Schema { flexible_from: 0, fields: &[field(BOOL), field(INT8).from(1), field(BOOL).from(2)] };
 
 const ENDPOINT_BROKER: i8 = 1;
 const ENDPOINT_CONTROLLER: i8 = 2;

@@ -11,11 +11,11 @@ use kafka_protocol::protocol::StrBytes;
 
 use crate::api::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use crate::protocol::convert::string;
-use crate::protocol::schema::{BOOL, INT8, Kind, Shape, field};
+use crate::protocol::schema::{BOOL, INT8, Kind, Schema, field};
 use crate::request_context::Context;
-use crate::response_limits::{AnswerRoom, each_once};
+use crate::response_limits::{ResponseSizeLimit, dedup_by_key};
 
-pub(crate) const SHAPE: Shape = Shape {
+pub(crate) const SCHEMA: Schema = Schema {
     flexible_from: 4,
     fields: &[
         field(Kind::Array(&Kind::Struct(&[field(INT8), field(Kind::String), field(Kind::Array(&Kind::String))]))),
@@ -61,8 +61,8 @@ pub(crate) async fn handle<B: BrokerApi>(
         synonyms: request.include_synonyms,
         documentation: version >= 3 && request.include_documentation,
     };
-    each_once(&mut request.resources, |resource| (resource.resource_type, resource.resource_name.clone()));
-    let room = AnswerRoom::default();
+    dedup_by_key(&mut request.resources, |resource| (resource.resource_type, resource.resource_name.clone()));
+    let room = ResponseSizeLimit::default();
     let results = request.resources.into_iter().map(|resource| {
         let response = DescribeConfigsResult::default()
             .with_resource_type(resource.resource_type)

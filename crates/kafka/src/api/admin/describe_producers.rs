@@ -5,11 +5,11 @@ use futures_util::future::join_all;
 use kafka_protocol::messages::describe_producers_response::{PartitionResponse, ProducerState, TopicResponse};
 use kafka_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse, ProducerId};
 
-use crate::protocol::schema::{INT32, Kind, Shape, field};
+use crate::protocol::schema::{INT32, Kind, Schema, field};
 use crate::request_context::Context;
 use crate::response_limits::each_partition_once;
 
-pub(crate) const SHAPE: Shape = Shape {
+pub(crate) const SCHEMA: Schema = Schema {
     flexible_from: 0,
     fields: &[field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::Array(&INT32))])))],
 };

@@ -10,11 +10,11 @@ use kafka_protocol::messages::describe_quorum_response::{
 use kafka_protocol::protocol::StrBytes;
 
 use crate::protocol::convert::{broker_id, now_ms, string};
-use crate::protocol::schema::{INT32, Kind, Shape, field};
+use crate::protocol::schema::{INT32, Kind, Schema, field};
 use crate::request_context::Context;
 use crate::response_limits::each_partition_once;
 
-pub(crate) const SHAPE: Shape = Shape {
+pub(crate) const SCHEMA: Schema = Schema {
     flexible_from: 0,
     fields: &[field(Kind::Array(&Kind::Struct(&[
         field(Kind::String),

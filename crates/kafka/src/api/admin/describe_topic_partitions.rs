@@ -14,10 +14,10 @@ use crate::protocol::convert::{
     OPERATIONS_NOT_ASKED, TOPIC_OPERATIONS, broker_ids, is_topic_name, offline_replicas, optional_broker_id,
     partition_error, topic_name, uuid,
 };
-use crate::protocol::schema::{INT32, Kind, Shape, field};
+use crate::protocol::schema::{INT32, Kind, Schema, field};
 use crate::request_context::Context;
 
-pub(crate) const SHAPE: Shape = Shape {
+pub(crate) const SCHEMA: Schema = Schema {
     flexible_from: 0,
     fields: &[
         field(Kind::Array(&Kind::Struct(&[field(Kind::String)]))),

@@ -11,11 +11,11 @@ use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaE
 use kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
 
 use crate::protocol::convert::topic_name;
-use crate::protocol::schema::{INT8, INT32, Kind, Shape, field};
+use crate::protocol::schema::{INT8, INT32, Kind, Schema, field};
 use crate::request_context::Context;
-use crate::response_limits::each_once;
+use crate::response_limits::dedup_by_key;
 
-pub(crate) const SHAPE: Shape = Shape {
+pub(crate) const SCHEMA: Schema = Schema {
     flexible_from: 2,
     fields: &[
         field(INT8).from(1),
@@ -62,7 +62,7 @@ pub(crate) async fn handle<B: BrokerApi>(
 fn named(topics: Vec<TopicPartitions>) -> Vec<(String, i32)> {
     let all = topics.iter().flat_map(|topic| topic.partitions.iter().map(|p| (topic.topic.to_string(), *p)));
     let mut named: Vec<_> = all.collect();
-    each_once(&mut named, Clone::clone);
+    dedup_by_key(&mut named, Clone::clone);
     named
 }
 

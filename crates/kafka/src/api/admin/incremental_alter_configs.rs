@@ -13,10 +13,10 @@ use kafka_protocol::messages::incremental_alter_configs_response::{
 use kafka_protocol::protocol::StrBytes;
 
 use crate::api::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
-use crate::protocol::schema::{BOOL, INT8, Kind, Shape, field};
+use crate::protocol::schema::{BOOL, INT8, Kind, Schema, field};
 use crate::request_context::Context;
 
-pub(crate) const SHAPE: Shape = Shape {
+pub(crate) const SCHEMA: Schema = Schema {
     flexible_from: 1,
     fields: &[
         field(Kind::Array(&Kind::Struct(&[

@@ -8,10 +8,10 @@ use kafka_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesRe
 
 use crate::api::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use crate::protocol::convert::string;
-use crate::protocol::schema::{INT8, Kind, Shape, field};
+use crate::protocol::schema::{INT8, Kind, Schema, field};
 use crate::request_context::Context;
 
-pub(crate) const SHAPE: Shape = Shape { flexible_from: 0, fields: &[field(Kind::Array(&INT8)).from(1)] };
+pub(crate) const SCHEMA: Schema = Schema { flexible_from: 0, fields: &[field(Kind::Array(&INT8)).from(1)] };
 
 const RESOURCE_BROKER_LOGGER: i8 = 8;
 const RESOURCE_CLIENT_METRICS: i8 = 16;

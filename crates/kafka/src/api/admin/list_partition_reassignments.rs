@@ -3,10 +3,10 @@
 use duolog_broker::api::BrokerApi;
 use kafka_protocol::messages::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
 
-use crate::protocol::schema::{INT32, Kind, Shape, field};
+use crate::protocol::schema::{INT32, Kind, Schema, field};
 use crate::request_context::Context;
 
-pub(crate) const SHAPE: Shape = Shape {
+pub(crate) const SCHEMA: Schema = Schema {
     flexible_from: 0,
     fields: &[field(INT32), field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::Array(&INT32))])))],
 };

@@ -6,11 +6,11 @@ use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kafka_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, GroupId};
 
 use crate::protocol::convert::group_id;
-use crate::protocol::schema::{Kind, Shape, field};
+use crate::protocol::schema::{Kind, Schema, field};
 use crate::request_context::Context;
-use crate::response_limits::each_once;
+use crate::response_limits::dedup_by_key;
 
-pub(crate) const SHAPE: Shape = Shape { flexible_from: 2, fields: &[field(Kind::Array(&Kind::String))] };
+pub(crate) const SCHEMA: Schema = Schema { flexible_from: 2, fields: &[field(Kind::Array(&Kind::String))] };
 
 pub(crate) async fn handle<B: BrokerApi>(
     context: Context<B>,
@@ -18,7 +18,7 @@ pub(crate) async fn handle<B: BrokerApi>(
     mut request: DeleteGroupsRequest,
 ) -> DeleteGroupsResponse {
     // A group that is named twice is deleted once, as in Kafka.
-    each_once(&mut request.groups_names, Clone::clone);
+    dedup_by_key(&mut request.groups_names, Clone::clone);
     let results = request.groups_names.into_iter().map(|group| delete(&context, group));
     DeleteGroupsResponse::default().with_results(join_all(results).await)
 }

@@ -8,12 +8,12 @@ use kafka_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse, Gr
 use kafka_protocol::protocol::StrBytes;
 
 use crate::protocol::convert::{self, GROUP_OPERATIONS, OPERATIONS_NOT_ASKED, group_state, string};
-use crate::protocol::schema::{BOOL, Kind, Shape, field};
+use crate::protocol::schema::{BOOL, Kind, Schema, field};
 use crate::request_context::Context;
-use crate::response_limits::{AnswerRoom, a_few_at_a_time, each_once};
+use crate::response_limits::{ResponseSizeLimit, dedup_by_key, map_in_chunks};
 
-pub(crate) const SHAPE: Shape =
-    Shape { flexible_from: 5, fields: &[field(Kind::Array(&Kind::String)), field(BOOL).from(3)] };
+pub(crate) const SCHEMA: Schema =
+    Schema { flexible_from: 5, fields: &[field(Kind::Array(&Kind::String)), field(BOOL).from(3)] };
 
 const DEAD: StrBytes = StrBytes::from_static_str("Dead");
 
@@ -26,9 +26,9 @@ pub(crate) async fn handle<B: BrokerApi>(
         true if version >= 3 => GROUP_OPERATIONS,
         _ => OPERATIONS_NOT_ASKED,
     };
-    each_once(&mut request.groups, Clone::clone);
-    let room = AnswerRoom::default();
-    let groups = a_few_at_a_time(request.groups, |group| describe(&context, version, operations, &room, group)).await;
+    dedup_by_key(&mut request.groups, Clone::clone);
+    let room = ResponseSizeLimit::default();
+    let groups = map_in_chunks(request.groups, |group| describe(&context, version, operations, &room, group)).await;
     DescribeGroupsResponse::default().with_groups(groups)
 }
 
@@ -36,7 +36,7 @@ async fn describe<B: BrokerApi>(
     context: &Context<B>,
     version: i16,
     operations: i32,
-    room: &AnswerRoom,
+    room: &ResponseSizeLimit,
     id: GroupId,
 ) -> DescribedGroup {
     let response = DescribedGroup::default()

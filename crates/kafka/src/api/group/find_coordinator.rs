@@ -7,12 +7,12 @@ use kafka_protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
 use kafka_protocol::protocol::StrBytes;
 
 use crate::protocol::convert::{broker_id, string};
-use crate::protocol::error_codes::{TRANSACTIONS_REFUSED, TRANSACTIONS_REFUSED_SENTENCE};
-use crate::protocol::schema::{INT8, Kind, Shape, field};
+use crate::protocol::error_codes::{TRANSACTIONS_REFUSED, TRANSACTIONS_UNSUPPORTED_MESSAGE};
+use crate::protocol::schema::{INT8, Kind, Schema, field};
 use crate::request_context::Context;
-use crate::response_limits::each_once;
+use crate::response_limits::dedup_by_key;
 
-pub(crate) const SHAPE: Shape = Shape {
+pub(crate) const SCHEMA: Schema = Schema {
     flexible_from: 3,
     fields: &[field(Kind::String).until(3), field(INT8).from(1), field(Kind::Array(&Kind::String)).from(4)],
 };
@@ -27,7 +27,7 @@ pub(crate) async fn handle<B: BrokerApi>(
 ) -> FindCoordinatorResponse {
     let key_type = request.key_type;
     if version >= 4 {
-        each_once(&mut request.coordinator_keys, Clone::clone);
+        dedup_by_key(&mut request.coordinator_keys, Clone::clone);
         let coordinators =
             request.coordinator_keys.into_iter().map(|key| coordinator(&context, key_type, key)).collect();
         return FindCoordinatorResponse::default().with_coordinators(coordinators);
@@ -61,7 +61,7 @@ fn coordinator<B: BrokerApi>(context: &Context<B>, key_type: i8, key: StrBytes) 
 fn find<B: BrokerApi>(context: &Context<B>, key_type: i8, key: &StrBytes) -> Result<NodeView, (i16, Option<StrBytes>)> {
     match key_type {
         GROUP => context.broker.find_group_coordinator(key).map_err(|error| context.failure(&error)),
-        TRANSACTION => Err(context.refusal(TRANSACTIONS_REFUSED, TRANSACTIONS_REFUSED_SENTENCE)),
+        TRANSACTION => Err(context.refusal(TRANSACTIONS_REFUSED, TRANSACTIONS_UNSUPPORTED_MESSAGE)),
         other => Err(context.refusal(
             ResponseError::InvalidRequest,
             format!("coordinator type {other} is not supported: use 0 (consumer group)"),

@@ -6,10 +6,10 @@ use kafka_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 
 use crate::protocol::convert::{instance_id, member_id};
 use crate::protocol::header::Caller;
-use crate::protocol::schema::{INT32, Kind, Shape, field};
+use crate::protocol::schema::{INT32, Kind, Schema, field};
 use crate::request_context::Context;
 
-pub(crate) const SHAPE: Shape = Shape {
+pub(crate) const SCHEMA: Schema = Schema {
     flexible_from: 4,
     fields: &[field(Kind::String), field(INT32), field(Kind::String), field(Kind::String).from(3)],
 };

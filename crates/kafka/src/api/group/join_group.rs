@@ -1,7 +1,7 @@
 //! JoinGroup (11), versions 0–9: KIP-62, KIP-345 (5), KIP-394 (4), KIP-559 (7), KIP-814 (9).
 
 use bytes::Bytes;
-use duolog_broker::Admission;
+use duolog_broker::MemoryPermit;
 use duolog_broker::api::{BrokerApi, JoinReply, JoinRequest, MemberId, MemberProtocol};
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
@@ -10,10 +10,10 @@ use kafka_protocol::protocol::StrBytes;
 
 use crate::protocol::convert::{instance_id, member_id, string};
 use crate::protocol::header::Caller;
-use crate::protocol::schema::{INT32, Kind, Shape, field};
+use crate::protocol::schema::{INT32, Kind, Schema, field};
 use crate::request_context::Context;
 
-pub(crate) const SHAPE: Shape = Shape {
+pub(crate) const SCHEMA: Schema = Schema {
     flexible_from: 6,
     fields: &[
         field(Kind::String),
@@ -32,7 +32,7 @@ pub(crate) async fn handle<B: BrokerApi>(
     version: i16,
     caller: Caller,
     request: JoinGroupRequest,
-    share: Option<Admission>,
+    share: Option<MemoryPermit>,
 ) -> JoinGroupResponse {
     let request = translated(&context, version, caller, request);
     match context.broker.join_group(request, share).await {

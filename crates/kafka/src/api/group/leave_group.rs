@@ -7,10 +7,10 @@ use kafka_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
 
 use crate::protocol::convert::{instance_id, member_id};
 use crate::protocol::header::Caller;
-use crate::protocol::schema::{Kind, Shape, field};
+use crate::protocol::schema::{Kind, Schema, field};
 use crate::request_context::Context;
 
-pub(crate) const SHAPE: Shape = Shape {
+pub(crate) const SCHEMA: Schema = Schema {
     flexible_from: 4,
     fields: &[
         field(Kind::String),

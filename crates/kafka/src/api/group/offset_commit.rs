@@ -8,10 +8,10 @@ use kafka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
 
 use crate::protocol::convert::{instance_id, leader_epoch, member_id};
 use crate::protocol::header::Caller;
-use crate::protocol::schema::{INT32, INT64, Kind, Shape, field};
+use crate::protocol::schema::{INT32, INT64, Kind, Schema, field};
 use crate::request_context::Context;
 
-pub(crate) const SHAPE: Shape = Shape {
+pub(crate) const SCHEMA: Schema = Schema {
     flexible_from: 8,
     fields: &[
         field(Kind::String),

@@ -12,14 +12,14 @@ use kafka_protocol::messages::{GroupId, OffsetFetchRequest, OffsetFetchResponse,
 use crate::protocol::convert::{string, topic_name};
 use crate::protocol::error_codes::offset_fetch_error;
 use crate::protocol::header::Caller;
-use crate::protocol::schema::{BOOL, INT32, Kind, Shape, field};
+use crate::protocol::schema::{BOOL, INT32, Kind, Schema, field};
 use crate::request_context::Context;
-use crate::response_limits::{AnswerRoom, a_few_at_a_time, each_once, each_partition_once};
+use crate::response_limits::{ResponseSizeLimit, dedup_by_key, each_partition_once, map_in_chunks};
 
 /// A topic's name and its partitions.
 const TOPIC: Kind = Kind::Struct(&[field(Kind::String), field(Kind::Array(&INT32))]);
 
-pub(crate) const SHAPE: Shape = Shape {
+pub(crate) const SCHEMA: Schema = Schema {
     flexible_from: 6,
     fields: &[
         field(Kind::String).until(7),
@@ -50,9 +50,9 @@ pub(crate) async fn handle<B: BrokerApi>(
         let wanted = request.topics.map(|t| t.into_iter().map(|t| (t.name, t.partition_indexes)).collect());
         return single(version, committed(&context, &caller, &request.group_id, wanted).await);
     }
-    each_once(&mut request.groups, |group| group.group_id.clone());
-    let room = AnswerRoom::default();
-    let groups = a_few_at_a_time(request.groups, |group| of_group(&context, version, &caller, &room, group)).await;
+    dedup_by_key(&mut request.groups, |group| group.group_id.clone());
+    let room = ResponseSizeLimit::default();
+    let groups = map_in_chunks(request.groups, |group| of_group(&context, version, &caller, &room, group)).await;
     OffsetFetchResponse::default().with_groups(groups)
 }
 
@@ -61,7 +61,7 @@ async fn of_group<B: BrokerApi>(
     context: &Context<B>,
     version: i16,
     caller: &Caller,
-    room: &AnswerRoom,
+    room: &ResponseSizeLimit,
     group: OffsetFetchRequestGroup,
 ) -> OffsetFetchResponseGroup {
     let response = OffsetFetchResponseGroup::default().with_group_id(group.group_id.clone());

@@ -1,17 +1,17 @@
 //! SyncGroup (14), versions 0–5: takes the leader's assignments, returns the member's. KIP-345 (3), KIP-559 (5).
 
 use bytes::Bytes;
-use duolog_broker::Admission;
+use duolog_broker::MemoryPermit;
 use duolog_broker::api::{BrokerApi, GroupError, SyncRequest};
 use kafka_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 
 use crate::protocol::convert::{instance_id, member_id, string};
 use crate::protocol::error_codes::sync_error;
 use crate::protocol::header::Caller;
-use crate::protocol::schema::{INT32, Kind, Shape, field};
+use crate::protocol::schema::{INT32, Kind, Schema, field};
 use crate::request_context::Context;
 
-pub(crate) const SHAPE: Shape = Shape {
+pub(crate) const SCHEMA: Schema = Schema {
     flexible_from: 4,
     fields: &[
         field(Kind::String),
@@ -29,7 +29,7 @@ pub(crate) async fn handle<B: BrokerApi>(
     version: i16,
     caller: Caller,
     request: SyncGroupRequest,
-    share: Option<Admission>,
+    share: Option<MemoryPermit>,
 ) -> SyncGroupResponse {
     let synced = match translated(&context, version, caller, request) {
         Ok(request) => context.broker.sync_group(request, share).await,

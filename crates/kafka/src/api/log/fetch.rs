@@ -4,22 +4,22 @@
 
 use std::time::Instant;
 
-use duolog_broker::Admission;
+use duolog_broker::MemoryPermit;
 use duolog_broker::api::{BrokerApi, Fetch, FetchPartition, Fetched, ItemResult};
 use duolog_types::Offset;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::FetchRequest;
 
 use super::fetch_response::{FetchAnswer, PartitionAnswer, TopicAnswer};
-use crate::fetch_sessions::{NO_SESSION, SessionRequest, Turn};
+use crate::fetch_sessions::{NO_SESSION, SessionFetch, SessionRequest};
 use crate::protocol::convert::{epoch_check, leader_epoch, topic_ref};
-use crate::protocol::header::Head;
+use crate::protocol::header::RequestHead;
 use crate::protocol::response::{Answer, CloseReason};
-use crate::protocol::schema::{INT8, INT32, INT64, Kind, Shape, UUID, field};
+use crate::protocol::schema::{INT8, INT32, INT64, Kind, Schema, UUID, field};
 use crate::request_context::Context;
 use crate::response_limits::each_partition_once;
 
-pub(crate) const SHAPE: Shape = Shape {
+pub(crate) const SCHEMA: Schema = Schema {
     flexible_from: 12,
     fields: &[
         field(INT32).until(14),
@@ -60,9 +60,9 @@ const WAIT_MS_MAX: i32 = 60_000;
 
 pub(crate) async fn handle<B: BrokerApi>(
     context: Context<B>,
-    head: Head,
+    head: RequestHead,
     request: FetchRequest,
-    share: Option<Admission>,
+    share: Option<MemoryPermit>,
 ) -> Result<Answer, CloseReason> {
     let isolation_level = request.isolation_level;
     let bytes_left = i32::try_from(context.unwritten.answer_bytes_max()).unwrap_or(i32::MAX);
@@ -76,7 +76,7 @@ pub(crate) async fn handle<B: BrokerApi>(
     let begun = context.sessions.begin(session_request(head.version, request), Instant::now());
     // The remaining state is small and does not reference the frame, so a waiting fetch needs no permit.
     drop(share);
-    let Turn { partitions, kind } = match begun {
+    let SessionFetch { partitions, kind } = match begun {
         Ok(turn) => turn,
         Err(error) => return reject(error),
     };

@@ -23,7 +23,7 @@ use kafka_protocol::ResponseError;
 
 use crate::protocol::convert::{broker_id, current_leader, endpoints, optional_broker_id};
 use crate::protocol::error_codes::fetch_error;
-use crate::protocol::header::Head;
+use crate::protocol::header::RequestHead;
 use crate::protocol::response::{self, Answer, CloseReason, Pieces};
 use crate::request_context::Context;
 
@@ -52,7 +52,7 @@ impl FetchAnswer {
     pub(super) fn encode<B: BrokerApi>(
         self,
         context: &Context<B>,
-        head: Head,
+        head: RequestHead,
         isolation_level: i8,
     ) -> Result<Answer, CloseReason> {
         let flexible = head.version >= 12;

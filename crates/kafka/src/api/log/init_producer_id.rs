@@ -4,11 +4,11 @@ use duolog_broker::api::BrokerApi;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
 
-use crate::protocol::error_codes::{TRANSACTIONS_REFUSED, TRANSACTIONS_REFUSED_SENTENCE, init_producer_error};
-use crate::protocol::schema::{INT16, INT32, INT64, Kind, Shape, field};
+use crate::protocol::error_codes::{TRANSACTIONS_REFUSED, TRANSACTIONS_UNSUPPORTED_MESSAGE, init_producer_error};
+use crate::protocol::schema::{INT16, INT32, INT64, Kind, Schema, field};
 use crate::request_context::Context;
 
-pub(crate) const SHAPE: Shape = Shape {
+pub(crate) const SCHEMA: Schema = Schema {
     flexible_from: 2,
     fields: &[field(Kind::String), field(INT32), field(INT64).from(3), field(INT16).from(3)],
 };
@@ -25,7 +25,7 @@ pub(crate) async fn handle<B: BrokerApi>(
         Some(true) => {
             return rejected(context.refusal(ResponseError::InvalidRequest, "the transactional id is empty").0);
         }
-        Some(false) => return rejected(context.refusal(TRANSACTIONS_REFUSED, TRANSACTIONS_REFUSED_SENTENCE).0),
+        Some(false) => return rejected(context.refusal(TRANSACTIONS_REFUSED, TRANSACTIONS_UNSUPPORTED_MESSAGE).0),
         None => {}
     }
     let (id, epoch) = (request.producer_id.0, request.producer_epoch);

@@ -15,10 +15,10 @@ use kafka_protocol::messages::list_offsets_response::{
 };
 
 use crate::protocol::convert::epoch_check;
-use crate::protocol::schema::{INT8, INT32, INT64, Kind, Shape, field};
+use crate::protocol::schema::{INT8, INT32, INT64, Kind, Schema, field};
 use crate::request_context::Context;
 
-pub(crate) const SHAPE: Shape = Shape {
+pub(crate) const SCHEMA: Schema = Schema {
     flexible_from: 6,
     fields: &[
         field(INT32),

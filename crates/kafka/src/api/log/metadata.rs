@@ -16,10 +16,10 @@ use crate::protocol::convert::{
     optional_broker_id, partition_error, string, topic_id, topic_name, uuid,
 };
 use crate::protocol::header::Caller;
-use crate::protocol::schema::{BOOL, Kind, Shape, UUID, field};
+use crate::protocol::schema::{BOOL, Kind, Schema, UUID, field};
 use crate::request_context::Context;
 
-pub(crate) const SHAPE: Shape = Shape {
+pub(crate) const SCHEMA: Schema = Schema {
     flexible_from: 9,
     fields: &[
         field(Kind::Array(&Kind::Struct(&[field(UUID).from(10), field(Kind::String)]))),

@@ -11,10 +11,10 @@ use kafka_protocol::messages::offset_for_leader_epoch_response::{
 };
 
 use crate::protocol::convert::epoch_check;
-use crate::protocol::schema::{INT32, Kind, Shape, field};
+use crate::protocol::schema::{INT32, Kind, Schema, field};
 use crate::request_context::Context;
 
-pub(crate) const SHAPE: Shape = Shape {
+pub(crate) const SCHEMA: Schema = Schema {
     flexible_from: 4,
     fields: &[
         field(INT32).from(3),

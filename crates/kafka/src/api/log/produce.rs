@@ -21,13 +21,13 @@ use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
 use crate::protocol::convert::{broker_id, current_leader, endpoints, optional_broker_id, string, topic_ref};
-use crate::protocol::error_codes::{TRANSACTIONS_REFUSED, TRANSACTIONS_REFUSED_SENTENCE};
-use crate::protocol::header::Head;
+use crate::protocol::error_codes::{TRANSACTIONS_REFUSED, TRANSACTIONS_UNSUPPORTED_MESSAGE};
+use crate::protocol::header::RequestHead;
 use crate::protocol::response::{self, Answer, CloseReason};
-use crate::protocol::schema::{INT16, INT32, Kind, Shape, UUID, field};
+use crate::protocol::schema::{INT16, INT32, Kind, Schema, UUID, field};
 use crate::request_context::Context;
 
-pub(crate) const SHAPE: Shape = Shape {
+pub(crate) const SCHEMA: Schema = Schema {
     flexible_from: 9,
     fields: &[
         field(Kind::String).from(3),
@@ -56,7 +56,7 @@ enum Outcome {
 /// Enqueues during the first poll, before the broker's first await. `frame_bytes` is the approximate frame size.
 pub(crate) async fn handle<B: BrokerApi>(
     context: Context<B>,
-    head: Head,
+    head: RequestHead,
     request: ProduceRequest,
     frame_bytes: usize,
 ) -> Result<Answer, CloseReason> {
@@ -112,7 +112,7 @@ type RequestedTopic = (TopicName, Uuid, Vec<(i32, Option<Outcome>)>);
 
 fn reply<B: BrokerApi>(
     context: &Context<B>,
-    head: Head,
+    head: RequestHead,
     acks: i16,
     topics: Vec<RequestedTopic>,
     results: Vec<ItemResult<Produced>>,
@@ -159,7 +159,7 @@ fn refusal(request: &ProduceRequest) -> Option<(ResponseError, &'static str)> {
 fn validate_batch(version: i16, records: &[u8]) -> Option<(ResponseError, &'static str)> {
     let header = BatchView::parse(records).ok().filter(|header| header.magic() == 2)?;
     if header.is_transactional() {
-        return Some((TRANSACTIONS_REFUSED, TRANSACTIONS_REFUSED_SENTENCE));
+        return Some((TRANSACTIONS_REFUSED, TRANSACTIONS_UNSUPPORTED_MESSAGE));
     }
     let is_too_early = version < ZSTD_FROM && header.compression() == Ok(Compression::Zstd);
     is_too_early

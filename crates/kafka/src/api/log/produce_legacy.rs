@@ -10,7 +10,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use duolog_broker::api::BrokerApi;
 use kafka_protocol::ResponseError;
 
-use crate::protocol::header::Head;
+use crate::protocol::header::RequestHead;
 use crate::protocol::response::{self, Answer, CloseReason, Pieces};
 use crate::request_context::Context;
 use crate::server::registry::Pending;
@@ -19,7 +19,11 @@ use crate::server::registry::Pending;
 pub(crate) const VERSIONS_END: i16 = 3;
 
 /// Builds the error response for a body that passed schema validation.
-pub(crate) fn refuse<B: BrokerApi>(context: &Context<B>, head: Head, body: &Bytes) -> Result<Pending, CloseReason> {
+pub(crate) fn refuse<B: BrokerApi>(
+    context: &Context<B>,
+    head: RequestHead,
+    body: &Bytes,
+) -> Result<Pending, CloseReason> {
     let short = |error| CloseReason(format!("Produce version {}: {error}", head.version));
     let mut body = body.clone();
     let acks = body.try_get_i16().map_err(|error| short(error.to_string()))?;

@@ -7,10 +7,11 @@ use kafka_protocol::messages::create_acls_response::AclCreationResult;
 use kafka_protocol::messages::{CreateAclsRequest, CreateAclsResponse};
 
 use crate::protocol::acls::{self, Wire};
-use crate::protocol::schema::{Kind, Shape, field};
+use crate::protocol::schema::{Kind, Schema, field};
 use crate::request_context::Context;
 
-pub(crate) const SHAPE: Shape = Shape { flexible_from: 2, fields: &[field(Kind::Array(&Kind::Struct(acls::FIELDS)))] };
+pub(crate) const SCHEMA: Schema =
+    Schema { flexible_from: 2, fields: &[field(Kind::Array(&Kind::Struct(acls::FIELDS)))] };
 
 pub(crate) async fn handle<B: BrokerApi>(
     context: Context<B>,

@@ -8,10 +8,11 @@ use kafka_protocol::messages::delete_acls_response::{DeleteAclsFilterResult, Del
 use kafka_protocol::messages::{DeleteAclsRequest, DeleteAclsResponse};
 
 use crate::protocol::acls::{self, Wire};
-use crate::protocol::schema::{Kind, Shape, field};
+use crate::protocol::schema::{Kind, Schema, field};
 use crate::request_context::Context;
 
-pub(crate) const SHAPE: Shape = Shape { flexible_from: 2, fields: &[field(Kind::Array(&Kind::Struct(acls::FIELDS)))] };
+pub(crate) const SCHEMA: Schema =
+    Schema { flexible_from: 2, fields: &[field(Kind::Array(&Kind::Struct(acls::FIELDS)))] };
 
 pub(crate) async fn handle<B: BrokerApi>(
     context: Context<B>,

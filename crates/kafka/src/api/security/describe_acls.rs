@@ -8,10 +8,10 @@ use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeA
 use kafka_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
 
 use crate::protocol::acls::{self, Wire};
-use crate::protocol::schema::Shape;
+use crate::protocol::schema::Schema;
 use crate::request_context::Context;
 
-pub(crate) const SHAPE: Shape = Shape { flexible_from: 2, fields: acls::FIELDS };
+pub(crate) const SCHEMA: Schema = Schema { flexible_from: 2, fields: acls::FIELDS };
 
 pub(crate) async fn handle<B: BrokerApi>(
     context: Context<B>,

@@ -15,12 +15,12 @@ use bytes::Bytes;
 use duolog_broker::api::{
     AckLease, Acks, BrokerApi, BrokerConfigValue, ClusterView, CommittedOffset, ConfigChange, ConfigEdit, CreatedTopic,
     Elected, Election, EpochCheck, EpochEnd, Fetch, Fetched, FoundOffset, GroupDescription, GroupError, GroupId,
-    GroupListing, GroupOffset, HeartbeatRequest, ItemResult, JoinRefusal, JoinReply, JoinRequest, JoinedMember,
+    GroupListing, GroupOffset, HeartbeatRequest, ItemResult, JoinError, JoinReply, JoinRequest, JoinedMember,
     LeaveRequest, LogDirView, MemberId, NewPartitions, NewTopic, NodeView, OffsetCommits, OffsetQuery, PartitionSize,
     PartitionView, ProducePartition, Produced, ProducerIdentity, ProducerView, QuorumReplica, QuorumView, SyncReply,
     SyncRequest, TopicRef, TopicView,
 };
-use duolog_broker::{Admission, BrokerError};
+use duolog_broker::{BrokerError, MemoryPermit};
 use duolog_types::{
     Acl, BrokerGroupId, ConfigValue, GroupConfig, LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, Term,
     TimestampMs, TopicConfig, TopicEnvironment, TopicId,
@@ -372,22 +372,19 @@ impl BrokerApi for FakeBroker {
     }
 
     /// Never responds for group "waiting".
-    async fn join_group(&self, request: JoinRequest, share: Option<Admission>) -> Result<JoinReply, JoinRefusal> {
+    async fn join_group(&self, request: JoinRequest, share: Option<MemoryPermit>) -> Result<JoinReply, JoinError> {
         self.state.lock().joins.push(request.clone());
         drop(share);
         if request.group.0 == "waiting" {
             std::future::pending::<()>().await;
         }
-        elsewhere(&request.group).map_err(|error| JoinRefusal { error, member_id: request.member_id.clone() })?;
+        elsewhere(&request.group).map_err(|error| JoinError { error, member_id: request.member_id.clone() })?;
         let member_id = request.member_id.unwrap_or_else(|| MemberId(format!("{}-1", request.client_id)));
         if request.requires_member_id && member_id.0.ends_with("-1") {
-            return Err(JoinRefusal { error: GroupError::MemberIdRequired.into(), member_id: Some(member_id) });
+            return Err(JoinError { error: GroupError::MemberIdRequired.into(), member_id: Some(member_id) });
         }
         let Some(protocol) = request.protocols.first() else {
-            return Err(JoinRefusal {
-                error: GroupError::InconsistentGroupProtocol.into(),
-                member_id: Some(member_id),
-            });
+            return Err(JoinError { error: GroupError::InconsistentGroupProtocol.into(), member_id: Some(member_id) });
         };
         Ok(JoinReply {
             member_id: member_id.clone(),
@@ -404,7 +401,7 @@ impl BrokerApi for FakeBroker {
         })
     }
 
-    async fn sync_group(&self, request: SyncRequest, _: Option<Admission>) -> ItemResult<SyncReply> {
+    async fn sync_group(&self, request: SyncRequest, _: Option<MemoryPermit>) -> ItemResult<SyncReply> {
         check_generation(&request.group, request.generation)?;
         let mine = request.assignments.iter().find(|(member, _)| *member == request.member_id);
         Ok(SyncReply {

@@ -1,5 +1,5 @@
 use duolog_commit_log::{LogOptions, SimDisk};
-use duolog_types::{FlushWish, Term};
+use duolog_types::{FlushPolicy, Term};
 use futures_util::StreamExt;
 
 use super::*;
@@ -19,7 +19,7 @@ fn entry(term: u64, index: u64) -> Kind {
         index: LogIndex(index),
         term: Term(term),
         kind: 1,
-        flush: FlushWish::Now,
+        flush: FlushPolicy::Now,
         body: Bytes::from_static(b"record"),
     }))
 }
@@ -76,7 +76,7 @@ fn archive(log: &CommitLog, indexes: std::ops::Range<u64>) {
     let mut archive = log.archive_writer(LogIndex(indexes.start));
     for index in indexes.map(LogIndex) {
         let body = Bytes::from_static(b"record");
-        archive.append(&LogEntry { index, term: Term(1), kind: 1, flush: FlushWish::Now, body }).unwrap();
+        archive.append(&LogEntry { index, term: Term(1), kind: 1, flush: FlushPolicy::Now, body }).unwrap();
     }
     archive.finish().unwrap();
 }
@@ -181,7 +181,7 @@ async fn a_snapshot_goes_on_when_retention_deletes_what_comes_next() {
     });
     for index in (0..ENTRIES).map(LogIndex) {
         let body = Bytes::from(vec![7; 1_000]);
-        let entry = LogEntry { index, term: Term(1), kind: 1, flush: FlushWish::Now, body };
+        let entry = LogEntry { index, term: Term(1), kind: 1, flush: FlushPolicy::Now, body };
         log.append(vec![entry], None).unwrap();
     }
     log.flush_and_wait().unwrap();

@@ -12,11 +12,11 @@ use duolog_commit_log::{LogOptions, SimDisk};
 use duolog_replication::admin::{AdminReply, AdminRequest, call};
 use duolog_replication::testing::{self, Hooks};
 use duolog_replication::{
-    BrokerGroup, Cluster, ClusterOptions, CommandResponse, Leadership, Member, NodeAddress, Proposal, ProposeError,
+    Cluster, ClusterOptions, CommandResponse, Leadership, Member, NodeAddress, Proposal, ProposeError, RaftGroup,
     RaftTimes, ScrubOptions, StartError, TypeConfig, outcome,
 };
 use duolog_state::EntryKind;
-use duolog_types::{BrokerGroupId, FlushWish, LogIndex, NodeId};
+use duolog_types::{BrokerGroupId, FlushPolicy, LogIndex, NodeId};
 use openraft::raft::ClientWriteResult;
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
@@ -301,7 +301,7 @@ impl Nodes {
         self.nodes[&id].running.as_ref().expect("it runs")
     }
 
-    pub fn group(&self, id: u64) -> Arc<BrokerGroup> {
+    pub fn group(&self, id: u64) -> Arc<RaftGroup> {
         self.node(id).group(GROUP).unwrap().clone()
     }
 
@@ -420,7 +420,7 @@ impl Nodes {
     }
 
     /// Proposes at a leader without waiting for the response.
-    pub fn propose(&self, leader: u64, body: Bytes, flush: FlushWish) -> Answer {
+    pub fn propose(&self, leader: u64, body: Bytes, flush: FlushPolicy) -> Answer {
         let group = self.group(leader);
         let term = group.leadership().borrow().term;
         let proposal = Proposal { kind: EntryKind::Command, flush, body };
@@ -429,7 +429,7 @@ impl Nodes {
 
     /// Like [`Nodes::propose`], but waits until the entry is in the leader's log. There must be no concurrent
     /// proposals.
-    pub fn append(&self, leader: u64, body: Bytes, flush: FlushWish) -> (LogIndex, Answer) {
+    pub fn append(&self, leader: u64, body: Bytes, flush: FlushPolicy) -> (LogIndex, Answer) {
         let log = self.group(leader).log().clone();
         let before = log.last();
         let answer = self.propose(leader, body, flush);
@@ -442,7 +442,7 @@ impl Nodes {
     pub fn append_all(&self, leader: u64, texts: impl Iterator<Item = String>) -> (LogIndex, Vec<Answer>) {
         let log = self.group(leader).log().clone();
         let (_, before) = log.last().expect("a leader has entries");
-        let answers: Vec<_> = texts.map(|text| self.propose(leader, body(&text, 0), FlushWish::Now)).collect();
+        let answers: Vec<_> = texts.map(|text| self.propose(leader, body(&text, 0), FlushPolicy::Now)).collect();
         let last = LogIndex(before.0 + answers.len() as u64);
         self.until_true("appended proposals", || log.last().is_some_and(|(_, index)| index >= last));
         (last, answers)
@@ -456,7 +456,7 @@ impl Nodes {
     /// Proposes at the current leader, and waits until it has applied the entry.
     pub fn write(&self, text: &str) -> LogIndex {
         let id = *self.running().first().expect("a node runs");
-        let write = self.node(id).propose(GROUP, body(text, 0), FlushWish::Now, Instant::now() + PATIENCE);
+        let write = self.node(id).propose(GROUP, body(text, 0), FlushPolicy::Now, Instant::now() + PATIENCE);
         self.runtime.block_on(write).unwrap().0
     }
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use duolog_replication::{CommandResponse, EntryTap, Mark, ReplicatedState, StateFactory, StateFiles};
+use duolog_replication::{AppendListener, CommandResponse, Mark, ReplicatedState, StateFactory, StateFiles};
 use duolog_state::command::CatalogCommand;
 use duolog_state::{AppliedEntry, Command, EntryKind, Response};
 use duolog_types::{BrokerGroupId, LogIndex, NodeId, Term};
@@ -191,12 +191,12 @@ pub const PANIC: &str = "panic";
 /// Checks only for [`PANIC`].
 pub struct NoTap;
 
-impl EntryTap for NoTap {
+impl AppendListener for NoTap {
     fn entry_appended(&self, _: Term, _: LogIndex, _: EntryKind, body: &Bytes) {
         assert!(text_of(body) != PANIC, "as the test wants it");
     }
     fn truncated_after(&self, _: Option<LogIndex>) {}
-    fn is_answered_unflushed(&self, _: EntryKind, _: &Bytes) -> bool {
+    fn is_acked_unflushed(&self, _: EntryKind, _: &Bytes) -> bool {
         true
     }
 }

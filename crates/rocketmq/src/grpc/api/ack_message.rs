@@ -1,6 +1,6 @@
 //! AckMessage: acknowledges messages. The entries may belong to partitions with different leaders.
 
-use duolog_broker::api::messages::{MessageApi, Receipt};
+use duolog_broker::api::messages::{MessageApi, ReceiptHandle};
 use duolog_types::NodeId;
 
 use crate::common::error_codes::{Refusal, ok, overall};
@@ -34,12 +34,12 @@ pub(crate) async fn handle<B: MessageApi>(
         }
     }
     let deadline = caller.deadline(context.retry());
-    let here = |items: Vec<(Receipt, AckMessageEntry)>| {
+    let here = |items: Vec<(ReceiptHandle, AckMessageEntry)>| {
         let receipts = items.into_iter().map(|(receipt, _)| receipt).collect();
         let acknowledged = context.broker.acknowledge(consumer.clone(), receipts);
         async { acknowledged.await.into_iter().map(|result| result.map_err(Refusal::from)).collect() }
     };
-    let there = |node, items: Vec<(Receipt, AckMessageEntry)>| {
+    let there = |node, items: Vec<(ReceiptHandle, AckMessageEntry)>| {
         let entries: Vec<AckMessageEntry> = items.into_iter().map(|(_, entry)| entry).collect();
         forward(&context, &caller, node, deadline, request.group.clone(), request.topic.clone(), entries)
     };

@@ -15,7 +15,7 @@ use crate::common::error_codes::{Refusal, ok};
 use crate::common::time::from_duration;
 use crate::grpc::names;
 use crate::grpc::request_context::Caller;
-use crate::grpc::route::{Leader, Patience, leader_of};
+use crate::grpc::route::{Backoff, Leader, leader_of};
 use crate::grpc::server_state::Context;
 use crate::grpc::settings::{POLL_MS, RECEIVE_BATCH_MAX};
 use crate::proto::pull_message_response::Content;
@@ -36,7 +36,7 @@ pub(crate) async fn handle<B: MessageApi>(
     let wait = request.long_polling_timeout.as_ref().and_then(from_duration).unwrap_or(POLL_MS).min(2 * POLL_MS);
     let wait = Duration::from_millis(wait);
     let until = caller.deadline(wait);
-    let mut backoff = Patience::new(&caller, caller.deadline(wait + context.retry()));
+    let mut backoff = Backoff::new(&caller, caller.deadline(wait + context.retry()));
     loop {
         let left = until.saturating_duration_since(Instant::now());
         let result = match leader_of(&context, &caller, queue.partition) {
@@ -50,7 +50,7 @@ pub(crate) async fn handle<B: MessageApi>(
         match result {
             Err(refusal) if refusal.is_transient() && backoff.wait().await => {}
             // Check again: many waiting requests may have seen the same free capacity.
-            Ok(_) if !context.answers.has_room(&caller) => return nothing_yet(),
+            Ok(_) if !context.answers.has_capacity(&caller) => return nothing_yet(),
             result => return result,
         }
     }

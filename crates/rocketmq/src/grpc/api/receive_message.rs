@@ -20,7 +20,7 @@ use crate::common::receipt_handle;
 use crate::common::time::{from_duration, to_duration};
 use crate::grpc::names;
 use crate::grpc::request_context::Caller;
-use crate::grpc::route::{Leader, Patience, node_of};
+use crate::grpc::route::{Backoff, Leader, node_of};
 use crate::grpc::server_state::Context;
 use crate::grpc::settings::{self, POLL_MS, RECEIVE_BATCH_MAX};
 use crate::proto::{Code, FilterExpression, FilterType, Message, ReceiveMessageRequest, Resource, Status};
@@ -88,7 +88,7 @@ pub(crate) async fn handle<B: MessageApi>(
     let first = topic.partitions.first().and_then(|partition| partition.leader);
     let is_spread = topic.partitions.iter().any(|partition| partition.leader != first);
     let polls_others = is_spread && !caller.is_forwarded && context.clients.is_simple_consumer(&caller.client_id);
-    let mut backoff = Patience::new(&caller, caller.deadline(wait + context.retry()));
+    let mut backoff = Backoff::new(&caller, caller.deadline(wait + context.retry()));
     loop {
         let begun = Instant::now();
         let left = until.saturating_duration_since(begun);

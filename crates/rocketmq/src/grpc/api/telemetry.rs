@@ -12,7 +12,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use crate::common::error_codes::{Refusal, ok};
-use crate::grpc::access::{Guarded, authenticate, authorize, identify};
+use crate::grpc::access::{RequiredActions, authenticate, authorize, identify};
 use crate::grpc::client_registry::Commands;
 use crate::grpc::names;
 use crate::grpc::request_context::Caller;

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use duolog_broker::api::*;
-use duolog_broker::{Admission, BrokerError};
+use duolog_broker::{BrokerError, MemoryPermit};
 use duolog_types::{ConfigValue, GroupConfig, LeaderEpoch, NodeId, Offset, TimestampMs, TopicEnvironment};
 
 use super::FakeBroker;
@@ -155,11 +155,11 @@ impl BrokerApi for FakeBroker {
         Ok(NodeView { id: self.coordinator, host: String::new(), kafka_port: 0, rocketmq_port: 0, http_port: 0 })
     }
 
-    async fn join_group(&self, _: JoinRequest, _: Option<Admission>) -> Result<JoinReply, JoinRefusal> {
-        Err(JoinRefusal { error: BrokerError::NotCoordinator, member_id: None })
+    async fn join_group(&self, _: JoinRequest, _: Option<MemoryPermit>) -> Result<JoinReply, JoinError> {
+        Err(JoinError { error: BrokerError::NotCoordinator, member_id: None })
     }
 
-    async fn sync_group(&self, _: SyncRequest, _: Option<Admission>) -> ItemResult<SyncReply> {
+    async fn sync_group(&self, _: SyncRequest, _: Option<MemoryPermit>) -> ItemResult<SyncReply> {
         no_business()
     }
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use duolog_broker::BrokerError;
 use duolog_broker::api::messages::{
-    ConnectionId, Consumer, DeliveredMessage, Delivery, DeliveryId, Filter, HiddenHandle, MessageApi, Orphan, Pull,
-    Pulled, Question, Receipt, Receive, Resolution, SendMessage, Sent, TopicHead,
+    ConnectionId, Consumer, DeferredHandle, DeliveredMessage, Delivery, DeliveryId, Filter, MessageApi, Pull, Pulled,
+    ReceiptHandle, Receive, RelayRequest, Resolution, SendMessage, Sent, TopicHead, TransactionCheck,
 };
 use duolog_broker::api::{AckLease, BrokerApi, GroupId, ItemResult, TopicRef};
 use duolog_types::{BrokerGroupId, NodeId, Offset, Term, TopicId, TopicPartition};
@@ -110,8 +110,8 @@ impl MessageApi for FakeBroker {
         Ok(offsets.iter().any(|offset| offset.committed.is_some()).then_some(Offset(0)))
     }
 
-    async fn acknowledge(&self, _: Consumer, receipts: Vec<Receipt>) -> Vec<ItemResult<()>> {
-        let acknowledge = |receipt: Receipt| {
+    async fn acknowledge(&self, _: Consumer, receipts: Vec<ReceiptHandle>) -> Vec<ItemResult<()>> {
+        let acknowledge = |receipt: ReceiptHandle| {
             self.take(receipt)?;
             self.state.lock().acknowledged.push(receipt);
             Ok(())
@@ -119,13 +119,13 @@ impl MessageApi for FakeBroker {
         receipts.into_iter().map(acknowledge).collect()
     }
 
-    async fn attempts(&self, _: Consumer, receipt: Receipt) -> ItemResult<u32> {
+    async fn attempts(&self, _: Consumer, receipt: ReceiptHandle) -> ItemResult<u32> {
         let state = self.state.lock();
         let found = state.delivered.iter().find(|(delivered, ..)| *delivered == receipt);
         found.map(|(_, _, attempt)| *attempt).ok_or(BrokerError::InvalidReceipt(String::new()))
     }
 
-    async fn change_invisible(&self, _: Consumer, receipt: Receipt, ms: u64) -> ItemResult<Receipt> {
+    async fn change_invisible(&self, _: Consumer, receipt: ReceiptHandle, ms: u64) -> ItemResult<ReceiptHandle> {
         let (_, record, attempt) = self.take(receipt)?;
         let mut state = self.state.lock();
         state.invisible_ms.push(ms);
@@ -135,23 +135,23 @@ impl MessageApi for FakeBroker {
             self.changed.notify_waiters();
             return Ok(receipt);
         }
-        let receipt = Receipt { delivery: DeliveryId(state.next() as u128), ..receipt };
+        let receipt = ReceiptHandle { delivery: DeliveryId(state.next() as u128), ..receipt };
         state.delivered.push((receipt, record, attempt));
         Ok(receipt)
     }
 
-    async fn suspend(&self, consumer: Consumer, receipt: Receipt, ms: u64) -> ItemResult<Receipt> {
+    async fn suspend(&self, consumer: Consumer, receipt: ReceiptHandle, ms: u64) -> ItemResult<ReceiptHandle> {
         for (_, _, attempt) in self.state.lock().delivered.iter_mut().filter(|(known, ..)| *known == receipt) {
             *attempt -= 1;
         }
         self.change_invisible(consumer, receipt, ms).await
     }
 
-    async fn give_back(&self, consumer: Consumer, receipt: Receipt) -> ItemResult<Receipt> {
+    async fn give_back(&self, consumer: Consumer, receipt: ReceiptHandle) -> ItemResult<ReceiptHandle> {
         self.change_invisible(consumer, receipt, 0).await
     }
 
-    async fn dead_letter(&self, _: Consumer, receipt: Receipt) -> ItemResult<()> {
+    async fn dead_letter(&self, _: Consumer, receipt: ReceiptHandle) -> ItemResult<()> {
         self.take(receipt).map(|_| ())
     }
 
@@ -165,7 +165,7 @@ impl MessageApi for FakeBroker {
         self.state.lock().released.push((self.id, client_id.to_owned()));
     }
 
-    async fn end_transaction(&self, handle: HiddenHandle, resolution: Resolution) -> ItemResult<()> {
+    async fn end_transaction(&self, handle: DeferredHandle, resolution: Resolution) -> ItemResult<()> {
         let record = self.unhide(handle)?;
         let mut state = self.state.lock();
         state.ended.push((handle, resolution));
@@ -177,15 +177,15 @@ impl MessageApi for FakeBroker {
         Ok(())
     }
 
-    async fn orphans(&self) -> Vec<Orphan> {
+    async fn orphans(&self) -> Vec<TransactionCheck> {
         let all = std::mem::take(&mut self.state.lock().orphans);
-        let is_own = |orphan: &Orphan| self.leads(orphan.handle.partition).is_ok();
-        let (own, others): (Vec<Orphan>, Vec<Orphan>) = all.into_iter().partition(is_own);
+        let is_own = |orphan: &TransactionCheck| self.leads(orphan.handle.partition).is_ok();
+        let (own, others): (Vec<TransactionCheck>, Vec<TransactionCheck>) = all.into_iter().partition(is_own);
         self.state.lock().orphans.extend(others);
         own
     }
 
-    async fn asked(&self, orphans: Vec<(HiddenHandle, u32)>) {
+    async fn asked(&self, orphans: Vec<(DeferredHandle, u32)>) {
         self.state.lock().asked.extend(orphans.into_iter().map(|(handle, _)| (self.id, handle)));
     }
 
@@ -193,28 +193,28 @@ impl MessageApi for FakeBroker {
         let nodes: Vec<NodeId> = self.state.lock().questions.keys().copied().filter(|node| *node != self.id).collect();
         let mut found = Vec::new();
         for node in nodes {
-            if self.ask_at(node, topic, Bytes::new()).await {
+            if self.relay_to(node, topic, Bytes::new()).await {
                 found.push(node);
             }
         }
         found
     }
 
-    async fn ask_at(&self, node: NodeId, topic: &str, question: Bytes) -> bool {
+    async fn relay_to(&self, node: NodeId, topic: &str, question: Bytes) -> bool {
         let sender = self.state.lock().questions.get(&node).cloned();
         let Some(sender) = sender else { return false };
         let (asked, answer) = oneshot::channel();
-        let question = Question { topic: topic.to_owned(), question, asked };
+        let question = RelayRequest { topic: topic.to_owned(), question, asked };
         sender.send(question).await.is_ok() && answer.await.unwrap_or(false)
     }
 
-    fn questions(&self) -> mpsc::Receiver<Question> {
+    fn questions(&self) -> mpsc::Receiver<RelayRequest> {
         let (sender, receiver) = mpsc::channel(4);
         self.state.lock().questions.insert(self.id, sender);
         receiver
     }
 
-    async fn recall(&self, handle: HiddenHandle) -> ItemResult<()> {
+    async fn recall(&self, handle: DeferredHandle) -> ItemResult<()> {
         self.unhide(handle).map(|_| ())
     }
 }
@@ -228,7 +228,7 @@ impl FakeBroker {
             let count = stored.len().min(count_max - delivered.len());
             for (record, attempts) in stored.drain(..count).collect::<Vec<_>>() {
                 let delivery = DeliveryId(state.next() as u128);
-                let receipt = Receipt { partition, offset: record.offset, delivery };
+                let receipt = ReceiptHandle { partition, offset: record.offset, delivery };
                 state.delivered.push((receipt, record.clone(), attempts + 1));
                 delivered.push(DeliveredMessage { partition, record, attempt: attempts + 1, receipt });
             }
@@ -236,7 +236,7 @@ impl FakeBroker {
         delivered
     }
 
-    fn take(&self, receipt: Receipt) -> ItemResult<(Receipt, duolog_record::Record, u32)> {
+    fn take(&self, receipt: ReceiptHandle) -> ItemResult<(ReceiptHandle, duolog_record::Record, u32)> {
         self.leads(receipt.partition)?;
         let mut state = self.state.lock();
         let found = state.delivered.iter().position(|(known, ..)| *known == receipt);
@@ -245,7 +245,7 @@ impl FakeBroker {
         Ok(state.delivered.swap_remove(found))
     }
 
-    fn unhide(&self, handle: HiddenHandle) -> ItemResult<duolog_record::Record> {
+    fn unhide(&self, handle: DeferredHandle) -> ItemResult<duolog_record::Record> {
         self.leads(handle.partition)?;
         let mut state = self.state.lock();
         let found = state.hidden.iter().position(|(known, _)| *known == handle);

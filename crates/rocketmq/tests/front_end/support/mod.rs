@@ -11,7 +11,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use duolog_broker::BrokerError;
-use duolog_broker::api::messages::{ConnectionId, HiddenHandle, Orphan, Question, Receipt, Receive, Resolution};
+use duolog_broker::api::messages::{
+    ConnectionId, DeferredHandle, ReceiptHandle, Receive, RelayRequest, Resolution, TransactionCheck,
+};
 use duolog_broker::api::{GroupId, PartitionView, TopicRef, TopicView};
 use duolog_record::{Record, RecordBatch};
 use duolog_types::{
@@ -29,18 +31,18 @@ pub struct State {
     /// Stored messages that wait for a consumer, with the number of their deliveries.
     pub stored: BTreeMap<TopicPartition, Vec<(Record, u32)>>,
     /// Delivered messages.
-    pub delivered: Vec<(Receipt, Record, u32)>,
+    pub delivered: Vec<(ReceiptHandle, Record, u32)>,
     /// Half and delayed messages.
-    pub hidden: Vec<(HiddenHandle, Record)>,
-    pub orphans: Vec<Orphan>,
+    pub hidden: Vec<(DeferredHandle, Record)>,
+    pub orphans: Vec<TransactionCheck>,
     /// Transaction checks that were sent, with the node that recorded each.
-    pub asked: Vec<(NodeId, HiddenHandle)>,
+    pub asked: Vec<(NodeId, DeferredHandle)>,
     /// Each node's channel for relayed transaction checks.
-    pub questions: BTreeMap<NodeId, mpsc::Sender<Question>>,
-    pub acknowledged: Vec<Receipt>,
+    pub questions: BTreeMap<NodeId, mpsc::Sender<RelayRequest>>,
+    pub acknowledged: Vec<ReceiptHandle>,
     /// Invisible durations set on delivered messages.
     pub invisible_ms: Vec<u64>,
-    pub ended: Vec<(HiddenHandle, Resolution)>,
+    pub ended: Vec<(DeferredHandle, Resolution)>,
     pub renewed: Vec<(NodeId, String)>,
     /// Like `renewed`, for clients that announced their termination.
     pub released: Vec<(NodeId, String)>,
@@ -161,9 +163,9 @@ impl State {
         offset
     }
 
-    fn hide(&mut self, partition: TopicPartition, record: Record) -> HiddenHandle {
+    fn hide(&mut self, partition: TopicPartition, record: Record) -> DeferredHandle {
         let handle =
-            HiddenHandle { partition, index: LogIndex(self.next() as u64), slot: 0, term: duolog_types::Term(1) };
+            DeferredHandle { partition, index: LogIndex(self.next() as u64), slot: 0, term: duolog_types::Term(1) };
         self.hidden.push((handle, record));
         handle
     }

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use duolog_broker::api::messages::{Consumer, DeliveredMessage, Filter, MessageApi, Receipt, Receive};
+use duolog_broker::api::messages::{Consumer, DeliveredMessage, Filter, MessageApi, ReceiptHandle, Receive};
 use duolog_broker::api::{GroupId, TopicRef};
 use duolog_chaos::history::Value;
 use duolog_chaos::history::messages::{Kind, MessageEvent, Outcome, Spot, WANTED_TAG};
@@ -47,7 +47,7 @@ const SILENCE: Duration = Duration::from_millis(5_500);
 struct Held {
     spot: Spot,
     value: Value,
-    receipt: Receipt,
+    receipt: ReceiptHandle,
 }
 
 struct Member {
@@ -175,7 +175,7 @@ impl Member {
     }
 
     /// Returns the new receipt handle, or `None` if the valid handle is unknown.
-    async fn change(&self, held: &Held, invisible: Duration) -> Option<Receipt> {
+    async fn change(&self, held: &Held, invisible: Duration) -> Option<ReceiptHandle> {
         let (consumer, recorder, receipt) = (self.consumer.clone(), self.clients.recorder.clone(), held.receipt);
         let asked_ms = recorder.now_ms();
         let answer = self.clients.cluster.attempt(self.node, move |broker| async move {
@@ -205,7 +205,7 @@ impl Member {
             if held.is_empty() {
                 return;
             }
-            let receipts: Vec<Receipt> = held.iter().map(|held| held.receipt).collect();
+            let receipts: Vec<ReceiptHandle> = held.iter().map(|held| held.receipt).collect();
             let (consumer, recorder) = (self.consumer.clone(), self.clients.recorder.clone());
             let asked_ms = recorder.now_ms();
             let answer = self

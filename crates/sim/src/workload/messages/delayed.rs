@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use duolog_broker::api::messages::{Delivery, HiddenHandle, MessageApi};
+use duolog_broker::api::messages::{DeferredHandle, Delivery, MessageApi};
 use duolog_chaos::history::Value;
 use duolog_chaos::history::messages::{Form, MessageEvent, Outcome};
 use duolog_chaos::workload::messages::codec;
@@ -68,7 +68,7 @@ async fn produce(clients: Clients, topic: u16, producer: u32, mut random: Random
 
 async fn recall(
     clients: Clients,
-    (topic, value, handle): (u16, Value, HiddenHandle),
+    (topic, value, handle): (u16, Value, DeferredHandle),
     after: Duration,
     mut node: usize,
 ) {

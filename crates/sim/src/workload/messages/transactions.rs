@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use duolog_broker::api::messages::{Delivery, HiddenHandle, MessageApi, Orphan, Resolution};
+use duolog_broker::api::messages::{DeferredHandle, Delivery, MessageApi, Resolution, TransactionCheck};
 use duolog_chaos::history::Value;
 use duolog_chaos::history::messages::{End, Form, MessageEvent, Outcome};
 use duolog_chaos::workload::messages::codec;
@@ -34,7 +34,7 @@ const DROP_ONE_IN: u64 = 10;
 struct Open {
     topic: u16,
     value: Value,
-    handle: HiddenHandle,
+    handle: DeferredHandle,
     asked: bool,
 }
 
@@ -79,8 +79,8 @@ pub async fn answer(clients: Clients, mut random: Random) {
     }
 }
 
-async fn heard(clients: Clients, node: usize, orphan: Orphan) {
-    let Orphan { handle, topic: name, record, checks } = orphan;
+async fn heard(clients: Clients, node: usize, orphan: TransactionCheck) {
+    let TransactionCheck { handle, topic: name, record, checks } = orphan;
     let asked = clients.cluster.attempt(node, move |broker| async move {
         broker.asked(vec![(handle, checks)]).await;
         Ok(())
@@ -93,7 +93,7 @@ async fn heard(clients: Clients, node: usize, orphan: Orphan) {
 }
 
 /// Checks that an ended transaction cannot get the opposite resolution.
-async fn end_otherwise(clients: &Clients, node: usize, handle: HiddenHandle, (value, end): (Value, End)) {
+async fn end_otherwise(clients: &Clients, node: usize, handle: DeferredHandle, (value, end): (Value, End)) {
     if !clients.number().is_multiple_of(4) {
         return;
     }

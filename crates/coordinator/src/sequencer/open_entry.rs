@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use duolog_record::RecordBatch;
 use duolog_record::entry::{BatchMeta, EntryBuilder, EntryHeader, Payload};
-use duolog_types::{FlushWish, Offset, TimestampMs, TopicPartition};
+use duolog_types::{FlushPolicy, Offset, TimestampMs, TopicPartition};
 
 use super::in_flight::InFlightEntry;
 
@@ -17,11 +17,11 @@ pub(super) struct Partition {
 }
 
 /// An entry under construction.
-pub(super) struct Filling {
+pub(super) struct OpenEntry {
     pub(super) id: EntryHeader,
     pub(super) builder: EntryBuilder,
     pub(super) entry: InFlightEntry,
-    pub(super) flush: Option<FlushWish>,
+    pub(super) flush: Option<FlushPolicy>,
     /// Each partition's last slot with offsets. A following single record is merged into it.
     last_slots: BTreeMap<TopicPartition, usize>,
 }
@@ -38,18 +38,18 @@ impl Partition {
         first
     }
 
-    pub(super) fn flush_wish(&mut self, flush: FlushWish, flush_records: Option<i64>, records: i64) -> FlushWish {
+    pub(super) fn flush_policy(&mut self, flush: FlushPolicy, flush_records: Option<i64>, records: i64) -> FlushPolicy {
         self.unflushed_records += records;
         let is_due = flush_records.is_some_and(|limit| self.unflushed_records >= limit);
-        let wish = if is_due { FlushWish::Now } else { flush };
-        if wish == FlushWish::Now {
+        let wish = if is_due { FlushPolicy::Now } else { flush };
+        if wish == FlushPolicy::Now {
             self.unflushed_records = 0;
         }
         wish
     }
 }
 
-impl Filling {
+impl OpenEntry {
     pub(super) fn new(id: EntryHeader) -> Self {
         let builder = EntryBuilder::new(id);
         Self { id, builder, entry: InFlightEntry::default(), flush: None, last_slots: BTreeMap::new() }
@@ -71,7 +71,7 @@ impl Filling {
         self.builder.push_reference(meta, payload, visible_at);
     }
 
-    pub(super) fn wish(&mut self, wish: FlushWish) {
+    pub(super) fn wish(&mut self, wish: FlushPolicy) {
         self.flush = Some(self.flush.map_or(wish, |flush| flush.strictest(wish)));
     }
 }
