@@ -3,24 +3,8 @@
 /// The known word with the smallest edit distance to `word`; `None` if that exceeds `edits_max`. Ties go to the first
 /// in alphabetical order.
 pub fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>, edits_max: usize) -> Option<&'a str> {
-    let candidates = known.into_iter().map(|known| (edit_distance(known, word), known));
+    let candidates = known.into_iter().map(|known| (strsim::levenshtein(known, word), known));
     candidates.filter(|(distance, _)| *distance <= edits_max).min().map(|(_, known)| known)
-}
-
-/// Levenshtein distance in characters.
-fn edit_distance(a: &str, b: &str) -> usize {
-    let b: Vec<char> = b.chars().collect();
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, ca) in a.chars().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, cb) in b.iter().enumerate() {
-            let substituted = diagonal + usize::from(ca != *cb);
-            diagonal = row[j + 1];
-            row[j + 1] = substituted.min(diagonal + 1).min(row[j] + 1);
-        }
-    }
-    row[b.len()]
 }
 
 #[cfg(test)]

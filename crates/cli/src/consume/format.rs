@@ -141,7 +141,7 @@ fn bytes_of(bytes: Option<&[u8]>) -> Value {
     match bytes.map(|bytes| std::str::from_utf8(bytes).map_err(|_| bytes)) {
         None => Value::Null,
         Some(Ok(text)) => json!(text),
-        Some(Err(bytes)) => json!({ "hex": bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>() }),
+        Some(Err(bytes)) => json!({ "hex": hex::encode(bytes) }),
     }
 }
 

@@ -9,7 +9,7 @@ use crate::proto::{Code, Digest, DigestType};
 
 /// Digest of a delivered body: MD5 in upper-case hexadecimal, as clients expect.
 pub(crate) fn of(body: &[u8]) -> Digest {
-    Digest { r#type: DigestType::Md5.into(), checksum: hex(&Md5::digest(body)) }
+    Digest { r#type: DigestType::Md5.into(), checksum: hex::encode_upper(Md5::digest(body)) }
 }
 
 /// Verifies a body against the producer's digest, if there is one.
@@ -38,15 +38,8 @@ pub(crate) fn check(body: &[u8], digest: Option<&Digest>) -> Result<(), Refusal>
 }
 
 fn same(name: &'static str, given: &str, digest: &[u8]) -> (&'static str, bool, String) {
-    let found = hex(digest);
+    let found = hex::encode_upper(digest);
     (name, found.eq_ignore_ascii_case(given), found)
-}
-
-/// Upper-case hexadecimal.
-fn hex(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
-    let digit = |value: u8| char::from(DIGITS[usize::from(value & 15)]);
-    bytes.iter().flat_map(|byte| [digit(byte >> 4), digit(*byte)]).collect()
 }
 
 /// The MD5 of several pieces in upper-case hexadecimal: 32 digits.
@@ -55,7 +48,7 @@ pub(crate) fn md5_hex(pieces: &[&[u8]]) -> String {
     for piece in pieces {
         md5.update(piece);
     }
-    hex(&md5.finalize())
+    hex::encode_upper(md5.finalize())
 }
 
 #[cfg(test)]

@@ -72,10 +72,7 @@ impl<'a> Signature<'a> {
 }
 
 fn from_hex(text: &str) -> Option<[u8; SHA1_BYTES]> {
-    let digits: Vec<u8> =
-        text.chars().map(|c| c.to_digit(16).and_then(|digit| u8::try_from(digit).ok())).collect::<Option<_>>()?;
-    let bytes: Vec<u8> = digits.chunks_exact(2).map(|pair| pair[0] << 4 | pair[1]).collect();
-    if digits.len() == 2 * SHA1_BYTES { bytes.try_into().ok() } else { None }
+    hex::decode(text).ok()?.try_into().ok()
 }
 
 /// The time at which a request was signed.
