@@ -8,6 +8,7 @@ use std::os::fd::AsRawFd;
 
 use anyhow::Context;
 use clap::ValueEnum;
+use comfy_table::{CellAlignment, presets};
 use serde::Serialize;
 
 /// The output format of a command.
@@ -95,61 +96,36 @@ fn checked(result: io::Result<()>) -> anyhow::Result<()> {
     }
 }
 
-/// The alignment of a column.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Side {
-    Left,
-    Right,
-}
-
 /// Aligned columns with headings. Cells must not contain newlines.
 #[derive(Debug)]
-pub struct Table {
-    columns: Vec<(&'static str, Side)>,
-    rows: Vec<Vec<String>>,
-}
+pub struct Table(comfy_table::Table);
 
 impl Table {
     /// Creates a table. A heading that starts with `>` right-aligns its column.
     #[must_use]
     pub fn new(heads: &[&'static str]) -> Self {
-        let column = |head: &&'static str| match head.strip_prefix('>') {
-            Some(head) => (head, Side::Right),
-            None => (*head, Side::Left),
-        };
-        Self { columns: heads.iter().map(column).collect(), rows: Vec::new() }
+        let mut table = comfy_table::Table::new();
+        table.load_style(presets::NOTHING);
+        table.set_header(heads.iter().map(|head| head.trim_start_matches('>')).collect::<Vec<_>>());
+        for (column, head) in table.column_iter_mut().zip(heads) {
+            column.set_padding((0, 2));
+            if head.starts_with('>') {
+                column.set_cell_alignment(CellAlignment::Right);
+            }
+        }
+        Self(table)
     }
 
     /// Adds a row of as many cells as there are columns.
     pub fn row(&mut self, cells: Vec<String>) {
-        assert_eq!(cells.len(), self.columns.len(), "a cell per column");
-        self.rows.push(cells);
-    }
-
-    fn widths(&self) -> Vec<usize> {
-        let width = |(i, (head, _)): (usize, &(&str, Side))| {
-            let cells = self.rows.iter().map(|row| row[i].chars().count());
-            cells.chain([head.chars().count()]).max().unwrap_or(0)
-        };
-        self.columns.iter().enumerate().map(width).collect()
+        assert_eq!(cells.len(), self.0.column_iter().count(), "a cell per column");
+        self.0.add_row(cells);
     }
 }
 
 impl std::fmt::Display for Table {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let widths = self.widths();
-        let heads: Vec<String> = self.columns.iter().map(|(head, _)| (*head).to_owned()).collect();
-        for row in std::iter::once(&heads).chain(&self.rows) {
-            let mut line = String::new();
-            for ((cell, width), (_, side)) in row.iter().zip(&widths).zip(&self.columns) {
-                line += &match side {
-                    Side::Left => format!("{cell:<width$}  "),
-                    Side::Right => format!("{cell:>width$}  "),
-                };
-            }
-            writeln!(f, "{}", line.trim_end())?;
-        }
-        Ok(())
+        writeln!(f, "{}", self.0.trim_fmt())
     }
 }
 
