@@ -4,8 +4,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, ensure};
 use duolog_types::TimestampMs;
-
-const MS_PER_DAY: i64 = 86_400_000;
+use jiff::Timestamp;
 
 /// The current system time.
 pub(crate) fn now() -> anyhow::Result<TimestampMs> {
@@ -26,102 +25,25 @@ pub(crate) fn parse_ms(text: &str) -> anyhow::Result<i64> {
 }
 
 fn rfc3339_ms(text: &str) -> Option<i64> {
-    if !text.is_ascii() || text.len() < "2026-11-23T10:00:00Z".len() {
+    // jiff also accepts ISO 8601 forms that RFC 3339 does not have, such as a time without seconds.
+    let (date_time, rest) = text.split_at_checked("2026-11-23T10:00:00".len())?;
+    let zone = rest.trim_start_matches(|c: char| c == '.' || c.is_ascii_digit());
+    let has_zone = matches!(zone.as_bytes(), [b'Z' | b'z'] | [b'+' | b'-', _, _, b':', _, _]);
+    if !has_zone || date_time.get(16..17) != Some(":") {
         return None;
     }
-    let (date, rest) = text.split_at(10);
-    let (time, rest) = rest.strip_prefix(['T', 't', ' '])?.split_at_checked(8)?;
-    let [year, month, day] = numbers(date, '-', [4, 2, 2])?;
-    let [hour, minute, second] = numbers(time, ':', [2, 2, 2])?;
-    let in_range = (1..=12).contains(&month)
-        && (1..=days_in_month(year, month)).contains(&day)
-        && hour < 24
-        && minute < 60
-        // A leap second counts as the first of the next minute.
-        && second <= 60;
-    if !in_range {
-        return None;
-    }
-    let (fraction_ms, zone) = match rest.strip_prefix('.') {
-        Some(rest) => fraction(rest)?,
-        None => (0, rest),
-    };
-    let of_day_ms = ((hour * 60 + minute) * 60 + second) * 1000 + fraction_ms;
-    let ms = days_since_epoch(year, month, day) * MS_PER_DAY + of_day_ms - zone_ms(zone)?;
+    // jiff reads a leap second as second 59. Here it is the first second of the next minute.
+    let leap_ms = if date_time.ends_with("60") { 1_000 } else { 0 };
+    let ms = text.parse::<Timestamp>().ok()?.as_millisecond() + leap_ms;
     (ms >= 0).then_some(ms)
-}
-
-/// Parses a decimal fraction as milliseconds, dropping further digits. Also returns the remaining text.
-fn fraction(text: &str) -> Option<(i64, &str)> {
-    let end = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (digits, rest) = text.split_at(end);
-    let ms: String = digits.chars().chain("000".chars()).take(3).collect();
-    (!digits.is_empty()).then_some((ms.parse().ok()?, rest))
-}
-
-/// The UTC offset of a zone.
-fn zone_ms(zone: &str) -> Option<i64> {
-    let sign = match zone.chars().next()? {
-        'Z' | 'z' if zone.len() == 1 => return Some(0),
-        '+' => 1,
-        '-' => -1,
-        _ => return None,
-    };
-    let [hours, minutes] = numbers(&zone[1..], ':', [2, 2])?;
-    (hours < 24 && minutes < 60).then_some(sign * (hours * 60 + minutes) * 60_000)
-}
-
-/// Numbers of a fixed number of digits each.
-fn numbers<const N: usize>(text: &str, between: char, digits: [usize; N]) -> Option<[i64; N]> {
-    let mut parts = text.split(between);
-    let mut found = [0; N];
-    for (number, digits) in found.iter_mut().zip(digits) {
-        let part = parts.next().filter(|part| part.len() == digits && part.bytes().all(|b| b.is_ascii_digit()))?;
-        *number = part.parse().ok()?;
-    }
-    parts.next().is_none().then_some(found)
-}
-
-fn is_leap(year: i64) -> bool {
-    (year % 4 == 0 && year % 100 != 0) || year % 400 == 0
-}
-
-fn days_in_month(year: i64, month: i64) -> i64 {
-    match month {
-        2 if is_leap(year) => 29,
-        2 => 28,
-        4 | 6 | 9 | 11 => 30,
-        _ => 31,
-    }
-}
-
-fn days_since_epoch(year: i64, month: i64, day: i64) -> i64 {
-    let before = year - 1;
-    let days_before_year = before * 365 + before / 4 - before / 100 + before / 400;
-    let days_before_month: i64 = (1..month).map(|month| days_in_month(year, month)).sum();
-    // This count has 719,162 days before 1970.
-    days_before_year + days_before_month + day - 1 - 719_162
 }
 
 /// Formats a time in UTC: `2026-11-23T10:00:00.000Z`. A time outside the supported years stays a number.
 pub(crate) fn format_ms(ms: i64) -> String {
-    let (mut day, of_day_ms) = (ms.div_euclid(MS_PER_DAY), ms.rem_euclid(MS_PER_DAY));
-    let mut year = 1970 + day.div_euclid(366);
-    if !(1970..9_000).contains(&year) {
-        return ms.to_string();
+    match Timestamp::from_millisecond(ms) {
+        Ok(time) if ms >= 0 => format!("{time:.3}"),
+        _ => ms.to_string(),
     }
-    while days_since_epoch(year + 1, 1, 1) <= day {
-        year += 1;
-    }
-    day -= days_since_epoch(year, 1, 1);
-    let mut month = 1;
-    while day >= days_in_month(year, month) {
-        day -= days_in_month(year, month);
-        month += 1;
-    }
-    let (hour, minute) = (of_day_ms / 3_600_000, of_day_ms / 60_000 % 60);
-    let (second, fraction) = (of_day_ms / 1_000 % 60, of_day_ms % 1_000);
-    format!("{year:04}-{month:02}-{:02}T{hour:02}:{minute:02}:{second:02}.{fraction:03}Z", day + 1)
 }
 
 #[cfg(test)]

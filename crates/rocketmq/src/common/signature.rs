@@ -11,6 +11,7 @@
 //!
 //! The Java and Python clients write their *local* time followed by a Z.
 
+use jiff::Timestamp;
 use ring::hmac;
 
 /// The only supported algorithm.
@@ -88,17 +89,9 @@ impl SignedAt {
     /// Parses either format; `None` if the text is malformed.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let compact = text.len() == 16 && text.as_bytes()[8] == b'T' && text.ends_with('Z');
-        if compact && text.is_ascii() {
-            let utc_ms = ms_of([&text[..4], &text[4..6], &text[6..8], &text[9..11], &text[11..13], &text[13..15]])?;
-            return Some(Self { utc_ms, may_be_local: true });
-        }
-        let is_long = text.is_ascii() && text.len() >= 20 && matches!(text.as_bytes()[10], b'T' | b't' | b' ');
-        if !is_long {
-            return None;
-        }
-        let local_ms = ms_of([&text[..4], &text[5..7], &text[8..10], &text[11..13], &text[14..16], &text[17..19]])?;
-        let zone = text[19..].trim_start_matches(|c: char| c == '.' || c.is_ascii_digit());
-        Some(Self { utc_ms: local_ms - zone_ms(zone)?, may_be_local: false })
+        let is_long = text.len() >= 20 && matches!(text.as_bytes()[10], b'T' | b't' | b' ');
+        let seconds = text.parse::<Timestamp>().ok()?.as_second();
+        ((compact || is_long) && seconds >= 0).then_some(Self { utc_ms: seconds * 1_000, may_be_local: compact })
     }
 
     /// Whether the time is within `age_ms_max` of now. With `any_zone`, a possibly local time may match in any time
@@ -116,38 +109,6 @@ impl SignedAt {
         age_ms.saturating_add(ahead_ms).saturating_abs() <= age_ms_max
     }
 }
-
-/// `Z`, `+08:00`.
-fn zone_ms(text: &str) -> Option<i64> {
-    if text.eq_ignore_ascii_case("z") {
-        return Some(0);
-    }
-    let sign = match text.get(..1)? {
-        "+" => 1,
-        "-" => -1,
-        _ => return None,
-    };
-    let (hours, minutes) = text[1..].split_once(':')?;
-    Some(sign * (number(hours, 0, 23)? * 60 + number(minutes, 0, 59)?) * MINUTE_MS)
-}
-
-fn number(text: &str, min: i64, max: i64) -> Option<i64> {
-    let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    text.parse().ok().filter(|number| is_number && (min..=max).contains(number))
-}
-
-/// Year, month, day, hour, minute, second.
-fn ms_of(parts: [&str; 6]) -> Option<i64> {
-    let (year, month, day) = (number(parts[0], 1970, 9999)?, number(parts[1], 1, 12)?, number(parts[2], 1, 31)?);
-    let (hour, minute, second) = (number(parts[3], 0, 23)?, number(parts[4], 0, 59)?, number(parts[5], 0, 60)?);
-    // The year begins in March, so that a leap day is its last.
-    let (years, months) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
-    let days = 365 * years + years / 4 - years / 100 + years / 400 + (153 * months + 2) / 5 + day - 1 - DAYS_TO_1970;
-    Some((((days * 24 + hour) * 60 + minute) * 60 + second) * 1_000)
-}
-
-/// From March 1 of the year 0 to January 1, 1970.
-const DAYS_TO_1970: i64 = 719_468;
 
 #[cfg(test)]
 mod tests {
