@@ -1,30 +1,20 @@
 //! Readiness probe for a node.
 
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 const LIMIT: Duration = Duration::from_millis(500);
 
 /// Returns whether `GET /health` returns 200.
 pub fn is_healthy(port: u16) -> bool {
-    status(port, "/health").is_some_and(|status| status == 200)
-}
-
-fn status(port: u16, path: &str) -> Option<u16> {
-    let mut stream = TcpStream::connect_timeout(&SocketAddr::from(([127, 0, 0, 1], port)), LIMIT).ok()?;
-    stream.set_read_timeout(Some(LIMIT)).ok()?;
-    let request = format!("GET {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).ok()?;
-    // Only "HTTP/1.1 200" is needed.
-    let mut line = [0; 12];
-    stream.read_exact(&mut line).ok()?;
-    std::str::from_utf8(&line).ok()?.split(' ').nth(1)?.parse().ok()
+    let config = ureq::Agent::config_builder().proxy(None).max_redirects(0).timeout_global(Some(LIMIT)).build();
+    let response = config.new_agent().get(format!("http://127.0.0.1:{port}/health")).call();
+    response.is_ok_and(|response| response.status().as_u16() == 200)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::io::{Read, Write};
     use std::net::TcpListener;
 
     #[test]

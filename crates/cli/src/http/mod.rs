@@ -1,14 +1,13 @@
-//! A minimal HTTP/1.1 client: GET and POST with one request per connection, and fan-out to all nodes.
+//! HTTP requests to nodes: GET and POST with one request per connection, and fan-out to all nodes.
 
 mod nodes;
 
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Read};
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::time::timeout;
+use anyhow::{Context, bail};
+use ureq::http::Request;
+use ureq::{Agent, Error, Timeout};
 
 use crate::client::Address;
 
@@ -72,57 +71,74 @@ async fn exchange_within(
     body: &str,
     limit: Duration,
 ) -> anyhow::Result<Response> {
-    let response = timeout(limit, exchange(address, method, path, body)).await;
-    let response = response.with_context(|| format!("{address}: no response within {limit:?}"))??;
-    parse(&response).with_context(|| format!("{method} {path} at {address}"))
+    let (address, method, path, body) = (address.to_string(), method.to_owned(), path.to_owned(), body.to_owned());
+    tokio::task::spawn_blocking(move || exchange(&address, &method, &path, &body, limit)).await?
 }
 
-async fn exchange(address: &Address, method: &str, path: &str, body: &str) -> anyhow::Result<String> {
-    let connecting = timeout(LIMIT, TcpStream::connect((address.host.as_str(), address.port)));
-    let connected = connecting.await.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()));
-    let mut stream = connected.with_context(|| {
-        format!("cannot connect to {address}; is a node running there, and is this its HTTP port (listen.http)?")
-    })?;
-    let length = body.len();
-    let request = format!(
-        "{method} {path} HTTP/1.1\r\nHost: {address}\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n{body}"
-    );
-    stream.write_all(request.as_bytes()).await.with_context(|| address.to_string())?;
-    let mut response = Vec::new();
-    stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response).await.with_context(|| address.to_string())?;
-    String::from_utf8(response).with_context(|| format!("the response of {address} is not UTF-8"))
-}
-
-fn parse(response: &str) -> anyhow::Result<Response> {
-    let (head, body) =
-        response.split_once("\r\n\r\n").context("expected HTTP, found something else; is this the HTTP port?")?;
-    let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
-    let status = status.context("expected HTTP, found something else; is this the HTTP port?")?;
-    let length = head.lines().find_map(|line| {
-        let (name, value) = line.split_once(':')?;
-        name.eq_ignore_ascii_case("content-length").then(|| value.trim().parse::<usize>().ok())?
-    });
-    if let Some(length) = length {
-        ensure!(body.len() == length, "the response was truncated after {} of {length} bytes", body.len());
+fn exchange(address: &str, method: &str, path: &str, body: &str, limit: Duration) -> anyhow::Result<Response> {
+    let config = Agent::config_builder().proxy(None).max_redirects(0).http_status_as_error(false);
+    let agent = config.timeout_connect(Some(LIMIT)).timeout_global(Some(limit)).build().new_agent();
+    let request = Request::builder().method(method).uri(format!("http://{address}{path}"));
+    let sent = if method == "GET" { agent.run(request.body(())?) } else { agent.run(request.body(body)?) };
+    let response = sent.map_err(|error| explain(error, address, limit))?;
+    let (status, length) = (response.status().as_u16(), response.body().content_length());
+    let mut bytes = Vec::new();
+    let read = response.into_body().into_reader().take(RESPONSE_BYTES_MAX).read_to_end(&mut bytes);
+    match (read.map_err(Error::from), length) {
+        (Err(error @ Error::Timeout(_)), _) | (Err(error), None) => return Err(explain(error, address, limit)),
+        (_, Some(length)) if length != bytes.len() as u64 => {
+            bail!("{method} {path} at {address}: the response was truncated after {} of {length} bytes", bytes.len())
+        }
+        _ => {}
     }
-    Ok(Response { status, body: body.to_owned() })
+    let body = String::from_utf8(bytes).with_context(|| format!("the response of {address} is not UTF-8"))?;
+    Ok(Response { status, body })
+}
+
+/// Adds the likely cause to a failed request.
+fn explain(error: Error, address: &str, limit: Duration) -> anyhow::Error {
+    let not_http = format!("{address}: expected HTTP, found something else; is this the HTTP port?");
+    let cause = match &error {
+        Error::Timeout(phase) if !matches!(phase, Timeout::Connect) => {
+            format!("{address}: no response within {limit:?}")
+        }
+        Error::Protocol(_) => not_http,
+        Error::Io(error) if matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) => not_http,
+        _ => format!("cannot connect to {address}; is a node running there, and is this its HTTP port (listen.http)?"),
+    };
+    anyhow::Error::new(error).context(cause)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write;
+    use std::net::TcpListener;
+
     use super::*;
+
+    /// Sends a request to a server that responds with `response`.
+    fn receive(response: &'static str) -> anyhow::Result<Response> {
+        let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            assert_ne!(stream.read(&mut [0; 1024]).unwrap(), 0);
+            stream.write_all(response.as_bytes()).unwrap();
+        });
+        exchange(&address, "GET", "/", "", CHANGE_LIMIT)
+    }
 
     #[test]
     fn only_a_whole_answer_is_taken() {
         let of = |status, body: &str| Response { status, body: body.to_owned() };
-        assert_eq!(parse("HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok").unwrap(), of(200, "ok"));
-        assert_eq!(parse("HTTP/1.1 500 x\r\n\r\nbroken").unwrap(), of(500, "broken"));
+        assert_eq!(receive("HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok").unwrap(), of(200, "ok"));
+        assert_eq!(receive("HTTP/1.1 500 x\r\n\r\nbroken").unwrap(), of(500, "broken"));
         for (response, expected) in [
             ("HTTP/1.1 200 OK\r\ncontent-length: 3\r\n\r\nok", "truncated after 2 of 3"),
             ("HTTP/1.1\r\n\r\n", "expected HTTP"),
             ("\0\0\0\x10", "expected HTTP"),
         ] {
-            let error = parse(response).unwrap_err().to_string();
+            let error = receive(response).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
     }
