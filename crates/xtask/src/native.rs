@@ -43,8 +43,7 @@ fn install_tools() -> Result<()> {
     if !is_on_path("apt-get") {
         bail!("missing: {}. Install it with your package manager (on Debian or Ubuntu: {command})", what.join(", "));
     }
-    // SAFETY: geteuid has no preconditions.
-    if unsafe { libc::geteuid() } != 0 {
+    if !rustix::process::geteuid().is_root() {
         bail!("missing: {}. Run: sudo sh -c '{command}'", what.join(", "));
     }
     eprintln!("installing {}: {command}", what.join(", "));

@@ -10,7 +10,9 @@ use std::process::{Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
+use rustix::io::Errno;
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, setsid, wait};
 
 /// The arguments that start a node: `duolog start --config node.toml`. The chaos runner uses the same.
 const SERVE: [&str; 2] = ["start", "--config"];
@@ -57,10 +59,7 @@ impl NodeFiles {
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         // SAFETY: setsid is async-signal-safe and touches nothing of the parent.
         unsafe {
-            command.pre_exec(|| match libc::setsid() {
-                -1 => Err(std::io::Error::last_os_error()),
-                _ => Ok(()),
-            });
+            command.pre_exec(|| setsid().map(|_| ()).map_err(std::io::Error::from));
         }
         let child = command.spawn().with_context(|| format!("cannot start {}", binary.display()))?;
         fs::write(self.pid_file(), child.id().to_string())?;
@@ -80,7 +79,7 @@ pub fn stop(nodes: &[NodeFiles], limit: Duration) -> Result<usize> {
     let running = || nodes.iter().filter_map(NodeFiles::pid).collect::<Vec<_>>();
     let first = running();
     for pid in &first {
-        signal(*pid, libc::SIGTERM)?;
+        signal(*pid, Signal::TERM)?;
     }
     let end = Instant::now() + limit;
     while !running().is_empty() && Instant::now() < end {
@@ -89,7 +88,7 @@ pub fn stop(nodes: &[NodeFiles], limit: Duration) -> Result<usize> {
     }
     for pid in running() {
         eprintln!("process {pid} did not exit within {} s of SIGTERM; sending SIGKILL", limit.as_secs());
-        signal(pid, libc::SIGKILL)?;
+        signal(pid, Signal::KILL)?;
     }
     while !running().is_empty() {
         reap();
@@ -102,17 +101,16 @@ pub fn stop(nodes: &[NodeFiles], limit: Duration) -> Result<usize> {
     Ok(first.len())
 }
 
-pub fn signal(pid: u32, signal: libc::c_int) -> Result<()> {
-    // SAFETY: kill has no memory effects; the caller took the id from `NodeFiles::pid`.
-    let result = unsafe { libc::kill(pid as libc::pid_t, signal) };
-    let error = std::io::Error::last_os_error();
-    // The process may have exited since the lookup.
-    ensure!(result == 0 || error.raw_os_error() == Some(libc::ESRCH), "cannot signal process {pid}: {error}");
-    Ok(())
+pub fn signal(pid: u32, signal: Signal) -> Result<()> {
+    let process = Pid::from_raw(i32::try_from(pid)?).context("0 is not a process id")?;
+    match kill_process(process, signal) {
+        // The process may have exited since the lookup.
+        Err(Errno::SRCH) => Ok(()),
+        result => result.with_context(|| format!("cannot signal process {pid}")),
+    }
 }
 
 /// Reaps exited children.
 pub fn reap() {
-    // SAFETY: a null status pointer is allowed.
-    while unsafe { libc::waitpid(-1, std::ptr::null_mut(), libc::WNOHANG) } > 0 {}
+    while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
 }

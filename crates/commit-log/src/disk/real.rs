@@ -1,10 +1,10 @@
 //! The disk implementation on the operating system's files.
+//!
+//! `pwritev`, `fallocate` and `getrandom` go through libc, where the chaos shim and the simulation intercept them.
 
-use std::ffi::CString;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice};
 use std::os::fd::AsRawFd;
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -70,15 +70,7 @@ impl Disk for RealDisk {
     }
 
     fn usage(&self, dir: &Path) -> io::Result<DiskUsage> {
-        let path = CString::new(dir.as_os_str().as_bytes())?;
-        let mut stat = std::mem::MaybeUninit::<libc::statvfs>::uninit();
-        // SAFETY: the path ends with a zero byte, and the kernel fills the whole structure when it returns 0.
-        let stat = unsafe {
-            if libc::statvfs(path.as_ptr(), stat.as_mut_ptr()) != 0 {
-                return Err(io::Error::last_os_error());
-            }
-            stat.assume_init()
-        };
+        let stat = rustix::fs::statvfs(dir)?;
         Ok(DiskUsage { total_bytes: stat.f_blocks * stat.f_frsize, free_bytes: stat.f_bavail * stat.f_frsize })
     }
 }

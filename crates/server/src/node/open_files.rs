@@ -1,6 +1,8 @@
 //! Connection limits derived from the open file limit. They reserve file descriptors for the logs and RocksDB, so that
 //! a connection flood cannot crash the node.
 
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
 /// Upper bounds, regardless of the open file limit.
 const KAFKA_CONNECTIONS_MAX: usize = 10_000;
 const ROCKETMQ_CONNECTIONS_MAX: usize = 10_000;
@@ -8,14 +10,9 @@ const HTTP_CONNECTIONS_MAX: usize = 256;
 
 /// Raises the soft open file limit to the hard limit. The soft limit is low only for programs that use `select`.
 pub fn raise_limit() {
-    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: both calls access only the struct passed to them.
-    unsafe {
-        if libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) == 0 && limit.rlim_cur < limit.rlim_max {
-            limit.rlim_cur = limit.rlim_max;
-            libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit);
-        }
-    }
+    let limit = getrlimit(Resource::Nofile);
+    // On failure the soft limit stays, and the connection limits follow it.
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum });
 }
 
 /// Maximum concurrent connections per listener.

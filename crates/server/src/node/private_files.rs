@@ -8,9 +8,7 @@ const OTHERS: u32 = 0o077;
 
 /// Restricts the files and directories that this process creates to their owner.
 pub fn make_private() {
-    let mask = OTHERS as libc::mode_t;
-    // SAFETY: umask accepts any value, accesses no memory and cannot fail.
-    unsafe { libc::umask(mask) };
+    rustix::process::umask(rustix::fs::Mode::from_raw_mode(OTHERS));
 }
 
 /// Returns a warning if other users can access the directory. An older version or an operator may have created it.

@@ -127,6 +127,5 @@ fn memory_mib(pid: u32, line: &str) -> f64 {
 }
 
 fn ticks_per_second() -> f64 {
-    // SAFETY: sysconf has no preconditions.
-    unsafe { libc::sysconf(libc::_SC_CLK_TCK) as f64 }
+    rustix::param::clock_ticks_per_second() as f64
 }

@@ -36,7 +36,7 @@ const BELOW: [(&str, &[&str]); 17] = [
 
 /// Pure crates: no runtime, no system calls, no randomness.
 const PURE: [&str; 4] = ["types", "record", "state", "coordinator"];
-const IMPURE_DEPENDENCIES: [&str; 5] = ["tokio", "libc", "rand", "parking_lot", "tracing-subscriber"];
+const IMPURE_DEPENDENCIES: [&str; 6] = ["tokio", "libc", "rustix", "rand", "parking_lot", "tracing-subscriber"];
 
 /// A dependency that only these crates may name.
 const OWNED: [(&str, &[&str]); 5] = [

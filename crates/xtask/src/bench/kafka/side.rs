@@ -95,7 +95,7 @@ impl Side {
             }
             Side::Duolog { cluster, .. } => cluster.pid(node)?,
         };
-        process::signal(pid, libc::SIGKILL)
+        process::signal(pid, rustix::process::Signal::KILL)
     }
 
     pub fn restart(&self, node: u32) -> Result<()> {

@@ -144,7 +144,7 @@ impl Bench for RocketMqBench {
             }
             Load::LeaderKill => {
                 let leader = self.side.leader_pid(&topic.name)?;
-                self.tool.send_through_kill(&topic.name, || process::signal(leader, libc::SIGKILL))
+                self.tool.send_through_kill(&topic.name, || process::signal(leader, rustix::process::Signal::KILL))
             }
         }
     }
