@@ -6,6 +6,7 @@
 
 use std::io::{self, BufRead, Write};
 
+use duolog_types::fnv1a;
 use serde::{Deserialize, Serialize};
 
 pub mod messages;
@@ -408,11 +409,6 @@ impl Value {
         let sequence = parts.next()?.parse().ok()?;
         Some(Value::Sent { producer, sequence })
     }
-}
-
-/// FNV-1a with 64 bits.
-pub fn fnv1a(bytes: &[u8]) -> u64 {
-    bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
 }
 
 #[cfg(test)]

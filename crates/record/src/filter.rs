@@ -3,7 +3,7 @@
 //! The filters are stored, so neither the hash nor the indexed fields may change after the first release.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use duolog_types::Offset;
+use duolog_types::{Offset, fnv1a};
 use serde::{Deserialize, Serialize};
 
 use crate::record::RecordIter;
@@ -125,9 +125,7 @@ fn add_names(record: &Record, names: &mut NameFilter) {
 
 /// 64-bit FNV-1a. The high bits differ little for short inputs, so they are folded in.
 fn fnv(bytes: &[u8]) -> u64 {
-    let hash = bytes
-        .iter()
-        .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3));
+    let hash = fnv1a(bytes);
     hash ^ hash >> 29
 }
 

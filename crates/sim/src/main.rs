@@ -34,7 +34,8 @@ use clap::{Parser, ValueEnum};
 use duolog_chaos::check::Findings;
 use duolog_chaos::check::messages::MessageCounts;
 use duolog_chaos::history::messages::{self, MessageEvent};
-use duolog_chaos::history::{Event, History, fnv1a};
+use duolog_chaos::history::{Event, History};
+use duolog_types::fnv1a;
 use parking_lot::Mutex;
 
 use crate::pace::Pace;

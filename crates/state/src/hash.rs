@@ -1,5 +1,7 @@
 //! A hash of a whole state, to compare replicas at the same applied index.
 
+use duolog_types::{fnv1a, fnv1a_extend};
+
 use crate::StateError;
 use crate::reader::for_each;
 use crate::tables::{TableId, TableReader};
@@ -12,37 +14,18 @@ use crate::tables::{TableId, TableReader};
 /// # Errors
 /// When the tables fail.
 pub fn state_hash(tables: &dyn TableReader) -> Result<u64, StateError> {
-    let mut hash = Fnv::default();
+    let mut hash = fnv1a(&[]);
     for table in TableId::ALL {
         for_each(tables, table, Vec::new(), None, |key, value| {
-            hash.bytes(&[table as u8]);
-            hash.sized(key);
-            hash.sized(value);
+            hash = fnv1a_extend(hash, &[table as u8]);
+            for bytes in [key, value] {
+                hash = fnv1a_extend(hash, &(bytes.len() as u32).to_be_bytes());
+                hash = fnv1a_extend(hash, bytes);
+            }
             Ok(())
         })?;
     }
-    Ok(hash.0)
-}
-
-struct Fnv(u64);
-
-impl Default for Fnv {
-    fn default() -> Self {
-        Self(0xcbf2_9ce4_8422_2325)
-    }
-}
-
-impl Fnv {
-    fn bytes(&mut self, bytes: &[u8]) {
-        for byte in bytes {
-            self.0 = (self.0 ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
-        }
-    }
-
-    fn sized(&mut self, bytes: &[u8]) {
-        self.bytes(&(bytes.len() as u32).to_be_bytes());
-        self.bytes(bytes);
-    }
+    Ok(hash)
 }
 
 #[cfg(test)]

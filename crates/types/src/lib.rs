@@ -1,11 +1,12 @@
 //! Shared types: ids, offsets, durability, topic and group configs, users, ACLs and limits.
 //!
-//! This crate uses no IO, clock or randomness. Its terms are defined in `docs/concepts/glossary.md`.
+//! This crate uses no IO, clock or entropy. Its terms are defined in `docs/concepts/glossary.md`.
 
 mod access;
 mod config;
 mod durability;
 mod group_config;
+mod hash;
 mod ids;
 pub mod limits;
 mod nearest;
@@ -23,6 +24,7 @@ pub use group_config::{
     AssignmentStrategy, ConsumptionMode, ConsumptionOrder, ConsumptionStart, GROUP_CONFIG_KEYS, GroupConfig,
     RetryPolicy,
 };
+pub use hash::{SplitMix64, fnv1a, fnv1a_extend};
 pub use ids::{
     BrokerGroupId, DeliveryId, Incarnation, LeaderEpoch, LogIndex, NodeId, Offset, ProducerEpoch, ProducerId, Term,
     TimestampMs, TopicId, TopicPartition,

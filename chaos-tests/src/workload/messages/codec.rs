@@ -3,10 +3,11 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use duolog_rocketmq::proto::{Digest, DigestType, Encoding, Message, MessageType, Resource, SystemProperties};
+use duolog_types::fnv1a;
 use prost_types::Timestamp;
 
+use crate::history::Value;
 use crate::history::messages::{End, Kind, tag};
-use crate::history::{Value, fnv1a};
 
 /// The user property that every message has.
 const PROPERTY: &str = "sequence";

@@ -12,8 +12,8 @@ use super::client::{CALL_LIMIT, Client, Failure, PAUSE, outcome, perhaps_done};
 use super::codec;
 use super::ledger::Debt;
 use super::{Context, Phase};
+use crate::history::Value;
 use crate::history::messages::{Kind, MessageEvent, MessageTopic, Outcome, Spot, WANTED_TAG};
-use crate::history::{Value, fnv1a};
 use duolog_rocketmq::proto::receive_message_response::Content;
 use duolog_rocketmq::proto::settings::PubSub;
 use duolog_rocketmq::proto::{
@@ -21,6 +21,7 @@ use duolog_rocketmq::proto::{
     MessageQueue, ReceiveMessageRequest, ReceiveMessageResponse, RetryPolicy, Settings, Status, Subscription,
     SubscriptionEntry,
 };
+use duolog_types::fnv1a;
 
 const BATCH: i32 = 16;
 const POLL: Duration = Duration::from_secs(2);

@@ -11,6 +11,7 @@ use duolog_rocketmq::proto::{
     ClientType, EndTransactionRequest, Publishing, RecoverOrphanedTransactionCommand, Settings, TransactionResolution,
     TransactionSource,
 };
+use duolog_types::fnv1a;
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
 
@@ -19,8 +20,8 @@ use super::codec;
 use super::ledger::Debt;
 use super::send::{Attempt, goes_on, pace, send};
 use super::{Context, Phase};
+use crate::history::Value;
 use crate::history::messages::{End, Form, Kind, MessageEvent, Outcome};
-use crate::history::{Value, fnv1a};
 
 const PRODUCERS_PER_TOPIC: u32 = 4;
 const PER_SECOND: u64 = 5;

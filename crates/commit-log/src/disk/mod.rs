@@ -1,7 +1,6 @@
 //! The file system abstraction of the log, which the simulation replaces.
 
 mod hooked;
-mod random;
 mod real;
 mod sim;
 

@@ -13,9 +13,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use duolog_types::SplitMix64;
 use parking_lot::{Mutex, MutexGuard};
 
-use super::random::SplitMix;
 use super::{Disk, DiskFile, DiskUsage};
 
 const PAGE_BYTES: u64 = 4096;
@@ -107,7 +107,7 @@ impl SimDisk {
     /// faults.
     pub fn power_loss(&self, seed: u64) {
         let mut state = self.state.lock();
-        let mut random = SplitMix(seed);
+        let mut random = SplitMix64(seed);
         let mut names = state.durable_names.clone();
         for change in std::mem::take(&mut state.unsynced_names) {
             if random.flip() {
@@ -271,7 +271,7 @@ impl NameChange {
 }
 
 impl Inode {
-    fn lose_power(&mut self, random: &mut SplitMix) {
+    fn lose_power(&mut self, random: &mut SplitMix64) {
         let mut kept = self.durable.clone();
         // The length is uncertain only while the file has unsynced changes: a synced length is part of `durable`.
         if random.flip() {
@@ -409,7 +409,7 @@ impl Disk for SimDisk {
     fn random_salt(&self) -> u64 {
         let mut state = self.state.lock();
         state.salts += 1;
-        SplitMix(state.salts).next()
+        SplitMix64(state.salts).next_u64()
     }
 
     fn usage(&self, _: &Path) -> io::Result<DiskUsage> {
@@ -457,7 +457,7 @@ impl DiskFile for SimFile {
         self.with(|state, inode| {
             let mut outcome = state.operate();
             if state.faults.crash_at_operation.is_some_and(|at| state.operations - 1 == at) {
-                let part = SplitMix(state.operations).next() % (bytes.len() as u64 + 1);
+                let part = SplitMix64(state.operations).next_u64() % (bytes.len() as u64 + 1);
                 bytes.truncate(usize::try_from(part).expect("at most the length"));
             } else if outcome.is_err() {
                 return outcome;

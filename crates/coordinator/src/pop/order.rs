@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use duolog_types::Offset;
+use duolog_types::{Offset, fnv1a};
 
 /// The ordering key used when a whole queue is delivered in order. It is stored and must not change.
 pub const QUEUE_ORDER: u64 = 0;
@@ -10,9 +10,7 @@ pub const QUEUE_ORDER: u64 = 0;
 /// 64-bit FNV-1a hash of a message group. It is stored and must not change. Colliding groups block each other.
 #[must_use]
 pub fn order_of(message_group: &[u8]) -> u64 {
-    message_group
-        .iter()
-        .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3))
+    fnv1a(message_group)
 }
 
 /// Pending offsets per message group.

@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use duolog_types::AssignmentStrategy;
+use duolog_types::{AssignmentStrategy, SplitMix64, fnv1a, fnv1a_extend};
 
 /// Virtual nodes per consumer on the hash ring.
 const VIRTUAL_NODES: u32 = 16;
@@ -106,13 +106,7 @@ fn sticky(queues: usize, consumers: &[String]) -> Vec<usize> {
 
 /// FNV-1a with a final mix, so that names that differ only in the last character hash far apart.
 fn hash(name: &[u8], number: u64) -> u64 {
-    let bytes = name.iter().chain(number.to_le_bytes().iter()).copied().collect::<Vec<u8>>();
-    let hash = bytes
-        .iter()
-        .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3));
-    let hash = (hash ^ (hash >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let hash = (hash ^ (hash >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    hash ^ (hash >> 31)
+    SplitMix64::mix(fnv1a_extend(fnv1a(name), &number.to_le_bytes()))
 }
 
 #[cfg(test)]

@@ -108,7 +108,7 @@ async fn pace(clients: &Clients, random: &mut Random, per_second: u64) {
 
 /// The digest that identifies a receipt handle or a transaction in the history.
 fn digest(what: &impl std::fmt::Debug) -> u64 {
-    duolog_chaos::history::fnv1a(format!("{what:?}").as_bytes())
+    duolog_types::fnv1a(format!("{what:?}").as_bytes())
 }
 
 const fn ms(duration: Duration) -> u64 {
