@@ -1,5 +1,12 @@
-//! The table of config keys. It is the source of `docs/reference/config.md`, the unknown-key check and the environment
-//! variable names.
+//! The config keys, derived from the JSON schema of `NodeConfig`. They are the source of `docs/reference/config.md`,
+//! the unknown-key check and the environment variable names.
+
+use std::sync::LazyLock;
+
+use schemars::generate::SchemaSettings;
+use serde_json::Value;
+
+use super::NodeConfig;
 
 /// A key's value type, used to parse its environment variable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,315 +60,41 @@ impl Key {
     }
 }
 
-/// Every key, in the order of the file.
-pub const KEYS: &[Key] = &[
-    Key {
-        name: "cluster_name",
-        kind: Kind::Text,
-        default: "required",
-        doc: "Name of the cluster. Nodes with different cluster names never form a cluster.",
-    },
-    Key {
-        name: "node_id",
-        kind: Kind::Integer,
-        default: "required",
-        doc: "This node's id; Kafka's broker id. Never reused in a cluster.",
-    },
-    Key {
-        name: "data_dir",
-        kind: Kind::Text,
-        default: "required",
-        doc: "Directory for all of the node's data. Used by one process at a time.",
-    },
-    Key {
-        name: "broker_groups",
-        kind: Kind::Integer,
-        default: "4",
-        doc: "Number of broker groups, including the system group. With 1, the system group holds all data. Must be the same on every node and cannot be changed.",
-    },
-    Key {
-        name: "boot_id_path",
-        kind: Kind::Text,
-        default: "/proc/sys/kernel/random/boot_id",
-        doc: "File whose content changes with every boot of the machine. The power-loss guard uses it to detect reboots.",
-    },
-    Key {
-        name: "listen.kafka",
-        kind: Kind::Text,
-        default: "required",
-        doc: "IP address and port for Kafka clients, such as `0.0.0.0:9092`.",
-    },
-    Key {
-        name: "listen.rocketmq",
-        kind: Kind::Text,
-        default: "none",
-        doc: "IP address and port for RocketMQ 5 clients (gRPC), TLS or plaintext. If unset, the RocketMQ listener is disabled.",
-    },
-    Key {
-        name: "listen.rocketmq_certificate_path",
-        kind: Kind::Text,
-        default: "none",
-        doc: "PEM file with the certificate of the RocketMQ listener, followed by any intermediate certificates. If unset, each start generates a self-signed certificate.",
-    },
-    Key {
-        name: "listen.rocketmq_key_path",
-        kind: Kind::Text,
-        default: "none",
-        doc: "PEM file with the private key for `listen.rocketmq_certificate_path`.",
-    },
-    Key {
-        name: "listen.http",
-        kind: Kind::Text,
-        default: "required",
-        doc: "IP address and port for `/health`, `/live`, `/metrics`, `/durability`, `/transactions`, `/users` and `/debug/state-hash`. Unauthenticated: restrict access to operators.",
-    },
-    Key {
-        name: "listen.grpc",
-        kind: Kind::Text,
-        default: "required",
-        doc: "IP address and port for inter-node RPCs and for `duolog cluster …`.",
-    },
-    Key {
-        name: "nodes.id",
-        kind: Kind::Integer,
-        default: "required",
-        doc: "In each `[[nodes]]`: a node's id. Each initial node lists all initial nodes, including itself. A node that joins later lists itself and one member.",
-    },
-    Key {
-        name: "nodes.host",
-        kind: Kind::Text,
-        default: "required",
-        doc: "In each `[[nodes]]`: the host name or address advertised to other nodes and clients, without a port. A node keeps the value that it joined with.",
-    },
-    Key {
-        name: "nodes.kafka_port",
-        kind: Kind::Integer,
-        default: "required",
-        doc: "In each `[[nodes]]`: its port for Kafka clients.",
-    },
-    Key {
-        name: "nodes.rocketmq_port",
-        kind: Kind::Integer,
-        default: "0",
-        doc: "In each `[[nodes]]`: its port for RocketMQ clients and for requests forwarded by other nodes; 0 if it has none.",
-    },
-    Key {
-        name: "nodes.http_port",
-        kind: Kind::Integer,
-        default: "0",
-        doc: "In each `[[nodes]]`: its HTTP port. Only `duolog durability`, `duolog transaction` and `duolog verify --http` use it, to find the nodes.",
-    },
-    Key {
-        name: "nodes.grpc_port",
-        kind: Kind::Integer,
-        default: "required",
-        doc: "In each `[[nodes]]`: its port for inter-node RPCs.",
-    },
-    Key {
-        name: "log.segment_size_bytes",
-        kind: Kind::Integer,
-        default: "1073741824",
-        doc: "Size of a commit log segment, in bytes.",
-    },
-    Key {
-        name: "log.flush_bytes",
-        kind: Kind::Integer,
-        default: "8388608",
-        doc: "The log is flushed when this many bytes are unflushed, regardless of the topics' flush modes.",
-    },
-    Key {
-        name: "log.disk_free_bytes_min",
-        kind: Kind::Integer,
-        default: "1073741824",
-        doc: "Minimum free disk space, in bytes. Below it, the node rejects new records but serves reads. Below half of it, the node also stops replicating from other leaders. It accepts records again at 125% of this value.",
-    },
-    Key {
-        name: "log.scrub_bytes_per_second",
-        kind: Kind::Integer,
-        default: "4194304",
-        doc: "Scrubber read rate, applied separately to sealed segments and to the state. A corrupt entry is repaired from another node. A node with a corrupt state exits and copies the state on restart. 0 disables scrubbing; corruption that readers find is still repaired.",
-    },
-    Key {
-        name: "log.scrub_interval_ms",
-        kind: Kind::Integer,
-        default: "86400000",
-        doc: "Milliseconds from the end of one scrubber pass to the start of the next.",
-    },
-    Key {
-        name: "raft.heartbeat_interval_ms",
-        kind: Kind::Integer,
-        default: "50",
-        doc: "Milliseconds between leader heartbeats.",
-    },
-    Key {
-        name: "raft.election_timeout_min_ms",
-        kind: Kind::Integer,
-        default: "250",
-        doc: "Minimum election timeout, in milliseconds. A leader stops serving requests if no quorum has confirmed it for this long. Allow at least four round trips between the most distant nodes. Must be the same on every node. To raise it, first raise the maximum on all nodes.",
-    },
-    Key {
-        name: "raft.election_timeout_max_ms",
-        kind: Kind::Integer,
-        default: "400",
-        doc: "Maximum election timeout, in milliseconds. A node rejects vote requests for this long after contact with a leader. Must be the same on every node.",
-    },
-    Key {
-        name: "broker.num_partitions",
-        kind: Kind::Integer,
-        default: "4",
-        doc: "Default number of partitions per topic (Kafka's `num.partitions`).",
-    },
-    Key {
-        name: "broker.auto_create_topics_enable",
-        kind: Kind::Boolean,
-        default: "true",
-        doc: "Whether topics are created on first use (Kafka's `auto.create.topics.enable`).",
-    },
-    Key {
-        name: "broker.group_initial_rebalance_delay_ms",
-        kind: Kind::Integer,
-        default: "3000",
-        doc: "How long the first rebalance of an empty consumer group waits for more members, in milliseconds (Kafka's `group.initial.rebalance.delay.ms`).",
-    },
-    Key {
-        name: "broker.retention_check_interval_ms",
-        kind: Kind::Integer,
-        default: "300000",
-        doc: "Milliseconds between retention checks (Kafka's `log.retention.check.interval.ms`).",
-    },
-    Key {
-        name: "broker.offsets_retention_ms",
-        kind: Kind::Integer,
-        default: "604800000",
-        doc: "How long committed offsets are kept after their consumer group becomes empty (for standalone consumers, after the last commit), in milliseconds (Kafka's `offsets.retention.minutes`). Offsets of deleted topics expire immediately.",
-    },
-    Key {
-        name: "broker.offsets_retention_check_interval_ms",
-        kind: Kind::Integer,
-        default: "600000",
-        doc: "Milliseconds between checks for expired offsets (Kafka's `offsets.retention.check.interval.ms`).",
-    },
-    Key {
-        name: "broker.producer_id_expiration_ms",
-        kind: Kind::Integer,
-        default: "86400000",
-        doc: "How long the state of an idle idempotent producer is kept, in milliseconds (Kafka's `producer.id.expiration.ms`).",
-    },
-    Key {
-        name: "broker.producer_id_expiration_check_interval_ms",
-        kind: Kind::Integer,
-        default: "600000",
-        doc: "Milliseconds between checks for expired producer ids (Kafka's `producer.id.expiration.check.interval.ms`).",
-    },
-    Key {
-        name: "broker.consumer_offset_interval_ms",
-        kind: Kind::Integer,
-        default: "5000",
-        doc: "Milliseconds between commits of the progress of RocketMQ consumer groups as Kafka consumer offsets (RocketMQ's `flushConsumerOffsetInterval`).",
-    },
-    Key {
-        name: "broker.renew_max_ms",
-        kind: Kind::Integer,
-        default: "10800000",
-        doc: "Maximum time that automatic renewal keeps a message invisible while its consumer is alive, in milliseconds (RocketMQ's `renewMaxTimeMillis`).",
-    },
-    Key {
-        name: "memory.write_buffer_bytes",
-        kind: Kind::Integer,
-        default: "50331648",
-        doc: "Total write buffer size of all state stores, in bytes.",
-    },
-    Key {
-        name: "memory.block_cache_bytes",
-        kind: Kind::Integer,
-        default: "33554432",
-        doc: "Total block cache size of all state stores, in bytes.",
-    },
-    Key {
-        name: "memory.log_tail_bytes",
-        kind: Kind::Integer,
-        default: "50331648",
-        doc: "Recent log entries kept in memory for consumers and followers, across all broker groups, in bytes.",
-    },
-    Key {
-        name: "memory.connection_bytes",
-        kind: Kind::Integer,
-        default: "33554432",
-        doc: "Memory for in-flight Kafka requests across all connections, in bytes.",
-    },
-    Key {
-        name: "memory.rocketmq_request_bytes",
-        kind: Kind::Integer,
-        default: "67108864",
-        doc: "Memory for in-flight RocketMQ requests across all connections, in bytes. Requests forwarded by other nodes have a separate pool of the same size.",
-    },
-    Key {
-        name: "auth.authentication_enabled",
-        kind: Kind::Boolean,
-        default: "false",
-        doc: "Whether RocketMQ clients must sign every request with a user's credentials (RocketMQ's `authenticationEnabled`). Should be the same on every node.",
-    },
-    Key {
-        name: "auth.authorization_enabled",
-        kind: Kind::Boolean,
-        default: "false",
-        doc: "Whether ACLs are enforced for RocketMQ clients (RocketMQ's `authorizationEnabled`). If false, every user has all permissions. Requires `auth.authentication_enabled`.",
-    },
-    Key {
-        name: "auth.init_user",
-        kind: Kind::Text,
-        default: "none",
-        doc: "Name of a super user that is created when the cluster has no users (RocketMQ's `initAuthenticationUser`).",
-    },
-    Key {
-        name: "auth.init_user_secret",
-        kind: Kind::Secret,
-        default: "none",
-        doc: "Secret of `auth.init_user`, used only to create that user. Prefer the environment variable to the file.",
-    },
-    Key {
-        name: "auth.signature_max_age_ms",
-        kind: Kind::Integer,
-        default: "900000",
-        doc: "Maximum difference between a RocketMQ client's signed timestamp and this node's clock, in milliseconds. 0 disables the check.",
-    },
-    Key {
-        name: "auth.signature_any_time_zone",
-        kind: Kind::Boolean,
-        default: "true",
-        doc: "Whether to accept a signed timestamp that is valid in any time zone. RocketMQ's Java and Python clients sign their local time as if it were UTC. If false, their machines must run in UTC, and a captured signature expires after `auth.signature_max_age_ms`.",
-    },
-    Key {
-        name: "logging.format",
-        kind: Kind::Text,
-        default: "text",
-        doc: "Log format on standard output: `text`, or `json` for one JSON object per line. `RUST_LOG` sets the log level.",
-    },
-    Key {
-        name: "testing.flush_delay_ms",
-        kind: Kind::Integer,
-        default: "0",
-        doc: "Test only: every fdatasync of the commit log takes this much longer, in milliseconds.",
-    },
-    Key {
-        name: "testing.drop_received_marks",
-        kind: Kind::Boolean,
-        default: "false",
-        doc: "Test only: this node acknowledges entries to leaders only after flushing them.",
-    },
-    Key {
-        name: "testing.skip_flush",
-        kind: Kind::Boolean,
-        default: "false",
-        doc: "Test only: fdatasync does nothing. A power loss will lose acknowledged records.",
-    },
-    Key {
-        name: "testing.disk_free_bytes_path",
-        kind: Kind::Text,
-        default: "none",
-        doc: "Test only: a file with a number that overrides the disk's free bytes.",
-    },
-];
+/// Every key. The list is built once and lives as long as the process.
+pub static KEYS: LazyLock<Vec<Key>> = LazyLock::new(|| {
+    let settings = SchemaSettings::draft2020_12().with(|settings| settings.inline_subschemas = true);
+    keys_of(settings.into_generator().into_root_schema_for::<NodeConfig>().as_value(), "")
+});
+
+/// The keys of a table, then those of its subtables. Required ones come first, and the others follow alphabetically.
+fn keys_of(table: &Value, prefix: &str) -> Vec<Key> {
+    let required = |name: &str| table["required"].as_array()?.iter().position(|known| known.as_str() == Some(name));
+    let mut fields: Vec<(&String, &Value)> = table["properties"].as_object().into_iter().flatten().collect();
+    fields.sort_by_key(|(name, _)| required(name.as_str()).unwrap_or(usize::MAX));
+    let (mut keys, mut nested) = (Vec::new(), Vec::new());
+    for (name, field) in fields {
+        let kind = match field["type"].as_str() {
+            Some("object" | "array") => {
+                nested.extend(keys_of(field.get("items").unwrap_or(field), &format!("{prefix}{name}.")));
+                continue;
+            }
+            Some("integer") => Kind::Integer,
+            Some("boolean") => Kind::Boolean,
+            _ if field.get("writeOnly").is_some() => Kind::Secret,
+            _ => Kind::Text,
+        };
+        let default = match &field["default"] {
+            _ if required(name.as_str()).is_some() => "required".to_owned(),
+            Value::Null => "none".to_owned(),
+            Value::String(text) => text.clone(),
+            other => other.to_string(),
+        };
+        let doc = field["description"].as_str().unwrap_or_default().split_whitespace().collect::<Vec<_>>().join(" ");
+        keys.push(Key { name: format!("{prefix}{name}").leak(), kind, default: default.leak(), doc: doc.leak() });
+    }
+    keys.extend(nested);
+    keys
+}
 
 /// The documentation of the config file, in Markdown.
 pub fn markdown() -> String {
@@ -372,7 +105,7 @@ pub fn markdown() -> String {
          the environment.\n\n\
          | key | variable | default | meaning |\n|---|---|---|---|\n",
     );
-    for key in KEYS {
+    for key in KEYS.iter() {
         text += &format!("| `{}` | `{}` | {} | {} |\n", key.name, key.variable_shown(), key.default, key.doc);
     }
     text += "\n## Topic configs\n\nSet with `duolog topic create|alter --config`, any AdminClient, or `kafka-configs`. Changes apply without a restart. `kafka-topics \

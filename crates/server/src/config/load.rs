@@ -59,7 +59,7 @@ pub(super) fn parse(text: &str, variables: &[(String, String)]) -> Result<Loaded
     let mut root = DeTable::parse(text).map_err(|error| shown_error(text, &error))?;
     check_keys(text, root.get_ref(), "")?;
     let mut environment = Vec::new();
-    for key in KEYS {
+    for key in KEYS.iter() {
         for place in 0.. {
             let name = key.variable(place);
             match variables.iter().find(|(known, _)| *known == name) {

@@ -1,5 +1,5 @@
-//! Node configuration. `load.rs` reads it from `node.toml` and the environment, `keys.rs` documents it, and `check.rs`
-//! validates it.
+//! Node configuration. `load.rs` reads it from `node.toml` and the environment, and `validate.rs` validates it.
+//! `keys.rs` turns the doc comments of the fields into `docs/reference/config.md`.
 
 mod keys;
 mod load;
@@ -9,8 +9,9 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use duolog_types::Secret;
+use schemars::JsonSchema;
 use serde::de::Error;
-use serde::{Deserialize, Deserializer};
+use serde::{Deserialize, Deserializer, Serialize};
 
 pub use keys::markdown;
 pub use load::{FromEnvironment, Loaded};
@@ -21,14 +22,20 @@ pub use load::{FromEnvironment, Loaded};
 pub struct Invalid(pub anyhow::Error);
 
 /// A node's configuration.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NodeConfig {
+    /// Name of the cluster. Nodes with different cluster names never form a cluster.
     pub cluster_name: String,
+    /// This node's id; Kafka's broker id. Never reused in a cluster.
     pub node_id: u64,
+    /// Directory for all of the node's data. Used by one process at a time.
     pub data_dir: PathBuf,
+    /// Number of broker groups, including the system group. With 1, the system group holds all data. Must be the same
+    /// on every node and cannot be changed.
     #[serde(default = "default_broker_groups")]
     pub broker_groups: u32,
+    /// File whose content changes with every boot of the machine. The power-loss guard uses it to detect reboots.
     #[serde(default = "default_boot_id_path")]
     pub boot_id_path: PathBuf,
     pub listen: Listen,
@@ -50,19 +57,28 @@ pub struct NodeConfig {
 }
 
 /// Addresses that the node listens on.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Listen {
+    /// IP address and port for Kafka clients, such as `0.0.0.0:9092`.
     #[serde(deserialize_with = "address")]
     pub kafka: SocketAddr,
+    /// IP address and port for RocketMQ 5 clients (gRPC), TLS or plaintext. If unset, the RocketMQ listener is
+    /// disabled.
     #[serde(default, deserialize_with = "some_address")]
     pub rocketmq: Option<SocketAddr>,
+    /// PEM file with the certificate of the RocketMQ listener, followed by any intermediate certificates. If unset,
+    /// each start generates a self-signed certificate.
     #[serde(default)]
     pub rocketmq_certificate_path: Option<PathBuf>,
+    /// PEM file with the private key for `listen.rocketmq_certificate_path`.
     #[serde(default)]
     pub rocketmq_key_path: Option<PathBuf>,
+    /// IP address and port for `/health`, `/live`, `/metrics`, `/durability`, `/transactions`, `/users` and
+    /// `/debug/state-hash`. Unauthenticated: restrict access to operators.
     #[serde(deserialize_with = "address")]
     pub http: SocketAddr,
+    /// IP address and port for inter-node RPCs and for `duolog cluster …`.
     #[serde(deserialize_with = "address")]
     pub grpc: SocketAddr,
 }
@@ -81,87 +97,145 @@ fn some_address<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Soc
 }
 
 /// A node of the cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Node {
+    /// In each `[[nodes]]`: a node's id. Each initial node lists all initial nodes, including itself. A node that joins
+    /// later lists itself and one member.
     pub id: u64,
+    /// In each `[[nodes]]`: the host name or address advertised to other nodes and clients, without a port. A node
+    /// keeps the value that it joined with.
     pub host: String,
+    /// In each `[[nodes]]`: its port for Kafka clients.
     pub kafka_port: u16,
+    /// In each `[[nodes]]`: its port for RocketMQ clients and for requests forwarded by other nodes; 0 if it has none.
     #[serde(default)]
     pub rocketmq_port: u16,
+    /// In each `[[nodes]]`: its HTTP port. Only `duolog durability`, `duolog transaction` and `duolog verify --http`
+    /// use it, to find the nodes.
     #[serde(default)]
     pub http_port: u16,
+    /// In each `[[nodes]]`: its port for inter-node RPCs.
     pub grpc_port: u16,
 }
 
 /// The commit log.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Log {
+    /// Size of a commit log segment, in bytes.
     pub segment_size_bytes: u64,
+    /// The log is flushed when this many bytes are unflushed, regardless of the topics' flush modes.
     pub flush_bytes: u64,
+    /// Minimum free disk space, in bytes. Below it, the node rejects new records but serves reads. Below half of it,
+    /// the node also stops replicating from other leaders. It accepts records again at 125% of this value.
     pub disk_free_bytes_min: u64,
+    /// Scrubber read rate, applied separately to sealed segments and to the state. A corrupt entry is repaired from
+    /// another node. A node with a corrupt state exits and copies the state on restart. 0 disables scrubbing;
+    /// corruption that readers find is still repaired.
     pub scrub_bytes_per_second: u64,
+    /// Milliseconds from the end of one scrubber pass to the start of the next.
     pub scrub_interval_ms: u64,
 }
 
 /// Raft timeouts.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Raft {
+    /// Milliseconds between leader heartbeats.
     pub heartbeat_interval_ms: u64,
+    /// Minimum election timeout, in milliseconds. A leader stops serving requests if no quorum has confirmed it for
+    /// this long. Allow at least four round trips between the most distant nodes. Must be the same on every node. To
+    /// raise it, first raise the maximum on all nodes.
     pub election_timeout_min_ms: u64,
+    /// Maximum election timeout, in milliseconds. A node rejects vote requests for this long after contact with a
+    /// leader. Must be the same on every node.
     pub election_timeout_max_ms: u64,
 }
 
 /// Broker settings and topic defaults.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Broker {
+    /// Default number of partitions per topic (Kafka's `num.partitions`).
     pub num_partitions: u32,
+    /// Whether topics are created on first use (Kafka's `auto.create.topics.enable`).
     pub auto_create_topics_enable: bool,
+    /// How long the first rebalance of an empty consumer group waits for more members, in milliseconds (Kafka's
+    /// `group.initial.rebalance.delay.ms`).
     pub group_initial_rebalance_delay_ms: u64,
+    /// Milliseconds between retention checks (Kafka's `log.retention.check.interval.ms`).
     pub retention_check_interval_ms: u64,
+    /// How long committed offsets are kept after their consumer group becomes empty (for standalone consumers, after
+    /// the last commit), in milliseconds (Kafka's `offsets.retention.minutes`). Offsets of deleted topics expire
+    /// immediately.
     pub offsets_retention_ms: u64,
+    /// Milliseconds between checks for expired offsets (Kafka's `offsets.retention.check.interval.ms`).
     pub offsets_retention_check_interval_ms: u64,
+    /// How long the state of an idle idempotent producer is kept, in milliseconds (Kafka's
+    /// `producer.id.expiration.ms`).
     pub producer_id_expiration_ms: u64,
+    /// Milliseconds between checks for expired producer ids (Kafka's `producer.id.expiration.check.interval.ms`).
     pub producer_id_expiration_check_interval_ms: u64,
+    /// Milliseconds between commits of the progress of RocketMQ consumer groups as Kafka consumer offsets (RocketMQ's
+    /// `flushConsumerOffsetInterval`).
     pub consumer_offset_interval_ms: u64,
+    /// Maximum time that automatic renewal keeps a message invisible while its consumer is alive, in milliseconds
+    /// (RocketMQ's `renewMaxTimeMillis`).
     pub renew_max_ms: u64,
 }
 
 /// Memory budgets.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Memory {
+    /// Total write buffer size of all state stores, in bytes.
     pub write_buffer_bytes: usize,
+    /// Total block cache size of all state stores, in bytes.
     pub block_cache_bytes: usize,
+    /// Recent log entries kept in memory for consumers and followers, across all broker groups, in bytes.
     pub log_tail_bytes: usize,
+    /// Memory for in-flight Kafka requests across all connections, in bytes.
     pub connection_bytes: usize,
+    /// Memory for in-flight RocketMQ requests across all connections, in bytes. Requests forwarded by other nodes have
+    /// a separate pool of the same size.
     pub rocketmq_request_bytes: usize,
 }
 
 /// Authentication and authorization of RocketMQ clients.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Auth {
+    /// Whether RocketMQ clients must sign every request with a user's credentials (RocketMQ's `authenticationEnabled`).
+    /// Should be the same on every node.
     pub authentication_enabled: bool,
+    /// Whether ACLs are enforced for RocketMQ clients (RocketMQ's `authorizationEnabled`). If false, every user has all
+    /// permissions. Requires `auth.authentication_enabled`.
     pub authorization_enabled: bool,
+    /// Name of a super user that is created when the cluster has no users (RocketMQ's `initAuthenticationUser`).
     pub init_user: Option<String>,
+    /// Secret of `auth.init_user`, used only to create that user. Prefer the environment variable to the file.
+    #[schemars(with = "Option<String>", extend("writeOnly" = true))]
     pub init_user_secret: Option<Secret>,
+    /// Maximum difference between a RocketMQ client's signed timestamp and this node's clock, in milliseconds. 0
+    /// disables the check.
     pub signature_max_age_ms: u64,
+    /// Whether to accept a signed timestamp that is valid in any time zone. RocketMQ's Java and Python clients sign
+    /// their local time as if it were UTC. If false, their machines must run in UTC, and a captured signature expires
+    /// after `auth.signature_max_age_ms`.
     pub signature_any_time_zone: bool,
 }
 
 /// Logging settings.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Logging {
+    /// Log format on standard output: `text`, or `json` for one JSON object per line. `RUST_LOG` sets the log level.
     pub format: LogFormat,
 }
 
 /// Format of log lines.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum LogFormat {
     #[default]
@@ -171,12 +245,16 @@ pub enum LogFormat {
 }
 
 /// For tests only.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Testing {
+    /// Test only: every fdatasync of the commit log takes this much longer, in milliseconds.
     pub flush_delay_ms: u64,
+    /// Test only: this node acknowledges entries to leaders only after flushing them.
     pub drop_received_marks: bool,
+    /// Test only: fdatasync does nothing. A power loss will lose acknowledged records.
     pub skip_flush: bool,
+    /// Test only: a file with a number that overrides the disk's free bytes.
     pub disk_free_bytes_path: Option<PathBuf>,
 }
 
@@ -316,7 +394,7 @@ grpc_port = 7070
                 _ => return None,
             })
         };
-        for key in KEYS {
+        for key in KEYS.iter() {
             if let Some(real) = real(key.name) {
                 assert_eq!(key.default, real, "{}", key.name);
             }
