@@ -8,6 +8,9 @@
 //!
 //! A node runs one [`RaftGroup`] replica per broker group, on a dedicated runtime. `docs/adr/0002-openraft.md` lists
 //! the invariants and their tests.
+//!
+//! Each folder imports only earlier ones: `util`, `model`, `transport`, `storage`, `raft`, `cluster`, `admin`, `node`,
+//! `testing`.
 #![warn(missing_docs)]
 
 pub mod admin;
@@ -23,16 +26,20 @@ mod util;
 
 pub use admin::backup::restore;
 pub use cluster::relay::RelayRequest;
-pub use cluster::{Cluster, ClusterOptions, NodeAddress, RaftTimes, StartError, lock_data_dir};
+pub use cluster::{ClusterOptions, NodeAddress, StartError};
 pub use model::identity::{Identity, IdentityError, NodeFile};
 pub use model::power_loss_guard::PowerLossGuard;
+pub use model::raft_times::RaftTimes;
 pub use model::type_config::{CommandResponse, Member, Proposal, TypeConfig};
 pub use model::watermarks::{Mark, Watermarks, quorum_received_next};
+pub use node::cluster::Cluster;
+pub use node::start::lock_data_dir;
 pub use raft::group::{Leadership, MemberView, ProposeError, RaftGroup, outcome};
-pub use raft::scrubber::{ScrubCounts, ScrubOptions};
 pub use storage::log_store::AppendListener;
+pub use storage::scrub::{ScrubCounts, ScrubOptions};
 pub use storage::state_dir::{ReplicatedState, StateFactory, StateFiles};
 pub use transport::connector::{Connection, Incoming, Net};
 pub use util::blocking::blocking;
 pub use util::disk_space::{DiskSpace, DiskState};
 pub use util::files;
+pub use util::tasks::Tasks;

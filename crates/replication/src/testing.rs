@@ -1,73 +1,16 @@
-//! Test hooks. A production broker uses [`Hooks::default`], which changes nothing.
+//! Entry points for tests and the simulation.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_types::{BrokerGroupId, NodeId};
-use openraft::Config;
 use tonic::Request;
 
 use crate::admin::{self, AdminReply, AdminRequest};
-use crate::cluster::Cluster;
-use crate::model::type_config::Member;
-use crate::node::service::current_vote;
-use crate::raft::network::{self, Client};
+pub use crate::model::injected_bugs::InjectedBugs;
+use crate::node::cluster::Cluster;
 use crate::storage::snapshot::{self, Transfer};
 use crate::transport::codec::proto;
-use crate::transport::connector::Net;
-
-/// Maps a member to its address.
-pub type AddressOf = Arc<dyn Fn(NodeId) -> (String, u16) + Send + Sync>;
-
-/// A test's overrides for a node.
-#[derive(Clone, Default)]
-pub struct Hooks {
-    /// Routes RPCs through the test's proxies instead of the addresses in the membership.
-    pub address_of: Option<AddressOf>,
-    /// The network between nodes, when it is not TCP.
-    pub net: Option<Arc<dyn Net>>,
-    /// Changes openraft's configuration before it is checked.
-    pub configure: Option<fn(&mut Config)>,
-    /// Skips the validation of openraft's configuration.
-    pub skip_config_check: bool,
-    /// Called during state recovery, after the logs are compared and before the state is copied.
-    pub before_copy: Option<Arc<dyn Fn() + Send + Sync>>,
-    /// Halts bootstrap after this many broker groups, to simulate a crash.
-    pub groups_begun_max: Option<usize>,
-    /// Overrides the maximum lag, in bytes, of a voter that holds back the purge mark.
-    pub behind_bytes_max: Option<u64>,
-    /// Injected bugs.
-    pub early: InjectedBugs,
-}
-
-/// Bugs that a simulation injects to prove that it detects them. Each makes a node act too early.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct InjectedBugs {
-    /// Records are acknowledged as committed once the leader has written them.
-    pub acks: bool,
-    /// Committed entries are applied before they are flushed here.
-    pub apply: bool,
-    /// Offset commits are acknowledged when they are proposed.
-    pub offset_commits: bool,
-    /// Message deliveries and acks are confirmed when they are proposed.
-    pub deliveries: bool,
-    /// A leader serves requests without a valid lease.
-    pub leases: bool,
-    /// Membership changes are acknowledged when they are proposed.
-    pub changes: bool,
-}
-
-impl Hooks {
-    pub(crate) fn connect(&self, node: NodeId, member: &Member) -> Result<Client, String> {
-        match &self.address_of {
-            None => network::connect(&member.host, member.grpc_port, self.net.clone()),
-            Some(address_of) => {
-                let (host, port) = address_of(node);
-                network::connect(&host, port, self.net.clone())
-            }
-        }
-    }
-}
+pub use crate::transport::hooks::{AddressOf, Hooks};
 
 /// Simulates `kill -9`: no leadership transfer, flush or clean marker. All tasks have stopped on return. The remaining
 /// threads exit when the node is dropped.
@@ -161,7 +104,7 @@ pub async fn send_snapshot(from: &Cluster, group: BrokerGroupId, to: NodeId) -> 
         client: shared.hooks.connect(to, &view.member)?,
         identity: shared.identity.clone(),
         group: group.0,
-        vote: current_vote(&replica),
+        vote: replica.current_vote(),
         target: to,
         target_incarnation: view.member.incarnation.clone(),
         source: replica.cell.clone(),

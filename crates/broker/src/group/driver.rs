@@ -266,7 +266,8 @@ impl Driver {
         }
         let proposal = duolog_replication::Proposal { kind: EntryKind::Command, flush: FlushPolicy::Now, body };
         let proposed = self.runtime.group().propose_as(term, proposal).await;
-        let is_early = self.runtime.group().early().offset_commits && matches!(command, GroupCommand::Offsets(_));
+        let is_early =
+            self.runtime.group().injected_bugs().offset_commits() && matches!(command, GroupCommand::Offsets(_));
         self.outcomes.push_back(Box::pin(async move {
             let result = match proposed {
                 Ok(_) if is_early => Ok(()),

@@ -46,7 +46,7 @@ async fn propose(runtime: &Replica, life: QueueEpoch, updates: Vec<PopUpdate>) -
     loop {
         let proposal = Proposal { kind: EntryKind::Command, flush: FlushPolicy::Now, body: body.clone() };
         let Ok(receiver) = runtime.group().propose_as(life.term, proposal).await else { return false };
-        if runtime.group().early().deliveries {
+        if runtime.group().injected_bugs().deliveries() {
             return true;
         }
         let mut serving = runtime.subscribe_serving();

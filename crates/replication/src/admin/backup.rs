@@ -33,14 +33,14 @@ use tokio::runtime::Handle;
 
 use crate::cluster::{NodeAddress, Shared};
 use crate::model::identity::{FORMAT_VERSION, NodeFile};
-use crate::model::type_config::{RaftEntry, RaftVote, raft_log_id};
+use crate::model::type_config::{Member, RaftEntry, RaftVote, raft_log_id};
 use crate::model::watermarks::Mark;
 use crate::raft::group::RaftGroup;
 use crate::storage::entries;
-use crate::storage::log_store::{ProgressObserver, encode_vote, to_log_entry};
+use crate::storage::log_store::{ProgressObserver, encode_vote};
 use crate::storage::snapshot::SnapshotSource;
 use crate::storage::state_dir::write_current;
-use crate::transport::codec::{self, proto};
+use crate::transport::codec::{self, proto, to_log_entry};
 use crate::util::blocking::blocking;
 use crate::util::files;
 
@@ -334,7 +334,7 @@ fn restore_group(
     group: &GroupManifest,
     from: &Path,
     to: &Path,
-    (membership, now): (&Membership<u64, crate::Member>, Duration),
+    (membership, now): (&Membership<u64, Member>, Duration),
     options: &LogOptions,
 ) -> io::Result<()> {
     let state_dir = to.join("state");

@@ -4,6 +4,7 @@
 //! older node.
 
 pub(crate) mod backup;
+pub(crate) mod membership;
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -17,12 +18,12 @@ use duolog_types::{BrokerGroupId, FlushPolicy, NodeId};
 use serde::{Deserialize, Serialize};
 use tonic::{Code, Request, Status};
 
+use crate::cluster::Shared;
+use crate::cluster::guard_release;
 use crate::cluster::leader_balancer;
-use crate::cluster::{Cluster, Shared};
-use crate::cluster::{guard_release, membership};
 use crate::model::type_config::Member;
 use crate::raft::group::{MemberView, RaftGroup};
-use crate::raft::network;
+use crate::transport::client;
 use crate::transport::codec::{self, proto};
 use crate::util::disk_space::DiskState;
 
@@ -191,7 +192,7 @@ pub(crate) async fn call_within(
     deadline: Instant,
 ) -> Result<AdminReply, String> {
     let address = format!("{host}:{grpc_port}");
-    let mut client = network::connect(host, grpc_port, None)?;
+    let mut client = client::connect(host, grpc_port, None)?;
     let json = serde_json::to_string(request).map_err(|error| error.to_string())?;
     let mut message = Request::new(proto::AdminRequest { json });
     message.set_timeout(deadline.saturating_duration_since(Instant::now()));
@@ -267,13 +268,6 @@ async fn dispatch(shared: &Arc<Shared>, request: AdminRequest) -> Result<AdminRe
             leader_balancer::hand_to_preferred(shared, &group).await?;
             Ok(AdminReply::Done { lines: Vec::new() })
         }
-    }
-}
-
-impl Cluster {
-    /// Queries every replica of a broker group for its status. `None` if this node has no such group.
-    pub async fn group_status(&self, group: BrokerGroupId) -> Option<GroupStatus> {
-        Some(group_status(self.shared(), self.group(group)?).await)
     }
 }
 

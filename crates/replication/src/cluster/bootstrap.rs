@@ -20,7 +20,7 @@ use crate::cluster::decommission;
 use crate::cluster::{NodeAddress, Shared};
 use crate::model::type_config::Member;
 use crate::raft::group::RaftGroup;
-use crate::raft::network;
+use crate::transport::client;
 use crate::transport::codec::proto;
 use crate::util::files;
 
@@ -203,7 +203,7 @@ async fn initialize_groups(shared: &Shared, founders: &Founders) -> Result<(), S
 }
 
 async fn adopt(shared: &Shared, node: &NodeAddress, cluster_id: &str) -> Result<(), String> {
-    let mut client = network::connect(&node.host, node.grpc_port, shared.hooks.net.clone())?;
+    let mut client = client::connect(&node.host, node.grpc_port, shared.hooks.net.clone())?;
     let message =
         proto::AdoptRequest { cluster_id: cluster_id.to_owned(), cluster_name: shared.identity.get().cluster_name };
     let mut request = Request::new(message);

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_types::{BrokerGroupId, NodeId};
+use duolog_types::BrokerGroupId;
 use tokio::time::MissedTickBehavior;
 
 use crate::cluster::Shared;
@@ -15,42 +15,6 @@ use crate::model::identity::NodeFile;
 use crate::transport::codec::{member_to_wire, proto};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-
-impl Shared {
-    /// The retired node ids in the local replica of the catalog.
-    pub(crate) fn retired_nodes(&self) -> Vec<NodeId> {
-        self.group(BrokerGroupId::SYSTEM).map(|group| group.cell.retired_nodes()).unwrap_or_default()
-    }
-
-    /// Stops this node if a peer reports it as removed.
-    ///
-    /// # Errors
-    /// The node was removed. The message includes the remedy.
-    pub(crate) fn check_not_retired(&self, peer: &proto::ProbeReply) -> Result<(), String> {
-        match removal(&self.identity.get(), peer) {
-            None => Ok(()),
-            Some(reason) => {
-                self.fail(reason.clone());
-                Err(reason)
-            }
-        }
-    }
-}
-
-/// Returns the fatal error message if a peer reports this node as removed.
-pub(crate) fn removal(own: &NodeFile, peer: &proto::ProbeReply) -> Option<String> {
-    let is_of_cluster = own.cluster_id.as_ref().is_none_or(|id| *id == peer.cluster_id);
-    let is_member = peer.members.iter().any(|member| member.node_id == own.node_id.0);
-    let has_left = is_of_cluster && !is_member && peer.retired.contains(&own.node_id.0);
-    has_left.then(|| {
-        format!(
-            "node {id} was removed from the cluster (reported by node {peer}), and node ids cannot be reused. To add this machine as \
-             another node: give it a new node_id and an empty data_dir, start it, and run: duolog cluster add-node --id NEW_ID",
-            id = own.node_id,
-            peer = peer.node_id,
-        )
-    })
-}
 
 /// The error message for a node whose data directory is not the one that it joined with.
 pub(crate) fn emptied(own: &NodeFile, known: &proto::Member) -> String {

@@ -1,14 +1,13 @@
 //! Leader balancer. Each group has a preferred leader, and leadership returns to it once it has caught up.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use duolog_types::{BrokerGroupId, NodeId};
+use duolog_types::NodeId;
 use futures_util::future::join_all;
 
-use crate::admin::{self, AdminReply, AdminRequest};
-use crate::cluster::{Cluster, Shared};
-use crate::raft::group::{MemberView, RaftGroup};
+use crate::cluster::Shared;
+use crate::raft::group::{MemberView, RaftGroup, by_preference};
 use crate::transport::codec::proto;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -35,53 +34,6 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                 tracing::info!(broker_group = %group.id(), to = ?ready, "transferring leadership to the preferred leader");
                 group.transfer_to_any(ready).await;
             }
-        }
-    }
-}
-
-/// Returns the voters in order of leader preference. Groups are assigned round-robin by node id.
-pub(crate) fn by_preference(group: BrokerGroupId, members: &[MemberView]) -> Vec<NodeId> {
-    let mut voters: Vec<NodeId> = members.iter().filter(|view| view.voter).map(|view| view.node_id).collect();
-    voters.sort_unstable();
-    let turn = group.0 as usize % voters.len().max(1);
-    voters.rotate_left(turn);
-    voters
-}
-
-impl Cluster {
-    /// Transfers leadership of all groups to other ready nodes. Called before a planned shutdown, while clients can
-    /// still be redirected to the new leaders.
-    pub async fn hand_over(&self) {
-        self.shared().drain.stop();
-        hand_over_everything(self.shared()).await;
-    }
-
-    /// Whether shutdown has started.
-    #[must_use]
-    pub fn is_stopping(&self) -> bool {
-        self.shared().drain.is_stopping()
-    }
-
-    /// Requests a transfer to the preferred leader from the group's current leader. Waits for it, with a timeout.
-    ///
-    /// # Errors
-    /// The reason why leadership was not transferred.
-    pub async fn hand_to_preferred(&self, group: BrokerGroupId, deadline: Instant) -> Result<(), String> {
-        let replica = self.group(group).ok_or_else(|| format!("no broker group {group}"))?;
-        let leader = replica.leadership().borrow().leader;
-        let leader = leader.ok_or_else(|| format!("broker group {group} has no leader at the moment"))?;
-        if leader == self.shared().node_id() {
-            return hand_to_preferred(self.shared(), replica).await;
-        }
-        let members = replica.members();
-        let member = members.iter().find(|view| view.node_id == leader).map(|view| &view.member);
-        let member = member.ok_or_else(|| format!("node {leader} is not a member of broker group {group}"))?;
-        let request = AdminRequest::HandToPreferred { broker_group: group.0 };
-        let call = admin::call_within(&member.host, member.grpc_port, &request, deadline);
-        match call.await? {
-            AdminReply::Failed { reason } => Err(reason),
-            AdminReply::NotLeader { .. } => Err(format!("node {leader} no longer leads broker group {group}")),
-            AdminReply::Done { .. } | AdminReply::Status(_) | AdminReply::Announced { .. } => Ok(()),
         }
     }
 }

@@ -8,7 +8,6 @@ use duolog_types::{BrokerGroupId, NodeId};
 
 use crate::cluster::{ClusterOptions, Shared};
 use crate::model::type_config::Member;
-use crate::transport::codec::{member_from_wire, proto};
 use crate::util::files;
 
 /// File in the data directory. Only a hint: without it, the configured nodes are used.
@@ -45,23 +44,5 @@ pub(crate) fn keep(shared: &Shared, kept: &mut Members) {
     match files::write_json(&path(&shared.options.data_dir), &now) {
         Ok(()) => *kept = now,
         Err(error) => tracing::warn!(%error, "failed to write members.json"),
-    }
-}
-
-impl Shared {
-    pub(crate) fn announced(&self, member: proto::Member) {
-        self.announced.lock().insert(member.node_id, member);
-    }
-
-    pub(crate) fn announced_member(&self, node: NodeId) -> Option<Member> {
-        let announced = self.announced.lock();
-        announced.get(&node.0).map(member_from_wire)
-    }
-
-    /// Ids and addresses.
-    pub(crate) fn announced_nodes(&self) -> Vec<(NodeId, String, u16)> {
-        let announced = self.announced.lock();
-        let members = announced.iter().map(|(id, member)| (NodeId(*id), member_from_wire(member)));
-        members.map(|(id, member)| (id, member.host, member.grpc_port)).collect()
     }
 }

@@ -4,28 +4,16 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use duolog_types::{BrokerGroupId, FlushPolicy, LogIndex, NodeId};
-use tonic::{Request, Status};
+use tonic::Request;
 
 use crate::cluster::Shared;
 use crate::model::type_config::{CommandResponse, Member};
 use crate::raft::group::{ProposeError, RaftGroup};
-use crate::raft::network::{self, Client};
+use crate::transport::client;
 use crate::transport::codec::{self, proto};
 
-/// A node that does not respond to a probe in this time is unreachable.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// Timeout of a replica status query.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// Queries a node's identity, and optionally announces the caller.
-///
-/// # Errors
-/// The node is unreachable.
-pub(crate) async fn probe(mut client: Client, announced: Option<proto::Member>) -> Result<proto::ProbeReply, Status> {
-    let mut request = Request::new(proto::ProbeRequest { announced });
-    request.set_timeout(PROBE_TIMEOUT);
-    Ok(client.probe(request).await?.into_inner())
-}
 
 impl Shared {
     /// Queries a member's replica status.
@@ -73,8 +61,8 @@ impl Shared {
     /// The node is unreachable.
     pub(crate) async fn probe(&self, host: &str, grpc_port: u16) -> Result<proto::ProbeReply, String> {
         let announced = Some(codec::member_to_wire(self.node_id(), self.own_member()));
-        let client = network::connect(host, grpc_port, self.hooks.net.clone())?;
-        let reply = probe(client, announced).await;
+        let client = client::connect(host, grpc_port, self.hooks.net.clone())?;
+        let reply = client::probe(client, announced).await;
         reply.map_err(|status| format!("{host}:{grpc_port} is unreachable: {}", status.message()))
     }
 

@@ -7,13 +7,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_types::{BrokerGroupId, NodeId};
-use futures_util::future::join_all;
+use duolog_types::BrokerGroupId;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Request;
 
-use crate::cluster::{Cluster, Shared};
+use crate::cluster::Shared;
 use crate::raft::group::MemberView;
 use crate::transport::codec::proto;
 
@@ -38,7 +37,7 @@ pub struct RelayRequest {
 pub(crate) struct RelayRequests(Mutex<Option<mpsc::Sender<RelayRequest>>>);
 
 impl RelayRequests {
-    fn subscribe(&self) -> mpsc::Receiver<RelayRequest> {
+    pub(crate) fn subscribe(&self) -> mpsc::Receiver<RelayRequest> {
         let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
         *self.0.lock() = Some(sender);
         receiver
@@ -53,45 +52,17 @@ impl RelayRequests {
     }
 }
 
-impl Cluster {
-    /// Subscribes to relayed requests, replacing any earlier subscriber.
-    #[must_use]
-    pub fn questions(&self) -> mpsc::Receiver<RelayRequest> {
-        self.shared().questions.subscribe()
-    }
-
-    /// Returns the other reachable nodes to which a producer of the topic is connected.
-    pub async fn nodes_with_publishers(&self, topic: &str) -> Vec<NodeId> {
-        let shared = self.shared();
-        let asked = others(shared).into_iter().map(|other| async move {
-            let is_there = shared.ask(&other, topic, Bytes::new()).await;
-            is_there.then_some(other.node_id)
-        });
-        join_all(asked).await.into_iter().flatten().collect()
-    }
-
-    /// Relays a request to a producer of the topic on another node. Returns whether there was one.
-    pub async fn ask(&self, node: NodeId, topic: &str, question: Bytes) -> bool {
-        let shared = self.shared();
-        match others(shared).into_iter().find(|other| other.node_id == node) {
-            Some(other) => shared.ask(&other, topic, question).await,
-            None => false,
-        }
-    }
-}
-
-/// Every node is a member of the system group.
-fn others(shared: &Shared) -> Vec<MemberView> {
+/// The other nodes. Every node is a member of the system group.
+pub(crate) fn others(shared: &Shared) -> Vec<MemberView> {
     let members = shared.group(BrokerGroupId::SYSTEM).map(|group| group.members()).unwrap_or_default();
     members.into_iter().filter(|member| member.node_id != shared.node_id()).collect()
 }
 
-impl Shared {
-    async fn ask(&self, other: &MemberView, topic: &str, question: Bytes) -> bool {
-        let Ok(mut client) = self.hooks.connect(other.node_id, &other.member) else { return false };
-        let mut request = Request::new(proto::AskRequest { topic: topic.to_owned(), question });
-        self.identity.sign(&mut request, other.node_id, &other.member.incarnation);
-        request.set_timeout(TIMEOUT);
-        client.ask(request).await.is_ok_and(|reply| reply.into_inner().asked)
-    }
+/// Relays a request to another node. Returns whether a client received it.
+pub(crate) async fn ask(shared: &Shared, other: &MemberView, topic: &str, question: Bytes) -> bool {
+    let Ok(mut client) = shared.hooks.connect(other.node_id, &other.member) else { return false };
+    let mut request = Request::new(proto::AskRequest { topic: topic.to_owned(), question });
+    shared.identity.sign(&mut request, other.node_id, &other.member.incarnation);
+    request.set_timeout(TIMEOUT);
+    client.ask(request).await.is_ok_and(|reply| reply.into_inner().asked)
 }

@@ -2,9 +2,11 @@
 
 pub(crate) mod drain;
 pub(crate) mod identity;
+pub(crate) mod injected_bugs;
 pub(crate) mod lagging_replicas;
 pub(crate) mod lease;
 pub(crate) mod power_loss_guard;
+pub(crate) mod raft_times;
 pub(crate) mod received_marks;
 pub(crate) mod type_config;
 pub(crate) mod watermarks;

@@ -1,3 +1,5 @@
-//! The start of a node and its gRPC server.
+//! A node's replication layer: its public handle, its start and its gRPC server.
 
+pub(crate) mod cluster;
 pub(crate) mod service;
+pub(crate) mod start;

@@ -7,7 +7,6 @@ use std::time::Duration;
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, Stream, StreamExt};
 use openraft::Snapshot;
-use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::{AppendEntriesResponse, VoteRequest};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
@@ -84,6 +83,7 @@ pub(crate) async fn listen(shared: Arc<Shared>) -> Result<(), StartError> {
         None => connector::listen_tcp(address).await,
     };
     let incoming = incoming.map_err(|source| StartError::Listen { address, source })?;
+    let tasks = shared.tasks.clone();
     let service = proto::cluster_server::ClusterServer::new(ClusterService(shared))
         .max_decoding_message_size(codec::MESSAGE_BYTES_MAX)
         .max_encoding_message_size(codec::MESSAGE_BYTES_MAX);
@@ -99,7 +99,7 @@ pub(crate) async fn listen(shared: Arc<Shared>) -> Result<(), StartError> {
         .initial_connection_window_size(8 << 20)
         .add_service(service)
         .serve_with_incoming(incoming);
-    tokio::spawn(async move {
+    tasks.spawn("grpc-server", None, async move {
         if let Err(error) = server.await {
             tracing::error!(%error, "inter-node gRPC server failed");
         }
@@ -244,7 +244,7 @@ impl proto::cluster_server::Cluster for ClusterService {
         let shared = self.0.clone();
         let mut inbound = request.into_inner();
         let (replies, stream) = mpsc::channel(64);
-        tokio::spawn(async move {
+        self.0.tasks.spawn("append-stream", None, async move {
             let Ok(Some(first)) = inbound.message().await else { return };
             match shared.group(BrokerGroupId(first.group)) {
                 Some(group) => follow(shared.clone(), group, Some(first), inbound, replies).await,
@@ -344,7 +344,7 @@ impl proto::cluster_server::Cluster for ClusterService {
         self.verify(&request)?;
         let proto::FetchStateRequest { group, entries_from, committed } = request.into_inner();
         let group = self.group(group)?;
-        let vote = current_vote(&group);
+        let vote = group.current_vote();
         let committed = committed.map(|id| Mark { term: id.term, index: id.index });
         let wanted = (entries_from, committed);
         let chunks = snapshot::serve(group.cell.clone(), group.scrub.clone(), group.id().0, vote, wanted)
@@ -441,9 +441,4 @@ impl proto::cluster_server::Cluster for ClusterService {
 
 fn applied_next(group: &RaftGroup) -> u64 {
     group.applied().borrow().map_or(0, |mark| mark.index + 1)
-}
-
-/// The replica's current vote.
-pub(crate) fn current_vote(group: &RaftGroup) -> RaftVote {
-    group.raft.server_metrics().borrow_watched().vote
 }

@@ -18,25 +18,28 @@ use openraft::{Config, Raft, SnapshotPolicy};
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
-use crate::RaftTimes;
 use crate::model::identity::Identity;
+use crate::model::injected_bugs::InjectedBugs;
 use crate::model::lagging_replicas::LaggingReplicas;
 use crate::model::lease::{Lease, Support};
 use crate::model::power_loss_guard::PowerLossGuard;
+use crate::model::raft_times::RaftTimes;
 use crate::model::received_marks::ReceivedMarks;
-use crate::model::type_config::{CommandResponse, CommittedLeaderId, Member, Proposal, TypeConfig};
+use crate::model::type_config::{CommandResponse, CommittedLeaderId, Member, Proposal, RaftVote, TypeConfig};
 use crate::model::watermarks::{Mark, Watermarks};
 use crate::raft::network::{GroupNetwork, PeerFactory};
 use crate::raft::progress::ProgressTracker;
-use crate::raft::scrubber::{Peers, Scrub, ScrubCounts, ScrubOptions, Scrubber};
+use crate::raft::scrubber::{Peers, Scrubber};
 use crate::raft::{heartbeat, log_recovery, state_recovery};
 use crate::storage::entries::Entries;
 use crate::storage::log_store::{AppendListener, LogProgress, LogStore, ProgressObserver};
+use crate::storage::scrub::{Scrub, ScrubCounts, ScrubOptions};
 use crate::storage::snapshot;
 use crate::storage::state_dir::{StateDir, StateFactory};
 use crate::storage::state_machine::StateMachine;
-use crate::testing::{Hooks, InjectedBugs};
+use crate::transport::hooks::Hooks;
 use crate::util::blocking::blocking;
+use crate::util::tasks::Tasks;
 
 pub(crate) type GroupRaft = Raft<TypeConfig, StateMachine>;
 
@@ -89,6 +92,7 @@ pub(crate) struct GroupOptions {
     pub(crate) identity: Arc<Identity>,
     pub(crate) guard: Arc<PowerLossGuard>,
     pub(crate) hooks: Hooks,
+    pub(crate) tasks: Tasks,
     /// Nodes that the scrubber queries until the membership is known.
     pub(crate) nodes: Vec<(NodeId, Member)>,
     pub(crate) scrub: ScrubOptions,
@@ -119,7 +123,7 @@ pub struct RaftGroup {
     pub(crate) transferring_leadership: watch::Sender<bool>,
     /// Serializes leadership transfers.
     pub(crate) transfer: tokio::sync::Mutex<()>,
-    early: InjectedBugs,
+    injected_bugs: InjectedBugs,
 }
 
 /// Builds the openraft configuration. `docs/adr/0002-openraft.md` explains the settings.
@@ -210,14 +214,14 @@ impl RaftGroup {
             peers: peers.clone(),
             scrub: scrub.clone(),
         };
-        tokio::spawn(scrubber.run());
+        options.tasks.spawn("log-scrubber", Some(options.id), scrubber.run());
         let config = raft_config(&options.cluster_name, options.times, &options.hooks).map_err(io::Error::other)?;
         let raft = Raft::build(
             options.node_id.0,
             Arc::new(config),
             PeerFactory(network),
             LogStore::new(log.clone(), options.tap, options.guard.clone(), scrub.clone()),
-            StateMachine::new(cell.clone(), progress.clone(), options.hooks.early),
+            StateMachine::new(cell.clone(), progress.clone(), options.hooks.injected_bugs),
         )
         .await
         .map_err(io::Error::other)?;
@@ -225,7 +229,7 @@ impl RaftGroup {
         let _ = peers.raft.set(raft.clone());
         let (watermarks_tx, watermarks) = watch::channel(Watermarks::default());
         let (leadership_tx, leadership) = watch::channel(Leadership::default());
-        let follow = ProgressTracker {
+        let tracker = ProgressTracker {
             node_id: options.node_id,
             raft: raft.clone(),
             progress: progress.clone(),
@@ -233,13 +237,13 @@ impl RaftGroup {
             lease: lease.clone(),
             watermarks: watermarks_tx,
             leadership: leadership_tx,
-            early: options.hooks.early,
+            injected_bugs: options.hooks.injected_bugs,
         };
-        tokio::spawn(follow.run());
+        options.tasks.spawn("progress-tracker", Some(options.id), tracker.run());
         let interval = Duration::from_millis(options.times.heartbeat_interval_ms);
-        tokio::spawn(heartbeat::beat(raft.clone(), leadership.clone(), interval));
+        options.tasks.spawn("heartbeat", Some(options.id), heartbeat::beat(raft.clone(), leadership.clone(), interval));
         let (caught_up_tx, caught_up) = watch::channel(false);
-        tokio::spawn(watch_recovery(raft.clone(), caught_up_tx));
+        options.tasks.spawn("recovery-watcher", Some(options.id), watch_recovery(raft.clone(), caught_up_tx));
         Ok(Arc::new(Self {
             id: options.id,
             node_id: options.node_id,
@@ -263,15 +267,15 @@ impl RaftGroup {
             scrub,
             transferring_leadership: watch::channel(false).0,
             transfer: tokio::sync::Mutex::default(),
-            early: options.hooks.early,
+            injected_bugs: options.hooks.injected_bugs,
         }))
     }
 
     /// The bugs injected by a test.
     #[doc(hidden)]
     #[must_use]
-    pub fn early(&self) -> InjectedBugs {
-        self.early
+    pub fn injected_bugs(&self) -> InjectedBugs {
+        self.injected_bugs
     }
 
     /// The group's id.
@@ -364,6 +368,11 @@ impl RaftGroup {
         }
     }
 
+    /// The replica's current vote.
+    pub(crate) fn current_vote(&self) -> RaftVote {
+        self.raft.server_metrics().borrow_watched().vote
+    }
+
     /// Members of the effective membership.
     #[must_use]
     pub fn members(&self) -> Vec<MemberView> {
@@ -412,7 +421,7 @@ impl RaftGroup {
     /// Voters in the order in which the group prefers them as leader.
     #[must_use]
     pub fn voters_by_preference(&self) -> Vec<NodeId> {
-        crate::cluster::leader_balancer::by_preference(self.id, &self.members())
+        by_preference(self.id, &self.members())
     }
 
     /// Whether this node leads `term` and a quorum has confirmed it within the minimum election timeout. If so, no
@@ -434,7 +443,7 @@ impl RaftGroup {
         leadership.is_self
             && leadership.term == term
             && (self.lease.is_valid(term.0, tokio::time::Instant::now(), self.lease_length, support)
-                || self.early.leases)
+                || self.injected_bugs.leases())
     }
 
     /// Proposes an entry as leader of `term`. It is rejected if the term has ended. The receiver yields the response
@@ -595,4 +604,13 @@ pub(crate) fn raft_error(error: &RaftError<TypeConfig, ClientWriteError<TypeConf
         }
         other => ProposeError::Unknown(other.to_string()),
     }
+}
+
+/// Returns the voters in order of leader preference. Groups are assigned round-robin by node id.
+pub(crate) fn by_preference(group: BrokerGroupId, members: &[MemberView]) -> Vec<NodeId> {
+    let mut voters: Vec<NodeId> = members.iter().filter(|view| view.voter).map(|view| view.node_id).collect();
+    voters.sort_unstable();
+    let turn = group.0 as usize % voters.len().max(1);
+    voters.rotate_left(turn);
+    voters
 }

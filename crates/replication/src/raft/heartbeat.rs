@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::RaftTimes;
+use crate::model::raft_times::RaftTimes;
 use crate::raft::group::{GroupRaft, Leadership};
 
 /// Heartbeat response timeout, in milliseconds: half a lease.

@@ -14,17 +14,19 @@ use std::time::Duration;
 
 use duolog_commit_log::{ChainGap, CommitLog, Hole, LogError, LogObserver, Recovered, Resume, has_segments};
 use duolog_types::{LogIndex, NodeId, Term};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::cluster::Shared;
+use crate::model::identity::Identity;
 use crate::model::type_config::Member;
 use crate::raft::group::{GroupOptions, RaftGroup};
 use crate::raft::repair_source::{Peer, Sources};
 use crate::storage::log_store::decode_vote;
 use crate::storage::snapshot::SnapshotSource;
 use crate::transport::codec::{self, proto};
+use crate::transport::hooks::Hooks;
 use crate::util::blocking::blocking;
-use crate::util::disk_space::DiskState;
+use crate::util::disk_space::{DiskSpace, DiskState};
 
 /// Pause between two attempts to fill the holes.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
@@ -101,8 +103,15 @@ async fn query_resume(gap: &ChainGap, options: &GroupOptions, node: (NodeId, &Me
     Err(format!("it has applied only up to log index {}", applied.index))
 }
 
+/// What [`fill_holes`] needs from the node.
+pub(crate) struct FillContext {
+    pub(crate) hooks: Hooks,
+    pub(crate) identity: Arc<Identity>,
+    pub(crate) disk_space: watch::Receiver<DiskSpace>,
+}
+
 /// Copies the needed entries that the log lacks from other replicas, and ends when none is missing.
-pub(crate) async fn fill_holes(shared: Arc<Shared>, group: Arc<RaftGroup>) {
+pub(crate) async fn fill_holes(node: FillContext, group: Arc<RaftGroup>) {
     // Until then, the state may not reflect the deletions by retention.
     if !group.wait_caught_up().await {
         return;
@@ -120,7 +129,7 @@ pub(crate) async fn fill_holes(shared: Arc<Shared>, group: Arc<RaftGroup>) {
             if is_first_attempt {
                 tracing::warn!(%broker_group, %hole, "a log file is missing; copying its entries from another node");
             }
-            if let Err(reason) = fill(&shared, &group, &hole).await {
+            if let Err(reason) = fill(&node, &group, &hole).await {
                 failures.push((hole, reason));
             }
         }
@@ -158,11 +167,11 @@ async fn needed_holes(group: &RaftGroup) -> io::Result<Vec<Hole>> {
 }
 
 /// Fills the beginning of a hole, or all of it, from the first replica that has it.
-async fn fill(shared: &Shared, group: &RaftGroup, hole: &Hole) -> Result<(), String> {
+async fn fill(node: &FillContext, group: &RaftGroup, hole: &Hole) -> Result<(), String> {
     let mut last_failure = "there is no other node".to_owned();
     for view in group.members().iter().filter(|view| view.node_id != group.node_id()) {
-        let peer = Peer::new(&shared.hooks, &shared.identity, group.id(), (view.node_id, &view.member));
-        match async { copy(shared, group, peer?, hole.range.clone()).await }.await {
+        let peer = Peer::new(&node.hooks, &node.identity, group.id(), (view.node_id, &view.member));
+        match async { copy(node, group, peer?, hole.range.clone()).await }.await {
             Ok(count) => {
                 let (broker_group, from, log_index) = (group.id(), view.node_id, hole.range.start);
                 tracing::info!(%broker_group, %from, %log_index, count, "restored missing log entries");
@@ -175,7 +184,12 @@ async fn fill(shared: &Shared, group: &RaftGroup, hole: &Hole) -> Result<(), Str
 }
 
 /// Writes the entries that the peer sends into archives, and returns their number. What arrived before a failure is kept.
-async fn copy(shared: &Shared, group: &RaftGroup, mut peer: Peer<'_>, range: Range<LogIndex>) -> Result<u64, String> {
+async fn copy(
+    node: &FillContext,
+    group: &RaftGroup,
+    mut peer: Peer<'_>,
+    range: Range<LogIndex>,
+) -> Result<u64, String> {
     let mut archive = group.log().archive_writer(range.start);
     let mut count = 0;
     let receive = async {
@@ -186,7 +200,7 @@ async fn copy(shared: &Shared, group: &RaftGroup, mut peer: Peer<'_>, range: Ran
         let response = timeout(ENTRY_TIMEOUT, peer.client.fetch_entries(request)).await.map_err(timed_out)?;
         let mut entries = response.map_err(message)?.into_inner();
         for _ in range.start.0..range.end.0 {
-            if shared.disk_space().state != DiskState::Writable {
+            if node.disk_space.borrow().state != DiskState::Writable {
                 return Err("the disk of this node is too full for its entries".to_owned());
             }
             let entry = timeout(ENTRY_TIMEOUT, entries.message()).await.map_err(timed_out)?.map_err(message)?;

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt, TryFutureExt};
-use hyper_util::rt::TokioIo;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
@@ -22,7 +21,6 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Request, Status};
 
 use duolog_types::NodeId;
@@ -32,45 +30,18 @@ use crate::model::lease::{Lease, Support};
 use crate::model::received_marks::ReceivedMarks;
 use crate::model::type_config::{Member, RaftLogId, RaftVote, TypeConfig, term_of};
 use crate::model::watermarks::Mark;
-use crate::raft::scrubber::Scrub;
+use crate::storage::scrub::Scrub;
 use crate::storage::snapshot::{self, SnapshotHandle, SnapshotSource};
-use crate::testing::Hooks;
+use crate::transport::client::Client;
 use crate::transport::codec::{self, proto};
-use crate::transport::connector::Net;
+use crate::transport::hooks::Hooks;
 
 /// Requests queued between openraft's request stream and the connection. Each holds up to 1 MiB.
 const QUEUED_REQUESTS_MAX: usize = 4;
-/// HTTP/2 window size. A smaller window would limit throughput to one window per round trip.
-const WINDOW_BYTES: u32 = 8 << 20;
 /// Timeout for stream setup and control RPCs.
 const CONTROL_TIMEOUT: Duration = Duration::from_millis(1_000);
 
-pub(crate) type Client = proto::cluster_client::ClusterClient<Channel>;
 type BoxFuture<'a, T> = futures_util::future::BoxFuture<'a, T>;
-
-/// A lazily connected client. It reconnects by itself.
-pub(crate) fn connect(host: &str, grpc_port: u16, net: Option<Arc<dyn Net>>) -> Result<Client, String> {
-    let endpoint = Endpoint::from_shared(format!("http://{host}:{grpc_port}"))
-        .map_err(|error| format!("address {host}:{grpc_port}: {error}"))?
-        .connect_timeout(Duration::from_millis(500))
-        .tcp_nodelay(true)
-        .initial_stream_window_size(WINDOW_BYTES)
-        .initial_connection_window_size(WINDOW_BYTES)
-        // Detects a peer that vanished without a reset, but tolerates a pause of one or two elections.
-        .http2_keep_alive_interval(Duration::from_secs(2))
-        .keep_alive_timeout(Duration::from_secs(5))
-        .keep_alive_while_idle(true);
-    let channel = match net {
-        None => endpoint.connect_lazy(),
-        Some(net) => endpoint.connect_with_connector_lazy(tower::service_fn(move |uri: Uri| {
-            let connection = net.connect(uri.host().unwrap_or_default().to_owned(), uri.port_u16().unwrap_or_default());
-            connection.map_ok(TokioIo::new)
-        })),
-    };
-    Ok(Client::new(channel)
-        .max_decoding_message_size(codec::MESSAGE_BYTES_MAX)
-        .max_encoding_message_size(codec::MESSAGE_BYTES_MAX))
-}
 
 /// State shared by all connections of a broker group.
 pub(crate) struct GroupNetwork {

@@ -8,12 +8,12 @@ use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::watch;
 
+use crate::model::injected_bugs::InjectedBugs;
 use crate::model::lease::Lease;
 use crate::model::received_marks::ReceivedMarks;
 use crate::model::watermarks::{Mark, Watermarks, quorum_received_next};
 use crate::raft::group::{GroupRaft, Leadership};
 use crate::storage::log_store::LogProgress;
-use crate::testing::InjectedBugs;
 
 /// Watches openraft, the log and the received marks, and publishes leadership and watermarks.
 pub(crate) struct ProgressTracker {
@@ -24,7 +24,7 @@ pub(crate) struct ProgressTracker {
     pub(crate) lease: Arc<Lease>,
     pub(crate) watermarks: watch::Sender<Watermarks>,
     pub(crate) leadership: watch::Sender<Leadership>,
-    pub(crate) early: InjectedBugs,
+    pub(crate) injected_bugs: InjectedBugs,
 }
 
 impl ProgressTracker {
@@ -82,7 +82,8 @@ impl ProgressTracker {
         if let Some(own) = written {
             marks.insert(self.node_id.0, own);
         }
-        let committed_next = if self.early.acks { next_in_term(written).max(committed_next) } else { committed_next };
+        let committed_next =
+            if self.injected_bugs.acks() { next_in_term(written).max(committed_next) } else { committed_next };
         let new = Watermarks {
             term,
             appended_next: next_in_term(written),

@@ -10,14 +10,13 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 use tonic::{Request, Status};
 
-use crate::cluster::{decommission, peer_client};
 use crate::model::identity::Identity;
 use crate::model::type_config::Member;
 use crate::model::watermarks::Mark;
 use crate::raft::group::GroupOptions;
-use crate::raft::network::Client;
-use crate::testing::Hooks;
+use crate::transport::client::{self, Client};
 use crate::transport::codec::{member_from_wire, proto};
+use crate::transport::hooks::Hooks;
 
 /// Request timeout. It allows for large entries.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -113,7 +112,7 @@ impl<'a> Sources<'a> {
         let replies = join_all(probes).await;
         for reply in replies.into_iter().flatten() {
             let own = self.options.identity.get();
-            if let Some(reason) = decommission::removal(&own, &reply) {
+            if let Some(reason) = client::removal(&own, &reply) {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
             }
             // A node that joined after the config was written may be the only one that can help.
@@ -136,6 +135,6 @@ impl<'a> Sources<'a> {
 
     async fn probe(&self, node: NodeId, member: &Member) -> Option<proto::ProbeReply> {
         let client = self.options.hooks.connect(node, member).ok()?;
-        peer_client::probe(client, None).await.ok()
+        client::probe(client, None).await.ok()
     }
 }

@@ -13,7 +13,7 @@
 
 use std::io;
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -22,113 +22,25 @@ use duolog_types::{BrokerGroupId, LogIndex, NodeId};
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::model::identity::Identity;
 use crate::model::type_config::Member;
 use crate::raft::group::{GroupRaft, members_of};
 use crate::raft::repair_source::Peer;
-use crate::storage::repair_queue::{Repairs, Waiter};
-use crate::testing::Hooks;
+use crate::storage::repair_queue::Repairs;
+use crate::storage::scrub::{Scrub, Suspect};
 use crate::transport::codec;
+use crate::transport::hooks::Hooks;
 use crate::util::blocking::blocking;
 
-/// Scrubber options.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ScrubOptions {
-    /// Read rate across all broker groups. With 0, only corruption that readers find is repaired.
-    pub bytes_per_second: u64,
-    /// Time between passes, in milliseconds.
-    pub interval_ms: u64,
-}
-
-impl Default for ScrubOptions {
-    fn default() -> Self {
-        Self { bytes_per_second: 4 << 20, interval_ms: 86_400_000 }
-    }
-}
-
-impl ScrubOptions {
-    /// Time between passes.
-    #[must_use]
-    pub fn interval(&self) -> Duration {
-        Duration::from_millis(self.interval_ms)
-    }
-
-    /// Delay from startup to the first pass.
-    #[must_use]
-    pub fn first_pass(&self) -> Duration {
-        self.interval().min(FIRST_PASS_MAX)
-    }
-}
-
-/// Maximum delay from startup to the first pass.
-const FIRST_PASS_MAX: Duration = Duration::from_secs(60);
 /// Limits of one verification step.
 const CHUNK_BYTES: u64 = 256 << 10;
 const CHUNK_ENTRIES: usize = 256;
-/// Longest wait of Raft's reader for a repair.
-const REPAIR_WAIT: Duration = Duration::from_secs(10);
 
 /// Maximum concurrent searches on other nodes.
 const SEARCHES_MAX: usize = 4;
-
-type Suspect = (LogIndex, Option<Waiter>);
-
-/// Handle to a group's scrubber: the queue of suspected entries, and the counters.
-pub(crate) struct Scrub {
-    pub(crate) options: ScrubOptions,
-    suspects: mpsc::UnboundedSender<Suspect>,
-    queue: Mutex<Option<mpsc::UnboundedReceiver<Suspect>>>,
-    pub(crate) counts: ScrubCounts,
-}
-
-/// Scrubber counters since startup.
-#[derive(Debug, Default)]
-pub struct ScrubCounts {
-    verified_bytes: AtomicU64,
-    damaged: AtomicU64,
-    repaired: AtomicU64,
-}
-
-impl ScrubCounts {
-    /// Bytes of entries that were read and verified.
-    pub fn verified_bytes(&self) -> u64 {
-        self.verified_bytes.load(Ordering::Relaxed)
-    }
-
-    /// Corrupt entries found.
-    pub fn damaged(&self) -> u64 {
-        self.damaged.load(Ordering::Relaxed)
-    }
-
-    /// Entries repaired.
-    pub fn repaired(&self) -> u64 {
-        self.repaired.load(Ordering::Relaxed)
-    }
-}
-
-impl Scrub {
-    pub(crate) fn new(options: ScrubOptions) -> Self {
-        let (suspects, queue) = mpsc::unbounded_channel();
-        Self { options, suspects, queue: Mutex::new(Some(queue)), counts: ScrubCounts::default() }
-    }
-
-    /// Reports a suspected corrupt entry.
-    pub(crate) fn suspect(&self, index: LogIndex) {
-        // The scrubber is gone only during shutdown.
-        let _ = self.suspects.send((index, None));
-    }
-
-    /// Waits for the repair of a corrupt entry. Returns whether it succeeded.
-    pub(crate) async fn repaired(&self, index: LogIndex) -> bool {
-        let (reply, repaired) = oneshot::channel();
-        let _ = self.suspects.send((index, Some(reply)));
-        matches!(timeout(REPAIR_WAIT, repaired).await, Ok(Ok(())))
-    }
-}
 
 /// The scrubber's peers: the members, or the configured nodes while the group is being opened.
 pub(crate) struct Peers {

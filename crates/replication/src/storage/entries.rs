@@ -9,7 +9,7 @@ use duolog_types::LogIndex;
 use futures_util::{Stream, stream};
 use tonic::Status;
 
-use crate::raft::scrubber::Scrub;
+use crate::storage::scrub::Scrub;
 use crate::storage::snapshot::SnapshotSource;
 use crate::transport::codec::{self, proto};
 use crate::util::blocking::blocking;

@@ -9,18 +9,19 @@ use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use duolog_commit_log::{CommitLog, LogEntry, LogError, LogObserver};
+use duolog_commit_log::{CommitLog, LogError, LogObserver};
 use duolog_state::EntryKind;
-use duolog_types::{FlushPolicy, LogIndex, Term};
+use duolog_types::{LogIndex, Term};
 use futures_util::Stream;
+use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
-use openraft::{EntryPayload, OptionalSend};
 use tokio::sync::{oneshot, watch};
 
 use crate::model::power_loss_guard::PowerLossGuard;
-use crate::model::type_config::{RaftEntry, RaftLogId, RaftMembership, RaftVote, TypeConfig, raft_log_id, term_of};
+use crate::model::type_config::{RaftEntry, RaftLogId, RaftVote, TypeConfig, raft_log_id, term_of};
 use crate::model::watermarks::Mark;
-use crate::raft::scrubber::Scrub;
+use crate::storage::scrub::Scrub;
+use crate::transport::codec::{from_log_entry, to_log_entry};
 
 /// Maximum bytes per replication read. A larger entry is returned alone.
 const READ_BYTES_MAX: usize = 1 << 20;
@@ -139,45 +140,6 @@ pub(crate) fn decode_vote(bytes: &[u8]) -> Result<RaftVote, String> {
         0 => RaftVote::new(number(term), number(node)),
         _ => RaftVote::new_committed(number(term), number(node)),
     })
-}
-
-/// Converts an openraft entry to a log entry. Memberships are rare and small, so they use JSON, which every version can
-/// read.
-pub(crate) fn to_log_entry(entry: &RaftEntry) -> LogEntry {
-    let (kind, flush, body) = match &entry.payload {
-        EntryPayload::Blank => (EntryKind::Blank, FlushPolicy::Now, Bytes::new()),
-        EntryPayload::Membership(membership) => {
-            let json = serde_json::to_vec(membership).expect("a membership is plain data");
-            (EntryKind::Membership, FlushPolicy::Now, json.into())
-        }
-        EntryPayload::Normal(proposal) => (proposal.kind, proposal.flush, proposal.body.clone()),
-    };
-    LogEntry {
-        index: LogIndex(entry.log_id.index),
-        term: Term(term_of(&entry.log_id)),
-        kind: kind.to_byte(),
-        flush,
-        body,
-    }
-}
-
-/// The inverse of [`to_log_entry`].
-pub(crate) fn from_log_entry(entry: LogEntry) -> Result<RaftEntry, io::Error> {
-    let log_id = raft_log_id(entry.term.0, entry.index.0);
-    let kind = EntryKind::from_byte(entry.kind)
-        .ok_or_else(|| io::Error::other(format!("entry {} has the unknown kind {}", entry.index, entry.kind)))?;
-    let payload = match kind {
-        EntryKind::Blank => EntryPayload::Blank,
-        EntryKind::Membership => {
-            let membership: RaftMembership = serde_json::from_slice(&entry.body)
-                .map_err(|e| io::Error::other(format!("membership of entry {}: {e}", entry.index)))?;
-            EntryPayload::Membership(membership)
-        }
-        EntryKind::Batches | EntryKind::Command | EntryKind::RunBarrier => {
-            EntryPayload::Normal(crate::Proposal { kind, flush: entry.flush, body: entry.body })
-        }
-    };
-    Ok(RaftEntry { log_id, payload })
 }
 
 fn half_open(range: &impl RangeBounds<u64>) -> (u64, u64) {
@@ -359,10 +321,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
 
-    use duolog_commit_log::{Disk, DiskHook, HookedDisk, LogOptions, SimDisk};
-    use duolog_types::BrokerGroupId;
+    use duolog_commit_log::{Disk, DiskHook, HookedDisk, LogEntry, LogOptions, SimDisk};
+    use duolog_types::{BrokerGroupId, FlushPolicy};
+    use openraft::EntryPayload;
 
     use super::*;
+    use crate::storage::scrub::ScrubOptions;
 
     const EIO: i32 = 5;
 
@@ -394,7 +358,7 @@ mod tests {
         log.append(entries.collect(), None).unwrap();
         log.flush_and_wait().unwrap();
         let guard = PowerLossGuard::open(dir.path(), &dir.path().join("boot_id"), &[BrokerGroupId(0)]).unwrap();
-        LogStore::new(log, Arc::new(NoTap), Arc::new(guard), Arc::new(Scrub::new(crate::ScrubOptions::default())))
+        LogStore::new(log, Arc::new(NoTap), Arc::new(guard), Arc::new(Scrub::new(ScrubOptions::default())))
     }
 
     async fn sizes(store: &mut LogStore, start: u64, end: u64) -> Vec<usize> {

@@ -3,6 +3,7 @@
 pub(crate) mod entries;
 pub(crate) mod log_store;
 pub(crate) mod repair_queue;
+pub(crate) mod scrub;
 pub(crate) mod snapshot;
 pub(crate) mod state_dir;
 pub(crate) mod state_machine;

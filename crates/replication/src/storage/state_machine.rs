@@ -14,12 +14,13 @@ use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, Snapshot, SnapshotMeta};
 
+use crate::model::injected_bugs::InjectedBugs;
 use crate::model::type_config::{CommittedLeaderId, Member, RaftLogId, StoredMembership, TypeConfig, term_of};
 use crate::model::watermarks::Mark;
-use crate::storage::log_store::{LogProgress, to_log_entry};
+use crate::storage::log_store::LogProgress;
 use crate::storage::snapshot::{SnapshotHandle, SnapshotSource};
 use crate::storage::state_dir::StateDir;
-use crate::testing::InjectedBugs;
+use crate::transport::codec::to_log_entry;
 use crate::util::blocking::blocking;
 
 /// Maximum entries and bytes of one applied run.
@@ -31,12 +32,12 @@ pub(crate) struct StateMachine {
     cell: Arc<StateDir>,
     log: CommitLog,
     progress: LogProgress,
-    early: InjectedBugs,
+    injected_bugs: InjectedBugs,
 }
 
 impl StateMachine {
-    pub(crate) fn new(cell: Arc<StateDir>, progress: LogProgress, early: InjectedBugs) -> Self {
-        Self { log: cell.log(), cell, progress, early }
+    pub(crate) fn new(cell: Arc<StateDir>, progress: LogProgress, injected_bugs: InjectedBugs) -> Self {
+        Self { log: cell.log(), cell, progress, injected_bugs }
     }
 
     /// Rechecks the log after every flush, because the last reported mark may refer to entries that were truncated
@@ -54,7 +55,7 @@ impl StateMachine {
     async fn apply_run(&mut self, run: &mut Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
         let Some((last, _)) = run.last() else { return Ok(()) };
         let last = Mark { term: term_of(&last.log_id), index: last.log_id.index };
-        if !self.early.apply {
+        if !self.injected_bugs.apply() {
             self.wait_flushed(LogIndex(last.index)).await?;
         }
         let entries: Vec<AppliedEntry> = run.iter().map(|(entry, _)| applied_entry(entry)).collect();

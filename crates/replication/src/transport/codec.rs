@@ -1,13 +1,18 @@
 //! Conversions between openraft's messages and the inter-node protobuf types.
 
+use std::io;
+
 use bytes::Bytes;
 use duolog_commit_log::LogEntry;
+use duolog_state::EntryKind;
 use duolog_types::{FlushPolicy, LogIndex, NodeId, Term};
+use openraft::EntryPayload;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse};
 use tonic::Status;
 
-use crate::model::type_config::{Member, RaftEntry, RaftLogId, RaftVote, TypeConfig, raft_log_id, term_of};
-use crate::storage::log_store::{from_log_entry, to_log_entry};
+use crate::model::type_config::{
+    Member, Proposal, RaftEntry, RaftLogId, RaftMembership, RaftVote, TypeConfig, raft_log_id, term_of,
+};
 use crate::util::disk_space::DiskState;
 
 /// Generated types of `cluster.proto`.
@@ -225,4 +230,43 @@ pub(crate) fn stored_membership_from_bytes(
     bytes: &[u8],
 ) -> Result<crate::model::type_config::StoredMembership, String> {
     serde_json::from_slice(bytes).map_err(|error| format!("stored membership: {error}"))
+}
+
+/// Converts an openraft entry to a log entry. Memberships are rare and small, so they use JSON, which every version can
+/// read.
+pub(crate) fn to_log_entry(entry: &RaftEntry) -> LogEntry {
+    let (kind, flush, body) = match &entry.payload {
+        EntryPayload::Blank => (EntryKind::Blank, FlushPolicy::Now, Bytes::new()),
+        EntryPayload::Membership(membership) => {
+            let json = serde_json::to_vec(membership).expect("a membership is plain data");
+            (EntryKind::Membership, FlushPolicy::Now, json.into())
+        }
+        EntryPayload::Normal(proposal) => (proposal.kind, proposal.flush, proposal.body.clone()),
+    };
+    LogEntry {
+        index: LogIndex(entry.log_id.index),
+        term: Term(term_of(&entry.log_id)),
+        kind: kind.to_byte(),
+        flush,
+        body,
+    }
+}
+
+/// The inverse of [`to_log_entry`].
+pub(crate) fn from_log_entry(entry: LogEntry) -> Result<RaftEntry, io::Error> {
+    let log_id = raft_log_id(entry.term.0, entry.index.0);
+    let kind = EntryKind::from_byte(entry.kind)
+        .ok_or_else(|| io::Error::other(format!("entry {} has the unknown kind {}", entry.index, entry.kind)))?;
+    let payload = match kind {
+        EntryKind::Blank => EntryPayload::Blank,
+        EntryKind::Membership => {
+            let membership: RaftMembership = serde_json::from_slice(&entry.body)
+                .map_err(|e| io::Error::other(format!("membership of entry {}: {e}", entry.index)))?;
+            EntryPayload::Membership(membership)
+        }
+        EntryKind::Batches | EntryKind::Command | EntryKind::RunBarrier => {
+            EntryPayload::Normal(Proposal { kind, flush: entry.flush, body: entry.body })
+        }
+    };
+    Ok(RaftEntry { log_id, payload })
 }

@@ -3,3 +3,4 @@
 pub(crate) mod blocking;
 pub(crate) mod disk_space;
 pub mod files;
+pub(crate) mod tasks;

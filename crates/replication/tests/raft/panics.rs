@@ -1,6 +1,6 @@
 //! A replica that has panicked must not appear healthy.
 
-use duolog_types::FlushPolicy;
+use duolog_types::{BrokerGroupId, FlushPolicy};
 
 use crate::common::Nodes;
 use crate::common::nodes::body;
@@ -14,6 +14,21 @@ fn a_core_that_panics_ends_its_node() {
 #[test]
 fn a_state_that_panics_ends_its_node() {
     ends_its_node(PANIC_APPLIED);
+}
+
+#[test]
+fn a_task_that_panics_ends_its_node() {
+    let nodes = Nodes::start();
+    let node = nodes.node(nodes.leader());
+    let fatal = node.fatal();
+    // One thread runs the tasks in order, so the first one has returned before the second one panics.
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    runtime.block_on(async {
+        node.tasks().spawn("finished", None, async {});
+        node.tasks().spawn("sequencer", Some(BrokerGroupId(7)), async { panic!("out of order") });
+        tokio::task::yield_now().await;
+    });
+    assert_eq!(fatal.borrow().as_deref(), Some("task sequencer of broker group 7 panicked: out of order"));
 }
 
 /// No proposal follows the panic, so no later request would reveal the dead thread.

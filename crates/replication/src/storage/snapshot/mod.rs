@@ -27,8 +27,8 @@ use tonic::{Request, Status, Streaming};
 use crate::model::identity::Identity;
 use crate::model::type_config::{CommittedLeaderId, Member, RaftVote};
 use crate::model::watermarks::Mark;
-use crate::raft::scrubber::Scrub;
 use crate::storage::entries::{self, Entries};
+use crate::storage::scrub::Scrub;
 use crate::transport::codec::{self, proto};
 use crate::util::blocking::blocking;
 use crate::util::files;
@@ -57,7 +57,7 @@ pub(crate) struct SnapshotPoint {
 pub(crate) trait SnapshotSource: Send + Sync {
     /// Writes a checkpoint into a new directory. It covers `committed`, even if this replica has not seen that commit.
     fn materialize(&self, dir: &Path, committed: Option<Mark>) -> io::Result<SnapshotPoint>;
-    /// See [`crate::StateFiles::first_needed`]. Blocks.
+    /// See [`crate::storage::state_dir::StateFiles::first_needed`]. Blocks.
     fn first_needed(&self) -> io::Result<LogIndex>;
     /// The log that supplies the snapshot's entries.
     fn log(&self) -> CommitLog;

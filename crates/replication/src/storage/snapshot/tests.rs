@@ -69,7 +69,10 @@ impl SnapshotSource for Source {
 }
 
 fn entries_of(log: &CommitLog, first_needed: u64) -> Entries {
-    Entries::new(Arc::new(Source(log.clone(), first_needed)), Arc::new(Scrub::new(crate::ScrubOptions::default())))
+    Entries::new(
+        Arc::new(Source(log.clone(), first_needed)),
+        Arc::new(Scrub::new(crate::storage::scrub::ScrubOptions::default())),
+    )
 }
 
 fn archive(log: &CommitLog, indexes: std::ops::Range<u64>) {

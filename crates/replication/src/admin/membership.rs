@@ -20,9 +20,9 @@ use openraft::async_runtime::watch::WatchReceiver;
 use crate::admin::AdminReply;
 use crate::cluster::Shared;
 use crate::cluster::leader_balancer;
-use crate::cluster::peer_client;
 use crate::model::type_config::{Member, RaftLogId};
 use crate::raft::group::{MemberView, ProposeError, RaftGroup, raft_error};
+use crate::transport::client;
 
 fn done(line: String) -> AdminReply {
     AdminReply::Done { lines: vec![line] }
@@ -106,7 +106,7 @@ async fn check_identity(shared: &Shared, node: NodeId, announced: &Member) -> Re
     let unreachable =
         |reason: &str| format!("node {node} is unreachable at {announced} ({reason}); it must be running to join");
     let client = shared.hooks.connect(node, announced).map_err(|reason| unreachable(&reason))?;
-    let reply = peer_client::probe(client, None).await.map_err(|status| unreachable(status.message()))?;
+    let reply = client::probe(client, None).await.map_err(|status| unreachable(status.message()))?;
     if reply.node_id != node.0 {
         return Err(format!("{announced} is node {}, not node {node}: check [[nodes]]", reply.node_id));
     }
@@ -189,7 +189,7 @@ async fn try_change(
     if let Some(learner) = learner {
         changes.push(ChangeMembers::RemoveNodes(BTreeSet::from([learner.0])));
     }
-    let is_early = group.early().changes;
+    let is_early = group.injected_bugs().changes();
     let changing = tokio::spawn(async move {
         for change in changes {
             group.raft.change_membership(change, false).await?;

@@ -1,0 +1,42 @@
+//! Bugs that the simulation injects to prove that it detects them.
+//!
+//! They need the cargo feature `injected-bugs`, which only `crates/sim` enables. Without it, [`InjectedBugs`] has no
+//! fields and every accessor is a constant `false`.
+
+macro_rules! injected_bugs {
+    ($($(#[$doc:meta])* $bug:ident,)*) => {
+        /// The bugs injected into a node. Each makes the node act too early.
+        #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+        pub struct InjectedBugs {
+            $($(#[$doc])* #[cfg(feature = "injected-bugs")] pub $bug: bool,)*
+        }
+
+        impl InjectedBugs {
+            $(
+                $(#[$doc])*
+                #[must_use]
+                pub const fn $bug(self) -> bool {
+                    #[cfg(feature = "injected-bugs")]
+                    { self.$bug }
+                    #[cfg(not(feature = "injected-bugs"))]
+                    { false }
+                }
+            )*
+        }
+    };
+}
+
+injected_bugs! {
+    /// Records are acknowledged as committed once the leader has written them.
+    acks,
+    /// Committed entries are applied before they are flushed here.
+    apply,
+    /// Offset commits are acknowledged when they are proposed.
+    offset_commits,
+    /// Message deliveries and acks are confirmed when they are proposed.
+    deliveries,
+    /// A leader serves requests without a valid lease.
+    leases,
+    /// Membership changes are acknowledged when they are proposed.
+    changes,
+}

@@ -1,0 +1,278 @@
+//! The public handle to the replication layer of one node.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use duolog_types::{BrokerGroupId, FlushPolicy, LogIndex, NodeId, Term};
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use tokio::runtime::Runtime;
+use tokio::sync::{mpsc, watch};
+
+use crate::admin::{self, AdminReply, AdminRequest, GroupStatus};
+use crate::cluster::relay::{self, RelayRequest};
+use crate::cluster::{ClusterOptions, Shared, StartError, context, leader_balancer};
+use crate::model::identity::Identity;
+use crate::model::power_loss_guard::PowerLossGuard;
+use crate::model::type_config::CommandResponse;
+use crate::node::start;
+use crate::raft::group::{ProposeError, RaftGroup};
+use crate::storage::log_store::AppendListener;
+use crate::storage::state_dir::StateFactory;
+use crate::transport::codec;
+use crate::transport::hooks::Hooks;
+use crate::util::disk_space::{DiskSpace, DiskState};
+use crate::util::tasks::Tasks;
+
+/// The replication layer of one node.
+pub struct Cluster {
+    shared: Arc<Shared>,
+    runtime: Mutex<Option<Runtime>>,
+    _lock: File,
+}
+
+impl Cluster {
+    /// Recovers every broker group and starts Raft. Blocks during log recovery.
+    ///
+    /// # Errors
+    /// See [`StartError`].
+    pub fn start(
+        options: ClusterOptions,
+        factory: Arc<dyn StateFactory>,
+        tap: impl Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
+    ) -> Result<Self, StartError> {
+        Self::start_with(options, factory, tap, Hooks::default())
+    }
+
+    /// As [`Cluster::start`], for the tests.
+    ///
+    /// # Errors
+    /// See [`StartError`].
+    #[doc(hidden)]
+    pub fn start_with(
+        options: ClusterOptions,
+        factory: Arc<dyn StateFactory>,
+        tap: impl Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
+        hooks: Hooks,
+    ) -> Result<Self, StartError> {
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(2)
+            .thread_name("raft")
+            .enable_all()
+            .build()
+            .map_err(context("failed to start the Raft runtime"))?;
+        let cluster = runtime.block_on(Self::join_here(options, factory, tap, hooks))?;
+        *cluster.runtime.lock() = Some(runtime);
+        Ok(cluster)
+    }
+
+    /// Like [`Cluster::start`], but on the caller's runtime, for single-threaded simulations.
+    ///
+    /// # Errors
+    /// See [`StartError`].
+    #[doc(hidden)]
+    pub async fn join_here(
+        options: ClusterOptions,
+        factory: Arc<dyn StateFactory>,
+        tap: impl Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
+        hooks: Hooks,
+    ) -> Result<Self, StartError> {
+        let (shared, lock) = start::start(options, factory, tap, hooks).await?;
+        Ok(Self { shared, runtime: Mutex::new(None), _lock: lock })
+    }
+
+    pub(crate) fn shared(&self) -> &Arc<Shared> {
+        &self.shared
+    }
+
+    pub(crate) fn take_runtime(&self) -> Option<Runtime> {
+        self.runtime.lock().take()
+    }
+
+    /// The node's identity.
+    #[must_use]
+    pub fn identity(&self) -> &Identity {
+        &self.shared.identity
+    }
+
+    /// The latest disk usage of the data directory.
+    #[must_use]
+    pub fn disk_space(&self) -> DiskSpace {
+        self.shared.disk_space()
+    }
+
+    /// The power-loss guard.
+    #[must_use]
+    pub fn guard(&self) -> &PowerLossGuard {
+        &self.shared.guard
+    }
+
+    /// Whether the node is drained.
+    #[must_use]
+    pub fn is_drained(&self) -> bool {
+        self.shared.drain.is_on()
+    }
+
+    /// Every broker group of this node, by id.
+    pub fn groups(&self) -> impl Iterator<Item = &Arc<RaftGroup>> {
+        self.shared.groups.values()
+    }
+
+    /// A broker group.
+    #[must_use]
+    pub fn group(&self, id: BrokerGroupId) -> Option<&Arc<RaftGroup>> {
+        self.shared.groups.get(&id)
+    }
+
+    /// The supervisor of the node's long-lived tasks.
+    #[must_use]
+    pub fn tasks(&self) -> &Tasks {
+        &self.shared.tasks
+    }
+
+    /// Reports a fatal error. Only the first reason is kept.
+    pub fn fail(&self, reason: String) {
+        self.shared.fail(reason);
+    }
+
+    /// Watches for a fatal error, such as a disk failure, a panic of a task or an identity that the cluster rejects.
+    #[must_use]
+    pub fn fatal(&self) -> watch::Receiver<Option<String>> {
+        self.shared.tasks.fatal()
+    }
+
+    /// Proposes a command to the leader of a broker group. Retries until the leader has applied it or `deadline`
+    /// passes.
+    ///
+    /// # Errors
+    /// [`ProposeError::Unknown`] when the outcome is not known by the deadline.
+    pub async fn propose(
+        &self,
+        group: BrokerGroupId,
+        command: Bytes,
+        flush: FlushPolicy,
+        deadline: Instant,
+    ) -> Result<(LogIndex, CommandResponse), ProposeError> {
+        self.shared.propose(group, command, flush, deadline).await
+    }
+
+    /// Queries the leader of a broker group for its term and last log index. `None` unless a leader with a valid lease
+    /// responds.
+    pub async fn leader_last(&self, group: BrokerGroupId) -> Option<(Term, LogIndex)> {
+        self.shared.leader_last(self.group(group)?).await
+    }
+
+    /// Returns the reachable members of the system group and their disk states.
+    pub async fn reachable(&self) -> BTreeMap<NodeId, DiskState> {
+        let Some(group) = self.shared.group(BrokerGroupId::SYSTEM) else { return BTreeMap::new() };
+        let shared = &self.shared;
+        let asked = group.members().into_iter().map(|view| async move {
+            let answer = shared.query_status(BrokerGroupId::SYSTEM, view.node_id, &view.member).await;
+            answer.map(|status| (view.node_id, codec::disk_from_wire(status.disk())))
+        });
+        join_all(asked).await.into_iter().flatten().collect()
+    }
+
+    /// Transfers leadership of all groups to other ready nodes. Called before a planned shutdown, while clients can
+    /// still be redirected to the new leaders.
+    pub async fn hand_over(&self) {
+        self.shared().drain.stop();
+        leader_balancer::hand_over_everything(self.shared()).await;
+    }
+
+    /// Whether shutdown has started.
+    #[must_use]
+    pub fn is_stopping(&self) -> bool {
+        self.shared().drain.is_stopping()
+    }
+
+    /// Requests a transfer to the preferred leader from the group's current leader. Waits for it, with a timeout.
+    ///
+    /// # Errors
+    /// The reason why leadership was not transferred.
+    pub async fn hand_to_preferred(&self, group: BrokerGroupId, deadline: Instant) -> Result<(), String> {
+        let replica = self.group(group).ok_or_else(|| format!("no broker group {group}"))?;
+        let leader = replica.leadership().borrow().leader;
+        let leader = leader.ok_or_else(|| format!("broker group {group} has no leader at the moment"))?;
+        if leader == self.shared().node_id() {
+            return leader_balancer::hand_to_preferred(self.shared(), replica).await;
+        }
+        let members = replica.members();
+        let member = members.iter().find(|view| view.node_id == leader).map(|view| &view.member);
+        let member = member.ok_or_else(|| format!("node {leader} is not a member of broker group {group}"))?;
+        let request = AdminRequest::HandToPreferred { broker_group: group.0 };
+        let call = admin::call_within(&member.host, member.grpc_port, &request, deadline);
+        match call.await? {
+            AdminReply::Failed { reason } => Err(reason),
+            AdminReply::NotLeader { .. } => Err(format!("node {leader} no longer leads broker group {group}")),
+            AdminReply::Done { .. } | AdminReply::Status(_) | AdminReply::Announced { .. } => Ok(()),
+        }
+    }
+
+    /// Queries every replica of a broker group for its status. `None` if this node has no such group.
+    pub async fn group_status(&self, group: BrokerGroupId) -> Option<GroupStatus> {
+        Some(admin::group_status(self.shared(), self.group(group)?).await)
+    }
+
+    /// Subscribes to relayed requests, replacing any earlier subscriber.
+    #[must_use]
+    pub fn questions(&self) -> mpsc::Receiver<RelayRequest> {
+        self.shared().questions.subscribe()
+    }
+
+    /// Returns the other reachable nodes to which a producer of the topic is connected.
+    pub async fn nodes_with_publishers(&self, topic: &str) -> Vec<NodeId> {
+        let shared = self.shared();
+        let asked = relay::others(shared).into_iter().map(|other| async move {
+            let is_there = relay::ask(shared, &other, topic, Bytes::new()).await;
+            is_there.then_some(other.node_id)
+        });
+        join_all(asked).await.into_iter().flatten().collect()
+    }
+
+    /// Relays a request to a producer of the topic on another node. Returns whether there was one.
+    pub async fn ask(&self, node: NodeId, topic: &str, question: Bytes) -> bool {
+        let shared = self.shared();
+        match relay::others(shared).into_iter().find(|other| other.node_id == node) {
+            Some(other) => relay::ask(shared, &other, topic, question).await,
+            None => false,
+        }
+    }
+
+    /// Transfers leadership, flushes all data and records a clean shutdown. Blocks. A second call does nothing.
+    ///
+    /// # Errors
+    /// A flush failed. The next start is treated as a start after a crash.
+    pub fn stop(&self) -> io::Result<()> {
+        let Some(runtime) = self.take_runtime() else { return Ok(()) };
+        let result = runtime.block_on(self.stop_here());
+        runtime.shutdown_timeout(Duration::from_secs(2));
+        result
+    }
+
+    /// Like [`Cluster::stop`], but on the caller's runtime, for simulations. The tasks end with that runtime.
+    ///
+    /// # Errors
+    /// A flush failed.
+    #[doc(hidden)]
+    pub async fn stop_here(&self) -> io::Result<()> {
+        self.shared.drain.stop();
+        leader_balancer::hand_over_everything(&self.shared).await;
+        for group in self.shared.groups.values() {
+            group.close().await?;
+        }
+        self.shared.guard.mark_clean()
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.take_runtime() {
+            runtime.shutdown_background();
+        }
+    }
+}

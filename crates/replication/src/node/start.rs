@@ -1,0 +1,187 @@
+//! Startup: locks the data directory, recovers the broker groups and spawns the node's tasks.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Instant;
+
+use duolog_types::BrokerGroupId;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use crate::cluster::guard_release::{self, PeerLogIds};
+use crate::cluster::relay::RelayRequests;
+use crate::cluster::{ClusterOptions, Shared, StartError, context};
+use crate::cluster::{bootstrap, decommission, group_count, leader_balancer, member_cache};
+use crate::model::drain::Drain;
+use crate::model::identity::Identity;
+use crate::model::power_loss_guard::PowerLossGuard;
+use crate::node::service;
+use crate::raft::group::{GroupOptions, RaftGroup};
+use crate::raft::log_recovery::{self, FillContext};
+use crate::storage::log_store::AppendListener;
+use crate::storage::scrub::ScrubOptions;
+use crate::storage::state_dir::StateFactory;
+use crate::transport::hooks::Hooks;
+use crate::util::disk_space::{self, DiskState};
+use crate::util::files;
+use crate::util::tasks::Tasks;
+
+/// Locks a data directory until the returned file is dropped.
+///
+/// # Errors
+/// Another process holds the lock, or the directory cannot be created or opened.
+pub fn lock_data_dir(data_dir: &Path) -> Result<File, StartError> {
+    files::create_dir_all(data_dir)
+        .map_err(context(format!("cannot create {} (data_dir in node.toml)", data_dir.display())))?;
+    let path = data_dir.join("LOCK");
+    let file = File::options()
+        .create(true)
+        .truncate(false)
+        .write(true)
+        .open(&path)
+        .map_err(context(format!("failed to open {}", path.display())))?;
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(std::fs::TryLockError::WouldBlock) => Err(StartError::InUse(data_dir.to_owned())),
+        Err(std::fs::TryLockError::Error(source)) => Err(context(format!("failed to lock {}", path.display()))(source)),
+    }
+}
+
+/// Starts the node on the current runtime. Returns its shared state and the lock on its data directory.
+pub(crate) async fn start(
+    options: ClusterOptions,
+    factory: Arc<dyn StateFactory>,
+    tap: impl Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
+    hooks: Hooks,
+) -> Result<(Arc<Shared>, File), StartError> {
+    if !options.nodes.iter().any(|node| node.id == options.node_id) {
+        return Err(StartError::NotListed(options.node_id));
+    }
+    let lock = lock_data_dir(&options.data_dir)?;
+    group_count::check(&options)?;
+    let identity = Arc::new(Identity::open(&options.data_dir, &options.cluster_name, options.node_id)?);
+    let ids: Vec<BrokerGroupId> = (0..options.broker_groups).map(BrokerGroupId).collect();
+    let guard = PowerLossGuard::open(&options.data_dir, &options.boot_id_path, &ids)
+        .map_err(context("failed to open the power-loss guard"))?;
+    let guard = Arc::new(guard);
+    let drain = Drain::open(&options.data_dir).map_err(context("failed to read the drain marker"))?;
+    let tasks = Tasks::default();
+    let groups = recover(&options, &ids, (identity.clone(), guard.clone()), factory, tap, &hooks, &tasks).await?;
+    let watcher = disk_space::Watcher {
+        disk: options.disk.clone(),
+        data_dir: options.data_dir.clone(),
+        free_bytes_min: options.disk_free_bytes_min,
+    };
+    let space = watcher.look(DiskState::Writable).map_err(context("failed to check free disk space"))?;
+    let (space_tx, disk_space) = watch::channel(space);
+    tasks.spawn("disk-space-watcher", None, watcher.run(space_tx));
+    let had_data = groups.values().any(|group| group.log().vote().is_some() || group.log().last().is_some());
+    let shared = Arc::new(Shared {
+        identity,
+        guard,
+        drop_received_marks: options.drop_received_marks,
+        hooks,
+        questions: RelayRequests::default(),
+        drain,
+        groups,
+        started: Instant::now(),
+        had_data,
+        heard: Mutex::new(PeerLogIds::default()),
+        announced: Mutex::new(BTreeMap::new()),
+        disk_space,
+        tasks: tasks.clone(),
+        options,
+    });
+    // Start the Raft cores before accepting RPCs.
+    for group in shared.groups.values() {
+        group.raft.run();
+        let id = Some(group.id());
+        tasks.spawn("log-failure-watcher", id, watch_failure(tasks.clone(), group.clone()));
+        tasks.spawn("raft-core-watcher", id, watch_core(tasks.clone(), group.clone()));
+        let node = FillContext {
+            hooks: shared.hooks.clone(),
+            identity: shared.identity.clone(),
+            disk_space: shared.disk_space.clone(),
+        };
+        tasks.spawn("log-recovery", id, log_recovery::fill_holes(node, group.clone()));
+    }
+    service::listen(shared.clone()).await?;
+    tasks.spawn("bootstrap", None, bootstrap::run(shared.clone()));
+    tasks.spawn("removal-watcher", None, decommission::watch(shared.clone()));
+    tasks.spawn("guard-release", None, guard_release::run(shared.clone()));
+    tasks.spawn("leader-balancer", None, leader_balancer::run(shared.clone()));
+    Ok((shared, lock))
+}
+
+/// Opens all broker groups concurrently, because recovery is I/O-bound.
+async fn recover(
+    options: &ClusterOptions,
+    ids: &[BrokerGroupId],
+    (identity, guard): (Arc<Identity>, Arc<PowerLossGuard>),
+    factory: Arc<dyn StateFactory>,
+    tap: impl Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
+    hooks: &Hooks,
+    tasks: &Tasks,
+) -> Result<BTreeMap<BrokerGroupId, Arc<RaftGroup>>, StartError> {
+    let nodes = member_cache::to_ask(options);
+    let mut opening = Vec::new();
+    for id in ids.iter().copied() {
+        let dir = options.data_dir.join("groups").join(id.to_string());
+        files::create_dir_all(&dir).map_err(context(format!("failed to create {}", dir.display())))?;
+        let group_options = GroupOptions {
+            id,
+            node_id: options.node_id,
+            disk: options.disk.clone(),
+            log: options.log.clone(),
+            times: options.times,
+            cluster_name: options.cluster_name.clone(),
+            tap: tap(id),
+            factory: factory.clone(),
+            identity: identity.clone(),
+            guard: guard.clone(),
+            hooks: hooks.clone(),
+            tasks: tasks.clone(),
+            nodes: nodes.clone(),
+            scrub: ScrubOptions {
+                bytes_per_second: options.scrub.bytes_per_second / u64::from(options.broker_groups.max(1)),
+                ..options.scrub
+            },
+        };
+        let opened = tokio::spawn(async move {
+            let group = RaftGroup::open(&dir, group_options).await;
+            group.map_err(context(format!("failed to open broker group {id} in {}", dir.display())))
+        });
+        opening.push((id, opened));
+    }
+    let mut groups = BTreeMap::new();
+    for (id, opened) in opening {
+        let group = opened.await.map_err(|panic| context("log recovery failed")(io::Error::other(panic)))??;
+        guard_release::update_election_flag(&group, false);
+        groups.insert(id, group);
+    }
+    Ok(groups)
+}
+
+/// Stops the node on the first failed write or flush, which is treated as a power loss.
+async fn watch_failure(tasks: Tasks, group: Arc<RaftGroup>) {
+    let mut failed = group.progress.failed.clone();
+    if let Ok(reason) = failed.wait_for(Option::is_some).await {
+        let reason = reason.clone().unwrap_or_default();
+        group.guard.mark_io_error();
+        tasks.fail(format!("the commit log of broker group {} failed: {reason}", group.id()));
+    }
+}
+
+/// Stops the node if a Raft core fails, for example on a full disk or a corrupt state.
+async fn watch_core(tasks: Tasks, group: Arc<RaftGroup>) {
+    if let Some(reason) = group.core_failure().await {
+        // This task may see an I/O error before `watch_failure`, and the process exits on the first reason.
+        if group.log().failure().is_some() {
+            group.guard.mark_io_error();
+        }
+        tasks.fail(format!("the Raft core of broker group {} has stopped: {reason}", group.id()));
+    }
+}

@@ -1,0 +1,48 @@
+//! Overrides for tests, including how a node connects to its peers. A production broker uses [`Hooks::default`], which
+//! changes nothing.
+
+use std::sync::Arc;
+
+use duolog_types::NodeId;
+use openraft::Config;
+
+use crate::model::injected_bugs::InjectedBugs;
+use crate::model::type_config::Member;
+use crate::transport::client::{self, Client};
+use crate::transport::connector::Net;
+
+/// Maps a member to its address.
+pub type AddressOf = Arc<dyn Fn(NodeId) -> (String, u16) + Send + Sync>;
+
+/// A test's overrides for a node.
+#[derive(Clone, Default)]
+pub struct Hooks {
+    /// Routes RPCs through the test's proxies instead of the addresses in the membership.
+    pub address_of: Option<AddressOf>,
+    /// The network between nodes, when it is not TCP.
+    pub net: Option<Arc<dyn Net>>,
+    /// Changes openraft's configuration before it is checked.
+    pub configure: Option<fn(&mut Config)>,
+    /// Skips the validation of openraft's configuration.
+    pub skip_config_check: bool,
+    /// Called during state recovery, after the logs are compared and before the state is copied.
+    pub before_copy: Option<Arc<dyn Fn() + Send + Sync>>,
+    /// Halts bootstrap after this many broker groups, to simulate a crash.
+    pub groups_begun_max: Option<usize>,
+    /// Overrides the maximum lag, in bytes, of a voter that holds back the purge mark.
+    pub behind_bytes_max: Option<u64>,
+    /// Injected bugs.
+    pub injected_bugs: InjectedBugs,
+}
+
+impl Hooks {
+    pub(crate) fn connect(&self, node: NodeId, member: &Member) -> Result<Client, String> {
+        match &self.address_of {
+            None => client::connect(&member.host, member.grpc_port, self.net.clone()),
+            Some(address_of) => {
+                let (host, port) = address_of(node);
+                client::connect(&host, port, self.net.clone())
+            }
+        }
+    }
+}
