@@ -53,10 +53,11 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     let Addresses { kafka, rocketmq, http } = Addresses::bind(&config)?;
     let stage = http::HttpState::default();
     let listener = runtime.block_on(async { listen(http) })?;
-    let listener = LimitedListener::new(listener, ConnectionLimits::of_this_process().http);
+    let limits = ConnectionLimits::of_this_process();
+    let listener = LimitedListener::new(listener, limits.http);
     let http = runtime.spawn(http::serve(listener, stage.clone()));
     let broker = Broker::start(settings(&config), cluster_options(&config), runtime.handle()).map_err(start_error)?;
-    let result = runtime.block_on(serve(&config, broker.clone(), (kafka, rocketmq), (&stage, http)));
+    let result = runtime.block_on(serve(&config, limits, broker.clone(), (kafka, rocketmq), (&stage, http)));
     let result = match result {
         Ok(()) => broker.stop().context("failed to shut down cleanly").inspect(|()| tracing::info!("stopped cleanly")),
         // The node can no longer keep its guarantees: exit immediately, without flushing.
@@ -122,12 +123,12 @@ fn start_error(error: StartError) -> anyhow::Error {
 
 async fn serve(
     config: &NodeConfig,
+    limits: ConnectionLimits,
     broker: Broker,
     (kafka_socket, rocketmq_socket): (TcpSocket, Option<TcpSocket>),
-    (stage, http): (&http::HttpState, JoinHandle<()>),
+    (stage, mut http): (&http::HttpState, JoinHandle<()>),
 ) -> anyhow::Result<()> {
     let (stop, stopped) = watch::channel(false);
-    let limits = ConnectionLimits::of_this_process();
     let kafka_config = KafkaConfig {
         request_budget_bytes: config.memory.connection_bytes,
         connections_max: limits.kafka,
@@ -185,15 +186,22 @@ async fn serve(
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut fatal = broker.fatal();
     let outcome = tokio::select! {
-        _ = terminate.recv() => Ok(()),
-        _ = interrupt.recv() => Ok(()),
+        _ = terminate.recv() => Ok("SIGTERM"),
+        _ = interrupt.recv() => Ok("SIGINT"),
         reason = fatal.wait_for(Option::is_some) => {
             Err(anyhow::anyhow!(reason.ok().and_then(|reason| reason.clone()).unwrap_or_default()))
         }
-        Some(Ok(Err(error))) = serving.join_next() => Err(error),
+        Some(result) = serving.join_next() => Err(match result {
+            Ok(Ok(())) => anyhow::anyhow!("the client listeners stopped unexpectedly"),
+            Ok(Err(error)) => error,
+            Err(panic) => anyhow::anyhow!("the client listeners failed: {panic}"),
+        }),
+        Err(panic) = &mut http => Err(anyhow::anyhow!("the HTTP server failed: {panic}")),
     };
-    if outcome.is_ok() {
+    if let Ok(signal) = &outcome {
+        tracing::info!(signal, "received a shutdown signal");
         // Transfer leadership first, so that no current leader rejects requests and long polls complete.
+        tracing::info!("transferring leadership to other nodes before shutdown");
         broker.hand_over().await;
     }
     stop.send_replace(true);
@@ -202,7 +210,7 @@ async fn serve(
         // Connections that are still open after the timeout are dropped.
         let _ = tokio::time::timeout(Duration::from_secs(5), serving.join_all()).await;
     }
-    outcome
+    outcome.map(drop)
 }
 
 fn rocketmq_config(config: &NodeConfig, limits: ConnectionLimits) -> RocketmqConfig {
