@@ -7,14 +7,14 @@
 
 mod cluster;
 mod faults;
+mod injected_bug;
 mod interpose;
+mod load_profile;
 mod log_driver;
 mod machine;
 mod net;
 mod node;
 mod operator;
-mod pace;
-mod plant;
 mod process;
 mod random;
 mod store;
@@ -38,8 +38,8 @@ use duolog_chaos::history::{Event, History};
 use duolog_types::fnv1a;
 use parking_lot::Mutex;
 
-use crate::pace::Pace;
-use crate::plant::Plant;
+use crate::injected_bug::InjectedBug;
+use crate::load_profile::LoadProfile;
 use crate::world::{Outcome, Plan};
 
 /// A simulation without a step for this long is stuck.
@@ -54,21 +54,21 @@ struct Arguments {
     /// The first seed. Each seed is one deterministic run. Default: derived from the clock.
     #[arg(long)]
     seed: Option<u64>,
-    /// Run the regression seeds in `seeds.txt` first, each at every pace.
+    /// Run the regression seeds in `seeds.txt` first, each with every load profile.
     #[arg(long)]
     known: bool,
     /// Simulated seconds with load and faults.
     #[arg(long, default_value_t = 20)]
     load_s: u64,
-    /// The load level of the producers. Default: rotates with the seed.
+    /// The load profile of the producers. Default: rotates with the seed.
     #[arg(long)]
-    pace: Option<Pace>,
+    profile: Option<LoadProfile>,
     /// Write the history of each failed seed to this directory.
     #[arg(long)]
     histories: Option<PathBuf>,
     /// Inject a bug, and stop at the first seed that finds it.
     #[arg(long)]
-    plant: Option<Plant>,
+    inject: Option<InjectedBug>,
     /// The number of seeds to run in parallel. Default: one per processor.
     #[arg(long)]
     jobs: Option<usize>,
@@ -82,8 +82,8 @@ struct Arguments {
 
 impl Arguments {
     fn plan(&self, seed: u64) -> Plan {
-        let pace = self.pace.unwrap_or(Pace::of(seed));
-        Plan { seed, pace, load: Duration::from_secs(self.load_s), plant: self.plant }
+        let profile = self.profile.unwrap_or(LoadProfile::of(seed));
+        Plan { seed, profile, load: Duration::from_secs(self.load_s), bug: self.inject }
     }
 }
 
@@ -92,8 +92,8 @@ fn options(plan: Plan) -> String {
     fn name(value: impl ValueEnum) -> String {
         value.to_possible_value().expect("no value is skipped").get_name().to_owned()
     }
-    let plant = plan.plant.map(|plant| format!(" --plant {}", name(plant))).unwrap_or_default();
-    format!("--seed {} --pace {} --load-s {}{plant}", plan.seed, name(plan.pace), plan.load.as_secs())
+    let bug = plan.bug.map(|bug| format!(" --inject {}", name(bug))).unwrap_or_default();
+    format!("--seed {} --profile {} --load-s {}{bug}", plan.seed, name(plan.profile), plan.load.as_secs())
 }
 
 fn main() -> Result<ExitCode> {
@@ -107,7 +107,8 @@ fn run(arguments: &Arguments) -> Result<ExitCode> {
     let first = arguments.seed.unwrap_or_else(by_clock);
     let count = arguments.seeds.unwrap_or(if arguments.seed.is_some() { 1 } else { 100 });
     let known = if arguments.known { known_seeds()? } else { Vec::new() };
-    let of_known = known.iter().flat_map(|seed| Pace::ALL.map(|pace| Plan { pace, ..arguments.plan(*seed) }));
+    let of_known =
+        known.iter().flat_map(|seed| LoadProfile::ALL.map(|profile| Plan { profile, ..arguments.plan(*seed) }));
     let plans: Vec<Plan> = of_known.chain((first..first + count).map(|seed| arguments.plan(seed))).collect();
     let jobs = arguments.jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
     let begun = Instant::now();
@@ -122,9 +123,9 @@ fn run(arguments: &Arguments) -> Result<ExitCode> {
             add(&mut sums.lock(), counted(&text));
             if !has_passed {
                 failed.push(plan.seed);
-                is_found.fetch_or(arguments.plant.is_some(), Ordering::Relaxed);
+                is_found.fetch_or(arguments.inject.is_some(), Ordering::Relaxed);
             }
-            if !has_passed && arguments.plant.is_none() {
+            if !has_passed && arguments.inject.is_none() {
                 print!("{}", shortest(arguments, plan, text)?);
             } else if !has_passed || plans.len() == 1 {
                 print!("{text}");
@@ -137,10 +138,10 @@ fn run(arguments: &Arguments) -> Result<ExitCode> {
     });
     let mut failed: Vec<u64> = failed?.into_iter().flatten().collect();
     failed.sort_unstable();
-    if let Some(plant) = arguments.plant {
+    if let Some(bug) = arguments.inject {
         match failed.first() {
-            Some(seed) => println!("{plant:?} was found with seed {seed} (attempt {})", seed - first + 1),
-            None => println!("{plant:?} was not found by {count} seeds from {first}"),
+            Some(seed) => println!("{bug:?} was found with seed {seed} (attempt {})", seed - first + 1),
+            None => println!("{bug:?} was not found by {count} seeds from {first}"),
         }
         return Ok(if failed.is_empty() { ExitCode::FAILURE } else { ExitCode::SUCCESS });
     }
@@ -291,7 +292,7 @@ fn simulate(arguments: &Arguments) -> Result<ExitCode> {
     Ok(if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Panics of tasks. A node may keep running after one of its tasks has panicked.
+/// Panics of tasks. Only a panic of a supervised task stops its node.
 static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 fn note_panics() {

@@ -1,4 +1,4 @@
-//! A node of the simulated cluster: what of it survives, and the broker that runs while it lives.
+//! A node of the simulated cluster: its persistent storage, and its broker while it runs.
 
 use std::fs;
 use std::future::Future;
@@ -15,40 +15,40 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::injected_bug::InjectedBug;
+use crate::load_profile::LoadProfile;
 use crate::log_driver::Slowness;
 use crate::machine::Machine;
 use crate::net::{Links, SimNet};
-use crate::pace::Pace;
-use crate::plant::Plant;
 use crate::random::Random;
 use crate::store::SimStore;
 use crate::{interpose, log_driver};
 
 const GRPC_PORT: u16 = 7_070;
 const KAFKA_PORT: u16 = 9_092;
-/// With less room a node takes no more records. The logs of all broker groups keep space ahead out of it.
+/// With fewer free bytes a node rejects records. The logs of all broker groups preallocate from this reserve.
 pub const DISK_FREE_BYTES_MIN: u64 = 16 << 20;
 /// The system group and two data groups.
 pub const BROKER_GROUPS: u32 = 3;
-/// Nodes at the beginning.
+/// Initial number of nodes.
 pub const NODES: u32 = 3;
-/// Nodes that may have taken part at the end.
+/// Maximum number of nodes in a run, removed ones included.
 pub const NODES_MAX: u32 = 6;
 
-/// What a node is to the cluster.
+/// A node's membership status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Standing {
     /// It was never started.
     Absent,
-    /// It takes part, or waits to be let in, whether it is up or not.
+    /// It is a member or is waiting to join. It may be down.
     Present,
-    /// It was taken out, and must end by itself.
+    /// It was removed, and must exit by itself.
     Leaving,
-    /// It never comes back.
+    /// It never restarts.
     Gone,
 }
 
-/// A node, through all its lives.
+/// A node, across restarts.
 pub struct SimNode {
     pub id: u32,
     standing: Mutex<Standing>,
@@ -64,11 +64,12 @@ pub struct SimNode {
     slowness: Slowness,
     end: Mutex<Option<End>>,
     expected: Mutex<Expected>,
-    pace: Pace,
-    plant: Option<Plant>,
+    violations: Mutex<Vec<String>>,
+    profile: LoadProfile,
+    bug: Option<InjectedBug>,
 }
 
-/// What of a node survives.
+/// A node's persistent storage.
 #[derive(Clone)]
 struct Storage {
     /// Small files, which are always durable.
@@ -83,10 +84,10 @@ impl Storage {
     }
 }
 
-/// How a node has ended by itself.
+/// How a node exited.
 #[derive(Debug, Clone)]
 pub enum End {
-    /// As it was told to.
+    /// After a requested shutdown.
     Stopped,
     Failed {
         reason: String,
@@ -94,17 +95,17 @@ pub enum End {
     },
 }
 
-/// A node that was taken out says this.
+/// Part of the exit reason of a removed node.
 pub const REMOVED: &str = "was removed from the cluster";
 
-/// Why a node may end by itself.
+/// The faults for which a node may exit.
 #[derive(Debug, Clone, Copy, Default)]
 struct Expected {
     /// Its disk fails.
     disk: bool,
-    /// Its disk is damaged: it must say so.
+    /// Its disk is corrupt. The exit reason must say so.
     corruption: bool,
-    /// Its disk is not its own: it must say so.
+    /// Its disk was replaced. The exit reason must say so.
     foreign: bool,
 }
 
@@ -114,7 +115,7 @@ impl Expected {
     }
 }
 
-/// The time from a start to the next crash.
+/// The running process of a node.
 #[derive(Clone)]
 struct Life {
     broker: Broker,
@@ -124,9 +125,9 @@ struct Life {
 /// How a node goes down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Crash {
-    /// The process is killed: what was written stays.
+    /// The process is killed: written data survives.
     Kill,
-    /// The machine loses power: what was not flushed may be gone.
+    /// The machine loses power: unflushed data may be lost.
     PowerLoss,
 }
 
@@ -135,21 +136,28 @@ pub fn host(id: u32) -> String {
     format!("n{id}")
 }
 
-/// The node whose host has a name.
+/// The node with this host name.
 pub fn node_of_host(name: &str) -> Option<u32> {
     name.strip_prefix('n')?.parse().ok()
 }
 
 impl Storage {
-    fn new(dir: PathBuf, random: &mut Random, plant: Option<Plant>) -> Self {
+    fn new(dir: PathBuf, random: &mut Random, bug: Option<InjectedBug>) -> Self {
         fs::create_dir_all(&dir).expect("a directory of this simulation");
-        Self { dir, disk: SimDisk::new(), store: SimStore::new(random.fork(), plant) }
+        Self { dir, disk: SimDisk::new(), store: SimStore::new(random.fork(), bug) }
     }
 }
 
 impl SimNode {
-    pub fn new(id: u32, home: &Path, mut random: Random, links: Links, pace: Pace, plant: Option<Plant>) -> Self {
-        let own = Storage::new(home.join(host(id)), &mut random, plant);
+    pub fn new(
+        id: u32,
+        home: &Path,
+        mut random: Random,
+        links: Links,
+        profile: LoadProfile,
+        bug: Option<InjectedBug>,
+    ) -> Self {
+        let own = Storage::new(home.join(host(id)), &mut random, bug);
         let node = Self {
             id,
             standing: Mutex::new(if id < NODES { Standing::Present } else { Standing::Absent }),
@@ -164,8 +172,9 @@ impl SimNode {
             slowness: Slowness::default(),
             end: Mutex::default(),
             expected: Mutex::default(),
-            pace,
-            plant,
+            violations: Mutex::default(),
+            profile,
+            bug,
         };
         node.boot();
         node.spoil();
@@ -179,25 +188,25 @@ impl SimNode {
             .expect("a file of this simulation");
     }
 
-    /// A broker group's state is found damaged from now on, until another one is in its place.
+    /// Corrupts a broker group's state until it is replaced.
     pub fn damage_state(&self, group: BrokerGroupId) {
         let own = self.own.lock();
         own.store.damage(&own.state_dir(group));
     }
 
-    /// Whether it still has a damaged state, and waits for another one.
+    /// Whether a corrupt state has not been replaced yet.
     pub fn has_damaged_state(&self) -> bool {
         let own = self.own.lock();
         (0..BROKER_GROUPS).any(|group| own.store.is_damaged(&own.state_dir(BrokerGroupId(group))))
     }
 
-    /// Faults of the disk end with each crash, the planted ones do not.
+    /// Applies the injected disk bug. Needed after each crash, which clears all disk faults.
     pub fn spoil(&self) {
-        self.own.lock().disk.set_sync_does_nothing(self.plant == Some(Plant::LyingDisk));
+        self.own.lock().disk.set_sync_does_nothing(self.bug == Some(InjectedBug::LyingDisk));
     }
 
     fn hooks(&self) -> Hooks {
-        let restores = self.plant == Some(Plant::LeaderRestore);
+        let restores = self.bug == Some(InjectedBug::LeaderRestore);
         Hooks {
             net: Some(Arc::new(SimNet {
                 own: self.id,
@@ -206,7 +215,7 @@ impl SimNode {
             })),
             configure: restores.then_some(|config| config.enable_leader_restore = Some(true)),
             skip_config_check: restores,
-            early: Plant::early(self.plant),
+            injected_bugs: InjectedBug::in_replication(self.bug),
             ..Hooks::default()
         }
     }
@@ -215,23 +224,25 @@ impl SimNode {
         self.storage.lock().clone()
     }
 
-    /// The machine, of which there is a new one with each start.
+    /// Runs the machine. Each start has a new one.
     pub async fn run_machine(self: Arc<Self>) -> turmoil::Result {
         let machine = self.machine.lock().clone();
         machine.run().await
     }
 
-    /// The next process gets a machine of its own.
+    /// Creates the machine for the next start.
     pub fn renew_machine(&self) {
         *self.machine.lock() = Machine::new();
     }
 
-    /// The process: runs until it fails; a crash ends it from outside.
+    /// Runs the process until a fatal error. A crash drops it.
     pub async fn run(self: Arc<Self>) {
         interpose::enter(self.id);
         let (settings, store) = (settings(), self.storage().store);
+        let applied = self.applied_from_log();
         let reason = match Broker::join_here(settings, self.options(), store, self.hooks()).await {
             Ok(broker) => {
+                self.check_logs_reach(&broker, &applied);
                 let mut fatal = broker.fatal();
                 *self.life.lock() = Some(Life { broker, runtime: Handle::current() });
                 let reason = fatal.wait_for(Option::is_some).await;
@@ -243,11 +254,41 @@ impl SimNode {
             }
         };
         let is_expected = self.expected.lock().covers(&reason);
-        // The world takes it down.
+        // The simulation loop takes the node down.
         *self.end.lock() = Some(End::Failed { reason, is_expected });
     }
 
-    /// How the node has ended by itself since the last question.
+    /// The last entry that each state has durably applied from the local log. Empty while a bit is flipped, because
+    /// corruption may cost flushed entries.
+    fn applied_from_log(&self) -> Vec<(BrokerGroupId, u64)> {
+        if self.expected.lock().corruption {
+            return Vec::new();
+        }
+        let storage = self.storage();
+        let applied = |group| Some((group, storage.store.applied_from_log(&storage.state_dir(group))?));
+        (0..BROKER_GROUPS).map(BrokerGroupId).filter_map(applied).collect()
+    }
+
+    /// Checks that no state was ahead of its log at startup. Clients would not notice, because the node copies the
+    /// missing entries from a peer. A hole in the log proves nothing: a snapshot or a state repair can also leave one.
+    fn check_logs_reach(&self, broker: &Broker, applied: &[(BrokerGroupId, u64)]) {
+        for &(group, index) in applied {
+            let last = broker.replica(group).and_then(|replica| replica.recovered().last).map(|(_, last)| last.0);
+            if last < Some(index) {
+                self.violations.lock().push(format!(
+                    "node {} had applied entry {index} of broker group {group}, but its recovered log ends at {last:?}",
+                    self.id
+                ));
+            }
+        }
+    }
+
+    /// The violations that the starts of this node have found.
+    pub fn take_violations(&self) -> Vec<String> {
+        std::mem::take(&mut *self.violations.lock())
+    }
+
+    /// How the node exited, if it did since the last call.
     pub fn take_end(&self) -> Option<End> {
         self.end.lock().take()
     }
@@ -269,24 +310,24 @@ impl SimNode {
         self.own.lock().disk.clone()
     }
 
-    /// From the next start on it finds nothing of its own.
+    /// Gives the node an empty disk at its next start.
     pub fn use_empty_disk(&self) {
         let mut random = self.random.lock();
         let number = random.next();
         *self.storage.lock() =
-            Storage::new(self.own.lock().dir.with_extension(number.to_string()), &mut random, self.plant);
+            Storage::new(self.own.lock().dir.with_extension(number.to_string()), &mut random, self.bug);
         drop(random);
         self.expected.lock().foreign = true;
         self.boot();
     }
 
-    /// The disk that it has now is its own from now on.
+    /// Makes the current disk the node's own.
     pub fn keep_disk(&self) {
         *self.own.lock() = self.storage();
         self.expected.lock().foreign = false;
     }
 
-    /// Whether it has something of the cluster on the disk that it runs with; `None` when it does not run.
+    /// Whether its current disk has a vote or a log entry; `None` if the node is down.
     pub fn has_taken_part(&self) -> Option<bool> {
         let Life { broker, .. } = self.life.lock().clone()?;
         let replicas = (0..BROKER_GROUPS).filter_map(|group| broker.replica(BrokerGroupId(group)));
@@ -294,7 +335,7 @@ impl SimNode {
         Some(logs.any(|log| log.vote().is_some() || log.last().is_some()))
     }
 
-    /// A broker group in which two sets of voters count, as this node knows.
+    /// A broker group that is in a joint configuration on this node.
     pub fn between_voters(&self) -> Option<u32> {
         let Life { broker, .. } = self.life.lock().clone()?;
         let is_between =
@@ -302,26 +343,26 @@ impl SimNode {
         (0..BROKER_GROUPS).find(is_between)
     }
 
-    /// How many logs of data groups Raft cannot read from the start any more.
+    /// Number of data groups with a purged log.
     pub fn cut_logs(&self) -> u64 {
         (1..BROKER_GROUPS).filter(|group| self.is_log_cut(BrokerGroupId(*group))).count() as u64
     }
 
-    /// Whether Raft cannot read a broker group's log from the start any more.
+    /// Whether a broker group's log has been purged.
     pub fn is_log_cut(&self, group: BrokerGroupId) -> bool {
         let Some(Life { broker, .. }) = self.life.lock().clone() else { return false };
         broker.replica(group).is_some_and(|replica| replica.log().purged().is_some())
     }
 
-    /// From the next start on it finds what it had.
+    /// Gives the node its own disk back at its next start.
     pub fn use_own_disk(&self) {
         *self.storage.lock() = self.own.lock().clone();
         self.expected.lock().foreign = false;
     }
 
-    /// Begins a planned stop; false when there is nothing to stop.
+    /// Starts a clean shutdown. Returns `false` if the node is down.
     pub fn stop(self: &Arc<Self>) -> bool {
-        // Nobody is served any more.
+        // Client calls fail from here on.
         let Some(Life { broker, runtime }) = self.life.lock().take() else { return false };
         let node = self.clone();
         runtime.spawn(async move {
@@ -346,28 +387,28 @@ impl SimNode {
         *self.standing.lock() = standing;
     }
 
-    /// Whether it may be asked: it is there, or may come back.
+    /// Whether clients may call it: it is up or may restart.
     pub fn is_present(&self) -> bool {
         matches!(self.standing(), Standing::Present | Standing::Leaving)
     }
 
-    /// It is to be started for the first time, with a config that lists these nodes.
+    /// Prepares the first start, with a config that lists these nodes.
     pub fn wait_for(&self, listed: Vec<u32>) {
         *self.listed.lock() = listed;
         self.set_standing(Standing::Present);
     }
 
-    /// Whether it is up and does not vote, after a loss of power.
+    /// Whether it is up and its power-loss guard is active.
     pub fn is_guarded(&self) -> bool {
         self.life.lock().as_ref().is_some_and(|life| life.broker.is_guarded())
     }
 
-    /// Whether its disk was told to fail and has not yet.
+    /// Whether a disk failure is pending.
     pub fn is_disk_failing(&self) -> bool {
         self.expected.lock().disk
     }
 
-    /// Each flush of its disk takes so much longer from now on.
+    /// Adds latency to each flush from now on.
     pub fn slow_down(&self, added: Duration) {
         self.slowness.set(added);
     }
@@ -379,13 +420,13 @@ impl SimNode {
         replica.is_some_and(|replica| replica.leadership().borrow().is_self)
     }
 
-    /// Hands a broker group's leadership to another node, if this one leads; whether it does.
+    /// Starts a leadership transfer if this node leads the broker group. Returns whether it started one.
     pub fn transfer(&self, group: BrokerGroupId, to: NodeId) -> bool {
         let Some(Life { broker, runtime }) = self.life.lock().clone() else { return false };
         let Some(replica) = broker.replica(group) else { return false };
         let leads = replica.leadership().borrow().is_self && replica.node_id() != to;
         if leads {
-            // Without success the leader stays, or somebody else is elected.
+            // If the transfer fails, the leader stays or another node is elected.
             runtime.spawn(async move { replica.transfer_leadership(to).await });
         }
         leads
@@ -410,8 +451,8 @@ impl SimNode {
             grpc_listen: ([0, 0, 0, 0], GRPC_PORT).into(),
             nodes: self.listed.lock().iter().copied().map(address).collect(),
             log: LogOptions {
-                segment_size_bytes: self.pace.shrink(128 << 10),
-                allocation_step_bytes: self.pace.shrink(64 << 10),
+                segment_size_bytes: self.profile.shrink(128 << 10),
+                allocation_step_bytes: self.profile.shrink(64 << 10),
                 queue_bytes_max: 1 << 20,
                 driver: log_driver::driver(self.random.lock().fork(), self.slowness.clone()),
                 ..LogOptions::default()
@@ -424,7 +465,7 @@ impl SimNode {
         }
     }
 
-    /// The node's end, before its tasks are taken away.
+    /// Crashes the node. Called before its tasks are dropped.
     pub fn crash(&self, how: Crash) {
         *self.life.lock() = None;
         *self.end.lock() = None;
@@ -434,7 +475,7 @@ impl SimNode {
             Crash::Kill => disk.kill(),
             Crash::PowerLoss => {
                 disk.power_loss(self.random.lock().next());
-                if self.plant != Some(Plant::NoGuard) {
+                if self.bug != Some(InjectedBug::NoGuard) {
                     self.boot();
                 }
             }
@@ -446,8 +487,8 @@ impl SimNode {
         self.life.lock().as_ref().is_some_and(|life| life.broker.is_ready())
     }
 
-    /// Calls the node's broker, on the node; `None` when the node is down, or goes down before it has answered. A caller that does not
-    /// wait is a client that vanishes: its request is dropped.
+    /// Calls the broker on the node's runtime; `None` if the node is down or crashes before it responds. Dropping the future
+    /// cancels the request, like a client that disconnects.
     pub async fn call<T, F>(&self, call: impl FnOnce(Broker) -> F) -> Option<T>
     where
         T: Send + 'static,
@@ -466,7 +507,7 @@ fn settings() -> Settings {
         offsets_retention_ms: 604_800_000,
         offsets_retention_check_interval_ms: 600_000,
         producer_id_expiration_ms: 86_400_000,
-        // Longer than it takes a client to find the leader. The records have no times: only what producers do keeps them known.
+        // Longer than a client needs to find the leader. The records have no timestamps, so only activity keeps a producer id.
         producer_id_expiration_check_interval_ms: 10_000,
         consumer_offset_interval_ms: 2_000,
         renew_max_ms: 10_800_000,

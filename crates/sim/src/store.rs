@@ -1,5 +1,5 @@
-//! Tables of a node's replicas in memory. What is durable of them outlives the node: like RocksDB without a write-ahead log, they
-//! are found as they were at some earlier applied position.
+//! In-memory state tables of a node's replicas. Like RocksDB without a write-ahead log, after a crash they reopen at an
+//! earlier applied position.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -15,34 +15,47 @@ use duolog_state::{StateError, TableId, TableReader, TableWriter, WriteSet, read
 use duolog_types::{BrokerGroupId, LogIndex};
 use parking_lot::Mutex;
 
-use crate::plant::{self, Plant};
+use crate::injected_bug::{self, InjectedBug};
 use crate::random::Random;
 
-/// A write in so many makes everything durable: a full write buffer.
+/// One write in this many flushes the tables, like a full write buffer.
 const FLUSH_ONE_IN: u64 = 200;
 const CHECKPOINT: &str = "tables";
 
-/// What of a node's tables is on its disk, by directory.
+/// A node's durable tables, by directory.
 #[derive(Clone)]
 pub struct SimStore {
     durable: Arc<Mutex<BTreeMap<PathBuf, MemorySnapshot>>>,
+    /// The last durable log index that came from applying entries, not from a snapshot.
+    applied_from_log: Arc<Mutex<BTreeMap<PathBuf, u64>>>,
     /// Directories whose tables cannot be opened any more.
     damaged: Arc<Mutex<BTreeSet<PathBuf>>>,
     random: Arc<Mutex<Random>>,
-    plant: Option<Plant>,
+    bug: Option<InjectedBug>,
 }
 
 impl SimStore {
-    pub fn new(random: Random, plant: Option<Plant>) -> Self {
-        Self { durable: Arc::default(), damaged: Arc::default(), random: Arc::new(Mutex::new(random)), plant }
+    pub fn new(random: Random, bug: Option<InjectedBug>) -> Self {
+        Self {
+            durable: Arc::default(),
+            applied_from_log: Arc::default(),
+            damaged: Arc::default(),
+            random: Arc::new(Mutex::new(random)),
+            bug,
+        }
     }
 
-    /// The tables that are in use under a replica's `state` are damaged.
+    /// The last entry that the current tables have durably applied from the local log.
+    pub fn applied_from_log(&self, state_dir: &Path) -> Option<u64> {
+        self.applied_from_log.lock().get(&in_use(state_dir)?).copied()
+    }
+
+    /// Corrupts the current tables in a replica's `state` directory.
     pub fn damage(&self, state_dir: &Path) {
         self.damaged.lock().extend(in_use(state_dir));
     }
 
-    /// Whether no others have taken their place since.
+    /// Whether the current tables are corrupt.
     pub fn is_damaged(&self, state_dir: &Path) -> bool {
         in_use(state_dir).is_some_and(|tables| self.damaged.lock().contains(&tables))
     }
@@ -53,9 +66,13 @@ fn in_use(state_dir: &Path) -> Option<PathBuf> {
     Some(state_dir.join(current.trim()))
 }
 
-/// Hashes of states, by broker group and applied index. A seed has a process of its own.
+fn applied_index(tables: &MemoryTables) -> Option<u64> {
+    reader::applied(tables).expect("the applied position is readable").map(|applied| applied.index.0)
+}
+
+/// Hashes of states, by broker group and applied index. Each seed runs in its own process.
 static STATES: Mutex<BTreeMap<(BrokerGroupId, u64), u64>> = Mutex::new(BTreeMap::new());
-/// States at multiples of this index are compared, where a replica stops there.
+/// States are compared when a write ends at a multiple of this log index.
 const COMPARED_EVERY: u64 = 512;
 
 /// The tables of one replica.
@@ -64,6 +81,8 @@ pub struct SimTables {
     group: BrokerGroupId,
     tables: MemoryTables,
     dir: PathBuf,
+    /// The applied log index when the tables were opened.
+    opened_at: Option<u64>,
     store: SimStore,
 }
 
@@ -82,12 +101,13 @@ impl StateStore for SimStore {
             None => MemoryTables::new(),
         };
         fs::create_dir_all(dir)?;
-        Ok(SimTables { group, tables, dir: dir.to_owned(), store: self.clone() })
+        let opened_at = applied_index(&tables);
+        Ok(SimTables { group, tables, dir: dir.to_owned(), opened_at, store: self.clone() })
     }
 }
 
 impl SimTables {
-    /// Whatever was applied, and in however many steps: at one index all replicas have one state.
+    /// Checks that all replicas have the same state at the same log index.
     fn compare(&self) -> Result<(), StateError> {
         let index = reader::applied(&self.tables)?.map_or(0, |applied| applied.index.0);
         if index > 0 && index.is_multiple_of(COMPARED_EVERY) {
@@ -100,6 +120,9 @@ impl SimTables {
 
     fn flush(&self) {
         self.store.durable.lock().insert(self.dir.clone(), self.tables.snapshot());
+        if let Some(index) = applied_index(&self.tables).filter(|index| Some(*index) > self.opened_at) {
+            self.store.applied_from_log.lock().insert(self.dir.clone(), index);
+        }
     }
 
     fn applied(&self) -> io::Result<Option<Mark>> {
@@ -110,7 +133,7 @@ impl SimTables {
 
 impl StoredTables for SimTables {
     fn reader(&self) -> Arc<dyn StateReader> {
-        Arc::new(SimReader { tables: self.tables.clone(), plant: self.store.plant })
+        Arc::new(SimReader { tables: self.tables.clone(), bug: self.store.bug })
     }
 
     fn files(&self) -> Arc<dyn StateFiles> {
@@ -121,7 +144,7 @@ impl StoredTables for SimTables {
 impl StateFiles for SimTables {
     fn make_durable(&self) -> io::Result<Option<Mark>> {
         self.flush();
-        // A copy that has gone on may be given to another node, which gets files and nothing else.
+        // A checkpoint that has applied more entries may be sent to another node, which receives only files.
         if self.dir.join(CHECKPOINT).exists() { self.checkpoint(&self.dir) } else { self.applied() }
     }
 
@@ -184,17 +207,17 @@ impl TableReader for SimTables {
 
 impl TableWriter for SimTables {
     fn write(&mut self, changes: &WriteSet) -> Result<(), StateError> {
-        match self.store.plant {
-            Some(Plant::ForgottenDecision) => self.tables.write(&plant::forget_decisions(changes))?,
-            Some(Plant::LostTags) => self.tables.write(&plant::lose_tags(changes))?,
+        match self.store.bug {
+            Some(InjectedBug::ForgottenDecision) => self.tables.write(&injected_bug::forget_decisions(changes))?,
+            Some(InjectedBug::LostTags) => self.tables.write(&injected_bug::lose_tags(changes))?,
             _ => self.tables.write(changes)?,
         }
-        if self.store.plant.is_none() {
+        if self.store.bug.is_none() {
             self.compare()?;
         }
         // A state that is ahead of the log does harm only where it is durable before the log.
         let is_flushed = self.store.random.lock().one_in(FLUSH_ONE_IN);
-        if is_flushed || self.store.plant == Some(Plant::EarlyApply) {
+        if is_flushed || self.store.bug == Some(InjectedBug::EarlyApply) {
             self.flush();
         }
         Ok(())
@@ -204,12 +227,12 @@ impl TableWriter for SimTables {
 /// Reads the tables of a replica.
 struct SimReader {
     tables: MemoryTables,
-    plant: Option<Plant>,
+    bug: Option<InjectedBug>,
 }
 
 impl SimReader {
     fn is_hidden(&self, table: TableId) -> bool {
-        self.plant == Some(Plant::ForgottenProducers) && table == TableId::Producers
+        self.bug == Some(InjectedBug::ForgottenProducers) && table == TableId::Producers
     }
 }
 

@@ -1,4 +1,4 @@
-//! The simulation of one seed: a cluster, its clients, and faults; then calm, and the verdict.
+//! The simulation of one seed: a cluster and its clients run with faults, then without, and the history is checked.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -16,56 +16,56 @@ use turmoil::{Builder, Sim};
 use crate::cluster::SimCluster;
 use crate::faults::reach::Reach;
 use crate::faults::{Ending, LATENCY_MIN, Members, Skew};
+use crate::injected_bug::InjectedBug;
 use crate::interpose;
+use crate::load_profile::LoadProfile;
 use crate::net::Links;
 use crate::node::{NODES, NODES_MAX, SimNode, host};
-use crate::pace::Pace;
-use crate::plant::Plant;
 use crate::process::Process;
 use crate::random::Random;
 use crate::theme::Theme;
 use crate::workload::{self, Clients, Phase};
 
 const CLIENT: &str = "client";
-/// The longest time from the last fault until every partition takes records.
+/// The longest time from the last fault until every partition accepts records.
 const PROGRESS_MAX: Duration = Duration::from_secs(15);
-/// The shortest step of time. Each costs every node a look at its timers: half as long a step takes a fifth more processor time.
+/// The time step. Every node polls its timers in each step, so halving it costs a fifth more CPU time.
 pub const TICK: Duration = Duration::from_millis(2);
 /// Faults begin after this time.
 const CALM: Duration = Duration::from_secs(3);
-/// Longest simulated time; reached only when something never ends.
+/// Longest simulated time; reached only if something hangs.
 const LIMIT: Duration = Duration::from_secs(600);
 
 /// Steps of this process's simulation so far, a [`TICK`] each.
 static STEPS: AtomicU64 = AtomicU64::new(0);
 
-/// For whoever watches that there is progress.
+/// The number of steps so far, for the watchdog.
 pub fn steps() -> u64 {
     STEPS.load(Ordering::Relaxed)
 }
 
-/// How a seed ended.
+/// The result of a seed.
 pub struct Outcome {
     pub history: History,
     pub findings: Findings,
-    /// What no checker could know.
+    /// Violations that the history does not show.
     pub errors: Vec<String>,
-    /// How often each kind of fault came.
+    /// Number of faults of each kind.
     pub faults: BTreeMap<&'static str, u64>,
-    /// What was done to the cluster, in order.
+    /// The log of faults and operator actions.
     pub told: Vec<String>,
 }
 
-/// What a run consists of.
+/// The parameters of a run.
 #[derive(Debug, Clone, Copy)]
 pub struct Plan {
     pub seed: u64,
-    pub pace: Pace,
+    pub profile: LoadProfile,
     pub load: Duration,
-    pub plant: Option<Plant>,
+    pub bug: Option<InjectedBug>,
 }
 
-/// Runs a seed. Takes the thread, which must be new: its clock and its chance belong to the simulation from now on.
+/// Runs a seed. Needs a new thread, because it takes over the thread's clock and random source.
 pub fn run(plan: Plan, home: &Path) -> Outcome {
     interpose::begin(plan.seed);
     let mut random = Random::new(plan.seed);
@@ -82,7 +82,7 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
         .enable_random_order()
         .build();
     let nodes: Vec<Arc<SimNode>> = (0..NODES_MAX)
-        .map(|id| SimNode::new(id, home, random.fork(), links.clone(), plan.pace, plan.plant))
+        .map(|id| SimNode::new(id, home, random.fork(), links.clone(), plan.profile, plan.bug))
         .map(Arc::new)
         .collect();
     for node in &nodes[..NODES as usize] {
@@ -93,7 +93,7 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
     let (topics, message_topics) = (theme.topics(), workload::message_topics(theme, &mut random));
     let cluster =
         SimCluster { nodes: Arc::new(nodes), topics: Arc::new(topics), message_topics: Arc::new(message_topics) };
-    let clients = Clients::new(cluster.clone(), recorder.clone(), skew.max, theme, plan.pace);
+    let clients = Clients::new(cluster.clone(), recorder.clone(), skew.max, theme, plan.profile);
     let mut world = World {
         theme,
         sim,
@@ -118,6 +118,7 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
     let mut errors: Vec<String> = world.live(plan.load).err().map(|error| error.to_string()).into_iter().collect();
     let World { load, broken, faults, told, clients, .. } = world;
     errors.extend(broken);
+    errors.extend(cluster.nodes.iter().flat_map(|node| node.take_violations()));
     errors.extend(clients.take_violations());
     let run = Run {
         seed: plan.seed,
@@ -133,30 +134,30 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
     Outcome { history, findings, errors, faults, told: told.into_inner() }
 }
 
-/// What happens, and when.
+/// The state of a run, and its schedule of faults.
 pub struct World {
     pub theme: Theme,
     pub sim: Sim<'static>,
-    /// Of nodes that are up.
+    /// The processes of the nodes that are up.
     pub processes: BTreeMap<u32, Process>,
     pub clients: Clients,
     pub random: Random,
     pub links: Links,
     pub reach: Reach,
     pub members: Members,
-    /// Whether a node is drained, or may be any moment.
+    /// Whether a node is drained, or is about to be.
     pub is_draining: Rc<Cell<bool>>,
     pub skew: Skew,
     pub latency_max: Duration,
-    /// Faults that are under way, and until when.
+    /// Active faults and their end times.
     pub endings: Vec<(Duration, Ending)>,
     pub power_lost_at: Option<Duration>,
     pub round: u32,
-    /// How often each kind of fault came.
+    /// Number of faults of each kind.
     pub faults: BTreeMap<&'static str, u64>,
-    /// What was done to the cluster, in order.
+    /// The log of faults and operator actions.
     pub told: RefCell<Vec<String>>,
-    /// Promises that only the world can see broken.
+    /// Violations that the history does not show.
     pub broken: Vec<String>,
     load: (u64, u64),
 }
@@ -202,7 +203,7 @@ impl World {
         self.check_members()
     }
 
-    /// Soon after the last fault every partition takes records again.
+    /// Checks that, soon after the last fault, every partition accepts records again.
     fn check_progress(&mut self) -> turmoil::Result {
         let recorder = self.clients.recorder.clone();
         let places: BTreeMap<u32, Place> = (0..).zip(workload::places(&self.clients.cluster)).collect();
@@ -230,11 +231,11 @@ impl World {
         let late =
             waiting.values().map(|place| format!("{place:?} takes no record {PROGRESS_MAX:?} after the last fault"));
         self.broken.extend(late);
-        // Where nobody leads, everything that follows would wait for ever.
+        // Without a leader, the remaining phases would wait forever.
         if waiting.is_empty() { Ok(()) } else { Err("the cluster does not go on".into()) }
     }
 
-    /// Logs that do not begin at their first entry any more: what is behind them comes with a snapshot.
+    /// Counts the purged logs. A replica that is behind them needs a snapshot.
     fn count_cut_logs(&mut self) {
         let cut: u64 = self.clients.cluster.nodes.iter().map(|node| node.cut_logs()).sum();
         *self.faults.entry("logs of data that were cut").or_default() += cut;
@@ -245,7 +246,7 @@ impl World {
         self.clients.recorder.now_ms()
     }
 
-    /// Goes on while the condition holds.
+    /// Steps while the condition holds.
     pub fn steps(&mut self, go_on: impl Fn(&Self) -> bool) -> turmoil::Result {
         while go_on(self) {
             self.step()?;
@@ -258,7 +259,7 @@ impl World {
         self.steps(|world| world.sim.elapsed() < end)
     }
 
-    /// Each process for as long as a step takes, in some order.
+    /// Runs each process for one step, in random order.
     fn run_processes(&mut self) {
         let mut nodes: Vec<u32> = self.processes.keys().copied().collect();
         while !nodes.is_empty() {

@@ -15,7 +15,7 @@ pub struct Options {
     /// The first seed. Default: derived from the clock.
     #[arg(long)]
     seed: Option<u64>,
-    /// Run the regression seeds first, each at every `--pace`.
+    /// Run the regression seeds first, each with every `--profile`.
     #[arg(long)]
     known: bool,
     /// More options of the simulation, after `--`; see `cargo xtask sim -- --help`.

@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{Clients, Phase};
 use crate::cluster::{Failure, PAUSE};
-use crate::pace::Pace;
+use crate::load_profile::LoadProfile;
 use crate::random::Random;
 
 const MEMBERS_PER_GROUP: u32 = 2;
@@ -240,7 +240,7 @@ impl Member {
         let (mut heartbeat_at, mut commit_at) = (Instant::now(), Instant::now() + COMMIT_EVERY);
         let mut nodes: BTreeMap<i32, usize> = BTreeMap::new();
         // A round with an empty fetch takes about four times as long.
-        let leaves_one_in = if self.clients.pace == Pace::Busy { LEAVES_ONE_IN } else { LEAVES_ONE_IN / 4 };
+        let leaves_one_in = if self.clients.profile == LoadProfile::Busy { LEAVES_ONE_IN } else { LEAVES_ONE_IN / 4 };
         while self.goes_on() {
             if Instant::now() >= heartbeat_at {
                 heartbeat_at = Instant::now() + HEARTBEAT_EVERY;

@@ -33,7 +33,7 @@ use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::sleep;
 
 use crate::cluster::SimCluster;
-use crate::pace::Pace;
+use crate::load_profile::LoadProfile;
 use crate::random::Random;
 use crate::theme::Theme;
 use deletions::Deleted;
@@ -58,7 +58,7 @@ pub struct Clients {
     pub recorder: Arc<Recorder>,
     pub phase: Rc<Cell<Phase>>,
     pub theme: Theme,
-    pace: Pace,
+    profile: LoadProfile,
     deleted: Rc<RefCell<BTreeMap<Place, Deleted>>>,
     /// The owner of each partition in each generation of its group.
     owners: Rc<RefCell<BTreeMap<(Place, i32), u32>>>,
@@ -78,13 +78,19 @@ pub struct Clients {
 }
 
 impl Clients {
-    pub fn new(cluster: SimCluster, recorder: Arc<Recorder>, skew: Duration, theme: Theme, pace: Pace) -> Self {
+    pub fn new(
+        cluster: SimCluster,
+        recorder: Arc<Recorder>,
+        skew: Duration,
+        theme: Theme,
+        profile: LoadProfile,
+    ) -> Self {
         Self {
             cluster,
             recorder,
             phase: Rc::new(Cell::new(Phase::Load)),
             theme,
-            pace,
+            profile,
             deleted: Rc::default(),
             owners: Rc::default(),
             lives: Rc::default(),
@@ -99,7 +105,7 @@ impl Clients {
 
     /// Sleeps between sends. `pause` is scaled by the load level until the load ends.
     async fn rest(&self, pause: Duration) {
-        for _ in 0..self.pace.divisor() {
+        for _ in 0..self.profile.divisor() {
             sleep(pause).await;
             if self.phase.get() != Phase::Load {
                 return;

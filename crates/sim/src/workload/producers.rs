@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{Clients, Phase};
 use crate::cluster::{Failure, PAUSE};
-use crate::pace::Pace;
+use crate::load_profile::LoadProfile;
 use crate::random::Random;
 
 /// A producer gives up on a record after this time, which is longer than any fault.
@@ -112,7 +112,7 @@ impl Producer {
             }
             self.send(batch);
             let pause = random.ms(0..30 * count);
-            if self.clients.pace == Pace::Busy || random.one_in(BURST_ONE_IN) {
+            if self.clients.profile == LoadProfile::Busy || random.one_in(BURST_ONE_IN) {
                 sleep(pause).await;
             } else {
                 // Retry failed batches without waiting for the next batch.
@@ -131,7 +131,7 @@ impl Producer {
         if self
             .identity
             .as_ref()
-            .is_none_or(|identity| identity.batches >= BATCHES_PER_ID / self.clients.pace.divisor())
+            .is_none_or(|identity| identity.batches >= BATCHES_PER_ID / self.clients.profile.divisor())
         {
             // Batches with the old producer id must complete first.
             self.settle_all().await?;

@@ -8,50 +8,50 @@ use duolog_state::rows::{BatchRow, HiddenRow, HiddenState};
 use duolog_state::{StateError, TableId, WriteSet, codec};
 use duolog_types::{LogIndex, TimestampMs};
 
-/// A bug.
+/// A bug that `--inject` adds to every node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum Plant {
-    /// fdatasync answers and does nothing.
+pub enum InjectedBug {
+    /// fdatasync succeeds without flushing.
     LyingDisk,
-    /// A node that lost power votes as if nothing had happened: the guard is told the same boot id.
+    /// A node that lost power votes normally, because its boot id does not change.
     NoGuard,
-    /// A leader that restarts goes on as leader of its term: openraft's default.
+    /// A restarted leader resumes its term, which is openraft's default.
     LeaderRestore,
-    /// Producers are answered when the leader has written their records, whatever the mode.
+    /// Records are acknowledged after the leader's write, in every mode.
     EarlyAck,
-    /// The state is ahead of the log: entries are applied that are not flushed here.
+    /// Entries are applied before they are flushed locally.
     EarlyApply,
-    /// A commit of offsets is answered when it is proposed.
+    /// Offset commits are acknowledged when they are proposed.
     EarlyCommit,
-    /// Deliveries of single messages and their acknowledgements are answered when they are proposed.
+    /// Pop deliveries and acknowledgements are returned when they are proposed.
     EarlyDelivery,
-    /// A leader answers although no quorum has confirmed it lately: its lease is over.
+    /// A leader serves requests without a valid lease.
     EarlyLease,
-    /// Changes of the members are answered when they are proposed.
+    /// Membership changes are acknowledged when they are proposed.
     EarlyChange,
-    /// A new leader knows no idempotent producer.
+    /// A new leader has no idempotent producer state.
     ForgottenProducers,
     /// Some half messages are open again after their commit.
     ForgottenDecision,
-    /// The consume queue says of some batches that no record has a tag.
+    /// The consume queue marks some tagged batches as untagged.
     LostTags,
 }
 
-impl Plant {
-    /// What is done too early.
-    pub fn early(plant: Option<Self>) -> InjectedBugs {
+impl InjectedBug {
+    /// The switches for the bugs that are in the code of the broker.
+    pub fn in_replication(bug: Option<Self>) -> InjectedBugs {
         InjectedBugs {
-            acks: plant == Some(Self::EarlyAck),
-            apply: plant == Some(Self::EarlyApply),
-            offset_commits: plant == Some(Self::EarlyCommit),
-            deliveries: plant == Some(Self::EarlyDelivery),
-            leases: plant == Some(Self::EarlyLease),
-            changes: plant == Some(Self::EarlyChange),
+            acks: bug == Some(Self::EarlyAck),
+            apply: bug == Some(Self::EarlyApply),
+            offset_commits: bug == Some(Self::EarlyCommit),
+            deliveries: bug == Some(Self::EarlyDelivery),
+            leases: bug == Some(Self::EarlyLease),
+            changes: bug == Some(Self::EarlyChange),
         }
     }
 }
 
-/// Changes of the state when some batches are said to have no tag, the same ones by every replica.
+/// Rewrites a write set so that some batches have no tags. Every replica picks the same batches.
 pub fn lose_tags(changes: &WriteSet) -> WriteSet {
     let mut left = without_rows(changes);
     for (table, key, value) in changes.rows() {
@@ -69,12 +69,12 @@ pub fn lose_tags(changes: &WriteSet) -> WriteSet {
     left
 }
 
-/// Some entries, by which bugs choose what they hit.
+/// Whether a bug affects the entry at `index`.
 fn is_hit(index: LogIndex) -> bool {
     index.0.is_multiple_of(8)
 }
 
-/// The deleted ranges alone.
+/// A write set with only the range deletions.
 fn without_rows(changes: &WriteSet) -> WriteSet {
     let mut left = WriteSet::default();
     for (table, from, to_exclusive) in changes.ranges() {
@@ -83,7 +83,7 @@ fn without_rows(changes: &WriteSet) -> WriteSet {
     left
 }
 
-/// What is left of changes of the state when some commits of half messages are forgotten, the same ones by every replica.
+/// Drops the commits of some half messages from a write set. Every replica picks the same messages.
 pub fn forget_decisions(changes: &WriteSet) -> WriteSet {
     let forgotten: Vec<Address> =
         changes.rows().filter_map(|(table, key, value)| self::forgotten(table, key, value)).collect();
@@ -93,7 +93,7 @@ pub fn forget_decisions(changes: &WriteSet) -> WriteSet {
         match value {
             Some(_) if self::forgotten(table, key, value).is_some() => {}
             Some(value) => left.put(table, key.to_owned(), value.to_owned()),
-            // Their producers are asked again.
+            // Keep the timer, so that the transaction is checked again.
             None if is_check_back(table, key) && is_forgotten(keys::split_timer(key).map(|(_, address)| address)) => {}
             None => left.delete(table, key.to_owned()),
         }
@@ -101,7 +101,7 @@ pub fn forget_decisions(changes: &WriteSet) -> WriteSet {
     left
 }
 
-/// Where the half message lies whose commit is forgotten, if this change is one.
+/// The address of the half message, if this row is a commit to drop.
 fn forgotten(table: TableId, key: &[u8], value: Option<&[u8]>) -> Option<Address> {
     let bytes = value.filter(|_| table == TableId::HiddenMessages)?;
     let (_, address) = keys::split_hidden(key).ok()?;
