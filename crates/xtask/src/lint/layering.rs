@@ -4,7 +4,7 @@
 //! types ← record ← {state, commit-log}     state ← {coordinator, state-store}
 //! {commit-log, state-store} ← replication  {coordinator, replication} ← broker ← {kafka, rocketmq} ← server
 //! {record, replication} ← cli ← server     kafka ← fuzz
-//!                                          rocketmq ← chaos
+//! frontend ← {kafka, rocketmq}             rocketmq ← chaos
 //! ```
 //! A crate may use everything below it, not only the next one. A crate that the table does not know is refused, so that
 //! a new one is placed on purpose. The rules hold for tests and build scripts too.
@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use super::metadata::{Metadata, Package};
 
 /// Crate, and the crates directly below it (without the `duolog-` prefix).
-const BELOW: [(&str, &[&str]); 17] = [
+const BELOW: [(&str, &[&str]); 18] = [
     ("types", &[]),
     ("record", &["types"]),
     ("state", &["record"]),
@@ -23,8 +23,9 @@ const BELOW: [(&str, &[&str]); 17] = [
     ("state-store", &["state"]),
     ("replication", &["commit-log", "state-store"]),
     ("broker", &["coordinator", "replication"]),
-    ("kafka", &["broker"]),
-    ("rocketmq", &["broker"]),
+    ("frontend", &[]),
+    ("kafka", &["broker", "frontend"]),
+    ("rocketmq", &["broker", "frontend"]),
     ("cli", &["record", "replication"]),
     ("server", &["kafka", "rocketmq", "cli"]),
     ("sim", &["server", "chaos"]),
