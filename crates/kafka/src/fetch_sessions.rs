@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn an_incremental_answer_tells_only_news() {
+    fn an_incremental_response_tells_only_news() {
         let w = World::new(10);
         let (id, told) = w.turn(request(0, 0, &[(0, 1), (1, 1), (2, 1)]), |_| fetched(5, false)).unwrap();
         assert!(id > 0);
@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_the_session_is_refused() {
+    fn what_does_not_fit_the_session_is_rejected() {
         let w = World::new(10);
         let id = w.open(&[(0, 1)]);
         let error_of = |request| w.turn(request, |_| fetched(5, false)).unwrap_err();
@@ -466,8 +466,8 @@ mod tests {
         w.turn(request(id, 1, &[]), |_| fetched(5, false)).unwrap();
         let late = w.sessions.begin(request(id, 2, &[]), w.now).unwrap();
         w.turn(request(id, 3, &[]), |_| fetched(5, false)).unwrap();
-        let answer = w.sessions.end(late.kind, &late.partitions, &[fetched(5, false)], w.now);
-        assert_eq!(answer, Err(ResponseError::InvalidFetchSessionEpoch), "another request has overtaken it");
+        let result = w.sessions.end(late.kind, &late.partitions, &[fetched(5, false)], w.now);
+        assert_eq!(result, Err(ResponseError::InvalidFetchSessionEpoch), "another request has overtaken it");
     }
 
     #[test]

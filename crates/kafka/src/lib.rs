@@ -2,16 +2,18 @@
 //! broker logic.
 //!
 //! ```text
-//! socket ─▶ frame ─▶ head ─▶ dispatch table ─▶ shape check ─▶ kafka-protocol decode ─▶ api/*.rs ─▶ BrokerApi
-//!          (budget)                            (bounds counts)                                        │
-//! socket ◀─ pieces, vectored, in the order of the requests ◀─ encode ◀───────────────────────────────┘
+//! socket ─▶ frame ─▶ header ─▶ registry ─▶ schema check ─▶ kafka-protocol decode ─▶ Handler ─▶ BrokerApi
+//! socket ◀─ vectored writes, in request order ◀─ encode ◀─────────────────────────────────────────┘
 //! ```
 //!
-//! - [`server`]: listener and graceful shutdown. [`config`]: settings.
-//! - `connection`, `frame`: request ordering and memory limits. `bounds`: response size limits.
-//! - `dispatch`: the table of APIs and versions. `shape`: rejects requests that would make the decoder over-allocate.
-//! - `fetch_sessions`: incremental fetch sessions (KIP-227).
-//! - `api`: one file per API. `errors`: error code mapping. [`metrics`]: counters.
+//! Each module imports only those above it:
+//!
+//! - [`config`]: settings. `protocol`: frames, headers, request schemas, responses and error codes.
+//! - [`metrics`]: counters. `fetch_sessions`: incremental fetch sessions (KIP-227).
+//! - `request_context`: the header and client of one request. `response_budget`: memory of unwritten responses.
+//! - `server_state`: what all connections share. `response_limits`: response size limits.
+//! - `handler`: the trait of an API. `api`: one file per API.
+//! - [`server`]: the registry of APIs, request ordering on a connection, and the listener.
 //!
 //! Not supported: quotas, authentication, authorization, TLS, transactions. ACLs are stored, but only the RocketMQ
 //! front end enforces them.
@@ -19,10 +21,12 @@
 
 mod api;
 mod fetch_sessions;
+mod handler;
 mod protocol;
 mod request_context;
 mod response_budget;
 mod response_limits;
+mod server_state;
 
 pub mod config;
 pub mod metrics;
@@ -30,5 +34,6 @@ pub mod server;
 
 pub use config::KafkaConfig;
 pub use metrics::KafkaMetrics;
-pub use server::registry::{SupportedApi, supported_apis};
+pub use protocol::api::SupportedApi;
+pub use server::registry::supported_apis;
 pub use server::{KafkaServer, serve};

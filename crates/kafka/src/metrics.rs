@@ -8,7 +8,7 @@ use duolog_broker::{Histogram, metric_head};
 use kafka_protocol::ResponseError;
 use kafka_protocol::error::ParseResponseErrorCode;
 
-use crate::server::registry::{API_COUNT, api_name};
+use crate::protocol::api::{API_COUNT, api_name};
 
 /// Dispatched requests, by API.
 pub const REQUESTS_TOTAL: &str = "duolog_kafka_requests_total";

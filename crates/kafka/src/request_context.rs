@@ -1,88 +1,75 @@
-//! State shared by all handlers: broker, config, metrics and fetch sessions.
+//! What a handler knows about a request besides its body: the header, the client and the memory permit.
 
-use std::ops::Deref;
+use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use duolog_broker::BrokerError;
-use duolog_broker::api::{BrokerApi, ClusterView, GroupId};
-use duolog_types::NodeId;
-use kafka_protocol::messages;
-use kafka_protocol::protocol::StrBytes;
+use bytes::Bytes;
+use duolog_broker::MemoryPermit;
 
-use crate::config::KafkaConfig;
-use crate::fetch_sessions::FetchSessions;
-use crate::metrics::KafkaMetrics;
-use crate::protocol::convert::group_id;
-use crate::protocol::error_codes;
-use crate::protocol::header::Caller;
-use crate::response_budget::UnwrittenResponses;
+use crate::protocol::frame::Frame;
+use crate::protocol::header::RequestHeader;
 
-/// Shared by all connections; cheap to clone.
-pub(crate) struct Context<B>(Arc<Shared<B>>);
+/// Software name that Java clients send in ApiVersions (KIP-511).
+const JAVA: &str = "apache-kafka-java";
 
-pub(crate) struct Shared<B> {
-    pub(crate) broker: B,
-    pub(crate) config: KafkaConfig,
-    pub(crate) metrics: Arc<KafkaMetrics>,
-    pub(crate) sessions: FetchSessions,
-    pub(crate) unwritten: UnwrittenResponses,
+/// The client end of a connection.
+#[derive(Debug, Clone)]
+pub(crate) struct Peer {
+    address: IpAddr,
+    /// As reported by the client.
+    is_java: Arc<AtomicBool>,
 }
 
-impl<B> Context<B> {
-    pub(crate) fn new(broker: B, config: KafkaConfig, metrics: Arc<KafkaMetrics>) -> Self {
-        let sessions = FetchSessions::new(config.fetch_sessions_max, metrics.clone());
-        Self(Arc::new(Shared { broker, config, metrics, sessions, unwritten: UnwrittenResponses::default() }))
-    }
-
-    /// Maps an error to a Kafka code and message, and counts it.
-    pub(crate) fn failure(&self, error: &BrokerError) -> (i16, Option<StrBytes>) {
-        self.refusal(error_codes::response_error(error), error.to_string())
-    }
-
-    /// Returns the code and message of an error raised by the front end, and counts it.
-    pub(crate) fn refusal(
-        &self,
-        code: kafka_protocol::ResponseError,
-        message: impl Into<String>,
-    ) -> (i16, Option<StrBytes>) {
-        let code = code.code();
-        self.metrics.count_error(code);
-        (code, Some(StrBytes::from_string(message.into())))
+impl Peer {
+    pub(crate) fn new(address: IpAddr) -> Self {
+        Self { address, is_java: Arc::default() }
     }
 }
 
-impl<B: BrokerApi> Context<B> {
-    /// Returns the cluster view for a client. Java's AdminClient queries every node for its consumer groups and fails
-    /// if one is unreachable. Java clients therefore see only reachable nodes and the leaders that the response refers
-    /// to (ADR 0008). A node that cannot reach a majority lists all nodes, or Java would never query another one.
-    pub(crate) fn cluster(&self, caller: &Caller, leads: impl Fn(NodeId) -> bool) -> ClusterView {
-        let mut cluster = self.broker.cluster();
-        let own = self.broker.node_id();
-        let answers = |id| id == own || self.broker.answers(id);
-        let reachable = cluster.nodes.iter().filter(|node| answers(node.id)).count();
-        if caller.is_java() && 2 * reachable > cluster.nodes.len() {
-            let controller = cluster.controller;
-            cluster.nodes.retain(|node| answers(node.id) || Some(node.id) == controller || leads(node.id));
-        }
-        cluster
-    }
-
-    /// Returns a member's effective group. In broadcasting mode each client has its own.
-    pub(crate) fn member_group(&self, group: &messages::GroupId, caller: &Caller) -> GroupId {
-        self.broker.member_group(&group_id(group), &caller.client_id())
-    }
+/// One request. It holds the request's memory permit until the response is built.
+pub(crate) struct RequestContext {
+    pub(crate) header: RequestHeader,
+    /// Size of the request without its header.
+    pub(crate) body_bytes: usize,
+    peer: Peer,
+    /// A slice of the frame.
+    client_id: Bytes,
+    permit: Option<MemoryPermit>,
 }
 
-impl<B> Clone for Context<B> {
-    fn clone(&self) -> Self {
-        Self(self.0.clone())
+impl RequestContext {
+    /// Creates the context of a frame with a validated header.
+    pub(crate) fn new(peer: &Peer, header: RequestHeader, frame: Frame, body_bytes: usize) -> Self {
+        let length = frame.bytes.get(8..10).map_or(0, |bytes| i16::from_be_bytes([bytes[0], bytes[1]]).max(0) as usize);
+        let end = (10 + length).min(frame.bytes.len());
+        let client_id = frame.bytes.slice(end.min(10)..end);
+        Self { header, body_bytes, peer: peer.clone(), client_id, permit: Some(frame.admission) }
     }
-}
 
-impl<B> Deref for Context<B> {
-    type Target = Shared<B>;
+    /// Takes the memory permit and clears the client id, which references the frame. A handler that can wait long drops
+    /// the request and then the permit.
+    pub(crate) fn take_permit(&mut self) -> Option<MemoryPermit> {
+        self.client_id = Bytes::new();
+        self.permit.take()
+    }
 
-    fn deref(&self) -> &Shared<B> {
-        &self.0
+    /// `client.id`; empty when there is none.
+    pub(crate) fn client_id(&self) -> String {
+        String::from_utf8_lossy(&self.client_id).into_owned()
+    }
+
+    /// The address in Kafka's format.
+    pub(crate) fn host(&self) -> String {
+        format!("/{}", self.peer.address.to_canonical())
+    }
+
+    /// Records the client's software name for the rest of the connection.
+    pub(crate) fn introduce(&self, software: &str) {
+        self.peer.is_java.store(software == JAVA, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_java(&self) -> bool {
+        self.peer.is_java.load(Ordering::Relaxed)
     }
 }

@@ -13,7 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// Budget for unwritten fetch responses across all connections.
 const UNWRITTEN_BYTES: usize = 128 << 20;
 /// Lower bound of the response size limit.
-const ANSWER_BYTES_MIN: usize = 64 << 10;
+const RESPONSE_BYTES_MIN: usize = 64 << 10;
 
 /// Unwritten response bytes across all connections.
 #[derive(Debug, Clone, Default)]
@@ -21,9 +21,9 @@ pub(crate) struct UnwrittenResponses(Arc<AtomicUsize>);
 
 impl UnwrittenResponses {
     /// Current size limit for a new fetch response.
-    pub(crate) fn answer_bytes_max(&self) -> usize {
+    pub(crate) fn response_bytes_max(&self) -> usize {
         let left = UNWRITTEN_BYTES.saturating_sub(self.0.load(Ordering::Relaxed));
-        (left / 2).max(ANSWER_BYTES_MIN)
+        (left / 2).max(RESPONSE_BYTES_MIN)
     }
 
     /// Counts a response until the guard is dropped.
@@ -81,18 +81,18 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn answers_shrink_while_others_wait_and_grow_again() {
+    async fn responses_shrink_while_others_wait_and_grow_again() {
         let all = UnwrittenResponses::default();
-        assert_eq!(all.answer_bytes_max(), UNWRITTEN_BYTES / 2);
+        assert_eq!(all.response_bytes_max(), UNWRITTEN_BYTES / 2);
         let place = ResponseSlot::new();
         let mut taken = place.take().await;
         taken.holds(&all, UNWRITTEN_BYTES / 2);
-        assert_eq!(all.answer_bytes_max(), UNWRITTEN_BYTES / 4);
+        assert_eq!(all.response_bytes_max(), UNWRITTEN_BYTES / 4);
         let more = all.count(UNWRITTEN_BYTES);
-        assert_eq!(all.answer_bytes_max(), ANSWER_BYTES_MIN);
+        assert_eq!(all.response_bytes_max(), RESPONSE_BYTES_MIN);
         assert!(place.take().now_or_never().is_none(), "a second response on the connection");
         drop((taken, more));
-        assert_eq!(all.answer_bytes_max(), UNWRITTEN_BYTES / 2);
+        assert_eq!(all.response_bytes_max(), UNWRITTEN_BYTES / 2);
         place.take().await;
     }
 }

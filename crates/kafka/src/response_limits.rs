@@ -11,10 +11,10 @@ use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
 use kafka_protocol::protocol::{Encodable, StrBytes};
 
-use crate::request_context::Context;
+use crate::server_state::ServerState;
 
 /// Response size after which further items are rejected.
-const ANSWER_BYTES_MAX: usize = 32 << 20;
+const RESPONSE_BYTES_MAX: usize = 32 << 20;
 /// Items processed concurrently, and therefore the most that can overshoot the limit.
 const ITEMS_AT_A_TIME: usize = 128;
 
@@ -36,15 +36,15 @@ pub(crate) fn each_partition_once<'a, K: Ord + Clone, P: 'a>(
 }
 
 /// Processes items in concurrent chunks and returns the results in order.
-pub(crate) async fn map_in_chunks<T, F: Future>(items: Vec<T>, mut answer: impl FnMut(T) -> F) -> Vec<F::Output> {
-    let mut answers = Vec::with_capacity(items.len());
+pub(crate) async fn map_in_chunks<T, F: Future>(items: Vec<T>, mut process: impl FnMut(T) -> F) -> Vec<F::Output> {
+    let mut results = Vec::with_capacity(items.len());
     let mut items = items.into_iter();
     loop {
-        let few: Vec<F> = items.by_ref().take(ITEMS_AT_A_TIME).map(&mut answer).collect();
+        let few: Vec<F> = items.by_ref().take(ITEMS_AT_A_TIME).map(&mut process).collect();
         if few.is_empty() {
-            return answers;
+            return results;
         }
-        answers.extend(join_all(few).await);
+        results.extend(join_all(few).await);
     }
 }
 
@@ -56,11 +56,11 @@ pub(crate) struct ResponseSizeLimit {
 
 impl ResponseSizeLimit {
     /// Returns an error code and message once the response is full.
-    pub(crate) fn refusal<B>(&self, context: &Context<B>) -> Option<(i16, Option<StrBytes>)> {
-        let is_full = self.used_bytes.load(Ordering::Relaxed) >= ANSWER_BYTES_MAX;
+    pub(crate) fn rejection<B>(&self, server: &ServerState<B>) -> Option<(i16, Option<StrBytes>)> {
+        let is_full = self.used_bytes.load(Ordering::Relaxed) >= RESPONSE_BYTES_MAX;
         is_full.then(|| {
-            let message = format!("response limit of {ANSWER_BYTES_MAX} bytes reached: request fewer items");
-            context.refusal(ResponseError::InvalidRequest, message)
+            let message = format!("response limit of {RESPONSE_BYTES_MAX} bytes reached: request fewer items");
+            server.rejection(ResponseError::InvalidRequest, message)
         })
     }
 
@@ -76,18 +76,18 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn items_are_answered_in_order_and_never_too_many_at_a_time() {
+    async fn items_are_served_in_order_and_never_too_many_at_a_time() {
         let count = 3 * ITEMS_AT_A_TIME + 1;
-        let (begun, answered) = (AtomicUsize::new(0), AtomicUsize::new(0));
-        let (begun, answered) = (&begun, &answered);
-        let answer = |item: usize| async move {
+        let (begun, finished) = (AtomicUsize::new(0), AtomicUsize::new(0));
+        let (begun, finished) = (&begun, &finished);
+        let process = |item: usize| async move {
             begun.fetch_add(1, Ordering::Relaxed);
             tokio::task::yield_now().await;
-            let ahead = begun.load(Ordering::Relaxed) - answered.fetch_add(1, Ordering::Relaxed);
+            let ahead = begun.load(Ordering::Relaxed) - finished.fetch_add(1, Ordering::Relaxed);
             assert!(ahead <= ITEMS_AT_A_TIME, "{ahead} at a time");
             item
         };
-        let answers = map_in_chunks((0..count).collect(), answer).await;
-        assert_eq!(answers, (0..count).collect::<Vec<_>>());
+        let results = map_in_chunks((0..count).collect(), process).await;
+        assert_eq!(results, (0..count).collect::<Vec<_>>());
     }
 }

@@ -6,13 +6,11 @@ use kafka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatu
 use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use crate::protocol::header::Caller;
+use crate::handler::{Handler, Versions};
+use crate::protocol::api::SupportedApi;
 use crate::protocol::schema::{Kind, Schema, field};
-use crate::request_context::Context;
-use crate::server::registry::supported_apis;
-
-pub(crate) const SCHEMA: Schema =
-    Schema { flexible_from: 3, fields: &[field(Kind::String).from(3), field(Kind::String).from(3)] };
+use crate::request_context::RequestContext;
+use crate::server_state::ServerState;
 
 /// `kafka-features describe` needs at least one feature. The level names the Kafka release whose metadata the catalog
 /// resembles, and has no effect. Features that clients act on (`transaction.version`, `group.version`, …) are omitted
@@ -23,26 +21,28 @@ const METADATA_LEVEL_MIN: i16 = 7;
 /// 4.0-IV3.
 const METADATA_LEVEL: i16 = 25;
 
-pub(crate) async fn handle<B: BrokerApi>(
-    _: Context<B>,
-    _version: i16,
-    caller: Caller,
-    request: ApiVersionsRequest,
-) -> ApiVersionsResponse {
-    caller.introduce(&request.client_software_name);
-    response()
+impl Handler for ApiVersionsRequest {
+    const SUPPORTED: Versions = 0..=4;
+    const SCHEMA: &'static Schema =
+        &Schema { flexible_from: 3, fields: &[field(Kind::String).from(3), field(Kind::String).from(3)] };
+    type Output = ApiVersionsResponse;
+
+    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+        context.introduce(&request.client_software_name);
+        response(server.apis)
+    }
 }
 
 /// Response to an unsupported version. It must be encoded as version 0, so that the client can read the supported
 /// versions.
-pub(crate) fn unsupported_version<B: BrokerApi>(context: &Context<B>) -> ApiVersionsResponse {
+pub(crate) fn unsupported_version<B: BrokerApi>(server: &ServerState<B>) -> ApiVersionsResponse {
     let code = ResponseError::UnsupportedVersion.code();
-    context.metrics.count_error(code);
-    response().with_error_code(code)
+    server.metrics.count_error(code);
+    response(server.apis).with_error_code(code)
 }
 
-fn response() -> ApiVersionsResponse {
-    let api_keys = supported_apis()
+fn response(apis: &[SupportedApi]) -> ApiVersionsResponse {
+    let api_keys = apis
         .iter()
         .map(|api| {
             ApiVersion::default()

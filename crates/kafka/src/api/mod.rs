@@ -1,10 +1,10 @@
-//! API handlers, one file per API, each with its request schema.
+//! One file per API, each with one `impl Handler`.
 
-pub(crate) mod admin;
+mod admin;
 pub(crate) mod api_versions;
-pub(crate) mod group;
-pub(crate) mod log;
-pub(crate) mod security;
+mod group;
+mod log;
+mod security;
 
 /// Kafka's ConfigResource.Type of a topic.
 const RESOURCE_TOPIC: i8 = 2;

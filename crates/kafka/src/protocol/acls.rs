@@ -115,8 +115,8 @@ mod tests {
                 operation,
                 permission: 2,
             };
-            let answer = wire(&acl(&request).unwrap());
-            assert_eq!((answer.resource_type, answer.pattern, answer.operation), (3, 4, operation));
+            let encoded = wire(&acl(&request).unwrap());
+            assert_eq!((encoded.resource_type, encoded.pattern, encoded.operation), (3, 4, operation));
             let bad = Wire { resource_type: 5, ..request };
             assert!(acl(&bad).unwrap_err().contains("resource type 5"));
         }

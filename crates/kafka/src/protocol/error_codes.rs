@@ -7,9 +7,9 @@ use kafka_protocol::ResponseError;
 /// Error for every request that needs transactions, which are not supported yet. The code is specific to transactions
 /// and fatal: librdkafka 2.0.2 fails the producer immediately and shows the message. A retriable code such as
 /// COORDINATOR_NOT_AVAILABLE would make clients wait until they time out.
-pub(crate) const TRANSACTIONS_REFUSED: ResponseError = ResponseError::TransactionalIdAuthorizationFailed;
+pub(crate) const TRANSACTIONS_UNSUPPORTED: ResponseError = ResponseError::TransactionalIdAuthorizationFailed;
 
-/// Message for [`TRANSACTIONS_REFUSED`] in responses that can carry one.
+/// Message for [`TRANSACTIONS_UNSUPPORTED`] in responses that can carry one.
 pub(crate) const TRANSACTIONS_UNSUPPORTED_MESSAGE: &str =
     "transactions are not supported yet: remove transactional.id from the producer's configuration";
 

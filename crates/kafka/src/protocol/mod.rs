@@ -1,6 +1,7 @@
 //! The Kafka wire protocol: frames, headers, request schemas, responses and error codes.
 
 pub(crate) mod acls;
+pub(crate) mod api;
 pub(crate) mod convert;
 pub(crate) mod error_codes;
 pub(crate) mod frame;

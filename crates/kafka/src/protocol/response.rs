@@ -10,22 +10,22 @@ use kafka_protocol::protocol::{Encodable, HeaderVersion};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
-use crate::protocol::header::RequestHead;
+use crate::protocol::header::RequestHeader;
 
 /// Maximum buffers per system call.
 const PIECES_PER_WRITE_MAX: usize = 64;
 
 /// The outcome of a request.
-pub(crate) enum Answer {
+pub(crate) enum Response {
     /// A complete frame.
     Frame(Pieces),
     /// Built at write time, after all earlier responses are written.
-    Late(Box<dyn FnOnce() -> Result<Answer, CloseReason> + Send>),
+    Late(Box<dyn FnOnce() -> Result<Response, CloseReason> + Send>),
     /// No response: Produce with acks = 0.
     Silence,
 }
 
-impl Answer {
+impl Response {
     /// The frame to write now, if any.
     pub(crate) fn now(self) -> Result<Option<Pieces>, CloseReason> {
         match self {
@@ -101,24 +101,24 @@ impl Pieces {
 }
 
 /// Starts a frame: a length placeholder, then the response header.
-pub(crate) fn begin(head: RequestHead, header_version: i16) -> BytesMut {
+pub(crate) fn begin(header: RequestHeader, header_version: i16) -> BytesMut {
     let mut buffer = BytesMut::with_capacity(256);
     buffer.put_i32(0);
-    let header = ResponseHeader::default().with_correlation_id(head.correlation_id);
-    header.encode(&mut buffer, header_version).expect("a response header without tagged fields always encodes");
+    let own = ResponseHeader::default().with_correlation_id(header.correlation_id);
+    own.encode(&mut buffer, header_version).expect("a response header without tagged fields always encodes");
     buffer
 }
 
 /// Encodes a message of kafka-protocol in a version.
 pub(crate) fn encode<M: Encodable + HeaderVersion>(
-    head: RequestHead,
+    header: RequestHeader,
     version: i16,
     message: &M,
-) -> Result<Answer, CloseReason> {
-    let mut buffer = begin(head, M::header_version(version));
+) -> Result<Response, CloseReason> {
+    let mut buffer = begin(header, M::header_version(version));
     message.encode(&mut buffer, version).map_err(|error| {
-        let api = ApiKey::try_from(head.api_key);
+        let api = ApiKey::try_from(header.api_key);
         CloseReason(format!("failed to encode the response to {api:?} version {version}: {error}"))
     })?;
-    Ok(Answer::Frame(Pieces::framed(buffer, [])?))
+    Ok(Response::Frame(Pieces::framed(buffer, [])?))
 }

@@ -84,7 +84,7 @@ pub(crate) const UUID: Kind = Kind::Fixed(16);
 
 /// Schema validation errors.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum ShapeError {
+pub(crate) enum SchemaError {
     /// The request ends within a field.
     #[error("truncated field: expected {missing} more bytes at byte {position}")]
     Short {
@@ -107,14 +107,14 @@ pub(crate) enum ShapeError {
 }
 
 /// Validates a body against its schema. Trailing bytes are ignored, as in Kafka.
-pub(crate) fn check(shape: &Schema, version: i16, body: &[u8]) -> Result<(), ShapeError> {
+pub(crate) fn check(shape: &Schema, version: i16, body: &[u8]) -> Result<(), SchemaError> {
     let flexible = version >= shape.flexible_from;
     let mut walk = Walk { bytes: body, position: 0, elements_left: ELEMENTS_MAX, flexible, version };
     walk.fields(shape.fields)
 }
 
 /// Returns the end of the tagged fields that start at `position`. Used for request headers.
-pub(crate) fn skip_tagged_fields(bytes: &[u8], position: usize) -> Result<usize, ShapeError> {
+pub(crate) fn skip_tagged_fields(bytes: &[u8], position: usize) -> Result<usize, SchemaError> {
     let mut walk = Walk { bytes, position, elements_left: ELEMENTS_MAX, flexible: true, version: 0 };
     walk.tagged_fields(&[])?;
     Ok(walk.position)
@@ -129,7 +129,7 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    fn fields(&mut self, fields: &[Field]) -> Result<(), ShapeError> {
+    fn fields(&mut self, fields: &[Field]) -> Result<(), SchemaError> {
         let version = self.version;
         for field in fields.iter().filter(|f| f.tag.is_none() && f.is_in(version)) {
             self.kind(&field.kind)?;
@@ -137,7 +137,7 @@ impl Walk<'_> {
         if self.flexible { self.tagged_fields(fields) } else { Ok(()) }
     }
 
-    fn kind(&mut self, kind: &Kind) -> Result<(), ShapeError> {
+    fn kind(&mut self, kind: &Kind) -> Result<(), SchemaError> {
         match kind {
             Kind::Fixed(bytes) => self.skip(*bytes),
             Kind::String => {
@@ -153,17 +153,17 @@ impl Walk<'_> {
             Kind::NullableStruct(fields) => match self.byte()? {
                 1 => self.fields(fields),
                 0xff => Ok(()),
-                found => Err(ShapeError::Length { position: self.position - 1, found: i64::from(found) }),
+                found => Err(SchemaError::Length { position: self.position - 1, found: i64::from(found) }),
             },
         }
     }
 
-    fn array(&mut self, element: &Kind) -> Result<(), ShapeError> {
+    fn array(&mut self, element: &Kind) -> Result<(), SchemaError> {
         let count = if self.flexible { self.compact_length()? } else { self.int32_length()? };
         let left = self.bytes.len() - self.position;
         // Every element takes at least one byte, so the count cannot exceed the remaining bytes.
         if count > left {
-            return Err(ShapeError::Short { position: self.position, missing: count - left });
+            return Err(SchemaError::Short { position: self.position, missing: count - left });
         }
         self.count(count)?;
         for _ in 0..count {
@@ -172,7 +172,7 @@ impl Walk<'_> {
         Ok(())
     }
 
-    fn tagged_fields(&mut self, fields: &[Field]) -> Result<(), ShapeError> {
+    fn tagged_fields(&mut self, fields: &[Field]) -> Result<(), SchemaError> {
         let count = self.uvarint()?;
         for _ in 0..count {
             self.count(1)?;
@@ -185,7 +185,7 @@ impl Walk<'_> {
                 Some(field) => {
                     self.kind(&field.kind)?;
                     if self.position - begin != bytes {
-                        return Err(ShapeError::Length { position: begin, found: bytes as i64 });
+                        return Err(SchemaError::Length { position: begin, found: bytes as i64 });
                     }
                 }
             }
@@ -193,33 +193,33 @@ impl Walk<'_> {
         Ok(())
     }
 
-    fn count(&mut self, elements: usize) -> Result<(), ShapeError> {
-        self.elements_left = self.elements_left.checked_sub(elements).ok_or(ShapeError::TooManyElements)?;
+    fn count(&mut self, elements: usize) -> Result<(), SchemaError> {
+        self.elements_left = self.elements_left.checked_sub(elements).ok_or(SchemaError::TooManyElements)?;
         Ok(())
     }
 
-    fn skip(&mut self, bytes: usize) -> Result<(), ShapeError> {
+    fn skip(&mut self, bytes: usize) -> Result<(), SchemaError> {
         let left = self.bytes.len() - self.position;
         if bytes > left {
-            return Err(ShapeError::Short { position: self.position, missing: bytes - left });
+            return Err(SchemaError::Short { position: self.position, missing: bytes - left });
         }
         self.position += bytes;
         Ok(())
     }
 
-    fn byte(&mut self) -> Result<u8, ShapeError> {
+    fn byte(&mut self) -> Result<u8, SchemaError> {
         self.skip(1)?;
         Ok(self.bytes[self.position - 1])
     }
 
-    fn int16_length(&mut self) -> Result<usize, ShapeError> {
+    fn int16_length(&mut self) -> Result<usize, SchemaError> {
         let position = self.position;
         self.skip(2)?;
         let found = i16::from_be_bytes(self.bytes[position..position + 2].try_into().expect("two bytes"));
         length(position, i64::from(found))
     }
 
-    fn int32_length(&mut self) -> Result<usize, ShapeError> {
+    fn int32_length(&mut self) -> Result<usize, SchemaError> {
         let position = self.position;
         self.skip(4)?;
         let found = i32::from_be_bytes(self.bytes[position..position + 4].try_into().expect("four bytes"));
@@ -227,29 +227,29 @@ impl Walk<'_> {
     }
 
     /// A compact length is encoded as length + 1; 0 means null.
-    fn compact_length(&mut self) -> Result<usize, ShapeError> {
+    fn compact_length(&mut self) -> Result<usize, SchemaError> {
         Ok((self.uvarint()? as usize).saturating_sub(1))
     }
 
-    fn uvarint(&mut self) -> Result<u32, ShapeError> {
+    fn uvarint(&mut self) -> Result<u32, SchemaError> {
         let begin = self.position;
         let mut value: u64 = 0;
         for i in 0..5 {
             let byte = self.byte()?;
             value |= u64::from(byte & 0x7f) << (7 * i);
             if byte < 0x80 {
-                return u32::try_from(value).map_err(|_| ShapeError::Length { position: begin, found: value as i64 });
+                return u32::try_from(value).map_err(|_| SchemaError::Length { position: begin, found: value as i64 });
             }
         }
-        Err(ShapeError::Length { position: begin, found: value as i64 })
+        Err(SchemaError::Length { position: begin, found: value as i64 })
     }
 }
 
 /// −1 means null.
-fn length(position: usize, found: i64) -> Result<usize, ShapeError> {
+fn length(position: usize, found: i64) -> Result<usize, SchemaError> {
     match found {
         -1 => Ok(0),
-        _ => usize::try_from(found).map_err(|_| ShapeError::Length { position, found }),
+        _ => usize::try_from(found).map_err(|_| SchemaError::Length { position, found }),
     }
 }
 
@@ -267,29 +267,29 @@ mod tests {
     };
 
     #[test]
-    fn counts_that_cannot_be_true_are_refused() {
+    fn counts_that_cannot_be_true_are_rejected() {
         for (version, body, expected) in [
             (0, &b"\0\0\0\x01\0\x02ab"[..], Ok(())),
             (0, b"\xff\xff\xff\xff", Ok(())),
-            (0, b"\x7f\xff\xff\xff\0\0", Err(ShapeError::Short { position: 4, missing: 0x7fff_ffff - 2 })),
-            (0, b"\xff\xff\xff\xfe", Err(ShapeError::Length { position: 0, found: -2 })),
+            (0, b"\x7f\xff\xff\xff\0\0", Err(SchemaError::Short { position: 4, missing: 0x7fff_ffff - 2 })),
+            (0, b"\xff\xff\xff\xfe", Err(SchemaError::Length { position: 0, found: -2 })),
             (1, b"\x02\x03ab\0\0", Ok(())),
             (1, b"\x02\x03ab\0\x01\x00\x04abcd", Ok(())),
-            (1, b"\x02\x03ab\0\x01\x00\x05abcde", Err(ShapeError::Length { position: 8, found: 5 })),
+            (1, b"\x02\x03ab\0\x01\x00\x05abcde", Err(SchemaError::Length { position: 8, found: 5 })),
             (1, b"\x02\x03ab\0\x01\x09\x02xy", Ok(())),
-            (1, b"\xff\xff\xff\xff\x0f", Err(ShapeError::Short { position: 5, missing: u32::MAX as usize - 1 })),
-            (1, b"\xff\xff\xff\xff\x1f", Err(ShapeError::Length { position: 0, found: 0x1_ffff_ffff })),
-            (2, b"\x01", Err(ShapeError::Short { position: 1, missing: 1 })),
+            (1, b"\xff\xff\xff\xff\x0f", Err(SchemaError::Short { position: 5, missing: u32::MAX as usize - 1 })),
+            (1, b"\xff\xff\xff\xff\x1f", Err(SchemaError::Length { position: 0, found: 0x1_ffff_ffff })),
+            (2, b"\x01", Err(SchemaError::Short { position: 1, missing: 1 })),
         ] {
             assert_eq!(check(&SCHEMA, version, body), expected, "version {version}, {body:?}");
         }
     }
 
     #[test]
-    fn a_great_many_tiny_elements_are_refused() {
+    fn a_great_many_tiny_elements_are_rejected() {
         let count = ELEMENTS_MAX + 1;
         let mut body = (count as i32).to_be_bytes().to_vec();
         body.resize(body.len() + 2 * count, 0);
-        assert_eq!(check(&SCHEMA, 0, &body), Err(ShapeError::TooManyElements));
+        assert_eq!(check(&SCHEMA, 0, &body), Err(SchemaError::TooManyElements));
     }
 }

@@ -9,11 +9,11 @@
 //! - A request's future is polled once before the next request is read. Produce enqueues in that poll, so a
 //!   connection's produce requests stay ordered without waiting for each other's acknowledgement.
 //! - A pending future moves to its own task. A long poll or slow reader delays only the writing of later responses, not
-//!   their processing. [`LARGE`] requests are the exception: they run one at a time.
-//! - A fetch starts after the previous fetch response is written; see `answers`.
-//! - [`AFTER_COMMITS`] requests start after earlier offset commits finish.
+//!   their processing.
+//! - An API's [`OrderingClass`] can make a request wait for an earlier response or for earlier offset commits.
 //! - Reading pauses while the bounded queue is full.
-//! - Closing the connection aborts its in-flight requests, except [`NON_CANCELLABLE`] ones. An enqueued produce stays enqueued.
+//! - Closing the connection aborts its in-flight requests, except commits and LeaveGroup. An enqueued produce stays
+//!   enqueued.
 //! - Commits that the broker has not accepted by then are dropped, because the member may continue on another
 //!   connection. They are kept if the member left its group.
 
@@ -27,7 +27,6 @@ use std::time::{Duration, Instant};
 use duolog_broker::MemoryPool;
 use duolog_broker::api::BrokerApi;
 use futures_util::poll;
-use kafka_protocol::messages::ApiKey;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
@@ -37,38 +36,18 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::metrics::KafkaMetrics;
+use crate::protocol::api::OrderingClass;
 use crate::protocol::frame::{self, FrameError};
-use crate::protocol::header::{Peer, RequestHead};
-use crate::protocol::response::{Answer, CloseReason};
-use crate::request_context::Context;
+use crate::protocol::response::{CloseReason, Response};
+use crate::request_context::Peer;
 use crate::response_budget::{ResponseSlot, ResponseSlotGuard};
-use crate::server::registry::{Pending, dispatch};
+use crate::server::registry::{self, Pending};
+use crate::server_state::ServerState;
 
 /// Read size for small frames.
 const READ_BUFFER_BYTES: usize = 8 << 10;
 /// Time allowed for writing earlier responses after a request that closes the connection.
 const DRAIN_AFTER_ERROR: Duration = Duration::from_secs(1);
-
-/// APIs whose responses grow with the stored data or the cluster. A connection holds one such response at a time.
-const LARGE: [ApiKey; 9] = [
-    ApiKey::Metadata,
-    ApiKey::OffsetFetch,
-    ApiKey::ListGroups,
-    ApiKey::DescribeGroups,
-    ApiKey::DescribeConfigs,
-    ApiKey::DescribeLogDirs,
-    ApiKey::DescribeProducers,
-    ApiKey::DescribeAcls,
-    ApiKey::DescribeTopicPartitions,
-];
-
-/// APIs that wait for earlier commits. A client thus reads its own commits, the last commit wins, and a member that
-/// leaves or rejoins loses none.
-const AFTER_COMMITS: [ApiKey; 4] = [ApiKey::OffsetFetch, ApiKey::OffsetCommit, ApiKey::JoinGroup, ApiKey::LeaveGroup];
-
-/// APIs that complete even after a disconnect. A closing consumer may send its last commit and LeaveGroup without
-/// waiting for the responses.
-const NON_CANCELLABLE: [ApiKey; 2] = [ApiKey::OffsetCommit, ApiKey::LeaveGroup];
 
 /// A larger request that must wait also pauses reading, because waiting requests hold memory.
 const WAITING_BYTES_MAX: usize = 64 << 10;
@@ -91,9 +70,9 @@ impl Slot {
     }
 }
 
-/// A response. For Fetch and [`LARGE`] APIs it also holds the connection's response slot.
+/// A response. For long-poll and large APIs it also holds the connection's response slot.
 struct Computed {
-    response: Answer,
+    response: Response,
     place: Option<ResponseSlotGuard>,
 }
 
@@ -153,7 +132,7 @@ enum ConnectionError {
 /// Serves a connection until the client closes it, violates the protocol, or `stop` is cancelled. After `stop`, pending
 /// responses are written until the caller drops the future.
 pub(crate) async fn run<B: BrokerApi>(
-    context: Context<B>,
+    server: ServerState<B>,
     budget: MemoryPool,
     stream: TcpStream,
     peer: SocketAddr,
@@ -163,13 +142,13 @@ pub(crate) async fn run<B: BrokerApi>(
         tracing::debug!(%peer, %error, "failed to set TCP_NODELAY");
     }
     let (input, output) = stream.into_split();
-    let (slots, queue) = mpsc::channel(context.config.pending_responses_max.max(1));
+    let (slots, queue) = mpsc::channel(server.config.pending_responses_max.max(1));
     let pending_responses = AtomicUsize::new(0);
     let ending = Arc::new(CloseState::default());
     let _has_ended = ending.has_ended.clone().drop_guard();
     let commits = Commits { in_flight: Vec::new(), connection: ending };
-    let reader = read_requests(&context, &budget, peer.ip(), input, (slots, &pending_responses, commits), &stop);
-    let writer = write_responses(&context, output, queue, &pending_responses);
+    let reader = read_requests(&server, &budget, peer.ip(), input, (slots, &pending_responses, commits), &stop);
+    let writer = write_responses(&server, output, queue, &pending_responses);
     tokio::pin!(reader, writer);
     let result = tokio::select! {
         read = &mut reader => match read {
@@ -184,12 +163,12 @@ pub(crate) async fn run<B: BrokerApi>(
         written = &mut writer => written,
     };
     if let Err(error) = result {
-        log_end(&context, peer, &error);
+        log_end(&server, peer, &error);
     }
 }
 
 async fn read_requests<B: BrokerApi, R: AsyncRead + Unpin>(
-    context: &Context<B>,
+    server: &ServerState<B>,
     budget: &MemoryPool,
     peer: IpAddr,
     input: R,
@@ -197,7 +176,7 @@ async fn read_requests<B: BrokerApi, R: AsyncRead + Unpin>(
     stop: &CancellationToken,
 ) -> Result<End, ConnectionError> {
     let mut reader = BufReader::with_capacity(READ_BUFFER_BYTES, input);
-    let fetch_place = ResponseSlot::new();
+    let response_slot = ResponseSlot::new();
     let peer = Peer::new(peer);
     loop {
         // Backpressure: a client that does not read its responses blocks here.
@@ -207,30 +186,30 @@ async fn read_requests<B: BrokerApi, R: AsyncRead + Unpin>(
         };
         let Ok(place) = place else { return Ok(End::NoMoreRequests) };
         let begins = tokio::select! {
-            begins = next_request(context, &mut reader, pending_responses) => begins?,
+            begins = next_request(server, &mut reader, pending_responses) => begins?,
             () = stop.cancelled() => return Ok(End::Stopped),
         };
         if !begins {
             return Ok(End::NoMoreRequests);
         }
         let frame = tokio::select! {
-            frame = frame::read_frame(&mut reader, budget, context.config.frame_bytes_max, context.config.frame_timeout_ms) => frame?,
+            frame = frame::read_frame(&mut reader, budget, server.config.frame_bytes_max, server.config.frame_timeout_ms) => frame?,
             () = stop.cancelled() => return Ok(End::Stopped),
         };
-        context.metrics.count_received(4 + frame.bytes.len());
+        server.metrics.count_received(4 + frame.bytes.len());
         pending_responses.fetch_add(1, Ordering::Relaxed);
-        place.send(begin(context, &peer, (&fetch_place, &mut commits), frame).await?);
+        place.send(begin(server, &peer, (&response_slot, &mut commits), frame).await?);
     }
 }
 
 /// Waits for the first byte of a request. Returns `false` on end of stream or idle timeout.
 async fn next_request<B: BrokerApi, R: AsyncRead + Unpin>(
-    context: &Context<B>,
+    server: &ServerState<B>,
     reader: &mut BufReader<R>,
     pending_responses: &AtomicUsize,
 ) -> Result<bool, FrameError> {
     loop {
-        match timeout(Duration::from_millis(context.config.idle_timeout_ms), frame::next_begins(reader)).await {
+        match timeout(Duration::from_millis(server.config.idle_timeout_ms), frame::next_begins(reader)).await {
             Ok(begins) => return Ok(begins?),
             // Not idle: the client is waiting for a response.
             Err(_) if pending_responses.load(Ordering::Relaxed) > 0 => {}
@@ -241,27 +220,25 @@ async fn next_request<B: BrokerApi, R: AsyncRead + Unpin>(
 
 /// Starts a request and polls its future once.
 async fn begin<B: BrokerApi>(
-    context: &Context<B>,
+    server: &ServerState<B>,
     peer: &Peer,
-    (fetch_place, commits): (&ResponseSlot, &mut Commits),
+    (response_slot, commits): (&ResponseSlot, &mut Commits),
     frame: frame::Frame,
 ) -> Result<Slot, CloseReason> {
-    let frame_bytes = frame.bytes.len();
-    let api_key = RequestHead::read(&frame.bytes).map(|head| head.api_key);
-    let is = |key: ApiKey| api_key == Some(key as i16);
-    let is_large = LARGE.into_iter().any(is);
-    let taken = if is_large && frame_bytes > WAITING_BYTES_MAX { Some(fetch_place.take().await) } else { None };
-    let waits = taken.is_none() && (is_large || is(ApiKey::Fetch));
-    let fetch_place = fetch_place.clone();
-    let place = async move { if waits { Some(fetch_place.take().await) } else { taken } };
-    let mut permit = Some(frame.admission);
-    let (api, response) = dispatch(context, peer, frame.bytes, &mut permit)?;
-    let response = timed(context.metrics.clone(), api, response);
-    let before = if AFTER_COMMITS.into_iter().any(is) { commits.in_flight.clone() } else { Vec::new() };
-    if is(ApiKey::LeaveGroup) || is(ApiKey::JoinGroup) {
-        commits.connection.has_left.store(is(ApiKey::LeaveGroup), Ordering::Relaxed);
+    let (header, api) = registry::find(&frame.bytes)?;
+    let class = api.ordering;
+    let pauses_reading = class.is_large() && frame.bytes.len() > WAITING_BYTES_MAX;
+    let taken = if pauses_reading { Some(response_slot.take().await) } else { None };
+    let waits = taken.is_none() && (class.is_large() || class == OrderingClass::LongPoll);
+    let response_slot = response_slot.clone();
+    let place = async move { if waits { Some(response_slot.take().await) } else { taken } };
+    let response = registry::dispatch(server, peer, header, api, frame)?;
+    let response = timed(server.metrics.clone(), api.key as usize, response);
+    let before = if class.waits_for_commits() { commits.in_flight.clone() } else { Vec::new() };
+    if matches!(class, OrderingClass::Join | OrderingClass::Leave) {
+        commits.connection.has_left.store(class == OrderingClass::Leave, Ordering::Relaxed);
     }
-    let commit = is(ApiKey::OffsetCommit).then(|| (commits.begin(), commits.connection.clone()));
+    let commit = (class == OrderingClass::Commit).then(|| (commits.begin(), commits.connection.clone()));
     let response = async move {
         let response = async {
             for commit in before {
@@ -277,27 +254,18 @@ async fn begin<B: BrokerApi>(
             response = response => response,
         }
     };
-    let mut response = Box::pin(compute(context.clone(), response, place));
+    let mut response = Box::pin(compute(server.clone(), response, place));
     // Bypass tokio's cooperative budget. Once it is used up, a broker channel returns Pending without taking the batch,
     // which would reorder produce requests.
     Ok(match poll!(unconstrained(&mut response)) {
         Poll::Ready(response) => Slot::Ready(response),
-        Poll::Pending => {
-            let task = tokio::spawn(async move {
-                let response = response.await;
-                drop(permit);
-                response
-            });
-            match NON_CANCELLABLE.into_iter().any(is) {
-                true => Slot::NonCancellable(task),
-                false => Slot::Pending(AbortOnDropHandle::new(task)),
-            }
-        }
+        Poll::Pending if class.survives_disconnect() => Slot::NonCancellable(tokio::spawn(response)),
+        Poll::Pending => Slot::Pending(AbortOnDropHandle::new(tokio::spawn(response))),
     })
 }
 
 /// Records the request latency.
-async fn timed(metrics: Arc<KafkaMetrics>, api: usize, response: Pending) -> Result<Answer, CloseReason> {
+async fn timed(metrics: Arc<KafkaMetrics>, api: usize, response: Pending) -> Result<Response, CloseReason> {
     let began = Instant::now();
     let response = response.await;
     metrics.count_took(api, began.elapsed());
@@ -305,20 +273,20 @@ async fn timed(metrics: Arc<KafkaMetrics>, api: usize, response: Pending) -> Res
 }
 
 async fn compute<B: BrokerApi>(
-    context: Context<B>,
-    response: impl Future<Output = Result<Answer, CloseReason>>,
+    server: ServerState<B>,
+    response: impl Future<Output = Result<Response, CloseReason>>,
     place: impl Future<Output = Option<ResponseSlotGuard>>,
 ) -> Result<Computed, CloseReason> {
     let mut place = place.await;
     let response = response.await?;
-    if let (Some(place), Answer::Frame(pieces)) = (&mut place, &response) {
-        place.holds(&context.unwritten, pieces.bytes());
+    if let (Some(place), Response::Frame(pieces)) = (&mut place, &response) {
+        place.holds(&server.unwritten, pieces.bytes());
     }
     Ok(Computed { response, place })
 }
 
 async fn write_responses<B: BrokerApi, W: AsyncWrite + Unpin>(
-    context: &Context<B>,
+    server: &ServerState<B>,
     mut output: W,
     mut queue: mpsc::Receiver<Slot>,
     pending_responses: &AtomicUsize,
@@ -326,8 +294,8 @@ async fn write_responses<B: BrokerApi, W: AsyncWrite + Unpin>(
     while let Some(slot) = queue.recv().await {
         let Computed { response, place } = slot.computed().await?;
         if let Some(pieces) = response.now()? {
-            context.metrics.count_sent(pieces.bytes());
-            pieces.write_to(&mut output, context.config.write_timeout_ms).await.map_err(ConnectionError::Write)?;
+            server.metrics.count_sent(pieces.bytes());
+            pieces.write_to(&mut output, server.config.write_timeout_ms).await.map_err(ConnectionError::Write)?;
         }
         drop(place);
         pending_responses.fetch_sub(1, Ordering::Relaxed);
@@ -335,7 +303,7 @@ async fn write_responses<B: BrokerApi, W: AsyncWrite + Unpin>(
     Ok(())
 }
 
-fn log_end<B: BrokerApi>(context: &Context<B>, peer: SocketAddr, error: &ConnectionError) {
+fn log_end<B: BrokerApi>(server: &ServerState<B>, peer: SocketAddr, error: &ConnectionError) {
     match error {
         // Client disconnects are routine.
         ConnectionError::Frame(FrameError::Socket(error)) | ConnectionError::Write(error)
@@ -344,7 +312,7 @@ fn log_end<B: BrokerApi>(context: &Context<B>, peer: SocketAddr, error: &Connect
             tracing::debug!(%peer, %error, "client disconnected");
         }
         error => {
-            context.metrics.connection_broken();
+            server.metrics.connection_broken();
             tracing::warn!(%peer, %error, "connection closed");
         }
     }

@@ -1,30 +1,25 @@
-//! The TCP listener, with its connection limit and graceful shutdown.
+//! The Kafka server: it serves the connections of a listener.
 
-pub(crate) mod connection;
+mod connection;
 pub(crate) mod registry;
 
-use std::future::Future;
-use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_broker::MemoryPool;
 use duolog_broker::api::BrokerApi;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::time::{sleep, timeout};
+use duolog_frontend::listener::{Accepted, ConnectionObserver, Listener};
+use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use crate::config::KafkaConfig;
 use crate::metrics::KafkaMetrics;
-use crate::request_context::Context;
-
-/// Backoff after a failed accept, so that running out of file descriptors does not cause a busy loop.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+use crate::server_state::ServerState;
 
 /// A Kafka front end. It can serve several listeners, which share its budget and metrics.
 pub struct KafkaServer<B> {
-    context: Context<B>,
+    state: ServerState<B>,
     budget: MemoryPool,
 }
 
@@ -43,78 +38,44 @@ impl<B: BrokerApi> KafkaServer<B> {
     #[must_use]
     pub fn new(broker: B, config: KafkaConfig) -> Self {
         let budget = MemoryPool::new(config.request_budget_bytes);
-        Self { context: Context::new(broker, config, Arc::new(KafkaMetrics::default())), budget }
+        Self { state: ServerState::new(broker, registry::supported_apis(), config), budget }
     }
 
     /// Returns the metrics.
     #[must_use]
     pub fn metrics(&self) -> Arc<KafkaMetrics> {
-        self.context.metrics.clone()
+        self.state.metrics.clone()
     }
 
     /// Serves until `shutdown` resolves. It then stops accepting and reading, writes pending responses for up to
     /// [`KafkaConfig::shutdown_grace_ms`], and closes all connections.
     pub async fn serve(&self, listener: TcpListener, shutdown: impl Future<Output = ()>) {
+        let config = &self.state.config;
+        let grace = Duration::from_millis(config.shutdown_grace_ms);
         let stop = CancellationToken::new();
-        let abort = CancellationToken::new();
-        let tracker = TaskTracker::new();
-        tokio::pin!(shutdown);
-        loop {
-            tokio::select! {
-                () = &mut shutdown => break,
-                accepted = listener.accept() => self.admit(accepted, &tracker, &stop, &abort).await,
-            }
-        }
-        drop(listener);
-        stop.cancel();
-        tracker.close();
-        let grace = Duration::from_millis(self.context.config.shutdown_grace_ms);
-        if timeout(grace, tracker.wait()).await.is_err() {
-            tracing::info!(connections = tracker.len(), "closing connections with in-flight requests");
-            abort.cancel();
-            tracker.wait().await;
-        }
-    }
-
-    async fn admit(
-        &self,
-        accepted: io::Result<(TcpStream, std::net::SocketAddr)>,
-        tracker: &TaskTracker,
-        stop: &CancellationToken,
-        abort: &CancellationToken,
-    ) {
-        let (stream, peer) = match accepted {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                tracing::warn!(%error, "failed to accept a connection");
-                sleep(ACCEPT_PAUSE).await;
-                return;
+        let serve_connection = |Accepted { stream, peer, permit }| {
+            let (server, budget, stop) = (self.state.clone(), self.budget.clone(), stop.clone());
+            async move {
+                connection::run(server, budget, stream, peer, stop).await;
+                drop(permit);
             }
         };
-        let metrics = &self.context.metrics;
-        if tracker.len() >= self.context.config.connections_max {
-            metrics.connection_refused();
-            tracing::warn!(%peer, limit = self.context.config.connections_max, "rejected connection: connection limit reached");
-            return;
-        }
-        metrics.connection_opened();
-        let open = OpenConnection(metrics.clone());
-        let (context, budget, stop, abort) = (self.context.clone(), self.budget.clone(), stop.clone(), abort.clone());
-        tracker.spawn(async move {
-            let _open = open;
-            tokio::select! {
-                () = connection::run(context, budget, stream, peer, stop) => {}
-                () = abort.cancelled() => {}
-            }
-        });
+        let listener = Listener::new("Kafka", listener, config.connections_max, self.metrics());
+        listener.serve(shutdown, &stop, grace, serve_connection).await;
     }
 }
 
-/// Counts a connection as open until it is dropped, even by a panic.
-struct OpenConnection(Arc<KafkaMetrics>);
+impl ConnectionObserver for KafkaMetrics {
+    fn opened(&self) {
+        self.connection_opened();
+    }
 
-impl Drop for OpenConnection {
-    fn drop(&mut self) {
-        self.0.connection_closed();
+    fn closed(&self) {
+        self.connection_closed();
+    }
+
+    fn rejected(&self, peer: SocketAddr, limit: usize) {
+        self.connection_refused();
+        tracing::warn!(%peer, limit, "rejected connection: connection limit reached");
     }
 }

@@ -1,261 +1,187 @@
-//! The API table: advertised and served versions, request schemas and handlers.
+//! The registry of APIs, and the dispatch of a request to its [`Handler`].
 //!
-//! To add an API, add a file in `api/` with `SCHEMA` and `handle`, a line in [`TABLE`], an arm in [`route`], and a
-//! sample request to the tests below. The tests compare every schema with what kafka-protocol encodes.
+//! The tests compare every schema with what kafka-protocol encodes.
 
 use std::any::Any;
-use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
+use std::sync::LazyLock;
 
 use bytes::Bytes;
-use duolog_broker::MemoryPermit;
 use duolog_broker::api::BrokerApi;
-use kafka_protocol::messages::ApiKey;
+use kafka_protocol::messages::{self, ApiKey};
 use kafka_protocol::protocol::{Decodable, Request};
 
-use crate::api::admin::{
-    alter_configs, alter_partition_reassignments, create_partitions, create_topics, delete_records, delete_topics,
-    describe_cluster, describe_configs, describe_log_dirs, describe_producers, describe_quorum,
-    describe_topic_partitions, elect_leaders, incremental_alter_configs, list_config_resources,
-    list_partition_reassignments,
-};
 use crate::api::api_versions;
-use crate::api::group::{
-    delete_groups, describe_groups, find_coordinator, heartbeat, join_group, leave_group, list_groups, offset_commit,
-    offset_delete, offset_fetch, sync_group,
-};
-use crate::api::log::{
-    fetch, init_producer_id, list_offsets, metadata, offset_for_leader_epoch, produce, produce_legacy,
-};
-use crate::api::security::{create_acls, delete_acls, describe_acls};
-use crate::protocol::header::{Caller, Peer, RequestHead};
-use crate::protocol::response::{self, Answer, CloseReason};
-use crate::protocol::schema::{self, Schema};
-use crate::request_context::Context;
+use crate::handler::{Handler, IntoResponse};
+use crate::protocol::api::SupportedApi;
+use crate::protocol::frame::Frame;
+use crate::protocol::header::RequestHeader;
+use crate::protocol::response::{self, CloseReason, Response};
+use crate::protocol::schema;
+use crate::request_context::{Peer, RequestContext};
+use crate::server_state::ServerState;
 
-/// An API as ApiVersions advertises it.
-#[derive(Debug, Clone, Copy)]
-pub struct SupportedApi {
-    /// API key.
-    pub key: ApiKey,
-    /// Lowest version.
-    pub version_min: i16,
-    /// Highest version.
-    pub version_max_inclusive: i16,
-    shape: &'static Schema,
+/// Defines `TABLE` and `route` for a list of request types that implement [`Handler`].
+macro_rules! registry {
+    ($($request:ident,)*) => {
+        static TABLE: LazyLock<Vec<SupportedApi>> = LazyLock::new(|| vec![$(describe::<messages::$request>()),*]);
+
+        fn route<B: BrokerApi>(
+            server: &ServerState<B>,
+            context: RequestContext,
+            body: Bytes,
+        ) -> Result<Pending, CloseReason> {
+            match context.header.api_key {
+                $(messages::$request::KEY => start::<messages::$request, B>(server, context, body),)*
+                key => Err(unsupported(key)),
+            }
+        }
+    };
 }
 
-/// Number of APIs in the table.
-pub(crate) const API_COUNT: usize = TABLE.len();
+registry! {
+    ProduceRequest,
+    FetchRequest,
+    ListOffsetsRequest,
+    MetadataRequest,
+    OffsetCommitRequest,
+    OffsetFetchRequest,
+    FindCoordinatorRequest,
+    JoinGroupRequest,
+    HeartbeatRequest,
+    LeaveGroupRequest,
+    SyncGroupRequest,
+    DescribeGroupsRequest,
+    ListGroupsRequest,
+    ApiVersionsRequest,
+    CreateTopicsRequest,
+    DeleteTopicsRequest,
+    DeleteRecordsRequest,
+    InitProducerIdRequest,
+    OffsetForLeaderEpochRequest,
+    DescribeAclsRequest,
+    CreateAclsRequest,
+    DeleteAclsRequest,
+    DescribeConfigsRequest,
+    AlterConfigsRequest,
+    DescribeLogDirsRequest,
+    DeleteGroupsRequest,
+    CreatePartitionsRequest,
+    ElectLeadersRequest,
+    IncrementalAlterConfigsRequest,
+    AlterPartitionReassignmentsRequest,
+    ListPartitionReassignmentsRequest,
+    OffsetDeleteRequest,
+    DescribeQuorumRequest,
+    DescribeClusterRequest,
+    DescribeProducersRequest,
+    ListConfigResourcesRequest,
+    DescribeTopicPartitionsRequest,
+}
 
-const TABLE: &[SupportedApi] = &[
-    // librdkafka's feature detection needs Produce from version 0. Versions 0 to 2 return an error.
-    api(ApiKey::Produce, 0, 13, &produce::SCHEMA),
-    api(ApiKey::Fetch, 4, 18, &fetch::SCHEMA),
-    api(ApiKey::ListOffsets, 1, 10, &list_offsets::SCHEMA),
-    api(ApiKey::Metadata, 0, 13, &metadata::SCHEMA),
-    // kafka-protocol 0.18 has no later request versions of these two.
-    api(ApiKey::OffsetCommit, 2, 9, &offset_commit::SCHEMA),
-    api(ApiKey::OffsetFetch, 1, 9, &offset_fetch::SCHEMA),
-    api(ApiKey::FindCoordinator, 0, 6, &find_coordinator::SCHEMA),
-    api(ApiKey::JoinGroup, 0, 9, &join_group::SCHEMA),
-    api(ApiKey::Heartbeat, 0, 4, &heartbeat::SCHEMA),
-    api(ApiKey::LeaveGroup, 0, 5, &leave_group::SCHEMA),
-    api(ApiKey::SyncGroup, 0, 5, &sync_group::SCHEMA),
-    api(ApiKey::DescribeGroups, 0, 6, &describe_groups::SCHEMA),
-    api(ApiKey::ListGroups, 0, 5, &list_groups::SCHEMA),
-    api(ApiKey::ApiVersions, 0, 4, &api_versions::SCHEMA),
-    api(ApiKey::CreateTopics, 2, 7, &create_topics::SCHEMA),
-    api(ApiKey::DeleteTopics, 1, 6, &delete_topics::SCHEMA),
-    api(ApiKey::DeleteRecords, 0, 2, &delete_records::SCHEMA),
-    api(ApiKey::InitProducerId, 0, 5, &init_producer_id::SCHEMA),
-    api(ApiKey::OffsetForLeaderEpoch, 2, 4, &offset_for_leader_epoch::SCHEMA),
-    api(ApiKey::DescribeAcls, 1, 3, &describe_acls::SCHEMA),
-    api(ApiKey::CreateAcls, 1, 3, &create_acls::SCHEMA),
-    api(ApiKey::DeleteAcls, 1, 3, &delete_acls::SCHEMA),
-    api(ApiKey::DescribeConfigs, 1, 4, &describe_configs::SCHEMA),
-    api(ApiKey::AlterConfigs, 0, 2, &alter_configs::SCHEMA),
-    // Later versions of these two are not in kafka-protocol 0.18 either.
-    api(ApiKey::DescribeLogDirs, 1, 4, &describe_log_dirs::SCHEMA),
-    api(ApiKey::DeleteGroups, 0, 2, &delete_groups::SCHEMA),
-    api(ApiKey::CreatePartitions, 0, 3, &create_partitions::SCHEMA),
-    api(ApiKey::ElectLeaders, 0, 2, &elect_leaders::SCHEMA),
-    api(ApiKey::IncrementalAlterConfigs, 0, 1, &incremental_alter_configs::SCHEMA),
-    api(ApiKey::AlterPartitionReassignments, 0, 1, &alter_partition_reassignments::SCHEMA),
-    api(ApiKey::ListPartitionReassignments, 0, 0, &list_partition_reassignments::SCHEMA),
-    api(ApiKey::OffsetDelete, 0, 0, &offset_delete::SCHEMA),
-    api(ApiKey::DescribeQuorum, 0, 2, &describe_quorum::SCHEMA),
-    api(ApiKey::DescribeCluster, 0, 2, &describe_cluster::SCHEMA),
-    api(ApiKey::DescribeProducers, 0, 0, &describe_producers::SCHEMA),
-    api(ApiKey::ListConfigResources, 0, 1, &list_config_resources::SCHEMA),
-    api(ApiKey::DescribeTopicPartitions, 0, 0, &describe_topic_partitions::SCHEMA),
-];
-
-const fn api(key: ApiKey, version_min: i16, version_max_inclusive: i16, shape: &'static Schema) -> SupportedApi {
-    SupportedApi { key, version_min, version_max_inclusive, shape }
+fn describe<H: Handler>() -> SupportedApi {
+    let key = ApiKey::try_from(H::KEY).expect("kafka-protocol knows the key of each of its requests");
+    let (version_min, version_max_inclusive) = H::SUPPORTED.into_inner();
+    SupportedApi { key, version_min, version_max_inclusive, schema: H::SCHEMA, ordering: H::ORDERING }
 }
 
 /// Returns the advertised APIs.
 #[must_use]
 pub fn supported_apis() -> &'static [SupportedApi] {
-    TABLE
-}
-
-/// An API's name for metrics.
-pub(crate) fn api_name(index: usize) -> String {
-    format!("{:?}", TABLE[index].key)
+    &TABLE
 }
 
 /// A pending response.
-pub(crate) type Pending = Pin<Box<dyn Future<Output = Result<Answer, CloseReason>> + Send>>;
+pub(crate) type Pending = Pin<Box<dyn Future<Output = Result<Response, CloseReason>> + Send>>;
 
-/// Decodes a request and returns its API index (for metrics) and response future. Processing starts at the future's
-/// first poll, in which Produce is enqueued.
-///
-/// `share` is the request's memory permit. A request that can wait long takes it and releases it after dropping its
-/// frame. For other requests the caller must hold it until the response is built.
+/// Returns the header and the API of a request.
 ///
 /// # Errors
-/// An unknown API, an unsupported version or a malformed request. Like Kafka, the server closes the connection without
-/// a response, since the client could not know the response's version.
+/// A truncated header or an unknown API.
+pub(crate) fn find(frame: &[u8]) -> Result<(RequestHeader, &'static SupportedApi), CloseReason> {
+    let header =
+        RequestHeader::read(frame).ok_or_else(|| CloseReason("request is shorter than a request header".to_owned()))?;
+    let api = supported_apis().iter().find(|api| api.key as i16 == header.api_key);
+    Ok((header, api.ok_or_else(|| unsupported(header.api_key))?))
+}
+
+fn unsupported(key: i16) -> CloseReason {
+    CloseReason(format!("API key {key} is not supported"))
+}
+
+/// Decodes a request and returns its response future. Processing starts at the future's first poll, in which Produce
+/// is enqueued.
+///
+/// # Errors
+/// An unsupported version or a malformed request. Like Kafka, the server closes the connection without a response,
+/// since the client could not know the response's version.
 pub(crate) fn dispatch<B: BrokerApi>(
-    context: &Context<B>,
+    server: &ServerState<B>,
     peer: &Peer,
-    frame: Bytes,
-    share: &mut Option<MemoryPermit>,
-) -> Result<(usize, Pending), CloseReason> {
-    let head =
-        RequestHead::read(&frame).ok_or_else(|| CloseReason("request is shorter than a request header".to_owned()))?;
-    let (index, api) = TABLE
-        .iter()
-        .enumerate()
-        .find(|(_, api)| api.key as i16 == head.api_key)
-        .ok_or_else(|| CloseReason(format!("API key {} is not supported", head.api_key)))?;
-    context.metrics.count_request(index);
-    if !(api.version_min..=api.version_max_inclusive).contains(&head.version) {
-        return Ok((index, reject_version(context, head, api)?));
-    }
-    let caller = Caller::read(peer, &frame);
-    let body = checked_body(head, api, frame)?;
-    let routed = catch_unwind(AssertUnwindSafe(|| route(context, head, api.key, caller, body, share)));
-    let pending = routed.unwrap_or_else(|panic| {
-        tracing::error!(api = ?api.key, version = head.version, panic = panic_text(&*panic), "request decoder panicked");
-        Err(CloseReason(format!("decoding {:?} version {} panicked", api.key, head.version)))
-    })?;
-    Ok((index, pending))
-}
-
-fn route<B: BrokerApi>(
-    context: &Context<B>,
-    head: RequestHead,
-    api: ApiKey,
-    caller: Caller,
-    body: Bytes,
-    share: &mut Option<MemoryPermit>,
+    header: RequestHeader,
+    api: &SupportedApi,
+    frame: Frame,
 ) -> Result<Pending, CloseReason> {
-    let (context, version) = (context.clone(), head.version);
-    match api {
-        ApiKey::Produce if version < produce_legacy::VERSIONS_END => produce_legacy::refuse(&context, head, &body),
-        ApiKey::Produce => {
-            let frame_bytes = body.len();
-            let request = decode(head, body)?;
-            Ok(Box::pin(produce::handle(context, head, request, frame_bytes)))
-        }
-        ApiKey::Fetch => {
-            let request = decode(head, body)?;
-            Ok(Box::pin(fetch::handle(context, head, request, share.take())))
-        }
-        ApiKey::ListOffsets => respond(head, body, |r| list_offsets::handle(context, version, r)),
-        ApiKey::Metadata => respond(head, body, |r| metadata::handle(context, version, caller, r)),
-        ApiKey::FindCoordinator => respond(head, body, |r| find_coordinator::handle(context, version, r)),
-        ApiKey::OffsetCommit => respond(head, body, |r| offset_commit::handle(context, version, caller, r)),
-        ApiKey::OffsetFetch => respond(head, body, |r| offset_fetch::handle(context, version, caller, r)),
-        ApiKey::JoinGroup => respond(head, body, |r| join_group::handle(context, version, caller, r, share.take())),
-        ApiKey::Heartbeat => respond(head, body, |r| heartbeat::handle(context, version, caller, r)),
-        ApiKey::LeaveGroup => respond(head, body, |r| leave_group::handle(context, version, caller, r)),
-        ApiKey::SyncGroup => respond(head, body, |r| sync_group::handle(context, version, caller, r, share.take())),
-        ApiKey::ApiVersions => respond(head, body, |r| api_versions::handle(context, version, caller, r)),
-        ApiKey::CreateTopics => respond(head, body, |r| create_topics::handle(context, version, r)),
-        ApiKey::DeleteTopics => respond(head, body, |r| delete_topics::handle(context, version, r)),
-        ApiKey::InitProducerId => respond(head, body, |r| init_producer_id::handle(context, version, r)),
-        ApiKey::OffsetForLeaderEpoch => respond(head, body, |r| offset_for_leader_epoch::handle(context, version, r)),
-        ApiKey::DescribeAcls => respond(head, body, |r| describe_acls::handle(context, version, r)),
-        ApiKey::CreateAcls => respond(head, body, |r| create_acls::handle(context, version, r)),
-        ApiKey::DeleteAcls => respond(head, body, |r| delete_acls::handle(context, version, r)),
-        ApiKey::DescribeConfigs => respond(head, body, |r| describe_configs::handle(context, version, r)),
-        ApiKey::IncrementalAlterConfigs => {
-            respond(head, body, |r| incremental_alter_configs::handle(context, version, r))
-        }
-        ApiKey::DescribeCluster => respond(head, body, |r| describe_cluster::handle(context, version, caller, r)),
-        ApiKey::DescribeTopicPartitions => {
-            respond(head, body, |r| describe_topic_partitions::handle(context, version, r))
-        }
-        ApiKey::DescribeGroups => respond(head, body, |r| describe_groups::handle(context, version, r)),
-        ApiKey::ListGroups => respond(head, body, |r| list_groups::handle(context, version, r)),
-        ApiKey::DeleteRecords => respond(head, body, |r| delete_records::handle(context, version, r)),
-        ApiKey::AlterConfigs => respond(head, body, |r| alter_configs::handle(context, version, r)),
-        ApiKey::DescribeLogDirs => respond(head, body, |r| describe_log_dirs::handle(context, version, r)),
-        ApiKey::DeleteGroups => respond(head, body, |r| delete_groups::handle(context, version, r)),
-        ApiKey::CreatePartitions => respond(head, body, |r| create_partitions::handle(context, version, r)),
-        ApiKey::ElectLeaders => respond(head, body, |r| elect_leaders::handle(context, version, r)),
-        ApiKey::AlterPartitionReassignments => {
-            respond(head, body, |r| alter_partition_reassignments::handle(context, version, r))
-        }
-        ApiKey::ListPartitionReassignments => {
-            respond(head, body, |r| list_partition_reassignments::handle(context, version, r))
-        }
-        ApiKey::OffsetDelete => respond(head, body, |r| offset_delete::handle(context, version, r)),
-        ApiKey::DescribeQuorum => respond(head, body, |r| describe_quorum::handle(context, version, r)),
-        ApiKey::DescribeProducers => respond(head, body, |r| describe_producers::handle(context, version, r)),
-        ApiKey::ListConfigResources => respond(head, body, |r| list_config_resources::handle(context, version, r)),
-        other => Err(CloseReason(format!("{other:?} is in the API table but has no handler"))),
+    server.metrics.count_request(api.key as usize);
+    if !(api.version_min..=api.version_max_inclusive).contains(&header.version) {
+        return reject_version(server, header, api);
     }
+    let body = checked_body(header, api, &frame.bytes)?;
+    let context = RequestContext::new(peer, header, frame, body.len());
+    catch_unwind(AssertUnwindSafe(|| route(server, context, body))).unwrap_or_else(|panic| {
+        tracing::error!(api = ?api.key, version = header.version, panic = panic_text(&*panic), "request decoder panicked");
+        Err(CloseReason(format!("decoding {:?} version {} panicked", api.key, header.version)))
+    })
 }
 
-fn respond<R, F>(head: RequestHead, body: Bytes, handle: impl FnOnce(R) -> F) -> Result<Pending, CloseReason>
-where
-    R: Request,
-    F: Future<Output = R::Response> + Send + 'static,
-{
-    let response = handle(decode(head, body)?);
-    Ok(Box::pin(async move { response::encode(head, head.version, &response.await) }))
+fn start<H: Handler, B: BrokerApi>(
+    server: &ServerState<B>,
+    mut context: RequestContext,
+    body: Bytes,
+) -> Result<Pending, CloseReason> {
+    let header = context.header;
+    if let Some(response) = H::handle_undecodable(server, header, &body)? {
+        return Ok(Box::pin(std::future::ready(Ok(response))));
+    }
+    let (server, request) = (server.clone(), decode::<H>(header, body)?);
+    Ok(Box::pin(async move { H::handle(server, &mut context, request).await.into_response(header) }))
 }
 
-fn decode<R: Decodable>(head: RequestHead, mut body: Bytes) -> Result<R, CloseReason> {
-    R::decode(&mut body, head.version).map_err(|error| CloseReason(format!("{}: {error}", described(head))))
+fn decode<R: Decodable>(header: RequestHeader, mut body: Bytes) -> Result<R, CloseReason> {
+    R::decode(&mut body, header.version).map_err(|error| CloseReason(format!("{}: {error}", described(header))))
 }
 
-fn checked_body(head: RequestHead, api: &SupportedApi, frame: Bytes) -> Result<Bytes, CloseReason> {
-    let reason = |error| CloseReason(format!("{}: {error}", described(head)));
-    let body = frame.slice(head.body_position(api.key, &frame).map_err(reason)?..);
-    schema::check(api.shape, head.version, &body).map_err(reason)?;
+fn checked_body(header: RequestHeader, api: &SupportedApi, frame: &Bytes) -> Result<Bytes, CloseReason> {
+    let reason = |error| CloseReason(format!("{}: {error}", described(header)));
+    let body = frame.slice(header.body_position(api.key, frame).map_err(reason)?..);
+    schema::check(api.schema, header.version, &body).map_err(reason)?;
     Ok(body)
 }
 
 fn reject_version<B: BrokerApi>(
-    context: &Context<B>,
-    head: RequestHead,
+    server: &ServerState<B>,
+    header: RequestHeader,
     api: &SupportedApi,
 ) -> Result<Pending, CloseReason> {
     match api.key {
         ApiKey::ApiVersions => {
-            let response = api_versions::unsupported_version(context);
-            Ok(Box::pin(std::future::ready(response::encode(head, 0, &response))))
+            let response = api_versions::unsupported_version(server);
+            Ok(Box::pin(std::future::ready(response::encode(header, 0, &response))))
         }
         _ => Err(CloseReason(format!(
             "{} is not supported (supported: {} to {})",
-            described(head),
+            described(header),
             api.version_min,
             api.version_max_inclusive
         ))),
     }
 }
 
-fn described(head: RequestHead) -> String {
-    match ApiKey::try_from(head.api_key) {
-        Ok(api) => format!("{api:?} version {}", head.version),
-        Err(()) => format!("API key {} version {}", head.api_key, head.version),
+fn described(header: RequestHeader) -> String {
+    match ApiKey::try_from(header.api_key) {
+        Ok(api) => format!("{api:?} version {}", header.version),
+        Err(()) => format!("API key {} version {}", header.api_key, header.version),
     }
 }
 
@@ -297,6 +223,7 @@ mod tests {
     use rand::{RngExt, SeedableRng};
 
     use super::*;
+    use crate::protocol::header::RequestHeader;
 
     /// Random changes per sample and version.
     const MUTATIONS: usize = 400;
@@ -322,6 +249,7 @@ mod tests {
     /// accepts never make the decoder panic.
     fn check<R: Request>(sample: impl Fn(i16) -> R) {
         let api = TABLE.iter().find(|api| api.key as i16 == R::KEY).expect("an API of the table");
+        assert!((api.key as usize) < crate::protocol::api::API_COUNT);
         let seed = rand::random();
         let mut random = StdRng::seed_from_u64(seed);
         for version in api.version_min.max(R::VERSIONS.min)..=api.version_max_inclusive {
@@ -329,10 +257,10 @@ mod tests {
             sample(version)
                 .encode(&mut body, version)
                 .unwrap_or_else(|e| panic!("{:?} version {version}: {e}", api.key));
-            assert_eq!(schema::check(api.shape, version, &body), Ok(()), "{:?} version {version}", api.key);
+            assert_eq!(schema::check(api.schema, version, &body), Ok(()), "{:?} version {version}", api.key);
             if let Some((_, shorter)) = body.split_last() {
                 assert!(
-                    schema::check(api.shape, version, shorter).is_err(),
+                    schema::check(api.schema, version, shorter).is_err(),
                     "{:?} version {version}: schema is too short",
                     api.key
                 );
@@ -346,7 +274,7 @@ mod tests {
                             *[0, 1, 2, 0x7f, 0x80, 0xff].get(random.random_range(0..6)).unwrap();
                     }
                 }
-                if schema::check(api.shape, version, &corrupt).is_ok() {
+                if schema::check(api.schema, version, &corrupt).is_ok() {
                     let decoded = catch_unwind(|| R::decode(&mut Bytes::from(corrupt.clone()), version).is_ok());
                     assert!(
                         decoded.is_ok(),
@@ -359,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn every_shape_is_what_kafka_protocol_writes() {
+    fn every_schema_is_what_kafka_protocol_writes() {
         check(|version| {
             let partition =
                 PartitionProduceData::default().with_index(3).with_records(Some(Bytes::from_static(b"records")));
@@ -553,8 +481,8 @@ mod tests {
         let mut body = BytesMut::new();
         ProduceRequest::default().with_topic_data(vec![topic]).encode(&mut body, 9).unwrap();
         let body = body.freeze();
-        let head = RequestHead { api_key: 0, version: 9, correlation_id: 0 };
-        let request: ProduceRequest = decode(head, body.clone()).unwrap();
+        let header = RequestHeader { api_key: 0, version: 9, correlation_id: 0 };
+        let request: ProduceRequest = decode(header, body.clone()).unwrap();
         let records = request.topic_data[0].partition_data[0].records.as_ref().unwrap();
         assert!(body.as_ptr_range().contains(&records.as_ptr()), "the records were copied");
     }

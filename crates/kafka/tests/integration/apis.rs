@@ -226,7 +226,7 @@ async fn a_wrong_leader_names_the_right_one_from_the_versions_that_can() {
 }
 
 #[tokio::test]
-async fn produce_refuses_what_kafka_refuses() {
+async fn produce_rejects_what_kafka_rejects() {
     let broker = FakeBroker::new().with_topic("t", 1);
     let server = TestServer::start(broker.clone()).await;
     let mut client = server.client().await;
@@ -508,7 +508,7 @@ async fn the_cluster_is_described() {
 
 /// Nodes 1 and 2 are unreachable. Java's AdminClient would query their groups and fail; librdkafka must still see them.
 #[tokio::test]
-async fn java_hears_only_of_nodes_that_answer_or_lead() {
+async fn java_hears_only_of_nodes_that_respond_or_lead() {
     let server = TestServer::start(FakeBroker::new().with_topic("elsewhere", 1)).await;
     for (software, expected) in [("apache-kafka-java", 2), ("librdkafka", 3)] {
         let mut client = server.client().await;

@@ -139,7 +139,7 @@ async fn records_of_a_partition_are_fetched_once() {
 
 /// Any name resolves to a full group config, so names alone could request gigabytes.
 #[tokio::test]
-async fn an_answer_of_many_descriptions_has_a_limit() {
+async fn an_response_of_many_descriptions_has_a_limit() {
     let server = TestServer::start(FakeBroker::new()).await;
     let mut client = server.client().await;
     let resources: Vec<_> = (0..40_000).map(|number| resource(GROUP, &number.to_string())).collect();

@@ -85,7 +85,7 @@ async fn a_partition_is_produced_to_once_in_a_request() {
 
 /// A paused leader resumes with queued responses. Those that depend on its lease are checked again.
 #[tokio::test]
-async fn an_acknowledgement_that_waited_behind_another_answer_is_confirmed_when_it_is_written() {
+async fn an_acknowledgement_that_waited_behind_another_response_is_confirmed_when_it_is_written() {
     let broker = FakeBroker::new().with_topic("t", 2);
     let server = TestServer::start(broker.clone()).await;
     let (mut client, mut other) = (server.client().await, server.client().await);
@@ -103,7 +103,7 @@ async fn an_acknowledgement_that_waited_behind_another_answer_is_confirmed_when_
 }
 
 #[tokio::test]
-async fn a_long_poll_holds_back_answers_but_no_work() {
+async fn a_long_poll_holds_back_responses_but_no_work() {
     let broker = FakeBroker::new().with_topic("t", 1);
     let server = TestServer::start(broker.clone()).await;
     let mut client = server.client().await;
@@ -119,7 +119,7 @@ async fn a_long_poll_holds_back_answers_but_no_work() {
 }
 
 #[tokio::test]
-async fn no_more_requests_are_taken_than_answers_may_be_pending() {
+async fn no_more_requests_are_taken_than_responses_may_be_pending() {
     let broker = FakeBroker::new().with_topic("t", 1);
     broker.acks.forget_permits(1 << 20);
     let config = KafkaConfig { pending_responses_max: 4, ..KafkaConfig::default() };
@@ -173,7 +173,7 @@ async fn an_unknown_version_of_api_versions_gets_version_0() {
 }
 
 #[tokio::test]
-async fn produce_below_version_3_is_answered_with_an_error() {
+async fn produce_below_version_3_gets_an_error() {
     let server = TestServer::start(FakeBroker::new()).await;
     let mut client = server.client().await;
     for (version, tail) in [(0_i16, 0), (1, 4), (2, 12)] {
@@ -264,7 +264,7 @@ async fn requests_that_wait_for_others_hold_no_share_of_the_budget() {
 
 /// A queued fetch keeps its whole frame in memory.
 #[tokio::test]
-async fn a_fetch_that_waits_for_the_answers_before_it_holds_its_share() {
+async fn a_fetch_that_waits_for_the_responses_before_it_holds_its_share() {
     let broker = FakeBroker::new().with_topic("t", 1);
     let config = KafkaConfig { request_budget_bytes: SMALL_BUDGET, shutdown_grace_ms: 1, ..KafkaConfig::default() };
     let server = TestServer::start_with(broker, config).await;
@@ -303,7 +303,7 @@ async fn a_client_that_goes_away_leaves_nothing_behind() {
 }
 
 #[tokio::test]
-async fn answers_to_what_came_before_an_error_are_written() {
+async fn responses_to_what_came_before_an_error_are_written() {
     let server = TestServer::start(FakeBroker::new()).await;
     let mut client = server.client().await;
     let mut bytes = crate::support::frame(0, 1, &ApiVersionsRequest::default()).to_vec();
@@ -315,7 +315,7 @@ async fn answers_to_what_came_before_an_error_are_written() {
 }
 
 #[tokio::test]
-async fn a_stop_writes_pending_answers_and_then_gives_up() {
+async fn a_stop_writes_pending_responses_and_then_gives_up() {
     let broker = FakeBroker::new().with_topic("t", 1);
     let config = KafkaConfig { shutdown_grace_ms: 3_000, ..KafkaConfig::default() };
     let server = TestServer::start_with(broker.clone(), config).await;

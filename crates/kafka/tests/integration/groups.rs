@@ -195,10 +195,15 @@ async fn offsets_are_committed_in_every_version() {
 }
 
 /// Topic, partition, offset, leader epoch, metadata and error of each partition in a response.
-type Answered = Vec<(String, i32, i64, i32, String, i16)>;
+type CommittedOffsets = Vec<(String, i32, i64, i32, String, i16)>;
 
 /// Fetches one group's offsets in the version's format. Also returns the group's error.
-async fn fetch(client: &mut Client, version: i16, id: &str, wanted: Option<&[(&str, &[i32])]>) -> (i16, Answered) {
+async fn fetch(
+    client: &mut Client,
+    version: i16,
+    id: &str,
+    wanted: Option<&[(&str, &[i32])]>,
+) -> (i16, CommittedOffsets) {
     let answered = |topic: &TopicName, partition, offset, epoch, metadata: &Option<StrBytes>, code| {
         let metadata = metadata.as_ref().expect("metadata is never null").to_string();
         (topic.to_string(), partition, offset, epoch, metadata, code)

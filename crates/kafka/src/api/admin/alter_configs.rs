@@ -8,50 +8,52 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_configs_request::{AlterConfigsRequest, AlterConfigsResource};
 use kafka_protocol::messages::alter_configs_response::{AlterConfigsResourceResponse, AlterConfigsResponse};
 
-use super::incremental_alter_configs::{Refused, refuse_broker_configs, refuse_resource_type};
+use super::incremental_alter_configs::{Rejected, reject_broker_configs, reject_resource_type};
 use crate::api::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
+use crate::handler::{Handler, Versions};
 use crate::protocol::schema::{BOOL, INT8, Kind, Schema, field};
-use crate::request_context::Context;
+use crate::request_context::RequestContext;
+use crate::server_state::ServerState;
 
-pub(crate) const SCHEMA: Schema = Schema {
-    flexible_from: 2,
-    fields: &[
-        field(Kind::Array(&Kind::Struct(&[
-            field(INT8),
-            field(Kind::String),
-            field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::String)]))),
-        ]))),
-        field(BOOL),
-    ],
-};
+impl Handler for AlterConfigsRequest {
+    const SUPPORTED: Versions = 0..=2;
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 2,
+        fields: &[
+            field(Kind::Array(&Kind::Struct(&[
+                field(INT8),
+                field(Kind::String),
+                field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::String)]))),
+            ]))),
+            field(BOOL),
+        ],
+    };
+    type Output = AlterConfigsResponse;
 
-pub(crate) async fn handle<B: BrokerApi>(
-    context: Context<B>,
-    _version: i16,
-    request: AlterConfigsRequest,
-) -> AlterConfigsResponse {
-    let mut seen = BTreeSet::new();
-    let mut responses = Vec::with_capacity(request.resources.len());
-    for resource in request.resources {
-        let response = AlterConfigsResourceResponse::default()
-            .with_resource_type(resource.resource_type)
-            .with_resource_name(resource.resource_name.clone());
-        let is_first = seen.insert((resource.resource_type, resource.resource_name.clone()));
-        responses.push(match replace(&context, resource, is_first, request.validate_only).await {
-            Ok(()) => response.with_error_message(None),
-            Err((code, message)) => response.with_error_code(code).with_error_message(message),
-        });
+    async fn handle(server: ServerState<impl BrokerApi>, _: &mut RequestContext, request: Self) -> Self::Output {
+        let mut seen = BTreeSet::new();
+        let mut responses = Vec::with_capacity(request.resources.len());
+        for resource in request.resources {
+            let response = AlterConfigsResourceResponse::default()
+                .with_resource_type(resource.resource_type)
+                .with_resource_name(resource.resource_name.clone());
+            let is_first = seen.insert((resource.resource_type, resource.resource_name.clone()));
+            responses.push(match replace(&server, resource, is_first, request.validate_only).await {
+                Ok(()) => response.with_error_message(None),
+                Err((code, message)) => response.with_error_code(code).with_error_message(message),
+            });
+        }
+        AlterConfigsResponse::default().with_responses(responses)
     }
-    AlterConfigsResponse::default().with_responses(responses)
 }
 
 async fn replace<B: BrokerApi>(
-    context: &Context<B>,
+    server: &ServerState<B>,
     resource: AlterConfigsResource,
     is_first: bool,
     validate_only: bool,
-) -> Result<(), Refused> {
-    let reject = |message: String| context.refusal(ResponseError::InvalidRequest, message);
+) -> Result<(), Rejected> {
+    let reject = |message: String| server.rejection(ResponseError::InvalidRequest, message);
     if !is_first {
         return Err(reject(format!("resource {} is named more than once in the request", resource.resource_name)));
     }
@@ -59,18 +61,18 @@ async fn replace<B: BrokerApi>(
         RESOURCE_TOPIC => {
             let edit = ConfigEdit::Replacement(configs(&resource).map_err(reject)?);
             let name = resource.resource_name.to_string();
-            context.broker.alter_topic_config(name, edit, validate_only).await.map_err(|error| context.failure(&error))
+            server.broker.alter_topic_config(name, edit, validate_only).await.map_err(|error| server.failure(&error))
         }
         RESOURCE_GROUP => {
             let edit = ConfigEdit::Replacement(configs(&resource).map_err(reject)?);
             let group = GroupId(resource.resource_name.to_string());
-            context.broker.alter_group_config(group, edit, validate_only).await.map_err(|error| context.failure(&error))
+            server.broker.alter_group_config(group, edit, validate_only).await.map_err(|error| server.failure(&error))
         }
         RESOURCE_BROKER => {
             let names = resource.configs.iter().map(|config| config.name.as_str());
-            refuse_broker_configs(context, &resource.resource_name, names)
+            reject_broker_configs(server, &resource.resource_name, names)
         }
-        other => refuse_resource_type(context, other),
+        other => reject_resource_type(server, other),
     }
 }
 

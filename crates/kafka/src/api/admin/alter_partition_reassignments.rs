@@ -14,54 +14,58 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
+use crate::handler::{Handler, Versions};
 use crate::protocol::convert::broker_ids;
 use crate::protocol::schema::{BOOL, INT32, Kind, Schema, field};
-use crate::request_context::Context;
+use crate::request_context::RequestContext;
 use crate::response_limits::each_partition_once;
+use crate::server_state::ServerState;
 
-pub(crate) const SCHEMA: Schema = Schema {
-    flexible_from: 0,
-    fields: &[
-        field(INT32),
-        field(BOOL).from(1),
-        field(Kind::Array(&Kind::Struct(&[
-            field(Kind::String),
-            field(Kind::Array(&Kind::Struct(&[field(INT32), field(Kind::Array(&INT32))]))),
-        ]))),
-    ],
-};
+impl Handler for AlterPartitionReassignmentsRequest {
+    const SUPPORTED: Versions = 0..=1;
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 0,
+        fields: &[
+            field(INT32),
+            field(BOOL).from(1),
+            field(Kind::Array(&Kind::Struct(&[
+                field(Kind::String),
+                field(Kind::Array(&Kind::Struct(&[field(INT32), field(Kind::Array(&INT32))]))),
+            ]))),
+        ],
+    };
+    type Output = AlterPartitionReassignmentsResponse;
 
-pub(crate) async fn handle<B: BrokerApi>(
-    context: Context<B>,
-    _version: i16,
-    mut request: AlterPartitionReassignmentsRequest,
-) -> AlterPartitionReassignmentsResponse {
-    each_partition_once(request.topics.iter_mut().map(|t| (&t.name, &mut t.partitions)), |p| p.partition_index);
-    let known = context.broker.topics().await;
-    let results = request.topics.into_iter().map(|topic| {
-        let view = known.iter().find(|view| view.name == topic.name.as_str());
-        let partitions = topic.partitions.into_iter().map(|wanted| {
-            let present = view.and_then(|view| {
-                view.partitions.iter().find(|present| i64::from(present.partition) == i64::from(wanted.partition_index))
+    async fn handle(server: ServerState<impl BrokerApi>, _: &mut RequestContext, mut request: Self) -> Self::Output {
+        each_partition_once(request.topics.iter_mut().map(|t| (&t.name, &mut t.partitions)), |p| p.partition_index);
+        let known = server.broker.topics().await;
+        let results = request.topics.into_iter().map(|topic| {
+            let view = known.iter().find(|view| view.name == topic.name.as_str());
+            let partitions = topic.partitions.into_iter().map(|wanted| {
+                let present = view.and_then(|view| {
+                    view.partitions
+                        .iter()
+                        .find(|present| i64::from(present.partition) == i64::from(wanted.partition_index))
+                });
+                let (code, message) = outcome(&server, &topic.name, present, &wanted);
+                ReassignablePartitionResponse::default()
+                    .with_partition_index(wanted.partition_index)
+                    .with_error_code(code)
+                    .with_error_message(message)
             });
-            let (code, message) = outcome(&context, &topic.name, present, &wanted);
-            ReassignablePartitionResponse::default()
-                .with_partition_index(wanted.partition_index)
-                .with_error_code(code)
-                .with_error_message(message)
+            let partitions = partitions.collect();
+            ReassignableTopicResponse::default().with_name(topic.name).with_partitions(partitions)
         });
-        let partitions = partitions.collect();
-        ReassignableTopicResponse::default().with_name(topic.name).with_partitions(partitions)
-    });
-    let results = results.collect();
-    AlterPartitionReassignmentsResponse::default()
-        .with_allow_replication_factor_change(request.allow_replication_factor_change)
-        .with_error_message(None)
-        .with_responses(results)
+        let results = results.collect();
+        AlterPartitionReassignmentsResponse::default()
+            .with_allow_replication_factor_change(request.allow_replication_factor_change)
+            .with_error_message(None)
+            .with_responses(results)
+    }
 }
 
 fn outcome<B: BrokerApi>(
-    context: &Context<B>,
+    server: &ServerState<B>,
     topic: &TopicName,
     present: Option<&PartitionView>,
     wanted: &ReassignablePartition,
@@ -69,11 +73,11 @@ fn outcome<B: BrokerApi>(
     let index = wanted.partition_index;
     let Some(present) = present else {
         let message = format!("partition {index} of topic {} does not exist", topic.0);
-        return context.refusal(ResponseError::UnknownTopicOrPartition, message);
+        return server.rejection(ResponseError::UnknownTopicOrPartition, message);
     };
     match &wanted.replicas {
         // Null cancels a reassignment.
-        None => context.refusal(ResponseError::NoReassignmentInProgress, "no reassignment is in progress"),
+        None => server.rejection(ResponseError::NoReassignmentInProgress, "no reassignment is in progress"),
         Some(replicas) if *replicas == broker_ids(&present.replicas) => (0, None),
         Some(replicas) => {
             let message = format!(
@@ -82,7 +86,7 @@ fn outcome<B: BrokerApi>(
                 listed(&broker_ids(&present.replicas)),
                 listed(replicas)
             );
-            context.refusal(ResponseError::InvalidReplicaAssignment, message)
+            server.rejection(ResponseError::InvalidReplicaAssignment, message)
         }
     }
 }

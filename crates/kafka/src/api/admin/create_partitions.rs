@@ -10,60 +10,64 @@ use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicR
 use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 use kafka_protocol::protocol::StrBytes;
 
+use crate::handler::{Handler, Versions};
 use crate::protocol::convert::node_ids;
 use crate::protocol::schema::{BOOL, INT32, Kind, Schema, field};
-use crate::request_context::Context;
+use crate::request_context::RequestContext;
 use crate::response_limits::dedup_by_key;
+use crate::server_state::ServerState;
 
-pub(crate) const SCHEMA: Schema = Schema {
-    flexible_from: 2,
-    fields: &[
-        field(Kind::Array(&Kind::Struct(&[
-            field(Kind::String),
+impl Handler for CreatePartitionsRequest {
+    const SUPPORTED: Versions = 0..=3;
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 2,
+        fields: &[
+            field(Kind::Array(&Kind::Struct(&[
+                field(Kind::String),
+                field(INT32),
+                field(Kind::Array(&Kind::Struct(&[field(Kind::Array(&INT32))]))),
+            ]))),
             field(INT32),
-            field(Kind::Array(&Kind::Struct(&[field(Kind::Array(&INT32))]))),
-        ]))),
-        field(INT32),
-        field(BOOL),
-    ],
-};
-
-pub(crate) async fn handle<B: BrokerApi>(
-    context: Context<B>,
-    _version: i16,
-    request: CreatePartitionsRequest,
-) -> CreatePartitionsResponse {
-    let mut times_named: BTreeMap<StrBytes, usize> = BTreeMap::new();
-    for topic in &request.topics {
-        *times_named.entry(topic.name.0.clone()).or_default() += 1;
-    }
-    // A duplicate topic gets one result, as in Kafka.
-    let mut names: Vec<_> = request.topics.iter().map(|topic| topic.name.clone()).collect();
-    dedup_by_key(&mut names, Clone::clone);
-    let wanted: Vec<NewPartitions> =
-        request.topics.into_iter().filter(|topic| times_named[&topic.name.0] == 1).map(new_partitions).collect();
-    let created = match wanted.is_empty() {
-        true => Vec::new(),
-        false => context.broker.create_partitions(wanted, request.timeout_ms, request.validate_only).await,
+            field(BOOL),
+        ],
     };
-    let mut created = created.into_iter();
-    let results = names.into_iter().map(|name| {
-        let rejection = if times_named[&name.0] > 1 {
-            let message = format!("topic {} is named more than once in the request", name.0);
-            Some(context.refusal(ResponseError::InvalidRequest, message))
-        } else {
-            match created.next() {
-                Some(result) => result.err().map(|error| context.failure(&error)),
-                None => Some(
-                    context.refusal(ResponseError::UnknownServerError, "the broker returned no result for the topic"),
-                ),
-            }
+    type Output = CreatePartitionsResponse;
+
+    async fn handle(server: ServerState<impl BrokerApi>, _: &mut RequestContext, request: Self) -> Self::Output {
+        let mut times_named: BTreeMap<StrBytes, usize> = BTreeMap::new();
+        for topic in &request.topics {
+            *times_named.entry(topic.name.0.clone()).or_default() += 1;
+        }
+        // A duplicate topic gets one result, as in Kafka.
+        let mut names: Vec<_> = request.topics.iter().map(|topic| topic.name.clone()).collect();
+        dedup_by_key(&mut names, Clone::clone);
+        let wanted: Vec<NewPartitions> =
+            request.topics.into_iter().filter(|topic| times_named[&topic.name.0] == 1).map(new_partitions).collect();
+        let created = match wanted.is_empty() {
+            true => Vec::new(),
+            false => server.broker.create_partitions(wanted, request.timeout_ms, request.validate_only).await,
         };
-        let (code, message) = rejection.unwrap_or((0, None));
-        CreatePartitionsTopicResult::default().with_name(name).with_error_code(code).with_error_message(message)
-    });
-    let results = results.collect();
-    CreatePartitionsResponse::default().with_results(results)
+        let mut created = created.into_iter();
+        let results = names.into_iter().map(|name| {
+            let rejection =
+                if times_named[&name.0] > 1 {
+                    let message = format!("topic {} is named more than once in the request", name.0);
+                    Some(server.rejection(ResponseError::InvalidRequest, message))
+                } else {
+                    match created.next() {
+                        Some(result) => result.err().map(|error| server.failure(&error)),
+                        None => Some(server.rejection(
+                            ResponseError::UnknownServerError,
+                            "the broker returned no result for the topic",
+                        )),
+                    }
+                };
+            let (code, message) = rejection.unwrap_or((0, None));
+            CreatePartitionsTopicResult::default().with_name(name).with_error_code(code).with_error_message(message)
+        });
+        let results = results.collect();
+        CreatePartitionsResponse::default().with_results(results)
+    }
 }
 
 fn new_partitions(topic: CreatePartitionsTopic) -> NewPartitions {

@@ -12,65 +12,72 @@ use kafka_protocol::messages::create_topics_response::{
 use kafka_protocol::protocol::StrBytes;
 
 use super::describe_configs::topic_config_source;
+use crate::handler::{Handler, Versions};
 use crate::protocol::convert::{node_ids, string, uuid};
 use crate::protocol::schema::{BOOL, INT16, INT32, Kind, Schema, field};
-use crate::request_context::Context;
+use crate::request_context::RequestContext;
 use crate::response_limits::dedup_by_key;
+use crate::server_state::ServerState;
 
-pub(crate) const SCHEMA: Schema = Schema {
-    flexible_from: 5,
-    fields: &[
-        field(Kind::Array(&Kind::Struct(&[
-            field(Kind::String),
+impl Handler for CreateTopicsRequest {
+    const SUPPORTED: Versions = 2..=7;
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 5,
+        fields: &[
+            field(Kind::Array(&Kind::Struct(&[
+                field(Kind::String),
+                field(INT32),
+                field(INT16),
+                field(Kind::Array(&Kind::Struct(&[field(INT32), field(Kind::Array(&INT32))]))),
+                field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::String)]))),
+            ]))),
             field(INT32),
-            field(INT16),
-            field(Kind::Array(&Kind::Struct(&[field(INT32), field(Kind::Array(&INT32))]))),
-            field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::String)]))),
-        ]))),
-        field(INT32),
-        field(BOOL),
-    ],
-};
-
-pub(crate) async fn handle<B: BrokerApi>(
-    context: Context<B>,
-    version: i16,
-    request: CreateTopicsRequest,
-) -> CreateTopicsResponse {
-    let mut times_named: BTreeMap<StrBytes, usize> = BTreeMap::new();
-    for topic in &request.topics {
-        *times_named.entry(topic.name.0.clone()).or_default() += 1;
-    }
-    let mut names: Vec<_> = request.topics.iter().map(|topic| topic.name.clone()).collect();
-    dedup_by_key(&mut names, Clone::clone);
-    let wanted =
-        request.topics.into_iter().filter(|topic| times_named[&topic.name.0] == 1).map(new_topic).collect::<Vec<_>>();
-    let created = match wanted.is_empty() {
-        true => Vec::new(),
-        false => context.broker.create_topics(wanted, request.timeout_ms, request.validate_only).await,
+            field(BOOL),
+        ],
     };
-    let mut created = created.into_iter();
+    type Output = CreateTopicsResponse;
 
-    let results = names.into_iter().map(|name| {
-        let response = CreatableTopicResult::default()
-            .with_name(name.clone())
-            .with_num_partitions(-1)
-            .with_replication_factor(-1)
-            .with_error_message(None);
-        if times_named[&name.0] > 1 {
-            let message = format!("topic {} is named more than once in the request", name.0);
-            return failed(response, context.refusal(ResponseError::InvalidRequest, message));
+    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+        let version = context.header.version;
+        let mut times_named: BTreeMap<StrBytes, usize> = BTreeMap::new();
+        for topic in &request.topics {
+            *times_named.entry(topic.name.0.clone()).or_default() += 1;
         }
-        match created.next() {
-            Some(Ok(topic)) => described(response, version, topic),
-            Some(Err(error)) => failed(response, context.failure(&error)),
-            None => failed(
-                response,
-                context.refusal(ResponseError::UnknownServerError, "the broker returned no result for the topic"),
-            ),
-        }
-    });
-    CreateTopicsResponse::default().with_topics(results.collect())
+        let mut names: Vec<_> = request.topics.iter().map(|topic| topic.name.clone()).collect();
+        dedup_by_key(&mut names, Clone::clone);
+        let wanted = request
+            .topics
+            .into_iter()
+            .filter(|topic| times_named[&topic.name.0] == 1)
+            .map(new_topic)
+            .collect::<Vec<_>>();
+        let created = match wanted.is_empty() {
+            true => Vec::new(),
+            false => server.broker.create_topics(wanted, request.timeout_ms, request.validate_only).await,
+        };
+        let mut created = created.into_iter();
+
+        let results = names.into_iter().map(|name| {
+            let response = CreatableTopicResult::default()
+                .with_name(name.clone())
+                .with_num_partitions(-1)
+                .with_replication_factor(-1)
+                .with_error_message(None);
+            if times_named[&name.0] > 1 {
+                let message = format!("topic {} is named more than once in the request", name.0);
+                return failed(response, server.rejection(ResponseError::InvalidRequest, message));
+            }
+            match created.next() {
+                Some(Ok(topic)) => described(response, version, topic),
+                Some(Err(error)) => failed(response, server.failure(&error)),
+                None => failed(
+                    response,
+                    server.rejection(ResponseError::UnknownServerError, "the broker returned no result for the topic"),
+                ),
+            }
+        });
+        CreateTopicsResponse::default().with_topics(results.collect())
+    }
 }
 
 fn new_topic(topic: CreatableTopic) -> NewTopic {

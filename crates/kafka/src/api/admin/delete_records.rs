@@ -8,46 +8,48 @@ use futures_util::future::join_all;
 use kafka_protocol::messages::delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
 use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse, TopicName};
 
+use crate::handler::{Handler, Versions};
 use crate::protocol::schema::{INT32, INT64, Kind, Schema, field};
-use crate::request_context::Context;
-
-pub(crate) const SCHEMA: Schema = Schema {
-    flexible_from: 2,
-    fields: &[
-        field(Kind::Array(&Kind::Struct(&[
-            field(Kind::String),
-            field(Kind::Array(&Kind::Struct(&[field(INT32), field(INT64)]))),
-        ]))),
-        field(INT32),
-    ],
-};
+use crate::request_context::RequestContext;
+use crate::server_state::ServerState;
 
 const TO_HIGH_WATERMARK: i64 = -1;
 const NO_LOW_WATERMARK: i64 = -1;
 
-pub(crate) async fn handle<B: BrokerApi>(
-    context: Context<B>,
-    _version: i16,
-    request: DeleteRecordsRequest,
-) -> DeleteRecordsResponse {
-    let timeout_ms = request.timeout_ms;
-    // For a duplicate partition the last offset wins, as in Kafka.
-    let mut wanted: BTreeMap<TopicName, BTreeMap<i32, i64>> = BTreeMap::new();
-    for topic in request.topics {
-        let offsets = topic.partitions.iter().map(|p| (p.partition_index, p.offset));
-        wanted.entry(topic.name).or_default().extend(offsets);
+impl Handler for DeleteRecordsRequest {
+    const SUPPORTED: Versions = 0..=2;
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 2,
+        fields: &[
+            field(Kind::Array(&Kind::Struct(&[
+                field(Kind::String),
+                field(Kind::Array(&Kind::Struct(&[field(INT32), field(INT64)]))),
+            ]))),
+            field(INT32),
+        ],
+    };
+    type Output = DeleteRecordsResponse;
+
+    async fn handle(server: ServerState<impl BrokerApi>, _: &mut RequestContext, request: Self) -> Self::Output {
+        let timeout_ms = request.timeout_ms;
+        // For a duplicate partition the last offset wins, as in Kafka.
+        let mut wanted: BTreeMap<TopicName, BTreeMap<i32, i64>> = BTreeMap::new();
+        for topic in request.topics {
+            let offsets = topic.partitions.iter().map(|p| (p.partition_index, p.offset));
+            wanted.entry(topic.name).or_default().extend(offsets);
+        }
+        let topics = wanted.into_iter().map(|(name, offsets)| {
+            let partitions =
+                offsets.into_iter().map(|(p, offset)| delete(&server, name.to_string(), p, offset, timeout_ms));
+            let partitions = join_all(partitions);
+            async move { DeleteRecordsTopicResult::default().with_name(name).with_partitions(partitions.await) }
+        });
+        DeleteRecordsResponse::default().with_topics(join_all(topics).await)
     }
-    let topics = wanted.into_iter().map(|(name, offsets)| {
-        let partitions =
-            offsets.into_iter().map(|(p, offset)| delete(&context, name.to_string(), p, offset, timeout_ms));
-        let partitions = join_all(partitions);
-        async move { DeleteRecordsTopicResult::default().with_name(name).with_partitions(partitions.await) }
-    });
-    DeleteRecordsResponse::default().with_topics(join_all(topics).await)
 }
 
 async fn delete<B: BrokerApi>(
-    context: &Context<B>,
+    server: &ServerState<B>,
     topic: String,
     partition: i32,
     offset: i64,
@@ -56,8 +58,8 @@ async fn delete<B: BrokerApi>(
     let response = DeleteRecordsPartitionResult::default().with_partition_index(partition);
     let before = (offset != TO_HIGH_WATERMARK).then_some(Offset(offset));
     let topic = TopicRef::Name(topic);
-    match context.broker.delete_records(topic, partition, before, timeout_ms).await {
+    match server.broker.delete_records(topic, partition, before, timeout_ms).await {
         Ok(log_start) => response.with_low_watermark(log_start.0),
-        Err(error) => response.with_low_watermark(NO_LOW_WATERMARK).with_error_code(context.failure(&error).0),
+        Err(error) => response.with_low_watermark(NO_LOW_WATERMARK).with_error_code(server.failure(&error).0),
     }
 }

@@ -8,68 +8,71 @@ use kafka_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTo
 use kafka_protocol::messages::delete_topics_response::{DeletableTopicResult, DeleteTopicsResponse};
 use kafka_protocol::protocol::StrBytes;
 
+use crate::handler::{Handler, Versions};
 use crate::protocol::convert::{topic_id, topic_name, uuid};
 use crate::protocol::schema::{INT32, Kind, Schema, UUID, field};
-use crate::request_context::Context;
+use crate::request_context::RequestContext;
 use crate::response_limits::dedup_by_key;
+use crate::server_state::ServerState;
 
-pub(crate) const SCHEMA: Schema = Schema {
-    flexible_from: 4,
-    fields: &[
-        field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(UUID)]))).from(6),
-        field(Kind::Array(&Kind::String)).until(5),
-        field(INT32),
-    ],
-};
-
-pub(crate) async fn handle<B: BrokerApi>(
-    context: Context<B>,
-    version: i16,
-    request: DeleteTopicsRequest,
-) -> DeleteTopicsResponse {
-    let mut states: Vec<_> = if version >= 6 {
-        request.topics
-    } else {
-        request.topic_names.into_iter().map(|name| DeleteTopicState::default().with_name(Some(name))).collect()
+impl Handler for DeleteTopicsRequest {
+    const SUPPORTED: Versions = 1..=6;
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 4,
+        fields: &[
+            field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(UUID)]))).from(6),
+            field(Kind::Array(&Kind::String)).until(5),
+            field(INT32),
+        ],
     };
-    let mut times_named = BTreeMap::new();
-    for state in &states {
-        *times_named.entry(wanted(state)).or_insert(0) += 1;
-    }
-    dedup_by_key(&mut states, |state| (state.name.clone(), state.topic_id));
-    let named: Vec<(DeleteTopicState, Option<TopicRef>)> = states
-        .into_iter()
-        .map(|state| {
-            let topic = wanted(&state).filter(|_| times_named[&wanted(&state)] == 1);
-            (state, topic)
-        })
-        .collect();
-    let topics: Vec<TopicRef> = named.iter().filter_map(|(_, topic)| topic.clone()).collect();
-    let deleted =
-        if topics.is_empty() { Vec::new() } else { context.broker.delete_topics(topics, request.timeout_ms).await };
-    let mut deleted = deleted.into_iter();
+    type Output = DeleteTopicsResponse;
 
-    let results = named.into_iter().map(|(state, topic)| {
-        let response = DeletableTopicResult::default().with_name(state.name).with_topic_id(state.topic_id);
-        match topic.map(|_| deleted.next()) {
-            Some(Some(Ok(topic))) if version >= 6 => {
-                response.with_name(Some(topic_name(topic.name))).with_topic_id(uuid(topic.id))
-            }
-            Some(Some(Ok(_))) => response,
-            Some(Some(Err(error))) => failed(response, version, context.failure(&error)),
-            Some(None) => {
-                let failure =
-                    context.refusal(ResponseError::UnknownServerError, "the broker returned no result for the topic");
-                failed(response, version, failure)
-            }
-            None => {
-                let failure =
-                    context.refusal(ResponseError::InvalidRequest, "name each topic once, either by name or by id");
-                failed(response, version, failure)
-            }
+    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+        let version = context.header.version;
+        let mut states: Vec<_> = if version >= 6 {
+            request.topics
+        } else {
+            request.topic_names.into_iter().map(|name| DeleteTopicState::default().with_name(Some(name))).collect()
+        };
+        let mut times_named = BTreeMap::new();
+        for state in &states {
+            *times_named.entry(wanted(state)).or_insert(0) += 1;
         }
-    });
-    DeleteTopicsResponse::default().with_responses(results.collect())
+        dedup_by_key(&mut states, |state| (state.name.clone(), state.topic_id));
+        let named: Vec<(DeleteTopicState, Option<TopicRef>)> = states
+            .into_iter()
+            .map(|state| {
+                let topic = wanted(&state).filter(|_| times_named[&wanted(&state)] == 1);
+                (state, topic)
+            })
+            .collect();
+        let topics: Vec<TopicRef> = named.iter().filter_map(|(_, topic)| topic.clone()).collect();
+        let deleted =
+            if topics.is_empty() { Vec::new() } else { server.broker.delete_topics(topics, request.timeout_ms).await };
+        let mut deleted = deleted.into_iter();
+
+        let results = named.into_iter().map(|(state, topic)| {
+            let response = DeletableTopicResult::default().with_name(state.name).with_topic_id(state.topic_id);
+            match topic.map(|_| deleted.next()) {
+                Some(Some(Ok(topic))) if version >= 6 => {
+                    response.with_name(Some(topic_name(topic.name))).with_topic_id(uuid(topic.id))
+                }
+                Some(Some(Ok(_))) => response,
+                Some(Some(Err(error))) => failed(response, version, server.failure(&error)),
+                Some(None) => {
+                    let failure = server
+                        .rejection(ResponseError::UnknownServerError, "the broker returned no result for the topic");
+                    failed(response, version, failure)
+                }
+                None => {
+                    let failure = server
+                        .rejection(ResponseError::InvalidRequest, "name each topic once, either by name or by id");
+                    failed(response, version, failure)
+                }
+            }
+        });
+        DeleteTopicsResponse::default().with_responses(results.collect())
+    }
 }
 
 /// Either a name or an id, not both.

@@ -5,50 +5,52 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 
+use crate::handler::{Handler, Versions};
 use crate::protocol::convert::{CLUSTER_OPERATIONS, OPERATIONS_NOT_ASKED, broker_id, optional_broker_id, string};
-use crate::protocol::header::Caller;
 use crate::protocol::schema::{BOOL, INT8, Schema, field};
-use crate::request_context::Context;
-
-pub(crate) const SCHEMA: Schema =
-    Schema { flexible_from: 0, fields: &[field(BOOL), field(INT8).from(1), field(BOOL).from(2)] };
+use crate::request_context::RequestContext;
+use crate::server_state::ServerState;
 
 const ENDPOINT_BROKER: i8 = 1;
 const ENDPOINT_CONTROLLER: i8 = 2;
 
-pub(crate) async fn handle<B: BrokerApi>(
-    context: Context<B>,
-    version: i16,
-    caller: Caller,
-    request: DescribeClusterRequest,
-) -> DescribeClusterResponse {
-    if version >= 1 && request.endpoint_type != ENDPOINT_BROKER {
-        let code = match request.endpoint_type {
-            ENDPOINT_CONTROLLER => ResponseError::MismatchedEndpointType,
-            _ => ResponseError::UnsupportedEndpointType,
-        };
-        let message = format!("endpoint type {} was requested, but this is a broker (type 1)", request.endpoint_type);
-        let (code, message) = context.refusal(code, message);
-        return DescribeClusterResponse::default().with_error_code(code).with_error_message(message);
+impl Handler for DescribeClusterRequest {
+    const SUPPORTED: Versions = 0..=2;
+    const SCHEMA: &'static Schema =
+        &Schema { flexible_from: 0, fields: &[field(BOOL), field(INT8).from(1), field(BOOL).from(2)] };
+    type Output = DescribeClusterResponse;
+
+    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+        let version = context.header.version;
+        if version >= 1 && request.endpoint_type != ENDPOINT_BROKER {
+            let code = match request.endpoint_type {
+                ENDPOINT_CONTROLLER => ResponseError::MismatchedEndpointType,
+                _ => ResponseError::UnsupportedEndpointType,
+            };
+            let message =
+                format!("endpoint type {} was requested, but this is a broker (type 1)", request.endpoint_type);
+            let (code, message) = server.rejection(code, message);
+            return DescribeClusterResponse::default().with_error_code(code).with_error_message(message);
+        }
+        let cluster = server.cluster(context, |_| false);
+        let brokers = cluster
+            .nodes
+            .into_iter()
+            .map(|node| {
+                DescribeClusterBroker::default()
+                    .with_broker_id(broker_id(node.id))
+                    .with_host(string(node.host))
+                    .with_port(i32::from(node.kafka_port))
+            })
+            .collect();
+        DescribeClusterResponse::default()
+            .with_cluster_id(string(cluster.cluster_id))
+            .with_controller_id(optional_broker_id(cluster.controller))
+            .with_brokers(brokers)
+            .with_cluster_authorized_operations(if request.include_cluster_authorized_operations {
+                CLUSTER_OPERATIONS
+            } else {
+                OPERATIONS_NOT_ASKED
+            })
     }
-    let cluster = context.cluster(&caller, |_| false);
-    let brokers = cluster
-        .nodes
-        .into_iter()
-        .map(|node| {
-            DescribeClusterBroker::default()
-                .with_broker_id(broker_id(node.id))
-                .with_host(string(node.host))
-                .with_port(i32::from(node.kafka_port))
-        })
-        .collect();
-    DescribeClusterResponse::default()
-        .with_cluster_id(string(cluster.cluster_id))
-        .with_controller_id(optional_broker_id(cluster.controller))
-        .with_brokers(brokers)
-        .with_cluster_authorized_operations(if request.include_cluster_authorized_operations {
-            CLUSTER_OPERATIONS
-        } else {
-            OPERATIONS_NOT_ASKED
-        })
 }

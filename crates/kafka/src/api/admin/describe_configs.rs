@@ -10,19 +10,13 @@ use kafka_protocol::messages::describe_configs_response::{
 use kafka_protocol::protocol::StrBytes;
 
 use crate::api::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
+use crate::handler::{Handler, Versions};
+use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::string;
 use crate::protocol::schema::{BOOL, INT8, Kind, Schema, field};
-use crate::request_context::Context;
+use crate::request_context::RequestContext;
 use crate::response_limits::{ResponseSizeLimit, dedup_by_key};
-
-pub(crate) const SCHEMA: Schema = Schema {
-    flexible_from: 4,
-    fields: &[
-        field(Kind::Array(&Kind::Struct(&[field(INT8), field(Kind::String), field(Kind::Array(&Kind::String))]))),
-        field(BOOL),
-        field(BOOL).from(3),
-    ],
-};
+use crate::server_state::ServerState;
 
 const SOURCE_TOPIC: i8 = 1;
 const SOURCE_STATIC_BROKER: i8 = 4;
@@ -51,55 +45,70 @@ pub(crate) fn topic_config_source(source: ConfigSource) -> i8 {
     }
 }
 
-pub(crate) async fn handle<B: BrokerApi>(
-    context: Context<B>,
-    version: i16,
-    mut request: DescribeConfigsRequest,
-) -> DescribeConfigsResponse {
-    let wanted = Wanted {
-        version,
-        synonyms: request.include_synonyms,
-        documentation: version >= 3 && request.include_documentation,
+impl Handler for DescribeConfigsRequest {
+    const SUPPORTED: Versions = 1..=4;
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 4,
+        fields: &[
+            field(Kind::Array(&Kind::Struct(&[field(INT8), field(Kind::String), field(Kind::Array(&Kind::String))]))),
+            field(BOOL),
+            field(BOOL).from(3),
+        ],
     };
-    dedup_by_key(&mut request.resources, |resource| (resource.resource_type, resource.resource_name.clone()));
-    let room = ResponseSizeLimit::default();
-    let results = request.resources.into_iter().map(|resource| {
-        let response = DescribeConfigsResult::default()
-            .with_resource_type(resource.resource_type)
-            .with_resource_name(resource.resource_name.clone());
-        let described = match room.refusal(&context) {
-            None => describe(&context, wanted, &resource),
-            Some(refusal) => Err(refusal),
+    const ORDERING: OrderingClass = OrderingClass::Large;
+    type Output = DescribeConfigsResponse;
+
+    async fn handle(
+        server: ServerState<impl BrokerApi>,
+        context: &mut RequestContext,
+        mut request: Self,
+    ) -> Self::Output {
+        let version = context.header.version;
+        let wanted = Wanted {
+            version,
+            synonyms: request.include_synonyms,
+            documentation: version >= 3 && request.include_documentation,
         };
-        let response = match described {
-            Ok(configs) => response.with_configs(configs).with_error_message(None),
-            Err((code, message)) => response.with_error_code(code).with_error_message(message),
-        };
-        room.count(version, &response);
-        response
-    });
-    DescribeConfigsResponse::default().with_results(results.collect())
+        dedup_by_key(&mut request.resources, |resource| (resource.resource_type, resource.resource_name.clone()));
+        let room = ResponseSizeLimit::default();
+        let results = request.resources.into_iter().map(|resource| {
+            let response = DescribeConfigsResult::default()
+                .with_resource_type(resource.resource_type)
+                .with_resource_name(resource.resource_name.clone());
+            let described = match room.rejection(&server) {
+                None => describe(&server, wanted, &resource),
+                Some(rejection) => Err(rejection),
+            };
+            let response = match described {
+                Ok(configs) => response.with_configs(configs).with_error_message(None),
+                Err((code, message)) => response.with_error_code(code).with_error_message(message),
+            };
+            room.count(version, &response);
+            response
+        });
+        DescribeConfigsResponse::default().with_results(results.collect())
+    }
 }
 
-fn describe<B: BrokerApi>(context: &Context<B>, wanted: Wanted, resource: &DescribeConfigsResource) -> Described {
+fn describe<B: BrokerApi>(server: &ServerState<B>, wanted: Wanted, resource: &DescribeConfigsResource) -> Described {
     // Null means all configs. Kafka treats an empty list the same way.
     let keys = resource.configuration_keys.as_ref().filter(|keys| !keys.is_empty());
     let is_wanted = |name: &str| keys.is_none_or(|keys| keys.iter().any(|key| key.as_str() == name));
     match resource.resource_type {
         RESOURCE_TOPIC => {
-            let configs = context.broker.topic_configs(&TopicRef::Name(resource.resource_name.to_string()));
-            let configs = configs.map_err(|error| context.failure(&error))?;
+            let configs = server.broker.topic_configs(&TopicRef::Name(resource.resource_name.to_string()));
+            let configs = configs.map_err(|error| server.failure(&error))?;
             Ok(configs.iter().filter(|c| is_wanted(c.key.name)).map(|c| config(wanted, c, SOURCE_TOPIC)).collect())
         }
         RESOURCE_GROUP => {
-            let configs = context.broker.group_config(&GroupId(resource.resource_name.to_string())).describe();
+            let configs = server.broker.group_config(&GroupId(resource.resource_name.to_string())).describe();
             Ok(configs.iter().filter(|c| is_wanted(c.key.name)).map(|c| config(wanted, c, SOURCE_GROUP)).collect())
         }
         RESOURCE_BROKER => {
-            let configs = broker_configs(context, &resource.resource_name)?;
+            let configs = broker_configs(server, &resource.resource_name)?;
             Ok(configs.iter().filter(|c| is_wanted(c.name)).map(|c| broker_config(wanted, c)).collect())
         }
-        other => Err(context.refusal(
+        other => Err(server.rejection(
             ResponseError::InvalidRequest,
             format!("resource type {other} is not supported: use 2 (topic), 4 (broker) or 32 (group)"),
         )),
@@ -108,14 +117,14 @@ fn describe<B: BrokerApi>(context: &Context<B>, wanted: Wanted, resource: &Descr
 
 /// The empty name means the cluster-wide dynamic configs, of which there are none.
 fn broker_configs<B: BrokerApi>(
-    context: &Context<B>,
+    server: &ServerState<B>,
     name: &StrBytes,
 ) -> Result<Vec<BrokerConfigValue>, (i16, Option<StrBytes>)> {
-    let node_id = context.broker.node_id();
+    let node_id = server.broker.node_id();
     match name.as_str() {
         "" => Ok(Vec::new()),
-        name if name.parse() == Ok(node_id.0) => Ok(context.broker.broker_configs()),
-        other => Err(context.refusal(
+        name if name.parse() == Ok(node_id.0) => Ok(server.broker.broker_configs()),
+        other => Err(server.rejection(
             ResponseError::InvalidRequest,
             format!("broker {node_id} cannot describe the configs of broker {other:?}"),
         )),

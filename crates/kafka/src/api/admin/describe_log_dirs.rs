@@ -9,49 +9,55 @@ use kafka_protocol::messages::describe_log_dirs_response::{
 };
 use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 
+use crate::handler::{Handler, Versions};
+use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::{string, topic_name};
 use crate::protocol::schema::{INT32, Kind, Schema, field};
-use crate::request_context::Context;
+use crate::request_context::RequestContext;
+use crate::server_state::ServerState;
 
-pub(crate) const SCHEMA: Schema = Schema {
-    flexible_from: 2,
-    fields: &[field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::Array(&INT32))])))],
-};
+impl Handler for DescribeLogDirsRequest {
+    // kafka-protocol 0.18 has no later version.
+    const SUPPORTED: Versions = 1..=4;
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 2,
+        fields: &[field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::Array(&INT32))])))],
+    };
+    const ORDERING: OrderingClass = OrderingClass::Large;
+    type Output = DescribeLogDirsResponse;
 
-pub(crate) async fn handle<B: BrokerApi>(
-    context: Context<B>,
-    version: i16,
-    request: DescribeLogDirsRequest,
-) -> DescribeLogDirsResponse {
-    let dir = match context.broker.log_dir() {
-        Ok(dir) => dir,
-        Err(error) => {
-            let (code, _) = context.failure(&error);
-            let response = DescribeLogDirsResult::default().with_error_code(code);
-            return DescribeLogDirsResponse::default().with_results(vec![response]);
+    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+        let version = context.header.version;
+        let dir = match server.broker.log_dir() {
+            Ok(dir) => dir,
+            Err(error) => {
+                let (code, _) = server.failure(&error);
+                let response = DescribeLogDirsResult::default().with_error_code(code);
+                return DescribeLogDirsResponse::default().with_results(vec![response]);
+            }
+        };
+        // Null means all topics.
+        let requested: Option<BTreeSet<(String, i32)>> = request.topics.map(|topics| {
+            let named = topics.iter().flat_map(|t| t.partitions.iter().map(|p| (t.topic.to_string(), *p)));
+            named.collect()
+        });
+        let is_requested = |partition: &PartitionSize| {
+            requested.as_ref().is_none_or(|requested| requested.contains(&(partition.topic.clone(), index(partition))))
+        };
+        let mut topics: BTreeMap<String, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
+        for partition in dir.partitions.iter().filter(|partition| is_requested(partition)) {
+            topics.entry(partition.topic.clone()).or_default().push(described(partition));
         }
-    };
-    // Null means all topics.
-    let requested: Option<BTreeSet<(String, i32)>> = request.topics.map(|topics| {
-        let named = topics.iter().flat_map(|t| t.partitions.iter().map(|p| (t.topic.to_string(), *p)));
-        named.collect()
-    });
-    let is_requested = |partition: &PartitionSize| {
-        requested.as_ref().is_none_or(|requested| requested.contains(&(partition.topic.clone(), index(partition))))
-    };
-    let mut topics: BTreeMap<String, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
-    for partition in dir.partitions.iter().filter(|partition| is_requested(partition)) {
-        topics.entry(partition.topic.clone()).or_default().push(described(partition));
+        let topics = topics.into_iter().map(|(name, partitions)| {
+            DescribeLogDirsTopic::default().with_name(topic_name(name)).with_partitions(partitions)
+        });
+        let response = DescribeLogDirsResult::default().with_log_dir(string(dir.path)).with_topics(topics.collect());
+        let response = match version {
+            4.. => response.with_total_bytes(signed(dir.total_bytes)).with_usable_bytes(signed(dir.usable_bytes)),
+            _ => response,
+        };
+        DescribeLogDirsResponse::default().with_results(vec![response])
     }
-    let topics = topics.into_iter().map(|(name, partitions)| {
-        DescribeLogDirsTopic::default().with_name(topic_name(name)).with_partitions(partitions)
-    });
-    let response = DescribeLogDirsResult::default().with_log_dir(string(dir.path)).with_topics(topics.collect());
-    let response = match version {
-        4.. => response.with_total_bytes(signed(dir.total_bytes)).with_usable_bytes(signed(dir.usable_bytes)),
-        _ => response,
-    };
-    DescribeLogDirsResponse::default().with_results(vec![response])
 }
 
 /// Replicas never move between directories, so there is no lag and no future replica.

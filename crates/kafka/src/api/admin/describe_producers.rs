@@ -5,40 +5,45 @@ use futures_util::future::join_all;
 use kafka_protocol::messages::describe_producers_response::{PartitionResponse, ProducerState, TopicResponse};
 use kafka_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse, ProducerId};
 
+use crate::handler::{Handler, Versions};
+use crate::protocol::api::OrderingClass;
 use crate::protocol::schema::{INT32, Kind, Schema, field};
-use crate::request_context::Context;
+use crate::request_context::RequestContext;
 use crate::response_limits::each_partition_once;
-
-pub(crate) const SCHEMA: Schema = Schema {
-    flexible_from: 0,
-    fields: &[field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::Array(&INT32))])))],
-};
+use crate::server_state::ServerState;
 
 /// Value of the transaction fields, which are unused.
 const NONE: i32 = -1;
 
-pub(crate) async fn handle<B: BrokerApi>(
-    context: Context<B>,
-    _version: i16,
-    mut request: DescribeProducersRequest,
-) -> DescribeProducersResponse {
-    each_partition_once(request.topics.iter_mut().map(|t| (&t.name, &mut t.partition_indexes)), |index| *index);
-    let topics = request.topics.into_iter().map(|topic| {
-        let name = topic.name;
-        let partitions = join_all(topic.partition_indexes.into_iter().map(|p| describe(&context, name.to_string(), p)));
-        async move { TopicResponse::default().with_name(name).with_partitions(partitions.await) }
-    });
-    DescribeProducersResponse::default().with_topics(join_all(topics).await)
+impl Handler for DescribeProducersRequest {
+    const SUPPORTED: Versions = 0..=0;
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 0,
+        fields: &[field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::Array(&INT32))])))],
+    };
+    const ORDERING: OrderingClass = OrderingClass::Large;
+    type Output = DescribeProducersResponse;
+
+    async fn handle(server: ServerState<impl BrokerApi>, _: &mut RequestContext, mut request: Self) -> Self::Output {
+        each_partition_once(request.topics.iter_mut().map(|t| (&t.name, &mut t.partition_indexes)), |index| *index);
+        let topics = request.topics.into_iter().map(|topic| {
+            let name = topic.name;
+            let partitions =
+                join_all(topic.partition_indexes.into_iter().map(|p| describe(&server, name.to_string(), p)));
+            async move { TopicResponse::default().with_name(name).with_partitions(partitions.await) }
+        });
+        DescribeProducersResponse::default().with_topics(join_all(topics).await)
+    }
 }
 
-async fn describe<B: BrokerApi>(context: &Context<B>, topic: String, partition: i32) -> PartitionResponse {
+async fn describe<B: BrokerApi>(server: &ServerState<B>, topic: String, partition: i32) -> PartitionResponse {
     let response = PartitionResponse::default().with_partition_index(partition);
-    match context.broker.producers(TopicRef::Name(topic), partition).await {
+    match server.broker.producers(TopicRef::Name(topic), partition).await {
         Ok(producers) => {
             response.with_error_message(None).with_active_producers(producers.into_iter().map(state).collect())
         }
         Err(error) => {
-            let (code, message) = context.failure(&error);
+            let (code, message) = server.failure(&error);
             response.with_error_code(code).with_error_message(message)
         }
     }

@@ -9,44 +9,53 @@ use kafka_protocol::messages::describe_quorum_response::{
 };
 use kafka_protocol::protocol::StrBytes;
 
+use crate::handler::{Handler, Versions};
 use crate::protocol::convert::{broker_id, now_ms, string};
 use crate::protocol::schema::{INT32, Kind, Schema, field};
-use crate::request_context::Context;
+use crate::request_context::RequestContext;
 use crate::response_limits::each_partition_once;
-
-pub(crate) const SCHEMA: Schema = Schema {
-    flexible_from: 0,
-    fields: &[field(Kind::Array(&Kind::Struct(&[
-        field(Kind::String),
-        field(Kind::Array(&Kind::Struct(&[field(INT32)]))),
-    ])))],
-};
+use crate::server_state::ServerState;
 
 const TOPIC: &str = "__cluster_metadata";
 const LISTENER: StrBytes = StrBytes::from_static_str("PLAINTEXT");
 const UNKNOWN: i64 = -1;
 
-pub(crate) async fn handle<B: BrokerApi>(
-    context: Context<B>,
-    version: i16,
-    mut request: DescribeQuorumRequest,
-) -> DescribeQuorumResponse {
-    let quorum = match context.broker.system_quorum().await {
-        Ok(quorum) => quorum,
-        Err(error) => {
-            let (code, message) = context.failure(&error);
-            let response = DescribeQuorumResponse::default().with_error_code(code);
-            return response.with_error_message(message.filter(|_| version >= 2));
-        }
+impl Handler for DescribeQuorumRequest {
+    const SUPPORTED: Versions = 0..=2;
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 0,
+        fields: &[field(Kind::Array(&Kind::Struct(&[
+            field(Kind::String),
+            field(Kind::Array(&Kind::Struct(&[field(INT32)]))),
+        ])))],
     };
-    each_partition_once(request.topics.iter_mut().map(|t| (&t.topic_name, &mut t.partitions)), |p| p.partition_index);
-    let topics = request.topics.into_iter().map(|topic| describe_topic(&context, version, &quorum, topic)).collect();
-    let response = DescribeQuorumResponse::default().with_error_message(None).with_topics(topics);
-    if version >= 2 { response.with_nodes(nodes(&context, &quorum)) } else { response }
+    type Output = DescribeQuorumResponse;
+
+    async fn handle(
+        server: ServerState<impl BrokerApi>,
+        context: &mut RequestContext,
+        mut request: Self,
+    ) -> Self::Output {
+        let version = context.header.version;
+        let quorum = match server.broker.system_quorum().await {
+            Ok(quorum) => quorum,
+            Err(error) => {
+                let (code, message) = server.failure(&error);
+                let response = DescribeQuorumResponse::default().with_error_code(code);
+                return response.with_error_message(message.filter(|_| version >= 2));
+            }
+        };
+        each_partition_once(request.topics.iter_mut().map(|t| (&t.topic_name, &mut t.partitions)), |p| {
+            p.partition_index
+        });
+        let topics = request.topics.into_iter().map(|topic| describe_topic(&server, version, &quorum, topic)).collect();
+        let response = DescribeQuorumResponse::default().with_error_message(None).with_topics(topics);
+        if version >= 2 { response.with_nodes(nodes(&server, &quorum)) } else { response }
+    }
 }
 
 fn describe_topic<B: BrokerApi>(
-    context: &Context<B>,
+    server: &ServerState<B>,
     version: i16,
     quorum: &QuorumView,
     topic: describe_quorum_request::TopicData,
@@ -59,7 +68,7 @@ fn describe_topic<B: BrokerApi>(
             return described(response, version, quorum);
         }
         let message = format!("only partition 0 of {TOPIC} has a quorum that can be described");
-        let (code, message) = context.refusal(ResponseError::UnknownTopicOrPartition, message);
+        let (code, message) = server.rejection(ResponseError::UnknownTopicOrPartition, message);
         response.with_error_code(code).with_error_message(message.filter(|_| version >= 2))
     });
     let partitions = partitions.collect();
@@ -100,8 +109,8 @@ fn replica_state(version: i16, quorum: &QuorumView, leader_end: u64, replica: &Q
     }
 }
 
-fn nodes<B: BrokerApi>(context: &Context<B>, quorum: &QuorumView) -> Vec<Node> {
-    let known = context.broker.cluster().nodes;
+fn nodes<B: BrokerApi>(server: &ServerState<B>, quorum: &QuorumView) -> Vec<Node> {
+    let known = server.broker.cluster().nodes;
     let members = known.into_iter().filter(|node| quorum.replicas.iter().any(|replica| replica.node == node.id));
     members
         .map(|node| {

@@ -10,65 +10,72 @@ use kafka_protocol::messages::describe_topic_partitions_response::{
     DescribeTopicPartitionsResponseTopic,
 };
 
+use crate::handler::{Handler, Versions};
+use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::{
     OPERATIONS_NOT_ASKED, TOPIC_OPERATIONS, broker_ids, is_topic_name, offline_replicas, optional_broker_id,
     partition_error, topic_name, uuid,
 };
 use crate::protocol::schema::{INT32, Kind, Schema, field};
-use crate::request_context::Context;
-
-pub(crate) const SCHEMA: Schema = Schema {
-    flexible_from: 0,
-    fields: &[
-        field(Kind::Array(&Kind::Struct(&[field(Kind::String)]))),
-        field(INT32),
-        field(Kind::NullableStruct(&[field(Kind::String), field(INT32)])),
-    ],
-};
+use crate::request_context::RequestContext;
+use crate::server_state::ServerState;
 
 /// Maximum partitions per response (Kafka's `max.request.partition.size.limit`).
 const PARTITIONS_MAX: usize = 2_000;
 
-pub(crate) async fn handle<B: BrokerApi>(
-    context: Context<B>,
-    _version: i16,
-    request: DescribeTopicPartitionsRequest,
-) -> DescribeTopicPartitionsResponse {
-    let (first_topic, first_partition) = match &request.cursor {
-        Some(cursor) => (cursor.topic_name.to_string(), usize::try_from(cursor.partition_index).unwrap_or(0)),
-        None => (String::new(), 0),
+impl Handler for DescribeTopicPartitionsRequest {
+    const SUPPORTED: Versions = 0..=0;
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 0,
+        fields: &[
+            field(Kind::Array(&Kind::Struct(&[field(Kind::String)]))),
+            field(INT32),
+            field(Kind::NullableStruct(&[field(Kind::String), field(INT32)])),
+        ],
     };
-    let mut left = usize::try_from(request.response_partition_limit).unwrap_or(0).clamp(1, PARTITIONS_MAX);
-    let requested: BTreeSet<String> = request.topics.into_iter().map(|topic| topic.name.to_string()).collect();
-    let mut topics = Vec::new();
-    for (name, found) in find(&context, requested).await.into_iter().filter(|(name, _)| *name >= first_topic) {
-        let skipped = if name == first_topic { first_partition } else { 0 };
-        let total = found.as_ref().map_or(0, |topic| topic.partitions.len());
-        if left == 0 && total > skipped {
-            return page(topics, Some((name, skipped)));
+    const ORDERING: OrderingClass = OrderingClass::Large;
+    type Output = DescribeTopicPartitionsResponse;
+
+    async fn handle(server: ServerState<impl BrokerApi>, _: &mut RequestContext, request: Self) -> Self::Output {
+        let (first_topic, first_partition) = match &request.cursor {
+            Some(cursor) => (cursor.topic_name.to_string(), usize::try_from(cursor.partition_index).unwrap_or(0)),
+            None => (String::new(), 0),
+        };
+        let mut left = usize::try_from(request.response_partition_limit).unwrap_or(0).clamp(1, PARTITIONS_MAX);
+        let requested: BTreeSet<String> = request.topics.into_iter().map(|topic| topic.name.to_string()).collect();
+        let mut topics = Vec::new();
+        for (name, found) in find(&server, requested).await.into_iter().filter(|(name, _)| *name >= first_topic) {
+            let skipped = if name == first_topic { first_partition } else { 0 };
+            let total = found.as_ref().map_or(0, |topic| topic.partitions.len());
+            if left == 0 && total > skipped {
+                return page(topics, Some((name, skipped)));
+            }
+            let shown = total.saturating_sub(skipped).min(left);
+            topics.push(topic(&server, &name, found, skipped, shown));
+            left -= shown;
+            if skipped + shown < total {
+                return page(topics, Some((name, skipped + shown)));
+            }
         }
-        let shown = total.saturating_sub(skipped).min(left);
-        topics.push(topic(&context, &name, found, skipped, shown));
-        left -= shown;
-        if skipped + shown < total {
-            return page(topics, Some((name, skipped + shown)));
-        }
+        page(topics, None)
     }
-    page(topics, None)
 }
 
 /// Returns topics sorted by name, since the cursor is a name. An empty set means all topics.
-async fn find<B: BrokerApi>(context: &Context<B>, requested: BTreeSet<String>) -> Vec<(String, ItemResult<TopicView>)> {
+async fn find<B: BrokerApi>(
+    server: &ServerState<B>,
+    requested: BTreeSet<String>,
+) -> Vec<(String, ItemResult<TopicView>)> {
     if requested.is_empty() {
         let mut all: Vec<_> =
-            context.broker.topics().await.into_iter().map(|topic| (topic.name.clone(), Ok(topic))).collect();
+            server.broker.topics().await.into_iter().map(|topic| (topic.name.clone(), Ok(topic))).collect();
         all.sort_by(|(a, _), (b, _)| a.cmp(b));
         return all;
     }
     requested
         .into_iter()
         .map(|name| {
-            let found = context.broker.topic(&TopicRef::Name(name.clone()));
+            let found = server.broker.topic(&TopicRef::Name(name.clone()));
             let found = if found.is_ok() || is_topic_name(&name) {
                 found
             } else {
@@ -92,7 +99,7 @@ fn page(
 }
 
 fn topic<B: BrokerApi>(
-    context: &Context<B>,
+    server: &ServerState<B>,
     name: &str,
     found: ItemResult<TopicView>,
     skipped: usize,
@@ -105,7 +112,7 @@ fn topic<B: BrokerApi>(
             .with_partitions(topic.partitions.iter().skip(skipped).take(shown).map(partition).collect())
             .with_topic_authorized_operations(TOPIC_OPERATIONS),
         Err(error) => {
-            response.with_error_code(context.failure(&error).0).with_topic_authorized_operations(OPERATIONS_NOT_ASKED)
+            response.with_error_code(server.failure(&error).0).with_topic_authorized_operations(OPERATIONS_NOT_ASKED)
         }
     }
 }

@@ -10,53 +10,56 @@ use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
 use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
 
+use crate::handler::{Handler, Versions};
 use crate::protocol::convert::topic_name;
 use crate::protocol::schema::{INT8, INT32, Kind, Schema, field};
-use crate::request_context::Context;
+use crate::request_context::RequestContext;
 use crate::response_limits::dedup_by_key;
+use crate::server_state::ServerState;
 
-pub(crate) const SCHEMA: Schema = Schema {
-    flexible_from: 2,
-    fields: &[
-        field(INT8).from(1),
-        field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::Array(&INT32))]))),
-        field(INT32),
-    ],
-};
+impl Handler for ElectLeadersRequest {
+    const SUPPORTED: Versions = 0..=2;
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 2,
+        fields: &[
+            field(INT8).from(1),
+            field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::Array(&INT32))]))),
+            field(INT32),
+        ],
+    };
+    type Output = ElectLeadersResponse;
 
-pub(crate) async fn handle<B: BrokerApi>(
-    context: Context<B>,
-    version: i16,
-    request: ElectLeadersRequest,
-) -> ElectLeadersResponse {
-    let election = match request.election_type {
-        0 => Election::Preferred,
-        1 => Election::Unclean,
-        other => {
-            let message = format!("election type {other} is unknown: use 0 (preferred) or 1 (unclean)");
-            let (code, _) = context.refusal(ResponseError::InvalidRequest, message);
-            let response = ElectLeadersResponse::default();
-            return if version >= 1 { response.with_error_code(code) } else { response };
+    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+        let version = context.header.version;
+        let election = match request.election_type {
+            0 => Election::Preferred,
+            1 => Election::Unclean,
+            other => {
+                let message = format!("election type {other} is unknown: use 0 (preferred) or 1 (unclean)");
+                let (code, _) = server.rejection(ResponseError::InvalidRequest, message);
+                let response = ElectLeadersResponse::default();
+                return if version >= 1 { response.with_error_code(code) } else { response };
+            }
+        };
+        // A request for all partitions reports only those that needed an election.
+        let reports_all = request.topic_partitions.is_some();
+        let partitions = match request.topic_partitions {
+            Some(topics) => named(topics),
+            None => every_partition(&server).await,
+        };
+        let topics = partitions.iter().map(|(topic, partition)| (TopicRef::Name(topic.clone()), *partition)).collect();
+        let results = server.broker.elect_leaders(topics, election, request.timeout_ms).await;
+        let mut by_topic: BTreeMap<String, Vec<PartitionResult>> = BTreeMap::new();
+        for ((topic, partition), result) in partitions.into_iter().zip(results) {
+            if reports_all || result != Ok(Elected::NotNeeded) {
+                by_topic.entry(topic).or_default().push(outcome(&server, partition, result));
+            }
         }
-    };
-    // A request for all partitions reports only those that needed an election.
-    let reports_all = request.topic_partitions.is_some();
-    let partitions = match request.topic_partitions {
-        Some(topics) => named(topics),
-        None => every_partition(&context).await,
-    };
-    let topics = partitions.iter().map(|(topic, partition)| (TopicRef::Name(topic.clone()), *partition)).collect();
-    let results = context.broker.elect_leaders(topics, election, request.timeout_ms).await;
-    let mut by_topic: BTreeMap<String, Vec<PartitionResult>> = BTreeMap::new();
-    for ((topic, partition), result) in partitions.into_iter().zip(results) {
-        if reports_all || result != Ok(Elected::NotNeeded) {
-            by_topic.entry(topic).or_default().push(outcome(&context, partition, result));
-        }
+        let results = by_topic.into_iter().map(|(topic, partitions)| {
+            ReplicaElectionResult::default().with_topic(topic_name(topic)).with_partition_result(partitions)
+        });
+        ElectLeadersResponse::default().with_replica_election_results(results.collect())
     }
-    let results = by_topic.into_iter().map(|(topic, partitions)| {
-        ReplicaElectionResult::default().with_topic(topic_name(topic)).with_partition_result(partitions)
-    });
-    ElectLeadersResponse::default().with_replica_election_results(results.collect())
 }
 
 fn named(topics: Vec<TopicPartitions>) -> Vec<(String, i32)> {
@@ -66,21 +69,21 @@ fn named(topics: Vec<TopicPartitions>) -> Vec<(String, i32)> {
     named
 }
 
-async fn every_partition<B: BrokerApi>(context: &Context<B>) -> Vec<(String, i32)> {
-    let topics = context.broker.topics().await;
+async fn every_partition<B: BrokerApi>(server: &ServerState<B>) -> Vec<(String, i32)> {
+    let topics = server.broker.topics().await;
     let all = topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|p| (topic.name.clone(), i32::try_from(p.partition).unwrap_or(i32::MAX)))
     });
     all.collect()
 }
 
-fn outcome<B: BrokerApi>(context: &Context<B>, partition: i32, result: ItemResult<Elected>) -> PartitionResult {
+fn outcome<B: BrokerApi>(server: &ServerState<B>, partition: i32, result: ItemResult<Elected>) -> PartitionResult {
     let (code, message) = match result {
         Ok(Elected::Done) => (0, None),
         Ok(Elected::NotNeeded) => {
-            context.refusal(ResponseError::ElectionNotNeeded, "the partition already has the requested leader")
+            server.rejection(ResponseError::ElectionNotNeeded, "the partition already has the requested leader")
         }
-        Err(error) => context.failure(&error),
+        Err(error) => server.failure(&error),
     };
     PartitionResult::default().with_partition_id(partition).with_error_code(code).with_error_message(message)
 }

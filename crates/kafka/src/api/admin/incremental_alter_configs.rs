@@ -13,86 +13,88 @@ use kafka_protocol::messages::incremental_alter_configs_response::{
 use kafka_protocol::protocol::StrBytes;
 
 use crate::api::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
+use crate::handler::{Handler, Versions};
 use crate::protocol::schema::{BOOL, INT8, Kind, Schema, field};
-use crate::request_context::Context;
-
-pub(crate) const SCHEMA: Schema = Schema {
-    flexible_from: 1,
-    fields: &[
-        field(Kind::Array(&Kind::Struct(&[
-            field(INT8),
-            field(Kind::String),
-            field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(INT8), field(Kind::String)]))),
-        ]))),
-        field(BOOL),
-    ],
-};
+use crate::request_context::RequestContext;
+use crate::server_state::ServerState;
 
 /// Kafka error code and message.
-pub(super) type Refused = (i16, Option<StrBytes>);
+pub(super) type Rejected = (i16, Option<StrBytes>);
 
-pub(crate) async fn handle<B: BrokerApi>(
-    context: Context<B>,
-    _version: i16,
-    request: IncrementalAlterConfigsRequest,
-) -> IncrementalAlterConfigsResponse {
-    let mut seen = BTreeSet::new();
-    let mut responses = Vec::with_capacity(request.resources.len());
-    for resource in request.resources {
-        let response = AlterConfigsResourceResponse::default()
-            .with_resource_type(resource.resource_type)
-            .with_resource_name(resource.resource_name.clone());
-        let is_first = seen.insert((resource.resource_type, resource.resource_name.clone()));
-        responses.push(match alter(&context, resource, is_first, request.validate_only).await {
-            Ok(()) => response.with_error_message(None),
-            Err((code, message)) => response.with_error_code(code).with_error_message(message),
-        });
+impl Handler for IncrementalAlterConfigsRequest {
+    const SUPPORTED: Versions = 0..=1;
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 1,
+        fields: &[
+            field(Kind::Array(&Kind::Struct(&[
+                field(INT8),
+                field(Kind::String),
+                field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(INT8), field(Kind::String)]))),
+            ]))),
+            field(BOOL),
+        ],
+    };
+    type Output = IncrementalAlterConfigsResponse;
+
+    async fn handle(server: ServerState<impl BrokerApi>, _: &mut RequestContext, request: Self) -> Self::Output {
+        let mut seen = BTreeSet::new();
+        let mut responses = Vec::with_capacity(request.resources.len());
+        for resource in request.resources {
+            let response = AlterConfigsResourceResponse::default()
+                .with_resource_type(resource.resource_type)
+                .with_resource_name(resource.resource_name.clone());
+            let is_first = seen.insert((resource.resource_type, resource.resource_name.clone()));
+            responses.push(match alter(&server, resource, is_first, request.validate_only).await {
+                Ok(()) => response.with_error_message(None),
+                Err((code, message)) => response.with_error_code(code).with_error_message(message),
+            });
+        }
+        IncrementalAlterConfigsResponse::default().with_responses(responses)
     }
-    IncrementalAlterConfigsResponse::default().with_responses(responses)
 }
 
 async fn alter<B: BrokerApi>(
-    context: &Context<B>,
+    server: &ServerState<B>,
     resource: AlterConfigsResource,
     is_first: bool,
     validate_only: bool,
-) -> Result<(), Refused> {
-    let reject = |message: String| Err(context.refusal(ResponseError::InvalidRequest, message));
+) -> Result<(), Rejected> {
+    let reject = |message: String| Err(server.rejection(ResponseError::InvalidRequest, message));
     if !is_first {
         return reject(format!("resource {} is named more than once in the request", resource.resource_name));
     }
     match resource.resource_type {
         RESOURCE_TOPIC => {
-            let changes =
-                changes(resource.configs).map_err(|message| context.refusal(ResponseError::InvalidRequest, message))?;
+            let changes = changes(resource.configs)
+                .map_err(|message| server.rejection(ResponseError::InvalidRequest, message))?;
             let (name, edit) = (resource.resource_name.to_string(), ConfigEdit::Changes(changes));
-            context.broker.alter_topic_config(name, edit, validate_only).await.map_err(|error| context.failure(&error))
+            server.broker.alter_topic_config(name, edit, validate_only).await.map_err(|error| server.failure(&error))
         }
         RESOURCE_GROUP => {
-            let changes =
-                changes(resource.configs).map_err(|message| context.refusal(ResponseError::InvalidRequest, message))?;
+            let changes = changes(resource.configs)
+                .map_err(|message| server.rejection(ResponseError::InvalidRequest, message))?;
             let (group, edit) = (GroupId(resource.resource_name.to_string()), ConfigEdit::Changes(changes));
-            context.broker.alter_group_config(group, edit, validate_only).await.map_err(|error| context.failure(&error))
+            server.broker.alter_group_config(group, edit, validate_only).await.map_err(|error| server.failure(&error))
         }
         RESOURCE_BROKER => {
             let names = resource.configs.iter().map(|config| config.name.as_str());
-            refuse_broker_configs(context, &resource.resource_name, names)
+            reject_broker_configs(server, &resource.resource_name, names)
         }
-        other => refuse_resource_type(context, other),
+        other => reject_resource_type(server, other),
     }
 }
 
 /// Broker configs cannot change at runtime. As in Kafka, read-only configs return INVALID_REQUEST and a request without
 /// changes succeeds.
-pub(super) fn refuse_broker_configs<'a, B: BrokerApi>(
-    context: &Context<B>,
+pub(super) fn reject_broker_configs<'a, B: BrokerApi>(
+    server: &ServerState<B>,
     broker: &StrBytes,
     names: impl Iterator<Item = &'a str>,
-) -> Result<(), Refused> {
-    let node_id = context.broker.node_id();
+) -> Result<(), Rejected> {
+    let node_id = server.broker.node_id();
     if !broker.is_empty() && broker.parse() != Ok(node_id.0) {
         let message = format!("broker {node_id} cannot alter the configs of broker {broker:?}");
-        return Err(context.refusal(ResponseError::InvalidRequest, message));
+        return Err(server.rejection(ResponseError::InvalidRequest, message));
     }
     let names: Vec<&str> = names.collect();
     if names.is_empty() {
@@ -102,12 +104,12 @@ pub(super) fn refuse_broker_configs<'a, B: BrokerApi>(
         "configs of a broker are read-only, found {}: change the configuration file and restart the broker",
         names.join(", ")
     );
-    Err(context.refusal(ResponseError::InvalidRequest, message))
+    Err(server.rejection(ResponseError::InvalidRequest, message))
 }
 
-pub(super) fn refuse_resource_type<B: BrokerApi>(context: &Context<B>, found: i8) -> Result<(), Refused> {
+pub(super) fn reject_resource_type<B: BrokerApi>(server: &ServerState<B>, found: i8) -> Result<(), Rejected> {
     let message = format!("configs of resource type {found} cannot be changed: use 2 (topic) or 32 (group)");
-    Err(context.refusal(ResponseError::InvalidRequest, message))
+    Err(server.rejection(ResponseError::InvalidRequest, message))
 }
 
 fn changes(configs: Vec<AlterableConfig>) -> Result<Vec<ConfigChange>, String> {

@@ -7,11 +7,11 @@ use kafka_protocol::messages::list_config_resources_response::ConfigResource;
 use kafka_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 
 use crate::api::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
+use crate::handler::{Handler, Versions};
 use crate::protocol::convert::string;
 use crate::protocol::schema::{INT8, Kind, Schema, field};
-use crate::request_context::Context;
-
-pub(crate) const SCHEMA: Schema = Schema { flexible_from: 0, fields: &[field(Kind::Array(&INT8)).from(1)] };
+use crate::request_context::RequestContext;
+use crate::server_state::ServerState;
 
 const RESOURCE_BROKER_LOGGER: i8 = 8;
 const RESOURCE_CLIENT_METRICS: i8 = 16;
@@ -19,32 +19,36 @@ const RESOURCE_CLIENT_METRICS: i8 = 16;
 const LISTED: [i8; 5] =
     [RESOURCE_TOPIC, RESOURCE_BROKER, RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS, RESOURCE_GROUP];
 
-pub(crate) async fn handle<B: BrokerApi>(
-    context: Context<B>,
-    version: i16,
-    request: ListConfigResourcesRequest,
-) -> ListConfigResourcesResponse {
-    let response = ListConfigResourcesResponse::default();
-    if version == 0 {
-        return response;
+impl Handler for ListConfigResourcesRequest {
+    const SUPPORTED: Versions = 0..=1;
+    const SCHEMA: &'static Schema = &Schema { flexible_from: 0, fields: &[field(Kind::Array(&INT8)).from(1)] };
+    type Output = ListConfigResourcesResponse;
+
+    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+        let version = context.header.version;
+        let response = ListConfigResourcesResponse::default();
+        if version == 0 {
+            return response;
+        }
+        if let Some(unknown) = request.resource_types.iter().find(|kind| !LISTED.contains(kind)) {
+            let message = format!("resource type {unknown} cannot be listed");
+            return response.with_error_code(server.rejection(ResponseError::UnsupportedVersion, message).0);
+        }
+        let is_wanted = |kind: i8| request.resource_types.is_empty() || request.resource_types.contains(&kind);
+        let named = |kind: i8, name: String| {
+            ConfigResource::default().with_resource_type(kind).with_resource_name(string(name))
+        };
+        let mut resources = Vec::new();
+        if is_wanted(RESOURCE_TOPIC) {
+            resources.extend(server.broker.topics().await.into_iter().map(|topic| named(RESOURCE_TOPIC, topic.name)));
+        }
+        if is_wanted(RESOURCE_BROKER) {
+            let nodes = server.broker.cluster().nodes;
+            resources.extend(nodes.into_iter().map(|node| named(RESOURCE_BROKER, node.id.0.to_string())));
+        }
+        if is_wanted(RESOURCE_GROUP) {
+            resources.extend(server.broker.configured_groups().into_iter().map(|group| named(RESOURCE_GROUP, group.0)));
+        }
+        response.with_config_resources(resources)
     }
-    if let Some(unknown) = request.resource_types.iter().find(|kind| !LISTED.contains(kind)) {
-        let message = format!("resource type {unknown} cannot be listed");
-        return response.with_error_code(context.refusal(ResponseError::UnsupportedVersion, message).0);
-    }
-    let is_wanted = |kind: i8| request.resource_types.is_empty() || request.resource_types.contains(&kind);
-    let named =
-        |kind: i8, name: String| ConfigResource::default().with_resource_type(kind).with_resource_name(string(name));
-    let mut resources = Vec::new();
-    if is_wanted(RESOURCE_TOPIC) {
-        resources.extend(context.broker.topics().await.into_iter().map(|topic| named(RESOURCE_TOPIC, topic.name)));
-    }
-    if is_wanted(RESOURCE_BROKER) {
-        let nodes = context.broker.cluster().nodes;
-        resources.extend(nodes.into_iter().map(|node| named(RESOURCE_BROKER, node.id.0.to_string())));
-    }
-    if is_wanted(RESOURCE_GROUP) {
-        resources.extend(context.broker.configured_groups().into_iter().map(|group| named(RESOURCE_GROUP, group.0)));
-    }
-    response.with_config_resources(resources)
 }

@@ -1,18 +1,18 @@
 //! Administration APIs for topics, configs and the cluster.
 
-pub(crate) mod alter_configs;
-pub(crate) mod alter_partition_reassignments;
-pub(crate) mod create_partitions;
-pub(crate) mod create_topics;
-pub(crate) mod delete_records;
-pub(crate) mod delete_topics;
-pub(crate) mod describe_cluster;
-pub(crate) mod describe_configs;
-pub(crate) mod describe_log_dirs;
-pub(crate) mod describe_producers;
-pub(crate) mod describe_quorum;
-pub(crate) mod describe_topic_partitions;
-pub(crate) mod elect_leaders;
-pub(crate) mod incremental_alter_configs;
-pub(crate) mod list_config_resources;
-pub(crate) mod list_partition_reassignments;
+mod alter_configs;
+mod alter_partition_reassignments;
+mod create_partitions;
+mod create_topics;
+mod delete_records;
+mod delete_topics;
+mod describe_cluster;
+mod describe_configs;
+mod describe_log_dirs;
+mod describe_producers;
+mod describe_quorum;
+mod describe_topic_partitions;
+mod elect_leaders;
+mod incremental_alter_configs;
+mod list_config_resources;
+mod list_partition_reassignments;

@@ -5,26 +5,28 @@ use futures_util::future::join_all;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kafka_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, GroupId};
 
+use crate::handler::{Handler, Versions};
 use crate::protocol::convert::group_id;
 use crate::protocol::schema::{Kind, Schema, field};
-use crate::request_context::Context;
+use crate::request_context::RequestContext;
 use crate::response_limits::dedup_by_key;
+use crate::server_state::ServerState;
 
-pub(crate) const SCHEMA: Schema = Schema { flexible_from: 2, fields: &[field(Kind::Array(&Kind::String))] };
+impl Handler for DeleteGroupsRequest {
+    const SUPPORTED: Versions = 0..=2;
+    const SCHEMA: &'static Schema = &Schema { flexible_from: 2, fields: &[field(Kind::Array(&Kind::String))] };
+    type Output = DeleteGroupsResponse;
 
-pub(crate) async fn handle<B: BrokerApi>(
-    context: Context<B>,
-    _version: i16,
-    mut request: DeleteGroupsRequest,
-) -> DeleteGroupsResponse {
-    // A group that is named twice is deleted once, as in Kafka.
-    dedup_by_key(&mut request.groups_names, Clone::clone);
-    let results = request.groups_names.into_iter().map(|group| delete(&context, group));
-    DeleteGroupsResponse::default().with_results(join_all(results).await)
+    async fn handle(server: ServerState<impl BrokerApi>, _: &mut RequestContext, mut request: Self) -> Self::Output {
+        // A group that is named twice is deleted once, as in Kafka.
+        dedup_by_key(&mut request.groups_names, Clone::clone);
+        let results = request.groups_names.into_iter().map(|group| delete(&server, group));
+        DeleteGroupsResponse::default().with_results(join_all(results).await)
+    }
 }
 
-async fn delete<B: BrokerApi>(context: &Context<B>, group: GroupId) -> DeletableGroupResult {
-    let deleted = context.broker.delete_group(group_id(&group.0)).await;
-    let code = deleted.map_or_else(|error| context.failure(&error).0, |()| 0);
+async fn delete<B: BrokerApi>(server: &ServerState<B>, group: GroupId) -> DeletableGroupResult {
+    let deleted = server.broker.delete_group(group_id(&group.0)).await;
+    let code = deleted.map_or_else(|error| server.failure(&error).0, |()| 0);
     DeletableGroupResult::default().with_group_id(group).with_error_code(code)
 }

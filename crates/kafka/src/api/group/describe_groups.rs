@@ -7,33 +7,42 @@ use kafka_protocol::messages::describe_groups_response::{DescribedGroup, Describ
 use kafka_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse, GroupId};
 use kafka_protocol::protocol::StrBytes;
 
+use crate::handler::{Handler, Versions};
+use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::{self, GROUP_OPERATIONS, OPERATIONS_NOT_ASKED, group_state, string};
 use crate::protocol::schema::{BOOL, Kind, Schema, field};
-use crate::request_context::Context;
+use crate::request_context::RequestContext;
 use crate::response_limits::{ResponseSizeLimit, dedup_by_key, map_in_chunks};
-
-pub(crate) const SCHEMA: Schema =
-    Schema { flexible_from: 5, fields: &[field(Kind::Array(&Kind::String)), field(BOOL).from(3)] };
+use crate::server_state::ServerState;
 
 const DEAD: StrBytes = StrBytes::from_static_str("Dead");
 
-pub(crate) async fn handle<B: BrokerApi>(
-    context: Context<B>,
-    version: i16,
-    mut request: DescribeGroupsRequest,
-) -> DescribeGroupsResponse {
-    let operations = match request.include_authorized_operations {
-        true if version >= 3 => GROUP_OPERATIONS,
-        _ => OPERATIONS_NOT_ASKED,
-    };
-    dedup_by_key(&mut request.groups, Clone::clone);
-    let room = ResponseSizeLimit::default();
-    let groups = map_in_chunks(request.groups, |group| describe(&context, version, operations, &room, group)).await;
-    DescribeGroupsResponse::default().with_groups(groups)
+impl Handler for DescribeGroupsRequest {
+    const SUPPORTED: Versions = 0..=6;
+    const SCHEMA: &'static Schema =
+        &Schema { flexible_from: 5, fields: &[field(Kind::Array(&Kind::String)), field(BOOL).from(3)] };
+    const ORDERING: OrderingClass = OrderingClass::Large;
+    type Output = DescribeGroupsResponse;
+
+    async fn handle(
+        server: ServerState<impl BrokerApi>,
+        context: &mut RequestContext,
+        mut request: Self,
+    ) -> Self::Output {
+        let version = context.header.version;
+        let operations = match request.include_authorized_operations {
+            true if version >= 3 => GROUP_OPERATIONS,
+            _ => OPERATIONS_NOT_ASKED,
+        };
+        dedup_by_key(&mut request.groups, Clone::clone);
+        let room = ResponseSizeLimit::default();
+        let groups = map_in_chunks(request.groups, |group| describe(&server, version, operations, &room, group)).await;
+        DescribeGroupsResponse::default().with_groups(groups)
+    }
 }
 
 async fn describe<B: BrokerApi>(
-    context: &Context<B>,
+    server: &ServerState<B>,
     version: i16,
     operations: i32,
     room: &ResponseSizeLimit,
@@ -43,17 +52,17 @@ async fn describe<B: BrokerApi>(
         .with_group_id(id.clone())
         .with_error_message(None)
         .with_authorized_operations(OPERATIONS_NOT_ASKED);
-    if let Some(refusal) = room.refusal(context) {
-        return failed(response, version, refusal);
+    if let Some(rejection) = room.rejection(server) {
+        return failed(response, version, rejection);
     }
-    let response = match context.broker.describe_group(convert::group_id(&id.0)).await {
+    let response = match server.broker.describe_group(convert::group_id(&id.0)).await {
         Ok(Some(group)) => described(response, version, group).with_authorized_operations(operations),
         Ok(None) if version < 6 => response.with_group_state(DEAD).with_authorized_operations(operations),
         Ok(None) => {
             let message = format!("group {} was not found", id.0);
-            failed(response.with_group_state(DEAD), version, context.refusal(ResponseError::GroupIdNotFound, message))
+            failed(response.with_group_state(DEAD), version, server.rejection(ResponseError::GroupIdNotFound, message))
         }
-        Err(error) => failed(response, version, context.failure(&error)),
+        Err(error) => failed(response, version, server.failure(&error)),
     };
     room.count(version, &response);
     response

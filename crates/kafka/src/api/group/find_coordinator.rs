@@ -6,43 +6,50 @@ use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
 use kafka_protocol::protocol::StrBytes;
 
+use crate::handler::{Handler, Versions};
 use crate::protocol::convert::{broker_id, string};
-use crate::protocol::error_codes::{TRANSACTIONS_REFUSED, TRANSACTIONS_UNSUPPORTED_MESSAGE};
+use crate::protocol::error_codes::{TRANSACTIONS_UNSUPPORTED, TRANSACTIONS_UNSUPPORTED_MESSAGE};
 use crate::protocol::schema::{INT8, Kind, Schema, field};
-use crate::request_context::Context;
+use crate::request_context::RequestContext;
 use crate::response_limits::dedup_by_key;
-
-pub(crate) const SCHEMA: Schema = Schema {
-    flexible_from: 3,
-    fields: &[field(Kind::String).until(3), field(INT8).from(1), field(Kind::Array(&Kind::String)).from(4)],
-};
+use crate::server_state::ServerState;
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 
-pub(crate) async fn handle<B: BrokerApi>(
-    context: Context<B>,
-    version: i16,
-    mut request: FindCoordinatorRequest,
-) -> FindCoordinatorResponse {
-    let key_type = request.key_type;
-    if version >= 4 {
-        dedup_by_key(&mut request.coordinator_keys, Clone::clone);
-        let coordinators =
-            request.coordinator_keys.into_iter().map(|key| coordinator(&context, key_type, key)).collect();
-        return FindCoordinatorResponse::default().with_coordinators(coordinators);
+impl Handler for FindCoordinatorRequest {
+    const SUPPORTED: Versions = 0..=6;
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 3,
+        fields: &[field(Kind::String).until(3), field(INT8).from(1), field(Kind::Array(&Kind::String)).from(4)],
+    };
+    type Output = FindCoordinatorResponse;
+
+    async fn handle(
+        server: ServerState<impl BrokerApi>,
+        context: &mut RequestContext,
+        mut request: Self,
+    ) -> Self::Output {
+        let version = context.header.version;
+        let key_type = request.key_type;
+        if version >= 4 {
+            dedup_by_key(&mut request.coordinator_keys, Clone::clone);
+            let coordinators =
+                request.coordinator_keys.into_iter().map(|key| coordinator(&server, key_type, key)).collect();
+            return FindCoordinatorResponse::default().with_coordinators(coordinators);
+        }
+        let found = coordinator(&server, key_type, request.key);
+        FindCoordinatorResponse::default()
+            .with_error_code(found.error_code)
+            .with_error_message(found.error_message.filter(|_| version >= 1))
+            .with_node_id(found.node_id)
+            .with_host(found.host)
+            .with_port(found.port)
     }
-    let found = coordinator(&context, key_type, request.key);
-    FindCoordinatorResponse::default()
-        .with_error_code(found.error_code)
-        .with_error_message(found.error_message.filter(|_| version >= 1))
-        .with_node_id(found.node_id)
-        .with_host(found.host)
-        .with_port(found.port)
 }
 
-fn coordinator<B: BrokerApi>(context: &Context<B>, key_type: i8, key: StrBytes) -> Coordinator {
-    match find(context, key_type, &key) {
+fn coordinator<B: BrokerApi>(server: &ServerState<B>, key_type: i8, key: StrBytes) -> Coordinator {
+    match find(server, key_type, &key) {
         Ok(node) => Coordinator::default()
             .with_key(key)
             .with_node_id(broker_id(node.id))
@@ -58,11 +65,15 @@ fn coordinator<B: BrokerApi>(context: &Context<B>, key_type: i8, key: StrBytes) 
     }
 }
 
-fn find<B: BrokerApi>(context: &Context<B>, key_type: i8, key: &StrBytes) -> Result<NodeView, (i16, Option<StrBytes>)> {
+fn find<B: BrokerApi>(
+    server: &ServerState<B>,
+    key_type: i8,
+    key: &StrBytes,
+) -> Result<NodeView, (i16, Option<StrBytes>)> {
     match key_type {
-        GROUP => context.broker.find_group_coordinator(key).map_err(|error| context.failure(&error)),
-        TRANSACTION => Err(context.refusal(TRANSACTIONS_REFUSED, TRANSACTIONS_UNSUPPORTED_MESSAGE)),
-        other => Err(context.refusal(
+        GROUP => server.broker.find_group_coordinator(key).map_err(|error| server.failure(&error)),
+        TRANSACTION => Err(server.rejection(TRANSACTIONS_UNSUPPORTED, TRANSACTIONS_UNSUPPORTED_MESSAGE)),
+        other => Err(server.rejection(
             ResponseError::InvalidRequest,
             format!("coordinator type {other} is not supported: use 0 (consumer group)"),
         )),

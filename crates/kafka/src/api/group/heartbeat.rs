@@ -4,32 +4,32 @@ use duolog_broker::BrokerError;
 use duolog_broker::api::{BrokerApi, HeartbeatRequest as Beat};
 use kafka_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 
+use crate::handler::{Handler, Versions};
 use crate::protocol::convert::{instance_id, member_id};
-use crate::protocol::header::Caller;
 use crate::protocol::schema::{INT32, Kind, Schema, field};
-use crate::request_context::Context;
+use crate::request_context::RequestContext;
+use crate::server_state::ServerState;
 
-pub(crate) const SCHEMA: Schema = Schema {
-    flexible_from: 4,
-    fields: &[field(Kind::String), field(INT32), field(Kind::String), field(Kind::String).from(3)],
-};
+impl Handler for HeartbeatRequest {
+    const SUPPORTED: Versions = 0..=4;
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 4,
+        fields: &[field(Kind::String), field(INT32), field(Kind::String), field(Kind::String).from(3)],
+    };
+    type Output = HeartbeatResponse;
 
-pub(crate) async fn handle<B: BrokerApi>(
-    context: Context<B>,
-    _version: i16,
-    caller: Caller,
-    request: HeartbeatRequest,
-) -> HeartbeatResponse {
-    let beat = Beat {
-        group: context.member_group(&request.group_id, &caller),
-        member_id: member_id(&request.member_id).unwrap_or_default(),
-        instance_id: instance_id(request.group_instance_id.as_ref()),
-        generation: request.generation_id,
-    };
-    let code = match context.broker.heartbeat(beat).await {
-        // Some clients leave the group on an error here. The new coordinator checks its members soon enough.
-        Ok(()) | Err(BrokerError::CoordinatorLoading) => 0,
-        Err(error) => context.failure(&error).0,
-    };
-    HeartbeatResponse::default().with_error_code(code)
+    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+        let beat = Beat {
+            group: server.member_group(&request.group_id, context),
+            member_id: member_id(&request.member_id).unwrap_or_default(),
+            instance_id: instance_id(request.group_instance_id.as_ref()),
+            generation: request.generation_id,
+        };
+        let code = match server.broker.heartbeat(beat).await {
+            // Some clients leave the group on an error here. The new coordinator checks its members soon enough.
+            Ok(()) | Err(BrokerError::CoordinatorLoading) => 0,
+            Err(error) => server.failure(&error).0,
+        };
+        HeartbeatResponse::default().with_error_code(code)
+    }
 }

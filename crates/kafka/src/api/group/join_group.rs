@@ -1,65 +1,66 @@
 //! JoinGroup (11), versions 0–9: KIP-62, KIP-345 (5), KIP-394 (4), KIP-559 (7), KIP-814 (9).
 
 use bytes::Bytes;
-use duolog_broker::MemoryPermit;
 use duolog_broker::api::{BrokerApi, JoinReply, JoinRequest, MemberId, MemberProtocol};
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
 use kafka_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
 use kafka_protocol::protocol::StrBytes;
 
+use crate::handler::{Handler, Versions};
+use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::{instance_id, member_id, string};
-use crate::protocol::header::Caller;
 use crate::protocol::schema::{INT32, Kind, Schema, field};
-use crate::request_context::Context;
+use crate::request_context::RequestContext;
+use crate::server_state::ServerState;
 
-pub(crate) const SCHEMA: Schema = Schema {
-    flexible_from: 6,
-    fields: &[
-        field(Kind::String),
-        field(INT32),
-        field(INT32).from(1),
-        field(Kind::String),
-        field(Kind::String).from(5),
-        field(Kind::String),
-        field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::Bytes)]))),
-        field(Kind::String).from(8),
-    ],
-};
+impl Handler for JoinGroupRequest {
+    const SUPPORTED: Versions = 0..=9;
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 6,
+        fields: &[
+            field(Kind::String),
+            field(INT32),
+            field(INT32).from(1),
+            field(Kind::String),
+            field(Kind::String).from(5),
+            field(Kind::String),
+            field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::Bytes)]))),
+            field(Kind::String).from(8),
+        ],
+    };
+    const ORDERING: OrderingClass = OrderingClass::Join;
+    type Output = JoinGroupResponse;
 
-pub(crate) async fn handle<B: BrokerApi>(
-    context: Context<B>,
-    version: i16,
-    caller: Caller,
-    request: JoinGroupRequest,
-    share: Option<MemoryPermit>,
-) -> JoinGroupResponse {
-    let request = translated(&context, version, caller, request);
-    match context.broker.join_group(request, share).await {
-        Ok(reply) => joined(version, reply),
-        Err(refusal) => JoinGroupResponse::default()
-            .with_error_code(context.failure(&refusal.error).0)
-            .with_protocol_name(protocol_name(version, None))
-            .with_member_id(text(refusal.member_id)),
+    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+        let version = context.header.version;
+        let request = translated(&server, version, context, request);
+        match server.broker.join_group(request, context.take_permit()).await {
+            Ok(reply) => joined(version, reply),
+            Err(rejection) => JoinGroupResponse::default()
+                .with_error_code(server.failure(&rejection.error).0)
+                .with_protocol_name(protocol_name(version, None))
+                .with_member_id(text(rejection.member_id)),
+        }
     }
 }
 
 /// Consumes everything that references the frame, so that the frame is freed while the member waits.
 fn translated<B: BrokerApi>(
-    context: &Context<B>,
+    server: &ServerState<B>,
     version: i16,
-    caller: Caller,
+    context: &RequestContext,
     request: JoinGroupRequest,
 ) -> JoinRequest {
     // A negative timeout is treated as zero.
     let milliseconds = |ms: i32| u32::try_from(ms).unwrap_or(0);
     let rebalance_timeout_ms = if version >= 1 { request.rebalance_timeout_ms } else { request.session_timeout_ms };
     JoinRequest {
-        group: context.member_group(&request.group_id, &caller),
+        group: server.member_group(&request.group_id, context),
         member_id: member_id(&request.member_id),
         instance_id: instance_id(request.group_instance_id.as_ref()),
-        client_id: caller.client_id(),
-        client_host: caller.host(),
+        client_id: context.client_id(),
+        client_host: context.host(),
         session_timeout_ms: milliseconds(request.session_timeout_ms),
         rebalance_timeout_ms: milliseconds(rebalance_timeout_ms),
         protocol_type: request.protocol_type.to_string(),

@@ -5,50 +5,53 @@ use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::leave_group_response::MemberResponse;
 use kafka_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
 
+use crate::handler::{Handler, Versions};
+use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::{instance_id, member_id};
-use crate::protocol::header::Caller;
 use crate::protocol::schema::{Kind, Schema, field};
-use crate::request_context::Context;
+use crate::request_context::RequestContext;
+use crate::server_state::ServerState;
 
-pub(crate) const SCHEMA: Schema = Schema {
-    flexible_from: 4,
-    fields: &[
-        field(Kind::String),
-        field(Kind::String).until(2),
-        field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::String), field(Kind::String).from(5)])))
-            .from(3),
-    ],
-};
+impl Handler for LeaveGroupRequest {
+    const SUPPORTED: Versions = 0..=5;
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 4,
+        fields: &[
+            field(Kind::String),
+            field(Kind::String).until(2),
+            field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::String), field(Kind::String).from(5)])))
+                .from(3),
+        ],
+    };
+    const ORDERING: OrderingClass = OrderingClass::Leave;
+    type Output = LeaveGroupResponse;
 
-pub(crate) async fn handle<B: BrokerApi>(
-    context: Context<B>,
-    version: i16,
-    caller: Caller,
-    request: LeaveGroupRequest,
-) -> LeaveGroupResponse {
-    let members = if version >= 3 {
-        request.members
-    } else {
-        vec![MemberIdentity::default().with_member_id(request.member_id).with_group_instance_id(None)]
-    };
-    let leaving = members.iter().map(|member| LeavingMember {
-        member_id: member_id(&member.member_id),
-        instance_id: instance_id(member.group_instance_id.as_ref()),
-    });
-    let leave = LeaveRequest { group: context.member_group(&request.group_id, &caller), members: leaving.collect() };
-    let results = match context.broker.leave_group(leave).await {
-        Ok(results) => results,
-        Err(error) => return LeaveGroupResponse::default().with_error_code(context.failure(&error).0),
-    };
-    let mut codes = results.into_iter().map(|result| result.map_or_else(|error| context.failure(&error).0, |()| 0));
-    if version < 3 {
-        return LeaveGroupResponse::default().with_error_code(codes.next().unwrap_or(0));
+    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+        let version = context.header.version;
+        let members = if version >= 3 {
+            request.members
+        } else {
+            vec![MemberIdentity::default().with_member_id(request.member_id).with_group_instance_id(None)]
+        };
+        let leaving = members.iter().map(|member| LeavingMember {
+            member_id: member_id(&member.member_id),
+            instance_id: instance_id(member.group_instance_id.as_ref()),
+        });
+        let leave = LeaveRequest { group: server.member_group(&request.group_id, context), members: leaving.collect() };
+        let results = match server.broker.leave_group(leave).await {
+            Ok(results) => results,
+            Err(error) => return LeaveGroupResponse::default().with_error_code(server.failure(&error).0),
+        };
+        let mut codes = results.into_iter().map(|result| result.map_or_else(|error| server.failure(&error).0, |()| 0));
+        if version < 3 {
+            return LeaveGroupResponse::default().with_error_code(codes.next().unwrap_or(0));
+        }
+        let left = members.into_iter().zip(codes).map(|(member, code)| {
+            MemberResponse::default()
+                .with_member_id(member.member_id)
+                .with_group_instance_id(member.group_instance_id)
+                .with_error_code(code)
+        });
+        LeaveGroupResponse::default().with_members(left.collect())
     }
-    let left = members.into_iter().zip(codes).map(|(member, code)| {
-        MemberResponse::default()
-            .with_member_id(member.member_id)
-            .with_group_instance_id(member.group_instance_id)
-            .with_error_code(code)
-    });
-    LeaveGroupResponse::default().with_members(left.collect())
 }

@@ -8,41 +8,47 @@ use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::{GroupId, ListGroupsRequest, ListGroupsResponse};
 use kafka_protocol::protocol::StrBytes;
 
+use crate::handler::{Handler, Versions};
+use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::{group_state, string};
 use crate::protocol::schema::{Kind, Schema, field};
-use crate::request_context::Context;
-
-pub(crate) const SCHEMA: Schema = Schema {
-    flexible_from: 3,
-    fields: &[field(Kind::Array(&Kind::String)).from(4), field(Kind::Array(&Kind::String)).from(5)],
-};
+use crate::request_context::RequestContext;
+use crate::server_state::ServerState;
 
 /// The only supported group type.
 const TYPE_CLASSIC: &str = "classic";
 
-pub(crate) async fn handle<B: BrokerApi>(
-    context: Context<B>,
-    version: i16,
-    request: ListGroupsRequest,
-) -> ListGroupsResponse {
-    let groups = match context.broker.list_groups().await {
-        Ok(groups) => groups,
-        Err(error) => return ListGroupsResponse::default().with_error_code(context.failure(&error).0),
+impl Handler for ListGroupsRequest {
+    const SUPPORTED: Versions = 0..=5;
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 3,
+        fields: &[field(Kind::Array(&Kind::String)).from(4), field(Kind::Array(&Kind::String)).from(5)],
     };
-    let (states, types) = (wanted(&request.states_filter), wanted(&request.types_filter));
-    let passes = |filter: &BTreeSet<String>, value: &str| filter.is_empty() || filter.contains(&value.to_lowercase());
-    let listed = groups
-        .into_iter()
-        .filter(|group| passes(&states, group_state(group.phase)) && passes(&types, TYPE_CLASSIC))
-        .map(|group| {
-            let state = StrBytes::from_static_str(group_state(group.phase));
-            let response = ListedGroup::default()
-                .with_group_id(GroupId(string(group.group.0)))
-                .with_protocol_type(string(group.protocol_type));
-            let response = if version >= 4 { response.with_group_state(state) } else { response };
-            if version >= 5 { response.with_group_type(StrBytes::from_static_str(TYPE_CLASSIC)) } else { response }
-        });
-    ListGroupsResponse::default().with_groups(listed.collect())
+    const ORDERING: OrderingClass = OrderingClass::Large;
+    type Output = ListGroupsResponse;
+
+    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+        let version = context.header.version;
+        let groups = match server.broker.list_groups().await {
+            Ok(groups) => groups,
+            Err(error) => return ListGroupsResponse::default().with_error_code(server.failure(&error).0),
+        };
+        let (states, types) = (wanted(&request.states_filter), wanted(&request.types_filter));
+        let passes =
+            |filter: &BTreeSet<String>, value: &str| filter.is_empty() || filter.contains(&value.to_lowercase());
+        let listed = groups
+            .into_iter()
+            .filter(|group| passes(&states, group_state(group.phase)) && passes(&types, TYPE_CLASSIC))
+            .map(|group| {
+                let state = StrBytes::from_static_str(group_state(group.phase));
+                let response = ListedGroup::default()
+                    .with_group_id(GroupId(string(group.group.0)))
+                    .with_protocol_type(string(group.protocol_type));
+                let response = if version >= 4 { response.with_group_state(state) } else { response };
+                if version >= 5 { response.with_group_type(StrBytes::from_static_str(TYPE_CLASSIC)) } else { response }
+            });
+        ListGroupsResponse::default().with_groups(listed.collect())
+    }
 }
 
 /// Kafka's comparison is case-insensitive.

@@ -1,13 +1,13 @@
 //! Consumer group APIs.
 
-pub(crate) mod delete_groups;
-pub(crate) mod describe_groups;
-pub(crate) mod find_coordinator;
-pub(crate) mod heartbeat;
-pub(crate) mod join_group;
-pub(crate) mod leave_group;
-pub(crate) mod list_groups;
-pub(crate) mod offset_commit;
-pub(crate) mod offset_delete;
-pub(crate) mod offset_fetch;
-pub(crate) mod sync_group;
+mod delete_groups;
+mod describe_groups;
+mod find_coordinator;
+mod heartbeat;
+mod join_group;
+mod leave_group;
+mod list_groups;
+mod offset_commit;
+mod offset_delete;
+mod offset_fetch;
+mod sync_group;

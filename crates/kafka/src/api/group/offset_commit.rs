@@ -6,67 +6,76 @@ use duolog_types::Offset;
 use kafka_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
 use kafka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
 
+use crate::handler::{Handler, Versions};
+use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::{instance_id, leader_epoch, member_id};
-use crate::protocol::header::Caller;
 use crate::protocol::schema::{INT32, INT64, Kind, Schema, field};
-use crate::request_context::Context;
+use crate::request_context::RequestContext;
+use crate::server_state::ServerState;
 
-pub(crate) const SCHEMA: Schema = Schema {
-    flexible_from: 8,
-    fields: &[
-        field(Kind::String),
-        field(INT32),
-        field(Kind::String),
-        field(Kind::String).from(7),
-        field(INT64).until(4),
-        field(Kind::Array(&Kind::Struct(&[
+impl Handler for OffsetCommitRequest {
+    // kafka-protocol 0.18 has no later version.
+    const SUPPORTED: Versions = 2..=9;
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 8,
+        fields: &[
             field(Kind::String),
-            field(Kind::Array(&Kind::Struct(&[field(INT32), field(INT64), field(INT32).from(6), field(Kind::String)]))),
-        ]))),
-    ],
-};
-
-pub(crate) async fn handle<B: BrokerApi>(
-    context: Context<B>,
-    version: i16,
-    caller: Caller,
-    request: OffsetCommitRequest,
-) -> OffsetCommitResponse {
-    let partitions = request.topics.iter().flat_map(|topic| {
-        topic.partitions.iter().map(|partition| PartitionOffset {
-            topic: TopicRef::Name(topic.name.to_string()),
-            partition: partition.partition_index,
-            offset: Offset(partition.committed_offset),
-            leader_epoch: leader_epoch(partition.committed_leader_epoch),
-            metadata: partition.committed_metadata.as_ref().map_or_else(String::new, ToString::to_string),
-        })
-    });
-    let commits = OffsetCommits {
-        group: context.member_group(&request.group_id, &caller),
-        member_id: member_id(&request.member_id),
-        instance_id: instance_id(request.group_instance_id.as_ref()),
-        generation: request.generation_id_or_member_epoch,
-        retention_ms: Some(request.retention_time_ms).filter(|ms| *ms != -1),
-        partitions: partitions.collect(),
+            field(INT32),
+            field(Kind::String),
+            field(Kind::String).from(7),
+            field(INT64).until(4),
+            field(Kind::Array(&Kind::Struct(&[
+                field(Kind::String),
+                field(Kind::Array(&Kind::Struct(&[
+                    field(INT32),
+                    field(INT64),
+                    field(INT32).from(6),
+                    field(Kind::String),
+                ]))),
+            ]))),
+        ],
     };
-    let mut results = context.broker.commit_offsets(commits).await.into_iter();
-    let topics = request.topics.into_iter().map(|topic| {
-        // One result per partition, in the order of the request.
-        let partitions = topic.partitions.iter().zip(results.by_ref()).map(|(partition, result)| {
-            let code = match result {
-                Ok(()) => 0,
-                // Clients before version 9 do not expect GROUP_ID_NOT_FOUND here.
-                Err(BrokerError::Group(GroupError::GroupIdNotFound)) if version < 9 => {
-                    context.failure(&GroupError::IllegalGeneration.into()).0
-                }
-                Err(error) => context.failure(&error).0,
-            };
-            OffsetCommitResponsePartition::default()
-                .with_partition_index(partition.partition_index)
-                .with_error_code(code)
+    const ORDERING: OrderingClass = OrderingClass::Commit;
+    type Output = OffsetCommitResponse;
+
+    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+        let version = context.header.version;
+        let partitions = request.topics.iter().flat_map(|topic| {
+            topic.partitions.iter().map(|partition| PartitionOffset {
+                topic: TopicRef::Name(topic.name.to_string()),
+                partition: partition.partition_index,
+                offset: Offset(partition.committed_offset),
+                leader_epoch: leader_epoch(partition.committed_leader_epoch),
+                metadata: partition.committed_metadata.as_ref().map_or_else(String::new, ToString::to_string),
+            })
         });
-        let partitions = partitions.collect();
-        OffsetCommitResponseTopic::default().with_name(topic.name).with_partitions(partitions)
-    });
-    OffsetCommitResponse::default().with_topics(topics.collect())
+        let commits = OffsetCommits {
+            group: server.member_group(&request.group_id, context),
+            member_id: member_id(&request.member_id),
+            instance_id: instance_id(request.group_instance_id.as_ref()),
+            generation: request.generation_id_or_member_epoch,
+            retention_ms: Some(request.retention_time_ms).filter(|ms| *ms != -1),
+            partitions: partitions.collect(),
+        };
+        let mut results = server.broker.commit_offsets(commits).await.into_iter();
+        let topics = request.topics.into_iter().map(|topic| {
+            // One result per partition, in the order of the request.
+            let partitions = topic.partitions.iter().zip(results.by_ref()).map(|(partition, result)| {
+                let code = match result {
+                    Ok(()) => 0,
+                    // Clients before version 9 do not expect GROUP_ID_NOT_FOUND here.
+                    Err(BrokerError::Group(GroupError::GroupIdNotFound)) if version < 9 => {
+                        server.failure(&GroupError::IllegalGeneration.into()).0
+                    }
+                    Err(error) => server.failure(&error).0,
+                };
+                OffsetCommitResponsePartition::default()
+                    .with_partition_index(partition.partition_index)
+                    .with_error_code(code)
+            });
+            let partitions = partitions.collect();
+            OffsetCommitResponseTopic::default().with_name(topic.name).with_partitions(partitions)
+        });
+        OffsetCommitResponse::default().with_topics(topics.collect())
+    }
 }

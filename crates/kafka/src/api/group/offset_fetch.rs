@@ -9,67 +9,75 @@ use kafka_protocol::messages::offset_fetch_response::{
 };
 use kafka_protocol::messages::{GroupId, OffsetFetchRequest, OffsetFetchResponse, TopicName};
 
+use crate::handler::{Handler, Versions};
+use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::{string, topic_name};
 use crate::protocol::error_codes::offset_fetch_error;
-use crate::protocol::header::Caller;
 use crate::protocol::schema::{BOOL, INT32, Kind, Schema, field};
-use crate::request_context::Context;
+use crate::request_context::RequestContext;
 use crate::response_limits::{ResponseSizeLimit, dedup_by_key, each_partition_once, map_in_chunks};
+use crate::server_state::ServerState;
 
 /// A topic's name and its partitions.
 const TOPIC: Kind = Kind::Struct(&[field(Kind::String), field(Kind::Array(&INT32))]);
-
-pub(crate) const SCHEMA: Schema = Schema {
-    flexible_from: 6,
-    fields: &[
-        field(Kind::String).until(7),
-        field(Kind::Array(&TOPIC)).until(7),
-        field(Kind::Array(&Kind::Struct(&[
-            field(Kind::String),
-            field(Kind::String).from(9),
-            field(INT32).from(9),
-            field(Kind::Array(&TOPIC)),
-        ])))
-        .from(8),
-        field(BOOL).from(7),
-    ],
-};
 
 /// Requested partitions, by topic.
 type Wanted = Vec<(TopicName, Vec<i32>)>;
 /// Committed offsets, by topic.
 type Committed = Vec<(TopicName, Vec<OffsetFetchResponsePartitions>)>;
 
-pub(crate) async fn handle<B: BrokerApi>(
-    context: Context<B>,
-    version: i16,
-    caller: Caller,
-    mut request: OffsetFetchRequest,
-) -> OffsetFetchResponse {
-    if version < 8 {
-        let wanted = request.topics.map(|t| t.into_iter().map(|t| (t.name, t.partition_indexes)).collect());
-        return single(version, committed(&context, &caller, &request.group_id, wanted).await);
+impl Handler for OffsetFetchRequest {
+    // kafka-protocol 0.18 has no later version.
+    const SUPPORTED: Versions = 1..=9;
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 6,
+        fields: &[
+            field(Kind::String).until(7),
+            field(Kind::Array(&TOPIC)).until(7),
+            field(Kind::Array(&Kind::Struct(&[
+                field(Kind::String),
+                field(Kind::String).from(9),
+                field(INT32).from(9),
+                field(Kind::Array(&TOPIC)),
+            ])))
+            .from(8),
+            field(BOOL).from(7),
+        ],
+    };
+    const ORDERING: OrderingClass = OrderingClass::ReadOffsets;
+    type Output = OffsetFetchResponse;
+
+    async fn handle(
+        server: ServerState<impl BrokerApi>,
+        context: &mut RequestContext,
+        mut request: Self,
+    ) -> Self::Output {
+        let version = context.header.version;
+        if version < 8 {
+            let wanted = request.topics.map(|t| t.into_iter().map(|t| (t.name, t.partition_indexes)).collect());
+            return single(version, committed(&server, context, &request.group_id, wanted).await);
+        }
+        dedup_by_key(&mut request.groups, |group| group.group_id.clone());
+        let room = ResponseSizeLimit::default();
+        let groups = map_in_chunks(request.groups, |group| of_group(&server, version, context, &room, group)).await;
+        OffsetFetchResponse::default().with_groups(groups)
     }
-    dedup_by_key(&mut request.groups, |group| group.group_id.clone());
-    let room = ResponseSizeLimit::default();
-    let groups = map_in_chunks(request.groups, |group| of_group(&context, version, &caller, &room, group)).await;
-    OffsetFetchResponse::default().with_groups(groups)
 }
 
 /// Handles one group of a batched request.
 async fn of_group<B: BrokerApi>(
-    context: &Context<B>,
+    server: &ServerState<B>,
     version: i16,
-    caller: &Caller,
+    context: &RequestContext,
     room: &ResponseSizeLimit,
     group: OffsetFetchRequestGroup,
 ) -> OffsetFetchResponseGroup {
     let response = OffsetFetchResponseGroup::default().with_group_id(group.group_id.clone());
-    if let Some((code, _)) = room.refusal(context) {
+    if let Some((code, _)) = room.rejection(server) {
         return response.with_error_code(code);
     }
     let wanted = group.topics.map(|t| t.into_iter().map(|t| (t.name, t.partition_indexes)).collect());
-    let (code, topics) = committed(context, caller, &group.group_id, wanted).await;
+    let (code, topics) = committed(server, context, &group.group_id, wanted).await;
     let topics = if code == 0 { topics } else { Vec::new() };
     let topics = topics
         .into_iter()
@@ -98,8 +106,8 @@ fn single(version: i16, (code, topics): (i16, Committed)) -> OffsetFetchResponse
 
 /// Returns the group's error code and offsets. On error, every requested partition carries the code.
 async fn committed<B: BrokerApi>(
-    context: &Context<B>,
-    caller: &Caller,
+    server: &ServerState<B>,
+    context: &RequestContext,
     group: &GroupId,
     mut wanted: Option<Wanted>,
 ) -> (i16, Committed) {
@@ -111,7 +119,7 @@ async fn committed<B: BrokerApi>(
         topics.iter().flat_map(|(name, partitions)| partitions.iter().map(move |p| named(name, p))).collect()
     });
     let found: ItemResult<Vec<GroupOffset>> =
-        context.broker.fetch_offsets(context.member_group(group, caller), partitions).await;
+        server.broker.fetch_offsets(server.member_group(group, context), partitions).await;
     match (found, wanted) {
         (Ok(found), Some(wanted)) => {
             // One result per partition, in request order.
@@ -123,7 +131,7 @@ async fn committed<B: BrokerApi>(
         }
         (Ok(found), None) => (0, by_topic(found)),
         (Err(error), wanted) => {
-            let (code, _) = context.refusal(offset_fetch_error(&error), error.to_string());
+            let (code, _) = server.rejection(offset_fetch_error(&error), error.to_string());
             let failed = |partition: i32| none(partition).with_error_code(code);
             let topics = wanted.unwrap_or_default().into_iter();
             (code, topics.map(|(name, partitions)| (name, partitions.into_iter().map(failed).collect())).collect())

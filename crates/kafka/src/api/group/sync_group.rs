@@ -1,48 +1,47 @@
 //! SyncGroup (14), versions 0–5: takes the leader's assignments, returns the member's. KIP-345 (3), KIP-559 (5).
 
 use bytes::Bytes;
-use duolog_broker::MemoryPermit;
 use duolog_broker::api::{BrokerApi, GroupError, SyncRequest};
 use kafka_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 
+use crate::handler::{Handler, Versions};
 use crate::protocol::convert::{instance_id, member_id, string};
 use crate::protocol::error_codes::sync_error;
-use crate::protocol::header::Caller;
 use crate::protocol::schema::{INT32, Kind, Schema, field};
-use crate::request_context::Context;
+use crate::request_context::RequestContext;
+use crate::server_state::ServerState;
 
-pub(crate) const SCHEMA: Schema = Schema {
-    flexible_from: 4,
-    fields: &[
-        field(Kind::String),
-        field(INT32),
-        field(Kind::String),
-        field(Kind::String).from(3),
-        field(Kind::String).from(5),
-        field(Kind::String).from(5),
-        field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::Bytes)]))),
-    ],
-};
-
-pub(crate) async fn handle<B: BrokerApi>(
-    context: Context<B>,
-    version: i16,
-    caller: Caller,
-    request: SyncGroupRequest,
-    share: Option<MemoryPermit>,
-) -> SyncGroupResponse {
-    let synced = match translated(&context, version, caller, request) {
-        Ok(request) => context.broker.sync_group(request, share).await,
-        Err(error) => Err(error.into()),
+impl Handler for SyncGroupRequest {
+    const SUPPORTED: Versions = 0..=5;
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 4,
+        fields: &[
+            field(Kind::String),
+            field(INT32),
+            field(Kind::String),
+            field(Kind::String).from(3),
+            field(Kind::String).from(5),
+            field(Kind::String).from(5),
+            field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::Bytes)]))),
+        ],
     };
-    match synced {
-        Ok(reply) => SyncGroupResponse::default()
-            .with_protocol_type(reply.protocol_type.map(string))
-            .with_protocol_name(reply.protocol_name.map(string))
-            .with_assignment(reply.assignment),
-        Err(error) => {
-            let (code, _) = context.refusal(sync_error(&error), error.to_string());
-            SyncGroupResponse::default().with_error_code(code)
+    type Output = SyncGroupResponse;
+
+    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+        let version = context.header.version;
+        let synced = match translated(&server, version, context, request) {
+            Ok(request) => server.broker.sync_group(request, context.take_permit()).await,
+            Err(error) => Err(error.into()),
+        };
+        match synced {
+            Ok(reply) => SyncGroupResponse::default()
+                .with_protocol_type(reply.protocol_type.map(string))
+                .with_protocol_name(reply.protocol_name.map(string))
+                .with_assignment(reply.assignment),
+            Err(error) => {
+                let (code, _) = server.rejection(sync_error(&error), error.to_string());
+                SyncGroupResponse::default().with_error_code(code)
+            }
         }
     }
 }
@@ -50,9 +49,9 @@ pub(crate) async fn handle<B: BrokerApi>(
 /// Consumes everything that references the frame, so that the frame is freed while the member waits. Assignments are
 /// copied because the coordinator keeps them for the whole generation.
 fn translated<B: BrokerApi>(
-    context: &Context<B>,
+    server: &ServerState<B>,
     version: i16,
-    caller: Caller,
+    context: &RequestContext,
     request: SyncGroupRequest,
 ) -> Result<SyncRequest, GroupError> {
     // Nullable on the wire, but required (KIP-559).
@@ -64,7 +63,7 @@ fn translated<B: BrokerApi>(
         .into_iter()
         .map(|a| (member_id(&a.member_id).unwrap_or_default(), Bytes::copy_from_slice(&a.assignment)));
     Ok(SyncRequest {
-        group: context.member_group(&request.group_id, &caller),
+        group: server.member_group(&request.group_id, context),
         member_id: member_id(&request.member_id).unwrap_or_default(),
         instance_id: instance_id(request.group_instance_id.as_ref()),
         generation: request.generation_id,

@@ -4,93 +4,103 @@
 
 use std::time::Instant;
 
-use duolog_broker::MemoryPermit;
 use duolog_broker::api::{BrokerApi, Fetch, FetchPartition, Fetched, ItemResult};
 use duolog_types::Offset;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::FetchRequest;
 
-use super::fetch_response::{FetchAnswer, PartitionAnswer, TopicAnswer};
+use super::fetch_response::{FetchResult, PartitionResult, TopicResult};
 use crate::fetch_sessions::{NO_SESSION, SessionFetch, SessionRequest};
+use crate::handler::{Encoded, Handler, Versions};
+use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::{epoch_check, leader_epoch, topic_ref};
-use crate::protocol::header::RequestHead;
-use crate::protocol::response::{Answer, CloseReason};
+use crate::protocol::response::{CloseReason, Response};
 use crate::protocol::schema::{INT8, INT32, INT64, Kind, Schema, UUID, field};
-use crate::request_context::Context;
+use crate::request_context::RequestContext;
 use crate::response_limits::each_partition_once;
-
-pub(crate) const SCHEMA: Schema = Schema {
-    flexible_from: 12,
-    fields: &[
-        field(INT32).until(14),
-        field(INT32),
-        field(INT32),
-        field(INT32),
-        field(INT8),
-        field(INT32).from(7),
-        field(INT32).from(7),
-        field(Kind::Array(&Kind::Struct(&[
-            field(Kind::String).until(12),
-            field(UUID).from(13),
-            field(Kind::Array(&Kind::Struct(&[
-                field(INT32),
-                field(INT32).from(9),
-                field(INT64),
-                field(INT32).from(12),
-                field(INT64).from(5),
-                field(INT32),
-                field(UUID).from(17).tagged(0),
-                field(INT64).from(18).tagged(1),
-            ]))),
-        ]))),
-        field(Kind::Array(&Kind::Struct(&[
-            field(Kind::String).until(12),
-            field(UUID).from(13),
-            field(Kind::Array(&INT32)),
-        ])))
-        .from(7),
-        field(Kind::String).from(11),
-        field(Kind::String).from(12).tagged(0),
-        field(Kind::Struct(&[field(INT32), field(INT64)])).from(15).tagged(1),
-    ],
-};
+use crate::server_state::ServerState;
 
 /// Maximum long-poll time. It bounds how long a vanished client goes unnoticed; a live client fetches again.
 const WAIT_MS_MAX: i32 = 60_000;
 
-pub(crate) async fn handle<B: BrokerApi>(
-    context: Context<B>,
-    head: RequestHead,
+impl Handler for FetchRequest {
+    const SUPPORTED: Versions = 4..=18;
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 12,
+        fields: &[
+            field(INT32).until(14),
+            field(INT32),
+            field(INT32),
+            field(INT32),
+            field(INT8),
+            field(INT32).from(7),
+            field(INT32).from(7),
+            field(Kind::Array(&Kind::Struct(&[
+                field(Kind::String).until(12),
+                field(UUID).from(13),
+                field(Kind::Array(&Kind::Struct(&[
+                    field(INT32),
+                    field(INT32).from(9),
+                    field(INT64),
+                    field(INT32).from(12),
+                    field(INT64).from(5),
+                    field(INT32),
+                    field(UUID).from(17).tagged(0),
+                    field(INT64).from(18).tagged(1),
+                ]))),
+            ]))),
+            field(Kind::Array(&Kind::Struct(&[
+                field(Kind::String).until(12),
+                field(UUID).from(13),
+                field(Kind::Array(&INT32)),
+            ])))
+            .from(7),
+            field(Kind::String).from(11),
+            field(Kind::String).from(12).tagged(0),
+            field(Kind::Struct(&[field(INT32), field(INT64)])).from(15).tagged(1),
+        ],
+    };
+    const ORDERING: OrderingClass = OrderingClass::LongPoll;
+    type Output = Encoded;
+
+    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+        Encoded(fetch(server, context, request).await)
+    }
+}
+
+async fn fetch<B: BrokerApi>(
+    server: ServerState<B>,
+    context: &mut RequestContext,
     request: FetchRequest,
-    share: Option<MemoryPermit>,
-) -> Result<Answer, CloseReason> {
+) -> Result<Response, CloseReason> {
+    let header = context.header;
     let isolation_level = request.isolation_level;
-    let bytes_left = i32::try_from(context.unwritten.answer_bytes_max()).unwrap_or(i32::MAX);
-    let bytes_max = request.max_bytes.clamp(0, context.config.fetch_bytes_max.min(bytes_left));
+    let bytes_left = i32::try_from(server.unwritten.response_bytes_max()).unwrap_or(i32::MAX);
+    let bytes_max = request.max_bytes.clamp(0, server.config.fetch_bytes_max.min(bytes_left));
     let (bytes_min, wait_ms_max) = (request.min_bytes.clamp(0, bytes_max), request.max_wait_ms.clamp(0, WAIT_MS_MAX));
     let reject = |error: ResponseError| {
-        let (error_code, _) = context.refusal(error, "");
-        let answer = FetchAnswer { error_code, session_id: NO_SESSION, topics: Vec::new() };
-        answer.encode(&context, head, isolation_level)
+        let (error_code, _) = server.rejection(error, "");
+        let result = FetchResult { error_code, session_id: NO_SESSION, topics: Vec::new() };
+        result.encode(&server, header, isolation_level)
     };
-    let begun = context.sessions.begin(session_request(head.version, request), Instant::now());
+    let begun = server.sessions.begin(session_request(header.version, request), Instant::now());
     // The remaining state is small and does not reference the frame, so a waiting fetch needs no permit.
-    drop(share);
+    drop(context.take_permit());
     let SessionFetch { partitions, kind } = match begun {
         Ok(turn) => turn,
         Err(error) => return reject(error),
     };
     let fetch = Fetch { partitions: partitions.clone(), bytes_min, bytes_max, wait_ms_max };
-    let fetched = if partitions.is_empty() { Vec::new() } else { context.broker.fetch(fetch).await };
+    let fetched = if partitions.is_empty() { Vec::new() } else { server.broker.fetch(fetch).await };
     let mut results: Vec<Option<ItemResult<Fetched>>> = fetched.into_iter().map(Some).collect();
     results.resize_with(partitions.len(), || None);
-    let told = match context.sessions.end(kind, &partitions, &results, Instant::now()) {
+    let told = match server.sessions.end(kind, &partitions, &results, Instant::now()) {
         Ok(told) => told,
         Err(error) => return reject(error),
     };
-    let answered = partitions.into_iter().zip(results).zip(told.partitions).filter(|(_, is_told)| *is_told);
-    let topics = by_topic(answered.map(|(answer, _)| answer));
-    FetchAnswer { error_code: 0, session_id: told.session_id, topics }.encode(&context, head, isolation_level)
+    let included = partitions.into_iter().zip(results).zip(told.partitions).filter(|(_, is_told)| *is_told);
+    let topics = by_topic(included.map(|(result, _)| result));
+    FetchResult { error_code: 0, session_id: told.session_id, topics }.encode(&server, header, isolation_level)
 }
 
 fn session_request(version: i16, mut request: FetchRequest) -> SessionRequest {
@@ -123,13 +133,13 @@ fn session_request(version: i16, mut request: FetchRequest) -> SessionRequest {
 }
 
 /// Groups adjacent partitions by topic. A topic may appear more than once.
-fn by_topic(answers: impl Iterator<Item = (FetchPartition, Option<ItemResult<Fetched>>)>) -> Vec<TopicAnswer> {
-    let mut topics: Vec<TopicAnswer> = Vec::new();
-    for (partition, fetched) in answers {
-        let answer = PartitionAnswer { index: partition.partition, fetched };
+fn by_topic(results: impl Iterator<Item = (FetchPartition, Option<ItemResult<Fetched>>)>) -> Vec<TopicResult> {
+    let mut topics: Vec<TopicResult> = Vec::new();
+    for (partition, fetched) in results {
+        let result = PartitionResult { index: partition.partition, fetched };
         match topics.last_mut() {
-            Some(last) if last.topic == partition.topic => last.partitions.push(answer),
-            _ => topics.push(TopicAnswer { topic: partition.topic, partitions: vec![answer] }),
+            Some(last) if last.topic == partition.topic => last.partitions.push(result),
+            _ => topics.push(TopicResult { topic: partition.topic, partitions: vec![result] }),
         }
     }
     topics

@@ -23,43 +23,43 @@ use kafka_protocol::ResponseError;
 
 use crate::protocol::convert::{broker_id, current_leader, endpoints, optional_broker_id};
 use crate::protocol::error_codes::fetch_error;
-use crate::protocol::header::RequestHead;
-use crate::protocol::response::{self, Answer, CloseReason, Pieces};
-use crate::request_context::Context;
+use crate::protocol::header::RequestHeader;
+use crate::protocol::response::{self, CloseReason, Pieces, Response};
+use crate::server_state::ServerState;
 
 const READ_COMMITTED: i8 = 1;
 
 /// A Fetch response.
-pub(super) struct FetchAnswer {
+pub(super) struct FetchResult {
     pub(super) error_code: i16,
     pub(super) session_id: i32,
-    pub(super) topics: Vec<TopicAnswer>,
+    pub(super) topics: Vec<TopicResult>,
 }
 
 /// A topic as the request named it.
-pub(super) struct TopicAnswer {
+pub(super) struct TopicResult {
     pub(super) topic: TopicRef,
-    pub(super) partitions: Vec<PartitionAnswer>,
+    pub(super) partitions: Vec<PartitionResult>,
 }
 
 /// A partition's result. `None` if the broker returned too few results, which is a bug.
-pub(super) struct PartitionAnswer {
+pub(super) struct PartitionResult {
     pub(super) index: i32,
     pub(super) fetched: Option<ItemResult<Fetched>>,
 }
 
-impl FetchAnswer {
+impl FetchResult {
     pub(super) fn encode<B: BrokerApi>(
         self,
-        context: &Context<B>,
-        head: RequestHead,
+        server: &ServerState<B>,
+        header: RequestHeader,
         isolation_level: i8,
-    ) -> Result<Answer, CloseReason> {
-        let flexible = head.version >= 12;
+    ) -> Result<Response, CloseReason> {
+        let flexible = header.version >= 12;
         let mut out =
-            Output { buffer: response::begin(head, if flexible { 1 } else { 0 }), done: Vec::new(), flexible };
-        let mut writer = Writer { context, version: head.version, isolation_level, leaders: BTreeSet::new() };
-        writer.answer(&mut out, self);
+            Output { buffer: response::begin(header, if flexible { 1 } else { 0 }), done: Vec::new(), flexible };
+        let mut writer = Writer { server, version: header.version, isolation_level, leaders: BTreeSet::new() };
+        writer.response(&mut out, self);
         out.finish()
     }
 }
@@ -122,33 +122,33 @@ impl Output {
         }
     }
 
-    fn finish(mut self) -> Result<Answer, CloseReason> {
+    fn finish(mut self) -> Result<Response, CloseReason> {
         self.done.push(self.buffer.freeze());
         let mut pieces = mem::take(&mut self.done).into_iter();
         let first = pieces.next().expect("the buffer was pushed");
-        Ok(Answer::Frame(Pieces::framed(BytesMut::from(first), pieces)?))
+        Ok(Response::Frame(Pieces::framed(BytesMut::from(first), pieces)?))
     }
 }
 
 struct Writer<'a, B> {
-    context: &'a Context<B>,
+    server: &'a ServerState<B>,
     version: i16,
     isolation_level: i8,
     leaders: BTreeSet<NodeId>,
 }
 
 impl<B: BrokerApi> Writer<'_, B> {
-    fn answer(&mut self, out: &mut Output, answer: FetchAnswer) {
+    fn response(&mut self, out: &mut Output, result: FetchResult) {
         out.buffer.put_i32(0);
         if self.version >= 7 {
-            out.buffer.put_i16(answer.error_code);
-            out.buffer.put_i32(answer.session_id);
+            out.buffer.put_i16(result.error_code);
+            out.buffer.put_i32(result.session_id);
         }
-        out.array(answer.topics.len());
-        for topic in answer.topics {
+        out.array(result.topics.len());
+        for topic in result.topics {
             self.topic(out, topic);
         }
-        let nodes = if self.version >= 16 { endpoints(&self.context.broker, &self.leaders) } else { Vec::new() };
+        let nodes = if self.version >= 16 { endpoints(&self.server.broker, &self.leaders) } else { Vec::new() };
         if nodes.is_empty() {
             out.no_tagged_fields();
         } else {
@@ -156,7 +156,7 @@ impl<B: BrokerApi> Writer<'_, B> {
         }
     }
 
-    fn topic(&mut self, out: &mut Output, topic: TopicAnswer) {
+    fn topic(&mut self, out: &mut Output, topic: TopicResult) {
         match &topic.topic {
             TopicRef::Id(id) => out.buffer.put_slice(&id.0),
             TopicRef::Name(name) => out.string(name),
@@ -168,16 +168,16 @@ impl<B: BrokerApi> Writer<'_, B> {
         out.no_tagged_fields();
     }
 
-    fn partition(&mut self, out: &mut Output, partition: PartitionAnswer) {
+    fn partition(&mut self, out: &mut Output, partition: PartitionResult) {
         out.buffer.put_i32(partition.index);
         match partition.fetched {
             Some(Ok(fetched)) => self.fetched(out, fetched),
             Some(Err(error)) => {
-                let code = self.context.refusal(fetch_error(&error), error.to_string()).0;
+                let code = self.server.rejection(fetch_error(&error), error.to_string()).0;
                 self.failed(out, code, &self.leader(&error));
             }
             None => {
-                let code = self.context.refusal(ResponseError::UnknownServerError, "").0;
+                let code = self.server.rejection(ResponseError::UnknownServerError, "").0;
                 self.failed(out, code, &None);
             }
         }
@@ -222,7 +222,7 @@ impl<B: BrokerApi> Writer<'_, B> {
     }
 
     fn leader(&self, error: &BrokerError) -> Option<(Option<NodeId>, i32)> {
-        current_leader(self.context.broker.node_id(), error).filter(|_| self.version >= 12)
+        current_leader(self.server.broker.node_id(), error).filter(|_| self.version >= 12)
     }
 }
 

@@ -14,22 +14,11 @@ use kafka_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
 };
 
+use crate::handler::{Handler, Versions};
 use crate::protocol::convert::epoch_check;
 use crate::protocol::schema::{INT8, INT32, INT64, Kind, Schema, field};
-use crate::request_context::Context;
-
-pub(crate) const SCHEMA: Schema = Schema {
-    flexible_from: 6,
-    fields: &[
-        field(INT32),
-        field(INT8).from(2),
-        field(Kind::Array(&Kind::Struct(&[
-            field(Kind::String),
-            field(Kind::Array(&Kind::Struct(&[field(INT32), field(INT32).from(4), field(INT64)]))),
-        ]))),
-        field(INT32).from(10),
-    ],
-};
+use crate::request_context::RequestContext;
+use crate::server_state::ServerState;
 
 /// Meaning of a request's timestamp.
 enum Target {
@@ -39,22 +28,36 @@ enum Target {
     Unsupported,
 }
 
-pub(crate) async fn handle<B: BrokerApi>(
-    context: Context<B>,
-    version: i16,
-    request: ListOffsetsRequest,
-) -> ListOffsetsResponse {
-    let repeated = repeated(&request.topics);
-    let topics = request.topics.into_iter().map(|topic| {
-        let name = topic.name;
-        let partitions = topic.partitions.into_iter().map(|requested| {
-            let is_repeated = repeated.contains(&(name.clone(), requested.partition_index));
-            partition(&context, version, TopicRef::Name(name.to_string()), requested, is_repeated)
+impl Handler for ListOffsetsRequest {
+    const SUPPORTED: Versions = 1..=10;
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 6,
+        fields: &[
+            field(INT32),
+            field(INT8).from(2),
+            field(Kind::Array(&Kind::Struct(&[
+                field(Kind::String),
+                field(Kind::Array(&Kind::Struct(&[field(INT32), field(INT32).from(4), field(INT64)]))),
+            ]))),
+            field(INT32).from(10),
+        ],
+    };
+    type Output = ListOffsetsResponse;
+
+    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+        let version = context.header.version;
+        let repeated = repeated(&request.topics);
+        let topics = request.topics.into_iter().map(|topic| {
+            let name = topic.name;
+            let partitions = topic.partitions.into_iter().map(|requested| {
+                let is_repeated = repeated.contains(&(name.clone(), requested.partition_index));
+                partition(&server, version, TopicRef::Name(name.to_string()), requested, is_repeated)
+            });
+            let partitions = join_all(partitions);
+            async move { ListOffsetsTopicResponse::default().with_name(name).with_partitions(partitions.await) }
         });
-        let partitions = join_all(partitions);
-        async move { ListOffsetsTopicResponse::default().with_name(name).with_partitions(partitions.await) }
-    });
-    ListOffsetsResponse::default().with_topics(join_all(topics).await)
+        ListOffsetsResponse::default().with_topics(join_all(topics).await)
+    }
 }
 
 /// Returns duplicate partitions. As in Kafka they are rejected, because their results would be ambiguous.
@@ -66,7 +69,7 @@ fn repeated(topics: &[ListOffsetsTopic]) -> BTreeSet<(TopicName, i32)> {
 }
 
 async fn partition<B: BrokerApi>(
-    context: &Context<B>,
+    server: &ServerState<B>,
     version: i16,
     topic: TopicRef,
     requested: ListOffsetsPartition,
@@ -74,7 +77,7 @@ async fn partition<B: BrokerApi>(
 ) -> ListOffsetsPartitionResponse {
     let response = ListOffsetsPartitionResponse::default().with_partition_index(requested.partition_index);
     if is_repeated {
-        let (code, _) = context.refusal(ResponseError::InvalidRequest, "");
+        let (code, _) = server.rejection(ResponseError::InvalidRequest, "");
         return none(response).with_error_code(code);
     }
     let search = requested.unknown_tagged_fields.get(&NameSearch::FIELD).and_then(|field| NameSearch::decode(field));
@@ -83,11 +86,11 @@ async fn partition<B: BrokerApi>(
     {
         Target::Query(query) => {
             let epoch = epoch_check(requested.current_leader_epoch);
-            context.broker.list_offset(topic, requested.partition_index, query, epoch).await
+            server.broker.list_offset(topic, requested.partition_index, query, epoch).await
         }
         Target::Tiered => Ok(FoundOffset { offset: Offset(-1), timestamp: TimestampMs(-1), leader_epoch: None }),
         Target::Unsupported => {
-            let (code, _) = context.refusal(ResponseError::UnsupportedVersion, "");
+            let (code, _) = server.rejection(ResponseError::UnsupportedVersion, "");
             return none(response).with_error_code(code);
         }
     };
@@ -96,7 +99,7 @@ async fn partition<B: BrokerApi>(
             .with_timestamp(found.timestamp.0)
             .with_offset(found.offset.0)
             .with_leader_epoch(known_since(version, found.leader_epoch.map_or(-1, |epoch| epoch.0))),
-        Err(error) => none(response).with_error_code(context.failure(&error).0),
+        Err(error) => none(response).with_error_code(server.failure(&error).0),
     }
 }
 

@@ -11,23 +11,15 @@ use kafka_protocol::messages::metadata_response::{
 use kafka_protocol::messages::{MetadataRequest, TopicName};
 use uuid::Uuid;
 
+use crate::handler::{Handler, Versions};
+use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::{
     CLUSTER_OPERATIONS, OPERATIONS_NOT_ASKED, TOPIC_OPERATIONS, broker_id, broker_ids, is_topic_name, offline_replicas,
     optional_broker_id, partition_error, string, topic_id, topic_name, uuid,
 };
-use crate::protocol::header::Caller;
 use crate::protocol::schema::{BOOL, Kind, Schema, UUID, field};
-use crate::request_context::Context;
-
-pub(crate) const SCHEMA: Schema = Schema {
-    flexible_from: 9,
-    fields: &[
-        field(Kind::Array(&Kind::Struct(&[field(UUID).from(10), field(Kind::String)]))),
-        field(BOOL).from(4),
-        field(BOOL).from(8).until(10),
-        field(BOOL).from(8),
-    ],
-};
+use crate::request_context::RequestContext;
+use crate::server_state::ServerState;
 
 /// Maximum topics that one request auto-creates. The client retries for the rest.
 const CREATED_PER_REQUEST_MAX: usize = 100;
@@ -35,26 +27,38 @@ const CREATED_PER_REQUEST_MAX: usize = 100;
 /// A requested topic and its lookup result.
 type Found = (TopicRef, ItemResult<TopicView>);
 
-pub(crate) async fn handle<B: BrokerApi>(
-    context: Context<B>,
-    version: i16,
-    caller: Caller,
-    request: MetadataRequest,
-) -> MetadataResponse {
-    let operations = if request.include_topic_authorized_operations { TOPIC_OPERATIONS } else { OPERATIONS_NOT_ASKED };
-    let may_create = (version < 4 || request.allow_auto_topic_creation) && context.broker.auto_create_topics();
-    let topics = match requested(version, request.topics) {
-        None => context.broker.topics().await.into_iter().map(|topic| (TopicRef::Id(topic.id), Ok(topic))).collect(),
-        Some(requested) => find(&context, requested, may_create).await,
+impl Handler for MetadataRequest {
+    const SUPPORTED: Versions = 0..=13;
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 9,
+        fields: &[
+            field(Kind::Array(&Kind::Struct(&[field(UUID).from(10), field(Kind::String)]))),
+            field(BOOL).from(4),
+            field(BOOL).from(8).until(10),
+            field(BOOL).from(8),
+        ],
     };
-    let cluster = cluster(context.cluster(&caller, |node| leads(node, &topics)));
-    let topics = topics.into_iter().map(|found| topic(&context, version, operations, found)).collect();
-    let cluster_operations = if version <= 10 && request.include_cluster_authorized_operations {
-        CLUSTER_OPERATIONS
-    } else {
-        OPERATIONS_NOT_ASKED
-    };
-    cluster.with_topics(topics).with_cluster_authorized_operations(cluster_operations)
+    const ORDERING: OrderingClass = OrderingClass::Large;
+    type Output = MetadataResponse;
+
+    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+        let version = context.header.version;
+        let operations =
+            if request.include_topic_authorized_operations { TOPIC_OPERATIONS } else { OPERATIONS_NOT_ASKED };
+        let may_create = (version < 4 || request.allow_auto_topic_creation) && server.broker.auto_create_topics();
+        let topics = match requested(version, request.topics) {
+            None => server.broker.topics().await.into_iter().map(|topic| (TopicRef::Id(topic.id), Ok(topic))).collect(),
+            Some(requested) => find(&server, requested, may_create).await,
+        };
+        let cluster = cluster(server.cluster(context, |node| leads(node, &topics)));
+        let topics = topics.into_iter().map(|found| topic(&server, version, operations, found)).collect();
+        let cluster_operations = if version <= 10 && request.include_cluster_authorized_operations {
+            CLUSTER_OPERATIONS
+        } else {
+            OPERATIONS_NOT_ASKED
+        };
+        cluster.with_topics(topics).with_cluster_authorized_operations(cluster_operations)
+    }
 }
 
 /// `None` means all topics: null, and in version 0, which has no null, the empty list.
@@ -70,31 +74,31 @@ fn requested(
     Some(by_name_or_id.collect::<BTreeSet<_>>().into_iter().collect())
 }
 
-async fn find<B: BrokerApi>(context: &Context<B>, requested: Vec<TopicRef>, may_create: bool) -> Vec<Found> {
+async fn find<B: BrokerApi>(server: &ServerState<B>, requested: Vec<TopicRef>, may_create: bool) -> Vec<Found> {
     let mut found: Vec<Found> = requested
         .into_iter()
         .map(|topic| {
-            let result = look_up(context, &topic);
+            let result = look_up(server, &topic);
             (topic, result)
         })
         .collect();
     if may_create {
-        create_missing(context, &mut found).await;
+        create_missing(server, &mut found).await;
     }
     found
 }
 
 /// Distinguishes an invalid name from an unknown one. An existing RocketMQ topic may have a name that Kafka rejects.
-fn look_up<B: BrokerApi>(context: &Context<B>, topic: &TopicRef) -> ItemResult<TopicView> {
+fn look_up<B: BrokerApi>(server: &ServerState<B>, topic: &TopicRef) -> ItemResult<TopicView> {
     match topic {
-        TopicRef::Name(name) if !is_topic_name(name) && context.broker.topic(topic).is_err() => {
+        TopicRef::Name(name) if !is_topic_name(name) && server.broker.topic(topic).is_err() => {
             Err(BrokerError::InvalidTopicName(format!("{name:?} is not a valid topic name")))
         }
-        _ => context.broker.topic(topic),
+        _ => server.broker.topic(topic),
     }
 }
 
-async fn create_missing<B: BrokerApi>(context: &Context<B>, found: &mut [Found]) {
+async fn create_missing<B: BrokerApi>(server: &ServerState<B>, found: &mut [Found]) {
     let mut missing = BTreeMap::new();
     for (index, (_, result)) in found.iter_mut().enumerate() {
         if let Err(BrokerError::UnknownTopic(name)) = result
@@ -112,12 +116,12 @@ async fn create_missing<B: BrokerApi>(context: &Context<B>, found: &mut [Found])
         return;
     }
     let topics = missing.values().cloned().map(with_defaults).collect();
-    let created = context.broker.create_topics(topics, context.config.auto_create_timeout_ms, false).await;
+    let created = server.broker.create_topics(topics, server.config.auto_create_timeout_ms, false).await;
     for ((index, name), created) in missing.into_iter().zip(created) {
         found[index].1 = match created {
             // Another request created it first, or creation is still in progress. Return the current state.
             Ok(_) | Err(BrokerError::TopicExists(_) | BrokerError::RequestTimedOut(_)) => {
-                context.broker.topic(&TopicRef::Name(name)).map_err(|_| BrokerError::LeaderNotAvailable)
+                server.broker.topic(&TopicRef::Name(name)).map_err(|_| BrokerError::LeaderNotAvailable)
             }
             Err(error) => Err(error),
         };
@@ -151,7 +155,7 @@ fn cluster(cluster: ClusterView) -> MetadataResponse {
 }
 
 fn topic<B: BrokerApi>(
-    context: &Context<B>,
+    server: &ServerState<B>,
     version: i16,
     operations: i32,
     (requested, found): Found,
@@ -164,10 +168,7 @@ fn topic<B: BrokerApi>(
             .with_topic_authorized_operations(operations),
         Err(error) => {
             let (name, id) = echoed(version, requested);
-            MetadataResponseTopic::default()
-                .with_name(name)
-                .with_topic_id(id)
-                .with_error_code(context.failure(&error).0)
+            MetadataResponseTopic::default().with_name(name).with_topic_id(id).with_error_code(server.failure(&error).0)
         }
     }
 }

@@ -1,10 +1,10 @@
 //! APIs that producers and consumers use to write and read partitions.
 
-pub(crate) mod fetch;
-pub(crate) mod fetch_response;
-pub(crate) mod init_producer_id;
-pub(crate) mod list_offsets;
-pub(crate) mod metadata;
-pub(crate) mod offset_for_leader_epoch;
-pub(crate) mod produce;
-pub(crate) mod produce_legacy;
+mod fetch;
+mod fetch_response;
+mod init_producer_id;
+mod list_offsets;
+mod metadata;
+mod offset_for_leader_epoch;
+mod produce;
+mod produce_legacy;

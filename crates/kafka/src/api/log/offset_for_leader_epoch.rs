@@ -10,48 +10,51 @@ use kafka_protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderEpochResponse, OffsetForLeaderTopicResult,
 };
 
+use crate::handler::{Handler, Versions};
 use crate::protocol::convert::epoch_check;
 use crate::protocol::schema::{INT32, Kind, Schema, field};
-use crate::request_context::Context;
+use crate::request_context::RequestContext;
+use crate::server_state::ServerState;
 
-pub(crate) const SCHEMA: Schema = Schema {
-    flexible_from: 4,
-    fields: &[
-        field(INT32).from(3),
-        field(Kind::Array(&Kind::Struct(&[
-            field(Kind::String),
-            field(Kind::Array(&Kind::Struct(&[field(INT32), field(INT32), field(INT32)]))),
-        ]))),
-    ],
-};
+impl Handler for OffsetForLeaderEpochRequest {
+    const SUPPORTED: Versions = 2..=4;
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 4,
+        fields: &[
+            field(INT32).from(3),
+            field(Kind::Array(&Kind::Struct(&[
+                field(Kind::String),
+                field(Kind::Array(&Kind::Struct(&[field(INT32), field(INT32), field(INT32)]))),
+            ]))),
+        ],
+    };
+    type Output = OffsetForLeaderEpochResponse;
 
-pub(crate) async fn handle<B: BrokerApi>(
-    context: Context<B>,
-    _version: i16,
-    request: OffsetForLeaderEpochRequest,
-) -> OffsetForLeaderEpochResponse {
-    let topics = request.topics.into_iter().map(|topic| {
-        let name = topic.topic;
-        let partitions = topic.partitions.into_iter().map(|p| partition(&context, TopicRef::Name(name.to_string()), p));
-        let partitions = join_all(partitions);
-        async move { OffsetForLeaderTopicResult::default().with_topic(name).with_partitions(partitions.await) }
-    });
-    OffsetForLeaderEpochResponse::default().with_topics(join_all(topics).await)
+    async fn handle(server: ServerState<impl BrokerApi>, _: &mut RequestContext, request: Self) -> Self::Output {
+        let topics = request.topics.into_iter().map(|topic| {
+            let name = topic.topic;
+            let partitions =
+                topic.partitions.into_iter().map(|p| partition(&server, TopicRef::Name(name.to_string()), p));
+            let partitions = join_all(partitions);
+            async move { OffsetForLeaderTopicResult::default().with_topic(name).with_partitions(partitions.await) }
+        });
+        OffsetForLeaderEpochResponse::default().with_topics(join_all(topics).await)
+    }
 }
 
 async fn partition<B: BrokerApi>(
-    context: &Context<B>,
+    server: &ServerState<B>,
     topic: TopicRef,
     requested: OffsetForLeaderPartition,
 ) -> EpochEndOffset {
     let epoch = epoch_check(requested.current_leader_epoch);
     let end =
-        context.broker.leader_epoch_end(topic, requested.partition, LeaderEpoch(requested.leader_epoch), epoch).await;
+        server.broker.leader_epoch_end(topic, requested.partition, LeaderEpoch(requested.leader_epoch), epoch).await;
     let response =
         EpochEndOffset::default().with_partition(requested.partition).with_leader_epoch(-1).with_end_offset(-1);
     match end {
         Ok(Some(end)) => response.with_leader_epoch(end.epoch.0).with_end_offset(end.end_offset.0),
         Ok(None) => response,
-        Err(error) => response.with_error_code(context.failure(&error).0),
+        Err(error) => response.with_error_code(server.failure(&error).0),
     }
 }

@@ -20,26 +20,15 @@ use kafka_protocol::messages::produce_response::{
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
+use super::produce_legacy;
+use crate::handler::{Encoded, Handler, Versions};
 use crate::protocol::convert::{broker_id, current_leader, endpoints, optional_broker_id, string, topic_ref};
-use crate::protocol::error_codes::{TRANSACTIONS_REFUSED, TRANSACTIONS_UNSUPPORTED_MESSAGE};
-use crate::protocol::header::RequestHead;
-use crate::protocol::response::{self, Answer, CloseReason};
+use crate::protocol::error_codes::{TRANSACTIONS_UNSUPPORTED, TRANSACTIONS_UNSUPPORTED_MESSAGE};
+use crate::protocol::header::RequestHeader;
+use crate::protocol::response::{self, CloseReason, Response};
 use crate::protocol::schema::{INT16, INT32, Kind, Schema, UUID, field};
-use crate::request_context::Context;
-
-pub(crate) const SCHEMA: Schema = Schema {
-    flexible_from: 9,
-    fields: &[
-        field(Kind::String).from(3),
-        field(INT16),
-        field(INT32),
-        field(Kind::Array(&Kind::Struct(&[
-            field(Kind::String).until(12),
-            field(UUID).from(13),
-            field(Kind::Array(&Kind::Struct(&[field(INT32), field(Kind::Bytes)]))),
-        ]))),
-    ],
-};
+use crate::request_context::RequestContext;
+use crate::server_state::ServerState;
 
 const ACKS_NONE: i16 = 0;
 const ACKS_ALL: i16 = -1;
@@ -53,22 +42,55 @@ enum Outcome {
     Rejected(ResponseError, &'static str),
 }
 
+impl Handler for ProduceRequest {
+    // librdkafka's feature detection needs version 0. Versions 0 to 2 return an error.
+    const SUPPORTED: Versions = 0..=13;
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 9,
+        fields: &[
+            field(Kind::String).from(3),
+            field(INT16),
+            field(INT32),
+            field(Kind::Array(&Kind::Struct(&[
+                field(Kind::String).until(12),
+                field(UUID).from(13),
+                field(Kind::Array(&Kind::Struct(&[field(INT32), field(Kind::Bytes)]))),
+            ]))),
+        ],
+    };
+    type Output = Encoded;
+
+    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+        Encoded(produce(server, context.header, request, context.body_bytes).await)
+    }
+
+    fn handle_undecodable(
+        server: &ServerState<impl BrokerApi>,
+        header: RequestHeader,
+        body: &Bytes,
+    ) -> Result<Option<Response>, CloseReason> {
+        (header.version < produce_legacy::VERSIONS_END)
+            .then(|| produce_legacy::reject(server, header, body))
+            .transpose()
+    }
+}
+
 /// Enqueues during the first poll, before the broker's first await. `frame_bytes` is the approximate frame size.
-pub(crate) async fn handle<B: BrokerApi>(
-    context: Context<B>,
-    head: RequestHead,
+async fn produce<B: BrokerApi>(
+    server: ServerState<B>,
+    header: RequestHeader,
     request: ProduceRequest,
     frame_bytes: usize,
-) -> Result<Answer, CloseReason> {
+) -> Result<Response, CloseReason> {
     let acks = request.acks;
-    let rejection = refusal(&request);
+    let rejection = validate_request(&request);
     let mut topics = Vec::with_capacity(request.topic_data.len());
     let mut partitions = Vec::new();
     let mut named = BTreeSet::new();
     for topic in request.topic_data {
         let mut indexes = Vec::with_capacity(topic.partition_data.len());
         for partition in topic.partition_data {
-            let rejection = rejection.or_else(|| validate_batch(head.version, partition.records.as_deref()?));
+            let rejection = rejection.or_else(|| validate_batch(header.version, partition.records.as_deref()?));
             let outcome = match (rejection, partition.records) {
                 (Some((code, message)), _) => Some(Outcome::Rejected(code, message)),
                 (None, None) => Some(Outcome::Rejected(ResponseError::InvalidRecord, "records are null")),
@@ -76,7 +98,7 @@ pub(crate) async fn handle<B: BrokerApi>(
                     Some(Outcome::Rejected(ResponseError::InvalidRequest, "the partition is named more than once"))
                 }
                 (None, Some(records)) => {
-                    let topic = topic_ref(head.version >= 13, &topic.name, topic.topic_id);
+                    let topic = topic_ref(header.version >= 13, &topic.name, topic.topic_id);
                     let records = detach_if_small(records, frame_bytes);
                     partitions.push(ProducePartition { topic, partition: partition.index, records });
                     None
@@ -87,17 +109,17 @@ pub(crate) async fn handle<B: BrokerApi>(
         topics.push((topic.name, topic.topic_id, indexes));
     }
     let wanted = if acks == ACKS_ALL { Acks::All { timeout_ms: request.timeout_ms } } else { Acks::Leader };
-    let results = if partitions.is_empty() { Vec::new() } else { context.broker.produce(partitions, wanted).await };
+    let results = if partitions.is_empty() { Vec::new() } else { server.broker.produce(partitions, wanted).await };
     let depends_on_lease = results.iter().flatten().any(|produced| produced.lease.is_some());
     if !depends_on_lease || acks == ACKS_NONE {
-        return reply(&context, head, acks, topics, results);
+        return reply(&server, header, acks, topics, results);
     }
     // The response may queue behind others, so the lease is checked again at write time. Copy the names, because a
     // slice would pin the frame until then.
     for (name, ..) in &mut topics {
         *name = TopicName(StrBytes::from_string(name.to_string()));
     }
-    Ok(Answer::Late(Box::new(move || reply(&context, head, acks, topics, results))))
+    Ok(Response::Late(Box::new(move || reply(&server, header, acks, topics, results))))
 }
 
 /// Copies records that are less than half of their frame. The request's permit covers the frame only until the request
@@ -111,15 +133,15 @@ fn detach_if_small(records: Bytes, frame_bytes: usize) -> Bytes {
 type RequestedTopic = (TopicName, Uuid, Vec<(i32, Option<Outcome>)>);
 
 fn reply<B: BrokerApi>(
-    context: &Context<B>,
-    head: RequestHead,
+    server: &ServerState<B>,
+    header: RequestHeader,
     acks: i16,
     topics: Vec<RequestedTopic>,
     results: Vec<ItemResult<Produced>>,
-) -> Result<Answer, CloseReason> {
-    let confirm = |produced| context.broker.confirm(produced);
+) -> Result<Response, CloseReason> {
+    let confirm = |produced| server.broker.confirm(produced);
     let mut results = results.into_iter().map(|result| outcome(result.and_then(confirm)));
-    let mut reply = ResponseBuilder { context, version: head.version, leaders: BTreeSet::new(), first_failure: None };
+    let mut reply = ResponseBuilder { server, version: header.version, leaders: BTreeSet::new(), first_failure: None };
     let mut responses = Vec::with_capacity(topics.len());
     for (name, topic_id, indexes) in topics {
         let partitions = indexes
@@ -137,18 +159,18 @@ fn reply<B: BrokerApi>(
         );
     }
     match (acks, reply.first_failure.take()) {
-        (ACKS_NONE, None) => Ok(Answer::Silence),
+        (ACKS_NONE, None) => Ok(Response::Silence),
         (ACKS_NONE, Some(failure)) => Err(CloseReason(format!("Produce with acks = 0 failed: {failure}"))),
         _ => {
             let endpoints = reply.endpoints();
             let response = ProduceResponse::default().with_responses(responses).with_node_endpoints(endpoints);
-            response::encode(head, head.version, &response)
+            response::encode(header, header.version, &response)
         }
     }
 }
 
 /// Validates the request-level fields.
-fn refusal(request: &ProduceRequest) -> Option<(ResponseError, &'static str)> {
+fn validate_request(request: &ProduceRequest) -> Option<(ResponseError, &'static str)> {
     match request.acks {
         -1..=1 => None,
         _ => Some((ResponseError::InvalidRequiredAcks, "acks must be 0, 1 or -1 (all)")),
@@ -159,7 +181,7 @@ fn refusal(request: &ProduceRequest) -> Option<(ResponseError, &'static str)> {
 fn validate_batch(version: i16, records: &[u8]) -> Option<(ResponseError, &'static str)> {
     let header = BatchView::parse(records).ok().filter(|header| header.magic() == 2)?;
     if header.is_transactional() {
-        return Some((TRANSACTIONS_REFUSED, TRANSACTIONS_UNSUPPORTED_MESSAGE));
+        return Some((TRANSACTIONS_UNSUPPORTED, TRANSACTIONS_UNSUPPORTED_MESSAGE));
     }
     let is_too_early = version < ZSTD_FROM && header.compression() == Ok(Compression::Zstd);
     is_too_early
@@ -190,7 +212,7 @@ fn missing_result() -> Outcome {
 
 /// Collects the response-level data.
 struct ResponseBuilder<'a, B> {
-    context: &'a Context<B>,
+    server: &'a ServerState<B>,
     version: i16,
     leaders: BTreeSet<NodeId>,
     first_failure: Option<String>,
@@ -205,13 +227,13 @@ impl<B: BrokerApi> ResponseBuilder<'_, B> {
                 .with_log_append_time_ms(produced.log_append_time.map_or(-1, |time| time.0))
                 .with_log_start_offset(if self.version >= 5 { produced.log_start_offset.0 } else { -1 }),
             Outcome::Failed(error) => {
-                let failure = self.context.failure(&error);
+                let failure = self.server.failure(&error);
                 let leader = self.leader(&error);
                 let records = if self.version >= 8 { record_errors(&error) } else { Vec::new() };
                 self.failed(reply, failure).with_current_leader(leader).with_record_errors(records)
             }
             Outcome::Rejected(code, message) => {
-                let failure = self.context.refusal(code, message);
+                let failure = self.server.rejection(code, message);
                 self.failed(reply, failure)
             }
         }
@@ -231,9 +253,9 @@ impl<B: BrokerApi> ResponseBuilder<'_, B> {
             .with_error_message(message.filter(|_| self.version >= 8))
     }
 
-    /// From version 10 on the answer names the leader (KIP-951).
+    /// From version 10 on the response names the leader (KIP-951).
     fn leader(&mut self, error: &BrokerError) -> LeaderIdAndEpoch {
-        let Some((leader, epoch)) = current_leader(self.context.broker.node_id(), error).filter(|_| self.version >= 10)
+        let Some((leader, epoch)) = current_leader(self.server.broker.node_id(), error).filter(|_| self.version >= 10)
         else {
             return LeaderIdAndEpoch::default();
         };
@@ -242,7 +264,7 @@ impl<B: BrokerApi> ResponseBuilder<'_, B> {
     }
 
     fn endpoints(&self) -> Vec<NodeEndpoint> {
-        endpoints(&self.context.broker, &self.leaders)
+        endpoints(&self.server.broker, &self.leaders)
             .into_iter()
             .map(|node| {
                 NodeEndpoint::default()

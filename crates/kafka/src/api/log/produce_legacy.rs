@@ -10,39 +10,38 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use duolog_broker::api::BrokerApi;
 use kafka_protocol::ResponseError;
 
-use crate::protocol::header::RequestHead;
-use crate::protocol::response::{self, Answer, CloseReason, Pieces};
-use crate::request_context::Context;
-use crate::server::registry::Pending;
+use crate::protocol::header::RequestHeader;
+use crate::protocol::response::{self, CloseReason, Pieces, Response};
+use crate::server_state::ServerState;
 
 /// First version that is served.
 pub(crate) const VERSIONS_END: i16 = 3;
 
 /// Builds the error response for a body that passed schema validation.
-pub(crate) fn refuse<B: BrokerApi>(
-    context: &Context<B>,
-    head: RequestHead,
+pub(crate) fn reject<B: BrokerApi>(
+    server: &ServerState<B>,
+    header: RequestHeader,
     body: &Bytes,
-) -> Result<Pending, CloseReason> {
-    let short = |error| CloseReason(format!("Produce version {}: {error}", head.version));
+) -> Result<Response, CloseReason> {
+    let short = |error| CloseReason(format!("Produce version {}: {error}", header.version));
     let mut body = body.clone();
     let acks = body.try_get_i16().map_err(|error| short(error.to_string()))?;
     if acks == 0 {
         return Err(CloseReason(format!(
             "Produce version {} with acks = 0: record formats 0 and 1 are not supported",
-            head.version
+            header.version
         )));
     }
-    let mut response = response::begin(head, 0);
-    copy_topics(context, head.version, &mut body, &mut response).map_err(|error| short(error.to_string()))?;
-    if head.version >= 1 {
+    let mut response = response::begin(header, 0);
+    copy_topics(server, header.version, &mut body, &mut response).map_err(|error| short(error.to_string()))?;
+    if header.version >= 1 {
         response.put_i32(0);
     }
-    Ok(Box::pin(std::future::ready(Pieces::framed(response, []).map(Answer::Frame))))
+    Pieces::framed(response, []).map(Response::Frame)
 }
 
 fn copy_topics<B: BrokerApi>(
-    context: &Context<B>,
+    server: &ServerState<B>,
     version: i16,
     body: &mut Bytes,
     response: &mut BytesMut,
@@ -61,7 +60,7 @@ fn copy_topics<B: BrokerApi>(
             response.put_i32(body.try_get_i32()?);
             let records_bytes = body.try_get_i32()?;
             body.advance(usize::try_from(records_bytes).unwrap_or(0));
-            response.put_i16(context.refusal(ResponseError::UnsupportedForMessageFormat, "").0);
+            response.put_i16(server.rejection(ResponseError::UnsupportedForMessageFormat, "").0);
             response.put_i64(-1);
             if version >= 2 {
                 response.put_i64(-1);

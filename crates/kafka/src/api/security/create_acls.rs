@@ -6,38 +6,40 @@ use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::create_acls_response::AclCreationResult;
 use kafka_protocol::messages::{CreateAclsRequest, CreateAclsResponse};
 
+use crate::handler::{Handler, Versions};
 use crate::protocol::acls::{self, Wire};
 use crate::protocol::schema::{Kind, Schema, field};
-use crate::request_context::Context;
+use crate::request_context::RequestContext;
+use crate::server_state::ServerState;
 
-pub(crate) const SCHEMA: Schema =
-    Schema { flexible_from: 2, fields: &[field(Kind::Array(&Kind::Struct(acls::FIELDS)))] };
+impl Handler for CreateAclsRequest {
+    const SUPPORTED: Versions = 1..=3;
+    const SCHEMA: &'static Schema =
+        &Schema { flexible_from: 2, fields: &[field(Kind::Array(&Kind::Struct(acls::FIELDS)))] };
+    type Output = CreateAclsResponse;
 
-pub(crate) async fn handle<B: BrokerApi>(
-    context: Context<B>,
-    _version: i16,
-    request: CreateAclsRequest,
-) -> CreateAclsResponse {
-    let wanted: Vec<_> = request.creations.into_iter().map(read).collect();
-    let good: Vec<_> = wanted.iter().filter_map(|acl| acl.as_ref().ok().cloned()).collect();
-    let mut created = match good.is_empty() {
-        true => Vec::new(),
-        false => context.broker.create_acls(good).await,
+    async fn handle(server: ServerState<impl BrokerApi>, _: &mut RequestContext, request: Self) -> Self::Output {
+        let wanted: Vec<_> = request.creations.into_iter().map(read).collect();
+        let good: Vec<_> = wanted.iter().filter_map(|acl| acl.as_ref().ok().cloned()).collect();
+        let mut created = match good.is_empty() {
+            true => Vec::new(),
+            false => server.broker.create_acls(good).await,
+        }
+        .into_iter();
+        let results = wanted.into_iter().map(|acl| {
+            let rejection = match acl {
+                Err(message) => Some(server.rejection(ResponseError::InvalidRequest, message)),
+                Ok(_) => match created.next() {
+                    Some(result) => result.err().map(|error| server.failure(&error)),
+                    None => Some(server.rejection(ResponseError::UnknownServerError, "the broker returned no result")),
+                },
+            };
+            let (code, message) = rejection.unwrap_or((0, None));
+            AclCreationResult::default().with_error_code(code).with_error_message(message)
+        });
+        let results = results.collect();
+        CreateAclsResponse::default().with_results(results)
     }
-    .into_iter();
-    let results = wanted.into_iter().map(|acl| {
-        let rejection = match acl {
-            Err(message) => Some(context.refusal(ResponseError::InvalidRequest, message)),
-            Ok(_) => match created.next() {
-                Some(result) => result.err().map(|error| context.failure(&error)),
-                None => Some(context.refusal(ResponseError::UnknownServerError, "the broker returned no result")),
-            },
-        };
-        let (code, message) = rejection.unwrap_or((0, None));
-        AclCreationResult::default().with_error_code(code).with_error_message(message)
-    });
-    let results = results.collect();
-    CreateAclsResponse::default().with_results(results)
 }
 
 fn read(creation: AclCreation) -> Result<duolog_types::Acl, String> {

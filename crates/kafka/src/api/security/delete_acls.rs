@@ -7,42 +7,44 @@ use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::delete_acls_response::{DeleteAclsFilterResult, DeleteAclsMatchingAcl};
 use kafka_protocol::messages::{DeleteAclsRequest, DeleteAclsResponse};
 
+use crate::handler::{Handler, Versions};
 use crate::protocol::acls::{self, Wire};
 use crate::protocol::schema::{Kind, Schema, field};
-use crate::request_context::Context;
+use crate::request_context::RequestContext;
+use crate::server_state::ServerState;
 
-pub(crate) const SCHEMA: Schema =
-    Schema { flexible_from: 2, fields: &[field(Kind::Array(&Kind::Struct(acls::FIELDS)))] };
+impl Handler for DeleteAclsRequest {
+    const SUPPORTED: Versions = 1..=3;
+    const SCHEMA: &'static Schema =
+        &Schema { flexible_from: 2, fields: &[field(Kind::Array(&Kind::Struct(acls::FIELDS)))] };
+    type Output = DeleteAclsResponse;
 
-pub(crate) async fn handle<B: BrokerApi>(
-    context: Context<B>,
-    _version: i16,
-    request: DeleteAclsRequest,
-) -> DeleteAclsResponse {
-    let filters: Vec<_> = request.filters.into_iter().map(read).collect();
-    let good: Vec<_> = filters.iter().filter_map(|filter| filter.clone().ok().flatten()).collect();
-    let mut deleted = match good.is_empty() {
-        true => Vec::new(),
-        false => context.broker.delete_acls(good).await,
+    async fn handle(server: ServerState<impl BrokerApi>, _: &mut RequestContext, request: Self) -> Self::Output {
+        let filters: Vec<_> = request.filters.into_iter().map(read).collect();
+        let good: Vec<_> = filters.iter().filter_map(|filter| filter.clone().ok().flatten()).collect();
+        let mut deleted = match good.is_empty() {
+            true => Vec::new(),
+            false => server.broker.delete_acls(good).await,
+        }
+        .into_iter();
+        let results = filters.into_iter().map(|filter| {
+            let rejection = match filter {
+                Err(message) => server.rejection(ResponseError::InvalidRequest, message),
+                Ok(None) => return DeleteAclsFilterResult::default(),
+                Ok(Some(_)) => match deleted.next() {
+                    Some(Ok(acls)) => {
+                        let matching = acls.iter().map(matching).collect();
+                        return DeleteAclsFilterResult::default().with_matching_acls(matching);
+                    }
+                    Some(Err(error)) => server.failure(&error),
+                    None => server.rejection(ResponseError::UnknownServerError, "the broker returned no result"),
+                },
+            };
+            DeleteAclsFilterResult::default().with_error_code(rejection.0).with_error_message(rejection.1)
+        });
+        let results = results.collect();
+        DeleteAclsResponse::default().with_filter_results(results)
     }
-    .into_iter();
-    let results = filters.into_iter().map(|filter| {
-        let rejection = match filter {
-            Err(message) => context.refusal(ResponseError::InvalidRequest, message),
-            Ok(None) => return DeleteAclsFilterResult::default(),
-            Ok(Some(_)) => match deleted.next() {
-                Some(Ok(acls)) => {
-                    let matching = acls.iter().map(matching).collect();
-                    return DeleteAclsFilterResult::default().with_matching_acls(matching);
-                }
-                Some(Err(error)) => context.failure(&error),
-                None => context.refusal(ResponseError::UnknownServerError, "the broker returned no result"),
-            },
-        };
-        DeleteAclsFilterResult::default().with_error_code(rejection.0).with_error_message(rejection.1)
-    });
-    let results = results.collect();
-    DeleteAclsResponse::default().with_filter_results(results)
 }
 
 fn read(filter: DeleteAclsFilter) -> Result<Option<AclFilter>, String> {

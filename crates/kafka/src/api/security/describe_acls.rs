@@ -7,50 +7,54 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
 use kafka_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
 
+use crate::handler::{Handler, Versions};
 use crate::protocol::acls::{self, Wire};
+use crate::protocol::api::OrderingClass;
 use crate::protocol::schema::Schema;
-use crate::request_context::Context;
+use crate::request_context::RequestContext;
+use crate::server_state::ServerState;
 
-pub(crate) const SCHEMA: Schema = Schema { flexible_from: 2, fields: acls::FIELDS };
+impl Handler for DescribeAclsRequest {
+    const SUPPORTED: Versions = 1..=3;
+    const SCHEMA: &'static Schema = &Schema { flexible_from: 2, fields: acls::FIELDS };
+    const ORDERING: OrderingClass = OrderingClass::Large;
+    type Output = DescribeAclsResponse;
 
-pub(crate) async fn handle<B: BrokerApi>(
-    context: Context<B>,
-    _version: i16,
-    request: DescribeAclsRequest,
-) -> DescribeAclsResponse {
-    let filter = acls::filter(&Wire {
-        resource_type: request.resource_type_filter,
-        name: request.resource_name_filter,
-        pattern: request.pattern_type_filter,
-        principal: request.principal_filter,
-        host: request.host_filter,
-        operation: request.operation,
-        permission: request.permission_type,
-    });
-    let filter = match filter {
-        Ok(Some(filter)) => filter,
-        Ok(None) => return DescribeAclsResponse::default(),
-        Err(message) => {
-            let (code, message) = context.refusal(ResponseError::InvalidRequest, message);
-            return DescribeAclsResponse::default().with_error_code(code).with_error_message(message);
+    async fn handle(server: ServerState<impl BrokerApi>, _: &mut RequestContext, request: Self) -> Self::Output {
+        let filter = acls::filter(&Wire {
+            resource_type: request.resource_type_filter,
+            name: request.resource_name_filter,
+            pattern: request.pattern_type_filter,
+            principal: request.principal_filter,
+            host: request.host_filter,
+            operation: request.operation,
+            permission: request.permission_type,
+        });
+        let filter = match filter {
+            Ok(Some(filter)) => filter,
+            Ok(None) => return DescribeAclsResponse::default(),
+            Err(message) => {
+                let (code, message) = server.rejection(ResponseError::InvalidRequest, message);
+                return DescribeAclsResponse::default().with_error_code(code).with_error_message(message);
+            }
+        };
+        let mut resources: BTreeMap<_, Vec<AclDescription>> = BTreeMap::new();
+        for acl in server.broker.acls(&filter).await {
+            let wire = acls::wire(&acl);
+            let description = AclDescription::default()
+                .with_principal(wire.principal)
+                .with_host(wire.host)
+                .with_operation(wire.operation)
+                .with_permission_type(wire.permission);
+            resources.entry((wire.resource_type, wire.name, wire.pattern)).or_default().push(description);
         }
-    };
-    let mut resources: BTreeMap<_, Vec<AclDescription>> = BTreeMap::new();
-    for acl in context.broker.acls(&filter).await {
-        let wire = acls::wire(&acl);
-        let description = AclDescription::default()
-            .with_principal(wire.principal)
-            .with_host(wire.host)
-            .with_operation(wire.operation)
-            .with_permission_type(wire.permission);
-        resources.entry((wire.resource_type, wire.name, wire.pattern)).or_default().push(description);
+        let resources = resources.into_iter().map(|((resource_type, name, pattern), acls)| {
+            DescribeAclsResource::default()
+                .with_resource_type(resource_type)
+                .with_resource_name(name)
+                .with_pattern_type(pattern)
+                .with_acls(acls)
+        });
+        DescribeAclsResponse::default().with_resources(resources.collect())
     }
-    let resources = resources.into_iter().map(|((resource_type, name, pattern), acls)| {
-        DescribeAclsResource::default()
-            .with_resource_type(resource_type)
-            .with_resource_name(name)
-            .with_pattern_type(pattern)
-            .with_acls(acls)
-    });
-    DescribeAclsResponse::default().with_resources(resources.collect())
 }

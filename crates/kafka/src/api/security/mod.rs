@@ -1,5 +1,5 @@
 //! ACL APIs.
 
-pub(crate) mod create_acls;
-pub(crate) mod delete_acls;
-pub(crate) mod describe_acls;
+mod create_acls;
+mod delete_acls;
+mod describe_acls;

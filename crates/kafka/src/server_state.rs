@@ -1,0 +1,92 @@
+//! State shared by all handlers: broker, config, metrics and fetch sessions.
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use duolog_broker::BrokerError;
+use duolog_broker::api::{BrokerApi, ClusterView, GroupId};
+use duolog_types::NodeId;
+use kafka_protocol::messages;
+use kafka_protocol::protocol::StrBytes;
+
+use crate::config::KafkaConfig;
+use crate::fetch_sessions::FetchSessions;
+use crate::metrics::KafkaMetrics;
+use crate::protocol::api::SupportedApi;
+use crate::protocol::convert::group_id;
+use crate::protocol::error_codes;
+use crate::request_context::RequestContext;
+use crate::response_budget::UnwrittenResponses;
+
+/// Shared by all connections; cheap to clone.
+pub(crate) struct ServerState<B>(Arc<Shared<B>>);
+
+pub(crate) struct Shared<B> {
+    pub(crate) broker: B,
+    /// The APIs that ApiVersions advertises.
+    pub(crate) apis: &'static [SupportedApi],
+    pub(crate) config: KafkaConfig,
+    pub(crate) metrics: Arc<KafkaMetrics>,
+    pub(crate) sessions: FetchSessions,
+    pub(crate) unwritten: UnwrittenResponses,
+}
+
+impl<B> ServerState<B> {
+    pub(crate) fn new(broker: B, apis: &'static [SupportedApi], config: KafkaConfig) -> Self {
+        let metrics = Arc::new(KafkaMetrics::default());
+        let sessions = FetchSessions::new(config.fetch_sessions_max, metrics.clone());
+        Self(Arc::new(Shared { broker, apis, config, metrics, sessions, unwritten: UnwrittenResponses::default() }))
+    }
+
+    /// Maps an error to a Kafka code and message, and counts it.
+    pub(crate) fn failure(&self, error: &BrokerError) -> (i16, Option<StrBytes>) {
+        self.rejection(error_codes::response_error(error), error.to_string())
+    }
+
+    /// Returns the code and message of an error raised by the front end, and counts it.
+    pub(crate) fn rejection(
+        &self,
+        code: kafka_protocol::ResponseError,
+        message: impl Into<String>,
+    ) -> (i16, Option<StrBytes>) {
+        let code = code.code();
+        self.metrics.count_error(code);
+        (code, Some(StrBytes::from_string(message.into())))
+    }
+}
+
+impl<B: BrokerApi> ServerState<B> {
+    /// Returns the cluster view for a client. Java's AdminClient queries every node for its consumer groups and fails
+    /// if one is unreachable. Java clients therefore see only reachable nodes and the leaders that the response refers
+    /// to (ADR 0008). A node that cannot reach a majority lists all nodes, or Java would never query another one.
+    pub(crate) fn cluster(&self, context: &RequestContext, leads: impl Fn(NodeId) -> bool) -> ClusterView {
+        let mut cluster = self.broker.cluster();
+        let own = self.broker.node_id();
+        let is_reachable = |id| id == own || self.broker.answers(id);
+        let reachable = cluster.nodes.iter().filter(|node| is_reachable(node.id)).count();
+        if context.is_java() && 2 * reachable > cluster.nodes.len() {
+            let controller = cluster.controller;
+            cluster.nodes.retain(|node| is_reachable(node.id) || Some(node.id) == controller || leads(node.id));
+        }
+        cluster
+    }
+
+    /// Returns a member's effective group. In broadcasting mode each client has its own.
+    pub(crate) fn member_group(&self, group: &messages::GroupId, context: &RequestContext) -> GroupId {
+        self.broker.member_group(&group_id(group), &context.client_id())
+    }
+}
+
+impl<B> Clone for ServerState<B> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
+impl<B> Deref for ServerState<B> {
+    type Target = Shared<B>;
+
+    fn deref(&self) -> &Shared<B> {
+        &self.0
+    }
+}
