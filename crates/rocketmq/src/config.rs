@@ -1,11 +1,9 @@
 //! Configuration of the RocketMQ front end.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
+use duolog_frontend::tls::{self, CertificateFiles, TlsError};
 use duolog_types::NodeId;
-
-use crate::tls::{self, TlsError};
 
 /// A node with a RocketMQ front end.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,15 +14,6 @@ pub struct RocketmqNode {
     pub host: String,
     /// The port.
     pub port: u16,
-}
-
-/// PEM files of a configured certificate.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct CertificateFiles {
-    /// The node's certificate, followed by any intermediate certificates.
-    pub chain: PathBuf,
-    /// Its private key.
-    pub key: PathBuf,
 }
 
 /// Authentication and authorization settings.

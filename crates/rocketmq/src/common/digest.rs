@@ -4,7 +4,7 @@ use md5::Md5;
 use sha1::Sha1;
 use sha1::digest::Digest as _;
 
-use crate::common::error_codes::Refusal;
+use crate::common::error_codes::RequestError;
 use crate::proto::{Code, Digest, DigestType};
 
 /// Digest of a delivered body: MD5 in upper-case hexadecimal, as clients expect.
@@ -15,7 +15,7 @@ pub(crate) fn of(body: &[u8]) -> Digest {
 /// Verifies a body against the producer's digest, if there is one.
 ///
 /// Clients write CRC-32 in hexadecimal, with or without leading zeros, or in decimal. All forms are accepted.
-pub(crate) fn check(body: &[u8], digest: Option<&Digest>) -> Result<(), Refusal> {
+pub(crate) fn check(body: &[u8], digest: Option<&Digest>) -> Result<(), RequestError> {
     let Some(digest) = digest.filter(|digest| !digest.checksum.is_empty()) else { return Ok(()) };
     let given = digest.checksum.trim();
     let (name, is_equal, found) = match digest.r#type() {
@@ -31,7 +31,7 @@ pub(crate) fn check(body: &[u8], digest: Option<&Digest>) -> Result<(), Refusal>
     if is_equal {
         return Ok(());
     }
-    Err(Refusal::new(
+    Err(RequestError::new(
         Code::MessageCorrupted,
         format!("the {name} digest of the body does not match: the message says {given:?}, the body has {found}"),
     ))
@@ -88,8 +88,8 @@ mod tests {
     #[test]
     fn a_body_that_was_changed_is_found() {
         for kind in [DigestType::Crc32, DigestType::Md5, DigestType::Sha1] {
-            let refusal = check(b"hello", Some(&digest(kind, "123456"))).unwrap_err();
-            assert_eq!(refusal.code(), Code::MessageCorrupted);
+            let rejection = check(b"hello", Some(&digest(kind, "123456"))).unwrap_err();
+            assert_eq!(rejection.code(), Code::MessageCorrupted);
         }
     }
 }

@@ -6,14 +6,14 @@ use crate::proto::{Code, Status};
 
 /// The error of a request or of one of its entries.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Refusal {
+pub(crate) enum RequestError {
     /// Raised by the broker.
     Broker(BrokerError),
     /// Raised by this front end or by another node's.
     Own(Code, String),
 }
 
-impl Refusal {
+impl RequestError {
     pub(crate) fn new(code: Code, reason: impl Into<String>) -> Self {
         Self::Own(code, reason.into())
     }
@@ -59,7 +59,7 @@ impl Refusal {
     }
 }
 
-impl From<BrokerError> for Refusal {
+impl From<BrokerError> for RequestError {
     fn from(error: BrokerError) -> Self {
         Self::Broker(error)
     }
@@ -134,24 +134,24 @@ mod tests {
             (BrokerError::InvalidReceipt("used".to_owned()), Code::InvalidReceiptHandle, false),
             (BrokerError::Storage("full".to_owned()), Code::InternalServerError, false),
         ] {
-            let refusal = Refusal::from(error.clone());
-            assert_eq!((refusal.code(), refusal.is_transient()), (code, is_transient), "{error:?}");
-            assert_eq!(refusal.status().message, error.to_string());
+            let rejection = RequestError::from(error.clone());
+            assert_eq!((rejection.code(), rejection.is_transient()), (code, is_transient), "{error:?}");
+            assert_eq!(rejection.status().message, error.to_string());
         }
     }
 
     #[test]
     fn a_transaction_names_its_receipt_differently() {
-        let refusal = Refusal::from(BrokerError::InvalidReceipt("gone".to_owned()));
-        let named = refusal.with_receipt_code(Code::InvalidTransactionId);
-        assert_eq!(named, Refusal::new(Code::InvalidTransactionId, "gone"));
-        let other = Refusal::from(BrokerError::LeaderNotAvailable);
+        let rejection = RequestError::from(BrokerError::InvalidReceipt("gone".to_owned()));
+        let named = rejection.with_receipt_code(Code::InvalidTransactionId);
+        assert_eq!(named, RequestError::new(Code::InvalidTransactionId, "gone"));
+        let other = RequestError::from(BrokerError::LeaderNotAvailable);
         assert_eq!(other.clone().with_receipt_code(Code::InvalidTransactionId), other);
     }
 
     #[test]
     fn the_whole_says_what_its_parts_agree_on() {
-        let bad = Refusal::new(Code::BadRequest, "no").status();
+        let bad = RequestError::new(Code::BadRequest, "no").status();
         assert_eq!(overall([Some(&ok()), Some(&ok())].into_iter()).code(), Code::Ok);
         assert_eq!(overall([Some(&bad), Some(&bad)].into_iter()), bad);
         assert_eq!(overall([Some(&ok()), Some(&bad)].into_iter()).code(), Code::MultipleResults);

@@ -13,7 +13,7 @@ use bytes::{Buf, BufMut};
 use duolog_broker::api::messages::{DeferredHandle, DeliveryId, ReceiptHandle};
 use duolog_types::{LogIndex, Offset, Term, TopicId, TopicPartition};
 
-use crate::common::error_codes::Refusal;
+use crate::common::error_codes::RequestError;
 use crate::proto::Code;
 
 const RECEIPT: u8 = b'R';
@@ -32,7 +32,7 @@ pub(crate) fn write_receipt(receipt: &ReceiptHandle) -> String {
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
-pub(crate) fn read_receipt(text: &str) -> Result<ReceiptHandle, Refusal> {
+pub(crate) fn read_receipt(text: &str) -> Result<ReceiptHandle, RequestError> {
     let bytes = decode(text).filter(|bytes| bytes.len() == RECEIPT_BYTES && bytes[0] == RECEIPT);
     let bytes = bytes.ok_or_else(|| invalid_handle(text))?;
     let mut rest = &bytes[1..];
@@ -52,7 +52,7 @@ pub(crate) fn write_hidden(handle: &DeferredHandle, message_id: &str) -> String 
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
-pub(crate) fn read_hidden(text: &str) -> Result<(DeferredHandle, String), Refusal> {
+pub(crate) fn read_hidden(text: &str) -> Result<(DeferredHandle, String), RequestError> {
     let bytes = decode(text).filter(|bytes| bytes.len() >= HIDDEN_BYTES_MIN && bytes[0] == HIDDEN);
     let bytes = bytes.ok_or_else(|| invalid_handle(text))?;
     let mut rest = &bytes[1..];
@@ -70,9 +70,9 @@ fn decode(text: &str) -> Option<Vec<u8>> {
     URL_SAFE_NO_PAD.decode(text).ok()
 }
 
-fn invalid_handle(text: &str) -> Refusal {
+fn invalid_handle(text: &str) -> RequestError {
     let shown: String = text.chars().take(80).collect();
-    Refusal::new(Code::InvalidReceiptHandle, format!("{shown:?} is not a valid handle"))
+    RequestError::new(Code::InvalidReceiptHandle, format!("{shown:?} is not a valid handle"))
 }
 
 fn put_partition(bytes: &mut Vec<u8>, partition: TopicPartition) {
@@ -104,14 +104,14 @@ mod tests {
         }
 
         #[test]
-        fn any_text_is_read_or_refused(text in ".{0,100}") {
+        fn any_text_is_read_or_rejected(text in ".{0,100}") {
             let _ = read_receipt(&text);
             let _ = read_hidden(&text);
         }
     }
 
     #[test]
-    fn what_is_no_handle_is_refused() {
+    fn what_is_no_handle_is_rejected() {
         let receipt = ReceiptHandle { partition: PARTITION, offset: Offset(1), delivery: DeliveryId(2) };
         let receipt = write_receipt(&receipt);
         let hidden =

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use duolog_types::MessageType;
 
 use crate::common::digest;
-use crate::common::error_codes::Refusal;
+use crate::common::error_codes::RequestError;
 use crate::proto::{self, Code, Message, SystemProperties};
 
 /// Maximum body size, as announced in client settings.
@@ -42,52 +42,52 @@ pub(crate) fn accepted(topic: MessageType) -> &'static [Kind] {
 }
 
 /// Validates a normalized message against the topic type and returns its kind.
-pub(crate) fn message(message: &Message, topic: MessageType) -> Result<Kind, Refusal> {
+pub(crate) fn message(message: &Message, topic: MessageType) -> Result<Kind, RequestError> {
     let system = message.system_properties.as_ref();
-    let system = system.ok_or_else(|| Refusal::new(Code::BadRequest, "the message has no system properties"))?;
+    let system = system.ok_or_else(|| RequestError::new(Code::BadRequest, "the message has no system properties"))?;
     body(message, system)?;
     names(system)?;
     properties(message)?;
     kind(system, topic)
 }
 
-fn body(message: &Message, system: &SystemProperties) -> Result<(), Refusal> {
+fn body(message: &Message, system: &SystemProperties) -> Result<(), RequestError> {
     let found = message.body.len();
     if found == 0 {
-        return Err(Refusal::new(Code::MessageBodyEmpty, "the message has no body"));
+        return Err(RequestError::new(Code::MessageBodyEmpty, "the message has no body"));
     }
     if found > BODY_BYTES_MAX {
         let reason = format!("the body has {found} bytes: expected at most {BODY_BYTES_MAX}");
-        return Err(Refusal::new(Code::MessageBodyTooLarge, reason));
+        return Err(RequestError::new(Code::MessageBodyTooLarge, reason));
     }
     digest::check(&message.body, system.body_digest.as_ref())
 }
 
-fn names(system: &SystemProperties) -> Result<(), Refusal> {
+fn names(system: &SystemProperties) -> Result<(), RequestError> {
     let id = &system.message_id;
     if is_blank(id) || id.len() > MESSAGE_ID_BYTES_MAX {
-        return Err(Refusal::new(
+        return Err(RequestError::new(
             Code::IllegalMessageId,
             format!("message id {id:?}: expected 1 to {MESSAGE_ID_BYTES_MAX} bytes"),
         ));
     }
     if let Some(tag) = system.tag.as_ref().filter(|tag| is_blank(tag) || tag.contains('|')) {
         let reason = format!("tag {tag:?}: expected a word without '|' and without control characters");
-        return Err(Refusal::new(Code::IllegalMessageTag, reason));
+        return Err(RequestError::new(Code::IllegalMessageTag, reason));
     }
     if let Some(key) = system.keys.iter().find(|key| is_blank(key)) {
         let reason = format!("key {key:?}: expected a word without control characters");
-        return Err(Refusal::new(Code::IllegalMessageKey, reason));
+        return Err(RequestError::new(Code::IllegalMessageKey, reason));
     }
     let group = system.message_group.as_ref();
     if let Some(group) = group.filter(|group| is_blank(group) || group.len() > MESSAGE_GROUP_BYTES_MAX) {
         let reason = format!("message group {group:?}: expected 1 to {MESSAGE_GROUP_BYTES_MAX} bytes");
-        return Err(Refusal::new(Code::IllegalMessageGroup, reason));
+        return Err(RequestError::new(Code::IllegalMessageGroup, reason));
     }
     Ok(())
 }
 
-fn properties(message: &Message) -> Result<(), Refusal> {
+fn properties(message: &Message) -> Result<(), RequestError> {
     static RESERVED: LazyLock<HashSet<&str>> = LazyLock::new(|| SYSTEM_PROPERTIES.split(' ').collect());
     let properties = &message.user_properties;
     let bytes: usize = properties.iter().map(|(name, value)| name.len() + value.len()).sum();
@@ -96,9 +96,9 @@ fn properties(message: &Message) -> Result<(), Refusal> {
             "the message has {} properties of {bytes} bytes: expected at most {PROPERTIES_MAX} of {PROPERTIES_BYTES_MAX} bytes",
             properties.len()
         );
-        return Err(Refusal::new(Code::MessagePropertiesTooLarge, reason));
+        return Err(RequestError::new(Code::MessagePropertiesTooLarge, reason));
     }
-    let illegal = |reason| Err(Refusal::new(Code::IllegalMessagePropertyKey, reason));
+    let illegal = |reason| Err(RequestError::new(Code::IllegalMessagePropertyKey, reason));
     if let Some(name) =
         properties.keys().find(|name| name.chars().any(char::is_control) || RESERVED.contains(name.as_str()))
     {
@@ -114,8 +114,8 @@ fn properties(message: &Message) -> Result<(), Refusal> {
 }
 
 /// As in RocketMQ, the properties determine the type. The declared type matters only if it is TRANSACTION.
-fn kind(system: &SystemProperties, topic: MessageType) -> Result<Kind, Refusal> {
-    let conflict = |what: String| Refusal::new(Code::MessagePropertyConflictWithType, what);
+fn kind(system: &SystemProperties, topic: MessageType) -> Result<Kind, RequestError> {
+    let conflict = |what: String| RequestError::new(Code::MessagePropertyConflictWithType, what);
     let kind = match (system.message_type() == Kind::Transaction, system.delivery_timestamp.is_some()) {
         (true, true) => return Err(conflict("a transactional message cannot have a delivery timestamp".to_owned())),
         (true, false) => Kind::Transaction,
@@ -126,7 +126,7 @@ fn kind(system: &SystemProperties, topic: MessageType) -> Result<Kind, Refusal> 
         _ => Kind::Normal,
     };
     if let Some(priority) = system.priority.filter(|priority| *priority < 0) {
-        return Err(Refusal::new(Code::BadRequest, format!("priority {priority}: expected 0 or greater")));
+        return Err(RequestError::new(Code::BadRequest, format!("priority {priority}: expected 0 or greater")));
     }
     if accepted(topic).contains(&kind) {
         return Ok(kind);

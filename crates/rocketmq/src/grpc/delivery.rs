@@ -4,7 +4,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context as TaskContext, Poll};
+use std::task::{Context, Poll};
 
 use duolog_broker::api::messages::MessageApi;
 use prost::Message as _;
@@ -12,9 +12,9 @@ use tokio_stream::Stream;
 
 use crate::common::time::{now, to_duration, to_timestamp};
 use crate::grpc::api::change_invisible_duration;
-use crate::grpc::request_context::Caller;
-use crate::grpc::response_budget::Unread;
-use crate::grpc::server_state::Context;
+use crate::grpc::limits::response_budget::Unread;
+use crate::grpc::request_context::RequestContext;
+use crate::grpc::server_state::ServerState;
 use crate::proto::receive_message_response::Content;
 use crate::proto::{ChangeInvisibleDurationRequest, Message, ReceiveMessageResponse, Resource, Status};
 
@@ -29,24 +29,24 @@ pub(crate) struct Delivery<B: MessageApi> {
 
 /// The recipient of the response.
 struct Receiver<B> {
-    context: Context<B>,
-    caller: Caller,
+    server: ServerState<B>,
+    context: RequestContext,
     group: Option<Resource>,
 }
 
 impl<B: MessageApi> Delivery<B> {
     pub(crate) fn new(
-        context: Context<B>,
-        caller: Caller,
+        server: ServerState<B>,
+        context: RequestContext,
         group: Option<Resource>,
         status: Status,
         messages: Vec<Message>,
     ) -> Self {
         let wants_time = !messages.is_empty();
-        let receiver = Arc::new(Receiver { context, caller, group });
-        let (slow, answers) = (receiver.clone(), &receiver.context.answers);
-        let counted = answers.count(&receiver.caller, messages.iter().map(Message::encoded_len).sum());
-        let messages = Unread::new(answers, messages, move |left| {
+        let receiver = Arc::new(Receiver { server, context, group });
+        let (slow, responses) = (receiver.clone(), &receiver.server.responses);
+        let counted = responses.count(&receiver.context, messages.iter().map(Message::encoded_len).sum());
+        let messages = Unread::new(responses, messages, move |left| {
             drop(counted);
             slow.give_back(left);
         });
@@ -68,7 +68,7 @@ impl<B: MessageApi> Delivery<B> {
 impl<B: MessageApi> Stream for Delivery<B> {
     type Item = Result<ReceiveMessageResponse, tonic::Status>;
 
-    fn poll_next(mut self: Pin<&mut Self>, _: &mut TaskContext<'_>) -> Poll<Option<Self::Item>> {
+    fn poll_next(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let content = self.next().transpose();
         Poll::Ready(content.map(|content| content.map(|content| ReceiveMessageResponse { content: Some(content) })))
     }
@@ -88,14 +88,14 @@ impl<B: MessageApi> Receiver<B> {
     fn give_back(&self, left: Vec<Message>) {
         let runtime = tokio::runtime::Handle::try_current();
         let (false, Ok(runtime)) = (left.is_empty(), runtime) else { return };
-        tracing::debug!(messages = left.len(), client_id = self.caller.client_id, "releasing undelivered messages");
-        runtime.spawn(give_back(self.context.clone(), self.caller.giving_back(), self.group.clone(), left));
+        tracing::debug!(messages = left.len(), client_id = self.context.client_id, "releasing undelivered messages");
+        runtime.spawn(give_back(self.server.clone(), self.context.giving_back(), self.group.clone(), left));
     }
 }
 
 async fn give_back<B: MessageApi>(
-    context: Context<B>,
-    caller: Caller,
+    server: ServerState<B>,
+    context: RequestContext,
     group: Option<Resource>,
     messages: Vec<Message>,
 ) {
@@ -111,8 +111,8 @@ async fn give_back<B: MessageApi>(
             message_id: system.message_id,
             ..ChangeInvisibleDurationRequest::default()
         };
-        if let Err(refusal) = change_invisible_duration::change(context.clone(), caller.clone(), request).await {
-            tracing::debug!(?refusal, "failed to release an undelivered message; it stays invisible");
+        if let Err(rejection) = change_invisible_duration::change(server.clone(), context.clone(), request).await {
+            tracing::debug!(?rejection, "failed to release an undelivered message; it stays invisible");
         }
     }
 }

@@ -4,21 +4,19 @@
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use duolog_broker::api::messages::ConnectionId;
+use duolog_frontend::listener::ConnectionPermit;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
-use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
+use tokio_util::sync::WaitForCancellationFutureOwned;
 use tonic::transport::server::Connected;
-
-use crate::metrics::RocketmqMetrics;
 
 /// The HTTP/2 connection preface (RFC 9113, 3.4).
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -38,22 +36,6 @@ pub(crate) enum HandshakeError {
     Socket(#[from] io::Error),
 }
 
-/// Counts a connection as open until it is dropped.
-pub(crate) struct OpenConnection(Arc<RocketmqMetrics>);
-
-impl OpenConnection {
-    pub(crate) fn new(metrics: Arc<RocketmqMetrics>) -> Self {
-        metrics.connection_opened();
-        Self(metrics)
-    }
-}
-
-impl Drop for OpenConnection {
-    fn drop(&mut self) {
-        self.0.connection_closed();
-    }
-}
-
 enum Transport {
     Plain(TcpStream),
     Tls(Box<TlsStream<TcpStream>>),
@@ -68,7 +50,7 @@ pub(crate) struct Connection {
     abort: Pin<Box<WaitForCancellationFutureOwned>>,
     /// Whether the task has yielded since the last flush; see [`Connection::poll_turn`].
     has_yielded: bool,
-    _open: OpenConnection,
+    _permit: ConnectionPermit,
 }
 
 /// A connection's remote address and id, available to each of its requests.
@@ -80,19 +62,18 @@ pub(crate) struct Peer {
 
 static NEXT_ID: AtomicU64 = AtomicU64::new(0);
 
-/// Performs the handshake. `abort` closes the connection at any time.
+/// Performs the handshake. The connection fails once the listener aborts its permit.
 pub(crate) async fn begin(
     tcp: TcpStream,
     tls: &TlsAcceptor,
     limit: Duration,
-    open: OpenConnection,
-    abort: CancellationToken,
+    permit: ConnectionPermit,
 ) -> Result<Connection, HandshakeError> {
     tcp.set_nodelay(true)?;
     let peer = Peer { address: tcp.peer_addr()?, connection: ConnectionId(NEXT_ID.fetch_add(1, Ordering::Relaxed)) };
     let transport = timeout(limit, handshake(tcp, tls)).await.map_err(|_| HandshakeError::TooSlow(limit))??;
-    let abort = Box::pin(abort.cancelled_owned());
-    Ok(Connection { transport, preface: PREFACE, peer, abort, has_yielded: false, _open: open })
+    let abort = Box::pin(permit.aborted());
+    Ok(Connection { transport, preface: PREFACE, peer, abort, has_yielded: false, _permit: permit })
 }
 
 async fn handshake(mut tcp: TcpStream, tls: &TlsAcceptor) -> Result<Transport, HandshakeError> {

@@ -4,22 +4,22 @@ use duolog_broker::api::messages::Consumer;
 use duolog_record::group::GroupId;
 use duolog_types::limits;
 
-use crate::common::error_codes::Refusal;
-use crate::grpc::request_context::Caller;
+use crate::common::error_codes::RequestError;
+use crate::grpc::request_context::RequestContext;
 use crate::proto::{Code, Resource};
 
 /// Maximum group name length. With a prefix, the name must also be a valid dead-letter topic name.
 const GROUP_NAME_BYTES_MAX: usize = limits::TOPIC_NAME_BYTES_MAX - limits::DEAD_LETTER_TOPIC_PREFIX.len();
 
 /// The topic's name.
-pub(crate) fn topic(resource: Option<&Resource>) -> Result<String, Refusal> {
-    name(resource, "topic", limits::TOPIC_NAME_BYTES_MAX).map_err(|why| Refusal::new(Code::IllegalTopic, why))
+pub(crate) fn topic(resource: Option<&Resource>) -> Result<String, RequestError> {
+    name(resource, "topic", limits::TOPIC_NAME_BYTES_MAX).map_err(|why| RequestError::new(Code::IllegalTopic, why))
 }
 
 /// Returns the consumer group. A name that is invalid for a dead-letter topic is rejected now, not at the first dead
 /// letter.
-pub(crate) fn group(resource: Option<&Resource>) -> Result<GroupId, Refusal> {
-    let illegal = |why: String| Refusal::new(Code::IllegalConsumerGroup, why);
+pub(crate) fn group(resource: Option<&Resource>) -> Result<GroupId, RequestError> {
+    let illegal = |why: String| RequestError::new(Code::IllegalConsumerGroup, why);
     let name = name(resource, "consumer group", GROUP_NAME_BYTES_MAX).map_err(illegal)?;
     if name == "." || name == ".." {
         return Err(illegal(format!("consumer group {name:?} cannot have a dead-letter topic: expected another name")));
@@ -28,8 +28,8 @@ pub(crate) fn group(resource: Option<&Resource>) -> Result<GroupId, Refusal> {
 }
 
 /// The consumer that sent a request.
-pub(crate) fn consumer(group: Option<&Resource>, caller: &Caller) -> Result<Consumer, Refusal> {
-    Ok(Consumer { group: self::group(group)?, client_id: caller.client_id.clone() })
+pub(crate) fn consumer(group: Option<&Resource>, context: &RequestContext) -> Result<Consumer, RequestError> {
+    Ok(Consumer { group: self::group(group)?, client_id: context.client_id.clone() })
 }
 
 fn name(resource: Option<&Resource>, what: &str, bytes_max: usize) -> Result<String, String> {
@@ -71,21 +71,21 @@ mod tests {
     }
 
     #[test]
-    fn a_group_whose_dead_letters_could_have_no_topic_is_refused() {
+    fn a_group_whose_dead_letters_could_have_no_topic_is_rejected() {
         for good in ["g", "a.b-c_D9", "...", "a|b", "shop%billing", &"x".repeat(244)] {
             let name = group(Some(&resource("", good))).unwrap();
             let letters = Resource { name: dead_letter_topic(&name), ..Resource::default() };
             assert_eq!((name.0.as_str(), topic(Some(&letters)).unwrap()), (good, format!("%DLQ%{good}")));
         }
         for bad in [".", "..", &"x".repeat(245)] {
-            let refusal = group(Some(&resource("", bad))).unwrap_err();
-            assert_eq!(refusal.code(), Code::IllegalConsumerGroup, "{bad:?}");
-            assert!(refusal.status().message.contains("expected"), "{refusal:?}");
+            let rejection = group(Some(&resource("", bad))).unwrap_err();
+            assert_eq!(rejection.code(), Code::IllegalConsumerGroup, "{bad:?}");
+            assert!(rejection.status().message.contains("expected"), "{rejection:?}");
         }
     }
 
     #[test]
-    fn what_is_no_name_is_refused_with_its_own_code() {
+    fn what_is_no_name_is_rejected_with_its_own_code() {
         for bad in ["", "a b", "a/b", "é", "a\n", &"x".repeat(250)] {
             assert_eq!(topic(Some(&resource("", bad))).unwrap_err().code(), Code::IllegalTopic, "{bad:?}");
         }

@@ -6,7 +6,7 @@ use duolog_broker::api::messages::ConnectionId;
 use tokio::time::Instant;
 use tonic::metadata::{KeyAndValueRef, MetadataMap, MetadataValue};
 
-use crate::common::error_codes::Refusal;
+use crate::common::error_codes::RequestError;
 use crate::common::signature::{DATE_TIME, Signature};
 use crate::grpc::handshake::Peer;
 use crate::proto::Code;
@@ -28,7 +28,7 @@ const MARGIN: Duration = Duration::from_millis(100);
 
 /// A client and its deadline.
 #[derive(Debug, Clone)]
-pub(crate) struct Caller {
+pub(crate) struct RequestContext {
     /// The client id. With authentication it is prefixed by the user name, so a user cannot impersonate another's
     /// clients.
     pub(crate) client_id: String,
@@ -45,7 +45,7 @@ pub(crate) struct Caller {
     metadata: MetadataMap,
 }
 
-impl Caller {
+impl RequestContext {
     pub(crate) fn of(metadata: MetadataMap) -> Self {
         let text = |name: &str| metadata.get(name).and_then(|value| value.to_str().ok());
         Self {
@@ -59,20 +59,20 @@ impl Caller {
         }
     }
 
-    /// Splits a gRPC request into caller and message. `has_users` means that authentication is on.
-    pub(crate) fn of_call<R>(request: tonic::Request<R>, has_users: bool) -> (Self, R) {
+    /// Splits a gRPC request into context and message. `has_users` means that authentication is on.
+    pub(crate) fn of_request<R>(request: tonic::Request<R>, has_users: bool) -> (Self, R) {
         let (metadata, extensions, body) = request.into_parts();
         let peer = extensions.get::<Peer>();
-        let mut caller = Self::of(metadata);
-        caller.host = peer.map(|peer| peer.address.ip().to_canonical().to_string()).unwrap_or_default();
-        caller.connection = peer.map(|peer| peer.connection);
-        if has_users && !caller.client_id.is_empty() {
-            let signature = caller.authorization().and_then(|text| Signature::parse(text).ok());
+        let mut context = Self::of(metadata);
+        context.host = peer.map(|peer| peer.address.ip().to_canonical().to_string()).unwrap_or_default();
+        context.connection = peer.map(|peer| peer.connection);
+        if has_users && !context.client_id.is_empty() {
+            let signature = context.authorization().and_then(|text| Signature::parse(text).ok());
             // A user's name has no slash.
-            let name = signature.map(|signature| format!("{}/{}", signature.access_key, caller.client_id));
-            caller.client_id = name.unwrap_or(caller.client_id);
+            let name = signature.map(|signature| format!("{}/{}", signature.access_key, context.client_id));
+            context.client_id = name.unwrap_or(context.client_id);
         }
-        (caller, body)
+        (context, body)
     }
 
     /// The client's credentials, not yet verified.
@@ -90,13 +90,13 @@ impl Caller {
     }
 
     /// Rejects a missing or oversized client id.
-    pub(crate) fn check(&self) -> Result<(), Refusal> {
+    pub(crate) fn check(&self) -> Result<(), RequestError> {
         match self.text(CLIENT_ID).unwrap_or_default().len() {
-            0 => Err(Refusal::new(Code::ClientIdRequired, format!("the request has no metadata {CLIENT_ID}"))),
+            0 => Err(RequestError::new(Code::ClientIdRequired, format!("the request has no metadata {CLIENT_ID}"))),
             1..=CLIENT_ID_BYTES_MAX => Ok(()),
             bytes => {
                 let message = format!("{CLIENT_ID} has {bytes} bytes: expected at most {CLIENT_ID_BYTES_MAX}");
-                Err(Refusal::new(Code::BadRequest, message))
+                Err(RequestError::new(Code::BadRequest, message))
             }
         }
     }
@@ -112,7 +112,7 @@ impl Caller {
         self.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()))
     }
 
-    /// The same caller without a deadline, for releasing an undelivered message.
+    /// The same context without a deadline, for releasing an undelivered message.
     pub(crate) fn giving_back(&self) -> Self {
         Self { deadline: None, gives_back: true, ..self.clone() }
     }
@@ -164,10 +164,10 @@ mod tests {
     fn a_deadline_is_the_clients_when_it_is_earlier() {
         let mut metadata = MetadataMap::new();
         metadata.insert(TIMEOUT, "2S".parse().unwrap());
-        let caller = Caller::of(metadata);
+        let context = RequestContext::of(metadata);
         let now = Instant::now();
-        assert!(caller.deadline(Duration::from_secs(9)) < now + Duration::from_secs(2));
-        assert!(caller.deadline(Duration::from_secs(1)) > now + Duration::from_millis(900));
+        assert!(context.deadline(Duration::from_secs(9)) < now + Duration::from_secs(2));
+        assert!(context.deadline(Duration::from_secs(1)) > now + Duration::from_millis(900));
         for (text, expected) in [("1H", Some(3_600_000)), ("250m", Some(250)), ("x", None), ("", None), ("9é", None)] {
             assert_eq!(timeout(text), expected.map(Duration::from_millis), "{text}");
         }
@@ -179,18 +179,18 @@ mod tests {
         for (key, value) in [("x-mq-client-id", "c@1"), ("x-mq-language", "JAVA"), ("grpc-timeout", "3S")] {
             metadata.insert(key, value.parse().unwrap());
         }
-        let caller = Caller::of(metadata);
-        assert_eq!((caller.client_id.as_str(), caller.is_forwarded, caller.check()), ("c@1", false, Ok(())));
-        assert_eq!(Caller::of(MetadataMap::new()).check().unwrap_err().code(), Code::ClientIdRequired);
-        let forwarded = caller.forwarded();
+        let context = RequestContext::of(metadata);
+        assert_eq!((context.client_id.as_str(), context.is_forwarded, context.check()), ("c@1", false, Ok(())));
+        assert_eq!(RequestContext::of(MetadataMap::new()).check().unwrap_err().code(), Code::ClientIdRequired);
+        let forwarded = context.forwarded();
         assert_eq!(forwarded.get("x-mq-language").unwrap(), "JAVA");
         assert!(!forwarded.contains_key("grpc-timeout"));
-        let there = Caller::of(forwarded);
+        let there = RequestContext::of(forwarded);
         assert!(there.is_forwarded && !there.gives_back);
-        assert!(Caller::of(caller.giving_back().forwarded()).gives_back);
+        assert!(RequestContext::of(context.giving_back().forwarded()).gives_back);
         // The marker counts only on forwarded requests.
         let mut own = MetadataMap::new();
         own.insert(NOT_TAKEN, "1".parse().unwrap());
-        assert!(!Caller::of(own).gives_back);
+        assert!(!RequestContext::of(own).gives_back);
     }
 }

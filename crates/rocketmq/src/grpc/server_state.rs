@@ -10,13 +10,13 @@ use duolog_types::NodeId;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{RocketmqConfig, RocketmqNode};
-use crate::grpc::client_registry::Clients;
-use crate::grpc::forward::{LookUp, Peers};
-use crate::grpc::response_budget::{Answers, PATIENCE};
+use crate::grpc::clients::client_registry::Clients;
+use crate::grpc::limits::response_budget::{PATIENCE, UnreadResponses};
+use crate::grpc::routing::forward::{LookUp, Peers};
 use crate::metrics::RocketmqMetrics;
 
 /// Shared by all connections; cheap to clone.
-pub(crate) struct Context<B>(Arc<Shared<B>>);
+pub(crate) struct ServerState<B>(Arc<Shared<B>>);
 
 pub(crate) struct Shared<B> {
     pub(crate) broker: B,
@@ -25,7 +25,7 @@ pub(crate) struct Shared<B> {
     pub(crate) clients: Clients,
     pub(crate) peers: Peers,
     /// Responses that clients have not fully read yet.
-    pub(crate) answers: Arc<Answers>,
+    pub(crate) responses: Arc<UnreadResponses>,
     /// This node's advertised address.
     pub(crate) own_address: String,
     /// Cancelled on shutdown, which ends long polls and telemetry streams.
@@ -33,7 +33,7 @@ pub(crate) struct Shared<B> {
     turn: AtomicU32,
 }
 
-impl<B: MessageApi> Context<B> {
+impl<B: MessageApi> ServerState<B> {
     pub(crate) fn new(broker: B, own_id: NodeId, config: RocketmqConfig) -> Self {
         let metrics = Arc::new(RocketmqMetrics::default());
         let own = config.nodes.iter().find(|node| node.id == own_id);
@@ -41,7 +41,7 @@ impl<B: MessageApi> Context<B> {
             own_address: own.map(|own| format!("{}:{}", own.host, own.port)).unwrap_or_default(),
             clients: Clients::new(config.clients_max, Duration::from_millis(config.client_expiration_ms)),
             peers: Peers::new(&config, look_up(broker.clone()), metrics.clone()),
-            answers: Arc::new(Answers::new(PATIENCE)),
+            responses: Arc::new(UnreadResponses::new(PATIENCE)),
             stop: CancellationToken::new(),
             turn: AtomicU32::new(0),
             broker,
@@ -71,13 +71,13 @@ impl<B> Shared<B> {
     }
 }
 
-impl<B> Clone for Context<B> {
+impl<B> Clone for ServerState<B> {
     fn clone(&self) -> Self {
         Self(self.0.clone())
     }
 }
 
-impl<B> Deref for Context<B> {
+impl<B> Deref for ServerState<B> {
     type Target = Shared<B>;
 
     fn deref(&self) -> &Shared<B> {

@@ -1,19 +1,19 @@
 //! The status field that all unary responses share.
 
-use crate::common::error_codes::Refusal;
+use crate::common::error_codes::RequestError;
 use crate::proto::{self, Code, Status};
 
 /// A response with a top-level status.
-pub(crate) trait Answer: Default + Send + 'static {
+pub(crate) trait UnaryResponse: Default + Send + 'static {
     fn status(&self) -> Option<&Status>;
 
     fn set_status(&mut self, status: Status);
 
     /// Builds the response to a rejected request.
-    fn refused(refusal: &Refusal) -> Self {
-        let mut answer = Self::default();
-        answer.set_status(refusal.status());
-        answer
+    fn rejected(rejection: &RequestError) -> Self {
+        let mut response = Self::default();
+        response.set_status(rejection.status());
+        response
     }
 
     /// The status code; `Unspecified` if it is missing or unknown.
@@ -24,7 +24,7 @@ pub(crate) trait Answer: Default + Send + 'static {
 
 macro_rules! impl_response {
     ($($name:ident),* $(,)?) => {$(
-        impl Answer for proto::$name {
+        impl UnaryResponse for proto::$name {
             fn status(&self) -> Option<&Status> {
                 self.status.as_ref()
             }

@@ -292,7 +292,7 @@ async fn the_mark_of_a_forwarded_call_gives_no_right() {
 }
 
 #[tokio::test]
-async fn telemetry_is_refused_as_other_calls_are() {
+async fn telemetry_is_rejected_as_other_calls_are() {
     let nodes = cluster(both()).await;
     for (credentials, topic, code) in [
         (Credentials::none(), "t-here", Code::Unauthorized),

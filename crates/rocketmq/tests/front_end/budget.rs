@@ -140,7 +140,7 @@ async fn a_half_sent_request_holds_others_up_only_for_a_while() {
 }
 
 #[tokio::test]
-async fn more_than_fits_waits_and_is_answered() {
+async fn more_than_fits_waits_and_is_served() {
     let node = node(20_000).await;
     let mut sending = tokio::task::JoinSet::new();
     for _ in 0..12 {
@@ -205,7 +205,7 @@ async fn a_request_without_a_signature_takes_nothing() {
 }
 
 #[tokio::test]
-async fn too_many_messages_or_entries_are_refused() {
+async fn too_many_messages_or_entries_are_rejected() {
     let node = node(20_000).await;
     let mut client = node.client("a").await;
     let send = |count| SendMessageRequest { messages: vec![Message::default(); count] };

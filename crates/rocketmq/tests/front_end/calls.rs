@@ -158,7 +158,7 @@ async fn a_message_is_sent_received_and_acknowledged() {
 
 /// Clients adopt the receipt handle of every response.
 #[tokio::test]
-async fn a_change_that_is_refused_leaves_the_receipt_good() {
+async fn a_change_that_is_rejected_leaves_the_receipt_good() {
     let (_node, mut client) = one(FakeBroker::new().with_topic("t", "NORMAL", &[0])).await;
     send(&mut client, vec![message("t", "01A", 0)]).await;
     let (_, messages) = receive(&mut client, receive_request("t", -1, 900)).await;
@@ -201,7 +201,7 @@ async fn a_receipt_ends_with_its_topic() {
 }
 
 #[tokio::test]
-async fn what_may_not_be_sent_is_refused_message_by_message() {
+async fn what_may_not_be_sent_is_rejected_message_by_message() {
     let (_node, mut client) = one(FakeBroker::new().with_topic("t", "NORMAL", &[0])).await;
     let empty = Message { body: Vec::new().into(), ..message("t", "01B", 0) };
     let fifo = change(message("t", "01C", 0), |system| system.message_group = Some("g".to_owned()));
@@ -327,7 +327,7 @@ async fn a_long_poll_waits_and_says_when_nothing_came() {
 
 /// Go's simple consumer sends only a deadline, three seconds after its intended wait.
 #[tokio::test]
-async fn who_does_not_say_how_long_it_waits_is_answered_long_before_it_gives_up() {
+async fn who_does_not_say_how_long_it_waits_is_served_long_before_it_gives_up() {
     let (node, mut client) = one(FakeBroker::new().with_topic("t", "NORMAL", &[0])).await;
     let asked = ReceiveMessageRequest { long_polling_timeout: None, ..receive_request("t", -1, 0) };
     let mut request = Request::new(asked);
@@ -371,7 +371,7 @@ async fn what_a_client_does_not_take_comes_back() {
 
 /// Large unread responses would exhaust memory.
 #[tokio::test]
-async fn who_does_not_read_its_answers_gets_no_more_messages() {
+async fn who_does_not_read_its_responses_gets_no_more_messages() {
     let (node, mut client) = one(FakeBroker::new().with_topic("t", "NORMAL", &[0])).await;
     for i in 0..12 {
         let large = Message { body: vec![i; 2 << 20].into(), ..message("t", &format!("01{i}"), 0) };

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use crate::support::{Client, FakeBroker, Node, message, plain, start_with, tls};
-use duolog_rocketmq::RocketmqConfig;
 use duolog_rocketmq::proto::{Code, HeartbeatRequest};
+use duolog_rocketmq::{RocketmqConfig, RocketmqServer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpListener, TcpStream};
 
 const LIMIT: Duration = Duration::from_secs(10);
 
@@ -71,7 +71,7 @@ async fn garbage_disturbs_nobody() {
 }
 
 #[tokio::test]
-async fn too_many_connections_are_refused() {
+async fn too_many_connections_are_rejected() {
     let node = node(RocketmqConfig { connections_max: 2, ..RocketmqConfig::default() }).await;
     let mut client = node.client("a").await;
     let _silent = TcpStream::connect(("127.0.0.1", node.port)).await.unwrap();
@@ -95,4 +95,14 @@ async fn a_stop_ends_connections_that_stay_open() {
     tokio::time::timeout(LIMIT, node.stop()).await.expect("it stops");
     assert!(is_closed(&mut silent).await);
     assert!(client.heartbeat(HeartbeatRequest::default()).await.is_err());
+}
+
+#[tokio::test]
+#[should_panic(expected = "injected panic")]
+async fn the_panic_of_a_background_task_propagates_out_of_serve() {
+    let broker = FakeBroker::new();
+    broker.state.lock().checks_panic = true;
+    let server = RocketmqServer::new(broker, RocketmqConfig::default()).unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    tokio::time::timeout(LIMIT, server.serve(listener, std::future::pending())).await.expect("serve ends");
 }

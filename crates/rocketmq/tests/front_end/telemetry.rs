@@ -68,7 +68,7 @@ fn settings(command: TelemetryCommand) -> Settings {
 }
 
 #[tokio::test]
-async fn settings_are_answered_for_each_kind_of_client() {
+async fn settings_are_served_for_each_kind_of_client() {
     let broker = FakeBroker::new().with_topic("n", "NORMAL", &[0]).with_topic("f", "FIFO", &[0]);
     let node = start(&[broker]).await.pop().unwrap();
     let mut client = node.client("c@1").await;

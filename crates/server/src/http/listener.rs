@@ -11,25 +11,28 @@ use std::time::Duration;
 
 use axum::extract::connect_info::Connected;
 use axum::serve::{IncomingStream, Listener};
+use duolog_frontend::listener::{self, Accepted, ConnectionObserver, ConnectionPermit};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, Sleep, sleep};
 
 /// Connection lifetime. It is extended while a long-running request is in flight.
 const LIFETIME: Duration = Duration::from_secs(60);
-/// Backoff after a failed accept. Prevents a busy loop when file descriptors run out.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// A listener that closes connections above the limit.
-pub struct LimitedListener {
-    listener: TcpListener,
-    permits: Arc<Semaphore>,
-}
+pub struct LimitedListener(listener::Listener);
 
 impl LimitedListener {
-    pub fn new(listener: TcpListener, connections_max: usize) -> Self {
-        Self { listener, permits: Arc::new(Semaphore::new(connections_max)) }
+    pub fn new(socket: TcpListener, connections_max: usize) -> Self {
+        Self(listener::Listener::new("HTTP", socket, connections_max, Arc::new(LogRejections)))
+    }
+}
+
+struct LogRejections;
+
+impl ConnectionObserver for LogRejections {
+    fn rejected(&self, peer: SocketAddr, _limit: usize) {
+        tracing::debug!(%peer, "rejected HTTP connection: connection limit reached");
     }
 }
 
@@ -38,28 +41,13 @@ impl Listener for LimitedListener {
     type Addr = SocketAddr;
 
     async fn accept(&mut self) -> (LimitedStream, SocketAddr) {
-        loop {
-            match self.listener.accept().await {
-                Ok((stream, peer)) => match self.permits.clone().try_acquire_owned() {
-                    Ok(permit) => {
-                        let end = Box::pin(sleep(LIFETIME));
-                        return (
-                            LimitedStream { stream, end, long_answers: LongRequests::default(), _permit: permit },
-                            peer,
-                        );
-                    }
-                    Err(_) => tracing::debug!(%peer, "rejected HTTP connection: connection limit reached"),
-                },
-                Err(error) => {
-                    tracing::warn!(%error, "failed to accept HTTP connection");
-                    sleep(ACCEPT_PAUSE).await;
-                }
-            }
-        }
+        let Accepted { stream, peer, permit } = self.0.accept().await;
+        let end = Box::pin(sleep(LIFETIME));
+        (LimitedStream { stream, end, long_requests: LongRequests::default(), _permit: permit }, peer)
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.listener.local_addr()
+        self.0.local_addr()
     }
 }
 
@@ -69,16 +57,16 @@ pub struct LongRequests(Arc<AtomicUsize>);
 
 impl LongRequests {
     /// Keeps the connection open until the returned guard is dropped.
-    pub fn begin(&self) -> LongAnswer {
+    pub fn begin(&self) -> LongRequestGuard {
         self.0.fetch_add(1, Ordering::Relaxed);
-        LongAnswer(self.0.clone())
+        LongRequestGuard(self.0.clone())
     }
 }
 
 /// Guard for one long-running request.
-pub struct LongAnswer(Arc<AtomicUsize>);
+pub struct LongRequestGuard(Arc<AtomicUsize>);
 
-impl Drop for LongAnswer {
+impl Drop for LongRequestGuard {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -86,7 +74,7 @@ impl Drop for LongAnswer {
 
 impl Connected<IncomingStream<'_, LimitedListener>> for LongRequests {
     fn connect_info(connection: IncomingStream<'_, LimitedListener>) -> Self {
-        connection.io().long_answers.clone()
+        connection.io().long_requests.clone()
     }
 }
 
@@ -94,14 +82,14 @@ impl Connected<IncomingStream<'_, LimitedListener>> for LongRequests {
 pub struct LimitedStream {
     stream: TcpStream,
     end: Pin<Box<Sleep>>,
-    long_answers: LongRequests,
-    _permit: OwnedSemaphorePermit,
+    long_requests: LongRequests,
+    _permit: ConnectionPermit,
 }
 
 impl LimitedStream {
     fn poll_end(&mut self, context: &mut Context<'_>) -> io::Result<()> {
         while self.end.as_mut().poll(context).is_ready() {
-            if self.long_answers.0.load(Ordering::Relaxed) == 0 {
+            if self.long_requests.0.load(Ordering::Relaxed) == 0 {
                 return Err(io::ErrorKind::TimedOut.into());
             }
             self.end.as_mut().reset(Instant::now() + LIFETIME);

@@ -10,7 +10,7 @@ use duolog_broker::api::properties::{
 use duolog_record::{BatchBuilder, RecordHeader};
 use duolog_types::TimestampMs;
 
-use crate::common::error_codes::Refusal;
+use crate::common::error_codes::RequestError;
 use crate::common::time::from_timestamp;
 use crate::common::validator::Kind;
 use crate::proto::{Code, Encoding, Message, SystemProperties};
@@ -29,7 +29,7 @@ pub(crate) struct Stamp<'a> {
 }
 
 /// Builds the batch of a validated message.
-pub(crate) fn to_batch(message: &Message, kind: Kind, stamp: Stamp<'_>) -> Result<Bytes, Refusal> {
+pub(crate) fn to_batch(message: &Message, kind: Kind, stamp: Stamp<'_>) -> Result<Bytes, RequestError> {
     let nothing = SystemProperties::default();
     let system = message.system_properties.as_ref().unwrap_or(&nothing);
     let born = system.born_timestamp.as_ref().map_or(stamp.now, from_timestamp);
@@ -47,7 +47,7 @@ pub(crate) fn to_batch(message: &Message, kind: Kind, stamp: Stamp<'_>) -> Resul
     let mut builder = BatchBuilder::new();
     let built = builder.push_with_headers(timestamp, key.map(String::as_bytes), Some(&message.body), &headers);
     let batch = built.map(|_| ()).and_then(|()| builder.build());
-    batch.map(|batch| batch.into_bytes()).map_err(|error| Refusal::new(Code::BadRequest, error.to_string()))
+    batch.map(|batch| batch.into_bytes()).map_err(|error| RequestError::new(Code::BadRequest, error.to_string()))
 }
 
 fn headers_of(system: &SystemProperties, kind: Kind, stamp: Stamp<'_>) -> Vec<RecordHeader> {

@@ -3,24 +3,24 @@
 use duolog_broker::api::messages::{MessageApi, ReceiptHandle};
 use duolog_types::NodeId;
 
-use crate::common::error_codes::{Refusal, ok, overall};
+use crate::common::error_codes::{RequestError, ok, overall};
 use crate::common::receipt_handle;
 use crate::grpc::names;
-use crate::grpc::request_context::Caller;
-use crate::grpc::route::scatter;
-use crate::grpc::server_state::Context;
+use crate::grpc::request_context::RequestContext;
+use crate::grpc::routing::route::scatter;
+use crate::grpc::server_state::ServerState;
 use crate::proto::{
     AckMessageEntry, AckMessageRequest, AckMessageResponse, AckMessageResultEntry, Code, Resource, Status,
 };
 
 pub(crate) async fn handle<B: MessageApi>(
-    context: Context<B>,
-    caller: Caller,
+    server: ServerState<B>,
+    context: RequestContext,
     request: AckMessageRequest,
-) -> Result<AckMessageResponse, Refusal> {
-    let consumer = names::consumer(request.group.as_ref(), &caller)?;
+) -> Result<AckMessageResponse, RequestError> {
+    let consumer = names::consumer(request.group.as_ref(), &context)?;
     if request.entries.is_empty() {
-        return Err(Refusal::new(Code::BadRequest, "the request has no entries"));
+        return Err(RequestError::new(Code::BadRequest, "the request has no entries"));
     }
     let mut statuses: Vec<Option<Status>> = vec![None; request.entries.len()];
     let (mut items, mut places) = (Vec::new(), Vec::new());
@@ -30,22 +30,22 @@ pub(crate) async fn handle<B: MessageApi>(
                 items.push((receipt.partition, (receipt, entry.clone())));
                 places.push(place);
             }
-            Err(refusal) => statuses[place] = Some(refusal.status()),
+            Err(rejection) => statuses[place] = Some(rejection.status()),
         }
     }
-    let deadline = caller.deadline(context.retry());
+    let deadline = context.deadline(server.retry());
     let here = |items: Vec<(ReceiptHandle, AckMessageEntry)>| {
         let receipts = items.into_iter().map(|(receipt, _)| receipt).collect();
-        let acknowledged = context.broker.acknowledge(consumer.clone(), receipts);
-        async { acknowledged.await.into_iter().map(|result| result.map_err(Refusal::from)).collect() }
+        let acknowledged = server.broker.acknowledge(consumer.clone(), receipts);
+        async { acknowledged.await.into_iter().map(|result| result.map_err(RequestError::from)).collect() }
     };
     let there = |node, items: Vec<(ReceiptHandle, AckMessageEntry)>| {
         let entries: Vec<AckMessageEntry> = items.into_iter().map(|(_, entry)| entry).collect();
-        forward(&context, &caller, node, deadline, request.group.clone(), request.topic.clone(), entries)
+        forward(&server, &context, node, deadline, request.group.clone(), request.topic.clone(), entries)
     };
-    let results = scatter(&context, &caller, deadline, &items, here, there).await;
+    let results = scatter(&server, &context, deadline, &items, here, there).await;
     for (place, result) in places.into_iter().zip(results) {
-        statuses[place] = Some(result.map_or_else(|refusal| refusal.about_receipt().status(), |()| ok()));
+        statuses[place] = Some(result.map_or_else(|rejection| rejection.about_receipt().status(), |()| ok()));
     }
     let status = overall(statuses.iter().map(Option::as_ref));
     let entry = |(entry, status): (AckMessageEntry, Option<Status>)| AckMessageResultEntry {
@@ -58,29 +58,29 @@ pub(crate) async fn handle<B: MessageApi>(
 }
 
 async fn forward<B: MessageApi>(
-    context: &Context<B>,
-    caller: &Caller,
+    server: &ServerState<B>,
+    context: &RequestContext,
     node: NodeId,
     deadline: tokio::time::Instant,
     group: Option<Resource>,
     topic: Option<Resource>,
     entries: Vec<AckMessageEntry>,
-) -> Vec<Result<(), Refusal>> {
+) -> Vec<Result<(), RequestError>> {
     let count = entries.len();
     let request = AckMessageRequest { group, topic, entries };
-    match context.peers.forward(node, caller, request, deadline).await {
+    match server.peers.forward(node, context, request, deadline).await {
         Ok(response) if response.entries.len() == count => {
             response.entries.into_iter().map(|entry| result_of(entry.status)).collect()
         }
         Ok(response) => vec![result_of(response.status); count],
-        Err(refusal) => vec![Err(refusal); count],
+        Err(rejection) => vec![Err(rejection); count],
     }
 }
 
-fn result_of(status: Option<Status>) -> Result<(), Refusal> {
+fn result_of(status: Option<Status>) -> Result<(), RequestError> {
     let status = status.unwrap_or_default();
     match status.code() {
         Code::Ok => Ok(()),
-        code => Err(Refusal::Own(code, status.message)),
+        code => Err(RequestError::Own(code, status.message)),
     }
 }

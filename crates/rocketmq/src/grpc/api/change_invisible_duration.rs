@@ -4,62 +4,62 @@ use duolog_broker::api::messages::MessageApi;
 use duolog_types::RetryPolicy;
 
 use super::invisible_ms;
-use crate::common::error_codes::Refusal;
+use crate::common::error_codes::RequestError;
 use crate::common::receipt_handle;
 use crate::common::time::to_duration;
 use crate::grpc::names;
-use crate::grpc::request_context::Caller;
-use crate::grpc::route::at_leader;
-use crate::grpc::server_state::Context;
+use crate::grpc::request_context::RequestContext;
+use crate::grpc::routing::route::at_leader;
+use crate::grpc::server_state::ServerState;
 use crate::proto::{ChangeInvisibleDurationRequest, ChangeInvisibleDurationResponse};
 
 /// A push consumer's failed message is redelivered no sooner than the group's retry delay. The Node.js client ignores
 /// the delays or reads their seconds as milliseconds, so a brief failure would otherwise produce dead letters.
 pub(crate) async fn handle<B: MessageApi>(
-    context: Context<B>,
-    caller: Caller,
+    server: ServerState<B>,
+    context: RequestContext,
     mut request: ChangeInvisibleDurationRequest,
-) -> Result<ChangeInvisibleDurationResponse, Refusal> {
-    if caller.is_forwarded || request.suspend() || !context.clients.is_push_consumer(&caller.client_id) {
-        return change(context, caller, request).await;
+) -> Result<ChangeInvisibleDurationResponse, RequestError> {
+    if context.is_forwarded || request.suspend() || !server.clients.is_push_consumer(&context.client_id) {
+        return change(server, context, request).await;
     }
-    let policy = context.broker.group_config(&names::group(request.group.as_ref())?).retry_policy();
+    let policy = server.broker.group_config(&names::group(request.group.as_ref())?).retry_policy();
     // A remote leader does not know the client's type, so enforce at least the first delay here.
     let requested_ms = invisible_ms(request.invisible_duration.as_ref(), 0)?;
     request.invisible_duration = Some(to_duration(requested_ms.max(policy.delay_ms(1))));
-    change_by(context, caller, request, Some(&policy)).await
+    change_by(server, context, request, Some(&policy)).await
 }
 
 /// Applies the requested duration as is, for any consumer type.
 pub(crate) async fn change<B: MessageApi>(
-    context: Context<B>,
-    caller: Caller,
+    server: ServerState<B>,
+    context: RequestContext,
     request: ChangeInvisibleDurationRequest,
-) -> Result<ChangeInvisibleDurationResponse, Refusal> {
-    change_by(context, caller, request, None).await
+) -> Result<ChangeInvisibleDurationResponse, RequestError> {
+    change_by(server, context, request, None).await
 }
 
 async fn change_by<B: MessageApi>(
-    context: Context<B>,
-    caller: Caller,
+    server: ServerState<B>,
+    context: RequestContext,
     request: ChangeInvisibleDurationRequest,
     policy: Option<&RetryPolicy>,
-) -> Result<ChangeInvisibleDurationResponse, Refusal> {
-    let consumer = names::consumer(request.group.as_ref(), &caller)?;
+) -> Result<ChangeInvisibleDurationResponse, RequestError> {
+    let consumer = names::consumer(request.group.as_ref(), &context)?;
     let receipt = receipt_handle::read_receipt(&request.receipt_handle)?;
     let requested_ms = invisible_ms(request.invisible_duration.as_ref(), 0)?;
     let is_suspended = request.suspend();
     let here = || async {
         let least_ms = match policy {
-            Some(policy) => policy.delay_ms(context.broker.attempts(consumer.clone(), receipt).await?),
+            Some(policy) => policy.delay_ms(server.broker.attempts(consumer.clone(), receipt).await?),
             None => 0,
         };
-        let receipt = match caller.gives_back {
-            true => context.broker.give_back(consumer.clone(), receipt).await?,
-            false if is_suspended => context.broker.suspend(consumer.clone(), receipt, requested_ms).await?,
-            false => context.broker.change_invisible(consumer.clone(), receipt, requested_ms.max(least_ms)).await?,
+        let receipt = match context.gives_back {
+            true => server.broker.give_back(consumer.clone(), receipt).await?,
+            false if is_suspended => server.broker.suspend(consumer.clone(), receipt, requested_ms).await?,
+            false => server.broker.change_invisible(consumer.clone(), receipt, requested_ms.max(least_ms)).await?,
         };
         Ok(ChangeInvisibleDurationResponse { receipt_handle: receipt_handle::write_receipt(&receipt), status: None })
     };
-    at_leader(&context, &caller, receipt.partition, request, here).await.map_err(Refusal::about_receipt)
+    at_leader(&server, &context, receipt.partition, request, here).await.map_err(RequestError::about_receipt)
 }

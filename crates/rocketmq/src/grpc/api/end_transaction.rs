@@ -2,19 +2,19 @@
 
 use duolog_broker::api::messages::{MessageApi, Resolution};
 
-use crate::common::error_codes::Refusal;
+use crate::common::error_codes::RequestError;
 use crate::common::receipt_handle;
-use crate::grpc::request_context::Caller;
-use crate::grpc::route::at_leader;
-use crate::grpc::server_state::Context;
+use crate::grpc::request_context::RequestContext;
+use crate::grpc::routing::route::at_leader;
+use crate::grpc::server_state::ServerState;
 use crate::proto::{Code, EndTransactionRequest, EndTransactionResponse, TransactionResolution};
 
 pub(crate) async fn handle<B: MessageApi>(
-    context: Context<B>,
-    caller: Caller,
+    server: ServerState<B>,
+    context: RequestContext,
     request: EndTransactionRequest,
-) -> Result<EndTransactionResponse, Refusal> {
-    let named = |refusal: Refusal| refusal.with_receipt_code(Code::InvalidTransactionId);
+) -> Result<EndTransactionResponse, RequestError> {
+    let named = |rejection: RequestError| rejection.with_receipt_code(Code::InvalidTransactionId);
     let (handle, _) = receipt_handle::read_hidden(&request.transaction_id).map_err(named)?;
     let resolution = match request.resolution() {
         TransactionResolution::Commit => Resolution::Commit,
@@ -23,8 +23,8 @@ pub(crate) async fn handle<B: MessageApi>(
         TransactionResolution::Unspecified => return Ok(EndTransactionResponse::default()),
     };
     let here = || async {
-        context.broker.end_transaction(handle, resolution).await?;
+        server.broker.end_transaction(handle, resolution).await?;
         Ok(EndTransactionResponse::default())
     };
-    at_leader(&context, &caller, handle.partition, request, here).await.map_err(named)
+    at_leader(&server, &context, handle.partition, request, here).await.map_err(named)
 }

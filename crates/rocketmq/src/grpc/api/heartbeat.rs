@@ -2,19 +2,19 @@
 
 use duolog_broker::api::messages::MessageApi;
 
-use crate::common::error_codes::Refusal;
-use crate::grpc::request_context::Caller;
-use crate::grpc::server_state::Context;
+use crate::common::error_codes::RequestError;
+use crate::grpc::request_context::RequestContext;
+use crate::grpc::server_state::ServerState;
 use crate::proto::{HeartbeatRequest, HeartbeatResponse};
 
 pub(crate) async fn handle<B: MessageApi>(
-    context: Context<B>,
-    caller: Caller,
+    server: ServerState<B>,
+    context: RequestContext,
     request: HeartbeatRequest,
-) -> Result<HeartbeatResponse, Refusal> {
-    context.clients.heard(&caller.client_id, request.client_type())?;
-    if let Some(connection) = caller.connection {
-        context.broker.renew(&caller.client_id, connection).await;
+) -> Result<HeartbeatResponse, RequestError> {
+    server.clients.heard(&context.client_id, request.client_type())?;
+    if let Some(connection) = context.connection {
+        server.broker.renew(&context.client_id, connection).await;
     }
     Ok(HeartbeatResponse::default())
 }

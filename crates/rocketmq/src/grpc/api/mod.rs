@@ -18,23 +18,23 @@ pub(crate) mod send_message;
 pub(crate) mod telemetry;
 pub(crate) mod update_offset;
 
-use crate::common::error_codes::Refusal;
+use crate::common::error_codes::RequestError;
 use crate::proto::Code;
 
 /// Maximum invisible duration: twelve hours, as in RocketMQ.
 const INVISIBLE_MS_MAX: u64 = 12 * 3_600 * 1_000;
 
 /// Error for the lite topic RPCs.
-pub(crate) fn not_implemented(call: &str) -> Refusal {
-    Refusal::new(Code::NotImplemented, format!("{call} is not supported by this broker"))
+pub(crate) fn not_implemented(call: &str) -> RequestError {
+    RequestError::new(Code::NotImplemented, format!("{call} is not supported by this broker"))
 }
 
 /// Validates an invisible duration and returns it in milliseconds.
-fn invisible_ms(duration: Option<&prost_types::Duration>, ms_min: u64) -> Result<u64, Refusal> {
+fn invisible_ms(duration: Option<&prost_types::Duration>, ms_min: u64) -> Result<u64, RequestError> {
     let ms = duration.and_then(crate::common::time::from_duration);
     ms.filter(|ms| (ms_min..=INVISIBLE_MS_MAX).contains(ms)).ok_or_else(|| {
         let found = duration.map_or("none".to_owned(), |found| format!("{} s and {} ns", found.seconds, found.nanos));
-        Refusal::new(
+        RequestError::new(
             Code::IllegalInvisibleTime,
             format!("invisible duration: expected {ms_min} to {INVISIBLE_MS_MAX} ms, found {found}"),
         )
@@ -51,8 +51,8 @@ mod tests {
     fn an_invisible_duration_has_bounds() {
         let of = |seconds| invisible_ms(Some(&Duration { seconds, nanos: 0 }), 1);
         assert_eq!(of(10), Ok(10_000));
-        for refusal in [of(-1), of(0), of(100_000), invisible_ms(None, 0)] {
-            assert_eq!(refusal.unwrap_err().code(), Code::IllegalInvisibleTime);
+        for rejection in [of(-1), of(0), of(100_000), invisible_ms(None, 0)] {
+            assert_eq!(rejection.unwrap_err().code(), Code::IllegalInvisibleTime);
         }
     }
 }

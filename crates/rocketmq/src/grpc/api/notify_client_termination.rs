@@ -3,19 +3,19 @@
 
 use duolog_broker::api::messages::MessageApi;
 
-use crate::common::error_codes::Refusal;
-use crate::grpc::request_context::Caller;
-use crate::grpc::server_state::Context;
+use crate::common::error_codes::RequestError;
+use crate::grpc::request_context::RequestContext;
+use crate::grpc::server_state::ServerState;
 use crate::proto::{NotifyClientTerminationRequest, NotifyClientTerminationResponse};
 
 pub(crate) async fn handle<B: MessageApi>(
-    context: Context<B>,
-    caller: Caller,
+    server: ServerState<B>,
+    context: RequestContext,
     _: NotifyClientTerminationRequest,
-) -> Result<NotifyClientTerminationResponse, Refusal> {
-    context.clients.remove(&caller.client_id);
+) -> Result<NotifyClientTerminationResponse, RequestError> {
+    server.clients.remove(&context.client_id);
     // Spawned because a terminating client does not wait for the response.
-    let released = tokio::spawn(async move { context.broker.release(&caller.client_id).await });
+    let released = tokio::spawn(async move { server.broker.release(&context.client_id).await });
     let _ = released.await;
     Ok(NotifyClientTerminationResponse::default())
 }

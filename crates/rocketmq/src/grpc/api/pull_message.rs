@@ -11,57 +11,57 @@ use tokio::time::Instant;
 use super::queue::Queue;
 use super::receive_message::{filter_of, nothing};
 use crate::common::convert::{Place, to_message};
-use crate::common::error_codes::{Refusal, ok};
+use crate::common::error_codes::{RequestError, ok};
 use crate::common::time::from_duration;
+use crate::grpc::clients::settings::{POLL_MS, RECEIVE_BATCH_MAX};
 use crate::grpc::names;
-use crate::grpc::request_context::Caller;
-use crate::grpc::route::{Backoff, Leader, leader_of};
-use crate::grpc::server_state::Context;
-use crate::grpc::settings::{POLL_MS, RECEIVE_BATCH_MAX};
+use crate::grpc::request_context::RequestContext;
+use crate::grpc::routing::route::{Backoff, Leader, leader_of};
+use crate::grpc::server_state::ServerState;
 use crate::proto::pull_message_response::Content;
 use crate::proto::{Code, PullMessageRequest};
 
 /// Returns the response's items: status, messages and next offset.
 pub(crate) async fn handle<B: MessageApi>(
-    context: Context<B>,
-    caller: Caller,
+    server: ServerState<B>,
+    context: RequestContext,
     request: PullMessageRequest,
-) -> Result<Vec<Content>, Refusal> {
+) -> Result<Vec<Content>, RequestError> {
     names::group(request.group.as_ref())?;
-    let queue = Queue::find(&context, request.message_queue.as_ref())?;
+    let queue = Queue::find(&server, request.message_queue.as_ref())?;
     let nothing_yet = || Ok(vec![Content::Status(nothing()), Content::NextOffset(request.offset)]);
-    if !context.answers.has_room_soon(&caller).await {
+    if !server.responses.has_room_soon(&context).await {
         return nothing_yet();
     }
     let wait = request.long_polling_timeout.as_ref().and_then(from_duration).unwrap_or(POLL_MS).min(2 * POLL_MS);
     let wait = Duration::from_millis(wait);
-    let until = caller.deadline(wait);
-    let mut backoff = Backoff::new(&caller, caller.deadline(wait + context.retry()));
+    let until = context.deadline(wait);
+    let mut backoff = Backoff::new(&context, context.deadline(wait + server.retry()));
     loop {
         let left = until.saturating_duration_since(Instant::now());
-        let result = match leader_of(&context, &caller, queue.partition) {
-            Ok(Leader::Here) => here(&context, &request, &queue, left).await,
+        let result = match leader_of(&server, &context, queue.partition) {
+            Ok(Leader::Here) => here(&server, &request, &queue, left).await,
             Ok(Leader::There(node)) => {
-                let deadline = Instant::now() + left + context.retry();
-                context.peers.pull(node, &caller, request.clone(), deadline).await
+                let deadline = Instant::now() + left + server.retry();
+                server.peers.pull(node, &context, request.clone(), deadline).await
             }
-            Err(refusal) => Err(refusal),
+            Err(rejection) => Err(rejection),
         };
         match result {
-            Err(refusal) if refusal.is_transient() && backoff.wait().await => {}
+            Err(rejection) if rejection.is_transient() && backoff.wait().await => {}
             // Check again: many waiting requests may have seen the same free capacity.
-            Ok(_) if !context.answers.has_capacity(&caller) => return nothing_yet(),
+            Ok(_) if !server.responses.has_capacity(&context) => return nothing_yet(),
             result => return result,
         }
     }
 }
 
 async fn here<B: MessageApi>(
-    context: &Context<B>,
+    server: &ServerState<B>,
     request: &PullMessageRequest,
     queue: &Queue,
     wait: Duration,
-) -> Result<Vec<Content>, Refusal> {
+) -> Result<Vec<Content>, RequestError> {
     let pull = Pull {
         topic: TopicRef::Id(queue.topic.id),
         partition: queue.id,
@@ -71,17 +71,17 @@ async fn here<B: MessageApi>(
         wait_ms_max: u64::try_from(wait.as_millis()).unwrap_or(POLL_MS),
     };
     let pulled = tokio::select! {
-        pulled = context.broker.pull(pull) => pulled,
-        () = context.stop.cancelled() => Err(BrokerError::LeaderNotAvailable),
+        pulled = server.broker.pull(pull) => pulled,
+        () = server.stop.cancelled() => Err(BrokerError::LeaderNotAvailable),
     };
     let pulled = pulled.map_err(|error| match error {
-        BrokerError::InvalidRequest(reason) => Refusal::Own(Code::IllegalFilterExpression, reason),
+        BrokerError::InvalidRequest(reason) => RequestError::Own(Code::IllegalFilterExpression, reason),
         error => error.into(),
     })?;
-    context.metrics.count_delivered(pulled.records.len());
+    server.metrics.count_delivered(pulled.records.len());
     let resource = request.message_queue.as_ref().and_then(|queue| queue.topic.clone()).unwrap_or_default();
     let is_fifo = queue.topic.config.message_type() == MessageType::Fifo;
-    let place = || Place { topic: &resource, partition: pulled.partition, is_fifo, host: context.own_address.as_str() };
+    let place = || Place { topic: &resource, partition: pulled.partition, is_fifo, host: server.own_address.as_str() };
     let status = if pulled.records.is_empty() { nothing() } else { ok() };
     let messages = pulled.records.iter().map(|record| Content::Message(to_message(record, place())));
     let next = Content::NextOffset(pulled.next_offset.0);

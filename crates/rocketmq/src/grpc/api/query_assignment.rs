@@ -10,35 +10,35 @@ use duolog_types::{AssignmentStrategy, Rooms};
 
 use super::query_route::queue_of;
 use crate::common::allocation::{assigned, nearby};
-use crate::common::error_codes::Refusal;
+use crate::common::error_codes::RequestError;
+use crate::grpc::clients::settings;
 use crate::grpc::names;
-use crate::grpc::request_context::Caller;
-use crate::grpc::server_state::Context;
-use crate::grpc::settings;
+use crate::grpc::request_context::RequestContext;
+use crate::grpc::server_state::ServerState;
 use crate::proto::{Assignment, QueryAssignmentRequest, QueryAssignmentResponse};
 
 /// Any queue of a broker.
 pub(super) const ANY_QUEUE: i32 = -1;
 
 pub(crate) async fn handle<B: MessageApi>(
-    context: Context<B>,
-    caller: Caller,
+    server: ServerState<B>,
+    context: RequestContext,
     request: QueryAssignmentRequest,
-) -> Result<QueryAssignmentResponse, Refusal> {
+) -> Result<QueryAssignmentResponse, RequestError> {
     let group = names::group(request.group.as_ref())?;
-    let topic = context.broker.topic(&TopicRef::Name(names::topic(request.topic.as_ref())?))?;
+    let topic = server.broker.topic(&TopicRef::Name(names::topic(request.topic.as_ref())?))?;
     let resource = request.topic.unwrap_or_default();
-    let config = context.broker.group_config(&group);
+    let config = server.broker.group_config(&group);
     let strategy = config.strategy();
     let any = strategy == AssignmentStrategy::Shared && !settings::is_in_order(&config, &topic);
     let consumers = match strategy {
         // Other consumers do not affect the result.
-        AssignmentStrategy::Shared => vec![caller.client_id.clone()],
-        _ => context.clients.consumers(&group, &topic.name, &caller.client_id),
+        AssignmentStrategy::Shared => vec![context.client_id.clone()],
+        _ => server.clients.consumers(&group, &topic.name, &context.client_id),
     };
     let own = match strategy {
-        AssignmentStrategy::MachineRoom => in_rooms(&context, &config.rooms(), &topic, &consumers, &caller),
-        _ => assigned(strategy, topic.partitions.len(), &consumers, &caller.client_id),
+        AssignmentStrategy::MachineRoom => in_rooms(&server, &config.rooms(), &topic, &consumers, &context),
+        _ => assigned(strategy, topic.partitions.len(), &consumers, &context.client_id),
     };
     let own: BTreeSet<usize> = own.into_iter().collect();
     // A leaderless partition is omitted until the client's next query, a few seconds later.
@@ -51,25 +51,25 @@ pub(crate) async fn handle<B: MessageApi>(
         })
         .collect();
     let assignment =
-        |(leader, id)| Assignment { message_queue: Some(queue_of(&context, &resource, &topic, id, leader)) };
+        |(leader, id)| Assignment { message_queue: Some(queue_of(&server, &resource, &topic, id, leader)) };
     Ok(QueryAssignmentResponse { assignments: queues.into_iter().map(assignment).collect(), status: None })
 }
 
 /// Allocates queues by machine room. A node's room follows its advertised host, a consumer's its source address.
 fn in_rooms<B: MessageApi>(
-    context: &Context<B>,
+    server: &ServerState<B>,
     rooms: &Rooms,
     topic: &TopicView,
     consumers: &[String],
-    caller: &Caller,
+    context: &RequestContext,
 ) -> Vec<usize> {
-    let Some(own) = consumers.iter().position(|id| *id == caller.client_id) else { return Vec::new() };
-    let nodes = context.broker.cluster().nodes;
+    let Some(own) = consumers.iter().position(|id| *id == context.client_id) else { return Vec::new() };
+    let nodes = server.broker.cluster().nodes;
     let room_of_node = |id| nodes.iter().find(|node| node.id == id).and_then(|node| rooms.room_of(&node.host));
     let queues: Vec<_> = topic.partitions.iter().map(|partition| partition.leader.and_then(room_of_node)).collect();
-    let room_of_consumer = |id: &String| match *id == caller.client_id {
-        true => rooms.room_of(&caller.host),
-        false => rooms.room_of(&context.clients.host(id)?),
+    let room_of_consumer = |id: &String| match *id == context.client_id {
+        true => rooms.room_of(&context.host),
+        false => rooms.room_of(&server.clients.host(id)?),
     };
     let consumers: Vec<_> = consumers.iter().map(room_of_consumer).collect();
     nearby(&queues, &consumers, own)

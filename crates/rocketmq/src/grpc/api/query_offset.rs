@@ -4,23 +4,23 @@ use duolog_broker::api::messages::MessageApi;
 use duolog_broker::api::{EpochCheck, OffsetQuery, TopicRef};
 
 use super::queue::Queue;
-use crate::common::error_codes::Refusal;
+use crate::common::error_codes::RequestError;
 use crate::common::time::from_timestamp;
-use crate::grpc::request_context::Caller;
-use crate::grpc::route::at_leader;
-use crate::grpc::server_state::Context;
+use crate::grpc::request_context::RequestContext;
+use crate::grpc::routing::route::at_leader;
+use crate::grpc::server_state::ServerState;
 use crate::proto::{Code, QueryOffsetPolicy, QueryOffsetRequest, QueryOffsetResponse};
 
 pub(crate) async fn handle<B: MessageApi>(
-    context: Context<B>,
-    caller: Caller,
+    server: ServerState<B>,
+    context: RequestContext,
     request: QueryOffsetRequest,
-) -> Result<QueryOffsetResponse, Refusal> {
-    let queue = Queue::find(&context, request.message_queue.as_ref())?;
+) -> Result<QueryOffsetResponse, RequestError> {
+    let queue = Queue::find(&server, request.message_queue.as_ref())?;
     let query = query(&request)?;
     let list = |query| {
         let topic = TopicRef::Id(queue.topic.id);
-        context.broker.list_offset(topic, queue.id, query, EpochCheck::default())
+        server.broker.list_offset(topic, queue.id, query, EpochCheck::default())
     };
     let here = || async {
         let mut found = list(query).await?;
@@ -30,16 +30,16 @@ pub(crate) async fn handle<B: MessageApi>(
         }
         Ok(QueryOffsetResponse { status: None, offset: found.offset.0 })
     };
-    at_leader(&context, &caller, queue.partition, request, here).await
+    at_leader(&server, &context, queue.partition, request, here).await
 }
 
-fn query(request: &QueryOffsetRequest) -> Result<OffsetQuery, Refusal> {
+fn query(request: &QueryOffsetRequest) -> Result<OffsetQuery, RequestError> {
     match request.query_offset_policy() {
         QueryOffsetPolicy::Beginning => Ok(OffsetQuery::Earliest),
         QueryOffsetPolicy::End => Ok(OffsetQuery::Latest),
         QueryOffsetPolicy::Timestamp => {
             let time = request.timestamp.as_ref().map(from_timestamp);
-            let time = time.ok_or_else(|| Refusal::new(Code::BadRequest, "the request has no timestamp"))?;
+            let time = time.ok_or_else(|| RequestError::new(Code::BadRequest, "the request has no timestamp"))?;
             Ok(OffsetQuery::AtOrAfter(time))
         }
     }

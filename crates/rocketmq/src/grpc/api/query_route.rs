@@ -5,38 +5,42 @@ use duolog_broker::api::messages::MessageApi;
 use duolog_broker::api::{PartitionView, TopicRef, TopicView};
 use duolog_types::NodeId;
 
-use crate::common::error_codes::Refusal;
+use crate::common::error_codes::RequestError;
 use crate::common::validator::accepted;
 use crate::grpc::names;
-use crate::grpc::request_context::Caller;
-use crate::grpc::server_state::Context;
+use crate::grpc::request_context::RequestContext;
+use crate::grpc::server_state::ServerState;
 use crate::proto::{Broker, MessageQueue, Permission, QueryRouteRequest, QueryRouteResponse, Resource};
 
 pub(crate) async fn handle<B: MessageApi>(
-    context: Context<B>,
-    _: Caller,
+    server: ServerState<B>,
+    _: RequestContext,
     request: QueryRouteRequest,
-) -> Result<QueryRouteResponse, Refusal> {
-    let topic = context.broker.topic(&TopicRef::Name(names::topic(request.topic.as_ref())?))?;
+) -> Result<QueryRouteResponse, RequestError> {
+    let topic = server.broker.topic(&TopicRef::Name(names::topic(request.topic.as_ref())?))?;
     let resource = request.topic.unwrap_or_default();
-    let queues = topic.partitions.iter().map(|partition| queue(&context, &resource, &topic, partition));
-    let message_queues = queues.chain(fallback_queue(&context, &resource, &topic)).collect();
+    let queues = topic.partitions.iter().map(|partition| queue(&server, &resource, &topic, partition));
+    let message_queues = queues.chain(fallback_queue(&server, &resource, &topic)).collect();
     Ok(QueryRouteResponse { message_queues, status: None })
 }
 
 /// If one node leads the whole topic, lists the first queue at a second node too. Clients refresh the route only every
 /// 30 seconds and would otherwise have no node to fail over to.
-fn fallback_queue<B: MessageApi>(context: &Context<B>, resource: &Resource, topic: &TopicView) -> Option<MessageQueue> {
+fn fallback_queue<B: MessageApi>(
+    server: &ServerState<B>,
+    resource: &Resource,
+    topic: &TopicView,
+) -> Option<MessageQueue> {
     let first = topic.partitions.first()?;
     let leader = first.leader.filter(|leader| topic.partitions.iter().all(|one| one.leader == Some(*leader)))?;
     let mut others = first.in_sync_replicas.iter().copied().filter(|node| *node != leader);
-    let other = others.find(|node| context.peers.endpoints(*node).is_some())?;
+    let other = others.find(|node| server.peers.endpoints(*node).is_some())?;
     let id = i32::try_from(first.partition).unwrap_or(i32::MAX);
-    Some(queue_of(context, resource, topic, id, other))
+    Some(queue_of(server, resource, topic, id, other))
 }
 
 fn queue<B: MessageApi>(
-    context: &Context<B>,
+    server: &ServerState<B>,
     resource: &Resource,
     topic: &TopicView,
     partition: &PartitionView,
@@ -44,18 +48,18 @@ fn queue<B: MessageApi>(
     // Without a leader any replica will do, because it waits for the next leader.
     let leader = partition.leader.or(partition.in_sync_replicas.first().copied());
     let id = i32::try_from(partition.partition).unwrap_or(i32::MAX);
-    queue_of(context, resource, topic, id, leader.unwrap_or_else(|| context.broker.node_id()))
+    queue_of(server, resource, topic, id, leader.unwrap_or_else(|| server.broker.node_id()))
 }
 
 /// A queue at a node.
 pub(super) fn queue_of<B: MessageApi>(
-    context: &Context<B>,
+    server: &ServerState<B>,
     resource: &Resource,
     topic: &TopicView,
     id: i32,
     leader: NodeId,
 ) -> MessageQueue {
-    let own = || context.peers.endpoints(context.broker.node_id());
+    let own = || server.peers.endpoints(server.broker.node_id());
     let mut queue = MessageQueue {
         topic: Some(resource.clone()),
         id,
@@ -63,7 +67,7 @@ pub(super) fn queue_of<B: MessageApi>(
             name: broker_name(leader),
             id: 0,
             // A node that serves no RocketMQ clients is reached through this one.
-            endpoints: context.peers.endpoints(leader).or_else(own),
+            endpoints: server.peers.endpoints(leader).or_else(own),
         }),
         accept_message_types: accepted(topic.config.message_type()).iter().map(|kind| i32::from(*kind)).collect(),
         ..MessageQueue::default()

@@ -4,10 +4,10 @@ use duolog_broker::api::messages::MessageApi;
 use duolog_broker::api::{TopicRef, TopicView};
 use duolog_types::TopicPartition;
 
-use crate::common::error_codes::Refusal;
+use crate::common::error_codes::RequestError;
 use crate::grpc::names;
-use crate::grpc::route::partition_view;
-use crate::grpc::server_state::Context;
+use crate::grpc::routing::route::partition_view;
+use crate::grpc::server_state::ServerState;
 use crate::proto::{Code, MessageQueue};
 
 /// A queue that exists.
@@ -18,11 +18,14 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    pub(super) fn find<B: MessageApi>(context: &Context<B>, queue: Option<&MessageQueue>) -> Result<Self, Refusal> {
-        let queue = queue.ok_or_else(|| Refusal::new(Code::BadRequest, "the request has no message queue"))?;
-        let topic = context.broker.topic(&TopicRef::Name(names::topic(queue.topic.as_ref())?))?;
+    pub(super) fn find<B: MessageApi>(
+        server: &ServerState<B>,
+        queue: Option<&MessageQueue>,
+    ) -> Result<Self, RequestError> {
+        let queue = queue.ok_or_else(|| RequestError::new(Code::BadRequest, "the request has no message queue"))?;
+        let topic = server.broker.topic(&TopicRef::Name(names::topic(queue.topic.as_ref())?))?;
         let number = u32::try_from(queue.id)
-            .map_err(|_| Refusal::new(Code::BadRequest, format!("queue {}: expected 0 or greater", queue.id)))?;
+            .map_err(|_| RequestError::new(Code::BadRequest, format!("queue {}: expected 0 or greater", queue.id)))?;
         partition_view(&topic, number)?;
         let partition = TopicPartition { topic: topic.id, partition: number };
         Ok(Self { id: queue.id, partition, topic })

@@ -15,14 +15,14 @@ use super::invisible_ms;
 use super::query_assignment::ANY_QUEUE;
 use super::query_route::node_named;
 use crate::common::convert::{Place, to_message};
-use crate::common::error_codes::Refusal;
+use crate::common::error_codes::RequestError;
 use crate::common::receipt_handle;
 use crate::common::time::{from_duration, to_duration};
+use crate::grpc::clients::settings::{self, POLL_MS, RECEIVE_BATCH_MAX};
 use crate::grpc::names;
-use crate::grpc::request_context::Caller;
-use crate::grpc::route::{Backoff, Leader, node_of};
-use crate::grpc::server_state::Context;
-use crate::grpc::settings::{self, POLL_MS, RECEIVE_BATCH_MAX};
+use crate::grpc::request_context::RequestContext;
+use crate::grpc::routing::route::{Backoff, Leader, node_of};
+use crate::grpc::server_state::ServerState;
 use crate::proto::{Code, FilterExpression, FilterType, Message, ReceiveMessageRequest, Resource, Status};
 
 /// Invisible duration of a message that is auto-renewed while its consumer is alive.
@@ -47,39 +47,39 @@ pub(crate) fn nothing() -> Status {
 
 /// Returns the messages, or none if the poll times out.
 pub(crate) async fn handle<B: MessageApi>(
-    context: Context<B>,
-    caller: Caller,
+    server: ServerState<B>,
+    context: RequestContext,
     mut request: ReceiveMessageRequest,
-) -> Result<Vec<Message>, Refusal> {
-    if !context.answers.has_room_soon(&caller).await {
+) -> Result<Vec<Message>, RequestError> {
+    if !server.responses.has_room_soon(&context).await {
         return Ok(Vec::new());
     }
     let mut queue = request.message_queue.clone().unwrap_or_default();
     let name = names::topic(queue.topic.as_ref())?;
-    let topic = context.broker.topic(&TopicRef::Name(name.clone()))?;
+    let topic = server.broker.topic(&TopicRef::Name(name.clone()))?;
     let resource = queue.topic.clone().unwrap_or_default();
-    let config = context.broker.group_config(&names::group(request.group.as_ref())?);
+    let config = server.broker.group_config(&names::group(request.group.as_ref())?);
     let is_assigned = config.strategy() != AssignmentStrategy::Shared || settings::is_in_order(&config, &topic);
     let is_fifo = topic.config.message_type() == MessageType::Fifo;
     let named = queue.broker.as_ref().and_then(|broker| node_named(&broker.name));
     let wanted = queue.id;
     // For a forwarded request, the first node has already chosen the queue.
-    if !caller.is_forwarded && (!is_assigned || context.clients.is_simple_consumer(&caller.client_id)) {
+    if !context.is_forwarded && (!is_assigned || server.clients.is_simple_consumer(&context.client_id)) {
         queue.id = ANY_QUEUE;
     }
     let partition = (queue.id >= 0).then_some(queue.id);
     request.message_queue = Some(queue);
-    let wait = wait(&caller, &request);
-    let until = caller.deadline(wait);
-    let receive = receive_of(&context, &caller, &request, &topic, partition, &config)?;
+    let wait = wait(&context, &request);
+    let until = context.deadline(wait);
+    let receive = receive_of(&server, &context, &request, &topic, partition, &config)?;
     // A consumer with an assignment polls each node itself. Priority topics still need a poll of all nodes, because
     // another node may hold higher-priority messages.
     let is_leader = |node| topic.partitions.iter().any(|partition| partition.leader == Some(node));
     let polls_each_node = named.is_some_and(is_leader)
-        && context.clients.is_push_consumer(&caller.client_id)
+        && server.clients.is_push_consumer(&context.client_id)
         && topic.config.message_type() != MessageType::Priority;
-    if partition.is_none() && !caller.is_forwarded && !polls_each_node {
-        let found = poll_all_leaders(&context, &caller, &request, &receive, (&topic, named), &resource, is_fifo).await;
+    if partition.is_none() && !context.is_forwarded && !polls_each_node {
+        let found = poll_all_leaders(&server, &context, &request, &receive, (&topic, named), &resource, is_fifo).await;
         if !found.is_empty() {
             return Ok(found);
         }
@@ -87,28 +87,28 @@ pub(crate) async fn handle<B: MessageApi>(
     // Simple consumers poll one queue at a time, so the other nodes are polled on their behalf.
     let first = topic.partitions.first().and_then(|partition| partition.leader);
     let is_spread = topic.partitions.iter().any(|partition| partition.leader != first);
-    let polls_others = is_spread && !caller.is_forwarded && context.clients.is_simple_consumer(&caller.client_id);
-    let mut backoff = Backoff::new(&caller, caller.deadline(wait + context.retry()));
+    let polls_others = is_spread && !context.is_forwarded && server.clients.is_simple_consumer(&context.client_id);
+    let mut backoff = Backoff::new(&context, context.deadline(wait + server.retry()));
     loop {
         let begun = Instant::now();
         let left = until.saturating_duration_since(begun);
         let is_slice = polls_others && left > SLICE;
         let left = if is_slice { SLICE } else { left };
-        let result = match leader(&context, &caller, &name, wanted, named) {
-            Ok(Leader::Here) => here(&context, receive.clone(), left, &resource, is_fifo).await,
+        let result = match leader(&server, &context, &name, wanted, named) {
+            Ok(Leader::Here) => here(&server, receive.clone(), left, &resource, is_fifo).await,
             Ok(Leader::There(node)) => {
                 let request = with_wait(&request, left);
-                context.peers.receive(node, &caller, request, begun + left + context.retry()).await
+                server.peers.receive(node, &context, request, begun + left + server.retry()).await
             }
-            Err(refusal) => Err(refusal),
+            Err(rejection) => Err(rejection),
         };
         match result {
-            Err(refusal) if refusal.is_transient() && backoff.wait().await => {}
-            Ok(found) if found.is_empty() && is_slice && !context.stop.is_cancelled() => {
+            Err(rejection) if rejection.is_transient() && backoff.wait().await => {}
+            Ok(found) if found.is_empty() && is_slice && !server.stop.is_cancelled() => {
                 // A node that is shutting down responds immediately; avoid a busy loop.
                 sleep_until(begun + PAUSE).await;
                 let places = (&topic, named);
-                let found = poll_all_leaders(&context, &caller, &request, &receive, places, &resource, is_fifo).await;
+                let found = poll_all_leaders(&server, &context, &request, &receive, places, &resource, is_fifo).await;
                 if !found.is_empty() {
                     return Ok(found);
                 }
@@ -121,8 +121,8 @@ pub(crate) async fn handle<B: MessageApi>(
 /// Polls all leaders without waiting, so that a consumer does not wait at one node while another has messages. The
 /// named node comes first unless priorities decide the order. The caller retries failures.
 async fn poll_all_leaders<B: MessageApi>(
-    context: &Context<B>,
-    caller: &Caller,
+    server: &ServerState<B>,
+    context: &RequestContext,
     request: &ReceiveMessageRequest,
     receive: &Receive,
     (topic, named): (&TopicView, Option<NodeId>),
@@ -131,12 +131,12 @@ async fn poll_all_leaders<B: MessageApi>(
 ) -> Vec<Message> {
     for (leader, partition) in poll_order(topic, named) {
         let receive = Receive { partition, ..receive.clone() };
-        let found = match node_of(context, leader) {
-            Leader::Here => here(context, receive, Duration::ZERO, resource, is_fifo).await,
+        let found = match node_of(server, leader) {
+            Leader::Here => here(server, receive, Duration::ZERO, resource, is_fifo).await,
             Leader::There(node) => {
                 let mut request = with_wait(request, Duration::ZERO);
                 request.message_queue.get_or_insert_default().id = partition.unwrap_or(ANY_QUEUE);
-                context.peers.receive(node, caller, request, Instant::now() + context.retry()).await
+                server.peers.receive(node, context, request, Instant::now() + server.retry()).await
             }
         };
         match found {
@@ -160,11 +160,11 @@ fn poll_order(topic: &TopicView, named: Option<NodeId>) -> Vec<(NodeId, Option<i
     leaders.into_iter().map(|leader| (leader, None)).collect()
 }
 
-fn wait(caller: &Caller, request: &ReceiveMessageRequest) -> Duration {
+fn wait(context: &RequestContext, request: &ReceiveMessageRequest) -> Duration {
     let poll = Duration::from_millis(POLL_MS);
     match request.long_polling_timeout.as_ref().and_then(from_duration) {
         Some(ms) => Duration::from_millis(ms).min(poll * 2),
-        None => caller.left().map_or(poll, |left| left.saturating_sub(RESPONSE_MARGIN).max(left / 2)).min(poll),
+        None => context.left().map_or(poll, |left| left.saturating_sub(RESPONSE_MARGIN).max(left / 2)).min(poll),
     }
 }
 
@@ -174,49 +174,49 @@ fn with_wait(request: &ReceiveMessageRequest, left: Duration) -> ReceiveMessageR
 }
 
 fn receive_of<B: MessageApi>(
-    context: &Context<B>,
-    caller: &Caller,
+    server: &ServerState<B>,
+    context: &RequestContext,
     request: &ReceiveMessageRequest,
     topic: &TopicView,
     partition: Option<i32>,
     config: &GroupConfig,
-) -> Result<Receive, Refusal> {
+) -> Result<Receive, RequestError> {
     let invisible_ms = match (&request.invisible_duration, request.auto_renew) {
         (None | Some(prost_types::Duration { seconds: 0, nanos: 0 }), true) => RENEWED_MS,
         (duration, _) => invisible_ms(duration.as_ref(), 1)?,
     };
     Ok(Receive {
-        consumer: names::consumer(request.group.as_ref(), caller)?,
+        consumer: names::consumer(request.group.as_ref(), context)?,
         topic: TopicRef::Id(topic.id),
         partition,
         count_max: u32::try_from(request.batch_size).unwrap_or(0).clamp(1, RECEIVE_BATCH_MAX),
         filter: filter_of(request.filter_expression.as_ref())?,
         invisible_ms,
         auto_renew: request.auto_renew,
-        connection: caller.connection.filter(|_| !caller.is_forwarded),
+        connection: context.connection.filter(|_| !context.is_forwarded),
         attempt_id: attempt_id(request)?,
-        attempts_max: settings::attempts_max(config, context.clients.attempts_max(&caller.client_id)),
+        attempts_max: settings::attempts_max(config, server.clients.attempts_max(&context.client_id)),
         wait_ms_max: 0,
     })
 }
 
-fn attempt_id(request: &ReceiveMessageRequest) -> Result<Option<String>, Refusal> {
+fn attempt_id(request: &ReceiveMessageRequest) -> Result<Option<String>, RequestError> {
     let id = request.attempt_id.as_ref().filter(|id| !id.is_empty());
     if let Some(id) = id.filter(|id| id.len() > ATTEMPT_ID_BYTES_MAX) {
         let reason = format!("attempt_id has {} bytes: expected at most {ATTEMPT_ID_BYTES_MAX}", id.len());
-        return Err(Refusal::new(Code::BadRequest, reason));
+        return Err(RequestError::new(Code::BadRequest, reason));
     }
     Ok(id.cloned())
 }
 
 /// As `FilterAPI` of RocketMQ 5.5.0: `*` means all only when it is the whole expression.
-pub(super) fn filter_of(expression: Option<&FilterExpression>) -> Result<Filter, Refusal> {
+pub(super) fn filter_of(expression: Option<&FilterExpression>) -> Result<Filter, RequestError> {
     let Some(expression) = expression else { return Ok(Filter::All) };
     let text = expression.expression.as_str();
     match expression.r#type() {
         FilterType::Sql => Ok(Filter::Sql(text.to_owned())),
         FilterType::Tag | FilterType::Unspecified if text.is_empty() || text == "*" => Ok(Filter::All),
-        FilterType::Tag | FilterType::Unspecified if text.split("||").all(str::is_empty) => Err(Refusal::new(
+        FilterType::Tag | FilterType::Unspecified if text.split("||").all(str::is_empty) => Err(RequestError::new(
             Code::IllegalFilterExpression,
             "the tag expression has no tag: expected \"a||b\" or \"*\"",
         )),
@@ -230,16 +230,16 @@ pub(super) fn filter_of(expression: Option<&FilterExpression>) -> Result<Filter,
 /// Returns the leader of the queue's partition. For "any queue" it prefers the named broker, then this node, then any
 /// leader.
 fn leader<B: MessageApi>(
-    context: &Context<B>,
-    caller: &Caller,
+    server: &ServerState<B>,
+    context: &RequestContext,
     topic: &str,
     queue: i32,
     named: Option<NodeId>,
-) -> Result<Leader, Refusal> {
-    if caller.is_forwarded {
+) -> Result<Leader, RequestError> {
+    if context.is_forwarded {
         return Ok(Leader::Here);
     }
-    let topic = context.broker.topic(&TopicRef::Name(topic.to_owned()))?;
+    let topic = server.broker.topic(&TopicRef::Name(topic.to_owned()))?;
     let leader = match usize::try_from(queue) {
         Ok(partition) => {
             let view = topic.partitions.get(partition);
@@ -248,33 +248,33 @@ fn leader<B: MessageApi>(
         }
         Err(_) => {
             let leads = |node: &NodeId| topic.partitions.iter().any(|partition| partition.leader == Some(*node));
-            let own = context.broker.node_id();
+            let own = server.broker.node_id();
             let any = || topic.partitions.iter().find_map(|partition| partition.leader);
             named.filter(leads).or_else(|| Some(own).filter(leads)).or_else(any)
         }
     };
-    leader.map(|node| node_of(context, node)).ok_or_else(|| BrokerError::LeaderNotAvailable.into())
+    leader.map(|node| node_of(server, node)).ok_or_else(|| BrokerError::LeaderNotAvailable.into())
 }
 
 async fn here<B: MessageApi>(
-    context: &Context<B>,
+    server: &ServerState<B>,
     receive: Receive,
     wait: Duration,
     resource: &Resource,
     is_fifo: bool,
-) -> Result<Vec<Message>, Refusal> {
+) -> Result<Vec<Message>, RequestError> {
     let wait_ms_max = u64::try_from(wait.as_millis()).unwrap_or(POLL_MS);
     let invisible_ms = receive.invisible_ms;
     let received = tokio::select! {
-        received = context.broker.receive(Receive { wait_ms_max, ..receive }) => received,
-        () = context.stop.cancelled() => Ok(Vec::new()),
+        received = server.broker.receive(Receive { wait_ms_max, ..receive }) => received,
+        () = server.stop.cancelled() => Ok(Vec::new()),
     };
     let delivered = received.map_err(|error| match error {
-        BrokerError::InvalidRequest(reason) => Refusal::Own(Code::IllegalFilterExpression, reason),
+        BrokerError::InvalidRequest(reason) => RequestError::Own(Code::IllegalFilterExpression, reason),
         error => error.into(),
     })?;
-    context.metrics.count_delivered(delivered.len());
-    let host = context.own_address.as_str();
+    server.metrics.count_delivered(delivered.len());
+    let host = server.own_address.as_str();
     let message = |delivered: &DeliveredMessage| {
         let place = Place { topic: resource, partition: delivered.partition, is_fifo, host };
         let mut message = to_message(&delivered.record, place);
@@ -329,8 +329,8 @@ mod tests {
         };
         let longest = "x".repeat(128);
         assert_eq!((of(""), of(&longest)), (Ok(None), Ok(Some(longest.clone()))));
-        let refusal = of(&format!("{longest}y")).unwrap_err();
-        assert_eq!(refusal, Refusal::new(Code::BadRequest, "attempt_id has 129 bytes: expected at most 128"));
+        let rejection = of(&format!("{longest}y")).unwrap_err();
+        assert_eq!(rejection, RequestError::new(Code::BadRequest, "attempt_id has 129 bytes: expected at most 128"));
     }
 
     #[test]

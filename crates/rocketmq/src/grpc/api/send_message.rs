@@ -11,15 +11,15 @@ use duolog_types::{NodeId, Offset, TimestampMs, TimestampType, TopicPartition, p
 use tokio::time::Instant;
 
 use crate::common::convert::{Stamp, to_batch};
-use crate::common::error_codes::{Refusal, ok, overall};
+use crate::common::error_codes::{RequestError, ok, overall};
 use crate::common::normalize::normalize;
 use crate::common::receipt_handle;
 use crate::common::time::{from_duration, from_timestamp, now};
 use crate::common::validator::{self, Kind};
 use crate::grpc::names;
-use crate::grpc::request_context::Caller;
-use crate::grpc::route::scatter;
-use crate::grpc::server_state::Context;
+use crate::grpc::request_context::RequestContext;
+use crate::grpc::routing::route::scatter;
+use crate::grpc::server_state::ServerState;
 use crate::proto::{Code, Message, SendMessageRequest, SendMessageResponse, SendResultEntry, Status, SystemProperties};
 
 /// Default delay before a half message's first transaction check.
@@ -45,33 +45,33 @@ enum Stored {
 }
 
 pub(crate) async fn handle<B: MessageApi>(
-    context: Context<B>,
-    caller: Caller,
+    server: ServerState<B>,
+    context: RequestContext,
     request: SendMessageRequest,
-) -> Result<SendMessageResponse, Refusal> {
+) -> Result<SendMessageResponse, RequestError> {
     if request.messages.is_empty() {
-        return Err(Refusal::new(Code::BadRequest, "the request has no messages"));
+        return Err(RequestError::new(Code::BadRequest, "the request has no messages"));
     }
     let ids: Vec<String> = request.messages.iter().map(message_id).collect();
     let mut entries: Vec<Option<SendResultEntry>> = vec![None; ids.len()];
     let (mut items, mut places) = (Vec::new(), Vec::new());
     for (place, message) in request.messages.into_iter().enumerate() {
-        match prepare(&context, &caller, message) {
+        match prepare(&server, &context, message) {
             Ok(item) => {
                 items.push(item);
                 places.push(place);
             }
-            Err(refusal) => entries[place] = Some(rejected(&refusal)),
+            Err(rejection) => entries[place] = Some(rejected(&rejection)),
         }
     }
-    let deadline = caller.deadline(context.retry());
-    let here = |messages| store(&context, messages, deadline);
-    let there = |node, messages| forward(&context, &caller, node, messages, deadline);
-    let results = scatter(&context, &caller, deadline, &items, here, there).await;
+    let deadline = context.deadline(server.retry());
+    let here = |messages| store(&server, messages, deadline);
+    let there = |node, messages| forward(&server, &context, node, messages, deadline);
+    let results = scatter(&server, &context, deadline, &items, here, there).await;
     // There is no await between this confirmation and the response.
     for ((place, result), (_, ready)) in places.into_iter().zip(results).zip(&items) {
-        let confirmed = result.and_then(|stored| confirm(&context, stored, ready.kind, &ids[place]));
-        entries[place] = Some(confirmed.unwrap_or_else(|refusal| rejected(&refusal)));
+        let confirmed = result.and_then(|stored| confirm(&server, stored, ready.kind, &ids[place]));
+        entries[place] = Some(confirmed.unwrap_or_else(|rejection| rejected(&rejection)));
     }
     let entries = entries.into_iter().zip(ids).map(|(entry, id)| {
         let entry = entry.unwrap_or_default();
@@ -86,32 +86,32 @@ fn message_id(message: &Message) -> String {
     message.system_properties.as_ref().map(|system| system.message_id.clone()).unwrap_or_default()
 }
 
-fn rejected(refusal: &Refusal) -> SendResultEntry {
-    SendResultEntry { status: Some(refusal.status()), ..SendResultEntry::default() }
+fn rejected(rejection: &RequestError) -> SendResultEntry {
+    SendResultEntry { status: Some(rejection.status()), ..SendResultEntry::default() }
 }
 
 fn prepare<B: MessageApi>(
-    context: &Context<B>,
-    caller: &Caller,
+    server: &ServerState<B>,
+    context: &RequestContext,
     mut message: Message,
-) -> Result<(TopicPartition, Ready), Refusal> {
+) -> Result<(TopicPartition, Ready), RequestError> {
     let name = names::topic(message.topic.as_ref())?;
-    let topic = context.broker.topic_head(&TopicRef::Name(name.clone()))?;
-    normalize(&mut message, &caller.host);
+    let topic = server.broker.topic_head(&TopicRef::Name(name.clone()))?;
+    normalize(&mut message, &context.host);
     let kind = validator::message(&message, topic.message_type)?;
     let system = message.system_properties.get_or_insert_default();
-    let turn = context.next_turn();
-    let own = || context.broker.own_partition(topic.id, turn);
+    let turn = server.next_turn();
+    let own = || server.broker.own_partition(topic.id, turn);
     let partition =
-        choose_partition(system, topic.partitions, caller.is_forwarded, own).unwrap_or(turn % topic.partitions.max(1));
+        choose_partition(system, topic.partitions, context.is_forwarded, own).unwrap_or(turn % topic.partitions.max(1));
     // Pin the choice, so that a remote leader selects the same partition.
     system.queue_id = i32::try_from(partition).unwrap_or(i32::MAX);
     let delivery = delivery_of(system, message.user_properties.get(CHECK_IMMUNITY).map(String::as_str), kind, now())?;
     if kind == Kind::Transaction {
-        context.clients.publishes(&caller.client_id, &name);
+        server.clients.publishes(&context.client_id, &name);
     }
     let stamp = Stamp {
-        host: &context.own_address,
+        host: &server.own_address,
         now: now(),
         is_log_append_time: topic.timestamp_type == TimestampType::LogAppendTime,
     };
@@ -152,13 +152,13 @@ fn delivery_of(
     immunity: Option<&str>,
     kind: Kind,
     now: TimestampMs,
-) -> Result<Delivery, Refusal> {
+) -> Result<Delivery, RequestError> {
     let delivery = match (kind, &system.delivery_timestamp) {
         (Kind::Delay, Some(time)) => {
             let time = from_timestamp(time);
             if time.0.saturating_sub(now.0) > DELAY_MS_MAX {
                 let reason = format!("the delivery time is more than {DELAY_MS_MAX} ms in the future");
-                return Err(Refusal::new(Code::IllegalDeliveryTime, reason));
+                return Err(RequestError::new(Code::IllegalDeliveryTime, reason));
             }
             Delivery::At(time)
         }
@@ -174,10 +174,10 @@ fn delivery_of(
 }
 
 async fn store<B: MessageApi>(
-    context: &Context<B>,
+    server: &ServerState<B>,
     messages: Vec<Ready>,
     deadline: Instant,
-) -> Vec<Result<Stored, Refusal>> {
+) -> Vec<Result<Stored, RequestError>> {
     let left = deadline.saturating_duration_since(Instant::now());
     let timeout_ms = i32::try_from(left.as_millis()).unwrap_or(i32::MAX).max(1);
     let count = messages.len();
@@ -187,57 +187,57 @@ async fn store<B: MessageApi>(
         batch: ready.batch,
         delivery: ready.delivery,
     });
-    let sent = context.broker.send_messages(messages.collect(), timeout_ms).await;
-    context.metrics.count_sent(sent.iter().filter(|result| result.is_ok()).count());
+    let sent = server.broker.send_messages(messages.collect(), timeout_ms).await;
+    server.metrics.count_sent(sent.iter().filter(|result| result.is_ok()).count());
     debug_assert_eq!(sent.len(), count, "the broker returns a result per message");
-    sent.into_iter().map(|result| result.map(Stored::Here).map_err(Refusal::from)).collect()
+    sent.into_iter().map(|result| result.map(Stored::Here).map_err(RequestError::from)).collect()
 }
 
 async fn forward<B: MessageApi>(
-    context: &Context<B>,
-    caller: &Caller,
+    server: &ServerState<B>,
+    context: &RequestContext,
     node: NodeId,
     messages: Vec<Ready>,
     deadline: Instant,
-) -> Vec<Result<Stored, Refusal>> {
+) -> Vec<Result<Stored, RequestError>> {
     let count = messages.len();
     let messages = messages.into_iter().map(|ready| Arc::unwrap_or_clone(ready.message)).collect();
     let request = SendMessageRequest { messages };
-    match context.peers.forward(node, caller, request, deadline).await {
+    match server.peers.forward(node, context, request, deadline).await {
         Ok(response) if response.entries.len() == count => response.entries.into_iter().map(stored_there).collect(),
-        Ok(response) => vec![response.status; count].into_iter().map(|status| Err(refusal_of(status))).collect(),
-        Err(refusal) => vec![refusal; count].into_iter().map(Err).collect(),
+        Ok(response) => vec![response.status; count].into_iter().map(|status| Err(rejection_of(status))).collect(),
+        Err(rejection) => vec![rejection; count].into_iter().map(Err).collect(),
     }
 }
 
-fn stored_there(entry: SendResultEntry) -> Result<Stored, Refusal> {
+fn stored_there(entry: SendResultEntry) -> Result<Stored, RequestError> {
     match entry.status.as_ref().map(Status::code) {
         Some(Code::Ok) => Ok(Stored::There(entry)),
-        _ => Err(refusal_of(entry.status)),
+        _ => Err(rejection_of(entry.status)),
     }
 }
 
-fn refusal_of(status: Option<Status>) -> Refusal {
+fn rejection_of(status: Option<Status>) -> RequestError {
     let status = status.unwrap_or_default();
     match status.code() {
-        Code::Ok => Refusal::new(Code::InternalServerError, "the leader did not return a result for each message"),
-        code => Refusal::Own(code, status.message),
+        Code::Ok => RequestError::new(Code::InternalServerError, "the leader did not return a result for each message"),
+        code => RequestError::Own(code, status.message),
     }
 }
 
 /// Builds a message's result if its lease is still valid.
 fn confirm<B: MessageApi>(
-    context: &Context<B>,
+    server: &ServerState<B>,
     stored: Stored,
     kind: Kind,
     message_id: &str,
-) -> Result<SendResultEntry, Refusal> {
+) -> Result<SendResultEntry, RequestError> {
     let sent = match stored {
         Stored::Here(sent) => sent,
         Stored::There(entry) => return Ok(entry),
     };
     if let Some(lease) = sent.lease {
-        confirm_lease(context, sent.offset, lease)?;
+        confirm_lease(server, sent.offset, lease)?;
     }
     let handle = sent.handle.map(|handle| receipt_handle::write_hidden(&handle, message_id)).unwrap_or_default();
     let (transaction_id, recall_handle) = match kind {
@@ -253,14 +253,18 @@ fn confirm<B: MessageApi>(
     })
 }
 
-fn confirm_lease<B: MessageApi>(context: &Context<B>, offset: Option<Offset>, lease: AckLease) -> Result<(), Refusal> {
+fn confirm_lease<B: MessageApi>(
+    server: &ServerState<B>,
+    offset: Option<Offset>,
+    lease: AckLease,
+) -> Result<(), RequestError> {
     let produced = Produced {
         base_offset: offset.unwrap_or_default(),
         log_append_time: None,
         log_start_offset: Offset::default(),
         lease: Some(lease),
     };
-    context.broker.confirm(produced)?;
+    server.broker.confirm(produced)?;
     Ok(())
 }
 

@@ -11,13 +11,13 @@ use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use crate::common::error_codes::{Refusal, ok};
-use crate::grpc::access::{RequiredActions, authenticate, authorize, identify};
-use crate::grpc::client_registry::Commands;
+use crate::common::error_codes::{RequestError, ok};
+use crate::grpc::auth::access::{RequiredActions, authenticate, authorize, verify_signature};
+use crate::grpc::clients::client_registry::Commands;
+use crate::grpc::clients::settings;
 use crate::grpc::names;
-use crate::grpc::request_context::Caller;
-use crate::grpc::server_state::Context;
-use crate::grpc::settings;
+use crate::grpc::request_context::RequestContext;
+use crate::grpc::server_state::ServerState;
 use crate::proto::settings::PubSub;
 use crate::proto::telemetry_command::Command;
 use crate::proto::{Code, Settings, TelemetryCommand};
@@ -29,36 +29,36 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns the stream to the client. It ends with the client's stream or on shutdown.
 pub(crate) fn handle<B: MessageApi>(
-    context: Context<B>,
-    caller: Caller,
+    server: ServerState<B>,
+    context: RequestContext,
     commands: Streaming<TelemetryCommand>,
 ) -> ReceiverStream<Result<TelemetryCommand, Status>> {
-    let (sender, answers) = mpsc::channel(COMMANDS_MAX);
-    let caller = Arc::new(caller);
+    let (sender, responses) = mpsc::channel(COMMANDS_MAX);
+    let context = Arc::new(context);
     tokio::spawn(async move {
-        let stop = context.stop.clone();
-        let admitted = caller.check().and_then(|()| authenticate(&context, &caller));
-        let attached = admitted.and_then(|()| context.clients.attach(&caller, sender.clone()));
+        let stop = server.stop.clone();
+        let admitted = context.check().and_then(|()| authenticate(&server, &context));
+        let attached = admitted.and_then(|()| server.clients.attach(&context, sender.clone()));
         match attached {
             Ok(stream) => {
                 tokio::select! {
-                    () = listen(&context, &caller, commands, &sender) => {}
+                    () = listen(&server, &context, commands, &sender) => {}
                     () = stop.cancelled() => {}
                     () = sender.closed() => {}
                 }
-                context.clients.detach(&caller.client_id, stream);
+                server.clients.detach(&context.client_id, stream);
             }
-            Err(refusal) => {
-                let _ = sender.send(Ok(rejection(&context, &refusal))).await;
+            Err(rejection) => {
+                let _ = sender.send(Ok(error_command(&server, &rejection))).await;
             }
         }
     });
-    ReceiverStream::new(answers)
+    ReceiverStream::new(responses)
 }
 
 async fn listen<B: MessageApi>(
-    context: &Context<B>,
-    caller: &Caller,
+    server: &ServerState<B>,
+    context: &RequestContext,
     mut commands: Streaming<TelemetryCommand>,
     sender: &Commands,
 ) {
@@ -66,12 +66,12 @@ async fn listen<B: MessageApi>(
     loop {
         let command = tokio::select! {
             command = commands.message() => command,
-            () = sleep(context.config.access.stream_check_interval()) => {
+            () = sleep(server.config.access.stream_check_interval()) => {
                 // The stream is long-lived and carries half messages, so check again for revoked users and permissions.
-                let still = identify(context, caller).and_then(|()| authorize(context, caller, || Ok(needs.clone())));
+                let still = verify_signature(server, context).and_then(|()| authorize(server, context, || Ok(needs.clone())));
                 match still {
-                    Err(refusal) if !refusal.is_transient() => {
-                        let _ = timeout(WRITE_TIMEOUT, sender.send(Ok(rejection(context, &refusal)))).await;
+                    Err(rejection) if !rejection.is_transient() => {
+                        let _ = timeout(WRITE_TIMEOUT, sender.send(Ok(error_command(server, &rejection)))).await;
                         return;
                     }
                     _ => continue,
@@ -92,18 +92,18 @@ async fn listen<B: MessageApi>(
             // Ignore replies to commands that this version never sends.
             continue;
         };
-        let allowed = identify(context, caller).and_then(|()| {
-            needs = requested.needs(context)?;
-            authorize(context, caller, || Ok(needs.clone()))
+        let allowed = verify_signature(server, context).and_then(|()| {
+            needs = requested.needs(server)?;
+            authorize(server, context, || Ok(needs.clone()))
         });
-        let (answer, is_rejected) = match allowed.and_then(|()| describe(context, caller, requested)) {
-            Ok(answer) => {
-                context.metrics.count_answer(Code::Ok);
-                (TelemetryCommand { status: Some(ok()), command: Some(Command::Settings(answer)) }, false)
+        let (response, is_rejected) = match allowed.and_then(|()| describe(server, context, requested)) {
+            Ok(response) => {
+                server.metrics.count_answer(Code::Ok);
+                (TelemetryCommand { status: Some(ok()), command: Some(Command::Settings(response)) }, false)
             }
-            Err(refusal) => (rejection(context, &refusal), true),
+            Err(rejection) => (error_command(server, &rejection), true),
         };
-        let is_sent = matches!(timeout(WRITE_TIMEOUT, sender.send(Ok(answer))).await, Ok(Ok(())));
+        let is_sent = matches!(timeout(WRITE_TIMEOUT, sender.send(Ok(response))).await, Ok(Ok(())));
         // Some clients wait for settings for as long as the stream is open.
         if !is_sent || is_rejected {
             return;
@@ -111,42 +111,46 @@ async fn listen<B: MessageApi>(
     }
 }
 
-fn rejection<B: MessageApi>(context: &Context<B>, refusal: &Refusal) -> TelemetryCommand {
-    context.metrics.count_answer(refusal.code());
-    TelemetryCommand { status: Some(refusal.status()), command: None }
+fn error_command<B: MessageApi>(server: &ServerState<B>, rejection: &RequestError) -> TelemetryCommand {
+    server.metrics.count_answer(rejection.code());
+    TelemetryCommand { status: Some(rejection.status()), command: None }
 }
 
 /// Records a client's settings and returns the reply.
-fn describe<B: MessageApi>(context: &Context<B>, caller: &Caller, requested: Settings) -> Result<Settings, Refusal> {
+fn describe<B: MessageApi>(
+    server: &ServerState<B>,
+    context: &RequestContext,
+    requested: Settings,
+) -> Result<Settings, RequestError> {
     let mut group = None;
     let (topics, is_fifo) = match &requested.pub_sub {
         Some(PubSub::Publishing(publishing)) => {
-            let topics: Result<Vec<String>, Refusal> =
+            let topics: Result<Vec<String>, RequestError> =
                 publishing.topics.iter().map(|topic| names::topic(Some(topic))).collect();
             (topics?, false)
         }
         Some(PubSub::Subscription(subscription)) => {
-            let topics: Result<Vec<String>, Refusal> =
+            let topics: Result<Vec<String>, RequestError> =
                 subscription.subscriptions.iter().map(|entry| names::topic(entry.topic.as_ref())).collect();
             let topics = topics?;
             let name = subscription.group.as_ref().map(|group| names::group(Some(group))).transpose()?;
             // A push consumer has one mode for all topics, so any FIFO topic makes it FIFO.
-            let is_fifo = topics.iter().any(|topic| is_fifo(context, name.as_ref(), topic));
+            let is_fifo = topics.iter().any(|topic| is_fifo(server, name.as_ref(), topic));
             group = name;
             (topics, is_fifo)
         }
         None => {
             let reason = "the settings have neither `publishing` nor `subscription`";
-            return Err(Refusal::new(Code::BadRequest, reason));
+            return Err(RequestError::new(Code::BadRequest, reason));
         }
     };
-    let config = group.as_ref().map(|group| context.broker.group_config(group)).unwrap_or_default();
-    context.clients.described(&caller.client_id, &requested, topics, group)?;
-    Ok(settings::answer(requested, is_fifo, &config))
+    let config = group.as_ref().map(|group| server.broker.group_config(group)).unwrap_or_default();
+    server.clients.described(&context.client_id, &requested, topics, group)?;
+    Ok(settings::negotiate(requested, is_fifo, &config))
 }
 
-fn is_fifo<B: MessageApi>(context: &Context<B>, group: Option<&GroupId>, topic: &str) -> bool {
-    let config = group.map(|group| context.broker.group_config(group)).unwrap_or_default();
-    let view = context.broker.topic(&TopicRef::Name(topic.to_owned()));
+fn is_fifo<B: MessageApi>(server: &ServerState<B>, group: Option<&GroupId>, topic: &str) -> bool {
+    let config = group.map(|group| server.broker.group_config(group)).unwrap_or_default();
+    let view = server.broker.topic(&TopicRef::Name(topic.to_owned()));
     view.is_ok_and(|view| settings::is_in_order(&config, &view))
 }

@@ -7,24 +7,24 @@ use duolog_broker::api::{OffsetCommits, PartitionOffset, TopicRef};
 use duolog_types::Offset;
 
 use super::queue::Queue;
-use crate::common::error_codes::Refusal;
+use crate::common::error_codes::RequestError;
 use crate::grpc::names;
-use crate::grpc::request_context::Caller;
-use crate::grpc::route::at_coordinator;
-use crate::grpc::server_state::Context;
+use crate::grpc::request_context::RequestContext;
+use crate::grpc::routing::route::at_coordinator;
+use crate::grpc::server_state::ServerState;
 use crate::proto::{Code, UpdateOffsetRequest, UpdateOffsetResponse};
 
 pub(crate) async fn handle<B: MessageApi>(
-    context: Context<B>,
-    caller: Caller,
+    server: ServerState<B>,
+    context: RequestContext,
     request: UpdateOffsetRequest,
-) -> Result<UpdateOffsetResponse, Refusal> {
+) -> Result<UpdateOffsetResponse, RequestError> {
     let group = names::group(request.group.as_ref())?;
-    let group = context.broker.member_group(&group, &caller.client_id);
-    let queue = Queue::find(&context, request.message_queue.as_ref())?;
+    let group = server.broker.member_group(&group, &context.client_id);
+    let queue = Queue::find(&server, request.message_queue.as_ref())?;
     if request.offset < 0 {
         let reason = format!("offset {}: expected 0 or greater", request.offset);
-        return Err(Refusal::new(Code::IllegalOffset, reason));
+        return Err(RequestError::new(Code::IllegalOffset, reason));
     }
     let commit = || OffsetCommits {
         retention_ms: None,
@@ -41,9 +41,9 @@ pub(crate) async fn handle<B: MessageApi>(
         }],
     };
     let here = || async {
-        let committed = context.broker.commit_offsets(commit()).await.pop();
+        let committed = server.broker.commit_offsets(commit()).await.pop();
         committed.unwrap_or(Err(BrokerError::LeaderNotAvailable))?;
         Ok(UpdateOffsetResponse::default())
     };
-    at_coordinator(&context, &caller, &group.0, request.clone(), here).await
+    at_coordinator(&server, &context, &group.0, request.clone(), here).await
 }

@@ -178,6 +178,7 @@ impl MessageApi for FakeBroker {
     }
 
     async fn orphans(&self) -> Vec<TransactionCheck> {
+        assert!(!self.state.lock().checks_panic, "injected panic");
         let all = std::mem::take(&mut self.state.lock().orphans);
         let is_own = |orphan: &TransactionCheck| self.leads(orphan.handle.partition).is_ok();
         let (own, others): (Vec<TransactionCheck>, Vec<TransactionCheck>) = all.into_iter().partition(is_own);

@@ -35,6 +35,8 @@ pub struct State {
     /// Half and delayed messages.
     pub hidden: Vec<(DeferredHandle, Record)>,
     pub orphans: Vec<TransactionCheck>,
+    /// Whether the query for due transaction checks panics.
+    pub checks_panic: bool,
     /// Transaction checks that were sent, with the node that recorded each.
     pub asked: Vec<(NodeId, DeferredHandle)>,
     /// Each node's channel for relayed transaction checks.

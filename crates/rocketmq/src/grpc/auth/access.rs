@@ -10,11 +10,11 @@ use duolog_types::{Access, AclOperation, AclResourceType, UserStatus};
 use tonic::codegen::http::HeaderMap;
 use tonic::metadata::MetadataMap;
 
-use crate::common::error_codes::Refusal;
+use crate::common::error_codes::RequestError;
 use crate::common::signature::{DATE_TIME, Signature, SignedAt};
 use crate::common::time::now;
-use crate::grpc::request_context::Caller;
-use crate::grpc::server_state::Context;
+use crate::grpc::request_context::RequestContext;
+use crate::grpc::server_state::ServerState;
 use crate::proto::Code;
 
 /// Dummy secret for unknown users, so that rejecting them takes the same time.
@@ -35,73 +35,79 @@ pub(crate) struct Action {
 pub(crate) trait RequiredActions {
     /// # Errors
     /// A name or a handle is malformed.
-    fn needs<B: MessageApi>(&self, context: &Context<B>) -> Result<Vec<Action>, Refusal>;
+    fn needs<B: MessageApi>(&self, server: &ServerState<B>) -> Result<Vec<Action>, RequestError>;
 }
 
 /// Rejects a request that lacks a client id, a valid signature or a required permission.
-pub(crate) fn admit<B: MessageApi>(
-    context: &Context<B>,
-    caller: &Caller,
+pub(crate) fn authorize_request<B: MessageApi>(
+    server: &ServerState<B>,
+    context: &RequestContext,
     request: &impl RequiredActions,
-) -> Result<(), Refusal> {
-    caller.check()?;
-    authenticate(context, caller)?;
-    authorize(context, caller, || request.needs(context))
+) -> Result<(), RequestError> {
+    context.check()?;
+    authenticate(server, context)?;
+    authorize(server, context, || request.needs(server))
 }
 
 /// Rejects a long-running request if its user or a permission was revoked while it waited.
-pub(crate) fn admit_again<B: MessageApi>(
-    context: &Context<B>,
-    caller: &Caller,
+pub(crate) fn reauthorize_request<B: MessageApi>(
+    server: &ServerState<B>,
+    context: &RequestContext,
     request: &impl RequiredActions,
     began: Instant,
-) -> Result<(), Refusal> {
+) -> Result<(), RequestError> {
     if began.elapsed() < WAITED_MIN {
         return Ok(());
     }
-    identify(context, caller)?;
-    authorize(context, caller, || request.needs(context))
+    verify_signature(server, context)?;
+    authorize(server, context, || request.needs(server))
 }
 
 /// Whether the headers authenticate the request, or authentication is off. Also true while this node cannot check yet;
 /// the request is then rejected later with a retriable error.
-pub(crate) fn is_signed<B: MessageApi>(context: &Context<B>, headers: &HeaderMap) -> bool {
-    if !context.config.access.authentication_enabled {
+pub(crate) fn is_signed<B: MessageApi>(server: &ServerState<B>, headers: &HeaderMap) -> bool {
+    if !server.config.access.authentication_enabled {
         return true;
     }
-    let caller = Caller::of(MetadataMap::from_headers(headers.clone()));
-    match authenticate(context, &caller) {
+    let context = RequestContext::of(MetadataMap::from_headers(headers.clone()));
+    match authenticate(server, &context) {
         Ok(()) => true,
-        Err(refusal) => refusal.is_transient(),
+        Err(rejection) => rejection.is_transient(),
     }
 }
 
 /// Validates the request's signature and its age.
-pub(crate) fn authenticate<B: MessageApi>(context: &Context<B>, caller: &Caller) -> Result<(), Refusal> {
-    identify(context, caller)?;
-    match caller.date_time() {
-        Some(date_time) if context.config.access.authentication_enabled => check_age(context, date_time),
+pub(crate) fn authenticate<B: MessageApi>(
+    server: &ServerState<B>,
+    context: &RequestContext,
+) -> Result<(), RequestError> {
+    verify_signature(server, context)?;
+    match context.date_time() {
+        Some(date_time) if server.config.access.authentication_enabled => check_age(server, date_time),
         _ => Ok(()),
     }
 }
 
 /// Validates the signature but not its age, for long-lived streams.
-pub(crate) fn identify<B: MessageApi>(context: &Context<B>, caller: &Caller) -> Result<(), Refusal> {
-    if !context.config.access.authentication_enabled {
+pub(crate) fn verify_signature<B: MessageApi>(
+    server: &ServerState<B>,
+    context: &RequestContext,
+) -> Result<(), RequestError> {
+    if !server.config.access.authentication_enabled {
         return Ok(());
     }
-    let reject = |message: String| Err(Refusal::new(Code::Unauthorized, message));
-    let Some(authorization) = caller.authorization() else {
+    let reject = |message: String| Err(RequestError::new(Code::Unauthorized, message));
+    let Some(authorization) = context.authorization() else {
         return reject("the request is not signed: configure an access key and a secret in the client".to_owned());
     };
-    let Some(date_time) = caller.date_time() else {
+    let Some(date_time) = context.date_time() else {
         return reject(format!("the request has no metadata {DATE_TIME}"));
     };
     let signature = match Signature::parse(authorization) {
         Ok(signature) => signature,
         Err(why) => return reject(format!("metadata authorization: {why}")),
     };
-    let user = context.broker.user(signature.access_key)?;
+    let user = server.broker.user(signature.access_key)?;
     let secret = user.as_ref().map_or(NO_SECRET, |user| user.secret.reveal());
     if !signature.is_of(secret, date_time) || user.is_none() {
         return reject(format!("user {:?}: unknown user or wrong secret", signature.access_key));
@@ -112,8 +118,8 @@ pub(crate) fn identify<B: MessageApi>(context: &Context<B>, caller: &Caller) -> 
     Ok(())
 }
 
-fn check_age<B: MessageApi>(context: &Context<B>, date_time: &str) -> Result<(), Refusal> {
-    let access = &context.config.access;
+fn check_age<B: MessageApi>(server: &ServerState<B>, date_time: &str) -> Result<(), RequestError> {
+    let access = &server.config.access;
     let age_ms_max = i64::try_from(access.signature_age_ms_max).unwrap_or(i64::MAX);
     if age_ms_max == 0 {
         return Ok(());
@@ -125,27 +131,27 @@ fn check_age<B: MessageApi>(context: &Context<B>, date_time: &str) -> Result<(),
     let message = format!(
         "{DATE_TIME} {date_time:?}: expected a time within {age_ms_max} ms of this node's clock; check clocks and time zones"
     );
-    Err(Refusal::new(Code::Unauthorized, message))
+    Err(RequestError::new(Code::Unauthorized, message))
 }
 
 /// Rejects a request whose user lacks a required permission. Call it after [`authenticate`].
 pub(crate) fn authorize<B: MessageApi>(
-    context: &Context<B>,
-    caller: &Caller,
-    needs: impl FnOnce() -> Result<Vec<Action>, Refusal>,
-) -> Result<(), Refusal> {
-    if !context.config.access.authorization_enabled {
+    server: &ServerState<B>,
+    context: &RequestContext,
+    needs: impl FnOnce() -> Result<Vec<Action>, RequestError>,
+) -> Result<(), RequestError> {
+    if !server.config.access.authorization_enabled {
         return Ok(());
     }
-    let user = caller
+    let user = context
         .authorization()
         .and_then(|text| Signature::parse(text).ok())
         .map_or("", |signature| signature.access_key);
     for need in needs()? {
         let is_permitted = |operation: &AclOperation| {
-            context.broker.is_allowed(&Access {
+            server.broker.is_allowed(&Access {
                 user,
-                host: &caller.host,
+                host: &context.host,
                 operation: *operation,
                 resource_type: need.resource_type,
                 name: &need.name,
@@ -160,8 +166,8 @@ pub(crate) fn authorize<B: MessageApi>(
                 need.any_of.iter().map(|operation| format!("{operation:?}").to_uppercase()).collect();
             let what = format!("{:?}", need.resource_type).to_lowercase();
             let message =
-                format!("user {user:?} at {} lacks {} on {what} {:?}", caller.host, wanted.join(" or "), need.name);
-            return Err(Refusal::new(Code::Forbidden, message));
+                format!("user {user:?} at {} lacks {} on {what} {:?}", context.host, wanted.join(" or "), need.name);
+            return Err(RequestError::new(Code::Forbidden, message));
         }
     }
     Ok(())

@@ -424,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_lies_about_its_lengths_is_refused() {
+    fn a_request_that_lies_about_its_lengths_is_rejected() {
         let many = [0x12_u8, 0].repeat(PROPERTIES_MAX);
         let hidden_in_group = [&[0x7b][..], &many[..], &[0x7c][..]].concat();
         for (bytes, why) in [

@@ -19,10 +19,10 @@ use duolog_types::{NodeId, TopicPartition};
 use futures_util::future::{join, join_all};
 use tokio::time::{Instant, sleep};
 
-use crate::common::error_codes::Refusal;
-use crate::grpc::forward::Forward;
-use crate::grpc::request_context::Caller;
-use crate::grpc::server_state::Context;
+use crate::common::error_codes::RequestError;
+use crate::grpc::request_context::RequestContext;
+use crate::grpc::routing::forward::Forward;
+use crate::grpc::server_state::ServerState;
 
 /// Exponential backoff bounds while there is no leader.
 const PAUSE_FIRST: Duration = Duration::from_millis(20);
@@ -43,8 +43,8 @@ pub(crate) struct Backoff {
 
 impl Backoff {
     /// A forwarded request gets no retries.
-    pub(crate) fn new(caller: &Caller, deadline: Instant) -> Self {
-        let deadline = if caller.is_forwarded { Instant::now() } else { deadline };
+    pub(crate) fn new(context: &RequestContext, deadline: Instant) -> Self {
+        let deadline = if context.is_forwarded { Instant::now() } else { deadline };
         Self { deadline, pause: PAUSE_FIRST }
     }
 
@@ -61,24 +61,24 @@ impl Backoff {
 
 /// Returns a partition's leader.
 pub(crate) fn leader_of<B: MessageApi>(
-    context: &Context<B>,
-    caller: &Caller,
+    server: &ServerState<B>,
+    context: &RequestContext,
     partition: TopicPartition,
-) -> Result<Leader, Refusal> {
-    if caller.is_forwarded {
+) -> Result<Leader, RequestError> {
+    if context.is_forwarded {
         return Ok(Leader::Here);
     }
-    let leader = context.broker.leader(partition)?;
-    leader.map(|node| node_of(context, node)).ok_or_else(|| BrokerError::LeaderNotAvailable.into())
+    let leader = server.broker.leader(partition)?;
+    leader.map(|node| node_of(server, node)).ok_or_else(|| BrokerError::LeaderNotAvailable.into())
 }
 
 /// Classifies a node as local or remote.
-pub(crate) fn node_of<B: MessageApi>(context: &Context<B>, node: NodeId) -> Leader {
-    if node == context.broker.node_id() { Leader::Here } else { Leader::There(node) }
+pub(crate) fn node_of<B: MessageApi>(server: &ServerState<B>, node: NodeId) -> Leader {
+    if node == server.broker.node_id() { Leader::Here } else { Leader::There(node) }
 }
 
 /// A partition of a topic.
-pub(crate) fn partition_view(topic: &TopicView, partition: u32) -> Result<&PartitionView, Refusal> {
+pub(crate) fn partition_view(topic: &TopicView, partition: u32) -> Result<&PartitionView, RequestError> {
     topic.partitions.get(partition as usize).ok_or_else(|| {
         let partition = i32::try_from(partition).unwrap_or(i32::MAX);
         BrokerError::UnknownPartition { topic: topic.name.clone(), partition }.into()
@@ -88,31 +88,31 @@ pub(crate) fn partition_view(topic: &TopicView, partition: u32) -> Result<&Parti
 /// Routes items to their partition leaders: `here` handles them locally and `there` forwards them. Both must return
 /// results in item order.
 pub(crate) async fn scatter<B, I, O, H, HF, T, TF>(
-    context: &Context<B>,
-    caller: &Caller,
+    server: &ServerState<B>,
+    context: &RequestContext,
     deadline: Instant,
     items: &[(TopicPartition, I)],
     here: H,
     there: T,
-) -> Vec<Result<O, Refusal>>
+) -> Vec<Result<O, RequestError>>
 where
     B: MessageApi,
     I: Clone + Send + Sync,
     O: Send,
     H: Fn(Vec<I>) -> HF + Send + Sync,
-    HF: Future<Output = Vec<Result<O, Refusal>>> + Send,
+    HF: Future<Output = Vec<Result<O, RequestError>>> + Send,
     T: Fn(NodeId, Vec<I>) -> TF + Send + Sync,
-    TF: Future<Output = Vec<Result<O, Refusal>>> + Send,
+    TF: Future<Output = Vec<Result<O, RequestError>>> + Send,
 {
-    let mut results: Vec<Option<Result<O, Refusal>>> = items.iter().map(|_| None).collect();
+    let mut results: Vec<Option<Result<O, RequestError>>> = items.iter().map(|_| None).collect();
     let mut pending: Vec<usize> = (0..items.len()).collect();
-    let mut backoff = Backoff::new(caller, deadline);
+    let mut backoff = Backoff::new(context, deadline);
     loop {
         let mut led: BTreeMap<Leader, Vec<usize>> = BTreeMap::new();
         for at in pending {
-            match leader_of(context, caller, items[at].0) {
+            match leader_of(server, context, items[at].0) {
                 Ok(leader) => led.entry(leader).or_default().push(at),
-                Err(refusal) => results[at] = Some(Err(refusal)),
+                Err(rejection) => results[at] = Some(Err(rejection)),
             }
         }
         let of = |places: &[usize]| -> Vec<I> { places.iter().map(|at| items[*at].1.clone()).collect() };
@@ -130,7 +130,7 @@ where
             }
         }
         let is_pending = |at: &usize| match &results[*at] {
-            Some(Err(refusal)) => refusal.is_transient(),
+            Some(Err(rejection)) => rejection.is_transient(),
             Some(Ok(_)) => false,
             None => false,
         };
@@ -145,65 +145,65 @@ where
 
 /// Runs `here` if this node leads the partition, and otherwise forwards the request.
 pub(crate) async fn at_leader<B, R, H, HF>(
-    context: &Context<B>,
-    caller: &Caller,
+    server: &ServerState<B>,
+    context: &RequestContext,
     partition: TopicPartition,
     request: R,
     here: H,
-) -> Result<R::Answer, Refusal>
+) -> Result<R::Response, RequestError>
 where
     B: MessageApi,
     R: Forward,
     H: Fn() -> HF + Send + Sync,
-    HF: Future<Output = Result<R::Answer, Refusal>> + Send,
+    HF: Future<Output = Result<R::Response, RequestError>> + Send,
 {
-    at_node(context, caller, || leader_of(context, caller, partition), request, here).await
+    at_node(server, context, || leader_of(server, context, partition), request, here).await
 }
 
 /// Runs `here` if this node coordinates the group, and otherwise forwards the request.
 pub(crate) async fn at_coordinator<B, R, H, HF>(
-    context: &Context<B>,
-    caller: &Caller,
+    server: &ServerState<B>,
+    context: &RequestContext,
     group: &str,
     request: R,
     here: H,
-) -> Result<R::Answer, Refusal>
+) -> Result<R::Response, RequestError>
 where
     B: MessageApi,
     R: Forward,
     H: Fn() -> HF + Send + Sync,
-    HF: Future<Output = Result<R::Answer, Refusal>> + Send,
+    HF: Future<Output = Result<R::Response, RequestError>> + Send,
 {
-    let coordinator = || match caller.is_forwarded {
+    let coordinator = || match context.is_forwarded {
         true => Ok(Leader::Here),
-        false => Ok(node_of(context, context.broker.find_group_coordinator(group)?.id)),
+        false => Ok(node_of(server, server.broker.find_group_coordinator(group)?.id)),
     };
-    at_node(context, caller, coordinator, request, here).await
+    at_node(server, context, coordinator, request, here).await
 }
 
 async fn at_node<B, R, H, HF>(
-    context: &Context<B>,
-    caller: &Caller,
-    find: impl Fn() -> Result<Leader, Refusal>,
+    server: &ServerState<B>,
+    context: &RequestContext,
+    find: impl Fn() -> Result<Leader, RequestError>,
     request: R,
     here: H,
-) -> Result<R::Answer, Refusal>
+) -> Result<R::Response, RequestError>
 where
     B: MessageApi,
     R: Forward,
     H: Fn() -> HF,
-    HF: Future<Output = Result<R::Answer, Refusal>>,
+    HF: Future<Output = Result<R::Response, RequestError>>,
 {
-    let deadline = caller.deadline(context.retry());
-    let mut backoff = Backoff::new(caller, deadline);
+    let deadline = context.deadline(server.retry());
+    let mut backoff = Backoff::new(context, deadline);
     loop {
         let result = match find() {
             Ok(Leader::Here) => here().await,
-            Ok(Leader::There(node)) => context.peers.forward(node, caller, request.clone(), deadline).await,
-            Err(refusal) => Err(refusal),
+            Ok(Leader::There(node)) => server.peers.forward(node, context, request.clone(), deadline).await,
+            Err(rejection) => Err(rejection),
         };
         match result {
-            Err(refusal) if refusal.is_transient() && backoff.wait().await => {}
+            Err(rejection) if rejection.is_transient() && backoff.wait().await => {}
             result => return result,
         }
     }

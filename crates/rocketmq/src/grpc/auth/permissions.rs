@@ -9,11 +9,11 @@ use duolog_broker::api::TopicRef;
 use duolog_broker::api::messages::MessageApi;
 use duolog_types::{AclOperation, AclResourceType, TopicId};
 
-use crate::common::error_codes::Refusal;
+use crate::common::error_codes::RequestError;
 use crate::common::receipt_handle;
-use crate::grpc::access::{Action, RequiredActions};
+use crate::grpc::auth::access::{Action, RequiredActions};
 use crate::grpc::names;
-use crate::grpc::server_state::Context;
+use crate::grpc::server_state::ServerState;
 use crate::proto::settings::PubSub;
 use crate::proto::{
     AckMessageRequest, ChangeInvisibleDurationRequest, EndTransactionRequest, ForwardMessageToDeadLetterQueueRequest,
@@ -22,13 +22,13 @@ use crate::proto::{
     Resource, SendMessageRequest, Settings, SyncLiteSubscriptionRequest, UpdateOffsetRequest,
 };
 
-type Needs = Result<Vec<Action>, Refusal>;
+type Needs = Result<Vec<Action>, RequestError>;
 
 const PUB: &[AclOperation] = &[AclOperation::Write];
 const SUB: &[AclOperation] = &[AclOperation::Read];
 const PUB_OR_SUB: &[AclOperation] = &[AclOperation::Write, AclOperation::Read];
 
-fn topic(any_of: &'static [AclOperation], resource: Option<&Resource>) -> Result<Action, Refusal> {
+fn topic(any_of: &'static [AclOperation], resource: Option<&Resource>) -> Result<Action, RequestError> {
     Ok(Action { any_of, resource_type: AclResourceType::Topic, name: names::topic(resource)? })
 }
 
@@ -37,7 +37,7 @@ pub(crate) fn publishing(topic: &str) -> Action {
     Action { any_of: PUB, resource_type: AclResourceType::Topic, name: topic.to_owned() }
 }
 
-fn group(resource: Option<&Resource>) -> Result<Action, Refusal> {
+fn group(resource: Option<&Resource>) -> Result<Action, RequestError> {
     Ok(Action { any_of: SUB, resource_type: AclResourceType::Group, name: names::group(resource)?.0 })
 }
 
@@ -49,25 +49,25 @@ fn if_named(named: Option<&Resource>) -> Needs {
 /// Permission for a handle's topic. A deleted topic needs none: the handler rejects the request with a code that
 /// clients do not retry.
 fn topic_of<B: MessageApi>(
-    context: &Context<B>,
+    server: &ServerState<B>,
     any_of: &'static [AclOperation],
     id: TopicId,
-) -> Result<Option<Action>, Refusal> {
-    match context.broker.topic(&TopicRef::Id(id)) {
+) -> Result<Option<Action>, RequestError> {
+    match server.broker.topic(&TopicRef::Id(id)) {
         Ok(topic) => Ok(Some(Action { any_of, resource_type: AclResourceType::Topic, name: topic.name })),
         Err(BrokerError::UnknownTopicId(_)) => Ok(None),
         Err(error) => Err(error.into()),
     }
 }
 
-fn queue(queue: Option<&MessageQueue>) -> Result<Action, Refusal> {
+fn queue(queue: Option<&MessageQueue>) -> Result<Action, RequestError> {
     topic(SUB, queue.and_then(|queue| queue.topic.as_ref()))
 }
 
 /// Consumer permissions: the group, the named topic and the receipt handles' topics. Malformed handles are rejected
 /// later.
 fn consuming<'a, B: MessageApi>(
-    context: &Context<B>,
+    server: &ServerState<B>,
     group: Option<&Resource>,
     named: Option<&Resource>,
     receipts: impl Iterator<Item = &'a str>,
@@ -81,27 +81,27 @@ fn consuming<'a, B: MessageApi>(
     topics.sort_unstable();
     topics.dedup();
     for id in topics {
-        needs.extend(topic_of(context, SUB, id)?);
+        needs.extend(topic_of(server, SUB, id)?);
     }
     Ok(needs)
 }
 
 /// Permissions to end a transaction or recall a message.
-fn sent<B: MessageApi>(context: &Context<B>, named: Option<&Resource>, handle: &str) -> Needs {
+fn sent<B: MessageApi>(server: &ServerState<B>, named: Option<&Resource>, handle: &str) -> Needs {
     let mut needs = Vec::new();
     if named.is_some() {
         needs.push(topic(PUB, named)?);
     }
     if let Ok((handle, _)) = receipt_handle::read_hidden(handle) {
-        needs.extend(topic_of(context, PUB, handle.partition.topic)?);
+        needs.extend(topic_of(server, PUB, handle.partition.topic)?);
     }
     Ok(needs)
 }
 
 macro_rules! guarded {
-    ($($request:ident: |$self:ident, $context:ident| $needs:expr;)*) => {$(
+    ($($request:ident: |$self:ident, $server:ident| $needs:expr;)*) => {$(
         impl RequiredActions for $request {
-            fn needs<B: MessageApi>(&self, $context: &Context<B>) -> Needs {
+            fn needs<B: MessageApi>(&self, $server: &ServerState<B>) -> Needs {
                 let $self = self;
                 $needs
             }
@@ -112,8 +112,8 @@ macro_rules! guarded {
 guarded! {
     QueryRouteRequest: |request, _context| Ok(vec![topic(PUB_OR_SUB, request.topic.as_ref())?]);
     SendMessageRequest: |request, _context| request.messages.iter().map(|message| topic(PUB, message.topic.as_ref())).collect();
-    EndTransactionRequest: |request, context| sent(context, request.topic.as_ref(), &request.transaction_id);
-    RecallMessageRequest: |request, context| sent(context, request.topic.as_ref(), &request.recall_handle);
+    EndTransactionRequest: |request, server| sent(server, request.topic.as_ref(), &request.transaction_id);
+    RecallMessageRequest: |request, server| sent(server, request.topic.as_ref(), &request.recall_handle);
     HeartbeatRequest: |request, _context| if_named(request.group.as_ref());
     NotifyClientTerminationRequest: |request, _context| if_named(request.group.as_ref());
     QueryAssignmentRequest: |request, _context| Ok(vec![group(request.group.as_ref())?, topic(SUB, request.topic.as_ref())?]);
@@ -123,17 +123,17 @@ guarded! {
     UpdateOffsetRequest: |request, _context| Ok(vec![group(request.group.as_ref())?, queue(request.message_queue.as_ref())?]);
     QueryOffsetRequest: |request, _context| Ok(vec![queue(request.message_queue.as_ref())?]);
     SyncLiteSubscriptionRequest: |request, _context| Ok(vec![group(request.group.as_ref())?, topic(SUB, request.topic.as_ref())?]);
-    AckMessageRequest: |request, context| {
+    AckMessageRequest: |request, server| {
         let receipts = request.entries.iter().map(|entry| entry.receipt_handle.as_str());
-        consuming(context, request.group.as_ref(), request.topic.as_ref(), receipts)
+        consuming(server, request.group.as_ref(), request.topic.as_ref(), receipts)
     };
-    ChangeInvisibleDurationRequest: |request, context| {
+    ChangeInvisibleDurationRequest: |request, server| {
         let receipt = std::iter::once(request.receipt_handle.as_str());
-        consuming(context, request.group.as_ref(), request.topic.as_ref(), receipt)
+        consuming(server, request.group.as_ref(), request.topic.as_ref(), receipt)
     };
-    ForwardMessageToDeadLetterQueueRequest: |request, context| {
+    ForwardMessageToDeadLetterQueueRequest: |request, server| {
         let receipt = std::iter::once(request.receipt_handle.as_str());
-        consuming(context, request.group.as_ref(), request.topic.as_ref(), receipt)
+        consuming(server, request.group.as_ref(), request.topic.as_ref(), receipt)
     };
     Settings: |settings, _context| match &settings.pub_sub {
         Some(PubSub::Publishing(publishing)) => publishing.topics.iter().map(|named| topic(PUB, Some(named))).collect(),

@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc::Sender;
 use tokio::time::Instant;
 
-use crate::common::error_codes::Refusal;
-use crate::grpc::request_context::Caller;
+use crate::common::error_codes::RequestError;
+use crate::grpc::request_context::RequestContext;
 use crate::proto::settings::PubSub;
 use crate::proto::{ClientType, Code, Settings, TelemetryCommand};
 
@@ -48,7 +48,7 @@ enum Role {
 struct Stream {
     number: u64,
     /// The caller that opened the stream.
-    caller: Arc<Caller>,
+    context: Arc<RequestContext>,
     commands: Commands,
 }
 
@@ -112,7 +112,7 @@ impl Clients {
     ///
     /// # Errors
     /// The client limit of the node or of the user is reached.
-    pub(crate) fn heard(&self, id: &str, kind: ClientType) -> Result<(), Refusal> {
+    pub(crate) fn heard(&self, id: &str, kind: ClientType) -> Result<(), RequestError> {
         self.change(id, |client| {
             if kind != ClientType::Unspecified {
                 client.kind = kind;
@@ -130,7 +130,7 @@ impl Clients {
         settings: &Settings,
         topics: Vec<String>,
         group: Option<GroupId>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), RequestError> {
         self.change(id, |client| {
             client.kind = settings.client_type();
             match settings.pub_sub {
@@ -152,11 +152,11 @@ impl Clients {
     ///
     /// # Errors
     /// As [`Clients::heard`].
-    pub(crate) fn attach(&self, caller: &Arc<Caller>, commands: Commands) -> Result<u64, Refusal> {
-        self.change(&caller.client_id, |client| {
+    pub(crate) fn attach(&self, context: &Arc<RequestContext>, commands: Commands) -> Result<u64, RequestError> {
+        self.change(&context.client_id, |client| {
             client.next_stream += 1;
             let number = client.next_stream;
-            client.streams.push(Stream { number, caller: caller.clone(), commands });
+            client.streams.push(Stream { number, context: context.clone(), commands });
             number
         })
     }
@@ -209,25 +209,25 @@ impl Clients {
     }
 
     /// A group's connected consumers of a topic, sorted. Always includes the caller.
-    pub(crate) fn consumers(&self, group: &GroupId, topic: &str, caller: &str) -> Vec<String> {
+    pub(crate) fn consumers(&self, group: &GroupId, topic: &str, context: &str) -> Vec<String> {
         let known = self.known.lock();
         let is_one = |client: &Client| {
             client.group.as_ref() == Some(group) && client.topics.contains(topic) && !client.streams.is_empty()
         };
         let others = known.clients.iter().filter(|(_, client)| is_one(client)).map(|(id, _)| id.clone());
-        let consumers: BTreeSet<String> = others.chain([caller.to_owned()]).collect();
+        let consumers: BTreeSet<String> = others.chain([context.to_owned()]).collect();
         consumers.into_iter().collect()
     }
 
     /// Source address of the client's newest telemetry stream.
     pub(crate) fn host(&self, id: &str) -> Option<String> {
-        self.known.lock().clients.get(id)?.streams.last().map(|stream| stream.caller.host.clone())
+        self.known.lock().clients.get(id)?.streams.last().map(|stream| stream.context.host.clone())
     }
 
     /// Whether a producer of the topic can receive a transaction check. `may` authorizes a stream's caller.
-    pub(crate) fn has_producer(&self, topic: &str, may: impl Fn(&Caller) -> bool) -> bool {
+    pub(crate) fn has_producer(&self, topic: &str, may: impl Fn(&RequestContext) -> bool) -> bool {
         let mut streams = self.streams_of_producers(topic, 0).into_iter();
-        streams.any(|(caller, commands)| !commands.is_closed() && may(&caller))
+        streams.any(|(context, commands)| !commands.is_closed() && may(&context))
     }
 
     /// Sends a command to one producer of the topic, rotating with `turn`. Returns whether it was queued. `may` is as
@@ -237,16 +237,16 @@ impl Clients {
         topic: &str,
         turn: u64,
         command: &TelemetryCommand,
-        may: impl Fn(&Caller) -> bool,
+        may: impl Fn(&RequestContext) -> bool,
     ) -> bool {
         let mut streams = self.streams_of_producers(topic, turn).into_iter();
-        streams.any(|(caller, commands)| may(&caller) && commands.try_send(Ok(command.clone())).is_ok())
+        streams.any(|(context, commands)| may(&context) && commands.try_send(Ok(command.clone())).is_ok())
     }
 
     /// Returns the streams of a topic's producers, rotated by `turn`, with each producer's newest stream first. On even
     /// turns, producers that have sent half messages come first. The streams are cloned so that slow authorization runs
     /// outside the lock, which every request needs.
-    fn streams_of_producers(&self, topic: &str, turn: u64) -> Vec<(Arc<Caller>, Commands)> {
+    fn streams_of_producers(&self, topic: &str, turn: u64) -> Vec<(Arc<RequestContext>, Commands)> {
         let known = self.known.lock();
         let mut producers: Vec<(&String, &Client)> =
             known.clients.iter().filter(|(_, client)| client.is_producer_of(topic)).collect();
@@ -259,7 +259,7 @@ impl Clients {
             producers.sort_by_key(|(_, client)| !client.sends_half_messages);
         }
         let streams = producers.iter().flat_map(|(_, client)| client.streams.iter().rev());
-        streams.map(|stream| (stream.caller.clone(), stream.commands.clone())).collect()
+        streams.map(|stream| (stream.context.clone(), stream.commands.clone())).collect()
     }
 
     /// Expires inactive clients. A client with an open stream never expires.
@@ -279,7 +279,7 @@ impl Clients {
         self.known.lock().clients.len()
     }
 
-    fn change<T>(&self, id: &str, change: impl FnOnce(&mut Client) -> T) -> Result<T, Refusal> {
+    fn change<T>(&self, id: &str, change: impl FnOnce(&mut Client) -> T) -> Result<T, RequestError> {
         let known = &mut *self.known.lock();
         if !known.clients.contains_key(id) {
             self.check_capacity(known, id)?;
@@ -293,8 +293,8 @@ impl Clients {
     }
 
     /// One user may take at most half of the capacity, so that it cannot lock out all others.
-    fn check_capacity(&self, known: &Registry, id: &str) -> Result<(), Refusal> {
-        let reject = |message: String| Err(Refusal::new(Code::TooManyRequests, message));
+    fn check_capacity(&self, known: &Registry, id: &str) -> Result<(), RequestError> {
+        let reject = |message: String| Err(RequestError::new(Code::TooManyRequests, message));
         let count = known.clients.len();
         if count >= self.clients_max {
             return reject(format!("this node has reached its limit of {count} clients"));
@@ -319,7 +319,7 @@ fn uncount(of_user: &mut HashMap<String, usize>, id: &str) {
     }
 }
 
-/// With authentication an id starts with the user name; see [`Caller::client_id`].
+/// With authentication an id starts with the user name; see [`RequestContext::client_id`].
 fn user_of(id: &str) -> Option<&str> {
     id.split_once('/').map(|(user, _)| user)
 }
@@ -336,13 +336,13 @@ mod tests {
         Clients::new(3, Duration::from_secs(120))
     }
 
-    fn caller(id: &str) -> Arc<Caller> {
+    fn context(id: &str) -> Arc<RequestContext> {
         let mut metadata = MetadataMap::new();
         metadata.insert("x-mq-client-id", id.parse().unwrap());
-        Arc::new(Caller::of(metadata))
+        Arc::new(RequestContext::of(metadata))
     }
 
-    fn anybody(_: &Caller) -> bool {
+    fn anybody(_: &RequestContext) -> bool {
         true
     }
 
@@ -358,7 +358,7 @@ mod tests {
         let connect = |id| {
             let (sender, receiver) = mpsc::channel(4);
             clients.described(id, &producer(), vec!["t".to_owned()], None).unwrap();
-            clients.attach(&caller(id), sender).unwrap();
+            clients.attach(&context(id), sender).unwrap();
             receiver
         };
         ["a", "b"].map(connect).into()
@@ -402,8 +402,8 @@ mod tests {
         let (older, mut received) = mpsc::channel(4);
         let (newer, _gone) = mpsc::channel(4);
         clients.described("a", &producer(), vec!["t".to_owned()], None).unwrap();
-        clients.attach(&caller("a"), older).unwrap();
-        let newer = clients.attach(&caller("a"), newer).unwrap();
+        clients.attach(&context("a"), older).unwrap();
+        let newer = clients.attach(&context("a"), newer).unwrap();
         clients.detach("a", newer);
         assert!(clients.send_to_producer("t", 0, &TelemetryCommand::default(), anybody));
         assert!(received.try_recv().is_ok());
@@ -415,8 +415,8 @@ mod tests {
         let subscription =
             Settings { pub_sub: Some(PubSub::Subscription(Subscription::default())), ..Settings::default() };
         let (sender, mut received) = mpsc::channel(4);
-        clients.attach(&caller("a"), sender).unwrap();
-        let ask = |may: &dyn Fn(&Caller) -> bool| {
+        clients.attach(&context("a"), sender).unwrap();
+        let ask = |may: &dyn Fn(&RequestContext) -> bool| {
             let asked = clients.send_to_producer("t", 0, &TelemetryCommand::default(), may);
             assert_eq!(clients.has_producer("t", may), asked);
             asked
@@ -430,7 +430,7 @@ mod tests {
         clients.described("a", &producer(), vec!["other".to_owned()], None).unwrap();
         assert!(!ask(&anybody), "it has subscribed once, but publishes to another topic");
         clients.publishes("a", "t");
-        assert!(!ask(&|caller| caller.client_id != "a"));
+        assert!(!ask(&|context| context.client_id != "a"));
         assert!(received.try_recv().is_err());
         assert!(ask(&anybody) && received.try_recv().is_ok());
     }
@@ -440,8 +440,8 @@ mod tests {
         let clients = clients();
         let (sender, mut received) = mpsc::channel(4);
         clients.described("a", &producer(), vec!["t".to_owned()], None).unwrap();
-        clients.attach(&caller("a"), sender).unwrap();
-        let is_free = |_: &Caller| clients.known.try_lock().is_some();
+        clients.attach(&context("a"), sender).unwrap();
+        let is_free = |_: &RequestContext| clients.known.try_lock().is_some();
         assert!(clients.has_producer("t", is_free));
         assert!(clients.send_to_producer("t", 0, &TelemetryCommand::default(), is_free) && received.try_recv().is_ok());
     }
@@ -460,7 +460,7 @@ mod tests {
         clients.described("c", &settings, vec!["t".to_owned()], Some(group.clone())).unwrap();
         assert_eq!(clients.consumers(&group, "t", "b"), ["b"], "c has no stream");
         let (sender, _receiver) = mpsc::channel(1);
-        clients.attach(&caller("c"), sender).unwrap();
+        clients.attach(&context("c"), sender).unwrap();
         assert_eq!(clients.consumers(&group, "t", "b"), ["b", "c"]);
         assert_eq!(clients.consumers(&group, "other", "b"), ["b"]);
         assert!(
@@ -477,7 +477,7 @@ mod tests {
     fn there_is_a_limit_and_silence_ends_it() {
         let clients = Clients::new(2, Duration::ZERO);
         let (sender, receiver) = mpsc::channel(1);
-        clients.attach(&caller("a"), sender).unwrap();
+        clients.attach(&context("a"), sender).unwrap();
         clients.heard("b", ClientType::Producer).unwrap();
         assert_eq!(clients.heard("c", ClientType::Producer).unwrap_err().code(), Code::TooManyRequests);
         clients.heard("a", ClientType::Producer).unwrap();
@@ -491,7 +491,7 @@ mod tests {
     #[test]
     fn a_user_has_half_of_the_places() {
         let clients = Clients::new(4, Duration::ZERO);
-        let heard = |id: &str| clients.heard(id, ClientType::Producer).map_err(|refusal| refusal.code());
+        let heard = |id: &str| clients.heard(id, ClientType::Producer).map_err(|rejection| rejection.code());
         assert_eq!(["a/1", "a/2", "a/1", "a/3"].map(heard), [Ok(()), Ok(()), Ok(()), Err(Code::TooManyRequests)]);
         clients.remove("a/1");
         clients.remove("a/1");

@@ -17,47 +17,47 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use crate::common::convert::{Place, to_message};
 use crate::common::receipt_handle;
-use crate::grpc::access::{authorize, identify};
-use crate::grpc::permissions;
-use crate::grpc::request_context::Caller;
-use crate::grpc::server_state::Context;
+use crate::grpc::auth::access::{authorize, verify_signature};
+use crate::grpc::auth::permissions;
+use crate::grpc::request_context::RequestContext;
+use crate::grpc::server_state::ServerState;
 use crate::proto::telemetry_command::Command;
 use crate::proto::{RecoverOrphanedTransactionCommand, Resource, TelemetryCommand};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs until the front end stops.
-pub(crate) async fn run<B: MessageApi>(context: Context<B>) {
+pub(crate) async fn run<B: MessageApi>(server: ServerState<B>) {
     let mut ticks = interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             _ = ticks.tick() => {}
-            () = context.stop.cancelled() => return,
+            () = server.stop.cancelled() => return,
         }
-        context.clients.expire();
-        context.metrics.show_clients(context.clients.count());
+        server.clients.expire();
+        server.metrics.show_clients(server.clients.count());
         tokio::select! {
-            () = send_due_checks(&context) => {}
-            () = context.stop.cancelled() => return,
+            () = send_due_checks(&server) => {}
+            () = server.stop.cancelled() => return,
         }
     }
 }
 
 /// Relays other nodes' transaction checks to local producers until the front end stops.
-pub(crate) async fn relay<B: MessageApi>(context: Context<B>) {
-    let mut questions = context.broker.questions();
+pub(crate) async fn relay<B: MessageApi>(server: ServerState<B>) {
+    let mut questions = server.broker.questions();
     loop {
         let question = tokio::select! {
             question = questions.recv() => question,
-            () = context.stop.cancelled() => None,
+            () = server.stop.cancelled() => None,
         };
         let Some(RelayRequest { topic, question, asked }) = question else { return };
         let was_asked = match TelemetryCommand::decode(question.clone()) {
             Ok(_) if question.is_empty() => {
-                context.clients.has_producer(&topic, |caller| is_authorized(&context, caller, &topic))
+                server.clients.has_producer(&topic, |context| is_authorized(&server, context, &topic))
             }
-            Ok(command) => check_locally(&context, &topic, context.next_turn().into(), &command),
+            Ok(command) => check_locally(&server, &topic, server.next_turn().into(), &command),
             // Sent by a node with another version.
             Err(_) => false,
         };
@@ -66,48 +66,48 @@ pub(crate) async fn relay<B: MessageApi>(context: Context<B>) {
     }
 }
 
-async fn send_due_checks<B: MessageApi>(context: &Context<B>) {
+async fn send_due_checks<B: MessageApi>(server: &ServerState<B>) {
     let mut elsewhere: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
     let mut asked = Vec::new();
-    for orphan in context.broker.orphans().await {
-        let command = question(context, &orphan);
+    for orphan in server.broker.orphans().await {
+        let command = question(server, &orphan);
         // Rotate per message. With a shared counter, a message could reach the same producer every time.
         let turn = orphan.handle.index.0 + u64::from(orphan.checks);
-        if check_locally(context, &orphan.topic, turn, &command) {
+        if check_locally(server, &orphan.topic, turn, &command) {
             asked.push((orphan.handle, orphan.checks));
             continue;
         }
         let nodes = match elsewhere.entry(orphan.topic.clone()) {
             Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(new) => new.insert(context.broker.nodes_with_publishers(&orphan.topic).await),
+            Entry::Vacant(new) => new.insert(server.broker.nodes_with_publishers(&orphan.topic).await),
         };
-        if check_remotely(context, nodes, &orphan.topic, turn, command.encode_to_vec().into()).await {
+        if check_remotely(server, nodes, &orphan.topic, turn, command.encode_to_vec().into()).await {
             asked.push((orphan.handle, orphan.checks));
         } else {
             tracing::debug!(topic = orphan.topic, checks = orphan.checks, "no producer for transaction check");
         }
     }
     if !asked.is_empty() {
-        context.metrics.count_checks(asked.len());
-        context.broker.asked(asked).await;
+        server.metrics.count_checks(asked.len());
+        server.broker.asked(asked).await;
     }
 }
 
 /// Whether a producer may see the topic's half messages. Its permissions may have been revoked since it registered.
-fn is_authorized<B: MessageApi>(context: &Context<B>, caller: &Caller, topic: &str) -> bool {
-    let admitted = identify(context, caller);
-    admitted.and_then(|()| authorize(context, caller, || Ok(vec![permissions::publishing(topic)]))).is_ok()
+fn is_authorized<B: MessageApi>(server: &ServerState<B>, context: &RequestContext, topic: &str) -> bool {
+    let verified = verify_signature(server, context);
+    verified.and_then(|()| authorize(server, context, || Ok(vec![permissions::publishing(topic)]))).is_ok()
 }
 
 /// Sends a check to a local producer, rotating with `turn`.
-fn check_locally<B: MessageApi>(context: &Context<B>, topic: &str, turn: u64, command: &TelemetryCommand) -> bool {
-    let may = |caller: &Caller| is_authorized(context, caller, topic);
-    context.clients.send_to_producer(topic, turn, command, may)
+fn check_locally<B: MessageApi>(server: &ServerState<B>, topic: &str, turn: u64, command: &TelemetryCommand) -> bool {
+    let may = |context: &RequestContext| is_authorized(server, context, topic);
+    server.clients.send_to_producer(topic, turn, command, may)
 }
 
 /// Sends a check through another node, rotating with `turn`.
 async fn check_remotely<B: MessageApi>(
-    context: &Context<B>,
+    server: &ServerState<B>,
     nodes: &[NodeId],
     topic: &str,
     turn: u64,
@@ -115,18 +115,18 @@ async fn check_remotely<B: MessageApi>(
 ) -> bool {
     let first = (turn as usize).checked_rem(nodes.len()).unwrap_or(0);
     for node in nodes[first..].iter().chain(&nodes[..first]) {
-        if context.broker.relay_to(*node, topic, question.clone()).await {
+        if server.broker.relay_to(*node, topic, question.clone()).await {
             return true;
         }
     }
     false
 }
 
-fn question<B: MessageApi>(context: &Context<B>, orphan: &TransactionCheck) -> TelemetryCommand {
+fn question<B: MessageApi>(server: &ServerState<B>, orphan: &TransactionCheck) -> TelemetryCommand {
     let topic = Resource { resource_namespace: String::new(), name: orphan.topic.clone() };
-    let head = context.broker.topic_head(&TopicRef::Name(orphan.topic.clone()));
+    let head = server.broker.topic_head(&TopicRef::Name(orphan.topic.clone()));
     let is_fifo = head.is_ok_and(|head| head.message_type == MessageType::Fifo);
-    let host = context.own_address.as_str();
+    let host = server.own_address.as_str();
     let mut message =
         to_message(&orphan.record, Place { topic: &topic, partition: orphan.handle.partition, is_fifo, host });
     message.user_properties.insert(CHECK_TIMES.to_owned(), (orphan.checks + 1).to_string());

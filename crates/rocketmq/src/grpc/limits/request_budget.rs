@@ -1,5 +1,5 @@
 //! Memory budget for in-flight requests across all connections. A message reaches the decoder only if the budget has
-//! capacity for all of it and it is within the [element limits](crate::grpc::request_limits).
+//! capacity for all of it and it is within the [element limits](crate::grpc::limits::request_limits).
 //!
 //! ```text
 //! DATA frames ─▶ length of the message (5 bytes, gRPC) ─▶ its first 16 KiB, or all of it ─▶ permit from budget  ─▶ the rest
@@ -35,8 +35,8 @@ use tonic::codegen::{BoxFuture, Service, http};
 use tonic::server::NamedService;
 
 use crate::config::RocketmqConfig;
+use crate::grpc::limits::request_limits::{Scanner, Shape};
 use crate::grpc::request_context::FORWARDED;
-use crate::grpc::request_limits::{Scanner, Shape};
 use crate::metrics::RocketmqMetrics;
 
 /// gRPC message prefix: compression flag and length.

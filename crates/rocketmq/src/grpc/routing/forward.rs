@@ -13,10 +13,10 @@ use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code as GrpcCode, ConnectError};
 
-use crate::common::error_codes::Refusal;
+use crate::common::error_codes::RequestError;
 use crate::config::{RocketmqConfig, RocketmqNode};
-use crate::grpc::request_context::Caller;
-use crate::grpc::status::Answer;
+use crate::grpc::request_context::RequestContext;
+use crate::grpc::status::UnaryResponse;
 use crate::metrics::RocketmqMetrics;
 use crate::proto::messaging_service_client::MessagingServiceClient;
 use crate::proto::receive_message_response::Content;
@@ -60,23 +60,23 @@ impl Peer {
 
 /// A unary request that can be forwarded.
 pub(crate) trait Forward: Clone + Send + Sync + Sized + 'static {
-    type Answer: Answer;
+    type Response: UnaryResponse;
 
     fn call(
         client: &mut Client,
         request: tonic::Request<Self>,
-    ) -> impl Future<Output = Result<tonic::Response<Self::Answer>, tonic::Status>> + Send;
+    ) -> impl Future<Output = Result<tonic::Response<Self::Response>, tonic::Status>> + Send;
 }
 
 macro_rules! forward {
-    ($($request:ident => $answer:ident by $method:ident;)*) => {$(
+    ($($request:ident => $response:ident by $method:ident;)*) => {$(
         impl Forward for proto::$request {
-            type Answer = proto::$answer;
+            type Response = proto::$response;
 
             async fn call(
                 client: &mut Client,
                 request: tonic::Request<Self>,
-            ) -> Result<tonic::Response<Self::Answer>, tonic::Status> {
+            ) -> Result<tonic::Response<Self::Response>, tonic::Status> {
                 client.$method(request).await
             }
         }
@@ -128,19 +128,19 @@ impl Peers {
     pub(crate) async fn forward<R: Forward>(
         &self,
         node: NodeId,
-        caller: &Caller,
+        context: &RequestContext,
         request: R,
         deadline: Instant,
-    ) -> Result<R::Answer, Refusal> {
+    ) -> Result<R::Response, RequestError> {
         let mut client = self.client(node, |peer| &peer.calls)?;
         self.metrics.count_forwarded();
-        let answer = R::call(&mut client, forwarded(caller, request, deadline)).await;
-        let answer = answer.map_err(|status| forward_error(node, &status))?.into_inner();
-        match answer.status() {
-            Some(status) if answer.code() == Code::HaNotAvailable => {
-                Err(Refusal::new(Code::HaNotAvailable, status.message.clone()))
+        let response = R::call(&mut client, forwarded(context, request, deadline)).await;
+        let response = response.map_err(|status| forward_error(node, &status))?.into_inner();
+        match response.status() {
+            Some(status) if response.code() == Code::HaNotAvailable => {
+                Err(RequestError::new(Code::HaNotAvailable, status.message.clone()))
             }
-            _ => Ok(answer),
+            _ => Ok(response),
         }
     }
 
@@ -151,21 +151,21 @@ impl Peers {
     pub(crate) async fn receive(
         &self,
         node: NodeId,
-        caller: &Caller,
+        context: &RequestContext,
         request: ReceiveMessageRequest,
         deadline: Instant,
-    ) -> Result<Vec<Message>, Refusal> {
+    ) -> Result<Vec<Message>, RequestError> {
         let mut client = self.polls(node)?;
         self.metrics.count_forwarded();
         let lost = |status: tonic::Status| forward_error(node, &status);
-        let items = client.receive_message(forwarded(caller, request, deadline)).await;
+        let items = client.receive_message(forwarded(context, request, deadline)).await;
         let mut items = items.map_err(lost)?.into_inner();
         let mut messages = Vec::new();
         while let Some(ReceiveMessageResponse { content }) = items.message().await.map_err(lost)? {
             match content {
                 Some(Content::Message(message)) => messages.push(message),
                 Some(Content::Status(status)) if !is_success(&status) => {
-                    return Err(Refusal::new(Code::try_from(status.code).unwrap_or_default(), status.message));
+                    return Err(RequestError::new(Code::try_from(status.code).unwrap_or_default(), status.message));
                 }
                 Some(Content::Status(_) | Content::DeliveryTimestamp(_)) | None => {}
             }
@@ -180,19 +180,19 @@ impl Peers {
     pub(crate) async fn pull(
         &self,
         node: NodeId,
-        caller: &Caller,
+        context: &RequestContext,
         request: PullMessageRequest,
         deadline: Instant,
-    ) -> Result<Vec<pull_message_response::Content>, Refusal> {
+    ) -> Result<Vec<pull_message_response::Content>, RequestError> {
         let mut client = self.polls(node)?;
         self.metrics.count_forwarded();
         let lost = |status: tonic::Status| forward_error(node, &status);
-        let mut items = client.pull_message(forwarded(caller, request, deadline)).await.map_err(lost)?.into_inner();
+        let mut items = client.pull_message(forwarded(context, request, deadline)).await.map_err(lost)?.into_inner();
         let mut contents = Vec::new();
         while let Some(PullMessageResponse { content }) = items.message().await.map_err(lost)? {
             match content {
                 Some(pull_message_response::Content::Status(status)) if !is_success(&status) => {
-                    return Err(Refusal::new(Code::try_from(status.code).unwrap_or_default(), status.message));
+                    return Err(RequestError::new(Code::try_from(status.code).unwrap_or_default(), status.message));
                 }
                 content => contents.extend(content),
             }
@@ -202,14 +202,14 @@ impl Peers {
 
     /// Client for responses with messages. It has no size limit, because a decompressed record can exceed the request
     /// limit.
-    fn polls(&self, node: NodeId) -> Result<Client, Refusal> {
+    fn polls(&self, node: NodeId) -> Result<Client, RequestError> {
         Ok(self.client(node, |peer| &peer.polls)?.max_decoding_message_size(usize::MAX))
     }
 
-    fn client(&self, node: NodeId, place: impl Fn(&Peer) -> &OnceLock<Channel>) -> Result<Client, Refusal> {
+    fn client(&self, node: NodeId, place: impl Fn(&Peer) -> &OnceLock<Channel>) -> Result<Client, RequestError> {
         let Some(peer) = self.peer(node) else {
             let reason = format!("node {node} is the leader but has no known RocketMQ address");
-            return Err(Refusal::new(Code::InternalServerError, reason));
+            return Err(RequestError::new(Code::InternalServerError, reason));
         };
         let channel = match place(&peer).get() {
             Some(channel) => channel.clone(),
@@ -236,14 +236,14 @@ fn scheme(host: &str) -> AddressScheme {
     }
 }
 
-fn endpoint(node: &RocketmqNode) -> Result<Endpoint, Refusal> {
+fn endpoint(node: &RocketmqNode) -> Result<Endpoint, RequestError> {
     let host = match node.host.parse::<Ipv6Addr>() {
         Ok(address) => format!("[{address}]"),
         Err(_) => node.host.clone(),
     };
     let uri = format!("http://{host}:{}", node.port);
     let endpoint = Endpoint::from_shared(uri.clone()).map_err(|error| {
-        Refusal::new(Code::InternalServerError, format!("node {} has no usable address {uri}: {error}", node.id))
+        RequestError::new(Code::InternalServerError, format!("node {} has no usable address {uri}: {error}", node.id))
     })?;
     Ok(endpoint
         .connect_timeout(CONNECT_TIMEOUT)
@@ -252,16 +252,16 @@ fn endpoint(node: &RocketmqNode) -> Result<Endpoint, Refusal> {
         .keep_alive_timeout(PING_TIMEOUT))
 }
 
-fn forwarded<R>(caller: &Caller, request: R, deadline: Instant) -> tonic::Request<R> {
+fn forwarded<R>(context: &RequestContext, request: R, deadline: Instant) -> tonic::Request<R> {
     let mut request = tonic::Request::new(request);
-    *request.metadata_mut() = caller.forwarded();
+    *request.metadata_mut() = context.forwarded();
     request.set_timeout(deadline.saturating_duration_since(Instant::now()).max(TIMEOUT_MIN));
     request
 }
 
 /// An unreachable node may be about to lose leadership, so the error is transient. After a timeout or a broken
 /// connection the request may have taken effect, so it is not retried here.
-fn forward_error(node: NodeId, status: &tonic::Status) -> Refusal {
+fn forward_error(node: NodeId, status: &tonic::Status) -> RequestError {
     let (code, then) = match status.code() {
         GrpcCode::Unavailable if is_unreachable(status) => (Code::HaNotAvailable, ""),
         GrpcCode::Unavailable | GrpcCode::DeadlineExceeded | GrpcCode::Cancelled | GrpcCode::Unknown => {
@@ -270,7 +270,7 @@ fn forward_error(node: NodeId, status: &tonic::Status) -> Refusal {
         GrpcCode::ResourceExhausted => (Code::TooManyRequests, ""),
         _ => (Code::InternalServerError, ""),
     };
-    Refusal::new(code, format!("node {node} (leader) did not respond: {}{then}", status.message()))
+    RequestError::new(code, format!("node {node} (leader) did not respond: {}{then}", status.message()))
 }
 
 /// Whether connecting failed, so that the request was never sent.
@@ -287,8 +287,8 @@ mod tests {
         let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         let node = RocketmqNode { id: NodeId(1), host: closed.ip().to_string(), port: closed.port() };
         let mut client = MessagingServiceClient::new(endpoint(&node).unwrap().connect_lazy());
-        let refused = client.send_message(proto::SendMessageRequest::default()).await.unwrap_err();
-        assert_eq!(forward_error(node.id, &refused).code(), Code::HaNotAvailable);
+        let rejected = client.send_message(proto::SendMessageRequest::default()).await.unwrap_err();
+        assert_eq!(forward_error(node.id, &rejected).code(), Code::HaNotAvailable);
         // As after a keep-alive timeout.
         let silent = tonic::Status::unavailable("keep-alive timed out");
         assert_eq!(forward_error(node.id, &silent).code(), Code::ProxyTimeout);
@@ -325,7 +325,7 @@ mod tests {
 
     #[test]
     fn a_node_without_a_port_is_named() {
-        let refusal = peers(&["a"]).client(NodeId(5), |peer| &peer.calls).unwrap_err();
-        assert!(refusal.status().message.contains("node 5"));
+        let rejection = peers(&["a"]).client(NodeId(5), |peer| &peer.calls).unwrap_err();
+        assert!(rejection.status().message.contains("node 5"));
     }
 }

@@ -21,7 +21,7 @@ const SEND_BACKOFF_FIRST_MS: u64 = 10;
 const SEND_BACKOFF_LAST_MS: u64 = 1_000;
 const SEND_BACKOFF_FACTOR: f32 = 2.0;
 /// Builds the reply to a client's settings. `is_fifo` selects ordered consumption for all of its topics.
-pub(crate) fn answer(mut settings: Settings, is_fifo: bool, group: &GroupConfig) -> Settings {
+pub(crate) fn negotiate(mut settings: Settings, is_fifo: bool, group: &GroupConfig) -> Settings {
     match &mut settings.pub_sub {
         Some(PubSub::Publishing(publishing)) => {
             publishing.max_body_size = i32::try_from(BODY_BYTES_MAX).unwrap_or(i32::MAX);
@@ -103,7 +103,7 @@ mod tests {
         let publishing = Publishing { topics: topics.clone(), ..Publishing::default() };
         let mut asked = Settings { pub_sub: Some(PubSub::Publishing(publishing)), ..Settings::default() };
         asked.set_client_type(ClientType::Producer);
-        let told = answer(asked, false, &GroupConfig::default());
+        let told = negotiate(asked, false, &GroupConfig::default());
         assert_eq!(told.client_type(), ClientType::Producer);
         let Some(PubSub::Publishing(publishing)) = told.pub_sub else { panic!("the variant must not change") };
         assert_eq!((publishing.topics, publishing.max_body_size), (topics, 4 << 20));
@@ -115,18 +115,18 @@ mod tests {
     #[test]
     fn a_consumer_learns_order_and_backoff() {
         let asked = Settings { pub_sub: Some(PubSub::Subscription(Subscription::default())), ..Settings::default() };
-        let told = answer(asked.clone(), true, &GroupConfig::default());
+        let told = negotiate(asked.clone(), true, &GroupConfig::default());
         let Some(PubSub::Subscription(subscription)) = told.pub_sub else { panic!("the variant must not change") };
         assert_eq!((subscription.fifo, subscription.receive_batch_size), (Some(true), Some(32)));
         assert_eq!(told.backoff_policy.as_ref().unwrap().max_attempts, 17);
         assert!(matches!(told.backoff_policy.unwrap().strategy, Some(Strategy::CustomizedBackoff(_))));
         let user_agent = Some(Ua { language: Language::NodeJs.into(), ..Ua::default() });
-        let node_js = answer(Settings { user_agent, ..asked.clone() }, true, &GroupConfig::default());
+        let node_js = negotiate(Settings { user_agent, ..asked.clone() }, true, &GroupConfig::default());
         assert!(matches!(node_js.backoff_policy.unwrap().strategy, Some(Strategy::ExponentialBackoff(_))));
         let own = Settings { backoff_policy: Some(RetryPolicy { max_attempts: 3, strategy: None }), ..asked };
-        assert_eq!(answer(own.clone(), false, &GroupConfig::default()).backoff_policy.unwrap().max_attempts, 3);
+        assert_eq!(negotiate(own.clone(), false, &GroupConfig::default()).backoff_policy.unwrap().max_attempts, 3);
         let group = GroupConfig::new([("retry.max.times", "1"), ("retry.policy", "exponential")]).unwrap();
-        let policy = answer(own, false, &group).backoff_policy.unwrap();
+        let policy = negotiate(own, false, &group).backoff_policy.unwrap();
         assert_eq!(policy.max_attempts, 2, "the group config takes precedence");
         assert!(matches!(policy.strategy, Some(Strategy::ExponentialBackoff(_))));
     }

@@ -18,7 +18,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-use crate::grpc::request_context::Caller;
+use crate::grpc::request_context::RequestContext;
 
 /// How long a response may make no progress. It allows for the largest message on a slow link.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
@@ -32,7 +32,7 @@ const CAPACITY_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 const CAPACITY_CHECKS: u32 = 20;
 
 /// A front end's open responses.
-pub(crate) struct Answers {
+pub(crate) struct UnreadResponses {
     patience: Duration,
     bytes: Mutex<Bytes>,
     open: Mutex<HashMap<u64, Weak<dyn Watched>>>,
@@ -52,7 +52,7 @@ type Reader = (String, Option<String>);
 
 /// Accounts a response's bytes until dropped.
 pub(crate) struct Counted {
-    answers: Arc<Answers>,
+    responses: Arc<UnreadResponses>,
     readers: [Reader; 2],
     bytes: usize,
 }
@@ -65,12 +65,12 @@ trait Watched: Send + Sync {
 
 /// A response's remaining items, in order.
 pub(crate) struct Unread<T> {
-    answer: Arc<Answer<T>>,
+    response: Arc<Remaining<T>>,
     /// The registry and this response's key; `None` if it never had items.
-    watched: Option<(Arc<Answers>, u64)>,
+    watched: Option<(Arc<UnreadResponses>, u64)>,
 }
 
-struct Answer<T>(Mutex<Left<T>>);
+struct Remaining<T>(Mutex<Left<T>>);
 
 struct Left<T> {
     items: IntoIter<T>,
@@ -81,23 +81,23 @@ struct Left<T> {
     is_aborted: bool,
 }
 
-impl Answers {
+impl UnreadResponses {
     pub(crate) fn new(patience: Duration) -> Self {
         Self { patience, bytes: Mutex::default(), open: Mutex::default(), next: AtomicU64::new(0) }
     }
 
     /// Whether a client may get more messages.
-    pub(crate) fn has_capacity(&self, caller: &Caller) -> bool {
+    pub(crate) fn has_capacity(&self, context: &RequestContext) -> bool {
         let bytes = self.bytes.lock();
-        let [of_host, of_client] = readers(caller).map(|reader| bytes.of.get(&reader).copied().unwrap_or_default());
+        let [of_host, of_client] = readers(context).map(|reader| bytes.of.get(&reader).copied().unwrap_or_default());
         let left = BYTES_MAX.saturating_sub(bytes.all);
         of_host <= left || of_client == 0 && left > BYTES_MAX / 8
     }
 
     /// Like `has_capacity`, but waits briefly for capacity.
-    pub(crate) async fn has_room_soon(&self, caller: &Caller) -> bool {
+    pub(crate) async fn has_room_soon(&self, context: &RequestContext) -> bool {
         for _ in 0..CAPACITY_CHECKS {
-            if self.has_capacity(caller) {
+            if self.has_capacity(context) {
                 return true;
             }
             sleep(CAPACITY_CHECK_INTERVAL).await;
@@ -106,28 +106,28 @@ impl Answers {
     }
 
     /// Accounts a response to a client.
-    pub(crate) fn count(self: &Arc<Self>, caller: &Caller, bytes: usize) -> Counted {
-        let readers = readers(caller);
+    pub(crate) fn count(self: &Arc<Self>, context: &RequestContext, bytes: usize) -> Counted {
+        let readers = readers(context);
         let mut counted = self.bytes.lock();
         counted.all += bytes;
         for reader in &readers {
             *counted.of.entry(reader.clone()).or_default() += bytes;
         }
-        Counted { answers: self.clone(), readers, bytes }
+        Counted { responses: self.clone(), readers, bytes }
     }
 
     fn scan(&self, now: Instant) {
         // Scan outside the lock, because aborting a response takes other locks.
         let open: Vec<Arc<dyn Watched>> = self.open.lock().values().filter_map(Weak::upgrade).collect();
-        for answer in open {
-            answer.scan(now, self.patience);
+        for response in open {
+            response.scan(now, self.patience);
         }
     }
 }
 
 impl Drop for Counted {
     fn drop(&mut self) {
-        let mut counted = self.answers.bytes.lock();
+        let mut counted = self.responses.bytes.lock();
         counted.all -= self.bytes;
         for reader in &self.readers {
             if let Some(own) = counted.of.get_mut(reader) {
@@ -140,17 +140,17 @@ impl Drop for Counted {
     }
 }
 
-fn readers(caller: &Caller) -> [Reader; 2] {
-    [(caller.host.clone(), None), (caller.host.clone(), Some(caller.client_id.clone()))]
+fn readers(context: &RequestContext) -> [Reader; 2] {
+    [(context.host.clone(), None), (context.host.clone(), Some(context.client_id.clone()))]
 }
 
 /// Scans the open responses until the front end stops.
-pub(crate) async fn run(answers: Arc<Answers>, stop: CancellationToken) {
-    let mut ticks = interval(answers.patience / SCANS);
+pub(crate) async fn run(responses: Arc<UnreadResponses>, stop: CancellationToken) {
+    let mut ticks = interval(responses.patience / SCANS);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            _ = ticks.tick() => answers.scan(Instant::now()),
+            _ = ticks.tick() => responses.scan(Instant::now()),
             () = stop.cancelled() => return,
         }
     }
@@ -158,17 +158,21 @@ pub(crate) async fn run(answers: Arc<Answers>, stop: CancellationToken) {
 
 impl<T: Send + 'static> Unread<T> {
     /// `give_up` receives the remaining items if the client reads nothing for too long.
-    pub(crate) fn new(answers: &Arc<Answers>, items: Vec<T>, give_up: impl FnOnce(Vec<T>) + Send + 'static) -> Self {
+    pub(crate) fn new(
+        responses: &Arc<UnreadResponses>,
+        items: Vec<T>,
+        give_up: impl FnOnce(Vec<T>) + Send + 'static,
+    ) -> Self {
         let seen = (items.len(), Instant::now());
         let left = Left { items: items.into_iter(), seen, give_up: Some(Box::new(give_up)), is_aborted: false };
-        let answer = Arc::new(Answer(Mutex::new(left)));
+        let response = Arc::new(Remaining(Mutex::new(left)));
         let watched = (seen.0 > 0).then(|| {
-            let number = answers.next.fetch_add(1, Ordering::Relaxed);
-            let weak: Weak<Answer<T>> = Arc::downgrade(&answer);
-            answers.open.lock().insert(number, weak);
-            (answers.clone(), number)
+            let number = responses.next.fetch_add(1, Ordering::Relaxed);
+            let weak: Weak<Remaining<T>> = Arc::downgrade(&response);
+            responses.open.lock().insert(number, weak);
+            (responses.clone(), number)
         });
-        Self { answer, watched }
+        Self { response, watched }
     }
 
     /// The next item.
@@ -176,7 +180,7 @@ impl<T: Send + 'static> Unread<T> {
     /// # Errors
     /// Returned once after the response was aborted.
     pub(crate) fn next(&self) -> Result<Option<T>, Status> {
-        let mut left = self.answer.0.lock();
+        let mut left = self.response.0.lock();
         if std::mem::take(&mut left.is_aborted) {
             return Err(Status::deadline_exceeded("response aborted: the client did not read it in time"));
         }
@@ -185,19 +189,19 @@ impl<T: Send + 'static> Unread<T> {
 
     /// Takes all remaining items.
     pub(crate) fn take(&self) -> Vec<T> {
-        self.answer.0.lock().items.by_ref().collect()
+        self.response.0.lock().items.by_ref().collect()
     }
 }
 
 impl<T> Drop for Unread<T> {
     fn drop(&mut self) {
-        if let Some((answers, number)) = &self.watched {
-            answers.open.lock().remove(number);
+        if let Some((responses, number)) = &self.watched {
+            responses.open.lock().remove(number);
         }
     }
 }
 
-impl<T: Send> Watched for Answer<T> {
+impl<T: Send> Watched for Remaining<T> {
     fn scan(&self, now: Instant, patience: Duration) {
         let mut left = self.0.lock();
         let (before, since) = left.seen;
@@ -227,12 +231,12 @@ mod tests {
 
     #[tokio::test]
     async fn what_is_not_taken_for_too_long_is_given_up() {
-        let answers = Arc::new(Answers::new(Duration::from_millis(50)));
+        let responses = Arc::new(UnreadResponses::new(Duration::from_millis(50)));
         let (give_up, given_up) = oneshot::channel();
-        let unread = Unread::new(&answers, vec![1, 2, 3], |rest| give_up.send(rest).unwrap());
+        let unread = Unread::new(&responses, vec![1, 2, 3], |rest| give_up.send(rest).unwrap());
         assert_eq!(unread.next().unwrap(), Some(1));
         let stop = CancellationToken::new();
-        let scanning = tokio::spawn(run(answers, stop.clone()));
+        let scanning = tokio::spawn(run(responses, stop.clone()));
         assert_eq!(given_up.await.unwrap(), [2, 3]);
         assert_eq!(unread.next().unwrap_err().code(), Code::DeadlineExceeded);
         assert_eq!(unread.next().unwrap(), None, "the error is reported once");
@@ -242,64 +246,70 @@ mod tests {
 
     #[test]
     fn who_takes_what_there_is_loses_nothing() {
-        let answers = Arc::new(Answers::new(PATIENCE));
-        let unread = Unread::new(&answers, vec![1, 2, 3], |_| panic!("the reader was not slow"));
+        let responses = Arc::new(UnreadResponses::new(PATIENCE));
+        let unread = Unread::new(&responses, vec![1, 2, 3], |_| panic!("the reader was not slow"));
         let begun = Instant::now();
         assert_eq!(unread.next().unwrap(), Some(1));
-        answers.scan(begun + 2 * PATIENCE);
+        responses.scan(begun + 2 * PATIENCE);
         assert_eq!(unread.next().unwrap(), Some(2), "one was taken since");
-        answers.scan(begun + 3 * PATIENCE);
-        answers.scan(begun + 4 * PATIENCE - Duration::from_millis(1));
+        responses.scan(begun + 3 * PATIENCE);
+        responses.scan(begun + 4 * PATIENCE - Duration::from_millis(1));
         assert_eq!(unread.take(), [3]);
-        answers.scan(begun + 9 * PATIENCE);
+        responses.scan(begun + 9 * PATIENCE);
         assert_eq!(unread.next().unwrap(), None);
     }
 
     #[test]
     fn who_reads_nothing_leaves_room_for_others() {
-        let caller = |host: &str, client_id: &str| {
-            let mut caller = Caller::of(MetadataMap::new());
-            (caller.host, caller.client_id) = (host.to_owned(), client_id.to_owned());
-            caller
+        let context = |host: &str, client_id: &str| {
+            let mut context = RequestContext::of(MetadataMap::new());
+            (context.host, context.client_id) = (host.to_owned(), client_id.to_owned());
+            context
         };
-        let (greedy, neighbour, other) = (caller("proxy", "a"), caller("proxy", "b"), caller("other", "c"));
-        let answers = Arc::new(Answers::new(PATIENCE));
+        let (greedy, neighbour, other) = (context("proxy", "a"), context("proxy", "b"), context("other", "c"));
+        let responses = Arc::new(UnreadResponses::new(PATIENCE));
         let mut unread = Vec::new();
-        while answers.has_capacity(&greedy) {
-            unread.push(answers.count(&greedy, BYTES_MAX / 8));
+        while responses.has_capacity(&greedy) {
+            unread.push(responses.count(&greedy, BYTES_MAX / 8));
         }
         assert_eq!(unread.len(), 5, "half, and what is above it with the last");
-        let read = answers.count(&other, BYTES_MAX / 8);
-        assert!(answers.has_capacity(&other) && !answers.has_capacity(&greedy) && answers.has_capacity(&neighbour));
-        let more = [1, 2].map(|_| answers.count(&neighbour, BYTES_MAX / 8));
-        let another = caller("proxy", "of many names");
-        assert!(!answers.has_capacity(&another) && answers.has_capacity(&caller("a third", "d")), "nothing is left");
+        let read = responses.count(&other, BYTES_MAX / 8);
+        assert!(
+            responses.has_capacity(&other) && !responses.has_capacity(&greedy) && responses.has_capacity(&neighbour)
+        );
+        let more = [1, 2].map(|_| responses.count(&neighbour, BYTES_MAX / 8));
+        let another = context("proxy", "of many names");
+        assert!(
+            !responses.has_capacity(&another) && responses.has_capacity(&context("a third", "d")),
+            "nothing is left"
+        );
         drop((unread, read, more));
-        assert!(answers.has_capacity(&greedy) && answers.bytes.lock().of.is_empty());
+        assert!(responses.has_capacity(&greedy) && responses.bytes.lock().of.is_empty());
     }
 
     #[test]
     fn what_is_read_or_dropped_is_not_looked_at() {
-        let answers = Arc::new(Answers::new(PATIENCE));
+        let responses = Arc::new(UnreadResponses::new(PATIENCE));
         let given_up = Arc::new(Mutex::new(Vec::new()));
         let give_up = || {
             let given_up = given_up.clone();
             move |rest: Vec<i32>| given_up.lock().extend(rest)
         };
         let begun = Instant::now();
-        let empty = Unread::new(&answers, Vec::new(), give_up());
-        assert_eq!((empty.next().unwrap(), answers.open.lock().len()), (None, 0));
-        let (kept, dropped) = (Unread::new(&answers, vec![1], give_up()), Unread::new(&answers, vec![2, 3], give_up()));
-        assert_eq!(answers.open.lock().len(), 2);
+        let empty = Unread::new(&responses, Vec::new(), give_up());
+        assert_eq!((empty.next().unwrap(), responses.open.lock().len()), (None, 0));
+        let (kept, dropped) =
+            (Unread::new(&responses, vec![1], give_up()), Unread::new(&responses, vec![2, 3], give_up()));
+        assert_eq!(responses.open.lock().len(), 2);
         drop(dropped);
-        assert_eq!(answers.open.lock().len(), 1);
-        answers.scan(begun + PATIENCE / 2);
+        assert_eq!(responses.open.lock().len(), 1);
+        responses.scan(begun + PATIENCE / 2);
         assert!(given_up.lock().is_empty(), "not timed out yet");
         for _ in 0..2 {
-            answers.scan(begun + 2 * PATIENCE);
+            responses.scan(begun + 2 * PATIENCE);
             assert_eq!(*given_up.lock(), [1], "once");
         }
         drop(kept);
-        assert!(answers.open.lock().is_empty());
+        assert!(responses.open.lock().is_empty());
     }
 }

@@ -1,0 +1,4 @@
+//! Authentication and authorization of requests.
+
+pub(crate) mod access;
+pub(crate) mod permissions;

@@ -1,0 +1,4 @@
+//! Routing of requests to the leader or the coordinator.
+
+pub(crate) mod forward;
+pub(crate) mod route;
