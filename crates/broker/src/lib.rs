@@ -4,6 +4,8 @@
 #![warn(missing_docs)]
 
 pub mod api;
+mod clock;
+mod config;
 mod controller;
 mod deferred;
 mod error;
@@ -16,11 +18,15 @@ mod pop;
 mod prometheus;
 mod replica;
 
-pub use controller::access::{AccessApi, BootstrapUser, UserEdit, UserError};
+pub use api::AccessApi;
+pub use config::{BootstrapUser, Settings};
+pub use controller::Controller;
+pub use controller::access::{UserEdit, UserError};
+pub use deferred::DeferredService;
 pub use deferred::{Transaction, TransactionState};
 pub use error::BrokerError;
 pub use memory_pool::{MemoryPermit, MemoryPool};
-pub use node::broker::{Broker, Settings};
+pub use node::broker::Broker;
 pub use node::exposure::{LedExposure, TopicDurability};
 pub use prometheus::{Histogram, metric_head};
 pub use replica::leader_log::Exposure;

@@ -3,6 +3,7 @@
 //! This module names no wire types. A front end translates a request into these types, calls the trait, and maps
 //! [`BrokerError`] to its own codes in one exhaustive `match`. The simulation drives the same trait.
 
+mod access;
 mod configs;
 mod groups;
 pub mod messages;
@@ -19,7 +20,7 @@ use duolog_types::{
 use crate::error::BrokerError;
 use crate::memory_pool::MemoryPermit;
 
-pub use crate::controller::access::AccessApi;
+pub use access::AccessApi;
 pub use configs::{BrokerConfigValue, ConfigChange, ConfigEdit};
 pub use duolog_coordinator::groups::{
     GroupDescription, GroupError, GroupListing, HeartbeatRequest, JoinReply, JoinRequest, JoinedMember, LeaveRequest,
@@ -515,11 +516,11 @@ pub trait BrokerApi: AccessApi + Clone + Send + Sync + 'static {
     fn find_group_coordinator(&self, group_id: &str) -> ItemResult<NodeView>;
 
     /// Joins a classic group. The broker chooses the request's `uuid`. Returns when the next generation begins, which
-    /// may take minutes, so the memory permit `share` is released once the coordinator accepts the request.
+    /// may take minutes, so the memory permit `permit` is released once the coordinator accepts the request.
     fn join_group(
         &self,
         request: JoinRequest,
-        share: Option<MemoryPermit>,
+        permit: Option<MemoryPermit>,
     ) -> impl Future<Output = Result<JoinReply, JoinError>> + Send;
 
     /// Returns a member's assignment once the leader's assignments are committed. Waits like [`BrokerApi::join_group`].
@@ -529,7 +530,7 @@ pub trait BrokerApi: AccessApi + Clone + Send + Sync + 'static {
     fn sync_group(
         &self,
         request: SyncRequest,
-        share: Option<MemoryPermit>,
+        permit: Option<MemoryPermit>,
     ) -> impl Future<Output = ItemResult<SyncReply>> + Send;
 
     /// Keeps a member's session alive.

@@ -8,13 +8,13 @@ use duolog_types::{BrokerGroupId, LeaderEpoch, NodeId};
 use tokio::time::Instant;
 
 use crate::api::{Elected, Election, ItemResult, QuorumReplica, QuorumView, TopicRef};
-use crate::controller::topics::deadline;
+use crate::clock::deadline;
+use crate::controller::Controller;
 use crate::error::BrokerError;
-use crate::node::broker::Broker;
 
 /// Elects leaders of partitions; results in order.
 pub(crate) async fn elect(
-    broker: &Broker,
+    controller: &Controller,
     partitions: Vec<(TopicRef, i32)>,
     election: Election,
     timeout_ms: i32,
@@ -23,8 +23,8 @@ pub(crate) async fn elect(
     let mut by_group: BTreeMap<BrokerGroupId, ItemResult<Elected>> = BTreeMap::new();
     let mut results = Vec::with_capacity(partitions.len());
     for (topic, number) in partitions {
-        let group = match broker.locate(&topic, number) {
-            Ok(place) => place.group,
+        let group = match controller.metadata.locate(&topic, number) {
+            Ok(location) => location.group,
             Err(error) => {
                 results.push(Err(error));
                 continue;
@@ -33,7 +33,7 @@ pub(crate) async fn elect(
         // Elect once per broker group, or its second partition would report `NotNeeded`.
         let elected = match by_group.get(&group) {
             Some(elected) => elected.clone(),
-            None => elect_group(broker, group, election, deadline).await,
+            None => elect_group(controller, group, election, deadline).await,
         };
         by_group.insert(group, elected.clone());
         results.push(elected);
@@ -42,38 +42,39 @@ pub(crate) async fn elect(
 }
 
 async fn elect_group(
-    broker: &Broker,
+    controller: &Controller,
     group: BrokerGroupId,
     election: Election,
     deadline: Instant,
 ) -> ItemResult<Elected> {
-    let runtime = broker.runtime(group)?;
-    let leader = runtime.leadership().leader;
-    let preferred = runtime.group().voters_by_preference().first().copied();
+    let replica = controller.replicas.get(group)?;
+    let leader = replica.leadership().leader;
+    let preferred = replica.group().voters_by_preference().first().copied();
     match (election, leader) {
         (Election::Unclean, Some(_)) => Ok(Elected::NotNeeded),
         // Raft elects a leader as soon as it can. A client must not force one that lacks committed entries.
         (Election::Unclean, None) => Err(BrokerError::EligibleLeadersNotAvailable),
         (Election::Preferred, leader) if leader.is_some() && leader == preferred => Ok(Elected::NotNeeded),
-        (Election::Preferred, _) => transfer_leadership(broker, group, preferred, deadline).await,
+        (Election::Preferred, _) => transfer_leadership(controller, group, preferred, deadline).await,
     }
 }
 
 async fn transfer_leadership(
-    broker: &Broker,
+    controller: &Controller,
     group: BrokerGroupId,
     preferred: Option<NodeId>,
     deadline: Instant,
 ) -> ItemResult<Elected> {
     let preferred = preferred
         .ok_or_else(|| BrokerError::PreferredLeaderNotAvailable(format!("broker group {group} has no voters yet")))?;
-    let runtime = broker.runtime(group)?;
-    broker
-        .cluster_handle()
+    let replica = controller.replicas.get(group)?;
+    controller
+        .replicas
+        .cluster
         .hand_to_preferred(group, deadline.into_std())
         .await
         .map_err(BrokerError::PreferredLeaderNotAvailable)?;
-    let mut leadership = runtime.group().leadership();
+    let mut leadership = replica.group().leadership();
     let leads = leadership.wait_for(|now| now.leader == Some(preferred));
     match tokio::time::timeout_at(deadline, leads).await {
         Ok(Ok(_)) => Ok(Elected::Done),
@@ -84,8 +85,8 @@ async fn transfer_leadership(
 }
 
 /// Describes the system group by querying each replica's log end.
-pub(crate) async fn system_quorum(broker: &Broker) -> ItemResult<QuorumView> {
-    let status = broker.cluster_handle().group_status(BrokerGroupId::SYSTEM).await;
+pub(crate) async fn system_quorum(controller: &Controller) -> ItemResult<QuorumView> {
+    let status = controller.replicas.cluster.group_status(BrokerGroupId::SYSTEM).await;
     let status = status.ok_or(BrokerError::LeaderNotAvailable)?;
     let leader = NodeId(status.leader.ok_or(BrokerError::LeaderNotAvailable)?);
     let of_leader = status.replicas.iter().find(|replica| replica.node_id == leader.0 && replica.reachable);

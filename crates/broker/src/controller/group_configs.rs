@@ -9,20 +9,24 @@ use duolog_types::{BrokerGroupId, FlushPolicy, limits};
 use tokio::time::Instant;
 
 use crate::api::{ConfigEdit, ItemResult};
-use crate::controller::configs;
+use crate::controller::{Controller, configs};
 use crate::error::BrokerError;
-use crate::group::GROUP_ID_BYTES_MAX;
 use crate::metadata::image::MetadataImage;
-use crate::node::broker::Broker;
+use crate::metadata::routing::GROUP_ID_BYTES_MAX;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Changes a group's configs; retries after a concurrent change.
-pub(crate) async fn alter(broker: &Broker, group: GroupId, edit: ConfigEdit, validate_only: bool) -> ItemResult<()> {
+pub(crate) async fn alter(
+    controller: &Controller,
+    group: GroupId,
+    edit: ConfigEdit,
+    validate_only: bool,
+) -> ItemResult<()> {
     check_name(&group)?;
     let deadline = Instant::now() + TIMEOUT;
     loop {
-        let catalog = broker.catalog();
+        let catalog = controller.metadata.catalog();
         let found = catalog.group(&group.0).cloned();
         let (before, expected_version) = found.map_or((Default::default(), 0), |row| (row.config, row.version));
         let config = configs::apply(&edit, &before)?;
@@ -35,10 +39,12 @@ pub(crate) async fn alter(broker: &Broker, group: GroupId, edit: ConfigEdit, val
         }
         let command =
             Command::Catalog(CatalogCommand::PutGroupConfig { group: group.clone(), config, expected_version });
-        match broker.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
-            Response::GroupConfigChanged { version } => return broker.wait_catalog(version, deadline).await,
+        match controller.replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
+            Response::GroupConfigChanged { version } => {
+                return controller.metadata.wait_catalog(version, deadline).await;
+            }
             // The local catalog lacks a change: a concurrent one, or this one if its first response was lost.
-            Response::VersionConflict { .. } => broker.wait_catalog(catalog.version + 1, deadline).await?,
+            Response::VersionConflict { .. } => controller.metadata.wait_catalog(catalog.version + 1, deadline).await?,
             other => return Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}"))),
         }
     }

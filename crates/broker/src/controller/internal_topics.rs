@@ -5,11 +5,12 @@ use std::time::Duration;
 use duolog_types::BrokerGroupId;
 use tokio::time::{Instant, sleep};
 
-use crate::api::{BrokerApi, ItemResult, NewPartitions, NewTopic, TopicRef};
-use crate::controller::topics::{deadline, place, wait_hosted};
+use crate::api::{ItemResult, NewPartitions, NewTopic, TopicRef};
+use crate::clock::deadline;
+use crate::controller::topics::{self, place_partitions, wait_hosted};
+use crate::controller::{Controller, partitions};
 use crate::error::BrokerError;
 use crate::metadata::image::Topic;
-use crate::node::broker::Broker;
 
 /// Timeout for creating an internal topic or writing to it.
 pub(crate) const TIMEOUT_MS: i32 = 5_000;
@@ -22,7 +23,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// # Errors
 /// The operation timed out, or the existing topic cannot grow.
 pub(crate) async fn ensure_colocated_partition(
-    broker: &Broker,
+    controller: &Controller,
     topic: &str,
     configs: &[(&str, &str)],
     group: BrokerGroupId,
@@ -30,8 +31,8 @@ pub(crate) async fn ensure_colocated_partition(
     let deadline = deadline(TIMEOUT_MS);
     let name = TopicRef::Name(topic.to_owned());
     while Instant::now() < deadline {
-        let groups = broker.data_groups(deadline).await?;
-        let found = match broker.catalog().find(&name) {
+        let groups = controller.metadata.data_groups(deadline).await?;
+        let found = match controller.metadata.catalog().find(&name) {
             Ok(found) => Some(found.clone()),
             Err(BrokerError::UnknownTopic(_)) => None,
             Err(error) => return Err(error),
@@ -40,12 +41,12 @@ pub(crate) async fn ensure_colocated_partition(
             Some(found) => {
                 if let Some(beside) = found.row.partitions.iter().position(|host| *host == group) {
                     // Another request may have just created it.
-                    wait_hosted(broker, found.id, found.row.version, deadline).await?;
+                    wait_hosted(controller, found.id, found.row.version, deadline).await?;
                     return Ok(i32::try_from(beside).unwrap_or(i32::MAX));
                 }
-                grow(broker, &found, group, &groups).await
+                grow(controller, &found, group, &groups).await
             }
-            None => create(broker, topic, configs, groups.len()).await,
+            None => create(controller, topic, configs, groups.len()).await,
         };
         match changed {
             Ok(()) => {}
@@ -57,7 +58,7 @@ pub(crate) async fn ensure_colocated_partition(
     Err(BrokerError::RequestTimedOut(format!("topic {topic} has no partition in broker group {group} yet")))
 }
 
-async fn create(broker: &Broker, topic: &str, configs: &[(&str, &str)], partitions: usize) -> ItemResult<()> {
+async fn create(controller: &Controller, topic: &str, configs: &[(&str, &str)], partitions: usize) -> ItemResult<()> {
     let new = NewTopic {
         name: topic.to_owned(),
         partitions: i32::try_from(partitions.max(1)).ok(),
@@ -65,18 +66,23 @@ async fn create(broker: &Broker, topic: &str, configs: &[(&str, &str)], partitio
         assignments: Vec::new(),
         configs: configs.iter().map(|(name, value)| ((*name).to_owned(), Some((*value).to_owned()))).collect(),
     };
-    broker.create_topics(vec![new], TIMEOUT_MS, false).await.swap_remove(0).map(drop)
+    topics::create(controller, vec![new], TIMEOUT_MS, false).await.swap_remove(0).map(drop)
 }
 
 /// Adds partitions until one is placed in the broker group.
-async fn grow(broker: &Broker, topic: &Topic, group: BrokerGroupId, groups: &[BrokerGroupId]) -> ItemResult<()> {
+async fn grow(
+    controller: &Controller,
+    topic: &Topic,
+    group: BrokerGroupId,
+    groups: &[BrokerGroupId],
+) -> ItemResult<()> {
     let old = topic.row.partitions.len();
-    let placed = place(&topic.row.name, u32::try_from(old + groups.len()).unwrap_or(u32::MAX), groups);
+    let placed = place_partitions(&topic.row.name, u32::try_from(old + groups.len()).unwrap_or(u32::MAX), groups);
     let beside = placed.iter().skip(old).position(|host| *host == group);
     let beside =
         beside.ok_or_else(|| BrokerError::InvalidRequest(format!("broker group {group} cannot host partitions")))?;
     let count = i32::try_from(old + beside + 1).unwrap_or(i32::MAX);
     tracing::info!(topic = topic.row.name, count, "adding partitions to an internal topic");
     let more = NewPartitions { topic: topic.row.name.clone(), count, assignments: Vec::new() };
-    broker.create_partitions(vec![more], TIMEOUT_MS, false).await.swap_remove(0)
+    partitions::create(controller, vec![more], TIMEOUT_MS, false).await.swap_remove(0)
 }

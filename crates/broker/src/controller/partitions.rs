@@ -6,44 +6,53 @@ use duolog_types::{BrokerGroupId, FlushPolicy, limits};
 use tokio::time::Instant;
 
 use crate::api::{ItemResult, NewPartitions, TopicRef};
+use crate::clock::deadline;
+use crate::controller::Controller;
 use crate::controller::placement::{self, Voters};
-use crate::controller::topics::{deadline, place, wait_hosted};
+use crate::controller::topics::{place_partitions, wait_hosted};
 use crate::error::BrokerError;
 use crate::metadata::image::Topic;
-use crate::node::broker::Broker;
 
 /// Adds partitions to topics sequentially; results in order.
 pub(crate) async fn create(
-    broker: &Broker,
+    controller: &Controller,
     topics: Vec<NewPartitions>,
     timeout_ms: i32,
     validate_only: bool,
 ) -> Vec<ItemResult<()>> {
     let deadline = deadline(timeout_ms);
     let mut results = Vec::with_capacity(topics.len());
-    let newest = broker.catch_up_catalog(deadline).await;
+    let newest = controller.metadata.catch_up_catalog(deadline).await;
     for topic in topics {
         results.push(match newest.clone() {
-            Ok(()) => create_one(broker, topic, deadline, validate_only).await,
+            Ok(()) => create_one(controller, topic, deadline, validate_only).await,
             Err(error) => Err(error),
         });
     }
     results
 }
 
-async fn create_one(broker: &Broker, wanted: NewPartitions, deadline: Instant, validate_only: bool) -> ItemResult<()> {
-    let groups = placement::voters(broker, &broker.data_groups(deadline).await?)?;
+async fn create_one(
+    controller: &Controller,
+    wanted: NewPartitions,
+    deadline: Instant,
+    validate_only: bool,
+) -> ItemResult<()> {
+    let groups = placement::voters(controller, &controller.metadata.data_groups(deadline).await?)?;
     let mut proposed: Option<Vec<BrokerGroupId>> = None;
     loop {
-        let catalog = broker.catalog();
-        let topic = broker.retriable_if_loading(&catalog, catalog.find(&TopicRef::Name(wanted.topic.clone())))?.clone();
+        let catalog = controller.metadata.catalog();
+        let topic = controller
+            .metadata
+            .retriable_if_loading(&catalog, catalog.find(&TopicRef::Name(wanted.topic.clone())))?
+            .clone();
         // The command was applied, but its response was lost.
         if proposed.as_ref() == Some(&topic.row.partitions) {
-            return wait_hosted(broker, topic.id, topic.row.version, deadline).await;
+            return wait_hosted(controller, topic.id, topic.row.version, deadline).await;
         }
         // The rejection implies that the partitions exist, so wait for them.
         if usize::try_from(wanted.count) == Ok(topic.row.partitions.len()) {
-            wait_hosted(broker, topic.id, topic.row.version, deadline).await?;
+            wait_hosted(controller, topic.id, topic.row.version, deadline).await?;
         }
         let partitions = grown(&topic, &wanted, &groups)?;
         if validate_only {
@@ -55,9 +64,11 @@ async fn create_one(broker: &Broker, wanted: NewPartitions, deadline: Instant, v
             expected_version: topic.row.version,
         });
         proposed = Some(partitions);
-        match broker.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
-            Response::TopicChanged { version } => return wait_hosted(broker, topic.id, version, deadline).await,
-            Response::VersionConflict { found, .. } => broker.wait_topic_version(topic.id, found, deadline).await?,
+        match controller.replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
+            Response::TopicChanged { version } => return wait_hosted(controller, topic.id, version, deadline).await,
+            Response::VersionConflict { found, .. } => {
+                controller.metadata.wait_topic_version(topic.id, found, deadline).await?
+            }
             Response::NoSuchTopic | Response::TopicDeleted => return Err(BrokerError::UnknownTopic(wanted.topic)),
             Response::Invalid(reason) => return Err(BrokerError::InvalidPartitions(reason)),
             other => return Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}"))),
@@ -83,7 +94,7 @@ fn grown(topic: &Topic, wanted: &NewPartitions, groups: &[Voters]) -> ItemResult
     let mut partitions = topic.row.partitions.clone();
     if wanted.assignments.is_empty() {
         let groups: Vec<BrokerGroupId> = groups.iter().map(|(group, _)| *group).collect();
-        partitions.extend_from_slice(&place(name, count, &groups)[old..]);
+        partitions.extend_from_slice(&place_partitions(name, count, &groups)[old..]);
     } else if wanted.assignments.len() == count as usize - old {
         partitions.extend(placement::assigned(&wanted.assignments, old, groups)?);
     } else {

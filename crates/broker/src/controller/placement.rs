@@ -6,8 +6,8 @@
 use duolog_types::{BrokerGroupId, NodeId};
 
 use crate::api::ItemResult;
+use crate::controller::Controller;
 use crate::error::BrokerError;
-use crate::node::broker::Broker;
 
 /// A broker group and its voters, the preferred leader first.
 pub(crate) type Voters = (BrokerGroupId, Vec<NodeId>);
@@ -16,8 +16,8 @@ pub(crate) type Voters = (BrokerGroupId, Vec<NodeId>);
 ///
 /// # Errors
 /// This node has no replica of one.
-pub(crate) fn voters(broker: &Broker, groups: &[BrokerGroupId]) -> ItemResult<Vec<Voters>> {
-    groups.iter().map(|group| Ok((*group, broker.runtime(*group)?.group().voters_by_preference()))).collect()
+pub(crate) fn voters(controller: &Controller, groups: &[BrokerGroupId]) -> ItemResult<Vec<Voters>> {
+    groups.iter().map(|group| Ok((*group, controller.replicas.get(*group)?.group().voters_by_preference()))).collect()
 }
 
 /// Maps replica lists to broker groups; `first_partition` is the partition number of the first list.

@@ -9,8 +9,8 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::api::{ItemResult, ProducerIdentity};
+use crate::controller::Controller;
 use crate::error::BrokerError;
-use crate::node::broker::Broker;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -19,12 +19,12 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct ProducerIds(Mutex<std::ops::Range<i64>>);
 
 impl ProducerIds {
-    async fn next(&self, broker: &Broker) -> ItemResult<ProducerId> {
+    async fn next(&self, controller: &Controller) -> ItemResult<ProducerId> {
         let deadline = Instant::now() + TIMEOUT;
         let mut left = self.0.lock().await;
         if left.is_empty() {
-            let command = Command::Catalog(CatalogCommand::AllocateProducerIds { node: broker.own_id() });
-            match broker.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
+            let command = Command::Catalog(CatalogCommand::AllocateProducerIds { node: controller.replicas.node_id });
+            match controller.replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
                 Response::ProducerIds { first, count } => *left = first.0..first.0 + count,
                 other => return Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}"))),
             }
@@ -35,6 +35,6 @@ impl ProducerIds {
 
 /// Always allocates a new id. Without a transactional id, a client's id proves nothing: @platformatic/kafka 2.12.1
 /// starts with id 0.
-pub(crate) async fn init(broker: &Broker) -> ItemResult<ProducerIdentity> {
-    Ok(ProducerIdentity { id: broker.producer_ids().next(broker).await?, epoch: ProducerEpoch(0) })
+pub(crate) async fn init(controller: &Controller) -> ItemResult<ProducerIdentity> {
+    Ok(ProducerIdentity { id: controller.producer_ids.next(controller).await?, epoch: ProducerEpoch(0) })
 }

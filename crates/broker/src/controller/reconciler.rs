@@ -10,40 +10,24 @@ use duolog_state::rows::TopicRow;
 use duolog_state::{StateError, reader};
 use duolog_types::{BrokerGroupId, FlushPolicy, limits};
 
+use crate::controller::Controller;
 use crate::metadata::image::MetadataImage;
-use crate::node::broker::Broker;
 use crate::replica::Replica;
 
 /// Fallback poll interval, in case a wakeup is lost.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Keeps the in-memory catalog up to date with this node's replica of the system group.
-pub(crate) async fn load_metadata(broker: Broker) {
-    let system = broker.system();
-    let mut changed = system.subscribe_catalog();
-    loop {
-        changed.mark_unchanged();
-        match MetadataImage::read(&*system.tables()) {
-            Ok(catalog) => broker.publish_catalog(catalog),
-            Err(error) => tracing::error!(%error, "failed to read the catalog"),
-        }
-        if changed.changed().await.is_err() {
-            return;
-        }
-    }
-}
-
 /// The system group's leader writes the first entry of the catalog.
-pub(crate) async fn initialize_catalog(broker: Broker) {
-    let system = broker.system();
+pub(crate) async fn initialize_catalog(controller: Controller) {
+    let system = controller.replicas.system();
     let mut serving = system.subscribe_serving();
     loop {
         let serves = serving.borrow_and_update().is_some();
-        if serves && !broker.catalog().initialized {
-            propose_first_entry(&broker).await;
+        if serves && !controller.metadata.catalog().initialized {
+            propose_first_entry(&controller).await;
         }
         // A proposal that was rejected for lack of a lease is retried in the same term.
-        let is_done = !serves || broker.catalog().initialized;
+        let is_done = !serves || controller.metadata.catalog().initialized;
         let wait = if is_done { Duration::MAX } else { POLL_INTERVAL };
         if let Ok(Err(_)) = tokio::time::timeout(wait, serving.changed()).await {
             return;
@@ -51,13 +35,14 @@ pub(crate) async fn initialize_catalog(broker: Broker) {
     }
 }
 
-async fn propose_first_entry(broker: &Broker) {
+async fn propose_first_entry(controller: &Controller) {
     let data_groups: Vec<BrokerGroupId> =
-        broker.runtimes().map(|runtime| runtime.id()).filter(|id| !id.is_system()).collect();
+        controller.replicas.all().map(|replica| replica.id()).filter(|id| !id.is_system()).collect();
     // A single broker group holds everything.
     let data_groups = if data_groups.is_empty() { vec![BrokerGroupId::SYSTEM] } else { data_groups };
     let slots = (0..limits::COORDINATOR_SLOTS as usize).map(|slot| data_groups[slot % data_groups.len()]).collect();
-    let nodes = broker
+    let nodes = controller
+        .replicas
         .system()
         .group()
         .members()
@@ -65,12 +50,12 @@ async fn propose_first_entry(broker: &Broker) {
         .map(|view| ClusterNode { id: view.node_id, host: view.member.host, kafka_port: view.member.kafka_port })
         .collect();
     let command = Command::Catalog(CatalogCommand::InitCluster {
-        cluster_id: broker.cluster_handle().identity().get().cluster_id.unwrap_or_default(),
+        cluster_id: controller.replicas.cluster.identity().get().cluster_id.unwrap_or_default(),
         nodes,
         data_groups,
         coordinator_slots: slots,
     });
-    match broker.system().group().propose_command(command.encode(), FlushPolicy::Now).await {
+    match controller.replicas.system().group().propose_command(command.encode(), FlushPolicy::Now).await {
         Ok((_, CommandResponse(Response::ClusterInitialized { .. }))) => tracing::info!("initialized the catalog"),
         Ok((_, other)) => tracing::error!(response = %other, "the catalog rejected its first entry"),
         Err(error) => tracing::warn!(%error, "failed to initialize the catalog; retrying"),
@@ -110,14 +95,14 @@ fn missing(catalog: &MetadataImage, group: &Replica) -> Result<Vec<Command>, Sta
 }
 
 /// Proposes catalog changes to a data group that this node leads. Idempotent by topic id and catalog version.
-pub(crate) async fn reconcile(broker: Broker, group: Arc<Replica>) {
-    let mut catalog = broker.subscribe_catalog();
+pub(crate) async fn reconcile(controller: Controller, group: Arc<Replica>) {
+    let mut catalog = controller.metadata.subscribe_catalog();
     let mut serving = group.subscribe_serving();
     // The term and catalog version that were last found in sync; only this task changes the group's topics.
     let mut complete = None;
     loop {
         catalog.mark_unchanged();
-        let (term, known) = (*serving.borrow_and_update(), broker.catalog());
+        let (term, known) = (*serving.borrow_and_update(), controller.metadata.catalog());
         let current = term.map(|term| (term, known.version));
         if current.is_some() && current != complete {
             match missing(&known, &group) {

@@ -10,20 +10,12 @@ use duolog_types::{BrokerGroupId, FlushPolicy, TopicConfig, TopicId, limits};
 use tokio::time::Instant;
 
 use crate::api::{ConfigEdit, CreatedTopic, ItemResult, NewTopic, TopicRef, TopicView};
-use crate::controller::configs;
-use crate::controller::placement;
+use crate::clock::{deadline, now};
+use crate::controller::{Controller, configs, placement};
 use crate::error::BrokerError;
 use crate::metadata::describe;
-use crate::node::broker::{Broker, slot_of};
-use crate::partition::produce::now;
+use crate::metadata::routing::slot_of;
 use crate::replica::storage;
-
-/// Minimum wait for a catalog change, regardless of the client's timeout; the change is durable either way.
-pub(crate) const TIMEOUT_MIN: Duration = Duration::from_millis(100);
-
-pub(crate) fn deadline(timeout_ms: i32) -> Instant {
-    Instant::now() + Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0)).max(TIMEOUT_MIN)
-}
 
 /// Kafka's rule for names. A dead-letter topic is named after its group behind RocketMQ's prefix. It, and any topic that is created with
 /// a `message.type`, may also have the characters that only RocketMQ allows.
@@ -74,7 +66,7 @@ fn check_manual(topic: &NewTopic) -> ItemResult<()> {
     }
 }
 
-fn check(broker: &Broker, topic: NewTopic) -> ItemResult<Checked> {
+fn check(controller: &Controller, topic: NewTopic) -> ItemResult<Checked> {
     check_name(&topic.name, topic.configs.iter().any(|(key, _)| key == "message.type"))?;
     if !topic.assignments.is_empty() {
         check_manual(&topic)?;
@@ -82,7 +74,7 @@ fn check(broker: &Broker, topic: NewTopic) -> ItemResult<Checked> {
     let assignments = placement::in_order(topic.assignments)?;
     let partitions = match topic.partitions {
         None if !assignments.is_empty() => u32::try_from(assignments.len()).unwrap_or(u32::MAX),
-        None => broker.settings().num_partitions,
+        None => controller.default_partitions,
         Some(count) => u32::try_from(count)
             .ok()
             .filter(|count| (1..=limits::PARTITIONS_PER_TOPIC_MAX).contains(count))
@@ -91,7 +83,7 @@ fn check(broker: &Broker, topic: NewTopic) -> ItemResult<Checked> {
                 BrokerError::InvalidPartitions(format!("number of partitions must be 1 to {max}, found {count}"))
             })?,
     };
-    let nodes = i16::try_from(describe::cluster(broker).nodes.len()).unwrap_or(i16::MAX);
+    let nodes = i16::try_from(describe::cluster(&controller.metadata).nodes.len()).unwrap_or(i16::MAX);
     match topic.replication_factor {
         None => {}
         Some(factor) if (1..=nodes).contains(&factor) => {}
@@ -112,17 +104,17 @@ fn check(broker: &Broker, topic: NewTopic) -> ItemResult<Checked> {
 
 /// Creates topics sequentially.
 pub(crate) async fn create(
-    broker: &Broker,
+    controller: &Controller,
     topics: Vec<NewTopic>,
     timeout_ms: i32,
     validate_only: bool,
 ) -> Vec<ItemResult<CreatedTopic>> {
     let deadline = deadline(timeout_ms);
     let mut results = Vec::with_capacity(topics.len());
-    let newest = broker.catch_up_catalog(deadline).await;
+    let newest = controller.metadata.catch_up_catalog(deadline).await;
     for topic in topics {
         results.push(match newest.clone() {
-            Ok(()) => create_one(broker, topic, deadline, validate_only).await,
+            Ok(()) => create_one(controller, topic, deadline, validate_only).await,
             Err(error) => Err(error),
         });
     }
@@ -130,28 +122,28 @@ pub(crate) async fn create(
 }
 
 async fn create_one(
-    broker: &Broker,
+    controller: &Controller,
     topic: NewTopic,
     deadline: Instant,
     validate_only: bool,
 ) -> ItemResult<CreatedTopic> {
-    let topic = check(broker, topic)?;
-    let catalog = broker.catalog();
+    let topic = check(controller, topic)?;
+    let catalog = controller.metadata.catalog();
     if let Ok(found) = catalog.find(&TopicRef::Name(topic.name.clone())) {
-        wait_hosted(broker, found.id, found.row.version, deadline).await?;
+        wait_hosted(controller, found.id, found.row.version, deadline).await?;
         return Err(BrokerError::TopicExists(topic.name));
     }
     let created = |id: TopicId| CreatedTopic {
         id,
         partitions: i32::try_from(topic.partitions).unwrap_or(i32::MAX),
         replication_factor: topic.replication_factor,
-        configs: topic.config.describe(broker.topic_environment()),
+        configs: topic.config.describe(controller.replicas.topic_environment()),
     };
-    let groups = broker.data_groups(deadline).await?;
+    let groups = controller.metadata.data_groups(deadline).await?;
     let id = TopicId(*uuid::Uuid::new_v4().as_bytes());
     let partitions = match topic.assignments.is_empty() {
-        true => place(&topic.name, topic.partitions, &groups),
-        false => placement::assigned(&topic.assignments, 0, &placement::voters(broker, &groups)?)?,
+        true => place_partitions(&topic.name, topic.partitions, &groups),
+        false => placement::assigned(&topic.assignments, 0, &placement::voters(controller, &groups)?)?,
     };
     if validate_only {
         return Ok(created(id));
@@ -163,15 +155,15 @@ async fn create_one(
         config: topic.config.clone(),
         timestamp: now(),
     });
-    match broker.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
+    match controller.replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
         Response::TopicCreated { id, version } => {
-            wait_hosted(broker, id, version, deadline).await?;
+            wait_hosted(controller, id, version, deadline).await?;
             Ok(created(id))
         }
         Response::TopicExists { id: found } => {
-            broker.wait_topic(found, true, deadline).await?;
-            let version = broker.catalog().by_id(found).map_or(0, |topic| topic.row.version);
-            wait_hosted(broker, found, version, deadline).await?;
+            controller.metadata.wait_topic(found, true, deadline).await?;
+            let version = controller.metadata.catalog().by_id(found).map_or(0, |topic| topic.row.version);
+            wait_hosted(controller, found, version, deadline).await?;
             // The same id means that this command was applied, lost its response and was resent.
             if found == id { Ok(created(id)) } else { Err(BrokerError::TopicExists(topic.name)) }
         }
@@ -183,7 +175,7 @@ async fn create_one(
 
 /// Places partitions round-robin, starting at a hash of the topic's name, so a recreated topic keeps its placement. In
 /// another broker group its leader epochs could be lower, and librdkafka would ignore its leaders.
-pub(crate) fn place(name: &str, partitions: u32, groups: &[BrokerGroupId]) -> Vec<BrokerGroupId> {
+pub(crate) fn place_partitions(name: &str, partitions: u32, groups: &[BrokerGroupId]) -> Vec<BrokerGroupId> {
     let first = slot_of(name, groups.len()).unwrap_or(0);
     (0..partitions).map(|number| groups[(first + number as usize) % groups.len()]).collect()
 }
@@ -192,25 +184,30 @@ pub(crate) fn place(name: &str, partitions: u32, groups: &[BrokerGroupId]) -> Ve
 ///
 /// Until then, their leaders may accept records for a deleted topic of the same name. "Already exists" also waits,
 /// because a client that retries after a timeout treats it as success.
-pub(crate) async fn wait_hosted(broker: &Broker, id: TopicId, version: u64, deadline: Instant) -> ItemResult<()> {
-    broker.wait_catalog(version, deadline).await?;
-    let groups: Vec<BrokerGroupId> = match broker.catalog().by_id(id) {
+pub(crate) async fn wait_hosted(
+    controller: &Controller,
+    id: TopicId,
+    version: u64,
+    deadline: Instant,
+) -> ItemResult<()> {
+    controller.metadata.wait_catalog(version, deadline).await?;
+    let groups: Vec<BrokerGroupId> = match controller.metadata.catalog().by_id(id) {
         Some(topic) => topic.row.partitions.clone(),
-        None => broker.catalog().data_groups.clone(),
+        None => controller.metadata.catalog().data_groups.clone(),
     };
     let mut groups = groups;
     groups.sort_unstable();
     groups.dedup();
     for group in groups {
-        let runtime = broker.runtime(group)?;
-        let mut topics = runtime.subscribe_topics();
+        let replica = controller.replicas.get(group)?;
+        let mut topics = replica.subscribe_topics();
         loop {
             topics.mark_unchanged();
-            let known = match reader::hosted_topic(&*runtime.tables(), id).map_err(storage)? {
+            let known = match reader::hosted_topic(&*replica.tables(), id).map_err(storage)? {
                 Some(TopicRow::Live { catalog_version, .. }) => catalog_version >= version,
                 // Deletion is final.
                 Some(TopicRow::Deleted { .. }) => true,
-                None => broker.catalog().by_id(id).is_none(),
+                None => controller.metadata.catalog().by_id(id).is_none(),
             };
             if known {
                 break;
@@ -227,54 +224,65 @@ pub(crate) async fn wait_hosted(broker: &Broker, id: TopicId, version: u64, dead
 }
 
 /// Deletes topics sequentially.
-pub(crate) async fn delete(broker: &Broker, topics: Vec<TopicRef>, timeout_ms: i32) -> Vec<ItemResult<TopicView>> {
+pub(crate) async fn delete(
+    controller: &Controller,
+    topics: Vec<TopicRef>,
+    timeout_ms: i32,
+) -> Vec<ItemResult<TopicView>> {
     let deadline = deadline(timeout_ms);
     let mut results = Vec::with_capacity(topics.len());
-    let newest = broker.catch_up_catalog(deadline).await;
+    let newest = controller.metadata.catch_up_catalog(deadline).await;
     for topic in topics {
         results.push(match newest.clone() {
-            Ok(()) => delete_one(broker, &topic, deadline).await,
+            Ok(()) => delete_one(controller, &topic, deadline).await,
             Err(error) => Err(error),
         });
     }
     results
 }
 
-async fn delete_one(broker: &Broker, topic: &TopicRef, deadline: Instant) -> ItemResult<TopicView> {
-    let catalog = broker.catalog();
-    let found = broker.retriable_if_loading(&catalog, catalog.find(topic))?.clone();
-    let view = describe::topic(broker, &found);
+async fn delete_one(controller: &Controller, topic: &TopicRef, deadline: Instant) -> ItemResult<TopicView> {
+    let catalog = controller.metadata.catalog();
+    let found = controller.metadata.retriable_if_loading(&catalog, catalog.find(topic))?.clone();
+    let view = describe::topic(&controller.metadata, &found);
     let command = Command::Catalog(CatalogCommand::DeleteTopic { id: found.id });
-    let version = match broker.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
+    let version = match controller.replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await?
+    {
         Response::TopicChanged { version } => version,
         // Deleted by this request, whose first response was lost, or by another one.
         Response::TopicDeleted => {
-            broker.wait_topic(found.id, false, deadline).await?;
-            if broker.catalog().find(topic).is_ok() {
+            controller.metadata.wait_topic(found.id, false, deadline).await?;
+            if controller.metadata.catalog().find(topic).is_ok() {
                 // Only the client knows whether it means the new topic.
                 let message = format!("topic {} was deleted and recreated", found.row.name);
                 return Err(BrokerError::RequestTimedOut(message));
             }
-            let deleted = reader::deleted_topic(&*broker.system().tables(), found.id).map_err(storage)?;
+            let deleted = reader::deleted_topic(&*controller.replicas.system().tables(), found.id).map_err(storage)?;
             deleted.map_or(0, |row| row.version)
         }
         Response::NoSuchTopic => return Err(BrokerError::UnknownTopic(found.row.name.clone())),
         other => return Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}"))),
     };
-    wait_hosted(broker, found.id, version, deadline).await?;
+    wait_hosted(controller, found.id, version, deadline).await?;
     Ok(view)
 }
 
 /// Changes a topic's configs; retries after a concurrent change.
-pub(crate) async fn alter(broker: &Broker, name: String, edit: ConfigEdit, validate_only: bool) -> ItemResult<()> {
+pub(crate) async fn alter(
+    controller: &Controller,
+    name: String,
+    edit: ConfigEdit,
+    validate_only: bool,
+) -> ItemResult<()> {
     if name.is_empty() {
         return Err(BrokerError::InvalidRequest("topics have no default configs: name a topic".to_owned()));
     }
     let deadline = Instant::now() + Duration::from_secs(30);
-    broker.catch_up_catalog(deadline).await?;
+    controller.metadata.catch_up_catalog(deadline).await?;
     loop {
-        let catalog = broker.catalog();
-        let topic = broker.retriable_if_loading(&catalog, catalog.find(&TopicRef::Name(name.clone())))?.clone();
+        let catalog = controller.metadata.catalog();
+        let topic =
+            controller.metadata.retriable_if_loading(&catalog, catalog.find(&TopicRef::Name(name.clone())))?.clone();
         let config = configs::apply(&edit, &topic.row.config)?;
         if validate_only {
             return Ok(());
@@ -284,10 +292,12 @@ pub(crate) async fn alter(broker: &Broker, name: String, edit: ConfigEdit, valid
             config,
             expected_version: topic.row.version,
         });
-        match broker.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
-            Response::TopicChanged { version } => return wait_hosted(broker, topic.id, version, deadline).await,
+        match controller.replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
+            Response::TopicChanged { version } => return wait_hosted(controller, topic.id, version, deadline).await,
             Response::Unchanged | Response::Ok => return Ok(()),
-            Response::VersionConflict { found, .. } => broker.wait_topic_version(topic.id, found, deadline).await?,
+            Response::VersionConflict { found, .. } => {
+                controller.metadata.wait_topic_version(topic.id, found, deadline).await?
+            }
             Response::NoSuchTopic | Response::TopicDeleted => return Err(BrokerError::UnknownTopic(name)),
             Response::Invalid(reason) => return Err(BrokerError::InvalidConfig(reason)),
             other => return Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}"))),
@@ -312,7 +322,7 @@ mod tests {
     #[test]
     fn partitions_go_round_the_groups() {
         let groups = [BrokerGroupId(1), BrokerGroupId(2), BrokerGroupId(3)];
-        assert_eq!(place("a", 4, &groups), [groups[1], groups[2], groups[0], groups[1]]);
-        assert_eq!(place("t", 2, &groups), [groups[2], groups[0]]);
+        assert_eq!(place_partitions("a", 4, &groups), [groups[1], groups[2], groups[0], groups[1]]);
+        assert_eq!(place_partitions("t", 2, &groups), [groups[2], groups[0]]);
     }
 }

@@ -9,25 +9,25 @@ use duolog_state::keys::TimerKind;
 use duolog_state::{Response, StateError, reader};
 use duolog_types::{FlushPolicy, TimestampMs};
 
-use crate::partition::produce::now;
+use crate::clock::now;
 use crate::replica::Replica;
 
 const SCAN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Runs until the broker group stops.
-pub(crate) async fn forget(runtime: Arc<Replica>) {
+pub(crate) async fn forget(replica: Arc<Replica>) {
     let mut tick = tokio::time::interval(SCAN_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tick.tick().await;
         // One command deletes a limited number.
-        while runtime.subscribe_serving().borrow().is_some() {
+        while replica.subscribe_serving().borrow().is_some() {
             let now = now();
-            match is_any_expired(&runtime, now) {
-                Ok(true) if propose(&runtime, now).await => {}
+            match is_any_expired(&replica, now) {
+                Ok(true) if propose(&replica, now).await => {}
                 Ok(_) => break,
                 Err(error) => {
-                    tracing::error!(broker_group = %runtime.id(), %error, "failed to scan for expired half and delayed messages");
+                    tracing::error!(broker_group = %replica.id(), %error, "failed to scan for expired half and delayed messages");
                     break;
                 }
             }
@@ -35,18 +35,18 @@ pub(crate) async fn forget(runtime: Arc<Replica>) {
     }
 }
 
-fn is_any_expired(runtime: &Replica, now: TimestampMs) -> Result<bool, StateError> {
-    let first = reader::timers(&*runtime.tables(), TimerKind::Expiry, TimestampMs(i64::MIN), 1)?;
+fn is_any_expired(replica: &Replica, now: TimestampMs) -> Result<bool, StateError> {
+    let first = reader::timers(&*replica.tables(), TimerKind::Expiry, TimestampMs(i64::MIN), 1)?;
     Ok(first.first().is_some_and(|timer| timer.time <= now))
 }
 
 /// Returns whether anything was deleted.
-async fn propose(runtime: &Replica, now: TimestampMs) -> bool {
+async fn propose(replica: &Replica, now: TimestampMs) -> bool {
     let command = Command::Hidden(HiddenCommand::Forget { now });
-    match runtime.group().propose_command(command.encode(), FlushPolicy::Now).await {
+    match replica.group().propose_command(command.encode(), FlushPolicy::Now).await {
         Ok((_, CommandResponse(response))) => response == Response::Ok,
         Err(error) => {
-            tracing::debug!(broker_group = %runtime.id(), %error, "failed to delete expired half and delayed messages");
+            tracing::debug!(broker_group = %replica.id(), %error, "failed to delete expired half and delayed messages");
             false
         }
     }

@@ -21,8 +21,8 @@ use tokio::time::Instant;
 use super::end_transaction::{locate, submit_end};
 use crate::api::ItemResult;
 use crate::api::messages::DeferredHandle;
-use crate::node::broker::Broker;
-use crate::partition::produce::now;
+use crate::clock::now;
+use crate::deferred::DeferredService;
 use crate::replica::{Replica, Sequenced, storage};
 
 /// Maximum submitted references that are not yet applied.
@@ -37,11 +37,11 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 const SLEEP_MAX_MS: i64 = 1_000;
 
 /// Runs until the broker group stops.
-pub(crate) async fn deliver(broker: Broker, runtime: Arc<Replica>) {
-    let mut serving = runtime.subscribe_serving();
+pub(crate) async fn deliver(service: DeferredService, replica: Arc<Replica>) {
+    let mut serving = replica.subscribe_serving();
     let mut task = Task {
-        broker,
-        runtime: runtime.clone(),
+        service: service.clone(),
+        replica: replica.clone(),
         term: None,
         submitted: BTreeSet::new(),
         quiet_until: Instant::now(),
@@ -53,15 +53,15 @@ pub(crate) async fn deliver(broker: Broker, runtime: Arc<Replica>) {
         tokio::select! {
             changed = serving.changed() => if changed.is_err() { return },
             Some(address) = task.ends.next(), if !task.ends.is_empty() => task.ended(address),
-            () = runtime.hidden().earlier(), if task.term.is_some() => {}
+            () = service.timers(&replica).earlier(), if task.term.is_some() => {}
             () = tokio::time::sleep(sleep), if task.term.is_some() => {}
         }
     }
 }
 
 struct Task {
-    broker: Broker,
-    runtime: Arc<Replica>,
+    service: DeferredService,
+    replica: Arc<Replica>,
     /// The term in which this node leads.
     term: Option<Term>,
     submitted: BTreeSet<Address>,
@@ -96,19 +96,19 @@ impl Task {
         if begun < self.quiet_until {
             return self.quiet_until - begun;
         }
-        self.runtime.hidden().wake_up();
+        self.service.timers(&self.replica).wake_up();
         let before = self.submitted.len();
         match self.submit_due() {
             Ok(next) => {
                 if self.submitted.len() > before {
                     self.quiet_until = begun + LINGER;
                 }
-                self.runtime.hidden().fall_asleep(next);
+                self.service.timers(&self.replica).fall_asleep(next);
                 let sleep_ms = next.0.saturating_sub(now().0).clamp(1, SLEEP_MAX_MS);
                 Duration::from_millis(sleep_ms.unsigned_abs())
             }
             Err(error) => {
-                tracing::error!(broker_group = %self.runtime.id(), %error, "failed to scan for delayed messages");
+                tracing::error!(broker_group = %self.replica.id(), %error, "failed to scan for delayed messages");
                 RETRY_AFTER
             }
         }
@@ -116,11 +116,11 @@ impl Task {
 
     /// Returns the time of the first message that is not yet due.
     fn submit_due(&mut self) -> ItemResult<TimestampMs> {
-        let tables = self.runtime.tables();
+        let tables = self.replica.tables();
         let now = now();
         // The timers of submitted messages come first.
         let read = |from| due(&*tables, from, now, self.submitted.len() + PAGE);
-        let timers = self.runtime.hidden().deliveries.scan(read).map_err(storage)?;
+        let timers = self.service.timers(&self.replica).deliveries.scan(read).map_err(storage)?;
         for timer in timers {
             if timer.time > now {
                 return Ok(timer.time);
@@ -136,24 +136,24 @@ impl Task {
     fn submit(&mut self, timer: &Timer) -> ItemResult<()> {
         let (partition, address) = (timer.partition, timer.address);
         // The message was just recalled.
-        let Some(row) = reader::hidden(&*self.runtime.tables(), partition, address).map_err(storage)? else {
+        let Some(row) = reader::hidden(&*self.replica.tables(), partition, address).map_err(storage)? else {
             return Ok(());
         };
         let handle = DeferredHandle { partition, index: address.index, term: row.term, slot: address.slot };
-        let response = locate(&self.broker, &handle)
-            .and_then(|place| submit_end(&self.runtime, &place, &handle, HiddenEnd::Deliver));
-        let runtime = self.runtime.clone();
+        let response = locate(&self.service, &handle)
+            .and_then(|location| submit_end(&self.replica, &location, &handle, HiddenEnd::Deliver));
+        let replica = self.replica.clone();
         self.submitted.insert(address);
         self.ends.push(Box::pin(async move {
             let sequenced = match response {
-                Ok(response) => response.await.unwrap_or_else(|_| Err(runtime.not_leader())),
+                Ok(response) => response.await.unwrap_or_else(|_| Err(replica.not_leader())),
                 Err(error) => Err(error),
             };
             match sequenced {
-                Ok(sequenced) => applied(&runtime, sequenced).await,
+                Ok(sequenced) => applied(&replica, sequenced).await,
                 // Usually the message was recalled or the term ended.
                 Err(error) => {
-                    tracing::debug!(broker_group = %runtime.id(), %partition, %error, "failed to deliver a delayed message");
+                    tracing::debug!(broker_group = %replica.id(), %partition, %error, "failed to deliver a delayed message");
                     tokio::time::sleep(RETRY_AFTER).await;
                 }
             }
@@ -182,9 +182,9 @@ fn due(
 }
 
 /// Waits until the reference is applied. The task drops this future if the term ends first.
-async fn applied(runtime: &Replica, sequenced: Sequenced) {
+async fn applied(replica: &Replica, sequenced: Sequenced) {
     if let Some((_, index)) = sequenced.entry {
         // The watch closes when the node stops.
-        let _ = runtime.group().applied().wait_for(|mark| mark.is_some_and(|mark| mark.index >= index.0)).await;
+        let _ = replica.group().applied().wait_for(|mark| mark.is_some_and(|mark| mark.index >= index.0)).await;
     }
 }

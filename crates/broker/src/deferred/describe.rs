@@ -12,7 +12,7 @@ use duolog_types::{TimestampMs, TopicId, TopicPartition};
 use super::record;
 use crate::api::messages::DeferredHandle;
 use crate::api::{ItemResult, TopicRef};
-use crate::node::broker::Broker;
+use crate::deferred::DeferredService;
 use crate::replica::{Replica, storage};
 
 /// A half message that is not visible.
@@ -61,7 +61,7 @@ impl TransactionState {
     }
 }
 
-impl Broker {
+impl DeferredService {
     /// Maps up to `limit` half messages with `show`, for one or all topics, from partitions that this node leads. Skips
     /// unreadable messages. Blocks on disk reads.
     ///
@@ -74,18 +74,18 @@ impl Broker {
         show: impl Fn(&Transaction) -> T,
     ) -> ItemResult<Vec<T>> {
         let wanted = match topic {
-            Some(name) => Some(self.catalog().find(&TopicRef::Name(name.to_owned()))?.id),
+            Some(name) => Some(self.metadata.catalog().find(&TopicRef::Name(name.to_owned()))?.id),
             None => None,
         };
         let mut shown = Vec::new();
-        for runtime in self.runtimes().filter(|runtime| runtime.subscribe_serving().borrow().is_some()) {
+        for replica in self.replicas.all().filter(|replica| replica.subscribe_serving().borrow().is_some()) {
             let remaining = limit - shown.len();
-            let places = match wanted {
-                Some(topic) => waiting_of(runtime, topic, remaining)?,
-                None => waiting(runtime, remaining)?,
+            let locations = match wanted {
+                Some(topic) => waiting_of(replica, topic, remaining)?,
+                None => waiting(replica, remaining)?,
             };
-            for (partition, address) in places {
-                match self.transaction_at(runtime, partition, address) {
+            for (partition, address) in locations {
+                match self.transaction_at(replica, partition, address) {
                     Ok(found) => shown.extend(found.as_ref().map(&show)),
                     Err(error) => {
                         tracing::warn!(%partition, log_index = %address.index, %error, "failed to read a half message for listing");
@@ -101,49 +101,49 @@ impl Broker {
     /// # Errors
     /// `NotLeader`; `Storage`.
     pub fn transaction(&self, handle: DeferredHandle) -> ItemResult<Option<Transaction>> {
-        let place = super::end_transaction::locate(self, &handle)?;
-        let runtime = self.runtime(place.group)?;
-        if runtime.subscribe_serving().borrow().is_none() {
-            return Err(runtime.not_leader());
+        let location = super::end_transaction::locate(self, &handle)?;
+        let replica = self.replicas.get(location.group)?;
+        if replica.subscribe_serving().borrow().is_none() {
+            return Err(replica.not_leader());
         }
-        let found = self.transaction_at(&runtime, handle.partition, handle.address())?;
+        let found = self.transaction_at(&replica, handle.partition, handle.address())?;
         Ok(found.filter(|found| found.handle == handle))
     }
 
     fn transaction_at(
         &self,
-        runtime: &Arc<Replica>,
+        replica: &Arc<Replica>,
         partition: TopicPartition,
         address: Address,
     ) -> ItemResult<Option<Transaction>> {
-        let row: Option<HiddenRow> = reader::hidden(&*runtime.tables(), partition, address).map_err(storage)?;
-        let catalog = self.catalog();
+        let row: Option<HiddenRow> = reader::hidden(&*replica.tables(), partition, address).map_err(storage)?;
+        let catalog = self.metadata.catalog();
         let (Some(row), Some(topic)) = (row, catalog.by_id(partition.topic)) else { return Ok(None) };
         let Some(state) = TransactionState::of(&row.state) else { return Ok(None) };
         let handle = DeferredHandle { partition, index: address.index, term: row.term, slot: address.slot };
-        let record = record(runtime, handle, &row)?;
+        let record = record(replica, handle, &row)?;
         Ok(Some(Transaction { handle, topic: topic.row.name.clone(), state, record }))
     }
 }
 
 /// Messages awaiting a transaction check, oldest first, then those awaiting expiry.
-fn waiting(runtime: &Replica, limit: usize) -> ItemResult<Vec<(TopicPartition, Address)>> {
-    let mut places = Vec::new();
+fn waiting(replica: &Replica, limit: usize) -> ItemResult<Vec<(TopicPartition, Address)>> {
+    let mut locations = Vec::new();
     for kind in [TimerKind::CheckBack, TimerKind::Expiry] {
-        let timers = reader::timers(&*runtime.tables(), kind, TimestampMs(i64::MIN), limit - places.len());
-        places.extend(timers.map_err(storage)?.into_iter().map(|timer| (timer.partition, timer.address)));
+        let timers = reader::timers(&*replica.tables(), kind, TimestampMs(i64::MIN), limit - locations.len());
+        locations.extend(timers.map_err(storage)?.into_iter().map(|timer| (timer.partition, timer.address)));
     }
-    Ok(places)
+    Ok(locations)
 }
 
 /// Like `waiting`, for one topic, by partition.
-fn waiting_of(runtime: &Replica, topic: TopicId, limit: usize) -> ItemResult<Vec<(TopicPartition, Address)>> {
+fn waiting_of(replica: &Replica, topic: TopicId, limit: usize) -> ItemResult<Vec<(TopicPartition, Address)>> {
     let mut left = limit;
     let is_wanted = |row: &HiddenRow| {
         let is_wanted = left > 0 && TransactionState::of(&row.state).is_some();
         left -= usize::from(is_wanted);
         is_wanted
     };
-    let rows = reader::hidden_of_topic(&*runtime.tables(), topic, is_wanted).map_err(storage)?;
+    let rows = reader::hidden_of_topic(&*replica.tables(), topic, is_wanted).map_err(storage)?;
     Ok(rows.into_iter().map(|(partition, address, _)| (partition, address)).collect())
 }

@@ -10,12 +10,12 @@ use tokio::time::Instant;
 
 use crate::api::messages::{DeferredHandle, Resolution};
 use crate::api::{ItemResult, TopicRef};
+use crate::clock::now;
+use crate::deferred::DeferredService;
 use crate::error::BrokerError;
 use crate::metadata::image::PartitionLocation;
-use crate::node::broker::Broker;
-use crate::partition::fetch::PARK_MAX;
-use crate::partition::produce::{Answer, now, submit, wait};
-use crate::replica::{Replica, outcome_unknown, storage};
+use crate::partition::produce::{PendingResponse, submit, wait};
+use crate::replica::{PARK_MAX, Replica, outcome_unknown, storage};
 
 /// Timeout for the acknowledgement.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
@@ -27,49 +27,53 @@ const GIVEN_UP_KEPT_MS: i64 = 72 * 3_600_000;
 const END_BYTES: usize = 256;
 
 /// See [`crate::api::messages::MessageApi::end_transaction`].
-pub(crate) async fn end_transaction(broker: &Broker, handle: DeferredHandle, resolution: Resolution) -> ItemResult<()> {
+pub(crate) async fn end_transaction(
+    service: &DeferredService,
+    handle: DeferredHandle,
+    resolution: Resolution,
+) -> ItemResult<()> {
     let end = match resolution {
         Resolution::Commit => HiddenEnd::Commit,
         Resolution::Rollback => HiddenEnd::RollBack,
     };
-    end_hidden(broker, handle, end).await
+    end_hidden(service, handle, end).await
 }
 
 /// See [`crate::api::messages::MessageApi::recall`].
-pub(crate) async fn recall(broker: &Broker, handle: DeferredHandle) -> ItemResult<()> {
-    let recalled = end_hidden(broker, handle, HiddenEnd::Recall).await;
+pub(crate) async fn recall(service: &DeferredService, handle: DeferredHandle) -> ItemResult<()> {
+    let recalled = end_hidden(service, handle, HiddenEnd::Recall).await;
     if let Err(BrokerError::InvalidReceipt(_)) = recalled {
         // A recall deletes the message's row. One that was delivered keeps its row until retention deletes the message.
-        let runtime = broker.runtime(locate(broker, &handle)?.group)?;
-        if reader::hidden(&*runtime.tables(), handle.partition, handle.address()).map_err(storage)?.is_none() {
+        let replica = service.replicas.get(locate(service, &handle)?.group)?;
+        if reader::hidden(&*replica.tables(), handle.partition, handle.address()).map_err(storage)?.is_none() {
             return Ok(());
         }
     }
     recalled
 }
 
-pub(super) async fn end_hidden(broker: &Broker, handle: DeferredHandle, end: HiddenEnd) -> ItemResult<()> {
+pub(super) async fn end_hidden(service: &DeferredService, handle: DeferredHandle, end: HiddenEnd) -> ItemResult<()> {
     let deadline = Instant::now() + END_TIMEOUT;
-    if broker.catalog().by_id(handle.partition.topic).is_none() {
+    if service.metadata.catalog().by_id(handle.partition.topic).is_none() {
         // The topic was either deleted with its messages or is newer than the local catalog.
-        broker.catch_up_catalog(deadline).await?;
+        service.metadata.catch_up_catalog(deadline).await?;
     }
-    let place = locate(broker, &handle)?;
-    let runtime = broker.runtime(place.group)?;
-    wait_applied(&runtime, &handle, deadline).await?;
+    let location = locate(service, &handle)?;
+    let replica = service.replicas.get(location.group)?;
+    wait_applied(&replica, &handle, deadline).await?;
     // Locate again to get the current configs.
-    let place = locate(broker, &handle)?;
-    let response = submit_end(&runtime, &place, &handle, end)?;
-    match wait(&runtime, response, deadline).await?.lease {
-        Some(lease) if !runtime.group().can_replicate(lease.term) => Err(outcome_unknown()),
+    let location = locate(service, &handle)?;
+    let response = submit_end(&replica, &location, &handle, end)?;
+    match wait(&replica, response, deadline).await?.lease {
+        Some(lease) if !replica.group().can_replicate(lease.term) => Err(outcome_unknown()),
         Some(_) | None => Ok(()),
     }
 }
 
 /// Looks up the handle's partition in the catalog.
-pub(super) fn locate(broker: &Broker, handle: &DeferredHandle) -> ItemResult<PartitionLocation> {
+pub(super) fn locate(service: &DeferredService, handle: &DeferredHandle) -> ItemResult<PartitionLocation> {
     let number = i32::try_from(handle.partition.partition).map_err(|_| no_such_message())?;
-    broker.locate(&TopicRef::Id(handle.partition.topic), number).map_err(|error| match error {
+    service.metadata.locate(&TopicRef::Id(handle.partition.topic), number).map_err(|error| match error {
         // Its messages were deleted with it.
         BrokerError::UnknownTopicId(_) | BrokerError::UnknownPartition { .. } => no_such_message(),
         other => other,
@@ -78,15 +82,15 @@ pub(super) fn locate(broker: &Broker, handle: &DeferredHandle) -> ItemResult<Par
 
 /// Submits the outcome of an applied deferred message to the sequencer.
 pub(super) fn submit_end(
-    runtime: &Arc<Replica>,
-    place: &PartitionLocation,
+    replica: &Arc<Replica>,
+    location: &PartitionLocation,
     handle: &DeferredHandle,
     end: HiddenEnd,
-) -> ItemResult<Answer> {
-    let ((durability, flush), now) = (place.durability(), now());
+) -> ItemResult<PendingResponse> {
+    let ((durability, flush), now) = (location.durability(), now());
     let kept_ms = if end == HiddenEnd::GiveUp { GIVEN_UP_KEPT_MS } else { OUTCOME_KEPT_MS };
     let item = EndItem {
-        waiter: runtime.sequencer().waiter(),
+        waiter: replica.sequencer().waiter(),
         partition: handle.partition,
         address: handle.address(),
         term: handle.term,
@@ -95,28 +99,28 @@ pub(super) fn submit_end(
         keep_until: TimestampMs(now.0.saturating_add(kept_ms)),
         durability,
         flush,
-        flush_records: place.topic.row.config.flush_messages(),
+        flush_records: location.topic.row.config.flush_messages(),
     };
-    submit(runtime, item.into(), END_BYTES)
+    submit(replica, item.into(), END_BYTES)
 }
 
 /// A message may be acknowledged before it is applied, but can be resolved only afterwards.
-async fn wait_applied(runtime: &Arc<Replica>, handle: &DeferredHandle, deadline: Instant) -> ItemResult<()> {
-    let term = runtime.served_term(Instant::now() + PARK_MAX).await?;
-    let mut applied = runtime.group().applied();
+async fn wait_applied(replica: &Arc<Replica>, handle: &DeferredHandle, deadline: Instant) -> ItemResult<()> {
+    let term = replica.served_term(Instant::now() + PARK_MAX).await?;
+    let mut applied = replica.group().applied();
     let is_applied = |index: LogIndex| applied.borrow().is_some_and(|mark| mark.index >= index.0);
     if is_applied(handle.index) {
         return Ok(());
     }
     // All earlier terms are applied, so an unapplied message must be in this term and in this leader's log.
-    let last = runtime.group().log().last().map(|(_, index)| index);
+    let last = replica.group().log().last().map(|(_, index)| index);
     if handle.term != term || last.is_none_or(|last| last < handle.index) {
-        return if runtime.group().lease_is_valid(term) { Err(no_such_message()) } else { Err(runtime.not_leader()) };
+        return if replica.group().lease_is_valid(term) { Err(no_such_message()) } else { Err(replica.not_leader()) };
     }
     let reached = applied.wait_for(|mark| mark.is_some_and(|mark| mark.index >= handle.index.0));
     match tokio::time::timeout_at(deadline, reached).await {
         Ok(Ok(_)) => Ok(()),
-        Ok(Err(_)) => Err(runtime.not_leader()),
+        Ok(Err(_)) => Err(replica.not_leader()),
         Err(_) => Err(BrokerError::RequestTimedOut("the message itself is not committed yet".to_owned())),
     }
 }

@@ -17,13 +17,19 @@ mod send;
 mod timers;
 mod transaction_check;
 
-use duolog_record::entry::{Hidden, HiddenReason, NO_OFFSET};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use duolog_record::entry::NO_OFFSET;
 use duolog_record::{Record, RecordBatch};
 use duolog_state::rows::HiddenRow;
-use duolog_types::{TimestampMs, limits};
+use duolog_types::BrokerGroupId;
 
 use crate::api::ItemResult;
 use crate::api::messages::DeferredHandle;
+use crate::metadata::cache::MetadataCache;
+use crate::partition::PartitionService;
+use crate::replica::manager::ReplicaManager;
 use crate::replica::read::{self, StoredBatch};
 use crate::replica::{Replica, storage};
 
@@ -33,29 +39,32 @@ pub use describe::{Transaction, TransactionState};
 pub(crate) use end_transaction::{end_transaction, recall};
 pub(crate) use send::send;
 pub(crate) use timers::Timers;
-pub(crate) use transaction_check::{asked, orphans};
+pub(crate) use transaction_check::{due_checks, record_checks};
 
 /// Maximum decompressed size of a record.
 const RECORD_BYTES_MAX: usize = 64 << 20;
 
-/// The deferral of a delayed message; `None` if it is already due.
-///
-/// # Errors
-/// The delay exceeds the limit.
-pub(crate) fn delayed(time: TimestampMs, now: TimestampMs) -> Result<Option<Hidden>, String> {
-    let (max, found) = (limits::DELAY_MS_MAX, time.0.saturating_sub(now.0));
-    if found > max {
-        return Err(format!("a message can be delayed for {max} ms at most, found {found}"));
+/// The service for half and delayed messages.
+#[derive(Clone)]
+pub struct DeferredService {
+    pub(crate) replicas: Arc<ReplicaManager>,
+    pub(crate) metadata: Arc<MetadataCache>,
+    pub(crate) partitions: PartitionService,
+    pub(crate) timers: Arc<BTreeMap<BrokerGroupId, Arc<Timers>>>,
+}
+
+impl DeferredService {
+    fn timers(&self, replica: &Replica) -> &Timers {
+        &self.timers[&replica.id()]
     }
-    Ok((found > 0).then_some(Hidden { reason: HiddenReason::Delayed, time }))
 }
 
 /// The record of a deferred batch.
-fn record(runtime: &Replica, handle: DeferredHandle, row: &HiddenRow) -> ItemResult<Record> {
+fn record(replica: &Replica, handle: DeferredHandle, row: &HiddenRow) -> ItemResult<Record> {
     let range = row.start..row.start + row.size_bytes;
     let leader_epoch = row.term.leader_epoch();
     let batch = StoredBatch { index: handle.index, range, base_offset: NO_OFFSET, leader_epoch, is_reference: false };
-    let batch = RecordBatch::parse(read::read(runtime, handle.partition, &batch)?).map_err(storage)?;
+    let batch = RecordBatch::parse(read::read(replica, handle.partition, &batch)?).map_err(storage)?;
     let first = batch.records(RECORD_BYTES_MAX).map_err(storage)?.next();
     first.ok_or_else(|| storage("a half or delayed message has no record"))?.map_err(storage)
 }

@@ -8,34 +8,44 @@ use duolog_types::{ProducerId, TimestampMs};
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::delayed;
 use super::transaction_check::AGE_MS_MAX;
 use crate::api::messages::{DeferredHandle, Delivery, SendMessage, Sent};
 use crate::api::{Acks, ItemResult};
+use crate::clock::now;
+use crate::deferred::DeferredService;
 use crate::error::BrokerError;
-use crate::node::broker::Broker;
-use crate::partition::produce::{ExtraReplicas, checked, hand_over, now, wait};
-use crate::partition::split_delayed::Part;
+use crate::partition::produce::{ExtraReplicas, submit_batch, validate_batch, wait};
+use crate::partition::split_delayed::{Part, delayed};
 use crate::partition::validator::rocketmq_rules;
 use crate::replica::Sequenced;
 
 /// Stores messages. The first poll submits all of them to their sequencers, in order.
-pub(crate) async fn send(broker: &Broker, messages: Vec<SendMessage>, timeout_ms: i32) -> Vec<ItemResult<Sent>> {
-    join_all(messages.into_iter().map(|message| send_one(broker, message, timeout_ms))).await
+pub(crate) async fn send(
+    service: &DeferredService,
+    messages: Vec<SendMessage>,
+    timeout_ms: i32,
+) -> Vec<ItemResult<Sent>> {
+    join_all(messages.into_iter().map(|message| send_one(service, message, timeout_ms))).await
 }
 
-async fn send_one(broker: &Broker, message: SendMessage, timeout_ms: i32) -> ItemResult<Sent> {
+async fn send_one(service: &DeferredService, message: SendMessage, timeout_ms: i32) -> ItemResult<Sent> {
     let deadline = Instant::now() + Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0).max(1));
-    let place = broker.locate(&message.topic, message.partition)?;
-    let runtime = broker.runtime(place.group)?;
+    let location = service.metadata.locate(&message.topic, message.partition)?;
+    let replica = service.replicas.get(location.group)?;
     let hidden = hidden(message.delivery, now())?;
-    let batch = checked(broker, &runtime, message.batch, &rocketmq_rules(&place.topic.row.config, now()))?;
+    let batch = validate_batch(
+        &service.partitions,
+        &replica,
+        message.batch,
+        &rocketmq_rules(&location.topic.row.config, now()),
+    )?;
     check_single(&batch)?;
-    let extra_replicas = ExtraReplicas::required(broker, &place, &runtime)?;
-    let response = hand_over(&place, &runtime, Part { batch, hidden, split_position: None }, Acks::All { timeout_ms })?;
-    let Sequenced { base_offset, lease, entry, hidden_slot, .. } = wait(&runtime, response, deadline).await?;
-    extra_replicas.wait(&runtime, entry, deadline).await?;
-    let partition = place.partition;
+    let extra_replicas = ExtraReplicas::required(&service.partitions, &location, &replica)?;
+    let response =
+        submit_batch(&location, &replica, Part { batch, hidden, split_position: None }, Acks::All { timeout_ms })?;
+    let Sequenced { base_offset, lease, entry, hidden_slot, .. } = wait(&replica, response, deadline).await?;
+    extra_replicas.wait(&replica, entry, deadline).await?;
+    let partition = location.partition;
     let handle = entry.zip(hidden_slot).map(|((term, index), slot)| DeferredHandle { partition, index, term, slot });
     let offset = handle.is_none().then_some(base_offset);
     Ok(Sent { partition, offset, handle, lease })

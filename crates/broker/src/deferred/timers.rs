@@ -12,6 +12,8 @@ use duolog_types::TimestampMs;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::replica::ReplicaListener;
+
 /// Notifies the leader's tasks of stored deferred messages.
 pub(crate) struct Timers {
     pub(super) deliveries: LowTime,
@@ -32,26 +34,28 @@ impl Default for Timers {
     }
 }
 
-impl Timers {
+impl ReplicaListener for Timers {
     /// Resets the lower bounds when this node becomes leader.
-    pub(crate) fn begin_term(&self) {
-        self.deliveries.told(TimestampMs(i64::MIN));
-        self.check_backs.told(TimestampMs(i64::MIN));
+    fn term_started(&self) {
+        self.deliveries.lower_to(TimestampMs(i64::MIN));
+        self.check_backs.lower_to(TimestampMs(i64::MIN));
     }
 
     /// Notes that a deferred message has been applied.
-    pub(crate) fn stored(&self, hidden: Hidden) {
+    fn deferred_stored(&self, hidden: Hidden) {
         match hidden.reason {
-            HiddenReason::Half => self.check_backs.told(hidden.time),
+            HiddenReason::Half => self.check_backs.lower_to(hidden.time),
             HiddenReason::Delayed => {
-                self.deliveries.told(hidden.time);
+                self.deliveries.lower_to(hidden.time);
                 if hidden.time.0 < self.sleeps_until.load(Ordering::SeqCst) {
                     self.earlier.notify_one();
                 }
             }
         }
     }
+}
 
+impl Timers {
     /// Called before a delivery scan: every new timer now triggers a wakeup.
     pub(super) fn wake_up(&self) {
         self.sleeps_until.store(i64::MAX, Ordering::SeqCst);
@@ -71,21 +75,21 @@ impl Timers {
 /// A lower bound for the timers of one kind.
 pub(super) struct LowTime {
     /// The earliest time stored since the last scan began.
-    told: AtomicI64,
+    lowest: AtomicI64,
     /// The first timer that the last scan found.
     known: Mutex<(TimestampMs, Address)>,
 }
 
 impl Default for LowTime {
     fn default() -> Self {
-        Self { told: AtomicI64::new(i64::MIN), known: Mutex::new((TimestampMs(i64::MIN), Address::FIRST)) }
+        Self { lowest: AtomicI64::new(i64::MIN), known: Mutex::new((TimestampMs(i64::MIN), Address::FIRST)) }
     }
 }
 
 impl LowTime {
     /// Notes a new timer.
-    pub(super) fn told(&self, time: TimestampMs) {
-        self.told.fetch_min(time.0, Ordering::SeqCst);
+    pub(super) fn lower_to(&self, time: TimestampMs) {
+        self.lowest.fetch_min(time.0, Ordering::SeqCst);
     }
 
     /// Reads the first timers, passing the lower bound to `read`. The next scan covers timers stored during this one.
@@ -94,7 +98,7 @@ impl LowTime {
         read: impl FnOnce((TimestampMs, Address)) -> Result<Vec<Timer>, StateError>,
     ) -> Result<Vec<Timer>, StateError> {
         let mut known = self.known.lock();
-        *known = (*known).min((TimestampMs(self.told.swap(i64::MAX, Ordering::SeqCst)), Address::FIRST));
+        *known = (*known).min((TimestampMs(self.lowest.swap(i64::MAX, Ordering::SeqCst)), Address::FIRST));
         let timers = read(*known)?;
         let end = (TimestampMs(i64::MAX), Address::FIRST);
         *known = timers.first().map_or(end, |timer| (timer.time, timer.address));
@@ -130,11 +134,11 @@ mod tests {
         let low = LowTime::default();
         assert_eq!(scan(&low, &[70, 80]), i64::MIN);
         assert_eq!(scan(&low, &[70, 80]), 70);
-        low.told(TimestampMs(40));
-        low.told(TimestampMs(50));
+        low.lower_to(TimestampMs(40));
+        low.lower_to(TimestampMs(50));
         assert_eq!(scan(&low, &[50, 70]), 40);
         assert_eq!(scan(&low, &[]), 50);
-        low.told(TimestampMs(90));
+        low.lower_to(TimestampMs(90));
         assert_eq!(scan(&low, &[90]), 90);
     }
 
@@ -143,7 +147,7 @@ mod tests {
         let low = LowTime::default();
         scan(&low, &[]);
         low.scan(|_| {
-            low.told(TimestampMs(5));
+            low.lower_to(TimestampMs(5));
             Ok(Vec::new())
         })
         .unwrap();
@@ -155,13 +159,13 @@ mod tests {
         let times = Timers::default();
         let delayed = |time| Hidden { reason: HiddenReason::Delayed, time: TimestampMs(time) };
         let is_woken = || times.earlier().now_or_never().is_some();
-        times.stored(delayed(500));
+        times.deferred_stored(delayed(500));
         assert!(is_woken(), "every timer notifies a task that is awake");
         times.fall_asleep(TimestampMs(100));
-        times.stored(delayed(100));
-        times.stored(Hidden { reason: HiddenReason::Half, time: TimestampMs(1) });
+        times.deferred_stored(delayed(100));
+        times.deferred_stored(Hidden { reason: HiddenReason::Half, time: TimestampMs(1) });
         assert!(!is_woken());
-        times.stored(delayed(99));
+        times.deferred_stored(delayed(99));
         assert!(is_woken());
     }
 }

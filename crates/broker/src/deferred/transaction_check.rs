@@ -28,9 +28,9 @@ use super::end_transaction::{end_hidden, locate};
 use super::record;
 use crate::api::ItemResult;
 use crate::api::messages::{DeferredHandle, STORE_TIME_HEADER, TransactionCheck};
+use crate::clock::now;
+use crate::deferred::DeferredService;
 use crate::error::BrokerError;
-use crate::node::broker::Broker;
-use crate::partition::produce::now;
 use crate::replica::{Replica, storage};
 
 /// Interval between two checks of a message.
@@ -58,39 +58,39 @@ struct Due {
     checks: u32,
 }
 
-/// See [`crate::api::messages::MessageApi::orphans`].
-pub(crate) async fn orphans(broker: &Broker) -> Vec<TransactionCheck> {
+/// See [`crate::api::messages::MessageApi::due_checks`].
+pub(crate) async fn due_checks(service: &DeferredService) -> Vec<TransactionCheck> {
     // Concurrently, so that a broker group without a quorum does not block the others.
-    let scan_group = |runtime: &Arc<Replica>| {
-        let runtime = runtime.clone();
+    let scan_group = |replica: &Arc<Replica>| {
+        let replica = replica.clone();
         async move {
-            of_group(broker, &runtime).await.unwrap_or_else(|error| {
-                tracing::debug!(broker_group = %runtime.id(), %error, "failed to scan for half messages");
+            of_group(service, &replica).await.unwrap_or_else(|error| {
+                tracing::debug!(broker_group = %replica.id(), %error, "failed to scan for half messages");
                 Vec::new()
             })
         }
     };
-    join_all(broker.runtimes().map(scan_group)).await.into_iter().flatten().collect()
+    join_all(service.replicas.all().map(scan_group)).await.into_iter().flatten().collect()
 }
 
-async fn of_group(broker: &Broker, runtime: &Arc<Replica>) -> ItemResult<Vec<TransactionCheck>> {
-    if runtime.subscribe_serving().borrow().is_none() {
+async fn of_group(service: &DeferredService, replica: &Arc<Replica>) -> ItemResult<Vec<TransactionCheck>> {
+    if replica.subscribe_serving().borrow().is_none() {
         return Ok(Vec::new());
     }
     let now = now();
     let (overdue, mut due): (Vec<Due>, Vec<Due>) =
-        due(runtime, now)?.into_iter().partition(|due| due.checks >= CHECKS_MAX);
-    join_all(overdue.iter().map(|due| give_up(broker, due))).await;
+        due(service, replica, now)?.into_iter().partition(|due| due.checks >= CHECKS_MAX);
+    join_all(overdue.iter().map(|due| give_up(service, due))).await;
     let claim = |due: &Due| check(due.handle, due.checks, now, CLAIM_MS);
     let claims: Vec<CheckBack> = due.iter().map(claim).collect();
-    let claimed = propose(runtime, claims, |due| HiddenCommand::Claim { due }).await?;
+    let claimed = propose(service, replica, claims, |due| HiddenCommand::Claim { due }).await?;
     let mut numbers = 0_u32..;
     due.retain(|_| numbers.next().is_some_and(|number| claimed.binary_search(&number).is_ok()));
-    let (mut orphans, mut too_old, mut unreadable) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut due_checks, mut too_old, mut unreadable) = (Vec::new(), Vec::new(), Vec::new());
     for due in due {
-        match record(runtime, due.handle, &due.row) {
+        match record(replica, due.handle, &due.row) {
             Ok(record) if now.0.saturating_sub(stored_at(&record).0) > AGE_MS_MAX => too_old.push(due),
-            Ok(record) => orphans.extend(orphan(broker, &due, record)),
+            Ok(record) => due_checks.extend(due_check(service, &due, record)),
             Err(error) => {
                 let DeferredHandle { partition, index, .. } = due.handle;
                 tracing::error!(%partition, log_index = %index, %error, "failed to read a half message");
@@ -99,10 +99,10 @@ async fn of_group(broker: &Broker, runtime: &Arc<Replica>) -> ItemResult<Vec<Tra
             }
         }
     }
-    join_all(too_old.iter().map(|due| give_up(broker, due))).await;
+    join_all(too_old.iter().map(|due| give_up(service, due))).await;
     // Unreadable messages cannot be checked, but counting them makes them expire.
-    count(runtime, unreadable).await?;
-    Ok(orphans)
+    count(service, replica, unreadable).await?;
+    Ok(due_checks)
 }
 
 /// The time at which a front end received the message.
@@ -112,18 +112,18 @@ fn stored_at(record: &Record) -> TimestampMs {
     text.and_then(|text| text.parse().ok()).map_or(record.timestamp, TimestampMs)
 }
 
-/// See [`crate::api::messages::MessageApi::asked`].
-pub(crate) async fn asked(broker: &Broker, asked: &[(DeferredHandle, u32)]) {
+/// See [`crate::api::messages::MessageApi::record_checks`].
+pub(crate) async fn record_checks(service: &DeferredService, sent: &[(DeferredHandle, u32)]) {
     let now = now();
     let mut by_group: BTreeMap<BrokerGroupId, Vec<CheckBack>> = BTreeMap::new();
-    for (handle, checks) in asked.iter().copied() {
+    for (handle, checks) in sent.iter().copied() {
         // Deleting a topic also deletes its half messages.
-        if let Ok(place) = locate(broker, &handle) {
-            by_group.entry(place.group).or_default().push(check(handle, checks, now, CHECK_INTERVAL_MS));
+        if let Ok(location) = locate(service, &handle) {
+            by_group.entry(location.group).or_default().push(check(handle, checks, now, CHECK_INTERVAL_MS));
         }
     }
     for (group, due) in by_group {
-        let counted = async { count(&*broker.runtime(group)?, due).await };
+        let counted = async { count(service, &*service.replicas.get(group)?, due).await };
         if let Err(error) = counted.await {
             tracing::debug!(broker_group = %group, %error, "failed to record transaction checks");
         }
@@ -131,10 +131,10 @@ pub(crate) async fn asked(broker: &Broker, asked: &[(DeferredHandle, u32)]) {
 }
 
 /// Due half messages, oldest first, up to the limits of one scan.
-fn due(runtime: &Replica, now: TimestampMs) -> ItemResult<Vec<Due>> {
-    let tables = runtime.tables();
+fn due(service: &DeferredService, replica: &Replica, now: TimestampMs) -> ItemResult<Vec<Due>> {
+    let tables = replica.tables();
     let read = |from| reader::timers_from(&*tables, TimerKind::CheckBack, from, SCAN_MESSAGES_MAX);
-    let timers = runtime.hidden().check_backs.scan(read).map_err(storage)?;
+    let timers = service.timers(replica).check_backs.scan(read).map_err(storage)?;
     let mut due = Vec::new();
     let mut bytes = 0;
     for timer in timers.into_iter().take_while(|timer| timer.time <= now) {
@@ -152,9 +152,9 @@ fn due(runtime: &Replica, now: TimestampMs) -> ItemResult<Vec<Due>> {
     Ok(due)
 }
 
-async fn give_up(broker: &Broker, due: &Due) {
+async fn give_up(service: &DeferredService, due: &Due) {
     let DeferredHandle { partition, index, .. } = due.handle;
-    match end_hidden(broker, due.handle, HiddenEnd::GiveUp).await {
+    match end_hidden(service, due.handle, HiddenEnd::GiveUp).await {
         Ok(()) => tracing::warn!(%partition, log_index = %index, checks = due.checks,
             "rolled back a half message whose producer never responded"),
         Err(error) => tracing::debug!(%partition, log_index = %index, %error, "failed to roll back a half message"),
@@ -166,13 +166,14 @@ fn check(handle: DeferredHandle, checks: u32, now: TimestampMs, again_in_ms: i64
     CheckBack { partition: handle.partition, address: handle.address(), checks, next }
 }
 
-async fn count(runtime: &Replica, due: Vec<CheckBack>) -> ItemResult<()> {
-    propose(runtime, due, |due| HiddenCommand::CheckBack { due }).await.map(drop)
+async fn count(service: &DeferredService, replica: &Replica, due: Vec<CheckBack>) -> ItemResult<()> {
+    propose(service, replica, due, |due| HiddenCommand::CheckBack { due }).await.map(drop)
 }
 
 /// Returns the positions in `due` that were updated.
 async fn propose(
-    runtime: &Replica,
+    service: &DeferredService,
+    replica: &Replica,
     due: Vec<CheckBack>,
     command: impl FnOnce(Vec<CheckBack>) -> HiddenCommand,
 ) -> ItemResult<Vec<u32>> {
@@ -181,9 +182,9 @@ async fn propose(
     }
     let next = due.iter().map(|check| check.next).min();
     let command = Command::Hidden(command(due));
-    let proposed = timeout(PROPOSE_TIMEOUT, runtime.group().propose_command(command.encode(), FlushPolicy::Now)).await;
+    let proposed = timeout(PROPOSE_TIMEOUT, replica.group().propose_command(command.encode(), FlushPolicy::Now)).await;
     // The clock may have been set back since the last scan.
-    next.into_iter().for_each(|next| runtime.hidden().check_backs.told(next));
+    next.into_iter().for_each(|next| service.timers(replica).check_backs.lower_to(next));
     let proposed = proposed.map_err(|_| BrokerError::RequestTimedOut("no quorum in time".to_owned()))?;
     match proposed.map_err(|error| BrokerError::RequestTimedOut(error.to_string()))? {
         (_, CommandResponse(Response::CheckBacks { counted })) => Ok(counted),
@@ -192,8 +193,8 @@ async fn propose(
 }
 
 /// `None` if the topic was deleted.
-fn orphan(broker: &Broker, due: &Due, record: Record) -> Option<TransactionCheck> {
-    let topic = broker.catalog().by_id(due.handle.partition.topic)?.row.name.clone();
+fn due_check(service: &DeferredService, due: &Due, record: Record) -> Option<TransactionCheck> {
+    let topic = service.metadata.catalog().by_id(due.handle.partition.topic)?.row.name.clone();
     Some(TransactionCheck { handle: due.handle, topic, record, checks: due.checks })
 }
 

@@ -9,12 +9,12 @@ use duolog_types::TopicPartition;
 use super::{coordinator, locate};
 use crate::api::{ItemResult, TopicRef};
 use crate::error::BrokerError;
-use crate::node::broker::Broker;
+use crate::group::GroupCoordinator;
 
 /// The groups that this node coordinates, by broker group and id.
-pub(crate) async fn list(broker: &Broker) -> ItemResult<Vec<GroupListing>> {
+pub(crate) async fn list(service: &GroupCoordinator) -> ItemResult<Vec<GroupListing>> {
     let mut groups = Vec::new();
-    for (_, coordinator) in broker.coordinators() {
+    for (_, coordinator) in service.shards.iter() {
         match coordinator.look(|machine| machine.list().collect::<Vec<_>>()).await {
             Ok(listed) => groups.extend(listed),
             Err(BrokerError::NotCoordinator) => {}
@@ -25,13 +25,13 @@ pub(crate) async fn list(broker: &Broker) -> ItemResult<Vec<GroupListing>> {
 }
 
 /// Describes a group; `None` if it does not exist.
-pub(crate) async fn describe(broker: &Broker, group: GroupId) -> ItemResult<Option<GroupDescription>> {
-    coordinator(broker, &group)?.look(move |machine| machine.describe(&group)).await
+pub(crate) async fn describe(service: &GroupCoordinator, group: GroupId) -> ItemResult<Option<GroupDescription>> {
+    coordinator(service, &group)?.look(move |machine| machine.describe(&group)).await
 }
 
 /// Deletes a group and its committed offsets. Returns once the deletion is committed.
-pub(crate) async fn delete(broker: &Broker, group: GroupId) -> ItemResult<()> {
-    let coordinator = coordinator(broker, &group)?;
+pub(crate) async fn delete(service: &GroupCoordinator, group: GroupId) -> ItemResult<()> {
+    let coordinator = coordinator(service, &group)?;
     match coordinator.ask(|reply_to| Event::Delete { reply_to, group }).await? {
         ReplyBody::Delete(result) => Ok(result?),
         other => unreachable!("expected a DeleteGroups response, found {other:?}"),
@@ -40,14 +40,14 @@ pub(crate) async fn delete(broker: &Broker, group: GroupId) -> ItemResult<()> {
 
 /// Deletes committed offsets of topics that no member subscribes to; one result per partition, in order.
 pub(crate) async fn delete_offsets(
-    broker: &Broker,
+    service: &GroupCoordinator,
     group: GroupId,
     partitions: Vec<(TopicRef, i32)>,
 ) -> ItemResult<Vec<ItemResult<()>>> {
-    let coordinator = coordinator(broker, &group)?;
+    let coordinator = coordinator(service, &group)?;
     let located: Vec<ItemResult<TopicPartition>> =
-        partitions.iter().map(|(topic, number)| Ok(locate(broker, topic, *number)?.partition)).collect();
-    let catalog = broker.catalog();
+        partitions.iter().map(|(topic, number)| Ok(locate(service, topic, *number)?.partition)).collect();
+    let catalog = service.metadata.catalog();
     let named: BTreeMap<TopicPartition, String> =
         located.iter().flatten().filter_map(|at| Some((*at, catalog.by_id(at.topic)?.row.name.clone()))).collect();
     let request = OffsetDeleteRequest { group, partitions: named.into_iter().map(|(at, name)| (name, at)).collect() };
@@ -55,11 +55,11 @@ pub(crate) async fn delete_offsets(
         ReplyBody::DeleteOffsets(results) => results?.into_iter().collect::<BTreeMap<_, _>>(),
         other => unreachable!("expected an OffsetDelete response, found {other:?}"),
     };
-    let result_of = |place: ItemResult<TopicPartition>| {
-        let place = place?;
+    let result_of = |location: ItemResult<TopicPartition>| {
+        let location = location?;
         // The topic was deleted in between.
-        let unknown = || BrokerError::UnknownTopicId(place.topic);
-        Ok((*results.get(&place).ok_or_else(unknown)?)?)
+        let unknown = || BrokerError::UnknownTopicId(location.topic);
+        Ok((*results.get(&location).ok_or_else(unknown)?)?)
     };
     Ok(located.into_iter().map(result_of).collect())
 }

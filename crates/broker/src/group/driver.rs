@@ -23,7 +23,7 @@ use futures_util::stream::FuturesOrdered;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use crate::partition::produce::now;
+use crate::clock::now;
 use crate::replica::Replica;
 
 /// Maximum proposals in flight; further requests wait in the queue.
@@ -76,7 +76,7 @@ impl Clock {
 }
 
 struct Driver {
-    runtime: Arc<Replica>,
+    replica: Arc<Replica>,
     clock: Clock,
     /// As of the last scan for groups.
     had_lease: bool,
@@ -91,12 +91,12 @@ struct Driver {
 }
 
 /// Runs until the node stops.
-pub(super) async fn run(runtime: Arc<Replica>, config: GroupConfig, mut requests: mpsc::Receiver<GroupRequest>) {
-    let mut serving = runtime.subscribe_serving();
+pub(super) async fn run(replica: Arc<Replica>, config: GroupConfig, mut requests: mpsc::Receiver<GroupRequest>) {
+    let mut serving = replica.subscribe_serving();
     let mut ticks = tokio::time::interval(LEARN_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut driver = Driver {
-        runtime,
+        replica,
         clock: Clock::default(),
         had_lease: true,
         machine: GroupMachine::new(config.clone()),
@@ -156,15 +156,15 @@ impl Driver {
         }
         let Some(term) = serving else { return };
         self.machine = GroupMachine::new(self.config.clone());
-        match load(&*self.runtime.tables()) {
+        match load(&*self.replica.tables()) {
             Ok(commands) => {
-                tracing::info!(broker_group = %self.runtime.id(), %term, consumer_groups = commands.len(), "became coordinator");
+                tracing::info!(broker_group = %self.replica.id(), %term, consumer_groups = commands.len(), "became coordinator");
                 commands.iter().for_each(|command| self.machine.replay(command));
                 self.term = Some(term);
                 self.on(Event::Lead).await;
             }
             // Retried at the next wakeup. Until then the machine rejects requests as a non-leader.
-            Err(error) => tracing::error!(broker_group = %self.runtime.id(), %error, "failed to load consumer groups"),
+            Err(error) => tracing::error!(broker_group = %self.replica.id(), %error, "failed to load consumer groups"),
         }
     }
 
@@ -180,16 +180,16 @@ impl Driver {
 
     /// Also true on a follower, so that its clock keeps running.
     fn has_lease(&self) -> bool {
-        self.term.is_none_or(|term| self.runtime.group().lease_is_valid(term))
+        self.term.is_none_or(|term| self.replica.group().lease_is_valid(term))
     }
 
     /// Discovers RocketMQ groups, which commit offsets without going through the machine.
     fn learn(&mut self) {
-        let committing = self.runtime.take_committing();
+        let committing = self.replica.take_committing();
         if self.term.is_none() {
             return;
         }
-        let tables = self.runtime.tables();
+        let tables = self.replica.tables();
         for group in committing {
             match reader::has_offsets(&*tables, &group) {
                 Ok(true) => self.machine.learn(group),
@@ -202,7 +202,7 @@ impl Driver {
 
     fn now_ms(&mut self) -> u64 {
         let has_lease = self.has_lease();
-        self.clock.advance(self.runtime.now_ms(), has_lease)
+        self.clock.advance(self.replica.now_ms(), has_lease)
     }
 
     fn deadline(&mut self) -> Instant {
@@ -265,9 +265,9 @@ impl Driver {
             return;
         }
         let proposal = duolog_replication::Proposal { kind: EntryKind::Command, flush: FlushPolicy::Now, body };
-        let proposed = self.runtime.group().propose_as(term, proposal).await;
+        let proposed = self.replica.group().propose_as(term, proposal).await;
         let is_early =
-            self.runtime.group().injected_bugs().offset_commits() && matches!(command, GroupCommand::Offsets(_));
+            self.replica.group().injected_bugs().offset_commits() && matches!(command, GroupCommand::Offsets(_));
         self.outcomes.push_back(Box::pin(async move {
             let result = match proposed {
                 Ok(_) if is_early => Ok(()),

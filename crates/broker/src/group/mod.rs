@@ -15,6 +15,7 @@ mod offset_expiry;
 mod offset_fetch;
 mod offset_truncation;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -23,6 +24,8 @@ use duolog_coordinator::groups::{
     RequestId, SyncReply, SyncRequest,
 };
 use duolog_record::group::GroupId;
+use duolog_replication::Tasks;
+use duolog_types::BrokerGroupId;
 use duolog_types::Term;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -38,19 +41,26 @@ use self::offset_truncation::CheckedOffsets;
 use crate::api::{ItemResult, JoinError, TopicRef};
 use crate::error::BrokerError;
 use crate::memory_pool::MemoryPermit;
+use crate::metadata::cache::MetadataCache;
 use crate::metadata::image::PartitionLocation;
-use crate::node::broker::Broker;
-use crate::partition::fetch::PARK_MAX;
-use crate::replica::Replica;
+use crate::metadata::routing::GROUP_ID_BYTES_MAX;
+use crate::replica::manager::ReplicaManager;
+use crate::replica::{PARK_MAX, Replica};
 
 /// Capacity of a driver's request queue.
 const REQUESTS_MAX: usize = 4_096;
-/// Longest id of a consumer group: what a Kafka string of any version can hold.
-pub(crate) const GROUP_ID_BYTES_MAX: usize = 32_767;
+
+/// The service that coordinates consumer groups.
+#[derive(Clone)]
+pub(crate) struct GroupCoordinator {
+    pub(crate) replicas: Arc<ReplicaManager>,
+    pub(crate) metadata: Arc<MetadataCache>,
+    pub(crate) shards: Arc<BTreeMap<BrokerGroupId, Arc<Coordinator>>>,
+}
 
 /// The coordinator of the consumer groups that hash to one broker group. Active only on its leader.
 pub(crate) struct Coordinator {
-    runtime: Arc<Replica>,
+    replica: Arc<Replica>,
     requests: mpsc::Sender<GroupRequest>,
     checked: CheckedOffsets,
     truncated_offsets: AtomicU64,
@@ -58,10 +68,10 @@ pub(crate) struct Coordinator {
 
 impl Coordinator {
     /// Starts the driver of a broker group on the current runtime.
-    pub(crate) fn start(runtime: Arc<Replica>, config: GroupConfig, handle: &tokio::runtime::Handle) -> Arc<Self> {
+    pub(crate) fn start(replica: Arc<Replica>, config: GroupConfig, tasks: &Tasks) -> Arc<Self> {
         let (requests, queue) = mpsc::channel(REQUESTS_MAX);
-        handle.spawn(driver::run(runtime.clone(), config, queue));
-        Arc::new(Self { runtime, requests, checked: CheckedOffsets::default(), truncated_offsets: AtomicU64::new(0) })
+        tasks.spawn("group-coordinator", Some(replica.id()), driver::run(replica.clone(), config, queue));
+        Arc::new(Self { replica, requests, checked: CheckedOffsets::default(), truncated_offsets: AtomicU64::new(0) })
     }
 
     /// The number of committed offsets that this node has truncated since it started.
@@ -71,9 +81,9 @@ impl Coordinator {
 
     /// The term in which this node coordinates now.
     async fn serving(&self) -> ItemResult<Term> {
-        match self.runtime.served_term(Instant::now() + PARK_MAX).await {
-            Ok(term) if self.runtime.group().lease_is_valid(term) => Ok(term),
-            Err(_) if self.runtime.leadership().is_self => Err(BrokerError::CoordinatorLoading),
+        match self.replica.served_term(Instant::now() + PARK_MAX).await {
+            Ok(term) if self.replica.group().lease_is_valid(term) => Ok(term),
+            Err(_) if self.replica.leadership().is_self => Err(BrokerError::CoordinatorLoading),
             Ok(_) | Err(_) => Err(BrokerError::NotCoordinator),
         }
     }
@@ -106,16 +116,20 @@ impl Coordinator {
 }
 
 /// The coordinator of a consumer group, on whichever node.
-fn coordinator(broker: &Broker, group: &GroupId) -> ItemResult<Arc<Coordinator>> {
+fn coordinator(service: &GroupCoordinator, group: &GroupId) -> ItemResult<Arc<Coordinator>> {
     if group.0.len() > GROUP_ID_BYTES_MAX {
         return Err(GroupError::InvalidGroupId.into());
     }
-    broker.coordinator(broker.coordinating_group(&group.0)?)
+    service
+        .shards
+        .get(&service.metadata.coordinating_group(&group.0)?)
+        .cloned()
+        .ok_or(BrokerError::CoordinatorNotAvailable)
 }
 
 /// Finds a partition. While the catalog is loading, the coordinator also reports that it is loading.
-fn locate(broker: &Broker, topic: &TopicRef, partition: i32) -> ItemResult<PartitionLocation> {
-    broker.locate(topic, partition).map_err(|error| match error {
+fn locate(service: &GroupCoordinator, topic: &TopicRef, partition: i32) -> ItemResult<PartitionLocation> {
+    service.metadata.locate(topic, partition).map_err(|error| match error {
         BrokerError::LeaderNotAvailable => BrokerError::CoordinatorLoading,
         error => error,
     })
@@ -123,19 +137,19 @@ fn locate(broker: &Broker, topic: &TopicRef, partition: i32) -> ItemResult<Parti
 
 /// JoinGroup; returns when the group's next generation begins.
 pub(crate) async fn join(
-    broker: &Broker,
+    service: &GroupCoordinator,
     request: JoinRequest,
-    share: Option<MemoryPermit>,
+    permit: Option<MemoryPermit>,
 ) -> Result<JoinReply, JoinError> {
     let member_id = request.member_id.clone();
     let rejected = |error| JoinError { error, member_id };
-    let coordinator = match coordinator(broker, &request.group) {
+    let coordinator = match coordinator(service, &request.group) {
         Ok(coordinator) => coordinator,
         Err(error) => return Err(rejected(error)),
     };
     let request = JoinRequest { uuid: uuid::Uuid::new_v4().to_string(), ..request };
     let event = |reply_to| {
-        drop(share);
+        drop(permit);
         Event::Join { reply_to, request }
     };
     match coordinator.ask(event).await {
@@ -148,10 +162,14 @@ pub(crate) async fn join(
 }
 
 /// SyncGroup; returns when the leader's assignments are committed.
-pub(crate) async fn sync(broker: &Broker, request: SyncRequest, share: Option<MemoryPermit>) -> ItemResult<SyncReply> {
-    let coordinator = coordinator(broker, &request.group)?;
+pub(crate) async fn sync(
+    service: &GroupCoordinator,
+    request: SyncRequest,
+    permit: Option<MemoryPermit>,
+) -> ItemResult<SyncReply> {
+    let coordinator = coordinator(service, &request.group)?;
     let event = |reply_to| {
-        drop(share);
+        drop(permit);
         Event::Sync { reply_to, request }
     };
     match coordinator.ask(event).await? {
@@ -160,8 +178,8 @@ pub(crate) async fn sync(broker: &Broker, request: SyncRequest, share: Option<Me
     }
 }
 
-pub(crate) async fn heartbeat(broker: &Broker, request: HeartbeatRequest) -> ItemResult<()> {
-    let coordinator = coordinator(broker, &request.group)?;
+pub(crate) async fn heartbeat(service: &GroupCoordinator, request: HeartbeatRequest) -> ItemResult<()> {
+    let coordinator = coordinator(service, &request.group)?;
     match coordinator.ask(|reply_to| Event::Heartbeat { reply_to, request }).await? {
         ReplyBody::Heartbeat(result) => Ok(result?),
         other => unreachable!("expected a Heartbeat response, found {other:?}"),
@@ -169,8 +187,8 @@ pub(crate) async fn heartbeat(broker: &Broker, request: HeartbeatRequest) -> Ite
 }
 
 /// LeaveGroup; one result per member, in order.
-pub(crate) async fn leave(broker: &Broker, request: LeaveRequest) -> ItemResult<Vec<ItemResult<()>>> {
-    let coordinator = coordinator(broker, &request.group)?;
+pub(crate) async fn leave(service: &GroupCoordinator, request: LeaveRequest) -> ItemResult<Vec<ItemResult<()>>> {
+    let coordinator = coordinator(service, &request.group)?;
     match coordinator.ask(|reply_to| Event::Leave { reply_to, request }).await? {
         ReplyBody::Leave(results) => Ok(results?.into_iter().map(|result| Ok(result?)).collect()),
         other => unreachable!("expected a LeaveGroup response, found {other:?}"),

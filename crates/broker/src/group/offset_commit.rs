@@ -10,71 +10,73 @@ use tokio::time::Instant;
 
 use super::{Coordinator, coordinator, locate, offset_truncation};
 use crate::api::{ItemResult, OffsetCommits, PartitionOffset};
+use crate::clock::now;
+use crate::group::GroupCoordinator;
 use crate::metadata::image::PartitionLocation;
-use crate::node::broker::Broker;
-use crate::partition::fetch::PARK_MAX;
-use crate::partition::produce::now;
+use crate::replica::PARK_MAX;
 
 /// Commits offsets; one result per partition, in order.
-pub(crate) async fn commit(broker: &Broker, request: OffsetCommits) -> Vec<ItemResult<()>> {
+pub(crate) async fn commit(service: &GroupCoordinator, request: OffsetCommits) -> Vec<ItemResult<()>> {
     // Coordinator errors take precedence over topic errors.
-    let serving = async { coordinator(broker, &request.group)?.serving().await };
+    let serving = async { coordinator(service, &request.group)?.serving().await };
     if let Err(error) = serving.await {
         return vec![Err(error); request.partitions.len()];
     }
     let located: Vec<ItemResult<PartitionLocation>> =
-        request.partitions.iter().map(|wanted| locate(broker, &wanted.topic, wanted.partition)).collect();
-    let response = commit_located(broker, request, &located).await;
+        request.partitions.iter().map(|wanted| locate(service, &wanted.topic, wanted.partition)).collect();
+    let response = commit_located(service, request, &located).await;
     located
         .into_iter()
-        .map(|place| {
-            let place = place?.partition;
+        .map(|location| {
+            let location = location?.partition;
             let results = response.as_ref().map_err(Clone::clone)?;
-            results.get(&place).expect("one result per partition that was committed").clone()
+            results.get(&location).expect("one result per partition that was committed").clone()
         })
         .collect()
 }
 
 /// Whether the partition's log proves a commit's leader epoch wrong. Without proof, the epoch is trusted.
 async fn is_epoch_stale(
-    broker: &Broker,
+    service: &GroupCoordinator,
     coordinator: &Coordinator,
     group: &GroupId,
-    place: &PartitionLocation,
+    location: &PartitionLocation,
     wanted: &PartitionOffset,
     deadline: Instant,
 ) -> bool {
-    let (Some(epoch), Ok(hosting)) = (wanted.leader_epoch, broker.runtime(place.group)) else { return false };
-    if offset_truncation::is_epoch_stale(&*hosting.tables(), place.partition, wanted.offset, epoch).unwrap_or(false) {
+    let (Some(epoch), Ok(hosting)) = (wanted.leader_epoch, service.replicas.get(location.group)) else { return false };
+    if offset_truncation::is_epoch_stale(&*hosting.tables(), location.partition, wanted.offset, epoch).unwrap_or(false)
+    {
         return true;
     }
     // A recreated topic has the epochs of the deleted one, and a consumer may commit its old position to it. That offset was never in this
     // log. Telling it from an offset not yet applied here takes a round trip, so only a group's first commits are
     // checked.
     let is_beyond_end =
-        || reader::log_end(&*hosting.tables(), place.partition).is_ok_and(|end| end < Some(wanted.offset));
-    let previous = || reader::committed_offset(&*coordinator.runtime.tables(), group, place.partition).ok().flatten();
+        || reader::log_end(&*hosting.tables(), location.partition).is_ok_and(|end| end < Some(wanted.offset));
+    let previous =
+        || reader::committed_offset(&*coordinator.replica.tables(), group, location.partition).ok().flatten();
     if !is_beyond_end() || previous().is_some_and(|previous| !previous.is_epoch_stale) {
         return false;
     }
-    let term = broker.catch_up(&hosting, deadline).await;
+    let term = service.replicas.catch_up(&hosting, deadline).await;
     term.is_some_and(|term| term.leader_epoch() == epoch && hosting.leadership().term == term) && is_beyond_end()
 }
 
 type Results = BTreeMap<TopicPartition, ItemResult<()>>;
 
 async fn commit_located(
-    broker: &Broker,
+    service: &GroupCoordinator,
     request: OffsetCommits,
     located: &[ItemResult<PartitionLocation>],
 ) -> ItemResult<Results> {
-    let coordinator = coordinator(broker, &request.group)?;
+    let coordinator = coordinator(service, &request.group)?;
     let deadline = Instant::now() + PARK_MAX;
     let mut commits = BTreeMap::new();
-    for (place, wanted) in located.iter().zip(request.partitions) {
-        let Ok(place) = place else { continue };
-        let is_epoch_stale = is_epoch_stale(broker, &coordinator, &request.group, place, &wanted, deadline).await;
-        let partition = place.partition;
+    for (location, wanted) in located.iter().zip(request.partitions) {
+        let Ok(location) = location else { continue };
+        let is_epoch_stale = is_epoch_stale(service, &coordinator, &request.group, location, &wanted, deadline).await;
+        let partition = location.partition;
         let (offset, leader_epoch, metadata) = (wanted.offset, wanted.leader_epoch, wanted.metadata);
         // The last commit of a partition wins.
         commits.insert(partition, PartitionCommit { partition, offset, leader_epoch, is_epoch_stale, metadata });

@@ -13,9 +13,9 @@ use duolog_state::{StateError, TableReader, reader};
 use duolog_types::TopicId;
 
 use super::Coordinator;
+use crate::clock::now;
+use crate::group::GroupCoordinator;
 use crate::metadata::image::MetadataImage;
-use crate::node::broker::Broker;
-use crate::partition::produce::now;
 
 /// The inputs of a scan, besides the machine.
 struct ScanContext {
@@ -28,11 +28,16 @@ struct ScanContext {
 }
 
 /// Runs until the node stops.
-pub(crate) async fn expire(broker: Broker, coordinator: Arc<Coordinator>, interval: Duration, retention_ms: i64) {
+pub(crate) async fn expire(
+    service: GroupCoordinator,
+    coordinator: Arc<Coordinator>,
+    interval: Duration,
+    retention_ms: i64,
+) {
     let mut tick = tokio::time::interval(interval);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut changed = broker.subscribe_catalog();
-    let mut known = broker.catalog();
+    let mut changed = service.metadata.subscribe_catalog();
+    let mut known = service.metadata.catalog();
     loop {
         let is_periodic = tokio::select! {
             _ = tick.tick() => true,
@@ -40,7 +45,7 @@ pub(crate) async fn expire(broker: Broker, coordinator: Arc<Coordinator>, interv
                 if change.is_err() {
                     return;
                 }
-                let catalog = broker.catalog();
+                let catalog = service.metadata.catalog();
                 let before = std::mem::replace(&mut known, catalog.clone());
                 if before.topics().all(|topic| catalog.by_id(topic.id).is_some()) {
                     continue;
@@ -48,20 +53,20 @@ pub(crate) async fn expire(broker: Broker, coordinator: Arc<Coordinator>, interv
                 false
             }
         };
-        if coordinator.runtime.subscribe_serving().borrow().is_some() {
-            scan(&broker, &coordinator, retention_ms, is_periodic).await;
+        if coordinator.replica.subscribe_serving().borrow().is_some() {
+            scan(&service, &coordinator, retention_ms, is_periodic).await;
         }
     }
 }
 
-async fn scan(broker: &Broker, coordinator: &Coordinator, retention_ms: i64, is_periodic: bool) {
+async fn scan(service: &GroupCoordinator, coordinator: &Coordinator, retention_ms: i64, is_periodic: bool) {
     let listed = coordinator.look(|machine| machine.list().map(|listing| listing.group).collect::<Vec<_>>()).await;
     // The new coordinator runs its own scan.
     let Ok(groups) = listed else { return };
     let context = Arc::new(ScanContext {
-        catalog: broker.catalog(),
-        system: broker.system().tables(),
-        own: coordinator.runtime.tables(),
+        catalog: service.metadata.catalog(),
+        system: service.replicas.system().tables(),
+        own: coordinator.replica.tables(),
         retention_ms,
         is_periodic,
     });

@@ -7,7 +7,7 @@ use duolog_types::{BrokerGroupId, TopicPartition};
 use super::{coordinator, locate, offset_truncation};
 use crate::api::{GroupOffset, ItemResult, TopicRef};
 use crate::error::BrokerError;
-use crate::node::broker::Broker;
+use crate::group::GroupCoordinator;
 use crate::replica::storage;
 
 /// A committed offset, and the broker group that holds its partition.
@@ -20,8 +20,8 @@ pub(super) struct Found {
 /// Fails if the group has offsets for a partition that the local catalog lacks: a new or recreated topic, or added
 /// partitions, committed through another coordinator. Reporting "no committed offset" would reset the consumer to the
 /// start or the end.
-fn check_catalog(broker: &Broker, tables: &dyn TableReader, group: &GroupId) -> ItemResult<()> {
-    let (catalog, system) = (broker.catalog(), broker.system().tables());
+fn check_catalog(service: &GroupCoordinator, tables: &dyn TableReader, group: &GroupId) -> ItemResult<()> {
+    let (catalog, system) = (service.metadata.catalog(), service.replicas.system().tables());
     for partition in reader::committed_offsets(tables, group).map_err(storage)?.into_keys() {
         let is_known = match catalog.by_id(partition.topic) {
             Some(topic) => (partition.partition as usize) < topic.row.partitions.len(),
@@ -36,13 +36,13 @@ fn check_catalog(broker: &Broker, tables: &dyn TableReader, group: &GroupId) -> 
 
 /// Committed offsets of the requested partitions, in order; `None` means all, by topic id and partition.
 pub(crate) async fn fetch(
-    broker: &Broker,
+    service: &GroupCoordinator,
     group: GroupId,
     wanted: Option<Vec<(TopicRef, i32)>>,
 ) -> ItemResult<Vec<GroupOffset>> {
-    let coordinator = coordinator(broker, &group)?;
+    let coordinator = coordinator(service, &group)?;
     let term = coordinator.serving().await?;
-    let tables = coordinator.runtime.tables();
+    let tables = coordinator.replica.tables();
     let all = wanted.is_none();
     let wanted = match wanted {
         Some(wanted) => wanted,
@@ -56,8 +56,8 @@ pub(crate) async fn fetch(
     let mut found = Vec::new();
     let mut is_short = false;
     for (topic, partition) in wanted {
-        let place = match locate(broker, &topic, partition) {
-            Ok(place) => place,
+        let location = match locate(service, &topic, partition) {
+            Ok(location) => location,
             Err(BrokerError::CoordinatorLoading) => return Err(BrokerError::CoordinatorLoading),
             // The topic was deleted.
             Err(_) if all => {
@@ -70,18 +70,18 @@ pub(crate) async fn fetch(
                 continue;
             }
         };
-        let committed = reader::committed_offset(&*tables, &group, place.partition).map_err(storage)?;
+        let committed = reader::committed_offset(&*tables, &group, location.partition).map_err(storage)?;
         let index = committed.map(|committed| {
-            found.push(Found { partition: place.partition, host: place.group, committed });
+            found.push(Found { partition: location.partition, host: location.group, committed });
             found.len() - 1
         });
-        let topic = if all { TopicRef::Name(place.topic.row.name.clone()) } else { topic };
+        let topic = if all { TopicRef::Name(location.topic.row.name.clone()) } else { topic };
         responses.push((GroupOffset { topic, partition, committed: None }, index));
     }
     if is_short || responses.iter().any(|(_, committed)| committed.is_none()) {
-        check_catalog(broker, &*tables, &group)?;
+        check_catalog(service, &*tables, &group)?;
     }
-    offset_truncation::check(broker, &coordinator, term, &group, &mut found).await?;
+    offset_truncation::check(service, &coordinator, term, &group, &mut found).await?;
     let filled = responses.into_iter().map(|(response, index)| GroupOffset {
         committed: index.map(|index| found[index].committed.clone()),
         ..response

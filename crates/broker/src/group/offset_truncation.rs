@@ -24,9 +24,8 @@ use super::Coordinator;
 use super::offset_fetch::Found;
 use crate::api::ItemResult;
 use crate::error::BrokerError;
-use crate::node::broker::Broker;
-use crate::partition::fetch::PARK_MAX;
-use crate::replica::{Replica, storage};
+use crate::group::GroupCoordinator;
+use crate::replica::{PARK_MAX, Replica, storage};
 
 /// Cache capacity. A full cache is cleared, and offsets are checked again on demand.
 const CHECKED_MAX: usize = 100_000;
@@ -62,7 +61,7 @@ impl CheckedOffsets {
 
 /// Validates unchecked offsets and replaces those that get truncated.
 pub(super) async fn check(
-    broker: &Broker,
+    service: &GroupCoordinator,
     coordinator: &Coordinator,
     term: Term,
     group: &GroupId,
@@ -71,7 +70,7 @@ pub(super) async fn check(
     let deadline = Instant::now() + PARK_MAX;
     let mut by_host: BTreeMap<BrokerGroupId, Vec<&mut Found>> = BTreeMap::new();
     for offset in found {
-        let hosting = broker.runtime(offset.host)?;
+        let hosting = service.replicas.get(offset.host)?;
         let partition_term = hosting.leadership().term;
         check_hosted(&*hosting.tables(), offset.partition)?;
         // A consumer may commit, after the check, an offset that it read before the loss.
@@ -83,12 +82,12 @@ pub(super) async fn check(
         }
     }
     for (host, offsets) in by_host {
-        let runtime = broker.runtime(host)?;
-        let caught_up = broker.catch_up(&runtime, deadline).await;
+        let replica = service.replicas.get(host)?;
+        let caught_up = service.replicas.catch_up(&replica, deadline).await;
         let partition_term = caught_up.ok_or(BrokerError::CoordinatorLoading)?;
         for offset in offsets {
-            check_hosted(&*runtime.tables(), offset.partition)?;
-            let beyond = beyond_end(&*runtime.tables(), offset.partition, &offset.committed, partition_term);
+            check_hosted(&*replica.tables(), offset.partition)?;
+            let beyond = beyond_end(&*replica.tables(), offset.partition, &offset.committed, partition_term);
             if let Some((to, to_leader_epoch)) = beyond.map_err(storage)? {
                 let pull_back = OffsetTruncation {
                     group: group.clone(),
@@ -119,14 +118,14 @@ fn check_hosted(tables: &dyn TableReader, partition: TopicPartition) -> ItemResu
 
 /// The offset at which the partition leader resumes a RocketMQ group. Never beyond the log end.
 pub(crate) fn resume_offset(
-    runtime: &Replica,
+    replica: &Replica,
     partition: TopicPartition,
     committed: &CommittedOffset,
 ) -> ItemResult<Offset> {
-    let epoch = runtime.leadership().term.leader_epoch();
-    let (_, log_end) = runtime.ends(partition)?.ok_or_else(|| runtime.not_leader())?;
+    let epoch = replica.leadership().term.leader_epoch();
+    let (_, log_end) = replica.ends(partition)?.ok_or_else(|| replica.not_leader())?;
     let current = reader::CurrentEpoch { epoch, log_end };
-    let beyond = compare(&*runtime.tables(), partition, committed, current).map_err(storage)?;
+    let beyond = compare(&*replica.tables(), partition, committed, current).map_err(storage)?;
     Ok(beyond.map_or(committed.offset, |(to, _)| to).min(log_end))
 }
 
@@ -180,12 +179,12 @@ async fn truncate_offset(
     let body = Command::Groups(GroupCommand::PullBackOffset(pull_back)).encode();
     let proposal = duolog_replication::Proposal { kind: EntryKind::Command, flush: FlushPolicy::Now, body };
     let unknown = || BrokerError::CoordinatorNotAvailable;
-    let proposed = coordinator.runtime.group().propose_as(term, proposal).await.map_err(|_| unknown())?;
+    let proposed = coordinator.replica.group().propose_as(term, proposal).await.map_err(|_| unknown())?;
     let (_, response) = outcome(proposed.await.map_err(|_| unknown())?).map_err(|_| BrokerError::NotCoordinator)?;
     if response.0 == Response::Ok {
         coordinator.truncated_offsets.fetch_add(1, Ordering::Relaxed);
     }
-    let tables = coordinator.runtime.tables();
+    let tables = coordinator.replica.tables();
     reader::committed_offset(&*tables, &group, partition).map_err(storage)?.ok_or_else(unknown)
 }
 

@@ -1,23 +1,128 @@
 //! Node-local metadata cache. Until it has caught up after a restart, unknown topics return a retriable error.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::OnceLock;
 use std::time::Duration;
 
+use duolog_record::group::GroupId;
 use duolog_state::reader;
-use duolog_types::{BrokerGroupId, Term, TopicId};
+use duolog_types::NodeId;
+use duolog_types::{BrokerGroupId, TopicId};
+use parking_lot::RwLock;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::api::ItemResult;
+use crate::api::messages::Consumer;
+use crate::api::{ItemResult, TopicRef};
+use crate::clock::POLL_INTERVAL;
 use crate::error::BrokerError;
-use crate::metadata::image::MetadataImage;
-use crate::node::broker::Broker;
-use crate::partition::fetch::PARK_MAX;
-use crate::replica::{Replica, storage};
+use crate::metadata::image::{MetadataImage, PartitionLocation};
+use crate::metadata::liveness::{LEADER_MISSED_MAX, UNREACHABLE_AFTER_PROBES};
+use crate::metadata::{consumers, routing};
+use crate::replica::manager::ReplicaManager;
+use crate::replica::{PARK_MAX, Replica, storage};
 
-/// Poll interval while catching up.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The catalog as this node has applied it, and which other nodes are reachable.
+pub(crate) struct MetadataCache {
+    pub(super) replicas: Arc<ReplicaManager>,
+    image: RwLock<Arc<MetadataImage>>,
+    version: watch::Sender<u64>,
+    /// The catalog version that the system group had applied when it first caught up after the start.
+    recovered_version: OnceLock<u64>,
+    /// Consecutive missed probes of each node that missed the last one.
+    unreachable: RwLock<BTreeMap<NodeId, u32>>,
+}
 
-impl Broker {
+impl MetadataCache {
+    pub(crate) fn new(replicas: Arc<ReplicaManager>) -> Self {
+        let version = watch::Sender::new(0);
+        Self {
+            replicas,
+            image: RwLock::default(),
+            version,
+            recovered_version: OnceLock::new(),
+            unreachable: RwLock::default(),
+        }
+    }
+
+    /// Whether the node has missed too few probes to be left out of Metadata responses.
+    pub(crate) fn is_reachable(&self, node: NodeId) -> bool {
+        self.unreachable.read().get(&node).is_none_or(|missed| *missed < UNREACHABLE_AFTER_PROBES)
+    }
+
+    /// See [`routing::coordinating_group`].
+    pub(crate) fn coordinating_group(&self, group_id: &str) -> ItemResult<BrokerGroupId> {
+        routing::coordinating_group(&self.catalog(), group_id)
+    }
+
+    pub(crate) fn catalog(&self) -> Arc<MetadataImage> {
+        self.image.read().clone()
+    }
+
+    /// Finds a partition. While the catalog is loading after a restart, an unknown topic is a retriable error.
+    pub(crate) fn locate(&self, topic: &TopicRef, partition: i32) -> ItemResult<PartitionLocation> {
+        let catalog = self.catalog();
+        let location = self.retriable_if_loading(&catalog, catalog.partition(topic, partition))?;
+        let Some(hosting) = self.replicas.by_group.get(&location.group) else { return Ok(location) };
+        // Read this first, so that the check below sees anything applied in between.
+        let location = PartitionLocation { is_settled: hosting.serves(), ..location };
+        if hosting.topics_version() > catalog.version {
+            let location = location.with_newest_config(&*hosting.tables()).map_err(storage)?;
+            return location.ok_or(BrokerError::LeaderNotAvailable);
+        }
+        Ok(location)
+    }
+
+    pub(crate) fn publish_catalog(&self, catalog: MetadataImage) {
+        let version = catalog.version;
+        *self.image.write() = Arc::new(catalog);
+        self.version.send_replace(version);
+    }
+
+    pub(crate) fn subscribe_catalog(&self) -> watch::Receiver<u64> {
+        self.version.subscribe()
+    }
+
+    /// Marks these nodes as unreachable and all others as reachable.
+    pub(crate) fn set_unreachable(&self, nodes: BTreeSet<NodeId>) {
+        let mut unreachable = self.unreachable.write();
+        *unreachable =
+            nodes.into_iter().map(|node| (node, unreachable.get(&node).map_or(1, |missed| missed + 1))).collect();
+    }
+
+    pub(crate) fn is_alive(&self, node: NodeId) -> bool {
+        !self.unreachable.read().contains_key(&node)
+    }
+
+    /// The group that holds a consumer's state.
+    pub(crate) fn group_of(&self, consumer: &Consumer) -> GroupId {
+        consumers::member(&self.catalog(), &consumer.group, &consumer.client_id)
+    }
+
+    /// The reasons why this node is not ready; empty if it is. A ready node is a cluster member, knows a leader of
+    /// every broker group, and has all entries that were committed when it started.
+    pub(crate) fn unready(&self) -> Vec<String> {
+        if self.replicas.cluster.is_stopping() {
+            return vec!["this node is stopping".to_owned()];
+        }
+        if !self.catalog().initialized {
+            return vec!["this node is waiting to form or join a cluster".to_owned()];
+        }
+        let reason = |replica: &Replica| match replica.leadership().leader {
+            None => Some(format!("broker group {} has no known leader", replica.id())),
+            Some(leader) if replica.peer_health().leader_missed >= LEADER_MISSED_MAX => Some(format!(
+                "broker group {} has no reachable leader with a quorum: the last leader was node {leader}",
+                replica.id()
+            )),
+            Some(_) if !replica.group().has_caught_up() => {
+                Some(format!("this node has not caught up in broker group {}", replica.id()))
+            }
+            Some(_) => None,
+        };
+        self.replicas.all().filter_map(|replica| reason(replica)).collect()
+    }
+
     /// Turns an unknown topic or partition into a retriable error while the catalog is loading.
     pub(crate) fn retriable_if_loading<T>(&self, catalog: &MetadataImage, found: ItemResult<T>) -> ItemResult<T> {
         match found {
@@ -30,13 +135,13 @@ impl Broker {
 
     /// Whether `catalog` may lack state from before the restart, because the log is not yet applied or loaded.
     pub(crate) fn is_behind(&self, catalog: &MetadataImage) -> bool {
-        let system = self.system();
+        let system = self.replicas.system();
         if !system.group().has_caught_up() {
             return true;
         }
         // Ignore later changes, or every topic creation would make all unknown topics retriable.
         let applied = || reader::catalog_version(&*system.tables()).unwrap_or(0);
-        catalog.version < *self.recovered_catalog_version().get_or_init(applied)
+        catalog.version < *self.recovered_version.get_or_init(applied)
     }
 
     /// Waits briefly for the catalog to load, then returns it even if it is incomplete.
@@ -46,38 +151,21 @@ impl Broker {
     }
 
     /// Waits up to `limit` until the catalog has all state from before the restart.
-    pub async fn wait_until_loaded(&self, limit: Duration) {
+    pub(crate) async fn wait_until_loaded(&self, limit: Duration) {
         let deadline = Instant::now() + limit;
-        while !self.system().group().has_caught_up() && Instant::now() < deadline {
+        while !self.replicas.system().group().has_caught_up() && Instant::now() < deadline {
             sleep(POLL_INTERVAL).await;
         }
         // Ignore entries applied meanwhile: a busy catalog always lags slightly.
-        if let Ok(applied) = reader::catalog_version(&*self.system().tables()) {
+        if let Ok(applied) = reader::catalog_version(&*self.replicas.system().tables()) {
             let _ = self.wait_catalog(applied, deadline).await;
         }
     }
 
-    /// Waits until the local replica has applied the leader's current log, and returns the leader's term. `None` on
-    /// timeout or if the replica is closed.
-    pub(crate) async fn catch_up(&self, runtime: &Replica, deadline: Instant) -> Option<Term> {
-        let caught_up = async {
-            let (term, last) = loop {
-                match self.cluster_handle().leader_last(runtime.id()).await {
-                    Some(response) => break response,
-                    None => sleep(POLL_INTERVAL).await,
-                }
-            };
-            let mut applied = runtime.group().applied();
-            let reached = applied.wait_for(|mark| mark.is_some_and(|mark| mark.index >= last.0)).await;
-            reached.is_ok().then_some(term)
-        };
-        tokio::time::timeout_at(deadline, caught_up).await.ok().flatten()
-    }
-
     /// Waits until the local catalog has caught up with its leader, so that a change is not rejected on stale state.
     pub(crate) async fn catch_up_catalog(&self, deadline: Instant) -> ItemResult<()> {
-        let system = self.system();
-        if self.catch_up(&system, deadline).await.is_none() {
+        let system = self.replicas.system();
+        if self.replicas.catch_up(&system, deadline).await.is_none() {
             return Err(BrokerError::RequestTimedOut("this node's catalog is behind".to_owned()));
         }
         let version = reader::catalog_version(&*system.tables()).map_err(storage)?;

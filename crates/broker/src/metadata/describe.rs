@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use duolog_types::{BrokerGroupId, LeaderEpoch, NodeId};
 
 use crate::api::{ClusterView, NodeView, PartitionView, TopicView};
+use crate::metadata::cache::MetadataCache;
 use crate::metadata::image::Topic;
-use crate::node::broker::Broker;
 
 /// The cluster as this node sees it, including unreachable nodes. If a broker disappears from metadata, librdkafka
 /// treats its in-flight batches as definitely failed and stops its idempotent producer.
-pub(crate) fn cluster(broker: &Broker) -> ClusterView {
-    let identity = broker.cluster_handle().identity().get();
-    let system = broker.system();
+pub(crate) fn cluster(metadata: &MetadataCache) -> ClusterView {
+    let identity = metadata.replicas.cluster.identity().get();
+    let system = metadata.replicas.system();
     let members = system.group().members();
     let mut nodes: Vec<NodeView> = members
         .into_iter()
@@ -29,11 +29,11 @@ pub(crate) fn cluster(broker: &Broker) -> ClusterView {
 }
 
 /// A topic with its partitions' leaders.
-pub(crate) fn topic(broker: &Broker, topic: &Topic) -> TopicView {
+pub(crate) fn topic(metadata: &MetadataCache, topic: &Topic) -> TopicView {
     // Compute each broker group's view once: there may be a thousand partitions.
     let mut hosts: BTreeMap<BrokerGroupId, PartitionView> = BTreeMap::new();
     let partitions = topic.row.partitions.iter().zip(0_u32..).map(|(group, partition)| {
-        let host = hosts.entry(*group).or_insert_with(|| hosted_by(broker, *group));
+        let host = hosts.entry(*group).or_insert_with(|| hosted_by(metadata, *group));
         PartitionView { partition, ..host.clone() }
     });
     let partitions = partitions.collect();
@@ -41,7 +41,7 @@ pub(crate) fn topic(broker: &Broker, topic: &Topic) -> TopicView {
 }
 
 /// A template for the partitions of a broker group, with number 0.
-fn hosted_by(broker: &Broker, group: BrokerGroupId) -> PartitionView {
+fn hosted_by(metadata: &MetadataCache, group: BrokerGroupId) -> PartitionView {
     let unknown = PartitionView {
         partition: 0,
         broker_group: group,
@@ -50,14 +50,14 @@ fn hosted_by(broker: &Broker, group: BrokerGroupId) -> PartitionView {
         replicas: Vec::new(),
         in_sync_replicas: Vec::new(),
     };
-    let Ok(runtime) = broker.runtime(group) else { return unknown };
-    let leadership = runtime.leadership();
+    let Ok(replica) = metadata.replicas.get(group) else { return unknown };
+    let leadership = replica.leadership();
     // Clients treat the first replica as the preferred leader.
-    let voters: Vec<NodeId> = runtime.group().voters_by_preference();
+    let voters: Vec<NodeId> = replica.group().voters_by_preference();
     PartitionView {
         leader: leadership.leader,
         leader_epoch: leadership.term.leader_epoch(),
-        in_sync_replicas: voters.iter().copied().filter(|id| broker.is_alive(*id)).collect(),
+        in_sync_replicas: voters.iter().copied().filter(|id| metadata.is_alive(*id)).collect(),
         replicas: voters,
         ..unknown
     }

@@ -210,13 +210,13 @@ mod tests {
                 version,
             };
             let partition = TopicPartition { topic: id, partition: 0 };
-            let place = PartitionLocation {
+            let location = PartitionLocation {
                 topic: Arc::new(Topic { id, row }),
                 partition,
                 group: BrokerGroupId(1),
                 is_settled: true,
             };
-            let newest = place.with_newest_config(hosting.tables()).unwrap().unwrap();
+            let newest = location.with_newest_config(hosting.tables()).unwrap().unwrap();
             assert_eq!(newest.durability().0.replication, expected, "{version}");
             let unsettled = PartitionLocation { is_settled: false, ..newest };
             assert_eq!(unsettled.durability(), (Durability::ALL[0], FlushPolicy::Now));

@@ -1,6 +1,7 @@
 //! Peer liveness: periodic probes of the other nodes.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_replication::DiskState;
@@ -8,7 +9,7 @@ use duolog_types::NodeId;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use crate::node::broker::Broker;
+use crate::metadata::cache::MetadataCache;
 use crate::replica::PeerHealth;
 
 /// Interval between liveness probes.
@@ -24,33 +25,33 @@ const DISK_STATE_TTL: Duration = Duration::from_secs(30);
 
 /// Probes the other nodes. The results keep metadata from pointing to dead nodes, feed the readiness check, and stop a
 /// leader from filling the disks of its quorum.
-pub(crate) async fn watch(broker: Broker) {
+pub(crate) async fn watch(metadata: Arc<MetadataCache>) {
     let mut tick = tokio::time::interval(LIVENESS_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut disks: BTreeMap<NodeId, (DiskState, Instant)> = BTreeMap::new();
-    let own = broker.own_id();
+    let own = metadata.replicas.node_id;
     for turn in 0_u64.. {
         tick.tick().await;
-        let cluster = broker.cluster_handle();
+        let cluster = &metadata.replicas.cluster;
         let reachable = cluster.reachable().await;
-        let members = broker.system().group().members();
+        let members = metadata.replicas.system().group().members();
         let silent = members.into_iter().map(|view| view.node_id).filter(|id| !reachable.contains_key(id)).collect();
-        broker.set_unreachable(silent);
+        metadata.set_unreachable(silent);
         disks.extend(reachable.into_iter().map(|(node, disk)| (node, (disk, Instant::now()))));
         disks.retain(|_, (_, heard_at)| heard_at.elapsed() < DISK_STATE_TTL);
         let is_time_for_leaders = turn.is_multiple_of(LEADER_PROBE_ROUNDS);
-        let probes = broker.runtimes().map(|runtime| {
+        let probes = metadata.replicas.all().map(|replica| {
             let disks = &disks;
             async move {
-                let members = runtime.group().members().into_iter().filter(|view| view.voter);
+                let members = replica.group().members().into_iter().filter(|view| view.voter);
                 let voters: Vec<NodeId> = members.map(|view| view.node_id).collect();
-                let PeerHealth { mut leader_missed, .. } = runtime.others();
+                let PeerHealth { mut leader_missed, .. } = replica.peer_health();
                 if is_time_for_leaders {
-                    let has_leader = cluster.leader_last(runtime.id()).await.is_some();
+                    let has_leader = cluster.leader_last(replica.id()).await.is_some();
                     leader_missed = if has_leader { 0 } else { leader_missed.saturating_add(1) };
                 }
                 let are_short_of_disk = are_short_of_disk(own, &voters, disks);
-                runtime.set_others(PeerHealth { leader_missed, are_short_of_disk });
+                replica.set_peer_health(PeerHealth { leader_missed, are_short_of_disk });
             }
         });
         join_all(probes).await;
@@ -60,9 +61,9 @@ pub(crate) async fn watch(broker: Broker) {
 /// Whether too few voters have free disk space for a quorum. Filling their disks would block all commits, including
 /// those that free space. The local disk is assumed writable, because the leader checks it on every request.
 fn are_short_of_disk(own: NodeId, voters: &[NodeId], disks: &BTreeMap<NodeId, (DiskState, Instant)>) -> bool {
-    let others = || voters.iter().filter(|voter| **voter != own).filter_map(|voter| disks.get(voter));
-    let writable = others().filter(|(disk, _)| *disk == DiskState::Writable).count();
-    others().count() > writable && writable < voters.len() / 2
+    let peers = || voters.iter().filter(|voter| **voter != own).filter_map(|voter| disks.get(voter));
+    let writable = peers().filter(|(disk, _)| *disk == DiskState::Writable).count();
+    peers().count() > writable && writable < voters.len() / 2
 }
 
 #[cfg(test)]

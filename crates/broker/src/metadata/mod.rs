@@ -5,3 +5,5 @@ pub(crate) mod consumers;
 pub(crate) mod describe;
 pub(crate) mod image;
 pub(crate) mod liveness;
+pub(crate) mod loader;
+pub(crate) mod routing;

@@ -1,6 +1,6 @@
 //! Durability reports: each topic's guarantee, and the acknowledged records that this leader could still lose.
 
-use duolog_types::{Durability, FlushPolicy, TopicEnvironment, TopicPartition};
+use duolog_types::{Durability, FlushPolicy, TopicPartition};
 
 use crate::metadata::image::Topic;
 use crate::node::broker::Broker;
@@ -40,24 +40,15 @@ impl Broker {
     /// Every topic, by name.
     #[must_use]
     pub fn topic_durability(&self) -> Vec<TopicDurability> {
-        let catalog = self.catalog();
+        let catalog = self.0.metadata.catalog();
         catalog.topics().map(|topic| self.durability_of(topic)).collect()
-    }
-
-    /// All broker groups have the same voters and log options, except during a membership change.
-    pub(crate) fn topic_environment(&self) -> TopicEnvironment {
-        let system = self.system();
-        TopicEnvironment {
-            replicas: system.group().voter_count(),
-            flush_ms_max: system.group().log().flush_delay_ms_max(),
-        }
     }
 
     fn durability_of(&self, topic: &Topic) -> TopicDurability {
         let config = &topic.row.config;
         let voters = |group: &duolog_types::BrokerGroupId| {
-            let runtime = self.runtime(*group).ok()?;
-            Some(runtime.group().members().iter().filter(|view| view.voter).count())
+            let replica = self.0.replicas.get(*group).ok()?;
+            Some(replica.group().members().iter().filter(|view| view.voter).count())
         };
         TopicDurability {
             topic: topic.row.name.clone(),
@@ -65,7 +56,7 @@ impl Broker {
             acks_select_replication: config.acks_select_replication(),
             flush_ms: match config.flush_policy() {
                 FlushPolicy::Now => None,
-                FlushPolicy::WithinMs(ms) => Some(ms.min(self.topic_environment().flush_ms_max)),
+                FlushPolicy::WithinMs(ms) => Some(ms.min(self.0.replicas.topic_environment().flush_ms_max)),
             },
             replicas: topic.row.partitions.iter().filter_map(voters).min().unwrap_or(0),
             partitions: topic.row.partitions.len(),
@@ -77,14 +68,14 @@ impl Broker {
     pub(crate) fn led_exposure(&self, topic: &Topic) -> LedExposure {
         let mut led = LedExposure::default();
         for (group, number) in topic.row.partitions.iter().zip(0_u32..) {
-            let Ok(runtime) = self.runtime(*group) else { continue };
+            let Ok(replica) = self.0.replicas.get(*group) else { continue };
             let partition = TopicPartition { topic: topic.id, partition: number };
-            if !matches!(runtime.ends(partition), Ok(Some(_))) {
+            if !matches!(replica.ends(partition), Ok(Some(_))) {
                 continue;
             }
             led.partitions += 1;
-            if let Some(log) = runtime.leader().lock().as_ref() {
-                let exposure = log.exposure(partition, runtime.now_ms());
+            if let Some(log) = replica.leader().lock().as_ref() {
+                let exposure = log.exposure(partition, replica.now_ms());
                 led.leader_loss.merge(exposure.leader_loss);
                 led.power_loss.merge(exposure.power_loss);
             }

@@ -51,31 +51,31 @@ const LAG_CUT: Metric = Metric("duolog_consumer_group_lag_cut", "gauge", "1 whil
 const OF_GROUPS: &[OfGroup] = &[
     OfGroup(
         Metric("duolog_broker_group_leader", "gauge", "1 if this node is the leader and holds a valid lease."),
-        |runtime| {
-            let leadership = runtime.leadership();
-            u64::from(leadership.is_self && runtime.group().lease_is_valid(leadership.term))
+        |replica| {
+            let leadership = replica.leadership();
+            u64::from(leadership.is_self && replica.group().lease_is_valid(leadership.term))
         },
     ),
-    OfGroup(Metric("duolog_broker_group_term", "gauge", "The newest Raft term that this node knows."), |runtime| {
-        runtime.leadership().term.0
+    OfGroup(Metric("duolog_broker_group_term", "gauge", "The newest Raft term that this node knows."), |replica| {
+        replica.leadership().term.0
     }),
-    OfGroup(Metric("duolog_broker_group_applied_index", "gauge", "Log index of the last applied entry."), |runtime| {
-        runtime.group().applied().borrow().map_or(0, |mark| mark.index)
+    OfGroup(Metric("duolog_broker_group_applied_index", "gauge", "Log index of the last applied entry."), |replica| {
+        replica.group().applied().borrow().map_or(0, |mark| mark.index)
     }),
     OfGroup(
         Metric("duolog_broker_group_installed_snapshots_total", "counter", "Snapshots that were installed."),
-        |runtime| runtime.group().installed_snapshots(),
+        |replica| replica.group().installed_snapshots(),
     ),
     OfGroup(
         Metric("duolog_broker_group_scrubbed_bytes_total", "counter", "Bytes that the scrubber has verified."),
-        |runtime| runtime.group().scrub_counts().verified_bytes(),
+        |replica| replica.group().scrub_counts().verified_bytes(),
     ),
-    OfGroup(Metric("duolog_broker_group_damaged_entries_total", "counter", "Log entries found corrupt."), |runtime| {
-        runtime.group().scrub_counts().damaged()
+    OfGroup(Metric("duolog_broker_group_damaged_entries_total", "counter", "Log entries found corrupt."), |replica| {
+        replica.group().scrub_counts().damaged()
     }),
     OfGroup(
         Metric("duolog_broker_group_repaired_entries_total", "counter", "Corrupt log entries repaired."),
-        |runtime| runtime.group().scrub_counts().repaired(),
+        |replica| replica.group().scrub_counts().repaired(),
     ),
     OfGroup(
         Metric(
@@ -139,9 +139,9 @@ impl Broker {
     /// A state cannot be read.
     pub fn state_hashes(&self) -> Result<Vec<(BrokerGroupId, u64, u64)>, String> {
         let mut hashes = Vec::new();
-        for runtime in self.runtimes() {
-            let (applied, hash) = runtime.tables().state_hash().map_err(|error| error.to_string())?;
-            hashes.push((runtime.id(), applied.map_or(0, |applied| applied.index.0), hash));
+        for replica in self.0.replicas.all() {
+            let (applied, hash) = replica.tables().state_hash().map_err(|error| error.to_string())?;
+            hashes.push((replica.id(), applied.map_or(0, |applied| applied.index.0), hash));
         }
         Ok(hashes)
     }
@@ -149,7 +149,7 @@ impl Broker {
     fn render_node(&self, text: &mut String) {
         BUILD_INFO.head(text);
         BUILD_INFO.line(text, concat!("version=\"", env!("CARGO_PKG_VERSION"), "\""), 1);
-        let cluster = self.cluster_handle();
+        let cluster = &self.0.replicas.cluster;
         let space = cluster.disk_space();
         for (metric, value) in [
             (DISK_FREE, space.usage.free_bytes),
@@ -165,32 +165,32 @@ impl Broker {
     fn render_groups(&self, text: &mut String) {
         for OfGroup(metric, value) in OF_GROUPS {
             metric.head(text);
-            for runtime in self.runtimes() {
-                metric.line(text, &of_group(runtime.id()), value(runtime));
+            for replica in self.0.replicas.all() {
+                metric.line(text, &of_group(replica.id()), value(replica));
             }
         }
         GUARDED.head(text);
-        for runtime in self.runtimes() {
-            let is_guarded = self.cluster_handle().guard().is_guarded(runtime.id());
-            GUARDED.line(text, &of_group(runtime.id()), u8::from(is_guarded));
+        for replica in self.0.replicas.all() {
+            let is_guarded = self.0.replicas.cluster.guard().is_guarded(replica.id());
+            GUARDED.line(text, &of_group(replica.id()), u8::from(is_guarded));
         }
         WATERMARK.head(text);
-        for runtime in self.runtimes().filter(|runtime| runtime.leadership().is_self) {
-            let marks = *runtime.group().watermarks().borrow();
+        for replica in self.0.replicas.all().filter(|replica| replica.leadership().is_self) {
+            let marks = *replica.group().watermarks().borrow();
             for (mark, next) in [
                 ("appended", marks.appended_next),
                 ("flushed", marks.flushed_next),
                 ("received", marks.received_next),
                 ("committed", marks.committed_next),
             ] {
-                WATERMARK.line(text, &format!("{},watermark=\"{mark}\"", of_group(runtime.id())), next);
+                WATERMARK.line(text, &format!("{},watermark=\"{mark}\"", of_group(replica.id())), next);
             }
         }
     }
 
     fn render_partitions(&self, text: &mut String) {
         let (mut high_watermarks, mut log_ends) = (String::new(), String::new());
-        let catalog = self.catalog();
+        let catalog = self.0.metadata.catalog();
         for (topic, partition, (high_watermark, log_end)) in self.led_partitions(&catalog) {
             let labels = format!("topic=\"{}\",partition=\"{}\"", topic.row.name, partition.partition);
             HIGH_WATERMARK.line(&mut high_watermarks, &labels, high_watermark);
@@ -204,7 +204,7 @@ impl Broker {
 
     fn render_exposure(&self, text: &mut String) {
         let (mut records, mut bytes, mut ages) = (String::new(), String::new(), String::new());
-        for topic in self.catalog().topics() {
+        for topic in self.0.metadata.catalog().topics() {
             let led = self.led_exposure(topic);
             if led.partitions == 0 {
                 continue;
@@ -224,7 +224,7 @@ impl Broker {
 
     fn render_coordinators(&self, text: &mut String) {
         OFFSETS_PULLED_BACK.head(text);
-        for (group, coordinator) in self.coordinators() {
+        for (group, coordinator) in self.0.groups.shards.iter() {
             OFFSETS_PULLED_BACK.line(text, &of_group(*group), coordinator.truncated_offsets());
         }
     }
@@ -232,7 +232,7 @@ impl Broker {
     /// The partition leader reports each lag, because only it knows the high watermark. It reads committed offsets from
     /// its local replica, which may briefly trail a remote coordinator.
     fn render_lags(&self, text: &mut String) {
-        let catalog = self.catalog();
+        let catalog = self.0.metadata.catalog();
         let led = self.led_partitions(&catalog).map(|(topic, at, (high_watermark, _))| (at, (topic, high_watermark)));
         let led: HashMap<TopicPartition, (&Topic, Offset)> = led.collect();
         let mut lags = String::new();
@@ -250,8 +250,8 @@ impl Broker {
         led: &HashMap<TopicPartition, (&Topic, Offset)>,
         lags: &mut String,
     ) -> bool {
-        for runtime in self.runtimes() {
-            let tables = runtime.tables();
+        for replica in self.0.replicas.all() {
+            let tables = replica.tables();
             // An unreadable state stops its replica elsewhere.
             let groups = reader::groups_with_offsets(&*tables).unwrap_or_default();
             // Skip per-client broadcasting groups: they are short-lived and would inflate label cardinality.
@@ -280,25 +280,10 @@ impl Broker {
         catalog.topics().flat_map(move |topic| {
             topic.row.partitions.iter().zip(0_u32..).filter_map(move |(group, number)| {
                 let partition = TopicPartition { topic: topic.id, partition: number };
-                let ends = self.runtime(*group).ok()?.ends(partition).ok()??;
+                let ends = self.0.replicas.get(*group).ok()?.ends(partition).ok()??;
                 Some((&**topic, partition, ends))
             })
         })
-    }
-
-    /// Partitions that this node's replica of a group hosts.
-    pub(crate) fn hosted_partitions(&self, group: BrokerGroupId) -> Vec<TopicPartition> {
-        let Ok(runtime) = self.runtime(group) else { return Vec::new() };
-        let Ok(topics) = reader::hosted_topics(&*runtime.tables()) else { return Vec::new() };
-        topics
-            .into_iter()
-            .flat_map(|(topic, row)| match row {
-                duolog_state::rows::TopicRow::Live { partitions, .. } => {
-                    partitions.into_iter().map(|partition| TopicPartition { topic, partition }).collect::<Vec<_>>()
-                }
-                duolog_state::rows::TopicRow::Deleted { .. } => Vec::new(),
-            })
-            .collect()
     }
 }
 

@@ -1,5 +1,6 @@
 //! The broker of a node: it builds the services and implements the front-end traits with them.
 
+mod access_api;
 pub(crate) mod broker;
 pub(crate) mod exposure;
 pub(crate) mod message_api;

@@ -12,51 +12,61 @@ use duolog_state_store::StoreBudget;
 use duolog_types::{BrokerGroupId, NodeId};
 use tokio::sync::mpsc;
 
+use crate::config::Settings;
 use crate::controller::access::create_bootstrap_user;
-use crate::controller::reconciler;
-use crate::deferred;
-use crate::group::{self, Coordinator};
-use crate::metadata::liveness;
-use crate::node::broker::{Broker, Settings, watch_failure};
-use crate::partition::{producer_expiry, retention};
-use crate::pop::Submitted;
-use crate::pop::trace::Traces;
-use crate::pop::{self, trace};
-use crate::replica::Replica;
+use crate::controller::{Controller, reconciler};
+use crate::deferred::{self, DeferredService, Timers};
+use crate::group::{self, Coordinator, GroupCoordinator};
+use crate::metadata::cache::MetadataCache;
+use crate::metadata::{liveness, loader};
+use crate::node::broker::{Broker, Services};
+use crate::partition::{PartitionService, producer_expiry, retention};
+use crate::pop::trace::{self, Traces};
+use crate::pop::{self, PopQueues, PopService, Submitted};
 use crate::replica::append_hook::AppendHook;
-use crate::replica::sequencer::SequencerQueues;
+use crate::replica::manager::{ReplicaManager, watch_failure};
+use crate::replica::sequencer::{self, SequencerQueues};
 use crate::replica::store::{Factory, RocksStore, StateSink, StateStore};
-use crate::replica::{scrubber, sequencer};
+use crate::replica::{Replica, scrubber};
 
 /// The components that exist before the replicas are open.
 struct Parts {
-    own_id: NodeId,
+    node_id: NodeId,
     data_dir: PathBuf,
-    runtimes: BTreeMap<BrokerGroupId, Arc<Replica>>,
-    queues: Vec<(Arc<Replica>, SequencerQueues, mpsc::UnboundedReceiver<Submitted>)>,
+    by_group: BTreeMap<BrokerGroupId, Arc<Replica>>,
+    timers: BTreeMap<BrokerGroupId, Arc<Timers>>,
+    queues: BTreeMap<BrokerGroupId, Arc<PopQueues>>,
+    inputs: Vec<TaskInputs>,
 }
+
+/// A replica and the channels that its tasks read.
+type TaskInputs = (Arc<Replica>, SequencerQueues, mpsc::UnboundedReceiver<Submitted>);
 
 impl Parts {
     fn new(options: &ClusterOptions) -> Self {
-        let mut runtimes = BTreeMap::new();
-        let mut queues = Vec::new();
+        let (mut by_group, mut timers, mut queues) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let mut inputs = Vec::new();
         for id in (0..options.broker_groups).map(BrokerGroupId) {
-            let (runtime, queue, submitted) = Replica::new(id, options.node_id);
-            queues.push((runtime.clone(), queue, submitted));
-            runtimes.insert(id, runtime);
+            let (pop_queues, pop_updates) = PopQueues::new();
+            timers.insert(id, Arc::new(Timers::default()));
+            queues.insert(id, Arc::new(pop_queues));
+            let (replica, sequencer_queues) =
+                Replica::new(id, options.node_id, vec![timers[&id].clone(), queues[&id].clone()]);
+            inputs.push((replica.clone(), sequencer_queues, pop_updates));
+            by_group.insert(id, replica);
         }
-        Self { own_id: options.node_id, data_dir: options.data_dir.clone(), runtimes, queues }
+        Self { node_id: options.node_id, data_dir: options.data_dir.clone(), by_group, timers, queues, inputs }
     }
 
     fn factory(&self, store: impl StateStore) -> Arc<dyn StateFactory> {
-        let sinks = self.runtimes.clone();
-        let sink = Arc::new(move |id| sinks.get(&id).expect("a runtime per group").clone() as Arc<dyn StateSink>);
+        let sinks = self.by_group.clone();
+        let sink = Arc::new(move |id| sinks.get(&id).expect("a replica per group").clone() as Arc<dyn StateSink>);
         Arc::new(Factory { store, sink })
     }
 
     fn taps(&self) -> impl Fn(BrokerGroupId) -> Arc<dyn AppendListener> + use<> {
-        let taps = self.runtimes.clone();
-        move |id| Arc::new(AppendHook(taps.get(&id).expect("a runtime per group").clone()))
+        let taps = self.by_group.clone();
+        move |id| Arc::new(AppendHook(taps.get(&id).expect("a replica per group").clone()))
     }
 }
 
@@ -95,56 +105,82 @@ impl Broker {
     }
 
     fn assemble(settings: Settings, parts: Parts, cluster: Cluster, handle: &tokio::runtime::Handle) -> Self {
-        let Parts { own_id, data_dir, runtimes, queues } = parts;
-        for (id, runtime) in &runtimes {
-            runtime.attach(cluster.group(*id).expect("a replica per group").clone());
+        let _runtime = handle.enter();
+        let Parts { node_id, data_dir, by_group, timers, queues, inputs } = parts;
+        for (id, replica) in &by_group {
+            replica.attach(cluster.group(*id).expect("a replica per group").clone());
         }
-        let group_config = GroupConfig {
+        let settings = Arc::new(settings);
+        let replicas = Arc::new(ReplicaManager { node_id, data_dir, cluster, by_group });
+        let metadata = Arc::new(MetadataCache::new(replicas.clone()));
+        let controller = Controller {
+            replicas: replicas.clone(),
+            metadata: metadata.clone(),
+            default_partitions: settings.num_partitions,
+            producer_ids: Arc::default(),
+        };
+        let partitions = PartitionService { replicas: replicas.clone(), metadata: metadata.clone() };
+        let config = GroupConfig {
             initial_rebalance_delay_ms: settings.group_initial_rebalance_delay_ms,
             ..GroupConfig::default()
         };
-        let coordinators = runtimes
-            .iter()
-            .map(|(id, runtime)| (*id, Coordinator::start(runtime.clone(), group_config.clone(), handle)))
-            .collect();
-        let (traces, events) = Traces::new();
-        let broker = Self::of(settings, (own_id, data_dir), cluster, runtimes, coordinators, traces);
-        for (runtime, queue, submitted) in queues {
-            handle.spawn(sequencer::run(runtime.clone(), queue));
-            handle.spawn(pop::propose(runtime.clone(), submitted));
-            handle.spawn(pop::publish(broker.clone(), runtime.clone()));
-            handle.spawn(sequencer::release(runtime.clone()));
-            handle.spawn(watch_failure(broker.clone(), runtime.clone()));
-            handle.spawn(scrubber::watch(runtime.clone()));
-            handle.spawn(scrubber::verify(runtime.clone()));
-            broker.spawn_expiry(&runtime, handle);
-            handle.spawn(deferred::deliver(broker.clone(), runtime.clone()));
-            handle.spawn(deferred::forget(runtime.clone()));
-            handle.spawn(reconciler::reconcile(broker.clone(), runtime));
+        let start =
+            |replica: &Arc<Replica>| Coordinator::start(replica.clone(), config.clone(), replicas.cluster.tasks());
+        let shards = Arc::new(replicas.all().map(|replica| (replica.id(), start(replica))).collect());
+        let groups = GroupCoordinator { replicas: replicas.clone(), metadata: metadata.clone(), shards };
+        let deferred = DeferredService {
+            replicas: replicas.clone(),
+            metadata: metadata.clone(),
+            partitions: partitions.clone(),
+            timers: Arc::new(timers),
+        };
+        let (traces, trace_events) = Traces::new();
+        let pop = PopService {
+            replicas: replicas.clone(),
+            metadata: metadata.clone(),
+            controller: controller.clone(),
+            partitions: partitions.clone(),
+            queues: Arc::new(queues),
+            traces: Arc::new(traces),
+            settings: settings.clone(),
+        };
+        let services = Services { settings, replicas, metadata, controller, partitions, groups, deferred, pop };
+        for input in inputs {
+            spawn_replica_tasks(&services, input);
         }
-        handle.spawn(reconciler::load_metadata(broker.clone()));
-        handle.spawn(reconciler::initialize_catalog(broker.clone()));
-        handle.spawn(liveness::watch(broker.clone()));
-        handle.spawn(trace::run(broker.clone(), events));
-        if let Some(first) = broker.settings().bootstrap_user.clone() {
-            handle.spawn(create_bootstrap_user(broker.clone(), first));
+        let Services { settings, replicas, metadata, controller, pop, .. } = &services;
+        let tasks = replicas.cluster.tasks();
+        tasks.spawn("metadata-loader", None, loader::load_metadata(metadata.clone()));
+        tasks.spawn("catalog-bootstrap", None, reconciler::initialize_catalog(controller.clone()));
+        tasks.spawn("liveness", None, liveness::watch(metadata.clone()));
+        tasks.spawn("trace-writer", None, trace::run(pop.clone(), trace_events));
+        if let Some(user) = settings.bootstrap_user.clone() {
+            tasks.spawn("bootstrap-user", None, create_bootstrap_user(controller.clone(), user));
         }
-        broker
+        Self(Arc::new(services))
     }
+}
 
-    /// Spawns the expiry tasks for records, idle producers and committed offsets.
-    fn spawn_expiry(&self, runtime: &Arc<Replica>, handle: &tokio::runtime::Handle) {
-        let settings = self.settings();
-        let every = |interval_ms: u64| Duration::from_millis(interval_ms.max(1));
-        let age = |age_ms: u64| i64::try_from(age_ms).unwrap_or(i64::MAX);
-        let interval = every(settings.retention_check_interval_ms);
-        handle.spawn(retention::run(self.clone(), runtime.clone(), interval));
-        let interval = every(settings.producer_id_expiration_check_interval_ms);
-        let expiration_ms = age(settings.producer_id_expiration_ms);
-        handle.spawn(producer_expiry::run(self.clone(), runtime.clone(), interval, expiration_ms));
-        let interval = every(settings.offsets_retention_check_interval_ms);
-        let retention_ms = age(settings.offsets_retention_ms);
-        let coordinator = self.coordinator(runtime.id()).expect("a coordinator per group");
-        handle.spawn(group::expire(self.clone(), coordinator, interval, retention_ms));
-    }
+/// Starts the tasks of one broker group.
+fn spawn_replica_tasks(services: &Services, (replica, sequencer_queues, pop_updates): TaskInputs) {
+    let Services { settings, replicas, controller, groups, deferred, pop, .. } = services;
+    let (tasks, id) = (replicas.cluster.tasks(), replica.id());
+    let every = |interval_ms: u64| Duration::from_millis(interval_ms.max(1));
+    let age = |age_ms: u64| i64::try_from(age_ms).unwrap_or(i64::MAX);
+    tasks.spawn("sequencer", Some(id), sequencer::run(replica.clone(), sequencer_queues));
+    tasks.spawn("pop-proposer", Some(id), pop::propose(replica.clone(), pop.queues[&id].clone(), pop_updates));
+    tasks.spawn("pop-offset-sync", Some(id), pop::publish(pop.clone(), replica.clone()));
+    tasks.spawn("ack-release", Some(id), sequencer::release(replica.clone()));
+    tasks.spawn("replica-failure", Some(id), watch_failure(replicas.clone(), replica.clone()));
+    tasks.spawn("state-corruption", Some(id), scrubber::watch(replica.clone()));
+    tasks.spawn("state-scrubber", Some(id), scrubber::verify(replica.clone()));
+    tasks.spawn("retention", Some(id), retention::run(replica.clone(), every(settings.retention_check_interval_ms)));
+    let (interval, age_ms) =
+        (every(settings.producer_id_expiration_check_interval_ms), age(settings.producer_id_expiration_ms));
+    tasks.spawn("producer-expiry", Some(id), producer_expiry::run(replica.clone(), interval, age_ms));
+    let (interval, age_ms) = (every(settings.offsets_retention_check_interval_ms), age(settings.offsets_retention_ms));
+    tasks.spawn("offset-expiry", Some(id), group::expire(groups.clone(), groups.shards[&id].clone(), interval, age_ms));
+    tasks.spawn("delayed-delivery", Some(id), deferred::deliver(deferred.clone(), replica.clone()));
+    tasks.spawn("deferred-cleanup", Some(id), deferred::forget(replica.clone()));
+    tasks.spawn("reconciler", Some(id), reconciler::reconcile(controller.clone(), replica));
 }

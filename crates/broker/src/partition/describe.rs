@@ -5,7 +5,7 @@ use duolog_types::TopicPartition;
 
 use crate::api::{EpochCheck, ItemResult, LogDirView, PartitionSize, ProducerView, TopicRef};
 use crate::error::BrokerError;
-use crate::node::broker::Broker;
+use crate::partition::PartitionService;
 use crate::partition::fetch::serve;
 use crate::replica::storage;
 
@@ -13,15 +13,15 @@ use crate::replica::storage;
 ///
 /// A size is the sum of the partition's applied record batches, because partitions share their broker group's log
 /// files.
-pub(crate) fn log_dir(broker: &Broker) -> ItemResult<LogDirView> {
-    let path = broker.data_dir();
-    let usage = broker.cluster_handle().disk_space().usage;
+pub(crate) fn log_dir(service: &PartitionService) -> ItemResult<LogDirView> {
+    let path = &service.replicas.data_dir;
+    let usage = service.replicas.cluster.disk_space().usage;
     let mut partitions = Vec::new();
-    for topic in broker.catalog().topics() {
+    for topic in service.metadata.catalog().topics() {
         for (group, number) in topic.row.partitions.iter().zip(0_u32..) {
-            let Ok(runtime) = broker.runtime(*group) else { continue };
+            let Ok(replica) = service.replicas.get(*group) else { continue };
             let partition = TopicPartition { topic: topic.id, partition: number };
-            let size = reader::partition_size_bytes(&*runtime.tables(), partition).map_err(storage)?;
+            let size = reader::partition_size_bytes(&*replica.tables(), partition).map_err(storage)?;
             if let Some(size_bytes) = size {
                 partitions.push(PartitionSize { topic: topic.row.name.clone(), partition: number, size_bytes });
             }
@@ -36,11 +36,15 @@ pub(crate) fn log_dir(broker: &Broker) -> ItemResult<LogDirView> {
 }
 
 /// The idempotent producers of a partition that this node leads, by id.
-pub(crate) async fn producers(broker: &Broker, topic: &TopicRef, partition: i32) -> ItemResult<Vec<ProducerView>> {
-    let place = broker.locate(topic, partition)?;
-    let runtime = broker.runtime(place.group)?;
-    serve(&place, &runtime, EpochCheck::default()).await?;
-    let rows = reader::producers(&*runtime.tables(), place.partition).map_err(storage)?;
+pub(crate) async fn producers(
+    service: &PartitionService,
+    topic: &TopicRef,
+    partition: i32,
+) -> ItemResult<Vec<ProducerView>> {
+    let location = service.metadata.locate(topic, partition)?;
+    let replica = service.replicas.get(location.group)?;
+    serve(&location, &replica, EpochCheck::default()).await?;
+    let rows = reader::producers(&*replica.tables(), location.partition).map_err(storage)?;
     let view = |(id, row): (_, duolog_state::rows::ProducerRow)| {
         let last = row.batches.last().ok_or_else(|| BrokerError::Storage(format!("producer {id:?} has no batch")))?;
         Ok(ProducerView { id, epoch: row.epoch, last_sequence: last.last_sequence, last_timestamp: last.max_timestamp })

@@ -13,14 +13,12 @@ use tokio::time::Instant;
 use crate::api::{EpochCheck, EpochEnd, Fetch, FetchPartition, Fetched, ItemResult};
 use crate::error::BrokerError;
 use crate::metadata::image::PartitionLocation;
-use crate::node::broker::Broker;
+use crate::partition::PartitionService;
 use crate::replica::leader_log::TailBatch;
 use crate::replica::purgatory::Registration;
 use crate::replica::read::{self, StoredBatch};
-use crate::replica::{Replica, storage};
+use crate::replica::{PARK_MAX, Replica, storage};
 
-/// Longest time that a request waits for a leader that is about to serve.
-pub(crate) const PARK_MAX: Duration = Duration::from_millis(1_500);
 /// Poll interval after a transient error. No event signals a regained quorum or a repaired batch.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Rows of the consume queue that are read at a time.
@@ -30,16 +28,16 @@ const ROWS_MAX: usize = 64;
 const BATCHES_MAX: usize = 1_024;
 
 /// Handles a fetch request.
-pub(crate) async fn fetch(broker: &Broker, fetch: Fetch) -> Vec<ItemResult<Fetched>> {
+pub(crate) async fn fetch(service: &PartitionService, fetch: Fetch) -> Vec<ItemResult<Fetched>> {
     let wait = Duration::from_millis(u64::try_from(fetch.wait_ms_max).unwrap_or(0));
     let begun = Instant::now();
     let located: Vec<ItemResult<(PartitionLocation, Arc<Replica>)>> = fetch
         .partitions
         .iter()
         .map(|wanted| {
-            let located = broker.locate(&wanted.topic, wanted.partition)?;
-            let runtime = broker.runtime(located.group)?;
-            Ok((located, runtime))
+            let located = service.metadata.locate(&wanted.topic, wanted.partition)?;
+            let replica = service.replicas.get(located.group)?;
+            Ok((located, replica))
         })
         .collect();
     let poll = Arc::new(Notify::new());
@@ -82,10 +80,10 @@ fn is_final(response: &ItemResult<Fetched>) -> bool {
 /// Registers for wakeups with each broker group of the request.
 fn register(located: &[ItemResult<(PartitionLocation, Arc<Replica>)>], poll: &Arc<Notify>) -> Vec<Registration> {
     let mut by_group: BTreeMap<BrokerGroupId, (&Replica, Vec<TopicPartition>)> = BTreeMap::new();
-    for (place, runtime) in located.iter().flatten() {
-        by_group.entry(runtime.id()).or_insert_with(|| (runtime, Vec::new())).1.push(place.partition);
+    for (location, replica) in located.iter().flatten() {
+        by_group.entry(replica.id()).or_insert_with(|| (replica, Vec::new())).1.push(location.partition);
     }
-    by_group.into_values().map(|(runtime, partitions)| runtime.wakeups().register(partitions, poll)).collect()
+    by_group.into_values().map(|(replica, partitions)| replica.purgatory().register(partitions, poll)).collect()
 }
 
 /// Fills the response in request order. Also returns the available bytes within the limits, which exceed the returned
@@ -99,15 +97,15 @@ async fn collect(
     let mut left = usize::try_from(fetch.bytes_max).unwrap_or(0);
     let (mut total, mut ready) = (0, 0);
     let mut responses = Vec::with_capacity(located.len());
-    for (wanted, place) in fetch.partitions.iter().zip(located) {
-        let response = match place {
+    for (wanted, location) in fetch.partitions.iter().zip(located) {
+        let response = match location {
             Err(error) => Err(error.clone()),
-            Ok((place, runtime)) => {
+            Ok((location, replica)) => {
                 let limit = left.min(usize::try_from(wanted.bytes_max).unwrap_or(0));
                 // The first batch of the response is always returned, so that a consumer never gets stuck.
-                let served = serve_by(place, runtime, wanted.epoch, parked_until).await;
+                let served = serve_by(location, replica, wanted.epoch, parked_until).await;
                 let read =
-                    served.and_then(|served| read_partition(place, runtime, wanted, &served, (limit, total == 0)));
+                    served.and_then(|served| read_partition(location, replica, wanted, &served, (limit, total == 0)));
                 read.map(|(fetched, is_cut)| {
                     let bytes: usize = fetched.records.iter().map(Bytes::len).sum();
                     total += bytes;
@@ -134,18 +132,18 @@ pub(crate) struct Served {
 }
 
 /// Checks that this node serves the partition now, and the client's leader epoch.
-pub(crate) async fn serve(place: &PartitionLocation, runtime: &Replica, epoch: EpochCheck) -> ItemResult<Served> {
-    serve_by(place, runtime, epoch, Instant::now() + PARK_MAX).await
+pub(crate) async fn serve(location: &PartitionLocation, replica: &Replica, epoch: EpochCheck) -> ItemResult<Served> {
+    serve_by(location, replica, epoch, Instant::now() + PARK_MAX).await
 }
 
 async fn serve_by(
-    place: &PartitionLocation,
-    runtime: &Replica,
+    location: &PartitionLocation,
+    replica: &Replica,
     epoch: EpochCheck,
     parked_until: Instant,
 ) -> ItemResult<Served> {
-    let term = runtime.served_term(parked_until).await?;
-    if !runtime.group().lease_is_valid(term) {
+    let term = replica.served_term(parked_until).await?;
+    if !replica.group().lease_is_valid(term) {
         return Err(BrokerError::NotLeader { leader: None, epoch: None });
     }
     let current = term.leader_epoch();
@@ -154,7 +152,7 @@ async fn serve_by(
         Some(found) if found > current => Err(BrokerError::UnknownLeaderEpoch { found, current }),
         _ => {
             // The catalog has the partition, but the hosting group has not applied it yet.
-            let (high_watermark, log_end) = runtime.ends(place.partition)?.ok_or(BrokerError::LeaderNotAvailable)?;
+            let (high_watermark, log_end) = replica.ends(location.partition)?.ok_or(BrokerError::LeaderNotAvailable)?;
             Ok(Served { term, high_watermark, log_end })
         }
     }
@@ -162,14 +160,14 @@ async fn serve_by(
 
 /// Also returns whether the limit cut the read short.
 fn read_partition(
-    place: &PartitionLocation,
-    runtime: &Replica,
+    location: &PartitionLocation,
+    replica: &Replica,
     wanted: &FetchPartition,
     &Served { term, high_watermark, log_end }: &Served,
     (bytes_max, first): (usize, bool),
 ) -> ItemResult<(Fetched, bool)> {
-    let partition = place.partition;
-    let tables = runtime.tables();
+    let partition = location.partition;
+    let tables = replica.tables();
     let log_start = reader::log_start(&*tables, partition).map_err(storage)?;
     let mut fetched = Fetched {
         high_watermark,
@@ -179,7 +177,7 @@ fn read_partition(
         records: Vec::new(),
     };
     if let Some(epoch) = wanted.last_fetched_epoch {
-        fetched.diverging = diverging(runtime, partition, term, log_end, epoch, wanted.fetch_offset)?;
+        fetched.diverging = diverging(replica, partition, term, log_end, epoch, wanted.fetch_offset)?;
         if fetched.diverging.is_some() {
             return Ok((fetched, false));
         }
@@ -196,7 +194,7 @@ fn read_partition(
         return Ok((fetched, false));
     }
     let amount = Amount { bytes_max, batches_max: BATCHES_MAX, at_least_one: first };
-    let read = read_batches(runtime, partition, (wanted.fetch_offset, high_watermark), amount);
+    let read = read_batches(replica, partition, (wanted.fetch_offset, high_watermark), amount);
     // The log start never decreases, and it moves in the same write that deletes rows. If it has not passed the fetch offset by now,
     // no row was deleted under the read. Otherwise the read may have skipped records, or failed on a deleted file.
     fetched.log_start_offset = reader::log_start(&*tables, partition).map_err(storage)?;
@@ -208,7 +206,7 @@ fn read_partition(
 
 /// Whether the epoch of the client's last record ended before that record in this log (KIP-595).
 fn diverging(
-    runtime: &Replica,
+    replica: &Replica,
     partition: TopicPartition,
     term: Term,
     log_end: Offset,
@@ -216,7 +214,7 @@ fn diverging(
     fetch_offset: Offset,
 ) -> ItemResult<Option<EpochEnd>> {
     let current = reader::CurrentEpoch { epoch: term.leader_epoch(), log_end };
-    let end = reader::epoch_end_offset(&*runtime.tables(), partition, last_fetched, current).map_err(storage)?;
+    let end = reader::epoch_end_offset(&*replica.tables(), partition, last_fetched, current).map_err(storage)?;
     Ok(end
         .filter(|end| end.epoch < last_fetched || end.end_offset < fetch_offset)
         .map(|end| EpochEnd { epoch: end.epoch, end_offset: end.end_offset }))
@@ -241,7 +239,7 @@ pub(crate) struct Batches {
 
 /// Batches from the one that holds `offset`, below the high watermark.
 pub(crate) fn read_batches(
-    runtime: &Replica,
+    replica: &Replica,
     partition: TopicPartition,
     (offset, high_watermark): (Offset, Offset),
     amount: Amount,
@@ -250,7 +248,7 @@ pub(crate) fn read_batches(
     let (mut next, mut total) = (offset, 0_usize);
     while next < high_watermark && read.records.len() < amount.batches_max {
         let batches_max = amount.batches_max - read.records.len();
-        let (batches, end) = match locate(runtime, partition, (next, high_watermark), batches_max) {
+        let (batches, end) = match locate(replica, partition, (next, high_watermark), batches_max) {
             Ok(located) => located,
             Err(_) if !read.records.is_empty() => return Ok(read),
             Err(error) => return Err(error),
@@ -261,7 +259,7 @@ pub(crate) fn read_batches(
                 read.is_cut = true;
                 return Ok(read);
             }
-            match read::read(runtime, partition, batch) {
+            match read::read(replica, partition, batch) {
                 Ok(bytes) => read.records.push(bytes),
                 // Serve the batches before a corrupt one. The next fetch starts at it and fails.
                 Err(_) if !read.records.is_empty() => return Ok(read),
@@ -281,18 +279,18 @@ pub(crate) fn read_batches(
 /// Returns some of the next batches and their end offset. Checks the tail first: it evicts only applied batches, so
 /// anything it lacks is in the consume queue.
 fn locate(
-    runtime: &Replica,
+    replica: &Replica,
     partition: TopicPartition,
     (offset, high_watermark): (Offset, Offset),
     batches_max: usize,
 ) -> ItemResult<(Vec<StoredBatch>, Offset)> {
-    let (term, tail) = visible_tail(runtime, partition, offset, batches_max)?;
+    let (term, tail) = visible_tail(replica, partition, offset, batches_max)?;
     if tail.first().is_some_and(|batch| batch.base_offset <= offset) {
         let end = tail.last().map_or(offset, |batch| batch.end_offset);
         return Ok((tail.iter().map(|batch| of_tail(term, batch)).collect(), end));
     }
     let mut rows =
-        reader::scan_batches(&*runtime.tables(), partition, offset, batches_max.min(ROWS_MAX)).map_err(storage)?;
+        reader::scan_batches(&*replica.tables(), partition, offset, batches_max.min(ROWS_MAX)).map_err(storage)?;
     rows.retain(|batch| batch.end_offset() <= high_watermark);
     let end = rows.last().map_or(offset, reader::Batch::end_offset);
     Ok((rows.iter().map(of_queue).collect(), end))
@@ -300,13 +298,13 @@ fn locate(
 
 /// The visible batches of the tail, and its term.
 pub(crate) fn visible_tail(
-    runtime: &Replica,
+    replica: &Replica,
     partition: TopicPartition,
     offset: Offset,
     batches_max: usize,
 ) -> ItemResult<(Term, Vec<TailBatch>)> {
-    let leader = runtime.leader().lock();
-    let log = leader.as_ref().ok_or_else(|| runtime.not_leader())?;
+    let leader = replica.leader().lock();
+    let log = leader.as_ref().ok_or_else(|| replica.not_leader())?;
     Ok((log.term(), log.visible_from(partition, offset, batches_max)))
 }
 
@@ -342,21 +340,21 @@ pub(crate) enum Timed {
 
 /// One batch of the tail.
 pub(crate) fn tail_batch(
-    runtime: &Replica,
+    replica: &Replica,
     partition: TopicPartition,
     term: Term,
     batch: &TailBatch,
 ) -> ItemResult<Timed> {
     match batch.reference {
         Some(reference) => Ok(Timed::Reference(batch.base_offset, reference.at)),
-        None => read::read(runtime, partition, &of_tail(term, batch)).map(Timed::Batch),
+        None => read::read(replica, partition, &of_tail(term, batch)).map(Timed::Batch),
     }
 }
 
 /// One batch of the consume queue.
-pub(crate) fn queue_batch(runtime: &Replica, partition: TopicPartition, batch: &reader::Batch) -> ItemResult<Timed> {
+pub(crate) fn queue_batch(replica: &Replica, partition: TopicPartition, batch: &reader::Batch) -> ItemResult<Timed> {
     if batch.row.is_reference() {
         return Ok(Timed::Reference(batch.base_offset, batch.row.max_timestamp));
     }
-    read::read(runtime, partition, &of_queue(batch)).map(Timed::Batch)
+    read::read(replica, partition, &of_queue(batch)).map(Timed::Batch)
 }

@@ -7,7 +7,7 @@ use duolog_types::{LeaderEpoch, Offset, Term, TimestampMs, TopicPartition};
 
 use crate::api::{EpochCheck, EpochEnd, FoundOffset, ItemResult, OffsetQuery, TopicRef};
 use crate::error::BrokerError;
-use crate::node::broker::Broker;
+use crate::partition::PartitionService;
 use crate::partition::fetch::{Served, Timed, queue_batch, serve, tail_batch, visible_tail};
 use crate::replica::leader_log::TailBatch;
 use crate::replica::{Replica, storage};
@@ -20,17 +20,17 @@ const NOT_FOUND: FoundOffset = FoundOffset { offset: Offset(-1), timestamp: Time
 
 /// Finds an offset.
 pub(crate) async fn list_offset(
-    broker: &Broker,
+    service: &PartitionService,
     topic: TopicRef,
     partition: i32,
     query: OffsetQuery,
     epoch: EpochCheck,
 ) -> ItemResult<FoundOffset> {
-    let place = broker.locate(&topic, partition)?;
-    let runtime = broker.runtime(place.group)?;
-    let Served { term, high_watermark, .. } = serve(&place, &runtime, epoch).await?;
-    let tp = place.partition;
-    let tables = runtime.tables();
+    let location = service.metadata.locate(&topic, partition)?;
+    let replica = service.replicas.get(location.group)?;
+    let Served { term, high_watermark, .. } = serve(&location, &replica, epoch).await?;
+    let tp = location.partition;
+    let tables = replica.tables();
     let epoch_at = |offset: Offset| -> ItemResult<Option<LeaderEpoch>> {
         // Unapplied records were appended in this term.
         if reader::log_end(&*tables, tp).map_err(storage)?.is_none_or(|applied| offset >= applied) {
@@ -53,12 +53,12 @@ pub(crate) async fn list_offset(
             timestamp: TimestampMs(-1),
             leader_epoch: Some(term.leader_epoch()),
         }),
-        OffsetQuery::AtOrAfter(time) => response(at_or_after(&runtime, tp, time)?),
+        OffsetQuery::AtOrAfter(time) => response(at_or_after(&replica, tp, time)?),
         OffsetQuery::MayHold(search) => {
-            let offset = may_hold(&runtime, tp, high_watermark, search)?;
+            let offset = may_hold(&replica, tp, high_watermark, search)?;
             Ok(FoundOffset { offset, timestamp: TimestampMs(-1), leader_epoch: epoch_at(offset)? })
         }
-        OffsetQuery::MaxTimestamp => response(greatest(&runtime, tp)?),
+        OffsetQuery::MaxTimestamp => response(greatest(&replica, tp)?),
     }
 }
 
@@ -74,48 +74,48 @@ struct Tail {
 }
 
 impl Tail {
-    fn take(runtime: &Replica, tp: TopicPartition) -> ItemResult<Self> {
-        let (term, batches) = visible_tail(runtime, tp, Offset(0), usize::MAX)?;
-        let (high_watermark, _) = runtime.ends(tp)?.ok_or(BrokerError::LeaderNotAvailable)?;
+    fn take(replica: &Replica, tp: TopicPartition) -> ItemResult<Self> {
+        let (term, batches) = visible_tail(replica, tp, Offset(0), usize::MAX)?;
+        let (high_watermark, _) = replica.ends(tp)?.ok_or(BrokerError::LeaderNotAvailable)?;
         Ok(Self { term, batches, high_watermark })
     }
 
-    fn from(&self, runtime: &Replica, tp: TopicPartition, from: Offset) -> impl Iterator<Item = ItemResult<Timed>> {
+    fn from(&self, replica: &Replica, tp: TopicPartition, from: Offset) -> impl Iterator<Item = ItemResult<Timed>> {
         let wanted = self.batches.iter().filter(move |batch| batch.end_offset > from);
-        wanted.map(move |batch| tail_batch(runtime, tp, self.term, batch))
+        wanted.map(move |batch| tail_batch(replica, tp, self.term, batch))
     }
 }
 
 /// The first retained, visible record at or after a timestamp.
-fn at_or_after(runtime: &Replica, tp: TopicPartition, time: TimestampMs) -> ItemResult<Option<Stamp>> {
-    search_time(runtime, tp, time, &Tail::take(runtime, tp)?)
+fn at_or_after(replica: &Replica, tp: TopicPartition, time: TimestampMs) -> ItemResult<Option<Stamp>> {
+    search_time(replica, tp, time, &Tail::take(replica, tp)?)
 }
 
 /// Like `at_or_after`, for applied records before `end`. Works on any replica.
 pub(crate) fn applied_at_or_after(
-    runtime: &Replica,
+    replica: &Replica,
     tp: TopicPartition,
     time: TimestampMs,
     end: Offset,
 ) -> ItemResult<Option<Offset>> {
-    let tail = Tail { term: runtime.leadership().term, batches: Vec::new(), high_watermark: end };
-    Ok(search_time(runtime, tp, time, &tail)?.map(|(offset, _)| offset))
+    let tail = Tail { term: replica.leadership().term, batches: Vec::new(), high_watermark: end };
+    Ok(search_time(replica, tp, time, &tail)?.map(|(offset, _)| offset))
 }
 
-fn search_time(runtime: &Replica, tp: TopicPartition, time: TimestampMs, tail: &Tail) -> ItemResult<Option<Stamp>> {
-    let tables = runtime.tables();
+fn search_time(replica: &Replica, tp: TopicPartition, time: TimestampMs, tail: &Tail) -> ItemResult<Option<Stamp>> {
+    let tables = replica.tables();
     let mut from = reader::log_start(&*tables, tp).map_err(storage)?;
     while let Some(batch) = reader::find_batch_by_time(&*tables, tp, from, time).map_err(storage)?
         && batch.end_offset() <= tail.high_watermark
     {
-        let found = first_in(queue_batch(runtime, tp, &batch)?, from, time)?;
+        let found = first_in(queue_batch(replica, tp, &batch)?, from, time)?;
         if found.is_some() {
             return Ok(found);
         }
         // The matching record is before the log start.
         from = batch.end_offset();
     }
-    for batch in tail.from(runtime, tp, from) {
+    for batch in tail.from(replica, tp, from) {
         if let Some(found) = first_in(batch?, from, time)? {
             return Ok(Some(found));
         }
@@ -124,21 +124,21 @@ fn search_time(runtime: &Replica, tp: TopicPartition, time: TimestampMs, tail: &
 }
 
 /// The first retained, visible record with the greatest timestamp.
-fn greatest(runtime: &Replica, tp: TopicPartition) -> ItemResult<Option<Stamp>> {
-    let tail = Tail::take(runtime, tp)?;
-    let tables = runtime.tables();
+fn greatest(replica: &Replica, tp: TopicPartition) -> ItemResult<Option<Stamp>> {
+    let tail = Tail::take(replica, tp)?;
+    let tables = replica.tables();
     let start = reader::log_start(&*tables, tp).map_err(storage)?;
     let (mut found, mut from) = (None, start);
     // If the log start splits a batch, its row still covers deleted records.
     let cut = reader::find_batch(&*tables, tp, start).map_err(storage)?.filter(|batch| batch.base_offset < start);
     if let Some(batch) = cut.filter(|batch| batch.end_offset() <= tail.high_watermark) {
-        found = greatest_in(queue_batch(runtime, tp, &batch)?, start)?;
+        found = greatest_in(queue_batch(replica, tp, &batch)?, start)?;
         from = batch.end_offset();
     }
     if let Some(batch) = reader::max_timestamp_batch(&*tables, tp, from, tail.high_watermark).map_err(storage)? {
-        found = later(found, greatest_in(queue_batch(runtime, tp, &batch)?, start)?);
+        found = later(found, greatest_in(queue_batch(replica, tp, &batch)?, start)?);
     }
-    for batch in tail.from(runtime, tp, start) {
+    for batch in tail.from(replica, tp, start) {
         found = later(found, greatest_in(batch?, start)?);
     }
     Ok(found)
@@ -154,12 +154,12 @@ fn later(known: Option<Stamp>, found: Option<Stamp>) -> Option<Stamp> {
 
 /// Skips batches whose consume queue filter excludes the name, without reading them. Stops at unapplied batches.
 fn may_hold(
-    runtime: &Replica,
+    replica: &Replica,
     tp: TopicPartition,
     high_watermark: Offset,
     NameSearch { from, name }: NameSearch,
 ) -> ItemResult<Offset> {
-    let tables = runtime.tables();
+    let tables = replica.tables();
     let mut reached = from.max(reader::log_start(&*tables, tp).map_err(storage)?);
     for _ in 0..SEARCHED_PAGES_MAX {
         let page = reader::scan_batches(&*tables, tp, reached, SEARCHED_ROWS).map_err(storage)?;
@@ -197,16 +197,17 @@ fn greatest_in(batch: Timed, from: Offset) -> ItemResult<Option<Stamp>> {
 
 /// The end of a leader epoch.
 pub(crate) async fn leader_epoch_end(
-    broker: &Broker,
+    service: &PartitionService,
     topic: TopicRef,
     partition: i32,
     leader_epoch: LeaderEpoch,
     epoch: EpochCheck,
 ) -> ItemResult<Option<EpochEnd>> {
-    let place = broker.locate(&topic, partition)?;
-    let runtime = broker.runtime(place.group)?;
-    let Served { term, high_watermark, .. } = serve(&place, &runtime, epoch).await?;
+    let location = service.metadata.locate(&topic, partition)?;
+    let replica = service.replicas.get(location.group)?;
+    let Served { term, high_watermark, .. } = serve(&location, &replica, epoch).await?;
     let current = reader::CurrentEpoch { epoch: term.leader_epoch(), log_end: high_watermark };
-    let end = reader::epoch_end_offset(&*runtime.tables(), place.partition, leader_epoch, current).map_err(storage)?;
+    let end =
+        reader::epoch_end_offset(&*replica.tables(), location.partition, leader_epoch, current).map_err(storage)?;
     Ok(end.map(|end| EpochEnd { epoch: end.epoch, end_offset: end.end_offset }))
 }

@@ -15,18 +15,18 @@ pub(crate) const LATE_MAX: usize = 5_000;
 
 /// Advances a log start offset past at most `late_max` deferred messages per step. Returns the last response.
 pub(crate) async fn advance(
-    runtime: &Replica,
+    replica: &Replica,
     partition: TopicPartition,
     offset: Offset,
     late_max: usize,
 ) -> Result<Response, ProposeError> {
     loop {
-        let step = reader::reference_behind(&*runtime.tables(), partition, late_max);
+        let step = reader::reference_behind(&*replica.tables(), partition, late_max);
         let step = step.map_err(|error| ProposeError::Unknown(error.to_string()))?;
         let to = step.map_or(offset, |step| step.min(offset));
         let command = Command::Partitions(PartitionCommand::AdvanceLogStart { partition, offset: to });
         let (_, CommandResponse(response)) =
-            runtime.group().propose_command(command.encode(), FlushPolicy::Now).await?;
+            replica.group().propose_command(command.encode(), FlushPolicy::Now).await?;
         if to == offset || !matches!(response, Response::LogStart { .. }) {
             return Ok(response);
         }

@@ -10,3 +10,15 @@ pub(crate) mod producer_expiry;
 pub(crate) mod retention;
 pub(crate) mod split_delayed;
 pub(crate) mod validator;
+
+use std::sync::Arc;
+
+use crate::metadata::cache::MetadataCache;
+use crate::replica::manager::ReplicaManager;
+
+/// The service that writes and reads partitions.
+#[derive(Clone)]
+pub(crate) struct PartitionService {
+    pub(crate) replicas: Arc<ReplicaManager>,
+    pub(crate) metadata: Arc<MetadataCache>,
+}

@@ -1,7 +1,7 @@
 //! Produce: validates a partition's batch, submits it to the sequencer and waits for the topic's ack point.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_coordinator::sequencer::{Item, ProduceItem};
@@ -9,15 +9,16 @@ use duolog_record::entry::{Hidden, HiddenReason};
 use duolog_record::{RecordBatch, ValidationRules, validate_produced};
 use duolog_replication::DiskState;
 use duolog_state::reader;
-use duolog_types::{FlushPolicy, LogIndex, Offset, ReplicationMode, Term, TimestampMs, TimestampType};
+use duolog_types::{FlushPolicy, LogIndex, Offset, ReplicationMode, Term, TimestampType};
 use futures_util::future::join_all;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::api::{Acks, ItemResult, ProducePartition, Produced};
+use crate::clock::now;
 use crate::error::BrokerError;
 use crate::metadata::image::PartitionLocation;
-use crate::node::broker::Broker;
+use crate::partition::PartitionService;
 use crate::partition::split_delayed::{Part, split};
 use crate::partition::validator::{batch_error, kafka_rules};
 use crate::replica::sequencer::SequenceRequest;
@@ -29,17 +30,11 @@ const HALF_FLUSH_MS: u32 = 2;
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// The sequencer's pending response for an item.
-pub(crate) type Answer = oneshot::Receiver<ItemResult<Sequenced>>;
-
-/// The leader's wall clock.
-pub(crate) fn now() -> TimestampMs {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    TimestampMs(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
-}
+pub(crate) type PendingResponse = oneshot::Receiver<ItemResult<Sequenced>>;
 
 /// Produces to several partitions. Submits all batches in order before waiting for any.
 pub(crate) async fn produce(
-    broker: &Broker,
+    service: &PartitionService,
     partitions: Vec<ProducePartition>,
     acks: Acks,
 ) -> Vec<ItemResult<Produced>> {
@@ -47,7 +42,7 @@ pub(crate) async fn produce(
     // Submit in the first poll, so that pipelined batches keep their order even while a leader opens its run.
     // `join_all` may yield before it has polled every future once.
     let begun: Vec<_> =
-        partitions.into_iter().map(|partition| begin(broker, partition, acks, Origin::Producer)).collect();
+        partitions.into_iter().map(|partition| begin(service, partition, acks, Origin::Producer)).collect();
     join_all(begun.into_iter().map(|begun| async move { begun?.finish(began).await })).await
 }
 
@@ -56,8 +51,12 @@ pub(crate) async fn produce(
 ///
 /// # Errors
 /// As [`crate::api::BrokerApi::produce`].
-pub(crate) async fn produce_own(broker: &Broker, wanted: ProducePartition, timeout_ms: i32) -> ItemResult<Produced> {
-    begin(broker, wanted, Acks::All { timeout_ms }, Origin::Broker)?.finish(Instant::now()).await
+pub(crate) async fn produce_own(
+    service: &PartitionService,
+    wanted: ProducePartition,
+    timeout_ms: i32,
+) -> ItemResult<Produced> {
+    begin(service, wanted, Acks::All { timeout_ms }, Origin::Broker)?.finish(Instant::now()).await
 }
 
 /// The source of a batch.
@@ -71,40 +70,41 @@ enum Origin {
 
 /// A partition's batch that was submitted to the sequencer.
 struct PendingBatch {
-    runtime: Arc<Replica>,
+    replica: Arc<Replica>,
     /// One per batch, or one per record if the batch was split.
-    responses: Vec<Answer>,
+    responses: Vec<PendingResponse>,
     is_split: bool,
     log_start: Offset,
     extra_replicas: ExtraReplicas,
     timeout: Duration,
 }
 
-fn begin(broker: &Broker, wanted: ProducePartition, acks: Acks, origin: Origin) -> ItemResult<PendingBatch> {
-    let place = broker.locate(&wanted.topic, wanted.partition)?;
-    let (runtime, config) = (broker.runtime(place.group)?, &place.topic.row.config);
+fn begin(service: &PartitionService, wanted: ProducePartition, acks: Acks, origin: Origin) -> ItemResult<PendingBatch> {
+    let location = service.metadata.locate(&wanted.topic, wanted.partition)?;
+    let (replica, config) = (service.replicas.get(location.group)?, &location.topic.row.config);
     let rules = match origin {
         Origin::Producer => kafka_rules(config, now()),
         Origin::Broker => ValidationRules::default(),
     };
-    let batch = checked(broker, &runtime, wanted.records, &rules)?;
-    let log_start = reader::log_start(&*runtime.tables(), place.partition).map_err(storage)?;
+    let batch = validate_batch(service, &replica, wanted.records, &rules)?;
+    let log_start = reader::log_start(&*replica.tables(), location.partition).map_err(storage)?;
     let split = match origin {
         Origin::Producer => split(&batch, config, now())?,
         Origin::Broker => None,
     };
     // As in Kafka, the timeout bounds only the wait for other replicas.
     let (extra_replicas, timeout) = match acks {
-        Acks::All { timeout_ms } if runtime.group().voter_count() > 1 => {
+        Acks::All { timeout_ms } if replica.group().voter_count() > 1 => {
             let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0).max(1));
-            (ExtraReplicas::required(broker, &place, &runtime)?, timeout)
+            (ExtraReplicas::required(service, &location, &replica)?, timeout)
         }
         Acks::All { .. } | Acks::Leader => (ExtraReplicas::NONE, WAIT_MAX),
     };
     let is_split = split.is_some();
     let parts = split.unwrap_or_else(|| vec![Part { batch, hidden: None, split_position: None }]);
-    let responses = parts.into_iter().map(|part| hand_over(&place, &runtime, part, acks)).collect::<ItemResult<_>>()?;
-    Ok(PendingBatch { runtime, responses, is_split, log_start, extra_replicas, timeout })
+    let responses =
+        parts.into_iter().map(|part| submit_batch(&location, &replica, part, acks)).collect::<ItemResult<_>>()?;
+    Ok(PendingBatch { replica, responses, is_split, log_start, extra_replicas, timeout })
 }
 
 impl PendingBatch {
@@ -116,8 +116,8 @@ impl PendingBatch {
         let mut kept: Option<Produced> = None;
         for response in self.responses {
             let Sequenced { base_offset, log_append_time, lease, entry, .. } =
-                wait(&self.runtime, response, deadline).await?;
-            self.extra_replicas.wait(&self.runtime, entry, deadline).await?;
+                wait(&self.replica, response, deadline).await?;
+            self.extra_replicas.wait(&self.replica, entry, deadline).await?;
             let base_offset = if self.is_split { no_offset } else { base_offset };
             let lease = lease.or(kept.and_then(|produced| produced.lease));
             kept = Some(Produced { base_offset, log_append_time, log_start_offset: self.log_start, lease });
@@ -135,13 +135,18 @@ impl ExtraReplicas {
 
     /// # Errors
     /// `NotEnoughReplicas` if too few are reachable. As in Kafka, the requirement is capped at the replica count.
-    pub(crate) fn required(broker: &Broker, place: &PartitionLocation, runtime: &Replica) -> ItemResult<Self> {
+    pub(crate) fn required(
+        service: &PartitionService,
+        location: &PartitionLocation,
+        replica: &Replica,
+    ) -> ItemResult<Self> {
         // Two replicas or fewer are never more than a quorum.
-        let Some(required) = place.topic.row.config.min_insync_replicas().filter(|required| *required > 2) else {
+        let Some(required) = location.topic.row.config.min_insync_replicas().filter(|required| *required > 2) else {
             return Ok(Self::NONE);
         };
-        let voters = runtime.group().voters_by_preference();
-        let (needed, found) = (required.min(voters.len()), voters.iter().filter(|id| broker.is_alive(**id)).count());
+        let voters = replica.group().voters_by_preference();
+        let (needed, found) =
+            (required.min(voters.len()), voters.iter().filter(|id| service.metadata.is_alive(**id)).count());
         match needed > voters.len() / 2 + 1 {
             false => Ok(Self::NONE),
             true if found < needed => Err(BrokerError::NotEnoughReplicas { found, required }),
@@ -153,16 +158,16 @@ impl ExtraReplicas {
     /// has no entry and uses the last committed one.
     pub(crate) async fn wait(
         self,
-        runtime: &Replica,
+        replica: &Replica,
         entry: Option<(Term, LogIndex)>,
         deadline: Instant,
     ) -> ItemResult<()> {
         let Some(count) = self.0 else { return Ok(()) };
         let (term, index) = entry.unwrap_or_else(|| {
-            let marks = *runtime.group().watermarks().borrow();
+            let marks = *replica.group().watermarks().borrow();
             (Term(marks.term), LogIndex(marks.committed_next.saturating_sub(1)))
         });
-        match tokio::time::timeout_at(deadline, runtime.group().received_by(count, term, index)).await {
+        match tokio::time::timeout_at(deadline, replica.group().received_by(count, term, index)).await {
             Ok(true) => Ok(()),
             Ok(false) => Err(outcome_unknown()),
             Err(_) => Err(BrokerError::RequestTimedOut(format!(
@@ -173,27 +178,27 @@ impl ExtraReplicas {
 }
 
 /// Validates a partition's batch and checks that this node can accept it now.
-pub(crate) fn checked(
-    broker: &Broker,
-    runtime: &Replica,
+pub(crate) fn validate_batch(
+    service: &PartitionService,
+    replica: &Replica,
     records: Bytes,
     rules: &ValidationRules,
 ) -> ItemResult<RecordBatch> {
-    if !runtime.leadership().is_self {
-        return Err(runtime.not_leader());
+    if !replica.leadership().is_self {
+        return Err(replica.not_leader());
     }
-    let disk = broker.cluster_handle().disk_space();
+    let disk = service.replicas.cluster.disk_space();
     if disk.state != DiskState::Writable {
         let free_bytes = disk.usage.free_bytes;
         return Err(BrokerError::Storage(format!(
             "the disk of node {} is nearly full ({free_bytes} bytes are free): the node is read-only until space is freed (log.disk_free_bytes_min)",
-            broker.own_id()
+            service.replicas.node_id
         )));
     }
-    if runtime.others().are_short_of_disk {
+    if replica.peer_health().are_short_of_disk {
         return Err(BrokerError::Storage(format!(
             "broker group {} is read-only: too few replicas have free disk space for a quorum (log.disk_free_bytes_min)",
-            runtime.id()
+            replica.id()
         )));
     }
     let batch = validate_produced(records, rules).map_err(batch_error)?;
@@ -204,16 +209,21 @@ pub(crate) fn checked(
 }
 
 /// Submits a validated batch to the sequencer.
-pub(crate) fn hand_over(place: &PartitionLocation, runtime: &Replica, part: Part, acks: Acks) -> ItemResult<Answer> {
-    let (Part { batch, hidden, split_position }, config, arrival) = (part, &place.topic.row.config, now());
-    let (mut durability, flush) = place.durability();
-    if acks == Acks::Leader && place.is_settled && config.acks_select_replication() {
+pub(crate) fn submit_batch(
+    location: &PartitionLocation,
+    replica: &Replica,
+    part: Part,
+    acks: Acks,
+) -> ItemResult<PendingResponse> {
+    let (Part { batch, hidden, split_position }, config, arrival) = (part, &location.topic.row.config, now());
+    let (mut durability, flush) = location.durability();
+    if acks == Acks::Leader && location.is_settled && config.acks_select_replication() {
         durability.replication = ReplicationMode::Async;
     }
     let size_bytes = batch.size_bytes();
     let item = ProduceItem {
-        waiter: runtime.sequencer().waiter(),
-        partition: place.partition,
+        waiter: replica.sequencer().waiter(),
+        partition: location.partition,
         batch,
         hidden,
         split_position,
@@ -224,7 +234,7 @@ pub(crate) fn hand_over(place: &PartitionLocation, runtime: &Replica, part: Part
         flush_records: config.flush_messages(),
         log_append_time: (config.timestamp_type() == TimestampType::LogAppendTime).then_some(arrival),
     };
-    submit(runtime, item.into(), size_bytes)
+    submit(replica, item.into(), size_bytes)
 }
 
 /// Shortens the flush delay of a half message: its producer is about to end the transaction, which needs the message
@@ -236,34 +246,38 @@ fn flush_policy(wish: FlushPolicy, hidden: Option<Hidden>) -> FlushPolicy {
 }
 
 /// Submits an item to the sequencer.
-pub(crate) fn submit(runtime: &Replica, item: Item, size_bytes: usize) -> ItemResult<Answer> {
+pub(crate) fn submit(replica: &Replica, item: Item, size_bytes: usize) -> ItemResult<PendingResponse> {
     // Bounds the abandoned batches that a stalled group retains.
-    let room = runtime.sequencer().try_acquire(size_bytes).ok_or_else(|| runtime.not_leader())?;
+    let room = replica.sequencer().try_acquire(size_bytes).ok_or_else(|| replica.not_leader())?;
     let (reply, response) = oneshot::channel();
     let request = SequenceRequest { item, reply, room };
-    runtime.sequencer().requests.send(request).map_err(|_| runtime.not_leader())?;
+    replica.sequencer().requests.send(request).map_err(|_| replica.not_leader())?;
     Ok(response)
 }
 
 /// Waits for the result of [`submit`].
-pub(crate) async fn wait(runtime: &Replica, response: Answer, deadline: Instant) -> ItemResult<Sequenced> {
+pub(crate) async fn wait(replica: &Replica, response: PendingResponse, deadline: Instant) -> ItemResult<Sequenced> {
     match tokio::time::timeout_at(deadline, response).await {
         Ok(Ok(result)) => result,
-        Ok(Err(_)) => Err(runtime.not_leader()),
+        Ok(Err(_)) => Err(replica.not_leader()),
         Err(_) => Err(BrokerError::RequestTimedOut("the ack point was not reached in time".to_owned())),
     }
 }
 
 /// See [`crate::api::BrokerApi::confirm`].
-pub(crate) fn confirm(broker: &Broker, produced: Produced) -> ItemResult<Produced> {
+pub(crate) fn confirm(service: &PartitionService, produced: Produced) -> ItemResult<Produced> {
     match produced.lease {
-        Some(lease) if !broker.runtime(lease.broker_group)?.group().can_replicate(lease.term) => Err(outcome_unknown()),
+        Some(lease) if !service.replicas.get(lease.broker_group)?.group().can_replicate(lease.term) => {
+            Err(outcome_unknown())
+        }
         Some(_) | None => Ok(produced),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use duolog_types::TimestampMs;
+
     use super::*;
 
     #[test]

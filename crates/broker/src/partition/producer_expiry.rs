@@ -16,8 +16,7 @@ use duolog_state::rows::ProducerRow;
 use duolog_state::{StateError, reader};
 use duolog_types::{FlushPolicy, Offset, ProducerId, TimestampMs, TopicPartition};
 
-use crate::node::broker::Broker;
-use crate::partition::produce::now;
+use crate::clock::now;
 use crate::replica::Replica;
 
 /// Maximum producers per command.
@@ -28,31 +27,31 @@ const PRODUCERS_PER_COMMAND: usize = 1_000;
 type Idle = BTreeMap<TopicPartition, Vec<(ProducerId, (Offset, i32))>>;
 
 /// Runs until the node stops.
-pub(crate) async fn run(broker: Broker, runtime: Arc<Replica>, interval: Duration, expiration_ms: i64) {
+pub(crate) async fn run(replica: Arc<Replica>, interval: Duration, expiration_ms: i64) {
     let mut tick = tokio::time::interval(interval);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut before = Idle::new();
     loop {
         tick.tick().await;
-        if runtime.subscribe_serving().borrow().is_none() {
+        if replica.subscribe_serving().borrow().is_none() {
             continue;
         }
-        let (broker, group) = (broker.clone(), runtime.clone());
-        let scan = move || idle(&broker, &group, now(), expiration_ms).map_err(io::Error::other);
+        let group = replica.clone();
+        let scan = move || idle(&group, now(), expiration_ms).map_err(io::Error::other);
         match blocking(scan).await {
             Ok(idle) => {
-                propose(&runtime, commands(&idle, &before)).await;
+                propose(&replica, commands(&idle, &before)).await;
                 before = idle;
             }
-            Err(error) => tracing::error!(broker_group = %runtime.id(), %error, "failed to scan for idle producers"),
+            Err(error) => tracing::error!(broker_group = %replica.id(), %error, "failed to scan for idle producers"),
         }
     }
 }
 
-fn idle(broker: &Broker, runtime: &Replica, now: TimestampMs, expiration_ms: i64) -> Result<Idle, StateError> {
-    let tables = runtime.tables();
+fn idle(replica: &Replica, now: TimestampMs, expiration_ms: i64) -> Result<Idle, StateError> {
+    let tables = replica.tables();
     let mut idle = Idle::new();
-    for partition in broker.hosted_partitions(runtime.id()) {
+    for partition in replica.hosted_partitions() {
         let producers = reader::producers(&*tables, partition)?;
         let old: Vec<_> = producers.iter().filter_map(|(id, row)| expired(*id, row, now, expiration_ms)).collect();
         if !old.is_empty() {
@@ -88,10 +87,10 @@ fn expired(
     (age_ms >= expiration_ms).then_some((id, (last.base_offset, last.last_sequence)))
 }
 
-async fn propose(runtime: &Replica, commands: Vec<Command>) {
+async fn propose(replica: &Replica, commands: Vec<Command>) {
     for command in commands {
-        if let Err(error) = runtime.group().propose_command(command.encode(), FlushPolicy::Now).await {
-            tracing::debug!(broker_group = %runtime.id(), %error, "failed to expire idle producers");
+        if let Err(error) = replica.group().propose_command(command.encode(), FlushPolicy::Now).await {
+            tracing::debug!(broker_group = %replica.id(), %error, "failed to expire idle producers");
             return;
         }
     }

@@ -13,9 +13,8 @@ use duolog_state::{StateError, reader};
 use duolog_types::{LogIndex, Offset, TimestampMs, TopicPartition};
 use futures_util::{StreamExt, TryFutureExt, TryStreamExt, stream};
 
-use crate::node::broker::Broker;
+use crate::clock::now;
 use crate::partition::log_start;
-use crate::partition::produce::now;
 use crate::replica::Replica;
 
 /// After this time, the remaining work is left to the next check.
@@ -23,29 +22,29 @@ const ADVANCE_TIMEOUT: Duration = Duration::from_secs(60);
 const ADVANCED_AT_ONCE: usize = 256;
 
 /// Periodically applies retention to one broker group.
-pub(crate) async fn run(broker: Broker, runtime: Arc<Replica>, interval: Duration) {
+pub(crate) async fn run(replica: Arc<Replica>, interval: Duration) {
     let mut tick = tokio::time::interval(interval);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tick.tick().await;
-        if runtime.subscribe_serving().borrow().is_some() {
-            let (broker, group) = (broker.clone(), runtime.clone());
-            match blocking(move || overdue(&broker, &group).map_err(io::Error::other)).await {
-                Ok(log_starts) => advance(&runtime, log_starts).await,
-                Err(error) => tracing::error!(broker_group = %runtime.id(), %error, "failed to check retention"),
+        if replica.subscribe_serving().borrow().is_some() {
+            let group = replica.clone();
+            match blocking(move || overdue(&group).map_err(io::Error::other)).await {
+                Ok(log_starts) => advance(&replica, log_starts).await,
+                Err(error) => tracing::error!(broker_group = %replica.id(), %error, "failed to check retention"),
             }
         }
-        if let Err(error) = delete_obsolete(&runtime).await {
-            tracing::error!(broker_group = %runtime.id(), %error, "failed to delete old segments");
+        if let Err(error) = delete_obsolete(&replica).await {
+            tracing::error!(broker_group = %replica.id(), %error, "failed to delete old segments");
         }
     }
 }
 
 /// The new log start offsets that retention requires.
-fn overdue(broker: &Broker, runtime: &Replica) -> Result<Vec<(TopicPartition, Offset)>, StateError> {
-    let tables = runtime.tables();
+fn overdue(replica: &Replica) -> Result<Vec<(TopicPartition, Offset)>, StateError> {
+    let tables = replica.tables();
     let mut log_starts = Vec::new();
-    for partition in broker.hosted_partitions(runtime.id()) {
+    for partition in replica.hosted_partitions() {
         let Some(state) = reader::partition_state(&*tables, partition)? else { continue };
         let by_time = match state.config.retention_ms() {
             Some(ms) => reader::expired_end(&*tables, partition, TimestampMs(now().0.saturating_sub(ms)))?,
@@ -64,25 +63,25 @@ fn overdue(broker: &Broker, runtime: &Replica) -> Result<Vec<(TopicPartition, Of
 }
 
 /// Bounded by a timeout, so that obsolete segments are still deleted without a quorum.
-async fn advance(runtime: &Replica, log_starts: Vec<(TopicPartition, Offset)>) {
+async fn advance(replica: &Replica, log_starts: Vec<(TopicPartition, Offset)>) {
     // Advances that are applied together cost little more than one.
     let late_max = log_start::LATE_MAX / log_starts.len().clamp(1, ADVANCED_AT_ONCE);
     let advanced = stream::iter(log_starts).map(Ok).try_for_each_concurrent(ADVANCED_AT_ONCE, |(partition, offset)| {
-        log_start::advance(runtime, partition, offset, late_max).map_ok(drop)
+        log_start::advance(replica, partition, offset, late_max).map_ok(drop)
     });
     match tokio::time::timeout(ADVANCE_TIMEOUT, advanced).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => {
-            tracing::debug!(broker_group = %runtime.id(), %error, "failed to advance a log start offset");
+            tracing::debug!(broker_group = %replica.id(), %error, "failed to advance a log start offset");
         }
         Err(_) => {
-            tracing::warn!(broker_group = %runtime.id(), "timed out advancing log start offsets: no quorum, or much to delete");
+            tracing::warn!(broker_group = %replica.id(), "timed out advancing log start offsets: no quorum, or much to delete");
         }
     }
 }
 
-async fn delete_obsolete(runtime: &Arc<Replica>) -> Result<(), String> {
-    let (log, group) = (runtime.group().log(), runtime.clone());
+async fn delete_obsolete(replica: &Arc<Replica>) -> Result<(), String> {
+    let (log, group) = (replica.group().log(), replica.clone());
     let wanted = blocking(move || reader::first_needed_index(&*group.tables()).map_err(io::Error::other)).await;
     let wanted = wanted.map_err(|error| error.to_string())?;
     let is_obsolete = |last: Option<LogIndex>| last.is_some_and(|last| last < wanted);
@@ -91,9 +90,9 @@ async fn delete_obsolete(runtime: &Arc<Replica>) -> Result<(), String> {
     if !worth_it {
         return Ok(());
     }
-    let freed = runtime.group().delete_log_below(wanted).await.map_err(|error| error.to_string())?;
+    let freed = replica.group().delete_log_below(wanted).await.map_err(|error| error.to_string())?;
     if freed > 0 {
-        tracing::info!(broker_group = %runtime.id(), bytes = freed, log_index = %wanted, "deleted obsolete segments");
+        tracing::info!(broker_group = %replica.id(), bytes = freed, log_index = %wanted, "deleted obsolete segments");
     }
     Ok(())
 }

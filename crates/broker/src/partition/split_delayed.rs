@@ -4,13 +4,14 @@
 //! Each part keeps its producer sequence, so a retried batch is deduplicated record by record.
 
 use duolog_record::entry::Hidden;
+use duolog_record::entry::HiddenReason;
 use duolog_record::{BatchBuilder, Record, RecordBatch, RecordHeader};
 use duolog_state::sequence;
+use duolog_types::limits;
 use duolog_types::{MessageType, ProducerId, TimestampMs, TopicConfig};
 
 use crate::api::ItemResult;
 use crate::api::messages::DELIVER_AT_HEADER;
-use crate::deferred::delayed;
 use crate::error::BrokerError;
 use crate::partition::validator::batch_error;
 
@@ -90,6 +91,18 @@ fn hidden(value: &[u8], now: TimestampMs) -> Result<Option<Hidden>, String> {
         format!("expected milliseconds since the epoch in decimal digits, found {found:?}")
     })?;
     delayed(TimestampMs(time), now)
+}
+
+/// The deferral of a delayed message; `None` if it is already due.
+///
+/// # Errors
+/// The delay exceeds the limit.
+pub(crate) fn delayed(time: TimestampMs, now: TimestampMs) -> Result<Option<Hidden>, String> {
+    let (max, found) = (limits::DELAY_MS_MAX, time.0.saturating_sub(now.0));
+    if found > max {
+        return Err(format!("a message can be delayed for {max} ms at most, found {found}"));
+    }
+    Ok((found > 0).then_some(Hidden { reason: HiddenReason::Delayed, time }))
 }
 
 #[cfg(test)]

@@ -10,13 +10,13 @@ use duolog_types::{DeliveryId, Offset, TimestampMs, TopicPartition};
 use tokio::time::Instant;
 
 use super::queues::{Queue, QueueHandle};
-use super::{after, bad_receipt, place_of, start_position};
+use super::{after, bad_receipt, locate, start_position};
 use crate::api::messages::ReceiptHandle;
 use crate::api::{EpochCheck, ItemResult};
-use crate::node::broker::Broker;
-use crate::partition::fetch::{PARK_MAX, serve};
-use crate::partition::produce::now;
-use crate::replica::Replica;
+use crate::clock::now;
+use crate::partition::fetch::serve;
+use crate::pop::PopService;
+use crate::replica::{PARK_MAX, Replica};
 
 /// A live consumer keeps its messages for this long after its last heartbeat.
 const KEEP_MS: i64 = 60_000;
@@ -26,21 +26,25 @@ const KEEP_BELOW_MS: i64 = 40_000;
 const RELEASE_MS: u64 = 1_000;
 
 /// See [`crate::api::messages::MessageApi::acknowledge`].
-pub(crate) async fn acknowledge(broker: &Broker, group: &GroupId, receipts: &[ReceiptHandle]) -> Vec<ItemResult<()>> {
+pub(crate) async fn acknowledge(
+    service: &PopService,
+    group: &GroupId,
+    receipts: &[ReceiptHandle],
+) -> Vec<ItemResult<()>> {
     let mut by_partition: BTreeMap<TopicPartition, Vec<usize>> = BTreeMap::new();
     for (at, receipt) in receipts.iter().enumerate() {
         by_partition.entry(receipt.partition).or_default().push(at);
     }
     let mut results = vec![Ok(()); receipts.len()];
-    for (partition, places) in by_partition {
-        let wanted: Vec<ReceiptHandle> = places.iter().map(|at| receipts[*at]).collect();
-        match settle(broker, group, partition, &wanted).await {
+    for (partition, locations) in by_partition {
+        let wanted: Vec<ReceiptHandle> = locations.iter().map(|at| receipts[*at]).collect();
+        match settle(service, group, partition, &wanted).await {
             Ok(good) => {
-                for (at, is_good) in places.into_iter().zip(good) {
+                for (at, is_good) in locations.into_iter().zip(good) {
                     results[at] = if is_good { Ok(()) } else { Err(bad_receipt()) };
                 }
             }
-            Err(error) => places.into_iter().for_each(|at| results[at] = Err(error.clone())),
+            Err(error) => locations.into_iter().for_each(|at| results[at] = Err(error.clone())),
         }
     }
     results
@@ -48,45 +52,45 @@ pub(crate) async fn acknowledge(broker: &Broker, group: &GroupId, receipts: &[Re
 
 /// Settles messages of one partition. Once that is committed, returns which receipts were valid.
 pub(super) async fn settle(
-    broker: &Broker,
+    service: &PopService,
     group: &GroupId,
     partition: TopicPartition,
     receipts: &[ReceiptHandle],
 ) -> ItemResult<Vec<bool>> {
-    let Led { runtime, handle } = led(broker, group, partition).await?;
+    let Led { replica, handle } = led(service, group, partition).await?;
     let receipts: Vec<_> = receipts.iter().map(|receipt| (receipt.delivery, receipt.offset)).collect();
     let mut queue = handle.lock().await;
     let has_orders = queue.pop.has_orders();
     let (mut good, update) = queue.pop.settle(&receipts);
     let settled = receipts.iter().zip(&good).filter(|(_, is_good)| **is_good);
-    runtime.pop().remember_settled(&queue, settled.map(|(receipt, _)| *receipt));
+    service.queues(&replica).remember_settled(&queue, settled.map(|(receipt, _)| *receipt));
     for (is_good, receipt) in good.iter_mut().zip(&receipts) {
-        *is_good = *is_good || runtime.pop().was_settled(*receipt);
+        *is_good = *is_good || service.queues(&replica).was_settled(*receipt);
     }
     if !good.contains(&true) {
         return Ok(good);
     }
     // The update of a repeated acknowledgement is empty. It waits for the first acknowledgement, which may still be in flight.
-    let applied = runtime.pop().submit(&queue, update);
+    let applied = service.queues(&replica).submit(&queue, update);
     drop(queue);
-    applied.await.map_err(|_| runtime.not_leader())??;
+    applied.await.map_err(|_| replica.not_leader())??;
     if has_orders {
         // Later messages may have waited for it.
-        runtime.wakeups().wake_one(partition, group);
+        replica.purgatory().wake_one(partition, group);
     }
     Ok(good)
 }
 
 /// See [`crate::api::messages::MessageApi::attempts`].
-pub(crate) async fn attempts(broker: &Broker, group: &GroupId, receipt: ReceiptHandle) -> ItemResult<u32> {
-    let Led { handle, .. } = led(broker, group, receipt.partition).await?;
+pub(crate) async fn attempts(service: &PopService, group: &GroupId, receipt: ReceiptHandle) -> ItemResult<u32> {
+    let Led { handle, .. } = led(service, group, receipt.partition).await?;
     let queue = handle.lock().await;
     queue.pop.attempts(receipt.delivery, receipt.offset).ok_or_else(bad_receipt)
 }
 
 /// See [`crate::api::messages::MessageApi::change_invisible`].
 pub(crate) async fn change_invisible(
-    broker: &Broker,
+    service: &PopService,
     group: &GroupId,
     receipt: ReceiptHandle,
     invisible_ms: u64,
@@ -95,12 +99,12 @@ pub(crate) async fn change_invisible(
         queue.forget_answer(receipt.delivery);
         queue.pop.move_message(at, new, after(invisible_ms))
     };
-    move_to_new_delivery(broker, group, receipt, change).await
+    move_to_new_delivery(service, group, receipt, change).await
 }
 
 /// See [`crate::api::messages::MessageApi::suspend`].
 pub(crate) async fn suspend(
-    broker: &Broker,
+    service: &PopService,
     group: &GroupId,
     receipt: ReceiptHandle,
     invisible_ms: u64,
@@ -109,73 +113,77 @@ pub(crate) async fn suspend(
         queue.forget_answer(receipt.delivery);
         queue.pop.suspend(at, new, after(invisible_ms))
     };
-    move_to_new_delivery(broker, group, receipt, change).await
+    move_to_new_delivery(service, group, receipt, change).await
 }
 
 /// See [`crate::api::messages::MessageApi::give_back`].
-pub(crate) async fn give_back(broker: &Broker, group: &GroupId, receipt: ReceiptHandle) -> ItemResult<ReceiptHandle> {
-    move_to_new_delivery(broker, group, receipt, |queue, at, new| queue.pop.give_back(at, new, now())).await
+pub(crate) async fn give_back(
+    service: &PopService,
+    group: &GroupId,
+    receipt: ReceiptHandle,
+) -> ItemResult<ReceiptHandle> {
+    move_to_new_delivery(service, group, receipt, |queue, at, new| queue.pop.give_back(at, new, now())).await
 }
 
 /// Moves an in-flight message to its own delivery.
 async fn move_to_new_delivery(
-    broker: &Broker,
+    service: &PopService,
     group: &GroupId,
     receipt: ReceiptHandle,
     change: impl FnOnce(&mut Queue, (DeliveryId, Offset), DeliveryId) -> Option<PopUpdate>,
 ) -> ItemResult<ReceiptHandle> {
-    let Led { runtime, handle } = led(broker, group, receipt.partition).await?;
+    let Led { replica, handle } = led(service, group, receipt.partition).await?;
     let delivery = DeliveryId(rand::random());
     let mut queue = handle.lock().await;
     if !queue.pop.is_out(receipt.delivery, receipt.offset) {
         // A renewal may race with the acknowledgement of its message and is then a no-op.
-        let was_settled = runtime.pop().was_settled((receipt.delivery, receipt.offset));
+        let was_settled = service.queues(&replica).was_settled((receipt.delivery, receipt.offset));
         drop(queue);
-        let is_done = was_settled && settle(broker, group, receipt.partition, &[receipt]).await? == [true];
+        let is_done = was_settled && settle(service, group, receipt.partition, &[receipt]).await? == [true];
         return if is_done { Ok(receipt) } else { Err(bad_receipt()) };
     }
     let update = change(&mut queue, (receipt.delivery, receipt.offset), delivery);
-    let applied = runtime.pop().submit(&queue, update.ok_or_else(bad_receipt)?);
+    let applied = service.queues(&replica).submit(&queue, update.ok_or_else(bad_receipt)?);
     drop(queue);
-    applied.await.map_err(|_| runtime.not_leader())??;
+    applied.await.map_err(|_| replica.not_leader())??;
     // Wake a waiting poll to pick up the new due time.
-    runtime.wakeups().wake_one(receipt.partition, group);
+    replica.purgatory().wake_one(receipt.partition, group);
     Ok(ReceiptHandle { delivery, ..receipt })
 }
 
 /// See [`crate::api::messages::MessageApi::renew`].
-pub(crate) async fn renew(broker: &Broker, client_id: &str, connection: ConnectionId) {
+pub(crate) async fn renew(service: &PopService, client_id: &str, connection: ConnectionId) {
     let now = now();
     let at = |ms: i64| TimestampMs(now.0.saturating_add(ms));
-    let ms_max = i64::try_from(broker.settings().renew_max_ms).unwrap_or(i64::MAX);
+    let ms_max = i64::try_from(service.settings.renew_max_ms).unwrap_or(i64::MAX);
     let renewal = Renewal { now, before: at(KEEP_BELOW_MS), due: at(KEEP_MS), ms_max };
-    change_all(broker, |queue, _| queue.keep(client_id, connection, renewal)).await;
+    change_all(service, |queue, _| queue.keep(client_id, connection, renewal)).await;
 }
 
 /// See [`crate::api::messages::MessageApi::release`].
-pub(crate) async fn release(broker: &Broker, client_id: &str) {
+pub(crate) async fn release(service: &PopService, client_id: &str) {
     let due = after(RELEASE_MS);
-    let release = |queue: &mut PopQueue, runtime: &Replica| {
+    let release = |queue: &mut PopQueue, replica: &Replica| {
         let update = queue.release(client_id, due);
         if !update.is_empty() {
             // Wake a waiting poll to pick up the new due time.
-            runtime.wakeups().wake_one(queue.partition(), queue.group());
+            replica.purgatory().wake_one(queue.partition(), queue.group());
         }
         update
     };
-    change_all(broker, release).await;
+    change_all(service, release).await;
 }
 
 /// Updates all queues that this node leads. Ignores updates that fail to commit.
-async fn change_all(broker: &Broker, change: impl Fn(&mut PopQueue, &Replica) -> PopUpdate) {
-    for runtime in broker.runtimes() {
-        let Some(term) = *runtime.subscribe_serving().borrow() else { continue };
+async fn change_all(service: &PopService, change: impl Fn(&mut PopQueue, &Replica) -> PopUpdate) {
+    for replica in service.replicas.all() {
+        let Some(term) = *replica.subscribe_serving().borrow() else { continue };
         let mut in_flight = Vec::new();
-        for handle in runtime.pop().all(term) {
+        for handle in service.queues(replica).all(term) {
             let mut queue = handle.lock().await;
-            let update = change(&mut queue.pop, runtime);
+            let update = change(&mut queue.pop, replica);
             if !update.is_empty() {
-                in_flight.push(runtime.pop().submit(&queue, update));
+                in_flight.push(service.queues(replica).submit(&queue, update));
             }
         }
         for applied in in_flight {
@@ -187,13 +195,14 @@ async fn change_all(broker: &Broker, change: impl Fn(&mut PopQueue, &Replica) ->
 
 /// A queue of a partition that this node leads.
 pub(super) struct Led {
-    pub(super) runtime: Arc<Replica>,
+    pub(super) replica: Arc<Replica>,
     pub(super) handle: QueueHandle,
 }
 
-pub(super) async fn led(broker: &Broker, group: &GroupId, partition: TopicPartition) -> ItemResult<Led> {
-    let (located, runtime) = place_of(broker, partition)?;
-    let served = serve(&located, &runtime, EpochCheck::default()).await?;
-    let handle = start_position::queue(broker, &runtime, &served, (group, &located), Instant::now() + PARK_MAX).await?;
-    Ok(Led { runtime, handle })
+pub(super) async fn led(service: &PopService, group: &GroupId, partition: TopicPartition) -> ItemResult<Led> {
+    let (located, replica) = locate(service, partition)?;
+    let served = serve(&located, &replica, EpochCheck::default()).await?;
+    let handle =
+        start_position::queue(service, &replica, &served, (group, &located), Instant::now() + PARK_MAX).await?;
+    Ok(Led { replica, handle })
 }

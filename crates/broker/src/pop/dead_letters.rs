@@ -8,41 +8,42 @@ use duolog_record::{BatchBuilder, BuildError, Record, RecordHeader};
 use duolog_types::{TimestampMs, limits};
 
 use super::ack::{Led, led, settle};
-use super::{bad_receipt, place_of, read};
+use super::{bad_receipt, locate, read};
 use crate::api::messages::{BORN_TIME_HEADER, ReceiptHandle, dead_letter_topic};
 use crate::api::properties::ORIGIN_TOPIC_HEADER;
 use crate::api::{ItemResult, ProducePartition, TopicRef};
+use crate::clock::now;
 use crate::controller::internal_topics::{self, ensure_colocated_partition};
 use crate::error::BrokerError;
 use crate::metadata::consumers;
 use crate::metadata::image::MetadataImage;
-use crate::node::broker::Broker;
-use crate::partition::produce::{now, produce_own};
+use crate::partition::produce::produce_own;
+use crate::pop::PopService;
 use crate::pop::trace::TraceKind;
 
 /// Maximum dead-letter topics. Every node keeps them in memory, and any reader of a topic can invent new groups.
 const TOPICS_MAX: usize = 10_000;
 
 /// See [`crate::api::messages::MessageApi::dead_letter`].
-pub(crate) async fn dead_letter(broker: &Broker, group: &GroupId, receipt: ReceiptHandle) -> ItemResult<()> {
-    let Led { runtime, handle } = led(broker, group, receipt.partition).await?;
+pub(crate) async fn dead_letter(service: &PopService, group: &GroupId, receipt: ReceiptHandle) -> ItemResult<()> {
+    let Led { replica, handle } = led(service, group, receipt.partition).await?;
     if !handle.lock().await.pop.is_out(receipt.delivery, receipt.offset) {
         return Err(bad_receipt());
     }
-    let (high_watermark, _) = runtime.ends(receipt.partition)?.ok_or(BrokerError::LeaderNotAvailable)?;
-    let record = read::at(&runtime, receipt.partition, receipt.offset, high_watermark)?;
+    let (high_watermark, _) = replica.ends(receipt.partition)?.ok_or(BrokerError::LeaderNotAvailable)?;
+    let record = read::at(&replica, receipt.partition, receipt.offset, high_watermark)?;
     match record {
-        Some(record) => move_to_dead_letters(broker, group, receipt, record).await,
+        Some(record) => move_to_dead_letters(service, group, receipt, record).await,
         // Retention has deleted the record.
-        None => settle(broker, group, receipt.partition, &[receipt]).await.map(drop),
+        None => settle(service, group, receipt.partition, &[receipt]).await.map(drop),
     }
 }
 
 /// Dead-letters a message in the background. On failure the message becomes due again.
-pub(super) fn spawn_dead_letter(broker: &Broker, group: GroupId, receipt: ReceiptHandle, record: Record) {
-    let broker = broker.clone();
+pub(super) fn spawn_dead_letter(service: &PopService, group: GroupId, receipt: ReceiptHandle, record: Record) {
+    let service = service.clone();
     tokio::spawn(async move {
-        if let Err(error) = move_to_dead_letters(&broker, &group, receipt, record).await {
+        if let Err(error) = move_to_dead_letters(&service, &group, receipt, record).await {
             tracing::warn!(consumer_group = %group, partition = %receipt.partition, offset = %receipt.offset, %error,
                 "failed to store a dead letter; will retry");
         }
@@ -50,21 +51,21 @@ pub(super) fn spawn_dead_letter(broker: &Broker, group: GroupId, receipt: Receip
 }
 
 async fn move_to_dead_letters(
-    broker: &Broker,
+    service: &PopService,
     group: &GroupId,
     receipt: ReceiptHandle,
     record: Record,
 ) -> ItemResult<()> {
-    let (origin, _) = place_of(broker, receipt.partition)?;
-    let (name, _) = consumers::configured(&broker.catalog(), group);
+    let (origin, _) = locate(service, receipt.partition)?;
+    let (name, _) = consumers::configured(&service.metadata.catalog(), group);
     let topic = dead_letter_topic(&name);
-    check_capacity(&broker.catalog(), &topic)?;
-    let partition = ensure_colocated_partition(broker, &topic, &[], origin.group).await?;
+    check_capacity(&service.metadata.catalog(), &topic)?;
+    let partition = ensure_colocated_partition(&service.controller, &topic, &[], origin.group).await?;
     let records = letter(&origin.topic.row.name, receipt, record, now())?;
     let produce = ProducePartition { topic: TopicRef::Name(topic), partition, records };
-    produce_own(broker, produce, internal_topics::TIMEOUT_MS).await?;
-    settle(broker, group, receipt.partition, &[receipt]).await?;
-    broker.trace(&name, (receipt.partition, receipt.offset), || TraceKind::DeadLetter);
+    produce_own(&service.partitions, produce, internal_topics::TIMEOUT_MS).await?;
+    settle(service, group, receipt.partition, &[receipt]).await?;
+    service.trace(&name, (receipt.partition, receipt.offset), || TraceKind::DeadLetter);
     Ok(())
 }
 

@@ -5,9 +5,8 @@ use std::collections::HashSet;
 use duolog_record::{Record, TagFilter};
 use duolog_types::{MessageType, TopicConfig};
 
-use crate::api::ItemResult;
 use crate::api::messages::{Filter, TAG_HEADER};
-use crate::api::properties;
+use crate::api::{ItemResult, properties};
 use crate::error::BrokerError;
 use crate::pop::sql::Condition;
 

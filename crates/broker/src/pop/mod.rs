@@ -23,16 +23,22 @@ mod start_position;
 pub(crate) mod trace;
 mod undelivered;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use duolog_types::BrokerGroupId;
 use duolog_types::{TimestampMs, TopicPartition};
 
 use crate::api::{ItemResult, TopicRef};
+use crate::clock::now;
+use crate::config::Settings;
+use crate::controller::Controller;
 use crate::error::BrokerError;
+use crate::metadata::cache::MetadataCache;
 use crate::metadata::image::PartitionLocation;
-use crate::node::broker::Broker;
-use crate::partition::produce::now;
+use crate::partition::PartitionService;
 use crate::replica::Replica;
+use crate::replica::manager::ReplicaManager;
 
 pub(crate) use ack::{acknowledge, attempts, change_invisible, give_back, release, renew, suspend};
 pub(crate) use dead_letters::dead_letter;
@@ -43,12 +49,30 @@ pub(crate) use queues::{PopQueues, Submitted};
 pub(crate) use receive::receive;
 pub(crate) use start_position::missed_from;
 
+/// The service that delivers single messages to consumer groups.
+#[derive(Clone)]
+pub(crate) struct PopService {
+    pub(crate) replicas: Arc<ReplicaManager>,
+    pub(crate) metadata: Arc<MetadataCache>,
+    pub(crate) controller: Controller,
+    pub(crate) partitions: PartitionService,
+    pub(crate) queues: Arc<BTreeMap<BrokerGroupId, Arc<PopQueues>>>,
+    pub(crate) traces: Arc<trace::Traces>,
+    pub(crate) settings: Arc<Settings>,
+}
+
+impl PopService {
+    fn queues(&self, replica: &Replica) -> &PopQueues {
+        &self.queues[&replica.id()]
+    }
+}
+
 /// Looks up a receipt's partition.
-fn place_of(broker: &Broker, partition: TopicPartition) -> ItemResult<(PartitionLocation, Arc<Replica>)> {
+fn locate(service: &PopService, partition: TopicPartition) -> ItemResult<(PartitionLocation, Arc<Replica>)> {
     let number = i32::try_from(partition.partition).unwrap_or(i32::MAX);
-    let located = broker.locate(&TopicRef::Id(partition.topic), number)?;
-    let runtime = broker.runtime(located.group)?;
-    Ok((located, runtime))
+    let located = service.metadata.locate(&TopicRef::Id(partition.topic), number)?;
+    let replica = service.replicas.get(located.group)?;
+    Ok((located, replica))
 }
 
 fn after(ms: u64) -> TimestampMs {

@@ -25,10 +25,10 @@ use super::ack::{Led, led};
 use super::queues::{Queue, QueueHandle};
 use super::start_position::committed;
 use crate::api::ItemResult;
+use crate::clock::now;
 use crate::group::resume_offset;
 use crate::metadata::consumers;
-use crate::node::broker::Broker;
-use crate::partition::produce::now;
+use crate::pop::PopService;
 use crate::replica::{Replica, storage};
 
 const TIMEOUT: Duration = Duration::from_secs(4);
@@ -56,8 +56,8 @@ pub(super) fn own_commit(offset: Offset, commit_timestamp: TimestampMs) -> Commi
 }
 
 /// Whether a group has Kafka members.
-pub(super) fn has_members(broker: &Broker, group: &GroupId) -> ItemResult<bool> {
-    let coordinator = broker.runtime(broker.coordinating_group(&group.0)?)?;
+pub(super) fn has_members(service: &PopService, group: &GroupId) -> ItemResult<bool> {
+    let coordinator = service.replicas.get(service.metadata.coordinating_group(&group.0)?)?;
     let stored = reader::stored_group(&*coordinator.tables(), group).map_err(storage)?;
     Ok(stored.is_some_and(|stored| !stored.metadata.members.is_empty()))
 }
@@ -92,19 +92,19 @@ fn place_and_time(committed: &CommittedOffset) -> (Offset, TimestampMs) {
 }
 
 /// Runs until the node stops.
-pub(crate) async fn publish(broker: Broker, runtime: Arc<Replica>) {
-    let mut tick = interval(Duration::from_millis(broker.settings().consumer_offset_interval_ms.max(1)));
+pub(crate) async fn publish(service: PopService, replica: Arc<Replica>) {
+    let mut tick = interval(Duration::from_millis(service.settings.consumer_offset_interval_ms.max(1)));
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut expiry = Instant::now() + EXPIRY_INTERVAL;
     loop {
         tick.tick().await;
-        let Some(term) = *runtime.subscribe_serving().borrow() else { continue };
+        let Some(term) = *replica.subscribe_serving().borrow() else { continue };
         let mut commits: BTreeMap<GroupId, Vec<Published>> = BTreeMap::new();
         let mut is_seeking = false;
-        for handle in runtime.pop().all(term) {
+        for handle in service.queues(&replica).all(term) {
             let mut queue = handle.lock().await;
             let (group, partition) = (queue.pop.group().clone(), queue.pop.partition());
-            match sync_queue(&broker, &runtime, &mut queue) {
+            match sync_queue(&service, &replica, &mut queue) {
                 Ok(Some((seen, offset))) => {
                     drop(queue);
                     commits.entry(group).or_default().push(Published { partition, seen, offset, handle });
@@ -116,15 +116,15 @@ pub(crate) async fn publish(broker: Broker, runtime: Arc<Replica>) {
             }
         }
         for (group, published) in commits {
-            commit(&broker, group, published).await;
+            commit(&service, group, published).await;
         }
         if is_seeking {
             tick.reset_after(SEEK_INTERVAL.min(tick.period()));
         }
         if Instant::now() >= expiry {
             expiry = Instant::now() + EXPIRY_INTERVAL;
-            if let Err(error) = expire_idle(&broker, &runtime).await {
-                tracing::error!(broker_group = %runtime.id(), %error, "failed to scan for idle consumers");
+            if let Err(error) = expire_idle(&service, &replica).await {
+                tracing::error!(broker_group = %replica.id(), %error, "failed to scan for idle consumers");
             }
         }
     }
@@ -140,8 +140,8 @@ struct Published {
 
 /// Seeks to an external commit. Returns the committed offset and the progress if there is progress to publish.
 fn sync_queue(
-    broker: &Broker,
-    runtime: &Replica,
+    service: &PopService,
+    replica: &Replica,
     queue: &mut Queue,
 ) -> ItemResult<Option<(Option<CommittedOffset>, Offset)>> {
     // Keep an external commit until the seek completes. If the seek fails, the reloaded queue follows the commit again.
@@ -152,48 +152,53 @@ fn sync_queue(
         queue.seeking = None;
     }
     let (group, partition) = (queue.pop.group().clone(), queue.pop.partition());
-    if has_members(broker, &group)? {
+    if has_members(service, &group)? {
         return Ok(None);
     }
-    let seen = committed(broker, &group, partition)?;
+    let seen = committed(service, &group, partition)?;
     // A fast clock may have been corrected.
-    queue.told.since = queue.told.since.min(now());
-    if let Some(sought) = seen.as_ref().filter(|found| queue.told.is_new_commit(found)) {
+    queue.published.since = queue.published.since.min(now());
+    if let Some(sought) = seen.as_ref().filter(|found| queue.published.is_new_commit(found)) {
         tracing::info!(consumer_group = %group, %partition, offset = %sought.offset, "resetting a consumer group to an externally committed offset");
-        let update = queue.pop.seek(resume_offset(runtime, partition, sought)?, now());
-        queue.told = PublishedOffset::nothing(queue.told.since, Some(sought));
-        queue.seeking = Some(submit(runtime, queue, update));
+        let update = queue.pop.seek(resume_offset(replica, partition, sought)?, now());
+        queue.published = PublishedOffset::nothing(queue.published.since, Some(sought));
+        queue.seeking = Some(submit(service, replica, queue, update));
         return Ok(None);
     }
-    let alive_ms = ALIVE_MS.min(i64::try_from(broker.settings().offsets_retention_ms / 4).unwrap_or(ALIVE_MS));
-    if queue.is_used && now().0 - queue.told.alive.0 >= alive_ms {
+    let alive_ms = ALIVE_MS.min(i64::try_from(service.settings.offsets_retention_ms / 4).unwrap_or(ALIVE_MS));
+    if queue.is_used && now().0 - queue.published.alive.0 >= alive_ms {
         queue.is_used = false;
-        queue.told.alive = now();
+        queue.published.alive = now();
         let update = queue.pop.touch(now());
-        drop(submit(runtime, queue, update));
+        drop(submit(service, replica, queue, update));
         // Commit again, so that the offset does not expire while the group waits for messages.
         return Ok(Some((seen, queue.pop.progress())));
     }
     let progress = queue.pop.progress();
-    if queue.told.offset == Some(progress) {
+    if queue.published.offset == Some(progress) {
         return Ok(None);
     }
     if queue.pop.has_moved() {
         // Published progress must not regress under the next leader.
         let update = queue.pop.touch(now());
-        drop(submit(runtime, queue, update));
+        drop(submit(service, replica, queue, update));
     }
     Ok(Some((seen, progress)))
 }
 
 /// On failure the queue is reloaded and scanned again.
-fn submit(runtime: &Replica, queue: &Queue, update: PopUpdate) -> oneshot::Receiver<ItemResult<()>> {
-    let response = runtime.pop().submit(queue, update);
-    runtime.wakeups().wake_one(queue.pop.partition(), queue.pop.group());
+fn submit(
+    service: &PopService,
+    replica: &Replica,
+    queue: &Queue,
+    update: PopUpdate,
+) -> oneshot::Receiver<ItemResult<()>> {
+    let response = service.queues(replica).submit(queue, update);
+    replica.purgatory().wake_one(queue.pop.partition(), queue.pop.group());
     response
 }
 
-async fn commit(broker: &Broker, group: GroupId, published: Vec<Published>) {
+async fn commit(service: &PopService, group: GroupId, published: Vec<Published>) {
     let commit_timestamp = now();
     let progress = |at: &Published| Progress {
         partition: at.partition,
@@ -202,13 +207,13 @@ async fn commit(broker: &Broker, group: GroupId, published: Vec<Published>) {
     };
     let progress = published.iter().map(progress).collect();
     let command = Command::Groups(GroupCommand::PublishProgress { group: group.clone(), progress });
-    let Ok(coordinator) = broker.coordinating_group(&group.0) else { return };
-    match broker.propose(coordinator, &command, FlushPolicy::Now, Instant::now() + TIMEOUT).await {
+    let Ok(coordinator) = service.metadata.coordinating_group(&group.0) else { return };
+    match service.replicas.propose(coordinator, &command, FlushPolicy::Now, Instant::now() + TIMEOUT).await {
         // An external commit won, or the first response was lost. The next scan retries.
         Ok(Response::Unchanged) => {}
         Ok(_) => {
             for at in published {
-                at.handle.lock().await.told.offset = Some(at.offset);
+                at.handle.lock().await.published.offset = Some(at.offset);
             }
         }
         Err(error) => {
@@ -218,12 +223,12 @@ async fn commit(broker: &Broker, group: GroupId, published: Vec<Published>) {
 }
 
 /// Deletes the consumers of broadcasting groups that have been idle for the offset retention time.
-async fn expire_idle(broker: &Broker, runtime: &Replica) -> ItemResult<()> {
-    let before = now().0.saturating_sub(i64::try_from(broker.settings().offsets_retention_ms).unwrap_or(i64::MAX));
-    let catalog = broker.catalog();
-    let tables = runtime.tables();
+async fn expire_idle(service: &PopService, replica: &Replica) -> ItemResult<()> {
+    let before = now().0.saturating_sub(i64::try_from(service.settings.offsets_retention_ms).unwrap_or(i64::MAX));
+    let catalog = service.metadata.catalog();
+    let tables = replica.tables();
     let mut idle = Vec::new();
-    for (topic, partitions) in catalog.hosted_by(runtime.id()) {
+    for (topic, partitions) in catalog.hosted_by(replica.id()) {
         for partition in partitions.into_iter().map(|partition| TopicPartition { topic: topic.id, partition }) {
             for group in reader::pop_groups(&*tables, partition).map_err(storage)? {
                 let cursor = reader::pop_cursor(&*tables, partition, &group).map_err(storage)?;
@@ -236,8 +241,8 @@ async fn expire_idle(broker: &Broker, runtime: &Replica) -> ItemResult<()> {
     }
     for (group, partition) in idle {
         tracing::info!(consumer_group = %group, %partition, "expiring an idle consumer of a broadcasting group");
-        let Led { runtime, handle } = led(broker, &group, partition).await?;
-        runtime.pop().forget(&mut *handle.lock().await).await?;
+        let Led { replica, handle } = led(service, &group, partition).await?;
+        service.queues(&replica).forget(&mut *handle.lock().await).await?;
     }
     Ok(())
 }
@@ -260,7 +265,7 @@ mod tests {
     #[test]
     fn a_commit_of_somebody_else_is_news_once() {
         let last_here = 1_000_000;
-        let told = PublishedOffset::nothing(TimestampMs(last_here), None);
+        let published = PublishedOffset::nothing(TimestampMs(last_here), None);
         for (at, metadata, is_new_commit) in [
             // This node sees the commit long after loading the queue.
             (last_here + 1, "", true),
@@ -270,11 +275,11 @@ mod tests {
             (last_here - GRACE_MS, "", false),
             (last_here + 1, MARK, false),
         ] {
-            assert_eq!(told.is_new_commit(&committed(7, at, metadata)), is_new_commit, "{at} {metadata:?}");
+            assert_eq!(published.is_new_commit(&committed(7, at, metadata)), is_new_commit, "{at} {metadata:?}");
         }
         let sought = committed(7, last_here + 1, "");
-        let told = PublishedOffset::nothing(told.since, Some(&sought));
-        assert!(!told.is_new_commit(&sought), "it was followed");
-        assert!(told.is_new_commit(&committed(7, last_here + 2, "")), "the same offset once more");
+        let published = PublishedOffset::nothing(published.since, Some(&sought));
+        assert!(!published.is_new_commit(&sought), "it was followed");
+        assert!(published.is_new_commit(&committed(7, last_here + 2, "")), "the same offset once more");
     }
 }

@@ -14,7 +14,7 @@ use duolog_types::FlushPolicy;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
-use super::queues::{QueueEpoch, Submitted};
+use super::queues::{PopQueues, QueueEpoch, Submitted};
 use crate::api::ItemResult;
 use crate::error::BrokerError;
 use crate::replica::Replica;
@@ -28,28 +28,33 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 type Replies = Vec<oneshot::Sender<ItemResult<()>>>;
 
 /// Runs until the node stops.
-pub(crate) async fn run(runtime: Arc<Replica>, mut submitted: mpsc::UnboundedReceiver<Submitted>) {
+pub(crate) async fn run(
+    replica: Arc<Replica>,
+    queues: Arc<PopQueues>,
+    mut submitted: mpsc::UnboundedReceiver<Submitted>,
+) {
     let mut left_over = None;
     while let Some(first) = next(&mut left_over, &mut submitted).await {
         let life = first.life;
         let (updates, replies) = gather(first, &mut left_over, &mut submitted);
         // A failed update ends its queue epoch: no update decided after it may be proposed.
-        let is_applied = runtime.pop().is_alive(life) && propose(&runtime, life, updates).await;
-        end(&runtime, life, replies, is_applied);
+        let is_applied = queues.is_alive(life) && propose(&replica, life, updates).await;
+        queues.ended(life, replies.len(), is_applied);
+        respond(&replica, replies, is_applied);
     }
 }
 
 /// Returns whether the updates were applied; `false` as soon as the term ends.
-async fn propose(runtime: &Replica, life: QueueEpoch, updates: Vec<PopUpdate>) -> bool {
+async fn propose(replica: &Replica, life: QueueEpoch, updates: Vec<PopUpdate>) -> bool {
     let body = Command::Pop(updates).encode();
     let retry_until = Instant::now() + RETRY_MAX;
     loop {
         let proposal = Proposal { kind: EntryKind::Command, flush: FlushPolicy::Now, body: body.clone() };
-        let Ok(receiver) = runtime.group().propose_as(life.term, proposal).await else { return false };
-        if runtime.group().injected_bugs().deliveries() {
+        let Ok(receiver) = replica.group().propose_as(life.term, proposal).await else { return false };
+        if replica.group().injected_bugs().deliveries() {
             return true;
         }
-        let mut serving = runtime.subscribe_serving();
+        let mut serving = replica.subscribe_serving();
         let applied = tokio::select! {
             biased;
             applied = receiver => applied.map(outcome),
@@ -63,11 +68,6 @@ async fn propose(runtime: &Replica, life: QueueEpoch, updates: Vec<PopUpdate>) -
             applied => return matches!(applied, Ok(Ok(_))),
         }
     }
-}
-
-fn end(runtime: &Replica, life: QueueEpoch, replies: Replies, is_applied: bool) {
-    runtime.pop().ended(life, replies.len(), is_applied);
-    respond(runtime, replies, is_applied);
 }
 
 async fn next(
@@ -104,17 +104,17 @@ fn gather(
     (updates, replies)
 }
 
-fn respond(runtime: &Replica, replies: Replies, is_applied: bool) {
+fn respond(replica: &Replica, replies: Replies, is_applied: bool) {
     for reply in replies {
-        let result = if is_applied { Ok(()) } else { Err(unknown(runtime)) };
+        let result = if is_applied { Ok(()) } else { Err(unknown(replica)) };
         // The receiver may be gone.
         let _ = reply.send(result);
     }
 }
 
 /// The outcome is unknown: a consumer that retries gets the messages after their invisible time.
-fn unknown(runtime: &Replica) -> BrokerError {
-    match runtime.not_leader() {
+fn unknown(replica: &Replica) -> BrokerError {
+    match replica.not_leader() {
         BrokerError::NotLeader { leader: Some(leader), epoch } => {
             BrokerError::NotLeader { leader: Some(leader), epoch }
         }

@@ -14,24 +14,24 @@ use crate::api::messages::{Pull, Pulled};
 use crate::api::{EpochCheck, ItemResult};
 use crate::error::BrokerError;
 use crate::metadata::image::PartitionLocation;
-use crate::node::broker::Broker;
 use crate::partition::fetch::serve;
+use crate::pop::PopService;
 use crate::replica::{Replica, storage};
 
 /// See [`crate::api::messages::MessageApi::pull`].
-pub(crate) async fn pull(broker: &Broker, pull: Pull) -> ItemResult<Pulled> {
+pub(crate) async fn pull(service: &PopService, pull: Pull) -> ItemResult<Pulled> {
     let filter = Compiled::new(&pull.filter)?;
-    let place = broker.locate(&pull.topic, pull.partition)?;
-    let runtime = broker.runtime(place.group)?;
+    let location = service.metadata.locate(&pull.topic, pull.partition)?;
+    let replica = service.replicas.get(location.group)?;
     let deadline = Instant::now() + Duration::from_millis(pull.wait_ms_max);
     let poll = Arc::new(Notify::new());
-    let _registration = runtime.wakeups().register(vec![place.partition], &poll);
+    let _registration = replica.purgatory().register(vec![location.partition], &poll);
     let mut next_offset = pull.offset;
     loop {
-        let served = serve(&place, &runtime, EpochCheck::default()).await?;
-        check_range(&runtime, place.partition, next_offset, served.high_watermark)?;
+        let served = serve(&location, &replica, EpochCheck::default()).await?;
+        check_range(&replica, location.partition, next_offset, served.high_watermark)?;
         let at = Pull { offset: next_offset, ..pull.clone() };
-        let pulled = read(&runtime, &place, &at, served.high_watermark, &filter)?;
+        let pulled = read(&replica, &location, &at, served.high_watermark, &filter)?;
         if !pulled.records.is_empty() || Instant::now() >= deadline {
             return Ok(pulled);
         }
@@ -46,8 +46,8 @@ pub(crate) async fn pull(broker: &Broker, pull: Pull) -> ItemResult<Pulled> {
     }
 }
 
-fn check_range(runtime: &Replica, partition: TopicPartition, offset: Offset, high_watermark: Offset) -> ItemResult<()> {
-    let log_start = reader::log_start(&*runtime.tables(), partition).map_err(storage)?;
+fn check_range(replica: &Replica, partition: TopicPartition, offset: Offset, high_watermark: Offset) -> ItemResult<()> {
+    let log_start = reader::log_start(&*replica.tables(), partition).map_err(storage)?;
     if (log_start..=high_watermark).contains(&offset) {
         return Ok(());
     }
@@ -55,20 +55,20 @@ fn check_range(runtime: &Replica, partition: TopicPartition, offset: Offset, hig
 }
 
 fn read(
-    runtime: &Replica,
-    place: &PartitionLocation,
+    replica: &Replica,
+    location: &PartitionLocation,
     pull: &Pull,
     high_watermark: Offset,
     filter: &Compiled,
 ) -> ItemResult<Pulled> {
-    let partition = place.partition;
+    let partition = location.partition;
     let count_max = usize::try_from(pull.count_max).unwrap_or(1).max(1);
     let mut pulled = Pulled { partition, records: Vec::new(), next_offset: pull.offset };
     let (mut scanned, mut held_bytes) = (0, 0);
     while pulled.next_offset < high_watermark && scanned < SCAN_BYTES_MAX && held_bytes < UNPACKED_BYTES_MAX {
         let wanted = (filter, count_max - pulled.records.len());
         let from = pulled.next_offset;
-        let (reached, found) = match read::wanted(runtime, partition, (from, high_watermark), wanted) {
+        let (reached, found) = match read::wanted(replica, partition, (from, high_watermark), wanted) {
             Ok(found) => found,
             Err(error) if pulled.records.is_empty() => return Err(error),
             // Return the records before the corruption.
@@ -82,7 +82,7 @@ fn read(
         for record in found {
             held_bytes += read::size_bytes(&record);
             pulled.next_offset = Offset(record.offset.0 + 1);
-            if filter.wants(&place.topic.row.config, &record) {
+            if filter.wants(&location.topic.row.config, &record) {
                 pulled.records.push(record);
             }
             if pulled.records.len() == count_max {

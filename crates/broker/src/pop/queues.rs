@@ -14,8 +14,8 @@ use super::offset_sync::PublishedOffset;
 use super::start_position;
 use crate::api::ItemResult;
 use crate::error::BrokerError;
-use crate::node::broker::Broker;
-use crate::replica::Replica;
+use crate::pop::PopService;
+use crate::replica::{Replica, ReplicaListener};
 
 /// Bounds of the per-queue response cache for retries with the same attempt id. A response is kept while any of its
 /// messages is in flight. The cache is pruned when it has doubled, starting at the lower bound.
@@ -43,7 +43,7 @@ pub(crate) struct Queue {
     /// The cache size that triggers pruning.
     prune_at: usize,
     /// The offset sync state.
-    pub(super) told: PublishedOffset,
+    pub(super) published: PublishedOffset,
     /// The pending result of a seek to an external commit.
     pub(super) seeking: Option<oneshot::Receiver<ItemResult<()>>>,
     /// Whether a consumer has polled since the last refresh.
@@ -54,7 +54,7 @@ impl Queue {
     fn new(
         pop: PopQueue,
         life: QueueEpoch,
-        told: PublishedOffset,
+        published: PublishedOffset,
         seeking: Option<oneshot::Receiver<ItemResult<()>>>,
     ) -> Self {
         Self {
@@ -62,7 +62,7 @@ impl Queue {
             life,
             answered: VecDeque::new(),
             prune_at: *ATTEMPTS_REMEMBERED.start(),
-            told,
+            published,
             seeking,
             is_used: false,
         }
@@ -146,15 +146,15 @@ impl PopQueues {
     /// The queue of a group in a partition that this node serves in `term`, loaded on demand: see [`start_position::queue`].
     pub(super) fn queue(
         &self,
-        broker: &Broker,
-        runtime: &Replica,
+        service: &PopService,
+        replica: &Replica,
         term: Term,
         group: &GroupId,
         partition: TopicPartition,
     ) -> ItemResult<QueueHandle> {
         let mut inner = self.inner.lock();
         if inner.life.is_some_and(|life| life.term > term) {
-            return Err(runtime.not_leader());
+            return Err(replica.not_leader());
         }
         if inner.life.is_none_or(|life| life.term < term) {
             // Entries of earlier terms are either applied or lost.
@@ -167,14 +167,14 @@ impl PopQueues {
         if let Some(queue) = inner.queues.get(&(group.clone(), partition)) {
             return Ok(queue.clone());
         }
-        let (pop, told, first) = start_position::load(broker, runtime, group, partition)?;
+        let (pop, published, first) = start_position::load(service, replica, group, partition)?;
         // A failure ends the queue's epoch.
         let seeking = first.map(|update| {
             let (reply, response) = oneshot::channel();
             inner.send(&self.submit, life, update, reply);
             response
         });
-        let queue = Arc::new(tokio::sync::Mutex::new(Queue::new(pop, life, told, seeking)));
+        let queue = Arc::new(tokio::sync::Mutex::new(Queue::new(pop, life, published, seeking)));
         inner.queues.insert((group.clone(), partition), queue.clone());
         Ok(queue)
     }
@@ -247,8 +247,10 @@ impl PopQueues {
         queue.life.number = u64::MAX;
         Ok(())
     }
+}
 
-    pub(crate) fn forget_partitions(&self, deleted: &BTreeSet<TopicPartition>) {
+impl ReplicaListener for PopQueues {
+    fn partitions_deleted(&self, deleted: &BTreeSet<TopicPartition>) {
         self.inner.lock().queues.retain(|(_, known), _| !deleted.contains(known));
     }
 }

@@ -36,17 +36,17 @@ const RECORD_BYTES_MAX: usize = 64 << 20;
 /// Skips batches that the filter excludes, then reads below the high watermark for a caller that needs `room` records.
 /// Returns the offset reached and the records there.
 pub(super) fn wanted(
-    runtime: &Replica,
+    replica: &Replica,
     partition: TopicPartition,
     (offset, high_watermark): (Offset, Offset),
     (filter, room): (&Compiled, usize),
 ) -> ItemResult<(Offset, Vec<Record>)> {
-    let reached = wanted_from(runtime, partition, (offset, high_watermark), filter)?;
+    let reached = wanted_from(replica, partition, (offset, high_watermark), filter)?;
     if reached >= high_watermark {
         return Ok((reached, Vec::new()));
     }
     let batches_min = if matches!(filter, Compiled::All) { BATCHES_MIN } else { BATCHES_MIN_FILTERED };
-    let found = from(runtime, partition, (reached, high_watermark), (high_watermark, room.max(batches_min)))?;
+    let found = from(replica, partition, (reached, high_watermark), (high_watermark, room.max(batches_min)))?;
     // If no batch has records, continue after them.
     let reached = if found.records.is_empty() { found.end } else { reached };
     Ok((reached, found.records))
@@ -55,7 +55,7 @@ pub(super) fn wanted(
 /// The offset of the first batch that may match the filter, from `offset` up to the high watermark. Uses the tags in
 /// the consume queue and reads no batch.
 fn wanted_from(
-    runtime: &Replica,
+    replica: &Replica,
     partition: TopicPartition,
     (offset, high_watermark): (Offset, Offset),
     filter: &Compiled,
@@ -64,7 +64,7 @@ fn wanted_from(
         return Ok(offset);
     }
     let mut reached = offset;
-    for batch in reader::scan_batches(&*runtime.tables(), partition, offset, ROWS).map_err(storage)? {
+    for batch in reader::scan_batches(&*replica.tables(), partition, offset, ROWS).map_err(storage)? {
         if batch.end_offset() > high_watermark || filter.may_want(batch.row.filter.tags) {
             break;
         }
@@ -82,7 +82,7 @@ struct Found {
 
 /// The records from `offset` on and before `end`, of `batches_max` batches at most, below the high watermark.
 fn from(
-    runtime: &Replica,
+    replica: &Replica,
     partition: TopicPartition,
     range: (Offset, Offset),
     (end, batches_max): (Offset, usize),
@@ -91,7 +91,7 @@ fn from(
     let amount = Amount { bytes_max: READ_BYTES, batches_max, at_least_one: true };
     let mut found = Found { records: Vec::new(), end: offset };
     let mut decoded_bytes = 0;
-    for bytes in read_batches(runtime, partition, range, amount)?.records {
+    for bytes in read_batches(replica, partition, range, amount)?.records {
         if decoded_bytes > UNPACKED_BYTES_MAX {
             break;
         }
@@ -100,7 +100,7 @@ fn from(
         let mut skipped_bytes = 0;
         let skip = |index, size_bytes| {
             skipped_bytes += size_bytes;
-            runtime.count_unreadable();
+            replica.count_unreadable();
             let offset = batch.view().base_offset().plus(i64::from(index));
             tracing::warn!(%partition, %offset, size_bytes, "skipped a record that is too large for RocketMQ consumers");
         };
@@ -109,7 +109,7 @@ fn from(
         found.records.append(&mut records);
     }
     for record in found.records.iter_mut().filter(|record| is_transactional(record)) {
-        add_check_times(runtime, partition, record)?;
+        add_check_times(replica, partition, record)?;
     }
     Ok(found)
 }
@@ -135,7 +135,7 @@ pub(super) fn size_bytes(record: &Record) -> usize {
 
 /// Reads one record; `None` if it was deleted. Fails at or beyond the high watermark, where it may still appear.
 pub(super) fn at(
-    runtime: &Replica,
+    replica: &Replica,
     partition: TopicPartition,
     offset: Offset,
     high_watermark: Offset,
@@ -143,7 +143,7 @@ pub(super) fn at(
     if offset >= high_watermark {
         return Err(BrokerError::LeaderNotAvailable);
     }
-    let found = from(runtime, partition, (offset, high_watermark), (Offset(offset.0 + 1), 1))?;
+    let found = from(replica, partition, (offset, high_watermark), (Offset(offset.0 + 1), 1))?;
     let mut record = found.records.into_iter().next();
     record.iter_mut().for_each(detach);
     Ok(record)
@@ -208,8 +208,8 @@ pub(super) fn order(config: &TopicConfig, wanted: ConsumptionOrder, record: &Rec
 }
 
 /// Adds the number of transaction checks to a committed half message.
-fn add_check_times(runtime: &Replica, partition: TopicPartition, record: &mut Record) -> ItemResult<()> {
-    let tables = runtime.tables();
+fn add_check_times(replica: &Replica, partition: TopicPartition, record: &mut Record) -> ItemResult<()> {
+    let tables = replica.tables();
     let offsets = record.offset..Offset(record.offset.0 + 1);
     let Some((_, address)) = reader::references(&*tables, partition, offsets).map_err(storage)?.pop() else {
         return Ok(());
@@ -230,8 +230,8 @@ mod tests {
     /// A missing record would count as consumed.
     #[test]
     fn what_is_not_visible_yet_is_not_gone() {
-        let (runtime, ..) = Replica::new(BrokerGroupId(1), NodeId(0));
+        let (replica, ..) = Replica::new(BrokerGroupId(1), NodeId(0), Vec::new());
         let partition = TopicPartition { topic: TopicId([1; 16]), partition: 0 };
-        assert!(at(&runtime, partition, Offset(5), Offset(5)).is_err());
+        assert!(at(&replica, partition, Offset(5), Offset(5)).is_err());
     }
 }

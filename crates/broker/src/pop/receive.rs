@@ -14,21 +14,20 @@ use duolog_types::{ConsumptionOrder, DeliveryId, MessageType, Offset, TimestampM
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::dead_letters;
 use super::filter::Compiled;
 use super::queues::{Queue, QueueHandle};
-use super::read::{READ_BYTES, SCAN_BYTES_MAX, UNPACKED_BYTES_MAX};
+use super::read::{self, READ_BYTES, SCAN_BYTES_MAX, UNPACKED_BYTES_MAX};
 use super::undelivered::Undelivered;
-use super::{after, place_of, read, start_position};
+use super::{after, dead_letters, locate, start_position};
 use crate::api::messages::{DeliveredMessage, ReceiptHandle, Receive};
 use crate::api::{EpochCheck, ItemResult};
+use crate::clock::now;
 use crate::metadata::consumers;
 use crate::metadata::image::PartitionLocation;
-use crate::node::broker::Broker;
-use crate::partition::fetch::{PARK_MAX, serve};
-use crate::partition::produce::now;
+use crate::partition::fetch::serve;
+use crate::pop::PopService;
 use crate::replica::purgatory::Registration;
-use crate::replica::{Replica, storage};
+use crate::replica::{PARK_MAX, Replica, storage};
 
 /// Maximum messages per response.
 const COUNT_MAX: usize = 1_024;
@@ -43,22 +42,22 @@ const SLEEP_MAX: Duration = Duration::from_secs(5);
 /// The starting position of the next request, so that no partition is always last.
 static TURN: AtomicUsize = AtomicUsize::new(0);
 
-type Place = (PartitionLocation, Arc<Replica>);
+type Location = (PartitionLocation, Arc<Replica>);
 
 /// See [`crate::api::messages::MessageApi::receive`].
-pub(crate) async fn receive(broker: &Broker, request: Receive) -> ItemResult<Vec<DeliveredMessage>> {
+pub(crate) async fn receive(service: &PopService, request: Receive) -> ItemResult<Vec<DeliveredMessage>> {
     let filter = Compiled::new(&request.filter)?;
-    let group = broker.group_of(&request.consumer);
-    let (_, config) = consumers::configured(&broker.catalog(), &group);
+    let group = service.metadata.group_of(&request.consumer);
+    let (_, config) = consumers::configured(&service.metadata.catalog(), &group);
     let consumer = PopRequest { group: &group, order: config.order(), request: &request, filter: &filter };
     let deadline = Instant::now() + Duration::from_millis(request.wait_ms_max);
     let poll = Arc::new(Notify::new());
     let mut registrations: Vec<Registration> = Vec::new();
-    let mut undelivered = Undelivered::new(broker, &group);
+    let mut undelivered = Undelivered::new(service, &group);
     loop {
-        let mut places = poll_order(places(broker, &request)?);
+        let mut locations = poll_order(locations(service, &request)?);
         if registrations.is_empty() {
-            retried_first(&mut places, &group, &request);
+            retried_first(service, &mut locations, &group, &request);
         }
         let mut look = Look {
             delivered: Vec::new(),
@@ -68,15 +67,15 @@ pub(crate) async fn receive(broker: &Broker, request: Receive) -> ItemResult<Vec
             parked_until: Instant::now() + PARK_MAX,
         };
         let mut failed = Vec::new();
-        for place in &places {
+        for location in &locations {
             // An unreadable partition does not block the others.
-            failed.extend(look_at(broker, place, &consumer, &mut look, &mut undelivered).await.err());
+            failed.extend(pop_partition(service, location, &consumer, &mut look, &mut undelivered).await.err());
             if look.delivered.len() >= count_max(&request) || look.held_bytes >= UNPACKED_BYTES_MAX {
                 break;
             }
         }
         if look.delivered.is_empty()
-            && (failed.len() == places.len() || Instant::now() >= deadline)
+            && (failed.len() == locations.len() || Instant::now() >= deadline)
             && let Some(error) = failed.pop()
         {
             return Err(error);
@@ -86,9 +85,9 @@ pub(crate) async fn receive(broker: &Broker, request: Receive) -> ItemResult<Vec
             return Ok(look.delivered);
         }
         if registrations.is_empty() {
-            registrations = places
+            registrations = locations
                 .iter()
-                .map(|(located, runtime)| runtime.wakeups().register_member(located.partition, &group, &poll))
+                .map(|(located, replica)| replica.purgatory().register_member(located.partition, &group, &poll))
                 .collect();
             continue;
         }
@@ -112,42 +111,42 @@ fn count_max(request: &Receive) -> usize {
 }
 
 /// The partitions of the request that this node leads.
-fn places(broker: &Broker, request: &Receive) -> ItemResult<Vec<Place>> {
+fn locations(service: &PopService, request: &Receive) -> ItemResult<Vec<Location>> {
     if let Some(partition) = request.partition {
-        let located = broker.locate(&request.topic, partition)?;
-        let runtime = broker.runtime(located.group)?;
-        return Ok(vec![(located, runtime)]);
+        let located = service.metadata.locate(&request.topic, partition)?;
+        let replica = service.replicas.get(located.group)?;
+        return Ok(vec![(located, replica)]);
     }
-    let first = broker.locate(&request.topic, 0)?;
+    let first = service.metadata.locate(&request.topic, 0)?;
     let mut led = Vec::new();
     for number in 0..first.topic.row.partitions.len() {
         let number = u32::try_from(number).unwrap_or(u32::MAX);
-        let place = place_of(broker, TopicPartition { topic: first.topic.id, partition: number })?;
-        if place.1.leadership().is_self {
-            led.push(place);
+        let location = locate(service, TopicPartition { topic: first.topic.id, partition: number })?;
+        if location.1.leadership().is_self {
+            led.push(location);
         }
     }
-    if led.is_empty() { Err(broker.runtime(first.group)?.not_leader()) } else { Ok(led) }
+    if led.is_empty() { Err(service.replicas.get(first.group)?.not_leader()) } else { Ok(led) }
 }
 
 /// The poll order: highest priority first for priority topics, otherwise round-robin.
-fn poll_order(mut places: Vec<Place>) -> Vec<Place> {
-    match places.first().map(|(located, _)| located.topic.row.config.message_type()) {
-        Some(MessageType::Priority) => places.sort_by_key(|(located, _)| Reverse(located.partition)),
+fn poll_order(mut locations: Vec<Location>) -> Vec<Location> {
+    match locations.first().map(|(located, _)| located.topic.row.config.message_type()) {
+        Some(MessageType::Priority) => locations.sort_by_key(|(located, _)| Reverse(located.partition)),
         _ => {
-            let turn = TURN.fetch_add(1, Ordering::Relaxed) % places.len().max(1);
-            places.rotate_left(turn);
+            let turn = TURN.fetch_add(1, Ordering::Relaxed) % locations.len().max(1);
+            locations.rotate_left(turn);
         }
     }
-    places
+    locations
 }
 
 /// Moves the partitions of a lost response to the front: if others filled this response, no retry would fetch them. A
 /// locked queue has just been polled.
-fn retried_first(places: &mut [Place], group: &GroupId, request: &Receive) {
-    let Some(attempt_id) = request.attempt_id.as_deref().filter(|_| places.len() > 1) else { return };
-    places.sort_by_key(|(located, runtime)| {
-        let queue = runtime.pop().find(runtime.leadership().term, group, located.partition);
+fn retried_first(service: &PopService, locations: &mut [Location], group: &GroupId, request: &Receive) {
+    let Some(attempt_id) = request.attempt_id.as_deref().filter(|_| locations.len() > 1) else { return };
+    locations.sort_by_key(|(located, replica)| {
+        let queue = service.queues(replica).find(replica.leadership().term, group, located.partition);
         let is_answered = |queue: QueueHandle| queue.try_lock().is_ok_and(|queue| queue.answered(attempt_id).is_some());
         !queue.is_some_and(is_answered)
     });
@@ -175,39 +174,39 @@ struct Look {
     parked_until: Instant,
 }
 
-async fn look_at(
-    broker: &Broker,
-    (located, runtime): &Place,
+async fn pop_partition(
+    service: &PopService,
+    (located, replica): &Location,
     taker: &PopRequest<'_>,
     look: &mut Look,
     undelivered: &mut Undelivered<'_>,
 ) -> ItemResult<()> {
     let PopRequest { group, request, .. } = *taker;
-    let served = serve(located, runtime, EpochCheck::default()).await?;
+    let served = serve(located, replica, EpochCheck::default()).await?;
     let partition = located.partition;
-    let handle = start_position::queue(broker, runtime, &served, (group, located), look.parked_until).await?;
+    let handle = start_position::queue(service, replica, &served, (group, located), look.parked_until).await?;
     let mut queue = handle.lock().await;
     queue.is_used = true;
     // Read under the lock: the previous holder may have acquired and released messages that are newer than this poll.
-    let (high_watermark, _) = runtime.ends(partition)?.ok_or_else(|| runtime.not_leader())?;
+    let (high_watermark, _) = replica.ends(partition)?.ok_or_else(|| replica.not_leader())?;
     if let Some(again) = previous_delivery(&queue, request) {
         // Unreadable messages wait out their invisible time, or this consumer would retry forever.
-        let messages = read_again(runtime, &queue, partition, high_watermark, again).unwrap_or_default();
+        let messages = read_again(replica, &queue, partition, high_watermark, again).unwrap_or_default();
         if let Some((delivery, messages)) = messages {
             let update = queue.pop.resend(again, delivery, after(request.invisible_ms));
             answered(&mut queue, delivery, request);
             queue.forget_answer(again);
             queue.remember(request.attempt_id.clone().unwrap_or_default(), delivery);
-            let applied = runtime.pop().submit(&queue, update);
+            let applied = service.queues(replica).submit(&queue, update);
             drop(queue);
             undelivered.extend_again(messages.iter().map(|message| message.receipt), request.invisible_ms);
-            applied.await.map_err(|_| runtime.not_leader())??;
+            applied.await.map_err(|_| replica.not_leader())??;
             look.held_bytes += messages.iter().map(|message| read::size_bytes(&message.record)).sum::<usize>();
             look.delivered.extend(messages);
             return Ok(());
         }
     }
-    let log_start = reader::log_start(&*runtime.tables(), partition).map_err(storage)?;
+    let log_start = reader::log_start(&*replica.tables(), partition).map_err(storage)?;
     let (room, now) = (count_max(request) - look.delivered.len(), now());
     let mut taking = queue.pop.take(now, room, request.attempts_max.max(1));
     let mut found = Found::new();
@@ -224,7 +223,7 @@ async fn look_at(
             taking.give_back(offset);
             continue;
         }
-        match read::at(runtime, partition, offset, high_watermark) {
+        match read::at(replica, partition, offset, high_watermark) {
             Ok(Some(record)) if taker.filter.wants(&located.topic.row.config, &record) => {
                 look.held_bytes += read::size_bytes(&record);
                 found.insert(offset, record);
@@ -242,9 +241,9 @@ async fn look_at(
         }
     }
     queue.pop.skip_to(log_start);
-    let places = (&mut taking, &mut found);
+    let locations = (&mut taking, &mut found);
     // Deliver the readable records; report the error only if there are none.
-    let error = fill((located, runtime), taker, &mut queue, places, (high_watermark, look)).err();
+    let error = fill((located, replica), taker, &mut queue, locations, (high_watermark, look)).err();
     look.has_more |= look.held_bytes >= UNPACKED_BYTES_MAX;
     let is_full = !taking.has_capacity() || look.held_bytes >= UNPACKED_BYTES_MAX;
     let taken: Vec<Taken> = taking.taken().filter(|taken| found.contains_key(&taken.offset)).collect();
@@ -261,18 +260,18 @@ async fn look_at(
         queue.remember(attempt_id, delivery);
     }
     answered(&mut queue, delivery, request);
-    let applied = runtime.pop().submit(&queue, update);
+    let applied = service.queues(replica).submit(&queue, update);
     drop(queue);
     if is_full {
         // There may be more than this request takes.
-        runtime.wakeups().wake_one(partition, group);
+        replica.purgatory().wake_one(partition, group);
     }
     undelivered.extend(taken.iter().map(|taken| ReceiptHandle { partition, offset: taken.offset, delivery }));
-    applied.await.map_err(|_| runtime.not_leader())??;
+    applied.await.map_err(|_| replica.not_leader())??;
     for offset in exhausted {
         if let Some(record) = found.remove(&offset) {
             let receipt = ReceiptHandle { partition, offset, delivery: aside };
-            dead_letters::spawn_dead_letter(broker, group.clone(), receipt, record);
+            dead_letters::spawn_dead_letter(service, group.clone(), receipt, record);
         }
     }
     look.delivered.extend(taken.into_iter().filter_map(|taken| {
@@ -293,7 +292,7 @@ type Found = HashMap<Offset, Record>;
 
 /// Offers records from the cursor until the delivery is full. Sets `has_more` if a byte limit stops the scan.
 fn fill(
-    (located, runtime): (&PartitionLocation, &Replica),
+    (located, replica): (&PartitionLocation, &Replica),
     taker: &PopRequest<'_>,
     queue: &mut Queue,
     (taking, found): (&mut Acquisition, &mut Found),
@@ -315,7 +314,7 @@ fn fill(
         }
         let from = queue.pop.cursor();
         let wanted = (taker.filter, taking.room());
-        let (reached, records) = read::wanted(runtime, located.partition, (from, high_watermark), wanted)?;
+        let (reached, records) = read::wanted(replica, located.partition, (from, high_watermark), wanted)?;
         scanned += READ_BYTES + records.len() * taker.filter.cost_bytes();
         queue.pop.skip_to(reached);
         for record in records {
@@ -346,7 +345,7 @@ fn previous_delivery(queue: &Queue, request: &Receive) -> Option<DeliveryId> {
 /// Rereads the messages of a lost response under a new delivery id. The old receipts must become invalid, because
 /// detecting the loss releases their messages. `None` if all were deleted.
 fn read_again(
-    runtime: &Replica,
+    replica: &Replica,
     queue: &Queue,
     partition: TopicPartition,
     high_watermark: Offset,
@@ -355,7 +354,7 @@ fn read_again(
     let delivery = DeliveryId(rand::random());
     let mut again = Vec::new();
     for message in queue.pop.delivery(before) {
-        if let Some(record) = read::at(runtime, partition, message.offset, high_watermark)? {
+        if let Some(record) = read::at(replica, partition, message.offset, high_watermark)? {
             let receipt = ReceiptHandle { partition, offset: message.offset, delivery };
             again.push(DeliveredMessage { partition, record, attempt: message.attempts, receipt });
         }

@@ -14,113 +14,116 @@ use duolog_types::{BrokerGroupId, ConsumptionStart, FlushPolicy, Offset, TopicId
 use futures_util::future::try_join_all;
 use tokio::time::Instant;
 
+use super::locate;
 use super::offset_sync::{self, PublishedOffset};
-use super::place_of;
 use super::queues::QueueHandle;
 use crate::api::ItemResult;
+use crate::clock::now;
 use crate::error::BrokerError;
 use crate::group::resume_offset;
 use crate::metadata::consumers;
 use crate::metadata::image::{PartitionLocation, Topic};
-use crate::node::broker::Broker;
-use crate::partition::fetch::{PARK_MAX, Served};
+use crate::partition::fetch::Served;
 use crate::partition::list_offsets;
-use crate::partition::produce::now;
-use crate::replica::{Replica, storage};
+use crate::pop::PopService;
+use crate::replica::{PARK_MAX, Replica, storage};
 
 /// The queue of a group in a partition that this node serves.
 pub(super) async fn queue(
-    broker: &Broker,
-    runtime: &Replica,
+    service: &PopService,
+    replica: &Replica,
     served: &Served,
     (group, located): (&GroupId, &PartitionLocation),
     deadline: Instant,
 ) -> ItemResult<QueueHandle> {
     let partition = located.partition;
-    if let Some(queue) = runtime.pop().find(served.term, group, partition) {
+    if let Some(queue) = service.queues(replica).find(served.term, group, partition) {
         return Ok(queue);
     }
-    if reader::pop_cursor(&*runtime.tables(), partition, group).map_err(storage)?.is_none() {
+    if reader::pop_cursor(&*replica.tables(), partition, group).map_err(storage)?.is_none() {
         // The group starts at its committed offset. A lagging replica would pick another offset and publish it.
-        let coordinator = broker.coordinating_group(&group.0)?;
-        catch_up(broker, coordinator, deadline).await?;
-        let (_, config) = consumers::configured(&broker.catalog(), group);
+        let coordinator = service.metadata.coordinating_group(&group.0)?;
+        catch_up(service, coordinator, deadline).await?;
+        let (_, config) = consumers::configured(&service.metadata.catalog(), group);
         if config.start() != ConsumptionStart::First
-            && committed(broker, group, partition)?.is_none()
-            && !has_offsets(broker, group, partition.topic)?
+            && committed(service, group, partition)?.is_none()
+            && !has_offsets(service, group, partition.topic)?
         {
-            begin_topic(broker, group, &located.topic, config.start(), deadline).await?;
+            begin_topic(service, group, &located.topic, config.start(), deadline).await?;
             // Any node may have committed the start offsets; read them from the local replica.
-            catch_up(broker, coordinator, deadline).await?;
+            catch_up(service, coordinator, deadline).await?;
         }
     }
-    runtime.pop().queue(broker, runtime, served.term, group, partition)
+    service.queues(replica).queue(service, replica, served.term, group, partition)
 }
 
 /// See [`crate::api::messages::MessageApi::missed_from`].
 pub(crate) async fn missed_from(
-    broker: &Broker,
+    service: &PopService,
     group: &GroupId,
     partition: TopicPartition,
 ) -> ItemResult<Option<Offset>> {
-    if !has_offsets(broker, group, partition.topic)? {
+    if !has_offsets(service, group, partition.topic)? {
         return Ok(None);
     }
-    let (located, runtime) = place_of(broker, partition)?;
-    catch_up(broker, located.group, Instant::now() + PARK_MAX).await?;
-    reader::log_start(&*runtime.tables(), partition).map(Some).map_err(storage)
+    let (located, replica) = locate(service, partition)?;
+    catch_up(service, located.group, Instant::now() + PARK_MAX).await?;
+    reader::log_start(&*replica.tables(), partition).map(Some).map_err(storage)
 }
 
-async fn catch_up(broker: &Broker, group: BrokerGroupId, deadline: Instant) -> ItemResult<()> {
-    let runtime = broker.runtime(group)?;
-    broker.catch_up(&runtime, deadline).await.map(drop).ok_or(BrokerError::LeaderNotAvailable)
+async fn catch_up(service: &PopService, group: BrokerGroupId, deadline: Instant) -> ItemResult<()> {
+    let replica = service.replicas.get(group)?;
+    service.replicas.catch_up(&replica, deadline).await.map(drop).ok_or(BrokerError::LeaderNotAvailable)
 }
 
 /// Whether a group has committed an offset in any partition of a topic.
-fn has_offsets(broker: &Broker, group: &GroupId, topic: TopicId) -> ItemResult<bool> {
-    let coordinator = broker.runtime(broker.coordinating_group(&group.0)?)?;
+fn has_offsets(service: &PopService, group: &GroupId, topic: TopicId) -> ItemResult<bool> {
+    let coordinator = service.replicas.get(service.metadata.coordinating_group(&group.0)?)?;
     let offsets = reader::committed_offsets(&*coordinator.tables(), group).map_err(storage)?;
     Ok(offsets.keys().any(|partition| partition.topic == topic))
 }
 
 /// Commits a group's start offset in each partition of a topic, unless it has consumed the topic before.
 async fn begin_topic(
-    broker: &Broker,
+    service: &PopService,
     group: &GroupId,
     topic: &Topic,
     start: ConsumptionStart,
     deadline: Instant,
 ) -> ItemResult<()> {
     // While Kafka consumers are members, the committed offsets are theirs.
-    if offset_sync::has_members(broker, group)? {
+    if offset_sync::has_members(service, group)? {
         return Ok(());
     }
     let hosts: BTreeSet<BrokerGroupId> = topic.row.partitions.iter().copied().collect();
-    try_join_all(hosts.into_iter().map(|host| catch_up(broker, host, deadline))).await?;
+    try_join_all(hosts.into_iter().map(|host| catch_up(service, host, deadline))).await?;
     let mut progress = Vec::new();
     for (host, partition) in topic.row.partitions.iter().zip(0..) {
-        let (runtime, partition) = (broker.runtime(*host)?, TopicPartition { topic: topic.id, partition });
+        let (replica, partition) = (service.replicas.get(*host)?, TopicPartition { topic: topic.id, partition });
         // The committed offsets of an idle group expire. Its cursors do not.
-        if reader::pop_cursor(&*runtime.tables(), partition, group).map_err(storage)?.is_some() {
+        if reader::pop_cursor(&*replica.tables(), partition, group).map_err(storage)?.is_some() {
             return Ok(());
         }
-        let offset = start_offset(&runtime, partition, start)?;
+        let offset = start_offset(&replica, partition, start)?;
         progress.push(Progress { partition, seen: None, now: offset_sync::own_commit(offset, now()) });
     }
     // A no-op if another node was faster.
     let command = Command::Groups(GroupCommand::PublishProgress { group: group.clone(), progress });
-    let committed = broker.propose(broker.coordinating_group(&group.0)?, &command, FlushPolicy::Now, deadline).await;
+    let committed = service
+        .replicas
+        .propose(service.metadata.coordinating_group(&group.0)?, &command, FlushPolicy::Now, deadline)
+        .await;
     committed.map(drop).map_err(|_| BrokerError::LeaderNotAvailable)
 }
 
 /// Uses the applied state of the local replica, which need not be the leader.
-fn start_offset(runtime: &Replica, partition: TopicPartition, start: ConsumptionStart) -> ItemResult<Offset> {
-    let end = reader::log_end(&*runtime.tables(), partition).map_err(storage)?.unwrap_or_default();
+fn start_offset(replica: &Replica, partition: TopicPartition, start: ConsumptionStart) -> ItemResult<Offset> {
+    let end = reader::log_end(&*replica.tables(), partition).map_err(storage)?.unwrap_or_default();
     match start {
-        ConsumptionStart::First => reader::log_start(&*runtime.tables(), partition).map_err(storage),
+        ConsumptionStart::First => reader::log_start(&*replica.tables(), partition).map_err(storage),
         ConsumptionStart::Last => Ok(end),
         ConsumptionStart::At(time) => {
-            Ok(list_offsets::applied_at_or_after(runtime, partition, time, end)?.unwrap_or(end))
+            Ok(list_offsets::applied_at_or_after(replica, partition, time, end)?.unwrap_or(end))
         }
     }
 }
@@ -128,18 +131,18 @@ fn start_offset(runtime: &Replica, partition: TopicPartition, start: Consumption
 /// Loads a queue and its offset sync state. Also returns the update to replicate first: the group's start, or a seek to
 /// an external commit.
 pub(super) fn load(
-    broker: &Broker,
-    runtime: &Replica,
+    service: &PopService,
+    replica: &Replica,
     group: &GroupId,
     partition: TopicPartition,
 ) -> ItemResult<(PopQueue, PublishedOffset, Option<PopUpdate>)> {
-    let state = reader::pop_state(&*runtime.tables(), partition, group).map_err(storage)?;
-    let committed = committed(broker, group, partition)?;
+    let state = reader::pop_state(&*replica.tables(), partition, group).map_err(storage)?;
+    let committed = committed(service, group, partition)?;
     let queue = |start, state| PopQueue::load(group.clone(), partition, start, state);
     let Some(cursor) = state.cursor else {
         let start = match &committed {
-            Some(committed) => resume_offset(runtime, partition, committed)?,
-            None => start_offset(runtime, partition, ConsumptionStart::First)?,
+            Some(committed) => resume_offset(replica, partition, committed)?,
+            None => start_offset(replica, partition, ConsumptionStart::First)?,
         };
         let mut queue = queue(start, state);
         let begin = queue.touch(now());
@@ -149,20 +152,20 @@ pub(super) fn load(
     let seen = cursor.at.min(now());
     let foreign = committed.filter(|committed| offset_sync::is_foreign(committed, seen));
     let sought = match foreign {
-        Some(foreign) if !offset_sync::has_members(broker, group)? => Some(foreign),
+        Some(foreign) if !offset_sync::has_members(service, group)? => Some(foreign),
         Some(_) | None => None,
     };
-    let to = sought.as_ref().map(|sought| resume_offset(runtime, partition, sought)).transpose()?;
+    let to = sought.as_ref().map(|sought| resume_offset(replica, partition, sought)).transpose()?;
     let update = to.map(|to| queue.seek(to, now()));
     Ok((queue, PublishedOffset::nothing(seen, sought.as_ref()), update))
 }
 
 /// The committed offset in the local replica of the coordinating broker group.
 pub(super) fn committed(
-    broker: &Broker,
+    service: &PopService,
     group: &GroupId,
     partition: TopicPartition,
 ) -> ItemResult<Option<CommittedOffset>> {
-    let coordinator = broker.runtime(broker.coordinating_group(&group.0)?)?;
+    let coordinator = service.replicas.get(service.metadata.coordinating_group(&group.0)?)?;
     reader::committed_offset(&*coordinator.tables(), group, partition).map_err(storage)
 }

@@ -18,11 +18,12 @@ use duolog_types::limits::TRACE_TOPIC;
 use duolog_types::{BrokerGroupId, Offset, TimestampMs, TopicPartition};
 use tokio::sync::mpsc;
 
-use crate::api::{Acks, BrokerApi, ItemResult, ProducePartition, TopicRef};
+use crate::api::{Acks, ItemResult, ProducePartition, TopicRef};
+use crate::clock::now;
 use crate::controller::internal_topics::{TIMEOUT_MS, ensure_colocated_partition};
 use crate::error::BrokerError;
-use crate::node::broker::Broker;
-use crate::partition::produce::now;
+use crate::partition::produce::produce;
+use crate::pop::PopService;
 
 /// Three days of retention, as in RocketMQ. Losing traces in a power loss is acceptable.
 const CONFIGS: &[(&str, &str)] = &[("retention.ms", "259200000"), ("duolog.flush", "async")];
@@ -73,7 +74,7 @@ impl Traces {
     }
 }
 
-impl Broker {
+impl PopService {
     /// Records an event if the message's topic is traced.
     pub(crate) fn trace(
         &self,
@@ -81,46 +82,46 @@ impl Broker {
         (partition, offset): (TopicPartition, Offset),
         fate: impl FnOnce() -> TraceKind,
     ) {
-        let is_wanted = self.catalog().by_id(partition.topic).is_some_and(|topic| topic.row.config.is_traced());
+        let is_wanted =
+            self.metadata.catalog().by_id(partition.topic).is_some_and(|topic| topic.row.config.is_traced());
         if is_wanted {
-            self.traces().enqueue(Event { partition, offset, group: group.clone(), fate: fate(), at: now() });
+            self.traces.enqueue(Event { partition, offset, group: group.clone(), fate: fate(), at: now() });
         }
     }
 }
 
 /// Writes queued events until the node stops.
-pub(crate) async fn run(broker: Broker, mut queue: mpsc::Receiver<Event>) {
+pub(crate) async fn run(service: PopService, mut queue: mpsc::Receiver<Event>) {
     let mut events = Vec::new();
     while queue.recv_many(&mut events, EVENTS_MAX).await > 0 {
         let mut by_group: BTreeMap<BrokerGroupId, Vec<(String, Event)>> = BTreeMap::new();
         for event in events.drain(..) {
             let number = i32::try_from(event.partition.partition).unwrap_or(i32::MAX);
             // Drop the events of deleted topics.
-            if let Ok(place) = broker.locate(&TopicRef::Id(event.partition.topic), number) {
-                by_group.entry(place.group).or_default().push((place.topic.row.name.clone(), event));
+            if let Ok(location) = service.metadata.locate(&TopicRef::Id(event.partition.topic), number) {
+                by_group.entry(location.group).or_default().push((location.topic.row.name.clone(), event));
             }
         }
         for (group, events) in by_group {
-            if let Err(error) = write(&broker, group, &events).await {
+            if let Err(error) = write(&service, group, &events).await {
                 tracing::warn!(events = events.len(), %error, "dropped trace events: the write failed");
             }
         }
-        let dropped = broker.traces().dropped.swap(0, Ordering::Relaxed);
+        let dropped = service.traces.dropped.swap(0, Ordering::Relaxed);
         if dropped > 0 {
             tracing::warn!(events = dropped, "dropped trace events: the queue is full");
         }
     }
 }
 
-async fn write(broker: &Broker, group: BrokerGroupId, events: &[(String, Event)]) -> ItemResult<()> {
-    let partition = ensure_colocated_partition(broker, TRACE_TOPIC, CONFIGS, group).await?;
+async fn write(service: &PopService, group: BrokerGroupId, events: &[(String, Event)]) -> ItemResult<()> {
+    let partition = ensure_colocated_partition(&service.controller, TRACE_TOPIC, CONFIGS, group).await?;
     let mut batches = Vec::new();
     for events in events.chunks(BATCH_RECORDS) {
         let records = batch(events).map_err(|error| BrokerError::InvalidRecord(error.to_string()))?;
         batches.push(ProducePartition { topic: TopicRef::Name(TRACE_TOPIC.to_owned()), partition, records });
     }
-    broker
-        .produce(batches, Acks::All { timeout_ms: TIMEOUT_MS })
+    produce(&service.partitions, batches, Acks::All { timeout_ms: TIMEOUT_MS })
         .await
         .into_iter()
         .collect::<ItemResult<Vec<_>>>()

@@ -4,7 +4,7 @@ use duolog_record::group::GroupId;
 
 use super::ack::{change_invisible, give_back};
 use crate::api::messages::ReceiptHandle;
-use crate::node::broker::Broker;
+use crate::pop::PopService;
 
 /// Messages acquired for a pending response. If the request is dropped they are released; automatic renewal would
 /// otherwise keep them invisible as long as the client lives.
@@ -12,15 +12,15 @@ use crate::node::broker::Broker;
 /// Messages of an earlier response stay invisible for the requested time instead: the client may have that response,
 /// and this request may have outlived the client's timeout.
 pub(super) struct Undelivered<'a> {
-    broker: &'a Broker,
+    service: &'a PopService,
     group: &'a GroupId,
     /// Each with its invisible time in milliseconds if it was in an earlier response.
     receipts: Vec<(ReceiptHandle, Option<u64>)>,
 }
 
 impl<'a> Undelivered<'a> {
-    pub(super) fn new(broker: &'a Broker, group: &'a GroupId) -> Self {
-        Self { broker, group, receipts: Vec::new() }
+    pub(super) fn new(service: &'a PopService, group: &'a GroupId) -> Self {
+        Self { service, group, receipts: Vec::new() }
     }
 
     pub(super) fn extend(&mut self, receipts: impl Iterator<Item = ReceiptHandle>) {
@@ -42,13 +42,13 @@ impl Drop for Undelivered<'_> {
     fn drop(&mut self) {
         let receipts = std::mem::take(&mut self.receipts);
         let (false, Ok(runtime)) = (receipts.is_empty(), tokio::runtime::Handle::try_current()) else { return };
-        let (broker, group) = (self.broker.clone(), self.group.clone());
+        let (service, group) = (self.service.clone(), self.group.clone());
         runtime.spawn(async move {
             // In reverse, so that no remaining message follows a released one.
             for (receipt, invisible_ms) in receipts.into_iter().rev() {
                 let moved = match invisible_ms {
-                    Some(ms) => change_invisible(&broker, &group, receipt, ms).await,
-                    None => give_back(&broker, &group, receipt).await,
+                    Some(ms) => change_invisible(&service, &group, receipt, ms).await,
+                    None => give_back(&service, &group, receipt).await,
                 };
                 if let Err(error) = moved {
                     tracing::debug!(consumer_group = %group, %error, "failed to release an undelivered message");

@@ -46,7 +46,7 @@ impl AppendListener for AppendHook {
             EntryKind::RunBarrier => {
                 // A corrupt barrier opens no run; apply stops the replica.
                 if let Ok(barrier) = RunBarrier::decode(body) {
-                    self.0.judge().lock().barrier(term, barrier);
+                    self.0.validator().lock().barrier(term, barrier);
                 }
             }
             EntryKind::Batches => self.batches(term, index, body),
@@ -75,9 +75,9 @@ impl AppendHook {
         let Ok(view) = EntryView::parse(body.clone()) else { return };
         let header = view.header();
         let tables = self.0.tables();
-        let mut judge = self.0.judge().lock();
-        let verdict = judge.batches(term, header, view.slots(), &mut Ends { log, tables: tables.clone() });
-        drop(judge);
+        let mut validator = self.0.validator().lock();
+        let verdict = validator.batches(term, header, view.slots(), &mut Ends { log, tables: tables.clone() });
+        drop(validator);
         let event = match verdict {
             Ok(Verdict::Counts { skipped_slots }) => {
                 let now_ms = self.0.now_ms();

@@ -2,6 +2,7 @@
 
 pub(crate) mod append_hook;
 pub(crate) mod leader_log;
+pub(crate) mod manager;
 pub(crate) mod purgatory;
 pub(crate) mod read;
 pub(crate) mod scrubber;
@@ -11,8 +12,10 @@ pub(crate) mod store;
 use std::collections::{BTreeSet, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 use std::time::Instant;
 
+use duolog_record::entry::Hidden;
 use duolog_record::group::GroupId;
 use duolog_replication::{Leadership, RaftGroup};
 use duolog_state::rows::TopicRow;
@@ -20,16 +23,17 @@ use duolog_state::run::EntryValidator;
 use duolog_state::{StateEvent, reader};
 use duolog_types::{BrokerGroupId, LogIndex, NodeId, Offset, Term, TimestampMs, TopicPartition};
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 
 use crate::api::{AckLease, ItemResult};
-use crate::deferred::Timers;
 use crate::error::BrokerError;
-use crate::pop::{PopQueues, Submitted};
 use crate::replica::leader_log::LeaderLog;
 use crate::replica::purgatory::FetchPurgatory;
 use crate::replica::sequencer::{SequencerEvent, SequencerHandle, SequencerQueues};
 use crate::replica::store::{StateReader, StateSink};
+
+/// Longest time that a request waits for a leader that is about to serve.
+pub(crate) const PARK_MAX: Duration = Duration::from_millis(1_500);
 
 /// The result of sequencing an item.
 #[derive(Debug, Clone, Copy)]
@@ -53,6 +57,16 @@ pub(crate) struct Waiter {
     pub(crate) sequenced: Sequenced,
 }
 
+/// State that a service keeps per replica. Listeners are registered before recovery and are called synchronously, so they must not block.
+pub(crate) trait ReplicaListener: Send + Sync {
+    /// This node is about to serve a new term as leader.
+    fn term_started(&self) {}
+    /// A half or delayed message was applied.
+    fn deferred_stored(&self, _: Hidden) {}
+    /// The deletion of these partitions was applied.
+    fn partitions_deleted(&self, _: &BTreeSet<TopicPartition>) {}
+}
+
 /// A broker group on this node.
 pub(crate) struct Replica {
     id: BrokerGroupId,
@@ -61,16 +75,15 @@ pub(crate) struct Replica {
     tables: RwLock<Option<Arc<dyn StateReader>>>,
     group: OnceLock<Arc<RaftGroup>>,
     leader: Mutex<Option<LeaderLog<Waiter>>>,
-    wakeups: FetchPurgatory,
+    purgatory: FetchPurgatory,
     /// The term that this node serves: it is the leader and has applied all earlier terms.
     serving: watch::Sender<Option<Term>>,
     /// Change notifications of the applied state, by kind.
     catalog_changed: watch::Sender<u64>,
     topics_changed: watch::Sender<u64>,
     sequencer: SequencerHandle,
-    judge: Mutex<EntryValidator>,
-    pop: PopQueues,
-    hidden: Timers,
+    validator: Mutex<EntryValidator>,
+    listeners: Vec<Arc<dyn ReplicaListener>>,
     /// Batches accepted ahead of the replicated sequence since startup.
     ahead: AtomicU64,
     /// Oversized records skipped since startup.
@@ -83,7 +96,7 @@ pub(crate) struct Replica {
     /// Consumer groups that have committed offsets since the coordinator last checked.
     committing: Mutex<HashSet<GroupId>>,
     /// The latest probe results.
-    others: Mutex<PeerHealth>,
+    peer_health: Mutex<PeerHealth>,
     /// The cause of a fatal replica failure.
     failed: watch::Sender<Option<String>>,
 }
@@ -98,28 +111,27 @@ pub(crate) struct PeerHealth {
 }
 
 impl Replica {
-    /// Returns the runtime and the queues of its sequencer and pop proposer tasks.
+    /// Returns the replica and the queues of its sequencer task.
     pub(crate) fn new(
         id: BrokerGroupId,
         node_id: NodeId,
-    ) -> (Arc<Self>, SequencerQueues, mpsc::UnboundedReceiver<Submitted>) {
+        listeners: Vec<Arc<dyn ReplicaListener>>,
+    ) -> (Arc<Self>, SequencerQueues) {
         let (sequencer, queues) = sequencer::queues();
-        let (pop, submitted) = PopQueues::new();
-        let runtime = Arc::new(Self {
+        let replica = Arc::new(Self {
             id,
             node_id,
             started: Instant::now(),
             tables: RwLock::new(None),
             group: OnceLock::new(),
             leader: Mutex::new(None),
-            wakeups: FetchPurgatory::default(),
+            purgatory: FetchPurgatory::default(),
             serving: watch::channel(None).0,
             catalog_changed: watch::channel(0).0,
             topics_changed: watch::channel(0).0,
             sequencer,
-            judge: Mutex::new(EntryValidator::default()),
-            pop,
-            hidden: Timers::default(),
+            validator: Mutex::new(EntryValidator::default()),
+            listeners,
             ahead: AtomicU64::new(0),
             unreadable: AtomicU64::new(0),
             expired_offsets: AtomicU64::new(0),
@@ -127,10 +139,10 @@ impl Replica {
             topics_version: AtomicU64::new(0),
             committing: Mutex::default(),
             // Assume healthy peers until the first probe.
-            others: Mutex::new(PeerHealth { leader_missed: 0, are_short_of_disk: false }),
+            peer_health: Mutex::new(PeerHealth { leader_missed: 0, are_short_of_disk: false }),
             failed: watch::channel(None).0,
         });
-        (runtime, queues, submitted)
+        (replica, queues)
     }
 
     /// Connects the replica, once it is open.
@@ -182,8 +194,8 @@ impl Replica {
     }
 
     /// The long polls of this broker group.
-    pub(crate) fn wakeups(&self) -> &FetchPurgatory {
-        &self.wakeups
+    pub(crate) fn purgatory(&self) -> &FetchPurgatory {
+        &self.purgatory
     }
 
     /// Starts serving a term, once all earlier terms are applied. A later run of the same term is a no-op.
@@ -194,9 +206,9 @@ impl Replica {
         }
         *leader = Some(LeaderLog::new(term));
         drop(leader);
-        self.hidden.begin_term();
+        self.listeners.iter().for_each(|listener| listener.term_started());
         self.serving.send_replace(Some(term));
-        self.wakeups.wake_all();
+        self.purgatory.wake_all();
     }
 
     /// Ends the term. All waiters get a retriable "outcome unknown", never a definite failure.
@@ -209,7 +221,7 @@ impl Replica {
                 let _ = waiter.reply.send(Err(outcome_unknown()));
             }
         }
-        self.wakeups.wake_all();
+        self.purgatory.wake_all();
     }
 
     pub(crate) fn not_leader(&self) -> BrokerError {
@@ -262,18 +274,22 @@ impl Replica {
         Ok(end.map(|end| (end, end)))
     }
 
+    /// The partitions that this replica hosts.
+    pub(crate) fn hosted_partitions(&self) -> Vec<TopicPartition> {
+        let Ok(topics) = reader::hosted_topics(&*self.tables()) else { return Vec::new() };
+        topics
+            .into_iter()
+            .flat_map(|(topic, row)| match row {
+                TopicRow::Live { partitions, .. } => {
+                    partitions.into_iter().map(|partition| TopicPartition { topic, partition }).collect::<Vec<_>>()
+                }
+                TopicRow::Deleted { .. } => Vec::new(),
+            })
+            .collect()
+    }
+
     pub(crate) fn sequencer(&self) -> &SequencerHandle {
         &self.sequencer
-    }
-
-    /// The pop state of consumer groups.
-    pub(crate) fn pop(&self) -> &PopQueues {
-        &self.pop
-    }
-
-    /// The timers of deferred messages.
-    pub(crate) fn hidden(&self) -> &Timers {
-        &self.hidden
     }
 
     /// Counts a batch that was accepted ahead of the replicated sequence.
@@ -298,12 +314,12 @@ impl Replica {
         self.topics_version.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn others(&self) -> PeerHealth {
-        *self.others.lock()
+    pub(crate) fn peer_health(&self) -> PeerHealth {
+        *self.peer_health.lock()
     }
 
-    pub(crate) fn set_others(&self, others: PeerHealth) {
-        *self.others.lock() = others;
+    pub(crate) fn set_peer_health(&self, peer_health: PeerHealth) {
+        *self.peer_health.lock() = peer_health;
     }
 
     fn note_committing(&self, group: &GroupId) {
@@ -345,8 +361,8 @@ impl Replica {
     }
 
     /// The entry validator of the append hook.
-    pub(crate) fn judge(&self) -> &Mutex<EntryValidator> {
-        &self.judge
+    pub(crate) fn validator(&self) -> &Mutex<EntryValidator> {
+        &self.validator
     }
 }
 
@@ -401,7 +417,9 @@ impl StateSink for Replica {
                         "truncated a committed offset that was beyond the log end after an allowed loss"
                     );
                 }
-                StateEvent::HiddenStored { hidden, .. } => self.hidden.stored(*hidden),
+                StateEvent::HiddenStored { hidden, .. } => {
+                    self.listeners.iter().for_each(|listener| listener.deferred_stored(*hidden));
+                }
                 StateEvent::OffsetsExpired { count, .. } => self.count_expired(&self.expired_offsets, *count),
                 StateEvent::ProducersForgotten { count, .. } => self.count_expired(&self.expired_producers, *count),
                 StateEvent::OffsetsChanged { group, .. } => self.note_committing(group),
@@ -417,7 +435,7 @@ impl StateSink for Replica {
             }
         }
         if !deleted.is_empty() {
-            self.pop.forget_partitions(&deleted);
+            self.listeners.iter().for_each(|listener| listener.partitions_deleted(&deleted));
             // The send fails only when the node stops.
             let _ = self.sequencer.events.send(SequencerEvent::PartitionsDeleted(deleted));
         }
@@ -426,7 +444,7 @@ impl StateSink for Replica {
         }
         if topics {
             Self::bump(&self.topics_changed);
-            self.wakeups.wake_all();
+            self.purgatory.wake_all();
         }
     }
 }

@@ -159,41 +159,41 @@ mod tests {
 
     #[test]
     fn a_poll_hears_of_its_partitions_only_and_until_it_ends() {
-        let wakeups = FetchPurgatory::default();
+        let purgatory = FetchPurgatory::default();
         let (first, second) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
-        let registration = wakeups.register(vec![partition(0), partition(1)], &first);
-        let _other = wakeups.register(vec![partition(1)], &second);
-        wakeups.wake(&[partition(0)]);
+        let registration = purgatory.register(vec![partition(0), partition(1)], &first);
+        let _other = purgatory.register(vec![partition(1)], &second);
+        purgatory.wake(&[partition(0)]);
         assert_eq!((is_woken(&first), is_woken(&second)), (true, false));
-        wakeups.wake(&[partition(1), partition(1)]);
+        purgatory.wake(&[partition(1), partition(1)]);
         assert_eq!((is_woken(&first), is_woken(&second)), (true, true));
-        wakeups.wake(&[partition(2)]);
+        purgatory.wake(&[partition(2)]);
         assert_eq!((is_woken(&first), is_woken(&second)), (false, false));
         drop(registration);
-        wakeups.wake_all();
+        purgatory.wake_all();
         assert_eq!((is_woken(&first), is_woken(&second)), (false, true));
-        assert_eq!(wakeups.0.lock().polls.len(), 1, "partitions without polls are removed");
+        assert_eq!(purgatory.0.lock().polls.len(), 1, "partitions without polls are removed");
     }
 
     #[test]
     fn one_member_of_a_group_is_woken_and_passes_it_on_when_it_ends() {
-        let wakeups = FetchPurgatory::default();
+        let purgatory = FetchPurgatory::default();
         let polls: Vec<Arc<Notify>> = (0..4).map(|_| Arc::default()).collect();
         let group = |name: &str| GroupId(name.to_owned());
         let mut members: Vec<Option<Registration>> =
-            polls[..3].iter().map(|poll| Some(wakeups.register_member(partition(0), &group("g"), poll))).collect();
-        let _other = wakeups.register_member(partition(0), &group("h"), &polls[3]);
+            polls[..3].iter().map(|poll| Some(purgatory.register_member(partition(0), &group("g"), poll))).collect();
+        let _other = purgatory.register_member(partition(0), &group("h"), &polls[3]);
         let woken = || polls.iter().map(|poll| is_woken(poll)).collect::<Vec<bool>>();
-        wakeups.wake(&[partition(0)]);
+        purgatory.wake(&[partition(0)]);
         assert_eq!(woken(), [true, false, false, true]);
-        wakeups.wake_one(partition(0), &group("g"));
+        purgatory.wake_one(partition(0), &group("g"));
         assert_eq!(woken(), [false, true, false, false], "the next one");
         // The poll was woken, but its client disconnected before it read.
-        wakeups.wake_one(partition(0), &group("g"));
+        purgatory.wake_one(partition(0), &group("g"));
         members[2] = None;
         assert_eq!(woken(), [true, false, true, false]);
         members.clear();
-        wakeups.wake_all();
+        purgatory.wake_all();
         assert_eq!(woken(), [false, true, false, true], "notified before it ended; no member is left");
     }
 }

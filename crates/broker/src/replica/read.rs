@@ -36,13 +36,13 @@ impl StoredBatch {
 ///
 /// # Errors
 /// `Storage` if the batch is unreadable or corrupt.
-pub(crate) fn read(runtime: &Replica, partition: TopicPartition, batch: &StoredBatch) -> ItemResult<Bytes> {
-    let log = runtime.group().log();
+pub(crate) fn read(replica: &Replica, partition: TopicPartition, batch: &StoredBatch) -> ItemResult<Bytes> {
+    let log = replica.group().log();
     let index = batch.index;
     let read = log.read_slice(index, batch.range.clone());
     // An unreadable entry can be repaired like any other corruption.
     if let Err(LogError::Corrupt { .. }) = read {
-        runtime.group().suspect(index);
+        replica.group().suspect(index);
     }
     let bytes = read.map_err(storage)?;
     let bytes = bytes
@@ -51,13 +51,13 @@ pub(crate) fn read(runtime: &Replica, partition: TopicPartition, batch: &StoredB
         Ok(stored) if batch.is_reference => Ok(placed(&stored, batch.base_offset, batch.leader_epoch)),
         Ok(stored) => Ok(stored.into_bytes()),
         Err(found) => {
-            runtime.group().suspect(index);
+            replica.group().suspect(index);
             // The log record has its own checksum: reading it reports the file and position.
             let cause = match log.read_any(index) {
                 Err(error) => error.to_string(),
                 Ok(_) => format!("log entry {index}, bytes {:?}: {found}", batch.range),
             };
-            tracing::error!(broker_group = %runtime.id(), %partition, offset = %batch.base_offset, log_index = %index,
+            tracing::error!(broker_group = %replica.id(), %partition, offset = %batch.base_offset, log_index = %index,
                 "a stored batch is corrupt and is not served: {cause}");
             Err(BrokerError::Storage(cause))
         }

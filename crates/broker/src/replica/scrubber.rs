@@ -19,27 +19,27 @@ const CHUNK_BYTES: usize = 64 << 10;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Verifies all tables periodically until the replica stops.
-pub(crate) async fn verify(runtime: Arc<Replica>) {
-    let options = runtime.group().scrub_options();
+pub(crate) async fn verify(replica: Arc<Replica>) {
+    let options = replica.group().scrub_options();
     if options.bytes_per_second == 0 {
         return;
     }
     sleep(options.first_pass()).await;
     loop {
-        if let Err(error) = pass(&runtime, options).await {
-            let broker_group = runtime.id();
+        if let Err(error) = pass(&replica, options).await {
+            let broker_group = replica.id();
             tracing::warn!(%broker_group, %error, "failed to verify the state; the next pass retries");
         }
         sleep(options.interval()).await;
     }
 }
 
-async fn pass(runtime: &Replica, options: ScrubOptions) -> Result<(), StateError> {
+async fn pass(replica: &Replica, options: ScrubOptions) -> Result<(), StateError> {
     for table in TableId::ALL {
         let mut from = Some(Vec::new());
         while let Some(row) = from {
             // If a snapshot has replaced the tables, the pass continues on the new ones.
-            let (bytes, next) = runtime.tables().verify(table, &row, CHUNK_BYTES)?;
+            let (bytes, next) = replica.tables().verify(table, &row, CHUNK_BYTES)?;
             from = next;
             sleep(Duration::from_secs_f64(bytes as f64 / options.bytes_per_second as f64)).await;
         }
@@ -48,12 +48,12 @@ async fn pass(runtime: &Replica, options: ScrubOptions) -> Result<(), StateError
 }
 
 /// Stops the node when its tables are found corrupt.
-pub(crate) async fn watch(runtime: Arc<Replica>) {
+pub(crate) async fn watch(replica: Arc<Replica>) {
     loop {
         sleep(POLL_INTERVAL).await;
-        if let Some(damage) = runtime.tables().damage() {
-            let broker_group = runtime.id();
-            return runtime.fail(format!(
+        if let Some(damage) = replica.tables().damage() {
+            let broker_group = replica.id();
+            return replica.fail(format!(
                 "the state of broker group {broker_group} is corrupt: {damage}. Restart the node to copy the state from another node"
             ));
         }

@@ -124,7 +124,7 @@ enum Outcome {
 }
 
 struct Task {
-    runtime: Arc<Replica>,
+    replica: Arc<Replica>,
     sequencer: Sequencer,
     leading: Option<Term>,
     waiting: HashMap<WaiterId, Unsequenced>,
@@ -133,12 +133,12 @@ struct Task {
 }
 
 /// Runs until the broker group stops.
-pub(crate) async fn run(runtime: Arc<Replica>, mut queues: SequencerQueues) {
-    let mut leadership = runtime.group().leadership();
-    let mut applied = runtime.group().applied();
-    let mut transferring_leadership = runtime.group().transferring_leadership();
+pub(crate) async fn run(replica: Arc<Replica>, mut queues: SequencerQueues) {
+    let mut leadership = replica.group().leadership();
+    let mut applied = replica.group().applied();
+    let mut transferring_leadership = replica.group().transferring_leadership();
     let mut task = Task {
-        runtime,
+        replica,
         sequencer: Sequencer::new(),
         leading: None,
         waiting: HashMap::new(),
@@ -195,12 +195,12 @@ impl Task {
         if self.leading.is_some() {
             let output = self.sequencer.stop();
             self.execute(output).await;
-            self.runtime.end_term();
+            self.replica.end_term();
             self.reopen_at = None;
         }
         self.leading = leading;
         if let Some(term) = leading {
-            tracing::info!(broker_group = %self.runtime.id(), %term, "became leader");
+            tracing::info!(broker_group = %self.replica.id(), %term, "became leader");
             let output = self.sequencer.start(term, 0);
             self.execute(output).await;
         }
@@ -217,7 +217,7 @@ impl Task {
 
     async fn propose(&mut self) {
         while self.sequencer.ready_to_propose() {
-            let tables = self.runtime.tables();
+            let tables = self.replica.tables();
             let output = self.sequencer.propose(&TableState(&*tables));
             let failed = output.failed.is_some();
             self.execute(output).await;
@@ -243,7 +243,7 @@ impl Task {
         match outcome {
             Outcome::Barrier(barrier, true) => {
                 if self.leading == Some(barrier.term) {
-                    self.runtime.begin_term(barrier.term);
+                    self.replica.begin_term(barrier.term);
                 }
                 let output = self.sequencer.barrier_applied(barrier);
                 self.execute(output).await;
@@ -263,15 +263,15 @@ impl Task {
     /// Executes the sequencer's output in order.
     async fn execute(&mut self, output: Output) {
         for ahead in &output.ahead {
-            self.runtime.count_ahead();
+            self.replica.count_ahead();
             tracing::warn!(
-                broker_group = %self.runtime.id(), partition = %ahead.partition, producer_id = %ahead.producer_id,
+                broker_group = %self.replica.id(), partition = %ahead.partition, producer_id = %ahead.producer_id,
                 replicated = ahead.last, found = ahead.found,
                 "accepted a batch ahead of the producer's replicated sequence: the mode allowed the loss of the batches in between"
             );
         }
         if let Some(error) = &output.failed {
-            self.runtime.fail(format!("the state of broker group {} cannot be read: {error}", self.runtime.id()));
+            self.replica.fail(format!("the state of broker group {} cannot be read: {error}", self.replica.id()));
         }
         for proposal in output.proposals {
             match proposal {
@@ -286,7 +286,7 @@ impl Task {
 
     async fn propose_barrier(&mut self, barrier: RunBarrier) {
         let proposal = Proposal { kind: EntryKind::RunBarrier, flush: FlushPolicy::Now, body: barrier.encode() };
-        match self.runtime.group().propose_as(barrier.term, proposal).await {
+        match self.replica.group().propose_as(barrier.term, proposal).await {
             Ok(receiver) => self.outcomes.push(Box::pin(async move {
                 let opened = match receiver.await.map(outcome) {
                     Ok(Ok((_, response))) => response.0 == Response::RunOpened,
@@ -301,7 +301,7 @@ impl Task {
     async fn propose_batches(&mut self, entry: ProposedEntry) {
         let header = entry.header;
         let proposal = Proposal { kind: EntryKind::Batches, flush: entry.flush, body: entry.body };
-        match self.runtime.group().propose_as(header.run_term, proposal).await {
+        match self.replica.group().propose_as(header.run_term, proposal).await {
             Ok(receiver) => self.outcomes.push(Box::pin(async move {
                 let kept = matches!(receiver.await.map(outcome), Ok(Ok(_)));
                 Outcome::Batches(header, kept)
@@ -322,12 +322,12 @@ impl Task {
         match reply.answer {
             Answer::WaitFor { term, index, ack_point, produced } => {
                 let lease = match ack_point {
-                    AckPoint::Appended | AckPoint::Flushed => Some(AckLease { broker_group: self.runtime.id(), term }),
+                    AckPoint::Appended | AckPoint::Flushed => Some(AckLease { broker_group: self.replica.id(), term }),
                     AckPoint::Received | AckPoint::Committed => None,
                 };
                 let waiter =
                     Waiter { reply: waiting.reply, sequenced: to_sequenced(produced, Some((term, index)), lease) };
-                let mut leader = self.runtime.leader().lock();
+                let mut leader = self.replica.leader().lock();
                 match leader.as_mut().filter(|log| log.term() == term) {
                     Some(log) => {
                         log.wait(index, ack_point, vec![waiter]);
@@ -346,11 +346,11 @@ impl Task {
             }
             Answer::Refused(refusal) => {
                 // A paused leader may have stale state, and a non-retriable error would be fatal to the producer.
-                let leads = self.leading.is_some_and(|term| self.runtime.group().lease_is_valid(term));
+                let leads = self.leading.is_some_and(|term| self.replica.group().lease_is_valid(term));
                 let error = if leads {
-                    rejection_error(&self.runtime, refusal)
+                    rejection_error(&self.replica, refusal)
                 } else {
-                    rejection_error_without_lease(&self.runtime, refusal)
+                    rejection_error_without_lease(&self.replica, refusal)
                 };
                 let _ = waiting.reply.send(Err(error));
             }
@@ -358,14 +358,14 @@ impl Task {
     }
 }
 
-fn rejection_error(runtime: &Replica, refusal: ProduceError) -> BrokerError {
+fn rejection_error(replica: &Replica, refusal: ProduceError) -> BrokerError {
     match refusal {
         ProduceError::Unknown => outcome_unknown(),
-        ProduceError::NotLeading => runtime.not_leader(),
+        ProduceError::NotLeading => replica.not_leader(),
         ProduceError::UnknownPartition => BrokerError::LeaderNotAvailable,
         ProduceError::NoSuchHidden | ProduceError::ConflictingEnd => BrokerError::InvalidReceipt(refusal.to_string()),
         ProduceError::OutOfOrderSequence { found, last } => {
-            tracing::info!(broker_group = %runtime.id(), found, last, "a producer's batch is out of order");
+            tracing::info!(broker_group = %replica.id(), found, last, "a producer's batch is out of order");
             BrokerError::OutOfOrderSequence { found, last }
         }
         ProduceError::StaleEpoch { found, current } => {
@@ -374,7 +374,7 @@ fn rejection_error(runtime: &Replica, refusal: ProduceError) -> BrokerError {
     }
 }
 
-fn rejection_error_without_lease(runtime: &Replica, refusal: ProduceError) -> BrokerError {
+fn rejection_error_without_lease(replica: &Replica, refusal: ProduceError) -> BrokerError {
     match refusal {
         ProduceError::Unknown => outcome_unknown(),
         ProduceError::NotLeading
@@ -382,7 +382,7 @@ fn rejection_error_without_lease(runtime: &Replica, refusal: ProduceError) -> Br
         | ProduceError::NoSuchHidden
         | ProduceError::ConflictingEnd
         | ProduceError::OutOfOrderSequence { .. }
-        | ProduceError::StaleEpoch { .. } => runtime.not_leader(),
+        | ProduceError::StaleEpoch { .. } => replica.not_leader(),
     }
 }
 
@@ -397,16 +397,16 @@ fn acknowledge_all(waiters: Vec<Waiter>) {
 const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Follows the watermarks: releases acks, moves high watermarks, wakes long polls.
-pub(crate) async fn release(runtime: Arc<Replica>) {
-    let mut watermarks = runtime.group().watermarks();
+pub(crate) async fn release(replica: Arc<Replica>) {
+    let mut watermarks = replica.group().watermarks();
     loop {
         let marks = *watermarks.borrow_and_update();
-        let leased = runtime.group().can_replicate(Term(marks.term));
+        let leased = replica.group().can_replicate(Term(marks.term));
         let marks = if leased { marks } else { without_lease(marks) };
-        let released = runtime.leader().lock().as_mut().map(|log| log.advance(marks));
+        let released = replica.leader().lock().as_mut().map(|log| log.advance(marks));
         if let Some(released) = released {
             acknowledge_all(released.waiters);
-            runtime.wakeups().wake(&released.visible);
+            replica.purgatory().wake(&released.visible);
         }
         let open = if leased || marks.term == 0 {
             watermarks.changed().await.is_ok()

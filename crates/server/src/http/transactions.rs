@@ -25,13 +25,14 @@ pub(super) async fn list(parts: NodeHandles, RawQuery(query): RawQuery) -> Resul
         None => LIMIT_MAX,
     };
     let (node_id, nodes) = (parts.node_id, parts.nodes());
-    let found = tokio::task::spawn_blocking(move || parts.broker.transactions(topic.as_deref(), limit, row)).await;
+    let found =
+        tokio::task::spawn_blocking(move || parts.broker.deferred().transactions(topic.as_deref(), limit, row)).await;
     let transactions = found.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")))?;
     Ok(json(&TransactionReport { node_id, nodes, transactions: transactions.map_err(http_error)? }))
 }
 
 pub(super) async fn describe(parts: NodeHandles, Path(id): Path<String>) -> Result<String, HttpError> {
-    let found = parts.broker.transaction(handle(&id)?).map_err(http_error)?.ok_or_else(|| unknown(&id))?;
+    let found = parts.broker.deferred().transaction(handle(&id)?).map_err(http_error)?.ok_or_else(|| unknown(&id))?;
     let value = found.record.value.as_deref().unwrap_or_default();
     let message = parts_of(&found.record, found.handle.partition, false);
     Ok(json(&TransactionDetails {

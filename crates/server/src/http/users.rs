@@ -18,7 +18,7 @@ pub(super) async fn list(parts: NodeHandles) -> String {
         let acls = rules.iter().filter(|acl| acl.principal == principal).count();
         UserRow { name, user_type: user.user_type, status: user.status, acls }
     };
-    let users = parts.broker.users().await.into_iter().map(row).collect();
+    let users = parts.broker.controller().users().await.into_iter().map(row).collect();
     let report = UserReport { node_id: parts.node_id, nodes: parts.nodes(), users };
     serde_json::to_string(&report).expect("a report is plain data")
 }
@@ -33,7 +33,7 @@ pub(super) async fn create(
     let user =
         User { secret, user_type: change.user_type.unwrap_or_default(), status: change.status.unwrap_or_default() };
     let user_type = user.user_type;
-    parts.broker.create_user(&name, user).await.map_err(http_error)?;
+    parts.broker.controller().create_user(&name, user).await.map_err(http_error)?;
     tracing::info!(user = name, ?user_type, "user created by operator");
     Ok("done\n")
 }
@@ -45,13 +45,13 @@ pub(super) async fn alter(
 ) -> Result<&'static str, HttpError> {
     let UserChange { secret, user_type, status } = read(&body)?;
     let has_new_secret = secret.is_some();
-    parts.broker.alter_user(&name, UserEdit { secret, user_type, status }).await.map_err(http_error)?;
+    parts.broker.controller().alter_user(&name, UserEdit { secret, user_type, status }).await.map_err(http_error)?;
     tracing::info!(user = name, ?user_type, ?status, has_new_secret, "user altered by operator");
     Ok("done\n")
 }
 
 pub(super) async fn delete(parts: NodeHandles, Path(name): Path<String>) -> Result<&'static str, HttpError> {
-    parts.broker.delete_user(&name).await.map_err(http_error)?;
+    parts.broker.controller().delete_user(&name).await.map_err(http_error)?;
     tracing::info!(user = name, "user deleted by operator");
     Ok("done\n")
 }

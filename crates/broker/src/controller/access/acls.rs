@@ -9,45 +9,49 @@ use duolog_types::{Acl, AclFilter, BrokerGroupId, FlushPolicy, limits};
 use tokio::time::Instant;
 
 use crate::api::ItemResult;
+use crate::controller::Controller;
 use crate::error::BrokerError;
-use crate::node::broker::Broker;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(super) async fn create(broker: &Broker, acls: Vec<Acl>) -> Vec<ItemResult<()>> {
+pub(crate) async fn create(controller: &Controller, acls: Vec<Acl>) -> Vec<ItemResult<()>> {
     let checked: Vec<ItemResult<()>> =
         acls.iter().map(|acl| acl.check().map_err(|error| BrokerError::InvalidRequest(error.to_string()))).collect();
     let good = acls.into_iter().zip(&checked).filter(|(_, result)| result.is_ok()).map(|(acl, _)| acl).collect();
-    let created = change(broker, good, CatalogCommand::AddAcls).await;
+    let created = change(controller, good, CatalogCommand::AddAcls).await;
     checked.into_iter().map(|result| result.and_then(|()| created.clone())).collect()
 }
 
 /// An ACL that matches several filters is reported for the first one.
-pub(super) async fn delete(broker: &Broker, filters: Vec<AclFilter>) -> Vec<ItemResult<Vec<Acl>>> {
+pub(crate) async fn delete(controller: &Controller, filters: Vec<AclFilter>) -> Vec<ItemResult<Vec<Acl>>> {
     // Catch up first, or ACLs unknown to this node would survive.
-    if let Err(error) = broker.catch_up_catalog(Instant::now() + TIMEOUT).await {
+    if let Err(error) = controller.metadata.catch_up_catalog(Instant::now() + TIMEOUT).await {
         return filters.iter().map(|_| Err(error.clone())).collect();
     }
-    let catalog = broker.catalog();
+    let catalog = controller.metadata.catalog();
     let mut found = BTreeSet::new();
     let per_filter: Vec<Vec<Acl>> = filters
         .iter()
         .map(|filter| catalog.acls().filter(|acl| filter.finds(acl) && found.insert((*acl).clone())).cloned().collect())
         .collect();
-    let deleted = change(broker, found.into_iter().collect(), CatalogCommand::DeleteAcls).await;
+    let deleted = change(controller, found.into_iter().collect(), CatalogCommand::DeleteAcls).await;
     per_filter.into_iter().map(|acls| deleted.clone().map(|()| acls)).collect()
 }
 
-async fn change(broker: &Broker, acls: Vec<Acl>, command: impl Fn(Vec<Acl>) -> CatalogCommand) -> ItemResult<()> {
+async fn change(
+    controller: &Controller,
+    acls: Vec<Acl>,
+    command: impl Fn(Vec<Acl>) -> CatalogCommand,
+) -> ItemResult<()> {
     let deadline = Instant::now() + TIMEOUT;
     let mut version = 0;
     for some in acls.chunks(limits::ACLS_PER_COMMAND_MAX) {
         let command = Command::Catalog(command(some.to_vec()));
-        match broker.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
+        match controller.replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
             Response::AccessChanged { version: now } => version = now,
             Response::Invalid(reason) => return Err(BrokerError::InvalidRequest(reason)),
             other => return Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}"))),
         }
     }
-    broker.wait_catalog(version, deadline).await
+    controller.metadata.wait_catalog(version, deadline).await
 }

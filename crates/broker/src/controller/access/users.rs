@@ -7,9 +7,9 @@ use duolog_state::command::{CatalogCommand, Command};
 use duolog_types::{BrokerGroupId, FlushPolicy, Secret, User, UserStatus, UserType, check_user_name};
 use tokio::time::Instant;
 
+use crate::controller::Controller;
 use crate::error::BrokerError;
 use crate::metadata::image::MetadataImage;
-use crate::node::broker::Broker;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -41,10 +41,10 @@ pub enum UserError {
     Broker(#[from] BrokerError),
 }
 
-impl Broker {
+impl Controller {
     /// All users, by name. After a restart, waits briefly for the catalog to load.
     pub async fn users(&self) -> Vec<(String, User)> {
-        self.loaded_catalog().await.users().map(|(name, row)| (name.clone(), row.user.clone())).collect()
+        self.metadata.loaded_catalog().await.users().map(|(name, row)| (name.clone(), row.user.clone())).collect()
     }
 
     /// Creates a user and returns once this node has applied the change.
@@ -56,12 +56,12 @@ impl Broker {
             .and_then(|()| user.secret.check())
             .map_err(|error| UserError::Invalid(error.to_string()))?;
         let deadline = Instant::now() + TIMEOUT;
-        let existed = self.catalog().user(name).is_some();
+        let existed = self.metadata.catalog().user(name).is_some();
         let command = CatalogCommand::PutUser { name: name.to_owned(), user: user.clone(), expected_version: 0 };
         if let Changed::Conflict { found } = self.change_user(command, deadline).await? {
-            self.wait_catalog(found, deadline).await?;
+            self.metadata.wait_catalog(found, deadline).await?;
             // This request may have created the user and lost its first response.
-            let is_created = !existed && self.catalog().user(name).is_some_and(|row| row.user == user);
+            let is_created = !existed && self.metadata.catalog().user(name).is_some_and(|row| row.user == user);
             return if is_created { Ok(()) } else { Err(UserError::Exists(name.to_owned())) };
         }
         Ok(())
@@ -76,9 +76,9 @@ impl Broker {
             return Err(UserError::Invalid(error.to_string()));
         }
         let deadline = Instant::now() + TIMEOUT;
-        self.catch_up_catalog(deadline).await?;
+        self.metadata.catch_up_catalog(deadline).await?;
         loop {
-            let catalog = self.catalog();
+            let catalog = self.metadata.catalog();
             let row = catalog.user(name).ok_or_else(|| UserError::Unknown(name.to_owned()))?;
             let user = User {
                 secret: edit.secret.clone().unwrap_or_else(|| row.user.secret.clone()),
@@ -89,7 +89,7 @@ impl Broker {
             match self.change_user(command, deadline).await? {
                 Changed::Done => return Ok(()),
                 Changed::Conflict { found: 0 } => return Err(UserError::Unknown(name.to_owned())),
-                Changed::Conflict { found } => self.wait_catalog(found, deadline).await?,
+                Changed::Conflict { found } => self.metadata.wait_catalog(found, deadline).await?,
             }
         }
     }
@@ -99,18 +99,18 @@ impl Broker {
     /// # Errors
     /// `Unknown`, `Broker`.
     pub async fn delete_user(&self, name: &str) -> Result<(), UserError> {
-        let (deadline, catalog) = (Instant::now() + TIMEOUT, self.catalog());
+        let (deadline, catalog) = (Instant::now() + TIMEOUT, self.metadata.catalog());
         let command = CatalogCommand::DeleteUser { name: name.to_owned() };
         match self.change_user(command, deadline).await {
             // Deleted by this request, whose first response was lost, or by a concurrent one.
             Err(UserError::Unknown(_)) if catalog.user(name).is_some() => {
                 let version = |catalog: &MetadataImage| catalog.user(name).map(|row| row.version);
                 loop {
-                    let now = self.catalog();
+                    let now = self.metadata.catalog();
                     if version(&now) != version(&catalog) {
                         return Ok(());
                     }
-                    self.wait_catalog(now.version + 1, deadline).await?;
+                    self.metadata.wait_catalog(now.version + 1, deadline).await?;
                 }
             }
             result => result.map(|_| ()),
@@ -123,9 +123,9 @@ impl Broker {
             _ => String::new(),
         };
         let command = Command::Catalog(command);
-        match self.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
+        match self.replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
             Response::AccessChanged { version } => {
-                self.wait_catalog(version, deadline).await?;
+                self.metadata.wait_catalog(version, deadline).await?;
                 Ok(Changed::Done)
             }
             Response::VersionConflict { found, .. } => Ok(Changed::Conflict { found }),

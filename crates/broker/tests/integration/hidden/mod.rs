@@ -142,7 +142,7 @@ fn what_is_hidden_outlives_a_restart() {
 /// Acknowledged entries are applied shortly afterwards.
 fn wait_applied(node: &Node, half: DeferredHandle) {
     let begun = Instant::now();
-    while node.broker.transaction(half).unwrap().is_none() {
+    while node.broker.deferred().transaction(half).unwrap().is_none() {
         assert!(begun.elapsed() < PATIENCE, "it is not applied");
     }
 }

@@ -106,7 +106,7 @@ impl Node {
 
     /// The number of transaction checks of an open half message.
     pub fn checks(&self, handle: DeferredHandle) -> u32 {
-        match self.broker.transaction(handle).unwrap().expect("it is retained").state {
+        match self.broker.deferred().transaction(handle).unwrap().expect("it is retained").state {
             TransactionState::Open { checks, .. } => checks,
             other => panic!("{other:?}"),
         }

@@ -1,0 +1,47 @@
+//! The settings of a broker.
+
+use duolog_types::Secret;
+
+use crate::api::BrokerConfigValue;
+
+/// Settings of a node's broker.
+#[derive(Debug, Clone)]
+pub struct Settings {
+    /// Default number of partitions (`num.partitions`).
+    pub num_partitions: u32,
+    /// Whether topics are created on first use (`auto.create.topics.enable`).
+    pub auto_create_topics: bool,
+    /// Interval of the retention check, in milliseconds.
+    pub retention_check_interval_ms: u64,
+    /// How long committed offsets of empty groups are kept, in milliseconds (`offsets.retention.minutes`).
+    pub offsets_retention_ms: u64,
+    /// Interval of the offset expiry check, in milliseconds (`offsets.retention.check.interval.ms`).
+    pub offsets_retention_check_interval_ms: u64,
+    /// Idle time after which an idempotent producer expires, in milliseconds (`producer.id.expiration.ms`).
+    pub producer_id_expiration_ms: u64,
+    /// Interval of the producer expiry check, in milliseconds (`producer.id.expiration.check.interval.ms`).
+    pub producer_id_expiration_check_interval_ms: u64,
+    /// Interval at which pop progress is synced to committed offsets, in milliseconds.
+    pub consumer_offset_interval_ms: u64,
+    /// How long a delivery is renewed for a live consumer, at most, in milliseconds.
+    pub renew_max_ms: u64,
+    /// Bytes of all RocksDB write buffers.
+    pub write_buffer_bytes: usize,
+    /// Bytes of all RocksDB block caches.
+    pub block_cache_bytes: usize,
+    /// How long an empty consumer group waits for more members after the first (`group.initial.rebalance.delay.ms`).
+    pub group_initial_rebalance_delay_ms: u32,
+    /// The node's configs by Kafka's names.
+    pub broker_configs: Vec<BrokerConfigValue>,
+    /// The super user that is created when there are no users.
+    pub bootstrap_user: Option<BootstrapUser>,
+}
+
+/// The user that is created when the cluster has no users.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BootstrapUser {
+    /// Its name.
+    pub name: String,
+    /// Its secret.
+    pub secret: Secret,
+}
