@@ -4,6 +4,7 @@
 //! licences, sources) are checked by [`layering`] and [`dependencies`] in any case; where cargo-deny is installed it runs too.
 
 mod dependencies;
+mod folders;
 mod layering;
 mod metadata;
 mod named_tests;
@@ -18,9 +19,10 @@ use crate::{build, docs, native};
 pub fn run() -> Result<()> {
     native::ensure()?;
     step("layering", || report(layering::check(&metadata::load()?)))?;
+    step("folders", || report(folders::check(&sources::load()?)))?;
     step("dependencies", || report(dependencies::check(&metadata::load()?)))?;
     step("source files", || report(sources::check(&sources::load()?)))?;
-    step("tests that are promised by name", || {
+    step("tests that the docs name", || {
         let lessons = std::fs::read_to_string(build::root().join("docs/internals/lessons.md"))?;
         report(named_tests::check(&sources::load()?, &lessons))
     })?;

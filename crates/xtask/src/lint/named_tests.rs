@@ -1,4 +1,4 @@
-//! Tests that are promised by name: `raft_must_01_…` to `raft_must_14_…` for every "must" of RAFT.md, and those that `docs/internals/lessons.md` names.
+//! Tests that must exist: `raft_must_01_…` to `raft_must_14_…` for the requirements of ADR 0002, and those that `docs/internals/lessons.md` names.
 
 use std::collections::BTreeSet;
 
