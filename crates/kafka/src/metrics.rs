@@ -108,7 +108,7 @@ impl KafkaMetrics {
         self.connections.fetch_sub(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn connection_refused(&self) {
+    pub(crate) fn connection_rejected(&self) {
         add(&self.connections_refused, 1);
     }
 

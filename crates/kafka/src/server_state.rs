@@ -62,7 +62,7 @@ impl<B: BrokerApi> ServerState<B> {
     pub(crate) fn cluster(&self, context: &RequestContext, leads: impl Fn(NodeId) -> bool) -> ClusterView {
         let mut cluster = self.broker.cluster();
         let own = self.broker.node_id();
-        let is_reachable = |id| id == own || self.broker.answers(id);
+        let is_reachable = |id| id == own || self.broker.is_reachable(id);
         let reachable = cluster.nodes.iter().filter(|node| is_reachable(node.id)).count();
         if context.is_java() && 2 * reachable > cluster.nodes.len() {
             let controller = cluster.controller;

@@ -145,7 +145,7 @@ impl RocketmqMetrics {
         self.took[call as usize].count(took);
     }
 
-    pub(crate) fn count_answer(&self, code: Code) {
+    pub(crate) fn count_response(&self, code: Code) {
         let place = CODES.iter().position(|known| *known == code).unwrap_or(0);
         add(&self.answers[place], 1);
     }
@@ -179,7 +179,7 @@ impl RocketmqMetrics {
         self.connections.fetch_sub(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn connection_refused(&self) {
+    pub(crate) fn connection_rejected(&self) {
         add(&self.connections_refused, 1);
     }
 
@@ -294,8 +294,8 @@ mod tests {
         let metrics = RocketmqMetrics::default();
         metrics.count_request(Call::SyncLiteSubscription);
         metrics.count_took(Call::AckMessage, Duration::from_millis(3));
-        metrics.count_answer(Code::MasterPersistenceTimeout);
-        metrics.count_answer(Code::PaymentRequired);
+        metrics.count_response(Code::MasterPersistenceTimeout);
+        metrics.count_response(Code::PaymentRequired);
         metrics.count_sent(7);
         let text = metrics.render();
         for line in [

@@ -351,11 +351,11 @@ pub trait MessageApi: BrokerApi {
 
     /// Half messages that are due for a transaction check, in partitions that this node leads. An unresolved message is
     /// returned again after 10 s, or 30 s after a [recorded check](MessageApi::asked).
-    fn orphans(&self) -> impl Future<Output = Vec<TransactionCheck>> + Send;
+    fn due_checks(&self) -> impl Future<Output = Vec<TransactionCheck>> + Send;
 
     /// Records checks that were sent to producers, each with its previous check count. A message with too many checks
     /// is rolled back.
-    fn asked(&self, orphans: Vec<(DeferredHandle, u32)>) -> impl Future<Output = ()> + Send;
+    fn record_checks(&self, orphans: Vec<(DeferredHandle, u32)>) -> impl Future<Output = ()> + Send;
 
     /// The other nodes with a connected producer of a topic.
     fn nodes_with_publishers(&self, topic: &str) -> impl Future<Output = Vec<NodeId>> + Send;

@@ -370,7 +370,7 @@ pub trait BrokerApi: AccessApi + Clone + Send + Sync + 'static {
     fn cluster(&self) -> ClusterView;
 
     /// Whether a cluster member has responded to this node in the last few seconds.
-    fn answers(&self, _: NodeId) -> bool {
+    fn is_reachable(&self, _: NodeId) -> bool {
         true
     }
 

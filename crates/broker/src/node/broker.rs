@@ -136,7 +136,7 @@ impl BrokerApi for Broker {
         describe::cluster(&self.0.metadata)
     }
 
-    fn answers(&self, node: NodeId) -> bool {
+    fn is_reachable(&self, node: NodeId) -> bool {
         self.0.metadata.is_reachable(node)
     }
 

@@ -117,11 +117,11 @@ impl MessageApi for Broker {
         deferred::end_transaction(&self.0.deferred, handle, resolution).await
     }
 
-    async fn orphans(&self) -> Vec<TransactionCheck> {
+    async fn due_checks(&self) -> Vec<TransactionCheck> {
         deferred::due_checks(&self.0.deferred).await
     }
 
-    async fn asked(&self, checks: Vec<(DeferredHandle, u32)>) {
+    async fn record_checks(&self, checks: Vec<(DeferredHandle, u32)>) {
         deferred::record_checks(&self.0.deferred, &checks).await;
     }
 

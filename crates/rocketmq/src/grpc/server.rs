@@ -92,7 +92,7 @@ impl ConnectionObserver for RocketmqMetrics {
     }
 
     fn rejected(&self, peer: SocketAddr, limit: usize) {
-        self.connection_refused();
+        self.connection_rejected();
         tracing::warn!(%peer, limit, "rejected connection: connection limit reached");
     }
 }

@@ -60,7 +60,7 @@ impl<B: MessageApi> Service<B> {
         if response.status().is_none() {
             response.set_status(ok());
         }
-        self.server.metrics.count_answer(response.code());
+        self.server.metrics.count_response(response.code());
         self.server.metrics.count_took(call, began.elapsed());
         Ok(Response::new(response))
     }
@@ -127,7 +127,7 @@ impl<B: MessageApi> MessagingService for Service<B> {
             Ok(messages) => (ok(), messages),
             Err(rejection) => (rejection.status(), Vec::new()),
         };
-        metrics.count_answer(status.code());
+        metrics.count_response(status.code());
         metrics.count_took(Call::ReceiveMessage, began.elapsed());
         let delivery = Delivery::new(self.server.clone(), context, original.group, status, messages);
         Ok(Response::new(Box::pin(delivery)))
@@ -162,7 +162,7 @@ impl<B: MessageApi> MessagingService for Service<B> {
             reauthorize_request(&self.server, &context, &original, began)?;
             Ok(contents)
         });
-        metrics.count_answer(pulled.as_ref().map_or_else(RequestError::code, |_| Code::Ok));
+        metrics.count_response(pulled.as_ref().map_or_else(RequestError::code, |_| Code::Ok));
         metrics.count_took(Call::PullMessage, began.elapsed());
         let contents =
             pulled.unwrap_or_else(|rejection| vec![pull_message_response::Content::Status(rejection.status())]);

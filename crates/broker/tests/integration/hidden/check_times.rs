@@ -21,7 +21,7 @@ fn a_committed_message_says_how_often_its_producer_was_asked() {
         let message = SendMessage { topic: topic(), partition: 0, batch, delivery };
         node.runtime.block_on(node.broker.send_messages(vec![message], 30_000)).remove(0).unwrap().handle.unwrap()
     };
-    let count = |handle, before| node.runtime.block_on(node.broker.asked(vec![(handle, before)]));
+    let count = |handle, before| node.runtime.block_on(node.broker.record_checks(vec![(handle, before)]));
     let (never, twice, overtaken) = (half(), half(), half());
     count(twice, 0);
     count(twice, 1);

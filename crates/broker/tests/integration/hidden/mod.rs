@@ -154,21 +154,21 @@ fn a_producer_is_asked_once_per_look() {
     let handle = node.hide("asked", Delivery::OnCommit { check_at: now() });
     node.half("not due");
     wait_applied(&node, handle);
-    let orphans = node.orphans();
+    let orphans = node.due_checks();
     let found: Vec<_> = orphans.iter().map(|orphan| (orphan.handle, orphan.checks, value(&orphan.record))).collect();
     assert_eq!(found, [(handle, 0, "asked".to_owned())]);
     assert_eq!(orphans[0].topic, TOPIC);
-    assert!(node.orphans().is_empty(), "it is checked again later");
+    assert!(node.due_checks().is_empty(), "it is checked again later");
     assert_eq!(node.checks(handle), 0, "a check counts only if it reached a producer");
     for _ in 0..2 {
-        node.asked(&orphans[0]);
+        node.record_checks(&orphans[0]);
         assert_eq!(node.checks(handle), 1, "a check counts once");
     }
     assert_eq!(node.end(handle, Resolution::Commit), Ok(()));
     node.hide("gone", Delivery::OnCommit { check_at: now() });
     let deleted = node.broker.delete_topics(vec![TopicRef::Name(TOPIC.to_owned())], 30_000);
     assert!(node.runtime.block_on(deleted)[0].is_ok());
-    assert!(node.orphans().is_empty(), "deferred messages are deleted with their topic");
+    assert!(node.due_checks().is_empty(), "deferred messages are deleted with their topic");
     assert!(is_invalid(node.end(handle, Resolution::Commit)));
     node.stop();
 }
@@ -191,7 +191,7 @@ fn what_is_too_old_is_given_up() {
     };
     let (young, old) = (half(71), half(73));
     wait_applied(&node, old);
-    let found: Vec<DeferredHandle> = node.orphans().iter().map(|orphan| orphan.handle).collect();
+    let found: Vec<DeferredHandle> = node.due_checks().iter().map(|orphan| orphan.handle).collect();
     assert_eq!(found, [young]);
     wait_invalid(|| node.end(old, Resolution::Commit));
     assert_eq!(node.end(young, Resolution::Commit), Ok(()));

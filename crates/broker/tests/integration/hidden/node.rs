@@ -96,12 +96,12 @@ impl Node {
         self.runtime.block_on(self.broker.recall(handle))
     }
 
-    pub fn orphans(&self) -> Vec<TransactionCheck> {
-        self.runtime.block_on(self.broker.orphans())
+    pub fn due_checks(&self) -> Vec<TransactionCheck> {
+        self.runtime.block_on(self.broker.due_checks())
     }
 
-    pub fn asked(&self, orphan: &TransactionCheck) {
-        self.runtime.block_on(self.broker.asked(vec![(orphan.handle, orphan.checks)]));
+    pub fn record_checks(&self, orphan: &TransactionCheck) {
+        self.runtime.block_on(self.broker.record_checks(vec![(orphan.handle, orphan.checks)]));
     }
 
     /// The number of transaction checks of an open half message.

@@ -166,7 +166,7 @@ impl BrokerApi for FakeBroker {
     }
 
     /// Only this node is reachable.
-    fn answers(&self, node: NodeId) -> bool {
+    fn is_reachable(&self, node: NodeId) -> bool {
         node != NodeId(2)
     }
 

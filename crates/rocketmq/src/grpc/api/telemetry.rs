@@ -98,7 +98,7 @@ async fn listen<B: MessageApi>(
         });
         let (response, is_rejected) = match allowed.and_then(|()| describe(server, context, requested)) {
             Ok(response) => {
-                server.metrics.count_answer(Code::Ok);
+                server.metrics.count_response(Code::Ok);
                 (TelemetryCommand { status: Some(ok()), command: Some(Command::Settings(response)) }, false)
             }
             Err(rejection) => (error_command(server, &rejection), true),
@@ -112,7 +112,7 @@ async fn listen<B: MessageApi>(
 }
 
 fn error_command<B: MessageApi>(server: &ServerState<B>, rejection: &RequestError) -> TelemetryCommand {
-    server.metrics.count_answer(rejection.code());
+    server.metrics.count_response(rejection.code());
     TelemetryCommand { status: Some(rejection.status()), command: None }
 }
 

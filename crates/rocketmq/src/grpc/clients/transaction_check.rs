@@ -69,7 +69,7 @@ pub(crate) async fn relay<B: MessageApi>(server: ServerState<B>) {
 async fn send_due_checks<B: MessageApi>(server: &ServerState<B>) {
     let mut elsewhere: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
     let mut asked = Vec::new();
-    for orphan in server.broker.orphans().await {
+    for orphan in server.broker.due_checks().await {
         let command = question(server, &orphan);
         // Rotate per message. With a shared counter, a message could reach the same producer every time.
         let turn = orphan.handle.index.0 + u64::from(orphan.checks);
@@ -89,7 +89,7 @@ async fn send_due_checks<B: MessageApi>(server: &ServerState<B>) {
     }
     if !asked.is_empty() {
         server.metrics.count_checks(asked.len());
-        server.broker.asked(asked).await;
+        server.broker.record_checks(asked).await;
     }
 }
 

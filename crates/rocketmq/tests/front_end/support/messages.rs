@@ -177,7 +177,7 @@ impl MessageApi for FakeBroker {
         Ok(())
     }
 
-    async fn orphans(&self) -> Vec<TransactionCheck> {
+    async fn due_checks(&self) -> Vec<TransactionCheck> {
         assert!(!self.state.lock().checks_panic, "injected panic");
         let all = std::mem::take(&mut self.state.lock().orphans);
         let is_own = |orphan: &TransactionCheck| self.leads(orphan.handle.partition).is_ok();
@@ -186,7 +186,7 @@ impl MessageApi for FakeBroker {
         own
     }
 
-    async fn asked(&self, orphans: Vec<(DeferredHandle, u32)>) {
+    async fn record_checks(&self, orphans: Vec<(DeferredHandle, u32)>) {
         self.state.lock().asked.extend(orphans.into_iter().map(|(handle, _)| (self.id, handle)));
     }
 

@@ -66,7 +66,7 @@ async fn produce(clients: Clients, topic: u16, producer: u32, mut random: Random
 pub async fn answer(clients: Clients, mut random: Random) {
     while clients.phase.get() != Phase::Over {
         for node in 0..clients.cluster.nodes.len() {
-            let look = clients.cluster.attempt(node, |broker| async move { Ok(broker.orphans().await) });
+            let look = clients.cluster.attempt(node, |broker| async move { Ok(broker.due_checks().await) });
             for orphan in look.await.unwrap_or_default() {
                 // The broker repeats the check later.
                 if clients.phase.get() == Phase::Load && random.one_in(DROP_ONE_IN) {
@@ -82,7 +82,7 @@ pub async fn answer(clients: Clients, mut random: Random) {
 async fn heard(clients: Clients, node: usize, orphan: TransactionCheck) {
     let TransactionCheck { handle, topic: name, record, checks } = orphan;
     let asked = clients.cluster.attempt(node, move |broker| async move {
-        broker.asked(vec![(handle, checks)]).await;
+        broker.record_checks(vec![(handle, checks)]).await;
         Ok(())
     });
     // A check that is not recorded is repeated.
