@@ -15,7 +15,7 @@ mod metadata;
 mod node;
 mod partition;
 mod pop;
-mod prometheus;
+pub mod prometheus;
 mod replica;
 
 pub use api::AccessApi;
@@ -28,6 +28,5 @@ pub use error::BrokerError;
 pub use memory_pool::{MemoryPermit, MemoryPool};
 pub use node::broker::Broker;
 pub use node::exposure::{LedExposure, TopicDurability};
-pub use prometheus::{Histogram, metric_head};
 pub use replica::leader_log::Exposure;
 pub use replica::store::{StateReader, StateStore, StoredTables};

@@ -1,25 +1,96 @@
-//! Helpers for the Prometheus text format: metric headers, labels and latency histograms.
+//! Lock-free metric types for the request path. The library's `Family` and `Histogram` lock on every update.
 
-use std::fmt::Write as _;
+use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+
+use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet, prometheus_text};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::{MetricType, TypedMetric, gauge};
+use prometheus_client::registry::Registry;
 
 /// Upper bounds of the buckets, in milliseconds; longer durations count only in `+Inf`.
 const LIMITS_MS: [u64; 13] = [1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 2_000, 5_000, 10_000];
 
-/// Appends a metric's `HELP` and `TYPE` lines; `kind` is its Prometheus type.
-pub fn metric_head(text: &mut String, name: &str, kind: &str, help: &str) {
-    // Writing to a string does not fail.
-    let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}");
+/// The content type of the text that [`encode`] returns.
+pub const CONTENT_TYPE: &str = prometheus_text::CONTENT_TYPE;
+
+/// An unsigned gauge.
+pub type Gauge = gauge::Gauge<u64, AtomicU64>;
+
+/// Encodes a registry in the Prometheus text format.
+#[must_use]
+pub fn encode(registry: &Registry) -> String {
+    let mut page = String::new();
+    prometheus_text::encode(&mut page, registry).expect("String writes cannot fail");
+    page
 }
 
-/// Escapes a label value.
-pub(crate) fn label_value(text: &str) -> String {
-    text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
+/// `N` preallocated series of a metric with one label.
+#[derive(Debug)]
+pub struct Indexed<M, const N: usize>(Arc<[M]>);
+
+impl<M: Default, const N: usize> Default for Indexed<M, N> {
+    fn default() -> Self {
+        Self((0..N).map(|_| M::default()).collect())
+    }
+}
+
+impl<M, const N: usize> Indexed<M, N> {
+    /// The series at an index below `N`.
+    #[must_use]
+    pub fn at(&self, index: usize) -> &M {
+        &self.0[index]
+    }
+}
+
+impl<const N: usize> Indexed<Counter, N> {
+    /// The metric to register. `value` maps an index to the value of the label `key`.
+    #[must_use]
+    pub fn labelled(&self, key: &'static str, value: fn(usize) -> String) -> Labelled<Counter> {
+        Labelled { series: self.0.clone(), key, value, is_used: |counter: &Counter| counter.get() > 0 }
+    }
+}
+
+impl<const N: usize> Indexed<Histogram, N> {
+    /// The metric to register. `value` maps an index to the value of the label `key`.
+    #[must_use]
+    pub fn labelled(&self, key: &'static str, value: fn(usize) -> String) -> Labelled<Histogram> {
+        Labelled {
+            series: self.0.clone(),
+            key,
+            value,
+            is_used: |histogram: &Histogram| histogram.counts() != [0; LIMITS_MS.len() + 1],
+        }
+    }
+}
+
+/// The series of an [`Indexed`] with their label. Series that were never updated are omitted.
+#[derive(Debug)]
+pub struct Labelled<M> {
+    series: Arc<[M]>,
+    key: &'static str,
+    value: fn(usize) -> String,
+    is_used: fn(&M) -> bool,
+}
+
+impl<M: EncodeMetric + TypedMetric> EncodeMetric for Labelled<M> {
+    fn encode(&self, mut encoder: MetricEncoder) -> fmt::Result {
+        for (index, series) in self.series.iter().enumerate().filter(|&(_, series)| (self.is_used)(series)) {
+            let labels = [(self.key, (self.value)(index))];
+            series.encode(encoder.encode_family(&labels)?)?;
+        }
+        Ok(())
+    }
+
+    fn metric_type(&self) -> MetricType {
+        M::TYPE
+    }
 }
 
 /// A latency histogram.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Histogram {
     /// Not cumulative; the last is the overflow bucket.
     buckets: [AtomicU64; LIMITS_MS.len() + 1],
@@ -27,46 +98,35 @@ pub struct Histogram {
 }
 
 impl Histogram {
-    /// An empty histogram.
-    #[must_use]
-    pub const fn new() -> Self {
-        Self { buckets: [const { AtomicU64::new(0) }; LIMITS_MS.len() + 1], sum_us: AtomicU64::new(0) }
-    }
-
     /// Counts a duration.
-    pub fn count(&self, took: Duration) {
+    pub fn observe(&self, took: Duration) {
         let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         let bucket = LIMITS_MS.partition_point(|limit_ms| limit_ms * 1_000 < us);
         self.buckets[bucket].fetch_add(1, Ordering::Relaxed);
         self.sum_us.fetch_add(us, Ordering::Relaxed);
     }
 
-    /// Appends this histogram's lines with a label such as `api="Fetch"`, unless it is empty.
-    pub fn render(&self, text: &mut String, name: &str, label: &str) {
-        let counts = self.buckets.each_ref().map(|bucket| bucket.load(Ordering::Relaxed));
-        let total: u64 = counts.iter().sum();
-        if total == 0 {
-            return;
-        }
-        let mut below = 0;
-        for (limit_ms, count) in LIMITS_MS.iter().zip(counts) {
-            below += count;
-            let _ = writeln!(text, "{name}_bucket{{{label},le=\"{}\"}} {below}", seconds(limit_ms * 1_000));
-        }
-        let _ = writeln!(text, "{name}_bucket{{{label},le=\"+Inf\"}} {total}");
-        let _ = writeln!(text, "{name}_sum{{{label}}} {}", seconds(self.sum_us.load(Ordering::Relaxed)));
-        let _ = writeln!(text, "{name}_count{{{label}}} {total}");
+    fn counts(&self) -> [u64; LIMITS_MS.len() + 1] {
+        self.buckets.each_ref().map(|bucket| bucket.load(Ordering::Relaxed))
     }
 }
 
-impl Default for Histogram {
-    fn default() -> Self {
-        Self::new()
-    }
+impl TypedMetric for Histogram {
+    const TYPE: MetricType = MetricType::Histogram;
 }
 
-fn seconds(us: u64) -> f64 {
-    Duration::from_micros(us).as_secs_f64()
+impl EncodeMetric for Histogram {
+    fn encode(&self, mut encoder: MetricEncoder) -> fmt::Result {
+        let counts = self.counts();
+        let limits = LIMITS_MS.into_iter().map(|limit_ms| Duration::from_millis(limit_ms).as_secs_f64());
+        let buckets: Vec<(f64, u64)> = limits.chain([f64::INFINITY]).zip(counts).collect();
+        let sum = Duration::from_micros(self.sum_us.load(Ordering::Relaxed)).as_secs_f64();
+        encoder.encode_histogram::<NoLabelSet>(sum, counts.iter().sum(), &buckets, None)
+    }
+
+    fn metric_type(&self) -> MetricType {
+        Self::TYPE
+    }
 }
 
 #[cfg(test)]
@@ -74,28 +134,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_name_ends_its_label() {
-        for (name, expected) in [("g", "g"), ("a\"b", "a\\\"b"), ("a\\", "a\\\\"), ("a\nb", "a\\nb"), ("\\n", "\\\\n")]
-        {
-            assert_eq!(label_value(name), expected, "{name:?}");
-        }
-    }
-
-    #[test]
     fn buckets_are_cumulative_and_a_limit_belongs_to_its_own() {
-        let histogram = Histogram::new();
-        let mut text = String::new();
-        histogram.render(&mut text, "took_seconds", "api=\"A\"");
-        assert_eq!(text, "");
+        let histograms = Indexed::<Histogram, 1>::default();
+        let mut registry = Registry::default();
+        registry.register("took_seconds", "Latency", histograms.labelled("api", |_| "A".to_owned()));
+        assert!(encode(&registry).lines().all(|line| line.starts_with('#')));
         for us in [1, 1_000, 1_001, 20_000_000] {
-            histogram.count(Duration::from_micros(us));
+            histograms.at(0).observe(Duration::from_micros(us));
         }
-        histogram.render(&mut text, "took_seconds", "api=\"A\"");
+        let text = encode(&registry);
         for line in [
-            "took_seconds_bucket{api=\"A\",le=\"0.001\"} 2",
-            "took_seconds_bucket{api=\"A\",le=\"0.002\"} 3",
-            "took_seconds_bucket{api=\"A\",le=\"10\"} 3",
-            "took_seconds_bucket{api=\"A\",le=\"+Inf\"} 4",
+            "took_seconds_bucket{le=\"0.001\",api=\"A\"} 2",
+            "took_seconds_bucket{le=\"0.002\",api=\"A\"} 3",
+            "took_seconds_bucket{le=\"10.0\",api=\"A\"} 3",
+            "took_seconds_bucket{le=\"+Inf\",api=\"A\"} 4",
             "took_seconds_sum{api=\"A\"} 20.002002",
             "took_seconds_count{api=\"A\"} 4",
         ] {

@@ -185,7 +185,7 @@ impl FetchSessions {
             if !slots.evict(now) {
                 return NO_SESSION;
             }
-            self.metrics.fetch_session_evicted();
+            self.metrics.fetch_sessions_evicted.inc();
         }
         let id = slots.free_id();
         slots.partitions += size;
@@ -195,7 +195,8 @@ impl FetchSessions {
     }
 
     fn update_metrics(&self, slots: &Slots) {
-        self.metrics.show_fetch_sessions(slots.sessions.len(), slots.partitions);
+        self.metrics.fetch_sessions.set(slots.sessions.len() as u64);
+        self.metrics.fetch_session_partitions.set(slots.partitions as u64);
     }
 }
 

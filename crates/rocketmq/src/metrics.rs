@@ -1,43 +1,12 @@
-//! Prometheus metrics of the RocketMQ front end.
+//! Metrics of the RocketMQ front end. See `docs/reference/metrics.md`.
 
-use std::fmt::Write as _;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use duolog_broker::{Histogram, metric_head};
+use duolog_broker::prometheus::{Gauge, Histogram, Indexed, encode};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::registry::Registry;
 
 use crate::proto::Code;
-
-/// Received requests by RPC, including forwarded ones.
-pub const REQUESTS_TOTAL: &str = "duolog_rocketmq_requests_total";
-/// Request latency by RPC, including time spent waiting for messages.
-pub const REQUEST_SECONDS: &str = "duolog_rocketmq_request_seconds";
-/// Responses, by status code.
-pub const ANSWERS_TOTAL: &str = "duolog_rocketmq_answers_total";
-/// Messages stored by this node.
-pub const SENT_MESSAGES_TOTAL: &str = "duolog_rocketmq_sent_messages_total";
-/// Messages delivered by this node.
-pub const DELIVERED_MESSAGES_TOTAL: &str = "duolog_rocketmq_delivered_messages_total";
-/// Requests forwarded to the leader.
-pub const FORWARDED_TOTAL: &str = "duolog_rocketmq_forwarded_requests_total";
-/// Transaction checks sent to producers.
-pub const CHECKS_TOTAL: &str = "duolog_rocketmq_transaction_checks_total";
-/// Registered clients.
-pub const CLIENTS: &str = "duolog_rocketmq_clients";
-/// Open connections.
-pub const CONNECTIONS: &str = "duolog_rocketmq_connections";
-/// Accepted connections.
-pub const CONNECTIONS_ACCEPTED_TOTAL: &str = "duolog_rocketmq_connections_accepted_total";
-/// Connections rejected at the connection limit.
-pub const CONNECTIONS_REFUSED_TOTAL: &str = "duolog_rocketmq_connections_refused_total";
-/// Connections that failed the TLS or HTTP/2 handshake.
-pub const CONNECTIONS_BROKEN_TOTAL: &str = "duolog_rocketmq_connections_broken_total";
-/// Bytes of in-flight requests from clients and other nodes.
-pub const REQUESTS_BYTES: &str = "duolog_rocketmq_requests_bytes";
-/// Requests aborted because they stalled.
-pub const REQUESTS_STALLED_TOTAL: &str = "duolog_rocketmq_requests_stalled_total";
-/// Requests that timed out waiting for memory.
-pub const REQUESTS_CROWDED_OUT_TOTAL: &str = "duolog_rocketmq_requests_crowded_out_total";
 
 macro_rules! calls {
     ($($name:ident),* $(,)?) => {
@@ -94,195 +63,86 @@ const CODES: [Code; 34] = [
 ];
 
 /// The counters; shared by all connections.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct RocketmqMetrics {
-    requests: [AtomicU64; CALLS.len()],
-    took: [Histogram; CALLS.len()],
-    answers: [AtomicU64; CODES.len()],
-    sent_messages: AtomicU64,
-    delivered_messages: AtomicU64,
-    forwarded: AtomicU64,
-    checks: AtomicU64,
-    clients: AtomicU64,
-    connections: AtomicU64,
-    connections_accepted: AtomicU64,
-    connections_refused: AtomicU64,
-    connections_broken: AtomicU64,
-    requests_bytes: AtomicU64,
-    requests_stalled: AtomicU64,
-    requests_crowded_out: AtomicU64,
-}
-
-impl Default for RocketmqMetrics {
-    fn default() -> Self {
-        Self {
-            requests: [const { AtomicU64::new(0) }; CALLS.len()],
-            took: [const { Histogram::new() }; CALLS.len()],
-            answers: [const { AtomicU64::new(0) }; CODES.len()],
-            sent_messages: AtomicU64::new(0),
-            delivered_messages: AtomicU64::new(0),
-            forwarded: AtomicU64::new(0),
-            checks: AtomicU64::new(0),
-            clients: AtomicU64::new(0),
-            connections: AtomicU64::new(0),
-            connections_accepted: AtomicU64::new(0),
-            connections_refused: AtomicU64::new(0),
-            connections_broken: AtomicU64::new(0),
-            requests_bytes: AtomicU64::new(0),
-            requests_stalled: AtomicU64::new(0),
-            requests_crowded_out: AtomicU64::new(0),
-        }
-    }
+    requests: Indexed<Counter, { CALLS.len() }>,
+    took: Indexed<Histogram, { CALLS.len() }>,
+    answers: Indexed<Counter, { CODES.len() }>,
+    pub(crate) sent_messages: Counter,
+    pub(crate) delivered_messages: Counter,
+    pub(crate) forwarded: Counter,
+    pub(crate) checks: Counter,
+    pub(crate) clients: Gauge,
+    pub(crate) connections: Gauge,
+    pub(crate) connections_accepted: Counter,
+    pub(crate) connections_refused: Counter,
+    pub(crate) connections_broken: Counter,
+    pub(crate) requests_bytes: Gauge,
+    pub(crate) requests_stalled: Counter,
+    pub(crate) requests_crowded_out: Counter,
 }
 
 impl RocketmqMetrics {
     pub(crate) fn count_request(&self, call: Call) {
-        add(&self.requests[call as usize], 1);
+        self.requests.at(call as usize).inc();
     }
 
     /// Records the time from the request's arrival until the response is ready.
     pub(crate) fn count_took(&self, call: Call, took: Duration) {
-        self.took[call as usize].count(took);
+        self.took.at(call as usize).observe(took);
     }
 
     pub(crate) fn count_response(&self, code: Code) {
-        let place = CODES.iter().position(|known| *known == code).unwrap_or(0);
-        add(&self.answers[place], 1);
-    }
-
-    pub(crate) fn count_sent(&self, messages: usize) {
-        add(&self.sent_messages, messages as u64);
-    }
-
-    pub(crate) fn count_delivered(&self, messages: usize) {
-        add(&self.delivered_messages, messages as u64);
-    }
-
-    pub(crate) fn count_forwarded(&self) {
-        add(&self.forwarded, 1);
-    }
-
-    pub(crate) fn count_checks(&self, count: usize) {
-        add(&self.checks, count as u64);
-    }
-
-    pub(crate) fn show_clients(&self, clients: usize) {
-        self.clients.store(clients as u64, Ordering::Relaxed);
-    }
-
-    pub(crate) fn connection_opened(&self) {
-        add(&self.connections, 1);
-        add(&self.connections_accepted, 1);
-    }
-
-    pub(crate) fn connection_closed(&self) {
-        self.connections.fetch_sub(1, Ordering::Relaxed);
-    }
-
-    pub(crate) fn connection_rejected(&self) {
-        add(&self.connections_refused, 1);
-    }
-
-    pub(crate) fn connection_broken(&self) {
-        add(&self.connections_broken, 1);
-    }
-
-    pub(crate) fn request_began(&self, bytes: usize) {
-        add(&self.requests_bytes, bytes as u64);
-    }
-
-    pub(crate) fn request_ended(&self, bytes: usize) {
-        self.requests_bytes.fetch_sub(bytes as u64, Ordering::Relaxed);
-    }
-
-    pub(crate) fn request_stalled(&self) {
-        add(&self.requests_stalled, 1);
-    }
-
-    pub(crate) fn request_crowded_out(&self) {
-        add(&self.requests_crowded_out, 1);
+        self.answers.at(CODES.iter().position(|known| *known == code).unwrap_or(0)).inc();
     }
 
     /// Bytes of in-flight requests.
     #[must_use]
     pub fn requests_bytes(&self) -> u64 {
-        get(&self.requests_bytes)
+        self.requests_bytes.get()
     }
 
     /// Number of open connections.
     #[must_use]
     pub fn connections(&self) -> u64 {
-        get(&self.connections)
+        self.connections.get()
     }
 
     /// Number of requests forwarded to the leader.
     #[must_use]
     pub fn forwarded(&self) -> u64 {
-        get(&self.forwarded)
+        self.forwarded.get()
     }
 
-    /// Renders all metrics as Prometheus text. RPCs and codes that never occurred are omitted.
+    /// Registers all metrics. RPCs and codes that never occurred have no series.
+    pub fn register(&self, registry: &mut Registry) {
+        let call: fn(usize) -> String = |index| format!("{:?}", CALLS[index]);
+        let code: fn(usize) -> String = |index| CODES[index].as_str_name().to_owned();
+        let registry = registry.sub_registry_with_prefix("duolog_rocketmq");
+        registry.register("requests", "Received requests, by RPC", self.requests.labelled("call", call));
+        registry.register("request_seconds", "Request latency, including waits", self.took.labelled("call", call));
+        registry.register("answers", "Responses, by status code", self.answers.labelled("code", code));
+        registry.register("sent_messages", "Messages stored by this node", self.sent_messages.clone());
+        registry.register("delivered_messages", "Messages delivered by this node", self.delivered_messages.clone());
+        registry.register("forwarded_requests", "Requests forwarded to the leader", self.forwarded.clone());
+        registry.register("transaction_checks", "Transaction checks sent to producers", self.checks.clone());
+        registry.register("clients", "Registered clients", self.clients.clone());
+        registry.register("connections", "Open connections", self.connections.clone());
+        registry.register("connections_accepted", "Accepted connections", self.connections_accepted.clone());
+        registry.register("connections_refused", "Connections rejected at the limit", self.connections_refused.clone());
+        registry.register("connections_broken", "Connections with a failed handshake", self.connections_broken.clone());
+        registry.register("requests_bytes", "Bytes of in-flight requests", self.requests_bytes.clone());
+        registry.register("requests_stalled", "Requests aborted because they stalled", self.requests_stalled.clone());
+        registry.register("requests_crowded_out", "Requests rejected for memory", self.requests_crowded_out.clone());
+    }
+
+    /// The metrics of [`Self::register`] as text.
     #[must_use]
     pub fn render(&self) -> String {
-        let mut text = String::new();
-        metric_head(&mut text, REQUESTS_TOTAL, "counter", "Received requests, by RPC.");
-        for (call, requests) in CALLS.iter().zip(&self.requests).filter(|(_, n)| get(n) > 0) {
-            line(&mut text, REQUESTS_TOTAL, &format!("{{call=\"{call:?}\"}}"), requests);
-        }
-        metric_head(
-            &mut text,
-            REQUEST_SECONDS,
-            "histogram",
-            "Request latency by RPC, including time spent waiting for messages.",
-        );
-        for (call, took) in CALLS.iter().zip(&self.took) {
-            took.render(&mut text, REQUEST_SECONDS, &format!("call=\"{call:?}\""));
-        }
-        metric_head(&mut text, ANSWERS_TOTAL, "counter", "Responses, by status code.");
-        for (code, answers) in CODES.iter().zip(&self.answers).filter(|(_, n)| get(n) > 0) {
-            line(&mut text, ANSWERS_TOTAL, &format!("{{code=\"{}\"}}", code.as_str_name()), answers);
-        }
-        for (name, kind, help, value) in [
-            (SENT_MESSAGES_TOTAL, "counter", "Messages stored by this node.", &self.sent_messages),
-            (DELIVERED_MESSAGES_TOTAL, "counter", "Messages delivered by this node.", &self.delivered_messages),
-            (FORWARDED_TOTAL, "counter", "Requests forwarded to the leader.", &self.forwarded),
-            (CHECKS_TOTAL, "counter", "Transaction checks sent to producers.", &self.checks),
-            (CLIENTS, "gauge", "Registered clients.", &self.clients),
-            (CONNECTIONS, "gauge", "Open connections.", &self.connections),
-            (CONNECTIONS_ACCEPTED_TOTAL, "counter", "Accepted connections.", &self.connections_accepted),
-            (
-                CONNECTIONS_REFUSED_TOTAL,
-                "counter",
-                "Connections rejected at the connection limit.",
-                &self.connections_refused,
-            ),
-            (CONNECTIONS_BROKEN_TOTAL, "counter", "Connections that failed the handshake.", &self.connections_broken),
-            (REQUESTS_BYTES, "gauge", "Bytes of in-flight requests.", &self.requests_bytes),
-            (REQUESTS_STALLED_TOTAL, "counter", "Requests aborted because they stalled.", &self.requests_stalled),
-            (
-                REQUESTS_CROWDED_OUT_TOTAL,
-                "counter",
-                "Requests rejected for lack of memory.",
-                &self.requests_crowded_out,
-            ),
-        ] {
-            metric_head(&mut text, name, kind, help);
-            line(&mut text, name, "", value);
-        }
-        text
+        let mut registry = Registry::default();
+        self.register(&mut registry);
+        encode(&registry)
     }
-}
-
-fn line(text: &mut String, name: &str, labels: &str, value: &AtomicU64) {
-    writeln!(text, "{name}{labels} {}", get(value)).expect("String writes cannot fail");
-}
-
-fn add(counter: &AtomicU64, n: u64) {
-    counter.fetch_add(n, Ordering::Relaxed);
-}
-
-fn get(counter: &AtomicU64) -> u64 {
-    counter.load(Ordering::Relaxed)
 }
 
 #[cfg(test)]
@@ -296,11 +156,11 @@ mod tests {
         metrics.count_took(Call::AckMessage, Duration::from_millis(3));
         metrics.count_response(Code::MasterPersistenceTimeout);
         metrics.count_response(Code::PaymentRequired);
-        metrics.count_sent(7);
+        metrics.sent_messages.inc_by(7);
         let text = metrics.render();
         for line in [
             "duolog_rocketmq_requests_total{call=\"SyncLiteSubscription\"} 1",
-            "duolog_rocketmq_request_seconds_bucket{call=\"AckMessage\",le=\"0.005\"} 1",
+            "duolog_rocketmq_request_seconds_bucket{le=\"0.005\",call=\"AckMessage\"} 1",
             "duolog_rocketmq_answers_total{code=\"MASTER_PERSISTENCE_TIMEOUT\"} 1",
             "duolog_rocketmq_answers_total{code=\"CODE_UNSPECIFIED\"} 1",
             "duolog_rocketmq_sent_messages_total 7",

@@ -1,136 +1,85 @@
-//! Prometheus metrics of a node's broker groups and topics. See `docs/reference/metrics.md`.
+//! Metrics of a node's broker groups and topics, collected at scrape time. See `docs/reference/metrics.md`.
 
 use std::collections::HashMap;
-use std::fmt::{Display, Write};
+use std::fmt;
 
 use duolog_replication::DiskState;
 use duolog_state::reader;
 use duolog_types::{BrokerGroupId, Offset, TopicPartition};
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
+use prometheus_client::metrics::MetricType::{self, Counter, Gauge};
+use prometheus_client::registry::Registry;
 
 use crate::metadata::consumers;
 use crate::metadata::image::{MetadataImage, Topic};
 use crate::node::broker::Broker;
-use crate::prometheus::{label_value, metric_head};
+use crate::prometheus;
 use crate::replica::Replica;
 
 /// Byte limit for all lag lines. Any offset commit creates a group, and group names may be long.
 const LAG_BYTES_MAX: usize = 8 << 20;
+/// Estimated bytes of a lag line without the names of its group and topic.
+const LAG_LINE_BYTES: usize = 70;
 
-/// A metric's name, type and help text.
-struct Metric(&'static str, &'static str, &'static str);
+type Labels = Vec<(&'static str, String)>;
 
-/// A metric with one value per broker group.
-struct OfGroup(Metric, fn(&Replica) -> u64);
-
-const BUILD_INFO: Metric = Metric("duolog_build_info", "gauge", "1, with the version of the binary.");
-const DISK_FREE: Metric = Metric("duolog_node_disk_free_bytes", "gauge", "Free bytes of the data directory's disk.");
-const DISK_TOTAL: Metric = Metric("duolog_node_disk_total_bytes", "gauge", "Size of the data directory's disk.");
-const READ_ONLY: Metric = Metric("duolog_node_read_only", "gauge", "1 while the disk is too full for more records.");
-const DRAINED: Metric = Metric("duolog_node_drained", "gauge", "1 while the node is drained of leaderships.");
-const GUARDED: Metric = Metric("duolog_broker_group_guarded", "gauge", "1 while the power-loss guard is active.");
-const WATERMARK: Metric = Metric(
-    "duolog_broker_group_watermark_next_index",
-    "gauge",
-    "Leader only: the first log index that has not reached the watermark in this term.",
-);
-const HIGH_WATERMARK: Metric =
-    Metric("duolog_partition_high_watermark", "gauge", "First offset that consumers may not see yet.");
-const LOG_END: Metric = Metric("duolog_partition_log_end_offset", "gauge", "Next offset to be assigned.");
-const EXPOSURE_RECORDS: Metric =
-    Metric("duolog_topic_exposure_records", "gauge", "Acknowledged records that could still be lost.");
-const EXPOSURE_BYTES: Metric =
-    Metric("duolog_topic_exposure_bytes", "gauge", "Acknowledged bytes that could still be lost.");
-const EXPOSURE_AGE: Metric =
-    Metric("duolog_topic_exposure_age_ms", "gauge", "Age of the oldest exposed record in milliseconds.");
-const OFFSETS_PULLED_BACK: Metric =
-    Metric("duolog_group_offsets_pulled_back_total", "counter", "Committed offsets truncated after an allowed loss.");
-const LAG: Metric =
-    Metric("duolog_consumer_group_lag", "gauge", "Records from a committed offset to the high watermark.");
-const LAG_CUT: Metric = Metric("duolog_consumer_group_lag_cut", "gauge", "1 while the lag metrics are truncated.");
+/// The name, type, help text and value of a metric with one series per broker group.
+struct OfGroup(&'static str, MetricType, &'static str, fn(&Replica) -> u64);
 
 const OF_GROUPS: &[OfGroup] = &[
-    OfGroup(
-        Metric("duolog_broker_group_leader", "gauge", "1 if this node is the leader and holds a valid lease."),
-        |replica| {
-            let leadership = replica.leadership();
-            u64::from(leadership.is_self && replica.group().lease_is_valid(leadership.term))
-        },
-    ),
-    OfGroup(Metric("duolog_broker_group_term", "gauge", "The newest Raft term that this node knows."), |replica| {
-        replica.leadership().term.0
+    OfGroup("broker_group_leader", Gauge, "1 if this node is the leader and holds a valid lease.", |replica| {
+        let leadership = replica.leadership();
+        u64::from(leadership.is_self && replica.group().lease_is_valid(leadership.term))
     }),
-    OfGroup(Metric("duolog_broker_group_applied_index", "gauge", "Log index of the last applied entry."), |replica| {
+    OfGroup("broker_group_term", Gauge, "The newest known Raft term.", |replica| replica.leadership().term.0),
+    OfGroup("broker_group_applied_index", Gauge, "Log index of the last applied entry.", |replica| {
         replica.group().applied().borrow().map_or(0, |mark| mark.index)
     }),
-    OfGroup(
-        Metric("duolog_broker_group_installed_snapshots_total", "counter", "Snapshots that were installed."),
-        |replica| replica.group().installed_snapshots(),
-    ),
-    OfGroup(
-        Metric("duolog_broker_group_scrubbed_bytes_total", "counter", "Bytes that the scrubber has verified."),
-        |replica| replica.group().scrub_counts().verified_bytes(),
-    ),
-    OfGroup(Metric("duolog_broker_group_damaged_entries_total", "counter", "Log entries found corrupt."), |replica| {
+    OfGroup("broker_group_installed_snapshots", Counter, "Snapshots that were installed.", |replica| {
+        replica.group().installed_snapshots()
+    }),
+    OfGroup("broker_group_scrubbed_bytes", Counter, "Bytes that the scrubber has verified.", |replica| {
+        replica.group().scrub_counts().verified_bytes()
+    }),
+    OfGroup("broker_group_damaged_entries", Counter, "Log entries found corrupt.", |replica| {
         replica.group().scrub_counts().damaged()
     }),
-    OfGroup(
-        Metric("duolog_broker_group_repaired_entries_total", "counter", "Corrupt log entries repaired."),
-        |replica| replica.group().scrub_counts().repaired(),
-    ),
-    OfGroup(
-        Metric(
-            "duolog_broker_group_batches_ahead_total",
-            "counter",
-            "Batches accepted ahead of the replicated sequence after an allowed loss.",
-        ),
-        Replica::ahead,
-    ),
-    OfGroup(
-        Metric(
-            "duolog_broker_group_oversized_records_total",
-            "counter",
-            "Records skipped for RocketMQ consumers: they decompress to more than 64 MiB.",
-        ),
-        Replica::unreadable,
-    ),
-    OfGroup(
-        Metric("duolog_broker_group_producers_expired_total", "counter", "Idle idempotent producers expired."),
-        Replica::expired_producers,
-    ),
-    OfGroup(
-        Metric("duolog_group_offsets_expired_total", "counter", "Committed offsets that expired."),
-        Replica::expired_offsets,
-    ),
+    OfGroup("broker_group_repaired_entries", Counter, "Corrupt log entries repaired.", |replica| {
+        replica.group().scrub_counts().repaired()
+    }),
+    OfGroup("broker_group_batches_ahead", Counter, "Batches accepted despite a sequence gap.", Replica::ahead),
+    OfGroup("broker_group_oversized_records", Counter, "Records too large for RocketMQ.", Replica::unreadable),
+    OfGroup("broker_group_producers_expired", Counter, "Idle producers expired.", Replica::expired_producers),
+    OfGroup("group_offsets_expired", Counter, "Committed offsets that expired.", Replica::expired_offsets),
 ];
 
-impl Metric {
-    fn head(&self, text: &mut String) {
-        let Self(name, kind, help) = self;
-        metric_head(text, name, kind, help);
+impl fmt::Debug for Broker {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Broker").finish_non_exhaustive()
     }
+}
 
-    fn line(&self, text: &mut String, labels: &str, value: impl Display) {
-        let name = self.0;
-        // Writing to a string does not fail.
-        let _ = match labels {
-            "" => writeln!(text, "{name} {value}"),
-            labels => writeln!(text, "{name}{{{labels}}} {value}"),
-        };
+impl Collector for Broker {
+    fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
+        self.encode_node(&mut encoder)?;
+        self.encode_groups(&mut encoder)?;
+        self.encode_topics(&mut encoder)
     }
 }
 
 impl Broker {
-    /// All gauges of this node's broker groups; those of a leader only where this node leads. Reads committed offsets from the disk.
+    /// Registers the metrics of this node's broker groups and topics. A scrape reads committed offsets from the disk.
+    pub fn register_metrics(&self, registry: &mut Registry) {
+        registry.sub_registry_with_prefix("duolog").register_collector(Box::new(self.clone()));
+    }
+
+    /// The metrics of [`Self::register_metrics`] as text.
     #[must_use]
     pub fn render_metrics(&self) -> String {
-        let mut text = String::new();
-        self.render_node(&mut text);
-        self.render_groups(&mut text);
-        self.render_partitions(&mut text);
-        self.render_exposure(&mut text);
-        self.render_coordinators(&mut text);
-        self.render_lags(&mut text);
-        text
+        let mut registry = Registry::default();
+        self.register_metrics(&mut registry);
+        prometheus::encode(&registry)
     }
 
     /// The applied index and state hash of every broker group, for comparing replicas.
@@ -146,126 +95,107 @@ impl Broker {
         Ok(hashes)
     }
 
-    fn render_node(&self, text: &mut String) {
-        BUILD_INFO.head(text);
-        BUILD_INFO.line(text, concat!("version=\"", env!("CARGO_PKG_VERSION"), "\""), 1);
+    fn encode_node(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
+        let version = vec![("version", env!("CARGO_PKG_VERSION").to_owned())];
+        family(encoder, "build_info", Gauge, "1, with the version of the binary.", [(version, 1)])?;
         let cluster = &self.0.replicas.cluster;
         let space = cluster.disk_space();
-        for (metric, value) in [
-            (DISK_FREE, space.usage.free_bytes),
-            (DISK_TOTAL, space.usage.total_bytes),
-            (READ_ONLY, u64::from(space.state != DiskState::Writable)),
-            (DRAINED, u64::from(cluster.is_drained())),
+        for (name, help, value) in [
+            ("node_disk_free_bytes", "Free bytes of the data directory's disk.", space.usage.free_bytes),
+            ("node_disk_total_bytes", "Size of the data directory's disk.", space.usage.total_bytes),
+            ("node_read_only", "1 while the disk is nearly full.", u64::from(space.state != DiskState::Writable)),
+            ("node_drained", "1 while the node is drained of leaderships.", u64::from(cluster.is_drained())),
         ] {
-            metric.head(text);
-            metric.line(text, "", value);
+            family(encoder, name, Gauge, help, [(Labels::new(), value)])?;
         }
+        Ok(())
     }
 
-    fn render_groups(&self, text: &mut String) {
-        for OfGroup(metric, value) in OF_GROUPS {
-            metric.head(text);
-            for replica in self.0.replicas.all() {
-                metric.line(text, &of_group(replica.id()), value(replica));
-            }
+    fn encode_groups(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
+        let replicas = &self.0.replicas;
+        for &OfGroup(name, kind, help, value) in OF_GROUPS {
+            family(encoder, name, kind, help, replicas.all().map(|replica| (of_group(replica.id()), value(replica))))?;
         }
-        GUARDED.head(text);
-        for replica in self.0.replicas.all() {
-            let is_guarded = self.0.replicas.cluster.guard().is_guarded(replica.id());
-            GUARDED.line(text, &of_group(replica.id()), u8::from(is_guarded));
-        }
-        WATERMARK.head(text);
-        for replica in self.0.replicas.all().filter(|replica| replica.leadership().is_self) {
+        let is_guarded = |group: BrokerGroupId| u64::from(replicas.cluster.guard().is_guarded(group));
+        let guarded = replicas.all().map(|replica| (of_group(replica.id()), is_guarded(replica.id())));
+        family(encoder, "broker_group_guarded", Gauge, "1 while the power-loss guard is active.", guarded)?;
+        let watermarks = replicas.all().filter(|replica| replica.leadership().is_self).flat_map(|replica| {
             let marks = *replica.group().watermarks().borrow();
-            for (mark, next) in [
+            [
                 ("appended", marks.appended_next),
                 ("flushed", marks.flushed_next),
                 ("received", marks.received_next),
                 ("committed", marks.committed_next),
-            ] {
-                WATERMARK.line(text, &format!("{},watermark=\"{mark}\"", of_group(replica.id())), next);
-            }
-        }
+            ]
+            .map(|(mark, next)| {
+                (vec![("broker_group", replica.id().to_string()), ("watermark", mark.to_owned())], next)
+            })
+        });
+        let help = "Leader only: the first log index that has not reached the watermark in this term.";
+        family(encoder, "broker_group_watermark_next_index", Gauge, help, watermarks)?;
+        let truncated = self.0.groups.shards.iter().map(|(group, shard)| (of_group(*group), shard.truncated_offsets()));
+        family(encoder, "group_offsets_pulled_back", Counter, "Committed offsets truncated after a loss.", truncated)
     }
 
-    fn render_partitions(&self, text: &mut String) {
-        let (mut high_watermarks, mut log_ends) = (String::new(), String::new());
+    fn encode_topics(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
         let catalog = self.0.metadata.catalog();
-        for (topic, partition, (high_watermark, log_end)) in self.led_partitions(&catalog) {
-            let labels = format!("topic=\"{}\",partition=\"{}\"", topic.row.name, partition.partition);
-            HIGH_WATERMARK.line(&mut high_watermarks, &labels, high_watermark);
-            LOG_END.line(&mut log_ends, &labels, log_end);
-        }
-        for (metric, lines) in [(HIGH_WATERMARK, high_watermarks), (LOG_END, log_ends)] {
-            metric.head(text);
-            text.push_str(&lines);
-        }
-    }
+        let led: Vec<_> = self.led_partitions(&catalog).collect();
+        let visible = led.iter().map(|(topic, at, ends)| (of_partition(topic, at), non_negative(ends.0.0)));
+        family(encoder, "partition_high_watermark", Gauge, "First offset that consumers may not see yet.", visible)?;
+        let log_ends = led.iter().map(|(topic, at, ends)| (of_partition(topic, at), non_negative(ends.1.0)));
+        family(encoder, "partition_log_end_offset", Gauge, "Next offset to be assigned.", log_ends)?;
 
-    fn render_exposure(&self, text: &mut String) {
-        let (mut records, mut bytes, mut ages) = (String::new(), String::new(), String::new());
-        for topic in self.0.metadata.catalog().topics() {
-            let led = self.led_exposure(topic);
-            if led.partitions == 0 {
+        let (mut records, mut bytes, mut ages) = (Vec::new(), Vec::new(), Vec::new());
+        for topic in catalog.topics() {
+            let exposed = self.led_exposure(topic);
+            if exposed.partitions == 0 {
                 continue;
             }
-            for (loss, exposure) in [("leader", led.leader_loss), ("power", led.power_loss)] {
-                let labels = format!("topic=\"{}\",loss=\"{loss}\"", topic.row.name);
-                EXPOSURE_RECORDS.line(&mut records, &labels, exposure.records);
-                EXPOSURE_BYTES.line(&mut bytes, &labels, exposure.bytes);
-                EXPOSURE_AGE.line(&mut ages, &labels, exposure.age_ms);
+            for (loss, exposure) in [("leader", exposed.leader_loss), ("power", exposed.power_loss)] {
+                let labels = vec![("topic", topic.row.name.to_string()), ("loss", loss.to_owned())];
+                records.push((labels.clone(), exposure.records));
+                bytes.push((labels.clone(), exposure.bytes));
+                ages.push((labels, exposure.age_ms));
             }
         }
-        for (metric, lines) in [(EXPOSURE_RECORDS, records), (EXPOSURE_BYTES, bytes), (EXPOSURE_AGE, ages)] {
-            metric.head(text);
-            text.push_str(&lines);
-        }
-    }
+        family(encoder, "topic_exposure_records", Gauge, "Acknowledged records that could still be lost.", records)?;
+        family(encoder, "topic_exposure_bytes", Gauge, "Acknowledged bytes that could still be lost.", bytes)?;
+        family(encoder, "topic_exposure_age_ms", Gauge, "Age of the oldest exposed record in milliseconds.", ages)?;
 
-    fn render_coordinators(&self, text: &mut String) {
-        OFFSETS_PULLED_BACK.head(text);
-        for (group, coordinator) in self.0.groups.shards.iter() {
-            OFFSETS_PULLED_BACK.line(text, &of_group(*group), coordinator.truncated_offsets());
-        }
+        let led: HashMap<_, _> = led.into_iter().map(|(topic, at, ends)| (at, (topic, ends.0))).collect();
+        let mut lags = Vec::new();
+        let is_cut = !led.is_empty() && self.collect_lags(&catalog, &led, &mut lags);
+        family(encoder, "consumer_group_lag", Gauge, "Records from a committed offset to the high watermark.", lags)?;
+        let cut = [(Labels::new(), u64::from(is_cut))];
+        family(encoder, "consumer_group_lag_cut", Gauge, "1 while the lag metrics are truncated.", cut)
     }
 
     /// The partition leader reports each lag, because only it knows the high watermark. It reads committed offsets from
-    /// its local replica, which may briefly trail a remote coordinator.
-    fn render_lags(&self, text: &mut String) {
-        let catalog = self.0.metadata.catalog();
-        let led = self.led_partitions(&catalog).map(|(topic, at, (high_watermark, _))| (at, (topic, high_watermark)));
-        let led: HashMap<TopicPartition, (&Topic, Offset)> = led.collect();
-        let mut lags = String::new();
-        let is_cut = !led.is_empty() && self.render_lags_in(&catalog, &led, &mut lags);
-        LAG.head(text);
-        text.push_str(&lags);
-        LAG_CUT.head(text);
-        LAG_CUT.line(text, "", u8::from(is_cut));
-    }
-
-    /// Returns whether the output was truncated.
-    fn render_lags_in(
+    /// its local replica, which may briefly trail a remote coordinator. Returns whether `lags` was truncated.
+    fn collect_lags(
         &self,
         catalog: &MetadataImage,
         led: &HashMap<TopicPartition, (&Topic, Offset)>,
-        lags: &mut String,
+        lags: &mut Vec<(Labels, u64)>,
     ) -> bool {
+        let mut bytes = 0;
         for replica in self.0.replicas.all() {
             let tables = replica.tables();
             // An unreadable state stops its replica elsewhere.
             let groups = reader::groups_with_offsets(&*tables).unwrap_or_default();
             // Skip per-client broadcasting groups: they are short-lived and would inflate label cardinality.
             for group in groups.iter().filter(|group| consumers::broadcasting(catalog, group).is_none()) {
-                let name = label_value(&group.0);
+                let escapes = group.0.matches(['\\', '"', '\n']).count();
                 for (at, committed) in reader::committed_offsets(&*tables, group).unwrap_or_default() {
                     let Some((topic, high_watermark)) = led.get(&at) else { continue };
-                    if lags.len() >= LAG_BYTES_MAX {
+                    if bytes >= LAG_BYTES_MAX {
                         return true;
                     }
-                    let labels =
-                        format!("group=\"{name}\",topic=\"{}\",partition=\"{}\"", topic.row.name, at.partition);
+                    let mut labels = of_partition(topic, &at);
+                    labels.insert(0, ("group", group.0.clone()));
+                    bytes += LAG_LINE_BYTES + escapes + labels.iter().map(|(_, value)| value.len()).sum::<usize>();
                     // After an allowed loss, a committed offset may exceed the log end until it is truncated.
-                    LAG.line(lags, &labels, high_watermark.0.saturating_sub(committed.offset.0).max(0));
+                    lags.push((labels, non_negative(high_watermark.0.saturating_sub(committed.offset.0))));
                 }
             }
         }
@@ -287,6 +217,33 @@ impl Broker {
     }
 }
 
-fn of_group(group: BrokerGroupId) -> String {
-    format!("broker_group=\"{group}\"")
+/// Encodes a counter or gauge with all its series.
+fn family(
+    encoder: &mut DescriptorEncoder,
+    name: &str,
+    kind: MetricType,
+    help: &str,
+    series: impl IntoIterator<Item = (Labels, u64)>,
+) -> fmt::Result {
+    let mut metric = encoder.encode_descriptor(name, help, None, kind)?;
+    for (labels, value) in series {
+        let mut sample = metric.encode_family(&labels)?;
+        match kind {
+            Counter => sample.encode_counter::<NoLabelSet, u64, u64>(&value, None)?,
+            _ => sample.encode_gauge(&value)?,
+        }
+    }
+    Ok(())
+}
+
+fn of_group(group: BrokerGroupId) -> Labels {
+    vec![("broker_group", group.to_string())]
+}
+
+fn of_partition(topic: &Topic, at: &TopicPartition) -> Labels {
+    vec![("topic", topic.row.name.to_string()), ("partition", at.partition.to_string())]
+}
+
+fn non_negative(value: i64) -> u64 {
+    u64::try_from(value).unwrap_or(0)
 }

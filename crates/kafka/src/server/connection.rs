@@ -196,7 +196,7 @@ async fn read_requests<B: BrokerApi, R: AsyncRead + Unpin>(
             frame = frame::read_frame(&mut reader, budget, server.config.frame_bytes_max, server.config.frame_timeout_ms) => frame?,
             () = stop.cancelled() => return Ok(End::Stopped),
         };
-        server.metrics.count_received(4 + frame.bytes.len());
+        server.metrics.received_bytes.inc_by(4 + frame.bytes.len() as u64);
         pending_responses.fetch_add(1, Ordering::Relaxed);
         place.send(begin(server, &peer, (&response_slot, &mut commits), frame).await?);
     }
@@ -294,7 +294,7 @@ async fn write_responses<B: BrokerApi, W: AsyncWrite + Unpin>(
     while let Some(slot) = queue.recv().await {
         let Computed { response, place } = slot.computed().await?;
         if let Some(pieces) = response.now()? {
-            server.metrics.count_sent(pieces.bytes());
+            server.metrics.sent_bytes.inc_by(pieces.bytes() as u64);
             pieces.write_to(&mut output, server.config.write_timeout_ms).await.map_err(ConnectionError::Write)?;
         }
         drop(place);
@@ -312,7 +312,7 @@ fn log_end<B: BrokerApi>(server: &ServerState<B>, peer: SocketAddr, error: &Conn
             tracing::debug!(%peer, %error, "client disconnected");
         }
         error => {
-            server.metrics.connection_broken();
+            server.metrics.connections_broken.inc();
             tracing::warn!(%peer, %error, "connection closed");
         }
     }

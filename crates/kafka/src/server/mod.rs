@@ -67,15 +67,16 @@ impl<B: BrokerApi> KafkaServer<B> {
 
 impl ConnectionObserver for KafkaMetrics {
     fn opened(&self) {
-        self.connection_opened();
+        self.connections.inc();
+        self.connections_accepted.inc();
     }
 
     fn closed(&self) {
-        self.connection_closed();
+        self.connections.dec();
     }
 
     fn rejected(&self, peer: SocketAddr, limit: usize) {
-        self.connection_rejected();
+        self.connections_refused.inc();
         tracing::warn!(%peer, limit, "rejected connection: connection limit reached");
     }
 }

@@ -84,15 +84,16 @@ impl<B: MessageApi> RocketmqServer<B> {
 
 impl ConnectionObserver for RocketmqMetrics {
     fn opened(&self) {
-        self.connection_opened();
+        self.connections.inc();
+        self.connections_accepted.inc();
     }
 
     fn closed(&self) {
-        self.connection_closed();
+        self.connections.dec();
     }
 
     fn rejected(&self, peer: SocketAddr, limit: usize) {
-        self.connection_rejected();
+        self.connections_refused.inc();
         tracing::warn!(%peer, limit, "rejected connection: connection limit reached");
     }
 }
@@ -111,7 +112,7 @@ async fn begin_connection<B: MessageApi>(
             Ok(connection) => drop(begun.send(Ok(connection)).await),
             Err(HandshakeError::Silent) => {}
             Err(error) => {
-                server.metrics.connection_broken();
+                server.metrics.connections_broken.inc();
                 tracing::debug!(%peer, %error, "connection closed");
             }
         }

@@ -11,13 +11,12 @@ use axum::Router;
 use axum::extract::{ConnectInfo, FromRequestParts, Request};
 use axum::http::{Method, StatusCode, header, request};
 use axum::middleware::{self, Next};
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use duolog_broker::api::{BrokerApi, NodeView};
-use duolog_broker::{Broker, Exposure, TopicDurability};
+use duolog_broker::{Broker, Exposure, TopicDurability, prometheus};
 use duolog_cli::report::{self, NodeHttp, NodeReport, TopicReport};
-use duolog_kafka::KafkaMetrics;
-use duolog_rocketmq::RocketmqMetrics;
+use prometheus_client::registry::Registry;
 
 use crate::config::NodeConfig;
 use crate::http::listener::{LimitedListener, LongRequests};
@@ -25,7 +24,7 @@ use crate::http::listener::{LimitedListener, LongRequests};
 #[derive(Clone)]
 struct NodeHandles {
     broker: Broker,
-    front_ends: FrontEndMetrics,
+    registry: Arc<Registry>,
     node_id: u64,
     configured: Arc<Vec<NodeHttp>>,
     is_accepting: Arc<AtomicBool>,
@@ -44,30 +43,17 @@ impl NodeHandles {
     }
 }
 
-/// Metrics of the enabled front ends.
-#[derive(Clone)]
-pub struct FrontEndMetrics {
-    pub kafka: Arc<KafkaMetrics>,
-    pub rocketmq: Option<Arc<RocketmqMetrics>>,
-}
-
 /// State of the HTTP handlers. Empty until recovery completes.
 #[derive(Clone, Default)]
 pub struct HttpState(Arc<OnceLock<NodeHandles>>);
 
 impl HttpState {
     /// Marks recovery as complete. `is_accepting` is set once the client ports are open. Must be called only once.
-    pub fn open(
-        &self,
-        config: &NodeConfig,
-        broker: Broker,
-        front_ends: FrontEndMetrics,
-        is_accepting: Arc<AtomicBool>,
-    ) {
+    pub fn open(&self, config: &NodeConfig, broker: Broker, registry: Arc<Registry>, is_accepting: Arc<AtomicBool>) {
         let known = config.nodes.iter().filter(|node| node.http_port > 0);
         let nodes = known.map(|node| NodeHttp { node_id: node.id, http: format!("{}:{}", node.host, node.http_port) });
         let (node_id, configured) = (config.node_id, Arc::new(nodes.collect()));
-        let opened = self.0.set(NodeHandles { broker, front_ends, node_id, configured, is_accepting });
+        let opened = self.0.set(NodeHandles { broker, registry, node_id, configured, is_accepting });
         assert!(opened.is_ok(), "a node recovers once");
     }
 }
@@ -131,15 +117,11 @@ async fn live() -> &'static str {
     "alive\n"
 }
 
-async fn metrics(parts: NodeHandles) -> (StatusCode, String) {
-    let render = move || {
-        let rocketmq = parts.front_ends.rocketmq.map(|metrics| metrics.render()).unwrap_or_default();
-        parts.broker.render_metrics() + &parts.front_ends.kafka.render() + &rocketmq
-    };
+async fn metrics(parts: NodeHandles) -> Response {
     // Disk I/O must not block client tasks.
-    match tokio::task::spawn_blocking(render).await {
-        Ok(text) => (StatusCode::OK, text),
-        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+    match tokio::task::spawn_blocking(move || prometheus::encode(&parts.registry)).await {
+        Ok(text) => ([(header::CONTENT_TYPE, prometheus::CONTENT_TYPE)], text).into_response(),
+        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     }
 }
 

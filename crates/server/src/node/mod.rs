@@ -18,6 +18,7 @@ use duolog_kafka::{KafkaConfig, KafkaServer};
 use duolog_replication::{ClusterOptions, NodeAddress, RaftTimes, ScrubOptions, StartError};
 use duolog_rocketmq::{AccessConfig, RocketmqConfig, RocketmqNode, RocketmqServer};
 use duolog_types::NodeId;
+use prometheus_client::registry::Registry;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -146,11 +147,13 @@ async fn serve(
         None => None,
     };
     let is_accepting = Arc::new(AtomicBool::new(false));
-    let metrics = http::FrontEndMetrics {
-        kafka: kafka.metrics(),
-        rocketmq: rocketmq.as_ref().map(|(rocketmq, _)| rocketmq.metrics()),
-    };
-    stage.open(config, broker.clone(), metrics, is_accepting.clone());
+    let mut registry = Registry::default();
+    broker.register_metrics(&mut registry);
+    kafka.metrics().register(&mut registry);
+    if let Some((rocketmq, _)) = &rocketmq {
+        rocketmq.metrics().register(&mut registry);
+    }
+    stage.open(config, broker.clone(), Arc::new(registry), is_accepting.clone());
     let shutdown = || {
         let mut stopped = stopped.clone();
         async move {

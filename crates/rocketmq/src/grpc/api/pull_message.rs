@@ -78,7 +78,7 @@ async fn here<B: MessageApi>(
         BrokerError::InvalidRequest(reason) => RequestError::Own(Code::IllegalFilterExpression, reason),
         error => error.into(),
     })?;
-    server.metrics.count_delivered(pulled.records.len());
+    server.metrics.delivered_messages.inc_by(pulled.records.len() as u64);
     let resource = request.message_queue.as_ref().and_then(|queue| queue.topic.clone()).unwrap_or_default();
     let is_fifo = queue.topic.config.message_type() == MessageType::Fifo;
     let place = || Place { topic: &resource, partition: pulled.partition, is_fifo, host: server.own_address.as_str() };

@@ -273,7 +273,7 @@ async fn here<B: MessageApi>(
         BrokerError::InvalidRequest(reason) => RequestError::Own(Code::IllegalFilterExpression, reason),
         error => error.into(),
     })?;
-    server.metrics.count_delivered(delivered.len());
+    server.metrics.delivered_messages.inc_by(delivered.len() as u64);
     let host = server.own_address.as_str();
     let message = |delivered: &DeliveredMessage| {
         let place = Place { topic: resource, partition: delivered.partition, is_fifo, host };

@@ -188,7 +188,7 @@ async fn store<B: MessageApi>(
         delivery: ready.delivery,
     });
     let sent = server.broker.send_messages(messages.collect(), timeout_ms).await;
-    server.metrics.count_sent(sent.iter().filter(|result| result.is_ok()).count());
+    server.metrics.sent_messages.inc_by(sent.iter().filter(|result| result.is_ok()).count() as u64);
     debug_assert_eq!(sent.len(), count, "the broker returns a result per message");
     sent.into_iter().map(|result| result.map(Stored::Here).map_err(RequestError::from)).collect()
 }

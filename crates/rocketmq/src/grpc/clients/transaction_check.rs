@@ -36,7 +36,7 @@ pub(crate) async fn run<B: MessageApi>(server: ServerState<B>) {
             () = server.stop.cancelled() => return,
         }
         server.clients.expire();
-        server.metrics.show_clients(server.clients.count());
+        server.metrics.clients.set(server.clients.count() as u64);
         tokio::select! {
             () = send_due_checks(&server) => {}
             () = server.stop.cancelled() => return,
@@ -88,7 +88,7 @@ async fn send_due_checks<B: MessageApi>(server: &ServerState<B>) {
         }
     }
     if !asked.is_empty() {
-        server.metrics.count_checks(asked.len());
+        server.metrics.checks.inc_by(asked.len() as u64);
         server.broker.record_checks(asked).await;
     }
 }

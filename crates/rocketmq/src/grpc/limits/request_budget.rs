@@ -150,13 +150,13 @@ impl Permits {
     }
 
     fn hold(&self, permit: MemoryPermit, bytes: usize) {
-        self.metrics.request_began(bytes);
+        self.metrics.requests_bytes.inc_by(bytes as u64);
         self.held.lock().push((permit, bytes));
     }
 
     fn release(&self) {
         for (permit, bytes) in self.held.lock().drain(..) {
-            self.metrics.request_ended(bytes);
+            self.metrics.requests_bytes.dec_by(bytes as u64);
             drop(permit);
         }
     }
@@ -262,7 +262,7 @@ impl<T> BudgetedBody<T> {
         frame: Frame<Bytes>,
     ) -> Result<Frame<Bytes>, Status> {
         let Some(permit) = permit else {
-            self.metrics.request_crowded_out();
+            self.metrics.requests_crowded_out.inc();
             let reason = "the node's request memory budget is exhausted: send fewer or smaller requests";
             return Err(Status::resource_exhausted(reason));
         };
@@ -280,7 +280,7 @@ impl<T> BudgetedBody<T> {
         let end = self.began + total_max;
         let stall = self.stall.get_or_insert_with(|| Box::pin(sleep_until(end.min(Instant::now() + stall_max))));
         ready!(stall.as_mut().poll(context));
-        self.metrics.request_stalled();
+        self.metrics.requests_stalled.inc();
         let (stall_ms, total_ms) = (stall_max.as_millis(), total_max.as_millis());
         let reason = format!("request timed out: no data for {stall_ms} ms, or incomplete after {total_ms} ms");
         Poll::Ready(Some(Err(Status::deadline_exceeded(reason))))

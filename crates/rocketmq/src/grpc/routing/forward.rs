@@ -133,7 +133,7 @@ impl Peers {
         deadline: Instant,
     ) -> Result<R::Response, RequestError> {
         let mut client = self.client(node, |peer| &peer.calls)?;
-        self.metrics.count_forwarded();
+        self.metrics.forwarded.inc();
         let response = R::call(&mut client, forwarded(context, request, deadline)).await;
         let response = response.map_err(|status| forward_error(node, &status))?.into_inner();
         match response.status() {
@@ -156,7 +156,7 @@ impl Peers {
         deadline: Instant,
     ) -> Result<Vec<Message>, RequestError> {
         let mut client = self.polls(node)?;
-        self.metrics.count_forwarded();
+        self.metrics.forwarded.inc();
         let lost = |status: tonic::Status| forward_error(node, &status);
         let items = client.receive_message(forwarded(context, request, deadline)).await;
         let mut items = items.map_err(lost)?.into_inner();
@@ -185,7 +185,7 @@ impl Peers {
         deadline: Instant,
     ) -> Result<Vec<pull_message_response::Content>, RequestError> {
         let mut client = self.polls(node)?;
-        self.metrics.count_forwarded();
+        self.metrics.forwarded.inc();
         let lost = |status: tonic::Status| forward_error(node, &status);
         let mut items = client.pull_message(forwarded(context, request, deadline)).await.map_err(lost)?.into_inner();
         let mut contents = Vec::new();
