@@ -416,7 +416,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_payload_names_its_value_and_a_changed_byte_does_not() {
+    fn payload_round_trips_and_detects_corruption() {
         for sequence in 0..200 {
             let value = Value::Sent { producer: 7, sequence };
             let mut bytes = value.payload();
@@ -430,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn a_history_survives_its_file() {
+    fn history_file_round_trips() {
         let history = crate::check::planted::clean();
         let mut file = Vec::new();
         history.write(&mut file).expect("write to memory");

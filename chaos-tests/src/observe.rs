@@ -193,7 +193,7 @@ mod tests {
     use super::high_watermarks;
 
     #[test]
-    fn the_metric_is_read_in_any_label_order_and_other_lines_are_not() {
+    fn metric_is_parsed_in_any_label_order() {
         let page = "# TYPE duolog_partition_high_watermark gauge\n\
             duolog_partition_high_watermark{topic=\"a\",partition=\"3\"} 17\n\
             duolog_partition_high_watermark{partition=\"0\",topic=\"b\"} 1.2e1 1700000000\n\

@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rename_is_one_change_and_others_are_their_own() {
+    fn rename_is_journaled_as_one_change() {
         let durable = names(&[("a.new", 1), ("a", 2), ("gone", 3), ("same", 4)]);
         let mut live = names(&[("a", 1), ("come", 5), ("same", 4)]);
         // A directory that reuses a removed file's inode is not grouped with that file.

@@ -28,7 +28,7 @@ mod tests {
     use crate::check::planted::{ASYNC, Plant, SYNC, finds};
 
     #[test]
-    fn a_record_that_lies_elsewhere_than_acknowledged() {
+    fn record_not_at_acknowledged_offset() {
         for topic in [SYNC, ASYNC] {
             let mut plant = Plant::clean();
             plant.swap_two_acked_offsets(topic);

@@ -135,18 +135,18 @@ mod tests {
     }
 
     #[test]
-    fn a_committed_offset_that_goes_back() {
+    fn committed_offset_decreases() {
         finds(&with([committed(20_000, 200), read(20_100, Some(199))]), "committed_offsets");
         finds(&with([read(20_000, Some(200)), read(20_100, Some(199))]), "committed_offsets");
     }
 
     #[test]
-    fn a_committed_offset_that_vanishes() {
+    fn committed_offset_is_lost() {
         finds(&with([committed(20_000, 200), read(20_100, None)]), "committed_offsets");
     }
 
     #[test]
-    fn a_member_that_begins_below_the_committed_offset() {
+    fn member_starts_below_committed_offset() {
         let value = Plant::clean().final_at(SYNC, 0, 150);
         let assigned = Event::Assigned { time_ms: 20_100, reader: MEMBER, place: PLACE };
         let seen = Event::Seen { time_ms: 20_200, reader: MEMBER, place: PLACE, offset: 150, value };
@@ -154,14 +154,14 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_past_records_that_no_member_was_given() {
+    fn commit_past_undelivered_records() {
         let mut plant = with([committed(20_000, 200)]);
         plant.unsee(MEMBER, SYNC, 0, 150);
         finds(&plant, "committed_offsets");
     }
 
     #[test]
-    fn overlaps_unknown_commits_and_reported_pull_backs_are_fine() {
+    fn overlapping_or_unknown_commits_and_reported_truncations_pass() {
         passes(&with([committed(20_000, 200), read(20_005, Some(120)), read(20_100, Some(201))]));
         let error = "timed out".to_string();
         let unknown = Event::CommitUnknown { asked_ms: 19_000, time_ms: 20_000, place: PLACE, offset: 190, error };

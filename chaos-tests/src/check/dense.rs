@@ -67,7 +67,7 @@ mod tests {
     use crate::history::Value;
 
     #[test]
-    fn a_hole() {
+    fn offset_gap() {
         let mut plant = Plant::clean();
         plant.remove_final(SYNC, 0, 3);
         finds(&plant, "dense");
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_end() {
+    fn missing_log_tail() {
         let mut plant = Plant::clean();
         plant.remove_final(SYNC, 0, plant.end(SYNC, 0) - 1);
         finds(&plant, "dense");
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_that_nobody_sent() {
+    fn record_never_produced() {
         for value in [Value::Foreign { digest: 1 }, Value::Sent { producer: 1, sequence: 1 << 40 }] {
             let mut plant = Plant::clean();
             plant.append_final(SYNC, 0, value);

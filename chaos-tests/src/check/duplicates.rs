@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn duplicates_that_a_client_timeout_explains_are_inconclusive() {
+    fn duplicates_after_client_timeout_are_inconclusive() {
         let findings = check(&resent(&[(1, 0), (2, 0)], (0, OUTSTANDING_MS)).history);
         assert_eq!(findings.verdict(), Verdict::Inconclusive, "{:?}", findings.violations);
         assert!(
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_timeout_explains_only_what_its_producer_had_outstanding() {
+    fn timeout_excuses_only_its_producers_in_flight_records() {
         for timeout in [(1, OUTSTANDING_MS), (0, OUTSTANDING_MS - 1), (0, OUTSTANDING_MS + 1)] {
             finds(&resent(&[(1, 0)], timeout), "duplicates");
         }

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_that_lasts_leaves_no_time_for_others() {
+    fn long_fault_excuses_low_fault_count() {
         let mut plant = Plant::clean();
         plant.history.run.load_end_ms = 30_000;
         plant.fault_of_follower(10_000, Fault::Kill);
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn no_faults_are_enough_where_none_are_wanted() {
+    fn run_without_requested_faults_passes() {
         let mut plant = Plant::clean();
         plant.keep_kills(0);
         plant.history.run.without_faults = true;
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_time_without_an_acknowledgement() {
+    fn longest_acknowledgement_gap() {
         let mut plant = Plant::clean();
         plant.history.events.retain(|event| match event {
             Event::Acked { place, time_ms, .. } => place.topic != ASYNC || !(3_000..6_000).contains(time_ms),

@@ -55,12 +55,12 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_stays_behind() {
+    fn replica_never_catches_up() {
         finds(&with(&[(0, 7, "aa"), (1, 7, "aa"), (2, 6, "cc")]), "equal_replicas");
     }
 
     #[test]
-    fn states_that_nobody_tells() {
+    fn unreported_replica_states() {
         let mut plant = Plant::clean();
         plant.history.events.retain(|event| !matches!(event, Event::StateHash { .. }));
         assert_eq!(check(&plant.history).verdict(), Verdict::Inconclusive);

@@ -73,7 +73,7 @@ mod tests {
     use crate::history::WatermarkSource::{Leader, Node};
 
     #[test]
-    fn a_high_watermark_that_goes_back() {
+    fn high_watermark_decreases() {
         for source in [Leader, Node { node: 1, incarnation: 0 }] {
             let mut plant = Plant::clean();
             plant.watermark(source, SYNC, 0, (1_000, 1_010), 3);
@@ -83,14 +83,14 @@ mod tests {
     }
 
     #[test]
-    fn a_high_watermark_below_a_record_that_was_seen() {
+    fn high_watermark_below_consumed_record() {
         let mut plant = Plant::clean();
         plant.watermark(Leader, SYNC, 0, (90_000, 90_010), 1);
         finds(&plant, "high_watermark");
     }
 
     #[test]
-    fn overlapping_questions_and_a_restarted_follower_are_fine() {
+    fn overlapping_queries_and_restarted_follower_pass() {
         let mut plant = Plant::clean();
         plant.watermark(Leader, SYNC, 0, (10, 1_010), 3);
         plant.watermark(Leader, SYNC, 0, (5, 1_030), 0);

@@ -39,7 +39,7 @@ mod tests {
     use crate::history::Event;
 
     #[test]
-    fn a_topic_that_takes_or_serves_nothing() {
+    fn topic_unavailable_for_produce_or_fetch() {
         for (acked, seen) in [(false, false), (true, false)] {
             let mut plant = Plant::clean();
             plant.history.events.push(Event::Probe { topic: SYNC, waited_ms: 30_000, acked, seen });
@@ -48,14 +48,14 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_does_not_come_back() {
+    fn node_never_recovers() {
         let mut plant = Plant::clean();
         plant.history.events.push(Event::NodeNotReady { node: 1, waited_ms: 60_000 });
         finds(&plant, "liveness");
     }
 
     #[test]
-    fn a_partition_without_an_end() {
+    fn partition_without_end_offset() {
         let mut plant = Plant::clean();
         plant.history.events.retain(|event| !matches!(event, Event::FinalEnd { .. }));
         finds(&plant, "liveness");

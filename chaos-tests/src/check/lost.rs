@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn an_async_loss_less_than_two_seconds_before_the_leader_goes_is_excused() {
+    fn async_loss_within_two_seconds_of_leader_failure_is_excused() {
         for fault in [Fault::Kill, Fault::Pause, Fault::CutOff, Fault::PowerLoss, Fault::FailingDisk] {
             for delay_ms in [0, 100, 1_999] {
                 let mut plant = Plant::clean();
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn an_async_loss_by_a_leader_that_was_left_alone_until_it_went() {
+    fn async_loss_by_leader_isolated_until_failure() {
         passes(&left_alone(0, 5_000));
         passes(&left_alone(1_999, 5_000));
         finds(&left_alone(2_000, 5_000), "lost");
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn an_async_loss_after_the_other_node_was_back() {
+    fn async_loss_after_other_node_recovered() {
         let mut plant = Plant::clean();
         let lost = plant.lose_last_unseen(ASYNC);
         plant.fault_of_follower(lost.time_ms + 100, Fault::Kill);
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn an_async_acknowledgement_after_a_cut_off_leaders_lease() {
+    fn async_acknowledgement_after_isolated_leaders_lease() {
         let after = |delay_ms| {
             let mut plant = Plant::clean();
             let lost = plant.lose_last_unseen(ASYNC);
@@ -249,7 +249,7 @@ mod tests {
 
     /// The injected faults last 500 ms.
     #[test]
-    fn an_async_loss_is_excused_as_long_as_links_are_bad_and_not_longer() {
+    fn async_loss_is_excused_only_during_link_faults() {
         let after = |delay_ms| {
             let mut plant = Plant::clean();
             let lost = plant.lose_last_unseen(ASYNC);
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_that_take_nothing_excuse_nothing() {
+    fn lossless_faults_excuse_no_loss() {
         for fault in [
             Fault::Stop,
             Fault::Transfer,
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn an_async_loss_of_a_seen_record() {
+    fn async_loss_of_consumed_record() {
         let mut plant = Plant::clean();
         let lost = plant.lose_last_seen(ASYNC);
         plant.fault_of_leader(lost.time_ms + 100, Fault::Kill);

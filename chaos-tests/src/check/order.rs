@@ -29,7 +29,7 @@ mod tests {
     use crate::check::planted::{ASYNC, Plant, SYNC, finds};
 
     #[test]
-    fn two_records_change_places() {
+    fn reordered_records() {
         for topic in [SYNC, ASYNC] {
             let mut plant = Plant::clean();
             plant.swap_finals(topic, 0, 3, 5);

@@ -37,7 +37,7 @@ mod tests {
     use crate::history::Event;
 
     #[test]
-    fn each_end_is_found() {
+    fn unexpected_process_exits_are_detected() {
         for event in [
             Event::NodeExited { time_ms: 5, node: 1, status: "exit status: 1".into() },
             Event::NodeNotEnded { time_ms: 5, node: 1, why: "its flushes fail".into() },

@@ -41,7 +41,7 @@ mod tests {
     }
 
     #[test]
-    fn a_seen_record_that_nobody_acknowledged_and_that_is_gone() {
+    fn consumed_unacknowledged_record_is_lost() {
         let mut plant = Plant::clean();
         let end = plant.end(ASYNC, 0);
         plant.see(ASYNC, 0, end, Value::Sent { producer: 1, sequence: 3 });

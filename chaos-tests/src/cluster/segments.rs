@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_segment_of_each_log_and_what_is_no_segment_are_left_out() {
+    fn active_segments_and_other_files_are_excluded() {
         let dir = tempfile::tempdir().unwrap();
         let log = dir.path().join("groups/1/log");
         fs::create_dir_all(&log).unwrap();

@@ -200,14 +200,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_those_of_the_command_line() {
+    fn names_match_command_line() {
         assert_eq!(Kind::KillAll.name(), "kill-all");
         assert_eq!(Kind::all().count(), Kind::value_variants().len());
         assert!(Kind::is_short("kill-all") && !Kind::is_short("partition"));
     }
 
     #[test]
-    fn every_mixture_of_binaries_has_its_share_of_the_run() {
+    fn run_covers_every_mix_of_binaries() {
         let begin = Instant::now();
         let seconds = |count| begin + Duration::from_secs(count);
         assert_eq!(upgrade_times(begin, Duration::from_secs(60), 3), [15, 30, 45].map(seconds));

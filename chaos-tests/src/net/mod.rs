@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_wait_on_a_held_link_of_either_direction_and_arrive_when_it_opens() {
+    fn blocked_link_buffers_both_directions_until_unblocked() {
         let (network, mut stream) = network();
         round_trip(&mut stream, b"open").expect("an open link");
         for (from, to) in [(0, 1), (1, 0)] {
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_link_is_slow() {
+    fn slow_link_adds_latency() {
         let (network, mut stream) = network();
         network.set(0, 1, Link::Slow(Duration::from_millis(120)));
         let begin = std::time::Instant::now();
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_passes_whatever_the_links_are() {
+    fn client_connections_bypass_link_faults() {
         let (network, mut stream) = network();
         round_trip(&mut stream, b"node").expect("an open link");
         network.set_process(0, None);

@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_connection_of_this_process_is_found_and_no_other() {
+    fn finds_only_own_process_connections() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let relay_port = listener.local_addr().expect("an address").port();
         let stream = TcpStream::connect(("127.0.0.1", relay_port)).expect("a connection");
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn both_ways_find_the_same_socket() {
+    fn both_lookups_find_same_socket() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let relay_port = listener.local_addr().expect("an address").port();
         let stream = TcpStream::connect(("127.0.0.1", relay_port)).expect("a connection");

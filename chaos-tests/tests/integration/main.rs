@@ -1,4 +1,4 @@
 //! Tests of the chaos runner's fault injection.
 
-mod power_of_all;
+mod cluster_power_loss;
 mod preload;

@@ -127,7 +127,7 @@ fn all(path: &Path) -> Option<u8> {
 }
 
 #[test]
-fn what_was_flushed_survives_and_the_rest_is_lost_or_kept_each_by_itself() {
+fn power_loss_keeps_flushed_data_and_may_drop_unflushed_writes() {
     let mut seen = [const { BTreeSet::new() }; 4];
     for seed in 0..SEEDS {
         let place = Place::new(&format!("write-{seed}"));
@@ -160,7 +160,7 @@ fn what_was_flushed_survives_and_the_rest_is_lost_or_kept_each_by_itself() {
 }
 
 #[test]
-fn flushes_and_writes_fail_flushes_are_slow_and_the_wall_clock_is_wrong_when_asked() {
+fn injects_io_errors_slow_flushes_and_clock_skew() {
     let place = Place::new("asked");
     assert!(!place.run("fail").success(), "no fault is set yet, so the flush succeeds");
     place.control.set_flush_fails(true).expect("asked");

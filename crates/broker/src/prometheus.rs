@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn buckets_are_cumulative_and_a_limit_belongs_to_its_own() {
+    fn buckets_are_cumulative_with_inclusive_bounds() {
         let histograms = Indexed::<Histogram, 1>::default();
         let mut registry = Registry::default();
         registry.register("took_seconds", "Latency", histograms.labelled("api", |_| "A".to_owned()));

@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn pairs_keep_what_follows_the_first_equals_sign() {
+    fn pairs_split_at_first_equals_sign() {
         let given = ["a=b=c".to_owned(), " d =".to_owned()];
         assert_eq!(pairs("--config", &given).unwrap(), [("a".into(), "b=c".into()), ("d".into(), String::new())]);
         for wrong in ["a", "=b"] {

@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_are_as_wide_as_their_widest_cell_and_lines_have_no_tail() {
+    fn columns_fit_widest_cell_without_trailing_spaces() {
         let mut table = Table::new(&["NAME", ">LAG", "STATE"]);
         table.row(vec!["a".into(), "7".into(), "ok".into()]);
         table.row(vec!["größer".into(), "12345".into(), "-".into()]);
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn small_words() {
+    fn formatting_helpers() {
         assert_eq!((count(1, "record"), count(0, "record")), ("1 record".to_owned(), "0 records".to_owned()));
         assert_eq!((list([1, 2]), list([0_u8; 0])), ("1,2".to_owned(), "-".to_owned()));
         assert_eq!((or_dash(Some(3)), or_dash(None::<u8>)), ("3".to_owned(), "-".to_owned()));

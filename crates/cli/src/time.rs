@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_is_written_as_it_is_read() {
+    fn time_round_trips() {
         for ms in [0, 951_782_400_000, 951_868_799_999, 1_795_428_000_500, 4_102_444_799_999, 1_704_067_200_000] {
             assert_eq!(parse_ms(&format_ms(ms)).unwrap(), ms, "{}", format_ms(ms));
         }
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn both_forms_are_understood() {
+    fn parses_both_formats() {
         for (text, expected) in [
             ("0", 0),
             ("1795428000000", 1_795_428_000_000),
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_else_is_refused_with_an_example() {
+    fn invalid_time_is_rejected_with_example() {
         for text in [
             "",
             "-1",

@@ -315,7 +315,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_survives_its_encoding_and_no_changed_byte_passes() {
+    fn record_round_trips_and_detects_corruption() {
         let header = RecordHeader {
             kind: RecordKind::Entry,
             entry_kind: 3,
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_header_survives_its_encoding() {
+    fn segment_header_round_trips() {
         for vote in [None, Some(Bytes::new()), Some(Bytes::from(vec![7; 256]))] {
             let header = SegmentHeader {
                 salt: 1,

@@ -290,7 +290,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_rows_of_old_files_make_room_for_new_ones() {
+    fn old_file_rows_are_evicted_for_new_ones() {
         let table = SegmentTable::default();
         let loaded = |count: u64| {
             let segment = Arc::new(Segment::new("s".into(), 0, 0, None));

@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn only_written_entries_are_evicted_even_when_an_index_is_given_twice() {
+    fn only_written_entries_are_evicted_despite_reused_index() {
         let mut tail = Tail::new(250);
         let tickets: Vec<u64> = (0..4).map(|index| tail.push(entry(index))).collect();
         tail.written(0);

@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_renewed_certificate_is_used_and_a_broken_one_is_not() {
+    fn reload_accepts_only_valid_certificate() {
         let files = Files { directory: tempfile::tempdir().unwrap() };
         let write = |name: &str| {
             let own = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_cannot_be_used_is_named_with_the_reason() {
+    fn unusable_file_is_reported_with_reason() {
         let files = Files { directory: tempfile::tempdir().unwrap() };
         let own = rcgen::generate_simple_self_signed(["a".to_owned()]).unwrap();
         let other = rcgen::generate_simple_self_signed(["b".to_owned()]).unwrap();

@@ -29,7 +29,7 @@ fn recoveries() {
 
 /// Regression: a corrupt segment header lost acknowledged entries.
 #[test]
-fn any_byte_of_a_log_may_be_damaged() {
+fn recovery_handles_corruption_at_any_byte() {
     for input in recovery::single_bytes().iter().step_by(3) {
         println!("{input:?}");
         recovery::run(input);

@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn an_incremental_response_tells_only_news() {
+    fn incremental_response_has_only_changes() {
         let w = World::new(10);
         let (id, told) = w.turn(request(0, 0, &[(0, 1), (1, 1), (2, 1)]), |_| fetched(5, false)).unwrap();
         assert!(id > 0);
@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_and_divergence_are_always_told_and_so_is_what_follows() {
+    fn errors_divergence_and_next_response_are_always_sent() {
         let w = World::new(10);
         let id = w.open(&[(0, 1)]);
         let failed = |_| Some(Err(BrokerError::LeaderNotAvailable));
@@ -436,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_come_change_and_go() {
+    fn partitions_are_added_updated_and_removed() {
         let w = World::new(10);
         let id = w.open(&[(0, 1), (1, 1)]);
         let mut changes = request(id, 1, &[(1, 7), (2, 9)]);
@@ -454,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_the_session_is_rejected() {
+    fn request_mismatching_session_is_rejected() {
         let w = World::new(10);
         let id = w.open(&[(0, 1)]);
         let error_of = |request| w.turn(request, |_| fetched(5, false)).unwrap_err();
@@ -472,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_request_ends_the_session_that_it_names() {
+    fn full_request_closes_its_session() {
         let w = World::new(10);
         for (epoch, gets_one) in [(-1, false), (0, true)] {
             let id = w.open(&[(0, 1)]);
@@ -484,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn room_is_bounded_and_only_the_idle_are_evicted() {
+    fn cache_is_bounded_and_evicts_only_idle_sessions() {
         let mut w = World::new(2);
         w.sessions.partitions_max = 3;
         let first = w.open(&[(0, 1)]);
@@ -502,7 +502,7 @@ mod tests {
     }
 
     #[test]
-    fn epochs_go_round() {
+    fn epochs_wrap_around() {
         assert_eq!((next_epoch(0), next_epoch(i32::MAX)), (1, 1));
     }
 }

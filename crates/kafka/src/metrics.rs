@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_counted_is_rendered() {
+    fn counters_are_rendered() {
         let metrics = KafkaMetrics::default();
         metrics.count_request(0);
         metrics.count_took(0, Duration::from_millis(3));

@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn responses_shrink_while_others_wait_and_grow_again() {
+    async fn responses_shrink_under_contention_and_recover() {
         let all = UnwrittenResponses::default();
         assert_eq!(all.response_bytes_max(), UNWRITTEN_BYTES / 2);
         let place = ResponseSlot::new();

@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn items_are_served_in_order_and_never_too_many_at_a_time() {
+    async fn items_are_served_in_order_with_bounded_concurrency() {
         let count = 3 * ITEMS_AT_A_TIME + 1;
         let (begun, finished) = (AtomicUsize::new(0), AtomicUsize::new(0));
         let (begun, finished) = (&begun, &finished);

@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bomb_stops_at_the_limit() {
+    fn decompression_bomb_stops_at_limit() {
         let zeros = vec![0; 1 << 20];
         for codec in Compression::ALL {
             let bomb = compressed(codec, &zeros);
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_cut_anywhere_is_no_complete_stream() {
+    fn truncated_stream_is_rejected() {
         let records: Vec<u8> = (0..2000u32).flat_map(|n| (n * n).to_le_bytes()).collect();
         for codec in [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd] {
             let whole = compressed(codec, &records);
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snappy_block_may_not_claim_what_it_cannot_hold() {
+    fn snappy_block_with_impossible_length_is_rejected() {
         let claims_a_megabyte = Bytes::from_static(&[0x80, 0x80, 0x40, 0x00, 0x61]);
         assert!(matches!(
             Compression::Snappy.decompress(&claims_a_megabyte, LIMIT),

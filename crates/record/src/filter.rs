@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_may_hold_what_it_holds_and_seldom_another_tag() {
+    fn tag_filter_has_no_false_negatives_and_few_false_positives() {
         assert_eq!(of(&[(None, &[]), (None, &[])]).tags, TagFilter::NONE);
         let found = of(&[(None, &[("TAGS", "a")]), (None, &[]), (None, &[("TAGS", "b")])]).tags;
         assert!(found.may_hold(TagFilter::of_tag(b"a")) && found.may_hold(TagFilter::of_tag(b"b")));
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_may_hold_its_ids_and_keys_and_seldom_another_name() {
+    fn key_filter_has_no_false_negatives_and_few_false_positives() {
         assert_eq!(of(&[(None, &[("TAGS", "a")])]).names, NameFilter::NONE);
         let found = of(&[
             (Some("group"), &[("UNIQ_KEY", "01A1B2C3D4E5F60007055A3B0000000001"), ("KEYS", "order-7 customer-9")]),
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_looked_into_may_hold_anything() {
+    fn unindexed_batch_matches_everything() {
         let many = vec![(None, [].as_slice()); RECORDS_MAX as usize + 1];
         assert_eq!(of(&many), BatchFilter::ANY);
         let fewer = of(&many[..=NAMED_RECORDS_MAX as usize]);
@@ -235,14 +235,14 @@ mod tests {
 
     /// The filters are stored.
     #[test]
-    fn the_filter_of_a_tag_or_name_never_changes() {
+    fn filter_hashes_are_stable() {
         assert_eq!(TagFilter::of_tag(b""), TagFilter(0x4_0000_0002));
         assert_eq!(TagFilter::of_tag(b"order"), TagFilter(0x2_0008_0000_0000));
         assert_eq!(NameFilter::of_name(b"order"), NameFilter(0x2_0048_0100_0000));
     }
 
     #[test]
-    fn a_search_is_read_as_it_was_written_and_nothing_else_is_one() {
+    fn search_round_trips_and_rejects_other_input() {
         let search = NameSearch { from: Offset(42), name: NameFilter::of_name(b"order") };
         assert_eq!(NameSearch::decode(&search.encode()), Some(search));
         assert_eq!(NameSearch::decode(&search.encode()[1..]), None);

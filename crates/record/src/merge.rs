@@ -174,7 +174,7 @@ mod tests {
 
     proptest! {
             #[test]
-            fn every_record_is_as_it_was_but_for_its_offset(
+            fn merge_changes_only_record_offsets(
                 parts in proptest::collection::vec((any::<i32>(), proptest::option::of("[a-z]{0,9}"), "[a-z]{0,200}"), 2..20),
             ) {
                 let batches: Vec<RecordBatch> = parts
@@ -197,7 +197,7 @@ mod tests {
         }
 
     #[test]
-    fn what_is_not_one_plain_record_stays_apart() {
+    fn only_plain_single_record_batches_are_merged() {
         let plain = single(1, None, b"v");
         let build = |builder: BatchBuilder, count: usize| {
             let mut builder = builder;

@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_have_their_protocol_buffers_bytes() {
+    fn encoding_matches_protocol_buffers() {
         for (value, expected) in [(0, &[0][..]), (-1, &[1]), (1, &[2]), (63, &[126]), (64, &[128, 1]), (-65, &[129, 1])]
         {
             let mut out = Vec::new();
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn too_long_and_truncated_varints_are_refused() {
+    fn overlong_and_truncated_varints_are_rejected() {
         for mut bytes in [&[][..], &[0x80], &[0xff, 0xff, 0xff, 0xff, 0xff, 0x01], &[0xff, 0xff, 0xff, 0xff, 0x1f]] {
             assert_eq!(read_i32(&mut bytes), None);
         }

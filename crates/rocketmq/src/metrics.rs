@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_counted_is_rendered() {
+    fn counters_are_rendered() {
         let metrics = RocketmqMetrics::default();
         metrics.count_request(Call::SyncLiteSubscription);
         metrics.count_took(Call::AckMessage, Duration::from_millis(3));

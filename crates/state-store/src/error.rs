@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unreadable_sector_is_damage_and_a_failed_write_is_not() {
+    fn unreadable_sector_is_corruption_but_failed_write_is_not() {
         for (reason, expected) in [
             ("IO error: While pread offset 4096 len 100: /d/000012.sst: Input/output error", true),
             ("IO error: While reading file sequentially: /d/MANIFEST-000004: Input/output error", true),

@@ -94,14 +94,14 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_version_names_found_and_expected() {
+    fn unknown_version_error_shows_found_and_expected() {
         let mut bytes = encode(&sample());
         bytes[0] = 9;
         assert_eq!(decode::<Sample>(&bytes).unwrap_err().to_string(), "Sample: unknown version 9, expected 3");
     }
 
     #[test]
-    fn every_cut_and_every_extra_byte_is_refused() {
+    fn truncated_and_extended_values_are_rejected() {
         let bytes = encode(&sample());
         for length in 0..bytes.len() {
             decode::<Sample>(&bytes[..length]).unwrap_err();

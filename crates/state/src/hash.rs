@@ -43,7 +43,7 @@ mod tests {
     }
 
     #[test]
-    fn the_hash_sees_table_key_value_and_their_borders() {
+    fn hash_covers_table_key_value_and_boundaries() {
         let reference = hash_of(&[(TableId::Topics, "ab", "c")]);
         assert_eq!(reference, hash_of(&[(TableId::Topics, "ab", "c")]));
         for other in [hash_of(&[]), hash_of(&[(TableId::Topics, "a", "bc")]), hash_of(&[(TableId::Groups, "ab", "c")])]
@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_state_has_the_offset_basis() {
+    fn empty_state_hashes_to_offset_basis() {
         assert_eq!(hash_of(&[]), 0xcbf2_9ce4_8422_2325);
     }
 }

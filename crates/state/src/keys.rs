@@ -303,7 +303,7 @@ mod tests {
     const TP: TopicPartition = TopicPartition { topic: TopicId([3; 16]), partition: 258 };
 
     #[test]
-    fn keys_sort_as_their_numbers() {
+    fn keys_sort_numerically() {
         assert!(batch(TP, Offset(255)) < batch(TP, Offset(256)));
         assert!(time(TP, TimestampMs(-1)) < time(TP, TimestampMs(0)));
         assert!(time(TP, TimestampMs(i64::MAX)) > time(TP, TimestampMs(5)));
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_split_into_what_they_were_made_of() {
+    fn keys_round_trip() {
         assert_eq!(split(TableId::ConsumeQueue, &batch(TP, Offset(77))), Ok((TP, 77)));
         let (_, number) = split(TableId::TimeIndex, &time(TP, TimestampMs(-9))).unwrap();
         assert_eq!(timestamp_of(number), TimestampMs(-9));
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn one_groups_offsets_never_mix_with_anothers() {
+    fn offset_keys_of_groups_never_overlap() {
         let (a, ab) = (GroupId("a".into()), GroupId("ab".into()));
         let end = prefix_end(&group_offsets(&a)).unwrap();
         let key = committed_offset(&ab, TP);
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_of_the_pop_table_split_into_what_they_were_made_of() {
+    fn pop_keys_round_trip() {
         let (a, ab) = (GroupId("a".into()), GroupId("ab".into()));
         assert_eq!(split_pop(&pop_cursor(TP, &ab)), Some((TP, ab, None)));
         let key = pop_delivery(TP, &a, DeliveryId(7 << 100));
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_a_prefix_carries_over() {
+    fn prefix_end_carries_over() {
         assert_eq!(prefix_end(&[1, 255]), Some(vec![2]));
         assert_eq!(prefix_end(&[255, 255]), None);
     }

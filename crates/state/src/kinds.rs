@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn kinds_round_trip_and_unknown_ones_are_refused() {
+    fn kinds_round_trip_and_unknown_ones_are_rejected() {
         for kind in
             [EntryKind::Blank, EntryKind::Membership, EntryKind::Batches, EntryKind::Command, EntryKind::RunBarrier]
         {

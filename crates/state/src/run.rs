@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_counts_in_order_and_a_gap_refuses_the_rest() {
+    fn run_is_accepted_in_order_until_a_gap() {
         let (mut judge, mut ends) = (EntryValidator::default(), ends());
         assert!(judge.barrier(Term(3), barrier(3, 0)));
         for (entry, expected) in [
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reference_takes_an_offset_and_a_hidden_batch_none() {
+    fn only_reference_assigns_offset_to_deferred_batch() {
         let (mut judge, mut ends) = (EntryValidator::default(), ends());
         judge.barrier(Term(1), barrier(1, 0));
         let address = Address { index: LogIndex(3), slot: 0 };
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_for_an_unknown_partition_is_void_by_itself() {
+    fn batch_for_unknown_partition_is_skipped_individually() {
         let (mut judge, mut ends) = (EntryValidator::default(), ends());
         judge.barrier(Term(1), barrier(1, 0));
         let slots = vec![slot(0, 0, 1), slot(99, 7, 1), slot(0, 1, 1)];

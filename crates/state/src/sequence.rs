@@ -44,7 +44,7 @@ mod tests {
     }
 
     #[test]
-    fn before_and_after_see_through_the_wrap() {
+    fn comparison_handles_wraparound() {
         assert!(is_before(i32::MAX, 0));
         assert!(is_before(3, 4));
         assert!(!is_before(4, 4));

@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_contract_table_holds() {
+    fn ack_points_match_durability_table() {
         let points: Vec<_> = Durability::ALL.iter().map(|d| (d.to_string(), d.ack_point())).collect();
         assert_eq!(
             points,
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn bits_round_trip_and_unknown_bits_are_refused() {
+    fn bits_round_trip_and_unknown_bits_are_rejected() {
         for mode in Durability::ALL {
             assert_eq!(Durability::from_bits(mode.to_bits()), Some(mode));
         }
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn the_strictest_wish_wins() {
+    fn strictest_flush_policy_wins() {
         assert_eq!(FlushPolicy::Now.strictest(FlushPolicy::WithinMs(0)), FlushPolicy::Now);
         assert_eq!(FlushPolicy::WithinMs(100).strictest(FlushPolicy::WithinMs(5)), FlushPolicy::WithinMs(5));
     }

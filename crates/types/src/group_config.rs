@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn defaults_are_accepted_and_mean_what_rocketmq_does() {
+    fn defaults_are_valid_and_match_rocketmq() {
         for key in GROUP_CONFIG_KEYS {
             one(key.name, key.default).unwrap();
         }
@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_set_counts() {
+    fn set_values_override_defaults() {
         let config = GroupConfig::new([
             ("consumption.start", "1700000000000"),
             ("retry.policy", "exponential"),

@@ -12,7 +12,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_fewest_edits_win_up_to_a_limit() {
+    fn smallest_edit_distance_wins_within_limit() {
         let known = ["flush", "fetch", "broker"];
         for (word, expected) in [
             ("flush", Some("flush")),

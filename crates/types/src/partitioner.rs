@@ -54,7 +54,7 @@ mod tests {
 
     /// The values that Kafka's own tests expect.
     #[test]
-    fn the_hash_of_keys_is_that_of_kafka() {
+    fn key_hash_matches_kafka() {
         for (key, hash) in [
             ("21", -973_932_308),
             ("foobar", -790_332_482),
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_has_a_partition() {
+    fn every_input_maps_to_a_partition() {
         for n in 1..5 {
             assert!((0..100_u32).all(|key| partition_of_key(&key.to_be_bytes(), n) < n));
             assert!((0..100_u32).all(|group| partition_of_message_group(&group.to_string(), n) < n));

@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_lies_in_the_first_room_that_has_it() {
+    fn host_belongs_to_first_matching_machine_room() {
         let rooms = Rooms::parse("east=10.1.0.0/16,10.9.9.9,fd00:1::/32; west = 10.0.0.0/8, node-2.example ;").unwrap();
         for (host, room) in [
             ("10.1.2.3", Some(0)),
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn what_names_no_place_is_refused() {
+    fn invalid_machine_room_is_rejected() {
         for text in
             ["east", "=10.0.0.0/8", "east=", "east=10.0.0.0/33", "east=fd00::/129", "east=a b", "east=x/8", "e=::1/x"]
         {

@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn figures_are_read_from_the_log() {
+    fn parses_statistics_from_log() {
         let log = "#54\tINITED cov: 10 ft: 21 corp: 2/6b exec/s: 0 rss: 33Mb\n\
                    #4807\tDONE   cov: 2290 ft: 6499 corp: 804/221Kb lim: 4096 exec/s: 133 rss: 66Mb\n\
                    stat::number_of_executed_units: 4807\nstat::average_exec_per_sec:     133\n";

@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledgement_by_a_receipt_that_is_not_the_newest() {
+    fn ack_with_stale_receipt_handle() {
         let mut plant = Plant::clean();
         let (spot, _) = plant.first_final(NORMAL);
         plant.deliver_again(spot, 0, 1);
@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn a_call_that_began_before_the_answer_is_fine() {
+    fn receive_started_before_ack_response_passes() {
         let mut plant = Plant::clean();
         let (spot, _) = plant.first_final(NORMAL);
         let settled_ms = plant.settled_ms(spot);

@@ -36,7 +36,7 @@ mod tests {
     use crate::history::messages::MessageEvent;
 
     #[test]
-    fn an_attempt_that_is_not_greater() {
+    fn delivery_attempt_does_not_increase() {
         for wrong in [0, 1] {
             let mut plant = Plant::clean();
             plant.change_first(|event| match event {

@@ -57,14 +57,14 @@ mod tests {
     }
 
     #[test]
-    fn a_delivered_message_that_is_gone() {
+    fn delivered_message_is_lost() {
         let mut plant = Plant::clean();
         plant.remove_first(|event| matches!(event, MessageEvent::FinalRecord { .. }));
         finds(&plant, "message_contents");
     }
 
     #[test]
-    fn a_message_that_nobody_sent_or_that_was_for_another_topic() {
+    fn unsent_or_wrong_topic_message() {
         for topic in [false, true] {
             let mut plant = Plant::clean();
             plant.change_first(|event| match event {
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_message_that_is_there() {
+    fn rejected_message_is_stored() {
         let mut plant = Plant::clean();
         plant.change_first(|event| match event {
             MessageEvent::Sent { outcome, .. } => {

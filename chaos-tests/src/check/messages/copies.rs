@@ -38,21 +38,21 @@ mod tests {
     use crate::history::messages::MessageEvent;
 
     #[test]
-    fn a_message_that_one_member_never_gets() {
+    fn broadcast_member_misses_message() {
         let mut plant = Plant::clean();
         plant.remove_first(|event| matches!(event, MessageEvent::Copied { member: 1, .. }));
         finds(&plant, "message_copies");
     }
 
     #[test]
-    fn a_member_that_gets_nothing() {
+    fn broadcast_member_receives_nothing() {
         let mut plant = Plant::clean();
         plant.retain_messages(|event| !matches!(event, MessageEvent::Copied { member: 0, .. }));
         finds(&plant, "message_copies");
     }
 
     #[test]
-    fn a_copy_of_another_message() {
+    fn broadcast_delivers_wrong_message() {
         let mut plant = Plant::clean();
         let (of, _) = plant.first_final(NORMAL);
         plant.change_first(|event| match event {
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_of_what_is_gone() {
+    fn broadcast_delivers_lost_message() {
         let mut plant = Plant::clean();
         let (of, _) = plant.first_final(NORMAL);
         plant.retain_messages(|event| spot_of(event) != Some(of) || !matches!(event, MessageEvent::FinalRecord { .. }));

@@ -40,14 +40,14 @@ mod tests {
     use crate::history::messages::{MessageEvent, Outcome};
 
     #[test]
-    fn a_message_that_vanishes_instead() {
+    fn message_lost_instead_of_dead_lettered() {
         let mut plant = Plant::clean();
         plant.remove_first(|event| matches!(event, MessageEvent::DeadLetter { .. }));
         finds(&plant, "message_dead_letters");
     }
 
     #[test]
-    fn a_dead_letter_with_other_contents() {
+    fn dead_letter_contents_differ() {
         let mut plant = Plant::clean();
         plant.change_first(|event| match event {
             MessageEvent::DeadLetter { value, .. } => {
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledged_message_that_is_dead() {
+    fn acked_message_is_dead_lettered() {
         let mut plant = Plant::clean();
         let spot = plant.find_message(|event| match event {
             MessageEvent::Settled { spot, outcome: Outcome::Ok, .. } if spot.topic == LETTERS => Some(*spot),

@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_before_its_time() {
+    fn delayed_message_delivered_early() {
         for by_kafka in [true, false] {
             let mut plant = Plant::clean();
             let (_, due_ms) = deliver_early(&mut plant, by_kafka);
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_a_wrong_clock_made_visible_stays_so() {
+    fn message_made_visible_by_clock_skew_stays_visible() {
         let clock_wrong_from = |choose: fn((u64, u64)) -> u64| {
             let mut plant = Plant::clean();
             let begin_ms = choose(deliver_early(&mut plant, false));
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_never_comes() {
+    fn delayed_message_never_delivered() {
         let mut plant = Plant::clean();
         let (spot, _) = plant.first_final(DELAY);
         plant.retain_messages(|event| spot_of(event) != Some(spot));

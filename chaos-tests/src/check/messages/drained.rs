@@ -26,14 +26,14 @@ mod tests {
     use crate::history::messages::MessageEvent;
 
     #[test]
-    fn something_is_owed_at_the_end() {
+    fn backlog_remains_after_drain() {
         let mut plant = Plant::clean();
         plant.push_message(MessageEvent::Drained { waited_ms: 60_000, owed: 1 });
         finds(&plant, "message_liveness");
     }
 
     #[test]
-    fn the_end_is_missing() {
+    fn missing_drain_result() {
         let mut plant = Plant::clean();
         plant.retain_messages(|event| !matches!(event, MessageEvent::Drained { .. }));
         finds(&plant, "message_liveness");

@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_was_taken_back() {
+    fn no_message_was_recalled() {
         let mut plant = Plant::clean();
         plant.retain_messages(|event| !matches!(event, MessageEvent::Recalled { .. }));
         let findings = check(&plant.history);

@@ -26,7 +26,7 @@ mod tests {
     use crate::history::messages::MessageEvent;
 
     #[test]
-    fn a_delivery_of_what_the_group_does_not_want() {
+    fn delivery_does_not_match_filter() {
         let mut plant = Plant::clean();
         let topic = plant.history.message_topics[usize::from(FILTERED)].clone();
         plant.change_first(|event| match event {

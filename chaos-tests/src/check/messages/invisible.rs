@@ -59,7 +59,7 @@ mod tests {
     use crate::history::messages::Outcome;
 
     #[test]
-    fn a_delivery_to_two_at_once() {
+    fn concurrent_delivery_to_two_consumers() {
         for (later_ms, is_early) in [(INVISIBLE_MS / 2, true), (INVISIBLE_MS, false)] {
             let mut plant = Plant::clean();
             let (spot, _) = plant.first_final(NORMAL);

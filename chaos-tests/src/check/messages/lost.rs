@@ -58,7 +58,7 @@ mod tests {
     use crate::history::messages::MessageEvent;
 
     #[test]
-    fn a_message_that_is_gone() {
+    fn lost_message() {
         for topic in [NORMAL, ORDERED, LETTERS] {
             let mut plant = Plant::clean();
             let (spot, _) = plant.first_final(topic);
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_is_elsewhere_than_acknowledged() {
+    fn message_not_at_acknowledged_offset() {
         let mut plant = Plant::clean();
         plant.change_first(|event| match event {
             MessageEvent::Sent { offset: Some(offset), .. } => {
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_is_kept_and_never_delivered() {
+    fn stored_message_never_delivered() {
         let mut plant = Plant::clean();
         let (spot, _) = plant.first_final(NORMAL);
         plant
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delivered_message_that_nobody_acknowledged_and_that_never_came_again() {
+    fn unacked_message_never_redelivered() {
         let mut plant = Plant::clean();
         let (of, _) = plant.first_final(NORMAL);
         plant.retain_messages(|event| !matches!(event, MessageEvent::Settled { spot, .. } if *spot == of));
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledgement_that_was_refused_counts_for_nothing() {
+    fn rejected_ack_is_ignored() {
         let mut plant = Plant::clean();
         let (of, _) = plant.first_final(NORMAL);
         plant.change_first(|event| match event {

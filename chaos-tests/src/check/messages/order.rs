@@ -143,7 +143,7 @@ mod tests {
     use crate::history::messages::MessageEvent;
 
     #[test]
-    fn two_messages_change_places() {
+    fn reordered_messages() {
         let mut plant = Plant::clean();
         let (first, second) = plant.two_of_a_message_group();
         plant.swap_spots(first, second);
@@ -167,7 +167,7 @@ mod tests {
 
     /// The outcome of the first acknowledgement is unknown, but delivery of the second message proves it.
     #[test]
-    fn a_message_comes_again_after_the_one_that_follows_it() {
+    fn redelivery_after_next_message() {
         let mut plant = Plant::clean();
         let (first, second) = plant.two_of_a_message_group();
         plant.change_first(|event| match event {
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn both_in_one_answer_are_fine_in_their_order_only() {
+    fn messages_in_one_response_must_be_ordered() {
         for is_ordered in [true, false] {
             let mut plant = Plant::clean();
             let (first, second) = plant.two_of_a_message_group();
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_send_that_was_tried_again_may_be_kept_twice() {
+    fn retried_send_may_be_stored_twice() {
         let mut plant = Plant::clean();
         let (first, _) = plant.two_of_a_message_group();
         plant.keep_again(first);

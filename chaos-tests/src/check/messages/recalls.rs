@@ -23,7 +23,7 @@ mod tests {
     use crate::history::messages::{MessageEvent, Outcome};
 
     #[test]
-    fn a_recalled_message_that_is_there() {
+    fn recalled_message_is_visible() {
         let mut plant = Plant::clean();
         let (_, value) = plant.first_final(DELAY);
         plant.push_message(MessageEvent::Recalled {
@@ -37,7 +37,7 @@ mod tests {
     }
 
     #[test]
-    fn a_recall_that_came_too_late_for_a_message_that_never_comes() {
+    fn message_lost_after_late_recall() {
         let mut plant = Plant::clean();
         plant.refuse_recalls();
         finds(&plant, "message_delays");

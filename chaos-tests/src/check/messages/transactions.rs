@@ -72,7 +72,7 @@ mod tests {
     use crate::history::messages::{End, MessageEvent};
 
     #[test]
-    fn a_committed_message_that_is_gone_or_there_twice() {
+    fn committed_message_lost_or_duplicated() {
         let mut plant = Plant::clean();
         let (spot, _) = plant.first_final(TRANSACTION);
         plant.retain_messages(|event| spot_of(event) != Some(spot));
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rolled_back_message_that_is_there() {
+    fn rolled_back_message_is_visible() {
         let mut plant = Plant::clean();
         plant.change_first(|event| match event {
             MessageEvent::Ended { end, .. } if *end == End::Commit => {
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_half_message_that_is_seen_by_either_kind_of_client() {
+    fn half_message_visible_to_either_protocol() {
         for by_kafka in [true, false] {
             let mut plant = Plant::clean();
             let (of, _) = plant.first_final(TRANSACTION);
@@ -106,14 +106,14 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_that_nobody_is_asked_about() {
+    fn transaction_never_checked() {
         let mut plant = Plant::clean();
         plant.retain_messages(|event| !matches!(event, MessageEvent::Ended { asked: true, end: End::RollBack, .. }));
         finds(&plant, "message_transactions");
     }
 
     #[test]
-    fn a_half_message_that_the_broker_does_not_know_any_more() {
+    fn half_message_lost_by_broker() {
         let mut plant = Plant::clean();
         plant.change_first(|event| match event {
             MessageEvent::Ended { outcome, end: End::RollBack, .. } => {

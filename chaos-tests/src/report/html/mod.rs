@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn the_page_needs_nothing_from_elsewhere_and_shows_every_plot() {
+    fn page_is_self_contained_and_has_every_plot() {
         let html = of(&Plant::clean());
         for banned in ["http:", "https:", "<script", "src=", "@import", "<link"] {
             assert!(!html.contains(banned), "{banned}");
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_violation_is_named_and_escaped() {
+    fn violation_is_shown_and_escaped() {
         let mut plant = Plant::clean();
         plant.append_duplicate(SYNC, 0, 1);
         plant.history.topics[0].name = "<b>".to_string();

@@ -129,7 +129,7 @@ mod tests {
     use crate::check::planted::{ASYNC, Plant};
 
     #[test]
-    fn a_gap_is_found_with_its_ends_and_a_fault_with_its_length() {
+    fn gap_bounds_and_fault_duration_are_computed() {
         let mut plant = Plant::clean();
         plant.history.events.retain(|event| match event {
             Event::Acked { place, time_ms, .. } => place.topic != ASYNC || !(3_000..6_000).contains(time_ms),
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn percentiles_are_those_of_the_second() {
+    fn percentiles_are_per_second() {
         assert_eq!(percentiles(vec![]), None);
         assert_eq!(percentiles((0..=100).rev().collect()), Some((50, 99)));
     }

@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_names_its_value_and_a_changed_one_does_not() {
+    fn message_round_trips_and_detects_corruption() {
         let sent = Value::Sent { producer: 20_001, sequence: 17 };
         let good = message("t", sent);
         assert_eq!(value(&good), sent);
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn decisions_are_spread() {
+    fn decisions_are_distributed() {
         let values = (0..1_000).map(|sequence| Value::Sent { producer: 20_000, sequence });
         let doomed = values.filter(|value| is_doomed(*value)).count();
         assert!((400..600).contains(&doomed), "{doomed} of 1000");

@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_filter_sees_the_properties_that_it_sees_in_rocketmq_5_5_0() {
+    fn filter_properties_match_rocketmq_5_5_0() {
         let full = record(&[
             (TAG_HEADER, "t"),
             (KEYS_HEADER, "k1 k2"),
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn every_property_name_has_a_header_that_is_not_one_of_the_broker() {
+    fn property_headers_never_collide_with_broker_headers() {
         for name in ["color", "__TypeId__", "duolog", "__FIFO", "duolog.deliver-at", "duolog.property.x"] {
             assert_eq!(property_of(&header_of(name)), Some(name));
         }

@@ -94,7 +94,7 @@ mod tests {
 
     /// The results of Kafka 4.4.0.
     #[test]
-    fn only_lists_are_appended_to_and_subtracted_from() {
+    fn append_and_subtract_require_list_configs() {
         let edit = |change: fn(String, String) -> ConfigChange, key: &str, items: &str| {
             let config = altered(&TopicConfig::default(), &[change(key.to_owned(), items.to_owned())]).ok()?;
             config.explicit().next().map(|(_, value)| value.to_owned())

@@ -77,14 +77,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_have_the_length_of_group_ids() {
+    fn names_have_group_id_length_limit() {
         for (length, expected) in [(0, false), (1, true), (GROUP_ID_BYTES_MAX, true), (GROUP_ID_BYTES_MAX + 1, false)] {
             assert_eq!(check_name(&GroupId("x".repeat(length))).is_ok(), expected, "{length} bytes");
         }
     }
 
     #[test]
-    fn a_full_catalog_takes_no_new_group_and_changes_the_others() {
+    fn full_catalog_rejects_new_groups_but_allows_updates() {
         let group = |number: usize| GroupId(number.to_string());
         let row = || CatalogGroup { config: Default::default(), version: 1 };
         let full = MetadataImage::with_groups((0..limits::GROUP_CONFIGS_MAX).map(|number| (group(number), row())));

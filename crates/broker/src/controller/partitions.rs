@@ -130,12 +130,12 @@ mod tests {
     }
 
     #[test]
-    fn old_partitions_stay_and_new_ones_go_round() {
+    fn new_partitions_are_round_robin_and_old_ones_stay() {
         assert_eq!(check(5, &[]), Ok(vec![3, 3, 2, 3, 1]));
     }
 
     #[test]
-    fn new_partitions_go_where_they_were_assigned() {
+    fn new_partitions_follow_manual_assignment() {
         assert_eq!(check(4, &[&[2, 0], &[1]]), Ok(vec![3, 3, 2, 1]));
         for wrong in [&[&[2, 0][..]][..], &[&[2], &[1], &[3]], &[&[2], &[0, 2]]] {
             assert!(matches!(check(4, wrong), Err(BrokerError::InvalidReplicaAssignment(_))), "{wrong:?}");
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_growth_is_refused() {
+    fn non_increasing_partition_count_is_rejected() {
         for count in [i32::MIN, -1, 0, 1, 2, i32::MAX] {
             assert!(matches!(check(count, &[]), Err(BrokerError::InvalidPartitions(_))), "{count}");
         }

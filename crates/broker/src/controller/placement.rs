@@ -117,12 +117,12 @@ mod tests {
     }
 
     #[test]
-    fn partitions_go_round_the_broker_groups_that_fit() {
+    fn partitions_are_round_robin_over_eligible_broker_groups() {
         assert_eq!(chosen(&[&[1], &[1], &[1]]), Ok(vec![1, 4, 1]));
     }
 
     #[test]
-    fn what_no_broker_group_has_is_refused_and_said() {
+    fn unsatisfiable_placement_is_rejected_with_reason() {
         for (list, text) in [
             (&[][..], "is empty"),
             (&[0, 1, 0], "contain a duplicate node"),
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn each_partition_has_one_list() {
+    fn each_partition_has_one_replica_list() {
         assert_eq!(in_order(vec![(1, vec![2]), (0, vec![1])]), Ok(vec![vec![1], vec![2]]));
         for wrong in [vec![1], vec![0, 2], vec![0, 0], vec![-1, 0]] {
             let assignments = wrong.into_iter().map(|partition| (partition, vec![0])).collect();

@@ -310,7 +310,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_kafkas() {
+    fn topic_names_follow_kafka_rules() {
         for good in ["a", "a.b_c-D9", "%DLQ%g", "%DLQ%shop%a|b", &"x".repeat(249)] {
             check_name(good, false).unwrap();
         }
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_go_round_the_groups() {
+    fn partitions_are_round_robin_over_broker_groups() {
         let groups = [BrokerGroupId(1), BrokerGroupId(2), BrokerGroupId(3)];
         assert_eq!(place_partitions("a", 4, &groups), [groups[1], groups[2], groups[0], groups[1]]);
         assert_eq!(place_partitions("t", 2, &groups), [groups[2], groups[0]]);

@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_due_is_not_hidden_and_a_delay_has_a_limit() {
+    fn due_message_is_not_deferred_and_delay_is_limited() {
         let (now, max) = (TimestampMs(1_000), limits::DELAY_MS_MAX);
         for due in [Delivery::Now, Delivery::At(TimestampMs(-5)), Delivery::At(now)] {
             assert_eq!(hidden(due, now), Ok(None), "{due:?}");

@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scan_begins_where_the_first_row_may_be() {
+    fn scan_starts_at_earliest_possible_row() {
         let low = LowTime::default();
         assert_eq!(scan(&low, &[70, 80]), i64::MIN);
         assert_eq!(scan(&low, &[70, 80]), 70);
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_stored_during_a_scan_is_found_by_the_next_one() {
+    fn timer_stored_during_scan_is_found_by_next_scan() {
         let low = LowTime::default();
         scan(&low, &[]);
         low.scan(|_| {
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sleeper_hears_of_what_comes_before_it_wakes() {
+    fn earlier_timer_wakes_sleeping_task() {
         let times = Timers::default();
         let delayed = |time| Hidden { reason: HiddenReason::Delayed, time: TimestampMs(time) };
         let is_woken = || times.earlier().now_or_never().is_some();

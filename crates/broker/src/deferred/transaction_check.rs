@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_age_counts_from_when_a_front_end_took_the_message() {
+    fn age_starts_when_front_end_received_message() {
         let stored = |value: Option<&'static str>| {
             let headers = value.map(|value| RecordHeader::text(STORE_TIME_HEADER, value)).into_iter().collect();
             stored_at(&Record { offset: Offset(-1), timestamp: TimestampMs(5), key: None, value: None, headers })

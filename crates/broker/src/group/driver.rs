@@ -315,7 +315,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_clock_stands_while_there_is_no_lease() {
+    fn clock_pauses_without_lease() {
         let mut clock = Clock::default();
         let times = [(100, true), (150, true), (9_000, false), (60_000, false), (60_100, true)];
         assert_eq!(

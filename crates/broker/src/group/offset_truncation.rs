@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn an_offset_goes_back_to_where_its_epoch_ends() {
+    fn offset_is_truncated_to_epoch_end() {
         let tables = tables();
         assert_eq!(reader::log_end(&tables, TP).unwrap(), Some(Offset(15)));
         for (offset, epoch, expected) in [
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn an_epoch_older_than_the_record_before_the_offset_is_stale() {
+    fn epoch_older_than_preceding_record_is_stale() {
         let tables = tables();
         for (offset, epoch, is_credible) in [
             (10, 1, true),
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn a_check_holds_for_a_term_of_the_partition_and_of_the_coordinator() {
+    fn check_is_valid_per_partition_and_coordinator_term() {
         let checked = CheckedOffsets::default();
         let (group, other) = (GroupId("g".into()), GroupId("h".into()));
         checked.insert(Term(2), &group, TP, Term(7));

@@ -50,7 +50,7 @@ mod tests {
     }
 
     #[test]
-    fn a_consumer_of_a_broadcasting_group_has_a_group_of_its_own() {
+    fn broadcast_consumer_has_private_group() {
         let config = |mode| GroupConfig::new([("consumption.mode", mode), ("retry.max.times", "3")]).unwrap();
         let row = |mode| CatalogGroup { config: config(mode), version: 1 };
         let catalog = MetadataImage::with_groups([(id("all"), row("broadcasting")), (id("one"), row("clustering"))]);

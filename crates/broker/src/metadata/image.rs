@@ -189,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_hosting_group_has_committed_counts_where_it_is_newer() {
+    fn newer_state_of_hosting_group_overrides_catalog() {
         let config = |mode: &str| TopicConfig::new([("duolog.replication", mode)]).unwrap();
         let id = TopicId([1; 16]);
         let (partitions, catalog_version) = (vec![0], 5);

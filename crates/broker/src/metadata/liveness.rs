@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_quorum_needs_room() {
+    fn quorum_requires_disk_space() {
         use DiskState::{Exhausted, ReadOnly, Writable};
         let voters = [0, 1, 2].map(NodeId);
         for (voters, disks, expected) in [

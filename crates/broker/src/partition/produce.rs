@@ -281,7 +281,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_half_message_is_flushed_soon_and_no_other() {
+    fn only_half_messages_request_early_flush() {
         let hidden = |reason| Some(Hidden { reason, time: TimestampMs(1) });
         let relaxed = FlushPolicy::WithinMs(50);
         assert_eq!(flush_policy(relaxed, hidden(HiddenReason::Half)), FlushPolicy::WithinMs(HALF_FLUSH_MS));

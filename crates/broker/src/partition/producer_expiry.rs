@@ -106,7 +106,7 @@ mod tests {
 
     /// Records may be older than their producer.
     #[test]
-    fn a_producer_that_has_sent_since_the_look_before_stays() {
+    fn producer_active_since_last_scan_does_not_expire() {
         let partition = TopicPartition { topic: TopicId([1; 16]), partition: 0 };
         let idle = |producers: &[(i64, i64, i32)]| -> Idle {
             let producer = |(id, last, sequence): &(i64, i64, i32)| (ProducerId(*id), (Offset(*last), *sequence));
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_producer_is_idle_by_its_last_batch() {
+    fn producer_idle_time_starts_at_last_batch() {
         let batch = |base_offset: i64, timestamp: i64| ProducerBatch {
             first_sequence: 0,
             last_sequence: 0,

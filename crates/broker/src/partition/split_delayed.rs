@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_without_delayed_records_stays_whole() {
+    fn batch_without_delayed_records_is_not_split() {
         let delayed = batch(&[Some("5000")]);
         for kind in ["NORMAL", "FIFO", "TRANSACTION", "PRIORITY"] {
             assert!(split(&delayed, &config(kind), NOW).unwrap().is_none(), "{kind}");
@@ -145,13 +145,13 @@ mod tests {
     }
 
     #[test]
-    fn each_record_has_its_own_time() {
+    fn each_record_has_own_delivery_time() {
         let batch = batch(&[Some("1001"), None, Some("1000"), Some("-7"), Some("9000")]);
         assert_eq!(times(&batch), [Some(1_001), None, None, None, Some(9_000)]);
     }
 
     #[test]
-    fn a_record_on_its_own_is_what_it_was_and_has_its_own_sequence() {
+    fn split_record_keeps_contents_and_gets_own_sequence() {
         let batch = batch(&[Some("5000"), None]);
         let parts = split(&batch, &config("MIXED"), NOW).unwrap().unwrap();
         let whole = batch.records(1 << 20).unwrap().map(Result::unwrap);
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_time_is_refused_with_what_was_found() {
+    fn invalid_delivery_time_is_rejected_with_value() {
         let max = limits::DELAY_MS_MAX;
         assert_eq!(times(&batch(&[Some(&(1_000 + max).to_string())])), [Some(1_000 + max)]);
         for (time, what) in [("soon", "found \"soon\""), ("", "found \"\""), (&(1_001 + max).to_string(), "ms at most")]
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_is_unpacked_up_to_a_size() {
+    fn decompressed_batch_size_is_limited() {
         let many = vec![Some("5000"); usize::try_from(RECORDS_MAX).unwrap() + 1];
         assert!(matches!(split(&batch(&many), &config("DELAY"), NOW), Err(BrokerError::InvalidRecord(_))));
         assert_eq!(times(&batch(&many[1..])).len(), many.len() - 1);

@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn kafkas_default_size_limit_does_not_bind_rocketmq_messages_even_when_it_is_set() {
+    fn default_kafka_size_limit_exempts_rocketmq_even_if_set() {
         let limit = |bytes: &str| {
             rocketmq_rules(&TopicConfig::new([("max.message.bytes", bytes)]).unwrap(), TimestampMs(0)).batch_bytes_max
         };

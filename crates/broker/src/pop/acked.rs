@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_receipts_are_forgotten() {
+    fn oldest_receipts_are_evicted() {
         let receipt = |number: usize| (DeliveryId(1 << 100), Offset(i64::try_from(number).unwrap()));
         let mut settled = Settled::default();
         (0..=2 * GENERATION).for_each(|number| settled.insert(receipt(number)));

@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_catalog_takes_no_new_dead_letter_topic_and_keeps_the_others() {
+    fn full_catalog_rejects_only_new_dead_letter_topics() {
         let letters = |number: usize| dead_letter_topic(&GroupId(number.to_string()));
         let full = catalog((0..TOPICS_MAX).map(letters));
         assert_eq!(check_capacity(&full, &letters(0)), Ok(()));

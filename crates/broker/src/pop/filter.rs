@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_filter_has_a_bounded_size() {
+    fn filter_size_is_bounded() {
         let tags = |count| Filter::Tags((0..count).map(|number| number.to_string()).collect());
         let condition = |bytes: usize| Filter::Sql("a".repeat(bytes));
         for (largest, too_large) in

@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_of_somebody_else_is_news_once() {
+    fn external_commit_is_reported_once() {
         let last_here = 1_000_000;
         let published = PublishedOffset::nothing(TimestampMs(last_here), None);
         for (at, metadata, is_new_commit) in [

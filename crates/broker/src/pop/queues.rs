@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_answer_to_an_attempt_is_remembered_as_long_as_it_is_out() {
+    fn last_response_to_attempt_is_cached_while_in_flight() {
         let mut queue = queue(QueueEpoch { term: Term(3), number: 0 });
         let response = |queue: &mut Queue, attempt: &str, id: u128| {
             let mut taking = queue.pop.take(TimestampMs(1), 1, 9);
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_proposed_that_rests_on_a_change_that_failed() {
+    fn changes_depending_on_failed_proposal_are_dropped() {
         let (queues, mut submitted) = PopQueues::new();
         let first = QueueEpoch { term: Term(3), number: 0 };
         queues.inner.lock().life = Some(first);

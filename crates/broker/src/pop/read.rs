@@ -229,7 +229,7 @@ mod tests {
 
     /// A missing record would count as consumed.
     #[test]
-    fn what_is_not_visible_yet_is_not_gone() {
+    fn not_yet_visible_record_is_not_reported_deleted() {
         let (replica, ..) = Replica::new(BrokerGroupId(1), NodeId(0), Vec::new());
         let partition = TopicPartition { topic: TopicId([1; 16]), partition: 0 };
         assert!(at(&replica, partition, Offset(5), Offset(5)).is_err());

@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn each_mode_is_answered_at_its_own_point() {
+    fn each_mode_is_acknowledged_at_its_ack_point() {
         let [ss, sa, as_, aa] = Durability::ALL;
         for (mode, enough, not_enough) in [
             (ss, marks(1, 1, 1, 1), marks(1, 1, 1, 0)),
@@ -410,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn readers_never_see_past_a_batch_that_has_not_reached_its_point() {
+    fn reads_stop_at_first_batch_before_its_visibility_point() {
         let [ss, sa, _, aa] = Durability::ALL;
         let mut log = log(&[sa, ss, aa]);
         assert_eq!(log.advance(marks(3, 0, 3, 0)).visible, [P]);
@@ -420,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_visible_that_only_the_leader_has() {
+    fn leader_only_data_is_not_visible() {
         let mut log = log(&[Durability::ALL[3]]);
         let released = log.advance(marks(1, 1, 0, 0));
         assert_eq!(released.waiters, [0]);
@@ -430,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_hidden_may_be_lost_until_it_is_committed() {
+    fn deferred_message_may_be_lost_until_committed() {
         let mut log = log(&[]);
         let durability = Durability::ALL[3];
         let hidden =
@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tail_keeps_what_is_applied_but_not_visible_yet() {
+    fn tail_retains_applied_but_invisible_batches() {
         let mut log = log(&[Durability::ALL[0]]);
         log.applied(LogIndex(0), [P]);
         log.advance(marks(1, 1, 1, 1));
@@ -464,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_a_term_gives_back_everyone_who_waits() {
+    fn term_end_releases_all_waiters() {
         let mut log = log(&[Durability::ALL[0], Durability::ALL[3]]);
         assert_eq!(log.advance(marks(2, 0, 0, 0)).waiters, [1]);
         assert_eq!(log.end(), [0]);

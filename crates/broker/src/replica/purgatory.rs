@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_poll_hears_of_its_partitions_only_and_until_it_ends() {
+    fn poll_is_woken_only_by_its_partitions_until_dropped() {
         let purgatory = FetchPurgatory::default();
         let (first, second) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
         let registration = purgatory.register(vec![partition(0), partition(1)], &first);
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn one_member_of_a_group_is_woken_and_passes_it_on_when_it_ends() {
+    fn one_group_member_is_woken_and_forwards_wakeup_on_drop() {
         let purgatory = FetchPurgatory::default();
         let polls: Vec<Arc<Notify>> = (0..4).map(|_| Arc::default()).collect();
         let group = |name: &str| GroupId(name.to_owned());

@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hidden_batch_gets_its_offset_and_epoch_when_it_is_read() {
+    fn deferred_batch_gets_offset_and_epoch_on_read() {
         let mut builder = BatchBuilder::new().base_offset(NO_OFFSET);
         builder.push(TimestampMs(1), None, Some(b"value")).unwrap();
         let stored = verify(builder.build().unwrap().into_bytes(), &at(70, true)).unwrap();

@@ -436,7 +436,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_waits_is_bounded_in_bytes_and_in_number() {
+    fn queue_is_bounded_by_bytes_and_count() {
         let (handle, _queues) = queues();
         let mut large: Vec<_> = std::iter::from_fn(|| handle.try_acquire(1 << 20)).collect();
         assert_eq!(large.len(), 64);

@@ -49,7 +49,7 @@ async fn fetch(node: &Node, bytes_min: usize, bytes_max: usize) -> usize {
 }
 
 #[test]
-fn whatever_lies_ready_is_given_up_to_the_limits() {
+fn fetch_returns_available_data_up_to_limits() {
     let (dir, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let node = Node::start(dir.path());
     node.create_topic_of("t", 1, &[]);

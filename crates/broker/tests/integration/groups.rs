@@ -142,7 +142,7 @@ impl Node {
 }
 
 #[test]
-fn a_group_outlives_its_coordinator_without_a_rebalance() {
+fn coordinator_failover_causes_no_rebalance() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     node.create_topic("t", &[]);
@@ -181,7 +181,7 @@ fn a_group_outlives_its_coordinator_without_a_rebalance() {
 /// The client-facing tasks run on this thread and stall with it. After the stall, the member's request is queued and
 /// its deadline has passed. Timers are polled after each task, so the deadline fires before the request is handled.
 #[test]
-fn a_request_that_came_during_a_stall_is_heard_before_a_deadline_that_came_too() {
+fn request_queued_during_stall_precedes_expired_deadline() {
     const REBALANCE_TIMEOUT_MS: u32 = 500;
     let dir = tempfile::tempdir().unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().event_interval(1).enable_all().build().unwrap();
@@ -198,7 +198,7 @@ fn a_request_that_came_during_a_stall_is_heard_before_a_deadline_that_came_too()
 }
 
 #[test]
-fn a_join_that_waits_for_other_members_gives_back_its_share_of_the_budget() {
+fn waiting_join_releases_memory_permit() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let joined = node.join("g");
@@ -216,7 +216,7 @@ fn a_join_that_waits_for_other_members_gives_back_its_share_of_the_budget() {
 
 /// Kafka 4.4.0 returns such an offset too. A consumer commits one after its topic was recreated.
 #[test]
-fn an_offset_beyond_the_log_end_is_returned_as_it_was_committed() {
+fn offset_beyond_log_end_is_returned_unchanged() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     node.create_topic("t", &[]);
@@ -230,7 +230,7 @@ fn an_offset_beyond_the_log_end_is_returned_as_it_was_committed() {
 }
 
 #[test]
-fn an_offset_beyond_the_end_of_its_leader_epoch_is_truncated_when_it_is_first_fetched() {
+fn offset_beyond_epoch_end_is_truncated_on_first_fetch() {
     let (dir, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let node = Node::start_small(dir.path());
     node.create_topic("t", &[]);
@@ -255,7 +255,7 @@ fn an_offset_beyond_the_end_of_its_leader_epoch_is_truncated_when_it_is_first_fe
 
 /// Sarama 1.41 and kafka-go send epoch 0 with every offset.
 #[test]
-fn epoch_0_pulls_nothing_back() {
+fn epoch_0_never_truncates_offset() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     node.create_topic("t", &[]);
@@ -270,7 +270,7 @@ fn epoch_0_pulls_nothing_back() {
 
 /// "No committed offset" would reset the consumer to the end or the start.
 #[test]
-fn a_coordinator_that_does_not_know_the_partition_yet_does_not_say_that_nothing_is_committed() {
+fn coordinator_with_stale_metadata_never_reports_missing_offset() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     node.create_topic("t", &[]);
@@ -303,7 +303,7 @@ fn a_coordinator_that_does_not_know_the_partition_yet_does_not_say_that_nothing_
 
 /// With several broker groups, each lag is reported exactly once.
 #[test]
-fn lag_is_told_of_every_committed_offset_until_its_group_goes() {
+fn lag_is_reported_until_group_is_deleted() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     node.create_topic("t", &[]);
@@ -328,7 +328,7 @@ fn lag_is_told_of_every_committed_offset_until_its_group_goes() {
 }
 
 #[test]
-fn lags_are_bounded_and_what_is_left_out_is_said() {
+fn lag_report_is_bounded_and_reports_omissions() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     node.create_topic("t", &[]);
@@ -344,7 +344,7 @@ fn lags_are_bounded_and_what_is_left_out_is_said() {
 }
 
 #[test]
-fn an_id_that_is_no_kafka_string_is_refused() {
+fn id_not_encodable_as_kafka_string_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     node.create_topic("t", &[]);

@@ -1,10 +1,10 @@
 //! Integration tests of the broker API, without a front end.
 
 mod common;
-mod damage;
+mod corruption;
+mod deferred;
 mod fetch;
 mod groups;
-mod hidden;
 mod offsets;
 mod pop;
 mod produce;

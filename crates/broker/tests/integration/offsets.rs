@@ -45,7 +45,7 @@ impl Node {
 }
 
 #[test]
-fn a_look_up_by_time_finds_only_what_is_kept() {
+fn timestamp_lookup_finds_only_retained_records() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     node.create_topic_of("t", 1, &[("retention.ms", "-1")]);

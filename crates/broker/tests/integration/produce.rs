@@ -29,7 +29,7 @@ fn list_offset(node: &Node, topic: &str, query: OffsetQuery) -> i64 {
 }
 
 #[test]
-fn every_producer_gets_an_id_of_its_own() {
+fn producer_ids_are_unique() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     node.create_topic("t", &[]);
@@ -43,7 +43,7 @@ fn every_producer_gets_an_id_of_its_own() {
 }
 
 #[test]
-fn the_time_out_does_not_bind_where_no_other_replica_is_waited_for() {
+fn timeout_is_ignored_without_replication_wait() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     node.create_topic("t", &[]);
@@ -54,7 +54,7 @@ fn the_time_out_does_not_bind_where_no_other_replica_is_waited_for() {
 }
 
 #[test]
-fn only_min_insync_replicas_1_lets_acks_choose_the_replication() {
+fn acks_selects_replication_only_with_min_insync_replicas_1() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     node.create_topic("default", &[]);
@@ -69,7 +69,7 @@ fn only_min_insync_replicas_1_lets_acks_choose_the_replication() {
 }
 
 #[test]
-fn the_topics_configs_apply_to_the_records_and_not_to_the_header() {
+fn topic_configs_validate_records_not_batch_header() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     node.create_topic("t", &[("compression.type", "uncompressed"), ("max.message.bytes", "1000")]);

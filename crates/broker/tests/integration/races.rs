@@ -94,7 +94,7 @@ fn topic() -> TopicRef {
 
 /// A consumer that got later records instead would never notice the gap.
 #[test]
-fn a_fetch_that_the_log_start_overtakes_is_out_of_range() {
+fn fetch_overtaken_by_log_start_is_out_of_range() {
     let dir = tempfile::tempdir().unwrap();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     let node = Node::start_by(runtime, dir.path(), |settings, mut options, runtime| {
@@ -146,7 +146,7 @@ impl DiskHook for Space {
 
 /// A follower with a full disk still confirms its leader's lease but accepts no records.
 #[test]
-fn an_early_acknowledgement_is_not_confirmed_while_no_quorum_takes_entries() {
+fn early_ack_is_not_confirmed_without_writable_quorum() {
     let dir = tempfile::tempdir().unwrap();
     let ports = [0, 1].map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).map(|free| free.local_addr().unwrap().port());
     let spaces = [0, 1].map(|_| Arc::new(Space::default()));

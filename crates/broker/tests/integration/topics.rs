@@ -17,7 +17,7 @@ impl Node {
 
 /// In another broker group the leader epoch could be lower, which librdkafka treats as stale.
 #[test]
-fn a_topic_that_is_made_again_lies_where_it_did() {
+fn recreated_topic_keeps_its_placement() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let topic = TopicRef::Name("t".to_owned());
@@ -64,7 +64,7 @@ fn ask_twice(
 }
 
 #[test]
-fn a_topic_is_there_already_only_when_its_broker_groups_know_it() {
+fn topic_exists_error_waits_for_broker_groups() {
     let topic = NewTopic {
         name: "t".to_owned(),
         partitions: Some(3),
@@ -80,7 +80,7 @@ fn a_topic_is_there_already_only_when_its_broker_groups_know_it() {
 }
 
 #[test]
-fn partitions_are_there_already_only_when_their_broker_groups_know_them() {
+fn partitions_exist_error_waits_for_broker_groups() {
     let more = NewPartitions { topic: "t".to_owned(), count: 3, assignments: Vec::new() };
     let grow =
         |node: &Node| node.runtime.block_on(node.broker.create_partitions(vec![more.clone()], 30_000, false)).remove(0);

@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_is_made_for_each_operation_and_resource() {
+    fn one_acl_per_operation_and_resource() {
         let words = "x create --user ann --operation read,write --topic a --topic b --group g --prefixed --deny";
         let AclCommand::Create(command) = parse(words) else { panic!() };
         let acls = command.acls().unwrap();
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_filter_is_what_was_given() {
+    fn filter_reflects_arguments() {
         let AclCommand::List(command) = parse("x list --user ann --group g --matching") else { panic!() };
         let filter = command.filter.filter();
         assert_eq!((filter.principal.as_deref(), filter.name.as_deref()), (Some("User:ann"), Some("g")));

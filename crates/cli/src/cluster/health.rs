@@ -182,7 +182,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_worst_finding_decides() {
+    fn worst_finding_sets_status() {
         let all = || vec![replica(0), replica(1), replica(2)];
         check(vec![group(0, Some(1), all()), group(1, Some(0), all())], Health::Healthy, &[]);
         check(vec![group(0, Some(0), vec![replica(0)])], Health::Healthy, &[]);
@@ -211,7 +211,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_leader_without_room_stops_its_producers_and_a_follower_nobody_yet() {
+    fn full_disk_blocks_producers_only_on_leader() {
         let with = |disk, leader| {
             let replicas = vec![replica(0), ReplicaStatus { disk, ..replica(1) }, replica(2)];
             vec![group(0, Some(leader), replicas)]
@@ -237,7 +237,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn who_has_not_caught_up_does_not_carry_the_others() {
+    fn lagging_replica_does_not_count_toward_quorum() {
         let at = |id, index| ReplicaStatus { last_index: Some(index), ..replica(id) };
         let with = |index| vec![group(0, Some(0), vec![at(0, 50_000), at(1, 49_000), at(2, index)])];
         check(with(49_000), Health::Healthy, &[]);

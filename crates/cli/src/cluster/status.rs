@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_guarded_leader_is_both() {
+    fn guarded_leader_shows_both_roles() {
         let group = group(0, Some(1), vec![]);
         for (replica, expected) in [
             (replica(1), "leader"),

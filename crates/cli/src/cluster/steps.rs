@@ -232,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn voters_are_worth_what_raft_says() {
+    fn voter_fault_tolerance_follows_raft_quorum() {
         assert_eq!(worth(3), "3 voters: a quorum is 2, so 1 may fail at a time");
         assert_eq!(worth(4), "4 voters: a quorum is 3, so 1 may fail at a time");
         assert_eq!(worth(5), "5 voters: a quorum is 3, so 2 may fail at a time");

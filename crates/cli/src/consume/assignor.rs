@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn neighbours_go_together_and_the_first_get_more() {
+    fn assigns_contiguous_ranges_with_remainder_first() {
         for (members, topics, expected) in [
             (&[("m", &["t"][..])][..], &[("t", 3)][..], "m: t[0, 1, 2]"),
             (&[("b", &["t"]), ("a", &["t"])], &[("t", 5)], "a: t[0, 1, 2]; b: t[3, 4]"),

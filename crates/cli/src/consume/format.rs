@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn every_letter() {
+    fn every_format_specifier() {
         for (format, expected) in [
             ("%v\\n", "vä\n"),
             ("%t/%p@%o %T\\t%s", "topic/3@7 1234\tvä"),
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_meaning_is_named() {
+    fn unknown_specifier_is_reported() {
         for (format, expected) in
             [("%q", "%q is not supported"), ("%", "at the end"), ("\\x", "\\x is not"), ("\\", "at the end")]
         {

@@ -178,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_offset_must_lie_in_every_wanted_partition() {
+    fn offset_must_be_in_range_for_every_selected_partition() {
         let (earliest, latest) = (BTreeMap::from([(0, 5), (1, 0)]), BTreeMap::from([(0, 9), (1, 7)]));
         assert_eq!(check_offset(6, &[0, 1], &earliest, &latest).unwrap(), BTreeMap::from([(0, 6), (1, 6)]));
         assert_eq!(check_offset(9, &[0], &earliest, &latest).unwrap(), BTreeMap::from([(0, 9)]));

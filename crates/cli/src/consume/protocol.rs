@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read() {
+    fn round_trip() {
         assert_eq!(subscribed_topics(subscription(&["a", "bc"])).unwrap(), ["a", "bc"]);
         let partitions = BTreeMap::from([("a".to_owned(), vec![0, 2]), ("b".to_owned(), vec![])]);
         assert_eq!(assigned_partitions(assignment(&partitions)).unwrap(), partitions);
@@ -130,7 +130,7 @@ mod tests {
         }
 
         #[test]
-        fn a_cut_assignment_is_an_error(end in 0_usize..22) {
+        fn truncated_assignment_is_an_error(end in 0_usize..22) {
             let whole = assignment(&BTreeMap::from([("ab".to_owned(), vec![0, 1])]));
             let cut = whole.slice(..end.min(whole.len() - 5));
             prop_assert!(cut.is_empty() || assigned_partitions(cut).is_err());

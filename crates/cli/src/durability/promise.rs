@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_contract_table_holds() {
+    fn guarantees_match_durability_table() {
         let rows = Durability::ALL.map(|mode| {
             let Guarantee {
                 ack_point, kill_of_minority, power_loss_of_one_machine, power_loss_of_all_machines, ..

@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn leaders_add_up_and_the_exposed_ones_are_named() {
+    fn leaders_are_aggregated_and_exposed_ones_listed() {
         let reports = vec![
             report(0, 1, exposure(0, 0), exposure(5, 30)),
             report(1, 2, exposure(2, 9), exposure(7, 20)),
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_topic_is_an_error_and_others_are_left_out() {
+    fn unknown_topic_fails_and_other_topics_are_omitted() {
         let reports = || vec![report(0, 4, exposure(0, 0), exposure(0, 0))];
         assert!(View::new(reports(), vec![], &["t".into()]).unwrap().topics[0].lost_with.is_empty());
         let error = View::new(reports(), vec![], &["u".into()]).unwrap_err().to_string();

@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lag_is_what_lies_between_and_never_negative() {
+    fn lag_is_offset_difference_and_never_negative() {
         let key = || ("t".to_owned(), 0);
         let row = |committed: Option<i64>, end: Option<i64>| {
             let map = |value: Option<i64>| value.map(|value| (key(), value)).into_iter().collect();

@@ -228,7 +228,7 @@ mod tests {
         PartitionOffsets { committed: Some(50), earliest: 10, latest: 100, at_time: Some(70) };
 
     #[test]
-    fn every_target_and_both_ends() {
+    fn resolves_every_target_within_log_bounds() {
         for (target, known, expected) in [
             (Target::Earliest, KNOWN, 10),
             (Target::Latest, KNOWN, 100),
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shift_needs_something_to_shift() {
+    fn shift_requires_committed_offset() {
         let error = new_offset(Target::By(1), PartitionOffsets { committed: None, ..KNOWN }).unwrap_err().to_string();
         assert!(error.contains("nothing is committed") && error.contains("--to-earliest"), "{error}");
     }

@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_whole_answer_is_taken() {
+    fn incomplete_response_is_rejected() {
         let of = |status, body: &str| Response { status, body: body.to_owned() };
         assert_eq!(receive("HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok").unwrap(), of(200, "ok"));
         assert_eq!(receive("HTTP/1.1 500 x\r\n\r\nbroken").unwrap(), of(500, "broken"));

@@ -388,7 +388,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_sent_again_is_as_old_as_its_sending_and_tells_when_it_was_made() {
+    fn resent_message_has_new_timestamp_and_keeps_born_time() {
         for (headers, born) in [(vec![], "1"), (vec![RecordHeader::text(BORN_TIME, "5")], "5")] {
             let dead = Record { offset: Offset(3), timestamp: TimestampMs(1), key: None, value: None, headers };
             let batch = copy_batch(&dead, (ProducerId(1), ProducerEpoch(0)), TimestampMs(7)).unwrap();
@@ -398,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn who_finds_nothing_hears_what_was_looked_for_and_why_it_may_be_missing() {
+    fn empty_result_explains_query_and_possible_causes() {
         let id = format!("01{}{}{:08X}{}", "A1B2C3D4E5F6", "0007", 186_000_000, "00000001");
         let search = |id: Option<&str>, key: Option<&str>, since: Option<&str>| SearchArgs {
             topic: "orders".to_owned(),

@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_says_when_it_was_made() {
+    fn message_id_encodes_creation_time() {
         let id = format!("01{}{}{:08X}{}", "A1B2C3D4E5F6", "0007", 186_000_000, "00000001");
         assert_eq!(made_ms(&id), Some(1_609_459_200_000 + 186_000_000_000));
         for other in ["", "01", "ffffffffffffffffffffffffffffffffff", "01zz"] {

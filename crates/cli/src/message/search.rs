@@ -171,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_offset_that_is_not_kept_is_refused_with_what_is() {
+    fn out_of_range_offset_error_shows_valid_range() {
         let first = BTreeMap::from([(0, Some(5)), (1, Some(0))]);
         let end = BTreeMap::from([(0, Some(9)), (1, Some(0))]);
         let said = |place| check_offset("t", place, &first, &end).map_err(|error| error.to_string());

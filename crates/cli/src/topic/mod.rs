@@ -105,7 +105,7 @@ mod tests {
     use crate::client::ConfigOrigin;
 
     #[test]
-    fn durability_is_sugar_for_two_configs_and_may_not_repeat_them() {
+    fn durability_expands_to_two_configs_and_rejects_duplicates() {
         let configs = with_durability(vec![("retention.ms".into(), "1".into())], Some(Mode::AsyncSync)).unwrap();
         let shown: Vec<String> = configs.iter().map(|(key, value)| format!("{key}={value}")).collect();
         assert_eq!(shown, ["retention.ms=1", "duolog.replication=async", "duolog.flush=sync"]);
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn every_mode_has_its_word() {
+    fn every_mode_has_a_name() {
         let words: Vec<String> =
             Mode::value_variants().iter().filter_map(|m| Some(m.to_possible_value()?.get_name().to_owned())).collect();
         assert_eq!(words, Durability::ALL.map(|mode| mode.to_string()));

@@ -231,7 +231,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_never_reaches_into_the_path() {
+    fn id_cannot_alter_url_path() {
         assert_eq!(checked("SAb_-9").unwrap(), "SAb_-9");
         for bad in ["", "a/b", "a b", "..", "ä", "a?x"] {
             assert!(checked(bad).unwrap_err().to_string().contains("is not a transaction id"), "{bad}");

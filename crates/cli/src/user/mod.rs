@@ -326,7 +326,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_comes_from_a_file_and_is_not_shown() {
+    fn secret_is_read_from_file_and_not_printed() {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), " a-good-secret\n").unwrap();
         let given = SecretArgs { secret_file: Some(file.path().to_owned()), secret: None };

@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn more_slices_than_one_call_takes_are_written_in_order() {
+    fn writes_beyond_iovec_limit_keep_order() {
         let dir = tempfile::tempdir().unwrap();
         let file = RealDisk.create(&dir.path().join("f")).unwrap();
         file.allocate(0, 8192).unwrap();

@@ -7,7 +7,7 @@ fn write(file: &Arc<dyn DiskFile>, bytes: &[u8], at: u64) {
 }
 
 #[test]
-fn a_power_loss_keeps_what_was_synced_and_sometimes_loses_the_rest() {
+fn power_loss_keeps_synced_data_and_may_lose_unsynced() {
     let (dir, path) = (Path::new("/d"), Path::new("/d/f"));
     let mut lost = 0;
     for seed in 0..64 {
@@ -49,7 +49,7 @@ fn an_unsynced_name_may_vanish_and_a_failed_sync_stays_failed() {
 }
 
 #[test]
-fn a_flipped_bit_is_on_the_medium_until_it_is_flipped_back() {
+fn bit_flip_persists_until_reverted() {
     let path = Path::new("/d/f");
     let disk = SimDisk::new();
     disk.set_file(path, &[0b0101; 5000]);
@@ -64,7 +64,7 @@ fn a_flipped_bit_is_on_the_medium_until_it_is_flipped_back() {
 }
 
 #[test]
-fn a_broken_page_fails_reads_until_all_of_it_is_written() {
+fn bad_page_fails_reads_until_fully_rewritten() {
     let path = Path::new("/d/f");
     let disk = SimDisk::new();
     disk.set_file(path, &[5; 12_288]);

@@ -29,7 +29,7 @@ fn log() -> SimDisk {
 }
 
 #[test]
-fn a_whole_log_has_no_findings() {
+fn intact_log_has_no_findings() {
     let disk = log();
     let reports = inspect(&disk.process(), Path::new(DIR)).unwrap();
     assert!(reports.len() >= 4, "{reports:?}");
@@ -44,7 +44,7 @@ fn a_whole_log_has_no_findings() {
 }
 
 #[test]
-fn each_damaged_byte_of_a_sealed_segment_is_found_although_its_sidecar_is_whole() {
+fn sealed_segment_corruption_is_found_despite_intact_sidecar() {
     let original = log();
     let path = segment_files(&original)[1].clone();
     let bytes = original.file(&path);
@@ -73,7 +73,7 @@ fn each_damaged_byte_of_a_sealed_segment_is_found_although_its_sidecar_is_whole(
 }
 
 #[test]
-fn a_torn_tail_is_no_damage() {
+fn torn_tail_is_not_corruption() {
     let disk = log();
     let path = segment_files(&disk).last().unwrap().clone();
     let mut bytes = disk.file(&path);

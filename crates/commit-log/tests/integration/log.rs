@@ -51,7 +51,7 @@ fn entries_are_readable_at_once_and_after_reopening() {
 }
 
 #[test]
-fn many_appends_share_few_flushes() {
+fn group_commit_batches_flushes() {
     let disk = SimDisk::new();
     let (log, _) = open_with(&disk, LogOptions { pending_appends_max: 32, ..quiet() }).unwrap();
     let before = disk.syncs();
@@ -71,7 +71,7 @@ fn many_appends_share_few_flushes() {
 }
 
 #[test]
-fn deadlines_and_bytes_make_a_flush_due() {
+fn deadline_or_byte_threshold_triggers_flush() {
     for (options, wish, length) in [
         (LogOptions { flush_delay_ms_max: 5, ..quiet() }, NEVER, 1),
         (quiet(), FlushPolicy::WithinMs(5), 1),
@@ -86,7 +86,7 @@ fn deadlines_and_bytes_make_a_flush_due() {
 }
 
 #[test]
-fn written_does_not_wait_for_a_flush_under_way() {
+fn written_does_not_wait_for_in_flight_flush() {
     struct Watch(mpsc::Sender<(&'static str, u64)>);
     impl LogObserver for Watch {
         fn written(&self, _: Term, index: LogIndex) {
@@ -113,7 +113,7 @@ fn written_does_not_wait_for_a_flush_under_way() {
 }
 
 #[test]
-fn what_replaces_a_flushed_entry_is_not_flushed_with_it() {
+fn replacement_of_flushed_entry_starts_unflushed() {
     let (sender, receiver) = mpsc::channel();
     let driver = LogDriver::Steps(Arc::new(move |steps| sender.send(steps).unwrap()));
     let (log, _) = open_with(&SimDisk::new(), LogOptions { driver, ..quiet() }).unwrap();
@@ -160,7 +160,7 @@ impl LogObserver for Failures {
 }
 
 #[test]
-fn a_panic_of_a_thread_kills_the_log() {
+fn thread_panic_fails_log() {
     /// Once armed, panics in the writer or the flusher.
     struct Panics {
         of_writer: bool,
@@ -196,7 +196,7 @@ fn a_panic_of_a_thread_kills_the_log() {
 }
 
 #[test]
-fn a_failed_flush_or_write_kills_the_log() {
+fn flush_or_write_error_fails_log() {
     for break_disk in [(|disk: &SimDisk| disk.fail_sync(0)) as fn(&SimDisk), |disk| disk.fail_write(0)] {
         let disk = SimDisk::new();
         let (sender, receiver) = mpsc::channel();
@@ -225,7 +225,7 @@ fn a_failed_flush_or_write_kills_the_log() {
 }
 
 #[test]
-fn a_full_disk_refuses_entries_and_heals() {
+fn full_disk_rejects_entries_and_recovers() {
     let disk = SimDisk::new();
     let (log, _) = open(&disk);
     append_and_wait(&log, 0..3, 1);
@@ -287,7 +287,7 @@ fn purge_beyond_the_last_entry_empties_the_log_for_raft_only() {
 }
 
 #[test]
-fn a_segment_holds_so_many_records_and_no_more() {
+fn records_per_segment_are_limited() {
     let disk = SimDisk::new();
     let few = LogOptions { segment_records_max: 10, ..quiet() };
     let (log, _) = open_with(&disk, few).unwrap();
@@ -297,7 +297,7 @@ fn a_segment_holds_so_many_records_and_no_more() {
 }
 
 #[test]
-fn archives_serve_what_no_segment_holds() {
+fn archives_serve_entries_missing_from_segments() {
     let disk = SimDisk::new();
     let (log, _) = open(&disk);
     let mut writer = log.archive_writer(LogIndex(100));
@@ -323,7 +323,7 @@ fn archives_serve_what_no_segment_holds() {
 }
 
 #[test]
-fn a_shorter_archive_never_takes_the_place_of_a_longer_one() {
+fn shorter_archive_never_replaces_longer_one() {
     let disk = SimDisk::new();
     let (log, _) = open(&disk);
     let archive = |end: u64| {
@@ -344,7 +344,7 @@ fn a_shorter_archive_never_takes_the_place_of_a_longer_one() {
 }
 
 #[test]
-fn a_node_that_starts_again_and_again_leaves_few_segments() {
+fn repeated_restarts_leave_few_segments() {
     let disk = SimDisk::new();
     let (log, _) = open(&disk);
     append_and_wait(&log, 0..10, 1);
@@ -364,7 +364,7 @@ fn a_node_that_starts_again_and_again_leaves_few_segments() {
 }
 
 #[test]
-fn archives_are_cut_like_segments() {
+fn archives_are_truncated_like_segments() {
     let disk = SimDisk::new();
     let (log, _) = open(&disk);
     let archives =
@@ -397,7 +397,7 @@ fn archives_are_cut_like_segments() {
 }
 
 #[test]
-fn a_segment_that_cannot_be_deleted_goes_before_the_next_one() {
+fn failed_segment_deletion_is_retried_before_next() {
     /// Fails the first removal of a segment.
     struct FailsOnce(AtomicBool);
     impl DiskHook for FailsOnce {
@@ -423,7 +423,7 @@ fn a_segment_that_cannot_be_deleted_goes_before_the_next_one() {
 }
 
 #[test]
-fn readers_run_beside_appends_and_truncations() {
+fn reads_run_concurrently_with_appends_and_truncations() {
     let disk = SimDisk::new();
     let (log, _) = open(&disk);
     append_and_wait(&log, 0..100, 1);
@@ -448,7 +448,7 @@ fn readers_run_beside_appends_and_truncations() {
 }
 
 #[test]
-fn the_real_disk_does_it_too() {
+fn works_on_real_disk() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("a/b");
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
@@ -472,7 +472,7 @@ fn the_real_disk_does_it_too() {
 }
 
 #[test]
-fn an_idle_log_writes_down_how_far_it_is_flushed() {
+fn idle_log_persists_flushed_position() {
     // Measured on the log that writes no mark: the other may write its mark before the measurement.
     let mut entries_bytes = 0;
     for (idle_mark_after_ms, rewritten) in [(3_600_000, true), (1, false)] {

@@ -1,7 +1,7 @@
 //! The commit log on real and simulated disks.
 
 mod common;
-mod damage;
+mod corruption;
 mod inspect;
 mod log;
 mod missing;

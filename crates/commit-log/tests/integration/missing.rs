@@ -63,7 +63,7 @@ fn hole_ranges(log: &CommitLog) -> Vec<(u64, u64)> {
 }
 
 #[test]
-fn a_missing_segment_is_named() {
+fn missing_segment_is_reported() {
     let intact = closed_log(None);
     let files = segment_files(&intact);
     for (sequence, pair) in files.windows(2).enumerate() {
@@ -83,7 +83,7 @@ fn a_missing_segment_is_named() {
 }
 
 #[test]
-fn a_missing_newest_segment_is_refused() {
+fn missing_newest_segment_fails_open() {
     let intact = closed_log(None);
     let disk = without(&intact, segment_files(&intact).last().unwrap());
     assert!(matches!(open_error(&disk), LogError::NewestSegmentMissing { .. }));

@@ -39,7 +39,7 @@ fn rounds(seed: u64, mutant: bool) -> Result<(), String> {
 }
 
 #[test]
-fn what_was_flushed_survives() {
+fn flushed_entries_survive() {
     // DUOLOG_SEEDS=20000 for a long run.
     let seeds = std::env::var("DUOLOG_SEEDS").map_or(400, |seeds| seeds.parse().expect("DUOLOG_SEEDS is a number"));
     for seed in 0..seeds {
@@ -138,7 +138,7 @@ fn with_hook(disk: &SimDisk) -> (CommitLog, Arc<AtRemoval>) {
 /// Entries after a snapshot are truncated while retention deletes earlier ones. A power loss then reverts the
 /// truncation.
 #[test]
-fn retention_leaves_what_is_emptied_while_it_goes_on() {
+fn retention_keeps_concurrently_truncated_segment() {
     for seed in 0..20 {
         let disk = SimDisk::new();
         let (log, hook) = with_hook(&disk);
@@ -162,7 +162,7 @@ fn retention_leaves_what_is_emptied_while_it_goes_on() {
 
 /// The next segment repeats a sealed segment's vote and purge mark, but may not be flushed yet.
 #[test]
-fn retention_leaves_what_is_sealed_while_it_goes_on() {
+fn retention_keeps_concurrently_sealed_segment() {
     for seed in 0..20 {
         let disk = SimDisk::new();
         let (log, hook) = with_hook(&disk);

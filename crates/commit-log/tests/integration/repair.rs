@@ -73,7 +73,7 @@ impl Sealed {
 }
 
 #[test]
-fn every_flipped_byte_of_an_entry_comes_back() {
+fn every_flipped_entry_byte_is_repaired() {
     let sealed = sealed();
     let entry = &sealed.entries[sealed.entries.len() / 2];
     let position = sealed.position(entry);
@@ -99,7 +99,7 @@ fn a_repair_is_durable() {
 
 /// Simulation seed 1882990310326280: a sidecar torn by a power loss could not locate the corrupt entry.
 #[test]
-fn after_a_power_loss_a_damaged_entry_of_a_sealed_segment_comes_back() {
+fn corrupt_sealed_entry_is_repaired_after_power_loss() {
     // A sidecar of several pages may lose some of them.
     let sealed = sealed_of(64 << 10, 50);
     let entry = &sealed.entries[sealed.entries.len() / 2];
@@ -119,7 +119,7 @@ fn after_a_power_loss_a_damaged_entry_of_a_sealed_segment_comes_back() {
 
 /// Entire records are zeroed, so the file-local header fields come from their neighbours.
 #[test]
-fn entries_that_are_gone_altogether_come_back_where_their_neighbours_tell_enough() {
+fn zeroed_entries_are_repaired_using_neighbours() {
     let sealed = sealed();
     let mut repaired = 0;
     for entry in &sealed.entries {
@@ -145,7 +145,7 @@ fn entries_that_are_gone_altogether_come_back_where_their_neighbours_tell_enough
 /// Repairing one record cannot write a page shared with another: as on Linux, the rest of the page would have to be
 /// read.
 #[test]
-fn an_entry_on_a_page_that_the_disk_cannot_read_is_damaged_and_comes_back_where_the_page_is_its_own() {
+fn unreadable_entry_is_repaired_only_on_unshared_page() {
     let sealed = sealed_by(64 << 10, |log, next| {
         let body = format!("entry {next}, ").repeat(2_000);
         log.append(vec![entry(next, 1, body, FlushPolicy::Now)], None).unwrap();
@@ -186,7 +186,7 @@ fn an_entry_on_a_page_that_the_disk_cannot_read_is_damaged_and_comes_back_where_
 
 /// The entry cannot be repaired, because its record's flushed position is lost too.
 #[test]
-fn an_entry_behind_the_end_of_its_file_is_damaged() {
+fn entry_past_end_of_file_is_corrupt() {
     let sealed = sealed();
     let last = sealed.entries.last().unwrap();
     let position = sealed.position(last);
@@ -199,7 +199,7 @@ fn an_entry_behind_the_end_of_its_file_is_damaged() {
 
 /// The kernel reports a failed write only once, to the first flush.
 #[test]
-fn a_repair_whose_flush_fails_ends_the_log_if_others_wait_for_it() {
+fn failed_repair_flush_fails_log_with_pending_flushes() {
     let disk = SimDisk::new();
     // Only the test triggers flushes.
     let (log, _) = open_with(&disk, LogOptions { flush_delay_ms_max: 60_000, tail_cache_bytes: 1, ..small() }).unwrap();
@@ -215,7 +215,7 @@ fn a_repair_whose_flush_fails_ends_the_log_if_others_wait_for_it() {
 }
 
 #[test]
-fn another_entry_is_never_written() {
+fn repair_rejects_different_entry() {
     let sealed = sealed();
     let entry = &sealed.entries[1];
     let position = sealed.position(entry);

@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn topics_are_read_and_damage_is_none() {
+    fn parses_topics_and_returns_none_if_malformed() {
         let bytes = b"\0\x03\0\0\0\x02\0\x01a\0\x02bc and more";
         assert_eq!(topics(bytes), Some(["a", "bc"].map(str::to_owned).into()));
         assert_eq!(topics(b"\0\0\0\0\0\0"), Some(BTreeSet::new()));

@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_batch_ends_once_and_only_as_its_reason_allows() {
+    fn deferred_batch_is_resolved_once_as_its_kind_allows() {
         let at = TimestampMs(9);
         let visible = |reason| HiddenState::Visible { reason, offset: Offset(3), checks: 0 };
         let ends = [HiddenEnd::Commit, HiddenEnd::RollBack, HiddenEnd::GiveUp, HiddenEnd::Deliver, HiddenEnd::Recall];

@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_of_batch_is_told_from_the_others() {
+    fn classifies_each_kind_of_batch() {
         // The window holds 20..70 of 0..70.
         let window = window(0, 7);
         for (claim, expected) in [
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_in_flight_is_remembered_beyond_five() {
+    fn in_flight_batches_are_tracked_beyond_five() {
         let mut window = window(0, 1);
         for number in 1..9 {
             window.push(&claim(1, 10 * number, 10), produced(0), origin(number as u64), |_| true);

@@ -10,7 +10,7 @@ fn two() -> Vec<JoinRequest> {
 }
 
 #[test]
-fn two_members_join_sync_and_are_replicated_before_they_are_answered() {
+fn join_and_sync_are_replicated_before_response() {
     let mut w = World::new();
     let (a, b) = (w.join(join("a", "")), w.join(join("b", "")));
     assert_eq!(w.phase(), Some(Phase::PreparingRebalance));
@@ -37,7 +37,7 @@ fn two_members_join_sync_and_are_replicated_before_they_are_answered() {
 }
 
 #[test]
-fn an_eager_rebalance_takes_in_a_third_member() {
+fn eager_rebalance_adds_third_member() {
     let mut w = World::new();
     w.stable(two());
     let c = w.join(join("c", ""));
@@ -49,7 +49,7 @@ fn an_eager_rebalance_takes_in_a_third_member() {
 }
 
 #[test]
-fn a_cooperative_rebalance_is_two_of_them() {
+fn cooperative_rebalance_takes_two_rounds() {
     let mut w = World::new();
     w.stable(two());
     for generation in 2..=3 {
@@ -62,7 +62,7 @@ fn a_cooperative_rebalance_is_two_of_them() {
 }
 
 #[test]
-fn a_follower_that_joins_again_without_change_causes_nothing() {
+fn unchanged_follower_rejoin_causes_no_rebalance() {
     let mut w = World::new();
     w.stable(two());
     let same = w.join(join("b", "b-1"));
@@ -73,7 +73,7 @@ fn a_follower_that_joins_again_without_change_causes_nothing() {
 }
 
 #[test]
-fn a_lost_join_answer_is_given_again() {
+fn lost_join_response_is_resent() {
     let mut w = World::new();
     w.join(join("a", ""));
     w.pass(DELAY_MS);
@@ -83,7 +83,7 @@ fn a_lost_join_answer_is_given_again() {
 }
 
 #[test]
-fn a_join_that_replaces_a_parked_one_answers_it() {
+fn new_join_completes_replaced_pending_join() {
     let mut w = World::new();
     w.stable(two());
     let first = w.join(join("a", "a-1"));
@@ -93,7 +93,7 @@ fn a_join_that_replaces_a_parked_one_answers_it() {
 }
 
 #[test]
-fn requests_of_strangers_are_refused() {
+fn unknown_members_are_rejected() {
     let mut w = World::new();
     assert_eq!(w.beat("a-1", 1), Err(GroupError::UnknownMemberId), "no such group");
     let no_group = w.join(join("a", "a-1"));
@@ -139,7 +139,7 @@ fn requests_of_strangers_are_refused() {
 }
 
 #[test]
-fn a_member_id_is_required_of_clients_that_can_carry_one() {
+fn member_id_is_required_when_client_supports_it() {
     let mut w = World::new();
     let first = w.join(JoinRequest { requires_member_id: true, ..join("a", "") });
     let Some(ReplyBody::Join(Err(refused))) = w.replies.get(&first) else { panic!() };
@@ -151,7 +151,7 @@ fn a_member_id_is_required_of_clients_that_can_carry_one() {
 }
 
 #[test]
-fn an_id_that_is_never_used_is_forgotten_and_holds_up_a_rebalance_no_longer() {
+fn unused_pending_member_id_expires_and_unblocks_rebalance() {
     let mut w = World::new();
     w.join(JoinRequest { requires_member_id: true, ..join("a", "") });
     w.pass(u64::from(SESSION_MS));
@@ -199,7 +199,7 @@ fn a_static_member_whose_vote_changes_the_protocol_causes_a_rebalance() {
 }
 
 #[test]
-fn a_static_member_that_is_replaced_while_it_waits_is_fenced() {
+fn replaced_waiting_static_member_is_fenced() {
     let mut w = World::new();
     let first = w.join(join_static("s", "1"));
     let second = w.join(join_static("s", "2"));
@@ -224,7 +224,7 @@ fn a_failed_static_rejoin_is_retried_without_a_rebalance() {
 }
 
 #[test]
-fn a_session_that_ends_causes_a_rebalance() {
+fn session_timeout_triggers_rebalance() {
     let mut w = World::new();
     w.stable(two());
     w.pass(u64::from(SESSION_MS) - 1);
@@ -283,7 +283,7 @@ fn members_that_never_sync_are_dropped() {
 }
 
 #[test]
-fn a_client_that_never_got_its_id_is_dropped_after_five_minutes() {
+fn member_without_join_response_expires_after_five_minutes() {
     let mut w = World::new();
     w.stable(two());
     let c = w.join(JoinRequest { rebalance_timeout_ms: 1_000_000, ..join("c", "") });
@@ -296,7 +296,7 @@ fn a_client_that_never_got_its_id_is_dropped_after_five_minutes() {
 }
 
 #[test]
-fn the_leader_leaves_and_another_takes_its_place() {
+fn new_leader_is_chosen_when_leader_leaves() {
     let mut w = World::new();
     w.stable(two());
     assert_eq!(
@@ -312,7 +312,7 @@ fn the_leader_leaves_and_another_takes_its_place() {
 
 /// A pending member id, as left by a client that closes before its second JoinGroup.
 #[test]
-fn an_id_that_leaves_unused_disturbs_nobody() {
+fn pending_member_leave_causes_no_rebalance() {
     let mut w = World::new();
     w.stable(two());
     let new = JoinRequest { requires_member_id: true, ..join("c", "") };
@@ -337,7 +337,7 @@ fn an_administrator_removes_static_members_by_instance_id() {
 }
 
 #[test]
-fn a_group_is_full_at_its_maximum() {
+fn group_max_size_is_enforced() {
     let mut w = World::with(GroupConfig { group_size_max: 2, ..GroupConfig::default() });
     let joins = [join("a", ""), join("b", ""), join("c", "")].map(|request| w.join(request));
     assert_eq!(w.refused(joins[2]), GroupError::GroupMaxSizeReached);
@@ -351,7 +351,7 @@ fn a_group_is_full_at_its_maximum() {
 }
 
 #[test]
-fn a_member_names_no_more_protocols_than_clients_have_assignors() {
+fn protocols_per_member_are_limited() {
     let mut w = World::new();
     w.stable(two());
     let names: Vec<String> = std::iter::once("range".to_owned()).chain((1..65).map(|n| format!("p{n}"))).collect();
@@ -365,7 +365,7 @@ fn a_member_names_no_more_protocols_than_clients_have_assignors() {
 }
 
 #[test]
-fn a_member_brings_no_more_than_can_be_replicated() {
+fn member_metadata_size_is_limited() {
     let mut w = World::new();
     w.stable(two());
     let large = |bytes: usize| {
@@ -393,7 +393,7 @@ fn the_protocol_with_most_votes_wins() {
 }
 
 #[test]
-fn a_fail_over_causes_no_rebalance_and_restarts_sessions() {
+fn failover_causes_no_rebalance_and_resets_sessions() {
     let mut w = World::new();
     w.stable(vec![join("a", ""), join_static("s", "1")]);
     let before = w.machine.describe(&group());
@@ -409,7 +409,7 @@ fn a_fail_over_causes_no_rebalance_and_restarts_sessions() {
 }
 
 #[test]
-fn who_does_not_lead_says_so() {
+fn non_leader_returns_not_coordinator() {
     let mut w = World::new();
     let parked = w.join(join("a", ""));
     w.on(Event::Resign);
@@ -419,7 +419,7 @@ fn who_does_not_lead_says_so() {
 }
 
 #[test]
-fn an_assignment_that_is_not_committed_is_not_given_out() {
+fn uncommitted_assignment_is_not_returned() {
     for (reason, error) in [
         (ProposalFailure::Unknown, GroupError::CoordinatorNotAvailable),
         (ProposalFailure::NotLeader, GroupError::NotCoordinator),
@@ -442,7 +442,7 @@ fn an_assignment_that_is_not_committed_is_not_given_out() {
 }
 
 #[test]
-fn an_assignment_that_comes_too_late_is_ignored() {
+fn late_assignment_is_ignored() {
     let mut w = World::new();
     w.join(join("a", ""));
     w.pass(DELAY_MS);

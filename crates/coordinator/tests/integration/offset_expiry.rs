@@ -50,7 +50,7 @@ fn offsets_only() -> World {
 }
 
 #[test]
-fn offsets_of_a_group_without_members_ever_live_from_their_commit() {
+fn standalone_offsets_expire_from_commit_time() {
     let w = offsets_only();
     assert_eq!(expired(&w, &[stored(Some("t"), 5)], rule(104, None)), None);
     assert_eq!(expired(&w, &[stored(Some("t"), 5)], rule(105, None)), Some((1, true)));
@@ -59,7 +59,7 @@ fn offsets_of_a_group_without_members_ever_live_from_their_commit() {
 }
 
 #[test]
-fn offsets_of_an_empty_group_live_from_the_later_of_its_end_and_their_commit() {
+fn empty_group_offsets_expire_from_later_of_empty_and_commit_time() {
     let w = empty();
     for (commit, empty_since, now, expires) in [
         (5, Some(50), 149, false),
@@ -75,7 +75,7 @@ fn offsets_of_an_empty_group_live_from_the_later_of_its_end_and_their_commit() {
 }
 
 #[test]
-fn a_stable_group_keeps_what_it_subscribes_to() {
+fn stable_group_keeps_subscribed_offsets() {
     let mut w = World::new();
     w.stable(vec![reader("a", ""), reader("b", "")]);
     assert_eq!(expired(&w, &[stored(Some("read"), 5)], rule(10_000, None)), None);
@@ -90,7 +90,7 @@ fn two_of_unknown_subscription() -> Vec<JoinRequest> {
 }
 
 #[test]
-fn the_offset_of_a_deleted_topic_goes_at_once_whatever_the_group_does() {
+fn deleted_topic_offsets_expire_immediately() {
     for mut w in [offsets_only(), empty(), World::new()] {
         if w.phase().is_none() {
             w.stable(vec![reader("a", "")]);
@@ -101,7 +101,7 @@ fn the_offset_of_a_deleted_topic_goes_at_once_whatever_the_group_does() {
 }
 
 #[test]
-fn a_busy_or_unknown_group_is_left_alone() {
+fn busy_or_unknown_group_is_skipped() {
     let mut w = offsets_only();
     w.log = Log::Waits;
     w.commit(commit("", -1));
@@ -112,7 +112,7 @@ fn a_busy_or_unknown_group_is_left_alone() {
 }
 
 #[test]
-fn expired_offsets_are_proposed_with_what_was_seen_and_the_last_ones_take_the_group_along() {
+fn expiry_proposes_observed_offsets_and_deletes_group_with_last() {
     let seen: Vec<(TopicPartition, TimestampMs)> = vec![(partition(), TimestampMs(5))];
     let mut w = empty();
     let event = |removes_group| Event::Expire(Expired { group: group(), offsets: seen.clone(), removes_group });
@@ -129,7 +129,7 @@ fn expired_offsets_are_proposed_with_what_was_seen_and_the_last_ones_take_the_gr
 }
 
 #[test]
-fn a_group_that_could_not_be_removed_lives_on() {
+fn group_survives_failed_deletion() {
     let mut w = empty();
     w.log = Log::Waits;
     w.on(Event::Expire(Expired { group: group(), offsets: Vec::new(), removes_group: true }));
@@ -139,7 +139,7 @@ fn a_group_that_could_not_be_removed_lives_on() {
 }
 
 #[test]
-fn an_administrator_deletes_offsets_that_nobody_subscribes_to() {
+fn admin_deletes_only_unsubscribed_offsets() {
     let done = |result| Ok(vec![(partition(), result)]);
     assert_eq!(World::new().delete_offsets("read"), Err(GroupError::GroupIdNotFound));
     let mut w = empty();
@@ -162,7 +162,7 @@ fn an_administrator_deletes_offsets_that_nobody_subscribes_to() {
 
 /// Kafka 4.4.0 with kafka-go 0.4.51, which sends `ReaderConfig.RetentionTime` in OffsetCommit.
 #[test]
-fn the_retention_time_of_a_commit_replaces_the_brokers() {
+fn commit_retention_time_overrides_broker_default() {
     for w in [offsets_only(), empty()] {
         for (expiry, now, expires) in [(1_000, 999, false), (1_000, 1_000, true), (10, 10, true)] {
             let offset = StoredOffset { expire_timestamp: Some(TimestampMs(expiry)), ..stored(Some("t"), 5) };

@@ -375,7 +375,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 256, ..ProptestConfig::default() })]
 
     #[test]
-    fn no_message_is_lost_or_delivered_out_of_turn(steps in prop::collection::vec(step(), 1..160)) {
+    fn no_message_is_lost_or_delivered_out_of_order(steps in prop::collection::vec(step(), 1..160)) {
         let mut world = World::new();
         for step in steps {
             world.run(step);
@@ -386,7 +386,7 @@ proptest! {
 }
 
 #[test]
-fn what_waits_behind_its_message_group_comes_when_the_first_is_settled() {
+fn blocked_message_is_delivered_after_group_head_is_acked() {
     let mut world = World::new();
     for group in [1, 1, 2, 1] {
         world.run(Step::Append(group, true));
@@ -407,7 +407,7 @@ fn what_waits_behind_its_message_group_comes_when_the_first_is_settled() {
 
 /// The delivery timed out and another consumer now has its first messages.
 #[test]
-fn the_rest_of_a_lost_answer_waits_for_what_another_consumer_has() {
+fn rest_of_lost_response_waits_for_other_consumers_messages() {
     let mut queue = PopQueue::load(group(), TP, Offset(0), PopState::default());
     let take = |queue: &mut PopQueue, id: u128, count: usize, now: i64| {
         let mut taking = queue.take(TimestampMs(now), count, 9);
@@ -428,7 +428,7 @@ fn the_rest_of_a_lost_answer_waits_for_what_another_consumer_has() {
 
 /// The leader that acquired these messages may have crashed before it wrote the response.
 #[test]
-fn after_a_fail_over_only_what_the_consumer_surely_has_is_kept_for_it() {
+fn failover_renews_only_deliveries_known_to_be_received() {
     let mut world = World::new();
     for _ in 0..3 {
         world.run(Step::Append(0, true));
@@ -448,7 +448,7 @@ fn after_a_fail_over_only_what_the_consumer_surely_has_is_kept_for_it() {
 
 /// A lost response must not block its messages for as long as the consumer lives.
 #[test]
-fn a_sign_of_life_prolongs_what_came_over_its_connection() {
+fn heartbeat_renews_only_deliveries_of_its_connection() {
     let mut queue = PopQueue::load(group(), TP, Offset(0), PopState::default());
     for (id, over) in [(7, Some(1)), (8, Some(2)), (9, None)] {
         let mut taking = queue.take(TimestampMs(0), 2, 9);
@@ -476,7 +476,7 @@ fn a_sign_of_life_prolongs_what_came_over_its_connection() {
 
 /// The consumer may reconnect before the delivery is due. An immediate heartbeat may predate the response.
 #[test]
-fn an_answer_has_come_long_before_its_delivery_is_due() {
+fn response_counts_as_received_well_before_delivery_timeout() {
     for (first_sign, prolonged) in [(1_000, 0), (10_000, 1)] {
         let mut queue = PopQueue::load(group(), TP, Offset(0), PopState::default());
         let mut taking = queue.take(TimestampMs(0), 1, 9);
@@ -495,7 +495,7 @@ fn an_answer_has_come_long_before_its_delivery_is_due() {
 
 /// A delivery that a live consumer has lost track of is renewed only for a limited time.
 #[test]
-fn a_delivery_is_not_prolonged_without_end() {
+fn delivery_renewal_is_limited() {
     let mut queue = PopQueue::load(group(), TP, Offset(0), PopState::default());
     let mut taking = queue.take(TimestampMs(0), 1, 9);
     queue.offer(&mut taking, Offset(0), None, true);
@@ -515,7 +515,7 @@ fn a_delivery_is_not_prolonged_without_end() {
 /// A message group at its held limit, where a later delivery times out before the one with the first message. The
 /// blocked messages must not hide their predecessor.
 #[test]
-fn the_first_of_a_message_group_comes_again_however_much_waits_behind_it() {
+fn group_head_is_redelivered_at_held_limit() {
     let mut queue = PopQueue::load(group(), TP, Offset(0), PopState::default());
     let take = |queue: &mut PopQueue, count: usize, now: i64| {
         let mut taking = queue.take(TimestampMs(now), count, 9);
@@ -534,7 +534,7 @@ fn the_first_of_a_message_group_comes_again_however_much_waits_behind_it() {
 
 /// Otherwise it would be dead-lettered without ever being delivered.
 #[test]
-fn a_message_that_cannot_be_read_uses_up_no_attempt() {
+fn unreadable_message_consumes_no_attempt() {
     let mut queue = PopQueue::load(group(), TP, Offset(0), PopState::default());
     let mut attempts = |now: i64, is_readable: bool| {
         let mut taking = queue.take(TimestampMs(now), 1, 2);
@@ -552,7 +552,7 @@ fn a_message_that_cannot_be_read_uses_up_no_attempt() {
 }
 
 #[test]
-fn what_follows_a_message_that_cannot_be_read_waits_for_it() {
+fn unreadable_message_blocks_its_successors() {
     let mut queue = PopQueue::load(group(), TP, Offset(0), PopState::default());
     let mut take = |now: i64, unreadable: Option<Offset>| {
         let mut taking = queue.take(TimestampMs(now), 9, 9);

@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_go_both_ways_and_unknown_ones_are_named() {
+    fn codes_round_trip_and_unknown_ones_are_reported() {
         for operation in AclOperation::EVERY.iter().map(|operation| operation.number()) {
             let text = |text| StrBytes::from_static_str(text);
             let request = Wire {

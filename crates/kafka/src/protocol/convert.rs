@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn operations_are_kafkas() {
+    fn operations_match_kafka() {
         assert_eq!((TOPIC_OPERATIONS, CLUSTER_OPERATIONS, GROUP_OPERATIONS), (3576, 8096, 3400));
     }
 }

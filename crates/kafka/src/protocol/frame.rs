@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whole_frames_pass_and_everything_else_says_why() {
+    async fn complete_frames_pass_and_others_report_reason() {
         assert_eq!(read(b"\0\0\0\x08abcdefgh").await, Ok(Bytes::from_static(b"abcdefgh")));
         for (bytes, expected) in [
             (&b"\xff\xff\xff\xff"[..], "invalid frame length -1: expected at least 8 bytes"),

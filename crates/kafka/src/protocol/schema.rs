@@ -267,7 +267,7 @@ mod tests {
     };
 
     #[test]
-    fn counts_that_cannot_be_true_are_rejected() {
+    fn impossible_counts_are_rejected() {
         for (version, body, expected) in [
             (0, &b"\0\0\0\x01\0\x02ab"[..], Ok(())),
             (0, b"\xff\xff\xff\xff", Ok(())),
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn a_great_many_tiny_elements_are_rejected() {
+    fn too_many_small_elements_are_rejected() {
         let count = ELEMENTS_MAX + 1;
         let mut body = (count as i32).to_be_bytes().to_vec();
         body.resize(body.len() + 2 * count, 0);

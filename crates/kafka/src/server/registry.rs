@@ -229,7 +229,7 @@ mod tests {
     const MUTATIONS: usize = 400;
 
     #[test]
-    fn the_documented_apis_are_the_advertised_ones() {
+    fn documented_apis_match_advertised() {
         let documented = include_str!("../../../../docs/reference/kafka.md").lines().filter_map(|line| {
             let (name, versions) = line.strip_prefix("| ")?.strip_suffix(" |")?.split_once(" | ")?;
             versions
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn every_schema_is_what_kafka_protocol_writes() {
+    fn schemas_match_kafka_protocol_encoding() {
         check(|version| {
             let partition =
                 PartitionProduceData::default().with_index(3).with_records(Some(Bytes::from_static(b"records")));

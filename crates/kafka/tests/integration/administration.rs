@@ -239,7 +239,7 @@ async fn partitions_are_created_unless_only_validated() {
 }
 
 #[tokio::test]
-async fn configs_are_replaced_as_a_whole_and_those_of_brokers_are_read_only() {
+async fn alter_configs_replaces_all_and_broker_configs_are_read_only() {
     let (server, mut client) = server(FakeBroker::new().with_topic("t", 1)).await;
     let config =
         |key: &str, value: Option<&str>| AlterableConfig::default().with_name(text(key)).with_value(value.map(text));
@@ -327,7 +327,7 @@ async fn log_dirs_and_producers_are_described() {
 }
 
 #[tokio::test]
-async fn leaders_are_elected_where_that_is_needed() {
+async fn leaders_are_elected_only_where_needed() {
     let (server, mut client) = server(FakeBroker::new().with_topic("t", 3)).await;
     let preferred =
         [(0, code(ResponseError::ElectionNotNeeded)), (1, 0), (2, code(ResponseError::PreferredLeaderNotAvailable))];
@@ -388,7 +388,7 @@ async fn the_system_group_is_kafkas_metadata_quorum() {
 }
 
 #[tokio::test]
-async fn what_has_configs_is_listed_and_nothing_is_reassigned() {
+async fn lists_config_resources_and_no_reassignments() {
     let (server, mut client) = server(FakeBroker::new().with_topic("t", 1)).await;
     let old = client.call(0, ListConfigResourcesRequest::default()).await;
     assert_eq!((old.error_code, old.config_resources.len()), (0, 0), "there are no client metrics");
@@ -409,7 +409,7 @@ async fn what_has_configs_is_listed_and_nothing_is_reassigned() {
 }
 
 #[tokio::test]
-async fn a_reassignment_is_accepted_where_nothing_would_move() {
+async fn no_op_reassignment_is_accepted() {
     let (server, mut client) = server(FakeBroker::new().with_topic("t", 1)).await;
     let topics = client.call(9, MetadataRequest::default().with_topics(None)).await.topics;
     let present = topics[0].partitions[0].replica_nodes.clone();

@@ -168,7 +168,7 @@ async fn produce_and_fetch_in_every_version() {
 }
 
 #[tokio::test]
-async fn a_fetch_session_tells_only_what_is_new() {
+async fn fetch_session_returns_only_changes() {
     let broker = FakeBroker::new().with_topic("t", 2);
     let server = TestServer::start(broker.clone()).await;
     let mut client = server.client().await;
@@ -198,7 +198,7 @@ async fn a_fetch_session_tells_only_what_is_new() {
 }
 
 #[tokio::test]
-async fn a_wrong_leader_names_the_right_one_from_the_versions_that_can() {
+async fn not_leader_error_includes_leader_hint_in_newer_versions() {
     let broker = FakeBroker::new().with_topic("elsewhere", 1);
     let server = TestServer::start(broker.clone()).await;
     let mut client = server.client().await;
@@ -256,7 +256,7 @@ async fn produce_rejects_what_kafka_rejects() {
 }
 
 #[tokio::test]
-async fn fetch_gives_a_session_to_who_asks_for_one_and_tells_divergence() {
+async fn fetch_creates_session_on_request_and_reports_divergence() {
     let broker = FakeBroker::new().with_topic("t", 1);
     let server = TestServer::start(broker.clone()).await;
     let mut client = server.client().await;
@@ -279,7 +279,7 @@ async fn fetch_gives_a_session_to_who_asks_for_one_and_tells_divergence() {
 
 /// The Java consumer fails when Fetch returns LEADER_NOT_AVAILABLE.
 #[tokio::test]
-async fn fetch_without_a_leader_says_what_consumers_try_again() {
+async fn fetch_without_leader_returns_retriable_error() {
     let broker = FakeBroker::new().with_topic("leaderless", 1);
     let server = TestServer::start(broker.clone()).await;
     let mut client = server.client().await;
@@ -508,7 +508,7 @@ async fn the_cluster_is_described() {
 
 /// Nodes 1 and 2 are unreachable. Java's AdminClient would query their groups and fail; librdkafka must still see them.
 #[tokio::test]
-async fn java_hears_only_of_nodes_that_respond_or_lead() {
+async fn java_client_sees_only_reachable_or_leading_nodes() {
     let server = TestServer::start(FakeBroker::new().with_topic("elsewhere", 1)).await;
     for (software, expected) in [("apache-kafka-java", 2), ("librdkafka", 3)] {
         let mut client = server.client().await;
@@ -526,7 +526,7 @@ async fn java_hears_only_of_nodes_that_respond_or_lead() {
 }
 
 #[tokio::test]
-async fn topic_partitions_come_in_pages() {
+async fn topic_partitions_are_paginated() {
     let server = TestServer::start(FakeBroker::new().with_topic("a", 3).with_topic("b", 2).with_topic("c", 1)).await;
     let mut client = server.client().await;
     let mut seen = Vec::new();

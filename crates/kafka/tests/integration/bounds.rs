@@ -28,7 +28,7 @@ fn resource(kind: i8, name: &str) -> DescribeConfigsResource {
 }
 
 #[tokio::test]
-async fn what_is_described_is_described_once() {
+async fn describe_requests_are_deduplicated() {
     let server = TestServer::start(FakeBroker::new().with_topic("t", 2)).await;
     let mut client = server.client().await;
 
@@ -92,7 +92,7 @@ async fn offsets_of_a_partition_are_fetched_once() {
 
 /// Writes and fetches are deduplicated too.
 #[tokio::test]
-async fn work_on_a_partition_is_done_once() {
+async fn partition_operations_are_deduplicated() {
     let server = TestServer::start(FakeBroker::new().with_topic("t", 3)).await;
     let mut client = server.client().await;
 
@@ -139,7 +139,7 @@ async fn records_of_a_partition_are_fetched_once() {
 
 /// Any name resolves to a full group config, so names alone could request gigabytes.
 #[tokio::test]
-async fn an_response_of_many_descriptions_has_a_limit() {
+async fn describe_response_size_is_limited() {
     let server = TestServer::start(FakeBroker::new()).await;
     let mut client = server.client().await;
     let resources: Vec<_> = (0..40_000).map(|number| resource(GROUP, &number.to_string())).collect();

@@ -85,7 +85,7 @@ async fn a_partition_is_produced_to_once_in_a_request() {
 
 /// A paused leader resumes with queued responses. Those that depend on its lease are checked again.
 #[tokio::test]
-async fn an_acknowledgement_that_waited_behind_another_response_is_confirmed_when_it_is_written() {
+async fn queued_ack_is_reconfirmed_before_write() {
     let broker = FakeBroker::new().with_topic("t", 2);
     let server = TestServer::start(broker.clone()).await;
     let (mut client, mut other) = (server.client().await, server.client().await);
@@ -103,7 +103,7 @@ async fn an_acknowledgement_that_waited_behind_another_response_is_confirmed_whe
 }
 
 #[tokio::test]
-async fn a_long_poll_holds_back_responses_but_no_work() {
+async fn long_poll_delays_responses_but_not_processing() {
     let broker = FakeBroker::new().with_topic("t", 1);
     let server = TestServer::start(broker.clone()).await;
     let mut client = server.client().await;
@@ -119,7 +119,7 @@ async fn a_long_poll_holds_back_responses_but_no_work() {
 }
 
 #[tokio::test]
-async fn no_more_requests_are_taken_than_responses_may_be_pending() {
+async fn pending_responses_limit_request_reads() {
     let broker = FakeBroker::new().with_topic("t", 1);
     broker.acks.forget_permits(1 << 20);
     let config = KafkaConfig { pending_responses_max: 4, ..KafkaConfig::default() };
@@ -139,7 +139,7 @@ async fn no_more_requests_are_taken_than_responses_may_be_pending() {
 }
 
 #[tokio::test]
-async fn acks_0_is_silent_and_an_error_closes() {
+async fn acks_0_has_no_response_and_closes_on_error() {
     let broker = FakeBroker::new().with_topic("t", 1);
     let server = TestServer::start(broker.clone()).await;
     let mut client = server.client().await;
@@ -194,7 +194,7 @@ async fn produce_below_version_3_gets_an_error() {
 }
 
 #[tokio::test]
-async fn what_is_no_request_closes_the_connection() {
+async fn malformed_request_closes_connection() {
     let config = KafkaConfig { frame_bytes_max: 1_000, frame_timeout_ms: 50, ..KafkaConfig::default() };
     let server = TestServer::start_with(FakeBroker::new(), config).await;
     let cases: [(&str, &[u8]); 9] = [
@@ -219,7 +219,7 @@ async fn what_is_no_request_closes_the_connection() {
 }
 
 #[tokio::test]
-async fn one_request_beyond_the_budget_still_passes() {
+async fn one_request_larger_than_memory_pool_is_accepted() {
     let broker = FakeBroker::new().with_topic("t", 1);
     let config = KafkaConfig { request_budget_bytes: 1_000, ..KafkaConfig::default() };
     let server = TestServer::start_with(broker.clone(), config).await;
@@ -241,7 +241,7 @@ fn large_poll() -> FetchRequest {
 const SMALL_BUDGET: usize = 4_000;
 
 #[tokio::test]
-async fn requests_that_wait_for_others_hold_no_share_of_the_budget() {
+async fn waiting_requests_hold_no_memory_permit() {
     const COUNT: usize = 20;
     let broker = FakeBroker::new().with_topic("t", 1);
     let config = KafkaConfig { request_budget_bytes: SMALL_BUDGET, ..KafkaConfig::default() };
@@ -264,7 +264,7 @@ async fn requests_that_wait_for_others_hold_no_share_of_the_budget() {
 
 /// A queued fetch keeps its whole frame in memory.
 #[tokio::test]
-async fn a_fetch_that_waits_for_the_responses_before_it_holds_its_share() {
+async fn queued_fetch_holds_memory_permit() {
     let broker = FakeBroker::new().with_topic("t", 1);
     let config = KafkaConfig { request_budget_bytes: SMALL_BUDGET, shutdown_grace_ms: 1, ..KafkaConfig::default() };
     let server = TestServer::start_with(broker, config).await;
@@ -292,7 +292,7 @@ async fn idle_connections_are_closed_and_waiting_ones_are_not() {
 }
 
 #[tokio::test]
-async fn a_client_that_goes_away_leaves_nothing_behind() {
+async fn disconnect_releases_resources() {
     let server = TestServer::start(FakeBroker::new().with_topic("t", 1)).await;
     let mut client = server.client().await;
     client.send(12, &long_poll(0, 600_000)).await;
@@ -303,7 +303,7 @@ async fn a_client_that_goes_away_leaves_nothing_behind() {
 }
 
 #[tokio::test]
-async fn responses_to_what_came_before_an_error_are_written() {
+async fn responses_preceding_error_are_written() {
     let server = TestServer::start(FakeBroker::new()).await;
     let mut client = server.client().await;
     let mut bytes = crate::support::frame(0, 1, &ApiVersionsRequest::default()).to_vec();
@@ -315,7 +315,7 @@ async fn responses_to_what_came_before_an_error_are_written() {
 }
 
 #[tokio::test]
-async fn a_stop_writes_pending_responses_and_then_gives_up() {
+async fn shutdown_writes_pending_responses_until_timeout() {
     let broker = FakeBroker::new().with_topic("t", 1);
     let config = KafkaConfig { shutdown_grace_ms: 3_000, ..KafkaConfig::default() };
     let server = TestServer::start_with(broker.clone(), config).await;

@@ -28,7 +28,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_next_client_is_served(writes in prop::collection::vec(garbage(), 1..4)) {
+    fn next_client_is_served_after_garbage(writes in prop::collection::vec(garbage(), 1..4)) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let config = KafkaConfig { frame_timeout_ms: 20, shutdown_grace_ms: 50, ..KafkaConfig::default() };

@@ -77,7 +77,7 @@ async fn members_join_in_every_version() {
 }
 
 #[tokio::test]
-async fn members_sync_and_beat_in_every_version() {
+async fn members_sync_and_heartbeat_in_every_version() {
     let server = TestServer::start(FakeBroker::new()).await;
     let mut client = server.client().await;
     let sync = |version: i16, id: &str, generation| {
@@ -256,7 +256,7 @@ async fn with_held_commits() -> (FakeBroker, TestServer, Client) {
 }
 
 #[tokio::test]
-async fn a_client_finds_what_it_has_just_committed() {
+async fn offset_fetch_sees_preceding_commit() {
     let (broker, server, mut client) = with_held_commits().await;
     client.send(9, &commit(9, "g", 5)).await;
     let topic = OffsetFetchRequestTopic::default().with_name(name("t")).with_partition_indexes(vec![0]);
@@ -271,7 +271,7 @@ async fn a_client_finds_what_it_has_just_committed() {
 }
 
 #[tokio::test]
-async fn a_member_joins_again_when_its_commits_are_done() {
+async fn rejoin_waits_for_preceding_commits() {
     let (broker, server, mut client) = with_held_commits().await;
     client.send(9, &commit(9, "g", 5)).await;
     client.send(9, &join(9, "g", "m")).await;
@@ -286,7 +286,7 @@ async fn a_member_joins_again_when_its_commits_are_done() {
 }
 
 #[tokio::test]
-async fn a_member_that_closes_in_a_hurry_has_committed_and_left() {
+async fn commit_and_leave_complete_after_early_disconnect() {
     let (broker, server, mut client) = with_held_commits().await;
     client.send(8, &commit(8, "g", 5)).await;
     client.send(9, &commit(9, "g", 5)).await;
@@ -307,7 +307,7 @@ async fn a_member_that_closes_in_a_hurry_has_committed_and_left() {
 
 /// The member may have committed more over another connection.
 #[tokio::test]
-async fn commits_that_wait_when_their_connection_ends_are_dropped() {
+async fn queued_commits_are_dropped_on_disconnect() {
     let (broker, server, mut client) = with_held_commits().await;
     client.send(8, &commit(8, "g", 5)).await;
     client.send(9, &commit(9, "g", 5)).await;

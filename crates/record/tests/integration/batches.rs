@@ -64,7 +64,7 @@ fn the_output_limit_holds() {
 
 proptest! {
     #[test]
-    fn what_is_built_is_read(records in records(), codec in codec(), id in 0i64..100, epoch in 0i16..9, sequence in 0i32..99) {
+    fn built_batch_round_trips(records in records(), codec in codec(), id in 0i64..100, epoch in 0i16..9, sequence in 0i32..99) {
         let builder = BatchBuilder::new()
             .compression(codec)
             .producer(ProducerId(id), ProducerEpoch(epoch), sequence)
@@ -88,7 +88,7 @@ proptest! {
 
     /// Corruption with a valid CRC, as a broken or hostile client can send.
     #[test]
-    fn damaged_records_never_panic(
+    fn corrupt_records_never_panic(
         records in records(),
         codec in codec(),
         damage in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..8),

@@ -31,7 +31,7 @@ fn entry() -> Bytes {
 }
 
 #[test]
-fn batches_lie_in_the_entry_as_consumers_get_them() {
+fn batches_are_stored_in_fetch_format() {
     let view = EntryView::parse(entry()).unwrap();
     assert_eq!((view.header(), view.slot_count()), (HEADER, 2));
     let slot = view.slot(0).unwrap();
@@ -60,7 +60,7 @@ fn log_append_time_is_stamped_while_copying() {
 }
 
 #[test]
-fn an_entry_without_batches_is_one_too() {
+fn entry_without_batches_is_valid() {
     let empty = EntryBuilder::new(HEADER);
     assert!(empty.is_empty());
     let body = empty.finish();
@@ -69,7 +69,7 @@ fn an_entry_without_batches_is_one_too() {
 }
 
 #[test]
-fn the_layout_is_the_documented_one() {
+fn layout_matches_documentation() {
     let body = entry();
     let (header, table) = body.split_at(ENTRY_HEADER_BYTES);
     assert_eq!(
@@ -87,7 +87,7 @@ fn the_layout_is_the_documented_one() {
 }
 
 #[test]
-fn truncated_and_extended_entries_are_refused() {
+fn truncated_and_extended_entries_are_rejected() {
     let body = entry();
     for end in 0..body.len() {
         EntryView::parse(body.slice(..end)).expect_err("a truncated entry");
@@ -97,7 +97,7 @@ fn truncated_and_extended_entries_are_refused() {
 }
 
 #[test]
-fn what_the_table_says_is_checked_against_the_batches() {
+fn slot_table_is_validated_against_batches() {
     let check = |at: usize, what: &str| {
         let mut bad = entry().to_vec();
         bad[at] ^= 0x40;
@@ -150,7 +150,7 @@ proptest! {
     }
 
     #[test]
-    fn damage_never_panics(damage in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6), cut: prop::sample::Index) {
+    fn corruption_never_panics(damage in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6), cut: prop::sample::Index) {
         let mut bad = entry().to_vec();
         for (at, byte) in damage {
             let at = at.index(bad.len());

@@ -84,7 +84,7 @@ fn the_golden_batch_is_rebuilt_byte_for_byte() {
 }
 
 #[test]
-fn the_golden_batch_is_what_their_encoder_writes() {
+fn golden_batch_matches_kafka_protocol_encoder() {
     let mut out = BytesMut::new();
     let records = [5, 6].map(|ts| TheirRecord {
         transactional: false,
@@ -115,7 +115,7 @@ proptest! {
     }
 
     #[test]
-    fn their_batches_are_read(records in records(), codec in codec()) {
+    fn decodes_kafka_protocol_batches(records in records(), codec in codec()) {
         let records = unique_headers(records);
         let batch = crate::common::validate(theirs(&records, codec)).unwrap();
         let read: Vec<_> = batch.records(LIMIT).unwrap().map(Result::unwrap).collect();
@@ -123,7 +123,7 @@ proptest! {
     }
 
     #[test]
-    fn our_batches_are_read_by_them(records in records(), codec in codec()) {
+    fn kafka_protocol_decodes_our_batches(records in records(), codec in codec()) {
         let records = unique_headers(records);
         let read = RecordBatchDecoder::decode(&mut ours(&records, codec).into_bytes()).unwrap();
         prop_assert_eq!(read.compression, their_codec(codec));

@@ -2,8 +2,8 @@
 
 mod batches;
 mod common;
+mod deferred_entries;
 mod entries;
 mod group_records;
-mod hidden_entries;
 mod kafka_protocol;
 mod validation;

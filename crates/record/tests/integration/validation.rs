@@ -101,7 +101,7 @@ fn exactly_one_batch_is_accepted_and_not_copied() {
 }
 
 #[test]
-fn the_records_are_read_behind_every_codec() {
+fn records_are_validated_for_every_codec() {
     let (raw, second) = two_records();
     // Kafka stores this one unless it is compressed, and consumers then skip records.
     let mut repeated_delta = raw.clone();
@@ -141,7 +141,7 @@ fn framing_that_java_cannot_read_is_rejected() {
 }
 
 #[test]
-fn the_header_gets_the_greatest_timestamp_of_the_records() {
+fn header_gets_max_record_timestamp() {
     for codec in Compression::ALL {
         let good = stamped(codec, &[10, 30, 20]);
         for claimed in [-1, 20, 99] {
@@ -157,7 +157,7 @@ fn the_header_gets_the_greatest_timestamp_of_the_records() {
 }
 
 #[test]
-fn every_record_outside_of_the_time_window_is_named() {
+fn records_outside_timestamp_window_are_reported() {
     let rules = ValidationRules { create_times: Some(10..=20), ..ValidationRules::default() };
     for codec in Compression::ALL {
         validate_produced(stamped(codec, &[10, -1, 20]).into_bytes(), &rules).unwrap();
@@ -208,7 +208,7 @@ fn the_record_limit_holds_for_compressed_batches_only() {
 
 /// Duolog's own limit.
 #[test]
-fn a_record_has_so_many_headers_and_no_more() {
+fn headers_per_record_are_limited() {
     let with_headers = |count: usize| {
         let mut builder = BatchBuilder::new();
         let headers = vec![RecordHeader { key: Bytes::new(), value: None }; count];
@@ -223,7 +223,7 @@ fn a_record_has_so_many_headers_and_no_more() {
 }
 
 #[test]
-fn damage_at_every_byte_and_every_cut_is_found() {
+fn corruption_and_truncation_at_every_byte_are_detected() {
     for codec in Compression::ALL {
         let good = stamped(codec, &[1, 2, 3]);
         for at in 0..good.size_bytes() {

@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_restart_keeps_it() {
+    fn drain_survives_restart() {
         let dir = tempfile::tempdir().unwrap();
         let first = Drain::open(dir.path()).unwrap();
         assert!(!first.is_on());
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_is_over_with_the_next_start() {
+    fn shutdown_drain_is_cleared_on_start() {
         let dir = tempfile::tempdir().unwrap();
         let first = Drain::open(dir.path()).unwrap();
         first.stop();

@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_keeps_its_identity_and_refuses_another() {
+    fn directory_keeps_identity_and_rejects_another() {
         let dir = tempfile::tempdir().unwrap();
         let first = identity(dir.path(), 1).get();
         assert_eq!(identity(dir.path(), 1).get(), first);
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn calls_are_refused_unless_everything_fits() {
+    fn rpcs_with_mismatched_identity_are_rejected() {
         let (dir_a, dir_b) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let (a, b) = (identity(dir_a.path(), 1), identity(dir_b.path(), 2));
         let incarnation = b.get().incarnation.0;
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn an_emptied_node_is_refused_under_its_old_identity() {
+    fn wiped_node_is_rejected_under_old_identity() {
         let caller = Caller { node_id: NodeId(1), incarnation: "new".to_owned() };
         verify_member(&caller, None).unwrap();
         verify_member(&caller, Some("new")).unwrap();

@@ -66,7 +66,7 @@ mod tests {
     const MINUTE: Duration = Duration::from_secs(60);
 
     #[test]
-    fn a_voter_is_waited_for_until_it_is_an_hour_behind() {
+    fn voter_is_awaited_until_one_hour_behind() {
         let mut lagging_replicas = LaggingReplicas::default();
         let start = Instant::now();
         // The leader appends 100 entries a minute; one voter stays at 150, another follows.
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn an_idle_leader_waits_for_everybody() {
+    fn idle_leader_waits_for_all_voters() {
         let mut lagging_replicas = LaggingReplicas::default();
         let start = Instant::now();
         for minute in 0..200 {
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_is_waited_for_until_it_is_too_many_bytes_behind() {
+    fn voter_is_awaited_until_byte_lag_limit() {
         let mut lagging_replicas = LaggingReplicas::default();
         let behind_bytes = |index: u64| if index < 10 { BEHIND_BYTES_MAX } else { BEHIND_BYTES_MAX - 1 };
         assert_eq!(lagging_replicas.slowest([9, 10, 11], 20, Instant::now(), behind_bytes), Some(10));

@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_begins_with_a_quorum_and_counts_from_the_sending() {
+    fn lease_requires_quorum_and_starts_at_send_time() {
         let (lease, start) = leading(&[&[0, 1, 2]]);
         assert!(!lease.is_valid(7, start, LENGTH, Follows), "no follower has confirmed it yet");
         lease.confirmed(7, 1, start, Follows);
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_is_read_late_confirms_nothing_later_than_its_call() {
+    fn late_response_confirms_only_its_send_time() {
         let (lease, start) = leading(&[&[0, 1, 2]]);
         let resumed = start + ms(2_500);
         lease.confirmed(7, 1, start, Follows);
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn the_leaders_own_voice_counts_and_a_learners_does_not() {
+    fn leader_counts_toward_lease_and_learner_does_not() {
         let (lease, start) = leading(&[&[0]]);
         assert!(lease.is_valid(7, start + ms(100_000), LENGTH, Follows), "a sole voter needs no confirmation");
         let (lease, start) = leading(&[&[0, 1, 2, 3]]);
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_that_takes_no_entries_only_keeps_its_leader() {
+    fn follower_rejecting_entries_only_sustains_leadership() {
         let (lease, start) = leading(&[&[0, 1, 2]]);
         let valid_at =
             |at_ms| [Follows, TakesEntries].map(|support| lease.is_valid(7, start + ms(at_ms), LENGTH, support));
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_hands_over_has_no_lease_until_it_leads_another_term() {
+    fn leadership_transfer_revokes_lease_until_next_term() {
         let (lease, start) = leading(&[&[0, 1, 2]]);
         lease.confirmed(7, 1, start, Follows);
         lease.hand_over(7);

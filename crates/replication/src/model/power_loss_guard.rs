@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn each_way_to_stop_decides_whether_the_next_start_is_guarded() {
+    fn shutdown_kind_decides_whether_next_start_is_guarded() {
         for (exposed, clean, io_error, next_boot, guarded) in [
             (true, false, false, "b", true),
             (true, false, false, "a", false),
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn an_io_error_is_known_although_the_guards_own_file_could_not_be_written() {
+    fn io_error_is_recorded_even_if_guard_file_write_fails() {
         let machine = Machine::new();
         let first = machine.start("a");
         first.expose().unwrap();
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_not_exposed_before_that_is_written() {
+    fn node_is_exposed_only_after_guard_file_write() {
         let machine = Machine::new();
         let first = machine.start("a");
         let path = machine.dir.path().join("guard.json");

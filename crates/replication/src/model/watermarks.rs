@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn the_quorum_is_the_naive_one_for_every_small_case() {
+    fn quorum_matches_naive_model() {
         let configurations: Vec<Vec<BTreeSet<u64>>> = vec![
             vec![BTreeSet::from([0])],
             vec![BTreeSet::from([0, 1])],

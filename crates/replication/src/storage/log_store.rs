@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_could_not_be_read_once_is_read_again() {
+    async fn failed_read_is_retried() {
         #[derive(Default)]
         struct Hiccup(AtomicBool);
         impl DiskHook for Hiccup {

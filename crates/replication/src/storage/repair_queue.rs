@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_is_sought_once_for_all_who_wait() {
+    fn waiters_share_one_repair() {
         let (mut repairs, now) = (Repairs::default(), Instant::now());
         assert!(repairs.suspect(ENTRY, None, now));
         let (first, mut first_hears) = waiter();
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hopeless_entry_rests_and_is_sought_again() {
+    fn unrepairable_entry_is_retried_after_backoff() {
         let (mut repairs, now) = (Repairs::default(), Instant::now());
         assert!(repairs.suspect(ENTRY, None, now));
         assert!(!repairs.has_failed(ENTRY));
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_sought_for_those_who_gave_up() {
+    fn repair_is_skipped_without_waiters() {
         let (mut repairs, now) = (Repairs::default(), Instant::now());
         assert!(repairs.suspect(ENTRY, None, now));
         repairs.ended(ENTRY, false, now);

@@ -439,7 +439,7 @@ mod tests {
     const GROUP: BrokerGroupId = BrokerGroupId(0);
 
     #[test]
-    fn a_start_removes_states_that_were_replaced() {
+    fn startup_removes_replaced_states() {
         let place = tempfile::tempdir().unwrap();
         let names = ["db-1", "db-2", "db-3"];
         names.iter().for_each(|name| std::fs::create_dir(place.path().join(name)).unwrap());
@@ -533,7 +533,7 @@ mod tests {
     }
 
     #[test]
-    fn a_received_state_that_stands_elsewhere_than_said_is_refused() {
+    fn received_state_at_wrong_position_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
         let (log, opener) = (empty_log(), Opener::new());
         let cell = StateDir::open(GROUP, dir.path(), log.clone(), Arc::new(opener.clone())).unwrap();

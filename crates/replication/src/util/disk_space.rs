@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_way_back_is_longer_than_the_way_in() {
+    fn read_only_threshold_has_hysteresis() {
         use DiskState::{Exhausted, ReadOnly, Writable};
         for (before, free_bytes, after) in [
             (Writable, 1_000, Writable),

@@ -23,7 +23,7 @@ fn change_at_any_leader(nodes: &Nodes, first: u64, add: Option<u64>, remove: Opt
 }
 
 #[test]
-fn raft_must_14_an_emptied_node_is_refused_under_its_old_identity() {
+fn raft_must_14_wiped_node_is_rejected_under_old_identity() {
     let mut nodes = Nodes::start_with(Settings::patient());
     nodes.make_leader(1);
     nodes.write("before");
@@ -49,7 +49,7 @@ fn raft_must_14_an_emptied_node_is_refused_under_its_old_identity() {
 
 /// The node bootstrapped alone, so its config lists no other node.
 #[test]
-fn an_emptied_founder_does_not_go_on_alone() {
+fn wiped_bootstrap_node_does_not_continue_alone() {
     let mut nodes = Nodes::not_started(Settings::default());
     nodes.listed = vec![1];
     nodes.start_node(1);
@@ -84,7 +84,7 @@ fn voters(nodes: &Nodes, id: u64) -> BTreeSet<u64> {
 }
 
 #[test]
-fn an_emptied_node_is_replaced_by_a_new_one() {
+fn wiped_node_is_replaced_by_new_node() {
     let mut nodes = Nodes::start_with(Settings::patient());
     nodes.make_leader(1);
     nodes.write("before");
@@ -117,7 +117,7 @@ fn an_emptied_node_is_replaced_by_a_new_one() {
 }
 
 #[test]
-fn a_node_is_let_in_only_with_the_data_directory_that_it_has_now() {
+fn node_joins_only_with_current_data_directory() {
     let mut nodes = Nodes::start_with(Settings::patient());
     nodes.make_leader(1);
     nodes.write("before");
@@ -145,7 +145,7 @@ fn a_node_is_let_in_only_with_the_data_directory_that_it_has_now() {
 }
 
 #[test]
-fn a_change_is_made_already_only_when_it_is_committed() {
+fn membership_change_is_complete_only_when_committed() {
     let mut nodes = Nodes::start_with(Settings::patient());
     nodes.make_leader(1);
     nodes.write("before");
@@ -166,7 +166,7 @@ fn a_change_is_made_already_only_when_it_is_committed() {
 }
 
 #[test]
-fn voters_are_not_changed_to_some_that_could_not_elect_a_leader() {
+fn voter_change_without_electable_quorum_is_rejected() {
     let mut nodes = Nodes::start_with(Settings::patient());
     nodes.make_leader(1);
     nodes.write("before");
@@ -182,7 +182,7 @@ fn voters_are_not_changed_to_some_that_could_not_elect_a_leader() {
 }
 
 #[test]
-fn a_node_that_was_removed_finds_out_and_never_returns() {
+fn removed_node_detects_removal_and_never_rejoins() {
     let mut nodes = Nodes::start_with(Settings::patient());
     nodes.make_leader(1);
     nodes.write("before");
@@ -215,7 +215,7 @@ fn a_node_that_was_removed_finds_out_and_never_returns() {
 
 /// The leader is killed while it replaces node 2 with node 4, and node 2 must complete the change.
 #[test]
-fn a_leader_hands_over_before_an_interrupted_change_takes_it_out() {
+fn leader_transfers_before_interrupted_change_removes_it() {
     let mut nodes = Nodes::start_with(Settings::patient());
     nodes.make_leader(1);
     nodes.write("before");
@@ -239,7 +239,7 @@ fn a_leader_hands_over_before_an_interrupted_change_takes_it_out() {
 }
 
 #[test]
-fn a_drained_node_leads_nothing_until_it_may_again() {
+fn drained_node_leads_nothing_until_undrained() {
     let mut nodes = Nodes::start_with(Settings { broker_groups: 3, ..Settings::default() });
     nodes.until_led_by(&[1, 2, 3]);
     nodes.until_true("it is drained", || match ask(&nodes, 2, &AdminRequest::Drain { on: true }) {
@@ -273,7 +273,7 @@ fn raft_must_14_a_mark_of_another_term_never_counts() {
 }
 
 #[test]
-fn raft_must_14_received_starts_anew_with_each_term() {
+fn raft_must_14_received_resets_each_term() {
     let nodes = Nodes::start_with(Settings::patient());
     nodes.make_leader(1);
     nodes.write("before");

@@ -43,7 +43,7 @@ fn raft_must_09_apply_waits_for_the_local_flush() {
 
 /// An earlier flush of the same indexes does not count.
 #[test]
-fn raft_must_09_apply_waits_for_the_flush_of_what_replaces_a_tail() {
+fn raft_must_09_apply_waits_for_flush_of_replaced_tail() {
     let nodes = Nodes::start_with(Settings::patient());
     let old = nodes.leader();
     let group = nodes.group(old);
@@ -100,7 +100,7 @@ fn raft_must_08_a_state_behind_its_log_catches_up_before_it_serves() {
 
 /// Retention triggers this in production.
 #[test]
-fn entries_are_applied_while_the_state_is_made_durable() {
+fn entries_are_applied_during_state_flush() {
     let nodes = Nodes::start();
     let leader = nodes.leader();
     nodes.write("before");

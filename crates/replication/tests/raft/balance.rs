@@ -11,7 +11,7 @@ use crate::common::nodes::{ask, body};
 use crate::common::{GROUP, Nodes, Settings};
 
 #[test]
-fn a_planned_stop_hands_leadership_over_and_needs_no_guard() {
+fn planned_shutdown_transfers_leadership_without_guard() {
     let mut nodes = Nodes::start_with(Settings::patient());
     nodes.write("before");
     nodes.until_everywhere("before");
@@ -39,7 +39,7 @@ fn a_planned_stop_hands_leadership_over_and_needs_no_guard() {
 }
 
 #[test]
-fn leaders_spread_over_the_nodes_and_come_back() {
+fn leaders_are_balanced_and_return_after_restart() {
     let mut nodes = Nodes::start_with(Settings { broker_groups: 3, ..Settings::default() });
     nodes.until_led_by(&[1, 2, 3]);
     nodes.kill(2);
@@ -109,7 +109,7 @@ fn a_leader_stays_while_all_disks_are_too_slow_for_votes() {
 
 /// The votes of the others are enough.
 #[test]
-fn a_leader_whose_disk_alone_is_slow_gives_way() {
+fn leader_steps_down_when_only_its_disk_is_slow() {
     let (nodes, flush_delay) = led_by_another();
     nodes.disk(2).set_flush_delay(flush_delay);
     nodes.until_true("another node leads", || nodes.leader() != 2);
@@ -117,7 +117,7 @@ fn a_leader_whose_disk_alone_is_slow_gives_way() {
 
 /// The leader could not apply committed entries, although all other nodes are healthy.
 #[test]
-fn the_preferred_leader_gives_way_while_its_disk_hangs() {
+fn preferred_leader_steps_down_while_disk_hangs() {
     let (nodes, _) = led_by_another();
     nodes.make_leader(1);
     nodes.gate(1).hold(Door::Flush);

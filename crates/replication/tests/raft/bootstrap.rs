@@ -8,7 +8,7 @@ use crate::common::nodes::{PATIENCE, body};
 use crate::common::{Nodes, Settings};
 
 #[test]
-fn groups_that_had_not_begun_when_their_node_was_killed_begin_later() {
+fn interrupted_bootstrap_resumes_after_restart() {
     let mut nodes = Nodes::not_started(Settings { broker_groups: 3, ..Settings::default() });
     nodes.hooks.groups_begun_max = Some(1);
     (1..=3).for_each(|id| nodes.start_node(id));

@@ -33,7 +33,7 @@ fn raft_must_04_the_term_alone_is_the_leader_epoch() {
 }
 
 #[test]
-fn raft_must_04_a_term_that_fits_no_leader_epoch_is_noticed() {
+fn raft_must_04_term_overflowing_leader_epoch_is_detected() {
     assert_eq!(Term(i32::MAX as u64).leader_epoch(), LeaderEpoch(i32::MAX));
     std::panic::catch_unwind(|| Term(i32::MAX as u64 + 1).leader_epoch()).unwrap_err();
 }

@@ -11,7 +11,7 @@ use crate::common::{Nodes, Settings};
 const ROUNDS: u64 = 2;
 
 #[test]
-fn raft_must_03_a_node_cut_off_raises_no_term() {
+fn raft_must_03_isolated_node_does_not_raise_term() {
     let nodes = Nodes::start_with(Settings::patient());
     let leader = nodes.leader();
     let (cut_off, other) = (nodes.others(leader)[0], nodes.others(leader)[1]);
@@ -35,7 +35,7 @@ fn raft_must_03_a_node_cut_off_raises_no_term() {
 
 /// Responses take longer than the heartbeat interval.
 #[test]
-fn an_idle_leader_far_from_the_others_goes_on() {
+fn idle_leader_survives_high_latency() {
     let settings = Settings::patient();
     let (interval_ms, lease_ms) = (settings.times.heartbeat_interval_ms, settings.times.election_timeout_max_ms);
     let mut nodes = Nodes::not_started(settings);
@@ -52,7 +52,7 @@ fn an_idle_leader_far_from_the_others_goes_on() {
 }
 
 #[test]
-fn raft_must_03_a_node_that_hears_no_leader_disturbs_none() {
+fn raft_must_03_node_without_heartbeats_does_not_disrupt_leader() {
     let nodes = Nodes::start_with(Settings::patient());
     let leader = nodes.leader();
     let (deaf, other) = (nodes.others(leader)[0], nodes.others(leader)[1]);

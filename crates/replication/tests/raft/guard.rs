@@ -38,7 +38,7 @@ fn ask_after_the_lease(nodes: &Nodes, from: u64, to: u64, ballot: Ballot) -> Res
 }
 
 #[test]
-fn raft_must_13_every_way_into_an_election_is_guarded_until_nothing_can_be_lost() {
+fn raft_must_13_every_election_path_is_guarded_until_safe() {
     let mut nodes = Nodes::start();
     let (leader, holder, without) = acknowledge_on_two_of_three(&nodes);
     let term = nodes.term(leader);
@@ -66,7 +66,7 @@ fn raft_must_13_every_way_into_an_election_is_guarded_until_nothing_can_be_lost(
 }
 
 #[test]
-fn nodes_that_an_operator_has_released_elect_a_leader() {
+fn force_released_nodes_elect_leader() {
     // At different points of a polling round.
     for wait_ms in [0, 150, 300, 450] {
         release_two_of_three(Duration::from_millis(wait_ms));
@@ -137,7 +137,7 @@ fn kill_9_on_the_same_boot_needs_no_guard() {
 }
 
 #[test]
-fn raft_must_13_a_restarted_node_refuses_votes_for_one_election_timeout() {
+fn raft_must_13_restarted_node_rejects_votes_for_one_election_timeout() {
     let mut nodes = Nodes::start_with(Settings::patient());
     let lease = std::time::Duration::from_millis(Settings::patient().times.election_timeout_max_ms);
     let leader = nodes.leader();
@@ -170,7 +170,7 @@ fn raft_must_13_a_restarted_node_refuses_votes_for_one_election_timeout() {
 
 /// The Raft core and the log watcher both see the error, in either order, and the process exits on the first report.
 #[test]
-fn an_io_error_is_recorded_before_the_node_is_told_to_end() {
+fn io_error_is_recorded_before_node_exits() {
     let mut nodes = Nodes::start();
     nodes.write("before");
     nodes.until_everywhere("before");

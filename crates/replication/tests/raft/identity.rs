@@ -6,7 +6,7 @@ use duolog_types::NodeId;
 use crate::common::{GROUP, Nodes, Settings};
 
 #[test]
-fn no_call_is_taken_in_a_wrong_name() {
+fn rpc_with_wrong_identity_is_rejected() {
     let nodes = Nodes::start_with(Settings::patient());
     nodes.make_leader(1);
     nodes.write("before");

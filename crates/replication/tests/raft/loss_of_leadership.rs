@@ -55,7 +55,7 @@ fn raft_must_10_on_loss_of_leadership_waiting_proposals_are_unknown() {
 
 /// This holds regardless of the command's outcome in the earlier term.
 #[test]
-fn a_command_of_a_leader_that_is_cut_off_goes_to_the_next_one() {
+fn command_of_isolated_leader_is_retried_on_next_leader() {
     let nodes = Nodes::start_with(Settings::patient());
     nodes.write("before");
     nodes.until_everywhere("before");
@@ -93,7 +93,7 @@ fn raft_must_10_a_proposal_at_a_new_leader_is_retried_until_it_is_confirmed() {
 }
 
 #[test]
-fn raft_must_12_a_proposal_of_an_ended_term_is_refused() {
+fn raft_must_12_proposal_of_stale_term_is_rejected() {
     let nodes = Nodes::start();
     nodes.make_leader(1);
     let ended = Term(nodes.term(1));

@@ -124,7 +124,7 @@ fn a_node_without_its_newest_segment_does_not_start() {
 }
 
 #[test]
-fn a_hole_spreads_neither_by_a_snapshot_nor_by_a_backup() {
+fn hole_does_not_spread_through_snapshot_or_backup() {
     let mut nodes = nodes_with_segments();
     purge(&nodes, 1);
     let oldest = files(&nodes, 1, SegmentRole::Sealed).remove(0);

@@ -90,7 +90,7 @@ fn raft_must_02_a_vote_is_on_disk_before_it_counts() {
 }
 
 #[test]
-fn raft_must_02_nobody_is_elected_by_votes_that_are_not_flushed() {
+fn raft_must_02_unflushed_votes_elect_no_leader() {
     let mut nodes = Nodes::start();
     let leader = nodes.leader();
     nodes.write("before");

@@ -7,17 +7,17 @@ use crate::common::nodes::body;
 use crate::common::state::{PANIC, PANIC_APPLIED};
 
 #[test]
-fn a_core_that_panics_ends_its_node() {
+fn raft_core_panic_stops_node() {
     ends_its_node(PANIC);
 }
 
 #[test]
-fn a_state_that_panics_ends_its_node() {
+fn state_machine_panic_stops_node() {
     ends_its_node(PANIC_APPLIED);
 }
 
 #[test]
-fn a_task_that_panics_ends_its_node() {
+fn task_panic_stops_node() {
     let nodes = Nodes::start();
     let node = nodes.node(nodes.leader());
     let fatal = node.fatal();

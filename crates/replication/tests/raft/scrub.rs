@@ -8,7 +8,7 @@ use duolog_commit_log::SegmentRole;
 use duolog_replication::ScrubOptions;
 use duolog_types::{FlushPolicy, LogIndex};
 
-use crate::common::damage::{damage, damage_entry, sealed_segment};
+use crate::common::corruption::{damage, damage_entry, sealed_segment};
 use crate::common::nodes::body;
 use crate::common::{GROUP, Nodes, Settings};
 
@@ -29,7 +29,7 @@ fn load(nodes: &Nodes, leader: u64) {
 }
 
 #[test]
-fn the_scrubber_puts_damaged_entries_back() {
+fn scrubber_repairs_corrupt_entries() {
     let nodes = Nodes::start_with(settings(ScrubOptions { bytes_per_second: 1 << 30, interval_ms: 20 }));
     nodes.make_leader(1);
     load(&nodes, 1);
@@ -67,7 +67,7 @@ fn two_down_and_one_damaged() -> (Nodes, PathBuf, Vec<u8>) {
 
 /// A read error is fatal to openraft, so Raft's reader waits for the repair.
 #[test]
-fn a_node_repairs_what_it_needs_itself_and_what_it_sends() {
+fn node_repairs_entries_for_apply_and_replication() {
     let (mut nodes, path, whole) = two_down_and_one_damaged();
     // Its state is behind its log, so it reapplies the entries.
     nodes.start_node(1);
@@ -83,7 +83,7 @@ fn a_node_repairs_what_it_needs_itself_and_what_it_sends() {
 }
 
 #[test]
-fn a_node_waits_for_what_it_needs_until_the_one_that_has_it_can_be_reached() {
+fn repair_waits_until_peer_with_entry_is_reachable() {
     let (mut nodes, path, whole) = two_down_and_one_damaged();
     nodes.links.cut(1, 2);
     let links = nodes.links.clone();
@@ -100,7 +100,7 @@ fn a_node_waits_for_what_it_needs_until_the_one_that_has_it_can_be_reached() {
 }
 
 #[test]
-fn what_no_other_node_has_stays_as_it_is_and_is_told() {
+fn unrepairable_entry_is_unchanged_and_reported() {
     let mut nodes = Nodes::start_with(settings(ScrubOptions { bytes_per_second: 1 << 30, interval_ms: 20 }));
     nodes.make_leader(1);
     load(&nodes, 1);
@@ -125,7 +125,7 @@ fn what_no_other_node_has_stays_as_it_is_and_is_told() {
 
 /// One peer is unreachable and the other's copy is also corrupt, so each search lasts until the timeout.
 #[test]
-fn an_entry_that_nobody_has_holds_up_no_other() {
+fn unrepairable_entry_does_not_block_other_repairs() {
     let nodes = Nodes::start_with(settings(ScrubOptions { bytes_per_second: 0, interval_ms: 0 }));
     nodes.make_leader(1);
     load(&nodes, 1);
@@ -147,7 +147,7 @@ fn an_entry_that_nobody_has_holds_up_no_other() {
 }
 
 #[test]
-fn what_the_disk_cannot_read_ends_no_pass() {
+fn read_error_does_not_abort_scrub() {
     let nodes = Nodes::start_with(settings(ScrubOptions { bytes_per_second: 1 << 30, interval_ms: 20 }));
     nodes.make_leader(1);
     load(&nodes, 1);

@@ -7,7 +7,7 @@ use duolog_replication::admin::{AdminReply, AdminRequest};
 use duolog_replication::{RaftGroup, ScrubOptions, testing};
 use duolog_types::{FlushPolicy, LogIndex, NodeId};
 
-use crate::common::damage::{damage, sealed_segment};
+use crate::common::corruption::{damage, sealed_segment};
 use crate::common::disk::Door;
 use crate::common::nodes::{ask, body};
 use crate::common::{GROUP, Nodes, Settings};
@@ -99,7 +99,7 @@ fn raft_must_06_the_mark_stays_below_the_slowest_voter() {
 
 /// openraft does not purge entries that it is replicating, and a stalled node still acknowledges heartbeats.
 #[test]
-fn a_node_that_hangs_does_not_keep_the_log() {
+fn stalled_node_does_not_block_purge() {
     let mut nodes = Nodes::not_started(Settings::small_segments());
     nodes.hooks.behind_bytes_max = Some(100 << 10);
     [1, 2, 3].into_iter().for_each(|id| nodes.start_node(id));
@@ -180,7 +180,7 @@ fn raft_must_07_after_a_snapshot_consumers_read_below_the_purge_mark() {
 }
 
 #[test]
-fn raft_must_07_what_is_damaged_at_the_sender_is_repaired_on_the_way() {
+fn raft_must_07_sender_corruption_is_repaired_during_transfer() {
     let settings =
         Settings { scrub: ScrubOptions { bytes_per_second: 0, interval_ms: 0 }, ..Settings::small_segments() };
     let (mut nodes, _) = nodes_that_need_a_snapshot(settings, [2, 1]);
@@ -198,7 +198,7 @@ fn raft_must_07_what_is_damaged_at_the_sender_is_repaired_on_the_way() {
 }
 
 #[test]
-fn raft_must_07_a_snapshot_that_breaks_off_leaves_no_holes() {
+fn raft_must_07_interrupted_snapshot_leaves_no_holes() {
     let settings =
         Settings { scrub: ScrubOptions { bytes_per_second: 0, interval_ms: 0 }, ..Settings::small_segments() };
     let (mut nodes, _) = nodes_that_need_a_snapshot(settings, [2, 1]);
@@ -253,7 +253,7 @@ fn raft_must_07_a_receiver_that_restarts_before_the_transfer_keeps_its_entries()
 
 /// Snapshots, like entries, are rejected before the disk is full.
 #[test]
-fn a_node_with_a_full_disk_takes_no_snapshot() {
+fn node_with_full_disk_rejects_snapshot() {
     const FREE_BYTES_MIN: u64 = 1 << 20;
     let settings = Settings { disk_free_bytes_min: FREE_BYTES_MIN, ..Settings::small_segments() };
     let (mut nodes, _) = nodes_that_need_a_snapshot(settings, [2, 1]);
@@ -273,7 +273,7 @@ fn a_node_with_a_full_disk_takes_no_snapshot() {
 
 /// Only the purge mark remains of its log, and it is also the state's position.
 #[test]
-fn a_backup_of_the_last_node_needs_no_entry() {
+fn last_node_is_backed_up_with_fully_purged_log() {
     let (mut nodes, _) = nodes_that_need_a_snapshot(Settings::small_segments(), [2, 1]);
     nodes.start_node(3);
     let group = nodes.group(3);

@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn rocketmqs_averaging_and_circle() {
+    fn averaging_and_circle_match_rocketmq() {
         let consumers = names(3);
         let of = |strategy, at: usize| assigned(strategy, 8, &consumers, &consumers[at]);
         assert_eq!(of(AssignmentStrategy::Averaging, 0), [0, 1, 2]);
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stranger_gets_nothing() {
+    fn unknown_consumer_gets_no_queues() {
         assert!(assigned(AssignmentStrategy::Averaging, 8, &names(2), "nobody").is_empty());
     }
 }

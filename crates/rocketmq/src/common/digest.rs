@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn every_clients_way_to_write_a_digest_is_understood() {
+    fn parses_every_clients_digest_format() {
         // The CRC-32 of this body begins with a zero.
         let (body, crc) = (b"message 4", crc32fast::hash(b"message 4"));
         for good in [
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_that_was_changed_is_found() {
+    fn modified_body_is_detected() {
         for kind in [DigestType::Crc32, DigestType::Md5, DigestType::Sha1] {
             let rejection = check(b"hello", Some(&digest(kind, "123456"))).unwrap_err();
             assert_eq!(rejection.code(), Code::MessageCorrupted);

@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn codes_say_what_happened() {
+    fn errors_map_to_status_codes() {
         for (error, code, is_transient) in [
             (BrokerError::UnknownTopic("t".to_owned()), Code::TopicNotFound, false),
             (BrokerError::NotLeader { leader: None, epoch: None }, Code::HaNotAvailable, true),
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_names_its_receipt_differently() {
+    fn transaction_has_distinct_receipt_error_code() {
         let rejection = RequestError::from(BrokerError::InvalidReceipt("gone".to_owned()));
         let named = rejection.with_receipt_code(Code::InvalidTransactionId);
         assert_eq!(named, RequestError::new(Code::InvalidTransactionId, "gone"));
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn the_whole_says_what_its_parts_agree_on() {
+    fn overall_status_aggregates_entry_statuses() {
         let bad = RequestError::new(Code::BadRequest, "no").status();
         assert_eq!(overall([Some(&ok()), Some(&ok())].into_iter()).code(), Code::Ok);
         assert_eq!(overall([Some(&bad), Some(&bad)].into_iter()), bad);

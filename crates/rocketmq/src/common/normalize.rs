@@ -46,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_empty_is_missing_as_in_rocketmq_5_5_0() {
+    fn empty_fields_are_absent_as_in_rocketmq_5_5_0() {
         let empty = || Some(String::new());
         let keys = vec![String::new(), "k".to_owned()];
         let sent = SystemProperties { tag: empty(), message_group: empty(), keys, ..SystemProperties::default() };
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn properties_and_fields_stand_for_each_other_as_in_rocketmq_5_5_0() {
+    fn properties_and_fields_are_aliases_as_in_rocketmq_5_5_0() {
         let sent = SystemProperties {
             trace_context: Some("field".to_owned()),
             message_type: Kind::Transaction.into(),

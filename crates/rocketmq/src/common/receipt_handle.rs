@@ -96,7 +96,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read(offset in any::<i64>(), delivery in any::<u128>(), slot in any::<u32>(), id in ".{0,40}") {
+        fn round_trip(offset in any::<i64>(), delivery in any::<u128>(), slot in any::<u32>(), id in ".{0,40}") {
             let receipt = ReceiptHandle { partition: PARTITION, offset: Offset(offset), delivery: DeliveryId(delivery) };
             prop_assert_eq!(read_receipt(&write_receipt(&receipt)).unwrap(), receipt);
             let handle = DeferredHandle { partition: PARTITION, index: LogIndex(offset as u64), slot, term: Term(offset as u64) };
@@ -104,14 +104,14 @@ mod tests {
         }
 
         #[test]
-        fn any_text_is_read_or_rejected(text in ".{0,100}") {
+        fn arbitrary_text_never_panics(text in ".{0,100}") {
             let _ = read_receipt(&text);
             let _ = read_hidden(&text);
         }
     }
 
     #[test]
-    fn what_is_no_handle_is_rejected() {
+    fn invalid_handle_is_rejected() {
         let receipt = ReceiptHandle { partition: PARTITION, offset: Offset(1), delivery: DeliveryId(2) };
         let receipt = write_receipt(&receipt);
         let hidden =

@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn every_client_has_its_way_to_write_a_signature() {
+    fn parses_every_clients_signature_format() {
         let upper = HEX.to_uppercase();
         for given in [
             text(HEX),
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_signature_is_named() {
+    fn malformed_signature_is_reported() {
         for (given, expected) in [
             (String::new(), "an algorithm"),
             ("Basic dXNlcg==".to_owned(), "Basic"),
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_read_in_both_forms() {
+    fn parses_both_time_formats() {
         for (text, expected) in [
             ("19700101T000000Z", Some(0)),
             ("20231227T194619Z", Some(1_703_706_379_000)),

@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_go_both_ways() {
+    fn times_round_trip() {
         for ms in [0, 1, 999, 1_000, 1_700_000_000_123, -1, -1_500] {
             assert_eq!(from_timestamp(&to_timestamp(TimestampMs(ms))), TimestampMs(ms));
         }
@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_does_no_harm() {
+    fn invalid_times_are_handled_safely() {
         assert_eq!(from_duration(&Duration { seconds: -1, nanos: 0 }), None);
         assert_eq!(from_timestamp(&Timestamp { seconds: i64::MAX, nanos: 1 }), TimestampMs(i64::MAX));
         for (ms, seconds) in [(i64::MIN, -62_135_596_800), (i64::MAX, 253_402_300_799)] {

@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn each_fault_has_its_code() {
+    fn each_violation_has_its_error_code() {
         for (bad, code) in [
             (Message { system_properties: None, ..good() }, Code::BadRequest),
             (with(|m, _| m.body.clear()), Code::MessageBodyEmpty),
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn the_kind_must_fit_the_properties_and_the_topic() {
+    fn message_type_must_match_properties_and_topic() {
         let at = Some(Timestamp { seconds: 1, nanos: 0 });
         let fifo = |kind: Kind| {
             with(|_, s| {

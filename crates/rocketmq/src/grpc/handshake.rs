@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_the_preface_gets_any_further() {
+    async fn only_http2_preface_is_accepted() {
         read_preface(&mut &PREFACE[..]).await.unwrap();
         for (bytes, is_silent) in [(&b""[..], true), (b"GET / HTTP/1.1\r\n", false), (&PREFACE[..20], false)] {
             let error = read_preface(&mut &bytes[..]).await.unwrap_err();

@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_whose_dead_letters_could_have_no_topic_is_rejected() {
+    fn group_with_invalid_dead_letter_topic_name_is_rejected() {
         for good in ["g", "a.b-c_D9", "...", "a|b", "shop%billing", &"x".repeat(244)] {
             let name = group(Some(&resource("", good))).unwrap();
             let letters = Resource { name: dead_letter_topic(&name), ..Resource::default() };
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_name_is_rejected_with_its_own_code() {
+    fn invalid_name_is_rejected_with_specific_code() {
         for bad in ["", "a b", "a/b", "é", "a\n", &"x".repeat(250)] {
             assert_eq!(topic(Some(&resource("", bad))).unwrap_err().code(), Code::IllegalTopic, "{bad:?}");
         }

@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_deadline_is_the_clients_when_it_is_earlier() {
+    fn earlier_client_deadline_wins() {
         let mut metadata = MetadataMap::new();
         metadata.insert(TIMEOUT, "2S".parse().unwrap());
         let context = RequestContext::of(metadata);
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn another_node_gets_what_the_client_said_and_a_mark() {
+    fn forwarded_request_has_client_metadata_and_marker() {
         let mut metadata = MetadataMap::new();
         for (key, value) in [("x-mq-client-id", "c@1"), ("x-mq-language", "JAVA"), ("grpc-timeout", "3S")] {
             metadata.insert(key, value.parse().unwrap());

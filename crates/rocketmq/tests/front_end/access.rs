@@ -96,7 +96,7 @@ async fn receive(client: &mut Client, topic: &str) -> (Status, Vec<String>) {
 }
 
 #[tokio::test]
-async fn only_a_good_signature_of_an_enabled_user_is_let_in() {
+async fn only_valid_signature_of_enabled_user_is_accepted() {
     let nodes = cluster(AccessConfig { authentication_enabled: true, ..AccessConfig::default() }).await;
     let good = Credentials::new("ann", SECRET);
     for (credentials, code, expected) in [
@@ -123,7 +123,7 @@ async fn only_a_good_signature_of_an_enabled_user_is_let_in() {
 }
 
 #[tokio::test]
-async fn old_signatures_are_good_when_the_age_does_not_count() {
+async fn old_signatures_pass_when_age_check_is_disabled() {
     let access = AccessConfig { authentication_enabled: true, signature_age_ms_max: 0, ..AccessConfig::default() };
     let nodes = cluster(access).await;
     let old = Credentials::new("ann", SECRET).at("whenever");
@@ -131,7 +131,7 @@ async fn old_signatures_are_good_when_the_age_does_not_count() {
 }
 
 #[tokio::test]
-async fn acls_decide_about_topics_and_groups() {
+async fn acls_authorize_topics_and_groups() {
     let nodes = cluster(both()).await;
     let ann = || Credentials::new("ann", SECRET);
     for (topic, code) in [
@@ -182,7 +182,7 @@ async fn acls_decide_about_topics_and_groups() {
 }
 
 #[tokio::test]
-async fn a_receipt_of_another_topic_needs_the_rights_for_that_one() {
+async fn receipt_requires_permission_on_its_own_topic() {
     let nodes = cluster(both()).await;
     let mut root = signing(nodes[0].port, "root@1", Credentials::new("root", SECRET)).await;
     let request = SendMessageRequest { messages: vec![message("secret-here", "01A", 0)] };
@@ -200,7 +200,7 @@ async fn a_receipt_of_another_topic_needs_the_rights_for_that_one() {
 
 /// Clients retry the acknowledgement forever if they get a topic error instead.
 #[tokio::test]
-async fn a_receipt_of_a_topic_that_is_gone_is_no_good_for_users_either() {
+async fn receipt_of_deleted_topic_is_invalid_with_authentication() {
     let nodes = cluster(both()).await;
     let credentials = Credentials::new("ann", SECRET);
     assert_eq!(send(&nodes[0], credentials.clone(), "t-here").await.code(), Code::Ok);
@@ -222,7 +222,7 @@ async fn a_receipt_of_a_topic_that_is_gone_is_no_good_for_users_either() {
 }
 
 #[tokio::test]
-async fn who_is_removed_while_it_waits_gets_no_message() {
+async fn user_deleted_during_long_poll_gets_no_message() {
     let nodes = cluster(both()).await;
     let state = nodes[0].broker.state.clone();
     let mut ann = signing(nodes[0].port, "ann@1", Credentials::new("ann", SECRET)).await;
@@ -243,7 +243,7 @@ async fn who_is_removed_while_it_waits_gets_no_message() {
 }
 
 #[tokio::test]
-async fn no_user_takes_all_places_for_clients() {
+async fn one_user_cannot_take_all_client_slots() {
     let config = RocketmqConfig { access: both(), clients_max: 10, ..RocketmqConfig::default() };
     let nodes = cluster_with(config).await;
     let beat = async |user: &str, id: &str| {
@@ -262,7 +262,7 @@ async fn no_user_takes_all_places_for_clients() {
 }
 
 #[tokio::test]
-async fn no_user_passes_for_the_client_of_another() {
+async fn user_cannot_impersonate_another_users_client() {
     let nodes = cluster(AccessConfig { authentication_enabled: true, ..AccessConfig::default() }).await;
     for user in ["ann", "root"] {
         let mut client = signing(nodes[0].port, "c@1", Credentials::new(user, SECRET)).await;
@@ -276,7 +276,7 @@ async fn no_user_passes_for_the_client_of_another() {
 }
 
 #[tokio::test]
-async fn the_mark_of_a_forwarded_call_gives_no_right() {
+async fn forwarded_marker_grants_no_permission() {
     let nodes = cluster(both()).await;
     let mut client = plain(nodes[0].port, "c@1").await;
     let mut request = tonic::Request::new(SendMessageRequest { messages: vec![message("t-here", "01A", 0)] });
@@ -292,7 +292,7 @@ async fn the_mark_of_a_forwarded_call_gives_no_right() {
 }
 
 #[tokio::test]
-async fn telemetry_is_rejected_as_other_calls_are() {
+async fn telemetry_is_authenticated_like_other_rpcs() {
     let nodes = cluster(both()).await;
     for (credentials, topic, code) in [
         (Credentials::none(), "t-here", Code::Unauthorized),
@@ -340,7 +340,7 @@ fn orphan() -> TransactionCheck {
 
 /// The stream stays open, because its permissions are checked rarely.
 #[tokio::test]
-async fn a_producer_that_lost_its_right_is_not_asked_any_more() {
+async fn producer_with_revoked_permission_gets_no_checks() {
     for keeps_right in [true, false] {
         let mut nodes = cluster(AccessConfig { stream_check_interval_ms: 3_600_000, ..both() }).await;
         let (there, here) = (nodes.pop().unwrap(), nodes.pop().unwrap());

@@ -113,7 +113,7 @@ async fn half_sent(port: u16) -> Option<GrpcCode> {
 }
 
 #[tokio::test]
-async fn a_half_sent_request_holds_others_up_only_for_a_while() {
+async fn partial_request_blocks_others_only_briefly() {
     let node = node(4_000).await;
     let port = node.port;
     let half = tokio::spawn(half_sent(port));
@@ -140,7 +140,7 @@ async fn a_half_sent_request_holds_others_up_only_for_a_while() {
 }
 
 #[tokio::test]
-async fn more_than_fits_waits_and_is_served() {
+async fn requests_over_budget_wait_and_are_served() {
     let node = node(20_000).await;
     let mut sending = tokio::task::JoinSet::new();
     for _ in 0..12 {
@@ -158,7 +158,7 @@ async fn more_than_fits_waits_and_is_served() {
 }
 
 #[tokio::test]
-async fn a_request_that_stops_early_is_given_up() {
+async fn stalled_request_times_out() {
     let node = node(300).await;
     let message = large().encode_to_vec();
     let whole = HeartbeatRequest::default().encode_to_vec();
@@ -178,7 +178,7 @@ async fn a_request_that_stops_early_is_given_up() {
 }
 
 #[tokio::test]
-async fn a_request_that_comes_drop_by_drop_is_given_up() {
+async fn trickling_request_times_out() {
     let node = node(150).await;
     let message = large().encode_to_vec();
     let drops = Drops { left: framed(&message, message.len()), ticks: interval(Duration::from_millis(50)) };
@@ -189,7 +189,7 @@ async fn a_request_that_comes_drop_by_drop_is_given_up() {
 
 /// Otherwise any unauthenticated client could block all others.
 #[tokio::test]
-async fn a_request_without_a_signature_takes_nothing() {
+async fn unsigned_request_takes_no_permit() {
     let access = AccessConfig { authentication_enabled: true, ..AccessConfig::default() };
     let node = node_with(access, 20_000).await;
     // The rejection is in the response message, so the headers have no status.
@@ -247,7 +247,7 @@ async fn too_many_topics_end_the_telemetry_stream() {
 }
 
 #[tokio::test]
-async fn elements_are_found_in_small_frames_and_behind_false_lengths() {
+async fn elements_are_counted_despite_small_frames_and_false_lengths() {
     let node = node(20_000).await;
     let many = SendMessageRequest { messages: vec![Message::default(); 1_025] }.encode_to_vec();
     // A two-byte message that claims to contain two million properties.

@@ -57,7 +57,7 @@ async fn cluster(topic: &str, kind: &str, leaders: &[u64]) -> (Vec<Node>, Client
 }
 
 #[tokio::test]
-async fn what_another_node_leads_is_done_there() {
+async fn requests_are_forwarded_to_leader() {
     let (nodes, mut client) = cluster("t", "NORMAL", &[0, 1]).await;
     let messages = (0..4).map(|i| message("t", &format!("01{i}"), i % 2)).collect();
     assert_eq!(send(&mut client, messages).await, [Code::Ok; 4]);
@@ -88,7 +88,7 @@ async fn what_another_node_leads_is_done_there() {
 }
 
 #[tokio::test]
-async fn a_queue_whose_broker_leads_no_more_gives_what_its_leader_has() {
+async fn queue_of_former_leader_is_served_by_new_leader() {
     let (nodes, mut client) = cluster("t", "NORMAL", &[1, 1]).await;
     assert_eq!(send(&mut client, vec![message("t", "01A", 1)]).await, [Code::Ok]);
     let (status, messages) = receive(&mut client, "t", -1, "node-0").await;
@@ -100,7 +100,7 @@ async fn a_queue_whose_broker_leads_no_more_gives_what_its_leader_has() {
 
 /// A push consumer polls the other assigned nodes itself. A request that names no node gets messages from any node.
 #[tokio::test]
-async fn what_a_push_consumer_asks_a_node_for_is_looked_for_there_alone() {
+async fn push_consumer_polls_only_addressed_node() {
     let (nodes, mut client) = cluster("t", "NORMAL", &[0, 1]).await;
     become_push_consumer(&mut client).await;
     assert_eq!(send(&mut client, vec![message("t", "01A", 1)]).await, [Code::Ok]);
@@ -116,7 +116,7 @@ async fn what_a_push_consumer_asks_a_node_for_is_looked_for_there_alone() {
 
 /// The Node.js push consumer requests immediate redelivery of failed messages.
 #[tokio::test]
-async fn a_push_consumer_gets_what_has_failed_after_a_delay() {
+async fn push_consumer_gets_failed_message_after_backoff() {
     // A remote leader does not know the client's type.
     for (leader, expected_ms) in [(0, 10_000), (1, 1_000)] {
         let (nodes, mut client) = cluster("t", "NORMAL", &[leader]).await;
@@ -142,7 +142,7 @@ async fn a_push_consumer_gets_what_has_failed_after_a_delay() {
 }
 
 #[tokio::test]
-async fn a_fail_over_is_a_slow_call() {
+async fn failover_only_delays_request() {
     let (nodes, mut client) = cluster("t", "NORMAL", &[0]).await;
     nodes[0].broker.lead("t", None);
     let broker = nodes[0].broker.clone();
@@ -154,7 +154,7 @@ async fn a_fail_over_is_a_slow_call() {
 }
 
 #[tokio::test]
-async fn without_a_leader_a_call_ends_in_time() {
+async fn request_without_leader_ends_before_deadline() {
     let broker = FakeBroker::new().with_topic("t", "NORMAL", &[0]);
     broker.lead("t", None);
     let config = RocketmqConfig { retry_ms: 300, ..RocketmqConfig::default() };
@@ -167,7 +167,7 @@ async fn without_a_leader_a_call_ends_in_time() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_down_is_waited_for_and_named() {
+async fn unreachable_node_is_retried_and_reported() {
     let broker = FakeBroker::new().with_topic("t", "NORMAL", &[1]);
     let config = RocketmqConfig { retry_ms: 300, shutdown_grace_ms: 500, ..RocketmqConfig::default() };
     let mut nodes = start_with(&[broker.clone(), broker.node(1)], config).await;
@@ -180,7 +180,7 @@ async fn a_node_that_is_down_is_waited_for_and_named() {
 }
 
 #[tokio::test]
-async fn a_message_group_goes_to_one_partition_whatever_the_client_chose() {
+async fn message_group_overrides_client_partition() {
     let (nodes, mut client) = cluster("f", "FIFO", &[0, 1, 0, 1]).await;
     let fifo = |i: i32| {
         let mut message = message("f", &format!("01{i}"), i);
@@ -195,7 +195,7 @@ async fn a_message_group_goes_to_one_partition_whatever_the_client_chose() {
 
 /// Two nodes lead alternate partitions. The highest priority comes first, whichever node gets the request.
 #[tokio::test]
-async fn the_highest_priority_comes_first_wherever_it_lies() {
+async fn highest_priority_comes_first_across_nodes() {
     let (nodes, mut client) = cluster("p", "PRIORITY", &[0, 1, 0, 1]).await;
     let urgent = |priority: i32| {
         let mut message = message("p", &format!("01{priority}"), 0);

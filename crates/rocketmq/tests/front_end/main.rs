@@ -2,8 +2,8 @@
 
 mod access;
 mod budget;
-mod calls;
 mod forwarding;
-mod port;
+mod listener;
+mod rpcs;
 mod support;
 mod telemetry;

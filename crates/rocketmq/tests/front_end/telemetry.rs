@@ -91,7 +91,7 @@ async fn settings_are_served_for_each_kind_of_client() {
 }
 
 #[tokio::test]
-async fn a_client_without_a_name_is_told_so() {
+async fn client_without_id_is_rejected() {
     let node = start(&[FakeBroker::new()]).await.pop().unwrap();
     let mut client = node.client("").await;
     let mut stream = Stream::open(&mut client).await;
@@ -118,7 +118,7 @@ fn orphan(broker: &FakeBroker, index: u64, checks: u32) -> DeferredHandle {
 
 /// The leader is node 0; the producer is connected to it or to another node.
 #[tokio::test]
-async fn a_producer_is_asked_how_its_transaction_ends_wherever_it_is() {
+async fn transaction_check_reaches_producer_on_any_node() {
     for connected_to in [0, 1] {
         let broker = FakeBroker::new().with_topic("tx", "TRANSACTION", &[0]);
         let nodes = start(&[broker.clone(), broker.node(1)]).await;
@@ -151,7 +151,7 @@ async fn a_producer_is_asked_how_its_transaction_ends_wherever_it_is() {
 /// The first producer may not respond while the second knows the outcome. They connect to the leader (node 0) or to
 /// other nodes.
 #[tokio::test]
-async fn every_producer_is_asked_about_every_transaction() {
+async fn transaction_checks_reach_every_producer() {
     for connected_to in [[0, 0], [1, 2]] {
         let broker = FakeBroker::new().with_topic("tx", "TRANSACTION", &[0]);
         let nodes = start(&[broker.clone(), broker.node(1), broker.node(2)]).await;
@@ -182,7 +182,7 @@ async fn every_producer_is_asked_about_every_transaction() {
 }
 
 #[tokio::test]
-async fn a_question_that_nobody_gets_does_not_count() {
+async fn undelivered_check_is_not_counted() {
     let broker = FakeBroker::new().with_topic("tx", "TRANSACTION", &[0]).with_topic("other", "TRANSACTION", &[0]);
     let nodes = start(&[broker.clone(), broker.node(1)]).await;
     let mut without_group = consumer(&["tx"]);

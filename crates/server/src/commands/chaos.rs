@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_program_beside_goes_before_one_in_the_path() {
+    fn sibling_binary_takes_precedence_over_path() {
         let dir = tempfile::tempdir().expect("a directory");
         let (beside, path) = (dir.path().join("beside"), dir.path().join("path"));
         let found = || find(&beside.join(PROGRAM), Some(path.clone().into_os_string()));

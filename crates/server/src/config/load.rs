@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn the_environment_goes_before_the_file() {
+    fn environment_overrides_file() {
         let loaded = with(&[
             ("DUOLOG_CLUSTER_NAME", "other"),
             ("DUOLOG_BROKER_NUM_PARTITIONS", "7"),
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_variable_is_named_with_what_was_expected() {
+    fn invalid_variable_is_reported_with_expected_value() {
         for (name, value, expected) in [
             ("DUOLOG_NODE_ID", "one", "DUOLOG_NODE_ID=\"one\": expected a non-negative integer"),
             ("DUOLOG_NODE_ID", "-1", "expected a non-negative integer"),
@@ -319,14 +319,14 @@ mod tests {
     }
 
     #[test]
-    fn a_misspelt_variable_is_a_warning_and_others_are_not_ours() {
+    fn misspelt_variable_warns_and_unrelated_ones_are_ignored() {
         let loaded =
             with(&[("DUOLOG_NODE_DI", "1"), ("DUOLOG_SERVICE_HOST", "x"), ("DUOLOG_PORT", "tcp://x")]).unwrap();
         assert_eq!(loaded.warnings, ["DUOLOG_NODE_DI is not used; did you mean DUOLOG_NODE_ID?"]);
     }
 
     #[test]
-    fn an_unknown_key_is_named_with_its_line_and_the_nearest_one() {
+    fn unknown_key_is_reported_with_line_and_suggestion() {
         for (from, to, line, suggestion) in [
             ("cluster_name", "cluster_nane", 2, Some("`cluster_name`")),
             ("node_id = 0", "node_id = 0\nnum_partitions = 3", 4, Some("`broker.num_partitions`")),
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn every_key_has_a_variable_of_its_own() {
+    fn every_key_has_unique_variable() {
         let mut variables: Vec<String> = KEYS.iter().map(|key| key.variable(0)).collect();
         variables.sort_unstable();
         variables.dedup();

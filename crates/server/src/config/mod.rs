@@ -347,7 +347,7 @@ grpc_port = 7070
 "#;
 
     #[test]
-    fn a_small_file_is_enough() {
+    fn minimal_file_is_valid() {
         let config = load::parse(GOOD, &[]).unwrap().config;
         assert_eq!(config.broker_groups, 4);
         assert_eq!((config.listen.rocketmq, config.nodes[0].rocketmq_port), (None, 0));
@@ -355,7 +355,7 @@ grpc_port = 7070
     }
 
     #[test]
-    fn every_documented_default_is_the_real_one() {
+    fn documented_defaults_match_actual() {
         let config = load::parse(GOOD, &[]).unwrap().config;
         let real = |name: &str| -> Option<String> {
             Some(match name {

@@ -168,7 +168,7 @@ mod tests {
     use super::super::tests::GOOD;
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn invalid_config_is_reported() {
         for (from, to, expected) in [
             ("node_id = 0", "node_id = 7", "node_id = 7: expected one of the ids"),
             ("cluster_name", "cluster_nane", "line 2"),

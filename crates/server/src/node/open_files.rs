@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn half_of_the_files_are_for_kafka() {
+    fn kafka_gets_half_of_open_file_limit() {
         let limits =
             "Max processes  1  1  processes\nMax open files            1024                 524288     files\n";
         assert_eq!(files_max(limits), Some(1_024));

@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_that_others_may_read_is_told_of() {
+    fn directory_readable_by_others_is_reported() {
         let directory = tempfile::tempdir().unwrap();
         let with_mode = |mode| {
             std::fs::set_permissions(directory.path(), std::fs::Permissions::from_mode(mode)).unwrap();

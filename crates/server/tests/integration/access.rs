@@ -84,7 +84,7 @@ fn send(cluster: &Cluster, proof: Option<(&str, &str)>, topic: &str) -> Status {
 }
 
 #[test]
-fn users_and_rights_of_clients_are_made_and_taken_with_the_commands() {
+fn cli_creates_and_deletes_users_and_acls() {
     let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, tables: TABLES });
     let commands = Commands(&cluster);
     for topic in ["orders-eu", "salaries"] {
@@ -142,7 +142,7 @@ fn users_and_rights_of_clients_are_made_and_taken_with_the_commands() {
 }
 
 #[test]
-fn users_outlive_a_restart_and_the_first_one_is_made_once() {
+fn users_survive_restart_and_bootstrap_user_is_created_once() {
     let mut cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, tables: TABLES });
     Commands(&cluster).run(&["topic", "create", "t", "--partitions", "1"]);
     wait_for("the first super user", LIMIT, || send(&cluster, Some(("admin", ADMIN_SECRET)), "t").code() == Code::Ok);
@@ -170,7 +170,7 @@ fn create_user(cluster: &Cluster, name: &str, header: &str) -> String {
 
 /// Any web page can make an operator's browser send this request, without a CORS preflight.
 #[test]
-fn a_web_page_makes_no_users() {
+fn cross_origin_request_cannot_create_users() {
     let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 1, tables: "" });
     for origin in ["http://evil.example", "null"] {
         let answer = create_user(&cluster, "eve", &format!("Origin: {origin}\r\nContent-Type: text/plain\r\n"));
@@ -183,7 +183,7 @@ fn a_web_page_makes_no_users() {
 }
 
 #[test]
-fn a_bad_certificate_is_named_at_the_start() {
+fn invalid_certificate_is_reported_at_startup() {
     let mut cluster = Cluster::down(Layout { nodes: 1, broker_groups: 1, tables: "" });
     let path = cluster.node(0).config();
     let text = std::fs::read_to_string(&path).unwrap();

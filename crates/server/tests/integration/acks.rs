@@ -14,7 +14,7 @@ fn produce(cluster: &Cluster, topic: &str, acks: i16, timeout_ms: i32) -> Option
 }
 
 #[test]
-fn min_insync_replicas_above_a_quorum_waits_for_every_one_of_them() {
+fn min_insync_replicas_above_quorum_waits_for_all() {
     let mut cluster = Cluster::start(THREE);
     cluster.node(0).client().create_topic("t", &[("min.insync.replicas", "3")]);
     wait_for("node 0 leads", LIMIT, || cluster.node(0).client().leader("t") == Some(0));
@@ -33,7 +33,7 @@ fn min_insync_replicas_above_a_quorum_waits_for_every_one_of_them() {
 }
 
 #[test]
-fn the_time_out_binds_acks_all_only() {
+fn timeout_applies_only_to_acks_all() {
     let tables =
         "[raft]\nelection_timeout_min_ms = 1500\nelection_timeout_max_ms = 2000\n[testing]\nflush_delay_ms = 100\n";
     let cluster = Cluster::start(Layout { tables, ..THREE });
@@ -43,7 +43,7 @@ fn the_time_out_binds_acks_all_only() {
 }
 
 #[test]
-fn durability_replaces_the_kafka_configs_that_say_otherwise() {
+fn durability_replaces_conflicting_kafka_configs() {
     let cluster = Cluster::start(Layout { nodes: 1, ..THREE });
     cluster.node(0).client().create_topic("t", &[("min.insync.replicas", "2"), ("flush.messages", "1")]);
     let bootstrap = format!("127.0.0.1:{}", cluster.node(0).ports.kafka);

@@ -103,7 +103,7 @@ fn earliest(client: &mut Client, topic: &str) -> (i16, i64) {
 }
 
 #[test]
-fn deleted_records_and_groups_stay_deleted_when_their_leaders_are_gone() {
+fn deleted_records_and_groups_stay_deleted_after_failover() {
     let mut cluster = cluster(3, "");
     cluster.node(0).client().create_topic("t", &[]);
     let (leader, mut client) = leader_of(&cluster, 0, "t");
@@ -150,7 +150,7 @@ fn deleted_records_and_groups_stay_deleted_when_their_leaders_are_gone() {
 
 /// Simulation seed 34002519: stale metadata from before a topic was recreated must not cause rejections.
 #[test]
-fn a_node_whose_catalog_is_behind_changes_topics_by_the_newest_one() {
+fn lagging_node_changes_topics_using_latest_catalog() {
     let cluster = cluster(3, "");
     let (mut client, mut late) = (cluster.node(0).client(), cluster.node(2).client());
     let grow = |client: &mut Client, count: i32| {
@@ -176,7 +176,7 @@ fn a_node_whose_catalog_is_behind_changes_topics_by_the_newest_one() {
 }
 
 #[test]
-fn a_topic_has_its_new_partitions_on_every_node_as_soon_as_that_is_answered() {
+fn new_partitions_are_on_every_node_after_response() {
     let cluster = cluster(3, "");
     cluster.node(1).client().create_topic("t", &[]);
     let topic = CreatePartitionsTopic::default().with_name(name("t")).with_count(6).with_assignments(None);
@@ -351,7 +351,7 @@ fn records_without_a_timestamp_do_not_expire() {
 }
 
 #[test]
-fn an_election_gives_a_partition_back_to_its_first_replica() {
+fn election_restores_preferred_leader() {
     let mut cluster = cluster(3, "");
     cluster.node(0).client().create_topic("t", &[]);
     let wanted = MetadataRequestTopic::default().with_name(Some(name("t")));

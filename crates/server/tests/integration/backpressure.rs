@@ -21,7 +21,7 @@ fn start(tables: &'static str) -> Cluster {
 /// A consumer that sends many large fetches and never reads gets one response built at a time. Many such consumers
 /// share one memory bound.
 #[test]
-fn consumers_that_read_nothing_cost_few_answers() {
+fn stalled_consumers_buffer_few_responses() {
     const RECORDS: usize = 24;
     const CONSUMERS: usize = 8;
     const REQUESTS: usize = 40;
@@ -105,7 +105,7 @@ impl Drop for EndWith<'_> {
 
 /// With more connections than the open file limit allows, the excess is closed and the node keeps its file descriptors.
 #[test]
-fn a_flood_of_connections_leaves_the_node_its_files() {
+fn connection_flood_does_not_exhaust_file_descriptors() {
     const FILES: u64 = 400;
     let mut cluster =
         Cluster::down(Layout { nodes: 1, broker_groups: 1, tables: "[log]\nsegment_size_bytes = 1048576\n" });

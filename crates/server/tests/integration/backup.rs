@@ -104,7 +104,7 @@ fn a_restored_cluster_has_everything_up_to_the_backup() {
 }
 
 #[test]
-fn of_one_node_of_three_a_new_cluster_is_made_with_all_that_it_has() {
+fn new_cluster_is_restored_from_one_of_three_nodes() {
     let place = tempfile::tempdir().expect("a directory");
     let (backup, restored) = (place.path().join("backup"), place.path().join("restored"));
     let mut old = Cluster::start(LAYOUT);

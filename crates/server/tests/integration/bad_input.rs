@@ -126,7 +126,7 @@ fn assert_serves(cluster: &mut Cluster, after: &str) {
 }
 
 #[test]
-fn nonsense_on_any_port_disturbs_nobody() {
+fn garbage_on_any_port_does_not_affect_other_clients() {
     let mut cluster = Cluster::start(Layout { nodes: 1, broker_groups: 1, tables: "" });
     cluster.node(0).client().create_topic(TOPIC, &[]);
     assert_serves(&mut cluster, "nothing");
@@ -146,7 +146,7 @@ fn nonsense_on_any_port_disturbs_nobody() {
 
 /// Many idle connections with partial requests use little memory.
 #[test]
-fn clients_that_never_finish_a_request_keep_nobody_out() {
+fn partial_requests_do_not_block_other_clients() {
     const CONNECTIONS: usize = 200;
     let mut cluster = Cluster::start(Layout { nodes: 1, broker_groups: 1, tables: "" });
     cluster.node(0).client().create_topic(TOPIC, &[]);
@@ -176,7 +176,7 @@ fn clients_that_never_finish_a_request_keep_nobody_out() {
 
 /// A well-formed but invalid request gets a specific error, and the connection stays open.
 #[test]
-fn wrong_topics_and_batches_are_refused_one_by_one() {
+fn invalid_topics_and_batches_are_rejected_individually() {
     const CORRUPT_MESSAGE: i16 = 2;
     const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
     const INVALID_TOPIC: i16 = 17;
@@ -208,7 +208,7 @@ fn wrong_topics_and_batches_are_refused_one_by_one() {
 }
 
 #[test]
-fn http_says_what_it_does_not_have() {
+fn http_reports_unknown_routes() {
     let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 1, tables: "" });
     let status = |path: &str| cluster.node(0).get(path).map(|(status, _)| status);
     assert_eq!(status("/nothing-here"), Some(404));

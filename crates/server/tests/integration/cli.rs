@@ -132,7 +132,7 @@ fn topics_are_created_listed_described_altered_and_deleted() {
 }
 
 #[test]
-fn wrong_input_is_answered_with_what_was_expected() {
+fn invalid_input_reports_expected_value() {
     let cluster = start(1);
     let commands = Commands::of(&cluster);
     commands.run(&["topic", "create", "t", "--partitions", "2"]);
@@ -176,7 +176,7 @@ fn wrong_input_is_answered_with_what_was_expected() {
 }
 
 #[test]
-fn what_is_produced_is_consumed_with_keys_headers_and_offsets() {
+fn produce_and_consume_keep_keys_headers_and_offsets() {
     let cluster = start(3);
     let commands = Commands::of(&cluster);
     commands.run(&["topic", "create", "t", "--partitions", "4"]);
@@ -218,7 +218,7 @@ fn what_is_produced_is_consumed_with_keys_headers_and_offsets() {
 }
 
 #[test]
-fn members_of_a_group_share_the_partitions_and_go_on_where_they_were() {
+fn group_members_share_partitions_and_resume() {
     let cluster = start(1);
     let commands = Commands::of(&cluster);
     commands.run(&["topic", "create", "t", "--partitions", "2"]);
@@ -271,7 +271,7 @@ fn count_lines(child: &mut Child) -> Arc<AtomicUsize> {
 }
 
 #[test]
-fn groups_are_listed_described_moved_and_deleted() {
+fn groups_are_listed_described_reset_and_deleted() {
     let cluster = start(1);
     let commands = Commands::of(&cluster);
     commands.run(&["topic", "create", "t", "--partitions", "2"]);
@@ -367,7 +367,7 @@ fn a_closed_pipe_ends_every_command_silently() {
 }
 
 #[test]
-fn health_has_three_exit_codes_and_says_why() {
+fn health_has_three_exit_codes_with_reasons() {
     let mut cluster = start(3);
     let node = |cluster: &Cluster| cluster.node(0).grpc_address();
     let health = |cluster: &Cluster| {
@@ -397,7 +397,7 @@ fn health_has_three_exit_codes_and_says_why() {
 }
 
 #[test]
-fn durability_shows_modes_promises_and_live_exposure() {
+fn durability_shows_modes_guarantees_and_exposure() {
     let mut cluster = Cluster::down(Layout { nodes: 3, broker_groups: 1, tables: "" });
     // Followers send no marks before their slow flush, so records acknowledged by the leader alone stay at risk for a
     // while.

@@ -15,7 +15,7 @@ const NOT_LEADER: i16 = 6;
 const LIMIT: Duration = Duration::from_secs(30);
 
 #[test]
-fn a_damaged_batch_is_named_and_neither_served_nor_cut_away() {
+fn corrupt_batch_is_reported_and_neither_served_nor_truncated() {
     let tables = "[log]\nsegment_size_bytes = 1048576\n[memory]\nlog_tail_bytes = 65536\n";
     let mut cluster = Cluster::start(Layout { nodes: 1, broker_groups: 1, tables });
     cluster.node(0).client().create_topic(TOPIC, &[]);
@@ -60,7 +60,7 @@ fn three_nodes() -> (Cluster, u64) {
 
 /// With other replicas, the first fetch that hits the corruption triggers a repair.
 #[test]
-fn a_damaged_batch_is_put_back_from_another_node() {
+fn corrupt_batch_is_repaired_from_peer() {
     let (cluster, leader) = three_nodes();
     let (file, whole) = damage(&cluster, leader, &value(2));
     let mut client = cluster.node(leader).client();
@@ -78,7 +78,7 @@ fn a_damaged_batch_is_put_back_from_another_node() {
 }
 
 #[test]
-fn a_backup_waits_until_damage_is_put_back() {
+fn backup_waits_for_repair() {
     let (cluster, leader) = three_nodes();
     let (file, whole) = damage(&cluster, leader, &value(2));
     let place = tempfile::tempdir().expect("a directory");
@@ -90,7 +90,7 @@ fn a_backup_waits_until_damage_is_put_back() {
 
 /// No other node has the entry, but the remaining data can still be backed up.
 #[test]
-fn the_last_node_is_backed_up_without_what_is_damaged() {
+fn last_node_backup_omits_corrupt_entries() {
     let tables = "[log]\nsegment_size_bytes = 1048576\n[memory]\nlog_tail_bytes = 65536\n";
     let layout = || Layout { nodes: 1, broker_groups: 1, tables };
     let old = Cluster::start(layout());

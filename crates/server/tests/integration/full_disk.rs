@@ -48,7 +48,7 @@ fn health(cluster: &Cluster) -> (Option<i32>, String) {
 }
 
 #[test]
-fn a_nearly_full_node_is_read_only_until_there_is_room() {
+fn nearly_full_node_is_read_only_until_space_is_freed() {
     let cluster = start(1);
     assert_eq!(produce(&cluster, "before"), 0);
 
@@ -69,7 +69,7 @@ fn a_nearly_full_node_is_read_only_until_there_is_room() {
 }
 
 #[test]
-fn a_follower_without_room_falls_behind_and_catches_up() {
+fn follower_with_full_disk_lags_and_catches_up() {
     let mut cluster = start(3);
     assert_eq!(produce(&cluster, "0"), 0);
     let leader = cluster.node(0).client().leader(TOPIC).expect("a leader");

@@ -36,7 +36,7 @@ const TIMES: &str = "[log]\nsegment_size_bytes = 1048576\n\
                      [raft]\nheartbeat_interval_ms = 100\nelection_timeout_min_ms = 2000\nelection_timeout_max_ms = 2500\n";
 
 #[test]
-fn a_node_that_lost_power_elects_nobody_without_what_it_had_received() {
+fn node_after_power_loss_elects_no_leader_missing_its_entries() {
     // On a busy machine it may take so long that A has flushed.
     let exposed = (0..5).find_map(|_| expose()).expect("five times too slow");
     let Exposed { mut cluster, copy, expected, term } = exposed;

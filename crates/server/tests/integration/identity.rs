@@ -32,7 +32,7 @@ fn is_refused(cluster: &mut Cluster, id: u64, sentences: &[&str]) {
 }
 
 #[test]
-fn a_second_process_on_the_same_directory_is_refused() {
+fn second_process_on_same_directory_is_rejected() {
     let mut cluster = Cluster::start(ONE);
     cluster.add(1, &[]);
     let (first, second) = (cluster.node(0).data(), cluster.node(1).data());
@@ -45,7 +45,7 @@ fn a_second_process_on_the_same_directory_is_refused() {
 }
 
 #[test]
-fn an_unknown_key_is_named_with_its_line() {
+fn unknown_key_is_reported_with_line() {
     let mut cluster = Cluster::down(ONE);
     edit_config(&cluster, 0, "[listen]", "flush_everything = true\n[listen]");
     let text = fs::read_to_string(cluster.node(0).config()).expect("node.toml");
@@ -61,7 +61,7 @@ fn an_unknown_key_is_named_with_its_line() {
 }
 
 #[test]
-fn an_address_in_use_is_named_with_its_key() {
+fn address_in_use_is_reported_with_key() {
     let mut cluster = Cluster::start(ONE);
     cluster.add(1, &[]);
     let (first, second) = (cluster.node(0).ports, cluster.node(1).ports);
@@ -82,7 +82,7 @@ fn an_address_in_use_is_named_with_its_key() {
 }
 
 #[test]
-fn a_directory_of_another_cluster_is_refused() {
+fn directory_of_another_cluster_is_rejected() {
     let mut cluster = Cluster::start(ONE);
     assert!(cluster.node_mut(0).terminate().success());
     edit_config(&cluster, 0, "cluster_name = \"test\"", "cluster_name = \"other\"");
@@ -92,7 +92,7 @@ fn a_directory_of_another_cluster_is_refused() {
 
 /// A newer layout of the directory, and a newer format of the log in it.
 #[test]
-fn what_a_newer_version_wrote_is_refused_and_not_touched() {
+fn newer_format_is_rejected_and_unmodified() {
     /// Offset of the version in a segment's first record.
     const VERSION_POSITION: usize = 8;
     let mut cluster = Cluster::start(ONE);
@@ -122,7 +122,7 @@ fn what_a_newer_version_wrote_is_refused_and_not_touched() {
 
 /// A directory that cannot be created, or whose identity cannot be read.
 #[test]
-fn a_directory_that_is_none_is_named() {
+fn unusable_directory_is_reported() {
     let mut cluster = Cluster::down(ONE);
     fs::write(cluster.node(0).data(), "a file").expect("a file");
     let path = cluster.node(0).data().display().to_string();
@@ -134,7 +134,7 @@ fn a_directory_that_is_none_is_named() {
 }
 
 #[test]
-fn a_directory_of_another_node_is_refused() {
+fn directory_of_another_node_is_rejected() {
     let mut cluster = Cluster::start(ONE);
     assert!(cluster.node_mut(0).terminate().success());
     edit_config(&cluster, 0, "node_id = 0", "node_id = 5");
@@ -234,7 +234,7 @@ fn installed_snapshots(cluster: &Cluster, id: u64) -> u64 {
 
 /// The node would remove its replicas of the other groups from the cluster.
 #[test]
-fn fewer_broker_groups_than_there_are_are_refused() {
+fn reducing_broker_group_count_is_rejected() {
     let mut cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, ..ONE });
     assert!(cluster.node_mut(0).terminate().success());
     let config = cluster.node(0).config();
@@ -249,7 +249,7 @@ fn fewer_broker_groups_than_there_are_are_refused() {
 
 /// The readiness probe fails, and the liveness probe passes.
 #[test]
-fn a_node_that_waits_for_others_says_so_and_is_alive() {
+fn node_waiting_for_peers_is_live_but_not_ready() {
     let mut cluster = Cluster::down(Layout { nodes: 3, ..ONE });
     cluster.node_mut(0).start();
     let health = || cluster.node(0).get("/health");

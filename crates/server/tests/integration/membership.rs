@@ -69,7 +69,7 @@ fn leave(cluster: &Cluster, broker_group: u32, node: u64) {
 }
 
 #[test]
-fn nodes_come_and_go_under_load() {
+fn nodes_join_and_leave_under_load() {
     let mut cluster = Cluster::start(LAYOUT);
     cluster.node(0).client().create_topic(TOPIC, &[]);
     is_refused(&cluster, &["add-node", "--id", "3"], "node 3 is unknown to the cluster: start it first");

@@ -9,7 +9,7 @@ use crate::common::{Cluster, Layout};
 const PREFIX: &str = "duolog_";
 
 #[test]
-fn the_documented_metrics_are_the_served_ones() {
+fn documented_metrics_match_served() {
     let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, tables: "" });
     // Partition metrics and error-labelled metrics appear only after some traffic.
     let mut client = cluster.node(0).client();

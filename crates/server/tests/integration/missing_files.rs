@@ -70,7 +70,7 @@ fn a_deleted_file_is_reported_and_restored_from_another_node() {
 }
 
 #[test]
-fn a_single_node_names_the_deleted_segment_and_starts_when_it_is_back() {
+fn single_node_reports_missing_segment_and_starts_once_restored() {
     let mut cluster = cluster_with_segments(1);
     assert!(cluster.node_mut(0).terminate().success());
     let file = oldest(&cluster, "segment");

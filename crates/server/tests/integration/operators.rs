@@ -29,7 +29,7 @@ fn ends_with(arguments: &[&str], code: i32, sentences: &[&str]) {
 }
 
 #[test]
-fn what_is_no_address_is_wrong_usage() {
+fn invalid_address_is_usage_error() {
     for arguments in [
         &["cluster", "status", "--node", "nowhere"][..],
         &["cluster", "health", "--node", "127.0.0.1:7070,nowhere"],
@@ -47,7 +47,7 @@ fn what_is_no_address_is_wrong_usage() {
 }
 
 #[test]
-fn a_node_that_does_not_answer_is_named_with_the_reason() {
+fn unreachable_node_is_reported_with_reason() {
     let silent = ["127.0.0.1:1 is unreachable", "Connection refused", "listen.grpc"];
     for arguments in [
         &["cluster", "status"][..],
@@ -67,7 +67,7 @@ fn a_node_that_does_not_answer_is_named_with_the_reason() {
 
 /// A long poll at a stopping leader gets a not-leader response immediately, before the connection closes.
 #[test]
-fn a_planned_stop_answers_those_who_wait() {
+fn planned_shutdown_completes_long_polls() {
     let mut cluster = Cluster::start(Layout { nodes: 3, broker_groups: 1, tables: "" });
     let mut client = cluster.node(0).client();
     client.create_topic("t", &[]);
@@ -86,7 +86,7 @@ fn a_planned_stop_answers_those_who_wait() {
 }
 
 #[test]
-fn a_data_directory_that_is_none_or_in_use_is_refused() {
+fn invalid_or_locked_data_directory_is_rejected() {
     let place = tempfile::tempdir().expect("a directory");
     let verify = |dir: &std::path::Path, sentence: &str| {
         let dir = dir.display().to_string();
@@ -120,7 +120,7 @@ fn a_node_that_is_not_guarded_has_nothing_to_recover() {
 }
 
 #[test]
-fn a_message_that_is_not_there_is_an_error_that_says_what_is() {
+fn missing_message_error_shows_valid_range() {
     let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 1, tables: "" });
     let bootstrap = format!("127.0.0.1:{}", cluster.node(0).ports.kafka);
     let at = |arguments: &[&str]| -> Vec<String> {

@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_whose_followers_go_is_cut_off() {
+    fn leader_without_followers_is_isolated() {
         let mut reach = Reach::new(3, 3);
         reach.set_up(1, false);
         assert_eq!(reach.changes(), []);
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_cuts_off_only_who_has_no_other_follower() {
+    fn full_disk_isolates_only_leader_without_other_follower() {
         let mut reach = Reach::new(3, 3);
         reach.set_full(Some(2));
         assert_eq!(reach.changes(), []);
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_doubtful_ways_either_may_be_the_last() {
+    fn either_of_two_uncertain_links_may_be_the_last() {
         let mut reach = Reach::new(3, 3);
         reach.doubt(0, 1);
         reach.doubt(0, 2);
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn while_the_voters_change_both_majorities_count() {
+    fn joint_membership_requires_both_majorities() {
         let mut reach = Reach::new(3, 4);
         reach.set_configurations(vec![vec![0, 1, 2], vec![0, 1, 2, 3]]);
         reach.set_up(2, false);
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_counts_though_an_earlier_one_may_not_be_over() {
+    fn link_cut_counts_even_if_earlier_cut_may_persist() {
         let mut reach = Reach::new(3, 3);
         let (cut, lost) = ([(0, 1), (0, 2)], [Change::Lost(0)]);
         cut.iter().for_each(|(from, to)| reach.cut(*from, *to));

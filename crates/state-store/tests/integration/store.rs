@@ -46,7 +46,7 @@ fn rocksdb_conforms() {
 }
 
 #[test]
-fn a_state_on_disk_equals_one_in_memory() {
+fn disk_state_equals_memory_state() {
     let directory = TempDir::new().unwrap();
     let log = log(600);
     let mut machine = open(directory.path());
@@ -88,7 +88,7 @@ fn the_durable_position_follows_flushes_only() {
 }
 
 #[test]
-fn a_checkpoint_is_a_state_of_its_own() {
+fn checkpoint_is_independent_state() {
     let directory = TempDir::new().unwrap();
     let (live, checkpoint) = (directory.path().join("live"), directory.path().join("checkpoint"));
     let log = log(400);
@@ -105,7 +105,7 @@ fn a_checkpoint_is_a_state_of_its_own() {
 }
 
 #[test]
-fn a_checkpoint_beside_the_writer_is_the_state_where_it_says() {
+fn concurrent_checkpoint_matches_its_reported_position() {
     let directory = TempDir::new().unwrap();
     let log = log(1_500);
     let mut machine = open(&directory.path().join("live"));
@@ -144,7 +144,7 @@ fn two_groups_share_one_budget() {
 }
 
 #[test]
-fn a_directory_of_a_build_with_fewer_tables_opens() {
+fn opens_directory_of_build_with_fewer_tables() {
     let directory = TempDir::new().unwrap();
     let before = ["default", "meta", "catalog", "topics", "consume_queue", "time_index", "leader_epochs", "producers"];
     let mut options = rocksdb::Options::default();
@@ -164,7 +164,7 @@ fn a_directory_of_a_build_with_fewer_tables_opens() {
 }
 
 #[test]
-fn damage_is_reported_with_the_directory() {
+fn corruption_is_reported_with_directory() {
     let directory = TempDir::new().unwrap();
     let mut machine = open(directory.path());
     apply_all(&mut machine, &log(50));
@@ -184,7 +184,7 @@ fn damage_is_reported_with_the_directory() {
 }
 
 #[test]
-fn a_flipped_bit_is_found_by_verifying_and_the_tables_are_never_opened_again() {
+fn verify_detects_bit_flip_and_blocks_reopening() {
     let directory = TempDir::new().unwrap();
     let mut machine = open(directory.path());
     apply_all(&mut machine, &log(600));
@@ -226,7 +226,7 @@ fn a_flipped_bit_is_found_by_verifying_and_the_tables_are_never_opened_again() {
 }
 
 #[test]
-fn what_could_not_be_read_for_a_while_is_opened_again_when_it_is_whole() {
+fn intact_tables_reopen_after_transient_read_error() {
     let directory = TempDir::new().unwrap();
     let mut machine = open(directory.path());
     apply_all(&mut machine, &log(50));

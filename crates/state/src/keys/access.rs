@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn different_acls_have_different_keys_and_those_of_a_principal_lie_together() {
+    fn acl_keys_are_unique_and_grouped_by_principal() {
         let first = Acl {
             resource_type: AclResourceType::Topic,
             pattern: PatternType::Literal,

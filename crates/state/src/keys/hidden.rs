@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_split_into_what_they_were_made_of() {
+    fn keys_round_trip() {
         let key = hidden(TP, at(70_000, 3));
         assert_eq!(split_hidden(&key), Ok((TP, at(70_000, 3))));
         split_hidden(&key[1..]).unwrap_err();

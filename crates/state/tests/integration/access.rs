@@ -58,7 +58,7 @@ fn changed(version: u64) -> Response {
 }
 
 #[test]
-fn a_user_changes_only_from_the_version_that_was_seen() {
+fn user_update_requires_expected_version() {
     let mut catalog = Catalog::new();
     assert_eq!(catalog.put("ann", "first-secret", 0), changed(1));
     assert_eq!(catalog.put("ann", "other-secret", 0), Response::VersionConflict { found: 1, expected: 0 });
@@ -69,7 +69,7 @@ fn a_user_changes_only_from_the_version_that_was_seen() {
 }
 
 #[test]
-fn the_first_user_is_made_only_while_there_is_none() {
+fn bootstrap_user_is_created_only_without_users() {
     let mut catalog = Catalog::new();
     let init = |name: &str| CatalogCommand::InitUser { name: name.to_owned(), user: user("a-secret") };
     assert_eq!(catalog.apply(init("root")), changed(1));
@@ -79,7 +79,7 @@ fn the_first_user_is_made_only_while_there_is_none() {
 }
 
 #[test]
-fn acls_are_a_set_and_go_with_their_user() {
+fn acls_are_a_set_and_are_deleted_with_user() {
     let mut catalog = Catalog::new();
     catalog.put("ann", "a-secret", 0);
     let (first, second, other) = (acl("ann", "t"), acl("ann", "u"), acl("annabel", "t"));

@@ -42,7 +42,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
-    fn any_cut_into_runs_gives_the_same_state_and_events(
+    fn apply_batching_does_not_affect_state_or_events(
         seed in any::<u64>(), length in 1_usize..250, lengths in prop::collection::vec(1_usize..40, 1..6),
     ) {
         let log: Vec<_> = SampleLog::new(seed).take(length).collect();
@@ -62,7 +62,7 @@ proptest! {
     }
 
     #[test]
-    fn a_crash_goes_on_from_the_persisted_applied_index(
+    fn apply_resumes_from_persisted_index_after_crash(
         seed in any::<u64>(), length in 1_usize..250, durable in 0_usize..250, lengths in prop::collection::vec(1_usize..40, 1..6),
     ) {
         let log: Vec<_> = SampleLog::new(seed).take(length).collect();
@@ -81,7 +81,7 @@ proptest! {
     }
 
     #[test]
-    fn partitions_say_what_the_model_says(seed in any::<u64>(), length in 1_usize..300) {
+    fn partitions_match_model(seed in any::<u64>(), length in 1_usize..300) {
         let mut sample = SampleLog::new(seed);
         let log: Vec<_> = sample.by_ref().take(length).collect();
         let machine = replay(&log);

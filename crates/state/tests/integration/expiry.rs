@@ -68,7 +68,7 @@ fn an_offset_that_was_committed_again_does_not_expire() {
 }
 
 #[test]
-fn how_far_a_group_is_takes_the_place_of_what_was_seen_only() {
+fn pop_offset_replaces_only_observed_commit() {
     let mut log = Log::new();
     let committed = |log: &Log| reader::committed_offset(log.tables(), &group(), partition(0)).unwrap();
     let publish = |seen: Option<CommittedOffset>, offset| {
@@ -96,7 +96,7 @@ fn how_far_a_group_is_takes_the_place_of_what_was_seen_only() {
 }
 
 #[test]
-fn the_time_when_a_group_became_empty_is_kept_until_it_has_members_again() {
+fn empty_since_time_is_kept_until_members_rejoin() {
     let mut log = Log::new();
     let metadata = GroupMetadata {
         group: group(),
@@ -120,7 +120,7 @@ fn the_time_when_a_group_became_empty_is_kept_until_it_has_members_again() {
 }
 
 #[test]
-fn a_topic_grows_only_from_the_version_that_was_seen() {
+fn adding_partitions_requires_expected_version() {
     let mut log = Log::new();
     let add = |added: &[u32], expected_version| {
         let added = added.iter().copied().map(BrokerGroupId).collect();

@@ -26,7 +26,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn an_overlay_reads_as_if_it_were_written(
+    fn overlay_reads_match_written_state(
         rows in prop::collection::btree_set(0_u8..24, 0..24), changes in prop::collection::vec(change(), 0..16),
     ) {
         let (mut tables, mut before) = (MemoryTables::new(), WriteSet::default());

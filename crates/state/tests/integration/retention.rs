@@ -85,7 +85,7 @@ fn expired_end(times: &[i64], log_start: usize, value_bytes: usize) -> Option<i6
 
 /// Kafka 4.4.0 deletes records without a timestamp after `retention.ms` too.
 #[test]
-fn a_batch_without_a_timestamp_is_as_old_as_its_arrival() {
+fn batch_without_timestamp_ages_from_append_time() {
     let cases: [(&[i64], Option<i64>); 12] = [
         (&[], None),
         (&[OLD], Some(1)),
@@ -110,7 +110,7 @@ proptest! {
 
     /// Large batches have more than one row in the time index.
     #[test]
-    fn what_expires_is_what_the_model_says(
+    fn expiry_matches_model(
         times in prop::collection::vec(prop_oneof![Just(OLD), 0..KEEP_FROM, KEEP_FROM..200], 0..24),
         start in 0_usize..24, is_large in any::<bool>(),
     ) {
@@ -160,7 +160,7 @@ impl TableReader for Changing {
 
 /// DeleteRecords races with size-based retention, which must not treat the remainder as oversized.
 #[test]
-fn a_log_start_that_moves_meanwhile_does_not_make_what_is_left_too_large() {
+fn concurrent_delete_records_causes_no_excess_size_retention() {
     for log_start in 1..=10 {
         let mut log = Log::new();
         for _ in 0..10 {

@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_filter_compares_names_as_it_says() {
+    fn filter_matches_names_by_pattern_type() {
         use AclPatternFilter::{Any, Match, Only};
         let (literal, prefixed, every) =
             (acl(PatternType::Literal, "pay"), acl(PatternType::Prefixed, "pay"), acl(PatternType::Literal, "*"));
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn words_and_numbers_go_both_ways() {
+    fn names_and_codes_round_trip() {
         for operation in AclOperation::EVERY {
             assert_eq!(AclOperation::from_number(operation.number()), Some(*operation));
             assert_eq!(operation.to_string().parse(), Ok(*operation));
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_that_never_match_are_refused() {
+    fn unmatchable_rules_are_rejected() {
         let good = acl(PatternType::Literal, "t");
         good.check().unwrap();
         for bad in [

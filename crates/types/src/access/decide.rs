@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_decide_as_in_kafka() {
+    fn authorization_matches_kafka() {
         // Columns: the ACLs; the operation that ann requests on topic orders from 10.0.0.1; whether it is allowed.
         for (rules, wanted, expected) in [
             (&[][..], "read", false),

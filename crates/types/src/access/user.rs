@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_fits_into_an_authorization() {
+    fn name_must_be_valid_in_authorization_header() {
         for name in ["a", "billing-app", "team@x", "A.b_1"] {
             check_user_name(name).unwrap();
         }

@@ -7,7 +7,7 @@ fn config(pairs: &[(&str, &str)]) -> Result<TopicConfig, ConfigError> {
 }
 
 #[test]
-fn each_way_to_name_a_mode_selects_it() {
+fn every_mode_spelling_selects_its_mode() {
     for (pairs, expected) in [
         (&[][..], "sync/sync"),
         (&[("duolog.flush", "async")][..], "sync/async"),
@@ -26,7 +26,7 @@ fn each_way_to_name_a_mode_selects_it() {
 }
 
 #[test]
-fn a_contradiction_is_refused_with_both_sides() {
+fn conflict_error_names_both_configs() {
     let error = config(&[("duolog.flush", "async"), ("flush.messages", "1")]).unwrap_err();
     assert_eq!(
         error.to_string(),
@@ -37,7 +37,7 @@ fn a_contradiction_is_refused_with_both_sides() {
 }
 
 #[test]
-fn bad_keys_and_values_say_what_was_expected() {
+fn invalid_keys_and_values_report_expected() {
     assert_eq!(
         config(&[("retention.mss", "1")]).unwrap_err().to_string(),
         "unknown topic config retention.mss; did you mean retention.ms?"
@@ -73,7 +73,7 @@ fn shown(pairs: &[(&str, &str)], replicas: usize, key: &str) -> String {
 }
 
 #[test]
-fn a_topic_shows_the_values_that_apply() {
+fn topic_shows_effective_values() {
     let quorums = [1, 3, 5].map(|replicas| shown(&[], replicas, "min.insync.replicas"));
     assert_eq!(quorums, ["1", "2", "3"]);
     assert_eq!(shown(&[("duolog.replication", "async")], 3, "min.insync.replicas"), "1");

@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_page_names_must_be_there() {
+    fn cited_tests_must_exist() {
         let text = "#[test]\nfn it_is_as_said() {}";
         assert_eq!(
             missing(text, "`it_is_as_said`, and `it_is_…`, `failing-disk`, `duolog_chaos`, not_in_it_at_all"),

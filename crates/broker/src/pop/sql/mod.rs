@@ -50,7 +50,7 @@ mod tests {
 
     /// `golden/Record.java` describes the format.
     #[test]
-    fn generated_conditions_have_the_results_of_rocketmq_filter_5_5_0() {
+    fn generated_conditions_match_rocketmq_filter_5_5_0() {
         let mut messages: Vec<HashMap<&str, &str>> = Vec::new();
         let (mut count, mut differences) = (0, Vec::new());
         for line in include_str!("golden/rocketmq-filter-5.5.0.txt").lines() {
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_says_what_is_wrong() {
+    fn syntax_errors_are_descriptive() {
         for (bad, expected) in [
             ("", "found the end"),
             ("a = 'x", "closing quote"),

@@ -67,7 +67,7 @@ impl Node {
 }
 
 #[test]
-fn in_broadcasting_each_consumer_gets_everything_and_goes_on_where_it_was() {
+fn broadcast_consumers_receive_all_and_resume() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     node.create_topic("t", &[]);
@@ -109,7 +109,7 @@ fn in_broadcasting_each_consumer_gets_everything_and_goes_on_where_it_was() {
 }
 
 #[test]
-fn a_group_begins_where_its_configs_say() {
+fn group_starts_at_configured_position() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     node.create_topic("t", &[]);
@@ -139,7 +139,7 @@ fn a_group_begins_where_its_configs_say() {
 
 /// As a group with `consumeMessageOrderly` in RocketMQ 5.5.0.
 #[test]
-fn an_ordered_group_gets_each_queue_in_order_whatever_the_keys() {
+fn ordered_group_keeps_queue_order_regardless_of_keys() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     node.create_topic("t", &[]);
@@ -163,7 +163,7 @@ fn an_ordered_group_gets_each_queue_in_order_whatever_the_keys() {
 }
 
 #[test]
-fn in_a_fifo_topic_records_without_a_key_keep_their_order() {
+fn fifo_topic_orders_keyless_records() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     node.create_topic("t", &[("message.type", "FIFO")]);
@@ -178,7 +178,7 @@ fn in_a_fifo_topic_records_without_a_key_keep_their_order() {
 }
 
 #[test]
-fn topics_and_groups_may_have_the_characters_that_rocketmq_allows() {
+fn names_allow_rocketmq_characters() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     node.create_topic("shop%orders|eu", &[("message.type", "NORMAL")]);
@@ -193,7 +193,7 @@ fn topics_and_groups_may_have_the_characters_that_rocketmq_allows() {
 }
 
 #[test]
-fn kafkas_tools_see_how_far_a_group_is_and_can_set_it_back() {
+fn kafka_tools_describe_and_reset_pop_offsets() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     node.create_topic("t", &[]);
@@ -233,7 +233,7 @@ fn kafkas_tools_see_how_far_a_group_is_and_can_set_it_back() {
 
 /// The leader fails after another delivery, but before it sees the external commit.
 #[test]
-fn a_group_goes_where_it_was_set_though_its_leader_was_lost_before_it_looked() {
+fn offset_reset_survives_leader_failure_before_sync() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start_with(dir.path(), |settings, _| settings.consumer_offset_interval_ms = 3_600_000);
     node.create_topic("t", &[]);
@@ -263,7 +263,7 @@ fn a_group_goes_where_it_was_set_though_its_leader_was_lost_before_it_looked() {
 
 /// As after an allowed loss: new records must not be skipped.
 #[test]
-fn a_group_that_has_committed_beyond_the_log_end_begins_there() {
+fn group_committed_beyond_log_end_starts_at_log_end() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     node.create_topic("t", &[]);

@@ -24,7 +24,7 @@ fn now_ms() -> i64 {
 
 /// The message is older than the dead-letter topic's seven days of retention.
 #[test]
-fn a_dead_letter_is_as_old_as_its_burial_and_tells_when_its_message_was_made() {
+fn dead_letter_has_new_timestamp_and_keeps_born_time() {
     for (headers, born) in [(&[][..], "1"), (&[(BORN_TIME_HEADER, "5")], "5")] {
         let dir = tempfile::tempdir().unwrap();
         let node = Node::start(dir.path());
@@ -43,7 +43,7 @@ fn a_dead_letter_is_as_old_as_its_burial_and_tells_when_its_message_was_made() {
 /// The message exceeds the default limit of 1 MiB and has a malformed delivery time; the dead-letter topic accepts
 /// delayed messages.
 #[test]
-fn a_dead_letter_may_be_what_its_topic_takes_of_no_producer() {
+fn dead_letter_bypasses_produce_validation() {
     let large = "x".repeat(1_500_000);
     for (letters, value, headers) in [
         (&[][..], large.as_str(), &[][..]),

@@ -8,7 +8,7 @@ use crate::common::Node;
 use crate::pop::node::{HOUR_MS, consumer, values};
 
 #[test]
-fn a_filter_passes_over_what_it_does_not_want() {
+fn filter_skips_non_matching_messages() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     node.create_topic("t", &[]);
@@ -31,7 +31,7 @@ fn a_filter_passes_over_what_it_does_not_want() {
 
 /// As in RocketMQ 5.5.0.
 #[test]
-fn a_redelivery_passes_the_filter_of_the_request_that_gets_it() {
+fn redelivery_uses_filter_of_current_request() {
     let tags = |last: &str| (0..200).map(|number| format!("shop{number}")).chain([last.to_owned()]).collect();
     for filter in [Filter::Tags(tags("new")), Filter::Sql("TAGS = 'new'".to_owned())] {
         let dir = tempfile::tempdir().unwrap();

@@ -28,7 +28,7 @@ fn wanted() -> usize {
 
 /// In-flight messages survive a restart, use little memory, and can be acknowledged.
 #[test]
-fn messages_in_flight_are_compact_and_stay_over_a_restart() {
+fn in_flight_messages_are_compact_and_survive_restart() {
     let count = wanted();
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());

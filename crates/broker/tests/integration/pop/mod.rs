@@ -23,7 +23,7 @@ fn is_bad_receipt(result: Result<(), BrokerError>) -> bool {
 }
 
 #[test]
-fn a_message_is_out_until_its_time_is_over_or_it_is_acknowledged_over_a_restart() {
+fn message_is_invisible_until_timeout_or_ack_across_restart() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     node.create_topic("t", &[]);
@@ -63,7 +63,7 @@ fn a_message_is_out_until_its_time_is_over_or_it_is_acknowledged_over_a_restart(
 }
 
 #[test]
-fn a_consumer_that_waits_gets_what_comes_and_what_is_given_back() {
+fn long_poll_receives_new_and_released_messages() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     node.create_topic("t", &[]);
@@ -87,7 +87,7 @@ fn a_consumer_that_waits_gets_what_comes_and_what_is_given_back() {
 
 /// As with `suspend` in RocketMQ 5.5.0.
 #[test]
-fn a_suspended_message_comes_again_as_the_same_attempt() {
+fn suspended_message_keeps_delivery_attempt() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     node.create_topic("t", &[]);
@@ -113,7 +113,7 @@ fn ask_and_leave(node: &Node, change: impl Fn(&mut Receive)) {
 }
 
 #[test]
-fn what_a_consumer_did_not_get_because_it_left_comes_again() {
+fn messages_of_cancelled_receive_are_redelivered() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     node.create_topic("t", &[]);
@@ -132,7 +132,7 @@ fn what_a_consumer_did_not_get_because_it_left_comes_again() {
 
 /// A delayed, abandoned request arrives after its retry was served. The retry's consumer keeps the messages.
 #[test]
-fn a_late_request_takes_nothing_from_the_answer_to_its_repetition() {
+fn late_request_does_not_steal_messages_from_its_retry() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     node.create_topic("t", &[]);
@@ -147,7 +147,7 @@ fn a_late_request_takes_nothing_from_the_answer_to_its_repetition() {
 }
 
 #[test]
-fn a_consumer_that_lives_keeps_its_messages() {
+fn live_consumer_keeps_its_messages() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     node.create_topic("t", &[]);
@@ -172,7 +172,7 @@ fn a_consumer_that_lives_keeps_its_messages() {
 }
 
 #[test]
-fn what_a_consumer_had_that_ended_comes_again_soon() {
+fn messages_of_terminated_consumer_are_redelivered_soon() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     node.create_topic("t", &[]);
@@ -199,7 +199,7 @@ fn what_a_consumer_had_that_ended_comes_again_soon() {
 
 /// A message wakes one waiting consumer, which wakes the next if more messages remain.
 #[test]
-fn consumers_that_wait_share_what_comes() {
+fn waiting_consumers_share_new_messages() {
     const CONSUMERS: usize = 8;
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
@@ -222,7 +222,7 @@ fn consumers_that_wait_share_what_comes() {
 }
 
 #[test]
-fn a_message_group_waits_for_its_first_message_and_the_others_do_not() {
+fn message_group_blocks_only_its_own_messages() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     node.create_topic("t", &[("message.type", "FIFO")]);
@@ -250,7 +250,7 @@ fn a_message_group_waits_for_its_first_message_and_the_others_do_not() {
 }
 
 #[test]
-fn what_was_tried_too_often_becomes_a_dead_letter() {
+fn message_over_max_attempts_is_dead_lettered() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     node.create_topic("t", &[]);
@@ -327,7 +327,7 @@ fn the_highest_priority_comes_first() {
 
 /// The dead-letter topic already exists with fewer partitions than broker groups, or is being created.
 #[test]
-fn dead_letters_find_a_partition_beside() {
+fn dead_letters_use_colocated_partition() {
     for letters_partitions in [Some(1), None] {
         let dir = tempfile::tempdir().unwrap();
         let node = Node::start_with(dir.path(), |_, options| options.broker_groups = 4);

@@ -20,7 +20,7 @@ impl Node {
 
 /// The partitions span three broker groups. RocketMQ 5.5.0 also delivers all messages of added queues.
 #[test]
-fn nothing_is_skipped_in_partitions_that_were_not_asked_for_or_did_not_exist() {
+fn unpolled_and_added_partitions_skip_no_messages() {
     for start in ["last", "5000"] {
         let dir = tempfile::tempdir().unwrap();
         let node = Node::start(dir.path());
@@ -36,7 +36,7 @@ fn nothing_is_skipped_in_partitions_that_were_not_asked_for_or_did_not_exist() {
 }
 
 #[test]
-fn a_group_whose_committed_offsets_are_gone_has_still_begun() {
+fn group_with_deleted_offsets_still_counts_as_started() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start_with(dir.path(), |settings, _| settings.consumer_offset_interval_ms = 3_600_000);
     node.create_topic_of("t", 1, &[]);
@@ -51,7 +51,7 @@ fn a_group_whose_committed_offsets_are_gone_has_still_begun() {
 }
 
 #[test]
-fn a_pull_consumer_that_has_begun_the_topic_reads_an_added_partition_from_its_first_offset() {
+fn started_pull_consumer_reads_added_partition_from_beginning() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     node.create_topic_of("t", 1, &[]);

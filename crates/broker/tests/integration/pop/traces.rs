@@ -38,7 +38,7 @@ fn next(node: &Node, count: usize) -> Vec<String> {
 }
 
 #[test]
-fn deliveries_acknowledgements_and_dead_letters_are_noted() {
+fn deliveries_acks_and_dead_letters_are_traced() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     node.create_topic("t", &[("duolog.trace", "true")]);
@@ -60,7 +60,7 @@ fn deliveries_acknowledgements_and_dead_letters_are_noted() {
 }
 
 #[test]
-fn nothing_is_noted_of_other_topics() {
+fn other_topics_are_not_traced() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     node.create_topic("t", &[]);

@@ -29,7 +29,7 @@ fn produce_unreadable(node: &Node) {
 }
 
 #[test]
-fn a_group_passes_over_what_cannot_be_unpacked() {
+fn pop_skips_undecompressable_batch() {
     for message_type in ["NORMAL", "FIFO"] {
         let dir = tempfile::tempdir().unwrap();
         let node = Node::start(dir.path());
@@ -55,7 +55,7 @@ fn a_group_passes_over_what_cannot_be_unpacked() {
 }
 
 #[test]
-fn who_pulls_passes_over_it_too() {
+fn pull_skips_undecompressable_batch() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     node.create_topic("t", &[]);
@@ -95,7 +95,7 @@ fn every_record_of_a_batch_of_any_size_is_delivered() {
 
 /// A few kilobytes may decompress to gigabytes.
 #[test]
-fn what_is_packed_well_comes_a_few_at_a_time() {
+fn highly_compressed_records_are_delivered_in_small_batches() {
     const BATCHES: usize = 8;
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());

@@ -5,7 +5,7 @@
 //! order.
 
 mod cluster;
-mod hidden;
+mod deferred;
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,7 @@ fn items_are_coalesced_and_offsets_are_dense() {
 
 /// Single sends of many producers: one batch for each partition, but not across the batch of an idempotent producer.
 #[test]
-fn neighbours_of_one_record_become_one_batch() {
+fn adjacent_single_record_batches_are_merged() {
     let mut cluster = Cluster::leading();
     for (partition, stamp, count) in
         [(0, None, 1), (1, None, 1), (0, None, 1), (0, Some((7, 0, 0)), 1), (0, None, 1), (0, None, 1), (0, None, 2)]
@@ -86,7 +86,7 @@ fn duplicates_get_the_originals_offset_and_ack_point() {
 }
 
 #[test]
-fn sequences_are_judged_as_kafka_does() {
+fn sequence_validation_matches_kafka() {
     let cases = [
         // A batch after a gap is out of order only on its retry, because the missing batch may be in flight.
         ((7, 1, 8), Some(ProduceError::NotLeading)),
@@ -125,7 +125,7 @@ fn sequences_are_judged_as_kafka_does() {
 }
 
 #[test]
-fn an_unknown_partition_is_refused_and_a_deleted_one_too() {
+fn unknown_and_deleted_partitions_are_rejected() {
     let mut cluster = Cluster::leading();
     let unknown = cluster.submit(99, None, 1, SYNC);
     cluster.submit(0, None, 1, SYNC);
@@ -141,7 +141,7 @@ fn an_unknown_partition_is_refused_and_a_deleted_one_too() {
 }
 
 #[test]
-fn a_refusal_ends_the_run_and_a_new_one_goes_on() {
+fn rejected_proposal_starts_new_run() {
     let mut cluster = Cluster::leading();
     let waiters: Vec<_> = (0..3)
         .map(|sequence| {
@@ -184,7 +184,7 @@ fn the_second_batch_of_an_unknown_producer_waits_for_the_retry_of_the_first() {
 
 /// The pipeline of a producer whose leader changed: the new one gets the second batch before the retry of the first.
 #[test]
-fn a_pipeline_that_arrives_in_the_wrong_order_at_a_new_leader_goes_on_with_its_retries() {
+fn reordered_pipeline_at_new_leader_recovers_through_retries() {
     for durability in [SYNC, ASYNC] {
         let mut cluster = Cluster::leading();
         cluster.submit(0, Some((7, 0, 0)), 1, durability);
@@ -215,7 +215,7 @@ fn without_sequence_1(durability: Durability) -> Cluster {
 }
 
 #[test]
-fn after_a_loss_the_first_batches_may_be_ahead_in_async_modes_only() {
+fn sequence_gap_after_loss_is_accepted_only_in_async_modes() {
     for (durability, is_allowed) in [(ASYNC, true), (SYNC, false)] {
         let mut cluster = without_sequence_1(durability);
         // Sequence 3 was acknowledged and is lost too; 2 and 4 were not acknowledged.
@@ -258,7 +258,7 @@ fn a_sequence_gap_depends_on_the_topic_and_not_on_the_stamped_durability() {
 
 /// Found by a chaos run: Raft rejected the entry with a batch accepted after a gap, and its retry stayed out of order.
 #[test]
-fn a_batch_that_was_taken_ahead_and_not_kept_may_come_again() {
+fn dropped_batch_accepted_after_gap_can_be_retried() {
     let mut cluster = without_sequence_1(ASYNC);
     cluster.settle();
     let attempts = [2, 2].map(|sequence| cluster.submit(0, Some((7, 0, sequence)), 1, ASYNC));
@@ -280,7 +280,7 @@ fn a_batch_that_was_taken_ahead_and_not_kept_may_come_again() {
 }
 
 #[test]
-fn a_later_batch_of_the_pipeline_is_never_taken_for_the_first_one() {
+fn later_pipelined_batch_is_never_treated_as_first() {
     let mut cluster = Cluster::leading();
     cluster.submit(0, Some((7, 0, 0)), 1, ASYNC);
     cluster.settle();
@@ -352,7 +352,7 @@ fn entries_and_bytes_in_flight_are_bounded() {
 }
 
 #[test]
-fn flush_messages_asks_for_a_flush_at_every_nth_record() {
+fn flush_messages_requests_flush_every_nth_record() {
     let mut cluster = Cluster::leading();
     let mut wishes = Vec::new();
     for number in 0..7 {
@@ -423,7 +423,7 @@ fn step() -> impl Strategy<Value = Step> {
         3 => (0..PARTITIONS, prop::bool::ANY).prop_map(|(partition, is_half)| Step::Hide {
             partition, reason: if is_half { HiddenReason::Half } else { HiddenReason::Delayed },
         }),
-        5 => (any::<prop::sample::Index>(), prop::sample::select(&hidden::ENDS[..]))
+        5 => (any::<prop::sample::Index>(), prop::sample::select(&deferred::ENDS[..]))
             .prop_map(|(which, end)| Step::End { which, end }),
     ]
 }
@@ -458,7 +458,7 @@ impl Producer {
 fn run(steps: &[Step]) {
     let mut cluster = Cluster::leading();
     let mut producers: [Producer; 3] = Default::default();
-    let mut hidden = hidden::HiddenBatches::default();
+    let mut hidden = deferred::HiddenBatches::default();
     for step in steps {
         match *step {
             Step::Plain { partition, count } => {
@@ -531,7 +531,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn any_interleaving_keeps_the_promises(steps in prop::collection::vec(step(), 1..200)) {
+    fn invariants_hold_under_any_interleaving(steps in prop::collection::vec(step(), 1..200)) {
         run(&steps);
     }
 }

@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_members_metadata_is_no_part_of_the_frame() {
+    fn member_metadata_does_not_retain_frame() {
         let frame = Bytes::from(vec![7_u8; 100]);
         let requested =
             JoinGroupRequestProtocol::default().with_name(string("range")).with_metadata(frame.slice(10..20));

@@ -281,7 +281,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_small_part_of_a_frame_keeps_none_of_it() {
+    fn small_slice_does_not_retain_frame() {
         let frame = Bytes::from(vec![7_u8; 100]);
         let small = detach_if_small(frame.slice(10..59), frame.len());
         assert_eq!(small, frame.slice(10..59));

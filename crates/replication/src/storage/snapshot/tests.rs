@@ -114,7 +114,7 @@ async fn received(chunks: Vec<Kind>) -> (Result<(), Status>, CommitLog, usize) {
 }
 
 #[tokio::test]
-async fn only_a_whole_snapshot_is_received() {
+async fn incomplete_snapshot_is_rejected() {
     let whole = [file(true), entry(2, 5), entry(3, 6), entry(3, 7), end()];
     let (arrived, log, left) = received(whole.to_vec()).await;
     arrived.unwrap();
@@ -146,7 +146,7 @@ async fn only_a_whole_snapshot_is_received() {
 }
 
 #[tokio::test]
-async fn what_was_sent_before_others_were_gone_is_left_out() {
+async fn entries_before_deleted_range_are_dropped() {
     let (arrived, log, _) = received(vec![file(true), entry(2, 4), gone(), entry(3, 6), entry(3, 7), end()]).await;
     arrived.unwrap();
     let is_there = |index| log.read_any(LogIndex(index)).unwrap().is_some();
@@ -158,7 +158,7 @@ async fn what_was_sent_before_others_were_gone_is_left_out() {
 }
 
 #[tokio::test]
-async fn what_was_deleted_long_ago_is_not_looked_for() {
+async fn long_deleted_entries_are_not_read() {
     // Skipping the entries one by one would take years.
     const FIRST: u64 = 1 << 50;
     let sent = tempfile::tempdir().unwrap();
@@ -172,7 +172,7 @@ async fn what_was_deleted_long_ago_is_not_looked_for() {
 }
 
 #[tokio::test]
-async fn a_snapshot_goes_on_when_retention_deletes_what_comes_next() {
+async fn snapshot_continues_when_retention_deletes_next_entries() {
     const ENTRIES: u64 = 40;
     let sent = tempfile::tempdir().unwrap();
     std::fs::write(sent.path().join("state.json"), "{}").unwrap();

@@ -1,6 +1,6 @@
 //! Three nodes in one process.
 
-pub mod damage;
+pub mod corruption;
 pub mod disk;
 pub mod links;
 pub mod nodes;

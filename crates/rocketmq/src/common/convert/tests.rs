@@ -57,7 +57,7 @@ fn properties(message: &Message) -> Vec<(&str, &str)> {
 }
 
 #[test]
-fn a_message_comes_back_as_it_was_sent() {
+fn message_round_trips() {
     let record = record(to_batch(&sent(), Kind::Normal, STAMP).unwrap());
     assert_eq!((text(record.key.as_ref()), text(record.value.as_ref())), (Some("k1"), Some("body")));
     assert_eq!(record.timestamp, TimestampMs(1_000));
@@ -77,7 +77,7 @@ fn a_message_comes_back_as_it_was_sent() {
 }
 
 #[test]
-fn every_kind_keeps_what_makes_it() {
+fn every_message_type_keeps_its_fields() {
     let mut message = sent();
     let mut given = message.system_properties.take().unwrap();
     given.message_group = Some("group".to_owned());
@@ -105,7 +105,7 @@ fn every_kind_keeps_what_makes_it() {
 }
 
 #[test]
-fn the_leaders_clock_does_not_hide_when_a_message_was_born() {
+fn log_append_time_preserves_born_time() {
     let stamp = Stamp { is_log_append_time: true, ..STAMP };
     let stored = record(to_batch(&sent(), Kind::Normal, stamp).unwrap());
     let (_, system) = back(&Record { timestamp: TimestampMs(5_000), ..stored }, false);
@@ -142,7 +142,7 @@ fn a_kafka_record_becomes_a_message() {
 }
 
 #[test]
-fn the_made_id_is_always_the_same_and_never_that_of_another() {
+fn generated_id_is_stable_and_unique() {
     let first = back(&of_kafka(None, Some("a"), &[]), false).1.message_id;
     let again = back(&of_kafka(Some("k"), Some("b"), &[]), true).1.message_id;
     let next = back(&Record { offset: Offset(42), ..of_kafka(None, Some("a"), &[]) }, false).1.message_id;
@@ -170,7 +170,7 @@ fn a_consumer_sees_the_properties_that_rocketmq_5_5_0_adds() {
 }
 
 #[test]
-fn a_user_property_may_have_the_name_of_a_header_of_the_broker() {
+fn user_property_may_share_broker_header_name() {
     let names = ["__BORN_HOST", "__FIFO", "__TYPE", "duolog.deliver-at", "duolog.x"];
     let user_properties = names.map(|name| (name.to_owned(), "1".to_owned())).into();
     let stored = record(to_batch(&Message { user_properties, ..sent() }, Kind::Normal, STAMP).unwrap());

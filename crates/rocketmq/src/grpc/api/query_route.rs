@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_of_nodes_go_both_ways() {
+    fn broker_names_round_trip() {
         assert_eq!(node_named(&broker_name(NodeId(12))), Some(NodeId(12)));
         assert_eq!((node_named("node-x"), node_named("12"), node_named("")), (None, None, None));
     }

@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn priorities_count_more_than_where_they_lie() {
+    fn priority_outranks_locality() {
         let view = |(partition, leader): (u32, Option<u64>)| PartitionView {
             partition,
             broker_group: BrokerGroupId(1),
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn an_attempt_has_a_short_id_or_none() {
+    fn attempt_id_is_short_or_absent() {
         let of = |id: &str| {
             let request = ReceiveMessageRequest { attempt_id: Some(id.to_owned()), ..ReceiveMessageRequest::default() };
             attempt_id(&request)
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn filters_are_read_as_by_rocketmq_5_5_0() {
+    fn filter_parsing_matches_rocketmq_5_5_0() {
         let tags = |tags: &[&str]| Filter::Tags(tags.iter().map(|tag| (*tag).to_owned()).collect());
         assert_eq!((filter_of(None).unwrap(), filter(FilterType::Tag, "*")), (Filter::All, Filter::All));
         assert_eq!(filter(FilterType::Tag, "a"), tags(&["a"]));

@@ -274,7 +274,7 @@ mod tests {
     use crate::common::time::{to_duration, to_timestamp};
 
     #[test]
-    fn a_group_chooses_its_partition_and_a_producer_otherwise() {
+    fn message_group_overrides_producers_partition() {
         let free = |queue_id| SystemProperties { queue_id, ..SystemProperties::default() };
         let choose = |system: &SystemProperties, is_forwarded| choose_partition(system, 4, is_forwarded, || Some(3));
         assert_eq!((choose(&free(2), false), choose(&free(2), true)), (Some(2), Some(2)));
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kind_decides_when_a_message_is_delivered() {
+    fn message_type_determines_delivery_time() {
         let (plain, at) = (SystemProperties::default(), TimestampMs(1_000));
         assert_eq!(delivery_of(&plain, None, Kind::Normal, at), Ok(Delivery::Now));
         let late = |ms| {

@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn a_producer_of_the_topic_is_asked_in_turn() {
+    fn checks_rotate_over_topic_producers() {
         let clients = clients();
         let command = TelemetryCommand::default();
         assert!(!clients.send_to_producer("t", 0, &command, anybody));
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn who_sends_half_messages_is_asked_first() {
+    fn half_message_senders_are_checked_first() {
         let clients = clients();
         let ask = |turn| clients.send_to_producer("t", turn, &TelemetryCommand::default(), anybody);
         let mut asked = two_producers(&clients);
@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_that_ended_leaves_the_older_one() {
+    fn closing_stream_keeps_older_stream() {
         let clients = clients();
         let (older, mut received) = mpsc::channel(4);
         let (newer, _gone) = mpsc::channel(4);
@@ -410,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn only_who_publishes_and_may_is_asked() {
+    fn only_authorized_publishers_are_checked() {
         let clients = clients();
         let subscription =
             Settings { pub_sub: Some(PubSub::Subscription(Subscription::default())), ..Settings::default() };
@@ -436,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn rights_are_checked_without_the_lock() {
+    fn permissions_are_checked_outside_lock() {
         let clients = clients();
         let (sender, mut received) = mpsc::channel(4);
         clients.described("a", &producer(), vec!["t".to_owned()], None).unwrap();
@@ -447,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn a_consumer_may_say_how_often_it_wants_a_message() {
+    fn consumer_may_set_max_delivery_attempts() {
         let clients = clients();
         assert_eq!(clients.attempts_max("c"), None);
         let mut settings = Settings {
@@ -474,7 +474,7 @@ mod tests {
     }
 
     #[test]
-    fn there_is_a_limit_and_silence_ends_it() {
+    fn clients_are_limited_and_idle_ones_expire() {
         let clients = Clients::new(2, Duration::ZERO);
         let (sender, receiver) = mpsc::channel(1);
         clients.attach(&context("a"), sender).unwrap();
@@ -489,7 +489,7 @@ mod tests {
     }
 
     #[test]
-    fn a_user_has_half_of_the_places() {
+    fn user_is_limited_to_half_of_client_slots() {
         let clients = Clients::new(4, Duration::ZERO);
         let heard = |id: &str| clients.heard(id, ClientType::Producer).map_err(|rejection| rejection.code());
         assert_eq!(["a/1", "a/2", "a/1", "a/3"].map(heard), [Ok(()), Ok(()), Ok(()), Err(Code::TooManyRequests)]);

@@ -98,7 +98,7 @@ mod tests {
     use crate::proto::{ClientType, Publishing, Resource, Subscription, Ua};
 
     #[test]
-    fn a_producer_keeps_its_words_and_learns_its_limits() {
+    fn producer_keeps_own_settings_and_receives_limits() {
         let topics = vec![Resource { resource_namespace: String::new(), name: "t".to_owned() }];
         let publishing = Publishing { topics: topics.clone(), ..Publishing::default() };
         let mut asked = Settings { pub_sub: Some(PubSub::Publishing(publishing)), ..Settings::default() };
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_consumer_learns_order_and_backoff() {
+    fn consumer_receives_order_and_backoff_settings() {
         let asked = Settings { pub_sub: Some(PubSub::Subscription(Subscription::default())), ..Settings::default() };
         let told = negotiate(asked.clone(), true, &GroupConfig::default());
         let Some(PubSub::Subscription(subscription)) = told.pub_sub else { panic!("the variant must not change") };

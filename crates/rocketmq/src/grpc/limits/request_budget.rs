@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_takes_its_share_once_however_it_comes() {
+    fn message_acquires_permit_once_regardless_of_framing() {
         for length in [0, 1, 300, UNADMITTED_BYTES_MAX, UNADMITTED_BYTES_MAX + 1, 70_000] {
             for frame_bytes in [1, 2, 5, 7, 4_096, 1 << 20] {
                 let (wanted, messages) = wanted(&message(length), frame_bytes);
@@ -398,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_announced_and_not_sent_takes_nothing() {
+    fn announced_but_unsent_bytes_take_no_permit() {
         let mut messages = Messages::new(1 << 20, Shape::Plain);
         assert_eq!(messages.read(&message(500_000)[..UNADMITTED_BYTES_MAX]).unwrap(), 0);
         assert!(!messages.is_between());

@@ -424,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_lies_about_its_lengths_is_rejected() {
+    fn request_with_false_lengths_is_rejected() {
         let many = [0x12_u8, 0].repeat(PROPERTIES_MAX);
         let hidden_in_group = [&[0x7b][..], &many[..], &[0x7c][..]].concat();
         for (bytes, why) in [
@@ -449,7 +449,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_of_later_versions_are_passed_over() {
+    fn unknown_fields_are_skipped() {
         let bytes = [0x78, 0xff, 0x01, 0x79, 1, 2, 3, 4, 5, 6, 7, 8, 0x7d, 1, 2, 3, 4, 0x7a, 2, 0xff, 0xff, 0x0a, 0];
         assert_eq!(walk(Shape::SendMessage, &bytes), Ok(()));
         assert!(SendMessageRequest::decode(&bytes[..]).is_ok_and(|request| request.messages.len() == 1));

@@ -230,7 +230,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_is_not_taken_for_too_long_is_given_up() {
+    async fn unread_response_times_out() {
         let responses = Arc::new(UnreadResponses::new(Duration::from_millis(50)));
         let (give_up, given_up) = oneshot::channel();
         let unread = Unread::new(&responses, vec![1, 2, 3], |rest| give_up.send(rest).unwrap());
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn who_takes_what_there_is_loses_nothing() {
+    fn active_reader_loses_nothing() {
         let responses = Arc::new(UnreadResponses::new(PATIENCE));
         let unread = Unread::new(&responses, vec![1, 2, 3], |_| panic!("the reader was not slow"));
         let begun = Instant::now();
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn who_reads_nothing_leaves_room_for_others() {
+    fn stalled_reader_leaves_capacity_for_others() {
         let context = |host: &str, client_id: &str| {
             let mut context = RequestContext::of(MetadataMap::new());
             (context.host, context.client_id) = (host.to_owned(), client_id.to_owned());
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_read_or_dropped_is_not_looked_at() {
+    fn read_or_dropped_responses_are_not_tracked() {
         let responses = Arc::new(UnreadResponses::new(PATIENCE));
         let given_up = Arc::new(Mutex::new(Vec::new()));
         let give_up = || {

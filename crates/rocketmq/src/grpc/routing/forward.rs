@@ -283,7 +283,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_a_call_that_no_connection_carried_surely_did_not_happen() {
+    async fn only_unsent_request_is_a_definite_failure() {
         let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         let node = RocketmqNode { id: NodeId(1), host: closed.ip().to_string(), port: closed.port() };
         let mut client = MessagingServiceClient::new(endpoint(&node).unwrap().connect_lazy());
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_says_what_it_is() {
+    fn address_scheme_is_detected() {
         let peers = peers(&["10.0.0.1", "broker-1", "::1"]);
         let of = |id| {
             let endpoints = peers.endpoints(NodeId(id)).unwrap();
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_without_a_port_is_named() {
+    fn node_without_port_is_reported() {
         let rejection = peers(&["a"]).client(NodeId(5), |peer| &peer.calls).unwrap_err();
         assert!(rejection.status().message.contains("node 5"));
     }

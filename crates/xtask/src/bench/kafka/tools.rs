@@ -196,7 +196,7 @@ mod tests {
     use super::{parse_end_to_end, parse_result};
 
     #[test]
-    fn a_result_of_end_to_end_latency() {
+    fn parses_end_to_end_latency_result() {
         let text = "0\t12.5\nAvg latency: 1.5312 ms\n\nPercentiles: 50th = 1, 99th = 9, 99.9th = 40\n";
         let figures = parse_end_to_end(text).expect("understood");
         assert_eq!(figures["avg_ms"], 1.5312);
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_result_of_producer_performance() {
+    fn parses_producer_performance_result() {
         let line = "60000 steady state records sent, 2999.5 records/sec (2.93 MB/sec), 1.34 ms avg latency, 88.00 ms max latency, \
                     1 ms 50th, 3 ms 95th, 9 ms 99th, 40 ms 99.9th.";
         let figures = parse_result(line).expect("understood");

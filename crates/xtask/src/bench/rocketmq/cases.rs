@@ -117,7 +117,7 @@ mod tests {
     use super::{CLUSTERS, COMPARED, suites};
 
     #[test]
-    fn each_case_has_a_name_of_its_own_and_a_comparison() {
+    fn each_case_has_unique_name_and_comparison() {
         let cases: Vec<_> = suites().into_iter().flat_map(|suite| suite.cases).collect();
         let names: BTreeSet<&str> = cases.iter().map(|case| case.name.as_str()).collect();
         assert_eq!(names.len(), cases.len());

@@ -207,7 +207,7 @@ mod tests {
     use super::results;
 
     #[test]
-    fn result_lines_are_understood() {
+    fn parses_result_lines() {
         let text = "warmup ok=5\n\
                     RESULT ok=8 errors=1 msg_s=2.5 p50_ms=4.00 p99.9_ms=27.60\n  \
                     error x1: connect failed\n";

@@ -158,7 +158,7 @@ async fn a_message_is_sent_received_and_acknowledged() {
 
 /// Clients adopt the receipt handle of every response.
 #[tokio::test]
-async fn a_change_that_is_rejected_leaves_the_receipt_good() {
+async fn rejected_invisible_time_change_keeps_receipt_valid() {
     let (_node, mut client) = one(FakeBroker::new().with_topic("t", "NORMAL", &[0])).await;
     send(&mut client, vec![message("t", "01A", 0)]).await;
     let (_, messages) = receive(&mut client, receive_request("t", -1, 900)).await;
@@ -179,7 +179,7 @@ async fn a_change_that_is_rejected_leaves_the_receipt_good() {
 }
 
 #[tokio::test]
-async fn a_receipt_ends_with_its_topic() {
+async fn receipt_is_invalid_after_topic_deletion() {
     let (node, mut client) = one(FakeBroker::new().with_topic("t", "NORMAL", &[0])).await;
     send(&mut client, vec![message("t", "01A", 1)]).await;
     let (_, messages) = receive(&mut client, receive_request("t", -1, 900)).await;
@@ -201,7 +201,7 @@ async fn a_receipt_ends_with_its_topic() {
 }
 
 #[tokio::test]
-async fn what_may_not_be_sent_is_rejected_message_by_message() {
+async fn invalid_messages_are_rejected_individually() {
     let (_node, mut client) = one(FakeBroker::new().with_topic("t", "NORMAL", &[0])).await;
     let empty = Message { body: Vec::new().into(), ..message("t", "01B", 0) };
     let fifo = change(message("t", "01C", 0), |system| system.message_group = Some("g".to_owned()));
@@ -260,7 +260,7 @@ async fn empty_fields_a_namespace_and_a_body_of_4_mib_are_accepted_and_a_suspens
 }
 
 #[tokio::test]
-async fn an_acknowledgement_is_confirmed_before_it_is_given() {
+async fn ack_is_confirmed_before_response() {
     let (node, mut client) = one(FakeBroker::new().with_topic("t", "NORMAL", &[0])).await;
     node.broker.leads.store(false, Ordering::Relaxed);
     let sent = send(&mut client, vec![message("t", "01A", 0)]).await;
@@ -308,7 +308,7 @@ async fn half_and_delayed_messages_have_handles() {
 }
 
 #[tokio::test]
-async fn a_long_poll_waits_and_says_when_nothing_came() {
+async fn long_poll_waits_and_reports_no_message() {
     let (node, mut client) = one(FakeBroker::new().with_topic("t", "NORMAL", &[0])).await;
     let (status, messages) = receive(&mut client, receive_request("t", -1, 50)).await;
     assert_eq!((status.code(), messages.len()), (Code::MessageNotFound, 0));
@@ -327,7 +327,7 @@ async fn a_long_poll_waits_and_says_when_nothing_came() {
 
 /// Go's simple consumer sends only a deadline, three seconds after its intended wait.
 #[tokio::test]
-async fn who_does_not_say_how_long_it_waits_is_served_long_before_it_gives_up() {
+async fn poll_without_timeout_returns_well_before_deadline() {
     let (node, mut client) = one(FakeBroker::new().with_topic("t", "NORMAL", &[0])).await;
     let asked = ReceiveMessageRequest { long_polling_timeout: None, ..receive_request("t", -1, 0) };
     let mut request = Request::new(asked);
@@ -343,7 +343,7 @@ async fn who_does_not_say_how_long_it_waits_is_served_long_before_it_gives_up() 
 }
 
 #[tokio::test]
-async fn what_a_client_does_not_take_comes_back() {
+async fn unconsumed_messages_are_released() {
     let (node, mut client) = one(FakeBroker::new().with_topic("t", "NORMAL", &[0])).await;
     // The message is released immediately for a push consumer too, because consumption did not fail.
     let mut heartbeat = HeartbeatRequest::default();
@@ -371,7 +371,7 @@ async fn what_a_client_does_not_take_comes_back() {
 
 /// Large unread responses would exhaust memory.
 #[tokio::test]
-async fn who_does_not_read_its_responses_gets_no_more_messages() {
+async fn client_with_unread_responses_gets_no_more_messages() {
     let (node, mut client) = one(FakeBroker::new().with_topic("t", "NORMAL", &[0])).await;
     for i in 0..12 {
         let large = Message { body: vec![i; 2 << 20].into(), ..message("t", &format!("01{i}"), 0) };
@@ -407,7 +407,7 @@ async fn who_does_not_read_its_responses_gets_no_more_messages() {
 }
 
 #[tokio::test]
-async fn requests_for_messages_are_checked() {
+async fn receive_requests_are_validated() {
     let broker = FakeBroker::new().with_topic("t", "NORMAL", &[0]).with_topic("f", "FIFO", &[0, 0]);
     let (node, mut client) = one(broker).await;
     let sql = |text: &str| {
@@ -432,7 +432,7 @@ async fn requests_for_messages_are_checked() {
 }
 
 #[tokio::test]
-async fn heartbeats_renew_and_clients_are_named() {
+async fn heartbeats_renew_and_require_client_id() {
     let (node, mut client) = one(FakeBroker::new().with_topic("t", "NORMAL", &[0])).await;
     let beat = client.heartbeat(HeartbeatRequest::default()).await.unwrap().into_inner();
     assert_eq!(code(&beat.status), Code::Ok);
@@ -458,7 +458,7 @@ async fn heartbeats_renew_and_clients_are_named() {
 }
 
 #[tokio::test]
-async fn what_is_not_implemented_says_so() {
+async fn unsupported_rpcs_return_not_implemented() {
     let (_node, mut client) = one(FakeBroker::new()).await;
     let lite = client.sync_lite_subscription(SyncLiteSubscriptionRequest::default()).await.unwrap().into_inner();
     assert_eq!(code(&lite.status), Code::NotImplemented);

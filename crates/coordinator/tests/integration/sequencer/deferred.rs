@@ -28,7 +28,7 @@ fn state(cluster: &Cluster, (address, _): (Address, Term)) -> Option<HiddenState
 }
 
 #[test]
-fn a_hidden_batch_takes_no_offset_and_its_reference_does() {
+fn only_reference_assigns_offset_to_deferred_batch() {
     let mut cluster = Cluster::leading();
     let before = cluster.submit(0, None, 1, SYNC);
     let hidden = cluster.hide(0, HiddenReason::Half);
@@ -47,7 +47,7 @@ fn a_hidden_batch_takes_no_offset_and_its_reference_does() {
 }
 
 #[test]
-fn an_end_again_is_answered_as_the_first_one_and_another_end_is_refused() {
+fn repeated_end_is_idempotent_and_conflicting_end_is_rejected() {
     let mut cluster = Cluster::leading();
     let handle = half(&mut cluster);
     let first = cluster.end(0, handle, HiddenEnd::Commit);
@@ -70,7 +70,7 @@ fn an_end_again_is_answered_as_the_first_one_and_another_end_is_refused() {
 }
 
 #[test]
-fn a_rolled_back_message_stays_so() {
+fn rollback_is_final() {
     let mut cluster = Cluster::leading();
     let handle = half(&mut cluster);
     let rolled_back = cluster.end(0, handle, HiddenEnd::RollBack);
@@ -85,7 +85,7 @@ fn a_rolled_back_message_stays_so() {
 }
 
 #[test]
-fn a_new_leader_goes_on_from_what_is_kept() {
+fn new_leader_resumes_from_stored_state() {
     for kept in [0, 1] {
         let mut cluster = Cluster::leading();
         let handle = half(&mut cluster);
@@ -102,7 +102,7 @@ fn a_new_leader_goes_on_from_what_is_kept() {
 }
 
 #[test]
-fn a_handle_of_a_lost_entry_ends_nothing_that_lies_there_now() {
+fn handle_of_lost_entry_does_not_resolve_its_replacement() {
     let mut cluster = Cluster::leading();
     cluster.submit(0, None, 1, SYNC);
     cluster.propose();

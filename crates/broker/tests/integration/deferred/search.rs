@@ -9,7 +9,7 @@ use duolog_broker::api::{BrokerApi, EpochCheck, NameFilter, NameSearch, OffsetQu
 use duolog_record::{BatchBuilder, RecordHeader};
 use duolog_types::Offset;
 
-use crate::hidden::node::*;
+use crate::deferred::node::*;
 
 fn send(node: &Node, id: &str, keys: &str, delivery: Delivery) -> Sent {
     let mut builder = BatchBuilder::new();
@@ -54,7 +54,7 @@ fn check(node: &Node, end: i64) {
 }
 
 #[test]
-fn a_search_passes_over_what_holds_nothing_of_the_name() {
+fn search_skips_batches_without_key() {
     let (dir, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let node = Node::start_with_topic(dir.path(), &[("duolog.flush", "async")]);
     let send = |name: &str, delivery| send(&node, &format!("id-{name}"), &format!("order-{name} all-{name}"), delivery);

@@ -60,7 +60,7 @@ fn start_until_it_says(cluster: &mut Cluster, node: u64, sentence: &str) {
 }
 
 #[test]
-fn damaged_tables_are_copied_from_another_node() {
+fn corrupt_tables_are_copied_from_peer() {
     let mut cluster = cluster_with_records(3);
     let leader = cluster.node(0).client().leader(TOPIC).expect("a leader");
     let (damaged, other) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -78,7 +78,7 @@ fn damaged_tables_are_copied_from_another_node() {
 
 /// The other node has flushed no tables, and cannot learn what is committed without this one's vote.
 #[test]
-fn tables_are_copied_from_a_node_that_has_just_started_and_is_behind() {
+fn tables_are_copied_from_restarted_lagging_peer() {
     let mut cluster = with_records(Layout { nodes: 3, broker_groups: 2, tables: SCRUB });
     // Each start seals a segment, and the system group's segments are not needed.
     cluster.node(0).configure(&format!("{SCRUB}[broker]\nretention_check_interval_ms = 200\n"));
@@ -95,7 +95,7 @@ fn tables_are_copied_from_a_node_that_has_just_started_and_is_behind() {
 
 /// The liveness probe must pass while the node requests a state from its peers.
 #[test]
-fn a_node_that_recovers_says_that_it_lives_and_is_not_ready() {
+fn recovering_node_is_live_but_not_ready() {
     let mut cluster = cluster_with_records(3);
     for node in 0..3 {
         assert!(cluster.node_mut(node).terminate().success());
@@ -118,7 +118,7 @@ fn a_node_that_recovers_says_that_it_lives_and_is_not_ready() {
 }
 
 #[test]
-fn alone_a_node_makes_damaged_tables_anew_from_its_log() {
+fn single_node_rebuilds_corrupt_tables_from_log() {
     let mut cluster = cluster_with_records(1);
     assert!(cluster.node_mut(0).terminate().success());
     damage(&cluster, 0);

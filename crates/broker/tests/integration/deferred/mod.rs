@@ -33,7 +33,7 @@ fn seen(values: &[&str]) -> Vec<(i64, String)> {
 }
 
 #[test]
-fn a_delayed_message_is_seen_when_its_time_has_come_and_not_before() {
+fn delayed_message_is_visible_only_when_due() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start_with_topic(dir.path(), &[]);
     let deliver_at = after(2_000);
@@ -62,7 +62,7 @@ fn a_delayed_message_is_seen_when_its_time_has_come_and_not_before() {
 }
 
 #[test]
-fn a_transaction_ends_once_and_the_same_way_again() {
+fn end_transaction_is_idempotent() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start_with_topic(dir.path(), &[]);
     let (committed, rolled_back) = (node.half("committed"), node.half("rolled back"));
@@ -89,7 +89,7 @@ fn a_transaction_ends_once_and_the_same_way_again() {
 
 /// In asynchronous modes, a message is acknowledged and a reference is readable before being applied.
 #[test]
-fn every_mode_ends_what_was_just_acknowledged() {
+fn end_transaction_right_after_ack_works_in_every_mode() {
     for (replication, flush) in [("sync", "async"), ("async", "sync"), ("async", "async")] {
         let dir = tempfile::tempdir().unwrap();
         let configs = [("duolog.replication", replication), ("duolog.flush", flush)];
@@ -107,7 +107,7 @@ fn every_mode_ends_what_was_just_acknowledged() {
 }
 
 #[test]
-fn what_is_hidden_outlives_a_restart() {
+fn deferred_messages_survive_restart() {
     let (dir, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let node = Node::start_with_topic(dir.path(), &[]);
     let (first, second, third) = (node.half("first"), node.half("second"), node.half("third"));
@@ -148,7 +148,7 @@ fn wait_applied(node: &Node, half: DeferredHandle) {
 }
 
 #[test]
-fn a_producer_is_asked_once_per_look() {
+fn producer_is_checked_once_per_scan() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start_with_topic(dir.path(), &[]);
     let handle = node.hide("asked", Delivery::OnCommit { check_at: now() });
@@ -175,7 +175,7 @@ fn a_producer_is_asked_once_per_look() {
 
 /// A message without a reachable producer expires by age.
 #[test]
-fn what_is_too_old_is_given_up() {
+fn old_half_message_expires() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start_with_topic(dir.path(), &[]);
     let hour = 3_600_000;
@@ -199,7 +199,7 @@ fn what_is_too_old_is_given_up() {
 }
 
 #[test]
-fn what_is_no_single_message_is_refused() {
+fn deferred_send_requires_single_message() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start_with_topic(dir.path(), &[]);
     let too_late = Delivery::At(after(41 * 24 * 3_600_000));
@@ -243,7 +243,7 @@ fn wait_freed(node: &Node, dir: &Path, count_max: usize) {
 }
 
 #[test]
-fn the_log_keeps_what_a_hidden_message_or_a_reference_needs_and_no_longer() {
+fn log_retains_deferred_entries_only_while_referenced() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start_with_topic(dir.path(), &[("flush.messages", "1000")]);
     let fill = |megabytes: usize| {
@@ -284,7 +284,7 @@ fn the_log_keeps_what_a_hidden_message_or_a_reference_needs_and_no_longer() {
 
 /// Lateness is left to the benchmarks, because the test machine may be busy.
 #[test]
-fn a_thousand_messages_a_second_are_delivered_and_none_too_early() {
+fn thousand_delayed_messages_per_second_are_never_early() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start_with_topic(dir.path(), &[]);
     let begin = after(3_000).0;

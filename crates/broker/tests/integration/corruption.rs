@@ -16,7 +16,7 @@ fn topic() -> TopicRef {
 }
 
 #[test]
-fn a_batch_that_the_disk_cannot_read_is_refused_and_suspected() {
+fn unreadable_batch_fails_fetch_and_is_marked_suspect() {
     let dir = tempfile::tempdir().unwrap();
     let disk = SimDisk::new();
     let node = Node::start_with(dir.path(), |_, options| {

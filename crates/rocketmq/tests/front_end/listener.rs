@@ -26,7 +26,7 @@ async fn is_closed(stream: &mut TcpStream) -> bool {
 }
 
 #[tokio::test]
-async fn one_port_serves_with_tls_and_without() {
+async fn one_port_serves_tls_and_plaintext() {
     let node = node(RocketmqConfig::default()).await;
     let (mut plain, mut tls) = (plain(node.port, "a").await, tls(node.port, "b").await);
     for client in [&mut plain, &mut tls] {
@@ -43,7 +43,7 @@ async fn one_port_serves_with_tls_and_without() {
 }
 
 #[tokio::test]
-async fn garbage_disturbs_nobody() {
+async fn garbage_does_not_affect_other_clients() {
     let node = node(RocketmqConfig { handshake_timeout_ms: 300, ..RocketmqConfig::default() }).await;
     let mut client = node.client("a").await;
     let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -85,7 +85,7 @@ async fn too_many_connections_are_rejected() {
 }
 
 #[tokio::test]
-async fn a_stop_ends_connections_that_stay_open() {
+async fn shutdown_closes_open_connections() {
     let config = RocketmqConfig { shutdown_grace_ms: 100, ..RocketmqConfig::default() };
     let node = node(config).await;
     let mut client = node.client("a").await;

@@ -65,7 +65,7 @@ fn kill_all(nodes: &mut Nodes) {
 }
 
 #[test]
-fn a_damaged_state_is_copied_with_what_happened_meanwhile() {
+fn corrupt_state_is_replaced_by_current_peer_state() {
     let mut nodes = nodes_with(&["before"]);
     let old = nodes.others(nodes.leader())[0];
     nodes.kill(old);
@@ -90,7 +90,7 @@ fn a_damaged_state_is_copied_with_what_happened_meanwhile() {
 }
 
 #[test]
-fn entries_that_never_counted_are_cut_off_first() {
+fn uncommitted_entries_are_truncated_first() {
     let mut nodes = nodes_with(&["before"]);
     let old = nodes.leader();
     nodes.links.isolate(old);
@@ -109,7 +109,7 @@ fn entries_that_never_counted_are_cut_off_first() {
 
 /// The peer has not applied the tail's index when the logs are compared, but does before its state is copied.
 #[test]
-fn entries_that_never_counted_are_cut_off_although_the_peer_went_on_meanwhile() {
+fn uncommitted_entries_are_truncated_although_peer_advanced() {
     let mut nodes = Nodes::start();
     nodes.make_leader(3);
     nodes.write("before");
@@ -156,7 +156,7 @@ fn entries_that_never_counted_are_cut_off_although_the_peer_went_on_meanwhile() 
 }
 
 #[test]
-fn what_is_damaged_at_the_peer_is_repaired_before_it_is_copied() {
+fn peer_corruption_is_repaired_before_copy() {
     let scrub = ScrubOptions { bytes_per_second: 0, interval_ms: 0 };
     let mut nodes = Nodes::start_with(Settings { scrub, ..Settings::small_segments() });
     nodes.make_leader(1);
@@ -179,7 +179,7 @@ fn what_is_damaged_at_the_peer_is_repaired_before_it_is_copied() {
 
 /// As after `kill -9` of all nodes: no node has applied more than this node's log holds.
 #[test]
-fn a_log_that_is_longer_than_what_others_applied_stays() {
+fn log_beyond_peers_applied_index_is_kept() {
     let texts = records(50);
     let mut nodes = nodes_with(&texts);
     kill_all(&mut nodes);
@@ -195,7 +195,7 @@ fn a_log_that_is_longer_than_what_others_applied_stays() {
 
 /// Without this node's vote nothing is known to be committed, so no node has a state to copy.
 #[test]
-fn with_nobody_to_copy_from_the_log_is_enough() {
+fn state_is_rebuilt_from_log_without_peer() {
     let mut nodes = nodes_with(&["before"]);
     kill_all(&mut nodes);
     damage(&nodes, 2);
@@ -210,7 +210,7 @@ fn with_nobody_to_copy_from_the_log_is_enough() {
 
 /// The peer needs this node's vote to learn that the entries this node has applied and purged are committed.
 #[test]
-fn a_state_that_is_behind_goes_on_to_what_was_purged_here() {
+fn lagging_peer_state_catches_up_to_local_purge_mark() {
     let mut nodes = nodes_with(&records(10));
     nodes.make_leader(1);
     purge(&nodes, 2);
@@ -257,7 +257,7 @@ fn assert_goes_on(nodes: &Nodes) {
 
 /// The log is purged, so the state cannot be rebuilt from it.
 #[test]
-fn a_state_that_is_gone_is_copied() {
+fn missing_state_is_copied() {
     let mut nodes = nodes_with(&records(10));
     nodes.make_leader(1);
     purge(&nodes, 3);
@@ -269,7 +269,7 @@ fn a_state_that_is_gone_is_copied() {
 
 /// The node was down so long that the others have no entries left to compare with its log.
 #[test]
-fn a_state_is_copied_where_the_others_have_deleted_all_of_this_log() {
+fn state_is_copied_when_peers_purged_all_shared_entries() {
     let mut nodes = Nodes::start_with(Settings::small_segments());
     nodes.make_leader(1);
     let texts = records(90);
@@ -301,7 +301,7 @@ fn a_state_is_copied_where_the_others_have_deleted_all_of_this_log() {
 
 /// None of the nodes in its config exists any more.
 #[test]
-fn a_state_is_copied_from_whoever_was_a_member_last() {
+fn state_is_copied_from_last_known_members() {
     let mut nodes = nodes_with_a_new_one();
     let written = nodes.data_dir(2).join("members.json");
     nodes.until_true("written down", || {
@@ -333,7 +333,7 @@ fn a_state_is_copied_from_a_node_that_joined_later() {
 
 /// No node serves it and its log is purged, so it must fail instead of waiting forever.
 #[test]
-fn a_node_that_was_removed_meanwhile_ends() {
+fn node_removed_while_down_exits() {
     let mut nodes = nodes_with(&records(10));
     nodes.make_leader(1);
     purge(&nodes, 3);

@@ -10,7 +10,7 @@ use crate::common::until;
 
 /// As in RocketMQ 5.5.0.
 #[test]
-fn a_committed_message_says_how_often_its_producer_was_asked() {
+fn committed_message_carries_transaction_check_count() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start_with_topic(dir.path(), &[]);
     let half = || {

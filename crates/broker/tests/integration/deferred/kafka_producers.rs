@@ -8,7 +8,7 @@ use duolog_record::{BatchBuilder, Compression, RecordHeader};
 use duolog_types::{Offset, ProducerEpoch, ProducerId};
 use futures_util::{pin_mut, poll};
 
-use crate::hidden::node::{Node, TOPIC, after, batch, now, topic, value};
+use crate::deferred::node::{Node, TOPIC, after, batch, now, topic, value};
 
 const TIMEOUT_MS: i32 = 30_000;
 
@@ -36,7 +36,7 @@ fn values(node: &Node, count: usize) -> Vec<String> {
 }
 
 #[test]
-fn each_record_is_seen_at_its_own_time_and_once() {
+fn each_record_is_visible_once_at_its_delivery_time() {
     let (dir, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let node = Node::start_with_topic(dir.path(), &[("message.type", "DELAY")]);
     let (late, soon) = (after(4_000), after(2_000));
@@ -63,7 +63,7 @@ fn each_record_is_seen_at_its_own_time_and_once() {
 }
 
 #[test]
-fn a_part_of_a_batch_that_came_before_is_not_stored_twice() {
+fn retried_part_of_split_batch_is_deduplicated() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start_with_topic(dir.path(), &[("message.type", "MIXED")]);
     let time = after(500).0;
@@ -78,7 +78,7 @@ fn a_part_of_a_batch_that_came_before_is_not_stored_twice() {
 }
 
 #[test]
-fn a_split_batch_counts_as_one_of_the_five_that_are_remembered() {
+fn split_batch_counts_once_in_five_batch_window() {
     let (dir, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let node = Node::start_with_topic(dir.path(), &[("message.type", "MIXED")]);
     let mut batches = vec![records(0, &[("plain", None)])];
@@ -96,7 +96,7 @@ fn a_split_batch_counts_as_one_of_the_five_that_are_remembered() {
 }
 
 #[test]
-fn what_is_no_time_is_refused_and_other_topics_do_not_look() {
+fn invalid_delivery_time_is_rejected_only_on_delay_topics() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start_with_topic(dir.path(), &[("message.type", "DELAY")]);
     let far = records(0, &[("far", Some(i64::MAX))]);

@@ -181,7 +181,7 @@ impl Drop for Scratch {
 }
 
 #[test]
-fn what_was_flushed_survives_the_loss_of_all_power() {
+fn flushed_data_survives_cluster_power_loss() {
     let binary = Path::new(env!("CARGO_BIN_EXE_duolog-chaos")).with_file_name("duolog");
     let dir = std::env::temp_dir().join(format!("duolog-power-of-all-{}", std::process::id()));
     std::fs::create_dir_all(&dir).expect("a directory");

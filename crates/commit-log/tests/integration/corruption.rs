@@ -18,7 +18,7 @@ fn killed_log() -> (SimDisk, PathBuf, Vec<u8>, usize) {
 
 /// Data that a failed flush left only in the page cache may change after it was verified.
 #[test]
-fn a_tail_gets_no_new_checksum_for_other_bytes() {
+fn recovery_never_checksums_changed_tail_bytes() {
     struct Changes;
     impl DiskHook for Changes {
         fn after_read(&self, bytes: &mut [u8]) -> std::io::Result<()> {
@@ -37,7 +37,7 @@ fn a_tail_gets_no_new_checksum_for_other_bytes() {
 }
 
 #[test]
-fn a_file_cut_at_any_byte_opens_with_whole_entries() {
+fn file_truncated_at_any_byte_opens_with_complete_entries() {
     let (original, path, bytes, flushed) = killed_log();
     for cut in flushed - 40..=bytes.len() {
         let disk = original.fork();
@@ -102,7 +102,7 @@ fn a_flipped_byte_is_corruption_below_the_flushed_position_and_a_torn_tail_above
 }
 
 #[test]
-fn a_damaged_segment_header_never_takes_back_what_was_flushed() {
+fn corrupt_segment_header_never_loses_flushed_entries() {
     let disk = SimDisk::new();
     let (log, _) = open(&disk);
     append_and_wait(&log, 0..100, 1);
@@ -141,7 +141,7 @@ fn damage_each_byte_of_the_last_header(disk: &SimDisk) {
 /// The CRC of a segment's first record has no salt. A power loss may keep a message but lose the unflushed start of its
 /// segment.
 #[test]
-fn a_copy_of_a_segment_in_a_message_is_no_damage() {
+fn segment_embedded_in_message_is_not_corruption() {
     let other = SimDisk::new();
     for _ in 0..9 {
         drop(open(&other));
@@ -173,7 +173,7 @@ fn a_copy_of_a_segment_in_a_message_is_no_damage() {
 }
 
 #[test]
-fn records_of_another_file_or_place_never_pass() {
+fn records_from_another_file_or_position_are_rejected() {
     let (disk, path, bytes, flushed) = killed_log();
     // A duplicate of the last record: valid on its own, but not the next in the chain.
     let again = [&bytes[..], &bytes[bytes.len() - 72..]].concat();
@@ -195,7 +195,7 @@ fn records_of_another_file_or_place_never_pass() {
 }
 
 #[test]
-fn a_damaged_sealed_entry_is_not_served() {
+fn corrupt_sealed_entry_is_not_served() {
     let disk = SimDisk::new();
     let (log, _) = open(&disk);
     append_and_wait(&log, 0..200, 1);
@@ -256,7 +256,7 @@ fn assert_rejected_unchanged(disk: &SimDisk) {
 
 /// Found by fuzzing: recovery created a fresh segment before it detected corruption in an older one.
 #[test]
-fn a_refusal_changes_nothing_although_the_tail_reaches_back_into_a_damaged_segment() {
+fn failed_open_changes_nothing_when_tail_spans_corrupt_segment() {
     let disk = SimDisk::new();
     let options = LogOptions { flush_delay_ms_max: 3_600_000, idle_mark_after_ms: 3_600_000, ..small() };
     let (log, _) = open_with(&disk, options).unwrap();
@@ -283,7 +283,7 @@ fn a_refusal_changes_nothing_although_the_tail_reaches_back_into_a_damaged_segme
 }
 
 #[test]
-fn a_refusal_writes_no_sidecar_and_removes_no_leftover() {
+fn failed_open_writes_no_sidecar_and_deletes_no_files() {
     let (disk, path, bytes, _) = killed_log();
     let (log, _) = open(&disk);
     for first in [100, 200] {

@@ -46,7 +46,7 @@ fn slots(body: Bytes) -> Vec<Slot> {
 }
 
 #[test]
-fn every_kind_comes_out_as_it_went_in() {
+fn every_kind_round_trips() {
     let view = EntryView::parse(entry()).unwrap();
     let slots: Vec<_> = view.slots().collect();
     let kinds = [SlotKind::Batch, SlotKind::Hidden(HIDDEN), SlotKind::Reference(PAYLOAD), SlotKind::Close(CLOSE)];
@@ -65,7 +65,7 @@ fn every_kind_comes_out_as_it_went_in() {
 }
 
 #[test]
-fn the_layout_is_the_documented_one() {
+fn layout_matches_documentation() {
     let body = entry();
     let slots = slots(body.clone());
     assert_eq!(body[..4], [2, 0, 0, 0], "the version");
@@ -79,7 +79,7 @@ fn the_layout_is_the_documented_one() {
 }
 
 #[test]
-fn an_entry_of_batches_alone_is_one_that_older_builds_read() {
+fn batch_only_entry_is_backward_compatible() {
     let mut builder = EntryBuilder::new(HEADER);
     builder.push(meta(Offset(100)), &stamped(Compression::None, &[5]));
     let body = builder.finish();
@@ -92,7 +92,7 @@ fn an_entry_of_batches_alone_is_one_that_older_builds_read() {
 }
 
 #[test]
-fn a_batch_of_several_records_cannot_be_hidden() {
+fn multi_record_batch_cannot_be_deferred() {
     let batch = stamped(Compression::None, &[5, 6]);
     let pushed = std::panic::catch_unwind(|| {
         EntryBuilder::new(HEADER).push_hidden(meta(NO_OFFSET), HIDDEN, &batch);
@@ -101,7 +101,7 @@ fn a_batch_of_several_records_cannot_be_hidden() {
 }
 
 #[test]
-fn a_hidden_batch_may_be_of_an_idempotent_producer() {
+fn deferred_batch_may_be_idempotent() {
     let mut idempotent = BatchBuilder::new().producer(ProducerId(4), ProducerEpoch(1), 7);
     idempotent.push(TimestampMs(1), None, Some(b"value")).unwrap();
     let mut builder = EntryBuilder::new(HEADER);
@@ -111,7 +111,7 @@ fn a_hidden_batch_may_be_of_an_idempotent_producer() {
 }
 
 #[test]
-fn truncated_and_extended_entries_are_refused() {
+fn truncated_and_extended_entries_are_rejected() {
     let body = entry();
     for end in 0..body.len() {
         EntryView::parse(body.slice(..end)).expect_err("a truncated entry");
@@ -120,7 +120,7 @@ fn truncated_and_extended_entries_are_refused() {
 }
 
 #[test]
-fn what_a_kind_fixes_is_checked() {
+fn fixed_fields_of_each_kind_are_validated() {
     let parsed = slots(entry());
     let row = |slot: usize| ENTRY_HEADER_BYTES + slot * SLOT_BYTES;
     let range = |slot: usize| parsed[slot].range_start() as usize;
@@ -152,7 +152,7 @@ fn what_a_kind_fixes_is_checked() {
 
 proptest! {
     #[test]
-    fn damage_never_panics(
+    fn corruption_never_panics(
         damage in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6), cut: prop::sample::Index,
     ) {
         let mut bad = entry().to_vec();

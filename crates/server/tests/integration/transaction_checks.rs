@@ -124,7 +124,7 @@ fn checks<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> Vec<u64> {
 }
 
 #[test]
-fn a_producer_is_asked_through_the_node_that_it_is_connected_to() {
+fn transaction_check_is_relayed_through_producers_node() {
     let mut cluster = Cluster::start(Layout { nodes: 3, broker_groups: 2, tables: "" });
     let mut kafka = cluster.node(0).client();
     kafka.create_topic(TOPIC, &[("message.type", "TRANSACTION")]);

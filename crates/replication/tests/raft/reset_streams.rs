@@ -67,7 +67,7 @@ async fn call(channel: &Channel) -> Code {
 }
 
 #[test]
-fn a_node_that_was_held_up_takes_many_calls_that_were_given_up() {
+fn paused_node_tolerates_many_reset_streams() {
     let nodes = Nodes::start();
     nodes.runtime.block_on(async {
         let door = Door::open(nodes.address(1)).await;
