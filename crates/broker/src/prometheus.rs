@@ -144,10 +144,10 @@ mod tests {
         }
         let text = encode(&registry);
         for line in [
-            "took_seconds_bucket{le=\"0.001\",api=\"A\"} 2",
-            "took_seconds_bucket{le=\"0.002\",api=\"A\"} 3",
-            "took_seconds_bucket{le=\"10.0\",api=\"A\"} 3",
-            "took_seconds_bucket{le=\"+Inf\",api=\"A\"} 4",
+            "took_seconds_bucket{api=\"A\",le=\"0.001\"} 2",
+            "took_seconds_bucket{api=\"A\",le=\"0.002\"} 3",
+            "took_seconds_bucket{api=\"A\",le=\"10\"} 3",
+            "took_seconds_bucket{api=\"A\",le=\"+Inf\"} 4",
             "took_seconds_sum{api=\"A\"} 20.002002",
             "took_seconds_count{api=\"A\"} 4",
         ] {

@@ -110,7 +110,7 @@ mod tests {
         let text = metrics.render();
         for line in [
             "duolog_kafka_requests_total{api=\"Produce\"} 1",
-            "duolog_kafka_request_seconds_bucket{le=\"0.005\",api=\"Produce\"} 1",
+            "duolog_kafka_request_seconds_bucket{api=\"Produce\",le=\"0.005\"} 1",
             "duolog_kafka_errors_total{code=\"NotLeaderOrFollower\"} 1",
             "duolog_kafka_errors_total{code=\"UnknownServerError\"} 1",
             "duolog_kafka_sent_bytes_total 7",

@@ -160,7 +160,7 @@ mod tests {
         let text = metrics.render();
         for line in [
             "duolog_rocketmq_requests_total{call=\"SyncLiteSubscription\"} 1",
-            "duolog_rocketmq_request_seconds_bucket{le=\"0.005\",call=\"AckMessage\"} 1",
+            "duolog_rocketmq_request_seconds_bucket{call=\"AckMessage\",le=\"0.005\"} 1",
             "duolog_rocketmq_answers_total{code=\"MASTER_PERSISTENCE_TIMEOUT\"} 1",
             "duolog_rocketmq_answers_total{code=\"CODE_UNSPECIFIED\"} 1",
             "duolog_rocketmq_sent_messages_total 7",
