@@ -95,11 +95,7 @@ pub(crate) async fn change_invisible(
     receipt: ReceiptHandle,
     invisible_ms: u64,
 ) -> ItemResult<ReceiptHandle> {
-    let change = |queue: &mut Queue, at, new| {
-        queue.forget_answer(receipt.delivery);
-        queue.pop.move_message(at, new, after(invisible_ms))
-    };
-    move_to_new_delivery(service, group, receipt, change).await
+    postpone(service, group, receipt, invisible_ms, PopQueue::move_message).await
 }
 
 /// See [`crate::api::messages::MessageApi::suspend`].
@@ -109,9 +105,20 @@ pub(crate) async fn suspend(
     receipt: ReceiptHandle,
     invisible_ms: u64,
 ) -> ItemResult<ReceiptHandle> {
+    postpone(service, group, receipt, invisible_ms, PopQueue::suspend).await
+}
+
+/// Makes a message invisible with `change`. A retry of the original request no longer gets its response.
+async fn postpone(
+    service: &PopService,
+    group: &GroupId,
+    receipt: ReceiptHandle,
+    invisible_ms: u64,
+    change: fn(&mut PopQueue, (DeliveryId, Offset), DeliveryId, TimestampMs) -> Option<PopUpdate>,
+) -> ItemResult<ReceiptHandle> {
     let change = |queue: &mut Queue, at, new| {
         queue.forget_answer(receipt.delivery);
-        queue.pop.suspend(at, new, after(invisible_ms))
+        change(&mut queue.pop, at, new, after(invisible_ms))
     };
     move_to_new_delivery(service, group, receipt, change).await
 }

@@ -7,9 +7,17 @@
 //!
 //! A consumer gets a message only after its delivery is committed. A leader failure therefore loses no delivery, and a
 //! deposed leader delivers nothing.
+//!
+//! This file holds the service. Each other file imports only those listed before it:
+//!
+//! 1. Records: `sql`, `filter`, `read`.
+//! 2. State: `acked`, `committed`, `queues`, `proposer`, `start_position`.
+//! 3. Outcomes of a delivery: `trace`, `ack`, `dead_letters`, `undelivered`.
+//! 4. Consumption: `pull`, `receive`, `offset_sync`.
 
 mod ack;
 mod acked;
+mod committed;
 mod dead_letters;
 mod filter;
 mod offset_sync;

@@ -10,11 +10,9 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use super::acked::Settled;
-use super::offset_sync::PublishedOffset;
-use super::start_position;
+use super::committed::PublishedOffset;
 use crate::api::ItemResult;
 use crate::error::BrokerError;
-use crate::pop::PopService;
 use crate::replica::{Replica, ReplicaListener};
 
 /// Bounds of the per-queue response cache for retries with the same attempt id. A response is kept while any of its
@@ -143,14 +141,15 @@ impl PopQueues {
         if is_current { inner.queues.get(&(group.clone(), partition)).cloned() } else { None }
     }
 
-    /// The queue of a group in a partition that this node serves in `term`, loaded on demand: see [`start_position::queue`].
+    /// The queue of a group in a partition that this node serves in `term`. If it is not loaded, `load` returns
+    /// its state and the update to replicate first.
     pub(super) fn queue(
         &self,
-        service: &PopService,
         replica: &Replica,
         term: Term,
         group: &GroupId,
         partition: TopicPartition,
+        load: impl FnOnce() -> ItemResult<(PopQueue, PublishedOffset, Option<PopUpdate>)>,
     ) -> ItemResult<QueueHandle> {
         let mut inner = self.inner.lock();
         if inner.life.is_some_and(|life| life.term > term) {
@@ -167,7 +166,7 @@ impl PopQueues {
         if let Some(queue) = inner.queues.get(&(group.clone(), partition)) {
             return Ok(queue.clone());
         }
-        let (pop, published, first) = start_position::load(service, replica, group, partition)?;
+        let (pop, published, first) = load()?;
         // A failure ends the queue's epoch.
         let seeking = first.map(|update| {
             let (reply, response) = oneshot::channel();

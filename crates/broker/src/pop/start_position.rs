@@ -7,15 +7,15 @@
 use std::collections::BTreeSet;
 
 use duolog_coordinator::pop::{PopQueue, PopUpdate};
-use duolog_record::group::{CommittedOffset, GroupId};
+use duolog_record::group::GroupId;
 use duolog_state::command::{Command, GroupCommand, Progress};
 use duolog_state::reader;
 use duolog_types::{BrokerGroupId, ConsumptionStart, FlushPolicy, Offset, TopicId, TopicPartition};
 use futures_util::future::try_join_all;
 use tokio::time::Instant;
 
+use super::committed::{PublishedOffset, committed, has_members, is_foreign, own_commit};
 use super::locate;
-use super::offset_sync::{self, PublishedOffset};
 use super::queues::QueueHandle;
 use crate::api::ItemResult;
 use crate::clock::now;
@@ -54,7 +54,8 @@ pub(super) async fn queue(
             catch_up(service, coordinator, deadline).await?;
         }
     }
-    service.queues(replica).queue(service, replica, served.term, group, partition)
+    let load = || load(service, replica, group, partition);
+    service.queues(replica).queue(replica, served.term, group, partition, load)
 }
 
 /// See [`crate::api::messages::MessageApi::missed_from`].
@@ -92,7 +93,7 @@ async fn begin_topic(
     deadline: Instant,
 ) -> ItemResult<()> {
     // While Kafka consumers are members, the committed offsets are theirs.
-    if offset_sync::has_members(service, group)? {
+    if has_members(service, group)? {
         return Ok(());
     }
     let hosts: BTreeSet<BrokerGroupId> = topic.row.partitions.iter().copied().collect();
@@ -105,7 +106,7 @@ async fn begin_topic(
             return Ok(());
         }
         let offset = start_offset(&replica, partition, start)?;
-        progress.push(Progress { partition, seen: None, now: offset_sync::own_commit(offset, now()) });
+        progress.push(Progress { partition, seen: None, now: own_commit(offset, now()) });
     }
     // A no-op if another node was faster.
     let command = Command::Groups(GroupCommand::PublishProgress { group: group.clone(), progress });
@@ -130,7 +131,7 @@ fn start_offset(replica: &Replica, partition: TopicPartition, start: Consumption
 
 /// Loads a queue and its offset sync state. Also returns the update to replicate first: the group's start, or a seek to
 /// an external commit.
-pub(super) fn load(
+fn load(
     service: &PopService,
     replica: &Replica,
     group: &GroupId,
@@ -150,22 +151,12 @@ pub(super) fn load(
     };
     let mut queue = queue(cursor.offset, state);
     let seen = cursor.at.min(now());
-    let foreign = committed.filter(|committed| offset_sync::is_foreign(committed, seen));
+    let foreign = committed.filter(|committed| is_foreign(committed, seen));
     let sought = match foreign {
-        Some(foreign) if !offset_sync::has_members(service, group)? => Some(foreign),
+        Some(foreign) if !has_members(service, group)? => Some(foreign),
         Some(_) | None => None,
     };
     let to = sought.as_ref().map(|sought| resume_offset(replica, partition, sought)).transpose()?;
     let update = to.map(|to| queue.seek(to, now()));
     Ok((queue, PublishedOffset::nothing(seen, sought.as_ref()), update))
-}
-
-/// The committed offset in the local replica of the coordinating broker group.
-pub(super) fn committed(
-    service: &PopService,
-    group: &GroupId,
-    partition: TopicPartition,
-) -> ItemResult<Option<CommittedOffset>> {
-    let coordinator = service.replicas.get(service.metadata.coordinating_group(&group.0)?)?;
-    reader::committed_offset(&*coordinator.tables(), group, partition).map_err(storage)
 }
