@@ -127,6 +127,12 @@ impl CommitLog {
         }
     }
 
+    /// Whether the tail cache holds an entry, so that reading it needs no disk.
+    #[must_use]
+    pub fn is_cached(&self, index: LogIndex) -> bool {
+        self.shared().front.lock().tail.get(index).is_some()
+    }
+
     fn read_at(&self, index: LogIndex) -> Result<Option<LogEntry>, LogError> {
         match self.locate(index)? {
             Some(Location::Memory(entry)) => Ok(Some(entry)),

@@ -31,7 +31,7 @@ use crate::api::messages::{DeferredHandle, STORE_TIME_HEADER, TransactionCheck};
 use crate::clock::now;
 use crate::deferred::DeferredService;
 use crate::error::BrokerError;
-use crate::replica::{Replica, storage};
+use crate::replica::{Replica, disk_read, storage};
 
 /// Interval between two checks of a message.
 const CHECK_INTERVAL_MS: i64 = 30_000;
@@ -88,7 +88,7 @@ async fn of_group(service: &DeferredService, replica: &Arc<Replica>) -> ItemResu
     due.retain(|_| numbers.next().is_some_and(|number| claimed.binary_search(&number).is_ok()));
     let (mut due_checks, mut too_old, mut unreadable) = (Vec::new(), Vec::new(), Vec::new());
     for due in due {
-        match record(replica, due.handle, &due.row) {
+        match disk_read::cold(|| record(replica, due.handle, &due.row)).await {
             Ok(record) if now.0.saturating_sub(stored_at(&record).0) > AGE_MS_MAX => too_old.push(due),
             Ok(record) => due_checks.extend(due_check(service, &due, record)),
             Err(error) => {

@@ -17,7 +17,7 @@ use crate::partition::PartitionService;
 use crate::replica::leader_log::TailBatch;
 use crate::replica::purgatory::Registration;
 use crate::replica::read::{self, StoredBatch};
-use crate::replica::{PARK_MAX, Replica, storage};
+use crate::replica::{PARK_MAX, Replica, disk_read, storage};
 
 /// Poll interval after a transient error. No event signals a regained quorum or a repaired batch.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -103,9 +103,13 @@ async fn collect(
             Ok((location, replica)) => {
                 let limit = left.min(usize::try_from(wanted.bytes_max).unwrap_or(0));
                 // The first batch of the response is always returned, so that a consumer never gets stuck.
-                let served = serve_by(location, replica, wanted.epoch, parked_until).await;
-                let read =
-                    served.and_then(|served| read_partition(location, replica, wanted, &served, (limit, total == 0)));
+                let read = match serve_by(location, replica, wanted.epoch, parked_until).await {
+                    Ok(served) => {
+                        let read = || read_partition(location, replica, wanted, &served, (limit, total == 0));
+                        disk_read::from_offset(replica, location.partition, wanted.fetch_offset, read).await
+                    }
+                    Err(error) => Err(error),
+                };
                 read.map(|(fetched, is_cut)| {
                     let bytes: usize = fetched.records.iter().map(Bytes::len).sum();
                     total += bytes;
@@ -310,7 +314,7 @@ pub(crate) fn visible_tail(
 
 fn of_tail(term: Term, batch: &TailBatch) -> StoredBatch {
     StoredBatch {
-        index: batch.reference.map_or(batch.index, |reference| reference.index),
+        index: batch.stored_in(),
         range: batch.start..batch.end,
         base_offset: batch.base_offset,
         leader_epoch: term.leader_epoch(),

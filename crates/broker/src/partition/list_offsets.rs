@@ -10,7 +10,7 @@ use crate::error::BrokerError;
 use crate::partition::PartitionService;
 use crate::partition::fetch::{Served, Timed, queue_batch, serve, tail_batch, visible_tail};
 use crate::replica::leader_log::TailBatch;
-use crate::replica::{Replica, storage};
+use crate::replica::{Replica, disk_read, storage};
 
 /// Consume queue rows per page, and pages per request, of a search by name. The client continues with another request.
 const SEARCHED_ROWS: usize = 1_024;
@@ -53,12 +53,12 @@ pub(crate) async fn list_offset(
             timestamp: TimestampMs(-1),
             leader_epoch: Some(term.leader_epoch()),
         }),
-        OffsetQuery::AtOrAfter(time) => response(at_or_after(&replica, tp, time)?),
+        OffsetQuery::AtOrAfter(time) => disk_read::cold(|| response(at_or_after(&replica, tp, time)?)).await,
         OffsetQuery::MayHold(search) => {
-            let offset = may_hold(&replica, tp, high_watermark, search)?;
+            let offset = disk_read::cold(|| may_hold(&replica, tp, high_watermark, search)).await?;
             Ok(FoundOffset { offset, timestamp: TimestampMs(-1), leader_epoch: epoch_at(offset)? })
         }
-        OffsetQuery::MaxTimestamp => response(greatest(&replica, tp)?),
+        OffsetQuery::MaxTimestamp => disk_read::cold(|| response(greatest(&replica, tp)?)).await,
     }
 }
 

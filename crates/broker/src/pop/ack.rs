@@ -114,7 +114,7 @@ async fn postpone(
     group: &GroupId,
     receipt: ReceiptHandle,
     invisible_ms: u64,
-    change: fn(&mut PopQueue, (DeliveryId, Offset), DeliveryId, TimestampMs) -> Option<PopUpdate>,
+    change: impl FnOnce(&mut PopQueue, (DeliveryId, Offset), DeliveryId, TimestampMs) -> Option<PopUpdate>,
 ) -> ItemResult<ReceiptHandle> {
     let change = |queue: &mut Queue, at, new| {
         queue.forget_answer(receipt.delivery);

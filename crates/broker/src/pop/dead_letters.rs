@@ -20,6 +20,7 @@ use crate::metadata::image::MetadataImage;
 use crate::partition::produce::produce_own;
 use crate::pop::PopService;
 use crate::pop::trace::TraceKind;
+use crate::replica::disk_read;
 
 /// Maximum dead-letter topics. Every node keeps them in memory, and any reader of a topic can invent new groups.
 const TOPICS_MAX: usize = 10_000;
@@ -31,8 +32,8 @@ pub(crate) async fn dead_letter(service: &PopService, group: &GroupId, receipt: 
         return Err(bad_receipt());
     }
     let (high_watermark, _) = replica.ends(receipt.partition)?.ok_or(BrokerError::LeaderNotAvailable)?;
-    let record = read::at(&replica, receipt.partition, receipt.offset, high_watermark)?;
-    match record {
+    let read = || read::at(&replica, receipt.partition, receipt.offset, high_watermark);
+    match disk_read::from_offset(&replica, receipt.partition, receipt.offset, read).await? {
         Some(record) => move_to_dead_letters(service, group, receipt, record).await,
         // Retention has deleted the record.
         None => settle(service, group, receipt.partition, &[receipt]).await.map(drop),

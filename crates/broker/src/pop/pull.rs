@@ -16,7 +16,7 @@ use crate::error::BrokerError;
 use crate::metadata::image::PartitionLocation;
 use crate::partition::fetch::serve;
 use crate::pop::PopService;
-use crate::replica::{Replica, storage};
+use crate::replica::{Replica, disk_read, storage};
 
 /// See [`crate::api::messages::MessageApi::pull`].
 pub(crate) async fn pull(service: &PopService, pull: Pull) -> ItemResult<Pulled> {
@@ -31,7 +31,8 @@ pub(crate) async fn pull(service: &PopService, pull: Pull) -> ItemResult<Pulled>
         let served = serve(&location, &replica, EpochCheck::default()).await?;
         check_range(&replica, location.partition, next_offset, served.high_watermark)?;
         let at = Pull { offset: next_offset, ..pull.clone() };
-        let pulled = read(&replica, &location, &at, served.high_watermark, &filter)?;
+        let read = || read(&replica, &location, &at, served.high_watermark, &filter);
+        let pulled = disk_read::from_offset(&replica, location.partition, next_offset, read).await?;
         if !pulled.records.is_empty() || Instant::now() >= deadline {
             return Ok(pulled);
         }

@@ -27,7 +27,7 @@ use crate::metadata::image::PartitionLocation;
 use crate::partition::fetch::serve;
 use crate::pop::PopService;
 use crate::replica::purgatory::Registration;
-use crate::replica::{PARK_MAX, Replica, storage};
+use crate::replica::{PARK_MAX, Replica, disk_read, storage};
 
 /// Maximum messages per response.
 const COUNT_MAX: usize = 1_024;
@@ -190,8 +190,10 @@ async fn pop_partition(
     // Read under the lock: the previous holder may have acquired and released messages that are newer than this poll.
     let (high_watermark, _) = replica.ends(partition)?.ok_or_else(|| replica.not_leader())?;
     if let Some(again) = previous_delivery(&queue, request) {
+        let first = queue.pop.delivery(again).iter().map(|message| message.offset).min().unwrap_or(high_watermark);
+        let read = || read_again(replica, &queue, partition, high_watermark, again);
         // Unreadable messages wait out their invisible time, or this consumer would retry forever.
-        let messages = read_again(replica, &queue, partition, high_watermark, again).unwrap_or_default();
+        let messages = disk_read::from_offset(replica, partition, first, read).await.unwrap_or_default();
         if let Some((delivery, messages)) = messages {
             let update = queue.pop.resend(again, delivery, after(request.invisible_ms));
             answered(&mut queue, delivery, request);
@@ -208,42 +210,19 @@ async fn pop_partition(
     }
     let log_start = reader::log_start(&*replica.tables(), partition).map_err(storage)?;
     let (room, now) = (count_max(request) - look.delivered.len(), now());
-    let mut taking = queue.pop.take(now, room, request.attempts_max.max(1));
+    let first = queue.pop.first_to_take(now, room);
     let mut found = Found::new();
-    // In order, so that any excess stays behind the delivered messages.
-    let due_again: Vec<Offset> = taking.exhausted().chain(taking.taken().map(|taken| taken.offset)).collect();
-    for offset in due_again {
-        if offset < log_start {
-            // The record was deleted, although its batch may still exist.
-            queue.pop.drop_taken(&mut taking, offset);
-            look.has_more = true;
-            continue;
-        }
-        if look.held_bytes >= UNPACKED_BYTES_MAX {
-            taking.give_back(offset);
-            continue;
-        }
-        match read::at(replica, partition, offset, high_watermark) {
-            Ok(Some(record)) if taker.filter.wants(&located.topic.row.config, &record) => {
-                look.held_bytes += read::size_bytes(&record);
-                found.insert(offset, record);
-            }
-            // The record was deleted, or the filter has changed since its delivery.
-            Ok(_) => {
-                queue.pop.drop_taken(&mut taking, offset);
-                look.has_more = true;
-            }
-            // It may be repaired from another node.
-            Err(_) => {
-                taking.miss(offset);
-                look.has_more = true;
-            }
-        }
-    }
-    queue.pop.skip_to(log_start);
-    let locations = (&mut taking, &mut found);
-    // Deliver the readable records; report the error only if there are none.
-    let error = fill((located, replica), taker, &mut queue, locations, (high_watermark, look)).err();
+    // Nothing may await between `take` and `submit`: a cancelled request would lose the acquired messages.
+    let acquire = || {
+        let mut taking = queue.pop.take(now, room, request.attempts_max.max(1));
+        read_due((located, replica), taker, &mut queue, (&mut taking, &mut found), (log_start, high_watermark, look));
+        queue.pop.skip_to(log_start);
+        // Deliver the readable records; report the error only if there are none.
+        let error =
+            fill((located, replica), taker, &mut queue, (&mut taking, &mut found), (high_watermark, look)).err();
+        (taking, error)
+    };
+    let (taking, error) = disk_read::from_offset(replica, partition, first, acquire).await;
     look.has_more |= look.held_bytes >= UNPACKED_BYTES_MAX;
     let is_full = !taking.has_capacity() || look.held_bytes >= UNPACKED_BYTES_MAX;
     let taken: Vec<Taken> = taking.taken().filter(|taken| found.contains_key(&taken.offset)).collect();
@@ -289,6 +268,46 @@ fn answered(queue: &mut Queue, delivery: DeliveryId, request: &Receive) {
 }
 
 type Found = HashMap<Offset, Record>;
+
+/// Reads the records of the acquired messages that are due again.
+fn read_due(
+    (located, replica): (&PartitionLocation, &Replica),
+    taker: &PopRequest<'_>,
+    queue: &mut Queue,
+    (taking, found): (&mut Acquisition, &mut Found),
+    (log_start, high_watermark, look): (Offset, Offset, &mut Look),
+) {
+    // In order, so that any excess stays behind the delivered messages.
+    let due_again: Vec<Offset> = taking.exhausted().chain(taking.taken().map(|taken| taken.offset)).collect();
+    for offset in due_again {
+        if offset < log_start {
+            // The record was deleted, although its batch may still exist.
+            queue.pop.drop_taken(taking, offset);
+            look.has_more = true;
+            continue;
+        }
+        if look.held_bytes >= UNPACKED_BYTES_MAX {
+            taking.give_back(offset);
+            continue;
+        }
+        match read::at(replica, located.partition, offset, high_watermark) {
+            Ok(Some(record)) if taker.filter.wants(&located.topic.row.config, &record) => {
+                look.held_bytes += read::size_bytes(&record);
+                found.insert(offset, record);
+            }
+            // The record was deleted, or the filter has changed since its delivery.
+            Ok(_) => {
+                queue.pop.drop_taken(taking, offset);
+                look.has_more = true;
+            }
+            // It may be repaired from another node.
+            Err(_) => {
+                taking.miss(offset);
+                look.has_more = true;
+            }
+        }
+    }
+}
 
 /// Offers records from the cursor until the delivery is full. Sets `has_more` if a byte limit stops the scan.
 fn fill(

@@ -26,7 +26,7 @@ use crate::metadata::image::{PartitionLocation, Topic};
 use crate::partition::fetch::Served;
 use crate::partition::list_offsets;
 use crate::pop::PopService;
-use crate::replica::{PARK_MAX, Replica, storage};
+use crate::replica::{PARK_MAX, Replica, disk_read, storage};
 
 /// The queue of a group in a partition that this node serves.
 pub(super) async fn queue(
@@ -55,7 +55,7 @@ pub(super) async fn queue(
         }
     }
     let load = || load(service, replica, group, partition);
-    service.queues(replica).queue(replica, served.term, group, partition, load)
+    disk_read::cold(|| service.queues(replica).queue(replica, served.term, group, partition, load)).await
 }
 
 /// See [`crate::api::messages::MessageApi::missed_from`].
@@ -105,7 +105,7 @@ async fn begin_topic(
         if reader::pop_cursor(&*replica.tables(), partition, group).map_err(storage)?.is_some() {
             return Ok(());
         }
-        let offset = start_offset(&replica, partition, start)?;
+        let offset = disk_read::cold(|| start_offset(&replica, partition, start)).await?;
         progress.push(Progress { partition, seen: None, now: own_commit(offset, now()) });
     }
     // A no-op if another node was faster.

@@ -17,6 +17,9 @@ use duolog_types::{
     AckPoint, Durability, LogIndex, Offset, Term, TimestampMs, TopicId, TopicPartition, VisibilityPoint,
 };
 
+/// Batches per partition whose entry is remembered. A consumer that lags further is treated as a cold reader.
+const RECENT_MAX: usize = 256;
+
 /// A batch of the tail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TailBatch {
@@ -54,6 +57,11 @@ pub(crate) struct ExposedBatch {
 }
 
 impl TailBatch {
+    /// The entry that holds its bytes.
+    pub(crate) fn stored_in(&self) -> LogIndex {
+        self.reference.map_or(self.index, |reference| reference.index)
+    }
+
     fn stake(&self) -> ExposedBatch {
         let records = u32::try_from(self.end_offset.0 - self.base_offset.0).unwrap_or(0);
         let (index, durability, appended_ms) = (self.index, self.durability, self.appended_ms);
@@ -76,12 +84,14 @@ struct PartitionTail {
     high_watermark: Offset,
     /// Batches that are not applied, in order.
     batches: VecDeque<TailBatch>,
+    /// The newest batches, applied or not, in order: the base offset and the entry that holds the bytes.
+    recent: VecDeque<(Offset, LogIndex)>,
 }
 
 impl PartitionTail {
     /// A partition to which this term has not written yet.
     fn applied(end: Offset) -> Self {
-        Self { log_end: end, high_watermark: end, batches: VecDeque::new() }
+        Self { log_end: end, high_watermark: end, ..Self::default() }
     }
 
     /// Advances the high watermark over the longest visible prefix. Returns whether it moved.
@@ -211,6 +221,10 @@ impl<W> LeaderLog<W> {
             assert_eq!(tail.log_end, batch.base_offset, "validation accepted an offset gap in {partition}");
             tail.log_end = batch.end_offset;
             tail.batches.push_back(batch);
+            if tail.recent.len() == RECENT_MAX {
+                tail.recent.pop_front();
+            }
+            tail.recent.push_back((batch.base_offset, batch.stored_in()));
             partitions.push(partition);
             if !waiters.is_empty() {
                 self.wait(index, batch.durability.ack_point(), waiters);
@@ -332,6 +346,13 @@ impl<W> LeaderLog<W> {
         let from = tail.batches.partition_point(|batch| batch.end_offset <= offset);
         let visible = tail.batches.range(from..).take_while(|batch| batch.end_offset <= tail.high_watermark);
         visible.take(limit).copied().collect()
+    }
+
+    /// The oldest entry that a read from `offset` to the log end needs. `None` if `offset` precedes the recent batches.
+    pub(crate) fn oldest_entry_from(&self, partition: TopicPartition, offset: Offset) -> Option<LogIndex> {
+        let recent = &self.partitions.get(&partition)?.recent;
+        let from = recent.partition_point(|(base_offset, _)| *base_offset <= offset).checked_sub(1)?;
+        recent.range(from..).map(|(_, index)| *index).min()
     }
 
     /// The partition's acknowledged data that could still be lost.
@@ -474,5 +495,19 @@ mod tests {
     fn marks_of_another_term_release_nothing() {
         let mut log = log(&[Durability::ALL[3]]);
         assert!(log.advance(Watermarks { term: 2, ..marks(9, 9, 9, 9) }).waiters.is_empty());
+    }
+
+    #[test]
+    fn the_entries_of_recent_batches_are_known_after_apply() {
+        let mut log = log(&[Durability::ALL[0]; RECENT_MAX + 1]);
+        log.advance(marks(999, 999, 999, 999));
+        log.applied(LogIndex(998), [P]);
+        let oldest = [0, 1, 7].map(|offset| log.oldest_entry_from(P, Offset(offset)));
+        assert_eq!(oldest, [None, Some(LogIndex(1)), Some(LogIndex(7))]);
+
+        let (_, mut delayed, _) = batch(999, log.ends(P).unwrap().1.0, Durability::ALL[0]);
+        delayed.reference = Some(TailReference { index: LogIndex(3), at: TimestampMs(0) });
+        log.appended(LogIndex(999), [(P, delayed, Vec::new())], |_| Offset(0));
+        assert_eq!(log.oldest_entry_from(P, Offset(7)), Some(LogIndex(3)));
     }
 }

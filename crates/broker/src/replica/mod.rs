@@ -1,6 +1,7 @@
 //! The local replica of a broker group: applied state, leader log and waiting requests.
 
 pub(crate) mod append_hook;
+pub(crate) mod disk_read;
 pub(crate) mod leader_log;
 pub(crate) mod manager;
 pub(crate) mod purgatory;

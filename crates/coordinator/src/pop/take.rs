@@ -121,8 +121,27 @@ impl PopQueue {
             count_max,
             attempts_max,
         };
+        let mut again = self.due_messages(now, count_max);
+        again.sort_unstable_by_key(|(message, _)| message.offset);
+        for (message, id) in again {
+            if !taking.has_capacity() {
+                break;
+            }
+            self.take_again(&mut taking, id, message);
+        }
+        taking
+    }
+
+    /// A lower bound of the offsets that an acquisition with these arguments needs to read.
+    #[must_use]
+    pub fn first_to_take(&self, now: TimestampMs, count_max: usize) -> Offset {
+        self.due_messages(now, count_max).iter().map(|(message, _)| message.offset).fold(self.cursor, Offset::min)
+    }
+
+    /// The candidates for redelivery, each with its delivery.
+    fn due_messages(&self, now: TimestampMs, count_max: usize) -> Vec<(PendingMessage, DeliveryId)> {
         let until = (TimestampMs(now.0 + 1), HELD);
-        let mut again: Vec<(PendingMessage, DeliveryId)> = Vec::new();
+        let mut again = Vec::new();
         // Blocked messages are not counted, because their predecessor may be in a delivery that became due later.
         let mut free = 0;
         for (_, id) in self.due.range(..until) {
@@ -134,14 +153,7 @@ impl PopQueue {
                 break;
             }
         }
-        again.sort_unstable_by_key(|(message, _)| message.offset);
-        for (message, id) in again {
-            if !taking.has_capacity() {
-                break;
-            }
-            self.take_again(&mut taking, id, message);
-        }
-        taking
+        again
     }
 
     fn take_again(&mut self, taking: &mut Acquisition, id: DeliveryId, message: PendingMessage) {

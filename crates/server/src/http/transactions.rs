@@ -32,7 +32,10 @@ pub(super) async fn list(parts: NodeHandles, RawQuery(query): RawQuery) -> Resul
 }
 
 pub(super) async fn describe(parts: NodeHandles, Path(id): Path<String>) -> Result<String, HttpError> {
-    let found = parts.broker.deferred().transaction(handle(&id)?).map_err(http_error)?.ok_or_else(|| unknown(&id))?;
+    let (broker, handle) = (parts.broker.clone(), handle(&id)?);
+    let found = tokio::task::spawn_blocking(move || broker.deferred().transaction(handle)).await;
+    let found = found.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")))?;
+    let found = found.map_err(http_error)?.ok_or_else(|| unknown(&id))?;
     let value = found.record.value.as_deref().unwrap_or_default();
     let message = parts_of(&found.record, found.handle.partition, false);
     Ok(json(&TransactionDetails {
