@@ -5,7 +5,7 @@ use std::time::Duration;
 use rdkafka::ClientConfig;
 
 /// The timeout of a single query to the cluster.
-pub const ASK_LIMIT: Duration = Duration::from_secs(2);
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The settings common to all clients.
 pub fn base(bootstrap: &str) -> ClientConfig {

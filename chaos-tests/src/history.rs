@@ -17,9 +17,9 @@ use messages::{MessageEvent, MessageTopic};
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct History {
     pub run: Run,
-    /// Indexed by [`Place::topic`].
+    /// Indexed by [`PartitionKey::topic`].
     pub topics: Vec<Topic>,
-    /// Indexed by [`messages::Spot::topic`]. Empty in a run without RocketMQ clients.
+    /// Indexed by [`messages::MessagePosition::topic`]. Empty in a run without RocketMQ clients.
     pub message_topics: Vec<MessageTopic>,
     /// In recording order, which is approximately chronological.
     pub events: Vec<Event>,
@@ -77,7 +77,7 @@ impl Topic {
 
 /// A partition of one of the run's topics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Place {
+pub struct PartitionKey {
     /// Index into [`History::topics`].
     pub topic: u16,
     pub partition: i32,
@@ -174,7 +174,7 @@ pub enum Event {
         #[serde(default)]
         sent_ms: Option<u64>,
         time_ms: u64,
-        place: Place,
+        place: PartitionKey,
         offset: Option<i64>,
         value: Value,
         by: Option<u32>,
@@ -182,7 +182,7 @@ pub enum Event {
     /// A producer gave up, and the record may or may not be in the log. `timed_out`: `message.timeout.ms` expired.
     NotAcked {
         time_ms: u64,
-        place: Place,
+        place: PartitionKey,
         value: Value,
         error: String,
         #[serde(default)]
@@ -206,7 +206,7 @@ pub enum Event {
     Seen {
         time_ms: u64,
         reader: u32,
-        place: Place,
+        place: PartitionKey,
         offset: i64,
         value: Value,
     },
@@ -214,28 +214,28 @@ pub enum Event {
     ReaderReset {
         time_ms: u64,
         reader: u32,
-        place: Place,
+        place: PartitionKey,
         error: String,
     },
     /// A group member was assigned the partition. It resumes at the committed offset.
     Assigned {
         time_ms: u64,
         reader: u32,
-        place: Place,
+        place: PartitionKey,
     },
 
     /// A commit of `offset` by the topic's group was acknowledged.
     CommitAcked {
         asked_ms: u64,
         time_ms: u64,
-        place: Place,
+        place: PartitionKey,
         offset: i64,
     },
     /// A commit with an unknown outcome.
     CommitUnknown {
         asked_ms: u64,
         time_ms: u64,
-        place: Place,
+        place: PartitionKey,
         offset: i64,
         error: String,
     },
@@ -243,13 +243,13 @@ pub enum Event {
     CommittedRead {
         asked_ms: u64,
         time_ms: u64,
-        place: Place,
+        place: PartitionKey,
         offset: Option<i64>,
     },
     /// The broker reported that it truncated the committed offset to `offset` after a loss that the mode allows.
     PulledBack {
         time_ms: u64,
-        place: Place,
+        place: PartitionKey,
         offset: i64,
     },
 
@@ -260,7 +260,7 @@ pub enum Event {
         round: u32,
         node: u32,
         fault: Fault,
-        leads: Vec<Place>,
+        leads: Vec<PartitionKey>,
         #[serde(default)]
         detail: String,
     },
@@ -301,7 +301,7 @@ pub enum Event {
         asked_ms: u64,
         time_ms: u64,
         source: WatermarkSource,
-        place: Place,
+        place: PartitionKey,
         offset: i64,
     },
 
@@ -314,20 +314,20 @@ pub enum Event {
     },
     /// One record of the final read.
     FinalRecord {
-        place: Place,
+        place: PartitionKey,
         offset: i64,
         value: Value,
     },
     /// One batch header of the final read: `count` records starting at `offset`.
     FinalBatch {
-        place: Place,
+        place: PartitionKey,
         offset: i64,
         count: i32,
         first: ProducerSequence,
     },
     /// The end of the final read. `read_all`: it reached `high_watermark` in time.
     FinalEnd {
-        place: Place,
+        place: PartitionKey,
         log_start_offset: i64,
         high_watermark: i64,
         read_all: bool,
@@ -431,7 +431,7 @@ mod tests {
 
     #[test]
     fn history_file_round_trips() {
-        let history = crate::check::planted::clean();
+        let history = crate::check::fixture::clean();
         let mut file = Vec::new();
         history.write(&mut file).expect("write to memory");
         assert_eq!(History::read(&file[..]).expect("read back"), history);

@@ -14,7 +14,7 @@ use clap::Parser;
 use duolog_chaos::check::{self, Findings, Verdict};
 use duolog_chaos::faults::Kind;
 use duolog_chaos::history::{Event, History};
-use duolog_chaos::report::{self, Remarks};
+use duolog_chaos::report::{self, ReportNotes};
 use duolog_chaos::run::{self, Outcome, Settings};
 use duolog_chaos::target;
 use duolog_chaos::workload::topics::ConfigNames;
@@ -111,7 +111,7 @@ fn run(options: &Options) -> Result<Verdict> {
     Ok(findings.verdict())
 }
 
-fn write_report(options: &Options, history: &History, findings: &Findings, remarks: &Remarks) -> Result<()> {
+fn write_report(options: &Options, history: &History, findings: &Findings, remarks: &ReportNotes) -> Result<()> {
     let beside_history = remarks.kept.as_ref().map(|dir| dir.join("report.html"));
     let files: Vec<&PathBuf> = options.report.iter().chain(&beside_history).collect();
     if files.is_empty() {
@@ -127,7 +127,7 @@ fn check_again(file: &PathBuf) -> Result<Outcome> {
     let from = File::open(file).with_context(|| format!("cannot open {}", file.display()))?;
     let history = History::read(BufReader::new(from)).with_context(|| format!("cannot read {}", file.display()))?;
     let findings = check::check(&history);
-    Ok(Outcome { history, findings, remarks: Remarks::default() })
+    Ok(Outcome { history, findings, remarks: ReportNotes::default() })
 }
 
 fn run_new(options: &Options) -> Result<Outcome> {

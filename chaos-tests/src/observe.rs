@@ -11,7 +11,7 @@ use serde::Deserialize;
 
 use crate::client;
 use crate::cluster::Node;
-use crate::history::{Event, Place, WatermarkSource};
+use crate::history::{Event, PartitionKey, WatermarkSource};
 use crate::http;
 use crate::workload::{Shared, Stop};
 
@@ -24,24 +24,24 @@ const STATE_HASH_LIMIT: Duration = Duration::from_secs(60);
 const HIGH_WATERMARK_METRIC: &str = "duolog_partition_high_watermark{";
 
 /// The counts of corrupt and of repaired log entries, labelled `broker_group`.
-const DAMAGED_METRIC: &str = "duolog_broker_group_damaged_entries_total";
+const CORRUPT_METRIC: &str = "duolog_broker_group_damaged_entries_total";
 const REPAIRED_METRIC: &str = "duolog_broker_group_repaired_entries_total";
 
 /// The last known leader of each partition.
 #[derive(Default)]
-pub struct Leaders(Mutex<BTreeMap<Place, u32>>);
+pub struct Leaders(Mutex<BTreeMap<PartitionKey, u32>>);
 
 impl Leaders {
-    pub fn of(&self, place: Place) -> Option<u32> {
+    pub fn of(&self, place: PartitionKey) -> Option<u32> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&place).copied()
     }
 
-    pub fn led_by(&self, node: u32) -> Vec<Place> {
+    pub fn led_by(&self, node: u32) -> Vec<PartitionKey> {
         let leaders = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         leaders.iter().filter(|(_, leader)| **leader == node).map(|(place, _)| *place).collect()
     }
 
-    fn set(&self, place: Place, node: u32) {
+    fn set(&self, place: PartitionKey, node: u32) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(place, node);
     }
 }
@@ -50,12 +50,12 @@ impl Leaders {
 pub fn follow_leaders(shared: &Shared, leaders: &Leaders, stop: &Stop) -> Result<()> {
     let consumer: BaseConsumer = client::reader(&shared.bootstrap).create()?;
     repeat(stop, || {
-        let Ok(metadata) = consumer.fetch_metadata(None, client::ASK_LIMIT) else { return };
+        let Ok(metadata) = consumer.fetch_metadata(None, client::REQUEST_TIMEOUT) else { return };
         for (topic, of_topic) in (0u16..).zip(&shared.topics) {
             let found = metadata.topics().iter().find(|found| found.name() == of_topic.name);
             for partition in found.into_iter().flat_map(|found| found.partitions()) {
                 if let Ok(node) = u32::try_from(partition.leader()) {
-                    leaders.set(Place { topic, partition: partition.id() }, node);
+                    leaders.set(PartitionKey { topic, partition: partition.id() }, node);
                 }
             }
         }
@@ -69,8 +69,8 @@ pub fn follow_watermarks(shared: &Shared, stop: &Stop) -> Result<()> {
     repeat(stop, || {
         for place in shared.places().take_while(|_| !stop.is_wanted()) {
             let asked_ms = shared.recorder.now_ms();
-            let answer = consumer.fetch_watermarks(shared.name(place.topic), place.partition, PAGE_LIMIT);
-            if let Ok((_, offset)) = answer {
+            let response = consumer.fetch_watermarks(shared.name(place.topic), place.partition, PAGE_LIMIT);
+            if let Ok((_, offset)) = response {
                 let (time_ms, source) = (shared.recorder.now_ms(), WatermarkSource::Leader);
                 shared.recorder.record(Event::HighWatermark { asked_ms, time_ms, source, place, offset });
             }
@@ -87,7 +87,7 @@ pub fn read_metrics(shared: &Shared, node: &Node) {
     let source = WatermarkSource::Node { node: node.id, incarnation: node.incarnation };
     for (name, partition, offset) in high_watermarks(&page.body) {
         if let Some(topic) = shared.topics.iter().position(|topic| topic.name == name) {
-            let place = Place { topic: topic as u16, partition };
+            let place = PartitionKey { topic: topic as u16, partition };
             shared.recorder.record(Event::HighWatermark { asked_ms, time_ms, source, place, offset });
         }
     }
@@ -107,7 +107,7 @@ pub fn scrubbed(node: &Node) -> Scrubbed {
         let lines = page.body.lines().filter_map(|line| line.strip_prefix(metric)?.strip_prefix('{')?.split_once('}'));
         lines.filter_map(|(_, value)| value.trim().parse::<u64>().ok()).sum()
     };
-    Scrubbed { damaged: total(DAMAGED_METRIC), repaired: total(REPAIRED_METRIC) }
+    Scrubbed { damaged: total(CORRUPT_METRIC), repaired: total(REPAIRED_METRIC) }
 }
 
 /// (topic, partition, high watermark) of each line of the metric.
@@ -140,16 +140,16 @@ struct StateHash {
 pub fn compare_replicas(shared: &Shared, nodes: &[Node], limit: Duration) -> Result<(), String> {
     let end = Instant::now() + limit;
     loop {
-        let answers = match nodes.iter().map(state_of).collect::<Result<Vec<_>, _>>() {
-            Ok(answers) => answers,
+        let responses = match nodes.iter().map(state_of).collect::<Result<Vec<_>, _>>() {
+            Ok(responses) => responses,
             Err(error) if Instant::now() >= end => return Err(error),
             Err(_) => {
                 sleep(EVERY);
                 continue;
             }
         };
-        if is_level(&answers) || Instant::now() >= end {
-            for (node, hashes) in answers {
+        if is_level(&responses) || Instant::now() >= end {
+            for (node, hashes) in responses {
                 for (broker_group, StateHash { applied: applied_index, hash }) in hashes.groups {
                     shared.recorder.record(Event::StateHash { node, broker_group, applied_index, hash });
                 }
@@ -171,9 +171,9 @@ fn state_of(node: &Node) -> Result<(u32, StateHashes), String> {
     Ok((node.id, hashes))
 }
 
-fn is_level(answers: &[(u32, StateHashes)]) -> bool {
+fn is_level(responses: &[(u32, StateHashes)]) -> bool {
     let mut applied: BTreeMap<u32, BTreeSet<u64>> = BTreeMap::new();
-    for (_, hashes) in answers {
+    for (_, hashes) in responses {
         for (broker_group, state) in &hashes.groups {
             applied.entry(*broker_group).or_default().insert(state.applied);
         }

@@ -15,7 +15,7 @@ const ALIVE_AT: u64 = 0;
 const FLUSH_DELAY_AT: u64 = 8;
 const FLUSH_FAILS_AT: u64 = 16;
 const CLOCK_AT: u64 = 24;
-const NO_ROOM_AT: u64 = 32;
+const NO_SPACE_AT: u64 = 32;
 const LENGTH_BYTES: u64 = 40;
 
 /// Writes the library into `dir` and returns its path.
@@ -48,8 +48,8 @@ impl Control {
     }
 
     /// Makes all writes fail, as on a full disk.
-    pub fn set_no_room(&self, no_room: bool) -> Result<()> {
-        self.put(NO_ROOM_AT, u64::from(no_room))
+    pub fn set_no_space(&self, no_space: bool) -> Result<()> {
+        self.put(NO_SPACE_AT, u64::from(no_space))
     }
 
     /// The wall clock is this much ahead, or behind where negative.

@@ -19,7 +19,7 @@ const SHOWN_PER_PROPERTY: usize = 10;
 
 /// Report content other than the history and the findings.
 #[derive(Debug, Default)]
-pub struct Remarks {
+pub struct ReportNotes {
     /// Properties that could not be checked, with the reason.
     pub notes: Vec<String>,
     /// ERROR lines of the nodes' logs: (node, line). They are not violations.
@@ -51,7 +51,7 @@ struct Summary<'a> {
     kept: Option<&'a Path>,
 }
 
-pub fn json(history: &History, findings: &Findings, remarks: &Remarks) -> String {
+pub fn json(history: &History, findings: &Findings, remarks: &ReportNotes) -> String {
     let mut lines = String::new();
     for violation in shown(findings) {
         let line = serde_json::json!({ "kind": "violation", "violation": violation });
@@ -82,7 +82,7 @@ pub fn json(history: &History, findings: &Findings, remarks: &Remarks) -> String
     lines + &serde_json::to_string(&summary).expect("plain data becomes JSON") + "\n"
 }
 
-pub fn table(history: &History, findings: &Findings, remarks: &Remarks) -> String {
+pub fn table(history: &History, findings: &Findings, remarks: &ReportNotes) -> String {
     let mut text = String::new();
     let seconds = (history.run.load_end_ms - history.run.load_begin_ms) / 1_000;
     let faults: Vec<String> = findings.faults.iter().map(|(name, rounds)| format!("{rounds} {name}")).collect();
@@ -187,12 +187,12 @@ fn longest_no_ack_ms(findings: &Findings) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::{check, planted};
+    use crate::check::{check, fixture};
 
     #[test]
     fn the_summary_is_the_last_line_and_has_the_fixed_keys() {
-        let history = planted::clean();
-        let text = json(&history, &check(&history), &Remarks::default());
+        let history = fixture::clean();
+        let text = json(&history, &check(&history), &ReportNotes::default());
         let last: serde_json::Value = serde_json::from_str(text.lines().last().expect("a line")).expect("JSON");
         for key in ["violations", "kills", "pauses", "acked", "longest_no_ack_ms", "seed", "verdict"] {
             assert!(!last[key].is_null(), "{key} is missing in {last}");
@@ -207,8 +207,8 @@ mod tests {
 
     #[test]
     fn the_table_names_the_verdict() {
-        let history = planted::clean();
-        let text = table(&history, &check(&history), &Remarks::default());
+        let history = fixture::clean();
+        let text = table(&history, &check(&history), &ReportNotes::default());
         assert!(text.contains("verdict: passed"), "{text}");
     }
 }

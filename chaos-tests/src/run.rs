@@ -14,7 +14,7 @@ use crate::faults::{self, FaultContext, Kind};
 use crate::history::{Event, History, Run};
 use crate::observe::{self, Leaders};
 use crate::recorder::{Recorder, wait_until};
-use crate::report::Remarks;
+use crate::report::ReportNotes;
 use crate::workload::messages::{self, Messages};
 use crate::workload::topics::ConfigNames;
 use crate::workload::{Shared, Threads, final_read, group, probe, producer, tail, topics};
@@ -57,7 +57,7 @@ pub struct Settings {
 pub struct Outcome {
     pub history: History,
     pub findings: Findings,
-    pub remarks: Remarks,
+    pub remarks: ReportNotes,
 }
 
 /// Runs the test. Calls `progress` with status messages and `on_fault` for each fault.
@@ -90,8 +90,8 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     let producers = start_producers(&shared, settings.records_per_second);
     let messages = settings.with_messages.then(|| Messages::start(&shared, cluster.rocketmq_ports())).transpose()?;
     let load_begin_ms = shared.recorder.now_ms();
-    let mut scene = FaultContext::new(&shared, &leaders, &mut cluster, settings.seed, progress, on_fault);
-    faults::run(&mut scene, &settings.faults, settings.duration)?;
+    let mut context = FaultContext::new(&shared, &leaders, &mut cluster, settings.seed, progress, on_fault);
+    faults::run(&mut context, &settings.faults, settings.duration)?;
     let load_end_ms = shared.recorder.now_ms();
 
     progress("faults ended; waiting for recovery");
@@ -102,7 +102,7 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     recovered?;
 
     progress("reading everything back");
-    let mut remarks = Remarks::default();
+    let mut remarks = ReportNotes::default();
     read_back(&shared, settings.with_groups, &mut remarks);
     if let Err(error) = messages::read_back(&shared) {
         remarks.notes.push(format!("cannot read the RocketMQ topics: {error:#}"));
@@ -160,12 +160,12 @@ pub fn settle(shared: &Arc<Shared>, producers: Threads) -> Result<()> {
 }
 
 /// Performs the final read of every topic and of its group's committed offsets.
-pub fn read_back(shared: &Shared, with_groups: bool, remarks: &mut Remarks) {
+pub fn read_back(shared: &Shared, with_groups: bool, remarks: &mut ReportNotes) {
     for topic in 0..shared.topics.len() as u16 {
         if let Err(error) = final_read::run(shared, topic) {
             remarks.notes.push(format!("{error:#}"));
         }
-        if with_groups && let Err(error) = group::ask_once(shared, topic) {
+        if with_groups && let Err(error) = group::query_once(shared, topic) {
             remarks.notes.push(format!("cannot read the committed offsets of {}: {error:#}", shared.name(topic)));
         }
     }

@@ -17,7 +17,7 @@ use crate::client;
 use crate::history::{History, Run};
 use crate::observe;
 use crate::recorder::Recorder;
-use crate::report::Remarks;
+use crate::report::ReportNotes;
 use crate::run::{self, Outcome};
 use crate::workload::topics::{self, ConfigNames};
 use crate::workload::{Shared, Threads, group};
@@ -84,7 +84,7 @@ fn under_load(settings: &Settings, shared: &Arc<Shared>, progress: &dyn Fn(&str)
     observers.join()?;
     settled?;
     progress("reading everything back");
-    let mut remarks = Remarks::default();
+    let mut remarks = ReportNotes::default();
     run::read_back(shared, settings.with_groups, &mut remarks);
     let run = Run {
         seed: settings.seed,

@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display};
 
-use crate::history::messages::{End, Outcome, Spot};
+use crate::history::messages::{End, MessagePosition, Outcome};
 use crate::history::{ProducerSequence, Value, WatermarkSource};
 
 /// The value, or `absent` if there is none.
@@ -40,7 +40,7 @@ impl Display for WatermarkSource {
     }
 }
 
-impl Display for Spot {
+impl Display for MessagePosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "offset {} of partition {}", self.offset, self.partition)
     }

@@ -22,7 +22,7 @@ struct Control {
     flush_delay_ms: AtomicU64,
     flush_fails: AtomicU64,
     clock_offset_ms: AtomicI64,
-    no_room: AtomicU64,
+    no_space: AtomicU64,
 }
 
 /// `None` if the runner did not name a control file.
@@ -46,7 +46,7 @@ pub fn flush_fails() -> bool {
 }
 
 pub fn has_capacity() -> bool {
-    control().is_none_or(|control| control.no_room.load(Ordering::Relaxed) == 0)
+    control().is_none_or(|control| control.no_space.load(Ordering::Relaxed) == 0)
 }
 
 /// Runs when the library is loaded, so that the first clock read already has the offset.

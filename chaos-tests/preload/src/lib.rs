@@ -56,7 +56,7 @@ fn room(fd: c_int, length: usize) -> Option<usize> {
     }
 }
 
-fn no_room() -> isize {
+fn no_space() -> isize {
     real::set_errno(real::ENOSPC);
     -1
 }
@@ -73,7 +73,7 @@ fn wrote(fd: c_int, at: Option<i64>, result: isize) -> isize {
 /// Same contract as `write(2)`. Every wrapper here has the contract of the function that it replaces.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn write(fd: c_int, buffer: *const c_void, length: usize) -> isize {
-    room(fd, length).map_or_else(no_room, |room| wrote(fd, None, unsafe { real::write(fd, buffer, room) }))
+    room(fd, length).map_or_else(no_space, |room| wrote(fd, None, unsafe { real::write(fd, buffer, room) }))
 }
 
 /// # Safety
@@ -81,14 +81,14 @@ pub unsafe extern "C" fn write(fd: c_int, buffer: *const c_void, length: usize) 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn writev(fd: c_int, slices: *const Iovec, count: c_int) -> isize {
     // Short writes are not simulated here.
-    room(fd, 0).map_or_else(no_room, |_| wrote(fd, None, unsafe { real::writev(fd, slices, count) }))
+    room(fd, 0).map_or_else(no_space, |_| wrote(fd, None, unsafe { real::writev(fd, slices, count) }))
 }
 
 /// # Safety
 /// As `pwrite(2)`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn pwrite(fd: c_int, buffer: *const c_void, length: usize, at: i64) -> isize {
-    room(fd, length).map_or_else(no_room, |room| wrote(fd, Some(at), unsafe { real::pwrite(fd, buffer, room, at) }))
+    room(fd, length).map_or_else(no_space, |room| wrote(fd, Some(at), unsafe { real::pwrite(fd, buffer, room, at) }))
 }
 
 /// # Safety
@@ -103,7 +103,7 @@ pub unsafe extern "C" fn pwrite64(fd: c_int, buffer: *const c_void, length: usiz
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn pwritev(fd: c_int, slices: *const Iovec, count: c_int, at: i64) -> isize {
     // Short writes are not simulated here.
-    room(fd, 0).map_or_else(no_room, |_| wrote(fd, Some(at), unsafe { real::pwritev(fd, slices, count, at) }))
+    room(fd, 0).map_or_else(no_space, |_| wrote(fd, Some(at), unsafe { real::pwritev(fd, slices, count, at) }))
 }
 
 /// # Safety
@@ -135,7 +135,7 @@ pub unsafe extern "C" fn ftruncate64(fd: c_int, length: i64) -> c_int {
 pub unsafe extern "C" fn fallocate(fd: c_int, mode: c_int, at: i64, length: i64) -> c_int {
     const KEEP_SIZE: c_int = 1;
     if room(fd, 0).is_none() {
-        return no_room() as c_int;
+        return no_space() as c_int;
     }
     let result = unsafe { real::fallocate(fd, mode, at, length) };
     // Plain allocation changes no bytes; the other modes do.

@@ -25,14 +25,14 @@ pub fn check(view: &View, findings: &mut Findings) {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::planted::{ASYNC, Plant, SYNC, finds};
+    use crate::check::fixture::{ASYNC, Fixture, SYNC, finds};
 
     #[test]
     fn record_not_at_acknowledged_offset() {
         for topic in [SYNC, ASYNC] {
-            let mut plant = Plant::clean();
-            plant.swap_two_acked_offsets(topic);
-            finds(&plant, "acked_offset");
+            let mut fixture = Fixture::clean();
+            fixture.swap_two_acked_offsets(topic);
+            finds(&fixture, "acked_offset");
         }
     }
 }

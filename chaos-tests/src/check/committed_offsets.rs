@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Findings, View};
-use crate::history::{Event, Place};
+use crate::history::{Event, PartitionKey};
 use crate::text;
 
 /// A commit can no longer take effect this long after its client gave up.
@@ -21,12 +21,12 @@ struct Partition {
     /// The last time that a commit of each offset was given up.
     unknown_commits: BTreeMap<i64, u64>,
     pull_backs: Vec<(u64, i64)>,
-    answers: Vec<Answer>,
+    answers: Vec<OffsetResponse>,
     greatest_commit: i64,
     delivered: BTreeSet<i64>,
 }
 
-struct Answer {
+struct OffsetResponse {
     asked_ms: u64,
     time_ms: u64,
     offset: Option<i64>,
@@ -35,8 +35,8 @@ struct Answer {
 
 pub fn check(view: &View, findings: &mut Findings) {
     for (place, partition) in collect(view) {
-        for answer in &partition.answers {
-            check_answer(findings, place, &partition, answer);
+        for response in &partition.answers {
+            check_response(findings, place, &partition, response);
         }
         let missed: Vec<i64> =
             (0..partition.greatest_commit).filter(|offset| !partition.delivered.contains(offset)).collect();
@@ -51,30 +51,30 @@ pub fn check(view: &View, findings: &mut Findings) {
     }
 }
 
-fn check_answer(findings: &mut Findings, place: Place, partition: &Partition, answer: &Answer) {
-    let truncated_offsets = partition.pull_backs.iter().filter(|(time_ms, _)| *time_ms <= answer.time_ms).max();
+fn check_response(findings: &mut Findings, place: PartitionKey, partition: &Partition, response: &OffsetResponse) {
+    let truncated_offsets = partition.pull_backs.iter().filter(|(time_ms, _)| *time_ms <= response.time_ms).max();
     let binding =
-        |time_ms: u64| time_ms < answer.asked_ms && truncated_offsets.is_none_or(|(at_ms, _)| time_ms > *at_ms);
-    let promised = partition.known.iter().filter(|(time_ms, _)| binding(*time_ms)).max_by_key(|(_, offset)| *offset);
-    let Some(&(promised_ms, promised)) = promised else { return };
+        |time_ms: u64| time_ms < response.asked_ms && truncated_offsets.is_none_or(|(at_ms, _)| time_ms > *at_ms);
+    let guaranteed = partition.known.iter().filter(|(time_ms, _)| binding(*time_ms)).max_by_key(|(_, offset)| *offset);
+    let Some(&(promised_ms, guaranteed)) = guaranteed else { return };
     let may_come_late =
         |offset| partition.unknown_commits.get(&offset).is_some_and(|given_up_ms| promised_ms <= given_up_ms + LATE_MS);
-    let kept = answer.offset.is_some_and(|offset| offset >= promised || may_come_late(offset));
+    let kept = response.offset.is_some_and(|offset| offset >= guaranteed || may_come_late(offset));
     if !kept {
         let text = format!(
-            "{} {} at {} ms, though offset {promised} was committed at {promised_ms} ms",
-            answer.what,
-            text::or(answer.offset, "no offset"),
-            answer.time_ms
+            "{} {} at {} ms, though offset {guaranteed} was committed at {promised_ms} ms",
+            response.what,
+            text::or(response.offset, "no offset"),
+            response.time_ms
         );
         findings.at("committed_offsets", place, text);
     }
 }
 
-fn collect(view: &View) -> BTreeMap<Place, Partition> {
-    let mut partitions: BTreeMap<Place, Partition> = BTreeMap::new();
+fn collect(view: &View) -> BTreeMap<PartitionKey, Partition> {
+    let mut partitions: BTreeMap<PartitionKey, Partition> = BTreeMap::new();
     // A member's assignment, until its first record shows the start offset.
-    let mut beginning: BTreeMap<(u32, Place), u64> = BTreeMap::new();
+    let mut beginning: BTreeMap<(u32, PartitionKey), u64> = BTreeMap::new();
     let mut members = BTreeSet::new();
     for event in &view.history.events {
         match *event {
@@ -90,7 +90,7 @@ fn collect(view: &View) -> BTreeMap<Place, Partition> {
             Event::CommittedRead { asked_ms, time_ms, place, offset } => {
                 let partition = partitions.entry(place).or_default();
                 partition.known.extend(offset.map(|offset| (time_ms, offset)));
-                partition.answers.push(Answer { asked_ms, time_ms, offset, what: "the broker returned" });
+                partition.answers.push(OffsetResponse { asked_ms, time_ms, offset, what: "the broker returned" });
             }
             Event::PulledBack { time_ms, place, offset } => {
                 partitions.entry(place).or_default().pull_backs.push((time_ms, offset));
@@ -104,7 +104,7 @@ fn collect(view: &View) -> BTreeMap<Place, Partition> {
                 partition.delivered.insert(offset);
                 if let Some(asked_ms) = beginning.remove(&(reader, place)) {
                     let what = "a member started at";
-                    partition.answers.push(Answer { asked_ms, time_ms, offset: Some(offset), what });
+                    partition.answers.push(OffsetResponse { asked_ms, time_ms, offset: Some(offset), what });
                 }
             }
             _ => {}
@@ -115,15 +115,15 @@ fn collect(view: &View) -> BTreeMap<Place, Partition> {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::planted::{MEMBER, Plant, SYNC, finds, passes};
-    use crate::history::{Event, Place};
+    use crate::check::fixture::{Fixture, MEMBER, SYNC, finds, passes};
+    use crate::history::{Event, PartitionKey};
 
-    const PLACE: Place = Place { topic: SYNC, partition: 0 };
+    const PLACE: PartitionKey = PartitionKey { topic: SYNC, partition: 0 };
 
-    fn with(events: impl IntoIterator<Item = Event>) -> Plant {
-        let mut plant = Plant::clean();
-        plant.history.events.extend(events);
-        plant
+    fn with(events: impl IntoIterator<Item = Event>) -> Fixture {
+        let mut fixture = Fixture::clean();
+        fixture.history.events.extend(events);
+        fixture
     }
 
     fn committed(time_ms: u64, offset: i64) -> Event {
@@ -147,7 +147,7 @@ mod tests {
 
     #[test]
     fn member_starts_below_committed_offset() {
-        let value = Plant::clean().final_at(SYNC, 0, 150);
+        let value = Fixture::clean().final_at(SYNC, 0, 150);
         let assigned = Event::Assigned { time_ms: 20_100, reader: MEMBER, place: PLACE };
         let seen = Event::Seen { time_ms: 20_200, reader: MEMBER, place: PLACE, offset: 150, value };
         finds(&with([committed(20_000, 200), assigned, seen]), "committed_offsets");
@@ -155,9 +155,9 @@ mod tests {
 
     #[test]
     fn commit_past_undelivered_records() {
-        let mut plant = with([committed(20_000, 200)]);
-        plant.unsee(MEMBER, SYNC, 0, 150);
-        finds(&plant, "committed_offsets");
+        let mut fixture = with([committed(20_000, 200)]);
+        fixture.unsee(MEMBER, SYNC, 0, 150);
+        finds(&fixture, "committed_offsets");
     }
 
     #[test]

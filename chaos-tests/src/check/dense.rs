@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Findings, View};
-use crate::history::{Event, Place, Value};
+use crate::history::{Event, PartitionKey, Value};
 
 pub fn check(view: &View, findings: &mut Findings) {
     let sent = sent_per_producer(view);
@@ -29,7 +29,13 @@ pub fn check(view: &View, findings: &mut Findings) {
     }
 }
 
-fn check_offsets(view: &View, findings: &mut Findings, place: Place, log_start_offset: i64, high_watermark: i64) {
+fn check_offsets(
+    view: &View,
+    findings: &mut Findings,
+    place: PartitionKey,
+    log_start_offset: i64,
+    high_watermark: i64,
+) {
     if log_start_offset != 0 {
         findings.at("dense", place, format!("starts at offset {log_start_offset}, but no retention was configured"));
     }
@@ -54,7 +60,7 @@ fn sent_per_producer(view: &View) -> BTreeMap<(u16, u32), u64> {
     ends.collect()
 }
 
-fn was_sent(sent: &BTreeMap<(u16, u32), u64>, place: Place, value: Value) -> bool {
+fn was_sent(sent: &BTreeMap<(u16, u32), u64>, place: PartitionKey, value: Value) -> bool {
     match value {
         Value::Sent { producer, sequence } => sent.get(&(place.topic, producer)).is_some_and(|sent| sequence < *sent),
         Value::Foreign { .. } => false,
@@ -63,50 +69,50 @@ fn was_sent(sent: &BTreeMap<(u16, u32), u64>, place: Place, value: Value) -> boo
 
 #[cfg(test)]
 mod tests {
-    use crate::check::planted::{Plant, SYNC, finds};
+    use crate::check::fixture::{Fixture, SYNC, finds};
     use crate::history::Value;
 
     #[test]
     fn offset_gap() {
-        let mut plant = Plant::clean();
-        plant.remove_final(SYNC, 0, 3);
-        finds(&plant, "dense");
+        let mut fixture = Fixture::clean();
+        fixture.remove_final(SYNC, 0, 3);
+        finds(&fixture, "dense");
     }
 
     #[test]
     fn an_offset_read_twice() {
-        let mut plant = Plant::clean();
-        plant.repeat_final(SYNC, 0, 3);
-        finds(&plant, "dense");
+        let mut fixture = Fixture::clean();
+        fixture.repeat_final(SYNC, 0, 3);
+        finds(&fixture, "dense");
     }
 
     #[test]
     fn missing_log_tail() {
-        let mut plant = Plant::clean();
-        plant.remove_final(SYNC, 0, plant.end(SYNC, 0) - 1);
-        finds(&plant, "dense");
+        let mut fixture = Fixture::clean();
+        fixture.remove_final(SYNC, 0, fixture.end(SYNC, 0) - 1);
+        finds(&fixture, "dense");
     }
 
     #[test]
     fn a_log_that_does_not_begin_at_zero() {
-        let mut plant = Plant::clean();
-        plant.set_log_start(SYNC, 0, 2);
-        finds(&plant, "dense");
+        let mut fixture = Fixture::clean();
+        fixture.set_log_start(SYNC, 0, 2);
+        finds(&fixture, "dense");
     }
 
     #[test]
     fn record_never_produced() {
         for value in [Value::Foreign { digest: 1 }, Value::Sent { producer: 1, sequence: 1 << 40 }] {
-            let mut plant = Plant::clean();
-            plant.append_final(SYNC, 0, value);
-            finds(&plant, "dense");
+            let mut fixture = Fixture::clean();
+            fixture.append_final(SYNC, 0, value);
+            finds(&fixture, "dense");
         }
     }
 
     #[test]
     fn a_partition_that_could_not_be_read() {
-        let mut plant = Plant::clean();
-        plant.set_unread(SYNC, 0);
-        finds(&plant, "dense");
+        let mut fixture = Fixture::clean();
+        fixture.set_unread(SYNC, 0);
+        finds(&fixture, "dense");
     }
 }

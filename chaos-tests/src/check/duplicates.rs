@@ -7,10 +7,10 @@
 use std::collections::BTreeMap;
 
 use super::{Findings, View};
-use crate::history::{Event, Place, ProducerSequence, Value};
+use crate::history::{Event, PartitionKey, ProducerSequence, Value};
 
 /// Where a record is stored.
-type Location = (Place, i64);
+type Location = (PartitionKey, i64);
 
 /// Evidence that can explain duplicates.
 #[derive(Default)]
@@ -112,11 +112,11 @@ impl Evidence {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::planted::{ASYNC, Plant, SYNC, finds};
+    use crate::check::fixture::{ASYNC, Fixture, SYNC, finds};
     use crate::check::{Verdict, check};
-    use crate::history::{Event, Place, ProducerSequence, Value};
+    use crate::history::{Event, PartitionKey, ProducerSequence, Value};
 
-    const PLACE: Place = Place { topic: SYNC, partition: 0 };
+    const PLACE: PartitionKey = PartitionKey { topic: SYNC, partition: 0 };
     /// The record at this offset was sent and acknowledged at [`OUTSTANDING_MS`].
     const OFFSET: i64 = 10;
     const OUTSTANDING_MS: u64 = 160;
@@ -124,43 +124,43 @@ mod tests {
     #[test]
     fn a_duplicate_in_the_same_partition() {
         for topic in [SYNC, ASYNC] {
-            let mut plant = Plant::clean();
-            plant.append_duplicate(topic, 0, 0);
-            finds(&plant, "duplicates");
+            let mut fixture = Fixture::clean();
+            fixture.append_duplicate(topic, 0, 0);
+            finds(&fixture, "duplicates");
         }
     }
 
     #[test]
     fn a_duplicate_in_another_partition() {
-        let mut plant = Plant::clean();
-        plant.append_duplicate(SYNC, 0, 1);
-        finds(&plant, "duplicates");
+        let mut fixture = Fixture::clean();
+        fixture.append_duplicate(SYNC, 0, 1);
+        finds(&fixture, "duplicates");
     }
 
     /// A record of epoch 0 is stored again with each of these epochs and sequences. Another record of a producer times out.
-    fn resent(copies: &[(i16, i32)], (producer_offset, timeout_ms): (u32, u64)) -> Plant {
-        let mut plant = Plant::clean();
+    fn resent(copies: &[(i16, i32)], (producer_offset, timeout_ms): (u32, u64)) -> Fixture {
+        let mut fixture = Fixture::clean();
         let batch = |offset, count, (epoch, sequence)| Event::FinalBatch {
             place: PLACE,
             offset,
             count,
             first: ProducerSequence { id: 7, epoch, sequence },
         };
-        let value = plant.final_at(SYNC, 0, OFFSET);
-        plant.history.events.push(batch(OFFSET - 2, 3, (0, 0)));
+        let value = fixture.final_at(SYNC, 0, OFFSET);
+        fixture.history.events.push(batch(OFFSET - 2, 3, (0, 0)));
         for copy in copies {
-            plant.history.events.push(batch(plant.end(SYNC, 0), 1, *copy));
-            plant.append_final(SYNC, 0, value);
+            fixture.history.events.push(batch(fixture.end(SYNC, 0), 1, *copy));
+            fixture.append_final(SYNC, 0, value);
         }
         let Value::Sent { producer, .. } = value else { unreachable!("the clean history has no foreign value") };
-        plant.history.events.push(Event::NotAcked {
+        fixture.history.events.push(Event::NotAcked {
             time_ms: timeout_ms,
             place: PLACE,
             value: Value::Sent { producer: producer + producer_offset, sequence: 1_249 },
             error: "timed out".to_owned(),
             timed_out: true,
         });
-        plant
+        fixture
     }
 
     #[test]
@@ -188,8 +188,8 @@ mod tests {
 
     #[test]
     fn a_lost_record_is_a_violation_despite_timeouts() {
-        let mut plant = resent(&[(1, 0)], (0, OUTSTANDING_MS));
-        plant.remove_final(SYNC, 1, 5);
-        finds(&plant, "lost");
+        let mut fixture = resent(&[(1, 0)], (0, OUTSTANDING_MS));
+        fixture.remove_final(SYNC, 1, 5);
+        finds(&fixture, "lost");
     }
 }

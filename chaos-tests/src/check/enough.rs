@@ -94,62 +94,65 @@ fn rounds(view: &View, kind: Fault) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::planted::{ASYNC, Plant, passes};
+    use crate::check::fixture::{ASYNC, Fixture, passes};
     use crate::check::{Verdict, check};
     use crate::history::{Event, Fault};
 
     #[test]
     fn too_few_kills() {
-        let mut plant = Plant::clean();
-        plant.keep_kills(1);
-        let findings = check(&plant.history);
+        let mut fixture = Fixture::clean();
+        fixture.keep_kills(1);
+        let findings = check(&fixture.history);
         assert_eq!(findings.verdict(), Verdict::Inconclusive, "{:?}", findings.violations);
     }
 
     #[test]
     fn long_fault_excuses_low_fault_count() {
-        let mut plant = Plant::clean();
-        plant.history.run.load_end_ms = 30_000;
-        plant.fault_of_follower(10_000, Fault::Kill);
-        assert_eq!(check(&plant.history).verdict(), Verdict::Inconclusive, "three rounds, and six were possible");
-        plant.last_fault_ends(29_000);
-        passes(&plant);
+        let mut fixture = Fixture::clean();
+        fixture.history.run.load_end_ms = 30_000;
+        fixture.fault_of_follower(10_000, Fault::Kill);
+        assert_eq!(check(&fixture.history).verdict(), Verdict::Inconclusive, "three rounds, and six were possible");
+        fixture.last_fault_ends(29_000);
+        passes(&fixture);
     }
 
     #[test]
     fn run_without_requested_faults_passes() {
-        let mut plant = Plant::clean();
-        plant.keep_kills(0);
-        plant.history.run.without_faults = true;
-        passes(&plant);
+        let mut fixture = Fixture::clean();
+        fixture.keep_kills(0);
+        fixture.history.run.without_faults = true;
+        passes(&fixture);
     }
 
     #[test]
     fn too_few_acknowledgements() {
-        let mut plant = Plant::clean();
-        plant.history.events.retain(|event| match event {
+        let mut fixture = Fixture::clean();
+        fixture.history.events.retain(|event| match event {
             Event::Acked { place, offset: Some(offset), .. } => place.topic != ASYNC || offset % 2 == 0,
             _ => true,
         });
-        let findings = check(&plant.history);
+        let findings = check(&fixture.history);
         assert_eq!(findings.verdict(), Verdict::Inconclusive, "{:?}", findings.violations);
     }
 
     #[test]
     fn a_group_that_commits_nothing() {
-        let mut plant = Plant::clean();
-        plant.history.events.retain(|event| !matches!(event, Event::CommitAcked { place, .. } if place.topic == ASYNC));
-        assert_eq!(check(&plant.history).verdict(), Verdict::Inconclusive);
+        let mut fixture = Fixture::clean();
+        fixture
+            .history
+            .events
+            .retain(|event| !matches!(event, Event::CommitAcked { place, .. } if place.topic == ASYNC));
+        assert_eq!(check(&fixture.history).verdict(), Verdict::Inconclusive);
     }
 
     #[test]
     fn longest_acknowledgement_gap() {
-        let mut plant = Plant::clean();
-        plant.history.events.retain(|event| match event {
+        let mut fixture = Fixture::clean();
+        fixture.history.events.retain(|event| match event {
             Event::Acked { place, time_ms, .. } => place.topic != ASYNC || !(3_000..6_000).contains(time_ms),
             _ => true,
         });
-        let longest = passes(&plant).topics[usize::from(ASYNC)].longest_no_ack_ms;
+        let longest = passes(&fixture).topics[usize::from(ASYNC)].longest_no_ack_ms;
         assert!((3_000..3_020).contains(&longest), "{longest} ms");
     }
 }

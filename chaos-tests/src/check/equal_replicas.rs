@@ -37,16 +37,16 @@ pub fn check(view: &View, findings: &mut Findings) {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::planted::{Plant, finds, passes};
+    use crate::check::fixture::{Fixture, finds, passes};
     use crate::check::{Verdict, check};
     use crate::history::Event;
 
-    fn with(states: &[(u32, u64, &str)]) -> Plant {
-        let mut plant = Plant::clean();
+    fn with(states: &[(u32, u64, &str)]) -> Fixture {
+        let mut fixture = Fixture::clean();
         for &(node, applied_index, hash) in states {
-            plant.history.events.push(Event::StateHash { node, broker_group: 2, applied_index, hash: hash.into() });
+            fixture.history.events.push(Event::StateHash { node, broker_group: 2, applied_index, hash: hash.into() });
         }
-        plant
+        fixture
     }
 
     #[test]
@@ -61,9 +61,9 @@ mod tests {
 
     #[test]
     fn unreported_replica_states() {
-        let mut plant = Plant::clean();
-        plant.history.events.retain(|event| !matches!(event, Event::StateHash { .. }));
-        assert_eq!(check(&plant.history).verdict(), Verdict::Inconclusive);
+        let mut fixture = Fixture::clean();
+        fixture.history.events.retain(|event| !matches!(event, Event::StateHash { .. }));
+        assert_eq!(check(&fixture.history).verdict(), Verdict::Inconclusive);
     }
 
     #[test]

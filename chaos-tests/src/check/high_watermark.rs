@@ -5,53 +5,54 @@
 use std::collections::BTreeMap;
 
 use super::{Findings, View};
-use crate::history::{Event, Place, WatermarkSource};
+use crate::history::{Event, PartitionKey, WatermarkSource};
 
 /// A response or a read that is a lower bound for later responses.
-struct Known {
+struct LowerBound {
     time_ms: u64,
     offset: i64,
     how: &'static str,
 }
 
-struct Answer {
+struct WatermarkResponse {
     asked_ms: u64,
     offset: i64,
 }
 
 pub fn check(view: &View, findings: &mut Findings) {
-    let mut sequences: BTreeMap<(WatermarkSource, Place), (Vec<Known>, Vec<Answer>)> = BTreeMap::new();
+    let mut sequences: BTreeMap<(WatermarkSource, PartitionKey), (Vec<LowerBound>, Vec<WatermarkResponse>)> =
+        BTreeMap::new();
     for event in &view.history.events {
         match *event {
             Event::HighWatermark { asked_ms, time_ms, source, place, offset } => {
-                let (known, answers) = sequences.entry((source, place)).or_default();
-                known.push(Known { time_ms, offset, how: "was reported" });
-                answers.push(Answer { asked_ms, offset });
+                let (known, responses) = sequences.entry((source, place)).or_default();
+                known.push(LowerBound { time_ms, offset, how: "was reported" });
+                responses.push(WatermarkResponse { asked_ms, offset });
             }
             Event::Seen { time_ms, place, offset, .. } => {
                 let (known, _) = sequences.entry((WatermarkSource::Leader, place)).or_default();
-                known.push(Known { time_ms, offset: offset + 1, how: "follows from a read" });
+                known.push(LowerBound { time_ms, offset: offset + 1, how: "follows from a read" });
             }
             _ => {}
         }
     }
-    for ((source, place), (known, answers)) in sequences {
-        check_sequence(findings, source, place, known, answers);
+    for ((source, place), (known, responses)) in sequences {
+        check_sequence(findings, source, place, known, responses);
     }
 }
 
 fn check_sequence(
     findings: &mut Findings,
     source: WatermarkSource,
-    place: Place,
-    mut known: Vec<Known>,
-    mut answers: Vec<Answer>,
+    place: PartitionKey,
+    mut known: Vec<LowerBound>,
+    mut responses: Vec<WatermarkResponse>,
 ) {
     known.sort_by_key(|known| known.time_ms);
-    answers.sort_by_key(|answer| answer.asked_ms);
+    responses.sort_by_key(|response| response.asked_ms);
     let mut known = known.into_iter().peekable();
-    let mut greatest: Option<Known> = None;
-    for Answer { asked_ms, offset } in answers {
+    let mut greatest: Option<LowerBound> = None;
+    for WatermarkResponse { asked_ms, offset } in responses {
         while let Some(next) = known.next_if(|next| next.time_ms < asked_ms) {
             if greatest.as_ref().is_none_or(|greatest| next.offset > greatest.offset) {
                 greatest = Some(next);
@@ -69,33 +70,33 @@ fn check_sequence(
 
 #[cfg(test)]
 mod tests {
-    use crate::check::planted::{Plant, SYNC, finds, passes};
+    use crate::check::fixture::{Fixture, SYNC, finds, passes};
     use crate::history::WatermarkSource::{Leader, Node};
 
     #[test]
     fn high_watermark_decreases() {
         for source in [Leader, Node { node: 1, incarnation: 0 }] {
-            let mut plant = Plant::clean();
-            plant.watermark(source, SYNC, 0, (1_000, 1_010), 3);
-            plant.watermark(source, SYNC, 0, (1_020, 1_030), 2);
-            finds(&plant, "high_watermark");
+            let mut fixture = Fixture::clean();
+            fixture.watermark(source, SYNC, 0, (1_000, 1_010), 3);
+            fixture.watermark(source, SYNC, 0, (1_020, 1_030), 2);
+            finds(&fixture, "high_watermark");
         }
     }
 
     #[test]
     fn high_watermark_below_consumed_record() {
-        let mut plant = Plant::clean();
-        plant.watermark(Leader, SYNC, 0, (90_000, 90_010), 1);
-        finds(&plant, "high_watermark");
+        let mut fixture = Fixture::clean();
+        fixture.watermark(Leader, SYNC, 0, (90_000, 90_010), 1);
+        finds(&fixture, "high_watermark");
     }
 
     #[test]
     fn overlapping_queries_and_restarted_follower_pass() {
-        let mut plant = Plant::clean();
-        plant.watermark(Leader, SYNC, 0, (10, 1_010), 3);
-        plant.watermark(Leader, SYNC, 0, (5, 1_030), 0);
-        plant.watermark(Node { node: 1, incarnation: 0 }, SYNC, 0, (1_000, 1_010), 3);
-        plant.watermark(Node { node: 1, incarnation: 1 }, SYNC, 0, (1_020, 1_030), 0);
-        passes(&plant);
+        let mut fixture = Fixture::clean();
+        fixture.watermark(Leader, SYNC, 0, (10, 1_010), 3);
+        fixture.watermark(Leader, SYNC, 0, (5, 1_030), 0);
+        fixture.watermark(Node { node: 1, incarnation: 0 }, SYNC, 0, (1_000, 1_010), 3);
+        fixture.watermark(Node { node: 1, incarnation: 1 }, SYNC, 0, (1_020, 1_030), 0);
+        passes(&fixture);
     }
 }

@@ -35,29 +35,29 @@ pub fn check(view: &View, findings: &mut Findings) {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::planted::{Plant, SYNC, finds};
+    use crate::check::fixture::{Fixture, SYNC, finds};
     use crate::history::Event;
 
     #[test]
     fn topic_unavailable_for_produce_or_fetch() {
         for (acked, seen) in [(false, false), (true, false)] {
-            let mut plant = Plant::clean();
-            plant.history.events.push(Event::Probe { topic: SYNC, waited_ms: 30_000, acked, seen });
-            finds(&plant, "liveness");
+            let mut fixture = Fixture::clean();
+            fixture.history.events.push(Event::Probe { topic: SYNC, waited_ms: 30_000, acked, seen });
+            finds(&fixture, "liveness");
         }
     }
 
     #[test]
     fn node_never_recovers() {
-        let mut plant = Plant::clean();
-        plant.history.events.push(Event::NodeNotReady { node: 1, waited_ms: 60_000 });
-        finds(&plant, "liveness");
+        let mut fixture = Fixture::clean();
+        fixture.history.events.push(Event::NodeNotReady { node: 1, waited_ms: 60_000 });
+        finds(&fixture, "liveness");
     }
 
     #[test]
     fn partition_without_end_offset() {
-        let mut plant = Plant::clean();
-        plant.history.events.retain(|event| !matches!(event, Event::FinalEnd { .. }));
-        finds(&plant, "liveness");
+        let mut fixture = Fixture::clean();
+        fixture.history.events.retain(|event| !matches!(event, Event::FinalEnd { .. }));
+        finds(&fixture, "liveness");
     }
 }

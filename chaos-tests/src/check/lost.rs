@@ -143,25 +143,25 @@ fn last_fault_of_leader(view: &View, ack: &Ack) -> String {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::planted::{ASYNC, Plant, SYNC, finds, passes};
+    use crate::check::fixture::{ASYNC, Fixture, SYNC, finds, passes};
     use crate::history::Fault;
 
     #[test]
     fn a_loss_with_synchronous_replication() {
-        let mut plant = Plant::clean();
-        let lost = plant.lose_last_unseen(SYNC);
-        plant.fault_of_leader(lost.time_ms + 100, Fault::Kill);
-        finds(&plant, "lost");
+        let mut fixture = Fixture::clean();
+        let lost = fixture.lose_last_unseen(SYNC);
+        fixture.fault_of_leader(lost.time_ms + 100, Fault::Kill);
+        finds(&fixture, "lost");
     }
 
     #[test]
     fn async_loss_within_two_seconds_of_leader_failure_is_excused() {
         for fault in [Fault::Kill, Fault::Pause, Fault::CutOff, Fault::PowerLoss, Fault::FailingDisk] {
             for delay_ms in [0, 100, 1_999] {
-                let mut plant = Plant::clean();
-                let lost = plant.lose_last_unseen(ASYNC);
-                plant.fault_of_leader(lost.time_ms + delay_ms, fault);
-                let findings = passes(&plant);
+                let mut fixture = Fixture::clean();
+                let lost = fixture.lose_last_unseen(ASYNC);
+                fixture.fault_of_leader(lost.time_ms + delay_ms, fault);
+                let findings = passes(&fixture);
                 assert_eq!(findings.topics[usize::from(ASYNC)].lost_allowed, 1);
             }
         }
@@ -169,38 +169,38 @@ mod tests {
 
     #[test]
     fn an_async_report_that_arrives_just_after_the_kill_is_excused() {
-        let mut plant = Plant::clean();
-        let lost = plant.lose_last_unseen(ASYNC);
-        plant.fault_of_leader(lost.time_ms - super::LATE_REPORT_MS, Fault::Kill);
-        passes(&plant);
+        let mut fixture = Fixture::clean();
+        let lost = fixture.lose_last_unseen(ASYNC);
+        fixture.fault_of_leader(lost.time_ms - super::LATE_REPORT_MS, Fault::Kill);
+        passes(&fixture);
     }
 
     #[test]
     fn an_async_loss_after_a_followers_kill() {
-        let mut plant = Plant::clean();
-        let lost = plant.lose_last_unseen(ASYNC);
-        plant.fault_of_follower(lost.time_ms + 100, Fault::Kill);
-        finds(&plant, "lost");
+        let mut fixture = Fixture::clean();
+        let lost = fixture.lose_last_unseen(ASYNC);
+        fixture.fault_of_follower(lost.time_ms + 100, Fault::Kill);
+        finds(&fixture, "lost");
     }
 
     #[test]
     fn an_async_loss_five_seconds_before_a_kill() {
         for delay_ms in [2_000, 5_000] {
-            let mut plant = Plant::clean();
-            let lost = plant.lose_last_unseen(ASYNC);
-            plant.fault_of_leader(lost.time_ms + delay_ms, Fault::Kill);
-            finds(&plant, "lost");
+            let mut fixture = Fixture::clean();
+            let lost = fixture.lose_last_unseen(ASYNC);
+            fixture.fault_of_leader(lost.time_ms + delay_ms, Fault::Kill);
+            finds(&fixture, "lost");
         }
     }
 
     /// A follower fails first and stays down until after the leader fails.
-    fn left_alone(others_delay_ms: u64, leaders_delay_ms: u64) -> Plant {
-        let mut plant = Plant::clean();
-        let lost = plant.lose_last_unseen(ASYNC);
-        plant.fault_of_follower(lost.time_ms + others_delay_ms, Fault::Kill);
-        plant.last_fault_ends(lost.time_ms + leaders_delay_ms + 1);
-        plant.fault_of_leader(lost.time_ms + leaders_delay_ms, Fault::Kill);
-        plant
+    fn left_alone(others_delay_ms: u64, leaders_delay_ms: u64) -> Fixture {
+        let mut fixture = Fixture::clean();
+        let lost = fixture.lose_last_unseen(ASYNC);
+        fixture.fault_of_follower(lost.time_ms + others_delay_ms, Fault::Kill);
+        fixture.last_fault_ends(lost.time_ms + leaders_delay_ms + 1);
+        fixture.fault_of_leader(lost.time_ms + leaders_delay_ms, Fault::Kill);
+        fixture
     }
 
     #[test]
@@ -213,35 +213,35 @@ mod tests {
 
     #[test]
     fn an_async_loss_by_a_leader_that_had_another_follower() {
-        let mut plant = left_alone(100, 5_000);
-        plant.acknowledge_once_more(4_000);
-        finds(&plant, "lost");
+        let mut fixture = left_alone(100, 5_000);
+        fixture.acknowledge_once_more(4_000);
+        finds(&fixture, "lost");
     }
 
     #[test]
     fn async_loss_after_other_node_recovered() {
-        let mut plant = Plant::clean();
-        let lost = plant.lose_last_unseen(ASYNC);
-        plant.fault_of_follower(lost.time_ms + 100, Fault::Kill);
-        plant.fault_of_leader(lost.time_ms + 5_000, Fault::Kill);
-        finds(&plant, "lost");
+        let mut fixture = Fixture::clean();
+        let lost = fixture.lose_last_unseen(ASYNC);
+        fixture.fault_of_follower(lost.time_ms + 100, Fault::Kill);
+        fixture.fault_of_leader(lost.time_ms + 5_000, Fault::Kill);
+        finds(&fixture, "lost");
     }
 
     #[test]
     fn an_async_acknowledgement_after_the_pause() {
-        let mut plant = Plant::clean();
-        let lost = plant.lose_last_unseen(ASYNC);
-        plant.fault_of_leader(lost.time_ms - super::LATE_REPORT_MS - 1, Fault::Pause);
-        finds(&plant, "lost");
+        let mut fixture = Fixture::clean();
+        let lost = fixture.lose_last_unseen(ASYNC);
+        fixture.fault_of_leader(lost.time_ms - super::LATE_REPORT_MS - 1, Fault::Pause);
+        finds(&fixture, "lost");
     }
 
     #[test]
     fn async_acknowledgement_after_isolated_leaders_lease() {
         let after = |delay_ms| {
-            let mut plant = Plant::clean();
-            let lost = plant.lose_last_unseen(ASYNC);
-            plant.fault_of_leader(lost.time_ms - super::LEASE_MS - super::LATE_REPORT_MS - delay_ms, Fault::CutOff);
-            plant
+            let mut fixture = Fixture::clean();
+            let lost = fixture.lose_last_unseen(ASYNC);
+            fixture.fault_of_leader(lost.time_ms - super::LEASE_MS - super::LATE_REPORT_MS - delay_ms, Fault::CutOff);
+            fixture
         };
         passes(&after(0));
         finds(&after(1), "lost");
@@ -251,10 +251,10 @@ mod tests {
     #[test]
     fn async_loss_is_excused_only_during_link_faults() {
         let after = |delay_ms| {
-            let mut plant = Plant::clean();
-            let lost = plant.lose_last_unseen(ASYNC);
-            plant.fault_of_leader(lost.time_ms - 500 - super::LATE_REPORT_MS - delay_ms, Fault::Links);
-            plant
+            let mut fixture = Fixture::clean();
+            let lost = fixture.lose_last_unseen(ASYNC);
+            fixture.fault_of_leader(lost.time_ms - 500 - super::LATE_REPORT_MS - delay_ms, Fault::Links);
+            fixture
         };
         passes(&after(0));
         finds(&after(1), "lost");
@@ -271,27 +271,27 @@ mod tests {
             Fault::Members,
             Fault::FlippedBit,
         ] {
-            let mut plant = Plant::clean();
-            let lost = plant.lose_last_unseen(ASYNC);
-            plant.fault_of_leader(lost.time_ms + 10, fault);
-            finds(&plant, "lost");
+            let mut fixture = Fixture::clean();
+            let lost = fixture.lose_last_unseen(ASYNC);
+            fixture.fault_of_leader(lost.time_ms + 10, fault);
+            finds(&fixture, "lost");
         }
     }
 
     #[test]
     fn async_loss_of_consumed_record() {
-        let mut plant = Plant::clean();
-        let lost = plant.lose_last_seen(ASYNC);
-        plant.fault_of_leader(lost.time_ms + 100, Fault::Kill);
-        finds(&plant, "lost");
-        finds(&plant, "stable_reads");
+        let mut fixture = Fixture::clean();
+        let lost = fixture.lose_last_seen(ASYNC);
+        fixture.fault_of_leader(lost.time_ms + 100, Fault::Kill);
+        finds(&fixture, "lost");
+        finds(&fixture, "stable_reads");
     }
 
     #[test]
     fn a_loss_of_a_record_acknowledged_without_an_offset() {
-        let mut plant = Plant::clean();
-        plant.lose_last_unseen(SYNC);
-        plant.forget_acked_offsets();
-        finds(&plant, "lost");
+        let mut fixture = Fixture::clean();
+        fixture.lose_last_unseen(SYNC);
+        fixture.clear_acked_offsets();
+        finds(&fixture, "lost");
     }
 }

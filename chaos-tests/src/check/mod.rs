@@ -9,13 +9,13 @@ pub mod dense;
 pub mod duplicates;
 pub mod enough;
 pub mod equal_replicas;
+#[cfg(test)]
+pub mod fixture;
 pub mod high_watermark;
 pub mod liveness;
 pub mod lost;
 pub mod messages;
 pub mod order;
-#[cfg(test)]
-pub mod planted;
 pub mod processes;
 pub mod read_order;
 pub mod stable_reads;
@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use crate::history::{History, Place};
+use crate::history::{History, PartitionKey};
 use messages::MessageCounts;
 
 /// A violated guarantee.
@@ -88,7 +88,7 @@ impl Findings {
         }
     }
 
-    fn at(&mut self, property: &'static str, place: Place, text: String) {
+    fn at(&mut self, property: &'static str, place: PartitionKey, text: String) {
         let text = format!("partition {}: {text}", place.partition);
         self.violations.push(Violation { property, topic: Some(place.topic), text });
     }

@@ -26,14 +26,14 @@ pub fn check(view: &View, findings: &mut Findings) {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::planted::{ASYNC, Plant, SYNC, finds};
+    use crate::check::fixture::{ASYNC, Fixture, SYNC, finds};
 
     #[test]
     fn reordered_records() {
         for topic in [SYNC, ASYNC] {
-            let mut plant = Plant::clean();
-            plant.swap_finals(topic, 0, 3, 5);
-            finds(&plant, "order");
+            let mut fixture = Fixture::clean();
+            fixture.swap_finals(topic, 0, 3, 5);
+            finds(&fixture, "order");
         }
     }
 }

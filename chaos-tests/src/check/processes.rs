@@ -33,7 +33,7 @@ pub fn check(view: &View, findings: &mut Findings) {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::planted::{Plant, SYNC, finds};
+    use crate::check::fixture::{Fixture, SYNC, finds};
     use crate::history::Event;
 
     #[test]
@@ -45,9 +45,9 @@ mod tests {
             Event::NodePanicked { node: 1, line: "panicked at".into() },
             Event::ProducerDied { time_ms: 5, topic: SYNC, producer: 1, error: "OUT_OF_ORDER_SEQUENCE".into() },
         ] {
-            let mut plant = Plant::clean();
-            plant.history.events.push(event);
-            finds(&plant, "processes");
+            let mut fixture = Fixture::clean();
+            fixture.history.events.push(event);
+            finds(&fixture, "processes");
         }
     }
 }

@@ -5,10 +5,10 @@
 use std::collections::BTreeMap;
 
 use super::{Findings, View};
-use crate::history::{Event, Place};
+use crate::history::{Event, PartitionKey};
 
 pub fn check(view: &View, findings: &mut Findings) {
-    let mut next: BTreeMap<(u32, Place), i64> = BTreeMap::new();
+    let mut next: BTreeMap<(u32, PartitionKey), i64> = BTreeMap::new();
     for event in &view.history.events {
         match event {
             &Event::Seen { time_ms, reader, place, offset, .. } => {
@@ -37,30 +37,30 @@ pub fn check(view: &View, findings: &mut Findings) {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::planted::{Plant, SYNC, TAIL, finds};
-    use crate::history::{Event, Place};
+    use crate::check::fixture::{Fixture, SYNC, TAIL, finds};
+    use crate::history::{Event, PartitionKey};
 
     #[test]
     fn a_skipped_record() {
-        let mut plant = Plant::clean();
-        plant.unsee(TAIL, SYNC, 0, 3);
-        finds(&plant, "read_order");
+        let mut fixture = Fixture::clean();
+        fixture.unsee(TAIL, SYNC, 0, 3);
+        finds(&fixture, "read_order");
     }
 
     #[test]
     fn a_record_read_again() {
-        let mut plant = Plant::clean();
-        let value = plant.final_at(SYNC, 0, 2);
-        plant.see(SYNC, 0, 2, value);
-        finds(&plant, "read_order");
+        let mut fixture = Fixture::clean();
+        let value = fixture.final_at(SYNC, 0, 2);
+        fixture.see(SYNC, 0, 2, value);
+        finds(&fixture, "read_order");
     }
 
     #[test]
     fn a_position_that_does_not_exist() {
-        let mut plant = Plant::clean();
-        let place = Place { topic: SYNC, partition: 0 };
+        let mut fixture = Fixture::clean();
+        let place = PartitionKey { topic: SYNC, partition: 0 };
         let error = "offset out of range".to_string();
-        plant.history.events.push(Event::ReaderReset { time_ms: 9, reader: TAIL, place, error });
-        finds(&plant, "read_order");
+        fixture.history.events.push(Event::ReaderReset { time_ms: 9, reader: TAIL, place, error });
+        finds(&fixture, "read_order");
     }
 }

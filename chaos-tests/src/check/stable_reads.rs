@@ -28,23 +28,23 @@ pub fn check(view: &View, findings: &mut Findings) {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::planted::{ASYNC, Plant, SYNC, finds};
+    use crate::check::fixture::{ASYNC, Fixture, SYNC, finds};
     use crate::history::Value;
 
     #[test]
     fn a_changed_record() {
         for topic in [SYNC, ASYNC] {
-            let mut plant = Plant::clean();
-            plant.change_final(topic, 0, 3, Value::Foreign { digest: 9 });
-            finds(&plant, "stable_reads");
+            let mut fixture = Fixture::clean();
+            fixture.change_final(topic, 0, 3, Value::Foreign { digest: 9 });
+            finds(&fixture, "stable_reads");
         }
     }
 
     #[test]
     fn consumed_unacknowledged_record_is_lost() {
-        let mut plant = Plant::clean();
-        let end = plant.end(ASYNC, 0);
-        plant.see(ASYNC, 0, end, Value::Sent { producer: 1, sequence: 3 });
-        finds(&plant, "stable_reads");
+        let mut fixture = Fixture::clean();
+        let end = fixture.end(ASYNC, 0);
+        fixture.see(ASYNC, 0, end, Value::Sent { producer: 1, sequence: 3 });
+        finds(&fixture, "stable_reads");
     }
 }

@@ -2,27 +2,27 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::history::{Event, Fault, History, Place, Topic, Value};
+use crate::history::{Event, Fault, History, PartitionKey, Topic, Value};
 
 pub struct View<'a> {
     pub history: &'a History,
     pub acks: Vec<Ack>,
     pub faults: Vec<FaultAt>,
     /// Per partition, the records of the final read in the order of reading: (offset, value).
-    pub finals: BTreeMap<Place, Vec<(i64, Value)>>,
+    pub finals: BTreeMap<PartitionKey, Vec<(i64, Value)>>,
     /// Per partition, the value at each offset of the final read. The first value wins if an offset repeats.
-    pub final_by_offset: BTreeMap<Place, BTreeMap<i64, Value>>,
+    pub final_by_offset: BTreeMap<PartitionKey, BTreeMap<i64, Value>>,
     /// Per partition, the values of the final read.
-    pub final_values: BTreeMap<Place, BTreeSet<Value>>,
+    pub final_values: BTreeMap<PartitionKey, BTreeSet<Value>>,
     /// Per partition, the values that any consumer saw.
-    pub seen_values: BTreeMap<Place, BTreeSet<Value>>,
+    pub seen_values: BTreeMap<PartitionKey, BTreeSet<Value>>,
 }
 
 /// A positive delivery report.
 #[derive(Debug, Clone, Copy)]
 pub struct Ack {
     pub time_ms: u64,
-    pub place: Place,
+    pub place: PartitionKey,
     pub offset: Option<i64>,
     pub value: Value,
     /// The node that sent the acknowledgement.
@@ -56,19 +56,19 @@ impl<'a> View<'a> {
         view
     }
 
-    pub fn topic(&self, place: Place) -> &Topic {
+    pub fn topic(&self, place: PartitionKey) -> &Topic {
         &self.history.topics[usize::from(place.topic)]
     }
 
-    pub fn final_value(&self, place: Place, offset: i64) -> Option<Value> {
+    pub fn final_value(&self, place: PartitionKey, offset: i64) -> Option<Value> {
         self.final_by_offset.get(&place)?.get(&offset).copied()
     }
 
-    pub fn is_in_final(&self, place: Place, value: Value) -> bool {
+    pub fn is_in_final(&self, place: PartitionKey, value: Value) -> bool {
         self.final_values.get(&place).is_some_and(|values| values.contains(&value))
     }
 
-    pub fn was_seen(&self, place: Place, value: Value) -> bool {
+    pub fn was_seen(&self, place: PartitionKey, value: Value) -> bool {
         self.seen_values.get(&place).is_some_and(|values| values.contains(&value))
     }
 

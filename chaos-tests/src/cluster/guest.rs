@@ -64,7 +64,7 @@ impl Guest {
     }
 
     /// Starts the removal of the guest.
-    pub fn ask_to_leave(&mut self) {
+    pub fn request_exit(&mut self) {
         self.standing = Standing::Leaving;
     }
 

@@ -148,7 +148,7 @@ impl Cluster {
     }
 
     /// Sets the node's simulated free disk space. `None` means plenty.
-    pub fn tell_free_bytes(&mut self, node: u32, free_bytes: Option<u64>) -> Result<()> {
+    pub fn set_free_bytes(&mut self, node: u32, free_bytes: Option<u64>) -> Result<()> {
         let file = &self.node(node).files.free_bytes;
         // Rename into place, so that the node never reads a partial number.
         let new = file.with_extension("new");

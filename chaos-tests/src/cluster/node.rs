@@ -46,7 +46,7 @@ impl Node {
 
     pub fn is_healthy(&self) -> bool {
         self.is_running()
-            && http::get(self.ports.http, "/health", HEALTH_LIMIT).is_ok_and(|answer| answer.status == 200)
+            && http::get(self.ports.http, "/health", HEALTH_LIMIT).is_ok_and(|response| response.status == 200)
     }
 
     /// The process id, or `None` if the node is down.

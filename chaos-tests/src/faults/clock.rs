@@ -12,15 +12,15 @@ use crate::history::Fault;
 const JUMP_MS: Range<i64> = 100..20_000;
 const LENGTH_MS: Range<u64> = 1_000..5_000;
 
-pub fn jump(scene: &mut FaultContext) -> Result<()> {
-    let node = scene.victim();
-    let jump_ms = scene.random.random_range(JUMP_MS);
-    let offset_ms = if scene.chance(1, 2) { jump_ms } else { -jump_ms };
-    scene.begin(node, Fault::Clock, &format!("the wall clock jumps by {offset_ms} ms, and back"));
-    scene.cluster.control(node).set_clock_offset_ms(offset_ms)?;
-    let length = scene.millis(LENGTH_MS);
-    scene.wait(length)?;
-    scene.cluster.control(node).set_clock_offset_ms(0)?;
-    scene.end(node);
+pub fn jump(context: &mut FaultContext) -> Result<()> {
+    let node = context.victim();
+    let jump_ms = context.random.random_range(JUMP_MS);
+    let offset_ms = if context.chance(1, 2) { jump_ms } else { -jump_ms };
+    context.begin(node, Fault::Clock, &format!("the wall clock jumps by {offset_ms} ms, and back"));
+    context.cluster.control(node).set_clock_offset_ms(offset_ms)?;
+    let length = context.millis(LENGTH_MS);
+    context.wait(length)?;
+    context.cluster.control(node).set_clock_offset_ms(0)?;
+    context.end(node);
     Ok(())
 }

@@ -21,50 +21,50 @@ const SLOW_MS: Range<u64> = 1_500..6_000;
 const FAILS_LIMIT: Duration = Duration::from_secs(30);
 
 /// Slows down a node's flushes. Elections do not wait for record flushes, so leaders stay.
-pub fn slow(scene: &mut FaultContext) -> Result<()> {
-    let node = scene.victim();
-    let delay = scene.millis(FLUSH_DELAY_MS);
-    scene.begin(node, Fault::SlowDisk, &format!("every flush takes {} ms more", delay.as_millis()));
-    scene.cluster.control(node).set_flush_delay(delay)?;
-    let length = scene.millis(SLOW_MS);
-    scene.wait(length)?;
-    scene.cluster.control(node).set_flush_delay(Duration::ZERO)?;
-    scene.end(node);
+pub fn slow(context: &mut FaultContext) -> Result<()> {
+    let node = context.victim();
+    let delay = context.millis(FLUSH_DELAY_MS);
+    context.begin(node, Fault::SlowDisk, &format!("every flush takes {} ms more", delay.as_millis()));
+    context.cluster.control(node).set_flush_delay(delay)?;
+    let length = context.millis(SLOW_MS);
+    context.wait(length)?;
+    context.cluster.control(node).set_flush_delay(Duration::ZERO)?;
+    context.end(node);
     Ok(())
 }
 
 /// Fails a node's flushes or writes. The process must exit at the first failure, and unflushed data may be lost.
-pub fn failing(scene: &mut FaultContext) -> Result<()> {
-    if !scene.wait_until_loaded()? {
+pub fn failing(context: &mut FaultContext) -> Result<()> {
+    if !context.wait_until_loaded()? {
         return Ok(());
     }
-    let node = scene.victim();
-    let (detail, set): (_, fn(&Control, bool) -> Result<()>) = match scene.chance(1, 2) {
+    let node = context.victim();
+    let (detail, set): (_, fn(&Control, bool) -> Result<()>) = match context.chance(1, 2) {
         true => ("every flush fails", Control::set_flush_fails),
-        false => ("every write fails with ENOSPC", Control::set_no_room),
+        false => ("every write fails with ENOSPC", Control::set_no_space),
     };
-    scene.begin(node, Fault::FailingDisk, detail);
-    set(scene.cluster.control(node), true)?;
-    let has_ended = scene.cluster.wait_end(node, FAILS_LIMIT);
-    set(scene.cluster.control(node), false)?;
+    context.begin(node, Fault::FailingDisk, detail);
+    set(context.cluster.control(node), true)?;
+    let has_ended = context.cluster.wait_end(node, FAILS_LIMIT);
+    set(context.cluster.control(node), false)?;
     if !has_ended {
-        scene.not_ended(node, &format!("{detail}, but it is still running"));
-        scene.cluster.kill(node)?;
+        context.not_ended(node, &format!("{detail}, but it is still running"));
+        context.cluster.kill(node)?;
     }
-    scene.lose_unflushed(node, false)
+    context.lose_unflushed(node, false)
 }
 
 /// Simulates a full disk. Below the threshold, a node rejects records as leader. Below half of it, the node also
 /// rejects entries as follower. Reads continue, and the node recovers when space is free again.
-pub fn full(scene: &mut FaultContext) -> Result<()> {
-    let node = scene.victim();
-    let free_bytes = if scene.chance(1, 2) { DISK_FREE_BYTES_MIN * 3 / 4 } else { DISK_FREE_BYTES_MIN / 4 };
+pub fn full(context: &mut FaultContext) -> Result<()> {
+    let node = context.victim();
+    let free_bytes = if context.chance(1, 2) { DISK_FREE_BYTES_MIN * 3 / 4 } else { DISK_FREE_BYTES_MIN / 4 };
     let detail = format!("{free_bytes} bytes free, {DISK_FREE_BYTES_MIN} required");
-    scene.begin(node, Fault::FullDisk, &detail);
-    scene.cluster.tell_free_bytes(node, Some(free_bytes))?;
-    let length = scene.millis(FULL_MS);
-    scene.wait(length)?;
-    scene.cluster.tell_free_bytes(node, None)?;
-    scene.end(node);
+    context.begin(node, Fault::FullDisk, &detail);
+    context.cluster.set_free_bytes(node, Some(free_bytes))?;
+    let length = context.millis(FULL_MS);
+    context.wait(length)?;
+    context.cluster.set_free_bytes(node, None)?;
+    context.end(node);
     Ok(())
 }

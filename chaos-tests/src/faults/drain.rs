@@ -13,27 +13,27 @@ const DRAINED_MS: Range<u64> = 500..4_000;
 const LIMIT: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(200);
 
-pub fn drain(scene: &mut FaultContext) -> Result<()> {
-    let node = scene.victim();
-    scene.begin(node, Fault::Transfer, "drained");
-    ask(scene, node, &[])?;
-    let length = scene.millis(DRAINED_MS);
-    scene.wait(length)?;
-    ask(scene, node, &["--undo"])?;
-    scene.end(node);
+pub fn drain(context: &mut FaultContext) -> Result<()> {
+    let node = context.victim();
+    context.begin(node, Fault::Transfer, "drained");
+    send_request(context, node, &[])?;
+    let length = context.millis(DRAINED_MS);
+    context.wait(length)?;
+    send_request(context, node, &["--undo"])?;
+    context.end(node);
     Ok(())
 }
 
-fn ask(scene: &mut FaultContext, node: u32, options: &[&str]) -> Result<()> {
+fn send_request(context: &mut FaultContext, node: u32, options: &[&str]) -> Result<()> {
     let end = Instant::now() + LIMIT;
-    while !scene.cluster.drain(node, options)? {
+    while !context.cluster.drain(node, options)? {
         ensure!(
             Instant::now() < end,
             "duolog cluster drain --id {node} {} kept failing for {} s",
             options.join(" "),
             LIMIT.as_secs()
         );
-        scene.wait(PAUSE)?;
+        context.wait(PAUSE)?;
     }
     Ok(())
 }

@@ -25,35 +25,35 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The first byte after the segment header.
 const FIRST_BYTE: u64 = 4_096;
 
-pub fn flip(scene: &mut FaultContext) -> Result<()> {
-    let node = scene.victim();
-    let sealed = scene.cluster.sealed_segments(node)?;
-    let Some((path, size_bytes)) = sealed.choose(&mut scene.random).cloned() else { return Ok(()) };
-    let (position, bit) = (scene.random.random_range(FIRST_BYTE..size_bytes), scene.random.random_range(0..8));
-    let before = counts(scene, node);
-    scene.begin(node, Fault::FlippedBit, &format!("bit {bit} at {position} of {}", path.display()));
+pub fn flip(context: &mut FaultContext) -> Result<()> {
+    let node = context.victim();
+    let sealed = context.cluster.sealed_segments(node)?;
+    let Some((path, size_bytes)) = sealed.choose(&mut context.random).cloned() else { return Ok(()) };
+    let (position, bit) = (context.random.random_range(FIRST_BYTE..size_bytes), context.random.random_range(0..8));
+    let before = counts(context, node);
+    context.begin(node, Fault::FlippedBit, &format!("bit {bit} at {position} of {}", path.display()));
     // The segment may have been deleted in the meantime.
     if flip_bit(&path, position, bit).is_ok() {
-        wait_repaired(scene, node, &path, (position, bit), before)?;
+        wait_repaired(context, node, &path, (position, bit), before)?;
     }
-    scene.end(node);
+    context.end(node);
     Ok(())
 }
 
 fn wait_repaired(
-    scene: &mut FaultContext,
+    context: &mut FaultContext,
     node: u32,
     path: &Path,
     (position, bit): (u64, u8),
     before: observe::Scrubbed,
 ) -> Result<()> {
     let begin = Instant::now();
-    let sealed_bytes: u64 = scene.cluster.sealed_segments(node)?.iter().map(|(_, bytes)| bytes).sum();
+    let sealed_bytes: u64 = context.cluster.sealed_segments(node)?.iter().map(|(_, bytes)| bytes).sum();
     let unseen_limit = UNSEEN_LIMIT + 2 * Duration::from_secs(sealed_bytes / SCRUB_BYTES_PER_SECOND);
     loop {
-        let now = counts(scene, node);
+        let now = counts(context, node);
         if now.repaired > before.repaired {
-            scene.unseen_flips = None;
+            context.unseen_flips = None;
             return Ok(());
         }
         if !path.exists() {
@@ -61,17 +61,17 @@ fn wait_repaired(
         }
         let is_seen = now.damaged > before.damaged;
         if begin.elapsed() < if is_seen { LIMIT } else { unseen_limit.min(LIMIT) } {
-            scene.wait(POLL_INTERVAL)?;
+            context.wait(POLL_INTERVAL)?;
             continue;
         }
         // Few bytes of a file are outside an entry.
-        scene.unseen_flips = scene.unseen_flips.map(|unseen| unseen + u32::from(!is_seen));
-        if is_seen || scene.unseen_flips.is_some_and(|unseen| unseen >= UNSEEN_MAX) {
-            let (time_ms, file) = (scene.shared.recorder.now_ms(), path.display().to_string());
-            scene.shared.recorder.record(Event::NotRepaired { time_ms, node, file });
+        context.unseen_flips = context.unseen_flips.map(|unseen| unseen + u32::from(!is_seen));
+        if is_seen || context.unseen_flips.is_some_and(|unseen| unseen >= UNSEEN_MAX) {
+            let (time_ms, file) = (context.shared.recorder.now_ms(), path.display().to_string());
+            context.shared.recorder.record(Event::NotRepaired { time_ms, node, file });
             return Ok(());
         }
-        scene.note(&format!(
+        context.note(&format!(
             "the flipped bit at {position} of {} was not detected: it is outside any entry",
             path.display()
         ));
@@ -79,8 +79,8 @@ fn wait_repaired(
     }
 }
 
-fn counts(scene: &FaultContext, node: u32) -> observe::Scrubbed {
-    observe::scrubbed(&scene.cluster.nodes()[node as usize])
+fn counts(context: &FaultContext, node: u32) -> observe::Scrubbed {
+    observe::scrubbed(&context.cluster.nodes()[node as usize])
 }
 
 fn flip_bit(path: &Path, position: u64, bit: u8) -> std::io::Result<()> {

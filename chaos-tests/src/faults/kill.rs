@@ -6,59 +6,59 @@ use anyhow::Result;
 use rand::RngExt;
 
 use super::FaultContext;
-use super::scene::DOWN_MS;
+use super::context::DOWN_MS;
 use crate::history::Fault;
 
 /// The kills in a storm, and the uptime before each: from before the log is open to after the first election.
 const STORM_KILLS: Range<u32> = 3..7;
 const STORM_UP_MS: Range<u64> = 20..900;
 
-pub fn one(scene: &mut FaultContext) -> Result<()> {
-    let victim = scene.victim();
-    kill(scene, &[victim], "")
+pub fn one(context: &mut FaultContext) -> Result<()> {
+    let victim = context.victim();
+    kill(context, &[victim], "")
 }
 
-pub fn all(scene: &mut FaultContext) -> Result<()> {
-    let all: Vec<u32> = scene.nodes().collect();
-    kill(scene, &all, "all at once")
+pub fn all(context: &mut FaultContext) -> Result<()> {
+    let all: Vec<u32> = context.nodes().collect();
+    kill(context, &all, "all at once")
 }
 
 /// Kills a node that is still recovering.
-pub fn again(scene: &mut FaultContext, node: u32) -> Result<()> {
-    kill(scene, &[node], "during recovery")
+pub fn again(context: &mut FaultContext, node: u32) -> Result<()> {
+    kill(context, &[node], "during recovery")
 }
 
 /// Kills a node and discards unflushed data.
-pub fn power(scene: &mut FaultContext) -> Result<()> {
-    if !scene.wait_until_loaded()? {
+pub fn power(context: &mut FaultContext) -> Result<()> {
+    if !context.wait_until_loaded()? {
         return Ok(());
     }
-    let node = scene.victim();
-    scene.begin(node, Fault::PowerLoss, "");
-    scene.cluster.kill(node)?;
-    scene.lose_unflushed(node, true)
+    let node = context.victim();
+    context.begin(node, Fault::PowerLoss, "");
+    context.cluster.kill(node)?;
+    context.lose_unflushed(node, true)
 }
 
-pub fn storm(scene: &mut FaultContext) -> Result<()> {
-    let victim = scene.victim();
-    for number in 1..=scene.random.random_range(STORM_KILLS) {
-        kill(scene, &[victim], &format!("kill {number} of a storm"))?;
-        let up = scene.millis(STORM_UP_MS);
-        scene.wait(up)?;
+pub fn storm(context: &mut FaultContext) -> Result<()> {
+    let victim = context.victim();
+    for number in 1..=context.random.random_range(STORM_KILLS) {
+        kill(context, &[victim], &format!("kill {number} of a storm"))?;
+        let up = context.millis(STORM_UP_MS);
+        context.wait(up)?;
     }
     Ok(())
 }
 
-fn kill(scene: &mut FaultContext, victims: &[u32], detail: &str) -> Result<()> {
+fn kill(context: &mut FaultContext, victims: &[u32], detail: &str) -> Result<()> {
     for node in victims {
-        scene.begin(*node, Fault::Kill, detail);
-        scene.cluster.kill(*node)?;
+        context.begin(*node, Fault::Kill, detail);
+        context.cluster.kill(*node)?;
     }
-    let down = scene.millis(DOWN_MS);
-    scene.wait(down)?;
+    let down = context.millis(DOWN_MS);
+    context.wait(down)?;
     for node in victims {
-        scene.cluster.restart(*node)?;
-        scene.end(*node);
+        context.cluster.restart(*node)?;
+        context.end(*node);
     }
     Ok(())
 }

@@ -10,6 +10,7 @@
 
 mod clean_stop;
 mod clock;
+mod context;
 mod disk;
 mod drain;
 mod flip;
@@ -17,7 +18,6 @@ mod kill;
 mod members;
 mod network;
 mod pause;
-mod scene;
 mod transfer;
 
 use std::time::{Duration, Instant};
@@ -26,7 +26,7 @@ use anyhow::Result;
 use clap::ValueEnum;
 use rand::seq::SliceRandom;
 
-pub use scene::FaultContext;
+pub use context::FaultContext;
 
 /// The longest wait for a healthy cluster before each remaining upgrade, after the faults have ended.
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -119,28 +119,28 @@ impl Kind {
         [Kind::Kill, Kind::KillAll, Kind::Pause].iter().any(|kind| kind.name() == name)
     }
 
-    fn inject(self, scene: &mut FaultContext) -> Result<()> {
+    fn inject(self, context: &mut FaultContext) -> Result<()> {
         match self {
-            Kind::Kill => kill::one(scene),
-            Kind::KillAll => kill::all(scene),
-            Kind::Storm => kill::storm(scene),
-            Kind::Pause => pause::pause(scene),
-            Kind::Restart => clean_stop::rolling(scene),
-            Kind::Transfer => transfer::transfer(scene),
-            Kind::Drain => drain::drain(scene),
-            Kind::Members => members::change(scene),
-            Kind::Partition => network::partition(scene),
-            Kind::OneWay => network::one_way(scene),
-            Kind::Pair => network::pair(scene),
-            Kind::Ring => network::ring(scene),
-            Kind::Delay => network::delay(scene),
-            Kind::Reset => network::reset(scene),
-            Kind::FullDisk => disk::full(scene),
-            Kind::SlowDisk => disk::slow(scene),
-            Kind::FailingDisk => disk::failing(scene),
-            Kind::FlippedBit => flip::flip(scene),
-            Kind::Power => kill::power(scene),
-            Kind::Clock => clock::jump(scene),
+            Kind::Kill => kill::one(context),
+            Kind::KillAll => kill::all(context),
+            Kind::Storm => kill::storm(context),
+            Kind::Pause => pause::pause(context),
+            Kind::Restart => clean_stop::rolling(context),
+            Kind::Transfer => transfer::transfer(context),
+            Kind::Drain => drain::drain(context),
+            Kind::Members => members::change(context),
+            Kind::Partition => network::partition(context),
+            Kind::OneWay => network::one_way(context),
+            Kind::Pair => network::pair(context),
+            Kind::Ring => network::ring(context),
+            Kind::Delay => network::delay(context),
+            Kind::Reset => network::reset(context),
+            Kind::FullDisk => disk::full(context),
+            Kind::SlowDisk => disk::slow(context),
+            Kind::FailingDisk => disk::failing(context),
+            Kind::FlippedBit => flip::flip(context),
+            Kind::Power => kill::power(context),
+            Kind::Clock => clock::jump(context),
         }
     }
 }
@@ -148,46 +148,46 @@ impl Kind {
 /// Injects faults for `duration`. On return, all faults have ended and the nodes are running, but may not be healthy.
 ///
 /// Nodes with an older binary are upgraded one at a time, so that faults hit every mix of versions.
-pub fn run(scene: &mut FaultContext, kinds: &[Kind], duration: Duration) -> Result<()> {
+pub fn run(context: &mut FaultContext, kinds: &[Kind], duration: Duration) -> Result<()> {
     let begin = Instant::now();
     let end = begin + duration;
-    let mut upgrades = upgrade_times(begin, duration, scene.node_count()).into_iter().peekable();
+    let mut upgrades = upgrade_times(begin, duration, context.node_count()).into_iter().peekable();
     let mut deck: Vec<Kind> = Vec::new();
     while Instant::now() < end {
-        scene.calm()?;
-        members::tend(scene)?;
-        let sick = scene.wait_healthy(end)?;
+        context.calm()?;
+        members::tend(context)?;
+        let sick = context.wait_healthy(end)?;
         if Instant::now() >= end {
             break;
         }
         match sick {
             None if upgrades.next_if(|due| Instant::now() >= *due).is_some() => {
-                scene.next_round();
-                clean_stop::upgrade_one(scene)?;
+                context.next_round();
+                clean_stop::upgrade_one(context)?;
             }
             None => {
                 if deck.is_empty() {
                     deck = kinds.iter().flat_map(|kind| std::iter::repeat_n(*kind, kind.weight())).collect();
-                    deck.shuffle(&mut scene.random);
+                    deck.shuffle(&mut context.random);
                 }
                 let kind = deck.pop().expect("a run has at least one kind of fault");
-                scene.next_round();
-                kind.inject(scene)?;
+                context.next_round();
+                kind.inject(context)?;
             }
             // A node that recovers slowly is killed during recovery.
             Some(node) if kinds.contains(&Kind::Storm) || kinds.contains(&Kind::Kill) => {
-                scene.next_round();
-                kill::again(scene, node)?;
+                context.next_round();
+                kill::again(context, node)?;
             }
             Some(_) => {}
         }
     }
     // Upgrades remain if the cluster was rarely healthy.
     for _ in upgrades {
-        scene.wait_healthy_within(UPGRADE_TIMEOUT, Instant::now() + UPGRADE_TIMEOUT)?;
-        clean_stop::upgrade_one(scene)?;
+        context.wait_healthy_within(UPGRADE_TIMEOUT, Instant::now() + UPGRADE_TIMEOUT)?;
+        clean_stop::upgrade_one(context)?;
     }
-    members::finish(scene)
+    members::finish(context)
 }
 
 /// Returns one upgrade time per node, evenly spaced.

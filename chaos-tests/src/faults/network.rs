@@ -18,33 +18,34 @@ const DELAY_MS: Range<u64> = 10..250;
 const RESETS: Range<u64> = 3..15;
 const BETWEEN_RESETS_MS: Range<u64> = 30..400;
 
-pub fn partition(scene: &mut FaultContext) -> Result<()> {
-    if scene.chance(1, 5) {
-        let (all, links) = (scene.slots(), ordered_pairs(scene));
-        return cut(scene, &all, &links, "all nodes isolated");
+pub fn partition(context: &mut FaultContext) -> Result<()> {
+    if context.chance(1, 5) {
+        let (all, links) = (context.slots(), ordered_pairs(context));
+        return cut(context, &all, &links, "all nodes isolated");
     }
-    let node = scene.victim();
-    let links = ordered_pairs(scene).into_iter().filter(|(from, to)| *from == node || *to == node).collect::<Vec<_>>();
-    cut(scene, &[node], &links, "alone")
+    let node = context.victim();
+    let links =
+        ordered_pairs(context).into_iter().filter(|(from, to)| *from == node || *to == node).collect::<Vec<_>>();
+    cut(context, &[node], &links, "alone")
 }
 
-pub fn one_way(scene: &mut FaultContext) -> Result<()> {
-    let node = scene.victim();
-    let is_deaf = scene.chance(1, 2);
+pub fn one_way(context: &mut FaultContext) -> Result<()> {
+    let node = context.victim();
+    let is_deaf = context.chance(1, 2);
     let is_cut = |(from, to): &(u32, u32)| if is_deaf { *to == node } else { *from == node };
-    let links = ordered_pairs(scene).into_iter().filter(is_cut).collect::<Vec<_>>();
-    cut(scene, &[node], &links, if is_deaf { "cannot receive" } else { "cannot send" })
+    let links = ordered_pairs(context).into_iter().filter(is_cut).collect::<Vec<_>>();
+    cut(context, &[node], &links, if is_deaf { "cannot receive" } else { "cannot send" })
 }
 
-pub fn ring(scene: &mut FaultContext) -> Result<()> {
-    let nodes = scene.shuffled_slots();
+pub fn ring(context: &mut FaultContext) -> Result<()> {
+    let nodes = context.shuffled_slots();
     let next = |node: u32| {
         let place = nodes.iter().position(|other| *other == node).expect("one of the nodes");
         nodes[(place + 1) % nodes.len()]
     };
-    let links = ordered_pairs(scene).into_iter().filter(|(from, to)| next(*from) != *to).collect::<Vec<_>>();
+    let links = ordered_pairs(context).into_iter().filter(|(from, to)| next(*from) != *to).collect::<Vec<_>>();
     cut(
-        scene,
+        context,
         &nodes,
         &links,
         &format!("each receives only from its predecessor in the ring of nodes {}", crate::text::list(&nodes, "")),
@@ -52,81 +53,81 @@ pub fn ring(scene: &mut FaultContext) -> Result<()> {
 }
 
 /// Cuts the link between two nodes. Both reach the third, so leadership may change at any moment.
-pub fn pair(scene: &mut FaultContext) -> Result<()> {
-    let slots = scene.shuffled_slots();
+pub fn pair(context: &mut FaultContext) -> Result<()> {
+    let slots = context.shuffled_slots();
     let (one, other) = (slots[0], slots[1]);
-    let nodes = [scene.node_at(one), scene.node_at(other)];
+    let nodes = [context.node_at(one), context.node_at(other)];
     for (node, peer) in [(nodes[0], nodes[1]), (nodes[1], nodes[0])] {
-        scene.begin(node, Fault::Links, &format!("cannot reach node {peer}"));
+        context.begin(node, Fault::Links, &format!("cannot reach node {peer}"));
     }
-    hold(scene, &[(one, other), (other, one)])?;
-    nodes.iter().for_each(|node| scene.end(*node));
+    hold(context, &[(one, other), (other, one)])?;
+    nodes.iter().for_each(|node| context.end(*node));
     Ok(())
 }
 
-pub fn delay(scene: &mut FaultContext) -> Result<()> {
-    let delay = scene.millis(DELAY_MS);
-    let slots = if scene.chance(1, 3) { scene.slots() } else { vec![scene.victim()] };
-    let nodes: Vec<u32> = slots.iter().map(|slot| scene.node_at(*slot)).collect();
+pub fn delay(context: &mut FaultContext) -> Result<()> {
+    let delay = context.millis(DELAY_MS);
+    let slots = if context.chance(1, 3) { context.slots() } else { vec![context.victim()] };
+    let nodes: Vec<u32> = slots.iter().map(|slot| context.node_at(*slot)).collect();
     for node in &nodes {
-        scene.begin(*node, Fault::Links, &format!("{} ms more in each direction", delay.as_millis()));
+        context.begin(*node, Fault::Links, &format!("{} ms more in each direction", delay.as_millis()));
     }
-    for (from, to) in ordered_pairs(scene) {
+    for (from, to) in ordered_pairs(context) {
         if slots.contains(&from) || slots.contains(&to) {
-            scene.cluster.network().set(from, to, Link::Slow(delay));
+            context.cluster.network().set(from, to, Link::Slow(delay));
         }
     }
-    let length = scene.millis(SLOW_MS);
-    scene.wait(length)?;
-    scene.cluster.network().heal();
-    nodes.iter().for_each(|node| scene.end(*node));
+    let length = context.millis(SLOW_MS);
+    context.wait(length)?;
+    context.cluster.network().heal();
+    nodes.iter().for_each(|node| context.end(*node));
     Ok(())
 }
 
-pub fn reset(scene: &mut FaultContext) -> Result<()> {
-    let node = scene.victim();
-    let count = scene.millis(RESETS).as_millis();
-    scene.begin(node, Fault::Links, &format!("{count} resets of all connections with its peers"));
+pub fn reset(context: &mut FaultContext) -> Result<()> {
+    let node = context.victim();
+    let count = context.millis(RESETS).as_millis();
+    context.begin(node, Fault::Links, &format!("{count} resets of all connections with its peers"));
     for _ in 0..count {
-        for peer in scene.slots().into_iter().filter(|peer| *peer != node) {
-            scene.cluster.network().reset(node, peer);
+        for peer in context.slots().into_iter().filter(|peer| *peer != node) {
+            context.cluster.network().reset(node, peer);
         }
-        let pause = scene.millis(BETWEEN_RESETS_MS);
-        scene.wait(pause)?;
+        let pause = context.millis(BETWEEN_RESETS_MS);
+        context.wait(pause)?;
     }
-    scene.end(node);
+    context.end(node);
     Ok(())
 }
 
 /// Cuts `links`, which leaves the nodes in `slots` without a quorum.
-fn cut(scene: &mut FaultContext, slots: &[u32], links: &[(u32, u32)], detail: &str) -> Result<()> {
-    let nodes: Vec<u32> = slots.iter().map(|slot| scene.node_at(*slot)).collect();
+fn cut(context: &mut FaultContext, slots: &[u32], links: &[(u32, u32)], detail: &str) -> Result<()> {
+    let nodes: Vec<u32> = slots.iter().map(|slot| context.node_at(*slot)).collect();
     for node in &nodes {
-        scene.begin(*node, Fault::CutOff, detail);
+        context.begin(*node, Fault::CutOff, detail);
     }
-    hold(scene, links)?;
-    nodes.iter().for_each(|node| scene.end(*node));
+    hold(context, links)?;
+    nodes.iter().for_each(|node| context.end(*node));
     Ok(())
 }
 
 /// Blocks `links` for a while. Half of the time the connections are also reset, which drops their buffered data.
-fn hold(scene: &mut FaultContext, links: &[(u32, u32)]) -> Result<()> {
-    let length = scene.millis(CUT_MS);
-    let is_reset = scene.chance(1, 2);
+fn hold(context: &mut FaultContext, links: &[(u32, u32)]) -> Result<()> {
+    let length = context.millis(CUT_MS);
+    let is_reset = context.chance(1, 2);
     for (from, to) in links {
-        scene.cluster.network().set(*from, *to, Link::Held);
+        context.cluster.network().set(*from, *to, Link::Held);
     }
-    scene.wait(length)?;
+    context.wait(length)?;
     if is_reset {
-        links.iter().for_each(|(from, to)| scene.cluster.network().reset(*from, *to));
-        scene.wait(Duration::from_millis(20))?;
+        links.iter().for_each(|(from, to)| context.cluster.network().reset(*from, *to));
+        context.wait(Duration::from_millis(20))?;
     }
-    scene.cluster.network().heal();
+    context.cluster.network().heal();
     Ok(())
 }
 
-fn ordered_pairs(scene: &FaultContext) -> Vec<(u32, u32)> {
-    let slots = scene.slots();
+fn ordered_pairs(context: &FaultContext) -> Vec<(u32, u32)> {
+    let slots = context.slots();
     let pairs = slots.iter().flat_map(|from| slots.iter().map(|to| (*from, *to)));
     pairs.filter(|(from, to)| from != to).collect()
 }

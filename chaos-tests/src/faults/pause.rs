@@ -10,13 +10,13 @@ use crate::history::Fault;
 /// Longer than `lost::LATE_REPORT_MS`. The range spans the election timeout.
 const PAUSE_MS: Range<u64> = 500..2_500;
 
-pub fn pause(scene: &mut FaultContext) -> Result<()> {
-    let node = scene.victim();
-    scene.begin(node, Fault::Pause, "");
-    scene.cluster.pause(node)?;
-    let pause = scene.millis(PAUSE_MS);
-    scene.wait(pause)?;
-    scene.cluster.resume(node)?;
-    scene.end(node);
+pub fn pause(context: &mut FaultContext) -> Result<()> {
+    let node = context.victim();
+    context.begin(node, Fault::Pause, "");
+    context.cluster.pause(node)?;
+    let pause = context.millis(PAUSE_MS);
+    context.wait(pause)?;
+    context.cluster.resume(node)?;
+    context.end(node);
     Ok(())
 }

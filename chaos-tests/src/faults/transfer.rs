@@ -21,22 +21,22 @@ const ELECT_LEADERS: i16 = 43;
 const VERSION: i16 = 1;
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
-pub fn transfer(scene: &mut FaultContext) -> Result<()> {
-    let node = scene.victim();
-    clean_stop::one(scene, node)?;
-    scene.wait_healthy_within(READY_LIMIT, Instant::now() + READY_LIMIT)?;
-    let ports: Vec<u16> = scene.cluster.nodes().iter().map(|node| node.ports.kafka).collect();
-    scene.begin(node, Fault::Transfer, "ElectLeaders");
+pub fn transfer(context: &mut FaultContext) -> Result<()> {
+    let node = context.victim();
+    clean_stop::one(context, node)?;
+    context.wait_healthy_within(READY_LIMIT, Instant::now() + READY_LIMIT)?;
+    let ports: Vec<u16> = context.cluster.nodes().iter().map(|node| node.ports.kafka).collect();
+    context.begin(node, Fault::Transfer, "ElectLeaders");
     for _ in 0..TIMES {
         // Leadership may not move: a node may be lagging, or an election may be in progress.
         let responses = ports.iter().filter_map(|port| elect_preferred(*port).ok()).count();
         if responses == 0 {
-            scene.wait(REQUEST_TIMEOUT)?;
+            context.wait(REQUEST_TIMEOUT)?;
         }
-        let pause = scene.millis(PAUSE_MS);
-        scene.wait(pause)?;
+        let pause = context.millis(PAUSE_MS);
+        context.wait(pause)?;
     }
-    scene.end(node);
+    context.end(node);
     Ok(())
 }
 
@@ -45,14 +45,14 @@ fn elect_preferred(port: u16) -> Result<()> {
     let mut stream = TcpStream::connect_timeout(&SocketAddr::from(([127, 0, 0, 1], port)), REQUEST_TIMEOUT)?;
     stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
     stream.set_write_timeout(Some(REQUEST_TIMEOUT))?;
-    ask(&mut stream).with_context(|| format!("ElectLeaders at port {port}"))
+    send_request(&mut stream).with_context(|| format!("ElectLeaders at port {port}"))
 }
 
 /// ```text
 /// request:  length i32 │ api key i16 │ version i16 │ correlation i32 │ client id "chaos" │ election type i8 = 0, preferred
 ///           │ topics i32 = −1, all │ time-out in ms i32                                          (all big-endian)
 /// ```
-fn ask(stream: &mut (impl Read + Write)) -> IoResult<()> {
+fn send_request(stream: &mut (impl Read + Write)) -> IoResult<()> {
     let mut body = Vec::new();
     body.extend(ELECT_LEADERS.to_be_bytes());
     body.extend(VERSION.to_be_bytes());

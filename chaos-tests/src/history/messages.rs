@@ -58,7 +58,7 @@ pub fn tag(value: Value) -> String {
 
 /// The position of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Spot {
+pub struct MessagePosition {
     /// Index into [`History::message_topics`](super::History::message_topics).
     pub topic: u16,
     pub partition: i32,
@@ -112,22 +112,22 @@ pub enum MessageEvent {
         time_ms: u64,
         reader: u32,
         call: u64,
-        spot: Spot,
+        spot: MessagePosition,
         value: Value,
         attempt: i32,
         receipt: u64,
         invisible_ms: u64,
     },
     /// Member `member` of the topic's broadcasting group received a message.
-    Copied { time_ms: u64, member: u32, spot: Spot, value: Value },
+    Copied { time_ms: u64, member: u32, spot: MessagePosition, value: Value },
     /// One attempt to acknowledge a delivery.
-    Settled { asked_ms: u64, time_ms: u64, spot: Spot, receipt: u64, outcome: Outcome },
+    Settled { asked_ms: u64, time_ms: u64, spot: MessagePosition, receipt: u64, outcome: Outcome },
     /// One attempt to change a message's invisible time to `invisible_ms` from the request. `next` is the new receipt
     /// handle, if the response had one.
     Moved {
         asked_ms: u64,
         time_ms: u64,
-        spot: Spot,
+        spot: MessagePosition,
         receipt: u64,
         invisible_ms: u64,
         outcome: Outcome,
@@ -148,13 +148,13 @@ pub enum MessageEvent {
     /// One attempt to recall a delayed message.
     Recalled { asked_ms: u64, time_ms: u64, topic: u16, value: Value, outcome: Outcome },
     /// A Kafka reader of the topic received a record.
-    Read { time_ms: u64, spot: Spot, value: Value },
+    Read { time_ms: u64, spot: MessagePosition, value: Value },
     /// A record of the final read, which uses a Kafka client.
-    FinalRecord { spot: Spot, value: Value },
+    FinalRecord { spot: MessagePosition, value: Value },
     /// The end of the final read. `read_all`: it reached the high watermark in time.
     FinalEnd { topic: u16, partition: i32, high_watermark: i64, read_all: bool },
     /// A record in the group's dead-letter topic, with its reported `origin`.
-    DeadLetter { origin: Spot, value: Value },
+    DeadLetter { origin: MessagePosition, value: Value },
     /// The drain phase after the faults ended after `waited_ms`, with `owed` items outstanding.
     Drained { waited_ms: u64, owed: u64 },
 }

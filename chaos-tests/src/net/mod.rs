@@ -14,7 +14,7 @@
 //! affected (ADR 0022).
 
 mod relay;
-mod whose;
+mod socket_owner;
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};

@@ -11,7 +11,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
-use super::whose::{self, Owner};
+use super::socket_owner::{self, Owner};
 use super::{Link, Route, Shared};
 
 const CHUNK_BYTES: usize = 64 << 10;
@@ -55,7 +55,7 @@ async fn begin(shared: &Arc<Shared>, route: Route, from: TcpStream) -> Option<()
 /// Returns the peer that opened the connection: `Some(None)` for a client or the node itself, `None` if it has closed.
 fn source(shared: &Shared, client_port: u16, route: Route) -> Option<Option<u32>> {
     let processes: Vec<u32> = shared.processes.iter().map(|process| process.load(Ordering::Relaxed)).collect();
-    let owner = match whose::owner(client_port, route.relay_port, processes.iter().copied()) {
+    let owner = match socket_owner::owner(client_port, route.relay_port, processes.iter().copied()) {
         Owner::Process(owner) => owner,
         Owner::Other => return Some(None),
         Owner::Gone => return None,

@@ -16,7 +16,7 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 
 use super::Shared;
 use crate::client;
-use crate::history::{Event, Place, ProducerSequence};
+use crate::history::{Event, PartitionKey, ProducerSequence};
 use crate::recorder::wait_until;
 
 const FETCH_VERSION: i16 = 11;
@@ -30,7 +30,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 ///
 /// # Errors
 /// The leader did not serve them in time.
-pub fn record(consumer: &BaseConsumer, shared: &Shared, place: Place, mut offsets: Range<i64>) -> Result<()> {
+pub fn record(consumer: &BaseConsumer, shared: &Shared, place: PartitionKey, mut offsets: Range<i64>) -> Result<()> {
     let mut result = Ok(());
     wait_until(TIMEOUT, || {
         result = record_from_leader(consumer, shared, place, &mut offsets);
@@ -41,9 +41,14 @@ pub fn record(consumer: &BaseConsumer, shared: &Shared, place: Place, mut offset
     })
 }
 
-fn record_from_leader(consumer: &BaseConsumer, shared: &Shared, place: Place, offsets: &mut Range<i64>) -> Result<()> {
+fn record_from_leader(
+    consumer: &BaseConsumer,
+    shared: &Shared,
+    place: PartitionKey,
+    offsets: &mut Range<i64>,
+) -> Result<()> {
     let topic = shared.name(place.topic);
-    let metadata = consumer.fetch_metadata(Some(topic), client::ASK_LIMIT)?;
+    let metadata = consumer.fetch_metadata(Some(topic), client::REQUEST_TIMEOUT)?;
     let mut partitions = metadata.topics().iter().flat_map(|topic| topic.partitions());
     let leader = partitions.find(|partition| partition.id() == place.partition).map(|partition| partition.leader());
     let leader = metadata.brokers().iter().find(|broker| Some(broker.id()) == leader).context("it has no leader")?;

@@ -9,7 +9,7 @@ use rdkafka::message::Message;
 
 use super::{Shared, batches, tail};
 use crate::client;
-use crate::history::{Event, Place, Value};
+use crate::history::{Event, PartitionKey, Value};
 use crate::recorder::wait_until;
 
 /// A partition is unreadable if no record arrives for this long.
@@ -21,13 +21,13 @@ pub fn run(shared: &Shared, topic: u16) -> Result<()> {
     for place in shared.places_of(topic) {
         bounds.insert(place, watermarks(&consumer, shared, place)?);
     }
-    let mut next: BTreeMap<Place, i64> =
+    let mut next: BTreeMap<PartitionKey, i64> =
         bounds.iter().map(|(place, (log_start_offset, _))| (*place, *log_start_offset)).collect();
     tail::assign(&consumer, shared, &next)?;
     let mut heard_at = Instant::now();
     while next.iter().any(|(place, next)| *next < bounds[place].1) && heard_at.elapsed() < SILENCE_LIMIT {
         let Some(Ok(message)) = consumer.poll(Duration::from_millis(100)) else { continue };
-        let place = Place { topic, partition: message.partition() };
+        let place = PartitionKey { topic, partition: message.partition() };
         let offset = message.offset();
         // Producers have stopped, so no record is expected beyond the high watermark.
         if offset < bounds[&place].1 {
@@ -46,13 +46,13 @@ pub fn run(shared: &Shared, topic: u16) -> Result<()> {
         .try_for_each(|(place, (start, _))| batches::record(&consumer, shared, place, start..next[&place]))
 }
 
-fn watermarks(consumer: &BaseConsumer, shared: &Shared, place: Place) -> Result<(i64, i64)> {
-    let mut answer = None;
+fn watermarks(consumer: &BaseConsumer, shared: &Shared, place: PartitionKey) -> Result<(i64, i64)> {
+    let mut response = None;
     wait_until(SILENCE_LIMIT, || {
-        answer = consumer.fetch_watermarks(shared.name(place.topic), place.partition, client::ASK_LIMIT).ok();
-        answer.is_some()
+        response = consumer.fetch_watermarks(shared.name(place.topic), place.partition, client::REQUEST_TIMEOUT).ok();
+        response.is_some()
     });
-    answer.with_context(|| {
+    response.with_context(|| {
         format!("cannot query the offsets of {} partition {}", shared.name(place.topic), place.partition)
     })
 }

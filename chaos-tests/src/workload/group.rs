@@ -13,7 +13,7 @@ use rdkafka::{ClientContext, Offset, TopicPartitionList, config::FromClientConfi
 
 use super::{Shared, Stop};
 use crate::client;
-use crate::history::{Event, Place, Value};
+use crate::history::{Event, PartitionKey, Value};
 
 const POLL: Duration = Duration::from_millis(100);
 const COMMIT_EVERY: Duration = Duration::from_millis(500);
@@ -35,7 +35,7 @@ pub fn run_member(shared: &Arc<Shared>, topic: u16, reader: u32, stop: &Stop) ->
     while !stop.is_wanted() {
         // The client retries errors such as timeouts or an unavailable coordinator.
         if let Some(Ok(message)) = consumer.poll(POLL) {
-            let place = Place { topic, partition: message.partition() };
+            let place = PartitionKey { topic, partition: message.partition() };
             let value = Value::of_payload(message.payload().unwrap_or_default());
             let (time_ms, offset) = (shared.recorder.now_ms(), message.offset());
             shared.recorder.record(Event::Seen { time_ms, reader, place, offset, value });
@@ -60,7 +60,7 @@ pub fn run_member(shared: &Arc<Shared>, topic: u16, reader: u32, stop: &Stop) ->
 fn commit(
     consumer: &Arc<BaseConsumer<Assignments>>,
     shared: &Shared,
-    positions: &mut BTreeMap<Place, i64>,
+    positions: &mut BTreeMap<PartitionKey, i64>,
 ) -> Result<()> {
     let mine: Vec<i32> = consumer.assignment()?.elements().iter().map(|element| element.partition()).collect();
     positions.retain(|place, _| mine.contains(&place.partition));
@@ -91,7 +91,7 @@ pub fn run_offset_observer(shared: &Shared, topic: u16, stop: &Stop) -> Result<(
     let consumer: BaseConsumer =
         client::reader(&shared.bootstrap).set("group.id", group_name(shared, topic)).create()?;
     while !stop.is_wanted() {
-        let _ = ask(&consumer, shared, topic);
+        let _ = send_request(&consumer, shared, topic);
         let next_at = Instant::now() + QUERY_EVERY;
         while !stop.is_wanted() && Instant::now() < next_at {
             sleep(POLL);
@@ -101,23 +101,23 @@ pub fn run_offset_observer(shared: &Shared, topic: u16, stop: &Stop) -> Result<(
 }
 
 /// Queries the committed offsets once. Also used at the end of a run.
-pub fn ask_once(shared: &Shared, topic: u16) -> Result<()> {
+pub fn query_once(shared: &Shared, topic: u16) -> Result<()> {
     let consumer: BaseConsumer =
         client::reader(&shared.bootstrap).set("group.id", group_name(shared, topic)).create()?;
-    Ok(ask(&consumer, shared, topic)?)
+    Ok(send_request(&consumer, shared, topic)?)
 }
 
-fn ask(consumer: &BaseConsumer, shared: &Shared, topic: u16) -> KafkaResult<()> {
+fn send_request(consumer: &BaseConsumer, shared: &Shared, topic: u16) -> KafkaResult<()> {
     let mut wanted = TopicPartitionList::new();
     for place in shared.places_of(topic) {
         wanted.add_partition(shared.name(topic), place.partition);
     }
     let asked_ms = shared.recorder.now_ms();
-    let answer = consumer.committed_offsets(wanted, client::ASK_LIMIT)?;
+    let response = consumer.committed_offsets(wanted, client::REQUEST_TIMEOUT)?;
     let time_ms = shared.recorder.now_ms();
-    for element in answer.elements() {
+    for element in response.elements() {
         if element.error().is_ok() {
-            let place = Place { topic, partition: element.partition() };
+            let place = PartitionKey { topic, partition: element.partition() };
             let offset = match element.offset() {
                 Offset::Offset(offset) => Some(offset),
                 _ => None,
@@ -134,11 +134,11 @@ struct Assignments {
     topic: u16,
     reader: u32,
     /// The commit in flight: its request time and offsets.
-    commit: Mutex<Option<(u64, BTreeMap<Place, i64>)>>,
+    commit: Mutex<Option<(u64, BTreeMap<PartitionKey, i64>)>>,
 }
 
 impl Assignments {
-    fn begin(&self, offsets: BTreeMap<Place, i64>) {
+    fn begin(&self, offsets: BTreeMap<PartitionKey, i64>) {
         *self.lock() = Some((self.shared.recorder.now_ms(), offsets));
     }
 
@@ -163,7 +163,7 @@ impl Assignments {
     }
 
     // A panic cannot leave the value inconsistent.
-    fn lock(&self) -> MutexGuard<'_, Option<(u64, BTreeMap<Place, i64>)>> {
+    fn lock(&self) -> MutexGuard<'_, Option<(u64, BTreeMap<PartitionKey, i64>)>> {
         self.commit.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -176,7 +176,7 @@ impl ConsumerContext for Assignments {
         let Rebalance::Assign(partitions) = rebalance else { return };
         let time_ms = self.shared.recorder.now_ms();
         for element in partitions.elements() {
-            let place = Place { topic: self.topic, partition: element.partition() };
+            let place = PartitionKey { topic: self.topic, partition: element.partition() };
             self.shared.recorder.record(Event::Assigned { time_ms, reader: self.reader, place });
         }
     }

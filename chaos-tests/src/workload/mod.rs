@@ -19,7 +19,7 @@ use std::thread::JoinHandle;
 use anyhow::{Result, anyhow};
 
 use crate::history::messages::MessageTopic;
-use crate::history::{Place, Topic};
+use crate::history::{PartitionKey, Topic};
 use crate::recorder::Recorder;
 
 /// State shared by all clients.
@@ -36,13 +36,13 @@ impl Shared {
         &self.topics[usize::from(topic)].name
     }
 
-    pub fn places(&self) -> impl Iterator<Item = Place> + '_ {
+    pub fn places(&self) -> impl Iterator<Item = PartitionKey> + '_ {
         (0..self.topics.len() as u16).flat_map(|topic| self.places_of(topic))
     }
 
-    pub fn places_of(&self, topic: u16) -> impl Iterator<Item = Place> + use<> {
+    pub fn places_of(&self, topic: u16) -> impl Iterator<Item = PartitionKey> + use<> {
         let count = self.topics[usize::from(topic)].partition_count;
-        (0..count).map(move |partition| Place { topic, partition })
+        (0..count).map(move |partition| PartitionKey { topic, partition })
     }
 }
 

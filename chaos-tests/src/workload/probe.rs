@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 
 use super::{Shared, producer};
-use crate::history::{Event, Place, Value};
+use crate::history::{Event, PartitionKey, Value};
 use crate::recorder::wait_until;
 
 /// The time limit for a topic to recover.
@@ -25,7 +25,7 @@ pub fn run(shared: &Arc<Shared>, topic: u16, producer_id: u32) -> Result<()> {
     }
     shared.recorder.record(Event::ProducerEnded { topic, producer: producer_id, sent: partition_count as u64 });
     let is_mine = |value: &Value| matches!(value, Value::Sent { producer, .. } if *producer == producer_id);
-    let count = |pick: &dyn Fn(&Event) -> Option<Place>| {
+    let count = |pick: &dyn Fn(&Event) -> Option<PartitionKey>| {
         shared.recorder.look(from, |events| events.iter().filter_map(pick).collect::<BTreeSet<_>>().len())
     };
     let acked = || {

@@ -14,7 +14,7 @@ use rdkafka::{ClientContext, bindings, config::FromClientConfigAndContext};
 
 use super::{Shared, Stop};
 use crate::client;
-use crate::history::{Event, Place, Value};
+use crate::history::{Event, PartitionKey, Value};
 
 /// The limit on outstanding records. Enough for a failover, and low enough to reveal a stuck topic.
 const OUTSTANDING_MAX: i32 = 3_000;
@@ -104,7 +104,7 @@ impl ProducerContext for Reports {
     fn delivery(&self, result: &DeliveryResult<'_>, ticket: Box<Ticket>) {
         let (time_ms, sent_ms) = (self.shared.recorder.now_ms(), Some(ticket.sent_ms));
         let value = Value::Sent { producer: self.producer, sequence: ticket.sequence };
-        let place = |message: &BorrowedMessage| Place { topic: self.topic, partition: message.partition() };
+        let place = |message: &BorrowedMessage| PartitionKey { topic: self.topic, partition: message.partition() };
         self.shared.recorder.record(match result {
             Ok(message) => {
                 let offset = Some(message.offset()).filter(|offset| *offset >= 0);

@@ -11,19 +11,19 @@ use rdkafka::{Offset, TopicPartitionList};
 
 use super::{Shared, Stop};
 use crate::client;
-use crate::history::{Event, Place, Value};
+use crate::history::{Event, PartitionKey, Value};
 
 const POLL: Duration = Duration::from_millis(100);
 
 pub fn run(shared: &Shared, topic: u16, reader: u32, stop: &Stop) -> Result<()> {
     let consumer: BaseConsumer = client::reader(&shared.bootstrap).create()?;
-    let mut next: BTreeMap<Place, i64> = shared.places_of(topic).map(|place| (place, 0)).collect();
+    let mut next: BTreeMap<PartitionKey, i64> = shared.places_of(topic).map(|place| (place, 0)).collect();
     assign(&consumer, shared, &next)?;
     while !stop.is_wanted() {
         match consumer.poll(POLL) {
             None => {}
             Some(Ok(message)) => {
-                let place = Place { topic, partition: message.partition() };
+                let place = PartitionKey { topic, partition: message.partition() };
                 let value = Value::of_payload(message.payload().unwrap_or_default());
                 let (time_ms, offset) = (shared.recorder.now_ms(), message.offset());
                 shared.recorder.record(Event::Seen { time_ms, reader, place, offset, value });
@@ -41,11 +41,16 @@ pub fn run(shared: &Shared, topic: u16, reader: u32, stop: &Stop) -> Result<()> 
 }
 
 /// Restarts each partition whose end is below its position. The client does not report which one is out of range.
-fn lost_position(consumer: &BaseConsumer, shared: &Shared, reader: u32, next: &mut BTreeMap<Place, i64>) -> Result<()> {
+fn lost_position(
+    consumer: &BaseConsumer,
+    shared: &Shared,
+    reader: u32,
+    next: &mut BTreeMap<PartitionKey, i64>,
+) -> Result<()> {
     for (place, next) in next {
         let name = shared.name(place.topic);
         let end = consumer
-            .fetch_watermarks(name, place.partition, client::ASK_LIMIT)
+            .fetch_watermarks(name, place.partition, client::REQUEST_TIMEOUT)
             .map(|(_, high_watermark)| high_watermark);
         if let Ok(end) = end
             && end < *next
@@ -59,7 +64,7 @@ fn lost_position(consumer: &BaseConsumer, shared: &Shared, reader: u32, next: &m
     Ok(())
 }
 
-pub fn assign(consumer: &BaseConsumer, shared: &Shared, next: &BTreeMap<Place, i64>) -> Result<()> {
+pub fn assign(consumer: &BaseConsumer, shared: &Shared, next: &BTreeMap<PartitionKey, i64>) -> Result<()> {
     let mut wanted = TopicPartitionList::new();
     for (place, offset) in next {
         wanted.add_partition_offset(shared.name(place.topic), place.partition, Offset::Offset(*offset))?;

@@ -104,7 +104,7 @@ fn read(bootstrap: &str, topic: &Topic) -> BTreeMap<i32, Vec<(u64, i64)>> {
     let mut wanted = TopicPartitionList::new();
     for partition in 0..topic.partition_count {
         let told = wait_until(READ_LIMIT, || {
-            let marks = consumer.fetch_watermarks(&topic.name, partition, client::ASK_LIMIT);
+            let marks = consumer.fetch_watermarks(&topic.name, partition, client::REQUEST_TIMEOUT);
             marks.is_ok_and(|(_, end)| ends.insert(partition, end).is_none())
         });
         assert!(told, "cannot query the end offset of {} {partition}", topic.name);
@@ -129,9 +129,9 @@ fn recover(binary: &Path, grpc_port: u16) -> String {
     let mut command = Command::new(binary);
     command.args(["cluster", "recover", "--accept-loss", "--yes", "--node", &format!("127.0.0.1:{grpc_port}")]);
     let output = command.stdin(Stdio::null()).output().expect("duolog runs");
-    let said = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success(), "{said}");
-    said
+    let text = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success(), "{text}");
+    text
 }
 
 /// Cuts the power of all machines at once.
@@ -164,8 +164,8 @@ fn all_but_one_return(cluster: &mut Cluster, binary: &Path) {
     thread::sleep(NO_LEADER_WAIT);
     assert_eq!(cluster.unhealthy(), [0, 1, 2], "the possible loss has not been accepted yet");
     for node in &returned {
-        let said = recover(binary, cluster.nodes()[*node as usize].ports.grpc);
-        assert!(said.contains("the node votes again"), "{said}");
+        let text = recover(binary, cluster.nodes()[*node as usize].ports.grpc);
+        assert!(text.contains("the node votes again"), "{text}");
     }
     assert!(wait_until(START_LIMIT, || cluster.unhealthy() == [GONE]), "unhealthy: {:?}", cluster.unhealthy());
 }
@@ -194,7 +194,7 @@ fn flushed_data_survives_cluster_power_loss() {
     let modes = topics::of_modes(&[], false);
     topics::create(&bootstrap, &modes, ConfigNames::Duolog, &[]).expect("topics");
     // The records that every later read must find.
-    let mut promised: Vec<Vec<Ack>> = modes.iter().map(|_| Vec::new()).collect();
+    let mut guaranteed: Vec<Vec<Ack>> = modes.iter().map(|_| Vec::new()).collect();
     let returns: [fn(&mut Cluster, &Path); 2] = [all_return, all_but_one_return];
     for (loss, returns) in (0..).zip(returns) {
         let (stop, ready) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
@@ -215,24 +215,24 @@ fn flushed_data_survives_cluster_power_loss() {
         stop.store(true, Ordering::Relaxed);
         let loads: Vec<Vec<Ack>> = loads.into_iter().map(|load| load.join().expect("the load ends")).collect();
         returns(&mut cluster, &binary);
-        for ((topic, acks), promised) in modes.iter().zip(loads).zip(&mut promised) {
+        for ((topic, acks), guaranteed) in modes.iter().zip(loads).zip(&mut guaranteed) {
             assert!(acks.len() > ACKS_MIN, "only {} acknowledgements of {}", acks.len(), topic.name);
             assert!(acks.iter().all(|ack| ack.at < off_at + LATE_REPORT), "{}: acknowledged without power", topic.name);
             // Without synchronous replication, the latest records may be only on the machine that does not return.
             let is_kept =
                 topic.flush == Sync::Sync && (topic.replication == Sync::Sync || cluster.unhealthy().is_empty());
             let is_certain = |ack: &Ack| is_kept || ack.at + FLUSHED_AFTER < lost_at;
-            promised.extend(acks.into_iter().filter(is_certain));
+            guaranteed.extend(acks.into_iter().filter(is_certain));
         }
-        for (topic, promised) in modes.iter().zip(&promised) {
-            check(topic, promised, &read(&bootstrap, topic));
+        for (topic, guaranteed) in modes.iter().zip(&guaranteed) {
+            check(topic, guaranteed, &read(&bootstrap, topic));
         }
     }
     cluster.stop(START_LIMIT).expect("it stops");
 }
 
 /// Checks that each guaranteed record is stored once at its acknowledged offset, and that each partition is in order.
-fn check(topic: &Topic, promised: &[Ack], found: &BTreeMap<i32, Vec<(u64, i64)>>) {
+fn check(topic: &Topic, guaranteed: &[Ack], found: &BTreeMap<i32, Vec<(u64, i64)>>) {
     for (partition, records) in found {
         assert!(records.windows(2).all(|pair| pair[0].0 < pair[1].0), "{} {partition}: not in order", topic.name);
     }
@@ -240,12 +240,12 @@ fn check(topic: &Topic, promised: &[Ack], found: &BTreeMap<i32, Vec<(u64, i64)>>
         .iter()
         .flat_map(|(partition, records)| records.iter().map(|(number, offset)| ((*partition, *offset), *number)))
         .collect();
-    let missing: Vec<_> = promised
+    let missing: Vec<_> = guaranteed
         .iter()
         .filter(|ack| at.get(&(ack.partition, ack.offset)) != Some(&ack.number))
         .map(|ack| (ack.number, ack.partition, ack.offset, at.get(&(ack.partition, ack.offset))))
         .collect();
-    println!("{}: {} guaranteed, {} found", topic.name, promised.len(), at.len());
+    println!("{}: {} guaranteed, {} found", topic.name, guaranteed.len(), at.len());
     assert!(
         missing.is_empty(),
         "{}: {} records are lost, starting with: {:?}",

@@ -19,19 +19,19 @@ const PAGE: usize = 4_096;
 const SEEDS: u64 = 24;
 
 /// A temporary directory with the library and a node's files.
-struct Place {
+struct Sandbox {
     dir: PathBuf,
     library: PathBuf,
     control: Control,
 }
 
-impl Place {
-    fn new(name: &str) -> Place {
+impl Sandbox {
+    fn new(name: &str) -> Sandbox {
         let dir = std::env::temp_dir().join(format!("duolog-chaos-preload-{}-{name}", std::process::id()));
         fs::create_dir_all(dir.join("data")).expect("a directory");
         let dir = dir.canonicalize().expect("it exists");
         let control = Control::create(&dir.join("control")).expect("a control file");
-        Place { library: preload::write_library(&dir).expect("the library"), control, dir }
+        Sandbox { library: preload::write_library(&dir).expect("the library"), control, dir }
     }
 
     fn data(&self) -> PathBuf {
@@ -52,7 +52,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for Sandbox {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.dir);
     }
@@ -130,11 +130,11 @@ fn all(path: &Path) -> Option<u8> {
 fn power_loss_keeps_flushed_data_and_may_drop_unflushed_writes() {
     let mut seen = [const { BTreeSet::new() }; 4];
     for seed in 0..SEEDS {
-        let place = Place::new(&format!("write-{seed}"));
-        assert!(!place.run("write").success(), "it aborts");
-        assert!(place.control.is_alive());
-        place.cut(seed);
-        let of = |name: &str| place.data().join(name);
+        let sandbox = Sandbox::new(&format!("write-{seed}"));
+        assert!(!sandbox.run("write").success(), "it aborts");
+        assert!(sandbox.control.is_alive());
+        sandbox.cut(seed);
+        let of = |name: &str| sandbox.data().join(name);
 
         let kept = fs::read(of("kept")).expect("its name and length were flushed");
         assert_eq!(kept.len(), 9 * PAGE);
@@ -148,12 +148,12 @@ fn power_loss_keeps_flushed_data_and_may_drop_unflushed_writes() {
         seen[2].insert((replaced.0 == Some(4), false));
 
         // All data is durable now, so a second power loss loses nothing.
-        let before = fs::read_dir(place.data()).expect("a list").count();
+        let before = fs::read_dir(sandbox.data()).expect("a list").count();
         assert_eq!(
-            power::cut(&place.data(), &place.dir.join("shadow"), seed + 1).expect("a cut"),
+            power::cut(&sandbox.data(), &sandbox.dir.join("shadow"), seed + 1).expect("a cut"),
             power::Lost::default()
         );
-        assert_eq!(fs::read_dir(place.data()).expect("a list").count(), before);
+        assert_eq!(fs::read_dir(sandbox.data()).expect("a list").count(), before);
         seen[3].insert((true, true));
     }
     assert_eq!(seen.map(|seen| seen.len()), [4, 4, 2, 1]);
@@ -161,18 +161,18 @@ fn power_loss_keeps_flushed_data_and_may_drop_unflushed_writes() {
 
 #[test]
 fn injects_io_errors_slow_flushes_and_clock_skew() {
-    let place = Place::new("asked");
-    assert!(!place.run("fail").success(), "no fault is set yet, so the flush succeeds");
-    place.control.set_flush_fails(true).expect("asked");
-    assert!(place.run("fail").success());
-    place.control.set_flush_fails(false).expect("asked");
-    assert!(!place.run("full").success(), "the disk is not full yet");
-    place.control.set_no_room(true).expect("asked");
-    assert!(place.run("full").success());
-    place.control.set_no_room(false).expect("asked");
-    place.control.set_flush_delay(Duration::from_millis(200)).expect("asked");
-    assert!(place.run("slow").success());
-    place.control.set_flush_delay(Duration::ZERO).expect("asked");
-    place.control.set_clock_offset_ms(3_600_000).expect("asked");
-    assert!(place.run("clock").success());
+    let sandbox = Sandbox::new("asked");
+    assert!(!sandbox.run("fail").success(), "no fault is set yet, so the flush succeeds");
+    sandbox.control.set_flush_fails(true).expect("asked");
+    assert!(sandbox.run("fail").success());
+    sandbox.control.set_flush_fails(false).expect("asked");
+    assert!(!sandbox.run("full").success(), "the disk is not full yet");
+    sandbox.control.set_no_space(true).expect("asked");
+    assert!(sandbox.run("full").success());
+    sandbox.control.set_no_space(false).expect("asked");
+    sandbox.control.set_flush_delay(Duration::from_millis(200)).expect("asked");
+    assert!(sandbox.run("slow").success());
+    sandbox.control.set_flush_delay(Duration::ZERO).expect("asked");
+    sandbox.control.set_clock_offset_ms(3_600_000).expect("asked");
+    assert!(sandbox.run("clock").success());
 }

@@ -79,10 +79,10 @@ impl Out {
 impl Out {
     /// Detects a closed pipe without writing, for commands that wait for records.
     pub fn check_open(&self) -> anyhow::Result<()> {
-        let mut asked = libc::pollfd { fd: self.writer.get_ref().as_raw_fd(), events: 0, revents: 0 };
+        let mut requested = libc::pollfd { fd: self.writer.get_ref().as_raw_fd(), events: 0, revents: 0 };
         // SAFETY: poll writes into the one pollfd, which lives on this stack. It returns at once.
-        let answers = unsafe { libc::poll(&raw mut asked, 1, 0) };
-        if answers == 1 && asked.revents & libc::POLLERR != 0 {
+        let responses = unsafe { libc::poll(&raw mut requested, 1, 0) };
+        if responses == 1 && requested.revents & libc::POLLERR != 0 {
             return Err(OutputClosed.into());
         }
         Ok(())

@@ -36,11 +36,11 @@ pub(crate) fn confirm(prompt: &str, word: &str) -> anyhow::Result<()> {
     let stdin = io::stdin();
     eprint!("{prompt}\ntype {word:?} to continue: ");
     io::stderr().flush().ok();
-    let mut answer = String::new();
-    stdin.lock().read_line(&mut answer).context("cannot read the confirmation")?;
-    if answer.trim() == word {
+    let mut response = String::new();
+    stdin.lock().read_line(&mut response).context("cannot read the confirmation")?;
+    if response.trim() == word {
         return Ok(());
     }
     let hint = if stdin.is_terminal() { "" } else { "; use --yes in scripts" };
-    anyhow::bail!("nothing was changed: expected {word:?}, found {:?}{hint}", answer.trim())
+    anyhow::bail!("nothing was changed: expected {word:?}, found {:?}{hint}", response.trim())
 }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use duolog_types::LogIndex;
 
+use crate::atomic_file::{TEMPORARY_SUFFIX, remove_if_exists};
 use crate::disk::{Disk, DiskFile};
 use crate::entry::{BODY_BYTES_MAX, LogEntry};
 use crate::error::LogError;
@@ -20,7 +21,6 @@ use crate::scan;
 use crate::segment::{Segment, corrupt};
 use crate::shared::Shared;
 use crate::staged::{EncodedRecord, RecordChain, slices};
-use crate::whole_file::{TEMPORARY_SUFFIX, remove_if_exists};
 
 pub(crate) const SUFFIX: &str = ".archive";
 const BUFFER_BYTES: u64 = 1 << 20;

@@ -9,7 +9,7 @@ use crate::entry::LogId;
 use crate::error::LogError;
 use crate::format::Extent;
 use crate::index_file;
-use crate::shared::{FlushCallback, FlushState, InFlight, SealedSegment, Shared, Urgency, answer, lesser};
+use crate::shared::{FlushCallback, FlushDeadline, FlushState, InFlight, SealedSegment, Shared, answer, lesser};
 use crate::steps::Step;
 
 /// One flush: the data written before it started, and its waiters.
@@ -41,9 +41,9 @@ pub(crate) fn step(shared: &Shared) -> Result<Begun, Step> {
     let mut state = shared.flush.lock();
     match due(shared, &state) {
         _ if state.stopped => Err(Step::Ended),
-        Some(Urgency::Now) if state.in_flight == InFlight::Idle => Ok(Begun(begin(&mut state))),
-        Some(Urgency::Until(deadline)) => Err(Step::Wait(Some(deadline))),
-        Some(Urgency::Now) | None => Err(Step::Wait(None)),
+        Some(FlushDeadline::Now) if state.in_flight == InFlight::Idle => Ok(Begun(begin(&mut state))),
+        Some(FlushDeadline::Until(deadline)) => Err(Step::Wait(Some(deadline))),
+        Some(FlushDeadline::Now) | None => Err(Step::Wait(None)),
     }
 }
 
@@ -69,8 +69,8 @@ fn next(shared: &Shared) -> Option<Flush> {
             return None;
         }
         match due(shared, &state) {
-            Some(Urgency::Now) => return Some(begin(&mut state)),
-            Some(Urgency::Until(deadline)) => {
+            Some(FlushDeadline::Now) => return Some(begin(&mut state)),
+            Some(FlushDeadline::Until(deadline)) => {
                 shared.due.wait_until(&mut state, deadline);
             }
             None => shared.due.wait(&mut state),
@@ -79,12 +79,12 @@ fn next(shared: &Shared) -> Option<Flush> {
 }
 
 /// The flush rule: flush now if a limit is reached or a deadline has passed.
-fn due(shared: &Shared, state: &FlushState) -> Option<Urgency> {
+fn due(shared: &Shared, state: &FlushState) -> Option<FlushDeadline> {
     if is_full(shared, state) {
-        return Some(Urgency::Now);
+        return Some(FlushDeadline::Now);
     }
     match state.urgency {
-        Some(Urgency::Until(deadline)) if deadline <= Instant::now() => Some(Urgency::Now),
+        Some(FlushDeadline::Until(deadline)) if deadline <= Instant::now() => Some(FlushDeadline::Now),
         urgency => urgency,
     }
 }

@@ -334,9 +334,9 @@ mod tests {
         decoded.verify(&bytes, b"hello", 43).unwrap_err();
         decoded.verify(&bytes, b"hellO", 42).unwrap_err();
         for at in 0..RECORD_HEADER_BYTES {
-            let mut damaged = bytes;
-            damaged[at] ^= 4;
-            let passes = RecordHeader::decode(&damaged).is_ok_and(|h| h.verify(&damaged, b"hello", 42).is_ok());
+            let mut corrupt = bytes;
+            corrupt[at] ^= 4;
+            let passes = RecordHeader::decode(&corrupt).is_ok_and(|h| h.verify(&corrupt, b"hello", 42).is_ok());
             assert!(!passes, "byte {at}");
         }
     }

@@ -36,7 +36,7 @@ pub enum Finding {
         bytes: u64,
     },
     /// Flushed bytes are corrupt.
-    Damage(LogError),
+    Corruption(LogError),
 }
 
 /// Inspects the files of a broker group's log, which must not be written meanwhile. For missing files see
@@ -76,7 +76,7 @@ pub fn inspect(disk: &dyn Disk, dir: &Path) -> Result<Vec<FileReport>, LogError>
                 bytes: 0,
                 entries: 0,
                 last: None,
-                finding: Some(Finding::Damage(corrupt(&segment.path, 0, Invalid::MissingSegment))),
+                finding: Some(Finding::Corruption(corrupt(&segment.path, 0, Invalid::MissingSegment))),
             },
             Some(scan) => {
                 let is_corrupt = position(scan.end_bytes) < flushed;
@@ -91,7 +91,7 @@ pub fn inspect(disk: &dyn Disk, dir: &Path) -> Result<Vec<FileReport>, LogError>
 fn report(path: &Path, scan: &Scan, is_corrupt: bool) -> FileReport {
     let entries = scan.records.iter().filter(|record| record.header.kind == RecordKind::Entry);
     let finding = scan.invalid.map(|invalid| match is_corrupt {
-        true => Finding::Damage(corrupt(path, scan.end_bytes, invalid)),
+        true => Finding::Corruption(corrupt(path, scan.end_bytes, invalid)),
         false => Finding::TornTail { bytes: scan.used_bytes - scan.end_bytes },
     });
     FileReport {
@@ -114,7 +114,7 @@ fn inspect_archive(disk: &dyn Disk, path: &Path) -> Result<FileReport, LogError>
             bytes: 0,
             entries: 0,
             last: None,
-            finding: Some(Finding::Damage(corrupt(path, 0, Invalid::MissingSegment))),
+            finding: Some(Finding::Corruption(corrupt(path, 0, Invalid::MissingSegment))),
         }),
     }
 }

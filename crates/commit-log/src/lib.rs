@@ -13,6 +13,7 @@
 #![warn(missing_docs)]
 
 mod archive;
+mod atomic_file;
 mod chain;
 mod disk;
 mod entry;
@@ -34,7 +35,6 @@ mod staged;
 mod steps;
 mod table;
 mod tail;
-mod whole_file;
 mod writer;
 
 pub use archive::ArchiveWriter;

@@ -20,7 +20,7 @@ use crate::missing::Resume;
 use crate::options::{LogDriver, LogObserver, LogOptions, Recovered};
 use crate::recovery;
 use crate::shared::{
-    Command, FlushCallback, FlushState, Front, InFlight, Phase, Queued, Shared, Space, Urgency, answer,
+    Command, FlushCallback, FlushDeadline, FlushState, Front, InFlight, Phase, Queued, Shared, Space, answer,
 };
 use crate::steps::LogSteps;
 use crate::tail::Tail;
@@ -170,7 +170,7 @@ impl CommitLog {
         let shared = self.shared();
         let bytes: u64 = entries.iter().map(|entry| record_bytes(entry.body.len())).sum();
         let urgency = match entries.iter().map(|entry| entry.flush).reduce(FlushPolicy::strictest) {
-            Some(FlushPolicy::Now) => Urgency::Now,
+            Some(FlushPolicy::Now) => FlushDeadline::Now,
             Some(FlushPolicy::WithinMs(ms)) => self.within(ms),
             None => self.within(u32::MAX),
         };
@@ -219,9 +219,9 @@ impl CommitLog {
     }
 
     /// The deadline for a flush policy of `ms`, capped by the maximum delay.
-    fn within(&self, ms: u32) -> Urgency {
+    fn within(&self, ms: u32) -> FlushDeadline {
         let ms = ms.min(self.flush_delay_ms_max());
-        Urgency::Until(Instant::now() + Duration::from_millis(u64::from(ms)))
+        FlushDeadline::Until(Instant::now() + Duration::from_millis(u64::from(ms)))
     }
 
     /// Saves the vote and flushes at once. `on_flushed` is called when it is on disk, or with the error if the log has
@@ -231,7 +231,7 @@ impl CommitLog {
             return on_flushed(Err(LogError::TooLarge { what: "vote", bytes: vote.len(), bytes_max: VOTE_BYTES_MAX }));
         }
         let bytes = record_bytes(vote.len());
-        self.command(bytes, Urgency::Now, Some(on_flushed), |front| {
+        self.command(bytes, FlushDeadline::Now, Some(on_flushed), |front| {
             front.vote = Some(vote.clone());
             Command::Vote(vote)
         });
@@ -297,7 +297,7 @@ impl CommitLog {
 
     /// Requests an immediate flush. Calls `on_flushed` once everything submitted so far is on disk.
     pub fn flush(&self, on_flushed: FlushCallback) {
-        self.command(0, Urgency::Now, Some(on_flushed), |_| Command::Barrier);
+        self.command(0, FlushDeadline::Now, Some(on_flushed), |_| Command::Barrier);
     }
 
     /// As [`CommitLog::flush`], and waits.
@@ -312,7 +312,7 @@ impl CommitLog {
     fn command(
         &self,
         bytes: u64,
-        urgency: Urgency,
+        urgency: FlushDeadline,
         on_flushed: Option<FlushCallback>,
         build: impl FnOnce(&mut Front) -> Command,
     ) {
@@ -379,7 +379,7 @@ impl CommitLog {
                     }
                     front.phase = Phase::Closing;
                     let on_flushed = Some(on_flushed);
-                    front.queue.push_back(Queued { command, bytes: 0, urgency: Urgency::Now, on_flushed });
+                    front.queue.push_back(Queued { command, bytes: 0, urgency: FlushDeadline::Now, on_flushed });
                     shared.work.notify_all();
                     drop(front);
                     shared.wake();

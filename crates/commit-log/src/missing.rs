@@ -20,6 +20,7 @@ use bytes::Bytes;
 use duolog_types::LogIndex;
 
 use crate::archive::{self, Archives};
+use crate::atomic_file::remove_if_exists;
 use crate::disk::Disk;
 use crate::entry::LogId;
 use crate::error::LogError;
@@ -27,7 +28,6 @@ use crate::log::CommitLog;
 use crate::recovery;
 use crate::segment::{SEGMENT_SUFFIX, parse_segment_name};
 use crate::table::SegmentTable;
-use crate::whole_file::remove_if_exists;
 
 /// Suffix of a segment that preceded a chain gap. The missing segment may have truncated its entries, so it is never read again.
 pub(crate) const DETACHED_SUFFIX: &str = ".detached";

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use duolog_types::{LogIndex, Term};
 
 use crate::archive::ArchiveWriter;
+use crate::atomic_file::remove_if_exists;
 use crate::entry::{LogEntry, LogId};
 use crate::error::LogError;
 use crate::index_file::{self, Row};
@@ -13,7 +14,6 @@ use crate::log::CommitLog;
 use crate::options::{SegmentInfo, SegmentRole};
 use crate::segment::{Segment, check_range};
 use crate::shared::{Front, Phase};
-use crate::whole_file::remove_if_exists;
 
 enum Location {
     Memory(LogEntry),

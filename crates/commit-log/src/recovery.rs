@@ -26,6 +26,7 @@ use bytes::Bytes;
 use duolog_types::{LogIndex, Term};
 
 use crate::archive::Archives;
+use crate::atomic_file::{TEMPORARY_SUFFIX, remove_if_exists, write_atomically};
 use crate::chain::{
     Content, Found, Prefix, after_last_gap, find_segments, had_successor, read_prefix, split_superseded, torn_tail,
 };
@@ -42,7 +43,6 @@ use crate::scan::ScannedRecord;
 use crate::segment::{Rows, Segment, corrupt, segment_path};
 use crate::staged::{RecordChain, slices};
 use crate::table::SegmentTable;
-use crate::whole_file::{TEMPORARY_SUFFIX, remove_if_exists, write_atomically};
 use crate::writer::ActiveSegment;
 
 /// An opened, fully flushed log.
@@ -64,7 +64,7 @@ struct Replay {
 }
 
 /// The result of the read-only phase of recovery.
-struct Survey {
+struct RecoveryScan {
     /// The state at F.
     replay: Replay,
     /// The records in [F, E).
@@ -122,7 +122,7 @@ pub(crate) fn read_table(disk: &dyn Disk, dir: &Path, names: &[String]) -> Resul
     Ok(survey.replay.table)
 }
 
-fn survey(disk: &dyn Disk, dir: &Path, names: &[String]) -> Result<Survey, LogError> {
+fn survey(disk: &dyn Disk, dir: &Path, names: &[String]) -> Result<RecoveryScan, LogError> {
     let found = find_segments(disk, dir, names)?;
     if found.last().is_some_and(|newest| had_successor(disk, newest)) {
         return Err(LogError::NewestSegmentMissing { dir: dir.to_owned() });
@@ -147,7 +147,7 @@ fn survey(disk: &dyn Disk, dir: &Path, names: &[String]) -> Result<Survey, LogEr
         let path = at.map_or_else(|| dir.to_owned(), |segment| segment.path.clone());
         return Err(corrupt(&path, prefix.end.bytes, prefix.invalid.unwrap_or(Invalid::EndOfFile)));
     }
-    let mut survey = Survey {
+    let mut survey = RecoveryScan {
         replay: Replay::default(),
         tail: Vec::new(),
         kept: None,
@@ -201,7 +201,7 @@ struct TailRecord {
     body: Bytes,
 }
 
-impl Survey {
+impl RecoveryScan {
     /// Replays the valid prefix up to F, and reads the tail.
     fn replay_flushed(&mut self, mut live: Vec<Found>, prefix: &Prefix) -> Result<(), LogError> {
         let Self { replay, tail, kept, base, sealed, superseded, .. } = self;
@@ -319,8 +319,8 @@ impl Survey {
 }
 
 /// Writes the fresh segment, and removes what it supersedes.
-fn rewrite(disk: &Arc<dyn Disk>, dir: &Path, survey: Survey, archives: Archives) -> Result<Opened, LogError> {
-    let Survey { mut replay, tail, kept, base, sealed, superseded, detached, next_sequence, torn, .. } = survey;
+fn rewrite(disk: &Arc<dyn Disk>, dir: &Path, survey: RecoveryScan, archives: Archives) -> Result<Opened, LogError> {
+    let RecoveryScan { mut replay, tail, kept, base, sealed, superseded, detached, next_sequence, torn, .. } = survey;
     let first = match replay.last(&**disk)? {
         Some((_, last)) => LogIndex(last.0 + 1),
         None => base.unwrap_or_default(),

@@ -92,13 +92,13 @@ pub(crate) struct Queued {
     pub(crate) command: Command,
     /// Bytes on disk.
     pub(crate) bytes: u64,
-    pub(crate) urgency: Urgency,
+    pub(crate) urgency: FlushDeadline,
     pub(crate) on_flushed: Option<FlushCallback>,
 }
 
 /// The flush deadline of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Urgency {
+pub(crate) enum FlushDeadline {
     Now,
     Until(Instant),
 }
@@ -134,7 +134,7 @@ pub(crate) struct FlushState {
     pub(crate) flushed: Extent,
     pub(crate) flushed_last: Option<LogId>,
     pub(crate) unflushed_bytes: u64,
-    pub(crate) urgency: Option<Urgency>,
+    pub(crate) urgency: Option<FlushDeadline>,
     pub(crate) waiting: Vec<FlushCallback>,
     pub(crate) in_flight: InFlight,
     pub(crate) stopped: bool,
@@ -158,7 +158,7 @@ pub(crate) struct SealedSegment {
     pub(crate) index: Option<(SegmentSummary, Rows)>,
 }
 
-impl Urgency {
+impl FlushDeadline {
     pub(crate) fn earliest(self, other: Option<Self>) -> Self {
         match (self, other) {
             (Self::Now, _) | (_, Some(Self::Now)) => Self::Now,

@@ -14,8 +14,8 @@ use crate::format::{Extent, Position, RecordHeader, RecordKind, SegmentHeader, r
 use crate::index_file::Row;
 use crate::segment::{Segment, segment_path};
 use crate::shared::{
-    Command, FlushCallback, FlushState, Front, InFlight, Phase, Queued, SealedSegment, Shared, Space, Urgency, answer,
-    lesser,
+    Command, FlushCallback, FlushDeadline, FlushState, Front, InFlight, Phase, Queued, SealedSegment, Shared, Space,
+    answer, lesser,
 };
 use crate::staged::{RecordChain, TableChange, slices};
 use crate::steps::Step;
@@ -62,7 +62,7 @@ struct Staged {
     flush_bytes: u64,
     changes: Vec<TableChange>,
     callbacks: Vec<FlushCallback>,
-    urgency: Option<Urgency>,
+    urgency: Option<FlushDeadline>,
     ticket: u64,
     /// Last entry of this write that no later command of it removes.
     last_entry: Option<LogId>,

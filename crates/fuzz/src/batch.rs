@@ -149,12 +149,12 @@ fn check_readers_agree(batch: &RecordBatch) {
     for (record, number) in records.iter().zip(0..) {
         assert_eq!(record.offset, Offset(view.base_offset().0.saturating_add(number)));
     }
-    look_up(batch, &records);
+    lookup(batch, &records);
     patch(batch, &records);
     rebuild(batch, &records);
 }
 
-fn look_up(batch: &RecordBatch, records: &[Record]) {
+fn lookup(batch: &RecordBatch, records: &[Record]) {
     let from = records[0].offset;
     let greatest = max_timestamp_record(batch, from).expect("the records were walked").expect("there are records");
     let first_at = |timestamp| first_record_at_or_after(batch, from, timestamp).expect("the records were walked");

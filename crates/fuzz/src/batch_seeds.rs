@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use duolog_record::entry::{
-    Address, BatchMeta, Close, Closing, EntryBuilder, EntryHeader, Hidden, HiddenReason, NO_OFFSET, Payload,
+    Address, BatchMeta, Close, Closing, Deferred, DeferredReason, EntryBuilder, EntryHeader, NO_OFFSET, Payload,
 };
 use duolog_record::group::{
     CommittedOffset, GroupId, GroupMember, GroupMetadata, GroupRecord, GroupState, InstanceId, MemberId,
@@ -10,7 +10,7 @@ use duolog_record::group::{
 };
 use duolog_record::{BatchBuilder, Compression, RecordBatch, RecordHeader};
 use duolog_state::Command;
-use duolog_state::command::{CheckBack, GroupCommand, HiddenCommand};
+use duolog_state::command::{CheckBack, DeferredCommand, GroupCommand};
 use duolog_state::run::RunBarrier;
 use duolog_types::{
     Durability, LeaderEpoch, LogIndex, Offset, ProducerEpoch, ProducerId, Term, TimestampMs, TopicId, TopicPartition,
@@ -36,7 +36,7 @@ pub fn seeds() -> Vec<Seed> {
     add("three-batches".into(), PRODUCED | FIX_CRC, &three.iter().map(|b| &b.bytes()[..]).collect::<Vec<_>>().concat());
     add("entry-three-batches".into(), ENTRY, &entry(&three));
     add("entry-empty".into(), ENTRY, &entry(&[]));
-    for (name, entry) in hidden_entries() {
+    for (name, entry) in deferred_entries() {
         add(format!("entry-{name}"), ENTRY, &entry);
     }
     for (number, command) in commands().iter().enumerate() {
@@ -88,7 +88,7 @@ fn entry(batches: &[RecordBatch]) -> Bytes {
 type Push<'a> = &'a dyn Fn(&mut EntryBuilder);
 
 /// Entries with a slot of each kind, alone and after a batch.
-fn hidden_entries() -> Vec<(&'static str, Bytes)> {
+fn deferred_entries() -> Vec<(&'static str, Bytes)> {
     let address = Address { index: LogIndex(40), slot: 1 };
     let meta = |base_offset| BatchMeta {
         partition: TopicPartition { topic: TopicId([7; 16]), partition: 2 },
@@ -97,9 +97,9 @@ fn hidden_entries() -> Vec<(&'static str, Bytes)> {
         flags: 0,
         log_append_time: None,
     };
-    let hidden = |entry: &mut EntryBuilder| {
-        let hidden = Hidden { reason: HiddenReason::Half, time: TimestampMs(70) };
-        entry.push_hidden(meta(NO_OFFSET), hidden, &batch(Compression::Snappy, 1));
+    let deferred = |entry: &mut EntryBuilder| {
+        let deferred = Deferred { reason: DeferredReason::Half, time: TimestampMs(70) };
+        entry.push_deferred(meta(NO_OFFSET), deferred, &batch(Compression::Snappy, 1));
     };
     let reference = |entry: &mut EntryBuilder| {
         let payload = Payload { address, term: Term(8), start: 176, size_bytes: 80 };
@@ -109,7 +109,7 @@ fn hidden_entries() -> Vec<(&'static str, Bytes)> {
         let close = Close { address, closing: Closing::RolledBack, keep_until: TimestampMs(90) };
         entry.push_close(meta(NO_OFFSET), close);
     };
-    let pushes: [(_, Push<'_>); 3] = [("hidden", &hidden), ("reference", &reference), ("close", &close)];
+    let pushes: [(_, Push<'_>); 3] = [("hidden", &deferred), ("reference", &reference), ("close", &close)];
     let new = || EntryBuilder::new(EntryHeader { run_term: Term(9), run: 2, number: 78 });
     let mut entries = Vec::new();
     let mut all = new();
@@ -166,10 +166,10 @@ fn commands() -> Vec<Command> {
         checks: 14,
         next: TimestampMs(31_000),
     };
-    let hidden = [
-        HiddenCommand::CheckBack { due: vec![check] },
-        HiddenCommand::Forget { now: TimestampMs(99_000) },
-        HiddenCommand::Claim { due: vec![check] },
+    let deferred = [
+        DeferredCommand::CheckBack { due: vec![check] },
+        DeferredCommand::Expire { now: TimestampMs(99_000) },
+        DeferredCommand::Claim { due: vec![check] },
     ];
-    commands.into_iter().map(Command::Groups).chain(hidden.map(Command::Hidden)).collect()
+    commands.into_iter().map(Command::Groups).chain(deferred.map(Command::Deferred)).collect()
 }

@@ -112,8 +112,8 @@ async fn send(address: SocketAddr, input: &[u8]) {
         yield_now().await;
     }
     let _ = stream.shutdown().await;
-    let mut answers = Vec::new();
-    let _ = timeout(RESPONSES_WAIT, stream.take(RESPONSES_BYTES_MAX).read_to_end(&mut answers)).await;
+    let mut responses = Vec::new();
+    let _ = timeout(RESPONSES_WAIT, stream.take(RESPONSES_BYTES_MAX).read_to_end(&mut responses)).await;
 }
 
 /// Checks that the server responds to another client.

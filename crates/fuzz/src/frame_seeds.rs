@@ -149,9 +149,9 @@ impl Seeds {
         self.add(|version| match version {
             8.. => {
                 let wanted = offset_fetch_request::OffsetFetchRequestTopics::default().with_name(topic());
-                let asked = offset_fetch_request::OffsetFetchRequestGroup::default().with_group_id(group());
-                let asked = asked.with_topics(Some(vec![wanted.with_partition_indexes(vec![0, 1])]));
-                OffsetFetchRequest::default().with_groups(vec![asked.clone(), asked.with_topics(None)])
+                let requested = offset_fetch_request::OffsetFetchRequestGroup::default().with_group_id(group());
+                let requested = requested.with_topics(Some(vec![wanted.with_partition_indexes(vec![0, 1])]));
+                OffsetFetchRequest::default().with_groups(vec![requested.clone(), requested.with_topics(None)])
             }
             _ => {
                 let wanted = offset_fetch_request::OffsetFetchRequestTopic::default().with_name(topic());

@@ -76,8 +76,8 @@ pub async fn pretend(
             for (key, value) in replaced {
                 request.metadata_mut().insert(*key, value.parse().map_err(|_| "no metadata value")?);
             }
-            let answer = client.$call(request).await;
-            (stringify!($call), answer.err().map(|status| status.message().to_owned()))
+            let response = client.$call(request).await;
+            (stringify!($call), response.err().map(|status| status.message().to_owned()))
         }};
     }
     Ok(vec![
@@ -125,7 +125,7 @@ pub async fn ask(from: &Cluster, group: BrokerGroupId, to: NodeId, term: u64, ba
     let last = replica.log().last().map(|(term, index)| proto::LogId { term: term.0, index: index.0 });
     let vote = proto::Vote { term, node_id: shared.node_id().0, committed: ballot == Ballot::Transfer };
     let vote_request = proto::VoteRequest { group: group.0, vote: Some(vote), last, leadership_transfer: true };
-    let refused = |status: tonic::Status| status.message().to_owned();
+    let rejected = |status: tonic::Status| status.message().to_owned();
     match ballot {
         Ballot::PreVote | Ballot::Vote => {
             let mut request = Request::new(vote_request);
@@ -134,14 +134,14 @@ pub async fn ask(from: &Cluster, group: BrokerGroupId, to: NodeId, term: u64, ba
                 Ballot::PreVote => client.pre_vote(request).await,
                 _ => client.vote(request).await,
             };
-            Ok(reply.map_err(refused)?.into_inner().granted)
+            Ok(reply.map_err(rejected)?.into_inner().granted)
         }
         Ballot::Transfer => {
             let mut request = Request::new(proto::TransferRequest { group: group.0, from: Some(vote), to: to.0, last });
             shared.identity.sign(&mut request, to, &view.member.incarnation);
-            match client.transfer_leader(request).await.map_err(refused)?.into_inner().refused {
-                refused if refused.is_empty() => Ok(true),
-                refused => Err(refused),
+            match client.transfer_leader(request).await.map_err(rejected)?.into_inner().refused {
+                rejected if rejected.is_empty() => Ok(true),
+                rejected => Err(rejected),
             }
         }
     }

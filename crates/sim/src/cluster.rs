@@ -11,12 +11,12 @@ use duolog_broker::api::{
 };
 use duolog_broker::{Broker, BrokerError};
 use duolog_chaos::history::messages::{Kind, MessageTopic};
-use duolog_chaos::history::{Place, Topic, Value};
+use duolog_chaos::history::{PartitionKey, Topic, Value};
 use duolog_record::{Record, RecordBatch};
 use duolog_types::{LeaderEpoch, Offset};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::node::{SimNode, Standing};
+use crate::node::{MembershipStatus, SimNode};
 
 /// A client retries if no response arrives in this time.
 const CALL_TIMEOUT: Duration = Duration::from_millis(3_000);
@@ -65,7 +65,7 @@ pub fn value_of(record: &Record) -> Value {
 }
 
 impl SimCluster {
-    pub fn topic_name(&self, place: Place) -> &str {
+    pub fn topic_name(&self, place: PartitionKey) -> &str {
         &self.topics[usize::from(place.topic)].name
     }
 
@@ -76,7 +76,7 @@ impl SimCluster {
         F: Future<Output = ItemResult<T>> + Send + 'static,
     {
         match timeout(CALL_TIMEOUT, self.nodes[node].call(call)).await {
-            Ok(Some(Ok(answer))) => Ok(answer),
+            Ok(Some(Ok(response))) => Ok(response),
             Ok(Some(Err(error))) => Err(failure(error)),
             Ok(None) => Err(Failure::Unknown("the node is down".to_owned())),
             Err(_) => Err(Failure::Unknown("request timed out".to_owned())),
@@ -91,7 +91,7 @@ impl SimCluster {
     }
 
     /// Sends a batch to a node once and returns its base offset.
-    pub async fn produce(&self, node: usize, place: Place, records: Bytes) -> Result<Offset, Failure> {
+    pub async fn produce(&self, node: usize, place: PartitionKey, records: Bytes) -> Result<Offset, Failure> {
         self.produce_to(node, self.topic_name(place), place.partition, records).await
     }
 
@@ -115,7 +115,7 @@ impl SimCluster {
     }
 
     /// Reads a partition of one of the run's topics, if this node leads it.
-    pub async fn read(&self, node: usize, place: Place, from: i64) -> Result<Read, Failure> {
+    pub async fn read(&self, node: usize, place: PartitionKey, from: i64) -> Result<Read, Failure> {
         self.read_topic(node, self.topic_name(place), place.partition, from).await
     }
 
@@ -123,7 +123,7 @@ impl SimCluster {
     pub async fn read_after(
         &self,
         node: usize,
-        place: Place,
+        place: PartitionKey,
         from: i64,
         epoch: Option<LeaderEpoch>,
     ) -> Result<Read, Failure> {
@@ -200,7 +200,7 @@ impl SimCluster {
     pub async fn ready(&self, limit: Duration) -> Vec<u32> {
         let end = Instant::now() + limit;
         loop {
-            let present = self.nodes.iter().filter(|node| node.standing() == Standing::Present);
+            let present = self.nodes.iter().filter(|node| node.standing() == MembershipStatus::Present);
             let waiting: Vec<u32> = present.filter(|node| !node.is_ready()).map(|node| node.id).collect();
             if waiting.is_empty() || Instant::now() >= end {
                 return waiting;

@@ -1,10 +1,10 @@
 //! Bugs that the checkers must find.
 
 use duolog_record::TagFilter;
-use duolog_record::entry::{Address, HiddenReason};
+use duolog_record::entry::{Address, DeferredReason};
 use duolog_replication::testing::InjectedBugs;
 use duolog_state::keys::{self, TimerKind};
-use duolog_state::rows::{BatchRow, HiddenRow, HiddenState};
+use duolog_state::rows::{BatchRow, DeferredRow, DeferredState};
 use duolog_state::{StateError, TableId, WriteSet, codec};
 use duolog_types::{LogIndex, TimestampMs};
 
@@ -103,10 +103,10 @@ pub fn forget_decisions(changes: &WriteSet) -> WriteSet {
 
 /// The address of the half message, if this row is a commit to drop.
 fn forgotten(table: TableId, key: &[u8], value: Option<&[u8]>) -> Option<Address> {
-    let bytes = value.filter(|_| table == TableId::HiddenMessages)?;
-    let (_, address) = keys::split_hidden(key).ok()?;
-    let state = codec::decode::<HiddenRow>(bytes).ok()?.state;
-    let is_half = matches!(state, HiddenState::Visible { reason: HiddenReason::Half, .. });
+    let bytes = value.filter(|_| table == TableId::DeferredMessages)?;
+    let (_, address) = keys::split_deferred(key).ok()?;
+    let state = codec::decode::<DeferredRow>(bytes).ok()?.state;
+    let is_half = matches!(state, DeferredState::Visible { reason: DeferredReason::Half, .. });
     (is_half && is_hit(address.index)).then_some(address)
 }
 

@@ -71,7 +71,7 @@ impl Machine {
     /// Returns the incoming connections, each with its source node.
     pub async fn listen(&self, address: SocketAddr, links: Links, own: u32) -> io::Result<Incoming> {
         let ((accepted, incoming), (answer, answered)) = (mpsc::unbounded_channel(), oneshot::channel());
-        self.ask(Call::Listen { address, accepted, answer }, answered).await?;
+        self.send_request(Call::Listen { address, accepted, answer }, answered).await?;
         let next = move |mut incoming: mpsc::UnboundedReceiver<(DuplexStream, u32)>| {
             let links = links.clone();
             async move {
@@ -84,10 +84,10 @@ impl Machine {
 
     pub async fn connect(&self, peer: u32, port: u16) -> io::Result<DuplexStream> {
         let (answer, answered) = oneshot::channel();
-        self.ask(Call::Connect { peer, port, answer }, answered).await
+        self.send_request(Call::Connect { peer, port, answer }, answered).await
     }
 
-    async fn ask<T>(&self, call: Call, answered: oneshot::Receiver<io::Result<T>>) -> io::Result<T> {
+    async fn send_request<T>(&self, call: Call, answered: oneshot::Receiver<io::Result<T>>) -> io::Result<T> {
         let down = || io::Error::from(io::ErrorKind::NetworkDown);
         self.calls.send(call).map_err(|_| down())?;
         answered.await.map_err(|_| down())?

@@ -37,7 +37,7 @@ pub const NODES_MAX: u32 = 6;
 
 /// A node's membership status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Standing {
+pub enum MembershipStatus {
     /// It was never started.
     Absent,
     /// It is a member or is waiting to join. It may be down.
@@ -51,14 +51,14 @@ pub enum Standing {
 /// A node, across restarts.
 pub struct SimNode {
     pub id: u32,
-    standing: Mutex<Standing>,
+    standing: Mutex<MembershipStatus>,
     /// The nodes that its config lists.
     listed: Mutex<Vec<u32>>,
     own: Mutex<Storage>,
     storage: Mutex<Storage>,
     random: Mutex<Random>,
     boots: Mutex<u32>,
-    life: Mutex<Option<Life>>,
+    life: Mutex<Option<NodeProcess>>,
     links: Links,
     machine: Mutex<Machine>,
     slowness: Slowness,
@@ -117,7 +117,7 @@ impl Expected {
 
 /// The running process of a node.
 #[derive(Clone)]
-struct Life {
+struct NodeProcess {
     broker: Broker,
     runtime: Handle,
 }
@@ -160,7 +160,7 @@ impl SimNode {
         let own = Storage::new(home.join(host(id)), &mut random, bug);
         let node = Self {
             id,
-            standing: Mutex::new(if id < NODES { Standing::Present } else { Standing::Absent }),
+            standing: Mutex::new(if id < NODES { MembershipStatus::Present } else { MembershipStatus::Absent }),
             listed: Mutex::new((0..NODES).collect()),
             storage: Mutex::new(own.clone()),
             own: Mutex::new(own),
@@ -189,15 +189,15 @@ impl SimNode {
     }
 
     /// Corrupts a broker group's state until it is replaced.
-    pub fn damage_state(&self, group: BrokerGroupId) {
+    pub fn corrupt_state(&self, group: BrokerGroupId) {
         let own = self.own.lock();
         own.store.damage(&own.state_dir(group));
     }
 
     /// Whether a corrupt state has not been replaced yet.
-    pub fn has_damaged_state(&self) -> bool {
+    pub fn has_corrupt_state(&self) -> bool {
         let own = self.own.lock();
-        (0..BROKER_GROUPS).any(|group| own.store.is_damaged(&own.state_dir(BrokerGroupId(group))))
+        (0..BROKER_GROUPS).any(|group| own.store.is_corrupt(&own.state_dir(BrokerGroupId(group))))
     }
 
     /// Applies the injected disk bug. Needed after each crash, which clears all disk faults.
@@ -244,7 +244,7 @@ impl SimNode {
             Ok(broker) => {
                 self.check_logs_reach(&broker, &applied);
                 let mut fatal = broker.fatal();
-                *self.life.lock() = Some(Life { broker, runtime: Handle::current() });
+                *self.life.lock() = Some(NodeProcess { broker, runtime: Handle::current() });
                 let reason = fatal.wait_for(Option::is_some).await;
                 reason.expect("the broker lives as long as this process").clone().unwrap_or_default()
             }
@@ -329,7 +329,7 @@ impl SimNode {
 
     /// Whether its current disk has a vote or a log entry; `None` if the node is down.
     pub fn has_taken_part(&self) -> Option<bool> {
-        let Life { broker, .. } = self.life.lock().clone()?;
+        let NodeProcess { broker, .. } = self.life.lock().clone()?;
         let replicas = (0..BROKER_GROUPS).filter_map(|group| broker.replica(BrokerGroupId(group)));
         let mut logs = replicas.map(|replica| replica.log().clone());
         Some(logs.any(|log| log.vote().is_some() || log.last().is_some()))
@@ -337,7 +337,7 @@ impl SimNode {
 
     /// A broker group that is in a joint configuration on this node.
     pub fn between_voters(&self) -> Option<u32> {
-        let Life { broker, .. } = self.life.lock().clone()?;
+        let NodeProcess { broker, .. } = self.life.lock().clone()?;
         let is_between =
             |group: &u32| broker.replica(BrokerGroupId(*group)).is_some_and(|replica| replica.voter_sets().len() > 1);
         (0..BROKER_GROUPS).find(is_between)
@@ -350,7 +350,7 @@ impl SimNode {
 
     /// Whether a broker group's log has been purged.
     pub fn is_log_cut(&self, group: BrokerGroupId) -> bool {
-        let Some(Life { broker, .. }) = self.life.lock().clone() else { return false };
+        let Some(NodeProcess { broker, .. }) = self.life.lock().clone() else { return false };
         broker.replica(group).is_some_and(|replica| replica.log().purged().is_some())
     }
 
@@ -363,7 +363,7 @@ impl SimNode {
     /// Starts a clean shutdown. Returns `false` if the node is down.
     pub fn stop(self: &Arc<Self>) -> bool {
         // Client calls fail from here on.
-        let Some(Life { broker, runtime }) = self.life.lock().take() else { return false };
+        let Some(NodeProcess { broker, runtime }) = self.life.lock().take() else { return false };
         let node = self.clone();
         runtime.spawn(async move {
             let stopped = broker.stop_here().await;
@@ -379,23 +379,23 @@ impl SimNode {
         true
     }
 
-    pub fn standing(&self) -> Standing {
+    pub fn standing(&self) -> MembershipStatus {
         *self.standing.lock()
     }
 
-    pub fn set_standing(&self, standing: Standing) {
+    pub fn set_standing(&self, standing: MembershipStatus) {
         *self.standing.lock() = standing;
     }
 
     /// Whether clients may call it: it is up or may restart.
     pub fn is_present(&self) -> bool {
-        matches!(self.standing(), Standing::Present | Standing::Leaving)
+        matches!(self.standing(), MembershipStatus::Present | MembershipStatus::Leaving)
     }
 
     /// Prepares the first start, with a config that lists these nodes.
     pub fn wait_for(&self, listed: Vec<u32>) {
         *self.listed.lock() = listed;
-        self.set_standing(Standing::Present);
+        self.set_standing(MembershipStatus::Present);
     }
 
     /// Whether it is up and its power-loss guard is active.
@@ -422,7 +422,7 @@ impl SimNode {
 
     /// Starts a leadership transfer if this node leads the broker group. Returns whether it started one.
     pub fn transfer(&self, group: BrokerGroupId, to: NodeId) -> bool {
-        let Some(Life { broker, runtime }) = self.life.lock().clone() else { return false };
+        let Some(NodeProcess { broker, runtime }) = self.life.lock().clone() else { return false };
         let Some(replica) = broker.replica(group) else { return false };
         let leads = replica.leadership().borrow().is_self && replica.node_id() != to;
         if leads {
@@ -494,7 +494,7 @@ impl SimNode {
         T: Send + 'static,
         F: Future<Output = T> + Send + 'static,
     {
-        let Life { broker, runtime } = self.life.lock().clone()?;
+        let NodeProcess { broker, runtime } = self.life.lock().clone()?;
         AbortOnDropHandle::new(runtime.spawn(call(broker))).await.ok()
     }
 }

@@ -74,21 +74,25 @@ impl Operator {
         }
     }
 
-    async fn ask(&self, node: usize, request: AdminRequest) -> Result<AdminReply, String> {
+    async fn send_request(&self, node: usize, request: AdminRequest) -> Result<AdminReply, String> {
         let call = self.cluster.nodes[node].call(|broker| async move { broker.admin(request).await });
         match timeout(CALL_TIMEOUT, call).await {
-            Ok(Some(answer)) => answer,
+            Ok(Some(response)) => response,
             Ok(None) => Err("the node is down".to_owned()),
             Err(_) => Err("request timed out".to_owned()),
         }
     }
 
     /// Tries the nodes in turn and returns the first response that `wanted` accepts.
-    async fn ask_any<T>(&self, request: &AdminRequest, wanted: impl Fn(AdminReply) -> Option<T>) -> Result<T, String> {
+    async fn request_any<T>(
+        &self,
+        request: &AdminRequest,
+        wanted: impl Fn(AdminReply) -> Option<T>,
+    ) -> Result<T, String> {
         let mut last = "no node was queried".to_owned();
         for node in 0..self.cluster.nodes.len() {
-            match self.ask(node, request.clone()).await.map(|reply| (wanted(reply.clone()), reply)) {
-                Ok((Some(answer), _)) => return Ok(answer),
+            match self.send_request(node, request.clone()).await.map(|reply| (wanted(reply.clone()), reply)) {
+                Ok((Some(response), _)) => return Ok(response),
                 Ok((None, reply)) => last = format!("{reply:?}"),
                 Err(reason) => last = reason,
             }
@@ -100,7 +104,7 @@ impl Operator {
     async fn group(&self, id: u32) -> Result<GroupStatus, String> {
         let mut known = Vec::new();
         for node in 0..self.cluster.nodes.len() {
-            if let Ok(AdminReply::Status(status)) = self.ask(node, AdminRequest::Status).await {
+            if let Ok(AdminReply::Status(status)) = self.send_request(node, AdminRequest::Status).await {
                 known.extend(status.groups.into_iter().filter(|group| group.id == id && !group.replicas.is_empty()));
             }
         }
@@ -113,7 +117,7 @@ impl Operator {
             AdminReply::Announced { member } => member,
             _ => None,
         };
-        self.ask_any(&AdminRequest::Announced { node: u64::from(node) }, member).await
+        self.request_any(&AdminRequest::Announced { node: u64::from(node) }, member).await
     }
 
     /// Retries a request at the broker group's leader until it succeeds or is rejected.
@@ -123,7 +127,7 @@ impl Operator {
         while Instant::now() < end {
             let leader = self.group(group).await.map(|group| group.leader);
             match leader {
-                Ok(Some(leader)) => match self.ask(leader as usize, request.clone()).await {
+                Ok(Some(leader)) => match self.send_request(leader as usize, request.clone()).await {
                     Ok(AdminReply::Done { .. }) => return Ok(()),
                     Ok(AdminReply::Failed { reason }) => return Err(reason),
                     Ok(other) => last = format!("{other:?}"),
@@ -158,7 +162,7 @@ impl Operator {
 
     async fn retire(&self, node: u32) -> Result<(), String> {
         let is_done = |reply| matches!(reply, AdminReply::Done { .. }).then_some(());
-        self.ask_any(&AdminRequest::Retire { node: u64::from(node) }, is_done).await
+        self.request_any(&AdminRequest::Retire { node: u64::from(node) }, is_done).await
     }
 
     async fn join(&self, node: u32) -> Result<(), String> {
@@ -192,8 +196,11 @@ pub async fn voters(cluster: &SimCluster) -> Vec<Option<Vec<u32>>> {
         let mut known = None;
         while known.is_none() && Instant::now() < end {
             if let Ok(Some(leader)) = operator.group(id).await.map(|group| group.leader) {
-                known =
-                    operator.ask(leader as usize, AdminRequest::Status).await.ok().and_then(|of| voters_of(&of, id));
+                known = operator
+                    .send_request(leader as usize, AdminRequest::Status)
+                    .await
+                    .ok()
+                    .and_then(|of| voters_of(&of, id));
             }
             sleep(POLL_INTERVAL).await;
         }

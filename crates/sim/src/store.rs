@@ -56,7 +56,7 @@ impl SimStore {
     }
 
     /// Whether the current tables are corrupt.
-    pub fn is_damaged(&self, state_dir: &Path) -> bool {
+    pub fn is_corrupt(&self, state_dir: &Path) -> bool {
         in_use(state_dir).is_some_and(|tables| self.damaged.lock().contains(&tables))
     }
 }
@@ -231,22 +231,22 @@ struct SimReader {
 }
 
 impl SimReader {
-    fn is_hidden(&self, table: TableId) -> bool {
+    fn is_deferred(&self, table: TableId) -> bool {
         self.bug == Some(InjectedBug::ForgottenProducers) && table == TableId::Producers
     }
 }
 
 impl TableReader for SimReader {
     fn get(&self, table: TableId, key: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
-        if self.is_hidden(table) { Ok(None) } else { self.tables.get(table, key) }
+        if self.is_deferred(table) { Ok(None) } else { self.tables.get(table, key) }
     }
 
     fn before(&self, table: TableId, key_exclusive: &[u8]) -> Result<Option<Row>, StateError> {
-        if self.is_hidden(table) { Ok(None) } else { self.tables.before(table, key_exclusive) }
+        if self.is_deferred(table) { Ok(None) } else { self.tables.before(table, key_exclusive) }
     }
 
     fn scan(&self, table: TableId, from: &[u8], to: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, StateError> {
-        if self.is_hidden(table) { Ok(Vec::new()) } else { self.tables.scan(table, from, to, limit) }
+        if self.is_deferred(table) { Ok(Vec::new()) } else { self.tables.scan(table, from, to, limit) }
     }
 }
 

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use duolog_chaos::check::{self, Findings};
-use duolog_chaos::history::{Event, History, Place, Run, Value};
+use duolog_chaos::history::{Event, History, PartitionKey, Run, Value};
 use duolog_chaos::recorder::Recorder;
 use turmoil::{Builder, Sim};
 
@@ -206,7 +206,7 @@ impl World {
     /// Checks that, soon after the last fault, every partition accepts records again.
     fn check_progress(&mut self) -> turmoil::Result {
         let recorder = self.clients.recorder.clone();
-        let places: BTreeMap<u32, Place> = (0..).zip(workload::places(&self.clients.cluster)).collect();
+        let places: BTreeMap<u32, PartitionKey> = (0..).zip(workload::places(&self.clients.cluster)).collect();
         let (mut waiting, mut looked_at) = (places, recorder.len());
         let end = self.sim.elapsed() + PROGRESS_MAX;
         while !waiting.is_empty() && self.sim.elapsed() < end {

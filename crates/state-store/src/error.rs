@@ -79,8 +79,8 @@ impl From<StoreError> for io::Error {
 impl From<StoreError> for StateError {
     fn from(error: StoreError) -> Self {
         match error {
-            StoreError::Corrupt { .. } => Self::Damaged(error.to_string()),
-            StoreError::State { ref source, .. } if source.is_corruption() => Self::Damaged(error.to_string()),
+            StoreError::Corrupt { .. } => Self::Corrupted(error.to_string()),
+            StoreError::State { ref source, .. } if source.is_corruption() => Self::Corrupted(error.to_string()),
             _ => Self::Storage(error.to_string()),
         }
     }

@@ -37,7 +37,7 @@ pub(crate) struct Store {
 }
 
 /// Marker file with the cause of a detected corruption. Marked tables are not opened again.
-const DAMAGED: &str = "DAMAGED";
+const CORRUPT: &str = "DAMAGED";
 /// File with one line per read error after which the tables were verified as intact.
 const DOUBTED: &str = "DOUBTED";
 
@@ -47,7 +47,7 @@ impl RocksTables {
     /// # Errors
     /// `Corrupt`, including corruption marked earlier; `Failed`, for example if another process has the tables open.
     pub fn open(path: &Path, budget: &StoreBudget) -> Result<Self, StoreError> {
-        let found = fs::read_to_string(path.join(DAMAGED)).ok();
+        let found = fs::read_to_string(path.join(CORRUPT)).ok();
         let is_repeated = |reason: &String| {
             fs::read_to_string(path.join(DOUBTED))
                 .is_ok_and(|doubted| doubted.lines().any(|line| line == reason.trim_end()))
@@ -71,7 +71,7 @@ impl RocksTables {
         for table in TableId::ALL {
             self.reader.verify(table, &[], usize::MAX)?;
         }
-        let (mark, doubted) = (self.path().join(DAMAGED), self.path().join(DOUBTED));
+        let (mark, doubted) = (self.path().join(CORRUPT), self.path().join(DOUBTED));
         let earlier = fs::read_to_string(&doubted).unwrap_or_default();
         // Remove the marker first. Otherwise a crash in between would make this error look like a repeat.
         fs::remove_file(&mark)
@@ -245,7 +245,7 @@ impl Store {
             && !self.is_read_only
         {
             // If the marker cannot be written, the next open detects the corruption again.
-            let mark = self.path.join(DAMAGED);
+            let mark = self.path.join(CORRUPT);
             let _ = fs::write(&mark, reason).and_then(|()| File::open(&mark)?.sync_all());
         }
         error

@@ -66,7 +66,7 @@ pub enum StateError {
     Storage(String),
     /// The tables are corrupt; the text names the path.
     #[error("state tables are corrupt: {0}")]
-    Damaged(String),
+    Corrupted(String),
     /// An earlier apply failed. The replica applies nothing until it is reopened.
     #[error("this replica's state machine stopped after an earlier error")]
     Stopped,
@@ -76,7 +76,7 @@ impl StateError {
     /// Whether stored data is corrupt. A newer version, a full disk and a bad entry are not corruption.
     #[must_use]
     pub fn is_corruption(&self) -> bool {
-        matches!(self, Self::Damaged(_) | Self::Undecodable { .. } | Self::BadKey { .. })
+        matches!(self, Self::Corrupted(_) | Self::Undecodable { .. } | Self::BadKey { .. })
     }
 }
 

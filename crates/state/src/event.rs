@@ -1,6 +1,6 @@
 //! Change events for the broker's caches. They are node-local and never stored.
 
-use duolog_record::entry::{Address, Hidden};
+use duolog_record::entry::{Address, Deferred};
 use duolog_record::group::GroupId;
 use duolog_types::{LogIndex, Offset, TopicId, TopicPartition};
 
@@ -43,13 +43,13 @@ pub enum StateEvent {
         slot: u32,
     },
     /// A deferred message was stored.
-    HiddenStored {
+    DeferredStored {
         /// The message's partition.
         partition: TopicPartition,
         /// The message's location in the log.
         address: Address,
         /// Its kind and due time.
-        hidden: Hidden,
+        deferred: Deferred,
     },
     /// The log start offset of a partition moved.
     LogStartAdvanced {
@@ -83,7 +83,7 @@ pub enum StateEvent {
         count: usize,
     },
     /// Idempotent producers expired; for metrics.
-    ProducersForgotten {
+    ProducersExpired {
         /// The partition.
         partition: TopicPartition,
         /// The number of producers.

@@ -37,10 +37,10 @@ use duolog_types::{DeliveryId, NodeId, Offset, ProducerId, Term, TimestampMs, To
 use crate::StateError;
 
 mod access;
-mod hidden;
+mod deferred;
 
 pub use access::{acl, user, user_acls};
-pub use hidden::{TimerKind, hidden, reference, split_hidden, split_timer, timer, timers_end, timers_from};
+pub use deferred::{TimerKind, deferred, reference, split_deferred, split_timer, timer, timers_end, timers_from};
 
 /// Meta: the applied position.
 pub const APPLIED: &[u8] = b"applied";

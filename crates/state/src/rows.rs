@@ -14,9 +14,9 @@ use crate::StateError;
 use crate::codec::{self, Versioned, versioned};
 use crate::command::ClusterNode;
 
-mod hidden;
+mod deferred;
 
-pub use hidden::{HiddenRow, HiddenState, ReferenceRow, TimerRow};
+pub use deferred::{DeferredRow, DeferredState, ReferenceRow, TimerRow};
 
 /// The last applied entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

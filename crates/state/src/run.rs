@@ -60,7 +60,7 @@ versioned!(RunBarrier = 1, OpenRun = 1);
 
 /// Why an entry is skipped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Refusal {
+pub enum SkipReason {
     /// The entry's term is not its run's: it is a late proposal of another leader.
     OtherTerm,
     /// Its run is not the open one.
@@ -92,7 +92,7 @@ pub enum Verdict {
         skipped_slots: Vec<u32>,
     },
     /// The entry is skipped.
-    Refused(Refusal),
+    Rejected(SkipReason),
 }
 
 /// The log end offsets that the validator checks and advances.
@@ -148,11 +148,11 @@ impl EntryValidator {
     ) -> Result<Verdict, StateError> {
         let open = match self.check_run(entry_term, header) {
             Ok(open) => open,
-            Err(refusal) => return Ok(Verdict::Refused(refusal)),
+            Err(rejection) => return Ok(Verdict::Rejected(rejection)),
         };
         let (moved, skipped_slots) = match check_offsets(slots, ends)? {
             Ok(checked) => checked,
-            Err(refusal) => return Ok(Verdict::Refused(refusal)),
+            Err(rejection) => return Ok(Verdict::Rejected(rejection)),
         };
         for (partition, end) in moved {
             ends.advance(partition, end);
@@ -161,14 +161,14 @@ impl EntryValidator {
         Ok(Verdict::Counts { skipped_slots })
     }
 
-    fn check_run(&self, entry_term: Term, header: EntryHeader) -> Result<OpenRun, Refusal> {
+    fn check_run(&self, entry_term: Term, header: EntryHeader) -> Result<OpenRun, SkipReason> {
         if header.run_term != entry_term {
-            return Err(Refusal::OtherTerm);
+            return Err(SkipReason::OtherTerm);
         }
         let barrier = RunBarrier { term: header.run_term, run: header.run };
-        let open = self.open.filter(|open| open.barrier == barrier).ok_or(Refusal::RunNotOpen)?;
+        let open = self.open.filter(|open| open.barrier == barrier).ok_or(SkipReason::RunNotOpen)?;
         if header.number != open.next_number {
-            return Err(Refusal::WrongNumber { found: header.number, expected: open.next_number });
+            return Err(SkipReason::WrongNumber { found: header.number, expected: open.next_number });
         }
         Ok(open)
     }
@@ -180,7 +180,7 @@ type Checked = (BTreeMap<TopicPartition, Offset>, Vec<u32>);
 fn check_offsets(
     slots: impl Iterator<Item = Slot>,
     ends: &mut impl LogEnds,
-) -> Result<Result<Checked, Refusal>, StateError> {
+) -> Result<Result<Checked, SkipReason>, StateError> {
     let mut moved = BTreeMap::new();
     let mut skipped_slots = Vec::new();
     for (slot, number) in slots.zip(0_u32..) {
@@ -194,7 +194,7 @@ fn check_offsets(
             // The sequencer never creates an empty slot; it would share its base offset with the next batch.
             Some(_) if slot.record_count == 0 => skipped_slots.push(number),
             Some(end) if end != slot.base_offset => {
-                return Ok(Err(Refusal::WrongOffset { slot: number, found: slot.base_offset, expected: end }));
+                return Ok(Err(SkipReason::WrongOffset { slot: number, found: slot.base_offset, expected: end }));
             }
             Some(_) => {
                 moved.insert(slot.partition, slot.end_offset());
@@ -247,7 +247,7 @@ where
 
 #[cfg(test)]
 mod tests {
-    use duolog_record::entry::{Address, Close, Closing, Hidden, HiddenReason, NO_OFFSET, Payload, SlotKind};
+    use duolog_record::entry::{Address, Close, Closing, Deferred, DeferredReason, NO_OFFSET, Payload, SlotKind};
     use duolog_types::{Durability, LogIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId};
 
     use super::*;
@@ -292,24 +292,24 @@ mod tests {
 
     #[test]
     fn run_is_accepted_in_order_until_a_gap() {
-        let (mut judge, mut ends) = (EntryValidator::default(), ends());
-        assert!(judge.barrier(Term(3), barrier(3, 0)));
+        let (mut validator, mut ends) = (EntryValidator::default(), ends());
+        assert!(validator.barrier(Term(3), barrier(3, 0)));
         for (entry, expected) in [
             (header(3, 0, 0), accepted()),
             (header(3, 0, 1), accepted()),
-            (header(3, 0, 3), Verdict::Refused(Refusal::WrongNumber { found: 3, expected: 2 })),
-            (header(3, 0, 1), Verdict::Refused(Refusal::WrongNumber { found: 1, expected: 2 })),
-            (header(3, 1, 2), Verdict::Refused(Refusal::RunNotOpen)),
-            (header(2, 0, 2), Verdict::Refused(Refusal::OtherTerm)),
+            (header(3, 0, 3), Verdict::Rejected(SkipReason::WrongNumber { found: 3, expected: 2 })),
+            (header(3, 0, 1), Verdict::Rejected(SkipReason::WrongNumber { found: 1, expected: 2 })),
+            (header(3, 1, 2), Verdict::Rejected(SkipReason::RunNotOpen)),
+            (header(2, 0, 2), Verdict::Rejected(SkipReason::OtherTerm)),
         ] {
-            let found = judge.batches(Term(3), entry, std::iter::empty(), &mut ends).unwrap();
+            let found = validator.batches(Term(3), entry, std::iter::empty(), &mut ends).unwrap();
             assert_eq!(found, expected, "{entry:?}");
         }
     }
 
     #[test]
     fn only_a_newer_run_of_the_entrys_own_term_opens() {
-        let mut judge = EntryValidator::default();
+        let mut validator = EntryValidator::default();
         for (entry_term, barrier, opens) in [
             (2, barrier(3, 0), false),
             (3, barrier(3, 1), true),
@@ -319,55 +319,55 @@ mod tests {
             (4, barrier(4, 0), true),
             (4, barrier(3, 9), false),
         ] {
-            assert_eq!(judge.barrier(Term(entry_term), barrier), opens, "{barrier:?} in term {entry_term}");
+            assert_eq!(validator.barrier(Term(entry_term), barrier), opens, "{barrier:?} in term {entry_term}");
         }
     }
 
     #[test]
     fn base_offsets_follow_the_log_end_within_and_between_entries() {
-        let (mut judge, mut ends) = (EntryValidator::default(), ends());
-        judge.barrier(Term(1), barrier(1, 0));
+        let (mut validator, mut ends) = (EntryValidator::default(), ends());
+        validator.barrier(Term(1), barrier(1, 0));
         let mut validate = |number, slots: Vec<Slot>| {
-            judge.batches(Term(1), header(1, 0, number), slots.into_iter(), &mut ends).unwrap()
+            validator.batches(Term(1), header(1, 0, number), slots.into_iter(), &mut ends).unwrap()
         };
         assert_eq!(validate(0, vec![slot(0, 0, 2), slot(1, 0, 1), slot(0, 2, 3)]), accepted());
-        let refusal = Refusal::WrongOffset { slot: 1, found: Offset(4), expected: Offset(5) };
-        assert_eq!(validate(1, vec![slot(1, 1, 1), slot(0, 4, 1)]), Verdict::Refused(refusal));
+        let rejection = SkipReason::WrongOffset { slot: 1, found: Offset(4), expected: Offset(5) };
+        assert_eq!(validate(1, vec![slot(1, 1, 1), slot(0, 4, 1)]), Verdict::Rejected(rejection));
         assert_eq!(validate(1, vec![slot(1, 1, 1), slot(0, 5, 1)]), accepted());
     }
 
     #[test]
     fn only_reference_assigns_offset_to_deferred_batch() {
-        let (mut judge, mut ends) = (EntryValidator::default(), ends());
-        judge.barrier(Term(1), barrier(1, 0));
+        let (mut validator, mut ends) = (EntryValidator::default(), ends());
+        validator.barrier(Term(1), barrier(1, 0));
         let address = Address { index: LogIndex(3), slot: 0 };
         let without = |partition, kind| Slot { kind, ..slot(partition, NO_OFFSET.0, 1) };
-        let hidden = SlotKind::Hidden(Hidden { reason: HiddenReason::Half, time: TimestampMs(5) });
+        let deferred = SlotKind::Deferred(Deferred { reason: DeferredReason::Half, time: TimestampMs(5) });
         let close = SlotKind::Close(Close { address, closing: Closing::Recalled, keep_until: TimestampMs(6) });
         let payload = SlotKind::Reference(Payload { address, term: Term(1), start: 112, size_bytes: 70 });
         let reference = |offset| Slot { kind: payload, ..slot(0, offset, 1) };
         let slots = vec![
             slot(0, 0, 2),
-            without(0, hidden),
-            without(99, hidden),
+            without(0, deferred),
+            without(99, deferred),
             reference(2),
             without(0, close),
             slot(0, 3, 1),
         ];
-        let found = judge.batches(Term(1), header(1, 0, 0), slots.into_iter(), &mut ends).unwrap();
+        let found = validator.batches(Term(1), header(1, 0, 0), slots.into_iter(), &mut ends).unwrap();
         assert_eq!(found, Verdict::Counts { skipped_slots: vec![2] });
         assert_eq!(ends.log_end(tp(0)), Ok(Some(Offset(4))));
-        let again = judge.batches(Term(1), header(1, 0, 1), [reference(2)].into_iter(), &mut ends).unwrap();
-        let refusal = Refusal::WrongOffset { slot: 0, found: Offset(2), expected: Offset(4) };
-        assert_eq!(again, Verdict::Refused(refusal));
+        let again = validator.batches(Term(1), header(1, 0, 1), [reference(2)].into_iter(), &mut ends).unwrap();
+        let rejection = SkipReason::WrongOffset { slot: 0, found: Offset(2), expected: Offset(4) };
+        assert_eq!(again, Verdict::Rejected(rejection));
     }
 
     #[test]
     fn batch_for_unknown_partition_is_skipped_individually() {
-        let (mut judge, mut ends) = (EntryValidator::default(), ends());
-        judge.barrier(Term(1), barrier(1, 0));
+        let (mut validator, mut ends) = (EntryValidator::default(), ends());
+        validator.barrier(Term(1), barrier(1, 0));
         let slots = vec![slot(0, 0, 1), slot(99, 7, 1), slot(0, 1, 1)];
-        let found = judge.batches(Term(1), header(1, 0, 0), slots.into_iter(), &mut ends).unwrap();
+        let found = validator.batches(Term(1), header(1, 0, 0), slots.into_iter(), &mut ends).unwrap();
         assert_eq!(found, Verdict::Counts { skipped_slots: vec![1] });
         assert_eq!(ends.log_end(tp(0)), Ok(Some(Offset(2))));
     }

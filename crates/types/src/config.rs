@@ -67,7 +67,7 @@ pub(crate) enum Kind {
     /// A comma-separated list of at most 32 delays in milliseconds, each at most 12 hours.
     Delays,
     /// Machine rooms and their hosts.
-    Rooms,
+    MachineRooms,
 }
 
 pub(crate) const MINUS_ONE_OR_MORE: Kind = Kind::Integer { min: -1, max: i64::MAX };
@@ -104,7 +104,7 @@ impl Kind {
                 let is_replica = |item: &str| item.split_once(':').is_some_and(|(a, b)| is_id(a) && is_id(b));
                 word("*").or_else(|| list(&|item| item.is_empty() || is_replica(item)))
             }
-            Self::Rooms => as_is(crate::Rooms::parse(value).is_some()),
+            Self::MachineRooms => as_is(crate::MachineRooms::parse(value).is_some()),
             Self::Delays => {
                 let is_one = |item: &str| item.trim().parse().is_ok_and(|ms| (1..=43_200_000).contains(&ms));
                 as_is(value.split(',').count() <= 32 && value.split(',').all(is_one))
@@ -133,7 +133,7 @@ impl ConfigKey {
     pub fn kafka_type(&self) -> i8 {
         match self.kind {
             Kind::Boolean | Kind::False => 1,
-            Kind::OneOf(_) | Kind::OneOfOrInteger(_) | Kind::Rooms => 2,
+            Kind::OneOf(_) | Kind::OneOfOrInteger(_) | Kind::MachineRooms => 2,
             Kind::GzipLevel => 3,
             Kind::Integer { max, .. } if max <= i64::from(i32::MAX) => 3,
             Kind::Integer { .. } => 5,
@@ -145,7 +145,7 @@ impl ConfigKey {
     /// Whether items can be appended to the value and subtracted from it.
     #[must_use]
     pub fn is_list(&self) -> bool {
-        matches!(self.kind, Kind::ListOf(_) | Kind::Replicas | Kind::Delays | Kind::Rooms)
+        matches!(self.kind, Kind::ListOf(_) | Kind::Replicas | Kind::Delays | Kind::MachineRooms)
     }
 }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::config::{ConfigError, ConfigKey, ConfigKeys, ConfigSource, ConfigValue, Kind};
-use crate::{Rooms, TimestampMs};
+use crate::{MachineRooms, TimestampMs};
 
 /// All accepted consumer group configs, in describe order.
 pub const GROUP_CONFIG_KEYS: &[ConfigKey] = &[
@@ -16,7 +16,7 @@ pub const GROUP_CONFIG_KEYS: &[ConfigKey] = &[
         default: "",
         doc: "With assignment.strategy=machine-room, the machine rooms and their members: addresses, networks and host names of nodes and consumers.",
         expected: "rooms as east=10.1.0.0/16,node-1.example; west=10.2.0.0/16",
-        kind: Kind::Rooms,
+        kind: Kind::MachineRooms,
     },
     ConfigKey {
         name: "assignment.strategy",
@@ -296,8 +296,8 @@ impl GroupConfig {
 
     /// The machine rooms.
     #[must_use]
-    pub fn rooms(&self) -> Rooms {
-        Rooms::parse(self.value("assignment.rooms")).expect("checked to be rooms")
+    pub fn rooms(&self) -> MachineRooms {
+        MachineRooms::parse(self.value("assignment.rooms")).expect("checked to be rooms")
     }
 
     /// The backoff between deliveries.

@@ -9,9 +9,9 @@ mod group_config;
 mod hash;
 mod ids;
 pub mod limits;
+mod machine_rooms;
 mod nearest;
 mod partitioner;
-mod rooms;
 mod topic_config;
 
 pub use access::{
@@ -29,7 +29,7 @@ pub use ids::{
     BrokerGroupId, DeliveryId, Incarnation, LeaderEpoch, LogIndex, NodeId, Offset, ProducerEpoch, ProducerId, Term,
     TimestampMs, TopicId, TopicPartition,
 };
+pub use machine_rooms::MachineRooms;
 pub use nearest::nearest;
 pub use partitioner::{partition_of_key, partition_of_message_group};
-pub use rooms::Rooms;
 pub use topic_config::{MessageType, TOPIC_CONFIG_KEYS, TimestampType, TopicConfig, TopicEnvironment};

@@ -38,17 +38,17 @@ pub struct UpOptions {
     #[arg(long)]
     detach: bool,
     #[command(flatten)]
-    place: Place,
+    place: DirectoryArgs,
 }
 
 #[derive(Args)]
 pub struct DownOptions {
     #[command(flatten)]
-    place: Place,
+    place: DirectoryArgs,
 }
 
 #[derive(Args)]
-struct Place {
+struct DirectoryArgs {
     /// The directory for data, configuration and logs. Default: duolog/up in the user's data directory.
     #[arg(long)]
     data_dir: Option<PathBuf>,
@@ -112,7 +112,7 @@ pub fn down(options: &DownOptions) -> Result<()> {
     Ok(())
 }
 
-impl Place {
+impl DirectoryArgs {
     fn dir(&self) -> Result<PathBuf> {
         let dir = match &self.data_dir {
             Some(dir) => dir.clone(),

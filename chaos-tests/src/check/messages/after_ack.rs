@@ -3,7 +3,7 @@
 
 use super::view::{Delivery, MessageView};
 use crate::check::Findings;
-use crate::history::messages::{Outcome, Spot};
+use crate::history::messages::{MessagePosition, Outcome};
 
 pub fn check(view: &MessageView, findings: &mut Findings) {
     for (spot, deliveries) in &view.deliveries_at {
@@ -22,7 +22,7 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
     }
 }
 
-fn check_receipts(view: &MessageView, spot: Spot, deliveries: &[usize], findings: &mut Findings) {
+fn check_receipts(view: &MessageView, spot: MessagePosition, deliveries: &[usize], findings: &mut Findings) {
     for settle in view.settles_at(spot).iter().filter(|settle| *settle.outcome == Outcome::Ok) {
         let all = || deliveries.iter().map(|at| view.deliveries[*at]);
         // A delivery whose invisible time was changed has a new receipt handle.
@@ -40,32 +40,32 @@ fn check_receipts(view: &MessageView, spot: Spot, deliveries: &[usize], findings
 
 #[cfg(test)]
 mod tests {
-    use crate::check::planted::messages::NORMAL;
-    use crate::check::planted::{Plant, finds, passes};
+    use crate::check::fixture::messages::NORMAL;
+    use crate::check::fixture::{Fixture, finds, passes};
 
     #[test]
     fn a_delivery_after_the_acknowledgement() {
-        let mut plant = Plant::clean();
-        let (spot, _) = plant.first_final(NORMAL);
-        let settled_ms = plant.settled_ms(spot);
-        plant.deliver_again(spot, settled_ms + 20_000, settled_ms + 20_010);
-        finds(&plant, "message_after_ack");
+        let mut fixture = Fixture::clean();
+        let (spot, _) = fixture.first_final(NORMAL);
+        let settled_ms = fixture.settled_ms(spot);
+        fixture.deliver_again(spot, settled_ms + 20_000, settled_ms + 20_010);
+        finds(&fixture, "message_after_ack");
     }
 
     #[test]
     fn ack_with_stale_receipt_handle() {
-        let mut plant = Plant::clean();
-        let (spot, _) = plant.first_final(NORMAL);
-        plant.deliver_again(spot, 0, 1);
-        finds(&plant, "message_after_ack");
+        let mut fixture = Fixture::clean();
+        let (spot, _) = fixture.first_final(NORMAL);
+        fixture.deliver_again(spot, 0, 1);
+        finds(&fixture, "message_after_ack");
     }
 
     #[test]
     fn receive_started_before_ack_response_passes() {
-        let mut plant = Plant::clean();
-        let (spot, _) = plant.first_final(NORMAL);
-        let settled_ms = plant.settled_ms(spot);
-        plant.deliver_again(spot, settled_ms, settled_ms + 20_000);
-        passes(&plant);
+        let mut fixture = Fixture::clean();
+        let (spot, _) = fixture.first_final(NORMAL);
+        let settled_ms = fixture.settled_ms(spot);
+        fixture.deliver_again(spot, settled_ms, settled_ms + 20_000);
+        passes(&fixture);
     }
 }

@@ -32,21 +32,21 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::planted::{Plant, finds};
+    use crate::check::fixture::{Fixture, finds};
     use crate::history::messages::MessageEvent;
 
     #[test]
     fn delivery_attempt_does_not_increase() {
         for wrong in [0, 1] {
-            let mut plant = Plant::clean();
-            plant.change_first(|event| match event {
+            let mut fixture = Fixture::clean();
+            fixture.change_first(|event| match event {
                 MessageEvent::Delivered { attempt, .. } if *attempt == 2 => {
                     *attempt = wrong;
                     true
                 }
                 _ => false,
             });
-            finds(&plant, "message_attempts");
+            finds(&fixture, "message_attempts");
         }
     }
 }

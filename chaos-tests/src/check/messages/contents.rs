@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use super::view::MessageView;
 use crate::check::Findings;
 use crate::history::Value;
-use crate::history::messages::Spot;
+use crate::history::messages::MessagePosition;
 
 const PROPERTY: &str = "message_contents";
 
 pub fn check(view: &MessageView, findings: &mut Findings) {
-    let mut first: BTreeMap<Spot, Value> = view.finals.clone();
+    let mut first: BTreeMap<MessagePosition, Value> = view.finals.clone();
     for (time_ms, spot, value, by) in view.given() {
         let before = *first.entry(spot).or_insert(value);
         if before != value {
@@ -38,36 +38,36 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::planted::messages::{NORMAL, refused};
-    use crate::check::planted::{Plant, finds};
+    use crate::check::fixture::messages::{NORMAL, refused};
+    use crate::check::fixture::{Fixture, finds};
     use crate::history::Value;
     use crate::history::messages::MessageEvent;
 
     #[test]
     fn a_changed_message() {
-        let mut plant = Plant::clean();
-        plant.change_first(|event| match event {
+        let mut fixture = Fixture::clean();
+        fixture.change_first(|event| match event {
             MessageEvent::Delivered { value, .. } => {
                 *value = Value::Foreign { digest: 3 };
                 true
             }
             _ => false,
         });
-        finds(&plant, "message_contents");
+        finds(&fixture, "message_contents");
     }
 
     #[test]
     fn delivered_message_is_lost() {
-        let mut plant = Plant::clean();
-        plant.remove_first(|event| matches!(event, MessageEvent::FinalRecord { .. }));
-        finds(&plant, "message_contents");
+        let mut fixture = Fixture::clean();
+        fixture.remove_first(|event| matches!(event, MessageEvent::FinalRecord { .. }));
+        finds(&fixture, "message_contents");
     }
 
     #[test]
     fn unsent_or_wrong_topic_message() {
         for topic in [false, true] {
-            let mut plant = Plant::clean();
-            plant.change_first(|event| match event {
+            let mut fixture = Fixture::clean();
+            fixture.change_first(|event| match event {
                 MessageEvent::Sent { topic: to, value, .. } if *to == NORMAL => {
                     if topic {
                         *to += 1;
@@ -78,20 +78,20 @@ mod tests {
                 }
                 _ => false,
             });
-            finds(&plant, "message_contents");
+            finds(&fixture, "message_contents");
         }
     }
 
     #[test]
     fn rejected_message_is_stored() {
-        let mut plant = Plant::clean();
-        plant.change_first(|event| match event {
+        let mut fixture = Fixture::clean();
+        fixture.change_first(|event| match event {
             MessageEvent::Sent { outcome, .. } => {
                 *outcome = refused();
                 true
             }
             _ => false,
         });
-        finds(&plant, "message_contents");
+        finds(&fixture, "message_contents");
     }
 }

@@ -33,43 +33,44 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::planted::messages::{NORMAL, spot_of};
-    use crate::check::planted::{Plant, finds};
+    use crate::check::fixture::messages::{NORMAL, spot_of};
+    use crate::check::fixture::{Fixture, finds};
     use crate::history::messages::MessageEvent;
 
     #[test]
     fn broadcast_member_misses_message() {
-        let mut plant = Plant::clean();
-        plant.remove_first(|event| matches!(event, MessageEvent::Copied { member: 1, .. }));
-        finds(&plant, "message_copies");
+        let mut fixture = Fixture::clean();
+        fixture.remove_first(|event| matches!(event, MessageEvent::Copied { member: 1, .. }));
+        finds(&fixture, "message_copies");
     }
 
     #[test]
     fn broadcast_member_receives_nothing() {
-        let mut plant = Plant::clean();
-        plant.retain_messages(|event| !matches!(event, MessageEvent::Copied { member: 0, .. }));
-        finds(&plant, "message_copies");
+        let mut fixture = Fixture::clean();
+        fixture.retain_messages(|event| !matches!(event, MessageEvent::Copied { member: 0, .. }));
+        finds(&fixture, "message_copies");
     }
 
     #[test]
     fn broadcast_delivers_wrong_message() {
-        let mut plant = Plant::clean();
-        let (of, _) = plant.first_final(NORMAL);
-        plant.change_first(|event| match event {
+        let mut fixture = Fixture::clean();
+        let (of, _) = fixture.first_final(NORMAL);
+        fixture.change_first(|event| match event {
             MessageEvent::Copied { spot, .. } if *spot == of => {
                 spot.offset += 1;
                 true
             }
             _ => false,
         });
-        finds(&plant, "message_copies");
+        finds(&fixture, "message_copies");
     }
 
     #[test]
     fn broadcast_delivers_lost_message() {
-        let mut plant = Plant::clean();
-        let (of, _) = plant.first_final(NORMAL);
-        plant.retain_messages(|event| spot_of(event) != Some(of) || !matches!(event, MessageEvent::FinalRecord { .. }));
-        finds(&plant, "message_copies");
+        let mut fixture = Fixture::clean();
+        let (of, _) = fixture.first_final(NORMAL);
+        fixture
+            .retain_messages(|event| spot_of(event) != Some(of) || !matches!(event, MessageEvent::FinalRecord { .. }));
+        finds(&fixture, "message_copies");
     }
 }

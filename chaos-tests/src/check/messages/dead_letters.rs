@@ -34,40 +34,40 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::planted::messages::LETTERS;
-    use crate::check::planted::{Plant, finds};
+    use crate::check::fixture::messages::LETTERS;
+    use crate::check::fixture::{Fixture, finds};
     use crate::history::Value;
     use crate::history::messages::{MessageEvent, Outcome};
 
     #[test]
     fn message_lost_instead_of_dead_lettered() {
-        let mut plant = Plant::clean();
-        plant.remove_first(|event| matches!(event, MessageEvent::DeadLetter { .. }));
-        finds(&plant, "message_dead_letters");
+        let mut fixture = Fixture::clean();
+        fixture.remove_first(|event| matches!(event, MessageEvent::DeadLetter { .. }));
+        finds(&fixture, "message_dead_letters");
     }
 
     #[test]
     fn dead_letter_contents_differ() {
-        let mut plant = Plant::clean();
-        plant.change_first(|event| match event {
+        let mut fixture = Fixture::clean();
+        fixture.change_first(|event| match event {
             MessageEvent::DeadLetter { value, .. } => {
                 *value = Value::Foreign { digest: 1 };
                 true
             }
             _ => false,
         });
-        finds(&plant, "message_dead_letters");
+        finds(&fixture, "message_dead_letters");
     }
 
     #[test]
     fn acked_message_is_dead_lettered() {
-        let mut plant = Plant::clean();
-        let spot = plant.find_message(|event| match event {
+        let mut fixture = Fixture::clean();
+        let spot = fixture.find_message(|event| match event {
             MessageEvent::Settled { spot, outcome: Outcome::Ok, .. } if spot.topic == LETTERS => Some(*spot),
             _ => None,
         });
-        let value = plant.value_at(spot);
-        plant.push_message(MessageEvent::DeadLetter { origin: spot, value });
-        finds(&plant, "message_dead_letters");
+        let value = fixture.value_at(spot);
+        fixture.push_message(MessageEvent::DeadLetter { origin: spot, value });
+        finds(&fixture, "message_dead_letters");
     }
 }

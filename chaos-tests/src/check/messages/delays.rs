@@ -36,42 +36,42 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::planted::messages::{DELAY, spot_of};
-    use crate::check::planted::{Plant, finds, passes};
+    use crate::check::fixture::messages::{DELAY, spot_of};
+    use crate::check::fixture::{Fixture, finds, passes};
     use crate::history::Fault;
     use crate::history::messages::{Form, MessageEvent};
 
     /// Delivers the first delayed message 10 ms early. Returns its send time and due time.
-    fn deliver_early(plant: &mut Plant, by_kafka: bool) -> (u64, u64) {
-        let (of, value) = plant.first_final(DELAY);
-        let (sent_ms, due_ms) = plant.find_message(|event| match event {
+    fn deliver_early(fixture: &mut Fixture, by_kafka: bool) -> (u64, u64) {
+        let (of, value) = fixture.first_final(DELAY);
+        let (sent_ms, due_ms) = fixture.find_message(|event| match event {
             MessageEvent::Sent { value: sent, time_ms, form: Form::Delayed { due_ms }, .. } if *sent == value => {
                 Some((*time_ms, *due_ms))
             }
             _ => None,
         });
-        plant.move_first_sight(of, by_kafka, due_ms - 10);
+        fixture.move_first_sight(of, by_kafka, due_ms - 10);
         (sent_ms, due_ms)
     }
 
     #[test]
     fn delayed_message_delivered_early() {
         for by_kafka in [true, false] {
-            let mut plant = Plant::clean();
-            let (_, due_ms) = deliver_early(&mut plant, by_kafka);
-            finds(&plant, "message_delays");
-            plant.fault_of_leader(due_ms - 50, Fault::Clock);
-            passes(&plant);
+            let mut fixture = Fixture::clean();
+            let (_, due_ms) = deliver_early(&mut fixture, by_kafka);
+            finds(&fixture, "message_delays");
+            fixture.fault_of_leader(due_ms - 50, Fault::Clock);
+            passes(&fixture);
         }
     }
 
     #[test]
     fn message_made_visible_by_clock_skew_stays_visible() {
         let clock_wrong_from = |choose: fn((u64, u64)) -> u64| {
-            let mut plant = Plant::clean();
-            let begin_ms = choose(deliver_early(&mut plant, false));
-            plant.fault_of_leader(begin_ms, Fault::Clock);
-            plant
+            let mut fixture = Fixture::clean();
+            let begin_ms = choose(deliver_early(&mut fixture, false));
+            fixture.fault_of_leader(begin_ms, Fault::Clock);
+            fixture
         };
         passes(&clock_wrong_from(|(sent_ms, _)| sent_ms));
         finds(&clock_wrong_from(|(_, due_ms)| due_ms), "message_delays");
@@ -79,9 +79,9 @@ mod tests {
 
     #[test]
     fn delayed_message_never_delivered() {
-        let mut plant = Plant::clean();
-        let (spot, _) = plant.first_final(DELAY);
-        plant.retain_messages(|event| spot_of(event) != Some(spot));
-        finds(&plant, "message_delays");
+        let mut fixture = Fixture::clean();
+        let (spot, _) = fixture.first_final(DELAY);
+        fixture.retain_messages(|event| spot_of(event) != Some(spot));
+        finds(&fixture, "message_delays");
     }
 }

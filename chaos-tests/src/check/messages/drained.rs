@@ -22,33 +22,33 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::planted::{Plant, finds};
+    use crate::check::fixture::{Fixture, finds};
     use crate::history::messages::MessageEvent;
 
     #[test]
     fn backlog_remains_after_drain() {
-        let mut plant = Plant::clean();
-        plant.push_message(MessageEvent::Drained { waited_ms: 60_000, owed: 1 });
-        finds(&plant, "message_liveness");
+        let mut fixture = Fixture::clean();
+        fixture.push_message(MessageEvent::Drained { waited_ms: 60_000, owed: 1 });
+        finds(&fixture, "message_liveness");
     }
 
     #[test]
     fn missing_drain_result() {
-        let mut plant = Plant::clean();
-        plant.retain_messages(|event| !matches!(event, MessageEvent::Drained { .. }));
-        finds(&plant, "message_liveness");
+        let mut fixture = Fixture::clean();
+        fixture.retain_messages(|event| !matches!(event, MessageEvent::Drained { .. }));
+        finds(&fixture, "message_liveness");
     }
 
     #[test]
     fn a_topic_that_cannot_be_read() {
-        let mut plant = Plant::clean();
-        plant.change_first(|event| match event {
+        let mut fixture = Fixture::clean();
+        fixture.change_first(|event| match event {
             MessageEvent::FinalEnd { read_all, .. } => {
                 *read_all = false;
                 true
             }
             _ => false,
         });
-        finds(&plant, "message_liveness");
+        finds(&fixture, "message_liveness");
     }
 }

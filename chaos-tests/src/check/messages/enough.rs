@@ -43,28 +43,28 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::planted::Plant;
-    use crate::check::planted::messages::NORMAL;
+    use crate::check::fixture::Fixture;
+    use crate::check::fixture::messages::NORMAL;
     use crate::check::{Verdict, check};
     use crate::history::messages::MessageEvent;
 
-    fn is_inconclusive(plant: &Plant) {
-        let findings = check(&plant.history);
+    fn is_inconclusive(fixture: &Fixture) {
+        let findings = check(&fixture.history);
         assert_eq!(findings.verdict(), Verdict::Inconclusive, "{:?}", findings.violations);
     }
 
     #[test]
     fn too_few_acknowledgements() {
-        let mut plant = Plant::clean();
-        plant.slow_down_sends(NORMAL);
-        is_inconclusive(&plant);
+        let mut fixture = Fixture::clean();
+        fixture.slow_down_sends(NORMAL);
+        is_inconclusive(&fixture);
     }
 
     #[test]
     fn no_message_was_recalled() {
-        let mut plant = Plant::clean();
-        plant.retain_messages(|event| !matches!(event, MessageEvent::Recalled { .. }));
-        let findings = check(&plant.history);
+        let mut fixture = Fixture::clean();
+        fixture.retain_messages(|event| !matches!(event, MessageEvent::Recalled { .. }));
+        let findings = check(&fixture.history);
         assert!(findings.inconclusive.iter().any(|reason| reason.contains("recalled")), "{findings:?}");
     }
 }

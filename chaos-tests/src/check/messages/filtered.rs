@@ -20,16 +20,16 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::planted::messages::FILTERED;
-    use crate::check::planted::{Plant, finds};
+    use crate::check::fixture::messages::FILTERED;
+    use crate::check::fixture::{Fixture, finds};
     use crate::history::Value;
     use crate::history::messages::MessageEvent;
 
     #[test]
     fn delivery_does_not_match_filter() {
-        let mut plant = Plant::clean();
-        let topic = plant.history.message_topics[usize::from(FILTERED)].clone();
-        plant.change_first(|event| match event {
+        let mut fixture = Fixture::clean();
+        let topic = fixture.history.message_topics[usize::from(FILTERED)].clone();
+        fixture.change_first(|event| match event {
             MessageEvent::Delivered { spot, value, .. } if spot.topic == FILTERED => {
                 let Value::Sent { sequence, .. } = value else { return false };
                 *sequence += 1;
@@ -38,6 +38,6 @@ mod tests {
             }
             _ => false,
         });
-        finds(&plant, "message_filtered");
+        finds(&fixture, "message_filtered");
     }
 }

@@ -53,24 +53,24 @@ fn until_ms(view: &MessageView, delivery: &Delivery) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::planted::messages::{INVISIBLE_MS, NORMAL};
-    use crate::check::planted::{Plant, finds, passes};
+    use crate::check::fixture::messages::{INVISIBLE_MS, NORMAL};
+    use crate::check::fixture::{Fixture, finds, passes};
     use crate::history::Fault;
     use crate::history::messages::Outcome;
 
     #[test]
     fn concurrent_delivery_to_two_consumers() {
         for (later_ms, is_early) in [(INVISIBLE_MS / 2, true), (INVISIBLE_MS, false)] {
-            let mut plant = Plant::clean();
-            let (spot, _) = plant.first_final(NORMAL);
-            let asked_ms = plant.asked_ms(spot);
-            plant.deliver_again(spot, asked_ms, asked_ms + later_ms);
+            let mut fixture = Fixture::clean();
+            let (spot, _) = fixture.first_final(NORMAL);
+            let asked_ms = fixture.asked_ms(spot);
+            fixture.deliver_again(spot, asked_ms, asked_ms + later_ms);
             if is_early {
-                finds(&plant, "message_invisible");
-                plant.fault_of_leader(asked_ms + later_ms - 10, Fault::Clock);
-                passes(&plant);
+                finds(&fixture, "message_invisible");
+                fixture.fault_of_leader(asked_ms + later_ms - 10, Fault::Clock);
+                passes(&fixture);
             } else {
-                passes(&plant);
+                passes(&fixture);
             }
         }
     }
@@ -79,7 +79,7 @@ mod tests {
     fn a_changed_invisible_time() {
         let (longer_ms, shorter_ms) = (3 * INVISIBLE_MS, INVISIBLE_MS / 4);
         let open = || Outcome::Open("no response".to_string());
-        let refused = || Outcome::Refused("a bad receipt".to_string());
+        let rejected = || Outcome::Refused("a bad receipt".to_string());
         for (moved_to_ms, outcome, later_ms, is_early) in [
             (longer_ms, Outcome::Ok, 2 * INVISIBLE_MS, true),
             (longer_ms, Outcome::Ok, longer_ms + 10, false),
@@ -87,18 +87,18 @@ mod tests {
             (shorter_ms, Outcome::Ok, shorter_ms / 2, true),
             (shorter_ms, open(), shorter_ms + 10, false),
             (longer_ms, open(), 2 * INVISIBLE_MS, false),
-            (shorter_ms, refused(), shorter_ms + 10, true),
-            (longer_ms, refused(), 2 * INVISIBLE_MS, false),
+            (shorter_ms, rejected(), shorter_ms + 10, true),
+            (longer_ms, rejected(), 2 * INVISIBLE_MS, false),
         ] {
-            let mut plant = Plant::clean();
-            let (spot, _) = plant.first_final(NORMAL);
-            let asked_ms = plant.asked_ms(spot);
-            plant.move_first(spot, moved_to_ms, outcome.clone());
-            plant.deliver_again(spot, asked_ms, asked_ms + later_ms);
+            let mut fixture = Fixture::clean();
+            let (spot, _) = fixture.first_final(NORMAL);
+            let asked_ms = fixture.asked_ms(spot);
+            fixture.move_first(spot, moved_to_ms, outcome.clone());
+            fixture.deliver_again(spot, asked_ms, asked_ms + later_ms);
             if is_early {
-                finds(&plant, "message_invisible");
+                finds(&fixture, "message_invisible");
             } else {
-                passes(&plant);
+                passes(&fixture);
             }
         }
     }

@@ -22,7 +22,7 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
         match view.deliveries_at.get(spot) {
             None if !view.topics[usize::from(spot.topic)].wants(*value) => {}
             None => findings.at_spot(PROPERTY, view, *spot, format!("{value} was never delivered")),
-            Some(deliveries) if !view.may_be_settled(*spot) => {
+            Some(deliveries) if !view.may_be_acked(*spot) => {
                 let last = view.deliveries[*deliveries.last().expect("an index only of deliveries")];
                 let text = format!(
                     "{value} was last delivered at {} ms (attempt {}), but was neither acknowledged nor redelivered",
@@ -53,61 +53,61 @@ fn check_kept(view: &MessageView, findings: &mut Findings, value: Value) {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::planted::messages::{LETTERS, NORMAL, ORDERED, refused, spot_of};
-    use crate::check::planted::{Plant, finds};
+    use crate::check::fixture::messages::{LETTERS, NORMAL, ORDERED, refused, spot_of};
+    use crate::check::fixture::{Fixture, finds};
     use crate::history::messages::MessageEvent;
 
     #[test]
     fn lost_message() {
         for topic in [NORMAL, ORDERED, LETTERS] {
-            let mut plant = Plant::clean();
-            let (spot, _) = plant.first_final(topic);
-            plant.retain_messages(|event| spot_of(event) != Some(spot));
-            finds(&plant, "message_lost");
+            let mut fixture = Fixture::clean();
+            let (spot, _) = fixture.first_final(topic);
+            fixture.retain_messages(|event| spot_of(event) != Some(spot));
+            finds(&fixture, "message_lost");
         }
     }
 
     #[test]
     fn message_not_at_acknowledged_offset() {
-        let mut plant = Plant::clean();
-        plant.change_first(|event| match event {
+        let mut fixture = Fixture::clean();
+        fixture.change_first(|event| match event {
             MessageEvent::Sent { offset: Some(offset), .. } => {
                 *offset += 1_000;
                 true
             }
             _ => false,
         });
-        finds(&plant, "message_lost");
+        finds(&fixture, "message_lost");
     }
 
     #[test]
     fn stored_message_never_delivered() {
-        let mut plant = Plant::clean();
-        let (spot, _) = plant.first_final(NORMAL);
-        plant
+        let mut fixture = Fixture::clean();
+        let (spot, _) = fixture.first_final(NORMAL);
+        fixture
             .retain_messages(|event| spot_of(event) != Some(spot) || matches!(event, MessageEvent::FinalRecord { .. }));
-        finds(&plant, "message_lost");
+        finds(&fixture, "message_lost");
     }
 
     #[test]
     fn unacked_message_never_redelivered() {
-        let mut plant = Plant::clean();
-        let (of, _) = plant.first_final(NORMAL);
-        plant.retain_messages(|event| !matches!(event, MessageEvent::Settled { spot, .. } if *spot == of));
-        finds(&plant, "message_lost");
+        let mut fixture = Fixture::clean();
+        let (of, _) = fixture.first_final(NORMAL);
+        fixture.retain_messages(|event| !matches!(event, MessageEvent::Settled { spot, .. } if *spot == of));
+        finds(&fixture, "message_lost");
     }
 
     #[test]
     fn rejected_ack_is_ignored() {
-        let mut plant = Plant::clean();
-        let (of, _) = plant.first_final(NORMAL);
-        plant.change_first(|event| match event {
+        let mut fixture = Fixture::clean();
+        let (of, _) = fixture.first_final(NORMAL);
+        fixture.change_first(|event| match event {
             MessageEvent::Settled { spot, outcome, .. } if *spot == of => {
                 *outcome = refused();
                 true
             }
             _ => false,
         });
-        finds(&plant, "message_lost");
+        finds(&fixture, "message_lost");
     }
 }

@@ -21,7 +21,7 @@ pub use counts::MessageCounts;
 
 use super::{Findings, Violation};
 use crate::history::History;
-use crate::history::messages::Spot;
+use crate::history::messages::MessagePosition;
 use view::MessageView;
 
 /// Runs every checker, if the run had RocketMQ clients.
@@ -53,7 +53,7 @@ impl Findings {
         self.violations.push(Violation { property, topic: None, text });
     }
 
-    fn at_spot(&mut self, property: &'static str, view: &MessageView, spot: Spot, text: String) {
+    fn at_spot(&mut self, property: &'static str, view: &MessageView, spot: MessagePosition, text: String) {
         let text = format!("partition {}, offset {}: {text}", spot.partition, spot.offset);
         self.of_message(property, view, spot.topic, text);
     }

@@ -13,14 +13,14 @@ use std::collections::BTreeMap;
 use super::view::{Delivery, MessageView};
 use crate::check::Findings;
 use crate::history::Value;
-use crate::history::messages::{Form, Outcome, Spot};
+use crate::history::messages::{Form, MessagePosition, Outcome};
 use crate::text;
 
 const PROPERTY: &str = "message_order";
 
 /// A stored message of a message group.
 struct Stored {
-    spot: Spot,
+    spot: MessagePosition,
     value: Value,
     /// The request time of the first acknowledgement that may have succeeded; `u64::MAX` if there is none.
     settled_ms: u64,
@@ -33,7 +33,7 @@ struct Stored {
 }
 
 pub fn check(view: &MessageView, findings: &mut Findings) {
-    let mut last_asked: BTreeMap<Spot, u64> = BTreeMap::new();
+    let mut last_asked: BTreeMap<MessagePosition, u64> = BTreeMap::new();
     for delivery in &view.deliveries {
         let asked_ms = last_asked.entry(delivery.spot).or_default();
         *asked_ms = delivery.asked_ms.max(*asked_ms);
@@ -42,7 +42,7 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
     for kept in groups.values() {
         check_log(view, findings, kept);
     }
-    let mut calls: BTreeMap<u64, Vec<Spot>> = BTreeMap::new();
+    let mut calls: BTreeMap<u64, Vec<MessagePosition>> = BTreeMap::new();
     for delivery in &view.deliveries {
         let Some(order) = order_of(view, delivery.value) else { continue };
         let of_call = calls.entry(delivery.call).or_default();
@@ -61,7 +61,7 @@ fn order_of(view: &MessageView, value: Value) -> Option<u32> {
 }
 
 /// The messages of each group, by their offsets.
-fn groups(view: &MessageView, last_asked: &BTreeMap<Spot, u64>) -> BTreeMap<(u16, u32), Vec<Stored>> {
+fn groups(view: &MessageView, last_asked: &BTreeMap<MessagePosition, u64>) -> BTreeMap<(u16, u32), Vec<Stored>> {
     let mut groups: BTreeMap<(u16, u32), Vec<Stored>> = BTreeMap::new();
     for (&spot, &value) in &view.finals {
         let Some(order) = order_of(view, value) else { continue };
@@ -107,7 +107,7 @@ fn check_delivery(
     findings: &mut Findings,
     kept: &[Stored],
     delivery: Delivery,
-    before_in_answer: &[Spot],
+    before_in_answer: &[MessagePosition],
 ) {
     let Some(at) = kept.iter().position(|kept| kept.spot == delivery.spot) else { return };
     if kept[at].earlier_asked_ms > delivery.time_ms {
@@ -138,73 +138,73 @@ fn check_delivery(
 
 #[cfg(test)]
 mod tests {
-    use crate::check::planted::messages::{ORDERED, open};
-    use crate::check::planted::{Plant, finds, passes};
+    use crate::check::fixture::messages::{ORDERED, open};
+    use crate::check::fixture::{Fixture, finds, passes};
     use crate::history::messages::MessageEvent;
 
     #[test]
     fn reordered_messages() {
-        let mut plant = Plant::clean();
-        let (first, second) = plant.two_of_a_message_group();
-        plant.swap_spots(first, second);
-        finds(&plant, "message_order");
+        let mut fixture = Fixture::clean();
+        let (first, second) = fixture.two_of_a_message_group();
+        fixture.swap_spots(first, second);
+        finds(&fixture, "message_order");
     }
 
     #[test]
     fn a_message_is_delivered_before_the_earlier_one_is_acknowledged() {
-        let mut plant = Plant::clean();
-        let (first, second) = plant.two_of_a_message_group();
-        let early_ms = plant.asked_ms(first) + 1;
-        plant.change_first(|event| match event {
+        let mut fixture = Fixture::clean();
+        let (first, second) = fixture.two_of_a_message_group();
+        let early_ms = fixture.asked_ms(first) + 1;
+        fixture.change_first(|event| match event {
             MessageEvent::Delivered { spot, asked_ms, time_ms, .. } if *spot == second => {
                 (*asked_ms, *time_ms) = (early_ms, early_ms);
                 true
             }
             _ => false,
         });
-        finds(&plant, "message_order");
+        finds(&fixture, "message_order");
     }
 
     /// The outcome of the first acknowledgement is unknown, but delivery of the second message proves it.
     #[test]
     fn redelivery_after_next_message() {
-        let mut plant = Plant::clean();
-        let (first, second) = plant.two_of_a_message_group();
-        plant.change_first(|event| match event {
+        let mut fixture = Fixture::clean();
+        let (first, second) = fixture.two_of_a_message_group();
+        fixture.change_first(|event| match event {
             MessageEvent::Settled { spot, outcome, .. } if *spot == first => {
                 *outcome = open();
                 true
             }
             _ => false,
         });
-        passes(&plant);
-        let later_ms = plant.settled_ms(second) + 1;
-        plant.deliver_again(first, later_ms, later_ms + 1);
-        finds(&plant, "message_order");
+        passes(&fixture);
+        let later_ms = fixture.settled_ms(second) + 1;
+        fixture.deliver_again(first, later_ms, later_ms + 1);
+        finds(&fixture, "message_order");
     }
 
     #[test]
     fn messages_in_one_response_must_be_ordered() {
         for is_ordered in [true, false] {
-            let mut plant = Plant::clean();
-            let (first, second) = plant.two_of_a_message_group();
-            plant.deliver_together(first, second, is_ordered);
+            let mut fixture = Fixture::clean();
+            let (first, second) = fixture.two_of_a_message_group();
+            fixture.deliver_together(first, second, is_ordered);
             if is_ordered {
-                passes(&plant);
+                passes(&fixture);
             } else {
-                finds(&plant, "message_order");
+                finds(&fixture, "message_order");
             }
         }
     }
 
     #[test]
     fn retried_send_may_be_stored_twice() {
-        let mut plant = Plant::clean();
-        let (first, _) = plant.two_of_a_message_group();
-        plant.keep_again(first);
-        finds(&plant, "message_order");
-        let value = plant.value_at(first);
-        plant.push_message(plant.attempt(ORDERED, value, open()));
-        passes(&plant);
+        let mut fixture = Fixture::clean();
+        let (first, _) = fixture.two_of_a_message_group();
+        fixture.keep_again(first);
+        finds(&fixture, "message_order");
+        let value = fixture.value_at(first);
+        fixture.push_message(fixture.attempt(ORDERED, value, open()));
+        passes(&fixture);
     }
 }

@@ -18,28 +18,28 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::planted::messages::DELAY;
-    use crate::check::planted::{Plant, finds};
+    use crate::check::fixture::messages::DELAY;
+    use crate::check::fixture::{Fixture, finds};
     use crate::history::messages::{MessageEvent, Outcome};
 
     #[test]
     fn recalled_message_is_visible() {
-        let mut plant = Plant::clean();
-        let (_, value) = plant.first_final(DELAY);
-        plant.push_message(MessageEvent::Recalled {
+        let mut fixture = Fixture::clean();
+        let (_, value) = fixture.first_final(DELAY);
+        fixture.push_message(MessageEvent::Recalled {
             asked_ms: 100,
             time_ms: 110,
             topic: DELAY,
             value,
             outcome: Outcome::Ok,
         });
-        finds(&plant, "message_recalls");
+        finds(&fixture, "message_recalls");
     }
 
     #[test]
     fn message_lost_after_late_recall() {
-        let mut plant = Plant::clean();
-        plant.refuse_recalls();
-        finds(&plant, "message_delays");
+        let mut fixture = Fixture::clean();
+        fixture.reject_recalls();
+        finds(&fixture, "message_delays");
     }
 }

@@ -67,61 +67,61 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::planted::messages::{TRANSACTION, refused, spot_of};
-    use crate::check::planted::{Plant, finds};
+    use crate::check::fixture::messages::{TRANSACTION, refused, spot_of};
+    use crate::check::fixture::{Fixture, finds};
     use crate::history::messages::{End, MessageEvent};
 
     #[test]
     fn committed_message_lost_or_duplicated() {
-        let mut plant = Plant::clean();
-        let (spot, _) = plant.first_final(TRANSACTION);
-        plant.retain_messages(|event| spot_of(event) != Some(spot));
-        finds(&plant, "message_transactions");
-        let mut plant = Plant::clean();
-        plant.keep_again(spot);
-        finds(&plant, "message_transactions");
+        let mut fixture = Fixture::clean();
+        let (spot, _) = fixture.first_final(TRANSACTION);
+        fixture.retain_messages(|event| spot_of(event) != Some(spot));
+        finds(&fixture, "message_transactions");
+        let mut fixture = Fixture::clean();
+        fixture.keep_again(spot);
+        finds(&fixture, "message_transactions");
     }
 
     #[test]
     fn rolled_back_message_is_visible() {
-        let mut plant = Plant::clean();
-        plant.change_first(|event| match event {
+        let mut fixture = Fixture::clean();
+        fixture.change_first(|event| match event {
             MessageEvent::Ended { end, .. } if *end == End::Commit => {
                 *end = End::RollBack;
                 true
             }
             _ => false,
         });
-        finds(&plant, "message_transactions");
+        finds(&fixture, "message_transactions");
     }
 
     #[test]
     fn half_message_visible_to_either_protocol() {
         for by_kafka in [true, false] {
-            let mut plant = Plant::clean();
-            let (of, _) = plant.first_final(TRANSACTION);
-            plant.move_first_sight(of, by_kafka, 0);
-            finds(&plant, "message_transactions");
+            let mut fixture = Fixture::clean();
+            let (of, _) = fixture.first_final(TRANSACTION);
+            fixture.move_first_sight(of, by_kafka, 0);
+            finds(&fixture, "message_transactions");
         }
     }
 
     #[test]
     fn transaction_never_checked() {
-        let mut plant = Plant::clean();
-        plant.retain_messages(|event| !matches!(event, MessageEvent::Ended { asked: true, end: End::RollBack, .. }));
-        finds(&plant, "message_transactions");
+        let mut fixture = Fixture::clean();
+        fixture.retain_messages(|event| !matches!(event, MessageEvent::Ended { asked: true, end: End::RollBack, .. }));
+        finds(&fixture, "message_transactions");
     }
 
     #[test]
     fn half_message_lost_by_broker() {
-        let mut plant = Plant::clean();
-        plant.change_first(|event| match event {
+        let mut fixture = Fixture::clean();
+        fixture.change_first(|event| match event {
             MessageEvent::Ended { outcome, end: End::RollBack, .. } => {
                 *outcome = refused();
                 true
             }
             _ => false,
         });
-        finds(&plant, "message_transactions");
+        finds(&fixture, "message_transactions");
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::history::messages::{End, Form, MessageEvent, MessageTopic, Outcome, Spot};
+use crate::history::messages::{End, Form, MessageEvent, MessagePosition, MessageTopic, Outcome};
 use crate::history::{Event, Fault, History, Run, Value};
 
 pub struct MessageView<'a> {
@@ -13,24 +13,24 @@ pub struct MessageView<'a> {
     /// In recording order.
     pub deliveries: Vec<Delivery>,
     /// Indexes into `deliveries`.
-    pub deliveries_at: BTreeMap<Spot, Vec<usize>>,
-    pub settles: BTreeMap<Spot, Vec<Settle<'a>>>,
+    pub deliveries_at: BTreeMap<MessagePosition, Vec<usize>>,
+    pub settles: BTreeMap<MessagePosition, Vec<AckAttempt<'a>>>,
     /// In recording order.
-    pub moves: BTreeMap<Spot, Vec<Move<'a>>>,
+    pub moves: BTreeMap<MessagePosition, Vec<Move<'a>>>,
     pub ends: BTreeMap<Value, Vec<Ended<'a>>>,
     pub recalls: BTreeMap<Value, Vec<Recall<'a>>>,
     /// The records that the Kafka reader received during the run.
     pub reads: Vec<Read>,
     /// The messages that each member of a topic's broadcasting group received.
-    pub copies: BTreeMap<(u16, u32), Vec<(Spot, Value)>>,
+    pub copies: BTreeMap<(u16, u32), Vec<(MessagePosition, Value)>>,
     /// The records of the final read.
-    pub finals: BTreeMap<Spot, Value>,
+    pub finals: BTreeMap<MessagePosition, Value>,
     /// The positions of each value in the final read.
-    pub spots: BTreeMap<Value, Vec<Spot>>,
+    pub spots: BTreeMap<Value, Vec<MessagePosition>>,
     /// Topics whose final read is complete.
     pub whole: BTreeSet<u16>,
     /// The value of each dead letter, by its reported origin.
-    pub dead_letters: BTreeMap<Spot, Value>,
+    pub dead_letters: BTreeMap<MessagePosition, Value>,
     /// (duration of the drain phase, outstanding items at its end).
     pub drained: Option<(u64, u64)>,
     /// The periods in which a node's wall clock was wrong.
@@ -54,14 +54,14 @@ pub struct Delivery {
     pub asked_ms: u64,
     pub time_ms: u64,
     pub call: u64,
-    pub spot: Spot,
+    pub spot: MessagePosition,
     pub value: Value,
     pub attempt: i32,
     pub receipt: u64,
     pub invisible_ms: u64,
 }
 
-pub struct Settle<'a> {
+pub struct AckAttempt<'a> {
     pub receipt: u64,
     pub asked_ms: u64,
     pub time_ms: u64,
@@ -92,7 +92,7 @@ pub struct Recall<'a> {
 #[derive(Debug, Clone, Copy)]
 pub struct Read {
     pub time_ms: u64,
-    pub spot: Spot,
+    pub spot: MessagePosition,
     pub value: Value,
 }
 
@@ -175,16 +175,16 @@ impl<'a> MessageView<'a> {
     }
 
     /// Whether the message has an acknowledgement that was not rejected.
-    pub fn may_be_settled(&self, spot: Spot) -> bool {
+    pub fn may_be_acked(&self, spot: MessagePosition) -> bool {
         self.settles_at(spot).iter().any(|settle| !matches!(settle.outcome, Outcome::Refused(_)))
     }
 
-    pub fn settles_at(&self, spot: Spot) -> &[Settle<'a>] {
+    pub fn settles_at(&self, spot: MessagePosition) -> &[AckAttempt<'a>] {
         self.settles.get(&spot).map_or(&[], Vec::as_slice)
     }
 
     /// Every message that a RocketMQ or Kafka consumer received, with the time and the kind of consumer.
-    pub fn given(&self) -> impl Iterator<Item = (u64, Spot, Value, &'static str)> + '_ {
+    pub fn given(&self) -> impl Iterator<Item = (u64, MessagePosition, Value, &'static str)> + '_ {
         let deliveries =
             self.deliveries.iter().map(|given| (given.time_ms, given.spot, given.value, "a RocketMQ consumer"));
         deliveries.chain(self.reads.iter().map(|read| (read.time_ms, read.spot, read.value, "a Kafka reader")))
@@ -203,7 +203,7 @@ impl<'a> MessageView<'a> {
                 self.deliveries.push(Delivery { asked_ms, time_ms, call, spot, value, attempt, receipt, invisible_ms });
             }
             MessageEvent::Settled { asked_ms, time_ms, spot, receipt, ref outcome } => {
-                self.settles.entry(spot).or_default().push(Settle { receipt, asked_ms, time_ms, outcome });
+                self.settles.entry(spot).or_default().push(AckAttempt { receipt, asked_ms, time_ms, outcome });
             }
             MessageEvent::Moved { asked_ms, spot, receipt, invisible_ms, ref outcome, next, .. } => {
                 let moved = Move { asked_ms, receipt, invisible_ms, outcome, next };

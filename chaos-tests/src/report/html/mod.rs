@@ -6,7 +6,7 @@ mod series;
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use super::{Remarks, besides, describe, promise, shown, violations_of};
+use super::{ReportNotes, besides, describe, promise, shown, violations_of};
 use crate::check::{Findings, Verdict};
 use crate::history::{Event, History};
 use plot::Scale;
@@ -27,7 +27,7 @@ svg path { fill: none; stroke-width: 1.6; } svg .grid { stroke: var(--soft); }
 pre { white-space: pre-wrap; overflow-wrap: anywhere; font-size: 13px; }
 ";
 
-pub fn page(history: &History, findings: &Findings, remarks: &Remarks) -> String {
+pub fn page(history: &History, findings: &Findings, remarks: &ReportNotes) -> String {
     let timeline = Timeline::new(history);
     let scale = Scale::of(&timeline);
     let mut html = String::from("<!doctype html>\n<html lang='en'>\n<meta charset='utf-8'>\n");
@@ -141,7 +141,7 @@ fn legend(timeline: &Timeline) -> String {
     html + "</p>\n"
 }
 
-fn lists(history: &History, findings: &Findings, remarks: &Remarks) -> String {
+fn lists(history: &History, findings: &Findings, remarks: &ReportNotes) -> String {
     let mut html = String::new();
     list(&mut html, "Violations", findings.violations.len(), shown(findings).map(|found| describe(history, found)));
     list(&mut html, "Why the run is inconclusive", findings.inconclusive.len(), findings.inconclusive.iter().cloned());
@@ -171,15 +171,15 @@ fn escape(text: &str) -> String {
 mod tests {
     use super::*;
     use crate::check::check;
-    use crate::check::planted::{Plant, SYNC};
+    use crate::check::fixture::{Fixture, SYNC};
 
-    fn of(plant: &Plant) -> String {
-        page(&plant.history, &check(&plant.history), &Remarks::default())
+    fn of(fixture: &Fixture) -> String {
+        page(&fixture.history, &check(&fixture.history), &ReportNotes::default())
     }
 
     #[test]
     fn page_is_self_contained_and_has_every_plot() {
-        let html = of(&Plant::clean());
+        let html = of(&Fixture::clean());
         for banned in ["http:", "https:", "<script", "src=", "@import", "<link"] {
             assert!(!html.contains(banned), "{banned}");
         }
@@ -190,10 +190,10 @@ mod tests {
 
     #[test]
     fn violation_is_shown_and_escaped() {
-        let mut plant = Plant::clean();
-        plant.append_duplicate(SYNC, 0, 1);
-        plant.history.topics[0].name = "<b>".to_string();
-        let html = of(&plant);
+        let mut fixture = Fixture::clean();
+        fixture.append_duplicate(SYNC, 0, 1);
+        fixture.history.topics[0].name = "<b>".to_string();
+        let html = of(&fixture);
         assert!(html.contains("violated</span>") && html.contains("violated (2)"), "{html}");
         assert!(html.contains("topic &lt;b&gt;") && !html.contains("<b>"), "{html}");
     }

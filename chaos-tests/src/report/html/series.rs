@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::history::messages::{MessageEvent, Outcome};
-use crate::history::{Event, Fault, History, Place};
+use crate::history::{Event, Fault, History, PartitionKey};
 
 /// Shorter gaps do not count as unavailability, because the client's own backoff is as long.
 pub const GAP_MS_MIN: u64 = 500;
@@ -45,7 +45,7 @@ impl Timeline {
         }
         for event in &history.events {
             match event {
-                Event::Acked { sent_ms, time_ms, place: Place { topic, .. }, .. } => {
+                Event::Acked { sent_ms, time_ms, place: PartitionKey { topic, .. }, .. } => {
                     let took = sent_ms.map(|sent_ms| time_ms.saturating_sub(sent_ms));
                     acks.entry(history.topics[usize::from(*topic)].mode()).or_default().push((*time_ms, took));
                 }
@@ -126,16 +126,16 @@ fn time_of(event: &Event) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::planted::{ASYNC, Plant};
+    use crate::check::fixture::{ASYNC, Fixture};
 
     #[test]
     fn gap_bounds_and_fault_duration_are_computed() {
-        let mut plant = Plant::clean();
-        plant.history.events.retain(|event| match event {
+        let mut fixture = Fixture::clean();
+        fixture.history.events.retain(|event| match event {
             Event::Acked { place, time_ms, .. } => place.topic != ASYNC || !(3_000..6_000).contains(time_ms),
             _ => true,
         });
-        let timeline = Timeline::new(&plant.history);
+        let timeline = Timeline::new(&fixture.history);
         let gaps = |name: &str| timeline.lines.iter().find(|line| line.name == name).expect("a line").gaps.clone();
         assert_eq!(gaps("sync/async"), []);
         assert_eq!(gaps("async/async"), [(2_992, 6_000)]);

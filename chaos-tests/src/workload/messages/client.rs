@@ -16,7 +16,7 @@ use crate::history::messages::Outcome;
 pub type Stub = MessagingServiceClient<Channel>;
 
 /// The channel for transaction checks.
-pub type Questions = mpsc::UnboundedSender<RecoverOrphanedTransactionCommand>;
+pub type CheckSender = mpsc::UnboundedSender<RecoverOrphanedTransactionCommand>;
 
 const CONNECT_LIMIT: Duration = Duration::from_secs(1);
 /// The broker waits up to three seconds for a leader before it responds.
@@ -70,7 +70,7 @@ impl Client {
     }
 
     /// Sends the settings to each node, and resends them after a reconnect.
-    pub fn describe(&mut self, settings: &Settings, questions: Option<&Questions>) {
+    pub fn describe(&mut self, settings: &Settings, questions: Option<&CheckSender>) {
         for node in &self.nodes {
             let (id, port, settings, questions) = (self.id.clone(), node.port, settings.clone(), questions.cloned());
             self.streams.spawn(async move {
@@ -102,7 +102,7 @@ impl Client {
         };
         let request = named(&self.id, request, limit);
         let failure = match tokio::time::timeout(limit, call(stub, request)).await {
-            Ok(Ok(answer)) => return Ok(answer.into_inner()),
+            Ok(Ok(response)) => return Ok(response.into_inner()),
             Ok(Err(status)) => Failure::of(&status),
             Err(_) => Failure::Lost(format!("no response in {} ms", limit.as_millis())),
         };
@@ -160,7 +160,7 @@ fn named<R>(id: &str, request: R, limit: Duration) -> Request<R> {
 }
 
 /// Runs one telemetry stream until it closes.
-async fn follow(id: &str, port: u16, settings: &Settings, questions: Option<&Questions>) -> Option<()> {
+async fn follow(id: &str, port: u16, settings: &Settings, questions: Option<&CheckSender>) -> Option<()> {
     let mut stub = connect(port).await?;
     let (to_node, commands) = mpsc::channel(4);
     let command = TelemetryCommand { status: None, command: Some(Command::Settings(settings.clone())) };

@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 
 use super::client::{CALL_LIMIT, Client, Failure, PAUSE, outcome, perhaps_done};
 use super::codec;
-use super::ledger::Debt;
+use super::ledger::Obligation;
 use super::{Context, Phase};
 use crate::history::Value;
-use crate::history::messages::{Kind, MessageEvent, MessageTopic, Outcome, Spot, WANTED_TAG};
+use crate::history::messages::{Kind, MessageEvent, MessagePosition, MessageTopic, Outcome, WANTED_TAG};
 use duolog_rocketmq::proto::receive_message_response::Content;
 use duolog_rocketmq::proto::settings::PubSub;
 use duolog_rocketmq::proto::{
@@ -43,7 +43,7 @@ const TRIED_ONCE: Duration = Duration::from_millis(20);
 
 /// A delivered message that is to be acknowledged.
 struct Held {
-    spot: Spot,
+    spot: MessagePosition,
     value: Value,
     message_id: String,
     receipt_handle: String,
@@ -67,10 +67,10 @@ enum Role {
 
 impl Role {
     /// The ledger item that an acknowledgement resolves.
-    fn debt(self) -> Debt {
+    fn debt(self) -> Obligation {
         match self {
-            Role::Reader(_) => Debt::Message,
-            Role::Copier(member) => Debt::Copy(member),
+            Role::Reader(_) => Obligation::Message,
+            Role::Copier(member) => Obligation::Copy(member),
         }
     }
 }
@@ -129,7 +129,7 @@ impl Consumer {
             attempt_id,
         };
         let (asked_ms, call) = (context.now_ms(), context.number());
-        let given = Given { asked_ms, role: *role, call, topic: *topic, invisible };
+        let given = ResponseFields { asked_ms, role: *role, call, topic: *topic, invisible };
         let mut held = Vec::new();
         let result = receive(client, request, |message| held.extend(take(context, &given, &message))).await;
         (held, matches!(result, Err(Failure::Lost(_))))
@@ -153,19 +153,19 @@ impl Consumer {
                 entries: held.iter().map(entry).collect(),
             };
             let (asked_ms, began) = (context.now_ms(), Instant::now());
-            let answer =
+            let response =
                 client.call(request, CALL_LIMIT, |mut stub, request| async move { stub.ack_message(request).await });
-            let answer = answer.await;
+            let response = response.await;
             let is_tried_once = attempt == 0 && began.elapsed() < TRIED_ONCE;
-            if let Err(Failure::NotSent) = answer {
+            if let Err(Failure::NotSent) = response {
                 tokio::time::sleep(PAUSE).await;
                 continue;
             }
             let time_ms = context.now_ms();
             let mut open = Vec::new();
             for (at, held) in held.into_iter().enumerate() {
-                let answered = match &answer {
-                    Ok(answer) => outcome(status(answer, at)),
+                let answered = match &response {
+                    Ok(response) => outcome(status(response, at)),
                     Err(failure) => Outcome::Open(failure.to_string()),
                 };
                 let is_known = !matches!(answered, Outcome::Open(_));
@@ -195,7 +195,7 @@ impl Consumer {
 }
 
 /// The fields common to all messages of a response.
-struct Given {
+struct ResponseFields {
     asked_ms: u64,
     role: Role,
     call: u64,
@@ -204,11 +204,11 @@ struct Given {
 }
 
 /// Records a delivery and returns it if it is to be acknowledged.
-fn take(context: &Context, given: &Given, message: &Message) -> Option<Held> {
+fn take(context: &Context, given: &ResponseFields, message: &Message) -> Option<Held> {
     let system = message.system_properties.clone().unwrap_or_default();
     let value = codec::value(message);
     let offset = system.queue_offset.unwrap_or(-1);
-    let spot = Spot { topic: given.topic, partition: system.queue_id, offset };
+    let spot = MessagePosition { topic: given.topic, partition: system.queue_id, offset };
     let receipt_handle = system.receipt_handle.unwrap_or_default();
     let attempt = system.delivery_attempt.unwrap_or(0);
     context.ledger.delivered();
@@ -243,11 +243,11 @@ pub async fn receive(
     request: ReceiveMessageRequest,
     mut each: impl FnMut(Message),
 ) -> Result<(), Failure> {
-    let answer =
+    let response =
         client.call(request, RECEIVE_LIMIT, |mut stub, request| async move { stub.receive_message(request).await });
-    let mut result = answer.await;
-    while let Ok(answer) = &mut result {
-        match tokio::time::timeout(CALL_LIMIT, answer.message()).await {
+    let mut result = response.await;
+    while let Ok(response) = &mut result {
+        match tokio::time::timeout(CALL_LIMIT, response.message()).await {
             Ok(Ok(Some(ReceiveMessageResponse { content: Some(Content::Message(message)) }))) => each(message),
             // The other parts of the response are not needed.
             Ok(Ok(Some(_))) => {}
@@ -262,8 +262,8 @@ pub async fn receive(
 }
 
 /// The entry's status, or else that of the response.
-fn status(answer: &AckMessageResponse, at: usize) -> Option<&Status> {
-    answer.entries.get(at).and_then(|entry| entry.status.as_ref()).or(answer.status.as_ref())
+fn status(response: &AckMessageResponse, at: usize) -> Option<&Status> {
+    response.entries.get(at).and_then(|entry| entry.status.as_ref()).or(response.status.as_ref())
 }
 
 pub fn everything() -> FilterExpression {

@@ -7,9 +7,9 @@ use duolog_rocketmq::proto::{AckMessageEntry, AckMessageRequest, Message, Messag
 
 use super::client::{CALL_LIMIT, Client, PAUSE};
 use super::consumer::{everything, receive};
-use super::ledger::Debt;
+use super::ledger::Obligation;
 use super::{Context, Phase, codec};
-use crate::history::messages::{MessageEvent, Spot};
+use crate::history::messages::{MessageEvent, MessagePosition};
 
 const BATCH: i32 = 32;
 const POLL: Duration = Duration::from_secs(1);
@@ -58,9 +58,9 @@ fn take(context: &Context, topic: u16, message: &Message) -> Option<AckMessageEn
     let is_ours = letter.is_some_and(|letter| letter.topic == context.topic(topic).name);
     let offset = if is_ours { number("DLQ_ORIGIN_OFFSET") } else { -1 };
     let value = codec::value(message);
-    context.ledger.pay(Debt::Letter, value);
-    context.ledger.pay(Debt::Message, value);
-    let origin = Spot { topic, partition: number("DLQ_ORIGIN_PARTITION") as i32, offset };
+    context.ledger.pay(Obligation::Letter, value);
+    context.ledger.pay(Obligation::Message, value);
+    let origin = MessagePosition { topic, partition: number("DLQ_ORIGIN_PARTITION") as i32, offset };
     context.record(MessageEvent::DeadLetter { origin, value });
     let system = message.system_properties.clone()?;
     let (message_id, receipt_handle) = (system.message_id, system.receipt_handle?);

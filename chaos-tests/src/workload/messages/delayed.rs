@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use super::Context;
 use super::client::{CALL_LIMIT, Client, Failure, PAUSE, outcome, perhaps_done};
 use super::codec;
-use super::ledger::Debt;
+use super::ledger::Obligation;
 use super::send::{Attempt, goes_on, pace, send};
 use crate::history::Value;
 use crate::history::messages::{Form, Kind, MessageEvent, Outcome};
@@ -58,7 +58,7 @@ async fn produce(context: Arc<Context>, topic: u16, producer: u32, recalls: mpsc
         system.set_message_type(codec::kind_of(Kind::Delay));
         let sent = send(&context, &mut client, (topic, value, Form::Delayed { due_ms }), message).await;
         if let Attempt::Acked(entry) = sent {
-            context.ledger.owe(Debt::Message, value);
+            context.ledger.owe(Obligation::Message, value);
             // A message that is already due has no recall handle.
             if codec::percent(value, "recall") < RECALLED_PERCENT && !entry.recall_handle.is_empty() {
                 let is_late = codec::percent(value, "late") < LATE_PERCENT;
@@ -99,10 +99,10 @@ async fn recall(context: &Context, client: &mut Client, topic: u16, Recall { han
             recall_handle: handle.clone(),
         };
         let asked_ms = context.now_ms();
-        let answer =
+        let response =
             client.call(request, CALL_LIMIT, |mut stub, request| async move { stub.recall_message(request).await });
-        let answered = match answer.await {
-            Ok(answer) => outcome(answer.status.as_ref()),
+        let answered = match response.await {
+            Ok(response) => outcome(response.status.as_ref()),
             Err(Failure::Lost(error)) => Outcome::Open(error),
             Err(Failure::NotSent) => {
                 tokio::time::sleep(PAUSE).await;
@@ -113,7 +113,7 @@ async fn recall(context: &Context, client: &mut Client, topic: u16, Recall { han
         // A message can be recalled only once.
         let outcome = if is_first { answered } else { perhaps_done(answered) };
         if !matches!(outcome, Outcome::Refused(_)) {
-            context.ledger.pay(Debt::Message, value);
+            context.ledger.pay(Obligation::Message, value);
         }
         context.record(MessageEvent::Recalled { asked_ms, time_ms: context.now_ms(), topic, value, outcome });
         if is_known {

@@ -10,7 +10,7 @@ use rdkafka::{Offset, TopicPartitionList};
 
 use super::codec;
 use crate::client;
-use crate::history::messages::{MessageEvent, Spot};
+use crate::history::messages::{MessageEvent, MessagePosition};
 use crate::history::{Event, Value};
 use crate::recorder::wait_until;
 use crate::workload::{Shared, Stop};
@@ -28,7 +28,7 @@ pub fn follow(shared: &Shared, topic: u16, stop: &Stop) -> Result<()> {
     while !stop.is_wanted() {
         // The client retries errors such as timeouts or an unavailable broker.
         if let Some(Ok(message)) = consumer.poll(POLL) {
-            let spot = Spot { topic, partition: message.partition(), offset: message.offset() };
+            let spot = MessagePosition { topic, partition: message.partition(), offset: message.offset() };
             let (time_ms, value) = (shared.recorder.now_ms(), value(&message));
             shared.recorder.record(Event::Message(MessageEvent::Read { time_ms, spot, value }));
         }
@@ -41,7 +41,7 @@ pub fn read_back(shared: &Shared, topic: u16) -> Result<()> {
     let record = |event| shared.recorder.record(Event::Message(event));
     let of_topic = &shared.message_topics[usize::from(topic)];
     let ends = read_all(shared, &of_topic.name, of_topic.partition_count, |message| {
-        let spot = Spot { topic, partition: message.partition(), offset: message.offset() };
+        let spot = MessagePosition { topic, partition: message.partition(), offset: message.offset() };
         record(MessageEvent::FinalRecord { spot, value: value(message) });
     })?;
     for (partition, high_watermark, read_all) in ends {
@@ -60,13 +60,13 @@ fn read_all(
     let consumer: BaseConsumer = client::reader(&shared.bootstrap).create()?;
     let (mut next, mut ends) = (BTreeMap::new(), BTreeMap::new());
     for partition in 0..partition_count {
-        let mut answer = None;
+        let mut response = None;
         wait_until(SILENCE_LIMIT, || {
-            answer = consumer.fetch_watermarks(topic, partition, client::ASK_LIMIT).ok();
-            answer.is_some()
+            response = consumer.fetch_watermarks(topic, partition, client::REQUEST_TIMEOUT).ok();
+            response.is_some()
         });
         let (start, end) =
-            answer.with_context(|| format!("cannot query the offsets of {topic} partition {partition}"))?;
+            response.with_context(|| format!("cannot query the offsets of {topic} partition {partition}"))?;
         next.insert(partition, start);
         ends.insert(partition, end);
     }

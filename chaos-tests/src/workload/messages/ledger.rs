@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use crate::history::Value;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Debt {
+pub enum Obligation {
     /// A stored message that no consumer has acknowledged.
     Message,
     /// A stored half message whose transaction has not ended.
@@ -21,9 +21,9 @@ pub enum Debt {
 pub struct Ledger(Mutex<Inner>);
 
 struct Inner {
-    owed: BTreeSet<(Debt, Value)>,
+    owed: BTreeSet<(Obligation, Value)>,
     /// Includes items resolved before they were added: a delivery may precede the producer's response.
-    paid: BTreeSet<(Debt, Value)>,
+    paid: BTreeSet<(Obligation, Value)>,
     delivered_at: Instant,
     paid_at: Instant,
 }
@@ -39,14 +39,14 @@ impl Ledger {
         Ledger(Mutex::new(inner))
     }
 
-    pub fn owe(&self, debt: Debt, value: Value) {
+    pub fn owe(&self, debt: Obligation, value: Value) {
         let mut inner = self.lock();
         if !inner.paid.contains(&(debt, value)) {
             inner.owed.insert((debt, value));
         }
     }
 
-    pub fn pay(&self, debt: Debt, value: Value) {
+    pub fn pay(&self, debt: Obligation, value: Value) {
         let mut inner = self.lock();
         if inner.owed.remove(&(debt, value)) {
             inner.paid_at = Instant::now();

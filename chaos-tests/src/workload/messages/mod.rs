@@ -157,7 +157,7 @@ pub fn read_back(shared: &Shared) -> Result<()> {
 }
 
 async fn run(context: Arc<Context>, producers_ended: std::sync::mpsc::Sender<()>) {
-    let (questions, asked) = mpsc::unbounded_channel();
+    let (questions, requested) = mpsc::unbounded_channel();
     let (mut producers, mut others) = (JoinSet::new(), JoinSet::new());
     for (topic, of_topic) in (0..).zip(&context.shared.message_topics) {
         match of_topic.kind {
@@ -176,9 +176,9 @@ async fn run(context: Arc<Context>, producers_ended: std::sync::mpsc::Sender<()>
             others.spawn(consumer::run_copies(Arc::clone(&context), topic, member));
         }
     }
-    let asked = Arc::new(tokio::sync::Mutex::new(asked));
+    let requested = Arc::new(tokio::sync::Mutex::new(requested));
     for number in 0..CHECK_RESPONDERS {
-        others.spawn(transactions::answer(Arc::clone(&context), number, questions.clone(), Arc::clone(&asked)));
+        others.spawn(transactions::answer(Arc::clone(&context), number, questions.clone(), Arc::clone(&requested)));
     }
     drop(questions);
     while producers.join_next().await.is_some() {}

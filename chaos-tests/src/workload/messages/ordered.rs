@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use super::Context;
 use super::client::Client;
 use super::codec;
-use super::ledger::Debt;
+use super::ledger::Obligation;
 use super::send::{Attempt, goes_on, pace, send};
 use crate::history::Value;
 use crate::history::messages::{Form, Kind};
@@ -44,7 +44,7 @@ async fn produce(context: Arc<Context>, topic: u16, producer: u32) {
             let form = Form::Ordered { order: producer };
             match send(&context, &mut client, (topic, value, form), message.clone()).await {
                 Attempt::Acked(_) => {
-                    context.ledger.owe(Debt::Message, value);
+                    context.ledger.owe(Obligation::Message, value);
                     break;
                 }
                 Attempt::Refused => break,

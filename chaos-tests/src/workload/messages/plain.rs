@@ -7,7 +7,7 @@ use tokio::task::JoinSet;
 
 use super::client::Client;
 use super::codec;
-use super::ledger::Debt;
+use super::ledger::Obligation;
 use super::send::{Attempt, goes_on, pace, send};
 use super::{Context, Kind};
 use crate::history::Value;
@@ -42,10 +42,10 @@ async fn produce(context: Arc<Context>, topic: u16, producer: u32) {
         let form = if is_doomed { Form::Doomed } else { Form::Plain };
         if let Attempt::Acked(_) = send(&context, &mut client, (topic, value, form), message).await {
             if context.topic(topic).wants(value) {
-                context.ledger.owe(if is_doomed { Debt::Letter } else { Debt::Message }, value);
+                context.ledger.owe(if is_doomed { Obligation::Letter } else { Obligation::Message }, value);
             }
             for member in 0..context.topic(topic).broadcast_members {
-                context.ledger.owe(Debt::Copy(member), value);
+                context.ledger.owe(Obligation::Copy(member), value);
             }
         }
     }

@@ -26,11 +26,12 @@ pub async fn send(
 ) -> Attempt {
     let asked_ms = context.now_ms();
     let request = SendMessageRequest { messages: vec![message] };
-    let answer = client.call(request, CALL_LIMIT, |mut stub, request| async move { stub.send_message(request).await });
-    let (outcome, entry) = match answer.await {
-        Ok(answer) => {
-            let entry = answer.entries.into_iter().next().unwrap_or_default();
-            (outcome(entry.status.as_ref().or(answer.status.as_ref())), entry)
+    let response =
+        client.call(request, CALL_LIMIT, |mut stub, request| async move { stub.send_message(request).await });
+    let (outcome, entry) = match response.await {
+        Ok(response) => {
+            let entry = response.entries.into_iter().next().unwrap_or_default();
+            (outcome(entry.status.as_ref().or(response.status.as_ref())), entry)
         }
         Err(Failure::Lost(error)) => (Outcome::Open(error), SendResultEntry::default()),
         Err(Failure::NotSent) => {

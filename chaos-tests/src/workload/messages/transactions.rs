@@ -15,9 +15,9 @@ use duolog_types::fnv1a;
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
 
-use super::client::{CALL_LIMIT, Client, Failure, PAUSE, Questions, outcome};
+use super::client::{CALL_LIMIT, CheckSender, Client, Failure, PAUSE, outcome};
 use super::codec;
-use super::ledger::Debt;
+use super::ledger::Obligation;
 use super::send::{Attempt, goes_on, pace, send};
 use super::{Context, Phase};
 use crate::history::Value;
@@ -41,14 +41,14 @@ struct Open {
     asked: bool,
 }
 
-pub fn spawn(context: &Arc<Context>, topic: u16, questions: &Questions, producers: &mut JoinSet<()>) {
+pub fn spawn(context: &Arc<Context>, topic: u16, questions: &CheckSender, producers: &mut JoinSet<()>) {
     for i in 0..PRODUCERS_PER_TOPIC {
         let producer = 50_000 + u32::from(topic) * PRODUCERS_PER_TOPIC + i;
         producers.spawn(produce(Arc::clone(context), topic, producer, questions.clone()));
     }
 }
 
-async fn produce(context: Arc<Context>, topic: u16, producer: u32, questions: Questions) {
+async fn produce(context: Arc<Context>, topic: u16, producer: u32, questions: CheckSender) {
     let mut pace = pace(PER_SECOND);
     let mut sequence = 0;
     while goes_on(&context) {
@@ -74,7 +74,7 @@ async fn one(context: &Context, client: &mut Client, topic: u16, value: Value) {
     let message_id = system.message_id.clone();
     let sent = send(context, client, (topic, value, Form::Half { end, asked }), message).await;
     let Attempt::Acked(entry) = sent else { return };
-    context.ledger.owe(Debt::End, value);
+    context.ledger.owe(Obligation::End, value);
     if !asked {
         let open = Open { topic, value, message_id, transaction_id: entry.transaction_id, asked: false };
         finish(context, client, open).await;
@@ -85,7 +85,7 @@ async fn one(context: &Context, client: &mut Client, topic: u16, value: Value) {
 pub async fn answer(
     context: Arc<Context>,
     number: usize,
-    questions: Questions,
+    questions: CheckSender,
     asked: Arc<Mutex<mpsc::UnboundedReceiver<RecoverOrphanedTransactionCommand>>>,
 ) {
     let topics = || (0..).zip(&context.shared.message_topics).filter(|(_, topic)| topic.kind == Kind::Transaction);
@@ -145,9 +145,9 @@ async fn finish(context: &Context, client: &mut Client, open: Open) {
         };
         if outcome == Outcome::Ok {
             if end == End::Commit {
-                context.ledger.owe(Debt::Message, value);
+                context.ledger.owe(Obligation::Message, value);
             }
-            context.ledger.pay(Debt::End, value);
+            context.ledger.pay(Obligation::End, value);
         }
         let is_open = matches!(outcome, Outcome::Open(_));
         let time_ms = context.now_ms();

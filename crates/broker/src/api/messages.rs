@@ -318,7 +318,7 @@ pub trait MessageApi: BrokerApi {
     ///
     /// # Errors
     /// `InvalidReceipt`.
-    fn give_back(
+    fn release_message(
         &self,
         consumer: Consumer,
         receipt: ReceiptHandle,

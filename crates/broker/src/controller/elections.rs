@@ -71,7 +71,7 @@ async fn transfer_leadership(
     controller
         .replicas
         .cluster
-        .hand_to_preferred(group, deadline.into_std())
+        .transfer_to_preferred(group, deadline.into_std())
         .await
         .map_err(BrokerError::PreferredLeaderNotAvailable)?;
     let mut leadership = replica.group().leadership();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_replication::CommandResponse;
-use duolog_state::command::{Command, HiddenCommand};
+use duolog_state::command::{Command, DeferredCommand};
 use duolog_state::keys::TimerKind;
 use duolog_state::{Response, StateError, reader};
 use duolog_types::{FlushPolicy, TimestampMs};
@@ -42,7 +42,7 @@ fn is_any_expired(replica: &Replica, now: TimestampMs) -> Result<bool, StateErro
 
 /// Returns whether anything was deleted.
 async fn propose(replica: &Replica, now: TimestampMs) -> bool {
-    let command = Command::Hidden(HiddenCommand::Forget { now });
+    let command = Command::Deferred(DeferredCommand::Expire { now });
     match replica.group().propose_command(command.encode(), FlushPolicy::Now).await {
         Ok((_, CommandResponse(response))) => response == Response::Ok,
         Err(error) => {

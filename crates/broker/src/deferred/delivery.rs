@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_coordinator::sequencer::HiddenEnd;
+use duolog_coordinator::sequencer::DeferredEnd;
 use duolog_record::entry::Address;
 use duolog_state::StateError;
 use duolog_state::keys::TimerKind;
@@ -136,12 +136,12 @@ impl Task {
     fn submit(&mut self, timer: &Timer) -> ItemResult<()> {
         let (partition, address) = (timer.partition, timer.address);
         // The message was just recalled.
-        let Some(row) = reader::hidden(&*self.replica.tables(), partition, address).map_err(storage)? else {
+        let Some(row) = reader::deferred(&*self.replica.tables(), partition, address).map_err(storage)? else {
             return Ok(());
         };
         let handle = DeferredHandle { partition, index: address.index, term: row.term, slot: address.slot };
         let response = locate(&self.service, &handle)
-            .and_then(|location| submit_end(&self.replica, &location, &handle, HiddenEnd::Deliver));
+            .and_then(|location| submit_end(&self.replica, &location, &handle, DeferredEnd::Deliver));
         let replica = self.replica.clone();
         self.submitted.insert(address);
         self.ends.push(Box::pin(async move {

@@ -6,7 +6,7 @@ use duolog_record::Record;
 use duolog_record::entry::Address;
 use duolog_state::keys::TimerKind;
 use duolog_state::reader;
-use duolog_state::rows::{HiddenRow, HiddenState};
+use duolog_state::rows::{DeferredRow, DeferredState};
 use duolog_types::{TimestampMs, TopicId, TopicPartition};
 
 use super::record;
@@ -51,12 +51,12 @@ pub enum TransactionState {
 }
 
 impl TransactionState {
-    fn of(state: &HiddenState) -> Option<Self> {
+    fn of(state: &DeferredState) -> Option<Self> {
         match *state {
-            HiddenState::Half { check_at, checks } => Some(Self::Open { checks, next_check: check_at }),
-            HiddenState::GivenUp { keep_until } => Some(Self::GivenUp { kept_until: keep_until }),
-            HiddenState::RolledBack { keep_until } => Some(Self::RolledBack { kept_until: keep_until }),
-            HiddenState::Delayed { .. } | HiddenState::Visible { .. } => None,
+            DeferredState::Half { check_at, checks } => Some(Self::Open { checks, next_check: check_at }),
+            DeferredState::GivenUp { keep_until } => Some(Self::GivenUp { kept_until: keep_until }),
+            DeferredState::RolledBack { keep_until } => Some(Self::RolledBack { kept_until: keep_until }),
+            DeferredState::Delayed { .. } | DeferredState::Visible { .. } => None,
         }
     }
 }
@@ -116,7 +116,7 @@ impl DeferredService {
         partition: TopicPartition,
         address: Address,
     ) -> ItemResult<Option<Transaction>> {
-        let row: Option<HiddenRow> = reader::hidden(&*replica.tables(), partition, address).map_err(storage)?;
+        let row: Option<DeferredRow> = reader::deferred(&*replica.tables(), partition, address).map_err(storage)?;
         let catalog = self.metadata.catalog();
         let (Some(row), Some(topic)) = (row, catalog.by_id(partition.topic)) else { return Ok(None) };
         let Some(state) = TransactionState::of(&row.state) else { return Ok(None) };
@@ -139,11 +139,11 @@ fn waiting(replica: &Replica, limit: usize) -> ItemResult<Vec<(TopicPartition, A
 /// Like `waiting`, for one topic, by partition.
 fn waiting_of(replica: &Replica, topic: TopicId, limit: usize) -> ItemResult<Vec<(TopicPartition, Address)>> {
     let mut left = limit;
-    let is_wanted = |row: &HiddenRow| {
+    let is_wanted = |row: &DeferredRow| {
         let is_wanted = left > 0 && TransactionState::of(&row.state).is_some();
         left -= usize::from(is_wanted);
         is_wanted
     };
-    let rows = reader::hidden_of_topic(&*replica.tables(), topic, is_wanted).map_err(storage)?;
+    let rows = reader::deferred_of_topic(&*replica.tables(), topic, is_wanted).map_err(storage)?;
     Ok(rows.into_iter().map(|(partition, address, _)| (partition, address)).collect())
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_coordinator::sequencer::{EndItem, HiddenEnd};
+use duolog_coordinator::sequencer::{DeferredEnd, EndItem};
 use duolog_state::reader;
 use duolog_types::{LogIndex, TimestampMs};
 use tokio::time::Instant;
@@ -33,26 +33,30 @@ pub(crate) async fn end_transaction(
     resolution: Resolution,
 ) -> ItemResult<()> {
     let end = match resolution {
-        Resolution::Commit => HiddenEnd::Commit,
-        Resolution::Rollback => HiddenEnd::RollBack,
+        Resolution::Commit => DeferredEnd::Commit,
+        Resolution::Rollback => DeferredEnd::RollBack,
     };
-    end_hidden(service, handle, end).await
+    end_deferred(service, handle, end).await
 }
 
 /// See [`crate::api::messages::MessageApi::recall`].
 pub(crate) async fn recall(service: &DeferredService, handle: DeferredHandle) -> ItemResult<()> {
-    let recalled = end_hidden(service, handle, HiddenEnd::Recall).await;
+    let recalled = end_deferred(service, handle, DeferredEnd::Recall).await;
     if let Err(BrokerError::InvalidReceipt(_)) = recalled {
         // A recall deletes the message's row. One that was delivered keeps its row until retention deletes the message.
         let replica = service.replicas.get(locate(service, &handle)?.group)?;
-        if reader::hidden(&*replica.tables(), handle.partition, handle.address()).map_err(storage)?.is_none() {
+        if reader::deferred(&*replica.tables(), handle.partition, handle.address()).map_err(storage)?.is_none() {
             return Ok(());
         }
     }
     recalled
 }
 
-pub(super) async fn end_hidden(service: &DeferredService, handle: DeferredHandle, end: HiddenEnd) -> ItemResult<()> {
+pub(super) async fn end_deferred(
+    service: &DeferredService,
+    handle: DeferredHandle,
+    end: DeferredEnd,
+) -> ItemResult<()> {
     let deadline = Instant::now() + END_TIMEOUT;
     if service.metadata.catalog().by_id(handle.partition.topic).is_none() {
         // The topic was either deleted with its messages or is newer than the local catalog.
@@ -85,10 +89,10 @@ pub(super) fn submit_end(
     replica: &Arc<Replica>,
     location: &PartitionLocation,
     handle: &DeferredHandle,
-    end: HiddenEnd,
+    end: DeferredEnd,
 ) -> ItemResult<PendingResponse> {
     let ((durability, flush), now) = (location.durability(), now());
-    let kept_ms = if end == HiddenEnd::GiveUp { GIVEN_UP_KEPT_MS } else { OUTCOME_KEPT_MS };
+    let kept_ms = if end == DeferredEnd::GiveUp { GIVEN_UP_KEPT_MS } else { OUTCOME_KEPT_MS };
     let item = EndItem {
         waiter: replica.sequencer().waiter(),
         partition: handle.partition,

@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 use duolog_record::entry::NO_OFFSET;
 use duolog_record::{Record, RecordBatch};
-use duolog_state::rows::HiddenRow;
+use duolog_state::rows::DeferredRow;
 use duolog_types::BrokerGroupId;
 
 use crate::api::ItemResult;
@@ -60,7 +60,7 @@ impl DeferredService {
 }
 
 /// The record of a deferred batch.
-fn record(replica: &Replica, handle: DeferredHandle, row: &HiddenRow) -> ItemResult<Record> {
+fn record(replica: &Replica, handle: DeferredHandle, row: &DeferredRow) -> ItemResult<Record> {
     let range = row.start..row.start + row.size_bytes;
     let leader_epoch = row.term.leader_epoch();
     let batch = StoredBatch { index: handle.index, range, base_offset: NO_OFFSET, leader_epoch, is_reference: false };

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use duolog_record::RecordBatch;
-use duolog_record::entry::{Hidden, HiddenReason};
+use duolog_record::entry::{Deferred, DeferredReason};
 use duolog_types::{ProducerId, TimestampMs};
 use futures_util::future::join_all;
 use tokio::time::Instant;
@@ -32,7 +32,7 @@ async fn send_one(service: &DeferredService, message: SendMessage, timeout_ms: i
     let deadline = Instant::now() + Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0).max(1));
     let location = service.metadata.locate(&message.topic, message.partition)?;
     let replica = service.replicas.get(location.group)?;
-    let hidden = hidden(message.delivery, now())?;
+    let deferred = deferred(message.delivery, now())?;
     let batch = validate_batch(
         &service.partitions,
         &replica,
@@ -42,24 +42,24 @@ async fn send_one(service: &DeferredService, message: SendMessage, timeout_ms: i
     check_single(&batch)?;
     let extra_replicas = ExtraReplicas::required(&service.partitions, &location, &replica)?;
     let response =
-        submit_batch(&location, &replica, Part { batch, hidden, split_position: None }, Acks::All { timeout_ms })?;
-    let Sequenced { base_offset, lease, entry, hidden_slot, .. } = wait(&replica, response, deadline).await?;
+        submit_batch(&location, &replica, Part { batch, deferred, split_position: None }, Acks::All { timeout_ms })?;
+    let Sequenced { base_offset, lease, entry, deferred_slot, .. } = wait(&replica, response, deadline).await?;
     extra_replicas.wait(&replica, entry, deadline).await?;
     let partition = location.partition;
-    let handle = entry.zip(hidden_slot).map(|((term, index), slot)| DeferredHandle { partition, index, term, slot });
+    let handle = entry.zip(deferred_slot).map(|((term, index), slot)| DeferredHandle { partition, index, term, slot });
     let offset = handle.is_none().then_some(base_offset);
     Ok(Sent { partition, offset, handle, lease })
 }
 
 /// The deferral of a message; `None` if it is already due.
-fn hidden(delivery: Delivery, now: TimestampMs) -> ItemResult<Option<Hidden>> {
+fn deferred(delivery: Delivery, now: TimestampMs) -> ItemResult<Option<Deferred>> {
     match delivery {
         Delivery::Now => Ok(None),
         Delivery::At(time) => delayed(time, now).map_err(BrokerError::InvalidRecord),
         // A later first check would let the message outlive the maximum age and pin the log.
         Delivery::OnCommit { check_at } => {
             let time = check_at.min(TimestampMs(now.0.saturating_add(AGE_MS_MAX)));
-            Ok(Some(Hidden { reason: HiddenReason::Half, time }))
+            Ok(Some(Deferred { reason: DeferredReason::Half, time }))
         }
     }
 }
@@ -83,16 +83,16 @@ mod tests {
     fn due_message_is_not_deferred_and_delay_is_limited() {
         let (now, max) = (TimestampMs(1_000), limits::DELAY_MS_MAX);
         for due in [Delivery::Now, Delivery::At(TimestampMs(-5)), Delivery::At(now)] {
-            assert_eq!(hidden(due, now), Ok(None), "{due:?}");
+            assert_eq!(deferred(due, now), Ok(None), "{due:?}");
         }
-        let at = |time| hidden(Delivery::At(TimestampMs(time)), now);
-        assert_eq!(at(1_001), Ok(Some(Hidden { reason: HiddenReason::Delayed, time: TimestampMs(1_001) })));
+        let at = |time| deferred(Delivery::At(TimestampMs(time)), now);
+        assert_eq!(at(1_001), Ok(Some(Deferred { reason: DeferredReason::Delayed, time: TimestampMs(1_001) })));
         assert!(at(1_000 + max).is_ok());
         assert!(matches!(at(1_001 + max), Err(BrokerError::InvalidRecord(_))));
         let check_at = TimestampMs(7);
-        let half = Hidden { reason: HiddenReason::Half, time: check_at };
-        assert_eq!(hidden(Delivery::OnCommit { check_at }, now), Ok(Some(half)));
-        let far = Hidden { reason: HiddenReason::Half, time: TimestampMs(1_000 + AGE_MS_MAX) };
-        assert_eq!(hidden(Delivery::OnCommit { check_at: TimestampMs(i64::MAX) }, now), Ok(Some(far)));
+        let half = Deferred { reason: DeferredReason::Half, time: check_at };
+        assert_eq!(deferred(Delivery::OnCommit { check_at }, now), Ok(Some(half)));
+        let far = Deferred { reason: DeferredReason::Half, time: TimestampMs(1_000 + AGE_MS_MAX) };
+        assert_eq!(deferred(Delivery::OnCommit { check_at: TimestampMs(i64::MAX) }, now), Ok(Some(far)));
     }
 }

@@ -5,7 +5,7 @@
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use duolog_record::entry::{Address, Hidden, HiddenReason};
+use duolog_record::entry::{Address, Deferred, DeferredReason};
 use duolog_state::StateError;
 use duolog_state::reader::Timer;
 use duolog_types::TimestampMs;
@@ -42,12 +42,12 @@ impl ReplicaListener for Timers {
     }
 
     /// Notes that a deferred message has been applied.
-    fn deferred_stored(&self, hidden: Hidden) {
-        match hidden.reason {
-            HiddenReason::Half => self.check_backs.lower_to(hidden.time),
-            HiddenReason::Delayed => {
-                self.deliveries.lower_to(hidden.time);
-                if hidden.time.0 < self.sleeps_until.load(Ordering::SeqCst) {
+    fn deferred_stored(&self, deferred: Deferred) {
+        match deferred.reason {
+            DeferredReason::Half => self.check_backs.lower_to(deferred.time),
+            DeferredReason::Delayed => {
+                self.deliveries.lower_to(deferred.time);
+                if deferred.time.0 < self.sleeps_until.load(Ordering::SeqCst) {
                     self.earlier.notify_one();
                 }
             }
@@ -157,13 +157,13 @@ mod tests {
     #[test]
     fn earlier_timer_wakes_sleeping_task() {
         let times = Timers::default();
-        let delayed = |time| Hidden { reason: HiddenReason::Delayed, time: TimestampMs(time) };
+        let delayed = |time| Deferred { reason: DeferredReason::Delayed, time: TimestampMs(time) };
         let is_woken = || times.earlier().now_or_never().is_some();
         times.deferred_stored(delayed(500));
         assert!(is_woken(), "every timer notifies a task that is awake");
         times.fall_asleep(TimestampMs(100));
         times.deferred_stored(delayed(100));
-        times.deferred_stored(Hidden { reason: HiddenReason::Half, time: TimestampMs(1) });
+        times.deferred_stored(Deferred { reason: DeferredReason::Half, time: TimestampMs(1) });
         assert!(!is_woken());
         times.deferred_stored(delayed(99));
         assert!(is_woken());

@@ -13,18 +13,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_coordinator::sequencer::HiddenEnd;
+use duolog_coordinator::sequencer::DeferredEnd;
 use duolog_record::Record;
 use duolog_replication::CommandResponse;
-use duolog_state::command::{CheckBack, Command, HiddenCommand};
+use duolog_state::command::{CheckBack, Command, DeferredCommand};
 use duolog_state::keys::TimerKind;
-use duolog_state::rows::{HiddenRow, HiddenState};
+use duolog_state::rows::{DeferredRow, DeferredState};
 use duolog_state::{Response, reader};
 use duolog_types::{BrokerGroupId, FlushPolicy, TimestampMs};
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
-use super::end_transaction::{end_hidden, locate};
+use super::end_transaction::{end_deferred, locate};
 use super::record;
 use crate::api::ItemResult;
 use crate::api::messages::{DeferredHandle, STORE_TIME_HEADER, TransactionCheck};
@@ -54,7 +54,7 @@ const SCAN_BYTES_MAX: usize = 8 << 20;
 /// A half message that is due.
 struct Due {
     handle: DeferredHandle,
-    row: HiddenRow,
+    row: DeferredRow,
     checks: u32,
 }
 
@@ -83,7 +83,7 @@ async fn of_group(service: &DeferredService, replica: &Arc<Replica>) -> ItemResu
     join_all(overdue.iter().map(|due| give_up(service, due))).await;
     let claim = |due: &Due| check(due.handle, due.checks, now, CLAIM_MS);
     let claims: Vec<CheckBack> = due.iter().map(claim).collect();
-    let claimed = propose(service, replica, claims, |due| HiddenCommand::Claim { due }).await?;
+    let claimed = propose(service, replica, claims, |due| DeferredCommand::Claim { due }).await?;
     let mut numbers = 0_u32..;
     due.retain(|_| numbers.next().is_some_and(|number| claimed.binary_search(&number).is_ok()));
     let (mut due_checks, mut too_old, mut unreadable) = (Vec::new(), Vec::new(), Vec::new());
@@ -138,9 +138,9 @@ fn due(service: &DeferredService, replica: &Replica, now: TimestampMs) -> ItemRe
     let mut due = Vec::new();
     let mut bytes = 0;
     for timer in timers.into_iter().take_while(|timer| timer.time <= now) {
-        let row = reader::hidden(&*tables, timer.partition, timer.address).map_err(storage)?;
+        let row = reader::deferred(&*tables, timer.partition, timer.address).map_err(storage)?;
         let Some(row) = row else { continue };
-        let HiddenState::Half { checks, .. } = row.state else { continue };
+        let DeferredState::Half { checks, .. } = row.state else { continue };
         bytes += row.size_bytes as usize;
         if bytes > SCAN_BYTES_MAX && !due.is_empty() {
             break;
@@ -154,7 +154,7 @@ fn due(service: &DeferredService, replica: &Replica, now: TimestampMs) -> ItemRe
 
 async fn give_up(service: &DeferredService, due: &Due) {
     let DeferredHandle { partition, index, .. } = due.handle;
-    match end_hidden(service, due.handle, HiddenEnd::GiveUp).await {
+    match end_deferred(service, due.handle, DeferredEnd::GiveUp).await {
         Ok(()) => tracing::warn!(%partition, log_index = %index, checks = due.checks,
             "rolled back a half message whose producer never responded"),
         Err(error) => tracing::debug!(%partition, log_index = %index, %error, "failed to roll back a half message"),
@@ -167,7 +167,7 @@ fn check(handle: DeferredHandle, checks: u32, now: TimestampMs, again_in_ms: i64
 }
 
 async fn count(service: &DeferredService, replica: &Replica, due: Vec<CheckBack>) -> ItemResult<()> {
-    propose(service, replica, due, |due| HiddenCommand::CheckBack { due }).await.map(drop)
+    propose(service, replica, due, |due| DeferredCommand::CheckBack { due }).await.map(drop)
 }
 
 /// Returns the positions in `due` that were updated.
@@ -175,13 +175,13 @@ async fn propose(
     service: &DeferredService,
     replica: &Replica,
     due: Vec<CheckBack>,
-    command: impl FnOnce(Vec<CheckBack>) -> HiddenCommand,
+    command: impl FnOnce(Vec<CheckBack>) -> DeferredCommand,
 ) -> ItemResult<Vec<u32>> {
     if due.is_empty() {
         return Ok(Vec::new());
     }
     let next = due.iter().map(|check| check.next).min();
-    let command = Command::Hidden(command(due));
+    let command = Command::Deferred(command(due));
     let proposed = timeout(PROPOSE_TIMEOUT, replica.group().propose_command(command.encode(), FlushPolicy::Now)).await;
     // The clock may have been set back since the last scan.
     next.into_iter().for_each(|next| service.timers(replica).check_backs.lower_to(next));

@@ -32,7 +32,7 @@ pub(crate) async fn describe(service: &GroupCoordinator, group: GroupId) -> Item
 /// Deletes a group and its committed offsets. Returns once the deletion is committed.
 pub(crate) async fn delete(service: &GroupCoordinator, group: GroupId) -> ItemResult<()> {
     let coordinator = coordinator(service, &group)?;
-    match coordinator.ask(|reply_to| Event::Delete { reply_to, group }).await? {
+    match coordinator.send_event(|reply_to| Event::Delete { reply_to, group }).await? {
         ReplyBody::Delete(result) => Ok(result?),
         other => unreachable!("expected a DeleteGroups response, found {other:?}"),
     }
@@ -51,7 +51,7 @@ pub(crate) async fn delete_offsets(
     let named: BTreeMap<TopicPartition, String> =
         located.iter().flatten().filter_map(|at| Some((*at, catalog.by_id(at.topic)?.row.name.clone()))).collect();
     let request = OffsetDeleteRequest { group, partitions: named.into_iter().map(|(at, name)| (name, at)).collect() };
-    let results = match coordinator.ask(|reply_to| Event::DeleteOffsets { reply_to, request }).await? {
+    let results = match coordinator.send_event(|reply_to| Event::DeleteOffsets { reply_to, request }).await? {
         ReplyBody::DeleteOffsets(results) => results?.into_iter().collect::<BTreeMap<_, _>>(),
         other => unreachable!("expected an OffsetDelete response, found {other:?}"),
     };

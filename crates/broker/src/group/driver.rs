@@ -40,13 +40,13 @@ const NO_DEADLINE: Duration = Duration::from_secs(3_600);
 /// A request to the machine.
 pub(super) enum GroupRequest {
     /// An event that gets a response.
-    Ask { event: Box<dyn FnOnce(RequestId) -> Event + Send>, reply: oneshot::Sender<ReplyBody> },
+    Submit { event: Box<dyn FnOnce(RequestId) -> Event + Send>, reply: oneshot::Sender<ReplyBody> },
     /// Inspects the machine between two events, and may emit an event atomically.
-    Look(Look),
+    Inspector(Inspector),
 }
 
 /// A closure that inspects a machine.
-pub(super) type Look = Box<dyn FnOnce(&GroupMachine) -> Option<Event> + Send>;
+pub(super) type Inspector = Box<dyn FnOnce(&GroupMachine) -> Option<Event> + Send>;
 
 /// How a proposal ended.
 struct Outcome {
@@ -215,13 +215,13 @@ impl Driver {
 
     async fn submit(&mut self, request: GroupRequest) {
         match request {
-            GroupRequest::Ask { event, reply } => {
+            GroupRequest::Submit { event, reply } => {
                 let id = RequestId(self.next_request);
                 self.next_request += 1;
                 self.waiting.insert(id, reply);
                 self.on(event(id)).await;
             }
-            GroupRequest::Look(look) => {
+            GroupRequest::Inspector(look) => {
                 if let Some(event) = look(&self.machine) {
                     self.on(event).await;
                 }

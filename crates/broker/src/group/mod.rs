@@ -88,10 +88,10 @@ impl Coordinator {
         }
     }
 
-    async fn ask(&self, event: impl FnOnce(RequestId) -> Event + Send + 'static) -> ItemResult<ReplyBody> {
+    async fn send_event(&self, event: impl FnOnce(RequestId) -> Event + Send + 'static) -> ItemResult<ReplyBody> {
         self.serving().await?;
         let (reply, response) = oneshot::channel();
-        let request = GroupRequest::Ask { event: Box::new(event), reply };
+        let request = GroupRequest::Submit { event: Box::new(event), reply };
         self.requests.send(request).await.map_err(|_| BrokerError::NotCoordinator)?;
         response.await.map_err(|_| BrokerError::NotCoordinator)
     }
@@ -111,7 +111,7 @@ impl Coordinator {
 
     /// Inspects the machine between two events and atomically applies the returned event.
     async fn step(&self, step: impl FnOnce(&GroupMachine) -> Option<Event> + Send + 'static) -> ItemResult<()> {
-        self.requests.send(GroupRequest::Look(Box::new(step))).await.map_err(|_| BrokerError::NotCoordinator)
+        self.requests.send(GroupRequest::Inspector(Box::new(step))).await.map_err(|_| BrokerError::NotCoordinator)
     }
 }
 
@@ -152,9 +152,9 @@ pub(crate) async fn join(
         drop(permit);
         Event::Join { reply_to, request }
     };
-    match coordinator.ask(event).await {
+    match coordinator.send_event(event).await {
         Ok(ReplyBody::Join(result)) => {
-            result.map_err(|refusal| JoinError { error: refusal.error.into(), member_id: refusal.member_id })
+            result.map_err(|rejection| JoinError { error: rejection.error.into(), member_id: rejection.member_id })
         }
         Ok(other) => unreachable!("expected a JoinGroup response, found {other:?}"),
         Err(error) => Err(rejected(error)),
@@ -172,7 +172,7 @@ pub(crate) async fn sync(
         drop(permit);
         Event::Sync { reply_to, request }
     };
-    match coordinator.ask(event).await? {
+    match coordinator.send_event(event).await? {
         ReplyBody::Sync(result) => Ok(result?),
         other => unreachable!("expected a SyncGroup response, found {other:?}"),
     }
@@ -180,7 +180,7 @@ pub(crate) async fn sync(
 
 pub(crate) async fn heartbeat(service: &GroupCoordinator, request: HeartbeatRequest) -> ItemResult<()> {
     let coordinator = coordinator(service, &request.group)?;
-    match coordinator.ask(|reply_to| Event::Heartbeat { reply_to, request }).await? {
+    match coordinator.send_event(|reply_to| Event::Heartbeat { reply_to, request }).await? {
         ReplyBody::Heartbeat(result) => Ok(result?),
         other => unreachable!("expected a Heartbeat response, found {other:?}"),
     }
@@ -189,7 +189,7 @@ pub(crate) async fn heartbeat(service: &GroupCoordinator, request: HeartbeatRequ
 /// LeaveGroup; one result per member, in order.
 pub(crate) async fn leave(service: &GroupCoordinator, request: LeaveRequest) -> ItemResult<Vec<ItemResult<()>>> {
     let coordinator = coordinator(service, &request.group)?;
-    match coordinator.ask(|reply_to| Event::Leave { reply_to, request }).await? {
+    match coordinator.send_event(|reply_to| Event::Leave { reply_to, request }).await? {
         ReplyBody::Leave(results) => Ok(results?.into_iter().map(|result| Ok(result?)).collect()),
         other => unreachable!("expected a LeaveGroup response, found {other:?}"),
     }

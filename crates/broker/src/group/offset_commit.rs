@@ -93,7 +93,7 @@ async fn commit_located(
         retention_ms: request.retention_ms,
         partitions: commits.into_values().collect(),
     };
-    match coordinator.ask(|reply_to| Event::CommitOffsets { reply_to, request }).await? {
+    match coordinator.send_event(|reply_to| Event::CommitOffsets { reply_to, request }).await? {
         ReplyBody::CommitOffsets(results) => {
             Ok(results?.into_iter().map(|(partition, result)| (partition, result.map_err(Into::into))).collect())
         }

@@ -90,9 +90,9 @@ impl ScanContext {
         let mut offsets = Vec::new();
         for (partition, committed) in reader::committed_offsets(&*self.own, group)? {
             let topic = match known(&self.catalog, &*self.system, partition.topic)? {
-                Known::Live(name) => Some(name),
-                Known::Deleted => None,
-                Known::NotYet => return Ok(None),
+                TopicStatus::Live(name) => Some(name),
+                TopicStatus::Deleted => None,
+                TopicStatus::NotYet => return Ok(None),
             };
             offsets.push(StoredOffset {
                 partition,
@@ -117,16 +117,16 @@ impl ScanContext {
 }
 
 /// A topic counts as deleted only if the catalog records the deletion, because the local replica may lag.
-pub(super) fn known(catalog: &MetadataImage, system: &dyn TableReader, id: TopicId) -> Result<Known, StateError> {
+pub(super) fn known(catalog: &MetadataImage, system: &dyn TableReader, id: TopicId) -> Result<TopicStatus, StateError> {
     if let Some(topic) = catalog.by_id(id) {
-        return Ok(Known::Live(topic.row.name.clone()));
+        return Ok(TopicStatus::Live(topic.row.name.clone()));
     }
     let is_deleted = reader::deleted_topic(system, id)?.is_some();
-    Ok(if is_deleted { Known::Deleted } else { Known::NotYet })
+    Ok(if is_deleted { TopicStatus::Deleted } else { TopicStatus::NotYet })
 }
 
 /// The status of a topic id in the local catalog replica.
-pub(super) enum Known {
+pub(super) enum TopicStatus {
     Live(String),
     Deleted,
     NotYet,

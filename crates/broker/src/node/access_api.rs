@@ -21,7 +21,7 @@ impl AccessApi for Broker {
         let is_super = catalog.user(access.user).is_some_and(|row| row.user.user_type == UserType::Super);
         match is_super || is_allowed(catalog.acls_of(access.user), access) {
             false if self.0.metadata.is_behind(&catalog) => Err(BrokerError::LeaderNotAvailable),
-            answer => Ok(answer),
+            response => Ok(response),
         }
     }
 

@@ -76,8 +76,8 @@ impl Broker {
     }
 
     /// Transfers all leaderships before a planned stop, and notifies waiting requests.
-    pub async fn hand_over(&self) {
-        self.0.replicas.cluster.hand_over().await;
+    pub async fn transfer_leaderships(&self) {
+        self.0.replicas.cluster.transfer_leaderships().await;
     }
 
     /// Stops cleanly: transfers leadership, flushes, and marks the stop as clean. Blocks.

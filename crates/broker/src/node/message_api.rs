@@ -97,8 +97,8 @@ impl MessageApi for Broker {
         pop::suspend(&self.0.pop, &self.0.metadata.group_of(&consumer), receipt, invisible_ms).await
     }
 
-    async fn give_back(&self, consumer: Consumer, receipt: ReceiptHandle) -> ItemResult<ReceiptHandle> {
-        pop::give_back(&self.0.pop, &self.0.metadata.group_of(&consumer), receipt).await
+    async fn release_message(&self, consumer: Consumer, receipt: ReceiptHandle) -> ItemResult<ReceiptHandle> {
+        pop::release_message(&self.0.pop, &self.0.metadata.group_of(&consumer), receipt).await
     }
 
     async fn dead_letter(&self, consumer: Consumer, receipt: ReceiptHandle) -> ItemResult<()> {

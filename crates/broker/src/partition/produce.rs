@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_coordinator::sequencer::{Item, ProduceItem};
-use duolog_record::entry::{Hidden, HiddenReason};
+use duolog_record::entry::{Deferred, DeferredReason};
 use duolog_record::{RecordBatch, ValidationRules, validate_produced};
 use duolog_replication::DiskState;
 use duolog_state::reader;
@@ -101,7 +101,7 @@ fn begin(service: &PartitionService, wanted: ProducePartition, acks: Acks, origi
         Acks::All { .. } | Acks::Leader => (ExtraReplicas::NONE, WAIT_MAX),
     };
     let is_split = split.is_some();
-    let parts = split.unwrap_or_else(|| vec![Part { batch, hidden: None, split_position: None }]);
+    let parts = split.unwrap_or_else(|| vec![Part { batch, deferred: None, split_position: None }]);
     let responses =
         parts.into_iter().map(|part| submit_batch(&location, &replica, part, acks)).collect::<ItemResult<_>>()?;
     Ok(PendingBatch { replica, responses, is_split, log_start, extra_replicas, timeout })
@@ -215,7 +215,7 @@ pub(crate) fn submit_batch(
     part: Part,
     acks: Acks,
 ) -> ItemResult<PendingResponse> {
-    let (Part { batch, hidden, split_position }, config, arrival) = (part, &location.topic.row.config, now());
+    let (Part { batch, deferred, split_position }, config, arrival) = (part, &location.topic.row.config, now());
     let (mut durability, flush) = location.durability();
     if acks == Acks::Leader && location.is_settled && config.acks_select_replication() {
         durability.replication = ReplicationMode::Async;
@@ -225,12 +225,12 @@ pub(crate) fn submit_batch(
         waiter: replica.sequencer().waiter(),
         partition: location.partition,
         batch,
-        hidden,
+        deferred,
         split_position,
         arrival,
         durability,
         allows_sequence_gap: config.durability().replication == ReplicationMode::Async,
-        flush: flush_policy(flush, hidden),
+        flush: flush_policy(flush, deferred),
         flush_records: config.flush_messages(),
         log_append_time: (config.timestamp_type() == TimestampType::LogAppendTime).then_some(arrival),
     };
@@ -239,10 +239,10 @@ pub(crate) fn submit_batch(
 
 /// Shortens the flush delay of a half message: its producer is about to end the transaction, which needs the message
 /// committed.
-fn flush_policy(wish: FlushPolicy, hidden: Option<Hidden>) -> FlushPolicy {
-    let is_half = hidden.is_some_and(|hidden| hidden.reason == HiddenReason::Half);
+fn flush_policy(policy: FlushPolicy, deferred: Option<Deferred>) -> FlushPolicy {
+    let is_half = deferred.is_some_and(|deferred| deferred.reason == DeferredReason::Half);
     let longest = if is_half { FlushPolicy::WithinMs(HALF_FLUSH_MS) } else { FlushPolicy::WithinMs(u32::MAX) };
-    wish.strictest(longest)
+    policy.strictest(longest)
 }
 
 /// Submits an item to the sequencer.
@@ -282,13 +282,13 @@ mod tests {
 
     #[test]
     fn only_half_messages_request_early_flush() {
-        let hidden = |reason| Some(Hidden { reason, time: TimestampMs(1) });
+        let deferred = |reason| Some(Deferred { reason, time: TimestampMs(1) });
         let relaxed = FlushPolicy::WithinMs(50);
-        assert_eq!(flush_policy(relaxed, hidden(HiddenReason::Half)), FlushPolicy::WithinMs(HALF_FLUSH_MS));
-        for other in [None, hidden(HiddenReason::Delayed)] {
+        assert_eq!(flush_policy(relaxed, deferred(DeferredReason::Half)), FlushPolicy::WithinMs(HALF_FLUSH_MS));
+        for other in [None, deferred(DeferredReason::Delayed)] {
             assert_eq!(flush_policy(relaxed, other), FlushPolicy::WithinMs(50));
         }
-        assert_eq!(flush_policy(FlushPolicy::WithinMs(0), hidden(HiddenReason::Half)), FlushPolicy::WithinMs(0));
-        assert_eq!(flush_policy(FlushPolicy::Now, hidden(HiddenReason::Half)), FlushPolicy::Now);
+        assert_eq!(flush_policy(FlushPolicy::WithinMs(0), deferred(DeferredReason::Half)), FlushPolicy::WithinMs(0));
+        assert_eq!(flush_policy(FlushPolicy::Now, deferred(DeferredReason::Half)), FlushPolicy::Now);
     }
 }

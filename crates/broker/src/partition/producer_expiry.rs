@@ -69,7 +69,7 @@ fn commands(idle: &Idle, before: &Idle) -> Vec<Command> {
         let same = producers.iter().filter(|(id, last)| before.get(id) == Some(last));
         let seen: Vec<_> = same.map(|(id, (base_offset, _))| (*id, *base_offset)).collect();
         commands.extend(seen.chunks(PRODUCERS_PER_COMMAND).map(|seen| {
-            Command::Partitions(PartitionCommand::ForgetProducers { partition: *partition, seen: seen.to_vec() })
+            Command::Partitions(PartitionCommand::ExpireProducers { partition: *partition, seen: seen.to_vec() })
         }));
     }
     commands
@@ -115,7 +115,7 @@ mod tests {
         let before = idle(&[(1, 10, 0), (2, 20, 0), (4, NO_OFFSET.0, 6)]);
         let forgotten = |now: &Idle| commands(now, &before);
         let seen = vec![(ProducerId(1), Offset(10))];
-        let forget = Command::Partitions(PartitionCommand::ForgetProducers { partition, seen });
+        let forget = Command::Partitions(PartitionCommand::ExpireProducers { partition, seen });
         assert_eq!(forgotten(&idle(&[(1, 10, 0), (2, 21, 0), (3, 30, 0), (4, NO_OFFSET.0, 7)])), [forget]);
         assert_eq!(commands(&before, &Idle::new()), []);
     }

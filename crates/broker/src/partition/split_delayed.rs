@@ -3,8 +3,8 @@
 //!
 //! Each part keeps its producer sequence, so a retried batch is deduplicated record by record.
 
-use duolog_record::entry::Hidden;
-use duolog_record::entry::HiddenReason;
+use duolog_record::entry::Deferred;
+use duolog_record::entry::DeferredReason;
 use duolog_record::{BatchBuilder, Record, RecordBatch, RecordHeader};
 use duolog_state::sequence;
 use duolog_types::limits;
@@ -25,7 +25,7 @@ const RECORDS_MAX: i32 = 10_000;
 pub(crate) struct Part {
     pub(crate) batch: RecordBatch,
     /// Its deferral, if any.
-    pub(crate) hidden: Option<Hidden>,
+    pub(crate) deferred: Option<Deferred>,
     /// Its position in the producer's batch, if it was split off one.
     pub(crate) split_position: Option<u32>,
 }
@@ -60,8 +60,8 @@ pub(crate) fn split(batch: &RecordBatch, config: &TopicConfig, now: TimestampMs)
 }
 
 fn part(batch: &RecordBatch, record: &Record, position: u32, now: TimestampMs) -> ItemResult<Part> {
-    let hidden = deliver_at(&record.headers).map(|value| hidden(value, now)).transpose();
-    let hidden = hidden
+    let deferred = deliver_at(&record.headers).map(|value| deferred(value, now)).transpose();
+    let deferred = deferred
         .map_err(|reason| {
             BrokerError::InvalidRecord(format!("record {position}: header {DELIVER_AT_HEADER}: {reason}"))
         })?
@@ -75,7 +75,7 @@ fn part(batch: &RecordBatch, record: &Record, position: u32, now: TimestampMs) -
     let (key, value) = (record.key.as_deref(), record.value.as_deref());
     let built = builder.push_with_headers(record.timestamp, key, value, &record.headers).map(|_| ());
     let batch = built.and_then(|()| builder.build()).map_err(|error| BrokerError::InvalidRecord(error.to_string()))?;
-    Ok(Part { batch, hidden, split_position: Some(position) })
+    Ok(Part { batch, deferred, split_position: Some(position) })
 }
 
 /// As with all headers, the last one with the name wins.
@@ -85,7 +85,7 @@ fn deliver_at(headers: &[RecordHeader]) -> Option<&[u8]> {
 }
 
 /// The deferral of a record; `None` if it is already due.
-fn hidden(value: &[u8], now: TimestampMs) -> Result<Option<Hidden>, String> {
+fn deferred(value: &[u8], now: TimestampMs) -> Result<Option<Deferred>, String> {
     let time = std::str::from_utf8(value).ok().and_then(|text| text.parse().ok()).ok_or_else(|| {
         let found = String::from_utf8_lossy(value);
         format!("expected milliseconds since the epoch in decimal digits, found {found:?}")
@@ -97,12 +97,12 @@ fn hidden(value: &[u8], now: TimestampMs) -> Result<Option<Hidden>, String> {
 ///
 /// # Errors
 /// The delay exceeds the limit.
-pub(crate) fn delayed(time: TimestampMs, now: TimestampMs) -> Result<Option<Hidden>, String> {
+pub(crate) fn delayed(time: TimestampMs, now: TimestampMs) -> Result<Option<Deferred>, String> {
     let (max, found) = (limits::DELAY_MS_MAX, time.0.saturating_sub(now.0));
     if found > max {
         return Err(format!("a message can be delayed for {max} ms at most, found {found}"));
     }
-    Ok((found > 0).then_some(Hidden { reason: HiddenReason::Delayed, time }))
+    Ok((found > 0).then_some(Deferred { reason: DeferredReason::Delayed, time }))
 }
 
 #[cfg(test)]
@@ -132,7 +132,7 @@ mod tests {
 
     fn times(batch: &RecordBatch) -> Vec<Option<i64>> {
         let parts = split(batch, &config("DELAY"), NOW).unwrap().unwrap();
-        parts.iter().map(|part| part.hidden.map(|hidden| hidden.time.0)).collect()
+        parts.iter().map(|part| part.deferred.map(|deferred| deferred.time.0)).collect()
     }
 
     #[test]

@@ -57,15 +57,15 @@ pub(super) async fn settle(
     partition: TopicPartition,
     receipts: &[ReceiptHandle],
 ) -> ItemResult<Vec<bool>> {
-    let Led { replica, handle } = led(service, group, partition).await?;
+    let LedQueue { replica, handle } = led(service, group, partition).await?;
     let receipts: Vec<_> = receipts.iter().map(|receipt| (receipt.delivery, receipt.offset)).collect();
     let mut queue = handle.lock().await;
     let has_orders = queue.pop.has_orders();
     let (mut good, update) = queue.pop.settle(&receipts);
     let settled = receipts.iter().zip(&good).filter(|(_, is_good)| **is_good);
-    service.queues(&replica).remember_settled(&queue, settled.map(|(receipt, _)| *receipt));
+    service.queues(&replica).record_acked(&queue, settled.map(|(receipt, _)| *receipt));
     for (is_good, receipt) in good.iter_mut().zip(&receipts) {
-        *is_good = *is_good || service.queues(&replica).was_settled(*receipt);
+        *is_good = *is_good || service.queues(&replica).was_acked(*receipt);
     }
     if !good.contains(&true) {
         return Ok(good);
@@ -83,7 +83,7 @@ pub(super) async fn settle(
 
 /// See [`crate::api::messages::MessageApi::attempts`].
 pub(crate) async fn attempts(service: &PopService, group: &GroupId, receipt: ReceiptHandle) -> ItemResult<u32> {
-    let Led { handle, .. } = led(service, group, receipt.partition).await?;
+    let LedQueue { handle, .. } = led(service, group, receipt.partition).await?;
     let queue = handle.lock().await;
     queue.pop.attempts(receipt.delivery, receipt.offset).ok_or_else(bad_receipt)
 }
@@ -117,19 +117,19 @@ async fn postpone(
     change: impl FnOnce(&mut PopQueue, (DeliveryId, Offset), DeliveryId, TimestampMs) -> Option<PopUpdate>,
 ) -> ItemResult<ReceiptHandle> {
     let change = |queue: &mut Queue, at, new| {
-        queue.forget_answer(receipt.delivery);
+        queue.remove_attempt(receipt.delivery);
         change(&mut queue.pop, at, new, after(invisible_ms))
     };
     move_to_new_delivery(service, group, receipt, change).await
 }
 
-/// See [`crate::api::messages::MessageApi::give_back`].
-pub(crate) async fn give_back(
+/// See [`crate::api::messages::MessageApi::release_message`].
+pub(crate) async fn release_message(
     service: &PopService,
     group: &GroupId,
     receipt: ReceiptHandle,
 ) -> ItemResult<ReceiptHandle> {
-    move_to_new_delivery(service, group, receipt, |queue, at, new| queue.pop.give_back(at, new, now())).await
+    move_to_new_delivery(service, group, receipt, |queue, at, new| queue.pop.release_message(at, new, now())).await
 }
 
 /// Moves an in-flight message to its own delivery.
@@ -139,14 +139,14 @@ async fn move_to_new_delivery(
     receipt: ReceiptHandle,
     change: impl FnOnce(&mut Queue, (DeliveryId, Offset), DeliveryId) -> Option<PopUpdate>,
 ) -> ItemResult<ReceiptHandle> {
-    let Led { replica, handle } = led(service, group, receipt.partition).await?;
+    let LedQueue { replica, handle } = led(service, group, receipt.partition).await?;
     let delivery = DeliveryId(rand::random());
     let mut queue = handle.lock().await;
     if !queue.pop.is_out(receipt.delivery, receipt.offset) {
         // A renewal may race with the acknowledgement of its message and is then a no-op.
-        let was_settled = service.queues(&replica).was_settled((receipt.delivery, receipt.offset));
+        let was_acked = service.queues(&replica).was_acked((receipt.delivery, receipt.offset));
         drop(queue);
-        let is_done = was_settled && settle(service, group, receipt.partition, &[receipt]).await? == [true];
+        let is_done = was_acked && settle(service, group, receipt.partition, &[receipt]).await? == [true];
         return if is_done { Ok(receipt) } else { Err(bad_receipt()) };
     }
     let update = change(&mut queue, (receipt.delivery, receipt.offset), delivery);
@@ -201,15 +201,15 @@ async fn change_all(service: &PopService, change: impl Fn(&mut PopQueue, &Replic
 }
 
 /// A queue of a partition that this node leads.
-pub(super) struct Led {
+pub(super) struct LedQueue {
     pub(super) replica: Arc<Replica>,
     pub(super) handle: QueueHandle,
 }
 
-pub(super) async fn led(service: &PopService, group: &GroupId, partition: TopicPartition) -> ItemResult<Led> {
+pub(super) async fn led(service: &PopService, group: &GroupId, partition: TopicPartition) -> ItemResult<LedQueue> {
     let (located, replica) = locate(service, partition)?;
     let served = serve(&located, &replica, EpochCheck::default()).await?;
     let handle =
         start_position::queue(service, &replica, &served, (group, &located), Instant::now() + PARK_MAX).await?;
-    Ok(Led { replica, handle })
+    Ok(LedQueue { replica, handle })
 }

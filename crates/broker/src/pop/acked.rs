@@ -9,12 +9,12 @@ const GENERATION: usize = 100_000;
 
 /// Two generations of receipts: when the newer one is full, the older one is dropped.
 #[derive(Default)]
-pub(super) struct Settled {
+pub(super) struct AckedReceipts {
     newer: HashSet<u128>,
     older: HashSet<u128>,
 }
 
-impl Settled {
+impl AckedReceipts {
     pub(super) fn insert(&mut self, receipt: (DeliveryId, Offset)) {
         if self.newer.len() >= GENERATION {
             self.older = std::mem::take(&mut self.newer);
@@ -39,7 +39,7 @@ mod tests {
     #[test]
     fn oldest_receipts_are_evicted() {
         let receipt = |number: usize| (DeliveryId(1 << 100), Offset(i64::try_from(number).unwrap()));
-        let mut settled = Settled::default();
+        let mut settled = AckedReceipts::default();
         (0..=2 * GENERATION).for_each(|number| settled.insert(receipt(number)));
         let known = [GENERATION - 1, GENERATION, 2 * GENERATION].map(|number| settled.contains(receipt(number)));
         assert_eq!(known, [false, true, true]);

@@ -60,15 +60,15 @@ pub(super) struct PublishedOffset {
 impl PublishedOffset {
     /// The state of a newly loaded queue; `followed` is the commit that it starts at, if any.
     pub(super) fn nothing(since: TimestampMs, followed: Option<&CommittedOffset>) -> Self {
-        Self { offset: None, since, followed: followed.map(place_and_time), alive: now() }
+        Self { offset: None, since, followed: followed.map(offset_and_time), alive: now() }
     }
 
     pub(super) fn is_new_commit(&self, committed: &CommittedOffset) -> bool {
-        is_foreign(committed, self.since) && self.followed != Some(place_and_time(committed))
+        is_foreign(committed, self.since) && self.followed != Some(offset_and_time(committed))
     }
 }
 
-fn place_and_time(committed: &CommittedOffset) -> (Offset, TimestampMs) {
+fn offset_and_time(committed: &CommittedOffset) -> (Offset, TimestampMs) {
     (committed.offset, committed.commit_timestamp)
 }
 

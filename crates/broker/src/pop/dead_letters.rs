@@ -7,7 +7,7 @@ use duolog_record::group::GroupId;
 use duolog_record::{BatchBuilder, BuildError, Record, RecordHeader};
 use duolog_types::{TimestampMs, limits};
 
-use super::ack::{Led, led, settle};
+use super::ack::{LedQueue, led, settle};
 use super::{bad_receipt, locate, read};
 use crate::api::messages::{BORN_TIME_HEADER, ReceiptHandle, dead_letter_topic};
 use crate::api::properties::ORIGIN_TOPIC_HEADER;
@@ -27,7 +27,7 @@ const TOPICS_MAX: usize = 10_000;
 
 /// See [`crate::api::messages::MessageApi::dead_letter`].
 pub(crate) async fn dead_letter(service: &PopService, group: &GroupId, receipt: ReceiptHandle) -> ItemResult<()> {
-    let Led { replica, handle } = led(service, group, receipt.partition).await?;
+    let LedQueue { replica, handle } = led(service, group, receipt.partition).await?;
     if !handle.lock().await.pop.is_out(receipt.delivery, receipt.offset) {
         return Err(bad_receipt());
     }

@@ -48,7 +48,7 @@ use crate::partition::PartitionService;
 use crate::replica::Replica;
 use crate::replica::manager::ReplicaManager;
 
-pub(crate) use ack::{acknowledge, attempts, change_invisible, give_back, release, renew, suspend};
+pub(crate) use ack::{acknowledge, attempts, change_invisible, release, release_message, renew, suspend};
 pub(crate) use dead_letters::dead_letter;
 pub(crate) use offset_sync::publish;
 pub(crate) use proposer::run as propose;

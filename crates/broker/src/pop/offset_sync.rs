@@ -21,7 +21,7 @@ use duolog_types::{FlushPolicy, Offset, TopicPartition};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use super::ack::{Led, led};
+use super::ack::{LedQueue, led};
 use super::committed::{PublishedOffset, committed, has_members, own_commit};
 use super::queues::{Queue, QueueHandle};
 use crate::api::ItemResult;
@@ -189,7 +189,7 @@ async fn expire_idle(service: &PopService, replica: &Replica) -> ItemResult<()> 
     }
     for (group, partition) in idle {
         tracing::info!(consumer_group = %group, %partition, "expiring an idle consumer of a broadcasting group");
-        let Led { replica, handle } = led(service, &group, partition).await?;
+        let LedQueue { replica, handle } = led(service, &group, partition).await?;
         service.queues(&replica).forget(&mut *handle.lock().await).await?;
     }
     Ok(())

@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::filter::Compiled;
-use super::read::{self, READ_BYTES, SCAN_BYTES_MAX, UNPACKED_BYTES_MAX};
+use super::read::{self, DECOMPRESSED_BYTES_MAX, READ_BYTES, SCAN_BYTES_MAX};
 use crate::api::messages::{Pull, Pulled};
 use crate::api::{EpochCheck, ItemResult};
 use crate::error::BrokerError;
@@ -66,7 +66,7 @@ fn read(
     let count_max = usize::try_from(pull.count_max).unwrap_or(1).max(1);
     let mut pulled = Pulled { partition, records: Vec::new(), next_offset: pull.offset };
     let (mut scanned, mut held_bytes) = (0, 0);
-    while pulled.next_offset < high_watermark && scanned < SCAN_BYTES_MAX && held_bytes < UNPACKED_BYTES_MAX {
+    while pulled.next_offset < high_watermark && scanned < SCAN_BYTES_MAX && held_bytes < DECOMPRESSED_BYTES_MAX {
         let wanted = (filter, count_max - pulled.records.len());
         let from = pulled.next_offset;
         let (reached, found) = match read::wanted(replica, partition, (from, high_watermark), wanted) {

@@ -9,7 +9,7 @@ use duolog_types::{DeliveryId, Offset, Term, TopicPartition};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
-use super::acked::Settled;
+use super::acked::AckedReceipts;
 use super::committed::PublishedOffset;
 use crate::api::ItemResult;
 use crate::error::BrokerError;
@@ -72,7 +72,7 @@ impl Queue {
     }
 
     /// Evicts a delivery that the consumer rejected in whole or in part, so that no retry gets it.
-    pub(super) fn forget_answer(&mut self, delivery: DeliveryId) {
+    pub(super) fn remove_attempt(&mut self, delivery: DeliveryId) {
         self.answered.retain(|(_, known)| *known != delivery);
     }
 
@@ -110,7 +110,7 @@ struct Inner {
     in_flight: usize,
     has_failed: bool,
     /// Receipts settled in this epoch, including unapplied ones.
-    settled: Settled,
+    settled: AckedReceipts,
 }
 
 impl Inner {
@@ -197,7 +197,7 @@ impl PopQueues {
     }
 
     /// Remembers receipts that a locked queue has just settled.
-    pub(super) fn remember_settled(&self, queue: &Queue, receipts: impl Iterator<Item = (DeliveryId, Offset)>) {
+    pub(super) fn record_acked(&self, queue: &Queue, receipts: impl Iterator<Item = (DeliveryId, Offset)>) {
         let mut inner = self.inner.lock();
         if inner.life == Some(queue.life) {
             receipts.for_each(|receipt| inner.settled.insert(receipt));
@@ -205,7 +205,7 @@ impl PopQueues {
     }
 
     /// Whether this receipt was settled recently. That is committed once a change that is submitted after this call is applied.
-    pub(super) fn was_settled(&self, receipt: (DeliveryId, Offset)) -> bool {
+    pub(super) fn was_acked(&self, receipt: (DeliveryId, Offset)) -> bool {
         self.inner.lock().settled.contains(receipt)
     }
 
@@ -223,7 +223,7 @@ impl PopQueues {
         inner.in_flight = inner.in_flight.saturating_sub(count);
         if !is_applied && inner.life == Some(life) {
             inner.queues.clear();
-            inner.settled = Settled::default();
+            inner.settled = AckedReceipts::default();
             inner.has_failed = true;
             inner.life = Some(QueueEpoch { number: life.number + 1, ..life });
         }

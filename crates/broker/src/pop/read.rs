@@ -27,7 +27,7 @@ const BATCHES_MIN: usize = 16;
 /// Minimum batches per read with a filter.
 const BATCHES_MIN_FILTERED: usize = 64;
 /// Limit on decompressed record bytes in memory; highly compressed data would exhaust it otherwise.
-pub(super) const UNPACKED_BYTES_MAX: usize = 32 << 20;
+pub(super) const DECOMPRESSED_BYTES_MAX: usize = 32 << 20;
 /// Records of a batch up to this decompressed size share its buffer.
 const SHARED_BYTES_MAX: usize = READ_BYTES;
 /// Maximum decompressed size of a record.
@@ -39,14 +39,14 @@ pub(super) fn wanted(
     replica: &Replica,
     partition: TopicPartition,
     (offset, high_watermark): (Offset, Offset),
-    (filter, room): (&Compiled, usize),
+    (filter, capacity): (&Compiled, usize),
 ) -> ItemResult<(Offset, Vec<Record>)> {
     let reached = wanted_from(replica, partition, (offset, high_watermark), filter)?;
     if reached >= high_watermark {
         return Ok((reached, Vec::new()));
     }
     let batches_min = if matches!(filter, Compiled::All) { BATCHES_MIN } else { BATCHES_MIN_FILTERED };
-    let found = from(replica, partition, (reached, high_watermark), (high_watermark, room.max(batches_min)))?;
+    let found = from(replica, partition, (reached, high_watermark), (high_watermark, capacity.max(batches_min)))?;
     // If no batch has records, continue after them.
     let reached = if found.records.is_empty() { found.end } else { reached };
     Ok((reached, found.records))
@@ -92,7 +92,7 @@ fn from(
     let mut found = Found { records: Vec::new(), end: offset };
     let mut decoded_bytes = 0;
     for bytes in read_batches(replica, partition, range, amount)?.records {
-        if decoded_bytes > UNPACKED_BYTES_MAX {
+        if decoded_bytes > DECOMPRESSED_BYTES_MAX {
             break;
         }
         let batch = RecordBatch::parse(bytes).map_err(storage)?;
@@ -187,7 +187,7 @@ fn decode_records(
             detach(&mut record);
         }
         wanted.push(record);
-        if bytes > UNPACKED_BYTES_MAX {
+        if bytes > DECOMPRESSED_BYTES_MAX {
             break;
         }
     }
@@ -214,7 +214,7 @@ fn add_check_times(replica: &Replica, partition: TopicPartition, record: &mut Re
     let Some((_, address)) = reader::references(&*tables, partition, offsets).map_err(storage)?.pop() else {
         return Ok(());
     };
-    let checks = reader::hidden(&*tables, partition, address).map_err(storage)?.map_or(0, |row| row.state.checks());
+    let checks = reader::deferred(&*tables, partition, address).map_err(storage)?.map_or(0, |row| row.state.checks());
     if checks > 0 {
         record.headers.push(RecordHeader::text(CHECK_TIMES, checks.to_string()));
     }

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::filter::Compiled;
 use super::queues::{Queue, QueueHandle};
-use super::read::{self, READ_BYTES, SCAN_BYTES_MAX, UNPACKED_BYTES_MAX};
+use super::read::{self, DECOMPRESSED_BYTES_MAX, READ_BYTES, SCAN_BYTES_MAX};
 use super::undelivered::Undelivered;
 use super::{after, dead_letters, locate, start_position};
 use crate::api::messages::{DeliveredMessage, ReceiptHandle, Receive};
@@ -59,7 +59,7 @@ pub(crate) async fn receive(service: &PopService, request: Receive) -> ItemResul
         if registrations.is_empty() {
             retried_first(service, &mut locations, &group, &request);
         }
-        let mut look = Look {
+        let mut look = PopResult {
             delivered: Vec::new(),
             next_due: None,
             has_more: false,
@@ -70,7 +70,7 @@ pub(crate) async fn receive(service: &PopService, request: Receive) -> ItemResul
         for location in &locations {
             // An unreadable partition does not block the others.
             failed.extend(pop_partition(service, location, &consumer, &mut look, &mut undelivered).await.err());
-            if look.delivered.len() >= count_max(&request) || look.held_bytes >= UNPACKED_BYTES_MAX {
+            if look.delivered.len() >= count_max(&request) || look.held_bytes >= DECOMPRESSED_BYTES_MAX {
                 break;
             }
         }
@@ -162,7 +162,7 @@ struct PopRequest<'a> {
 }
 
 /// The result of polling all partitions.
-struct Look {
+struct PopResult {
     delivered: Vec<DeliveredMessage>,
     /// The time of the next redelivery.
     next_due: Option<TimestampMs>,
@@ -178,7 +178,7 @@ async fn pop_partition(
     service: &PopService,
     (located, replica): &Location,
     taker: &PopRequest<'_>,
-    look: &mut Look,
+    look: &mut PopResult,
     undelivered: &mut Undelivered<'_>,
 ) -> ItemResult<()> {
     let PopRequest { group, request, .. } = *taker;
@@ -197,7 +197,7 @@ async fn pop_partition(
         if let Some((delivery, messages)) = messages {
             let update = queue.pop.resend(again, delivery, after(request.invisible_ms));
             answered(&mut queue, delivery, request);
-            queue.forget_answer(again);
+            queue.remove_attempt(again);
             queue.remember(request.attempt_id.clone().unwrap_or_default(), delivery);
             let applied = service.queues(replica).submit(&queue, update);
             drop(queue);
@@ -209,12 +209,12 @@ async fn pop_partition(
         }
     }
     let log_start = reader::log_start(&*replica.tables(), partition).map_err(storage)?;
-    let (room, now) = (count_max(request) - look.delivered.len(), now());
-    let first = queue.pop.first_to_take(now, room);
+    let (capacity, now) = (count_max(request) - look.delivered.len(), now());
+    let first = queue.pop.first_to_take(now, capacity);
     let mut found = Found::new();
     // Nothing may await between `take` and `submit`: a cancelled request would lose the acquired messages.
     let acquire = || {
-        let mut taking = queue.pop.take(now, room, request.attempts_max.max(1));
+        let mut taking = queue.pop.take(now, capacity, request.attempts_max.max(1));
         read_due((located, replica), taker, &mut queue, (&mut taking, &mut found), (log_start, high_watermark, look));
         queue.pop.skip_to(log_start);
         // Deliver the readable records; report the error only if there are none.
@@ -223,14 +223,14 @@ async fn pop_partition(
         (taking, error)
     };
     let (taking, error) = disk_read::from_offset(replica, partition, first, acquire).await;
-    look.has_more |= look.held_bytes >= UNPACKED_BYTES_MAX;
-    let is_full = !taking.has_capacity() || look.held_bytes >= UNPACKED_BYTES_MAX;
+    look.has_more |= look.held_bytes >= DECOMPRESSED_BYTES_MAX;
+    let is_full = !taking.has_capacity() || look.held_bytes >= DECOMPRESSED_BYTES_MAX;
     let taken: Vec<Taken> = taking.taken().filter(|taken| found.contains_key(&taken.offset)).collect();
     let exhausted: Vec<Offset> = taking.exhausted().collect();
-    let [delivery, aside, given_back] = rand::random::<[u128; 3]>().map(DeliveryId);
+    let [delivery, aside, released] = rand::random::<[u128; 3]>().map(DeliveryId);
     let keeper = request.auto_renew.then(|| request.consumer.client_id.clone());
     let out = (delivery, after(request.invisible_ms), keeper);
-    let update = queue.pop.deliver(taking, out, (aside, after(RETRY_MS)), given_back);
+    let update = queue.pop.deliver(taking, out, (aside, after(RETRY_MS)), released);
     look.next_due = look.next_due.into_iter().chain(queue.pop.next_due(now)).min();
     let Some(update) = update else {
         return error.map_or(Ok(()), Err);
@@ -263,7 +263,7 @@ async fn pop_partition(
 
 fn answered(queue: &mut Queue, delivery: DeliveryId, request: &Receive) {
     if let Some(connection) = request.connection {
-        queue.pop.answered_over(delivery, connection);
+        queue.pop.delivered_over(delivery, connection);
     }
 }
 
@@ -275,7 +275,7 @@ fn read_due(
     taker: &PopRequest<'_>,
     queue: &mut Queue,
     (taking, found): (&mut Acquisition, &mut Found),
-    (log_start, high_watermark, look): (Offset, Offset, &mut Look),
+    (log_start, high_watermark, look): (Offset, Offset, &mut PopResult),
 ) {
     // In order, so that any excess stays behind the delivered messages.
     let due_again: Vec<Offset> = taking.exhausted().chain(taking.taken().map(|taken| taken.offset)).collect();
@@ -286,8 +286,8 @@ fn read_due(
             look.has_more = true;
             continue;
         }
-        if look.held_bytes >= UNPACKED_BYTES_MAX {
-            taking.give_back(offset);
+        if look.held_bytes >= DECOMPRESSED_BYTES_MAX {
+            taking.release_message(offset);
             continue;
         }
         match read::at(replica, located.partition, offset, high_watermark) {
@@ -315,7 +315,7 @@ fn fill(
     taker: &PopRequest<'_>,
     queue: &mut Queue,
     (taking, found): (&mut Acquisition, &mut Found),
-    (high_watermark, look): (Offset, &mut Look),
+    (high_watermark, look): (Offset, &mut PopResult),
 ) -> ItemResult<()> {
     let mut scanned = 0;
     if queue.pop.deliveries().len() >= DELIVERIES_MAX {
@@ -327,7 +327,7 @@ fn fill(
         return Ok(());
     }
     while taking.has_capacity() && queue.pop.cursor() < high_watermark {
-        if scanned >= SCAN_BYTES_MAX || look.held_bytes >= UNPACKED_BYTES_MAX {
+        if scanned >= SCAN_BYTES_MAX || look.held_bytes >= DECOMPRESSED_BYTES_MAX {
             look.has_more = true;
             return Ok(());
         }
@@ -358,7 +358,7 @@ fn fill(
 /// The delivery returned for the same attempt id, if it is still in flight and next in order.
 fn previous_delivery(queue: &Queue, request: &Receive) -> Option<DeliveryId> {
     let delivery = queue.answered(request.attempt_id.as_deref()?)?;
-    queue.pop.may_answer_again(delivery).then_some(delivery)
+    queue.pop.may_resend(delivery).then_some(delivery)
 }
 
 /// Rereads the messages of a lost response under a new delivery id. The old receipts must become invalid, because

@@ -2,7 +2,7 @@
 
 use duolog_record::group::GroupId;
 
-use super::ack::{change_invisible, give_back};
+use super::ack::{change_invisible, release_message};
 use crate::api::messages::ReceiptHandle;
 use crate::pop::PopService;
 
@@ -48,7 +48,7 @@ impl Drop for Undelivered<'_> {
             for (receipt, invisible_ms) in receipts.into_iter().rev() {
                 let moved = match invisible_ms {
                     Some(ms) => change_invisible(&service, &group, receipt, ms).await,
-                    None => give_back(&service, &group, receipt).await,
+                    None => release_message(&service, &group, receipt).await,
                 };
                 if let Err(error) = moved {
                     tracing::debug!(consumer_group = %group, %error, "failed to release an undelivered message");

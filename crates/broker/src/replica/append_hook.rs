@@ -85,9 +85,9 @@ impl AppendHook {
                     let slots = view.slots().zip(0_u32..);
                     slots.filter(|(_, number)| skipped_slots.binary_search(number).is_err()).map(|(slot, _)| slot)
                 };
-                log.hidden(
+                log.deferred(
                     index,
-                    accepted().filter_map(|slot| Some((slot.partition, hidden_stake(index, &slot, now_ms)?))),
+                    accepted().filter_map(|slot| Some((slot.partition, deferred_exposure(index, &slot, now_ms)?))),
                 );
                 let batches =
                     accepted().filter_map(|slot| Some((slot.partition, tail_batch(index, &slot, now_ms)?, Vec::new())));
@@ -96,7 +96,7 @@ impl AppendHook {
                 log.appended(index, batches, applied_end);
                 SequencerEvent::Appended(header, index)
             }
-            Ok(Verdict::Refused(refusal)) => {
+            Ok(Verdict::Rejected(refusal)) => {
                 tracing::warn!(broker_group = %self.0.id(), log_index = %index, ?refusal, "skipped a log entry");
                 SequencerEvent::Skipped(header)
             }
@@ -120,10 +120,10 @@ impl AppendHook {
     }
 }
 
-fn hidden_stake(index: LogIndex, slot: &Slot, appended_ms: u64) -> Option<ExposedBatch> {
-    let is_hidden = matches!(slot.kind, SlotKind::Hidden(_));
+fn deferred_exposure(index: LogIndex, slot: &Slot, appended_ms: u64) -> Option<ExposedBatch> {
+    let is_deferred = matches!(slot.kind, SlotKind::Deferred(_));
     let (records, bytes) = (slot.record_count, slot.end - slot.start);
-    is_hidden.then_some(ExposedBatch { index, records, bytes, durability: slot.durability, appended_ms })
+    is_deferred.then_some(ExposedBatch { index, records, bytes, durability: slot.durability, appended_ms })
 }
 
 /// The batch that the slot adds to its partition; `None` for a deferred batch or a close.
@@ -134,7 +134,7 @@ fn tail_batch(index: LogIndex, slot: &Slot, now_ms: u64) -> Option<TailBatch> {
             let reference = TailReference { index: payload.address.index, at: slot.max_timestamp };
             (Some(reference), payload.start, payload.start + payload.size_bytes)
         }
-        SlotKind::Hidden(_) | SlotKind::Close(_) => return None,
+        SlotKind::Deferred(_) | SlotKind::Close(_) => return None,
     };
     Some(TailBatch {
         base_offset: slot.base_offset,

@@ -150,7 +150,7 @@ pub(crate) struct LeaderLog<W> {
     marks: Watermarks,
     partitions: HashMap<TopicPartition, PartitionTail>,
     /// Uncommitted deferred messages, in order. They have no offsets yet, but can be acknowledged and lost.
-    hidden: HashMap<TopicPartition, VecDeque<ExposedBatch>>,
+    deferred: HashMap<TopicPartition, VecDeque<ExposedBatch>>,
     /// Topics deleted in this term's log. Topic ids are never reused.
     deleted: HashSet<TopicId>,
     /// Partitions of each entry, in log order, until the entry is committed.
@@ -193,7 +193,7 @@ impl<W> LeaderLog<W> {
             term,
             marks: Watermarks { term: term.0, ..Watermarks::default() },
             partitions: HashMap::new(),
-            hidden: HashMap::new(),
+            deferred: HashMap::new(),
             deleted: HashSet::new(),
             uncommitted: VecDeque::new(),
             unreceived: VecDeque::new(),
@@ -236,14 +236,14 @@ impl<W> LeaderLog<W> {
     }
 
     /// Records the deferred batches of an appended entry, in order.
-    pub(crate) fn hidden(
+    pub(crate) fn deferred(
         &mut self,
         index: LogIndex,
         batches: impl IntoIterator<Item = (TopicPartition, ExposedBatch)>,
     ) {
         let mut partitions = Vec::new();
         for (partition, batch) in batches {
-            self.hidden.entry(partition).or_default().push_back(batch);
+            self.deferred.entry(partition).or_default().push_back(batch);
             partitions.push(partition);
         }
         if !partitions.is_empty() {
@@ -271,12 +271,12 @@ impl<W> LeaderLog<W> {
             while queue.front().is_some_and(|(index, _)| index.0 < next) {
                 let (_, partitions) = queue.pop_front().expect("checked above");
                 for partition in partitions {
-                    if let Some(hidden) = self.hidden.get_mut(&partition) {
-                        while hidden.front().is_some_and(|batch| batch.index.0 < marks.committed_next) {
-                            hidden.pop_front();
+                    if let Some(deferred) = self.deferred.get_mut(&partition) {
+                        while deferred.front().is_some_and(|batch| batch.index.0 < marks.committed_next) {
+                            deferred.pop_front();
                         }
-                        if hidden.is_empty() {
-                            self.hidden.remove(&partition);
+                        if deferred.is_empty() {
+                            self.deferred.remove(&partition);
                         }
                     }
                     let tail = self.partitions.get_mut(&partition);
@@ -326,7 +326,7 @@ impl<W> LeaderLog<W> {
     /// Removes a deleted partition.
     pub(crate) fn forget(&mut self, partition: TopicPartition) {
         self.partitions.remove(&partition);
-        self.hidden.remove(&partition);
+        self.deferred.remove(&partition);
     }
 
     /// Notes the applied end of a partition that `ends` did not know.
@@ -359,8 +359,8 @@ impl<W> LeaderLog<W> {
     pub(crate) fn exposure(&self, partition: TopicPartition, now_ms: u64) -> PartitionExposure {
         let mut exposure = PartitionExposure::default();
         let tail = self.partitions.get(&partition).into_iter().flat_map(|tail| &tail.batches).map(TailBatch::stake);
-        let hidden = self.hidden.get(&partition).into_iter().flatten().copied();
-        for batch in tail.chain(hidden) {
+        let deferred = self.deferred.get(&partition).into_iter().flatten().copied();
+        for batch in tail.chain(deferred) {
             let acknowledged = batch.index.0 < next_of(queue(batch.durability.ack_point()), &self.marks);
             if acknowledged && batch.index.0 >= self.marks.received_next {
                 exposure.leader_loss.add(batch, now_ms);
@@ -454,10 +454,10 @@ mod tests {
     fn deferred_message_may_be_lost_until_committed() {
         let mut log = log(&[]);
         let durability = Durability::ALL[3];
-        let hidden =
+        let deferred =
             |index| (P, ExposedBatch { index: LogIndex(index), records: 1, bytes: 10, durability, appended_ms: 0 });
-        log.hidden(LogIndex(0), [hidden(0)]);
-        log.hidden(LogIndex(1), [hidden(1)]);
+        log.deferred(LogIndex(0), [deferred(0)]);
+        log.deferred(LogIndex(1), [deferred(1)]);
         let exposed = |records| Exposure { records, bytes: 10 * records, age_ms: 7 * records.min(1) };
         for (marks, leader_loss, power_loss) in [
             (marks(0, 0, 0, 0), 0, 0),
@@ -470,7 +470,7 @@ mod tests {
             let expected = PartitionExposure { leader_loss: exposed(leader_loss), power_loss: exposed(power_loss) };
             assert_eq!(log.exposure(P, 7), expected, "{marks:?}");
         }
-        assert!(log.hidden.is_empty());
+        assert!(log.deferred.is_empty());
     }
 
     #[test]

@@ -16,7 +16,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use std::time::Instant;
 
-use duolog_record::entry::Hidden;
+use duolog_record::entry::Deferred;
 use duolog_record::group::GroupId;
 use duolog_replication::{Leadership, RaftGroup};
 use duolog_state::rows::TopicRow;
@@ -48,7 +48,7 @@ pub(crate) struct Sequenced {
     /// The entry that carries it; `None` when it was applied before.
     pub(crate) entry: Option<(Term, LogIndex)>,
     /// The slot of a deferred batch.
-    pub(crate) hidden_slot: Option<u32>,
+    pub(crate) deferred_slot: Option<u32>,
 }
 
 /// A producer that waits for its ack point.
@@ -63,7 +63,7 @@ pub(crate) trait ReplicaListener: Send + Sync {
     /// This node is about to serve a new term as leader.
     fn term_started(&self) {}
     /// A half or delayed message was applied.
-    fn deferred_stored(&self, _: Hidden) {}
+    fn deferred_stored(&self, _: Deferred) {}
     /// The deletion of these partitions was applied.
     fn partitions_deleted(&self, _: &BTreeSet<TopicPartition>) {}
 }
@@ -418,11 +418,11 @@ impl StateSink for Replica {
                         "truncated a committed offset that was beyond the log end after an allowed loss"
                     );
                 }
-                StateEvent::HiddenStored { hidden, .. } => {
-                    self.listeners.iter().for_each(|listener| listener.deferred_stored(*hidden));
+                StateEvent::DeferredStored { deferred, .. } => {
+                    self.listeners.iter().for_each(|listener| listener.deferred_stored(*deferred));
                 }
                 StateEvent::OffsetsExpired { count, .. } => self.count_expired(&self.expired_offsets, *count),
-                StateEvent::ProducersForgotten { count, .. } => self.count_expired(&self.expired_producers, *count),
+                StateEvent::ProducersExpired { count, .. } => self.count_expired(&self.expired_producers, *count),
                 StateEvent::OffsetsChanged { group, .. } => self.note_committing(group),
                 StateEvent::LogStartAdvanced { .. }
                 | StateEvent::GroupChanged { .. }

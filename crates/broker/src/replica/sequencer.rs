@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use duolog_coordinator::sequencer::{
-    Answer, Item, Output, ProduceError, Produced, Proposal as SequencerProposal, ProposedEntry, Reply, Sequencer,
+    Item, ItemOutcome, Output, ProduceError, Produced, Proposal as SequencerProposal, ProposedEntry, Reply, Sequencer,
     TableState, WaiterId,
 };
 use duolog_record::entry::EntryHeader;
@@ -88,11 +88,11 @@ impl SequencerHandle {
             self.is_full.store(false, Ordering::Relaxed);
         }
         let bytes = batch_bytes.clamp(WAITING_BYTES_MIN, WAITING_BYTES_MAX);
-        let room = self.room.clone().try_acquire_many_owned(u32::try_from(bytes).unwrap_or(u32::MAX)).ok();
-        if room.is_none() {
+        let capacity = self.room.clone().try_acquire_many_owned(u32::try_from(bytes).unwrap_or(u32::MAX)).ok();
+        if capacity.is_none() {
             self.is_full.store(true, Ordering::Relaxed);
         }
-        room
+        capacity
     }
 }
 
@@ -317,10 +317,10 @@ impl Task {
             log_append_time: waiting.stamps_time.then_some(produced.max_timestamp),
             lease,
             entry,
-            hidden_slot: produced.hidden_slot,
+            deferred_slot: produced.deferred_slot,
         };
         match reply.answer {
-            Answer::WaitFor { term, index, ack_point, produced } => {
+            ItemOutcome::WaitFor { term, index, ack_point, produced } => {
                 let lease = match ack_point {
                     AckPoint::Appended | AckPoint::Flushed => Some(AckLease { broker_group: self.replica.id(), term }),
                     AckPoint::Received | AckPoint::Committed => None,
@@ -341,16 +341,16 @@ impl Task {
                     }
                 }
             }
-            Answer::Done(produced) => {
+            ItemOutcome::Done(produced) => {
                 let _ = waiting.reply.send(Ok(to_sequenced(produced, None, None)));
             }
-            Answer::Refused(refusal) => {
+            ItemOutcome::Rejected(rejection) => {
                 // A paused leader may have stale state, and a non-retriable error would be fatal to the producer.
                 let leads = self.leading.is_some_and(|term| self.replica.group().lease_is_valid(term));
                 let error = if leads {
-                    rejection_error(&self.replica, refusal)
+                    rejection_error(&self.replica, rejection)
                 } else {
-                    rejection_error_without_lease(&self.replica, refusal)
+                    rejection_error_without_lease(&self.replica, rejection)
                 };
                 let _ = waiting.reply.send(Err(error));
             }
@@ -358,12 +358,14 @@ impl Task {
     }
 }
 
-fn rejection_error(replica: &Replica, refusal: ProduceError) -> BrokerError {
-    match refusal {
+fn rejection_error(replica: &Replica, rejection: ProduceError) -> BrokerError {
+    match rejection {
         ProduceError::Unknown => outcome_unknown(),
         ProduceError::NotLeading => replica.not_leader(),
         ProduceError::UnknownPartition => BrokerError::LeaderNotAvailable,
-        ProduceError::NoSuchHidden | ProduceError::ConflictingEnd => BrokerError::InvalidReceipt(refusal.to_string()),
+        ProduceError::NoSuchDeferred | ProduceError::ConflictingEnd => {
+            BrokerError::InvalidReceipt(rejection.to_string())
+        }
         ProduceError::OutOfOrderSequence { found, last } => {
             tracing::info!(broker_group = %replica.id(), found, last, "a producer's batch is out of order");
             BrokerError::OutOfOrderSequence { found, last }
@@ -374,12 +376,12 @@ fn rejection_error(replica: &Replica, refusal: ProduceError) -> BrokerError {
     }
 }
 
-fn rejection_error_without_lease(replica: &Replica, refusal: ProduceError) -> BrokerError {
-    match refusal {
+fn rejection_error_without_lease(replica: &Replica, rejection: ProduceError) -> BrokerError {
+    match rejection {
         ProduceError::Unknown => outcome_unknown(),
         ProduceError::NotLeading
         | ProduceError::UnknownPartition
-        | ProduceError::NoSuchHidden
+        | ProduceError::NoSuchDeferred
         | ProduceError::ConflictingEnd
         | ProduceError::OutOfOrderSequence { .. }
         | ProduceError::StaleEpoch { .. } => replica.not_leader(),

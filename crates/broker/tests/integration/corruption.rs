@@ -56,14 +56,14 @@ fn unreadable_batch_fails_fetch_and_is_marked_suspect() {
     };
     let fetch = Fetch { partitions: vec![partition], bytes_min: 1, bytes_max: 1 << 20, wait_ms_max: 1_000 };
     let begun = Instant::now();
-    let refused = node.runtime.block_on(node.broker.fetch(fetch)).remove(0).unwrap_err();
+    let rejected = node.runtime.block_on(node.broker.fetch(fetch)).remove(0).unwrap_err();
     assert!(
         begun.elapsed() >= Duration::from_secs(1),
         "it may be repaired meanwhile, and the Java consumer does not back off"
     );
     assert!(
-        matches!(&refused, BrokerError::Storage(cause) if cause.contains("the disk cannot read it")),
-        "{refused:?}"
+        matches!(&rejected, BrokerError::Storage(cause) if cause.contains("the disk cannot read it")),
+        "{rejected:?}"
     );
 
     until("looked for", || group.scrub_counts().damaged() == 1);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::common::{Node, PATIENCE, copy_dir};
+use crate::common::{Node, TIMEOUT, copy_dir};
 use bytes::Bytes;
 use duolog_broker::api::{Acks, BrokerApi, EpochCheck, Fetch, FetchPartition, ProducePartition, TopicRef};
 use duolog_record::BatchBuilder;
@@ -39,12 +39,12 @@ fn request(bytes_min: usize, bytes_max: usize) -> Fetch {
         epoch: EpochCheck::default(),
         last_fetched_epoch: None,
     };
-    let wait_ms_max = 10 * PATIENCE.as_millis() as i32;
+    let wait_ms_max = 10 * TIMEOUT.as_millis() as i32;
     Fetch { partitions: vec![partition], bytes_min: bytes_min as i32, bytes_max: 50 << 20, wait_ms_max }
 }
 
 async fn fetch(node: &Node, bytes_min: usize, bytes_max: usize) -> usize {
-    let fetched = timeout(PATIENCE, node.broker.fetch(request(bytes_min, bytes_max))).await;
+    let fetched = timeout(TIMEOUT, node.broker.fetch(request(bytes_min, bytes_max))).await;
     fetched.expect("enough bytes are available").remove(0).unwrap().records.len()
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::common::{Node, PATIENCE, copy_dir, until};
+use crate::common::{Node, TIMEOUT, copy_dir, until};
 use bytes::Bytes;
 use duolog_broker::api::{
     Acks, BrokerApi, ConfigEdit, GroupError, GroupId, HeartbeatRequest, JoinReply, JoinRequest, LeaveRequest,
@@ -208,7 +208,7 @@ fn waiting_join_releases_memory_permit() {
     let broker = node.broker.clone();
     // The existing member has not rejoined yet.
     let waits = node.runtime.spawn(async move { broker.join_group(join_of("g"), Some(share)).await });
-    let admitted = node.runtime.block_on(async { tokio::time::timeout(PATIENCE, budget.admit(700)).await });
+    let admitted = node.runtime.block_on(async { tokio::time::timeout(TIMEOUT, budget.admit(700)).await });
     assert!(admitted.is_ok(), "the permit is still held");
     assert!(!waits.is_finished());
     node.stop();

@@ -34,13 +34,13 @@ impl Node {
     }
 
     /// Offset and timestamp.
-    fn look_up(&self, query: OffsetQuery) -> (i64, i64) {
+    fn lookup(&self, query: OffsetQuery) -> (i64, i64) {
         let found = self.runtime.block_on(self.broker.list_offset(topic(), 0, query, EpochCheck::default())).unwrap();
         (found.offset.0, found.timestamp.0)
     }
 
     fn at_or_after(&self, time: i64) -> (i64, i64) {
-        self.look_up(OffsetQuery::AtOrAfter(TimestampMs(time)))
+        self.lookup(OffsetQuery::AtOrAfter(TimestampMs(time)))
     }
 }
 
@@ -50,12 +50,12 @@ fn timestamp_lookup_finds_only_retained_records() {
     let node = Node::start(dir.path());
     node.create_topic_of("t", 1, &[("retention.ms", "-1")]);
     node.produce_batch(batch(&[30, 10, 20]));
-    assert_eq!((node.at_or_after(15), node.look_up(OffsetQuery::MaxTimestamp)), ((0, 30), (0, 30)));
+    assert_eq!((node.at_or_after(15), node.lookup(OffsetQuery::MaxTimestamp)), ((0, 30), (0, 30)));
 
     // The batch remains, but its first record is deleted.
     assert_eq!(node.delete_before(Some(1)), 1);
     assert_eq!((node.at_or_after(15), node.at_or_after(25)), ((2, 20), NOT_FOUND));
-    assert_eq!(node.look_up(OffsetQuery::MaxTimestamp), (2, 20));
+    assert_eq!(node.lookup(OffsetQuery::MaxTimestamp), (2, 20));
 
     // Neither deleted records nor an overstated header timestamp hide later records.
     node.produce_batch(set_timestamp(batch(&[5]), TimestampKind::CreateTime, TimestampMs(50)));
@@ -63,8 +63,8 @@ fn timestamp_lookup_finds_only_retained_records() {
     assert_eq!((node.at_or_after(25), node.at_or_after(40)), ((4, 25), NOT_FOUND));
 
     assert_eq!(node.delete_before(None), 5);
-    assert_eq!((node.at_or_after(0), node.look_up(OffsetQuery::MaxTimestamp)), (NOT_FOUND, NOT_FOUND));
+    assert_eq!((node.at_or_after(0), node.lookup(OffsetQuery::MaxTimestamp)), (NOT_FOUND, NOT_FOUND));
     node.produce_batch(batch(&[7]));
-    assert_eq!((node.at_or_after(0), node.look_up(OffsetQuery::MaxTimestamp)), ((5, 7), (5, 7)));
+    assert_eq!((node.at_or_after(0), node.lookup(OffsetQuery::MaxTimestamp)), ((5, 7), (5, 7)));
     node.stop();
 }

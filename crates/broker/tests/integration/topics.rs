@@ -35,7 +35,7 @@ fn recreated_topic_keeps_its_placement() {
 /// Requests a partition count for topic `t`, and again once the catalog has it. Returns the second response, a
 /// rejection. It must wait for the hosting groups, which could otherwise accept records for a deleted topic of that
 /// name.
-fn ask_twice(
+fn request_twice(
     prepare: impl FnOnce(&Node),
     partitions: usize,
     ask: impl Fn(&Node) -> Result<(), BrokerError> + Sync,
@@ -49,18 +49,18 @@ fn ask_twice(
     let before = replicas.each_ref().map(|replica| replica.log().last());
     // The hosting groups are one flush behind the catalog.
     disk.set_flush_delay(Duration::from_millis(200));
-    let refusal = std::thread::scope(|scope| {
+    let rejection = std::thread::scope(|scope| {
         scope.spawn(|| ask(&node).unwrap());
         until("the catalog has it", || node.broker.topic(&topic).is_ok_and(|view| view.partitions.len() == partitions));
-        let refusal = ask(&node).unwrap_err();
+        let rejection = ask(&node).unwrap_err();
         let hosts = node.hosts(&topic);
         for (replica, before) in replicas.iter().zip(before).filter(|(replica, _)| hosts.contains(&replica.id())) {
-            assert!(replica.log().flushed() > before, "{refusal:?} before broker group {} had it", replica.id());
+            assert!(replica.log().flushed() > before, "{rejection:?} before broker group {} had it", replica.id());
         }
-        refusal
+        rejection
     });
     node.stop();
-    refusal
+    rejection
 }
 
 #[test]
@@ -75,8 +75,8 @@ fn topic_exists_error_waits_for_broker_groups() {
     let create = |node: &Node| {
         node.runtime.block_on(node.broker.create_topics(vec![topic.clone()], 30_000, false)).remove(0).map(drop)
     };
-    let refusal = ask_twice(|_| {}, 3, create);
-    assert!(matches!(refusal, BrokerError::TopicExists(_)), "{refusal:?}");
+    let rejection = request_twice(|_| {}, 3, create);
+    assert!(matches!(rejection, BrokerError::TopicExists(_)), "{rejection:?}");
 }
 
 #[test]
@@ -84,6 +84,6 @@ fn partitions_exist_error_waits_for_broker_groups() {
     let more = NewPartitions { topic: "t".to_owned(), count: 3, assignments: Vec::new() };
     let grow =
         |node: &Node| node.runtime.block_on(node.broker.create_partitions(vec![more.clone()], 30_000, false)).remove(0);
-    let refusal = ask_twice(|node| node.create_topic_of("t", 1, &[]), 3, grow);
-    assert!(matches!(refusal, BrokerError::InvalidPartitions(_)), "{refusal:?}");
+    let rejection = request_twice(|node| node.create_topic_of("t", 1, &[]), 3, grow);
+    assert!(matches!(rejection, BrokerError::InvalidPartitions(_)), "{rejection:?}");
 }

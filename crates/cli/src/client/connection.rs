@@ -38,10 +38,10 @@ impl Connection {
         let mut connection =
             Self { address: address.clone(), stream, next_correlation_id: 0, offered: BTreeMap::new() };
         let request = ApiVersionsRequest::default();
-        let answer = connection.exchange("ApiVersions", API_VERSIONS_VERSION, &request, limit).await;
-        let answer = answer.map_err(|error| reason(error.to_string()))?;
+        let response = connection.exchange("ApiVersions", API_VERSIONS_VERSION, &request, limit).await;
+        let response = response.map_err(|error| reason(error.to_string()))?;
         connection.offered =
-            answer.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version))).collect();
+            response.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version))).collect();
         Ok(connection)
     }
 
@@ -74,7 +74,7 @@ impl Connection {
         self.next_correlation_id = id.wrapping_add(1);
         match tokio::time::timeout(limit, self.round_trip::<R>(id, version, &frame)).await {
             Ok(Ok(response)) => Ok(response),
-            Ok(Err(reason)) => Err(ClientError::Broken { address: self.address.clone(), api, reason }),
+            Ok(Err(reason)) => Err(ClientError::Disconnected { address: self.address.clone(), api, reason }),
             Err(_) => Err(ClientError::TimedOut { address: self.address.clone(), api, limit_ms: limit.as_millis() }),
         }
     }
@@ -102,25 +102,25 @@ impl Connection {
             return Err(format!("response size of {length} bytes exceeds the limit of {RESPONSE_BYTES_MAX}"));
         }
         // Allocate as bytes arrive, not from the declared length.
-        let mut answer = Vec::new();
-        let read = (&mut self.stream).take(length as u64).read_to_end(&mut answer).await.map_err(io)?;
+        let mut response = Vec::new();
+        let read = (&mut self.stream).take(length as u64).read_to_end(&mut response).await.map_err(io)?;
         if read < length {
             return Err(format!("connection closed after {read} of {length} bytes"));
         }
-        decode::<R>(id, version, answer.into())
+        decode::<R>(id, version, response.into())
     }
 }
 
-fn decode<R: Request>(id: i32, version: i16, mut answer: Bytes) -> Result<R::Response, String> {
+fn decode<R: Request>(id: i32, version: i16, mut reply: Bytes) -> Result<R::Response, String> {
     let wrong = |error: &dyn std::fmt::Display| format!("malformed response: {error}");
     let header_version = R::Response::header_version(version);
-    let header = ResponseHeader::decode(&mut answer, header_version).map_err(|error| wrong(&error))?;
+    let header = ResponseHeader::decode(&mut reply, header_version).map_err(|error| wrong(&error))?;
     if header.correlation_id != id {
         return Err(format!("expected correlation id {id}, found {}", header.correlation_id));
     }
-    let response = R::Response::decode(&mut answer, version).map_err(|error| wrong(&error))?;
-    if answer.has_remaining() {
-        return Err(wrong(&format!("{} trailing bytes", answer.remaining())));
+    let response = R::Response::decode(&mut reply, version).map_err(|error| wrong(&error))?;
+    if reply.has_remaining() {
+        return Err(wrong(&format!("{} trailing bytes", reply.remaining())));
     }
     Ok(response)
 }

@@ -17,7 +17,7 @@ pub enum ClientError {
     },
     /// The connection closed, or the response is malformed.
     #[error("{api} at {address}: {reason}")]
-    Broken {
+    Disconnected {
         /// The node.
         address: Address,
         /// The API name.
@@ -59,7 +59,7 @@ pub enum ClientError {
     },
     /// The node returned a Kafka error code.
     #[error("{what}: {message} ({code})")]
-    Refused {
+    Rejected {
         /// The operation or resource.
         what: String,
         /// Kafka's code.
@@ -79,23 +79,23 @@ impl ClientError {
     /// Builds the error for a Kafka error code; `message` is the node's error message.
     pub(crate) fn refused(what: impl Into<String>, code: ResponseError, message: Option<&str>) -> Self {
         let message = message.filter(|message| !message.is_empty()).unwrap_or_else(|| meaning(code)).to_owned();
-        Self::Refused { what: what.into(), code, message }
+        Self::Rejected { what: what.into(), code, message }
     }
 
     /// Whether a retry, possibly at another node, can succeed.
     pub(crate) fn is_retriable(&self) -> bool {
         match self {
-            Self::Connect { .. } | Self::Broken { .. } | Self::TimedOut { .. } | Self::NoLeader { .. } => true,
+            Self::Connect { .. } | Self::Disconnected { .. } | Self::TimedOut { .. } | Self::NoLeader { .. } => true,
             Self::NotOffered { .. } | Self::Request { .. } => false,
-            Self::Refused { code, .. } => code.is_retriable(),
+            Self::Rejected { code, .. } => code.is_retriable(),
         }
     }
 
     /// Whether the request may have taken effect despite the error.
     pub(crate) fn may_be_done(&self) -> bool {
         match self {
-            Self::Broken { .. } | Self::TimedOut { .. } => true,
-            Self::Refused { code, .. } => {
+            Self::Disconnected { .. } | Self::TimedOut { .. } => true,
+            Self::Rejected { code, .. } => {
                 matches!(code, ResponseError::RequestTimedOut | ResponseError::CoordinatorNotAvailable)
             }
             Self::Connect { .. } | Self::NotOffered { .. } | Self::Request { .. } | Self::NoLeader { .. } => false,
@@ -105,7 +105,7 @@ impl ClientError {
     /// Kafka's code, if there is one.
     pub(crate) fn code(&self) -> Option<ResponseError> {
         match self {
-            Self::Refused { code, .. } => Some(*code),
+            Self::Rejected { code, .. } => Some(*code),
             _ => None,
         }
     }

@@ -108,7 +108,7 @@ impl Client {
     /// No node is reachable, or one does not support the request.
     pub async fn list_groups(&self) -> Result<(Vec<GroupListing>, Vec<ClientError>), ClientError> {
         let mut groups = BTreeMap::new();
-        let (mut failures, mut answers) = (Vec::new(), 0);
+        let (mut failures, mut responses) = (Vec::new(), 0);
         for (node, _) in self.nodes().await? {
             let request = |_version| ListGroupsRequest::default();
             let response = match self.call_node(node, LIST_GROUPS, self.attempt(), request).await {
@@ -120,7 +120,7 @@ impl Client {
                 Err(error) => return Err(error),
             };
             check(|| format!("groups of node {node}"), response.error_code, None)?;
-            answers += 1;
+            responses += 1;
             for listed in response.groups {
                 let group = listed.group_id.to_string();
                 let state = Some(listed.group_state.to_string()).filter(|state| !state.is_empty());
@@ -130,7 +130,7 @@ impl Client {
             }
         }
         match failures.pop() {
-            Some(error) if answers == 0 => Err(error),
+            Some(error) if responses == 0 => Err(error),
             last => Ok((groups.into_values().collect(), failures.into_iter().chain(last).collect())),
         }
     }
@@ -169,14 +169,14 @@ impl Client {
         let request = |_version: i16| DeleteGroupsRequest::default().with_groups_names(vec![GroupId(text(group))]);
         let mut may_be_done = false;
         self.with_retries(async || {
-            let answer = self.at_coordinator(group, DELETE_GROUPS, self.timeout(), request).await;
-            let answer = answer.and_then(|response| {
+            let reply = self.at_coordinator(group, DELETE_GROUPS, self.timeout(), request).await;
+            let reply = reply.and_then(|response| {
                 self.check_coordinator_error(group, response.results.first().map_or(0, |result| result.error_code))
             });
-            match answer {
+            match reply {
                 // An earlier attempt, whose response was lost, deleted the group.
                 Err(error) if may_be_done && error.code() == Some(ResponseError::GroupIdNotFound) => Ok(()),
-                answer => answer.inspect_err(|error| may_be_done |= error.may_be_done()),
+                reply => reply.inspect_err(|error| may_be_done |= error.may_be_done()),
             }
         })
         .await

@@ -50,7 +50,7 @@ impl Client {
     /// Returns one topic, without auto-creating it.
     ///
     /// # Errors
-    /// `Refused` with UNKNOWN_TOPIC_OR_PARTITION if it does not exist.
+    /// `Rejected` with UNKNOWN_TOPIC_OR_PARTITION if it does not exist.
     pub async fn topic(&self, name: &str) -> Result<TopicInfo, ClientError> {
         once_known(self.timeout(), async || {
             let response = self.metadata(Some(&[name.to_owned()])).await?;

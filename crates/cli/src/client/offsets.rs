@@ -54,7 +54,7 @@ impl Query<'_> {
     fn of(self, partition: i32) -> ListOffsetsPartition {
         let query = ListOffsetsPartition::default().with_partition_index(partition).with_current_leader_epoch(-1);
         match self {
-            Self::Of(asked) => query.with_timestamp(asked.timestamp()),
+            Self::Of(requested) => query.with_timestamp(requested.timestamp()),
             Self::MayHold(from, name) => {
                 let from = Offset(from.get(&partition).copied().unwrap_or(0));
                 let fields = BTreeMap::from([(NameSearch::FIELD, NameSearch { from, name }.encode())]);
@@ -76,9 +76,9 @@ impl Client {
     pub async fn try_offsets(
         &self,
         topics: &[TopicInfo],
-        asked: OffsetSpec,
+        requested: OffsetSpec,
     ) -> BTreeMap<Partition, Result<FoundOffset, ClientError>> {
-        self.query_leaders(topics, Query::Of(asked)).await
+        self.query_leaders(topics, Query::Of(requested)).await
     }
 
     async fn query_leaders(
@@ -109,8 +109,8 @@ impl Client {
     ///
     /// # Errors
     /// The topic is unknown, or a partition has no leader within the time-out.
-    pub async fn offsets(&self, topic: &str, asked: OffsetSpec) -> Result<BTreeMap<i32, FoundOffset>, ClientError> {
-        self.query_topic(topic, Query::Of(asked)).await
+    pub async fn offsets(&self, topic: &str, requested: OffsetSpec) -> Result<BTreeMap<i32, FoundOffset>, ClientError> {
+        self.query_topic(topic, Query::Of(requested)).await
     }
 
     /// Advances each partition's offset past the batches that cannot contain `name`. A leader scans a few thousand
@@ -176,12 +176,12 @@ impl Client {
                 found.insert(key, result);
             }
         }
-        let answer = |key: Partition| {
+        let reply = |key: Partition| {
             let result =
                 found.remove(&key).unwrap_or_else(|| Err(ClientError::NoLeader { what: partition_label(&key) }));
             (key, result)
         };
-        partitions.into_iter().map(answer).collect()
+        partitions.into_iter().map(reply).collect()
     }
 }
 

@@ -95,12 +95,12 @@ impl Client {
             ProduceRequest::default().with_acks(ACKS_ALL).with_timeout_ms(timeout_ms).with_topic_data(vec![topic])
         };
         let response = self.call_node(leader, PRODUCE, self.attempt(), request).await?;
-        let answer = response.responses.first().and_then(|topic| topic.partition_responses.first());
-        let Some(answer) = answer else {
+        let reply = response.responses.first().and_then(|topic| topic.partition_responses.first());
+        let Some(reply) = reply else {
             return Err(ClientError::NoLeader { what: partition_label(topic, partition) });
         };
-        check(|| partition_label(topic, partition), answer.error_code, answer.error_message.as_ref())?;
-        Ok(Appended { base_offset: answer.base_offset })
+        check(|| partition_label(topic, partition), reply.error_code, reply.error_message.as_ref())?;
+        Ok(Appended { base_offset: reply.base_offset })
     }
 
     /// Fetches batches from one leader, without retries. Waits up to `wait` for the first batch.

@@ -6,7 +6,7 @@ use anyhow::bail;
 use clap::Args;
 use duolog_replication::admin::{AdminReply, AdminRequest};
 
-use super::{NodeArgs, ask, first_reachable, unexpected};
+use super::{NodeArgs, first_reachable, send_request, unexpected};
 use crate::output::Out;
 
 #[derive(Debug, Args)]
@@ -37,7 +37,7 @@ pub async fn run(command: BackupCommand) -> anyhow::Result<()> {
     // Skip only unreachable nodes. A failed backup leaves a non-empty directory, which the next node may share.
     let (address, _) = first_reachable(&node.nodes).await?;
     let request = AdminRequest::Backup { path: to.clone(), with_uncommitted };
-    let AdminReply::Done { lines } = ask(address, &request).await? else {
+    let AdminReply::Done { lines } = send_request(address, &request).await? else {
         return Err(unexpected(address));
     };
     let mut out = Out::default();

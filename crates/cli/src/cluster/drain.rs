@@ -5,7 +5,7 @@ use clap::Args;
 use duolog_replication::admin::{AdminReply, AdminRequest};
 
 use super::steps::address_of;
-use super::{NodeArgs, ask, fetch_status, unexpected};
+use super::{NodeArgs, fetch_status, send_request, unexpected};
 use crate::output::Out;
 
 #[derive(Debug, Args)]
@@ -31,7 +31,7 @@ pub async fn run(command: DrainCommand) -> anyhow::Result<()> {
     let status = fetch_status(&node.nodes).await?;
     let address = address_of(&status, id)
         .with_context(|| format!("node {id} is not a member of the cluster; see: duolog cluster status"))?;
-    let AdminReply::Done { lines } = ask(&address, &AdminRequest::Drain { on: !undo }).await? else {
+    let AdminReply::Done { lines } = send_request(&address, &AdminRequest::Drain { on: !undo }).await? else {
         return Err(unexpected(&address));
     };
     let mut out = Out::default();

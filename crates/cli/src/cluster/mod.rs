@@ -78,7 +78,7 @@ fn node_address(text: &str) -> anyhow::Result<String> {
     Ok(text.trim().parse::<Address>()?.to_string())
 }
 
-async fn ask(node: &str, request: &AdminRequest) -> anyhow::Result<AdminReply> {
+async fn send_request(node: &str, request: &AdminRequest) -> anyhow::Result<AdminReply> {
     match admin::call(node, request).await.map_err(anyhow::Error::msg)? {
         AdminReply::Failed { reason } => bail!("{node}: {reason}"),
         reply => Ok(reply),
@@ -94,7 +94,7 @@ fn unexpected(node: &str) -> anyhow::Error {
 async fn first_reachable(nodes: &[String]) -> anyhow::Result<(&str, StatusReply)> {
     let mut errors = Vec::new();
     for node in nodes {
-        match ask(node, &AdminRequest::Status).await {
+        match send_request(node, &AdminRequest::Status).await {
             Ok(AdminReply::Status(status)) => return Ok((node.as_str(), status)),
             Ok(_) => return Err(unexpected(node)),
             Err(error) => errors.push(format!("{error:#}")),

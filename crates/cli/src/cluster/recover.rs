@@ -3,7 +3,7 @@
 use clap::Args;
 use duolog_replication::admin::{AdminReply, AdminRequest};
 
-use super::{ask, first_reachable, node_address, unexpected};
+use super::{first_reachable, node_address, send_request, unexpected};
 use crate::output::Out;
 use crate::run::confirm;
 
@@ -28,7 +28,7 @@ pub async fn run(command: RecoverCommand) -> anyhow::Result<()> {
     let mut out = Out::default();
     // Reports an unreachable node with a hint.
     first_reachable(std::slice::from_ref(&node)).await?;
-    let AdminReply::Done { lines } = ask(&node, &AdminRequest::RecoverPreview).await? else {
+    let AdminReply::Done { lines } = send_request(&node, &AdminRequest::RecoverPreview).await? else {
         return Err(unexpected(&node));
     };
     if lines.is_empty() {
@@ -43,6 +43,6 @@ pub async fn run(command: RecoverCommand) -> anyhow::Result<()> {
     if !yes {
         confirm("this permanently accepts the data loss above", "accept")?;
     }
-    ask(&node, &AdminRequest::RecoverAcceptLoss).await?;
+    send_request(&node, &AdminRequest::RecoverAcceptLoss).await?;
     out.line("the node votes again; repeat this for other guarded nodes (duolog cluster status)")
 }

@@ -8,7 +8,7 @@ use anyhow::{Context, bail};
 use duolog_replication::Member;
 use duolog_replication::admin::{self, AdminReply, AdminRequest, GroupStatus, ReplicaStatus, StatusReply};
 
-use super::{ask, fetch_status, unexpected};
+use super::{fetch_status, send_request, unexpected};
 use crate::output::Out;
 
 /// How long a broker group may lack a leader, or a node be unreachable, before the command fails.
@@ -152,7 +152,7 @@ impl Steps {
     pub(super) async fn retire(&mut self, node: u64) -> anyhow::Result<()> {
         let mut first_error = None;
         for address in self.nodes.clone() {
-            match ask(&address, &AdminRequest::Retire { node }).await {
+            match send_request(&address, &AdminRequest::Retire { node }).await {
                 Ok(AdminReply::Done { lines }) => return lines.iter().try_for_each(|line| self.say(line)),
                 Ok(_) => return Err(unexpected(&address)),
                 Err(error) => {

@@ -172,8 +172,8 @@ impl Member<'_> {
         partitions: &[i32],
         committed: &BTreeMap<(String, i32), i64>,
     ) -> anyhow::Result<BTreeMap<i32, i64>> {
-        let asked = if self.from_beginning { OffsetSpec::Earliest } else { OffsetSpec::Latest };
-        let start = known(self.client.offsets(self.topic, asked).await?);
+        let requested = if self.from_beginning { OffsetSpec::Earliest } else { OffsetSpec::Latest };
+        let start = known(self.client.offsets(self.topic, requested).await?);
         let position = |partition: &i32| {
             let of_group = committed.get(&(self.topic.to_owned(), *partition)).copied();
             (*partition, of_group.or_else(|| start.get(partition).copied()).unwrap_or(0))

@@ -143,16 +143,16 @@ fn known(found: BTreeMap<i32, Option<i64>>) -> BTreeMap<i32, i64> {
     found.into_iter().map(|(partition, offset)| (partition, offset.unwrap_or(0))).collect()
 }
 
-fn wanted_partitions(topic: &str, known: &BTreeMap<i32, i64>, asked: &[i32]) -> anyhow::Result<Vec<i32>> {
-    if asked.is_empty() {
+fn wanted_partitions(topic: &str, known: &BTreeMap<i32, i64>, requested: &[i32]) -> anyhow::Result<Vec<i32>> {
+    if requested.is_empty() {
         return Ok(known.keys().copied().collect());
     }
-    for partition in asked {
+    for partition in requested {
         if !known.contains_key(partition) {
             bail!("--partition {partition}: topic {topic:?} has partitions 0 to {}", known.len().saturating_sub(1));
         }
     }
-    Ok(asked.to_vec())
+    Ok(requested.to_vec())
 }
 
 /// Checks that `offset` is within each wanted partition, and returns the start positions.

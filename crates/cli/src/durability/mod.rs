@@ -1,9 +1,9 @@
 //! `duolog durability`: each topic's mode, its guarantees, and the data currently at risk.
 //!
 //! - `report.rs`: a node's response;
-//! - `view.rs`: the merged responses; `promise.rs`: the guarantees as text.
+//! - `view.rs`: the merged responses; `guarantee.rs`: the guarantees as text.
 
-mod promise;
+mod guarantee;
 pub mod report;
 mod view;
 

@@ -7,7 +7,7 @@ use anyhow::ensure;
 use duolog_types::Durability;
 use serde::Serialize;
 
-use super::promise::{Guarantee, note, promise};
+use super::guarantee::{Guarantee, note, promise};
 use super::report::{Exposure, NodeReport};
 use crate::output::{Table, list};
 
@@ -56,11 +56,11 @@ const ACKS_NOTE: &str =
     "min.insync.replicas=1: this applies to acks=all; batches with acks=0 or acks=1 are replicated asynchronously";
 
 impl View {
-    /// Merges the reports, for the `asked` topics or, if there are none, for all.
+    /// Merges the reports, for the `requested` topics or, if there are none, for all.
     ///
     /// # Errors
     /// A requested topic is unknown to every node.
-    pub(super) fn new(reports: Vec<NodeReport>, silent: Vec<String>, asked: &[String]) -> anyhow::Result<Self> {
+    pub(super) fn new(reports: Vec<NodeReport>, silent: Vec<String>, requested: &[String]) -> anyhow::Result<Self> {
         let mut topics: BTreeMap<String, TopicView> = BTreeMap::new();
         for report in reports {
             for topic in report.topics {
@@ -85,10 +85,10 @@ impl View {
                 }
             }
         }
-        for name in asked {
+        for name in requested {
             ensure!(topics.contains_key(name), "topic {name:?} does not exist; `duolog topic list` shows all topics");
         }
-        topics.retain(|name, _| asked.is_empty() || asked.contains(name));
+        topics.retain(|name, _| requested.is_empty() || requested.contains(name));
         let topics = topics.into_values().map(TopicView::with_losses).collect();
         Ok(Self { topics, silent })
     }
@@ -116,7 +116,7 @@ impl fmt::Display for View {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.exposure_table())?;
         writeln!(f)?;
-        write!(f, "{}", self.promise_table())?;
+        write!(f, "{}", self.guarantee_table())?;
         for topic in &self.topics {
             if let Some(note) = &topic.note {
                 writeln!(f, "{}: {note}", topic.topic)?;
@@ -159,7 +159,7 @@ impl View {
     }
 
     /// One row per mode that occurs.
-    fn promise_table(&self) -> Table {
+    fn guarantee_table(&self) -> Table {
         let mut table = Table::new(&[
             "DURABILITY",
             "ACKNOWLEDGED WHEN",

@@ -413,8 +413,8 @@ mod tests {
             (search(Some("01A"), None, None), "34 hexadecimal digits"),
             (search(None, Some("k"), None), "with the key \"k\" (7 records searched); keys must match exactly"),
         ] {
-            let said = search.not_found(7).to_string();
-            assert!(said.contains("topic \"orders\" has no message") && said.contains(expected), "{said}");
+            let text = search.not_found(7).to_string();
+            assert!(text.contains("topic \"orders\" has no message") && text.contains(expected), "{text}");
         }
     }
 }

@@ -174,15 +174,15 @@ mod tests {
     fn out_of_range_offset_error_shows_valid_range() {
         let first = BTreeMap::from([(0, Some(5)), (1, Some(0))]);
         let end = BTreeMap::from([(0, Some(9)), (1, Some(0))]);
-        let said = |place| check_offset("t", place, &first, &end).map_err(|error| error.to_string());
-        assert_eq!((said((0, 5)), said((0, 8))), (Ok(()), Ok(())));
+        let text = |place| check_offset("t", place, &first, &end).map_err(|error| error.to_string());
+        assert_eq!((text((0, 5)), text((0, 8))), (Ok(()), Ok(())));
         for (place, expected) in [
             ((2, 5), "--partition 2: topic \"t\" has partitions 0 to 1"),
             ((0, 4), "--offset 4: partition 0 of topic \"t\" holds offsets 5 to 8"),
             ((0, 9), "--offset 9: partition 0 of topic \"t\" holds offsets 5 to 8"),
             ((1, 0), "--offset 0: partition 1 of topic \"t\" holds no records"),
         ] {
-            assert_eq!(said(place), Err(expected.to_owned()));
+            assert_eq!(text(place), Err(expected.to_owned()));
         }
     }
 }

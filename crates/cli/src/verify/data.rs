@@ -126,7 +126,7 @@ fn verify_group(broker_group: u32, dir: &Path) -> Result<GroupReport, LogError> 
 
 fn log_file(report: FileReport) -> LogFile {
     let (damage, torn_bytes) = match report.finding {
-        Some(Finding::Damage(error)) => (Some(error.to_string()), None),
+        Some(Finding::Corruption(error)) => (Some(error.to_string()), None),
         Some(Finding::TornTail { bytes }) => (None, Some(bytes)),
         None => (None, None),
     };
@@ -160,12 +160,12 @@ pub(super) fn show(out: &mut Out, report: &DataReport) -> anyhow::Result<()> {
     out.line(&format!("node {} of cluster {}", report.node_id, report.cluster))?;
     let mut table = Table::new(&["GROUP", "FILES", ">ENTRIES", ">LAST", ">BYTES", ">APPLIED", "STATE HASH", "VERDICT"]);
     for group in &report.groups {
-        let damaged = group.files.iter().filter(|file| file.damage.is_some()).count();
+        let corrupt = group.files.iter().filter(|file| file.damage.is_some()).count();
         let (applied, hash) = match &group.state {
             Ok(state) => (or_dash(state.applied_index), state.hash.clone()),
             Err(_) => ("-".to_owned(), "-".to_owned()),
         };
-        let verdict = match (damaged, &group.state) {
+        let verdict = match (corrupt, &group.state) {
             (0, _) if !group.missing.is_empty() => "ENTRIES MISSING".to_owned(),
             (0, Ok(_)) => "intact".to_owned(),
             (0, Err(_)) => "STATE CORRUPT".to_owned(),
@@ -186,8 +186,8 @@ pub(super) fn show(out: &mut Out, report: &DataReport) -> anyhow::Result<()> {
     for group in &report.groups {
         let id = group.broker_group;
         for file in &group.files {
-            if let Some(damage) = &file.damage {
-                out.line(&format!("broker group {id}: {damage}"))?;
+            if let Some(corruption) = &file.damage {
+                out.line(&format!("broker group {id}: {corruption}"))?;
             }
             if let Some(bytes) = file.torn_bytes {
                 let name = file.file.display();

@@ -51,7 +51,7 @@ struct StateHash {
 }
 
 /// Hashes by broker group, applied index and node.
-type Seen = BTreeMap<u32, BTreeMap<u64, BTreeMap<u64, String>>>;
+type HashesByGroup = BTreeMap<u32, BTreeMap<u64, BTreeMap<u64, String>>>;
 
 /// # Errors
 /// No node is reachable, or the reachable nodes know no members.
@@ -71,7 +71,7 @@ pub(super) async fn compare(http: &[Address]) -> anyhow::Result<ReplicasReport> 
          status`",
         list(responses.keys())
     );
-    let mut seen = Seen::new();
+    let mut seen = HashesByGroup::new();
     for _ in 0..POLLS {
         let polls = nodes.iter().map(async |(node, address)| (*node, fetch_hashes(address).await));
         for (node, hashes) in join_all(polls).await {
@@ -97,14 +97,14 @@ async fn fetch_hashes(address: &Address) -> anyhow::Result<StateHashes> {
     serde_json::from_str(&text).with_context(|| format!("invalid response from {address}"))
 }
 
-fn note(seen: &mut Seen, node: u64, hashes: StateHashes) {
+fn note(seen: &mut HashesByGroup, node: u64, hashes: StateHashes) {
     for (group, StateHash { applied, hash }) in hashes.groups {
         seen.entry(group).or_default().entry(applied.unwrap_or(0)).or_default().insert(node, hash);
     }
 }
 
 /// Selects per group the index at which replicas differ, or else the one at which most were seen.
-fn group_reports(seen: &Seen) -> Vec<GroupReport> {
+fn group_reports(seen: &HashesByGroup) -> Vec<GroupReport> {
     let report = |(group, by_index): (&u32, &BTreeMap<u64, BTreeMap<u64, String>>)| {
         let differ = |hashes: &BTreeMap<u64, String>| hashes.values().collect::<BTreeSet<_>>().len() > 1;
         let different = by_index.iter().find(|(_, hashes)| differ(hashes));
@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     fn seen(of: &[(u64, u64, &str)]) -> Vec<GroupReport> {
-        let mut seen = Seen::new();
+        let mut seen = HashesByGroup::new();
         for (node, index, hash) in of {
             let hash = StateHash { applied: Some(*index), hash: (*hash).to_owned() };
             note(&mut seen, *node, StateHashes { groups: [(0, hash)].into() });

@@ -119,12 +119,12 @@ impl SimDisk {
         for inode in state.inodes.values_mut() {
             inode.lose_power(&mut random);
         }
-        state.begin_life();
+        state.begin_boot();
     }
 
     /// Simulates a process kill: keeps all written data, invalidates all open handles, and clears all faults.
     pub fn kill(&self) {
-        self.state.lock().begin_life();
+        self.state.lock().begin_boot();
     }
 
     /// A copy that shares nothing with this disk.
@@ -214,7 +214,7 @@ impl State {
         self.names.values().map(|inode| self.inodes[inode].current.len).sum()
     }
 
-    fn begin_life(&mut self) {
+    fn begin_boot(&mut self) {
         self.life += 1;
         self.faults = Faults::default();
     }

@@ -31,7 +31,7 @@ fn recovery_never_checksums_changed_tail_bytes() {
     }
     let (disk, ..) = killed_log();
     let hooked = HookedDisk::new(Arc::new(disk.process()), Arc::new(Changes));
-    let opened = CommitLog::open(Arc::new(hooked), Path::new(DIR), small(), Arc::new(Deaf));
+    let opened = CommitLog::open(Arc::new(hooked), Path::new(DIR), small(), Arc::new(NoopObserver));
     assert!(matches!(opened, Err(LogError::Corrupt { .. })), "{:?}", opened.map(|(_, recovered)| recovered));
     assert_eq!(open(&disk).1.last, Some((Term(1), LogIndex(14))), "nothing was changed");
 }
@@ -126,15 +126,15 @@ fn damage_each_byte_of_the_last_header(disk: &SimDisk) {
     let header_bytes = 64 + 50;
     for at in 0..header_bytes {
         let disk = disk.fork();
-        let mut damaged = bytes.clone();
-        damaged[at] ^= 0x40;
-        disk.set_file(&path, &damaged);
+        let mut corrupt = bytes.clone();
+        corrupt[at] ^= 0x40;
+        disk.set_file(&path, &corrupt);
         match open_with(&disk, small()) {
             Err(LogError::Corrupt { file, .. } | LogError::UnsupportedVersion { file, .. }) => assert_eq!(file, path),
             Err(error) => panic!("byte {at}: {error}"),
             Ok((_, recovered)) => panic!("byte {at}: opened up to {:?}", recovered.last),
         }
-        assert_eq!(disk.file(&path), damaged, "nothing is changed");
+        assert_eq!(disk.file(&path), corrupt, "nothing is changed");
     }
 }
 
@@ -307,17 +307,17 @@ fn failed_open_writes_no_sidecar_and_deletes_no_files() {
     drop(log);
     assert!(!whole.paths().iter().any(|path| path.ends_with("left.tmp")), "a start that succeeds removes it");
     // Corrupt the second archive, and in another case a segment.
-    let damaged = without_sidecars.fork();
-    let mut content = damaged.file(&archives[1]);
+    let corrupt = without_sidecars.fork();
+    let mut content = corrupt.file(&archives[1]);
     content[130] ^= 1;
-    damaged.set_file(&archives[1], &content);
-    assert_rejected_unchanged(&damaged);
-    let damaged = without_sidecars;
-    let segment = segment_files(&damaged)[0].clone();
+    corrupt.set_file(&archives[1], &content);
+    assert_rejected_unchanged(&corrupt);
+    let corrupt = without_sidecars;
+    let segment = segment_files(&corrupt)[0].clone();
     assert_eq!(segment, path);
     let mut content = bytes;
     content[200] ^= 1;
-    damaged.set_file(&segment, &content);
-    damaged.set_file(&PathBuf::from(format!("{}.index", segment.display())), b"");
-    assert_rejected_unchanged(&damaged);
+    corrupt.set_file(&segment, &content);
+    corrupt.set_file(&PathBuf::from(format!("{}.index", segment.display())), b"");
+    assert_rejected_unchanged(&corrupt);
 }

@@ -52,14 +52,14 @@ fn sealed_segment_corruption_is_found_despite_intact_sidecar() {
     let mut found = 0;
     for at in (0..used).step_by(7) {
         let disk = original.fork();
-        let mut damaged = bytes.clone();
-        damaged[at] ^= 0x10;
-        disk.set_file(&path, &damaged);
+        let mut corrupt = bytes.clone();
+        corrupt[at] ^= 0x10;
+        disk.set_file(&path, &corrupt);
         if at == 8 {
             continue; // The format version has its own error.
         }
         match &findings(&disk)[..] {
-            [(_, Finding::Damage(LogError::Corrupt { file, position_bytes, .. })), ..] => {
+            [(_, Finding::Corruption(LogError::Corrupt { file, position_bytes, .. })), ..] => {
                 assert_eq!(*file, path);
                 assert!(*position_bytes <= at as u64, "byte {at}");
                 found += 1;

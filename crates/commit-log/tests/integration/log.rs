@@ -72,7 +72,7 @@ fn group_commit_batches_flushes() {
 
 #[test]
 fn deadline_or_byte_threshold_triggers_flush() {
-    for (options, wish, length) in [
+    for (options, policy, length) in [
         (LogOptions { flush_delay_ms_max: 5, ..quiet() }, NEVER, 1),
         (quiet(), FlushPolicy::WithinMs(5), 1),
         (quiet(), FlushPolicy::Now, 1),
@@ -80,7 +80,8 @@ fn deadline_or_byte_threshold_triggers_flush() {
     ] {
         let (log, _) = open_with(&SimDisk::new(), options).unwrap();
         let (sender, receiver) = mpsc::channel();
-        log.append(vec![entry(0, 1, vec![0; length], wish)], Some(Box::new(move |r| sender.send(r).unwrap()))).unwrap();
+        log.append(vec![entry(0, 1, vec![0; length], policy)], Some(Box::new(move |r| sender.send(r).unwrap())))
+            .unwrap();
         receiver.recv().unwrap().unwrap();
     }
 }
@@ -206,8 +207,8 @@ fn flush_or_write_error_fails_log() {
         break_disk(&disk);
         assert!(log.failure().is_none());
         let (done, waited) = mpsc::channel();
-        let asked = log.clone();
-        let on_flushed = move |result: Result<(), LogError>| done.send((result, asked.failure())).unwrap();
+        let requested = log.clone();
+        let on_flushed = move |result: Result<(), LogError>| done.send((result, requested.failure())).unwrap();
         log.append(vec![entry(3, 1, "x", FlushPolicy::Now)], Some(Box::new(on_flushed))).unwrap();
         let (result, failure) = waited.recv().unwrap();
         assert!(matches!(result, Err(LogError::Io { .. })));
@@ -402,14 +403,14 @@ fn failed_segment_deletion_is_retried_before_next() {
     struct FailsOnce(AtomicBool);
     impl DiskHook for FailsOnce {
         fn before_remove(&self, path: &Path) -> std::io::Result<()> {
-            let is_refused =
+            let is_rejected =
                 path.extension().is_some_and(|end| end == "segment") && !self.0.swap(true, Ordering::Relaxed);
-            if is_refused { Err(std::io::ErrorKind::PermissionDenied.into()) } else { Ok(()) }
+            if is_rejected { Err(std::io::ErrorKind::PermissionDenied.into()) } else { Ok(()) }
         }
     }
     let disk = SimDisk::new();
     let hooked = HookedDisk::new(Arc::new(disk.process()), Arc::new(FailsOnce(AtomicBool::new(false))));
-    let (log, _) = CommitLog::open(Arc::new(hooked), Path::new(DIR), small(), Arc::new(Deaf)).unwrap();
+    let (log, _) = CommitLog::open(Arc::new(hooked), Path::new(DIR), small(), Arc::new(NoopObserver)).unwrap();
     append_and_wait(&log, 0..400, 1);
     log.purge(LogIndex(390), Term(1));
     assert!(matches!(log.delete_segments_below(LogIndex(300)), Err(LogError::Io { .. })));
@@ -455,7 +456,7 @@ fn works_on_real_disk() {
     let usage = disk.usage(dir.path()).unwrap();
     assert!(usage.free_bytes > 0 && usage.free_bytes <= usage.total_bytes, "{usage:?}");
     for round in 0..3 {
-        let (log, recovered) = CommitLog::open(disk.clone(), &path, small(), Arc::new(Deaf)).unwrap();
+        let (log, recovered) = CommitLog::open(disk.clone(), &path, small(), Arc::new(NoopObserver)).unwrap();
         assert_eq!(recovered.last.map(|(_, i)| i.0 + 1).unwrap_or(0), round * 100);
         append_and_wait(&log, round * 100..round * 100 + 100, round + 1);
         for i in 0..(round + 1) * 100 {

@@ -51,7 +51,8 @@ fn gap(disk: &SimDisk) -> Arc<ChainGap> {
 }
 
 fn resume(disk: &SimDisk, resume: Resume) -> Result<CommitLog, LogError> {
-    CommitLog::resume(Arc::new(disk.process()), Path::new(DIR), small(), Arc::new(Deaf), resume).map(|(log, _)| log)
+    CommitLog::resume(Arc::new(disk.process()), Path::new(DIR), small(), Arc::new(NoopObserver), resume)
+        .map(|(log, _)| log)
 }
 
 fn id(term: u64, index: u64) -> LogId {

@@ -131,7 +131,8 @@ fn with_hook(disk: &SimDisk) -> (CommitLog, Arc<AtRemoval>) {
     let hook = Arc::new(AtRemoval::default());
     let hooked = HookedDisk::new(Arc::new(disk.process()), hook.clone());
     let options = LogOptions { flush_delay_ms_max: 60_000, ..small() };
-    let (log, _) = CommitLog::open(Arc::new(hooked), Path::new(DIR), options, Arc::new(Deaf)).expect("it opens");
+    let (log, _) =
+        CommitLog::open(Arc::new(hooked), Path::new(DIR), options, Arc::new(NoopObserver)).expect("it opens");
     (log, hook)
 }
 

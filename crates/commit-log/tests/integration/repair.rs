@@ -50,10 +50,10 @@ fn sealed_by(segment_size_bytes: u64, append: impl Fn(&CommitLog, u64) -> u64) -
 
 impl Sealed {
     /// Opens the log with corrupt bytes in the segment.
-    fn damaged(&self, damage: impl FnOnce(&mut [u8])) -> (SimDisk, CommitLog) {
+    fn damaged(&self, corruption: impl FnOnce(&mut [u8])) -> (SimDisk, CommitLog) {
         let disk = self.disk.fork();
         let mut bytes = self.bytes.clone();
-        damage(&mut bytes);
+        corruption(&mut bytes);
         disk.set_file(&self.path, &bytes);
         let (log, _) = open(&disk);
         (disk, log)

@@ -2,41 +2,41 @@
 
 use duolog_record::group::MemberId;
 
+use super::event_context::EventContext;
 use super::group::{Group, Phase};
-use super::turn::EventContext;
 
 impl Group {
-    /// Processes all due deadlines. Afterwards the next deadline is after `turn.now`, or the group is due again
+    /// Processes all due deadlines. Afterwards the next deadline is after `context.now`, or the group is due again
     /// immediately.
-    pub fn expire(&mut self, turn: &mut EventContext<'_>) {
+    pub fn expire(&mut self, context: &mut EventContext<'_>) {
         let before = self.counts();
-        self.pending_members.retain(|_, deadline| *deadline > turn.now);
-        self.expire_sessions(turn);
-        self.expire_sync(turn);
-        self.handle_removals(turn, before);
-        if self.join_deadline.is_some_and(|deadline| deadline <= turn.now) {
-            self.join_deadline_passed(turn);
+        self.pending_members.retain(|_, deadline| *deadline > context.now);
+        self.expire_sessions(context);
+        self.expire_sync(context);
+        self.handle_removals(context, before);
+        if self.join_deadline.is_some_and(|deadline| deadline <= context.now) {
+            self.join_deadline_passed(context);
         }
     }
 
-    fn expire_sessions(&mut self, turn: &mut EventContext<'_>) {
-        let ended = |deadline: Option<u64>| deadline.is_some_and(|deadline| deadline <= turn.now);
+    fn expire_sessions(&mut self, context: &mut EventContext<'_>) {
+        let ended = |deadline: Option<u64>| deadline.is_some_and(|deadline| deadline <= context.now);
         let expired: Vec<MemberId> =
             self.members.iter().filter(|(_, m)| ended(m.session_deadline())).map(|(id, _)| id.clone()).collect();
         for id in &expired {
-            self.remove(turn, id);
+            self.remove(context, id);
         }
     }
 
     /// Removes members that got a JoinGroup response but sent no SyncGroup within the rebalance timeout.
-    fn expire_sync(&mut self, turn: &mut EventContext<'_>) {
-        if self.sync_deadline.is_none_or(|deadline| deadline > turn.now) {
+    fn expire_sync(&mut self, context: &mut EventContext<'_>) {
+        if self.sync_deadline.is_none_or(|deadline| deadline > context.now) {
             return;
         }
         self.sync_deadline = None;
         if matches!(self.phase, Phase::CompletingRebalance | Phase::Stable) {
             for id in std::mem::take(&mut self.pending_sync) {
-                self.remove(turn, &id);
+                self.remove(context, &id);
             }
         }
     }

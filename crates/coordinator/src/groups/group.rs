@@ -11,8 +11,8 @@ use duolog_record::group::{GroupId, GroupMember, GroupMetadata, GroupState, Inst
 
 use super::error::GroupError;
 use super::event::ProposalId;
+use super::event_context::{EventContext, JoinReply, JoinedMember, SyncReply};
 use super::member::Member;
-use super::turn::{EventContext, JoinReply, JoinedMember, SyncReply};
 
 /// The state of a group, with Kafka's names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -85,7 +85,7 @@ impl Group {
     }
 
     /// Loads a group from its last committed snapshot. Every session gets its full timeout.
-    pub fn load(metadata: &GroupMetadata, turn: &EventContext<'_>) -> Self {
+    pub fn load(metadata: &GroupMetadata, context: &EventContext<'_>) -> Self {
         let mut group = Self::new(metadata.group.clone());
         group.generation = metadata.generation;
         group.protocol_type.clone_from(&metadata.protocol_type);
@@ -94,7 +94,7 @@ impl Group {
         group.phase = if metadata.members.is_empty() { Phase::Empty } else { Phase::Stable };
         for durable in &metadata.members {
             let mut member = Member::new(durable.clone(), false);
-            member.renew(turn);
+            member.renew(context);
             if let Some(instance) = &durable.instance_id {
                 group.static_members.insert(instance.clone(), durable.member_id.clone());
             }
@@ -157,9 +157,9 @@ impl Group {
     }
 
     /// Removes a member. Its parked requests fail with `UnknownMemberId`.
-    pub fn remove(&mut self, turn: &mut EventContext<'_>, id: &MemberId) {
+    pub fn remove(&mut self, context: &mut EventContext<'_>, id: &MemberId) {
         let Some(mut member) = self.members.remove(id) else { return };
-        member.refuse_all(turn, GroupError::UnknownMemberId);
+        member.reject_all(context, GroupError::UnknownMemberId);
         if let Some(instance) = &member.durable.instance_id {
             self.static_members.remove(instance);
         }
@@ -170,9 +170,9 @@ impl Group {
     }
 
     /// Gives a static member a new id and fences the old one.
-    pub fn replace_static(&mut self, turn: &mut EventContext<'_>, old: &MemberId, new: &MemberId) {
+    pub fn replace_static(&mut self, context: &mut EventContext<'_>, old: &MemberId, new: &MemberId) {
         let mut member = self.members.remove(old).expect("static members name members");
-        member.refuse_all(turn, GroupError::FencedInstanceId);
+        member.reject_all(context, GroupError::FencedInstanceId);
         member.durable.member_id = new.clone();
         let instance = member.durable.instance_id.clone().expect("a static member has an instance id");
         self.static_members.insert(instance, new.clone());

@@ -2,16 +2,16 @@
 
 use super::error::GroupError;
 use super::event::{HeartbeatRequest, RequestId};
+use super::event_context::{EventContext, ReplyBody};
 use super::group::{Group, Phase};
-use super::turn::{EventContext, ReplyBody};
 
 impl Group {
-    pub fn heartbeat(&mut self, turn: &mut EventContext<'_>, reply_to: RequestId, request: &HeartbeatRequest) {
-        let result = self.beat(turn, request);
-        turn.reply(reply_to, ReplyBody::Heartbeat(result));
+    pub fn heartbeat(&mut self, context: &mut EventContext<'_>, reply_to: RequestId, request: &HeartbeatRequest) {
+        let result = self.beat(context, request);
+        context.reply(reply_to, ReplyBody::Heartbeat(result));
     }
 
-    fn beat(&mut self, turn: &EventContext<'_>, request: &HeartbeatRequest) -> Result<(), GroupError> {
+    fn beat(&mut self, context: &EventContext<'_>, request: &HeartbeatRequest) -> Result<(), GroupError> {
         if self.phase == Phase::Dead {
             return Err(GroupError::CoordinatorNotAvailable);
         }
@@ -22,11 +22,11 @@ impl Group {
         match self.phase {
             Phase::Empty | Phase::Dead => Err(GroupError::UnknownMemberId),
             Phase::PreparingRebalance => {
-                self.member_mut(&request.member_id).renew(turn);
+                self.member_mut(&request.member_id).renew(context);
                 Err(GroupError::RebalanceInProgress)
             }
             Phase::CompletingRebalance | Phase::Stable => {
-                self.member_mut(&request.member_id).renew(turn);
+                self.member_mut(&request.member_id).renew(context);
                 Ok(())
             }
         }

@@ -5,9 +5,9 @@ use duolog_record::group::{GroupMember, GroupRecord, MemberId, MemberProtocol};
 
 use super::error::GroupError;
 use super::event::{JoinRequest, RequestId};
+use super::event_context::{EventContext, GroupCommand, Purpose, ReplyBody};
 use super::group::{Group, Phase};
 use super::member::Member;
-use super::turn::{EventContext, GroupCommand, Purpose, ReplyBody};
 
 /// Maximum protocols per member. Clients send one per assignor, and the names are compared across all members.
 const PROTOCOLS_MAX: usize = 64;
@@ -16,31 +16,31 @@ const PROTOCOLS_MAX: usize = 64;
 const PROTOCOLS_BYTES_MAX: usize = 4 << 20;
 
 impl Group {
-    pub fn join(&mut self, turn: &mut EventContext<'_>, reply_to: RequestId, request: JoinRequest) {
+    pub fn join(&mut self, context: &mut EventContext<'_>, reply_to: RequestId, request: JoinRequest) {
         if self.phase == Phase::Dead {
-            return turn.refuse_join(reply_to, GroupError::CoordinatorNotAvailable, request.member_id);
+            return context.reject_join(reply_to, GroupError::CoordinatorNotAvailable, request.member_id);
         }
-        if !self.has_capacity_for(turn, request.member_id.as_ref()) {
+        if !self.has_capacity_for(context, request.member_id.as_ref()) {
             if let Some(id) = &request.member_id {
                 self.pending_members.remove(id);
-                self.remove(turn, id);
-                self.complete_if_all_joined(turn);
+                self.remove(context, id);
+                self.complete_if_all_joined(context);
             }
-            return turn.refuse_join(reply_to, GroupError::GroupMaxSizeReached, None);
+            return context.reject_join(reply_to, GroupError::GroupMaxSizeReached, None);
         }
         if !are_bounded(&request.protocols) || !self.supports_protocols(&request.protocol_type, &request.protocols) {
-            return turn.refuse_join(reply_to, GroupError::InconsistentGroupProtocol, request.member_id);
+            return context.reject_join(reply_to, GroupError::InconsistentGroupProtocol, request.member_id);
         }
         match request.member_id.clone() {
-            None => self.join_without_id(turn, reply_to, request),
-            Some(id) => self.join_with_id(turn, reply_to, id, request),
+            None => self.join_without_id(context, reply_to, request),
+            Some(id) => self.join_with_id(context, reply_to, id, request),
         }
     }
 
     /// During a rebalance only joined members are counted, so an oversized group rejects the last to join.
-    fn has_capacity_for(&self, turn: &EventContext<'_>, id: Option<&MemberId>) -> bool {
+    fn has_capacity_for(&self, context: &EventContext<'_>, id: Option<&MemberId>) -> bool {
         let member = id.and_then(|id| self.members.get(id));
-        let size_max = turn.config.group_size_max;
+        let size_max = context.config.group_size_max;
         match self.phase {
             Phase::Empty | Phase::Dead => true,
             Phase::PreparingRebalance => {
@@ -50,68 +50,74 @@ impl Group {
         }
     }
 
-    fn join_without_id(&mut self, turn: &mut EventContext<'_>, reply_to: RequestId, request: JoinRequest) {
+    fn join_without_id(&mut self, context: &mut EventContext<'_>, reply_to: RequestId, request: JoinRequest) {
         if let Some(instance) = request.instance_id.clone() {
             let id = MemberId(format!("{instance}-{}", request.uuid));
             match self.static_members.get(&instance).cloned() {
-                Some(old) => self.rejoin_static(turn, reply_to, &old, id, request),
-                None => self.add_and_rebalance(turn, reply_to, id, request),
+                Some(old) => self.rejoin_static(context, reply_to, &old, id, request),
+                None => self.add_and_rebalance(context, reply_to, id, request),
             }
             return;
         }
         let id = MemberId(format!("{}-{}", request.client_id, request.uuid));
         if request.requires_member_id {
-            self.pending_members.insert(id.clone(), turn.deadline(request.session_timeout_ms));
-            turn.refuse_join(reply_to, GroupError::MemberIdRequired, Some(id));
+            self.pending_members.insert(id.clone(), context.deadline(request.session_timeout_ms));
+            context.reject_join(reply_to, GroupError::MemberIdRequired, Some(id));
         } else {
-            self.add_and_rebalance(turn, reply_to, id, request);
+            self.add_and_rebalance(context, reply_to, id, request);
         }
     }
 
-    fn join_with_id(&mut self, turn: &mut EventContext<'_>, reply_to: RequestId, id: MemberId, request: JoinRequest) {
+    fn join_with_id(
+        &mut self,
+        context: &mut EventContext<'_>,
+        reply_to: RequestId,
+        id: MemberId,
+        request: JoinRequest,
+    ) {
         if self.pending_members.contains_key(&id) && request.instance_id.is_none() {
-            return self.add_and_rebalance(turn, reply_to, id, request);
+            return self.add_and_rebalance(context, reply_to, id, request);
         }
         if let Err(error) = self.check_member(&id, request.instance_id.as_ref()) {
-            return turn.refuse_join(reply_to, error, Some(id));
+            return context.reject_join(reply_to, error, Some(id));
         }
         let changed = !self.members[&id].matches(&request.protocols);
         match self.phase {
             // An earlier JoinGroup response was lost, or a follower retries. Nothing has changed.
-            Phase::CompletingRebalance if !changed => self.reply_with_current_generation(turn, reply_to, &id),
+            Phase::CompletingRebalance if !changed => self.reply_with_current_generation(context, reply_to, &id),
             Phase::Stable if !changed && !self.is_leader(&id) => {
-                self.reply_with_current_generation(turn, reply_to, &id)
+                self.reply_with_current_generation(context, reply_to, &id)
             }
             // A leader rejoins to get a new assignment, because its topics have changed.
             Phase::PreparingRebalance | Phase::CompletingRebalance | Phase::Stable => {
-                self.update_and_park(turn, reply_to, &id, request);
-                self.rebalance(turn);
+                self.update_and_park(context, reply_to, &id, request);
+                self.rebalance(context);
             }
-            Phase::Empty | Phase::Dead => turn.refuse_join(reply_to, GroupError::UnknownMemberId, Some(id)),
+            Phase::Empty | Phase::Dead => context.reject_join(reply_to, GroupError::UnknownMemberId, Some(id)),
         }
     }
 
-    fn reply_with_current_generation(&mut self, turn: &mut EventContext<'_>, reply_to: RequestId, id: &MemberId) {
+    fn reply_with_current_generation(&mut self, context: &mut EventContext<'_>, reply_to: RequestId, id: &MemberId) {
         let reply = self.join_reply(id);
-        self.member_mut(id).renew(turn);
-        turn.reply(reply_to, ReplyBody::Join(Ok(reply)));
+        self.member_mut(id).renew(context);
+        context.reply(reply_to, ReplyBody::Join(Ok(reply)));
     }
 
     fn update_and_park(
         &mut self,
-        turn: &mut EventContext<'_>,
+        context: &mut EventContext<'_>,
         reply_to: RequestId,
         id: &MemberId,
         request: JoinRequest,
     ) {
         let member = self.member_mut(id);
         member.update(request);
-        member.park_join(turn, reply_to);
+        member.park_join(context, reply_to);
     }
 
     fn add_and_rebalance(
         &mut self,
-        turn: &mut EventContext<'_>,
+        context: &mut EventContext<'_>,
         reply_to: RequestId,
         id: MemberId,
         request: JoinRequest,
@@ -129,17 +135,17 @@ impl Group {
             },
             true,
         );
-        member.park_join(turn, reply_to);
-        member.renew_as_new(turn);
+        member.park_join(context, reply_to);
+        member.renew_as_new(context);
         self.add(member, request.protocol_type);
-        self.rebalance(turn);
+        self.rebalance(context);
     }
 
     /// A restarted static member rejoins under a new id. There is no rebalance unless its vote changes the protocol
     /// (KIP-345).
     fn rejoin_static(
         &mut self,
-        turn: &mut EventContext<'_>,
+        context: &mut EventContext<'_>,
         reply_to: RequestId,
         old: &MemberId,
         id: MemberId,
@@ -147,19 +153,19 @@ impl Group {
     ) {
         let leader_before = self.leader.clone();
         let supports_skipping = request.supports_skipping_assignment;
-        self.replace_static(turn, old, &id);
+        self.replace_static(context, old, &id);
         let member = self.member_mut(&id);
         member.durable.client_id.clone_from(&request.client_id);
         member.durable.client_host.clone_from(&request.client_host);
         if self.phase != Phase::Stable {
-            self.update_and_park(turn, reply_to, &id, request);
-            return self.rebalance(turn);
+            self.update_and_park(context, reply_to, &id, request);
+            return self.rebalance(context);
         }
         self.member_mut(&id).update(request);
-        self.member_mut(&id).renew(turn);
+        self.member_mut(&id).renew(context);
         if self.select_protocol() != self.protocol_name {
-            self.member_mut(&id).park_join(turn, reply_to);
-            return self.rebalance(turn);
+            self.member_mut(&id).park_join(context, reply_to);
+            return self.rebalance(context);
         }
         let mut reply = self.join_reply(&id);
         if supports_skipping {
@@ -172,7 +178,7 @@ impl Group {
         let snapshot = self.snapshot(|m| m.assignment.clone());
         let instance = self.members[&id].durable.instance_id.clone().expect("a static member has an instance id");
         let purpose = Purpose::StaticRejoin { reply_to, instance, reply };
-        turn.propose(&self.id, GroupCommand::Group(GroupRecord::Snapshot(snapshot)), purpose);
+        context.propose(&self.id, GroupCommand::Group(GroupRecord::Snapshot(snapshot)), purpose);
     }
 }
 

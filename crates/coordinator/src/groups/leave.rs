@@ -2,21 +2,21 @@
 
 use super::error::GroupError;
 use super::event::{LeavingMember, RequestId};
+use super::event_context::{EventContext, ReplyBody};
 use super::group::{Group, Phase};
-use super::turn::{EventContext, ReplyBody};
 
 impl Group {
-    pub fn leave(&mut self, turn: &mut EventContext<'_>, reply_to: RequestId, members: &[LeavingMember]) {
+    pub fn leave(&mut self, context: &mut EventContext<'_>, reply_to: RequestId, members: &[LeavingMember]) {
         if self.phase == Phase::Dead {
-            return turn.reply(reply_to, ReplyBody::Leave(Err(GroupError::CoordinatorNotAvailable)));
+            return context.reply(reply_to, ReplyBody::Leave(Err(GroupError::CoordinatorNotAvailable)));
         }
         let before = self.counts();
-        let results: Vec<_> = members.iter().map(|member| self.leave_one(turn, member)).collect();
-        turn.reply(reply_to, ReplyBody::Leave(Ok(results)));
-        self.handle_removals(turn, before);
+        let results: Vec<_> = members.iter().map(|member| self.leave_one(context, member)).collect();
+        context.reply(reply_to, ReplyBody::Leave(Ok(results)));
+        self.handle_removals(context, before);
     }
 
-    fn leave_one(&mut self, turn: &mut EventContext<'_>, leaving: &LeavingMember) -> Result<(), GroupError> {
+    fn leave_one(&mut self, context: &mut EventContext<'_>, leaving: &LeavingMember) -> Result<(), GroupError> {
         let id = match (&leaving.member_id, &leaving.instance_id) {
             (Some(id), _) if self.pending_members.remove(id).is_some() => return Ok(()),
             (Some(id), instance) => {
@@ -27,7 +27,7 @@ impl Group {
             (None, Some(instance)) => self.static_members.get(instance).cloned().ok_or(GroupError::UnknownMemberId)?,
             (None, None) => return Err(GroupError::UnknownMemberId),
         };
-        self.remove(turn, &id);
+        self.remove(context, &id);
         Ok(())
     }
 
@@ -38,11 +38,15 @@ impl Group {
 
     /// Reacts to removals since the counts were taken. Losing a member starts or advances a rebalance. Losing a pending
     /// id only advances a running rebalance, because no assignment depends on it.
-    pub fn handle_removals(&mut self, turn: &mut EventContext<'_>, (members_before, pending_before): (usize, usize)) {
+    pub fn handle_removals(
+        &mut self,
+        context: &mut EventContext<'_>,
+        (members_before, pending_before): (usize, usize),
+    ) {
         if self.members.len() < members_before && self.phase != Phase::Empty {
-            self.rebalance(turn);
+            self.rebalance(context);
         } else if self.pending_members.len() < pending_before {
-            self.complete_if_all_joined(turn);
+            self.complete_if_all_joined(context);
         }
     }
 }

@@ -8,10 +8,10 @@ use super::config::GroupConfig;
 use super::describe::{GroupDescription, GroupListing};
 use super::error::{GroupError, JoinRejection};
 use super::event::{Event, Expired, JoinRequest, ProposalFailure, ProposalId, RequestId};
+use super::event_context::{EventContext, GroupCommand, Output, Proposals, Purpose, ReplyBody};
 use super::group::{Group, Phase};
 use super::offset_expiry::{ExpiryRule, StoredOffset};
 use super::outcome;
-use super::turn::{EventContext, GroupCommand, Output, Proposals, Purpose, ReplyBody};
 
 /// All classic groups of one broker group.
 ///
@@ -120,14 +120,14 @@ impl GroupMachine {
             return;
         }
         let Expired { group: id, offsets, removes_group } = expired;
-        self.with(&id, now, out, |group, turn| {
+        self.with(&id, now, out, |group, context| {
             if removes_group && group.phase == Phase::Empty {
                 group.phase = Phase::Dead;
                 let tombstone = GroupCommand::Group(GroupRecord::Tombstone(group.id.clone()));
-                turn.propose(&group.id, tombstone, Purpose::Delete { reply_to: None });
+                context.propose(&group.id, tombstone, Purpose::Delete { reply_to: None });
             } else if !offsets.is_empty() {
                 let command = GroupCommand::ExpireOffsets { group: group.id.clone(), offsets };
-                turn.propose(&group.id, command, Purpose::Expired);
+                context.propose(&group.id, command, Purpose::Expired);
             }
         });
     }
@@ -135,10 +135,10 @@ impl GroupMachine {
     fn lead(&mut self, now: u64, out: &mut Output) {
         self.resign(now, out);
         self.leads = true;
-        let turn = EventContext { now, config: &self.config, proposals: &mut self.proposals, out };
+        let context = EventContext { now, config: &self.config, proposals: &mut self.proposals, out };
         for (id, metadata) in &self.durable {
             let group = match metadata {
-                Some(metadata) => Group::load(metadata, &turn),
+                Some(metadata) => Group::load(metadata, &context),
                 None => Group::new(id.clone()),
             };
             self.live.insert(id.clone(), group);
@@ -153,13 +153,13 @@ impl GroupMachine {
         self.deadlines.clear();
         self.deadline_of.clear();
         let open = std::mem::take(&mut self.proposals.open);
-        let mut turn = EventContext { now, config: &self.config, proposals: &mut self.proposals, out };
+        let mut context = EventContext { now, config: &self.config, proposals: &mut self.proposals, out };
         for (_, purpose) in open.into_values() {
-            outcome::refuse(&mut turn, purpose, GroupError::NotCoordinator);
+            outcome::reject(&mut context, purpose, GroupError::NotCoordinator);
         }
         for mut group in std::mem::take(&mut self.live).into_values() {
             for member in group.members.values_mut() {
-                member.refuse_all(&mut turn, GroupError::NotCoordinator);
+                member.reject_all(&mut context, GroupError::NotCoordinator);
             }
         }
     }
@@ -168,26 +168,26 @@ impl GroupMachine {
         let due: Vec<GroupId> =
             self.deadlines.iter().take_while(|(deadline, _)| *deadline <= now).map(|(_, id)| id.clone()).collect();
         for id in due {
-            self.with(&id, now, out, |group, turn| group.expire(turn));
+            self.with(&id, now, out, |group, context| group.expire(context));
         }
     }
 
     fn request(&mut self, event: Event, now: u64, out: &mut Output) {
         let (reply_to, group) = address(&event);
         if let Err(error) = self.check_request(&event, &group) {
-            let mut turn = EventContext { now, config: &self.config, proposals: &mut self.proposals, out };
-            return turn.reply(reply_to, error_reply(&event, error));
+            let mut context = EventContext { now, config: &self.config, proposals: &mut self.proposals, out };
+            return context.reply(reply_to, error_reply(&event, error));
         }
         // Only a valid request creates a group. The group is dropped below if it stays unused.
         self.live.entry(group.clone()).or_insert_with(|| Group::new(group.clone()));
-        self.with(&group, now, out, |group, turn| match event {
-            Event::Join { request, .. } => group.join(turn, reply_to, request),
-            Event::Sync { request, .. } => group.sync(turn, reply_to, request),
-            Event::Heartbeat { request, .. } => group.heartbeat(turn, reply_to, &request),
-            Event::Leave { request, .. } => group.leave(turn, reply_to, &request.members),
-            Event::CommitOffsets { request, .. } => group.commit_offsets(turn, reply_to, request),
-            Event::Delete { .. } => delete(group, turn, reply_to),
-            Event::DeleteOffsets { request, .. } => group.delete_offsets(turn, reply_to, request),
+        self.with(&group, now, out, |group, context| match event {
+            Event::Join { request, .. } => group.join(context, reply_to, request),
+            Event::Sync { request, .. } => group.sync(context, reply_to, request),
+            Event::Heartbeat { request, .. } => group.heartbeat(context, reply_to, &request),
+            Event::Leave { request, .. } => group.leave(context, reply_to, &request.members),
+            Event::CommitOffsets { request, .. } => group.commit_offsets(context, reply_to, request),
+            Event::Delete { .. } => delete(group, context, reply_to),
+            Event::DeleteOffsets { request, .. } => group.delete_offsets(context, reply_to, request),
             Event::Lead
             | Event::Resign
             | Event::Committed { .. }
@@ -233,21 +233,23 @@ impl GroupMachine {
         if let Purpose::Delete { .. } = purpose {
             self.live.remove(&id);
         }
-        let mut turn = EventContext { now, config: &self.config, proposals: &mut self.proposals, out };
+        let mut context = EventContext { now, config: &self.config, proposals: &mut self.proposals, out };
         let group = self.live.get_mut(&id);
         match (purpose, group) {
             (Purpose::Assignment { generation, assignments }, Some(group)) => {
-                group.assignments_committed(&mut turn, proposal, generation, assignments);
+                group.assignments_committed(&mut context, proposal, generation, assignments);
             }
             (Purpose::StaticRejoin { reply_to, instance, reply }, Some(group)) => {
                 let reply = group.static_rejoin_committed(&instance, reply);
-                turn.reply(reply_to, ReplyBody::Join(reply));
+                context.reply(reply_to, ReplyBody::Join(reply));
             }
-            (Purpose::Offsets { reply_to, results }, _) => turn.reply(reply_to, ReplyBody::CommitOffsets(Ok(results))),
+            (Purpose::Offsets { reply_to, results }, _) => {
+                context.reply(reply_to, ReplyBody::CommitOffsets(Ok(results)))
+            }
             (Purpose::DeleteOffsets { reply_to, results }, _) => {
-                turn.reply(reply_to, ReplyBody::DeleteOffsets(Ok(results)));
+                context.reply(reply_to, ReplyBody::DeleteOffsets(Ok(results)));
             }
-            (Purpose::Delete { reply_to: Some(reply_to) }, _) => turn.reply(reply_to, ReplyBody::Delete(Ok(()))),
+            (Purpose::Delete { reply_to: Some(reply_to) }, _) => context.reply(reply_to, ReplyBody::Delete(Ok(()))),
             (Purpose::Emptied | Purpose::Expired | Purpose::Delete { reply_to: None }, _)
             | (Purpose::Assignment { .. } | Purpose::StaticRejoin { .. }, None) => {}
         }
@@ -257,9 +259,9 @@ impl GroupMachine {
     fn failed(&mut self, proposal: ProposalId, reason: ProposalFailure, now: u64, out: &mut Output) {
         let Some((id, purpose)) = self.proposals.open.remove(&proposal) else { return };
         let error = outcome::error_of(reason, &purpose);
-        self.with(&id, now, out, |group, turn| {
+        self.with(&id, now, out, |group, context| {
             match &purpose {
-                Purpose::Assignment { .. } => group.assignments_failed(turn, proposal, error),
+                Purpose::Assignment { .. } => group.assignments_failed(context, proposal, error),
                 Purpose::Delete { .. } => group.phase = Phase::Empty,
                 Purpose::Emptied
                 | Purpose::StaticRejoin { .. }
@@ -267,15 +269,15 @@ impl GroupMachine {
                 | Purpose::DeleteOffsets { .. }
                 | Purpose::Expired => {}
             }
-            outcome::refuse(turn, purpose, error);
+            outcome::reject(context, purpose, error);
         });
     }
 
     /// Runs a step on a group, creating the group if needed, and updates its deadline.
     fn with(&mut self, id: &GroupId, now: u64, out: &mut Output, step: impl FnOnce(&mut Group, &mut EventContext<'_>)) {
         let group = self.live.entry(id.clone()).or_insert_with(|| Group::new(id.clone()));
-        let mut turn = EventContext { now, config: &self.config, proposals: &mut self.proposals, out };
-        step(group, &mut turn);
+        let mut context = EventContext { now, config: &self.config, proposals: &mut self.proposals, out };
+        step(group, &mut context);
         self.update_deadline(id);
     }
 
@@ -295,16 +297,16 @@ impl GroupMachine {
     }
 }
 
-fn delete(group: &mut Group, turn: &mut EventContext<'_>, reply_to: RequestId) {
+fn delete(group: &mut Group, context: &mut EventContext<'_>, reply_to: RequestId) {
     match group.phase {
         Phase::Empty => {
             group.phase = Phase::Dead;
             let tombstone = GroupCommand::Group(GroupRecord::Tombstone(group.id.clone()));
-            turn.propose(&group.id, tombstone, Purpose::Delete { reply_to: Some(reply_to) });
+            context.propose(&group.id, tombstone, Purpose::Delete { reply_to: Some(reply_to) });
         }
-        Phase::Dead => turn.reply(reply_to, ReplyBody::Delete(Err(GroupError::GroupIdNotFound))),
+        Phase::Dead => context.reply(reply_to, ReplyBody::Delete(Err(GroupError::GroupIdNotFound))),
         Phase::PreparingRebalance | Phase::CompletingRebalance | Phase::Stable => {
-            turn.reply(reply_to, ReplyBody::Delete(Err(GroupError::NonEmptyGroup)));
+            context.reply(reply_to, ReplyBody::Delete(Err(GroupError::NonEmptyGroup)));
         }
     }
 }

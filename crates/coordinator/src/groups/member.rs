@@ -10,7 +10,7 @@ use duolog_record::group::{GroupMember, MemberProtocol};
 
 use super::error::GroupError;
 use super::event::{JoinRequest, RequestId};
-use super::turn::{EventContext, JoinReply, ReplyBody, SyncReply};
+use super::event_context::{EventContext, JoinReply, ReplyBody, SyncReply};
 
 #[derive(Debug)]
 pub(super) struct Member {
@@ -52,13 +52,13 @@ impl Member {
     }
 
     /// Restarts the session timeout.
-    pub fn renew(&mut self, turn: &EventContext<'_>) {
-        self.session_deadline = turn.deadline(self.durable.session_timeout_ms);
+    pub fn renew(&mut self, context: &EventContext<'_>) {
+        self.session_deadline = context.deadline(self.durable.session_timeout_ms);
     }
 
     /// Gives a new member the longer join timeout, because its parked JoinGroup is the only sign that it is alive.
-    pub fn renew_as_new(&mut self, turn: &EventContext<'_>) {
-        self.session_deadline = turn.deadline(turn.config.new_member_join_timeout_ms);
+    pub fn renew_as_new(&mut self, context: &EventContext<'_>) {
+        self.session_deadline = context.deadline(context.config.new_member_join_timeout_ms);
     }
 
     /// When the session expires; `None` while a request is parked.
@@ -68,41 +68,41 @@ impl Member {
     }
 
     /// Parks a JoinGroup. An older one, from an abandoned connection, gets a retriable error.
-    pub fn park_join(&mut self, turn: &mut EventContext<'_>, reply_to: RequestId) {
-        self.refuse_join(turn, GroupError::RebalanceInProgress);
+    pub fn park_join(&mut self, context: &mut EventContext<'_>, reply_to: RequestId) {
+        self.reject_join(context, GroupError::RebalanceInProgress);
         self.join_waiter = Some(reply_to);
     }
 
     /// Parks a SyncGroup. An older one gets a retriable error.
-    pub fn park_sync(&mut self, turn: &mut EventContext<'_>, reply_to: RequestId) {
-        self.answer_sync(turn, Err(GroupError::RebalanceInProgress));
+    pub fn park_sync(&mut self, context: &mut EventContext<'_>, reply_to: RequestId) {
+        self.respond_to_sync(context, Err(GroupError::RebalanceInProgress));
         self.sync_waiter = Some(reply_to);
     }
 
-    pub fn answer_join(&mut self, turn: &mut EventContext<'_>, reply: JoinReply) {
+    pub fn respond_to_join(&mut self, context: &mut EventContext<'_>, reply: JoinReply) {
         if let Some(to) = self.join_waiter.take() {
-            turn.reply(to, ReplyBody::Join(Ok(reply)));
+            context.reply(to, ReplyBody::Join(Ok(reply)));
             self.is_new = false;
         }
     }
 
-    pub fn answer_sync(&mut self, turn: &mut EventContext<'_>, reply: Result<SyncReply, GroupError>) {
+    pub fn respond_to_sync(&mut self, context: &mut EventContext<'_>, reply: Result<SyncReply, GroupError>) {
         if let Some(to) = self.sync_waiter.take() {
-            turn.reply(to, ReplyBody::Sync(reply));
-            self.renew(turn);
+            context.reply(to, ReplyBody::Sync(reply));
+            self.renew(context);
         }
     }
 
     /// Fails all parked requests.
-    pub fn refuse_all(&mut self, turn: &mut EventContext<'_>, error: GroupError) {
-        self.refuse_join(turn, error);
-        self.answer_sync(turn, Err(error));
+    pub fn reject_all(&mut self, context: &mut EventContext<'_>, error: GroupError) {
+        self.reject_join(context, error);
+        self.respond_to_sync(context, Err(error));
     }
 
-    fn refuse_join(&mut self, turn: &mut EventContext<'_>, error: GroupError) {
+    fn reject_join(&mut self, context: &mut EventContext<'_>, error: GroupError) {
         if let Some(to) = self.join_waiter.take() {
             let member_id = (error != GroupError::UnknownMemberId).then(|| self.durable.member_id.clone());
-            turn.refuse_join(to, error, member_id);
+            context.reject_join(to, error, member_id);
         }
     }
 }

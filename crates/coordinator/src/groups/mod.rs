@@ -25,6 +25,7 @@ mod config;
 mod describe;
 mod error;
 mod event;
+mod event_context;
 mod expiry;
 mod group;
 mod heartbeat;
@@ -38,7 +39,6 @@ mod outcome;
 mod rebalance;
 mod subscription;
 mod sync;
-mod turn;
 
 pub use config::GroupConfig;
 pub use describe::{GroupDescription, GroupListing, MemberDescription};
@@ -47,7 +47,9 @@ pub use event::{
     Event, Expired, HeartbeatRequest, JoinRequest, LeaveRequest, LeavingMember, OffsetCommitRequest,
     OffsetDeleteRequest, PartitionCommit, ProposalFailure, ProposalId, RequestId, SyncRequest,
 };
+pub use event_context::{
+    GroupCommand, JoinReply, JoinedMember, OffsetResults, Output, Proposal, Reply, ReplyBody, SyncReply,
+};
 pub use group::Phase;
 pub use machine::GroupMachine;
 pub use offset_expiry::{ExpiryRule, StoredOffset};
-pub use turn::{GroupCommand, JoinReply, JoinedMember, OffsetResults, Output, Proposal, Reply, ReplyBody, SyncReply};

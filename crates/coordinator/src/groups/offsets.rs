@@ -5,28 +5,38 @@ use duolog_types::{TimestampMs, TopicPartition};
 
 use super::error::GroupError;
 use super::event::{OffsetCommitRequest, OffsetDeleteRequest, RequestId};
+use super::event_context::{EventContext, GroupCommand, OffsetResults, Purpose, ReplyBody};
 use super::group::{Group, Phase};
-use super::turn::{EventContext, GroupCommand, OffsetResults, Purpose, ReplyBody};
 
 impl Group {
-    pub fn commit_offsets(&mut self, turn: &mut EventContext<'_>, reply_to: RequestId, request: OffsetCommitRequest) {
+    pub fn commit_offsets(
+        &mut self,
+        context: &mut EventContext<'_>,
+        reply_to: RequestId,
+        request: OffsetCommitRequest,
+    ) {
         if let Err(error) = self.check_commit(&request) {
-            return turn.reply(reply_to, ReplyBody::CommitOffsets(Err(error)));
+            return context.reply(reply_to, ReplyBody::CommitOffsets(Err(error)));
         }
         if let Some(member) = request.member_id.as_ref().and_then(|id| self.members.get_mut(id)) {
-            member.renew(turn);
+            member.renew(context);
         }
-        let (results, offsets) = split_by_size(request, turn.config.offset_metadata_bytes_max);
+        let (results, offsets) = split_by_size(request, context.config.offset_metadata_bytes_max);
         if offsets.is_empty() {
-            return turn.reply(reply_to, ReplyBody::CommitOffsets(Ok(results)));
+            return context.reply(reply_to, ReplyBody::CommitOffsets(Ok(results)));
         }
         let commit = GroupCommand::Offsets(OffsetCommit { group: self.id.clone(), offsets });
-        turn.propose(&self.id, commit, Purpose::Offsets { reply_to, results });
+        context.propose(&self.id, commit, Purpose::Offsets { reply_to, results });
     }
 
-    pub fn delete_offsets(&mut self, turn: &mut EventContext<'_>, reply_to: RequestId, request: OffsetDeleteRequest) {
+    pub fn delete_offsets(
+        &mut self,
+        context: &mut EventContext<'_>,
+        reply_to: RequestId,
+        request: OffsetDeleteRequest,
+    ) {
         if let Err(error) = self.check_delete_offsets() {
-            return turn.reply(reply_to, ReplyBody::DeleteOffsets(Err(error)));
+            return context.reply(reply_to, ReplyBody::DeleteOffsets(Err(error)));
         }
         let subscription = self.subscription();
         let check = |topic: &str| match subscription.includes(topic) {
@@ -37,10 +47,10 @@ impl Group {
         let partitions: Vec<TopicPartition> =
             results.iter().filter(|(_, result)| result.is_ok()).map(|(partition, _)| *partition).collect();
         if partitions.is_empty() {
-            return turn.reply(reply_to, ReplyBody::DeleteOffsets(Ok(results)));
+            return context.reply(reply_to, ReplyBody::DeleteOffsets(Ok(results)));
         }
         let command = GroupCommand::DeleteOffsets { group: self.id.clone(), partitions };
-        turn.propose(&self.id, command, Purpose::DeleteOffsets { reply_to, results });
+        context.propose(&self.id, command, Purpose::DeleteOffsets { reply_to, results });
     }
 
     /// The subscriptions of non-consumer members are unknown, so their offsets cannot be deleted.

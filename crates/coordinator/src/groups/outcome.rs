@@ -7,14 +7,14 @@ use duolog_record::group::{InstanceId, MemberId};
 
 use super::error::{GroupError, JoinRejection};
 use super::event::{ProposalFailure, ProposalId};
+use super::event_context::{EventContext, JoinReply, Purpose, ReplyBody};
 use super::group::{Group, Phase};
-use super::turn::{EventContext, JoinReply, Purpose, ReplyBody};
 
 impl Group {
     /// Sends the committed assignments to the members, unless another rebalance has started.
     pub fn assignments_committed(
         &mut self,
-        turn: &mut EventContext<'_>,
+        context: &mut EventContext<'_>,
         proposal: ProposalId,
         generation: i32,
         mut assignments: BTreeMap<MemberId, Bytes>,
@@ -30,16 +30,16 @@ impl Group {
             let reply = self.sync_reply(assignment.clone());
             let member = self.member_mut(&id);
             member.durable.assignment = assignment;
-            member.answer_sync(turn, Ok(reply));
+            member.respond_to_sync(context, Ok(reply));
         }
     }
 
     /// Handles assignments that may never be committed. Parked requests fail and the group rebalances, so that the live
     /// and durable states agree in the next generation.
-    pub fn assignments_failed(&mut self, turn: &mut EventContext<'_>, proposal: ProposalId, error: GroupError) {
+    pub fn assignments_failed(&mut self, context: &mut EventContext<'_>, proposal: ProposalId, error: GroupError) {
         if self.assignment_in_flight == Some(proposal) {
-            self.reset_assignments(turn, error);
-            self.rebalance(turn);
+            self.reset_assignments(context, error);
+            self.rebalance(context);
         }
     }
 
@@ -65,13 +65,13 @@ pub(super) fn error_of(reason: ProposalFailure, purpose: &Purpose) -> GroupError
 }
 
 /// Fails the proposal's request, if there is one.
-pub(super) fn refuse(turn: &mut EventContext<'_>, purpose: Purpose, error: GroupError) {
+pub(super) fn reject(context: &mut EventContext<'_>, purpose: Purpose, error: GroupError) {
     match purpose {
         Purpose::Assignment { .. } | Purpose::Emptied | Purpose::Expired | Purpose::Delete { reply_to: None } => {}
         // The new id is already in effect here, so the member's next JoinGroup replaces it again.
-        Purpose::StaticRejoin { reply_to, .. } => turn.refuse_join(reply_to, error, None),
-        Purpose::Delete { reply_to: Some(reply_to) } => turn.reply(reply_to, ReplyBody::Delete(Err(error))),
-        Purpose::Offsets { reply_to, .. } => turn.reply(reply_to, ReplyBody::CommitOffsets(Err(error))),
-        Purpose::DeleteOffsets { reply_to, .. } => turn.reply(reply_to, ReplyBody::DeleteOffsets(Err(error))),
+        Purpose::StaticRejoin { reply_to, .. } => context.reject_join(reply_to, error, None),
+        Purpose::Delete { reply_to: Some(reply_to) } => context.reply(reply_to, ReplyBody::Delete(Err(error))),
+        Purpose::Offsets { reply_to, .. } => context.reply(reply_to, ReplyBody::CommitOffsets(Err(error))),
+        Purpose::DeleteOffsets { reply_to, .. } => context.reply(reply_to, ReplyBody::DeleteOffsets(Err(error))),
     }
 }

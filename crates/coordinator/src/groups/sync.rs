@@ -7,24 +7,24 @@ use duolog_record::group::{GroupRecord, MemberId};
 
 use super::error::GroupError;
 use super::event::{RequestId, SyncRequest};
+use super::event_context::{EventContext, GroupCommand, Purpose, ReplyBody};
 use super::group::{Group, Phase};
-use super::turn::{EventContext, GroupCommand, Purpose, ReplyBody};
 
 impl Group {
-    pub fn sync(&mut self, turn: &mut EventContext<'_>, reply_to: RequestId, request: SyncRequest) {
+    pub fn sync(&mut self, context: &mut EventContext<'_>, reply_to: RequestId, request: SyncRequest) {
         if let Err(error) = self.check_sync(&request) {
-            return turn.reply(reply_to, ReplyBody::Sync(Err(error)));
+            return context.reply(reply_to, ReplyBody::Sync(Err(error)));
         }
         let id = request.member_id;
         self.synced(&id);
         if self.phase == Phase::Stable {
             let reply = self.sync_reply(self.members[&id].durable.assignment.clone());
-            self.member_mut(&id).renew(turn);
-            return turn.reply(reply_to, ReplyBody::Sync(Ok(reply)));
+            self.member_mut(&id).renew(context);
+            return context.reply(reply_to, ReplyBody::Sync(Ok(reply)));
         }
-        self.member_mut(&id).park_sync(turn, reply_to);
+        self.member_mut(&id).park_sync(context, reply_to);
         if self.is_leader(&id) && self.assignment_in_flight.is_none() {
-            self.propose_assignments(turn, request.assignments.into_iter().collect());
+            self.propose_assignments(context, request.assignments.into_iter().collect());
         }
     }
 
@@ -36,7 +36,7 @@ impl Group {
         if request.generation != self.generation {
             return Err(GroupError::IllegalGeneration);
         }
-        let differs = |said: &Option<String>, ours: &Option<String>| said.is_some() && said != ours;
+        let differs = |text: &Option<String>, ours: &Option<String>| text.is_some() && text != ours;
         if differs(&request.protocol_type, &self.protocol_type) || differs(&request.protocol_name, &self.protocol_name)
         {
             return Err(GroupError::InconsistentGroupProtocol);
@@ -49,12 +49,12 @@ impl Group {
     }
 
     /// Members that the leader omitted get an empty assignment. Assignments for unknown members are ignored.
-    fn propose_assignments(&mut self, turn: &mut EventContext<'_>, mut given: BTreeMap<MemberId, Bytes>) {
+    fn propose_assignments(&mut self, context: &mut EventContext<'_>, mut given: BTreeMap<MemberId, Bytes>) {
         let assignments: BTreeMap<MemberId, Bytes> =
             self.members.keys().map(|id| (id.clone(), given.remove(id).unwrap_or_default())).collect();
         let snapshot = self.snapshot(|m| assignments[&m.member_id].clone());
         let purpose = Purpose::Assignment { generation: self.generation, assignments };
-        let proposal = turn.propose(&self.id, GroupCommand::Group(GroupRecord::Snapshot(snapshot)), purpose);
+        let proposal = context.propose(&self.id, GroupCommand::Group(GroupRecord::Snapshot(snapshot)), purpose);
         self.assignment_in_flight = Some(proposal);
     }
 }

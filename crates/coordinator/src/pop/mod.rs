@@ -12,13 +12,13 @@
 //! be proposed in order. It is ahead of the replicated state by the updates in flight, so it is valid for one leader
 //! term and is reloaded from the applied state in the next.
 
+mod acquisition;
 mod order;
 mod queue;
-mod take;
 
+pub use acquisition::{Acquisition, Bounds, Offer, Taken};
 pub use order::{QUEUE_ORDER, order_of};
 pub use queue::{ConnectionId, PopQueue, Renewal};
-pub use take::{Acquisition, Bounds, Offer, Taken};
 
 pub use duolog_state::command::PopUpdate;
 pub use duolog_state::reader::PopState;

@@ -8,8 +8,8 @@ use duolog_state::reader::PopState;
 use duolog_state::rows::{DeliveryRow, PendingMessage, PopCursorRow};
 use duolog_types::{DeliveryId, Offset, TimestampMs, TopicPartition};
 
+use super::acquisition::Bounds;
 use super::order::Orders;
-use super::take::Bounds;
 
 /// The pseudo-delivery for messages held behind an earlier message of their group. It is always due.
 pub(super) const HELD: DeliveryId = DeliveryId(0);
@@ -27,7 +27,7 @@ pub struct PopQueue {
     pub(super) partition: TopicPartition,
     pub(super) cursor: Offset,
     /// The cursor in the last update.
-    pub(super) told_cursor: Offset,
+    pub(super) published_cursor: Offset,
     pub(super) deliveries: BTreeMap<DeliveryId, DeliveryRow>,
     pub(super) due: BTreeSet<(TimestampMs, DeliveryId)>,
     /// The first message of each delivery, by offset.
@@ -76,7 +76,7 @@ impl PopQueue {
             group,
             partition,
             cursor,
-            told_cursor: cursor,
+            published_cursor: cursor,
             deliveries: BTreeMap::new(),
             due: BTreeSet::new(),
             lowest: BTreeSet::new(),
@@ -117,7 +117,7 @@ impl PopQueue {
     /// Whether records were skipped since the last update. A new leader would scan them again.
     #[must_use]
     pub fn has_moved(&self) -> bool {
-        self.cursor != self.told_cursor
+        self.cursor != self.published_cursor
     }
 
     /// The offset below which every message is settled or skipped.
@@ -138,7 +138,7 @@ impl PopQueue {
 
     /// Records that the group is active, even without progress.
     pub fn touch(&mut self, now: TimestampMs) -> PopUpdate {
-        self.told_cursor = self.cursor;
+        self.published_cursor = self.cursor;
         let mut update = PopUpdate::new(self.group.clone(), self.partition);
         update.cursor = Some(PopCursorRow { offset: self.cursor, at: now });
         update
@@ -205,7 +205,7 @@ impl PopQueue {
     }
 
     /// Records the connection on which a delivery's response is sent.
-    pub fn answered_over(&mut self, id: DeliveryId, connection: ConnectionId) {
+    pub fn delivered_over(&mut self, id: DeliveryId, connection: ConnectionId) {
         if let Some(keeper) = self.deliveries.get(&id).and_then(|row| row.keeper.clone()) {
             self.keepers.entry(keeper).or_default().insert(id, ResponseStatus::SentOn(connection));
         }
@@ -228,7 +228,12 @@ impl PopQueue {
 
     /// As [`PopQueue::suspend`], for a message that its consumer never received; it is due immediately. The rest of the
     /// delivery may be lost too.
-    pub fn give_back(&mut self, receipt: (DeliveryId, Offset), new: DeliveryId, now: TimestampMs) -> Option<PopUpdate> {
+    pub fn release_message(
+        &mut self,
+        receipt: (DeliveryId, Offset),
+        new: DeliveryId,
+        now: TimestampMs,
+    ) -> Option<PopUpdate> {
         let keeper = self.deliveries.get(&receipt.0).and_then(|row| row.keeper.clone());
         let update = self.redeliver(receipt, new, now, 1);
         let status = keeper.and_then(|keeper| self.keepers.get_mut(&keeper)?.get_mut(&receipt.0));
@@ -258,7 +263,7 @@ impl PopQueue {
 
     /// Whether a delivery may be resent: it has pending messages, and none is blocked by another delivery.
     #[must_use]
-    pub fn may_answer_again(&self, id: DeliveryId) -> bool {
+    pub fn may_resend(&self, id: DeliveryId) -> bool {
         let messages = self.delivery(id);
         let own: BTreeSet<Offset> = messages.iter().map(|message| message.offset).collect();
         let waits =

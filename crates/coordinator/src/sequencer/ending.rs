@@ -5,17 +5,17 @@
 
 use std::collections::BTreeMap;
 
-use duolog_record::entry::{Address, Close, Closing, HiddenReason};
-use duolog_state::rows::HiddenState;
+use duolog_record::entry::{Address, Close, Closing, DeferredReason};
+use duolog_state::rows::DeferredState;
 use duolog_types::{Offset, Term};
 
 use super::producer::Origin;
-use super::{HiddenEnd, Produced};
+use super::{DeferredEnd, Produced};
 
 /// An end that is in flight.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Ending {
-    pub(super) end: HiddenEnd,
+    pub(super) end: DeferredEnd,
     /// The term of the deferred message's entry.
     pub(super) term: Term,
     pub(super) produced: Produced,
@@ -33,36 +33,36 @@ pub(super) enum Verdict {
     /// The message already ended this way. Holds its offset if it is visible.
     Done(Option<Offset>),
     /// The message ended differently, or cannot end this way.
-    Refuse,
+    Reject,
 }
 
 /// Validates an end against the applied state.
-pub(super) fn judge(state: &HiddenState, end: HiddenEnd) -> Verdict {
+pub(super) fn validate(state: &DeferredState, end: DeferredEnd) -> Verdict {
     let fits = |reason| match end {
-        HiddenEnd::Commit | HiddenEnd::RollBack | HiddenEnd::GiveUp => reason == HiddenReason::Half,
-        HiddenEnd::Deliver | HiddenEnd::Recall => reason == HiddenReason::Delayed,
+        DeferredEnd::Commit | DeferredEnd::RollBack | DeferredEnd::GiveUp => reason == DeferredReason::Half,
+        DeferredEnd::Deliver | DeferredEnd::Recall => reason == DeferredReason::Delayed,
     };
     match state {
-        HiddenState::Half { .. } if fits(HiddenReason::Half) => Verdict::Accept,
-        HiddenState::Delayed { .. } if fits(HiddenReason::Delayed) => Verdict::Accept,
-        HiddenState::Visible { reason, offset, .. } if end.makes_visible() && fits(*reason) => {
+        DeferredState::Half { .. } if fits(DeferredReason::Half) => Verdict::Accept,
+        DeferredState::Delayed { .. } if fits(DeferredReason::Delayed) => Verdict::Accept,
+        DeferredState::Visible { reason, offset, .. } if end.makes_visible() && fits(*reason) => {
             Verdict::Done(Some(*offset))
         }
         // Giving up is a rollback by the broker.
-        HiddenState::RolledBack { .. } | HiddenState::GivenUp { .. }
-            if matches!(end, HiddenEnd::RollBack | HiddenEnd::GiveUp) =>
+        DeferredState::RolledBack { .. } | DeferredState::GivenUp { .. }
+            if matches!(end, DeferredEnd::RollBack | DeferredEnd::GiveUp) =>
         {
             Verdict::Done(None)
         }
-        HiddenState::Half { .. }
-        | HiddenState::Delayed { .. }
-        | HiddenState::Visible { .. }
-        | HiddenState::RolledBack { .. }
-        | HiddenState::GivenUp { .. } => Verdict::Refuse,
+        DeferredState::Half { .. }
+        | DeferredState::Delayed { .. }
+        | DeferredState::Visible { .. }
+        | DeferredState::RolledBack { .. }
+        | DeferredState::GivenUp { .. } => Verdict::Reject,
     }
 }
 
-impl HiddenEnd {
+impl DeferredEnd {
     /// Whether the message becomes visible.
     #[must_use]
     pub fn makes_visible(self) -> bool {
@@ -95,19 +95,25 @@ mod tests {
     #[test]
     fn deferred_batch_is_resolved_once_as_its_kind_allows() {
         let at = TimestampMs(9);
-        let visible = |reason| HiddenState::Visible { reason, offset: Offset(3), checks: 0 };
-        let ends = [HiddenEnd::Commit, HiddenEnd::RollBack, HiddenEnd::GiveUp, HiddenEnd::Deliver, HiddenEnd::Recall];
-        let (accept, refuse) = (Verdict::Accept, Verdict::Refuse);
+        let visible = |reason| DeferredState::Visible { reason, offset: Offset(3), checks: 0 };
+        let ends = [
+            DeferredEnd::Commit,
+            DeferredEnd::RollBack,
+            DeferredEnd::GiveUp,
+            DeferredEnd::Deliver,
+            DeferredEnd::Recall,
+        ];
+        let (accept, reject) = (Verdict::Accept, Verdict::Reject);
         let (done, at_offset) = (Verdict::Done(None), Verdict::Done(Some(Offset(3))));
         for (state, expected) in [
-            (HiddenState::Half { check_at: at, checks: 2 }, [accept, accept, accept, refuse, refuse]),
-            (HiddenState::Delayed { deliver_at: at }, [refuse, refuse, refuse, accept, accept]),
-            (visible(HiddenReason::Half), [at_offset, refuse, refuse, refuse, refuse]),
-            (visible(HiddenReason::Delayed), [refuse, refuse, refuse, at_offset, refuse]),
-            (HiddenState::RolledBack { keep_until: at }, [refuse, done, done, refuse, refuse]),
-            (HiddenState::GivenUp { keep_until: at }, [refuse, done, done, refuse, refuse]),
+            (DeferredState::Half { check_at: at, checks: 2 }, [accept, accept, accept, reject, reject]),
+            (DeferredState::Delayed { deliver_at: at }, [reject, reject, reject, accept, accept]),
+            (visible(DeferredReason::Half), [at_offset, reject, reject, reject, reject]),
+            (visible(DeferredReason::Delayed), [reject, reject, reject, at_offset, reject]),
+            (DeferredState::RolledBack { keep_until: at }, [reject, done, done, reject, reject]),
+            (DeferredState::GivenUp { keep_until: at }, [reject, done, done, reject, reject]),
         ] {
-            assert_eq!(ends.map(|end| judge(&state, end)), expected, "{state:?}");
+            assert_eq!(ends.map(|end| validate(&state, end)), expected, "{state:?}");
         }
     }
 }

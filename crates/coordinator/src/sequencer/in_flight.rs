@@ -6,7 +6,7 @@ use duolog_record::entry::{Address, EntryHeader};
 use duolog_types::{AckPoint, LogIndex, ProducerId, TopicPartition};
 
 use super::producer::Claim;
-use super::{Answer, ProduceError, Produced, Reply, WaiterId};
+use super::{ItemOutcome, ProduceError, Produced, Reply, WaiterId};
 
 /// A waiter for a batch: the original request or a duplicate.
 #[derive(Debug, Clone, Copy)]
@@ -57,16 +57,16 @@ impl InFlightEntry {
     }
 
     /// Fails all remaining waiters with an unknown outcome.
-    pub(super) fn refuse(self, replies: &mut Vec<Reply>) {
+    pub(super) fn reject(self, replies: &mut Vec<Reply>) {
         let unknown =
-            |waiting: Waiting| Reply { waiter: waiting.waiter, answer: Answer::Refused(ProduceError::Unknown) };
+            |waiting: Waiting| Reply { waiter: waiting.waiter, answer: ItemOutcome::Rejected(ProduceError::Unknown) };
         replies.extend(self.waiting.into_iter().map(unknown));
     }
 }
 
 fn wait_for(id: EntryHeader, index: LogIndex, waiting: &Waiting) -> Reply {
     let Waiting { waiter, ack_point, produced } = *waiting;
-    Reply { waiter, answer: Answer::WaitFor { term: id.run_term, index, ack_point, produced } }
+    Reply { waiter, answer: ItemOutcome::WaitFor { term: id.run_term, index, ack_point, produced } }
 }
 
 /// All entries in flight, by run and number.

@@ -1,7 +1,7 @@
 //! Inputs of the sequencer.
 
 use duolog_record::RecordBatch;
-use duolog_record::entry::{Address, CLOSE_BYTES, HIDDEN_HEAD_BYTES, Hidden, PAYLOAD_BYTES};
+use duolog_record::entry::{Address, CLOSE_BYTES, DEFERRED_HEAD_BYTES, Deferred, PAYLOAD_BYTES};
 use duolog_types::{Durability, FlushPolicy, Term, TimestampMs, TopicPartition};
 
 /// Identifies a waiter. The driver chooses it and never reuses it.
@@ -27,7 +27,7 @@ pub struct ProduceItem {
     /// The batch; producer id, epoch and sequence are read from its header.
     pub batch: RecordBatch,
     /// Set for a deferred message. The batch then has one record and no idempotent producer.
-    pub hidden: Option<Hidden>,
+    pub deferred: Option<Deferred>,
     /// For a single record split off the producer's batch: its position in that batch, from 0.
     pub split_position: Option<u32>,
     /// When it arrived, by the leader's clock.
@@ -57,7 +57,7 @@ pub struct EndItem {
     /// The term of its entry. Another entry may have that index if the original was lost with its leader.
     pub term: Term,
     /// How it ends.
-    pub end: HiddenEnd,
+    pub end: DeferredEnd,
     /// The leader's clock.
     pub now: TimestampMs,
     /// How long the state retains an end that does not make the message visible.
@@ -72,7 +72,7 @@ pub struct EndItem {
 
 /// How a deferred message ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum HiddenEnd {
+pub enum DeferredEnd {
     /// Its transaction is committed: it becomes visible.
     Commit,
     /// Its transaction is rolled back.
@@ -105,7 +105,7 @@ impl Item {
     /// Its size in an entry, excluding its slot.
     pub(super) fn size_bytes(&self) -> usize {
         match self {
-            Self::Produce(item) if item.hidden.is_some() => HIDDEN_HEAD_BYTES + item.batch.size_bytes(),
+            Self::Produce(item) if item.deferred.is_some() => DEFERRED_HEAD_BYTES + item.batch.size_bytes(),
             Self::Produce(item) => item.batch.size_bytes(),
             Self::End(_) => PAYLOAD_BYTES.max(CLOSE_BYTES),
         }

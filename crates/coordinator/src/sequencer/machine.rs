@@ -11,9 +11,9 @@ use duolog_types::{LogIndex, ProducerId, Term, TimestampMs, TopicPartition, limi
 use super::ending::{self, Ending, Endings};
 use super::in_flight::{InFlight, InFlightEntry, Waiting};
 use super::open_entry::{OpenEntry, Partition};
-use super::output::{Answer, Output, ProduceError, Produced, Proposal, ProposedEntry, Reply, SequenceGap};
+use super::output::{ItemOutcome, Output, ProduceError, Produced, Proposal, ProposedEntry, Reply, SequenceGap};
 use super::producer::{self, Claim, Origin, ProducerWindow, Verdict};
-use super::refused::RejectedSequences;
+use super::rejected_sequences::RejectedSequences;
 use super::state::SequencerState;
 use super::{EndItem, Item, ProduceItem, WaiterId};
 
@@ -94,7 +94,7 @@ impl Sequencer {
         let mut output = Output::default();
         let entries = self.in_flight.take_all().into_iter().map(|(_, entry)| entry).collect();
         // Queued items were never proposed, so they are certainly not stored.
-        self.refuse(entries, ProduceError::NotLeading, &mut output);
+        self.reject(entries, ProduceError::NotLeading, &mut output);
         self.phase = Phase::Stopped;
         output
     }
@@ -125,7 +125,7 @@ impl Sequencer {
         // An entry that is not applied by now was never appended, or is skipped.
         for (id, entry) in self.in_flight.take_all() {
             self.remove_seen(id, &entry);
-            entry.refuse(&mut output.replies);
+            entry.reject(&mut output.replies);
         }
         self.phase = Phase::Running { run: barrier, next_number: 0 };
         output
@@ -136,7 +136,7 @@ impl Sequencer {
         let mut output = Output::default();
         let item = item.into();
         if self.phase == Phase::Stopped {
-            output.refuse(item.waiter(), ProduceError::NotLeading);
+            output.reject(item.waiter(), ProduceError::NotLeading);
             return output;
         }
         self.queued_bytes += item.size_bytes();
@@ -225,7 +225,7 @@ impl Sequencer {
             self.remove_seen(*id, entry);
         }
         let entries = entries.into_iter().map(|(_, entry)| entry).collect();
-        self.refuse(entries, ProduceError::Unknown, &mut output);
+        self.reject(entries, ProduceError::Unknown, &mut output);
         self.open(RunBarrier { term: id.run_term, run: id.run + 1 }, &mut output);
         output
     }
@@ -264,12 +264,12 @@ impl Sequencer {
     }
 
     /// Fails the waiters of these entries and of the queue, and records where their producers must resume.
-    fn refuse(&mut self, entries: Vec<InFlightEntry>, queued: ProduceError, output: &mut Output) {
+    fn reject(&mut self, entries: Vec<InFlightEntry>, queued: ProduceError, output: &mut Output) {
         for entry in entries {
             for (key, claim) in entry.claims_to_retry() {
                 self.refused.note(key, claim);
             }
-            entry.refuse(&mut output.replies);
+            entry.reject(&mut output.replies);
         }
         self.queued_bytes = 0;
         for item in std::mem::take(&mut self.queue) {
@@ -278,7 +278,7 @@ impl Sequencer {
             {
                 self.refused.note((item.partition, id), &claim);
             }
-            output.refuse(item.waiter(), queued);
+            output.reject(item.waiter(), queued);
         }
         self.clear_run();
     }
@@ -326,7 +326,7 @@ impl Sequencer {
         output: &mut Output,
     ) -> Result<(), StateError> {
         if !self.load_partition(item.partition(), state)? {
-            output.refuse(item.waiter(), ProduceError::UnknownPartition);
+            output.reject(item.waiter(), ProduceError::UnknownPartition);
             return Ok(());
         }
         match item {
@@ -348,14 +348,14 @@ impl Sequencer {
         };
         let key = (item.partition, producer_id);
         self.load_window(key, state)?;
-        match producer::judge(self.windows.get(&key), &claim) {
+        match producer::validate(self.windows.get(&key), &claim) {
             Verdict::New => match self.refused.missing_before(key, &claim) {
-                Some(missing) => output.refuse(item.waiter, self.gap_error(key, &claim, missing - 1)),
+                Some(missing) => output.reject(item.waiter, self.gap_error(key, &claim, missing - 1)),
                 // Nothing can come before sequence 0.
                 None if claim.base_sequence == 0 || self.is_first_to_resend(key, &claim) => {
                     self.accept_claim(item, key, &claim, open_entry);
                 }
-                None => output.refuse(item.waiter, ProduceError::NotLeading),
+                None => output.reject(item.waiter, ProduceError::NotLeading),
             },
             Verdict::Next => self.accept_claim(item, key, &claim, open_entry),
             Verdict::Ahead { last } if self.allows_gap(item, key, &claim) => {
@@ -364,18 +364,18 @@ impl Sequencer {
                     output.ahead.push(SequenceGap { partition: item.partition, producer_id, last, found });
                     self.accept_claim(item, key, &claim, open_entry);
                 } else {
-                    output.refuse(item.waiter, ProduceError::NotLeading);
+                    output.reject(item.waiter, ProduceError::NotLeading);
                 }
             }
-            Verdict::Ahead { last } => output.refuse(item.waiter, self.gap_error(key, &claim, last)),
-            Verdict::Behind { last } => output.refuse(item.waiter, out_of_order(&claim, last)),
+            Verdict::Ahead { last } => output.reject(item.waiter, self.gap_error(key, &claim, last)),
+            Verdict::Behind { last } => output.reject(item.waiter, out_of_order(&claim, last)),
             Verdict::Duplicate(original) => {
                 // The previously rejected batches were stored after all.
                 self.refused.forget(key);
                 self.join(item.waiter, original.produced, original.origin, open_entry, output);
             }
             Verdict::StaleEpoch { current } => {
-                output.refuse(item.waiter, ProduceError::StaleEpoch { found: claim.epoch, current });
+                output.reject(item.waiter, ProduceError::StaleEpoch { found: claim.epoch, current });
             }
         }
         Ok(())
@@ -390,25 +390,25 @@ impl Sequencer {
         output: &mut Output,
     ) -> Result<(), StateError> {
         match self.endings.get(&item.address).copied() {
-            Some(ending) if ending.term != item.term => output.refuse(item.waiter, ProduceError::NoSuchHidden),
+            Some(ending) if ending.term != item.term => output.reject(item.waiter, ProduceError::NoSuchDeferred),
             Some(ending) if ending.end == item.end => {
                 self.join(item.waiter, ending.produced, Some(ending.origin), open_entry, output);
             }
             // The other end may still be lost, so the outcome is unknown.
-            Some(_) => output.refuse(item.waiter, ProduceError::Unknown),
-            None => match state.hidden(item.partition, item.address)?.filter(|row| row.term == item.term) {
-                None => output.refuse(item.waiter, ProduceError::NoSuchHidden),
-                Some(row) => match ending::judge(&row.state, item.end) {
+            Some(_) => output.reject(item.waiter, ProduceError::Unknown),
+            None => match state.deferred(item.partition, item.address)?.filter(|row| row.term == item.term) {
+                None => output.reject(item.waiter, ProduceError::NoSuchDeferred),
+                Some(row) => match ending::validate(&row.state, item.end) {
                     ending::Verdict::Accept => self.accept_end(item, row.payload(item.address), open_entry),
                     ending::Verdict::Done(offset) => {
                         let produced = Produced {
                             base_offset: offset.unwrap_or(NO_OFFSET),
                             max_timestamp: TimestampMs(-1),
-                            hidden_slot: None,
+                            deferred_slot: None,
                         };
-                        output.replies.push(Reply { waiter: item.waiter, answer: Answer::Done(produced) });
+                        output.replies.push(Reply { waiter: item.waiter, answer: ItemOutcome::Done(produced) });
                     }
-                    ending::Verdict::Refuse => output.refuse(item.waiter, ProduceError::ConflictingEnd),
+                    ending::Verdict::Reject => output.reject(item.waiter, ProduceError::ConflictingEnd),
                 },
             },
         }
@@ -499,7 +499,7 @@ impl Sequencer {
         let partition = self.partitions.get_mut(&item.partition).expect("loaded before validation");
         let records = i64::from(item.batch.view().record_count());
         open_entry.wish(partition.flush_policy(item.flush, item.flush_records, records));
-        let base_offset = if item.hidden.is_some() { NO_OFFSET } else { partition.take_offsets(records) };
+        let base_offset = if item.deferred.is_some() { NO_OFFSET } else { partition.take_offsets(records) };
         let meta = BatchMeta {
             partition: item.partition,
             base_offset,
@@ -508,16 +508,16 @@ impl Sequencer {
             log_append_time: item.log_append_time,
         };
         open_entry.builder.note_arrival(item.arrival);
-        let hidden_slot = item.hidden.map(|_| open_entry.builder.len() as u32);
-        let log_append_time = match item.hidden {
-            Some(hidden) => {
-                open_entry.builder.push_hidden(meta, hidden, &item.batch);
+        let deferred_slot = item.deferred.map(|_| open_entry.builder.len() as u32);
+        let log_append_time = match item.deferred {
+            Some(deferred) => {
+                open_entry.builder.push_deferred(meta, deferred, &item.batch);
                 meta.log_append_time
             }
             None => open_entry.push(meta, &item.batch).log_append_time,
         };
         let max_timestamp = log_append_time.unwrap_or(item.batch.view().max_timestamp());
-        let produced = Produced { base_offset, max_timestamp, hidden_slot };
+        let produced = Produced { base_offset, max_timestamp, deferred_slot };
         let ack_point = item.durability.ack_point();
         open_entry.entry.push_waiting(Waiting { waiter: item.waiter, ack_point, produced });
         produced
@@ -535,7 +535,7 @@ impl Sequencer {
             Some(close) => open_entry.builder.push_close(meta, close),
             None => open_entry.push_reference(meta, payload, item.now),
         }
-        let produced = Produced { base_offset, max_timestamp: item.now, hidden_slot: None };
+        let produced = Produced { base_offset, max_timestamp: item.now, deferred_slot: None };
         let ack_point = item.durability.ack_point();
         open_entry.entry.push_waiting(Waiting { waiter: item.waiter, ack_point, produced });
         open_entry.entry.ends.push(item.address);
@@ -560,7 +560,7 @@ impl Sequencer {
             Some((id, entry, ack_point)) => {
                 entry.wait(id, Waiting { waiter, ack_point, produced }, &mut output.replies);
             }
-            None => output.replies.push(Reply { waiter, answer: Answer::Done(produced) }),
+            None => output.replies.push(Reply { waiter, answer: ItemOutcome::Done(produced) }),
         }
     }
 
@@ -574,8 +574,8 @@ impl Sequencer {
 }
 
 impl Output {
-    fn refuse(&mut self, waiter: WaiterId, refusal: ProduceError) {
-        self.replies.push(Reply { waiter, answer: Answer::Refused(refusal) });
+    fn reject(&mut self, waiter: WaiterId, rejection: ProduceError) {
+        self.replies.push(Reply { waiter, answer: ItemOutcome::Rejected(rejection) });
     }
 }
 

@@ -30,10 +30,10 @@ mod machine;
 mod open_entry;
 mod output;
 mod producer;
-mod refused;
+mod rejected_sequences;
 mod state;
 
-pub use item::{EndItem, HiddenEnd, Item, ProduceItem, WaiterId};
+pub use item::{DeferredEnd, EndItem, Item, ProduceItem, WaiterId};
 pub use machine::Sequencer;
-pub use output::{Answer, Output, ProduceError, Produced, Proposal, ProposedEntry, Reply, SequenceGap};
+pub use output::{ItemOutcome, Output, ProduceError, Produced, Proposal, ProposedEntry, Reply, SequenceGap};
 pub use state::{SequencerState, TableState};

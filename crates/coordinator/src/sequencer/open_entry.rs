@@ -41,11 +41,11 @@ impl Partition {
     pub(super) fn flush_policy(&mut self, flush: FlushPolicy, flush_records: Option<i64>, records: i64) -> FlushPolicy {
         self.unflushed_records += records;
         let is_due = flush_records.is_some_and(|limit| self.unflushed_records >= limit);
-        let wish = if is_due { FlushPolicy::Now } else { flush };
-        if wish == FlushPolicy::Now {
+        let policy = if is_due { FlushPolicy::Now } else { flush };
+        if policy == FlushPolicy::Now {
             self.unflushed_records = 0;
         }
-        wish
+        policy
     }
 }
 
@@ -71,7 +71,7 @@ impl OpenEntry {
         self.builder.push_reference(meta, payload, visible_at);
     }
 
-    pub(super) fn wish(&mut self, wish: FlushPolicy) {
-        self.flush = Some(self.flush.map_or(wish, |flush| flush.strictest(wish)));
+    pub(super) fn wish(&mut self, policy: FlushPolicy) {
+        self.flush = Some(self.flush.map_or(policy, |flush| flush.strictest(policy)));
     }
 }

@@ -50,12 +50,12 @@ pub struct Reply {
     /// The recipient.
     pub waiter: WaiterId,
     /// The result.
-    pub answer: Answer,
+    pub answer: ItemOutcome,
 }
 
 /// The result of sequencing an item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Answer {
+pub enum ItemOutcome {
     /// Acknowledge when the ack point reaches the index in this term. If the term ends first, the outcome is unknown.
     WaitFor {
         /// The term.
@@ -70,7 +70,7 @@ pub enum Answer {
     /// Acknowledge now: the batch duplicates an applied one.
     Done(Produced),
     /// The item was rejected, or its outcome is unknown.
-    Refused(ProduceError),
+    Rejected(ProduceError),
 }
 
 /// The content of a produce acknowledgement.
@@ -81,7 +81,7 @@ pub struct Produced {
     /// Its greatest timestamp: the log append time, where the topic stamps it.
     pub max_timestamp: TimestampMs,
     /// The slot of a deferred message, which identifies it together with the entry's index.
-    pub hidden_slot: Option<u32>,
+    pub deferred_slot: Option<u32>,
 }
 
 /// Why a batch was rejected.
@@ -98,7 +98,7 @@ pub enum ProduceError {
     UnknownPartition,
     /// The deferred message does not exist.
     #[error("there is no such half or delayed message")]
-    NoSuchHidden,
+    NoSuchDeferred,
     /// The deferred message ended differently, or cannot end this way.
     #[error("the operation conflicts with the current state of the half or delayed message")]
     ConflictingEnd,

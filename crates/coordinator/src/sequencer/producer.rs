@@ -81,7 +81,7 @@ impl ProducerWindow {
                 produced: Produced {
                     base_offset: batch.base_offset,
                     max_timestamp: batch.max_timestamp,
-                    hidden_slot: None,
+                    deferred_slot: None,
                 },
                 origin: None,
             })
@@ -133,7 +133,7 @@ impl ProducerWindow {
         self.batches.back().expect("a window is never empty").last_sequence
     }
 
-    fn judge(&self, claim: &Claim) -> Verdict {
+    fn validate(&self, claim: &Claim) -> Verdict {
         if claim.epoch < self.epoch {
             return Verdict::StaleEpoch { current: self.epoch };
         }
@@ -163,8 +163,8 @@ impl ProducerWindow {
 }
 
 /// Validates a batch against a window, if there is one.
-pub(super) fn judge(window: Option<&ProducerWindow>, claim: &Claim) -> Verdict {
-    window.map_or(Verdict::New, |window| window.judge(claim))
+pub(super) fn validate(window: Option<&ProducerWindow>, claim: &Claim) -> Verdict {
+    window.map_or(Verdict::New, |window| window.validate(claim))
 }
 
 #[cfg(test)]
@@ -183,7 +183,7 @@ mod tests {
     }
 
     fn produced(base_offset: i64) -> Produced {
-        Produced { base_offset: Offset(base_offset), max_timestamp: TimestampMs(0), hidden_slot: None }
+        Produced { base_offset: Offset(base_offset), max_timestamp: TimestampMs(0), deferred_slot: None }
     }
 
     /// Batches of 10 records from sequence `first`, in epoch 1.
@@ -213,19 +213,19 @@ mod tests {
             (claim(2, 0, 1), Verdict::Next),
             (claim(2, 1, 1), Verdict::Ahead { last: -1 }),
         ] {
-            assert_eq!(window.judge(&claim), expected, "{claim:?}");
+            assert_eq!(window.validate(&claim), expected, "{claim:?}");
         }
-        assert_eq!(judge(None, &claim(3, 99, 1)), Verdict::New);
+        assert_eq!(validate(None, &claim(3, 99, 1)), Verdict::New);
     }
 
     #[test]
     fn sequences_wrap_around() {
         let window = window(i32::MAX - 14, 2);
         assert_eq!(window.last_sequence(), 4);
-        assert_eq!(window.judge(&claim(1, 5, 1)), Verdict::Next);
-        assert_eq!(window.judge(&claim(1, i32::MAX - 4, 10)), Verdict::Duplicate(window.batches[1]));
-        assert_eq!(window.judge(&claim(1, 6, 1)), Verdict::Ahead { last: 4 });
-        assert_eq!(window.judge(&claim(1, i32::MAX - 24, 10)), Verdict::Behind { last: 4 });
+        assert_eq!(window.validate(&claim(1, 5, 1)), Verdict::Next);
+        assert_eq!(window.validate(&claim(1, i32::MAX - 4, 10)), Verdict::Duplicate(window.batches[1]));
+        assert_eq!(window.validate(&claim(1, 6, 1)), Verdict::Ahead { last: 4 });
+        assert_eq!(window.validate(&claim(1, i32::MAX - 24, 10)), Verdict::Behind { last: 4 });
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The sequencer's view of the applied state.
 
 use duolog_record::entry::Address;
-use duolog_state::rows::{HiddenRow, ProducerRow};
+use duolog_state::rows::{DeferredRow, ProducerRow};
 use duolog_state::{StateError, TableReader, reader};
 use duolog_types::{Offset, ProducerId, TopicPartition};
 
@@ -23,7 +23,7 @@ pub trait SequencerState {
     ///
     /// # Errors
     /// When the tables fail: the replica stops.
-    fn hidden(&self, partition: TopicPartition, address: Address) -> Result<Option<HiddenRow>, StateError>;
+    fn deferred(&self, partition: TopicPartition, address: Address) -> Result<Option<DeferredRow>, StateError>;
 }
 
 /// The applied state, read from the tables.
@@ -38,7 +38,7 @@ impl SequencerState for TableState<'_> {
         reader::producer(self.0, partition, id)
     }
 
-    fn hidden(&self, partition: TopicPartition, address: Address) -> Result<Option<HiddenRow>, StateError> {
-        reader::hidden(self.0, partition, address)
+    fn deferred(&self, partition: TopicPartition, address: Address) -> Result<Option<DeferredRow>, StateError> {
+        reader::deferred(self.0, partition, address)
     }
 }

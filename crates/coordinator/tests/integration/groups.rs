@@ -142,8 +142,8 @@ fn unknown_members_are_rejected() {
 fn member_id_is_required_when_client_supports_it() {
     let mut w = World::new();
     let first = w.join(JoinRequest { requires_member_id: true, ..join("a", "") });
-    let Some(ReplyBody::Join(Err(refused))) = w.replies.get(&first) else { panic!() };
-    assert_eq!(refused, &JoinRejection { error: GroupError::MemberIdRequired, member_id: Some(id("a-1")) });
+    let Some(ReplyBody::Join(Err(rejected))) = w.replies.get(&first) else { panic!() };
+    assert_eq!(rejected, &JoinRejection { error: GroupError::MemberIdRequired, member_id: Some(id("a-1")) });
     assert_eq!(w.phase(), Some(Phase::Empty));
     let second = w.join(join("a", "a-1"));
     w.pass(DELAY_MS);
@@ -344,8 +344,8 @@ fn group_max_size_is_enforced() {
     w.pass(2 * DELAY_MS);
     w.sync_all(&["a-1", "b-1"].map(id), 1);
     for member in ["", "x-1"] {
-        let refused = w.join(join("x", member));
-        assert_eq!(w.refused(refused), GroupError::GroupMaxSizeReached);
+        let rejected = w.join(join("x", member));
+        assert_eq!(w.refused(rejected), GroupError::GroupMaxSizeReached);
         assert_eq!(w.phase(), Some(Phase::Stable), "a rejected join causes no rebalance");
     }
 }
@@ -356,8 +356,8 @@ fn protocols_per_member_are_limited() {
     w.stable(two());
     let names: Vec<String> = std::iter::once("range".to_owned()).chain((1..65).map(|n| format!("p{n}"))).collect();
     let first = |count: usize| protocols(&names[..count].iter().map(String::as_str).collect::<Vec<_>>());
-    let refused = w.join(JoinRequest { protocols: first(65), ..join("c", "") });
-    assert_eq!(w.refused(refused), GroupError::InconsistentGroupProtocol);
+    let rejected = w.join(JoinRequest { protocols: first(65), ..join("c", "") });
+    assert_eq!(w.refused(rejected), GroupError::InconsistentGroupProtocol);
     assert_eq!(w.phase(), Some(Phase::Stable), "a rejected join causes no rebalance");
     let taken = w.join(JoinRequest { protocols: first(64), ..join("c", "") });
     assert!(w.parked(taken));
@@ -372,8 +372,8 @@ fn member_metadata_size_is_limited() {
         let metadata = Bytes::from(vec![7_u8; bytes - "range".len()]);
         JoinRequest { protocols: vec![MemberProtocol { name: "range".to_owned(), metadata }], ..join("c", "") }
     };
-    let refused = w.join(large((4 << 20) + 1));
-    assert_eq!(w.refused(refused), GroupError::InconsistentGroupProtocol);
+    let rejected = w.join(large((4 << 20) + 1));
+    assert_eq!(w.refused(rejected), GroupError::InconsistentGroupProtocol);
     assert_eq!(w.phase(), Some(Phase::Stable), "a rejected join causes no rebalance");
     let taken = w.join(large(4 << 20));
     assert!(w.parked(taken));

@@ -37,7 +37,7 @@ enum Step {
     /// An expiry scan in the far future.
     Expire,
     /// A complete rebalance: all clients join, time passes, all sync, and all proposals commit.
-    Settle,
+    Ack,
     Pass(u64),
     CommitNext,
     FailNext(ProposalFailure),
@@ -59,7 +59,7 @@ fn step() -> impl Strategy<Value = Step> {
         1 => Just(Step::Delete),
         1 => Just(Step::DeleteOffsets),
         1 => Just(Step::Expire),
-        6 => Just(Step::Settle),
+        6 => Just(Step::Ack),
         8 => prop_oneof![0u64..4_000, 0u64..25_000].prop_map(Step::Pass),
         8 => Just(Step::CommitNext),
         2 => prop_oneof![Just(ProposalFailure::Unknown), Just(ProposalFailure::TooLarge)].prop_map(Step::FailNext),
@@ -142,7 +142,7 @@ impl Run {
                 self.world.asked += 1;
                 self.world.on(Event::Delete { reply_to: RequestId(self.world.asked), group: group() });
             }
-            Step::Settle => {
+            Step::Ack => {
                 for client in 0..CLIENTS {
                     self.step(Step::Join { client, preference: 0, requires_id: false, forgets_id: false });
                 }
@@ -155,7 +155,7 @@ impl Run {
                 }
             }
             Step::DeleteOffsets => {
-                self.world.ask_delete_offsets("t");
+                self.world.request_delete_offsets("t");
             }
             Step::Expire => {
                 let stored = StoredOffset {

@@ -45,14 +45,14 @@ enum Step {
     /// A consumer shuts down.
     Release(u8),
     /// A receipt handle's delivery is resent.
-    AnswerAgain(usize),
+    Resend(usize),
     /// A receipt handle's message never reached its consumer.
-    GiveBack(usize),
+    ReleaseMessage(usize),
     Pass(i64),
     Touch,
     /// Seeks by this many messages, in either direction.
     Seek(i64),
-    Forget,
+    Expire,
     FailOver,
 }
 
@@ -65,12 +65,12 @@ fn step() -> impl Strategy<Value = Step> {
         2 => (0_usize..64, 0_i64..100).prop_map(|(receipt, invisible_ms)| Step::Move { receipt, invisible_ms }),
         1 => (0_u8..2).prop_map(Step::Keep),
         1 => (0_u8..2).prop_map(Step::Release),
-        1 => (0_usize..64).prop_map(Step::AnswerAgain),
-        1 => (0_usize..64).prop_map(Step::GiveBack),
+        1 => (0_usize..64).prop_map(Step::Resend),
+        1 => (0_usize..64).prop_map(Step::ReleaseMessage),
         3 => (1_i64..120).prop_map(Step::Pass),
         1 => Just(Step::Touch),
         1 => (-5_i64..3).prop_map(Step::Seek),
-        1 => Just(Step::Forget),
+        1 => Just(Step::Expire),
         1 => Just(Step::FailOver),
     ]
 }
@@ -153,7 +153,7 @@ impl World {
         let due_again: Vec<Offset> = taking.exhausted().chain(taking.taken().map(|taken| taken.offset)).collect();
         let is_too_much = due_again.len() > self.readable;
         for offset in due_again.into_iter().skip(self.readable) {
-            taking.give_back(offset);
+            taking.release_message(offset);
             self.due.insert(offset, self.now);
         }
         while !is_too_much && taking.has_capacity() {
@@ -180,18 +180,18 @@ impl World {
             before.push(offset);
         }
         assert!(exhausted.iter().all(|offset| self.attempts[offset] == ATTEMPTS_MAX));
-        let (delivery, burial, given_back) = (self.id(), self.id(), self.id());
+        let (delivery, burial, released) = (self.id(), self.id(), self.id());
         let due = self.now + invisible_ms;
-        let buried_at = self.now + BURIAL_MS;
+        let dead_lettered_at = self.now + BURIAL_MS;
         let kept_for = keeper.map(|keeper| keeper.to_string());
         let update = self.queue.deliver(
             taking,
             (delivery, TimestampMs(due), kept_for),
-            (burial, TimestampMs(buried_at)),
-            given_back,
+            (burial, TimestampMs(dead_lettered_at)),
+            released,
         );
         if let Some(keeper) = keeper {
-            self.queue.answered_over(delivery, connection_of(keeper));
+            self.queue.delivered_over(delivery, connection_of(keeper));
         }
         if let Some(update) = update {
             self.propose(update);
@@ -202,7 +202,7 @@ impl World {
         }
         for offset in exhausted {
             self.exhausted.push((burial, offset));
-            self.due.insert(offset, buried_at);
+            self.due.insert(offset, dead_lettered_at);
         }
     }
 
@@ -249,9 +249,9 @@ impl World {
                     assert!(!self.queue.is_out(receipt.0, receipt.1), "the old receipt handle is invalid");
                 }
             }
-            Step::AnswerAgain(receipt) if !self.receipts.is_empty() => {
+            Step::Resend(receipt) if !self.receipts.is_empty() => {
                 let (old, _) = self.receipts[receipt % self.receipts.len()];
-                if !self.queue.may_answer_again(old) {
+                if !self.queue.may_resend(old) {
                     return;
                 }
                 let new = self.id();
@@ -268,16 +268,16 @@ impl World {
                     self.exhausted.iter_mut().filter(|at| **at == (old, offset)).for_each(|at| at.0 = new);
                 }
             }
-            Step::GiveBack(receipt) if !self.receipts.is_empty() => {
+            Step::ReleaseMessage(receipt) if !self.receipts.is_empty() => {
                 let (receipt, new) = (self.receipts[receipt % self.receipts.len()], self.id());
-                if let Some(update) = self.queue.give_back(receipt, new, TimestampMs(self.now)) {
+                if let Some(update) = self.queue.release_message(receipt, new, TimestampMs(self.now)) {
                     self.propose(update);
                     // No consumer has the new receipt handle.
                     self.due.insert(receipt.1, self.now);
                     *self.attempts.get_mut(&receipt.1).expect("it was delivered") -= 1;
                 }
             }
-            Step::Acknowledge(_) | Step::Move { .. } | Step::AnswerAgain(_) | Step::GiveBack(_) => {}
+            Step::Acknowledge(_) | Step::Move { .. } | Step::Resend(_) | Step::ReleaseMessage(_) => {}
             Step::Keep(keeper) => {
                 let (before, due) = (TimestampMs(self.now + 50), TimestampMs(self.now + 300));
                 let renewal = Renewal { now: TimestampMs(self.now), before, due, ms_max: i64::MAX };
@@ -311,7 +311,7 @@ impl World {
                 assert_eq!((row.offset, row.at), (self.queue.cursor(), TimestampMs(self.now)));
             }
             Step::Seek(by) => self.seek(by),
-            Step::Forget => {
+            Step::Expire => {
                 let mut update = PopUpdate::new(group(), TP);
                 update.forget = true;
                 self.propose(update);
@@ -418,12 +418,12 @@ fn rest_of_lost_response_waits_for_other_consumers_messages() {
         queue.deliver(taking, (DeliveryId(id), due, None), (DeliveryId(98), due), DeliveryId(99)).unwrap();
     };
     take(&mut queue, 1, 4, 0);
-    assert!(queue.may_answer_again(DeliveryId(1)));
+    assert!(queue.may_resend(DeliveryId(1)));
     take(&mut queue, 2, 3, 10);
-    assert!(queue.may_answer_again(DeliveryId(2)));
-    assert!(!queue.may_answer_again(DeliveryId(1)), "the first three are in another delivery");
+    assert!(queue.may_resend(DeliveryId(2)));
+    assert!(!queue.may_resend(DeliveryId(1)), "the first three are in another delivery");
     queue.settle(&[0, 1, 2].map(|offset| (DeliveryId(2), Offset(offset))));
-    assert!(queue.may_answer_again(DeliveryId(1)) && !queue.may_answer_again(DeliveryId(2)));
+    assert!(queue.may_resend(DeliveryId(1)) && !queue.may_resend(DeliveryId(2)));
 }
 
 /// The leader that acquired these messages may have crashed before it wrote the response.
@@ -458,7 +458,7 @@ fn heartbeat_renews_only_deliveries_of_its_connection() {
         let kept = (DeliveryId(id), TimestampMs(60), Some("c".to_owned()));
         queue.deliver(taking, kept, (DeliveryId(100), TimestampMs(60)), DeliveryId(101)).unwrap();
         if let Some(over) = over {
-            queue.answered_over(DeliveryId(id), ConnectionId(over));
+            queue.delivered_over(DeliveryId(id), ConnectionId(over));
         }
     }
     let live = |queue: &mut PopQueue, connection: u64, now: i64| {
@@ -483,7 +483,7 @@ fn response_counts_as_received_well_before_delivery_timeout() {
         queue.offer(&mut taking, Offset(0), None, true);
         let kept = (DeliveryId(7), TimestampMs(60_000), Some("c".to_owned()));
         queue.deliver(taking, kept, (DeliveryId(8), TimestampMs(60_000)), DeliveryId(9)).unwrap();
-        queue.answered_over(DeliveryId(7), ConnectionId(1));
+        queue.delivered_over(DeliveryId(7), ConnectionId(1));
         let mut live = |connection: u64, now: i64| {
             let (before, due) = (TimestampMs(now + 40_000), TimestampMs(now + 60_000));
             let renewal = Renewal { now: TimestampMs(now), before, due, ms_max: i64::MAX };
@@ -501,7 +501,7 @@ fn delivery_renewal_is_limited() {
     queue.offer(&mut taking, Offset(0), None, true);
     let kept = (DeliveryId(7), TimestampMs(60), Some("c".to_owned()));
     queue.deliver(taking, kept, (DeliveryId(8), TimestampMs(60)), DeliveryId(9)).unwrap();
-    queue.answered_over(DeliveryId(7), ConnectionId(1));
+    queue.delivered_over(DeliveryId(7), ConnectionId(1));
     let mut live = |now: i64| {
         let (before, due) = (TimestampMs(now + 40), TimestampMs(now + 60));
         let update = queue.keep("c", ConnectionId(1), Renewal { now: TimestampMs(now), before, due, ms_max: 180 });

@@ -14,7 +14,7 @@ use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
 /// Authorized operations were not requested.
-pub(crate) const OPERATIONS_NOT_ASKED: i32 = i32::MIN;
+pub(crate) const OPERATIONS_NOT_REQUESTED: i32 = i32::MIN;
 /// All Kafka operations on a topic, as AclOperation bits: read, write, create, delete, alter, describe, describe
 /// configs, alter configs. There is no authorization yet, so all are allowed.
 pub(crate) const TOPIC_OPERATIONS: i32 = bits(&[3, 4, 5, 6, 7, 8, 10, 11]);

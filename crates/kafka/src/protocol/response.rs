@@ -22,7 +22,7 @@ pub(crate) enum Response {
     /// Built at write time, after all earlier responses are written.
     Late(Box<dyn FnOnce() -> Result<Response, CloseReason> + Send>),
     /// No response: Produce with acks = 0.
-    Silence,
+    Omitted,
 }
 
 impl Response {
@@ -31,7 +31,7 @@ impl Response {
         match self {
             Self::Frame(pieces) => Ok(Some(pieces)),
             Self::Late(decide) => decide()?.now(),
-            Self::Silence => Ok(None),
+            Self::Omitted => Ok(None),
         }
     }
 }

@@ -109,18 +109,18 @@ pub(crate) enum SchemaError {
 /// Validates a body against its schema. Trailing bytes are ignored, as in Kafka.
 pub(crate) fn check(shape: &Schema, version: i16, body: &[u8]) -> Result<(), SchemaError> {
     let flexible = version >= shape.flexible_from;
-    let mut walk = Walk { bytes: body, position: 0, elements_left: ELEMENTS_MAX, flexible, version };
+    let mut walk = SchemaWalker { bytes: body, position: 0, elements_left: ELEMENTS_MAX, flexible, version };
     walk.fields(shape.fields)
 }
 
 /// Returns the end of the tagged fields that start at `position`. Used for request headers.
 pub(crate) fn skip_tagged_fields(bytes: &[u8], position: usize) -> Result<usize, SchemaError> {
-    let mut walk = Walk { bytes, position, elements_left: ELEMENTS_MAX, flexible: true, version: 0 };
+    let mut walk = SchemaWalker { bytes, position, elements_left: ELEMENTS_MAX, flexible: true, version: 0 };
     walk.tagged_fields(&[])?;
     Ok(walk.position)
 }
 
-struct Walk<'a> {
+struct SchemaWalker<'a> {
     bytes: &'a [u8],
     position: usize,
     elements_left: usize,
@@ -128,7 +128,7 @@ struct Walk<'a> {
     version: i16,
 }
 
-impl Walk<'_> {
+impl SchemaWalker<'_> {
     fn fields(&mut self, fields: &[Field]) -> Result<(), SchemaError> {
         let version = self.version;
         for field in fields.iter().filter(|f| f.tag.is_none() && f.is_in(version)) {

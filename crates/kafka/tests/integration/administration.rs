@@ -199,8 +199,8 @@ async fn records_are_deleted_up_to_an_offset_or_to_the_high_watermark() {
             let wanted = DeleteRecordsTopic::default().with_name(name(topic)).with_partitions(vec![partition]);
             let request = DeleteRecordsRequest::default().with_timeout_ms(1_000).with_topics(vec![wanted]);
             let response = client.call(version, request).await;
-            let answer = &response.topics[0].partitions[0];
-            assert_eq!((answer.low_watermark, answer.error_code), expected, "{topic} {offset}, version {version}");
+            let reply = &response.topics[0].partitions[0];
+            assert_eq!((reply.low_watermark, reply.error_code), expected, "{topic} {offset}, version {version}");
         }
     }
     server.stop().await;
@@ -224,11 +224,11 @@ async fn partitions_are_created_unless_only_validated() {
             let codes: Vec<_> = response.results.iter().map(|result| result.error_code).collect();
             assert_eq!(codes, expected, "version {version}, validate only: {validate_only}");
         }
-        for (refused, expected) in [
+        for (rejected, expected) in [
             (topic("t", 2), ResponseError::InvalidPartitions),
             (topic("t", 9).with_assignments(assignments), ResponseError::InvalidReplicaAssignment),
         ] {
-            let response = client.call(version, CreatePartitionsRequest::default().with_topics(vec![refused])).await;
+            let response = client.call(version, CreatePartitionsRequest::default().with_topics(vec![rejected])).await;
             assert_eq!(response.results[0].error_code, code(expected));
             assert!(response.results[0].error_message.is_some());
         }
@@ -262,9 +262,9 @@ async fn alter_configs_replaces_all_and_broker_configs_are_read_only() {
             (resource(16, "metrics", vec![]), invalid),
         ] {
             let response = client.call(version, AlterConfigsRequest::default().with_resources(vec![wanted])).await;
-            let answer = &response.responses[0];
-            assert_eq!(answer.error_code, expected, "version {version}: {answer:?}");
-            assert_eq!(answer.error_message.is_some(), expected != 0);
+            let reply = &response.responses[0];
+            assert_eq!(reply.error_code, expected, "version {version}: {reply:?}");
+            assert_eq!(reply.error_message.is_some(), expected != 0);
         }
     }
     let describe = |kind: i8, of: &str| {
@@ -432,10 +432,10 @@ async fn no_op_reassignment_is_accepted() {
             let wanted = ReassignableTopic::default().with_name(name(topic)).with_partitions(vec![wanted]);
             let request = AlterPartitionReassignmentsRequest::default().with_topics(vec![wanted]);
             let response = client.call(version, request).await;
-            let answer = &response.responses[0].partitions[0];
+            let reply = &response.responses[0].partitions[0];
             assert_eq!(response.error_code, 0);
-            assert_eq!((answer.partition_index, answer.error_code), (partition, expected), "{topic} {replicas:?}");
-            assert_eq!(answer.error_message.is_some(), expected != 0);
+            assert_eq!((reply.partition_index, reply.error_code), (partition, expected), "{topic} {replicas:?}");
+            assert_eq!(reply.error_message.is_some(), expected != 0);
         }
     }
     server.stop().await;

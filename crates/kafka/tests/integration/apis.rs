@@ -354,8 +354,8 @@ async fn producer_ids_and_coordinators() {
             assert_eq!(client.call(version, half).await.error_code, ResponseError::InvalidRequest.code());
         }
         let transactional = InitProducerIdRequest::default().with_transactional_id(Some(TransactionalId(text("x"))));
-        let refused = client.call(version, transactional).await;
-        assert_eq!(refused.error_code, ResponseError::TransactionalIdAuthorizationFailed.code());
+        let rejected = client.call(version, transactional).await;
+        assert_eq!(rejected.error_code, ResponseError::TransactionalIdAuthorizationFailed.code());
     }
     for version in 0..=3 {
         let found = client.call(version, FindCoordinatorRequest::default().with_key(text("g"))).await;
@@ -372,8 +372,8 @@ async fn producer_ids_and_coordinators() {
         assert_eq!((found[0].error_code, found[0].key.as_str(), found[0].node_id), (0, "g", BrokerId(2)));
         assert!(found[0].error_message.is_none());
         assert_eq!(found[1].error_code, ResponseError::CoordinatorNotAvailable.code());
-        let refused = client.call(version, request.with_key_type(1)).await.coordinators;
-        assert_eq!(refused[0].error_code, ResponseError::TransactionalIdAuthorizationFailed.code());
+        let rejected = client.call(version, request.with_key_type(1)).await.coordinators;
+        assert_eq!(rejected[0].error_code, ResponseError::TransactionalIdAuthorizationFailed.code());
     }
     server.stop().await;
 }

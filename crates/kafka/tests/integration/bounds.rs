@@ -78,8 +78,8 @@ async fn offsets_of_a_partition_are_fetched_once() {
         let of = |id: &str, partitions: &[i32]| {
             let topic =
                 OffsetFetchRequestTopics::default().with_name(name("t")).with_partition_indexes(partitions.to_vec());
-            let asked = OffsetFetchRequestGroup::default().with_group_id(group(id)).with_topics(Some(vec![topic]));
-            if version >= 9 { asked.with_member_id(None).with_member_epoch(-1) } else { asked }
+            let requested = OffsetFetchRequestGroup::default().with_group_id(group(id)).with_topics(Some(vec![topic]));
+            if version >= 9 { requested.with_member_id(None).with_member_epoch(-1) } else { requested }
         };
         let groups = vec![of("g", &[0, 0]), of("h", &[1]), of("g", &[1])];
         let fetched = client.call(version, OffsetFetchRequest::default().with_groups(groups)).await;
@@ -96,15 +96,15 @@ async fn partition_operations_are_deduplicated() {
     let server = TestServer::start(FakeBroker::new().with_topic("t", 3)).await;
     let mut client = server.client().await;
 
-    let asked = |index: i32, timestamp: i64| {
+    let requested = |index: i32, timestamp: i64| {
         ListOffsetsPartition::default().with_partition_index(index).with_timestamp(timestamp)
     };
     let topic = |partitions| ListOffsetsTopic::default().with_name(name("t")).with_partitions(partitions);
-    let topics = vec![topic(vec![asked(0, -1), asked(1, -1), asked(2, -2)]), topic(vec![asked(0, -2)])];
+    let topics = vec![topic(vec![requested(0, -1), requested(1, -1), requested(2, -2)]), topic(vec![requested(0, -2)])];
     let listed = client.call(7, ListOffsetsRequest::default().with_topics(topics)).await;
     let told = listed.topics.iter().flat_map(|t| &t.partitions).map(|p| (p.partition_index, p.error_code, p.offset));
-    let refused = ResponseError::InvalidRequest.code();
-    assert_eq!(told.collect::<Vec<_>>(), [(0, refused, -1), (1, 0, 0), (2, 0, 0), (0, refused, -1)]);
+    let rejected = ResponseError::InvalidRequest.code();
+    assert_eq!(told.collect::<Vec<_>>(), [(0, rejected, -1), (1, 0, 0), (2, 0, 0), (0, rejected, -1)]);
 
     // The last offset wins.
     let delete = |offset: i64| DeleteRecordsPartition::default().with_offset(offset);
@@ -127,8 +127,8 @@ async fn records_of_a_partition_are_fetched_once() {
     let server = TestServer::start(FakeBroker::new().with_topic("t", 2)).await;
     let mut client = server.client().await;
     let topic = |partitions: &[i32]| {
-        let asked = partitions.iter().map(|index| FetchPartition::default().with_partition(*index));
-        FetchTopic::default().with_topic(name("t")).with_partitions(asked.collect())
+        let requested = partitions.iter().map(|index| FetchPartition::default().with_partition(*index));
+        FetchTopic::default().with_topic(name("t")).with_partitions(requested.collect())
     };
     let topics = vec![topic(&[0, 1, 0]), topic(&[1, 7])];
     let fetched = client.call(12, FetchRequest::default().with_session_epoch(-1).with_topics(topics)).await;
@@ -152,8 +152,8 @@ async fn describe_response_size_is_limited() {
     assert_eq!(described.results.len(), count);
     let told = described.results.iter().take_while(|result| result.error_code == 0).count();
     assert!((1..count).contains(&told), "{told} of {count} are told");
-    let refused = ResponseError::InvalidRequest.code();
-    assert!(described.results[told..].iter().all(|r| r.error_code == refused && r.configs.is_empty()));
+    let rejected = ResponseError::InvalidRequest.code();
+    assert!(described.results[told..].iter().all(|r| r.error_code == rejected && r.configs.is_empty()));
     let bytes = described.compute_size(4).unwrap();
     assert!((32 << 20..40 << 20).contains(&bytes), "{bytes} bytes");
     server.stop().await;

@@ -77,7 +77,7 @@ async fn a_partition_is_produced_to_once_in_a_request() {
     let topic = TopicProduceData::default().with_name(TopicName(T)).with_partition_data(vec![data("a"), data("b")]);
     let request = ProduceRequest::default().with_acks(-1).with_topic_data(vec![topic]);
     let response = server.client().await.call(9, request).await;
-    let codes: Vec<i16> = response.responses[0].partition_responses.iter().map(|answer| answer.error_code).collect();
+    let codes: Vec<i16> = response.responses[0].partition_responses.iter().map(|reply| reply.error_code).collect();
     assert_eq!(codes, [0, ResponseError::InvalidRequest.code()]);
     assert_eq!(broker.enqueued(), ["a"]);
     server.stop().await;
@@ -144,8 +144,8 @@ async fn acks_0_has_no_response_and_closes_on_error() {
     let server = TestServer::start(broker.clone()).await;
     let mut client = server.client().await;
     client.send(9, &produce(0, 0, "silent")).await;
-    let asked = client.send(9, &produce(1, 0, "answered")).await;
-    assert_eq!(client.receive_as::<ProduceRequest>(9).await.0, asked);
+    let requested = client.send(9, &produce(1, 0, "answered")).await;
+    assert_eq!(client.receive_as::<ProduceRequest>(9).await.0, requested);
     client.send(9, &produce(0, 7, "no such partition")).await;
     assert!(client.is_closed().await);
     server.stop().await;

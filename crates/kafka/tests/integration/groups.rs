@@ -67,10 +67,10 @@ async fn members_join_in_every_version() {
         let expected = if version >= 4 { ResponseError::MemberIdRequired.code() } else { 0 };
         assert_eq!((new.error_code, new.member_id.as_str()), (expected, "test-1"), "version {version}");
 
-        let refused = client.call(version, join(version, "elsewhere", "m")).await;
-        assert_eq!((refused.error_code, refused.generation_id), (NOT_COORDINATOR, -1));
-        assert_eq!((refused.member_id.as_str(), refused.leader.as_str()), ("m", ""));
-        assert_eq!(refused.protocol_name.as_deref(), if version >= 7 { None } else { Some("") });
+        let rejected = client.call(version, join(version, "elsewhere", "m")).await;
+        assert_eq!((rejected.error_code, rejected.generation_id), (NOT_COORDINATOR, -1));
+        assert_eq!((rejected.member_id.as_str(), rejected.leader.as_str()), ("m", ""));
+        assert_eq!(rejected.protocol_name.as_deref(), if version >= 7 { None } else { Some("") });
     }
     assert!(server.metrics.render().contains("duolog_kafka_errors_total{code=\"MemberIdRequired\"} 6"));
     server.stop().await;
@@ -146,8 +146,8 @@ async fn members_leave_in_every_version() {
             (response.error_code, left),
             (0, vec![("m", None, 0), ("", Some("i"), fenced), ("", None, unknown)])
         );
-        let refused = client.call(version, request("elsewhere")).await;
-        assert_eq!((refused.error_code, refused.members.len()), (NOT_COORDINATOR, 0));
+        let rejected = client.call(version, request("elsewhere")).await;
+        assert_eq!((rejected.error_code, rejected.members.len()), (NOT_COORDINATOR, 0));
     }
     server.stop().await;
 }
@@ -215,19 +215,19 @@ async fn fetch(
             };
             wanted.iter().map(topic).collect()
         });
-        let asked = OffsetFetchRequestGroup::default().with_group_id(group(id)).with_topics(topics);
-        let asked = if version >= 9 { asked.with_member_id(None).with_member_epoch(-1) } else { asked };
+        let requested = OffsetFetchRequestGroup::default().with_group_id(group(id)).with_topics(topics);
+        let requested = if version >= 9 { requested.with_member_id(None).with_member_epoch(-1) } else { requested };
         // A second group, to check that errors stay separate.
         let other = OffsetFetchRequestGroup::default().with_group_id(group("other")).with_topics(None);
-        let request = OffsetFetchRequest::default().with_groups(vec![asked, other]).with_require_stable(true);
+        let request = OffsetFetchRequest::default().with_groups(vec![requested, other]).with_require_stable(true);
         let groups = client.call(version, request).await.groups;
         assert_eq!((groups[0].group_id.as_str(), groups[1].error_code, groups[1].topics.len()), (id, 0, 0));
         let partitions = groups[0].topics.iter().flat_map(|t| t.partitions.iter().map(move |p| (&t.name, p)));
-        let answers = partitions.map(|(topic, p)| {
+        let responses = partitions.map(|(topic, p)| {
             let (offset, epoch) = (p.committed_offset, p.committed_leader_epoch);
             answered(topic, p.partition_index, offset, epoch, &p.metadata, p.error_code)
         });
-        return (groups[0].error_code, answers.collect());
+        return (groups[0].error_code, responses.collect());
     }
     let topics = wanted.map(|wanted| {
         let topic = |(topic, partitions): &(&str, &[i32])| {
@@ -239,11 +239,11 @@ async fn fetch(
     let request = if version >= 7 { request.with_require_stable(true) } else { request };
     let response = client.call(version, request).await;
     let partitions = response.topics.iter().flat_map(|t| t.partitions.iter().map(move |p| (&t.name, p)));
-    let answers = partitions.map(|(topic, p)| {
+    let responses = partitions.map(|(topic, p)| {
         let (offset, epoch) = (p.committed_offset, p.committed_leader_epoch);
         answered(topic, p.partition_index, offset, epoch, &p.metadata, p.error_code)
     });
-    (response.error_code, answers.collect())
+    (response.error_code, responses.collect())
 }
 
 /// Each commit waits for a permit of the broker's `acks`.
@@ -349,14 +349,14 @@ async fn committed_offsets_are_fetched_in_every_version() {
             let all = fetch(&mut client, version, "g", None).await;
             assert_eq!(all, (0, vec![at("t", 0, 109, epoch, "mine"), at("u", 1, 109, epoch, "")]));
         }
-        let (code, refused) = fetch(&mut client, version, "elsewhere", Some(&[("t", &[0])])).await;
+        let (code, rejected) = fetch(&mut client, version, "elsewhere", Some(&[("t", &[0])])).await;
         match version {
-            1 => assert_eq!((code, refused[0].5, refused[0].2), (0, NOT_COORDINATOR, -1)),
-            _ => assert_eq!((code, refused), (NOT_COORDINATOR, Vec::new())),
+            1 => assert_eq!((code, rejected[0].5, rejected[0].2), (0, NOT_COORDINATOR, -1)),
+            _ => assert_eq!((code, rejected), (NOT_COORDINATOR, Vec::new())),
         }
         // The Java consumer fails on the code that the other APIs return.
-        let (code, refused) = fetch(&mut client, version, "lost", Some(&[("t", &[0])])).await;
-        assert_eq!(if version == 1 { refused[0].5 } else { code }, NOT_COORDINATOR);
+        let (code, rejected) = fetch(&mut client, version, "lost", Some(&[("t", &[0])])).await;
+        assert_eq!(if version == 1 { rejected[0].5 } else { code }, NOT_COORDINATOR);
     }
     server.stop().await;
 }

@@ -3,7 +3,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use duolog_types::{Durability, Offset, ProducerEpoch, ProducerId, TimestampMs, TopicPartition};
 
-use super::hidden::{CLOSE_BYTES, Close, HIDDEN_HEAD_BYTES, Hidden, PAYLOAD_BYTES, Payload};
+use super::deferred::{CLOSE_BYTES, Close, DEFERRED_HEAD_BYTES, Deferred, PAYLOAD_BYTES, Payload};
 use super::slot::{KIND_BITS, Slot, SlotKind};
 use super::{ENTRY_HEADER_BYTES, EntryHeader, NO_OFFSET, SLOT_BYTES, VERSION_BATCHES, VERSION_KINDS};
 use crate::merge::MergedBatch;
@@ -38,7 +38,7 @@ pub struct EntryBuilder {
 enum Part {
     Batch(RecordBatch),
     Merged(MergedBatch),
-    Hidden(Hidden, RecordBatch),
+    Deferred(Deferred, RecordBatch),
     Reference(Payload, TimestampMs),
     Close(Close),
 }
@@ -48,7 +48,7 @@ impl Part {
         match self {
             Self::Batch(batch) => batch.size_bytes(),
             Self::Merged(merged) => merged.size_bytes(),
-            Self::Hidden(_, batch) => HIDDEN_HEAD_BYTES + batch.size_bytes(),
+            Self::Deferred(_, batch) => DEFERRED_HEAD_BYTES + batch.size_bytes(),
             Self::Reference(..) => PAYLOAD_BYTES,
             Self::Close(_) => CLOSE_BYTES,
         }
@@ -97,7 +97,7 @@ impl EntryBuilder {
                 let next = merged.record_count();
                 merged.push(batch).then_some(next)?
             }
-            Part::Hidden(..) | Part::Reference(..) | Part::Close(_) => return None,
+            Part::Deferred(..) | Part::Reference(..) | Part::Close(_) => return None,
         };
         assert_eq!(known.base_offset.plus(i64::from(next)), meta.base_offset, "offset of a merged batch: {batch:?}");
         self.size_bytes += part.size_bytes() - before;
@@ -108,10 +108,10 @@ impl EntryBuilder {
     ///
     /// # Panics
     /// As [`EntryBuilder::push`]; when there is not exactly one record, or it has an offset.
-    pub fn push_hidden(&mut self, meta: BatchMeta, hidden: Hidden, batch: &RecordBatch) {
+    pub fn push_deferred(&mut self, meta: BatchMeta, deferred: Deferred, batch: &RecordBatch) {
         let view = batch.view();
         assert_eq!((meta.base_offset, view.record_count()), (NO_OFFSET, 1), "invalid deferred message: {batch:?}");
-        self.add(meta, Part::Hidden(hidden, batch.clone()));
+        self.add(meta, Part::Deferred(deferred, batch.clone()));
     }
 
     /// Adds a reference: the payload becomes visible at the base offset, at this time by the leader's clock.
@@ -187,8 +187,8 @@ impl EntryBuilder {
                     merged.put(&mut out);
                     self.patch(&mut out[start..], meta);
                 }
-                Part::Hidden(hidden, batch) => {
-                    hidden.put(&mut out);
+                Part::Deferred(deferred, batch) => {
+                    deferred.put(&mut out);
                     self.put_batch(&mut out, meta, batch);
                 }
                 Part::Reference(payload, _) => payload.put(&mut out),
@@ -235,9 +235,9 @@ fn slot_of(meta: &BatchMeta, part: &Part, start: u32, end: u32) -> Slot {
             max_timestamp: meta.log_append_time.unwrap_or(merged.max_timestamp()),
             ..without_batch
         },
-        Part::Hidden(hidden, batch) => Slot {
-            kind: SlotKind::Hidden(*hidden),
-            start: start + HIDDEN_HEAD_BYTES as u32,
+        Part::Deferred(deferred, batch) => Slot {
+            kind: SlotKind::Deferred(*deferred),
+            start: start + DEFERRED_HEAD_BYTES as u32,
             ..of_batch(without_batch, meta, batch)
         },
         Part::Reference(payload, visible_at) => {

@@ -16,7 +16,7 @@
 //!
 //! version 2: bits 0 and 1 of the flags give the content of the byte range ([`SlotKind`])
 //!  0 batch       a record batch                                                       base offset, count ≥ 1
-//!  1 hidden      16 bytes ([`Hidden`]), then a record batch without an offset         −1,          count = 1
+//!  1 hidden      16 bytes ([`Deferred`]), then a record batch without an offset         −1,          count = 1
 //!  2 reference   32 bytes ([`Payload`]): makes a deferred message visible here        base offset, count = 1
 //!  3 close       24 bytes ([`Close`]): ends a deferred message without delivery       −1,          count = 0
 //! ```
@@ -28,18 +28,18 @@
 //! written as version 1, so that older builds can read it.
 
 mod builder;
+mod deferred;
 mod error;
-mod hidden;
 mod slot;
 mod view;
 
 use duolog_types::{Offset, Term};
 
 pub use builder::{BatchMeta, EntryBuilder};
-pub use error::EntryError;
-pub use hidden::{
-    Address, CLOSE_BYTES, Close, Closing, HIDDEN_HEAD_BYTES, Hidden, HiddenReason, PAYLOAD_BYTES, Payload,
+pub use deferred::{
+    Address, CLOSE_BYTES, Close, Closing, DEFERRED_HEAD_BYTES, Deferred, DeferredReason, PAYLOAD_BYTES, Payload,
 };
+pub use error::EntryError;
 pub use slot::{Slot, SlotKind};
 pub use view::EntryView;
 

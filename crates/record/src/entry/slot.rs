@@ -3,7 +3,7 @@
 use bytes::BufMut;
 use duolog_types::{Durability, Offset, ProducerEpoch, ProducerId, TimestampMs, TopicId, TopicPartition};
 
-use super::hidden::{Close, HIDDEN_HEAD_BYTES, Hidden, Payload};
+use super::deferred::{Close, DEFERRED_HEAD_BYTES, Deferred, Payload};
 use super::{NO_OFFSET, SLOT_BYTES, VERSION_BATCHES, field};
 
 /// The flag bits that hold the slot's kind.
@@ -15,7 +15,7 @@ pub enum SlotKind {
     /// A record batch, visible at its base offset.
     Batch,
     /// A deferred message: a batch of one record that is not visible yet and has no offset.
-    Hidden(Hidden),
+    Deferred(Deferred),
     /// Makes a deferred message of an earlier entry visible at the base offset, without copying its bytes.
     Reference(Payload),
     /// Ends a deferred message of an earlier entry without making it visible.
@@ -26,7 +26,7 @@ impl SlotKind {
     fn to_bits(self) -> u8 {
         match self {
             Self::Batch => 0,
-            Self::Hidden(_) => 1,
+            Self::Deferred(_) => 1,
             Self::Reference(_) => 2,
             Self::Close(_) => 3,
         }
@@ -35,7 +35,7 @@ impl SlotKind {
     /// Bytes in the slot's range before its batch.
     fn head_bytes(self) -> u32 {
         match self {
-            Self::Hidden(_) => HIDDEN_HEAD_BYTES as u32,
+            Self::Deferred(_) => DEFERRED_HEAD_BYTES as u32,
             Self::Batch | Self::Reference(_) | Self::Close(_) => 0,
         }
     }
@@ -84,7 +84,7 @@ impl Slot {
     /// Whether it contains a batch.
     #[must_use]
     pub fn holds_batch(&self) -> bool {
-        matches!(self.kind, SlotKind::Batch | SlotKind::Hidden(_))
+        matches!(self.kind, SlotKind::Batch | SlotKind::Deferred(_))
     }
 
     /// The offset after the last record; meaningless if the slot takes no offsets.
@@ -126,7 +126,7 @@ impl Slot {
         let (kind, flags) = match (version, row[49] & KIND_BITS) {
             // Version 1 has no kinds.
             (VERSION_BATCHES, _) | (_, 0) => (SlotKind::Batch, row[49]),
-            (_, 1) => (SlotKind::Hidden(Hidden::read(range)?), row[49] & !KIND_BITS),
+            (_, 1) => (SlotKind::Deferred(Deferred::read(range)?), row[49] & !KIND_BITS),
             (_, 2) => (SlotKind::Reference(Payload::read(range)?), row[49] & !KIND_BITS),
             (_, _) => (SlotKind::Close(Close::read(range)?), row[49] & !KIND_BITS),
         };
@@ -154,7 +154,7 @@ impl Slot {
             (self.producer_id, self.producer_epoch.0, self.base_sequence) == (ProducerId::NONE, -1, -1);
         match self.kind {
             SlotKind::Batch => Ok(()),
-            SlotKind::Hidden(_) if (self.base_offset, self.record_count) != (NO_OFFSET, 1) => {
+            SlotKind::Deferred(_) if (self.base_offset, self.record_count) != (NO_OFFSET, 1) => {
                 Err("a deferred message must have one record and no offset")
             }
             SlotKind::Reference(_) if self.base_offset < Offset(0) || self.record_count != 1 => {
@@ -166,7 +166,7 @@ impl Slot {
             SlotKind::Reference(_) | SlotKind::Close(_) if !is_without_producer => {
                 Err("only a slot with a batch can have an idempotent producer")
             }
-            SlotKind::Hidden(_) | SlotKind::Reference(_) | SlotKind::Close(_) => Ok(()),
+            SlotKind::Deferred(_) | SlotKind::Reference(_) | SlotKind::Close(_) => Ok(()),
         }
     }
 }

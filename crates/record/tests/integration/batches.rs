@@ -91,11 +91,11 @@ proptest! {
     fn corrupt_records_never_panic(
         records in records(),
         codec in codec(),
-        damage in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..8),
+        corruption in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..8),
     ) {
         let good = filled(BatchBuilder::new().compression(codec), &records);
         let mut bad = good.bytes().to_vec();
-        for (at, byte) in damage {
+        for (at, byte) in corruption {
             let at = at.index(bad.len());
             bad[at] = byte;
         }

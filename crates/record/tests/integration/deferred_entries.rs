@@ -3,8 +3,8 @@
 use crate::common::stamped;
 use bytes::Bytes;
 use duolog_record::entry::{
-    Address, BatchMeta, CLOSE_BYTES, Close, Closing, ENTRY_HEADER_BYTES, EntryBuilder, EntryHeader, EntryView,
-    HIDDEN_HEAD_BYTES, Hidden, HiddenReason, NO_OFFSET, PAYLOAD_BYTES, Payload, SLOT_BYTES, Slot, SlotKind,
+    Address, BatchMeta, CLOSE_BYTES, Close, Closing, DEFERRED_HEAD_BYTES, Deferred, DeferredReason, ENTRY_HEADER_BYTES,
+    EntryBuilder, EntryHeader, EntryView, NO_OFFSET, PAYLOAD_BYTES, Payload, SLOT_BYTES, Slot, SlotKind,
 };
 use duolog_record::{BatchBuilder, Compression};
 use duolog_types::{
@@ -14,7 +14,7 @@ use proptest::prelude::*;
 
 const HEADER: EntryHeader = EntryHeader { run_term: Term(9), run: 2, number: 77 };
 const ADDRESS: Address = Address { index: LogIndex(0x0102), slot: 0x0304 };
-const HIDDEN: Hidden = Hidden { reason: HiddenReason::Delayed, time: TimestampMs(5_000) };
+const DEFERRED: Deferred = Deferred { reason: DeferredReason::Delayed, time: TimestampMs(5_000) };
 const PAYLOAD: Payload = Payload { address: ADDRESS, term: Term(7), start: 112, size_bytes: 90 };
 const CLOSE: Close = Close { address: ADDRESS, closing: Closing::GivenUp, keep_until: TimestampMs(6_000) };
 
@@ -32,7 +32,7 @@ fn meta(base_offset: Offset) -> BatchMeta {
 fn entry() -> Bytes {
     let mut builder = EntryBuilder::new(HEADER);
     builder.push(meta(Offset(100)), &stamped(Compression::None, &[5, 6]));
-    builder.push_hidden(meta(NO_OFFSET), HIDDEN, &stamped(Compression::Lz4, &[8]));
+    builder.push_deferred(meta(NO_OFFSET), DEFERRED, &stamped(Compression::Lz4, &[8]));
     builder.push_reference(meta(Offset(102)), PAYLOAD, TimestampMs(5_001));
     builder.push_close(meta(NO_OFFSET), CLOSE);
     let size_bytes = builder.size_bytes();
@@ -49,18 +49,18 @@ fn slots(body: Bytes) -> Vec<Slot> {
 fn every_kind_round_trips() {
     let view = EntryView::parse(entry()).unwrap();
     let slots: Vec<_> = view.slots().collect();
-    let kinds = [SlotKind::Batch, SlotKind::Hidden(HIDDEN), SlotKind::Reference(PAYLOAD), SlotKind::Close(CLOSE)];
+    let kinds = [SlotKind::Batch, SlotKind::Deferred(DEFERRED), SlotKind::Reference(PAYLOAD), SlotKind::Close(CLOSE)];
     assert_eq!(slots.iter().map(|slot| slot.kind).collect::<Vec<_>>(), kinds);
     let offsets: Vec<_> = slots.iter().map(|slot| (slot.base_offset.0, slot.record_count)).collect();
     assert_eq!(offsets, [(100, 2), (-1, 1), (102, 1), (-1, 0)]);
     assert_eq!(slots.iter().map(Slot::takes_offsets).collect::<Vec<_>>(), [true, false, true, false]);
     assert_eq!(slots.iter().map(|slot| slot.max_timestamp.0).collect::<Vec<_>>(), [6, 8, 5_001, -1]);
     assert!(slots.iter().all(|slot| slot.flags == 0x40 && slot.durability == Durability::ALL[2]));
-    let hidden = view.batch(&slots[1]);
-    hidden.check_crc().unwrap();
-    assert_eq!((hidden.view().base_offset(), hidden.view().leader_epoch()), (NO_OFFSET, LeaderEpoch(9)));
-    assert_eq!(slots[1].size_bytes() as usize, hidden.size_bytes());
-    assert_eq!(slots[1].range_start() + HIDDEN_HEAD_BYTES as u32, slots[1].start);
+    let deferred = view.batch(&slots[1]);
+    deferred.check_crc().unwrap();
+    assert_eq!((deferred.view().base_offset(), deferred.view().leader_epoch()), (NO_OFFSET, LeaderEpoch(9)));
+    assert_eq!(slots[1].size_bytes() as usize, deferred.size_bytes());
+    assert_eq!(slots[1].range_start() + DEFERRED_HEAD_BYTES as u32, slots[1].start);
     assert_eq!([&slots[2], &slots[3]].map(|slot| slot.size_bytes() as usize), [PAYLOAD_BYTES, CLOSE_BYTES]);
 }
 
@@ -95,7 +95,7 @@ fn batch_only_entry_is_backward_compatible() {
 fn multi_record_batch_cannot_be_deferred() {
     let batch = stamped(Compression::None, &[5, 6]);
     let pushed = std::panic::catch_unwind(|| {
-        EntryBuilder::new(HEADER).push_hidden(meta(NO_OFFSET), HIDDEN, &batch);
+        EntryBuilder::new(HEADER).push_deferred(meta(NO_OFFSET), DEFERRED, &batch);
     });
     assert!(pushed.is_err());
 }
@@ -105,7 +105,7 @@ fn deferred_batch_may_be_idempotent() {
     let mut idempotent = BatchBuilder::new().producer(ProducerId(4), ProducerEpoch(1), 7);
     idempotent.push(TimestampMs(1), None, Some(b"value")).unwrap();
     let mut builder = EntryBuilder::new(HEADER);
-    builder.push_hidden(meta(NO_OFFSET), HIDDEN, &idempotent.build().unwrap());
+    builder.push_deferred(meta(NO_OFFSET), DEFERRED, &idempotent.build().unwrap());
     let slot = slots(builder.finish()).remove(0);
     assert_eq!((slot.producer_id, slot.producer_epoch, slot.base_sequence), (ProducerId(4), ProducerEpoch(1), 7));
 }
@@ -153,10 +153,10 @@ fn fixed_fields_of_each_kind_are_validated() {
 proptest! {
     #[test]
     fn corruption_never_panics(
-        damage in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6), cut: prop::sample::Index,
+        corruption in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6), cut: prop::sample::Index,
     ) {
         let mut bad = entry().to_vec();
-        for (at, byte) in damage {
+        for (at, byte) in corruption {
             let at = at.index(bad.len());
             bad[at] = byte;
         }

@@ -150,9 +150,9 @@ proptest! {
     }
 
     #[test]
-    fn corruption_never_panics(damage in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6), cut: prop::sample::Index) {
+    fn corruption_never_panics(corruption in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6), cut: prop::sample::Index) {
         let mut bad = entry().to_vec();
-        for (at, byte) in damage {
+        for (at, byte) in corruption {
             let at = at.index(bad.len());
             bad[at] = byte;
         }

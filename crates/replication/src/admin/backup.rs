@@ -129,16 +129,16 @@ pub(crate) async fn write(shared: &Arc<Shared>, dir: &Path, with_uncommitted: bo
         let mut lines = Vec::new();
         for begun in begun {
             let id = begun.group.id();
-            let (written, uncommitted, damaged) = write_entries(begun, with_uncommitted, &runtime)?;
+            let (written, uncommitted, corrupt) = write_entries(begun, with_uncommitted, &runtime)?;
             let GroupManifest { index, entries, .. } = written;
             let mut line = format!("broker group {id}: up to log index {index}, {entries} entries");
             if with_uncommitted {
                 line += &format!(", {uncommitted} of them not yet applied on this node");
             }
-            if let Some(first) = damaged.first() {
+            if let Some(first) = corrupt.first() {
                 line += &format!(
                     "; without the records of {} corrupt entries, starting at log index {first}, that no other node could provide",
-                    damaged.len()
+                    corrupt.len()
                 );
             }
             lines.push(line);
@@ -201,7 +201,7 @@ fn write_entries(
     let log = group.log();
     let path = dir.join(ENTRIES);
     let mut file = BufWriter::new(File::create(&path).map_err(named(&path))?);
-    let (mut entries, mut last_term, mut damaged, mut repair_budget) = (0, None, Vec::new(), REPAIRS_LIMIT);
+    let (mut entries, mut last_term, mut corrupt, mut repair_budget) = (0, None, Vec::new(), REPAIRS_LIMIT);
     let stored = group.entries();
     for index in (first.0..=last.index).map(LogIndex) {
         let begun = Instant::now();
@@ -219,7 +219,7 @@ fn write_entries(
             Ok(None) => continue,
             Err(error) if with_uncommitted && is_corruption(&error) && is_applied => {
                 repair_budget = repair_budget.saturating_sub(begun.elapsed());
-                damaged.push(index);
+                corrupt.push(index);
                 let term = if index.0 == last.index { Term(last.term) } else { last_term.unwrap_or(Term(0)) };
                 // Leave no gap: a node that joins later would treat all earlier entries as deleted.
                 empty(index, term)
@@ -249,7 +249,7 @@ fn write_entries(
     Ok((
         GroupManifest { broker_group: group.id().0, term: last.term, index: last.index, entries },
         uncommitted,
-        damaged,
+        corrupt,
     ))
 }
 

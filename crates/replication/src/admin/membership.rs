@@ -180,7 +180,7 @@ async fn try_change(
     // This also covers a removal by an earlier, interrupted change.
     if !wanted.contains(&group.node_id()) {
         let ready = ready.intersection(&voters).copied();
-        return Err(hand_over(shared, &group, &members, ready).await);
+        return Err(transfer_away(shared, &group, &members, ready).await);
     }
     let mut changes = Vec::new();
     if wanted != voters || is_joint {
@@ -210,15 +210,15 @@ async fn ready(
     members: &[MemberView],
     wanted: &BTreeSet<NodeId>,
 ) -> BTreeSet<NodeId> {
-    let asked = wanted.iter().map(|node| async move {
+    let requested = wanted.iter().map(|node| async move {
         let is_ready = leader_balancer::status_if_ready(shared, group, members, *node).await.is_some();
         is_ready.then_some(*node)
     });
-    futures_util::future::join_all(asked).await.into_iter().flatten().collect()
+    futures_util::future::join_all(requested).await.into_iter().flatten().collect()
 }
 
 /// Transfers leadership and redirects the request, because a leader does not remove itself.
-async fn hand_over(
+async fn transfer_away(
     shared: &Shared,
     group: &RaftGroup,
     members: &[MemberView],

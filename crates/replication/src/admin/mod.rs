@@ -265,7 +265,7 @@ async fn dispatch(shared: &Arc<Shared>, request: AdminRequest) -> Result<AdminRe
         AdminRequest::HandToPreferred { broker_group } => {
             let group = shared.group(BrokerGroupId(broker_group));
             let group = group.ok_or_else(|| format!("this node has no replica of broker group {broker_group}"))?;
-            leader_balancer::hand_to_preferred(shared, &group).await?;
+            leader_balancer::transfer_to_preferred(shared, &group).await?;
             Ok(AdminReply::Done { lines: Vec::new() })
         }
     }
@@ -284,12 +284,12 @@ async fn status(shared: &Arc<Shared>) -> StatusReply {
 pub(crate) async fn group_status(shared: &Shared, group: &RaftGroup) -> GroupStatus {
     let leadership = *group.leadership().borrow();
     let members = group.members();
-    let asked = members.iter().map(|view| replica_status(shared, group, view));
+    let requested = members.iter().map(|view| replica_status(shared, group, view));
     GroupStatus {
         id: group.id().0,
         term: leadership.term.0,
         leader: leadership.leader.map(|id| id.0),
-        replicas: futures_util::future::join_all(asked).await,
+        replicas: futures_util::future::join_all(requested).await,
     }
 }
 
@@ -347,7 +347,7 @@ async fn retire(shared: &Shared, node: NodeId) -> Result<AdminReply, String> {
 async fn drain(shared: &Arc<Shared>, on: bool) -> Result<AdminReply, String> {
     shared.drain.set(on).map_err(|error| format!("failed to update drain.json: {error}"))?;
     if on {
-        leader_balancer::hand_over_everything(shared).await;
+        leader_balancer::transfer_all_leaderships(shared).await;
     }
     let led: Vec<String> = shared
         .groups()

@@ -30,7 +30,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(1_000);
 const INITIALIZING_FILE: &str = "initializing.json";
 
 /// The initial members, by node id.
-type Founders = BTreeMap<u64, Member>;
+type InitialMembers = BTreeMap<u64, Member>;
 
 /// Runs until this node has joined a cluster.
 pub(crate) async fn run(shared: Arc<Shared>) {
@@ -155,7 +155,7 @@ async fn initialize(shared: &Arc<Shared>, replies: &BTreeMap<NodeId, proto::Prob
     let known = replies.values().map(|reply| reply.cluster_id.clone()).find(|id| !id.is_empty());
     let cluster_id = known.unwrap_or_else(|| uuid::Uuid::new_v4().to_string());
     shared.identity.adopt(&cluster_id)?;
-    let mut founders = Founders::new();
+    let mut founders = InitialMembers::new();
     for node in &shared.options.nodes {
         if node.id != shared.node_id() {
             adopt(shared, node, &cluster_id).await?;
@@ -175,19 +175,20 @@ fn initializing_file(shared: &Shared) -> PathBuf {
 
 /// Returns the initial members of an interrupted bootstrap. The file is valid only if the system group, which is
 /// initialized first, still has these members.
-fn unfinished(shared: &Shared) -> Result<Option<Founders>, String> {
+fn unfinished(shared: &Shared) -> Result<Option<InitialMembers>, String> {
     let Some(system) = shared.group(BrokerGroupId::SYSTEM) else { return Ok(None) };
-    let members: Founders = system.members().into_iter().map(|view| (view.node_id.0, view.member)).collect();
+    let members: InitialMembers = system.members().into_iter().map(|view| (view.node_id.0, view.member)).collect();
     if members.is_empty() {
         return Ok(None);
     }
-    let begun: Option<Founders> = files::read_json(&initializing_file(shared)).map_err(|error| error.to_string())?;
+    let begun: Option<InitialMembers> =
+        files::read_json(&initializing_file(shared)).map_err(|error| error.to_string())?;
     // Others may have joined meanwhile.
     Ok(begun.filter(|founders| founders.iter().all(|(id, founder)| members.get(id) == Some(founder))))
 }
 
 /// Initializes every uninitialized group.
-async fn initialize_groups(shared: &Shared, founders: &Founders) -> Result<(), String> {
+async fn initialize_groups(shared: &Shared, founders: &InitialMembers) -> Result<(), String> {
     for (begun, group) in shared.groups().enumerate() {
         if shared.hooks.groups_begun_max == Some(begun) {
             std::future::pending::<()>().await;

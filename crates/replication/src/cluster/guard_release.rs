@@ -46,7 +46,7 @@ impl PeerLogIds {
 /// The entry that a guarded replica must flush: the latest leader's last entry when this node first saw it lead. The
 /// goal is fixed for the term, because under load the leader is always slightly ahead.
 #[derive(Debug, Clone, Copy)]
-struct Goal {
+struct FlushTarget {
     leader_term: u64,
     last: Option<Mark>,
 }
@@ -86,7 +86,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 async fn step(
     shared: &Arc<Shared>,
     group: &Arc<RaftGroup>,
-    goals: &mut BTreeMap<BrokerGroupId, Goal>,
+    goals: &mut BTreeMap<BrokerGroupId, FlushTarget>,
 ) -> std::io::Result<()> {
     let members = group.members();
     let mut leader: Option<proto::ReplicaStatusReply> = None;
@@ -103,9 +103,9 @@ async fn step(
         Some(status) => {
             let leader_term = status.vote.map_or(0, |vote| vote.term);
             let last = status.last.map(|id| Mark { term: id.term, index: id.index });
-            let goal = goals.entry(group.id()).or_insert(Goal { leader_term, last });
+            let goal = goals.entry(group.id()).or_insert(FlushTarget { leader_term, last });
             if goal.leader_term < leader_term {
-                *goal = Goal { leader_term, last };
+                *goal = FlushTarget { leader_term, last };
             }
             release_when_flushed(shared, group, *goal)
         }
@@ -121,7 +121,7 @@ async fn step(
 }
 
 /// Releases the guard once the goal is flushed locally.
-fn release_when_flushed(shared: &Shared, group: &RaftGroup, goal: Goal) -> std::io::Result<()> {
+fn release_when_flushed(shared: &Shared, group: &RaftGroup, goal: FlushTarget) -> std::io::Result<()> {
     let follows = group.leadership().borrow().term.0 == goal.leader_term;
     let flushed = *group.progress.flushed.borrow();
     // A log that has flushed an entry of the leader's term has the leader's log up to there (log matching).

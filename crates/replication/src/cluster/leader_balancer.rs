@@ -42,7 +42,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 ///
 /// # Errors
 /// The reason why leadership was not transferred.
-pub(crate) async fn hand_to_preferred(shared: &Shared, group: &RaftGroup) -> Result<(), String> {
+pub(crate) async fn transfer_to_preferred(shared: &Shared, group: &RaftGroup) -> Result<(), String> {
     let members = group.members();
     let preferred = by_preference(group.id(), &members).first().copied();
     let preferred = preferred.ok_or_else(|| format!("broker group {} has no voters yet", group.id()))?;
@@ -133,10 +133,10 @@ async fn can_be_elected(shared: &Shared, group: &RaftGroup, members: &[MemberVie
 /// succeed.
 pub(crate) async fn electable(shared: &Shared, group: &RaftGroup, members: &[MemberView]) -> Vec<NodeId> {
     let voters: Vec<&MemberView> = members.iter().filter(|view| view.voter).collect();
-    let asked = voters.iter().map(|view| shared.flushes_in_time(group, view.node_id, &view.member));
-    let answers = join_all(asked).await;
+    let requested = voters.iter().map(|view| shared.flushes_in_time(group, view.node_id, &view.member));
+    let responses = join_all(requested).await;
     let in_time: Vec<NodeId> =
-        voters.iter().zip(answers).filter(|(_, in_time)| *in_time).map(|(view, _)| view.node_id).collect();
+        voters.iter().zip(responses).filter(|(_, in_time)| *in_time).map(|(view, _)| view.node_id).collect();
     if 2 * in_time.len() > voters.len() { in_time } else { Vec::new() }
 }
 
@@ -176,7 +176,7 @@ pub(crate) async fn status_if_ready(
 
 /// Transfers every group that this node leads to a voter with the complete log, preferably one with free disk space.
 /// Used for planned shutdown and for draining.
-pub(crate) async fn hand_over_everything(shared: &Arc<Shared>) {
+pub(crate) async fn transfer_all_leaderships(shared: &Arc<Shared>) {
     for group in shared.groups() {
         if !group.leadership().borrow().is_self {
             continue;

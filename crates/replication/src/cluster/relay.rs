@@ -46,9 +46,9 @@ impl RelayRequests {
     /// Passes a request to the front end. Returns whether a client received it.
     pub(crate) async fn pass(&self, request: proto::AskRequest) -> bool {
         let Some(sender) = self.0.lock().clone() else { return false };
-        let (asked, answer) = oneshot::channel();
+        let (asked, response) = oneshot::channel();
         let question = RelayRequest { topic: request.topic, question: request.question, asked };
-        sender.try_send(question).is_ok() && answer.await.unwrap_or(false)
+        sender.try_send(question).is_ok() && response.await.unwrap_or(false)
     }
 }
 

@@ -274,7 +274,7 @@ mod tests {
         let caller = Caller { node_id: NodeId(1), incarnation: "new".to_owned() };
         verify_member(&caller, None).unwrap();
         verify_member(&caller, Some("new")).unwrap();
-        let refused = verify_member(&caller, Some("old")).unwrap_err();
-        assert!(refused.message().contains("must not rejoin under its old identity"));
+        let rejected = verify_member(&caller, Some("old")).unwrap_err();
+        assert!(rejected.message().contains("must not rejoin under its old identity"));
     }
 }

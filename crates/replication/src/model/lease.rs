@@ -96,7 +96,7 @@ impl Lease {
     }
 
     /// Gives up the lease: a successor may now be elected at any time.
-    pub(crate) fn hand_over(&self, term: u64) {
+    pub(crate) fn begin_transfer(&self, term: u64) {
         let mut inner = self.inner.lock();
         if inner.enter(term) {
             inner.transferring_leadership = true;
@@ -240,7 +240,7 @@ mod tests {
     fn leadership_transfer_revokes_lease_until_next_term() {
         let (lease, start) = leading(&[&[0, 1, 2]]);
         lease.confirmed(7, 1, start, Follows);
-        lease.hand_over(7);
+        lease.begin_transfer(7);
         assert!(!lease.is_valid(7, start, LENGTH, Follows));
         lease.confirmed(7, 1, start + ms(10), Follows);
         assert!(!lease.is_valid(7, start + ms(10), LENGTH, Follows));

@@ -170,18 +170,18 @@ impl Cluster {
     pub async fn reachable(&self) -> BTreeMap<NodeId, DiskState> {
         let Some(group) = self.shared.group(BrokerGroupId::SYSTEM) else { return BTreeMap::new() };
         let shared = &self.shared;
-        let asked = group.members().into_iter().map(|view| async move {
-            let answer = shared.query_status(BrokerGroupId::SYSTEM, view.node_id, &view.member).await;
-            answer.map(|status| (view.node_id, codec::disk_from_wire(status.disk())))
+        let requested = group.members().into_iter().map(|view| async move {
+            let response = shared.query_status(BrokerGroupId::SYSTEM, view.node_id, &view.member).await;
+            response.map(|status| (view.node_id, codec::disk_from_wire(status.disk())))
         });
-        join_all(asked).await.into_iter().flatten().collect()
+        join_all(requested).await.into_iter().flatten().collect()
     }
 
     /// Transfers leadership of all groups to other ready nodes. Called before a planned shutdown, while clients can
     /// still be redirected to the new leaders.
-    pub async fn hand_over(&self) {
+    pub async fn transfer_leaderships(&self) {
         self.shared().drain.stop();
-        leader_balancer::hand_over_everything(self.shared()).await;
+        leader_balancer::transfer_all_leaderships(self.shared()).await;
     }
 
     /// Whether shutdown has started.
@@ -194,12 +194,12 @@ impl Cluster {
     ///
     /// # Errors
     /// The reason why leadership was not transferred.
-    pub async fn hand_to_preferred(&self, group: BrokerGroupId, deadline: Instant) -> Result<(), String> {
+    pub async fn transfer_to_preferred(&self, group: BrokerGroupId, deadline: Instant) -> Result<(), String> {
         let replica = self.group(group).ok_or_else(|| format!("no broker group {group}"))?;
         let leader = replica.leadership().borrow().leader;
         let leader = leader.ok_or_else(|| format!("broker group {group} has no leader at the moment"))?;
         if leader == self.shared().node_id() {
-            return leader_balancer::hand_to_preferred(self.shared(), replica).await;
+            return leader_balancer::transfer_to_preferred(self.shared(), replica).await;
         }
         let members = replica.members();
         let member = members.iter().find(|view| view.node_id == leader).map(|view| &view.member);
@@ -227,11 +227,11 @@ impl Cluster {
     /// Returns the other reachable nodes to which a producer of the topic is connected.
     pub async fn nodes_with_publishers(&self, topic: &str) -> Vec<NodeId> {
         let shared = self.shared();
-        let asked = relay::others(shared).into_iter().map(|other| async move {
+        let requested = relay::others(shared).into_iter().map(|other| async move {
             let is_there = relay::ask(shared, &other, topic, Bytes::new()).await;
             is_there.then_some(other.node_id)
         });
-        join_all(asked).await.into_iter().flatten().collect()
+        join_all(requested).await.into_iter().flatten().collect()
     }
 
     /// Relays a request to a producer of the topic on another node. Returns whether there was one.
@@ -261,7 +261,7 @@ impl Cluster {
     #[doc(hidden)]
     pub async fn stop_here(&self) -> io::Result<()> {
         self.shared.drain.stop();
-        leader_balancer::hand_over_everything(&self.shared).await;
+        leader_balancer::transfer_all_leaderships(&self.shared).await;
         for group in self.shared.groups.values() {
             group.close().await?;
         }

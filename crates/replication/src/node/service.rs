@@ -36,7 +36,7 @@ const PING_TIMEOUT: Duration = Duration::from_secs(20);
 /// The gRPC service of a node.
 pub(crate) struct ClusterService(pub(crate) Arc<Shared>);
 
-type Answer = Result<(AppendEntriesResponse<TypeConfig>, usize), Status>;
+type AppendResult = Result<(AppendEntriesResponse<TypeConfig>, usize), Status>;
 
 impl ClusterService {
     fn group(&self, id: u32) -> Result<Arc<RaftGroup>, Status> {
@@ -116,7 +116,7 @@ async fn follow(
     replies: mpsc::Sender<Result<proto::AppendReply, Status>>,
 ) {
     let send_marks = !shared.drop_received_marks;
-    let mut pending: FuturesOrdered<Pin<Box<dyn Future<Output = Answer> + Send>>> = FuturesOrdered::new();
+    let mut pending: FuturesOrdered<Pin<Box<dyn Future<Output = AppendResult> + Send>>> = FuturesOrdered::new();
     let mut pending_bytes = 0_usize;
     let mut written = group.progress.written.clone();
     // A new stream begins with the current mark.
@@ -191,7 +191,7 @@ fn check_disk_space(shared: &Shared) -> Result<(), Status> {
 }
 
 fn encode_response(shared: &Shared, response: &AppendEntriesResponse<TypeConfig>) -> proto::AppendAnswer {
-    proto::AppendAnswer { refuses_entries: check_disk_space(shared).is_err(), ..codec::answer_to_wire(response) }
+    proto::AppendAnswer { refuses_entries: check_disk_space(shared).is_err(), ..codec::response_to_wire(response) }
 }
 
 fn check_space_for(shared: &Shared, request: &proto::AppendRequest) -> Result<(), Status> {
@@ -203,19 +203,19 @@ fn accept(
     group: &Arc<RaftGroup>,
     request: proto::AppendRequest,
     bytes: usize,
-) -> Result<Pin<Box<dyn Future<Output = Answer> + Send>>, Status> {
+) -> Result<Pin<Box<dyn Future<Output = AppendResult> + Send>>, Status> {
     let request = codec::append_from_wire(request)?;
     let raft = group.raft.clone();
-    let mut answer = Box::pin(async move {
+    let mut reply = Box::pin(async move {
         match raft.append_entries(request).await {
             Ok(response) => Ok((response, bytes)),
             Err(error) => Err(Status::unavailable(error.to_string())),
         }
     });
     // The first poll puts the request into the core's queue.
-    match answer.as_mut().now_or_never() {
+    match reply.as_mut().now_or_never() {
         Some(done) => Ok(Box::pin(std::future::ready(done))),
-        None => Ok(answer),
+        None => Ok(reply),
     }
 }
 

@@ -53,7 +53,7 @@ impl RaftGroup {
         if !has_copy {
             return Err(behind());
         }
-        self.lease.hand_over(self.leadership.borrow().term.0);
+        self.lease.begin_transfer(self.leadership.borrow().term.0);
         let begun = self.raft.trigger().transfer_leader(to.0).await;
         begun.map_err(|fatal| fatal.to_string())?;
         let mut leadership = self.leadership.clone();

@@ -62,12 +62,12 @@ impl GroupNetwork {
     fn decode_response(
         &self,
         node: u64,
-        answer: &proto::AppendAnswer,
+        reply: &proto::AppendAnswer,
         term: u64,
         sent_at: Instant,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let response = codec::answer_from_wire(answer).map_err(|status| rpc_error(&status))?;
-        let support = if answer.refuses_entries { Support::Follows } else { Support::TakesEntries };
+        let response = codec::response_from_wire(reply).map_err(|status| rpc_error(&status))?;
+        let support = if reply.refuses_entries { Support::Follows } else { Support::TakesEntries };
         match response {
             AppendEntriesResponse::Success
             | AppendEntriesResponse::PartialSuccess(_)
@@ -217,7 +217,7 @@ impl Session {
                 Some(proto::append_reply::Kind::Received(id)) => {
                     self.shared.marks.update(self.target, Mark { term: id.term, index: id.index });
                 }
-                Some(proto::append_reply::Kind::Answer(answer)) => return Some(self.on_response(&answer)),
+                Some(proto::append_reply::Kind::Answer(response)) => return Some(self.on_response(&response)),
                 None => {}
             }
         }
@@ -225,13 +225,13 @@ impl Session {
 
     fn on_response(
         &mut self,
-        answer: &proto::AppendAnswer,
+        reply: &proto::AppendAnswer,
     ) -> Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let Some(Sent { prev, last, term, at }) = self.in_flight.lock().pop_front() else {
             self.ended = true;
             return Err(RPCError::Network(NetworkError::from_string("response without a matching request")));
         };
-        let response = self.shared.decode_response(self.target, answer, term, at)?;
+        let response = self.shared.decode_response(self.target, reply, term, at)?;
         let partial = matches!(response, AppendEntriesResponse::PartialSuccess(_));
         let result = response.into_stream_result(prev, last);
         if let Ok(Some(flushed)) = &result {
@@ -272,8 +272,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
         let request = self.timed(codec::append_to_wire(self.shared.group, &rpc), option.hard_ttl());
         let sent_at = Instant::now();
-        let answer = self.client()?.heartbeat(request).await.map_err(|status| rpc_error(&status))?;
-        self.shared.decode_response(self.target, answer.get_ref(), rpc.vote.leader_id.term, sent_at)
+        let response = self.client()?.heartbeat(request).await.map_err(|status| rpc_error(&status))?;
+        self.shared.decode_response(self.target, response.get_ref(), rpc.vote.leader_id.term, sent_at)
     }
 
     fn stream_append<'s, S>(
@@ -378,8 +378,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let request = self.timed(codec::transfer_to_wire(self.shared.group, &req), CONTROL_TIMEOUT);
         let reply = self.client()?.transfer_leader(request).await.map_err(|status| rpc_error(&status))?;
         match reply.into_inner().refused {
-            refused if refused.is_empty() => Ok(Ok(())),
-            refused => Err(RPCError::Unreachable(Unreachable::from_string(refused))),
+            rejected if rejected.is_empty() => Ok(Ok(())),
+            rejected => Err(RPCError::Unreachable(Unreachable::from_string(rejected))),
         }
     }
 }

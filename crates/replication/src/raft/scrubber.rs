@@ -104,7 +104,7 @@ impl Scrubber {
     async fn verify_file(&self, mut range: Range<u64>) {
         while !range.is_empty() {
             let (log, from) = (self.log.clone(), range.clone());
-            let (bytes, next, damaged) = match blocking(move || verify(&log, &from)).await {
+            let (bytes, next, corrupt) = match blocking(move || verify(&log, &from)).await {
                 Ok(verified) => verified,
                 Err(error) => {
                     let broker_group = self.group;
@@ -113,12 +113,12 @@ impl Scrubber {
                 }
             };
             self.scrub.counts.verified_bytes.fetch_add(bytes, Ordering::Relaxed);
-            if let Some(index) = damaged {
+            if let Some(index) = corrupt {
                 self.scrub.suspect(index);
             }
             range.start = next;
             // The size of a corrupt entry is unknown.
-            let read_bytes = if damaged.is_some() { CHUNK_BYTES } else { bytes };
+            let read_bytes = if corrupt.is_some() { CHUNK_BYTES } else { bytes };
             sleep(Duration::from_secs_f64(read_bytes as f64 / self.scrub.options.bytes_per_second as f64)).await;
         }
     }

@@ -71,7 +71,7 @@ struct Rebuild<'a> {
 
 impl Rebuild<'_> {
     /// Returns an intact state on disk. If the log has been purged, waits until another node can provide one.
-    async fn run(&self, damage: &io::Error) -> io::Result<Received> {
+    async fn run(&self, corruption: &io::Error) -> io::Result<Received> {
         let broker_group = self.options.id;
         let mut sources = Sources::new(self.options);
         loop {
@@ -95,7 +95,7 @@ impl Rebuild<'_> {
             }
             if sources.is_empty() {
                 let reason =
-                    format!("{damage}. There is no other node to copy it from: restore a backup (duolog restore)");
+                    format!("{corruption}. There is no other node to copy it from: restore a backup (duolog restore)");
                 return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
             }
             sources.next_round("the state", &last).await?;

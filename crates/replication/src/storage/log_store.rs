@@ -330,9 +330,9 @@ mod tests {
 
     const EIO: i32 = 5;
 
-    struct NoTap;
+    struct NoopListener;
 
-    impl AppendListener for NoTap {
+    impl AppendListener for NoopListener {
         fn entry_appended(&self, _: Term, _: LogIndex, _: EntryKind, _: &Bytes) {}
         fn truncated_after(&self, _: Option<LogIndex>) {}
         fn is_acked_unflushed(&self, _: EntryKind, _: &Bytes) -> bool {
@@ -358,7 +358,7 @@ mod tests {
         log.append(entries.collect(), None).unwrap();
         log.flush_and_wait().unwrap();
         let guard = PowerLossGuard::open(dir.path(), &dir.path().join("boot_id"), &[BrokerGroupId(0)]).unwrap();
-        LogStore::new(log, Arc::new(NoTap), Arc::new(guard), Arc::new(Scrub::new(ScrubOptions::default())))
+        LogStore::new(log, Arc::new(NoopListener), Arc::new(guard), Arc::new(Scrub::new(ScrubOptions::default())))
     }
 
     async fn sizes(store: &mut LogStore, start: u64, end: u64) -> Vec<usize> {
@@ -372,14 +372,14 @@ mod tests {
     #[tokio::test]
     async fn failed_read_is_retried() {
         #[derive(Default)]
-        struct Hiccup(AtomicBool);
-        impl DiskHook for Hiccup {
+        struct TransientFault(AtomicBool);
+        impl DiskHook for TransientFault {
             fn after_read(&self, _: &mut [u8]) -> io::Result<()> {
                 let now = self.0.swap(false, Ordering::Relaxed);
                 if now { Err(io::Error::from_raw_os_error(EIO)) } else { Ok(()) }
             }
         }
-        let hook = Arc::new(Hiccup::default());
+        let hook = Arc::new(TransientFault::default());
         let disk = Arc::new(HookedDisk::new(Arc::new(SimDisk::new()), hook.clone()));
         let mut store = store_on(disk, LogOptions { tail_cache_bytes: 1, ..LogOptions::default() }, &[10, 20, 30]);
         hook.0.store(true, Ordering::Relaxed);

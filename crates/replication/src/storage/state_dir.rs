@@ -540,12 +540,12 @@ mod tests {
         let state_dir = dir.path().join("state");
         let before = current_dir(&state_dir).unwrap();
         for expected in [None, Some(Mark { term: 2, index: 6 }), Some(Mark { term: 1, index: 5 })] {
-            let refused = cell.switch_to(&received(dir.path(), (2, 5), expected)).unwrap_err();
-            assert_eq!(refused.kind(), io::ErrorKind::InvalidData, "{expected:?}: {refused}");
+            let rejected = cell.switch_to(&received(dir.path(), (2, 5), expected)).unwrap_err();
+            assert_eq!(rejected.kind(), io::ErrorKind::InvalidData, "{expected:?}: {rejected}");
             let received = received(dir.path(), (2, 5), expected);
             let replaced =
                 StateDir::replace_corrupt(GROUP, dir.path(), log.clone(), Arc::new(opener.clone()), &received);
-            assert!(replaced.is_err_and(|refused| refused.kind() == io::ErrorKind::InvalidData), "{expected:?}");
+            assert!(replaced.is_err_and(|rejected| rejected.kind() == io::ErrorKind::InvalidData), "{expected:?}");
             assert_eq!(current_dir(&state_dir).unwrap(), before, "{expected:?}");
             assert_eq!(*cell.applied().borrow(), None, "{expected:?}");
         }

@@ -118,28 +118,28 @@ pub(crate) fn append_from_wire(request: proto::AppendRequest) -> Result<AppendEn
     })
 }
 
-pub(crate) fn answer_to_wire(response: &AppendEntriesResponse<TypeConfig>) -> proto::AppendAnswer {
+pub(crate) fn response_to_wire(response: &AppendEntriesResponse<TypeConfig>) -> proto::AppendAnswer {
     use proto::append_answer::Outcome;
-    let answer = |outcome: Outcome| proto::AppendAnswer { outcome: outcome.into(), ..Default::default() };
+    let reply = |outcome: Outcome| proto::AppendAnswer { outcome: outcome.into(), ..Default::default() };
     match response {
-        AppendEntriesResponse::Success => answer(Outcome::Success),
+        AppendEntriesResponse::Success => reply(Outcome::Success),
         AppendEntriesResponse::PartialSuccess(matching) => {
-            proto::AppendAnswer { matching: matching.as_ref().map(log_id_to_wire), ..answer(Outcome::Partial) }
+            proto::AppendAnswer { matching: matching.as_ref().map(log_id_to_wire), ..reply(Outcome::Partial) }
         }
-        AppendEntriesResponse::Conflict => answer(Outcome::Conflict),
+        AppendEntriesResponse::Conflict => reply(Outcome::Conflict),
         AppendEntriesResponse::HigherVote(vote) => {
-            proto::AppendAnswer { vote: Some(vote_to_wire(vote)), ..answer(Outcome::HigherVote) }
+            proto::AppendAnswer { vote: Some(vote_to_wire(vote)), ..reply(Outcome::HigherVote) }
         }
     }
 }
 
-pub(crate) fn answer_from_wire(answer: &proto::AppendAnswer) -> Result<AppendEntriesResponse<TypeConfig>, Status> {
+pub(crate) fn response_from_wire(response: &proto::AppendAnswer) -> Result<AppendEntriesResponse<TypeConfig>, Status> {
     use proto::append_answer::Outcome;
-    Ok(match answer.outcome() {
+    Ok(match response.outcome() {
         Outcome::Success => AppendEntriesResponse::Success,
-        Outcome::Partial => AppendEntriesResponse::PartialSuccess(answer.matching.as_ref().map(log_id_from_wire)),
+        Outcome::Partial => AppendEntriesResponse::PartialSuccess(response.matching.as_ref().map(log_id_from_wire)),
         Outcome::Conflict => AppendEntriesResponse::Conflict,
-        Outcome::HigherVote => AppendEntriesResponse::HigherVote(vote_from_wire(answer.vote.as_ref())?),
+        Outcome::HigherVote => AppendEntriesResponse::HigherVote(vote_from_wire(response.vote.as_ref())?),
     })
 }
 

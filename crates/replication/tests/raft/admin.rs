@@ -12,13 +12,13 @@ use crate::common::{GROUP, Nodes, Settings};
 
 /// Requests a change and follows redirects to the leader. Returns the responding node and its reply.
 fn change_at_any_leader(nodes: &Nodes, first: u64, add: Option<u64>, remove: Option<u64>) -> (u64, AdminReply) {
-    let mut asked = first;
-    nodes.until("a leader answers", || match change(nodes, asked, add, remove) {
+    let mut requested = first;
+    nodes.until("a leader answers", || match change(nodes, requested, add, remove) {
         AdminReply::NotLeader { leader } => {
-            asked = leader.unwrap_or(asked);
+            requested = leader.unwrap_or(requested);
             None
         }
-        reply => Some((asked, reply)),
+        reply => Some((requested, reply)),
     })
 }
 
@@ -40,8 +40,8 @@ fn raft_must_14_wiped_node_is_rejected_under_old_identity() {
     // The leader does not replicate to it either; later writes commit without it.
     for number in 0..20 {
         nodes.node(1);
-        let (index, answer) = nodes.append(1, body(&format!("without it {number}"), 0), FlushPolicy::Now);
-        assert_eq!(nodes.answer(answer).unwrap().0, index);
+        let (index, response) = nodes.append(1, body(&format!("without it {number}"), 0), FlushPolicy::Now);
+        assert_eq!(nodes.answer(response).unwrap().0, index);
     }
     let log = nodes.group(3).log().clone();
     assert_eq!((log.last(), log.vote()), (None, None), "nothing was taken from it and nothing given to it");
@@ -294,8 +294,8 @@ fn raft_must_14_received_resets_each_term() {
     nodes.until_true("the old leader follows", || {
         nodes.group(1).leadership().borrow().leader.is_some_and(|id| id.0 == new)
     });
-    let (index, answer) = nodes.append(new, body("after", 0), FlushPolicy::Now);
-    nodes.answer(answer).unwrap();
+    let (index, response) = nodes.append(new, body("after", 0), FlushPolicy::Now);
+    nodes.answer(response).unwrap();
     nodes.until_received(new, LogIndex(index.0 + 1));
     let watermarks = *nodes.group(new).watermarks().borrow();
     assert!(index < last, "the test is about a longer tail of an older term");

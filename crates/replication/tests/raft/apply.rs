@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use duolog_types::{FlushPolicy, LogIndex};
 
 use crate::common::disk::Door;
-use crate::common::nodes::{PATIENCE, body};
+use crate::common::nodes::{TIMEOUT, body};
 use crate::common::{GROUP, Nodes, Settings};
 
 #[test]
@@ -17,17 +17,17 @@ fn raft_must_09_apply_waits_for_the_local_flush() {
     nodes.gate(leader).hold(Door::Flush);
     let group = nodes.group(leader);
     let applied = group.applied();
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     let mut last = LogIndex(0);
     for number in 0..20 {
-        let (index, answer) = nodes.append(leader, body(&format!("record {number}"), 0), FlushPolicy::Now);
+        let (index, response) = nodes.append(leader, body(&format!("record {number}"), 0), FlushPolicy::Now);
         let watermarks = group.watermarks();
         nodes.until_true("committed by the followers", || watermarks.borrow().committed_next > index.0);
         for follower in nodes.others(leader) {
             let follower = nodes.group(follower).applied();
             nodes.until_true("applied by a follower", || follower.borrow().is_some_and(|mark| mark.index >= index.0));
         }
-        answers.push(answer);
+        responses.push(response);
         last = index;
     }
     let flushed = group.log().flushed().map(|(_, index)| index.0);
@@ -35,8 +35,8 @@ fn raft_must_09_apply_waits_for_the_local_flush() {
     assert_eq!(nodes.recorder(leader).texts(GROUP), ["before"], "nothing is applied that is not flushed here");
     assert!(applied.borrow().map(|mark| mark.index) <= flushed);
     nodes.gate(leader).release(Door::Flush);
-    for answer in answers {
-        nodes.answer(answer).unwrap();
+    for response in responses {
+        nodes.answer(response).unwrap();
     }
     assert!(applied.borrow().is_some_and(|mark| mark.index >= last.0));
 }
@@ -55,7 +55,7 @@ fn raft_must_09_apply_waits_for_flush_of_replaced_tail() {
     let new = nodes.until("another leader", || {
         nodes.others(old).into_iter().find(|id| nodes.group(*id).leadership().borrow().is_self)
     });
-    let write = nodes.node(new).propose(GROUP, body("instead", 0), FlushPolicy::Now, Instant::now() + PATIENCE);
+    let write = nodes.node(new).propose(GROUP, body("instead", 0), FlushPolicy::Now, Instant::now() + TIMEOUT);
     nodes.runtime.block_on(write).unwrap();
     nodes.disk(old).set_flush_delay(Duration::from_millis(300));
     nodes.links.rejoin(old);

@@ -76,7 +76,7 @@ fn a_node_leads_nothing_before_it_has_caught_up_in_all_groups() {
     // The balancer checks every two seconds and transfers leadership after three checks.
     sleep(Duration::from_secs(8));
     assert!(nodes.node(3).group(second).unwrap().leadership().borrow().is_self);
-    nodes.links.mend(1, 2);
+    nodes.links.repair_link(1, 2);
     nodes.until_led_by(&[1, 2, 3]);
 }
 
@@ -101,8 +101,8 @@ fn a_leader_stays_while_all_disks_are_too_slow_for_votes() {
     sleep(Duration::from_secs(8));
     nodes.write("after");
     // The same holds for a drained leader.
-    let refused = ask(&nodes, 2, &AdminRequest::Drain { on: true });
-    assert!(matches!(&refused, AdminReply::Failed { reason } if reason.contains("still leads")), "{refused:?}");
+    let rejected = ask(&nodes, 2, &AdminRequest::Drain { on: true });
+    assert!(matches!(&rejected, AdminReply::Failed { reason } if reason.contains("still leads")), "{rejected:?}");
     nodes.write("more");
     assert!(elections.lock().is_empty(), "{elections:?}");
 }

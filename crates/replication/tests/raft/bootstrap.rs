@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use duolog_types::{BrokerGroupId, FlushPolicy};
 
-use crate::common::nodes::{PATIENCE, body};
+use crate::common::nodes::{TIMEOUT, body};
 use crate::common::{Nodes, Settings};
 
 #[test]
@@ -23,7 +23,7 @@ fn interrupted_bootstrap_resumes_after_restart() {
     nodes.leader();
     nodes.start_node(3);
     for group in (0..3).map(BrokerGroupId) {
-        let write = nodes.node(3).propose(group, body("begun", 0), FlushPolicy::Now, Instant::now() + PATIENCE);
+        let write = nodes.node(3).propose(group, body("begun", 0), FlushPolicy::Now, Instant::now() + TIMEOUT);
         nodes.runtime.block_on(write).unwrap();
     }
     nodes.until_true("it has come to the end", || !nodes.data_dir(1).join("initializing.json").exists());

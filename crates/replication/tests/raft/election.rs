@@ -70,7 +70,7 @@ fn raft_must_03_node_without_heartbeats_does_not_disrupt_leader() {
     while Instant::now() < deadline {
         nodes.write("load");
     }
-    nodes.links.mend(leader, deaf);
+    nodes.links.repair_link(leader, deaf);
     nodes.write("after");
     nodes.until_everywhere("after");
     assert_eq!((nodes.leader(), nodes.term(other)), (leader, term));

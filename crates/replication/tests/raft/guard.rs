@@ -29,11 +29,11 @@ fn acknowledge_on_two_of_three(nodes: &Nodes) -> (u64, u64, u64) {
 }
 
 /// Retries until the result is Raft's own, or a rejection for a reason other than the recent start.
-fn ask_after_the_lease(nodes: &Nodes, from: u64, to: u64, ballot: Ballot) -> Result<bool, String> {
+fn request_vote_after_lease(nodes: &Nodes, from: u64, to: u64, ballot: Ballot) -> Result<bool, String> {
     let term = nodes.term(from) + 1;
     nodes.until("a response after the lease", || {
-        let answer = nodes.runtime.block_on(ask(nodes.node(from), GROUP, NodeId(to), term, ballot));
-        (!answer.as_ref().is_err_and(|reason| reason.contains("has just started"))).then_some(answer)
+        let response = nodes.runtime.block_on(ask(nodes.node(from), GROUP, NodeId(to), term, ballot));
+        (!response.as_ref().is_err_and(|reason| reason.contains("has just started"))).then_some(response)
     })
 }
 
@@ -44,7 +44,7 @@ fn raft_must_13_every_election_path_is_guarded_until_safe() {
     let term = nodes.term(leader);
     nodes.lose_power(holder, SEED);
     nodes.kill(leader);
-    nodes.links.mend(leader, without);
+    nodes.links.repair_link(leader, without);
     nodes.start_node(holder);
     let elections = nodes.elections();
     let lost = nodes.group(holder).log().last() <= nodes.group(without).log().last();
@@ -52,11 +52,11 @@ fn raft_must_13_every_election_path_is_guarded_until_safe() {
     assert_eq!(nodes.node(holder).guard().guarded(), [GROUP]);
     // The two running nodes are a majority, but neither has the record, so no leader may be elected.
     for ballot in [Ballot::PreVote, Ballot::Vote, Ballot::Transfer] {
-        let refused = ask_after_the_lease(&nodes, without, holder, ballot).unwrap_err();
-        assert!(refused.contains("guarded"), "{ballot:?}: {refused}");
+        let rejected = request_vote_after_lease(&nodes, without, holder, ballot).unwrap_err();
+        assert!(rejected.contains("guarded"), "{ballot:?}: {rejected}");
     }
-    let refused = nodes.links.refused(without, holder);
-    assert_eq!(*refused.borrow(), 0, "the two reach each other");
+    let rejected = nodes.links.refused(without, holder);
+    assert_eq!(*rejected.borrow(), 0, "the two reach each other");
     assert!(elections.lock().iter().all(|(_, seen)| seen.term.0 <= term && !seen.is_self), "{elections:?}");
     nodes.start_node(leader);
     nodes.until_everywhere("acknowledged");
@@ -150,18 +150,18 @@ fn raft_must_13_restarted_node_rejects_votes_for_one_election_timeout() {
     nodes.start_node(restarted);
     let term = nodes.term(candidate) + 1;
     for ballot in [Ballot::PreVote, Ballot::Vote] {
-        let answer = loop {
-            let answer = nodes.runtime.block_on(ask(nodes.node(candidate), GROUP, NodeId(restarted), term, ballot));
+        let response = loop {
+            let response = nodes.runtime.block_on(ask(nodes.node(candidate), GROUP, NodeId(restarted), term, ballot));
             if started.elapsed() < lease {
-                break answer;
+                break response;
             }
             // The machine was too slow for this request.
             nodes.kill(restarted);
             started = std::time::Instant::now();
             nodes.start_node(restarted);
         };
-        let refused = answer.expect_err("a lease from before the restart may be valid");
-        assert!(refused.contains("has just started"), "{ballot:?}: {refused}");
+        let rejected = response.expect_err("a lease from before the restart may be valid");
+        assert!(rejected.contains("has just started"), "{ballot:?}: {rejected}");
     }
     // An election needs its vote, and it grants none until any earlier lease has expired.
     let elected = nodes.leader();

@@ -21,11 +21,11 @@ fn rpc_with_wrong_identity_is_rejected() {
         ("duolog-from", "garbage", "has no valid sender id"),
         ("duolog-from-incarnation", "older", "must not rejoin under its old identity"),
     ];
-    for (key, value, sentence) in wrong {
-        let refusals = nodes.runtime.block_on(pretend(nodes.node(2), GROUP, NodeId(1), &[(key, value)])).unwrap();
-        for (call, refusal) in refusals {
-            let refusal = refusal.unwrap_or_else(|| panic!("{call} with {key} = {value:?} was taken"));
-            assert!(refusal.contains(sentence), "{call} with {key} = {value:?}: {refusal}");
+    for (key, value, message) in wrong {
+        let rejections = nodes.runtime.block_on(pretend(nodes.node(2), GROUP, NodeId(1), &[(key, value)])).unwrap();
+        for (call, rejection) in rejections {
+            let rejection = rejection.unwrap_or_else(|| panic!("{call} with {key} = {value:?} was taken"));
+            assert!(rejection.contains(message), "{call} with {key} = {value:?}: {rejection}");
         }
     }
     assert_eq!((nodes.leader(), nodes.term(1)), (1, term), "nobody was deposed");

@@ -44,9 +44,9 @@ fn raft_must_01_with_leader_restore_replicas_diverge() {
         let now = *group.leadership().borrow();
         now.is_self && now.term.0 == term && group.lease_is_valid(now.term)
     });
-    let (again, answer) = nodes.append(leader, body("overwritten", 0), FlushPolicy::Now);
+    let (again, response) = nodes.append(leader, body("overwritten", 0), FlushPolicy::Now);
     assert_eq!(again.0, index, "the place of the committed entry is given away again");
-    nodes.answer(answer).expect("acknowledged, too");
+    nodes.answer(response).expect("acknowledged, too");
     let at = |id: u64| nodes.recorder(id).seen(GROUP).into_iter().find(|seen| (seen.term, seen.index) == (term, index));
     let texts = nodes.until("applied everywhere", || {
         nodes.running().into_iter().map(|id| at(id).map(|seen| seen.text)).collect::<Option<Vec<_>>>()
@@ -85,9 +85,9 @@ fn raft_must_01_a_node_refuses_to_start_with_leader_restore() {
         (|config| config.max_in_snapshot_log_to_keep = 0, "max_in_snapshot_log_to_keep"),
     ] {
         nodes.hooks.configure = Some(configure);
-        let refused = nodes.try_start(follower).unwrap_err();
-        let cause = std::error::Error::source(&refused).expect("what was tried has a cause").to_string();
-        assert!(cause.contains(reason), "{refused}: {cause}");
+        let rejected = nodes.try_start(follower).unwrap_err();
+        let cause = std::error::Error::source(&rejected).expect("what was tried has a cause").to_string();
+        assert!(cause.contains(reason), "{rejected}: {cause}");
     }
     nodes.hooks.configure = None;
     nodes.start_node(follower);

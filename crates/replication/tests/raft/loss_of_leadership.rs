@@ -6,7 +6,7 @@ use duolog_replication::{Proposal, ProposeError};
 use duolog_state::EntryKind;
 use duolog_types::{FlushPolicy, Term};
 
-use crate::common::nodes::{PATIENCE, body};
+use crate::common::nodes::{TIMEOUT, body};
 use crate::common::{GROUP, Nodes, Settings};
 
 fn proposal(text: &str) -> Proposal {
@@ -14,7 +14,7 @@ fn proposal(text: &str) -> Proposal {
 }
 
 /// Isolates the leader with unreplicated proposals until another node is elected. Returns the old and the new leader.
-fn depose(nodes: &Nodes) -> (u64, u64, Vec<crate::common::nodes::Answer>) {
+fn depose(nodes: &Nodes) -> (u64, u64, Vec<crate::common::nodes::ProposalReceiver>) {
     let old = nodes.leader();
     nodes.links.isolate(old);
     let (_, waiting) = nodes.append_all(old, (0..20).map(|number| format!("waiting {number}")));
@@ -34,14 +34,14 @@ fn raft_must_10_on_loss_of_leadership_waiting_proposals_are_unknown() {
     nodes.until_true("the lease ends", || !lease.lease_is_valid(Term(nodes.term(old))));
     // The isolated leader rejects further proposals and appends none.
     let last = nodes.group(old).log().last();
-    let refused = nodes.answer(nodes.propose(old, body("refused", 0), FlushPolicy::Now)).unwrap_err();
-    assert_eq!(refused, ProposeError::NotLeader { leader: None }, "lease expired: retry");
+    let rejected = nodes.answer(nodes.propose(old, body("refused", 0), FlushPolicy::Now)).unwrap_err();
+    assert_eq!(rejected, ProposeError::NotLeader { leader: None }, "lease expired: retry");
     assert_eq!(nodes.group(old).log().last(), last);
-    let write = nodes.node(new).propose(GROUP, body("after", 0), FlushPolicy::Now, Instant::now() + PATIENCE);
+    let write = nodes.node(new).propose(GROUP, body("after", 0), FlushPolicy::Now, Instant::now() + TIMEOUT);
     nodes.runtime.block_on(write).expect("LeaseExpired of a new leader is retried");
     nodes.links.rejoin(old);
-    for answer in waiting {
-        match nodes.answer(answer) {
+    for response in waiting {
+        match nodes.answer(response) {
             // The others may have committed an appended entry, so it must never be reported as rejected.
             Err(ProposeError::Unknown(_)) => {}
             other => panic!("an appended proposal was answered {other:?}"),
@@ -64,7 +64,7 @@ fn command_of_isolated_leader_is_retried_on_next_leader() {
     nodes.links.isolate(old);
     std::thread::scope(|scope| {
         let command = scope.spawn(|| {
-            let (command, deadline) = (body("command", 0), Instant::now() + PATIENCE);
+            let (command, deadline) = (body("command", 0), Instant::now() + TIMEOUT);
             nodes.runtime.block_on(nodes.node(old).propose(GROUP, command, FlushPolicy::Now, deadline))
         });
         nodes.until_true("only it has the command", || nodes.group(old).log().last() > before);
@@ -106,13 +106,13 @@ fn raft_must_12_proposal_of_stale_term_is_rejected() {
     let group = nodes.group(1);
     let last = group.log().last();
     for wrong in [ended, Term(term.0 + 1)] {
-        let answer = nodes.runtime.block_on(group.propose_as(wrong, proposal("wrong"))).unwrap();
-        let refused = nodes.answer(answer).unwrap_err();
-        assert!(matches!(refused, ProposeError::NotLeader { .. }), "{wrong}: {refused:?}");
+        let response = nodes.runtime.block_on(group.propose_as(wrong, proposal("wrong"))).unwrap();
+        let rejected = nodes.answer(response).unwrap_err();
+        assert!(matches!(rejected, ProposeError::NotLeader { .. }), "{wrong}: {rejected:?}");
         assert_eq!(group.log().last(), last, "it is not appended");
     }
-    let answer = nodes.runtime.block_on(group.propose_as(term, proposal("right"))).unwrap();
-    nodes.answer(answer).unwrap();
+    let response = nodes.runtime.block_on(group.propose_as(term, proposal("right"))).unwrap();
+    nodes.answer(response).unwrap();
     nodes.until_everywhere("right");
     assert_eq!(nodes.recorder(1).texts(GROUP), ["before", "right"]);
 }

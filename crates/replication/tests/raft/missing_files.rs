@@ -10,7 +10,7 @@ use duolog_types::{FlushPolicy, LogIndex, NodeId};
 use tokio::time::timeout;
 
 use crate::common::disk::Door;
-use crate::common::nodes::{PATIENCE, ask, body};
+use crate::common::nodes::{TIMEOUT, ask, body};
 use crate::common::{GROUP, Nodes, Settings};
 
 const RECORD_BYTES: usize = 4 << 10;
@@ -20,8 +20,8 @@ fn nodes_with_segments() -> Nodes {
     let nodes = Nodes::start_with(Settings::small_segments());
     nodes.make_leader(1);
     for number in 0..60 {
-        let answer = nodes.propose(1, body(&format!("record {number}"), RECORD_BYTES), FlushPolicy::Now);
-        nodes.answer(answer).unwrap();
+        let response = nodes.propose(1, body(&format!("record {number}"), RECORD_BYTES), FlushPolicy::Now);
+        nodes.answer(response).unwrap();
     }
     nodes.until_everywhere("record 59");
     nodes
@@ -117,8 +117,8 @@ fn a_node_without_its_newest_segment_does_not_start() {
     nodes.stop(3);
     for deleted in [active, sealed] {
         deleted.iter().for_each(|file| delete(&nodes, 3, file));
-        let refused = nodes.try_start(3).unwrap_err();
-        let cause = std::error::Error::source(&refused).expect("a cause").to_string();
+        let rejected = nodes.try_start(3).unwrap_err();
+        let cause = std::error::Error::source(&rejected).expect("a cause").to_string();
         assert!(cause.contains("the newest segment") && cause.contains("duolog cluster replace"), "{cause}");
     }
 }
@@ -135,19 +135,19 @@ fn hole_does_not_spread_through_snapshot_or_backup() {
     nodes.start_node(3);
     nodes.gate(3).hold(Door::Flush);
     nodes.start_node(1);
-    let refused = nodes.until("an attempt that reaches node 3", || {
-        let send = async { timeout(PATIENCE, testing::send_snapshot(nodes.node(1), GROUP, NodeId(3))).await };
+    let rejected = nodes.until("an attempt that reaches node 3", || {
+        let send = async { timeout(TIMEOUT, testing::send_snapshot(nodes.node(1), GROUP, NodeId(3))).await };
         let sent = nodes.runtime.block_on(send).expect("the snapshot was sent, and waits for node 3's disk");
         (nodes.recorder(1).checkpoints(GROUP) > 0).then_some(sent)
     });
-    assert!(refused.as_ref().is_err_and(|reason| reason.contains("log entry 0 is missing")), "{refused:?}");
+    assert!(rejected.as_ref().is_err_and(|reason| reason.contains("log entry 0 is missing")), "{rejected:?}");
 
     let backup = |name: &str, with_uncommitted| {
         let path = nodes.data_dir(1).with_file_name(name);
         format!("{:?}", ask(&nodes, 1, &AdminRequest::Backup { path, with_uncommitted }))
     };
-    let refused = backup("complete", false);
-    assert!(refused.contains("log entry 0 is missing"), "{refused}");
+    let rejected = backup("complete", false);
+    assert!(rejected.contains("log entry 0 is missing"), "{rejected}");
     let salvaged = backup("salvaged", true);
     assert!(salvaged.contains("without the records of") && salvaged.contains("from log index 0 on"), "{salvaged}");
 }

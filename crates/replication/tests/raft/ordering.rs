@@ -46,12 +46,12 @@ fn raft_must_02_nothing_commits_before_a_quorum_has_flushed_it() {
     });
     let followers = nodes.others(leader);
     followers.iter().for_each(|id| nodes.gate(*id).hold(Door::Flush));
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for number in 0..50 {
-        let (index, answer) = nodes.append(leader, body(&format!("record {number}"), 0), FlushPolicy::Now);
+        let (index, response) = nodes.append(leader, body(&format!("record {number}"), 0), FlushPolicy::Now);
         // The followers have it. A premature flush report would arrive long before the fiftieth record.
         nodes.until_received(leader, LogIndex(index.0 + 1));
-        answers.push(answer);
+        responses.push(response);
     }
     nodes.until_true("flushed by the leader alone", || {
         let watermarks = *nodes.group(leader).watermarks().borrow();
@@ -59,8 +59,8 @@ fn raft_must_02_nothing_commits_before_a_quorum_has_flushed_it() {
     });
     assert_eq!(nodes.group(leader).watermarks().borrow().committed_next, committed);
     nodes.gate(followers[0]).release(Door::Flush);
-    for answer in answers {
-        nodes.answer(answer).unwrap();
+    for response in responses {
+        nodes.answer(response).unwrap();
     }
 }
 
@@ -125,7 +125,7 @@ fn raft_must_02_votes_appends_and_truncations_keep_their_order() {
     for round in 0..6 {
         nodes.make_leader(1 + round % 3);
         let leader = nodes.leader();
-        let answers: Vec<_> =
+        let responses: Vec<_> =
             (0..40).map(|_| nodes.propose(leader, body("load", 2_000), FlushPolicy::WithinMs(20))).collect();
         for id in nodes.running() {
             for seed in 0..4 {
@@ -142,9 +142,9 @@ fn raft_must_02_votes_appends_and_truncations_keep_their_order() {
                 forks += 1;
             }
         }
-        for answer in answers {
+        for response in responses {
             // Rejected while a transfer is in progress.
-            let _ = nodes.answer(answer);
+            let _ = nodes.answer(response);
         }
     }
     assert!(forks > 50);

@@ -62,8 +62,8 @@ async fn call(channel: &Channel) -> Code {
     let mut grpc = Grpc::new(channel.clone());
     grpc.ready().await.unwrap();
     let path = PathAndQuery::from_static("/duolog.test.Nothing/Nothing");
-    let answer = grpc.unary(tonic::Request::new(()), path, ProstCodec::<(), ()>::default()).await;
-    answer.expect_err("nobody knows this call").code()
+    let response = grpc.unary(tonic::Request::new(()), path, ProstCodec::<(), ()>::default()).await;
+    response.expect_err("nobody knows this call").code()
 }
 
 #[test]
@@ -76,8 +76,8 @@ fn paused_node_tolerates_many_reset_streams() {
         assert_eq!(call(&channel).await, Code::Unimplemented);
         door.is_held.send_replace(true);
         let given_up = (0..CALLS).map(|_| tokio::time::timeout(GIVEN_UP_AFTER, call(&channel)));
-        let answers = futures_util::future::join_all(given_up).await;
-        assert!(answers.iter().all(Result::is_err), "the node is held up");
+        let responses = futures_util::future::join_all(given_up).await;
+        assert!(responses.iter().all(Result::is_err), "the node is held up");
         door.is_held.send_replace(false);
         assert_eq!(call(&channel).await, Code::Unimplemented);
         assert_eq!(door.connections.load(Ordering::Relaxed), 1, "the connection was ended");

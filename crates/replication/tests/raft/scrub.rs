@@ -8,7 +8,7 @@ use duolog_commit_log::SegmentRole;
 use duolog_replication::ScrubOptions;
 use duolog_types::{FlushPolicy, LogIndex};
 
-use crate::common::corruption::{damage, damage_entry, sealed_segment};
+use crate::common::corruption::{corrupt_entry, damage, sealed_segment};
 use crate::common::nodes::body;
 use crate::common::{GROUP, Nodes, Settings};
 
@@ -22,9 +22,9 @@ fn settings(scrub: ScrubOptions) -> Settings {
 fn load(nodes: &Nodes, leader: u64) {
     let propose =
         |number| nodes.propose(leader, body(&format!("record {number}"), RECORD_BYTES), FlushPolicy::WithinMs(20));
-    let answers: Vec<_> = (0..RECORDS).map(propose).collect();
-    answers.into_iter().for_each(|answer| {
-        nodes.answer(answer).unwrap();
+    let responses: Vec<_> = (0..RECORDS).map(propose).collect();
+    responses.into_iter().for_each(|response| {
+        nodes.answer(response).unwrap();
     });
 }
 
@@ -90,7 +90,7 @@ fn repair_waits_until_peer_with_entry_is_reachable() {
     let mended = spawn(move || {
         // Long enough for a search, which is rejected immediately.
         sleep(Duration::from_millis(500));
-        links.mend(1, 2);
+        links.repair_link(1, 2);
     });
     nodes.start_node(1);
     mended.join().unwrap();
@@ -109,7 +109,7 @@ fn unrepairable_entry_is_unchanged_and_reported() {
     nodes.kill(3);
     let path = sealed_segment(&nodes, 1);
     damage(&nodes, 1, &path);
-    let damaged = nodes.disk(1).file(&path);
+    let corrupt = nodes.disk(1).file(&path);
     let group = nodes.group(1);
     nodes.until_true("it is counted", || group.scrub_counts().damaged() == 2);
     let verified = group.scrub_counts().verified_bytes();
@@ -117,7 +117,7 @@ fn unrepairable_entry_is_unchanged_and_reported() {
         group.scrub_counts().verified_bytes() > verified + 3 * RECORDS * RECORD_BYTES as u64
     });
     assert_eq!((group.scrub_counts().damaged(), group.scrub_counts().repaired()), (2, 0), "reported once");
-    assert!(nodes.disk(1).file(&path) == damaged, "nothing was truncated");
+    assert!(nodes.disk(1).file(&path) == corrupt, "nothing was truncated");
     // The other nodes restart, and the entry is repaired.
     nodes.start_node(2);
     nodes.until_true("the entries are repaired", || group.scrub_counts().repaired() == 2);
@@ -131,7 +131,7 @@ fn unrepairable_entry_does_not_block_other_repairs() {
     load(&nodes, 1);
     nodes.until_everywhere(&format!("record {}", RECORDS - 1));
     for (id, text) in [(1, "record 10"), (3, "record 10"), (1, "record 20")] {
-        damage_entry(&nodes, id, text);
+        corrupt_entry(&nodes, id, text);
     }
     let seen = nodes.recorder(1).seen(GROUP);
     let index = |text: &str| LogIndex(seen.iter().find(|seen| seen.text == text).expect("applied").index);

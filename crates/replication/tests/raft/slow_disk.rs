@@ -22,21 +22,21 @@ fn raft_must_11_received_marks_come_before_the_flush_and_are_not_limited_in_numb
     let committed = nodes.group(leader).watermarks().borrow().committed_next;
     let started = Instant::now();
     let mut rounds = 0;
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     // Sequential writes, one request each. They far exceed openraft's 64 unacknowledged requests and the election
     // timeout.
     while rounds < 400 || started.elapsed() < Duration::from_millis(6_000) {
-        let (index, answer) = nodes.append(leader, body("record", 100), LATER);
+        let (index, response) = nodes.append(leader, body("record", 100), LATER);
         nodes.until_received(leader, LogIndex(index.0 + 1));
-        answers.push(answer);
+        responses.push(response);
         rounds += 1;
     }
     assert_eq!(nodes.group(leader).watermarks().borrow().committed_next, committed, "no follower has flushed");
     assert!(elections.lock().is_empty(), "heartbeats are answered before the flush: {elections:?}");
     nodes.until_true("the lease", || nodes.group(leader).lease_is_valid(duolog_types::Term(term)));
     nodes.others(leader).iter().for_each(|id| nodes.gate(*id).release(Door::Flush));
-    for answer in answers {
-        nodes.answer(answer).unwrap();
+    for response in responses {
+        nodes.answer(response).unwrap();
     }
 }
 
@@ -69,12 +69,12 @@ fn raft_must_11_no_election_while_every_flush_takes_300_ms() {
     let payload = body("record", 1_024);
     let (load_time, percentile, ms_max) = load_time_and_goal();
     let term = group.leadership().borrow().term;
-    let (answers, latencies_ms) = nodes.runtime.block_on(async {
+    let (responses, latencies_ms) = nodes.runtime.block_on(async {
         let started = Instant::now();
         let mut tick = tokio::time::interval(TICK);
         // Do not catch up after a machine stall, or the whole burst would be slow.
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let (mut answers, mut latencies) = (Vec::new(), Vec::new());
+        let (mut responses, mut latencies) = (Vec::new(), Vec::new());
         while started.elapsed() < load_time {
             tick.tick().await;
             let sent = Instant::now();
@@ -84,7 +84,7 @@ fn raft_must_11_no_election_while_every_flush_takes_300_ms() {
                     flush: LATER,
                     body: payload.clone(),
                 };
-                answers.push(group.propose_as(term, proposal).await.unwrap());
+                responses.push(group.propose_as(term, proposal).await.unwrap());
             }
             // A quorum soon has the current log in its page cache.
             let target = log.last().map_or(0, |(_, index)| index.0 + 1);
@@ -97,12 +97,12 @@ fn raft_must_11_no_election_while_every_flush_takes_300_ms() {
         }
         let latencies: Vec<_> =
             futures_util::future::join_all(latencies).await.into_iter().map(Result::unwrap).collect();
-        (answers, latencies)
+        (responses, latencies)
     });
-    let count = answers.len();
-    for answer in answers {
-        let answer = nodes.answer(answer);
-        assert!(answer.is_ok(), "no proposal is refused: {answer:?} {elections:?}");
+    let count = responses.len();
+    for response in responses {
+        let response = nodes.answer(response);
+        assert!(response.is_ok(), "no proposal is refused: {response:?} {elections:?}");
     }
     assert!(elections.lock().is_empty(), "no election: {elections:?}");
     assert!(latencies_ms.iter().all(|(reached, _)| *reached));

@@ -16,10 +16,10 @@ const RECORD_BYTES: usize = 4 << 10;
 
 /// Writes this many records, and waits for the last.
 fn load(nodes: &Nodes, leader: u64, name: &str, count: u64) -> LogIndex {
-    let answers: Vec<_> = (0..count)
+    let responses: Vec<_> = (0..count)
         .map(|number| nodes.propose(leader, body(&format!("{name} {number}"), RECORD_BYTES), FlushPolicy::WithinMs(20)))
         .collect();
-    let applied = answers.into_iter().map(|answer| nodes.answer(answer).unwrap().0);
+    let applied = responses.into_iter().map(|response| nodes.answer(response).unwrap().0);
     applied.max().expect("at least one record")
 }
 
@@ -31,8 +31,8 @@ fn release(nodes: &Nodes, group: &RaftGroup, wanted: u64) {
 fn assert_purged_but_readable(nodes: &Nodes, id: u64, upto: LogIndex) {
     let log = nodes.group(id).log().clone();
     for index in (0..=upto.0).map(LogIndex) {
-        let refused = log.read(index..LogIndex(index.0 + 1), usize::MAX).unwrap_err();
-        assert!(matches!(refused, LogError::Purged { .. }), "node {id}, index {index}: {refused}");
+        let rejected = log.read(index..LogIndex(index.0 + 1), usize::MAX).unwrap_err();
+        assert!(matches!(rejected, LogError::Purged { .. }), "node {id}, index {index}: {rejected}");
         let entry = log.read_any(index).unwrap();
         assert_eq!(entry.map(|entry| entry.index), Some(index), "node {id}");
     }

@@ -9,8 +9,8 @@ use duolog_replication::ScrubOptions;
 use duolog_replication::admin::{AdminReply, AdminRequest};
 use duolog_types::{FlushPolicy, LogIndex};
 
-use crate::common::damage as disk_damage;
-use crate::common::nodes::{PATIENCE, add_learner, ask, body, change};
+use crate::common::corruption as disk_corruption;
+use crate::common::nodes::{TIMEOUT, add_learner, ask, body, change};
 use crate::common::{GROUP, Nodes, Settings};
 
 fn state_dir(nodes: &Nodes, id: u64) -> PathBuf {
@@ -27,7 +27,7 @@ fn damage(nodes: &Nodes, id: u64) {
 }
 
 /// Asserts that all replicas have applied the same entries and store all of them.
-fn assert_whole(nodes: &Nodes, texts: &[&str]) {
+fn assert_intact(nodes: &Nodes, texts: &[&str]) {
     for id in nodes.running() {
         assert_eq!(nodes.recorder(id).texts(GROUP), texts, "node {id}");
         let applied = nodes.group(id).applied().borrow().expect("applied").index;
@@ -55,8 +55,8 @@ fn records(number: u32) -> Vec<String> {
 /// Node 1, which leads, writes records that fill several files.
 fn fill(nodes: &Nodes, texts: &[String]) {
     for text in texts {
-        let answer = nodes.propose(1, body(text, 4 << 10), FlushPolicy::Now);
-        nodes.answer(answer).unwrap();
+        let response = nodes.propose(1, body(text, 4 << 10), FlushPolicy::Now);
+        nodes.answer(response).unwrap();
     }
 }
 
@@ -75,7 +75,7 @@ fn corrupt_state_is_replaced_by_current_peer_state() {
     assert!(nodes.recorder(old).opened_with(GROUP) > 0, "nothing was copied");
     nodes.write("after");
     nodes.until_everywhere("after");
-    assert_whole(&nodes, &["before", "meanwhile", "after"]);
+    assert_intact(&nodes, &["before", "meanwhile", "after"]);
     // The node is still a voter.
     let other = nodes.others(old)[0];
     nodes.kill(other);
@@ -86,7 +86,7 @@ fn corrupt_state_is_replaced_by_current_peer_state() {
     nodes.kill(old);
     nodes.start_node(old);
     nodes.until_everywhere("with its vote");
-    assert_whole(&nodes, &["before", "meanwhile", "after", "with its vote"]);
+    assert_intact(&nodes, &["before", "meanwhile", "after", "with its vote"]);
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn uncommitted_entries_are_truncated_first() {
     nodes.links.rejoin(old);
     nodes.start_node(old);
     nodes.until_everywhere("instead");
-    assert_whole(&nodes, &["before", "instead"]);
+    assert_intact(&nodes, &["before", "instead"]);
 }
 
 /// The peer has not applied the tail's index when the logs are compared, but does before its state is copied.
@@ -125,12 +125,12 @@ fn uncommitted_entries_are_truncated_although_peer_advanced() {
     let (links, handle) = (nodes.links.clone(), nodes.runtime.handle().clone());
     let peers = [nodes.group(1), nodes.group(2)];
     nodes.hooks.before_copy = Some(Arc::new(move || {
-        links.mend(1, 2);
-        links.mend(2, 1);
+        links.repair_link(1, 2);
+        links.repair_link(2, 1);
         let (peers, handle) = (peers.clone(), handle.clone());
         // Must run outside the caller's runtime.
         let go_on = std::thread::spawn(move || {
-            let deadline = Instant::now() + PATIENCE;
+            let deadline = Instant::now() + TIMEOUT;
             while peers[0].applied().borrow().is_none_or(|mark| mark.index <= lost.0) {
                 assert!(Instant::now() < deadline, "nothing was applied instead");
                 for peer in &peers {
@@ -167,14 +167,14 @@ fn peer_corruption_is_repaired_before_copy() {
     fill(&nodes, &texts[1..]);
     nodes.until_everywhere("record 79");
     // The first node to be queried.
-    let path = disk_damage::sealed_segment(&nodes, 1);
-    let whole = disk_damage::damage(&nodes, 1, &path);
+    let path = disk_corruption::sealed_segment(&nodes, 1);
+    let whole = disk_corruption::damage(&nodes, 1, &path);
     damage(&nodes, 3);
     nodes.start_node(3);
     assert!(nodes.recorder(3).opened_with(GROUP) > 0, "nothing was copied");
     assert!(nodes.disk(1).file(&path) == whole);
     nodes.until_everywhere("record 79");
-    assert_whole(&nodes, &texts.iter().map(String::as_str).collect::<Vec<_>>());
+    assert_intact(&nodes, &texts.iter().map(String::as_str).collect::<Vec<_>>());
 }
 
 /// As after `kill -9` of all nodes: no node has applied more than this node's log holds.
@@ -190,7 +190,7 @@ fn log_beyond_peers_applied_index_is_kept() {
     }
     nodes.start_node(2);
     nodes.until_everywhere("record 49");
-    assert_whole(&nodes, &texts.iter().map(String::as_str).collect::<Vec<_>>());
+    assert_intact(&nodes, &texts.iter().map(String::as_str).collect::<Vec<_>>());
 }
 
 /// Without this node's vote nothing is known to be committed, so no node has a state to copy.
@@ -205,7 +205,7 @@ fn state_is_rebuilt_from_log_without_peer() {
     nodes.until_everywhere("before");
     nodes.write("after");
     nodes.until_everywhere("after");
-    assert_whole(&nodes, &["before", "after"]);
+    assert_intact(&nodes, &["before", "after"]);
 }
 
 /// The peer needs this node's vote to learn that the entries this node has applied and purged are committed.
@@ -252,7 +252,7 @@ fn assert_goes_on(nodes: &Nodes) {
     nodes.write("after");
     nodes.until_everywhere("after");
     let texts = records(10);
-    assert_whole(nodes, &texts.iter().map(String::as_str).chain(["after"]).collect::<Vec<_>>());
+    assert_intact(nodes, &texts.iter().map(String::as_str).chain(["after"]).collect::<Vec<_>>());
 }
 
 /// The log is purged, so the state cannot be rebuilt from it.
@@ -326,8 +326,8 @@ fn a_state_is_copied_from_a_node_that_joined_later() {
     nodes.links.cut(4, 1);
     nodes.start_node(1);
     nodes.start_node(2);
-    nodes.links.mend(1, 4);
-    nodes.links.mend(4, 1);
+    nodes.links.repair_link(1, 4);
+    nodes.links.repair_link(4, 1);
     assert_goes_on(&nodes);
 }
 
@@ -342,6 +342,6 @@ fn node_removed_while_down_exits() {
     let reply = change(&nodes, 1, None, Some(3));
     assert!(matches!(reply, AdminReply::Done { .. }), "{reply:?}");
     damage(&nodes, 3);
-    let refused = format!("{:?}", nodes.try_start(3).unwrap_err());
-    assert!(refused.contains("node 3 was removed from the cluster") && refused.contains("add-node"), "{refused}");
+    let rejected = format!("{:?}", nodes.try_start(3).unwrap_err());
+    assert!(rejected.contains("node 3 was removed from the cluster") && rejected.contains("add-node"), "{rejected}");
 }

@@ -6,7 +6,7 @@ use duolog_broker::api::messages::DeferredHandle;
 use duolog_record::Record;
 use duolog_types::TopicPartition;
 
-use crate::common::convert::{Place, to_message};
+use crate::common::convert::{RecordLocation, to_message};
 use crate::common::receipt_handle;
 use crate::common::time::from_timestamp;
 use crate::proto::Resource;
@@ -34,7 +34,7 @@ pub struct MessageParts {
 #[must_use]
 pub fn parts_of(record: &Record, partition: TopicPartition, is_fifo: bool) -> MessageParts {
     let topic = Resource::default();
-    let message = to_message(record, Place { topic: &topic, partition, is_fifo, host: "" });
+    let message = to_message(record, RecordLocation { topic: &topic, partition, is_fifo, host: "" });
     let system = message.system_properties.unwrap_or_default();
     MessageParts {
         message_id: system.message_id,

@@ -18,8 +18,8 @@ use crate::proto::Code;
 
 const RECEIPT: u8 = b'R';
 const RECEIPT_BYTES: usize = 1 + 20 + 8 + 16;
-const HIDDEN: u8 = b'H';
-const HIDDEN_BYTES_MIN: usize = 1 + 20 + 8 + 4 + 8;
+const DEFERRED: u8 = b'H';
+const DEFERRED_BYTES_MIN: usize = 1 + 20 + 8 + 4 + 8;
 /// Longer handles are rejected without decoding.
 const TEXT_BYTES_MAX: usize = 1_024;
 
@@ -42,8 +42,8 @@ pub(crate) fn read_receipt(text: &str) -> Result<ReceiptHandle, RequestError> {
 
 /// The handle of a half or delayed message, with the message's id.
 pub(crate) fn write_hidden(handle: &DeferredHandle, message_id: &str) -> String {
-    let mut bytes = Vec::with_capacity(HIDDEN_BYTES_MIN + message_id.len());
-    bytes.put_u8(HIDDEN);
+    let mut bytes = Vec::with_capacity(DEFERRED_BYTES_MIN + message_id.len());
+    bytes.put_u8(DEFERRED);
     put_partition(&mut bytes, handle.partition);
     bytes.put_u64(handle.index.0);
     bytes.put_u32(handle.slot);
@@ -53,7 +53,7 @@ pub(crate) fn write_hidden(handle: &DeferredHandle, message_id: &str) -> String 
 }
 
 pub(crate) fn read_hidden(text: &str) -> Result<(DeferredHandle, String), RequestError> {
-    let bytes = decode(text).filter(|bytes| bytes.len() >= HIDDEN_BYTES_MIN && bytes[0] == HIDDEN);
+    let bytes = decode(text).filter(|bytes| bytes.len() >= DEFERRED_BYTES_MIN && bytes[0] == DEFERRED);
     let bytes = bytes.ok_or_else(|| invalid_handle(text))?;
     let mut rest = &bytes[1..];
     let partition = get_partition(&mut rest);

@@ -12,7 +12,7 @@ use tokio_stream::Stream;
 
 use crate::common::time::{now, to_duration, to_timestamp};
 use crate::grpc::api::change_invisible_duration;
-use crate::grpc::limits::response_budget::Unread;
+use crate::grpc::limits::response_budget::UnreadItems;
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::server_state::ServerState;
 use crate::proto::receive_message_response::Content;
@@ -22,7 +22,7 @@ use crate::proto::{ChangeInvisibleDurationRequest, Message, ReceiveMessageRespon
 pub(crate) struct Delivery<B: MessageApi> {
     receiver: Arc<Receiver<B>>,
     status: Option<Status>,
-    messages: Unread<Message>,
+    messages: UnreadItems<Message>,
     /// Whether the delivery timestamp is still to be sent. The Python push consumer requires it.
     wants_time: bool,
 }
@@ -46,9 +46,9 @@ impl<B: MessageApi> Delivery<B> {
         let receiver = Arc::new(Receiver { server, context, group });
         let (slow, responses) = (receiver.clone(), &receiver.server.responses);
         let counted = responses.count(&receiver.context, messages.iter().map(Message::encoded_len).sum());
-        let messages = Unread::new(responses, messages, move |left| {
+        let messages = UnreadItems::new(responses, messages, move |left| {
             drop(counted);
-            slow.give_back(left);
+            slow.release_message(left);
         });
         Self { receiver, status: Some(status), messages, wants_time }
     }
@@ -79,21 +79,21 @@ impl<B: MessageApi> Unpin for Delivery<B> {}
 
 impl<B: MessageApi> Drop for Delivery<B> {
     fn drop(&mut self) {
-        self.receiver.give_back(self.messages.take());
+        self.receiver.release_message(self.messages.take());
     }
 }
 
 impl<B: MessageApi> Receiver<B> {
     /// Makes undelivered messages visible again, in the background.
-    fn give_back(&self, left: Vec<Message>) {
+    fn release_message(&self, left: Vec<Message>) {
         let runtime = tokio::runtime::Handle::try_current();
         let (false, Ok(runtime)) = (left.is_empty(), runtime) else { return };
         tracing::debug!(messages = left.len(), client_id = self.context.client_id, "releasing undelivered messages");
-        runtime.spawn(give_back(self.server.clone(), self.context.giving_back(), self.group.clone(), left));
+        runtime.spawn(release_message(self.server.clone(), self.context.giving_back(), self.group.clone(), left));
     }
 }
 
-async fn give_back<B: MessageApi>(
+async fn release_message<B: MessageApi>(
     server: ServerState<B>,
     context: RequestContext,
     group: Option<Resource>,

@@ -37,7 +37,7 @@ pub(crate) struct RequestContext {
     /// Whether another node forwarded the request.
     pub(crate) is_forwarded: bool,
     /// Whether the request releases a message that its consumer never received.
-    pub(crate) gives_back: bool,
+    pub(crate) releases: bool,
     /// The connection that carried the request.
     pub(crate) connection: Option<ConnectionId>,
     /// The client's deadline, if it sent one.
@@ -52,7 +52,7 @@ impl RequestContext {
             client_id: text(CLIENT_ID).unwrap_or_default().to_owned(),
             host: String::new(),
             is_forwarded: metadata.contains_key(FORWARDED),
-            gives_back: metadata.contains_key(FORWARDED) && metadata.contains_key(NOT_TAKEN),
+            releases: metadata.contains_key(FORWARDED) && metadata.contains_key(NOT_TAKEN),
             connection: None,
             deadline: text(TIMEOUT).and_then(timeout).and_then(|timeout| Instant::now().checked_add(timeout)),
             metadata,
@@ -114,14 +114,14 @@ impl RequestContext {
 
     /// The same context without a deadline, for releasing an undelivered message.
     pub(crate) fn giving_back(&self) -> Self {
-        Self { deadline: None, gives_back: true, ..self.clone() }
+        Self { deadline: None, releases: true, ..self.clone() }
     }
 
     /// Metadata for forwarding the request.
     pub(crate) fn forwarded(&self) -> MetadataMap {
         let mut metadata = client_metadata(&self.metadata);
         metadata.insert(FORWARDED, MetadataValue::from_static("1"));
-        if self.gives_back {
+        if self.releases {
             metadata.insert(NOT_TAKEN, MetadataValue::from_static("1"));
         }
         metadata
@@ -186,11 +186,11 @@ mod tests {
         assert_eq!(forwarded.get("x-mq-language").unwrap(), "JAVA");
         assert!(!forwarded.contains_key("grpc-timeout"));
         let there = RequestContext::of(forwarded);
-        assert!(there.is_forwarded && !there.gives_back);
-        assert!(RequestContext::of(context.giving_back().forwarded()).gives_back);
+        assert!(there.is_forwarded && !there.releases);
+        assert!(RequestContext::of(context.giving_back().forwarded()).releases);
         // The marker counts only on forwarded requests.
         let mut own = MetadataMap::new();
         own.insert(NOT_TAKEN, "1".parse().unwrap());
-        assert!(!RequestContext::of(own).gives_back);
+        assert!(!RequestContext::of(own).releases);
     }
 }

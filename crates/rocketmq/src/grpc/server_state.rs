@@ -11,8 +11,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::{RocketmqConfig, RocketmqNode};
 use crate::grpc::clients::client_registry::Clients;
-use crate::grpc::limits::response_budget::{PATIENCE, UnreadResponses};
-use crate::grpc::routing::forward::{LookUp, Peers};
+use crate::grpc::limits::response_budget::{TIMEOUT, UnreadResponses};
+use crate::grpc::routing::forward::{NodeResolver, Peers};
 use crate::metrics::RocketmqMetrics;
 
 /// Shared by all connections; cheap to clone.
@@ -40,8 +40,8 @@ impl<B: MessageApi> ServerState<B> {
         Self(Arc::new(Shared {
             own_address: own.map(|own| format!("{}:{}", own.host, own.port)).unwrap_or_default(),
             clients: Clients::new(config.clients_max, Duration::from_millis(config.client_expiration_ms)),
-            peers: Peers::new(&config, look_up(broker.clone()), metrics.clone()),
-            responses: Arc::new(UnreadResponses::new(PATIENCE)),
+            peers: Peers::new(&config, lookup(broker.clone()), metrics.clone()),
+            responses: Arc::new(UnreadResponses::new(TIMEOUT)),
             stop: CancellationToken::new(),
             turn: AtomicU32::new(0),
             broker,
@@ -52,7 +52,7 @@ impl<B: MessageApi> ServerState<B> {
 }
 
 /// Looks up the advertised address of a node that joined after this node's config was written.
-fn look_up(broker: impl MessageApi) -> LookUp {
+fn lookup(broker: impl MessageApi) -> NodeResolver {
     Box::new(move |id| {
         let member = broker.cluster().nodes.into_iter().find(|node| node.id == id)?;
         (member.rocketmq_port > 0).then_some(RocketmqNode { id, host: member.host, port: member.rocketmq_port })

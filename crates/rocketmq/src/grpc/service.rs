@@ -12,7 +12,7 @@ use crate::common::error_codes::{RequestError, ok};
 use crate::grpc::api;
 use crate::grpc::auth::access::{RequiredActions, authorize_request, reauthorize_request};
 use crate::grpc::delivery::Delivery;
-use crate::grpc::limits::response_budget::Unread;
+use crate::grpc::limits::response_budget::UnreadItems;
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::server_state::ServerState;
 use crate::grpc::status::UnaryResponse;
@@ -168,7 +168,7 @@ impl<B: MessageApi> MessagingService for Service<B> {
             pulled.unwrap_or_else(|rejection| vec![pull_message_response::Content::Status(rejection.status())]);
         let bytes = contents.iter().map(pull_message_response::Content::encoded_len).sum();
         let counted = self.server.responses.count(&context, bytes);
-        let unread = Unread::new(&self.server.responses, contents, move |_| drop(counted));
+        let unread = UnreadItems::new(&self.server.responses, contents, move |_| drop(counted));
         let contents = std::iter::from_fn(move || unread.next().transpose());
         let items = contents.map(|item| item.map(|content| PullMessageResponse { content: Some(content) }));
         Ok(Response::new(Box::pin(iter(items))))

@@ -164,8 +164,8 @@ async fn acls_authorize_topics_and_groups() {
         let receive_message_response::Content::Status(status) = first else { panic!("{first:?}") };
         assert_eq!(status.code(), code, "{topic} {group}: {status:?}");
         let assigned = QueryAssignmentRequest { topic: resource(topic), group: resource(group), endpoints: None };
-        let answer = client.query_assignment(assigned).await.unwrap().into_inner();
-        assert_eq!(answer.status.unwrap().code(), code, "{topic} {group}");
+        let response = client.query_assignment(assigned).await.unwrap().into_inner();
+        assert_eq!(response.status.unwrap().code(), code, "{topic} {group}");
     }
     for (topic, code) in [("t-there", Code::Ok), ("secret-there", Code::Forbidden)] {
         let route = QueryRouteRequest { topic: resource(topic), endpoints: None };
@@ -192,9 +192,9 @@ async fn receipt_requires_permission_on_its_own_topic() {
     // Ann names a topic that she may read.
     let request = AckMessageRequest { group: resource("g"), topic: resource("t-here"), entries: vec![entry] };
     let mut ann = signing(nodes[0].port, "ann@1", Credentials::new("ann", SECRET)).await;
-    let refused = ann.ack_message(request.clone()).await.unwrap().into_inner().status.unwrap();
-    assert_eq!(refused.code(), Code::Forbidden, "{refused:?}");
-    assert!(refused.message.contains("secret-here") && refused.message.contains("READ"), "{refused:?}");
+    let rejected = ann.ack_message(request.clone()).await.unwrap().into_inner().status.unwrap();
+    assert_eq!(rejected.code(), Code::Forbidden, "{rejected:?}");
+    assert!(rejected.message.contains("secret-here") && rejected.message.contains("READ"), "{rejected:?}");
     assert_eq!(root.ack_message(request).await.unwrap().into_inner().status.unwrap().code(), Code::Ok);
 }
 
@@ -209,16 +209,16 @@ async fn receipt_of_deleted_topic_is_invalid_with_authentication() {
     nodes[0].broker.state.lock().topics.clear();
     let entries = vec![AckMessageEntry { receipt_handle: receipt_handle.clone(), ..AckMessageEntry::default() }];
     let request = AckMessageRequest { group: resource("g"), topic: resource("t-here"), entries };
-    let refused = ann.ack_message(request).await.unwrap().into_inner().status.unwrap();
-    assert_eq!(refused.code(), Code::InvalidReceiptHandle, "{refused:?}");
+    let rejected = ann.ack_message(request).await.unwrap().into_inner().status.unwrap();
+    assert_eq!(rejected.code(), Code::InvalidReceiptHandle, "{rejected:?}");
     let dead = ForwardMessageToDeadLetterQueueRequest {
         group: resource("g"),
         topic: resource("t-here"),
         receipt_handle,
         ..ForwardMessageToDeadLetterQueueRequest::default()
     };
-    let buried = ann.forward_message_to_dead_letter_queue(dead).await.unwrap().into_inner().status.unwrap();
-    assert_eq!(buried.code(), Code::Ok, "{buried:?}");
+    let dead_lettered = ann.forward_message_to_dead_letter_queue(dead).await.unwrap().into_inner().status.unwrap();
+    assert_eq!(dead_lettered.code(), Code::Ok, "{dead_lettered:?}");
 }
 
 #[tokio::test]
@@ -256,9 +256,9 @@ async fn one_user_cannot_take_all_client_slots() {
     }
     assert_eq!(beat("ann", "c@0").await.code(), Code::Ok, "it is known");
     assert_eq!(beat("root", "c@1").await.code(), Code::Ok);
-    let refused = beat("root", &"x".repeat(256)).await;
-    assert_eq!(refused.code(), Code::BadRequest);
-    assert!(refused.message.contains("expected at most 255"), "{refused:?}");
+    let rejected = beat("root", &"x".repeat(256)).await;
+    assert_eq!(rejected.code(), Code::BadRequest);
+    assert!(rejected.message.contains("expected at most 255"), "{rejected:?}");
 }
 
 #[tokio::test]
@@ -306,10 +306,10 @@ async fn telemetry_is_authenticated_like_other_rpcs() {
         let (sender, commands) = tokio::sync::mpsc::channel(1);
         sender.send(command).await.unwrap();
         let commands = tokio_stream::wrappers::ReceiverStream::new(commands);
-        let mut answers = client.telemetry(commands).await.unwrap().into_inner();
-        let answer = answers.message().await.unwrap().unwrap();
-        assert_eq!(answer.status.unwrap().code(), code, "{topic}");
-        assert_eq!(answer.command.is_some(), code == Code::Ok);
+        let mut responses = client.telemetry(commands).await.unwrap().into_inner();
+        let response = responses.message().await.unwrap().unwrap();
+        assert_eq!(response.status.unwrap().code(), code, "{topic}");
+        assert_eq!(response.command.is_some(), code == Code::Ok);
     }
 }
 
@@ -319,14 +319,14 @@ async fn a_user_that_is_disabled_loses_its_stream() {
     let mut client = signing(nodes[0].port, "c@1", Credentials::new("ann", SECRET)).await;
     let (_open, commands) = tokio::sync::mpsc::channel(1);
     let commands = tokio_stream::wrappers::ReceiverStream::new(commands);
-    let mut answers = client.telemetry(commands).await.unwrap().into_inner();
-    let silent = tokio::time::timeout(std::time::Duration::from_millis(300), answers.message()).await;
+    let mut responses = client.telemetry(commands).await.unwrap().into_inner();
+    let silent = tokio::time::timeout(std::time::Duration::from_millis(300), responses.message()).await;
     assert!(silent.is_err(), "no command while authorized: {silent:?}");
     let disabled = user(UserType::Normal, UserStatus::Disabled);
     nodes[0].broker.state.lock().users.insert("ann".to_owned(), disabled);
-    let answer = answers.message().await.unwrap().unwrap();
-    assert_eq!(answer.status.unwrap().code(), Code::Unauthorized);
-    assert!(answers.message().await.unwrap().is_none(), "the stream ends");
+    let response = responses.message().await.unwrap().unwrap();
+    assert_eq!(response.status.unwrap().code(), Code::Unauthorized);
+    assert!(responses.message().await.unwrap().is_none(), "the stream ends");
 }
 
 /// An unresolved half message of topic `t-here`.
@@ -353,8 +353,8 @@ async fn producer_with_revoked_permission_gets_no_checks() {
         let (sender, commands) = tokio::sync::mpsc::channel(1);
         sender.send(command).await.unwrap();
         let commands = tokio_stream::wrappers::ReceiverStream::new(commands);
-        let mut answers = client.telemetry(commands).await.unwrap().into_inner();
-        assert_eq!(answers.message().await.unwrap().unwrap().status.unwrap().code(), Code::Ok);
+        let mut responses = client.telemetry(commands).await.unwrap().into_inner();
+        assert_eq!(responses.message().await.unwrap().unwrap().status.unwrap().code(), Code::Ok);
         let broker = here.broker.clone();
         {
             let mut state = broker.state.lock();
@@ -369,7 +369,7 @@ async fn producer_with_revoked_permission_gets_no_checks() {
         // A scan in progress sends its checks before it can be stopped.
         here.stop().await;
         assert_eq!(broker.state.lock().asked.len(), usize::from(keeps_right));
-        let question = answers.message().await;
+        let question = responses.message().await;
         let is_asked = matches!(
             &question,
             Ok(Some(TelemetryCommand {

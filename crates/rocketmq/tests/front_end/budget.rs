@@ -101,8 +101,8 @@ async fn call(
         .body(tonic::body::Body::new(body))
         .unwrap();
     std::future::poll_fn(|context| channel.poll_ready(context)).await.unwrap();
-    let answer = channel.call(request).await.ok()?;
-    Some(GrpcCode::from_bytes(answer.headers().get("grpc-status")?.as_bytes()))
+    let response = channel.call(request).await.ok()?;
+    Some(GrpcCode::from_bytes(response.headers().get("grpc-status")?.as_bytes()))
 }
 
 /// Announces a large message and sends 40,000 bytes of it.
@@ -196,8 +196,8 @@ async fn unsigned_request_takes_no_permit() {
     assert_eq!(timeout(LIMIT / 2, half_sent(node.port)).await.expect("rejected immediately"), None);
     assert_eq!(node.metrics.requests_bytes(), 0);
     let mut client = node.client("a").await;
-    let refused = client.send_message(large()).await.unwrap().into_inner();
-    assert_eq!(refused.status.unwrap().code(), Code::Unauthorized);
+    let rejected = client.send_message(large()).await.unwrap().into_inner();
+    assert_eq!(rejected.status.unwrap().code(), Code::Unauthorized);
     let text = node.metrics.render();
     assert!(text.contains("duolog_rocketmq_answers_total{code=\"UNAUTHORIZED\"} 2"), "{text}");
     drop(client);
@@ -213,12 +213,12 @@ async fn too_many_messages_or_entries_are_rejected() {
     assert!(client.send_message(send(1_024)).await.is_ok(), "each has its own status");
     assert!(client.ack_message(ack(1_024)).await.is_ok());
     for count in [1_025, 500_000] {
-        for refused in [
+        for rejected in [
             client.send_message(send(count)).await.map(drop).unwrap_err(),
             client.ack_message(ack(count)).await.map(drop).unwrap_err(),
         ] {
-            assert_eq!(refused.code(), GrpcCode::InvalidArgument);
-            assert!(refused.message().contains("expected at most 1024"), "{}", refused.message());
+            assert_eq!(rejected.code(), GrpcCode::InvalidArgument);
+            assert!(rejected.message().contains("expected at most 1024"), "{}", rejected.message());
         }
     }
     drop(client);
@@ -238,10 +238,10 @@ async fn too_many_topics_end_the_telemetry_stream() {
         let settings = Settings { pub_sub: Some(pub_sub), ..Settings::default() };
         let command = TelemetryCommand { status: None, command: Some(Command::Settings(settings)) };
         let commands = tokio_stream::iter([command]);
-        let mut answers = client.telemetry(commands).await.unwrap().into_inner();
-        let refused = timeout(LIMIT, answers.message()).await.unwrap().unwrap_err();
-        assert_eq!(refused.code(), GrpcCode::InvalidArgument);
-        assert!(refused.message().contains("expected at most 1024"), "{}", refused.message());
+        let mut responses = client.telemetry(commands).await.unwrap().into_inner();
+        let rejected = timeout(LIMIT, responses.message()).await.unwrap().unwrap_err();
+        assert_eq!(rejected.code(), GrpcCode::InvalidArgument);
+        assert!(rejected.message().contains("expected at most 1024"), "{}", rejected.message());
     }
     node.stop().await;
 }

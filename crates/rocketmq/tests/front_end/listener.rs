@@ -11,8 +11,8 @@ use tokio::net::{TcpListener, TcpStream};
 const LIMIT: Duration = Duration::from_secs(10);
 
 async fn beat(client: &mut Client) {
-    let answer = client.heartbeat(HeartbeatRequest::default()).await.unwrap().into_inner();
-    assert_eq!(answer.status.unwrap().code(), Code::Ok);
+    let response = client.heartbeat(HeartbeatRequest::default()).await.unwrap().into_inner();
+    assert_eq!(response.status.unwrap().code(), Code::Ok);
 }
 
 async fn node(config: RocketmqConfig) -> Node {
@@ -21,8 +21,8 @@ async fn node(config: RocketmqConfig) -> Node {
 
 /// Whether the node closed the connection.
 async fn is_closed(stream: &mut TcpStream) -> bool {
-    let mut answer = Vec::new();
-    tokio::time::timeout(LIMIT, stream.read_to_end(&mut answer)).await.is_ok()
+    let mut response = Vec::new();
+    tokio::time::timeout(LIMIT, stream.read_to_end(&mut response)).await.is_ok()
 }
 
 #[tokio::test]
@@ -78,8 +78,8 @@ async fn too_many_connections_are_rejected() {
     while node.metrics.connections() < 2 {
         tokio::task::yield_now().await;
     }
-    let mut refused = TcpStream::connect(("127.0.0.1", node.port)).await.unwrap();
-    assert!(is_closed(&mut refused).await);
+    let mut rejected = TcpStream::connect(("127.0.0.1", node.port)).await.unwrap();
+    assert!(is_closed(&mut rejected).await);
     beat(&mut client).await;
     assert!(node.metrics.render().contains("duolog_rocketmq_connections_refused_total 1"));
 }

@@ -91,9 +91,9 @@ async fn assignments_are_brokers_or_partitions() {
     let (_node, mut client) = one(broker).await;
     let mut ask = async |name: &str| {
         let request = QueryAssignmentRequest { topic: resource(name), group: resource("g"), endpoints: None };
-        let answer = client.query_assignment(request).await.unwrap().into_inner();
-        assert_eq!(code(&answer.status), Code::Ok);
-        let queues = answer.assignments.into_iter().map(|assignment| assignment.message_queue.unwrap());
+        let response = client.query_assignment(request).await.unwrap().into_inner();
+        assert_eq!(code(&response.status), Code::Ok);
+        let queues = response.assignments.into_iter().map(|assignment| assignment.message_queue.unwrap());
         queues.map(|queue| (queue.broker.unwrap().name, queue.id)).collect::<Vec<_>>()
     };
     let expected = |queues: &[(&str, i32)]| queues.iter().map(|(n, id)| ((*n).to_owned(), *id)).collect::<Vec<_>>();
@@ -114,9 +114,12 @@ async fn a_message_is_sent_received_and_acknowledged() {
     let system = messages[0].system_properties.as_ref().unwrap();
     assert_eq!((messages[0].body.as_ref(), system.message_id.as_str()), (&b"body of 01A"[..], "01A"));
     assert_eq!((system.queue_id, system.delivery_attempt, &messages[0].topic), (1, Some(1), &resource("t")));
-    let asked = node.broker.state.lock().received[0].1.clone();
-    assert_eq!((asked.invisible_ms, asked.auto_renew, asked.attempts_max), (60_000, true, 17));
-    assert_eq!((asked.consumer.client_id.as_str(), asked.partition, asked.filter), ("c@1", None, Filter::All));
+    let requested = node.broker.state.lock().received[0].1.clone();
+    assert_eq!((requested.invisible_ms, requested.auto_renew, requested.attempts_max), (60_000, true, 17));
+    assert_eq!(
+        (requested.consumer.client_id.as_str(), requested.partition, requested.filter),
+        ("c@1", None, Filter::All)
+    );
 
     let handle = |message: &Message| message.system_properties.clone().unwrap().receipt_handle.unwrap();
     let changed = ChangeInvisibleDurationRequest {
@@ -147,8 +150,8 @@ async fn a_message_is_sent_received_and_acknowledged() {
     };
     // The first response may be lost, which leaves the client with a stale receipt handle.
     for _ in 0..2 {
-        let buried = client.forward_message_to_dead_letter_queue(dead.clone()).await.unwrap().into_inner();
-        assert_eq!(code(&buried.status), Code::Ok);
+        let dead_lettered = client.forward_message_to_dead_letter_queue(dead.clone()).await.unwrap().into_inner();
+        assert_eq!(code(&dead_lettered.status), Code::Ok);
     }
     let text = node.metrics.render();
     assert!(text.contains("duolog_rocketmq_sent_messages_total 2"), "{text}");
@@ -170,9 +173,9 @@ async fn rejected_invisible_time_change_keeps_receipt_valid() {
         invisible_duration: Some(prost_types::Duration { seconds: 13 * 3_600, nanos: 0 }),
         ..ChangeInvisibleDurationRequest::default()
     };
-    let refused = client.change_invisible_duration(too_long).await.unwrap().into_inner();
-    assert_eq!((code(&refused.status), &refused.receipt_handle), (Code::IllegalInvisibleTime, &receipt_handle));
-    let entries = vec![AckMessageEntry { receipt_handle: refused.receipt_handle, ..AckMessageEntry::default() }];
+    let rejected = client.change_invisible_duration(too_long).await.unwrap().into_inner();
+    assert_eq!((code(&rejected.status), &rejected.receipt_handle), (Code::IllegalInvisibleTime, &receipt_handle));
+    let entries = vec![AckMessageEntry { receipt_handle: rejected.receipt_handle, ..AckMessageEntry::default() }];
     let request = AckMessageRequest { group: resource("g"), topic: resource("t"), entries };
     let acknowledged = client.ack_message(request).await.unwrap().into_inner();
     assert_eq!(code(&acknowledged.status), Code::Ok);
@@ -196,8 +199,8 @@ async fn receipt_is_invalid_after_topic_deletion() {
         receipt_handle,
         ..ForwardMessageToDeadLetterQueueRequest::default()
     };
-    let buried = client.forward_message_to_dead_letter_queue(dead).await.unwrap().into_inner();
-    assert_eq!(code(&buried.status), Code::Ok);
+    let dead_lettered = client.forward_message_to_dead_letter_queue(dead).await.unwrap().into_inner();
+    assert_eq!(code(&dead_lettered.status), Code::Ok);
 }
 
 #[tokio::test]
@@ -206,12 +209,12 @@ async fn invalid_messages_are_rejected_individually() {
     let empty = Message { body: Vec::new().into(), ..message("t", "01B", 0) };
     let fifo = change(message("t", "01C", 0), |system| system.message_group = Some("g".to_owned()));
     let large = Message { body: vec![1; (4 << 20) + 1].into(), ..message("t", "01D", 0) };
-    let damaged = change(message("t", "01E", 0), |system| {
+    let corrupt = change(message("t", "01E", 0), |system| {
         let mut digest = Digest { checksum: "12".to_owned(), ..Digest::default() };
         digest.set_type(DigestType::Md5);
         system.body_digest = Some(digest);
     });
-    let messages = vec![message("t", "01A", 0), empty, fifo, large, damaged, message("none", "01F", 0)];
+    let messages = vec![message("t", "01A", 0), empty, fifo, large, corrupt, message("none", "01F", 0)];
     let sent = send(&mut client, messages).await;
     let codes: Vec<Code> = sent.entries.iter().map(|entry| code(&entry.status)).collect();
     assert_eq!(
@@ -329,8 +332,8 @@ async fn long_poll_waits_and_reports_no_message() {
 #[tokio::test]
 async fn poll_without_timeout_returns_well_before_deadline() {
     let (node, mut client) = one(FakeBroker::new().with_topic("t", "NORMAL", &[0])).await;
-    let asked = ReceiveMessageRequest { long_polling_timeout: None, ..receive_request("t", -1, 0) };
-    let mut request = Request::new(asked);
+    let requested = ReceiveMessageRequest { long_polling_timeout: None, ..receive_request("t", -1, 0) };
+    let mut request = Request::new(requested);
     request.set_timeout(Duration::from_secs(30));
     let waiting = tokio::spawn(async move { client.receive_message(request).await });
     // All leaders are polled first.
@@ -452,8 +455,8 @@ async fn heartbeats_renew_and_require_client_id() {
     assert_eq!(node.broker.state.lock().released, [(NodeId(0), "c@1".to_owned())]);
 
     let mut nobody = node.client("").await;
-    let refused = nobody.heartbeat(HeartbeatRequest::default()).await.unwrap().into_inner();
-    assert_eq!(code(&refused.status), Code::ClientIdRequired);
+    let rejected = nobody.heartbeat(HeartbeatRequest::default()).await.unwrap().into_inner();
+    assert_eq!(code(&rejected.status), Code::ClientIdRequired);
     assert_eq!(receive(&mut nobody, receive_request("t", -1, 1)).await.0.code(), Code::ClientIdRequired);
 }
 
@@ -499,8 +502,8 @@ async fn a_pull_consumer_keeps_its_own_offsets() {
     let nothing = client.get_offset(get.clone()).await.unwrap().into_inner();
     assert_eq!(code(&nothing.status), Code::OffsetNotFound);
     let mut update = UpdateOffsetRequest { group: resource("g"), message_queue: queue(1), offset: -1 };
-    let refused = client.update_offset(update.clone()).await.unwrap().into_inner();
-    assert_eq!(code(&refused.status), Code::IllegalOffset);
+    let rejected = client.update_offset(update.clone()).await.unwrap().into_inner();
+    assert_eq!(code(&rejected.status), Code::IllegalOffset);
     update.offset = 7;
     assert_eq!(code(&client.update_offset(update).await.unwrap().into_inner().status), Code::Ok);
     let got = client.get_offset(get).await.unwrap().into_inner();

@@ -81,8 +81,8 @@ async fn settings_are_served_for_each_kind_of_client() {
         assert_eq!(subscription.fifo, Some(is_fifo), "{topics:?}");
         assert_eq!(told.backoff_policy.unwrap().max_attempts, 17);
     }
-    let refused = stream.ask(Settings::default()).await;
-    assert_eq!(refused.status.unwrap().code(), Code::BadRequest);
+    let rejected = stream.ask(Settings::default()).await;
+    assert_eq!(rejected.status.unwrap().code(), Code::BadRequest);
     assert_eq!(stream.next().await, None, "a rejection ends the stream");
     let mut stream = Stream::open(&mut client).await;
     assert_eq!(settings(stream.ask(producer(&["n"])).await).client_type(), ClientType::Producer);
@@ -168,11 +168,11 @@ async fn transaction_checks_reach_every_producer() {
             }
         }
         for (_, stream) in &mut producers {
-            let mut asked = BTreeSet::new();
-            while asked.len() < 2 {
+            let mut requested = BTreeSet::new();
+            while requested.len() < 2 {
                 let command = stream.next().await.unwrap().command;
                 let Some(Command::RecoverOrphanedTransactionCommand(question)) = command else { panic!("{command:?}") };
-                asked.insert(question.transaction_id);
+                requested.insert(question.transaction_id);
             }
         }
         for node in nodes {
@@ -229,8 +229,8 @@ async fn queues_stay_in_the_machine_room_of_their_node() {
     }
     for (client, _) in &mut streams {
         let request = QueryAssignmentRequest { topic: Some(topic("n")), group: Some(topic("g")), endpoints: None };
-        let answer = client.query_assignment(request).await.unwrap().into_inner();
-        let ids = answer.assignments.into_iter().map(|assignment| assignment.message_queue.unwrap().id);
+        let response = client.query_assignment(request).await.unwrap().into_inner();
+        let ids = response.assignments.into_iter().map(|assignment| assignment.message_queue.unwrap().id);
         queues.push(ids.collect::<Vec<_>>());
     }
     // Both are in node 0's room and share its queues. They also share node 1's, whose room has no consumer. Averaging

@@ -206,7 +206,7 @@ async fn serve(
         tracing::info!(signal, "received a shutdown signal");
         // Transfer leadership first, so that no current leader rejects requests and long polls complete.
         tracing::info!("transferring leadership to other nodes before shutdown");
-        broker.hand_over().await;
+        broker.transfer_leaderships().await;
     }
     stop.send_replace(true);
     http.abort();

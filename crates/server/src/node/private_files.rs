@@ -32,7 +32,7 @@ mod tests {
             warning(directory.path())
         };
         assert_eq!(with_mode(0o700), None);
-        assert!(with_mode(0o750).is_some_and(|said| said.contains("mode 750") && said.contains("chmod 700")));
+        assert!(with_mode(0o750).is_some_and(|text| text.contains("mode 750") && text.contains("chmod 700")));
         assert_eq!(warning(&directory.path().join("none")), None);
     }
 }

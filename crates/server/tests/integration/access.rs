@@ -78,8 +78,8 @@ fn send(cluster: &Cluster, proof: Option<(&str, &str)>, topic: &str) -> Status {
             request.metadata_mut().insert("authorization", sign(user, secret, &date_time).parse().unwrap());
             request.metadata_mut().insert("x-mq-date-time", date_time.parse().unwrap());
         }
-        let answer = MessagingServiceClient::new(channel).send_message(request).await.unwrap();
-        answer.into_inner().status.unwrap()
+        let response = MessagingServiceClient::new(channel).send_message(request).await.unwrap();
+        response.into_inner().status.unwrap()
     })
 }
 
@@ -113,9 +113,9 @@ fn cli_creates_and_deletes_users_and_acls() {
     assert_eq!(commands.run(&["acl", "list", "--topic", "orders-eu", "--matching"]), rule);
     assert_eq!(commands.run(&["acl", "list", "--topic", "orders-eu"]), json!([]));
     commands.run(&["acl", "create", "--user", "*", "--operation", "all", "--topic", "orders-eu", "--deny"]);
-    let refused = send(&cluster, shop, "orders-eu");
-    assert_eq!(refused.code(), Code::Forbidden);
-    assert!(refused.message.contains("shop") && refused.message.contains("WRITE"), "{refused:?}");
+    let rejected = send(&cluster, shop, "orders-eu");
+    assert_eq!(rejected.code(), Code::Forbidden);
+    assert!(rejected.message.contains("shop") && rejected.message.contains("WRITE"), "{rejected:?}");
     assert_eq!(code(admin, "orders-eu"), Code::Ok, "super users are not denied anything");
     commands.run(&["acl", "delete", "--user", "*", "--yes"]);
     assert_eq!(code(shop, "orders-eu"), Code::Ok);
@@ -163,9 +163,9 @@ fn create_user(cluster: &Cluster, name: &str, header: &str) -> String {
     let mut stream = TcpStream::connect(("127.0.0.1", cluster.node(0).ports.http)).unwrap();
     let head = format!("POST /users/{name}/create HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n{header}");
     stream.write_all(format!("{head}Content-Length: {length}\r\n\r\n{body}").as_bytes()).unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    answer.lines().next().unwrap().to_owned()
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    response.lines().next().unwrap().to_owned()
 }
 
 /// Any web page can make an operator's browser send this request, without a CORS preflight.
@@ -173,11 +173,11 @@ fn create_user(cluster: &Cluster, name: &str, header: &str) -> String {
 fn cross_origin_request_cannot_create_users() {
     let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 1, tables: "" });
     for origin in ["http://evil.example", "null"] {
-        let answer = create_user(&cluster, "eve", &format!("Origin: {origin}\r\nContent-Type: text/plain\r\n"));
-        assert!(answer.starts_with("HTTP/1.1 403"), "{answer}");
+        let response = create_user(&cluster, "eve", &format!("Origin: {origin}\r\nContent-Type: text/plain\r\n"));
+        assert!(response.starts_with("HTTP/1.1 403"), "{response}");
     }
-    let answer = create_user(&cluster, "operator", "");
-    assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+    let response = create_user(&cluster, "operator", "");
+    assert!(response.starts_with("HTTP/1.1 200"), "{response}");
     let expected = json!([{"name": "operator", "type": "super", "status": "enabled", "acls": 0}]);
     assert_eq!(Commands(&cluster).run(&["user", "list"]), expected);
 }

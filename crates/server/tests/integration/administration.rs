@@ -43,10 +43,10 @@ fn cluster(nodes: u64, tables: &'static str) -> Cluster {
 }
 
 /// A client of the topic's leader, discovered through a running node.
-fn leader_of(cluster: &Cluster, asked: u64, topic: &str) -> (u64, Client) {
+fn leader_of(cluster: &Cluster, requested: u64, topic: &str) -> (u64, Client) {
     let mut leader = None;
     wait_for(&format!("a leader of {topic}"), LIMIT, || {
-        leader = cluster.node(asked).client().leader(topic).filter(|id| cluster.node(*id).has_started());
+        leader = cluster.node(requested).client().leader(topic).filter(|id| cluster.node(*id).has_started());
         leader.is_some()
     });
     let leader = leader.expect("it was awaited");
@@ -54,11 +54,11 @@ fn leader_of(cluster: &Cluster, asked: u64, topic: &str) -> (u64, Client) {
 }
 
 /// A client of the group's coordinator.
-fn coordinator_of(cluster: &Cluster, asked: u64, group: &str) -> (u64, Client) {
+fn coordinator_of(cluster: &Cluster, requested: u64, group: &str) -> (u64, Client) {
     let request = FindCoordinatorRequest::default().with_coordinator_keys(vec![text(group)]);
     let mut found = None;
     wait_for(&format!("a coordinator of {group}"), LIMIT, || {
-        let response = cluster.node(asked).client().call(4, &request).expect("a response to FindCoordinator");
+        let response = cluster.node(requested).client().call(4, &request).expect("a response to FindCoordinator");
         let coordinator = &response.coordinators[0];
         found = u64::try_from(coordinator.node_id.0).ok().filter(|id| cluster.node(*id).has_started());
         coordinator.error_code == 0 && found.is_some()
@@ -135,13 +135,13 @@ fn deleted_records_and_groups_stay_deleted_after_failover() {
         cluster.node_mut(coordinator).start();
         cluster.wait_ready();
     }
-    let asked = (0..3).find(|id| *id != leader && *id != coordinator).expect("a third node");
+    let requested = (0..3).find(|id| *id != leader && *id != coordinator).expect("a third node");
     wait_for("the new leader begins where the old one did", LIMIT, || {
-        let (_, mut client) = leader_of(&cluster, asked, "t");
+        let (_, mut client) = leader_of(&cluster, requested, "t");
         earliest(&mut client, "t") == (0, 3)
     });
     wait_for("the group is unknown to its new coordinator", LIMIT, || {
-        let (_, mut client) = coordinator_of(&cluster, asked, "gone");
+        let (_, mut client) = coordinator_of(&cluster, requested, "gone");
         let code = delete(&mut client);
         assert_ne!(code, 0, "the group is back");
         code == ResponseError::GroupIdNotFound.code()
@@ -230,14 +230,14 @@ fn an_assignment_chooses_preferred_leaders() {
             .with_replication_factor(-1)
             .with_assignments((0..).zip(lists).map(list).collect());
         let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(20_000);
-        let answer = client.call(7, &request).expect("a response to CreateTopics");
-        let answer = &answer.topics[0];
-        (answer.error_code, answer.error_message.as_ref().map(ToString::to_string).unwrap_or_default())
+        let response = client.call(7, &request).expect("a response to CreateTopics");
+        let response = &response.topics[0];
+        (response.error_code, response.error_message.as_ref().map(ToString::to_string).unwrap_or_default())
     };
     assert_eq!(create("t", -1, &[&[2], &[0, 1], &[1, 2, 0], &[2, 1]]).0, 0);
-    let (code, sentence) = create("unknown", -1, &[&[0, 9]]);
+    let (code, message) = create("unknown", -1, &[&[0, 9]]);
     assert_eq!(code, ResponseError::InvalidReplicaAssignment.code());
-    assert!(sentence.contains("node 9 has no replicas") && sentence.contains("0:1:2"), "{sentence}");
+    assert!(message.contains("node 9 has no replicas") && message.contains("0:1:2"), "{message}");
     assert_eq!(create("both", 1, &[&[0]]).0, ResponseError::InvalidRequest.code());
     let lists = vec![CreatePartitionsAssignment::default().with_broker_ids(brokers(&[1]))];
     let topic = CreatePartitionsTopic::default().with_name(name("t")).with_count(5).with_assignments(Some(lists));
@@ -369,7 +369,7 @@ fn election_restores_preferred_leader() {
     });
     let (_, first) = seen_by(&cluster, 0);
     let first = u64::try_from(first).expect("a node");
-    let asked = (first + 1) % 3;
+    let requested = (first + 1) % 3;
     let election = |kind: i8| {
         let topic = TopicPartitions::default().with_topic(name("t")).with_partitions(vec![0]);
         ElectLeadersRequest::default()
@@ -378,14 +378,14 @@ fn election_restores_preferred_leader() {
             .with_timeout_ms(5_000)
     };
     let elect = |cluster: &Cluster, kind: i8| {
-        let response = cluster.node(asked).client().call(2, &election(kind)).expect("a response to ElectLeaders");
+        let response = cluster.node(requested).client().call(2, &election(kind)).expect("a response to ElectLeaders");
         response.replica_election_results[0].partition_result[0].error_code
     };
     let not_needed = ResponseError::ElectionNotNeeded.code();
     assert_eq!(elect(&cluster, 0), not_needed);
     cluster.node_mut(first).kill();
     wait_for("another node leads", LIMIT, || {
-        let (leader, _) = seen_by(&cluster, asked);
+        let (leader, _) = seen_by(&cluster, requested);
         leader >= 0 && leader != first as i32
     });
     assert_eq!(elect(&cluster, 0), ResponseError::PreferredLeaderNotAvailable.code());
@@ -394,7 +394,7 @@ fn election_restores_preferred_leader() {
     cluster.wait_ready();
     // The leader balancer may already have moved leadership back.
     wait_for("the first replica is elected", LIMIT, || [0, not_needed].contains(&elect(&cluster, 0)));
-    assert_eq!(seen_by(&cluster, asked).0, first as i32);
+    assert_eq!(seen_by(&cluster, requested).0, first as i32);
 }
 
 #[test]

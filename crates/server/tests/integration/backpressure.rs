@@ -36,7 +36,7 @@ fn stalled_consumers_buffer_few_responses() {
     let mut slow: Vec<Client> = (0..CONSUMERS).map(|_| cluster.node(0).client()).collect();
     for consumer in &mut slow {
         for _ in 0..REQUESTS {
-            consumer.ask_for_everything(GREEDY).expect("the requests are small");
+            consumer.send_fetch_all(GREEDY).expect("the requests are small");
         }
     }
     let fetches = || {
@@ -53,8 +53,8 @@ fn stalled_consumers_buffer_few_responses() {
     let grown = cluster.node(0).resident_bytes().saturating_sub(before);
     assert!(grown < GROWTH_BYTES_MAX, "{} MiB", grown >> 20);
     // A consumer that finally reads still gets its responses.
-    let answer = slow[0].answer_for_everything().expect("the answer is there");
-    assert!(!answer.values.is_empty());
+    let response = slow[0].receive_fetch_all().expect("the answer is there");
+    assert!(!response.values.is_empty());
 }
 
 /// Producers flood one topic while another producer sends single records to a topic in the same broker group.

@@ -12,21 +12,21 @@ const LAYOUT: Layout = Layout { nodes: 3, broker_groups: 2, tables: "[log]\nsegm
 
 fn run(arguments: &[&str]) -> (bool, String) {
     let output = duolog(arguments);
-    let said = [output.stdout, output.stderr].concat();
-    (output.status.success(), String::from_utf8_lossy(&said).into_owned())
+    let text = [output.stdout, output.stderr].concat();
+    (output.status.success(), String::from_utf8_lossy(&text).into_owned())
 }
 
 #[track_caller]
 fn succeeds(arguments: &[&str]) -> String {
-    let (done, said) = run(arguments);
-    assert!(done, "{arguments:?}: {said}");
-    said
+    let (done, text) = run(arguments);
+    assert!(done, "{arguments:?}: {text}");
+    text
 }
 
 #[track_caller]
-fn is_refused(arguments: &[&str], sentence: &str) {
-    let (done, said) = run(arguments);
-    assert!(!done && said.contains(sentence), "{arguments:?}: {said}");
+fn is_rejected(arguments: &[&str], message: &str) {
+    let (done, text) = run(arguments);
+    assert!(!done && text.contains(message), "{arguments:?}: {text}");
 }
 
 #[test]
@@ -56,27 +56,30 @@ fn a_restored_cluster_has_everything_up_to_the_backup() {
     ]);
     let before = old.fetch_all(TOPIC);
     assert_eq!(before.len(), 40);
-    is_refused(&["cluster", "backup", "--node", &grpc, "--to", "backup"], "expected an absolute path");
+    is_rejected(&["cluster", "backup", "--node", &grpc, "--to", "backup"], "expected an absolute path");
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let load = scope.spawn(|| produce_until(&old, TOPIC, &stop));
         let ending = Ending(&stop);
         // The first address is unreachable, so the command tries the next.
         let nodes = format!("127.0.0.1:1,{grpc}");
-        let said = succeeds(&["cluster", "backup", "--node", &nodes, "--to", &backup_dir]);
-        assert!(said.contains("broker group 0: up to log index") && said.contains(&grpc), "{said}");
+        let text = succeeds(&["cluster", "backup", "--node", &nodes, "--to", &backup_dir]);
+        assert!(text.contains("broker group 0: up to log index") && text.contains(&grpc), "{text}");
         drop(ending);
         assert!(!load.join().expect("the load ends").is_empty());
     });
-    is_refused(&["cluster", "backup", "--node", &grpc, "--to", &backup_dir], "is not empty");
+    is_rejected(&["cluster", "backup", "--node", &grpc, "--to", &backup_dir], "is not empty");
 
     // The old cluster keeps running, and the new one must stay isolated from it.
     let mut new = Cluster::down(LAYOUT);
     let config = new.node(0).config().display().to_string();
-    is_refused(&["restore", "--from", &restored_dir, "--to", &restored_dir, "--config", &config], "has no backup.json");
-    let said = succeeds(&["restore", "--from", &backup_dir, "--to", &restored_dir, "--config", &config]);
-    assert!(said.contains("node 2: "), "{said}");
-    is_refused(&["restore", "--from", &backup_dir, "--to", &restored_dir, "--config", &config], "is not empty");
+    is_rejected(
+        &["restore", "--from", &restored_dir, "--to", &restored_dir, "--config", &config],
+        "has no backup.json",
+    );
+    let text = succeeds(&["restore", "--from", &backup_dir, "--to", &restored_dir, "--config", &config]);
+    assert!(text.contains("node 2: "), "{text}");
+    is_rejected(&["restore", "--from", &backup_dir, "--to", &restored_dir, "--config", &config], "is not empty");
     for id in 0..3 {
         let whole = succeeds(&["verify", "--data-dir", &restored.join(format!("node-{id}")).display().to_string()]);
         assert!(whole.contains("intact"), "{whole}");
@@ -122,13 +125,13 @@ fn new_cluster_is_restored_from_one_of_three_nodes() {
     let grpc = old.node(leader).grpc_address();
     let backup_dir = backup.display().to_string();
     let ask = ["cluster", "backup", "--node", &grpc, "--to", &backup_dir, "--with-uncommitted"];
-    let mut said = (false, String::new());
+    let mut text = (false, String::new());
     wait_for("a backup", LIMIT, || {
-        said = run(&ask);
-        said.0
+        text = run(&ask);
+        text.0
     });
-    assert!(said.1.contains("not yet applied on this node"), "{}", said.1);
-    assert!(!said.1.contains("broker group 1: up to log index 0,"), "{}", said.1);
+    assert!(text.1.contains("not yet applied on this node"), "{}", text.1);
+    assert!(!text.1.contains("broker group 1: up to log index 0,"), "{}", text.1);
     assert!(old.node_mut(leader).is_running());
 
     let mut new = Cluster::down(LAYOUT);

@@ -28,7 +28,7 @@ fn connect(port: u16) -> TcpStream {
 }
 
 /// Sends as many bytes as the node accepts. Returns the start of the response, up to a close or a timeout.
-fn answer_to(port: u16, bytes: &[u8]) -> Vec<u8> {
+fn response_to(port: u16, bytes: &[u8]) -> Vec<u8> {
     let mut stream = connect(port);
     // The node may close before it has read everything.
     let _ = stream.write_all(bytes);
@@ -38,18 +38,18 @@ fn answer_to(port: u16, bytes: &[u8]) -> Vec<u8> {
 
 /// Reads until the node closes the connection.
 fn read_to_end(stream: &mut TcpStream) -> Vec<u8> {
-    let mut answer = vec![0; 4_096];
+    let mut response = vec![0; 4_096];
     let mut read = 0;
     loop {
-        match stream.read(&mut answer[read..]) {
+        match stream.read(&mut response[read..]) {
             Ok(0) => break,
             Ok(bytes) => read += bytes,
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
             Err(_) => break,
         }
     }
-    answer.truncate(read);
-    answer
+    response.truncate(read);
+    response
 }
 
 /// Deterministic pseudo-random bytes.
@@ -133,15 +133,15 @@ fn garbage_on_any_port_does_not_affect_other_clients() {
     let before = cluster.node(0).resident_bytes();
     for (name, port) in ports(&cluster) {
         for (what, bytes) in nonsense() {
-            let answer = answer_to(port, &bytes);
-            assert!(!answer.starts_with(b"HTTP/1.1 2"), "{what} on {name} is answered as if it were a request");
+            let response = response_to(port, &bytes);
+            assert!(!response.starts_with(b"HTTP/1.1 2"), "{what} on {name} is answered as if it were a request");
         }
         assert_serves(&mut cluster, name);
     }
     let grown = cluster.node(0).resident_bytes().saturating_sub(before);
     assert!(grown < GROWTH_BYTES_MAX, "{grown} bytes");
-    let said = cluster.node(0).output();
-    assert!(!said.contains("panicked"), "{said}");
+    let text = cluster.node(0).output();
+    assert!(!text.contains("panicked"), "{text}");
 }
 
 /// Many idle connections with partial requests use little memory.
@@ -185,12 +185,12 @@ fn invalid_topics_and_batches_are_rejected_individually() {
     let mut client = cluster.node(0).client();
     client.create_topic(TOPIC, &[]);
     let good = batch("good");
-    let mut damaged = good.to_vec();
-    *damaged.last_mut().expect("a batch has bytes") ^= 1;
+    let mut corrupt = good.to_vec();
+    *corrupt.last_mut().expect("a batch has bytes") ^= 1;
     let half = good.slice(..good.len() / 2);
     let nonsense = Bytes::from(noise(500, 1));
     let cases = [
-        ("a corrupt batch", TOPIC, 0, damaged.into(), &[CORRUPT_MESSAGE][..]),
+        ("a corrupt batch", TOPIC, 0, corrupt.into(), &[CORRUPT_MESSAGE][..]),
         ("half a batch", TOPIC, 0, half, &[INVALID_RECORD]),
         ("noise", TOPIC, 0, nonsense, &[INVALID_RECORD]),
         ("no batch", TOPIC, 0, Bytes::new(), &[INVALID_RECORD]),
@@ -215,6 +215,6 @@ fn http_reports_unknown_routes() {
     // Keep the write half open: HTTP/1 treats a half-close before the response as a cancellation.
     let mut stream = connect(cluster.node(0).ports.http);
     stream.write_all(b"DELETE /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").expect("a request");
-    let answer = read_to_end(&mut stream);
-    assert!(answer.starts_with(b"HTTP/1.1 405"), "{}", String::from_utf8_lossy(&answer));
+    let response = read_to_end(&mut stream);
+    assert!(response.starts_with(b"HTTP/1.1 405"), "{}", String::from_utf8_lossy(&response));
 }

@@ -54,10 +54,10 @@ impl<'a> Commands<'a> {
     /// Standard error of a command that must fail with exit code 1.
     fn fails(&self, arguments: &[&str]) -> String {
         let output = self.output(arguments);
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
+        let text = String::from_utf8_lossy(&output.stderr).into_owned();
         assert_eq!(output.status.code(), Some(1), "{arguments:?}: {output:?}");
-        assert!(said.contains("duolog: ") && !said.contains("panicked"), "{said}");
-        said
+        assert!(text.contains("duolog: ") && !text.contains("panicked"), "{text}");
+        text
     }
 
     fn produce(&self, arguments: &[&str], lines: &str) -> Output {
@@ -163,9 +163,9 @@ fn invalid_input_reports_expected_value() {
             true => duolog(arguments),
             false => commands.output(arguments),
         };
-        let said = String::from_utf8_lossy(&output.stderr);
+        let text = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(1), "{arguments:?}: {output:?}");
-        assert!(said.contains(expected), "{arguments:?}: expected {expected:?} in {said}");
+        assert!(text.contains(expected), "{arguments:?}: expected {expected:?} in {text}");
     }
     for arguments in
         [&["nonsense"][..], &["topic", "create"], &["topic", "alter", "t", "--durability", "fast"], &["consume"]]
@@ -186,9 +186,9 @@ fn produce_and_consume_keep_keys_headers_and_offsets() {
             &["t", "--key-separator", ":", "--header", "h=1", "--compression", codec, "--output", "json"],
             &lines,
         );
-        let answer: Value =
+        let response: Value =
             serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"));
-        assert_eq!(answer, json!({"topic": "t", "sent": 200, "acknowledged": 200}));
+        assert_eq!(response, json!({"topic": "t", "sent": 200, "acknowledged": 200}));
     }
     assert_eq!(commands.json(&["topic", "list"])[0]["records"], 1000);
 
@@ -212,9 +212,12 @@ fn produce_and_consume_keep_keys_headers_and_offsets() {
 
     // An invalid line aborts the command. Earlier lines are stored and counted.
     let output = commands.produce(&["t", "--key-separator", ":", "--partition", "0"], "a:1\nwrong\nb:2\n");
-    let said = String::from_utf8_lossy(&output.stderr);
+    let output_text = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{output:?}");
-    assert!(said.contains("acknowledged by topic \"t\": 1 of 1 sent") && said.contains("line 2"), "{said}");
+    assert!(
+        output_text.contains("acknowledged by topic \"t\": 1 of 1 sent") && output_text.contains("line 2"),
+        "{output_text}"
+    );
 }
 
 #[test]
@@ -351,10 +354,10 @@ fn a_closed_pipe_ends_every_command_silently() {
     ] {
         let mut child = command.spawn().expect("it runs");
         drop(child.stdout.take());
-        let mut said = String::new();
-        child.stderr.take().expect("a pipe").read_to_string(&mut said).expect("text");
+        let mut text = String::new();
+        child.stderr.take().expect("a pipe").read_to_string(&mut text).expect("text");
         let status = child.wait().expect("our child ends");
-        assert!(status.success() && said.is_empty(), "{command:?}: {status}: {said}");
+        assert!(status.success() && text.is_empty(), "{command:?}: {status}: {text}");
     }
     // A consumer with nothing more to print also notices it.
     let mut child = with_bootstrap(&["consume", "t", "--from-beginning"]).spawn().expect("it runs");
@@ -372,24 +375,24 @@ fn health_has_three_exit_codes_with_reasons() {
     let node = |cluster: &Cluster| cluster.node(0).grpc_address();
     let health = |cluster: &Cluster| {
         let output = duolog(&["cluster", "health", "--node", &node(cluster), "--output", "json"]);
-        let answer: Value =
+        let response: Value =
             serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"));
-        (output.status.code(), answer)
+        (output.status.code(), response)
     };
     let healthy = (Some(0), json!({"health": "healthy", "reasons": []}));
     wait_for("the cluster is healthy", LIMIT, || health(&cluster) == healthy);
 
     cluster.node_mut(2).kill();
     wait_for("one unreachable node degrades the cluster", LIMIT, || {
-        let (code, answer) = health(&cluster);
-        let names_it = answer["reasons"][0].as_str().is_some_and(|reason| reason.contains("node 2"));
-        code == Some(1) && answer["health"] == "degraded" && names_it
+        let (code, response) = health(&cluster);
+        let names_it = response["reasons"][0].as_str().is_some_and(|reason| reason.contains("node 2"));
+        code == Some(1) && response["health"] == "degraded" && names_it
     });
 
     cluster.node_mut(1).kill();
     wait_for("two unreachable nodes make the cluster unavailable", LIMIT, || {
-        let (code, answer) = health(&cluster);
-        code == Some(2) && answer["reasons"].to_string().contains("1 of 3 voters are reachable")
+        let (code, response) = health(&cluster);
+        code == Some(2) && response["reasons"].to_string().contains("1 of 3 voters are reachable")
     });
 
     cluster.node_mut(0).kill();
@@ -452,12 +455,12 @@ fn a_config_may_come_from_the_environment() {
         command.envs(variables.iter().copied()).output().expect("the binary runs")
     };
     let output = check(&[("DUOLOG_BROKER_NUM_PARTITIONS", "7"), ("DUOLOG_NODES_0_HOST", "localhost")]);
-    let answer: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"));
+    let response: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"));
     assert_eq!(
-        answer["environment"][0],
+        response["environment"][0],
         json!({"key": "nodes[0].host", "value": "localhost", "variable": "DUOLOG_NODES_0_HOST"})
     );
-    assert_eq!(answer["environment"][1]["variable"], "DUOLOG_BROKER_NUM_PARTITIONS");
+    assert_eq!(response["environment"][1]["variable"], "DUOLOG_BROKER_NUM_PARTITIONS");
     let output = check(&[("DUOLOG_LISTEN_HTTP", "nowhere")]);
     assert_eq!(output.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&output.stderr).contains("DUOLOG_LISTEN_HTTP=\"nowhere\""), "{output:?}");

@@ -25,7 +25,7 @@ fn with_records(layout: Layout) -> Cluster {
     cluster
 }
 
-fn assert_whole(cluster: &Cluster) {
+fn assert_intact(cluster: &Cluster) {
     assert_eq!(cluster.fetch_all(TOPIC), (0..RECORDS).map(|number| format!("record {number}")).collect::<Vec<_>>());
 }
 
@@ -44,36 +44,36 @@ fn damage(cluster: &Cluster, node: u64) {
 }
 
 /// Restarts the node until it has repaired itself. It may exit once, when it detects the corruption.
-fn start_until_it_says(cluster: &mut Cluster, node: u64, sentence: &str) {
+fn start_until_logged(cluster: &mut Cluster, node: u64, message: &str) {
     for _ in 0..2 {
         cluster.node_mut(node).start();
         wait_for("the node repairs itself, or ends", LIMIT, || {
-            cluster.node(node).output().contains(sentence) || !cluster.node_mut(node).is_running()
+            cluster.node(node).output().contains(message) || !cluster.node_mut(node).is_running()
         });
-        if cluster.node(node).output().contains(sentence) {
+        if cluster.node(node).output().contains(message) {
             return;
         }
         assert!(!cluster.node_mut(node).wait_for_end().success());
         assert!(cluster.node(node).output().contains("is corrupt"), "{}", cluster.node(node).output());
     }
-    panic!("the node does not say {sentence:?}:\n{}", cluster.node(node).output());
+    panic!("the node does not say {message:?}:\n{}", cluster.node(node).output());
 }
 
 #[test]
 fn corrupt_tables_are_copied_from_peer() {
     let mut cluster = cluster_with_records(3);
     let leader = cluster.node(0).client().leader(TOPIC).expect("a leader");
-    let (damaged, other) = ((leader + 1) % 3, (leader + 2) % 3);
-    assert!(cluster.node_mut(damaged).terminate().success());
-    damage(&cluster, damaged);
-    start_until_it_says(&mut cluster, damaged, "copied the state");
+    let (corrupt, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    assert!(cluster.node_mut(corrupt).terminate().success());
+    damage(&cluster, corrupt);
+    start_until_logged(&mut cluster, corrupt, "copied the state");
     cluster.wait_ready();
     // The node votes and has all data.
     assert!(cluster.node_mut(other).terminate().success());
     assert!(cluster.node_mut(leader).terminate().success());
     cluster.node_mut(other).start();
     cluster.wait_ready();
-    assert_whole(&cluster);
+    assert_intact(&cluster);
 }
 
 /// The other node has flushed no tables, and cannot learn what is committed without this one's vote.
@@ -83,14 +83,14 @@ fn tables_are_copied_from_restarted_lagging_peer() {
     // Each start seals a segment, and the system group's segments are not needed.
     cluster.node(0).configure(&format!("{SCRUB}[broker]\nretention_check_interval_ms = 200\n"));
     assert!(cluster.node_mut(0).terminate().success());
-    start_until_it_says(&mut cluster, 0, "deleted obsolete segments");
+    start_until_logged(&mut cluster, 0, "deleted obsolete segments");
     cluster.wait_ready();
     (0..3).for_each(|node| cluster.node_mut(node).kill());
     damage(&cluster, 0);
     cluster.node_mut(1).start();
-    start_until_it_says(&mut cluster, 0, "copied the state");
+    start_until_logged(&mut cluster, 0, "copied the state");
     cluster.wait_ready();
-    assert_whole(&cluster);
+    assert_intact(&cluster);
 }
 
 /// The liveness probe must pass while the node requests a state from its peers.
@@ -122,7 +122,7 @@ fn single_node_rebuilds_corrupt_tables_from_log() {
     let mut cluster = cluster_with_records(1);
     assert!(cluster.node_mut(0).terminate().success());
     damage(&cluster, 0);
-    start_until_it_says(&mut cluster, 0, "rebuilding it from the log");
+    start_until_logged(&mut cluster, 0, "rebuilding it from the log");
     cluster.wait_ready();
-    assert_whole(&cluster);
+    assert_intact(&cluster);
 }

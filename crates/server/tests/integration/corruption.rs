@@ -24,20 +24,20 @@ fn corrupt_batch_is_reported_and_neither_served_nor_truncated() {
         assert_eq!(produced.error_code, 0);
     }
     // Corrupt the third record, so that it has intact neighbours.
-    let (damaged, _) = damage(&cluster, 0, &value(2));
-    let before = fs::read(&damaged).expect("a segment");
+    let (corrupt, _) = damage(&cluster, 0, &value(2));
+    let before = fs::read(&corrupt).expect("a segment");
 
     for _ in ["running", "restarted"] {
         let mut client = cluster.node(0).client();
         let mut fetch = |offset| client.fetch(TOPIC, offset, Duration::ZERO).expect("a response");
         assert_eq!(fetch(0).values, [value(0), value(1)], "earlier records are served");
-        let refused = fetch(2);
-        assert_eq!((refused.error_code, refused.values.len()), (STORAGE_ERROR, 0));
+        let rejected = fetch(2);
+        assert_eq!((rejected.error_code, rejected.values.len()), (STORAGE_ERROR, 0));
         assert_eq!(fetch(3).values[0], value(3), "later records are served");
-        let file = damaged.display().to_string();
-        let said = cluster.node(0).output();
-        assert!(said.contains(&format!("{file} is corrupt at byte")), "{said}");
-        assert_eq!(fs::read(&damaged).expect("a segment"), before, "nothing is truncated");
+        let file = corrupt.display().to_string();
+        let text = cluster.node(0).output();
+        assert!(text.contains(&format!("{file} is corrupt at byte")), "{text}");
+        assert_eq!(fs::read(&corrupt).expect("a segment"), before, "nothing is truncated");
 
         assert!(cluster.node_mut(0).terminate().success());
         cluster.node_mut(0).start();
@@ -103,11 +103,11 @@ fn last_node_backup_omits_corrupt_entries() {
     let path = |name: &str| place.path().join(name).display().to_string();
     let grpc = old.node(0).grpc_address();
     let backup = duolog(&["cluster", "backup", "--node", &grpc, "--to", &path("backup"), "--with-uncommitted"]);
-    let said = String::from_utf8_lossy(&[backup.stdout, backup.stderr].concat()).into_owned();
-    assert!(backup.status.success() && said.contains("without the records of 1 corrupt"), "{said}");
+    let text = String::from_utf8_lossy(&[backup.stdout, backup.stderr].concat()).into_owned();
+    assert!(backup.status.success() && text.contains("without the records of 1 corrupt"), "{text}");
     let numbers =
         |line: &str| -> Vec<u64> { line.split([' ', ',', ':']).filter_map(|word| word.parse().ok()).collect() };
-    for group in said.lines().filter(|line| line.contains("up to log index")) {
+    for group in text.lines().filter(|line| line.contains("up to log index")) {
         let [_, last, entries, ..] = numbers(group)[..] else { panic!("{group}") };
         assert_eq!(entries, last + 1, "no gap: a node that joins later would not get what lies before it");
     }

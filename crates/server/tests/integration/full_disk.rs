@@ -58,8 +58,8 @@ fn nearly_full_node_is_read_only_until_space_is_freed() {
     assert_eq!(cluster.node(0).client().fetch_all(TOPIC), ["before"]);
     assert!(cluster.node(0).output().contains("the disk is nearly full"), "the operator is told");
     assert!(cluster.node(0).is_healthy());
-    let (code, said) = health(&cluster);
-    assert!(code == Some(2) && said.contains("is nearly full: it is the leader and rejects writes"), "{code:?} {said}");
+    let (code, text) = health(&cluster);
+    assert!(code == Some(2) && text.contains("is nearly full: it is the leader and rejects writes"), "{code:?} {text}");
 
     set_free_bytes(&cluster, 0, MARK_BYTES + MARK_BYTES / 4);
     wait_for("the node takes records again", LIMIT, || says(&cluster, 0, "duolog_node_read_only 0"));
@@ -86,8 +86,8 @@ fn follower_with_full_disk_lags_and_catches_up() {
     wait_for("the leader has applied them", LIMIT, || applied(&cluster, leader) >= before + 19);
     assert!(applied(&cluster, follower) <= before + 1, "the follower took entries: {}", applied(&cluster, follower));
     assert!(cluster.node_mut(follower).is_running());
-    let (code, said) = health(&cluster);
-    assert!(code == Some(1) && said.contains("is full: it has stopped replicating"), "{code:?} {said}");
+    let (code, text) = health(&cluster);
+    assert!(code == Some(1) && text.contains("is full: it has stopped replicating"), "{code:?} {text}");
 
     set_free_bytes(&cluster, follower, 10 * MARK_BYTES);
     wait_for("the follower has caught up", LIMIT, || {

@@ -52,7 +52,7 @@ fn node_after_power_loss_elects_no_leader_missing_its_entries() {
     cluster.node_mut(A).start();
     wait_for("A is guarded", LEADER_LIMIT, || is_guarded(&cluster, A));
     never_within("A and C have a leader without B", NOBODY_LEADS, || leads_after(term, &cluster, &[A, C]));
-    assert!([A, C].iter().all(|id| refuses_to_produce(&cluster, *id)));
+    assert!([A, C].iter().all(|id| rejects_produce(&cluster, *id)));
     assert!(is_guarded(&cluster, A), "nothing has freed A");
 
     cluster.node_mut(B).start();
@@ -133,24 +133,24 @@ fn read(cluster: &Cluster) -> Vec<String> {
 }
 
 /// The broker group as a node sees it; null while the node is unreachable.
-fn group(cluster: &Cluster, asked: u64) -> serde_json::Value {
-    cluster.node(asked).cluster_status().map_or(serde_json::Value::Null, |status| status["groups"][0].clone())
+fn group(cluster: &Cluster, requested: u64) -> serde_json::Value {
+    cluster.node(requested).cluster_status().map_or(serde_json::Value::Null, |status| status["groups"][0].clone())
 }
 
-fn leader(cluster: &Cluster, asked: u64) -> Option<u64> {
-    group(cluster, asked)["leader"].as_u64()
+fn leader(cluster: &Cluster, requested: u64) -> Option<u64> {
+    group(cluster, requested)["leader"].as_u64()
 }
 
-fn term(cluster: &Cluster, asked: u64) -> u64 {
-    group(cluster, asked)["term"].as_u64().expect("a term")
+fn term(cluster: &Cluster, requested: u64) -> u64 {
+    group(cluster, requested)["term"].as_u64().expect("a term")
 }
 
-fn replicas(cluster: &Cluster, asked: u64) -> Vec<serde_json::Value> {
-    group(cluster, asked)["replicas"].as_array().cloned().unwrap_or_default()
+fn replicas(cluster: &Cluster, requested: u64) -> Vec<serde_json::Value> {
+    group(cluster, requested)["replicas"].as_array().cloned().unwrap_or_default()
 }
 
-fn is_guarded(cluster: &Cluster, asked: u64) -> bool {
-    replicas(cluster, asked).iter().any(|replica| replica["node_id"] == asked && replica["guarded"] == true)
+fn is_guarded(cluster: &Cluster, requested: u64) -> bool {
+    replicas(cluster, requested).iter().any(|replica| replica["node_id"] == requested && replica["guarded"] == true)
 }
 
 /// Whether one of the nodes is ready, or knows a leader of a term after `term`. A restarted node still reports the
@@ -164,7 +164,7 @@ fn leads_after(term: u64, cluster: &Cluster, ids: &[u64]) -> bool {
 }
 
 /// A node that does not lead acknowledges nothing.
-fn refuses_to_produce(cluster: &Cluster, id: u64) -> bool {
+fn rejects_produce(cluster: &Cluster, id: u64) -> bool {
     let produced = cluster.node(id).client().produce(TOPIC, "refused");
     produced.is_ok_and(|produced| produced.error_code != 0)
 }

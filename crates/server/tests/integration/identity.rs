@@ -19,15 +19,15 @@ fn edit_config(cluster: &Cluster, id: u64, from: &str, to: &str) {
 }
 
 /// Starts a node that must exit with an error, and checks its output.
-fn is_refused(cluster: &mut Cluster, id: u64, sentences: &[&str]) {
+fn is_rejected(cluster: &mut Cluster, id: u64, messages: &[&str]) {
     let node = cluster.node_mut(id);
     let before = node.output().len();
     node.start();
     let status = node.wait_for_end();
-    let said = node.output()[before..].to_owned();
-    assert!(!status.success(), "node {id} ended with {status}: {said}");
-    for sentence in sentences {
-        assert!(said.contains(sentence), "{sentence:?} is missing: {said}");
+    let text = node.output()[before..].to_owned();
+    assert!(!status.success(), "node {id} ended with {status}: {text}");
+    for message in messages {
+        assert!(text.contains(message), "{message:?} is missing: {text}");
     }
 }
 
@@ -40,7 +40,7 @@ fn second_process_on_same_directory_is_rejected() {
     edit_config(&cluster, 1, "node_id = 1", "node_id = 0");
     edit_config(&cluster, 1, "id = 1", "id = 0");
     let path = first.display().to_string();
-    is_refused(&mut cluster, 1, &[&path, "is in use by another process", "choose another data_dir"]);
+    is_rejected(&mut cluster, 1, &[&path, "is in use by another process", "choose another data_dir"]);
     assert!(cluster.node(0).is_healthy(), "the first process was not disturbed");
 }
 
@@ -50,7 +50,7 @@ fn unknown_key_is_reported_with_line() {
     edit_config(&cluster, 0, "[listen]", "flush_everything = true\n[listen]");
     let text = fs::read_to_string(cluster.node(0).config()).expect("node.toml");
     let line = text.lines().position(|line| line.starts_with("flush_everything")).expect("just written") + 1;
-    is_refused(
+    is_rejected(
         &mut cluster,
         0,
         &["node.toml", &format!("line {line}"), "unknown field `flush_everything`", "expected"],
@@ -71,7 +71,7 @@ fn address_in_use_is_reported_with_key() {
         let (used, free) = (format!("{key} = \"127.0.0.1:{used}\""), format!("{key} = \"127.0.0.1:{free}\""));
         edit_config(&cluster, 1, &free, &used);
         let named = format!("(listen.{key} in node.toml)");
-        is_refused(
+        is_rejected(
             &mut cluster,
             1,
             &["cannot listen on 127.0.0.1:", &named, "check that the port is free", "os error"],
@@ -86,8 +86,8 @@ fn directory_of_another_cluster_is_rejected() {
     let mut cluster = Cluster::start(ONE);
     assert!(cluster.node_mut(0).terminate().success());
     edit_config(&cluster, 0, "cluster_name = \"test\"", "cluster_name = \"other\"");
-    let sentences = ["belongs to cluster \"test\", but this is cluster \"other\"", "check cluster_name and data_dir"];
-    is_refused(&mut cluster, 0, &sentences);
+    let messages = ["belongs to cluster \"test\", but this is cluster \"other\"", "check cluster_name and data_dir"];
+    is_rejected(&mut cluster, 0, &messages);
 }
 
 /// A newer layout of the directory, and a newer format of the log in it.
@@ -101,7 +101,7 @@ fn newer_format_is_rejected_and_unmodified() {
     let path = cluster.node(0).data().join("node.json");
     let known = fs::read_to_string(&path).expect("node.json");
     fs::write(&path, known.replacen("\"format_version\": 2", "\"format_version\": 7", 1)).expect("node.json");
-    is_refused(
+    is_rejected(
         &mut cluster,
         0,
         &["node.json has format version 7", "reads version 2 only", "use the duolog that wrote it"],
@@ -116,7 +116,7 @@ fn newer_format_is_rejected_and_unmodified() {
     bytes[VERSION_POSITION] = 9;
     fs::write(&segment, &bytes).expect("a segment");
     let file = segment.display().to_string();
-    is_refused(&mut cluster, 0, &[&file, "has format version 9", "at most 1: use a newer duolog"]);
+    is_rejected(&mut cluster, 0, &[&file, "has format version 9", "at most 1: use a newer duolog"]);
     assert_eq!(fs::read(&segment).expect("a segment"), bytes, "a newer log was changed");
 }
 
@@ -126,11 +126,11 @@ fn unusable_directory_is_reported() {
     let mut cluster = Cluster::down(ONE);
     fs::write(cluster.node(0).data(), "a file").expect("a file");
     let path = cluster.node(0).data().display().to_string();
-    is_refused(&mut cluster, 0, &[&path, "data_dir"]);
+    is_rejected(&mut cluster, 0, &[&path, "data_dir"]);
     fs::remove_file(&path).expect("a file");
     fs::create_dir(&path).expect("a directory");
     fs::write(cluster.node(0).data().join("node.json"), "{garbage").expect("node.json");
-    is_refused(&mut cluster, 0, &["node.json cannot be parsed", "line 1"]);
+    is_rejected(&mut cluster, 0, &["node.json cannot be parsed", "line 1"]);
 }
 
 #[test]
@@ -139,7 +139,7 @@ fn directory_of_another_node_is_rejected() {
     assert!(cluster.node_mut(0).terminate().success());
     edit_config(&cluster, 0, "node_id = 0", "node_id = 5");
     edit_config(&cluster, 0, "[[nodes]]\nid = 0", "[[nodes]]\nid = 5");
-    is_refused(&mut cluster, 0, &["belongs to node 0, but this is node 5", "check node_id and data_dir"]);
+    is_rejected(&mut cluster, 0, &["belongs to node 0, but this is node 5", "check node_id and data_dir"]);
 }
 
 /// A wiped node is rejected under its old identity, and replaces the old node under a new one, under load. The start of
@@ -154,7 +154,7 @@ fn a_node_that_lost_its_disk_is_replaced_by_a_new_one() {
 
     cluster.node_mut(2).kill();
     fs::remove_dir_all(cluster.node(2).data()).expect("the directory of a node that is down");
-    is_refused(
+    is_rejected(
         &mut cluster,
         2,
         &["must not rejoin under its old identity", "duolog cluster replace --old 2 --new NEW_ID"],

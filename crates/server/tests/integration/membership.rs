@@ -20,20 +20,20 @@ fn command(cluster: &Cluster, arguments: &[&str]) -> (bool, String) {
 fn command_at(cluster: &Cluster, node: u64, arguments: &[&str]) -> (bool, String) {
     let address = cluster.node(node).grpc_address();
     let output = duolog(&[&["cluster"], arguments, &["--node", &address]].concat());
-    let said = [output.stdout, output.stderr].concat();
-    (output.status.success(), String::from_utf8_lossy(&said).into_owned())
+    let text = [output.stdout, output.stderr].concat();
+    (output.status.success(), String::from_utf8_lossy(&text).into_owned())
 }
 
 #[track_caller]
-fn succeeds(cluster: &Cluster, arguments: &[&str], sentence: &str) {
-    let (done, said) = command(cluster, arguments);
-    assert!(done && said.contains(sentence), "{arguments:?}: {said}");
+fn succeeds(cluster: &Cluster, arguments: &[&str], message: &str) {
+    let (done, text) = command(cluster, arguments);
+    assert!(done && text.contains(message), "{arguments:?}: {text}");
 }
 
 #[track_caller]
-fn is_refused(cluster: &Cluster, arguments: &[&str], sentence: &str) {
-    let (done, said) = command(cluster, arguments);
-    assert!(!done && said.contains(sentence), "{arguments:?}: {said}");
+fn is_rejected(cluster: &Cluster, arguments: &[&str], message: &str) {
+    let (done, text) = command(cluster, arguments);
+    assert!(!done && text.contains(message), "{arguments:?}: {text}");
 }
 
 /// The broker groups that a node leads, as another one sees it.
@@ -62,8 +62,8 @@ fn leave(cluster: &Cluster, broker_group: u32, node: u64) {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     wait_for("the leader lets the node go", LIMIT, || {
         (0..4).any(|node| {
-            let asked = runtime.block_on(admin::call(&cluster.node(node).grpc_address(), &request));
-            matches!(asked, Ok(AdminReply::Done { .. }))
+            let requested = runtime.block_on(admin::call(&cluster.node(node).grpc_address(), &request));
+            matches!(requested, Ok(AdminReply::Done { .. }))
         })
     });
 }
@@ -72,9 +72,9 @@ fn leave(cluster: &Cluster, broker_group: u32, node: u64) {
 fn nodes_join_and_leave_under_load() {
     let mut cluster = Cluster::start(LAYOUT);
     cluster.node(0).client().create_topic(TOPIC, &[]);
-    is_refused(&cluster, &["add-node", "--id", "3"], "node 3 is unknown to the cluster: start it first");
-    is_refused(&cluster, &["remove-node", "--id", "9"], "node 9 is not a member");
-    is_refused(&cluster, &["remove-node", "--id", "1"], "2 voters: a quorum is 2");
+    is_rejected(&cluster, &["add-node", "--id", "3"], "node 3 is unknown to the cluster: start it first");
+    is_rejected(&cluster, &["remove-node", "--id", "9"], "node 9 is not a member");
+    is_rejected(&cluster, &["remove-node", "--id", "1"], "2 voters: a quorum is 2");
     cluster.add(3, &[0, 1]);
     cluster.node_mut(3).start();
     let (stop, shared) = (AtomicBool::new(false), &cluster);
@@ -89,8 +89,8 @@ fn nodes_join_and_leave_under_load() {
         succeeds(shared, &["add-node", "--id", "3"], "its voters are 0, 1, 2, 3 already");
         // An interrupted removal resumes at the next broker group, even through the node that has already left one.
         leave(shared, 1, 1);
-        let (done, said) = command_at(shared, 1, &["remove-node", "--id", "1"]);
-        assert!(done && said.contains("done: node 1 was removed. 3 voters"), "{said}");
+        let (done, text) = command_at(shared, 1, &["remove-node", "--id", "1"]);
+        assert!(done && text.contains("done: node 1 was removed. 3 voters"), "{text}");
         assert_eq!(voters(shared), [0, 2, 3]);
         drop(ending);
         load.join().expect("the load ends")
@@ -116,8 +116,8 @@ fn nodes_join_and_leave_under_load() {
         let before = cluster.node(1).output().len();
         cluster.node_mut(1).start();
         assert!(!cluster.node_mut(1).wait_for_end().success());
-        let said = cluster.node(1).output()[before..].to_owned();
-        assert!(said.contains(says) && said.contains("duolog cluster add-node --id NEW_ID"), "{said}");
+        let text = cluster.node(1).output()[before..].to_owned();
+        assert!(text.contains(says) && text.contains("duolog cluster add-node --id NEW_ID"), "{text}");
     }
 }
 
@@ -129,10 +129,10 @@ fn a_drained_node_leads_nothing_and_clients_do_not_notice() {
     let mut cluster = Cluster::start(Layout { tables, ..LAYOUT });
     cluster.node(0).client().create_topic(TOPIC, &[]);
     wait_for("preferred leaders", LIMIT, || led_by(&cluster, 1) == Some(1));
-    is_refused(&cluster, &["drain", "--id", "7"], "node 7 is not a member");
+    is_rejected(&cluster, &["drain", "--id", "7"], "node 7 is not a member");
     wait_for("it is drained", LIMIT, || {
-        let (done, said) = command(&cluster, &["drain", "--id", "1"]);
-        done && said.contains("node 1 is drained: it leads no broker groups")
+        let (done, text) = command(&cluster, &["drain", "--id", "1"]);
+        done && text.contains("node 1 is drained: it leads no broker groups")
     });
     let drained = |cluster: &Cluster| led_by(cluster, 1).is_some_and(|groups| groups > 0);
     never_within("leadership comes back to a drained node", Duration::from_secs(7), || drained(&cluster));

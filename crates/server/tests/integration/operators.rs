@@ -19,12 +19,12 @@ fn said(output: &Output) -> String {
 }
 
 #[track_caller]
-fn ends_with(arguments: &[&str], code: i32, sentences: &[&str]) {
+fn ends_with(arguments: &[&str], code: i32, messages: &[&str]) {
     let output = duolog(arguments);
     let said = said(&output);
     assert_eq!(output.status.code(), Some(code), "{arguments:?}: {said}");
-    for sentence in sentences {
-        assert!(said.contains(sentence), "{arguments:?}: expected {sentence:?} in {said}");
+    for message in messages {
+        assert!(said.contains(message), "{arguments:?}: expected {message:?} in {said}");
     }
 }
 
@@ -81,16 +81,16 @@ fn planned_shutdown_completes_long_polls() {
     let waiting = std::thread::spawn(move || waits.fetch("t", 0, 10 * LIMIT));
     std::thread::sleep(Duration::from_millis(500));
     assert!(cluster.node_mut(leader).terminate().success());
-    let answer = waiting.join().expect("it ends").expect("a response");
-    assert_eq!(answer.error_code, NOT_LEADER_OR_FOLLOWER);
+    let response = waiting.join().expect("it ends").expect("a response");
+    assert_eq!(response.error_code, NOT_LEADER_OR_FOLLOWER);
 }
 
 #[test]
 fn invalid_or_locked_data_directory_is_rejected() {
     let place = tempfile::tempdir().expect("a directory");
-    let verify = |dir: &std::path::Path, sentence: &str| {
+    let verify = |dir: &std::path::Path, message: &str| {
         let dir = dir.display().to_string();
-        ends_with(&["verify", "--data-dir", &dir], FAILURE, &[&dir, sentence]);
+        ends_with(&["verify", "--data-dir", &dir], FAILURE, &[&dir, message]);
     };
     verify(&place.path().join("missing"), "found no directory");
     verify(place.path(), "found no node.json");
@@ -138,7 +138,7 @@ fn missing_message_error_shows_valid_range() {
     assert!(producing.wait().expect("our child ends").success());
 
     let id = "01A1B2C3D4E5F60007055A3B0000000001";
-    for (arguments, code, sentences) in [
+    for (arguments, code, messages) in [
         (&["message", "query", "t", "--key", "b"][..], 0, &["1 message in"][..]),
         (
             &["message", "query", "t", "--key", "d"],
@@ -180,6 +180,6 @@ fn missing_message_error_shows_valid_range() {
         ),
     ] {
         let arguments = at(arguments);
-        ends_with(&arguments.iter().map(String::as_str).collect::<Vec<_>>(), code, sentences);
+        ends_with(&arguments.iter().map(String::as_str).collect::<Vec<_>>(), code, messages);
     }
 }

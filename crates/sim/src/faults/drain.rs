@@ -7,7 +7,7 @@ use duolog_replication::admin::{AdminReply, AdminRequest};
 use tokio::time::{sleep, timeout};
 
 use super::World;
-use crate::node::{SimNode, Standing};
+use crate::node::{MembershipStatus, SimNode};
 
 const DRAINED_MS: std::ops::Range<u64> = 1_000..8_000;
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -30,7 +30,7 @@ impl World {
             // A failed or timed-out command may or may not have taken effect.
             set_drained(&of, true).await;
             sleep(time).await;
-            while of.standing() != Standing::Gone && !set_drained(&of, false).await {
+            while of.standing() != MembershipStatus::Gone && !set_drained(&of, false).await {
                 sleep(RETRY_BACKOFF).await;
             }
             is_draining.set(false);

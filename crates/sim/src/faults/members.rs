@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use super::World;
 use crate::cluster::SimCluster;
-use crate::node::{Crash, NODES, NODES_MAX, Standing, host};
+use crate::node::{Crash, MembershipStatus, NODES, NODES_MAX, host};
 use crate::operator::{self, Change};
 
 /// With more voters than this, one leaves.
@@ -143,7 +143,7 @@ impl World {
     /// by the power-loss guard or waits for a copy of its state, recovery needs an operator's decision.
     fn may_lose_disk(&self) -> bool {
         let nodes = &self.clients.cluster.nodes;
-        let is_hurt = nodes.iter().any(|node| node.is_present() && (node.is_guarded() || node.has_damaged_state()));
+        let is_hurt = nodes.iter().any(|node| node.is_present() && (node.is_guarded() || node.has_corrupt_state()));
         self.is_nobody_missing() && !self.is_disk_failing() && !is_hurt
     }
 
@@ -153,7 +153,7 @@ impl World {
         self.power_lost_at = Some(self.sim.elapsed());
         self.record_begin(node, duolog_chaos::history::Fault::Kill);
         self.take_down(node, Crash::PowerLoss);
-        self.clients.cluster.nodes[node as usize].set_standing(Standing::Gone);
+        self.clients.cluster.nodes[node as usize].set_standing(MembershipStatus::Gone);
     }
 
     /// Applies the change if its command has completed.
@@ -165,7 +165,7 @@ impl World {
         if let Change::Leave { old } | Change::Replace { old, .. } = change {
             let old = &self.clients.cluster.nodes[old as usize];
             if old.is_present() {
-                old.set_standing(Standing::Leaving);
+                old.set_standing(MembershipStatus::Leaving);
             }
         }
     }
@@ -184,16 +184,16 @@ impl World {
 
     /// Checks at the end that the voters are as expected and that removed nodes have exited.
     pub fn check_members(&mut self) -> turmoil::Result {
-        for node in self.clients.cluster.nodes.iter().filter(|node| node.standing() == Standing::Leaving) {
+        for node in self.clients.cluster.nodes.iter().filter(|node| node.standing() == MembershipStatus::Leaving) {
             self.broken.push(format!("node {} was removed from the cluster but has not exited", node.id));
         }
         if self.members.is_changing() {
             return Ok(());
         }
         let found = Rc::new(Cell::new(None));
-        let (answer, cluster): (_, SimCluster) = (found.clone(), self.clients.cluster.clone());
+        let (response, cluster): (_, SimCluster) = (found.clone(), self.clients.cluster.clone());
         self.sim.client("auditor", async move {
-            answer.set(Some(operator::voters(&cluster).await));
+            response.set(Some(operator::voters(&cluster).await));
             Ok(())
         });
         let mut groups = None;

@@ -73,7 +73,7 @@ impl World {
             97..100 => self.swap_disk(node),
             100..110 => self.change_members(),
             110..118 => self.pause(node),
-            118..122 => self.damage_state(node),
+            118..122 => self.corrupt_state(node),
             _ => self.drain(node),
         }
         self.move_clock();

@@ -103,14 +103,14 @@ impl World {
     pub(super) fn release(&mut self, directions: &[(u32, u32)]) {
         for (from, to) in directions {
             self.links.release(*from, *to);
-            self.reach.mend(*from, *to);
+            self.reach.repair_link(*from, *to);
         }
     }
 
     pub(super) fn repair(&mut self, directions: Vec<(u32, u32)>) {
         for (from, to) in &directions {
             self.sim.repair_oneway(host(*from), host(*to));
-            self.reach.mend(*from, *to);
+            self.reach.repair_link(*from, *to);
             self.reach.doubt(*from, *to);
         }
         self.end_after(STALE, Ending::Stale(directions));
@@ -151,6 +151,6 @@ impl World {
     pub(super) fn undelay(&mut self, a: u32, b: u32) {
         self.sim.set_link_latency(host(a), host(b), super::LATENCY_MIN);
         self.sim.set_link_max_message_latency(host(a), host(b), self.latency_max);
-        self.reach.mend(a, b);
+        self.reach.repair_link(a, b);
     }
 }

@@ -7,7 +7,7 @@ use duolog_chaos::history::{Event, Fault};
 use duolog_types::{BrokerGroupId, NodeId};
 
 use super::{Ending, World};
-use crate::node::{BROKER_GROUPS, Crash, REMOVED, SimNode, Standing, host};
+use crate::node::{BROKER_GROUPS, Crash, MembershipStatus, REMOVED, SimNode, host};
 use crate::process::Process;
 use crate::theme::Theme;
 
@@ -63,14 +63,14 @@ impl World {
 
     /// Corrupts a broker group's state on a node, which finds it at restart. If a disk was lost, this requires a log
     /// that can rebuild the state: the purged data may have been on these two disks only.
-    pub(super) fn damage_state(&mut self, node: u32) {
+    pub(super) fn corrupt_state(&mut self, node: u32) {
         let group = self.some_broker_group();
         let is_last = self.is_voter_lost() && self.node(node).is_log_cut(group);
         if self.reach.is_up(node) && !is_last {
             self.tell(&format!("the state of broker group {group} of node {node} is corrupt"));
             self.count("fault: corrupt state");
             self.crash(node, Crash::Kill);
-            self.node(node).damage_state(group);
+            self.node(node).corrupt_state(group);
         }
     }
 
@@ -186,7 +186,7 @@ impl World {
 
     /// Whether a node was removed or is being removed.
     fn is_leaving(&self, node: u32) -> bool {
-        self.node(node).standing() == Standing::Leaving || self.members.is_going(node)
+        self.node(node).standing() == MembershipStatus::Leaving || self.members.is_going(node)
     }
 
     /// Handles nodes that have exited on their own.
@@ -202,7 +202,7 @@ impl World {
                 }
                 crate::node::End::Failed { reason, .. } if self.is_leaving(node) && reason.contains(REMOVED) => {
                     self.take_down(node, Crash::Kill);
-                    self.node(node).set_standing(Standing::Gone);
+                    self.node(node).set_standing(MembershipStatus::Gone);
                 }
                 crate::node::End::Failed { reason, is_expected } => {
                     self.count("node exits");

@@ -72,7 +72,7 @@ impl Reach {
         self.cuts.entry((from, to)).or_default().sure += 1;
     }
 
-    pub fn mend(&mut self, from: u32, to: u32) {
+    pub fn repair_link(&mut self, from: u32, to: u32) {
         self.cuts.entry((from, to)).or_default().sure -= 1;
     }
 
@@ -135,9 +135,9 @@ mod tests {
         reach.cut(2, 0);
         assert_eq!(reach.changes(), [Change::Lost(0), Change::Lost(2)]);
         reach.cut(2, 0);
-        reach.mend(2, 0);
+        reach.repair_link(2, 0);
         assert_eq!(reach.changes(), []);
-        reach.mend(2, 0);
+        reach.repair_link(2, 0);
         assert_eq!(reach.changes(), [Change::Found(0), Change::Found(2)]);
     }
 
@@ -171,7 +171,7 @@ mod tests {
         reach.cut(2, 0);
         assert_eq!(reach.changes(), [Change::Lost(0)]);
         assert_eq!(reach.changes(), []);
-        reach.mend(2, 0);
+        reach.repair_link(2, 0);
         assert_eq!(reach.changes(), []);
     }
 
@@ -195,14 +195,14 @@ mod tests {
         cut.iter().for_each(|(from, to)| reach.cut(*from, *to));
         assert_eq!(reach.changes(), lost);
         for (from, to) in cut {
-            reach.mend(from, to);
+            reach.repair_link(from, to);
             reach.doubt(from, to);
         }
         assert_eq!(reach.changes(), []);
         cut.iter().for_each(|(from, to)| reach.cut(*from, *to));
         assert_eq!(reach.changes(), lost);
         for (from, to) in cut {
-            reach.mend(from, to);
+            reach.repair_link(from, to);
             reach.trust(from, to);
         }
         assert_eq!(reach.changes(), [Change::Found(0)]);

@@ -1,7 +1,7 @@
 //! Consumers of the topics of all modes.
 
 use duolog_broker::BrokerError;
-use duolog_chaos::history::{Event, Place, Sync, WatermarkSource};
+use duolog_chaos::history::{Event, PartitionKey, Sync, WatermarkSource};
 use tokio::time::sleep;
 
 use super::deletions::Deletions;
@@ -12,7 +12,7 @@ use crate::theme::Theme;
 
 /// Follows a partition. Like Kafka clients, it sends the last record's leader epoch so that the leader can report
 /// divergence.
-pub async fn consume(clients: Clients, place: Place, reader: u32, mut random: Random) {
+pub async fn consume(clients: Clients, place: PartitionKey, reader: u32, mut random: Random) {
     let mut deletions = (clients.theme == Theme::Deletions).then(|| Deletions::new(clients.clone(), place));
     let Clients { cluster, recorder, phase, .. } = &clients;
     let is_sync = cluster.topics[usize::from(place.topic)].replication == Sync::Sync;

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use duolog_broker::api::messages::{Delivery, MessageApi, SendMessage};
 use duolog_broker::api::{BrokerApi, TopicRef};
-use duolog_chaos::history::{Event, Place, Value};
-use duolog_chaos::workload::messages::ledger::Debt;
+use duolog_chaos::history::{Event, PartitionKey, Value};
+use duolog_chaos::workload::messages::ledger::Obligation;
 use duolog_types::{Offset, TimestampMs};
 use tokio::time::{Instant, sleep};
 
@@ -24,7 +24,7 @@ const DELAY_MS_MAX: u64 = 4_000;
 /// Sends delayed messages among the records. They are stored in the range being deleted and become visible at the end
 /// of the log.
 pub async fn delay(clients: Clients, mut random: Random) {
-    let places: Vec<Place> = super::places(&clients.cluster).collect();
+    let places: Vec<PartitionKey> = super::places(&clients.cluster).collect();
     let mut node = 0;
     while clients.phase.get() == Phase::Load {
         clients.rest(random.ms(20..200)).await;
@@ -43,7 +43,7 @@ pub async fn delay(clients: Clients, mut random: Random) {
             node = clients.cluster.after(node);
             continue;
         }
-        clients.ledger.owe(Debt::Message, value);
+        clients.ledger.owe(Obligation::Message, value);
         let (time_ms, by) = (clients.recorder.now_ms(), Some(clients.cluster.nodes[node].id));
         clients.recorder.record(Event::Acked { sent_ms: None, time_ms, place, offset: None, value, by });
     }
@@ -71,7 +71,7 @@ impl Deleted {
 /// Deletes behind one reader of a partition.
 pub struct Deletions {
     clients: Clients,
-    place: Place,
+    place: PartitionKey,
     read: BTreeMap<i64, Value>,
     /// The committed offset at the previous poll. A member that started there has advanced since.
     committed: i64,
@@ -80,7 +80,7 @@ pub struct Deletions {
 }
 
 impl Deletions {
-    pub fn new(clients: Clients, place: Place) -> Self {
+    pub fn new(clients: Clients, place: PartitionKey) -> Self {
         Self { clients, place, read: BTreeMap::new(), committed: 0, next_at: Instant::now() + EVERY, node: 0 }
     }
 
@@ -96,7 +96,7 @@ impl Deletions {
         self.next_at = Instant::now() + EVERY;
         let (topic, partition) = (self.place.topic, self.place.partition);
         let below = position.min(self.committed);
-        if let Some(committed) = groups::ask(&self.clients, &mut self.node, topic, &[partition]).await {
+        if let Some(committed) = groups::send_request(&self.clients, &mut self.node, topic, &[partition]).await {
             self.committed = committed[0].unwrap_or(0);
         }
         let kept = self.read.split_off(&below);

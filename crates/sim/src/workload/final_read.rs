@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use duolog_broker::BrokerError;
-use duolog_chaos::history::{Event, Place, Value};
+use duolog_chaos::history::{Event, PartitionKey, Value};
 use tokio::time::{Instant, sleep};
 
 use super::{Clients, Phase, RECOVERY, batch, groups, messages, replicas};
 use crate::cluster::{Failure, PAUSE, Read, SimCluster};
-use crate::node::Standing;
+use crate::node::MembershipStatus;
 
 /// The interval between polls of the replica states.
 const SETTLING: Duration = Duration::from_millis(500);
@@ -27,7 +27,8 @@ pub async fn final_read(clients: &Clients) {
     messages::read_back(clients).await;
     groups::query_all(clients).await;
     for (topic, of_topic) in (0_u16..).zip(cluster.topics.iter()) {
-        let places: Vec<Place> = (0..of_topic.partition_count).map(|partition| Place { topic, partition }).collect();
+        let places: Vec<PartitionKey> =
+            (0..of_topic.partition_count).map(|partition| PartitionKey { topic, partition }).collect();
         let begun = Instant::now();
         let mut taken = Vec::new();
         for place in &places {
@@ -75,7 +76,7 @@ async fn record_states(clients: &Clients) {
 /// Returns (node, broker group, applied index, hash) of each replica, and the unreachable nodes.
 async fn states(cluster: &SimCluster) -> (Vec<(u32, u32, u64, u64)>, Vec<u32>) {
     let (mut states, mut unreachable) = (Vec::new(), Vec::new());
-    for node in cluster.nodes.iter().filter(|node| node.standing() == Standing::Present) {
+    for node in cluster.nodes.iter().filter(|node| node.standing() == MembershipStatus::Present) {
         let hashes = node.call(|broker| async move { broker.state_hashes() }).await;
         let Some(Ok(hashes)) = hashes else {
             unreachable.push(node.id);
@@ -92,7 +93,7 @@ fn prober(topic: u16) -> u32 {
 }
 
 /// Produces a probe record and returns its offset. A lost response may duplicate it.
-async fn probe(cluster: &SimCluster, place: Place) -> Option<i64> {
+async fn probe(cluster: &SimCluster, place: PartitionKey) -> Option<i64> {
     let value = Value::Sent { producer: prober(place.topic), sequence: place.partition as u64 };
     let end = Instant::now() + RECOVERY;
     for turn in 0.. {
@@ -109,7 +110,7 @@ async fn probe(cluster: &SimCluster, place: Place) -> Option<i64> {
 }
 
 /// Reads an entire partition and returns whether it contains the probe record.
-async fn read_all(clients: &Clients, place: Place, probe: Option<i64>) -> bool {
+async fn read_all(clients: &Clients, place: PartitionKey, probe: Option<i64>) -> bool {
     let Clients { cluster, recorder, .. } = clients;
     let deleted = clients.deleted.borrow().get(&place).cloned().unwrap_or_default();
     let (mut position, mut node, mut seen) = (0, 0, false);

@@ -11,8 +11,8 @@ use duolog_broker::api::{
     BrokerApi, GroupError, GroupId, HeartbeatRequest, JoinReply, JoinRequest, LeaveRequest, LeavingMember, MemberId,
     MemberProtocol, OffsetCommits, PartitionOffset, SyncRequest, TopicRef,
 };
-use duolog_chaos::history::{Event, Place};
-use duolog_chaos::workload::messages::ledger::Debt;
+use duolog_chaos::history::{Event, PartitionKey};
+use duolog_chaos::workload::messages::ledger::Obligation;
 use duolog_types::{LeaderEpoch, Offset};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep};
@@ -29,7 +29,7 @@ const FIRST_MEMBER: u32 = 1_000;
 const SESSION_TIMEOUT_MS: u32 = 6_000;
 const HEARTBEAT_EVERY: Duration = Duration::from_millis(500);
 const COMMIT_EVERY: Duration = Duration::from_millis(300);
-const ASK_EVERY: Duration = Duration::from_millis(1_000);
+const REQUEST_INTERVAL: Duration = Duration::from_millis(1_000);
 /// A member that has no positions after this time rejoins.
 const POSITIONS_TIMEOUT: Duration = Duration::from_secs(8);
 /// A member leaves or crashes once in this many read rounds.
@@ -90,11 +90,11 @@ async fn run_member(clients: Clients, topic: u16, mut random: Random) {
             Stop::Lost => member.id = None,
             Stop::Leave => {
                 member.leave().await;
-                member.begin_anew();
+                member.restart_session();
                 sleep(random.ms(0..2_000)).await;
             }
             Stop::Vanish => {
-                member.begin_anew();
+                member.restart_session();
                 sleep(random.ms(0..9_000)).await;
             }
             Stop::Over => return,
@@ -107,24 +107,24 @@ impl Member {
         self.clients.phase.get() != Phase::Over
     }
 
-    fn begin_anew(&mut self) {
+    fn restart_session(&mut self) {
         self.id = None;
         self.reader = FIRST_MEMBER + self.clients.number() as u32;
         self.positions.clear();
     }
 
     /// Sends one request to the presumed coordinator. Switches to another node after a failure.
-    async fn ask<T, F>(&mut self, call: impl FnOnce(duolog_broker::Broker) -> F) -> Result<T, Failure>
+    async fn send_request<T, F>(&mut self, call: impl FnOnce(duolog_broker::Broker) -> F) -> Result<T, Failure>
     where
         T: Send + 'static,
         F: Future<Output = Result<T, BrokerError>> + Send + 'static,
     {
-        let answer = self.clients.cluster.attempt(self.node, call).await;
-        if let Err(Failure::Refused | Failure::Unknown(_)) = &answer {
+        let response = self.clients.cluster.attempt(self.node, call).await;
+        if let Err(Failure::Refused | Failure::Unknown(_)) = &response {
             self.node = self.clients.cluster.after(self.node);
             sleep(PAUSE).await;
         }
-        answer
+        response
     }
 
     /// Joins the group, gets an assignment and fetches the start offsets.
@@ -141,13 +141,13 @@ impl Member {
             protocol_name: None,
             assignments,
         };
-        let synced = self.ask(|broker| async move { broker.sync_group(request, None).await }).await;
+        let synced = self.send_request(|broker| async move { broker.sync_group(request, None).await }).await;
         let assignment = synced.map_err(stop_of)?.assignment;
         let recorder = self.clients.recorder.clone();
         let partitions: Vec<i32> =
             assignment.chunks_exact(4).map(|bytes| i32::from_le_bytes(bytes.try_into().expect("four bytes"))).collect();
         for partition in &partitions {
-            let place = Place { topic: self.topic, partition: *partition };
+            let place = PartitionKey { topic: self.topic, partition: *partition };
             recorder.record(Event::Assigned { time_ms: recorder.now_ms(), reader: self.reader, place });
         }
         self.find_positions(partitions).await
@@ -171,18 +171,18 @@ impl Member {
                 requires_member_id: true,
                 supports_skipping_assignment: true,
             };
-            let joined = self.ask(|broker| async move { Ok(broker.join_group(request, None).await) }).await;
+            let joined = self.send_request(|broker| async move { Ok(broker.join_group(request, None).await) }).await;
             match joined {
                 Ok(Ok(reply)) => {
                     self.id = Some(reply.member_id.clone());
                     return Ok(reply);
                 }
-                Ok(Err(refusal)) => {
-                    if refusal.error == BrokerError::Group(GroupError::MemberIdRequired) {
-                        self.id = refusal.member_id;
+                Ok(Err(rejection)) => {
+                    if rejection.error == BrokerError::Group(GroupError::MemberIdRequired) {
+                        self.id = rejection.member_id;
                         continue;
                     }
-                    if refusal.error == BrokerError::Group(GroupError::UnknownMemberId) {
+                    if rejection.error == BrokerError::Group(GroupError::UnknownMemberId) {
                         self.id = None;
                     }
                     self.node = self.clients.cluster.after(self.node);
@@ -212,7 +212,9 @@ impl Member {
         self.positions.clear();
         let end = Instant::now() + POSITIONS_TIMEOUT;
         while self.goes_on() && Instant::now() < end {
-            let Some(committed) = ask(&self.clients, &mut self.node, self.topic, &partitions).await else { continue };
+            let Some(committed) = send_request(&self.clients, &mut self.node, self.topic, &partitions).await else {
+                continue;
+            };
             for (partition, offset) in partitions.iter().zip(committed) {
                 let position = Position { next: offset.unwrap_or(0), epoch: None, is_committed: true };
                 self.positions.insert(*partition, position);
@@ -228,7 +230,7 @@ impl Member {
 
     /// Checks that no other member owns the partition in this generation.
     fn own(&self, partition: i32) {
-        let place = Place { topic: self.topic, partition };
+        let place = PartitionKey { topic: self.topic, partition };
         let before = self.clients.owners.borrow_mut().insert((place, self.generation), self.reader);
         if before.is_some_and(|other| other != self.reader) {
             self.clients.report(format!("{place:?} has two owners in generation {}", self.generation));
@@ -258,14 +260,14 @@ impl Member {
             }
             for (partition, position) in &mut self.positions {
                 let node = nodes.entry(*partition).or_insert(0);
-                let place = Place { topic: self.topic, partition: *partition };
+                let place = PartitionKey { topic: self.topic, partition: *partition };
                 match self.clients.cluster.read(*node, place, position.next).await {
                     Ok(read) => {
                         let recorder = &self.clients.recorder;
                         for ((offset, value), (_, epoch)) in read.values().zip(&read.records) {
                             let (time_ms, reader) = (recorder.now_ms(), self.reader);
                             recorder.record(Event::Seen { time_ms, reader, place, offset, value });
-                            self.clients.ledger.pay(Debt::Message, value);
+                            self.clients.ledger.pay(Obligation::Message, value);
                             *position = Position { next: offset + 1, epoch: Some(*epoch), is_committed: false };
                         }
                     }
@@ -286,7 +288,7 @@ impl Member {
         let Some(member_id) = self.id.clone() else { return Err(Stop::Lost) };
         let (group, generation) = (self.group.clone(), self.generation);
         let request = HeartbeatRequest { group, member_id, instance_id: None, generation };
-        match self.ask(|broker| async move { broker.heartbeat(request).await }).await {
+        match self.send_request(|broker| async move { broker.heartbeat(request).await }).await {
             Err(Failure::Final(error)) => Err(stop_of(Failure::Final(error))),
             Ok(()) | Err(_) => Ok(()),
         }
@@ -319,16 +321,16 @@ impl Member {
             partitions: offsets.iter().map(partition).collect(),
         };
         let asked_ms = recorder.now_ms();
-        let answers = self.ask(|broker| async move {
+        let responses = self.send_request(|broker| async move {
             let results = broker.commit_offsets(request).await;
             // All or none of a group's offsets are committed.
             results.into_iter().collect::<Result<Vec<()>, BrokerError>>()
         });
-        let answers = answers.await;
+        let responses = responses.await;
         let time_ms = recorder.now_ms();
         for (partition, offset) in offsets {
-            let place = Place { topic: self.topic, partition };
-            match &answers {
+            let place = PartitionKey { topic: self.topic, partition };
+            match &responses {
                 Ok(_) => {
                     recorder.record(Event::CommitAcked { asked_ms, time_ms, place, offset });
                     if let Some(position) = self.positions.get_mut(&partition) {
@@ -342,7 +344,7 @@ impl Member {
                 }
             }
         }
-        match answers {
+        match responses {
             Err(failure @ Failure::Final(_)) => Err(stop_of(failure)),
             Ok(_) | Err(_) => Ok(()),
         }
@@ -353,7 +355,7 @@ impl Member {
         let member = LeavingMember { member_id: Some(id), instance_id: None };
         let request = LeaveRequest { group: self.group.clone(), members: vec![member] };
         // If the request is lost, the session timeout removes the member.
-        let _ = self.ask(|broker| async move { broker.leave_group(request).await }).await;
+        let _ = self.send_request(|broker| async move { broker.leave_group(request).await }).await;
     }
 }
 
@@ -366,7 +368,7 @@ fn stop_of(failure: Failure) -> Stop {
 }
 
 /// Fetches the committed offsets once; `None` if there was no response.
-pub(super) async fn ask(
+pub(super) async fn send_request(
     clients: &Clients,
     node: &mut usize,
     topic: u16,
@@ -376,18 +378,18 @@ pub(super) async fn ask(
     let (group, name) = (group_of(topic), cluster.topics[usize::from(topic)].name.clone());
     let wanted = partitions.iter().map(|partition| (TopicRef::Name(name.clone()), *partition)).collect();
     let asked_ms = recorder.now_ms();
-    let answer =
+    let response =
         cluster.attempt(*node, move |broker| async move { broker.fetch_offsets(group, Some(wanted)).await }).await;
-    let Ok(answer) = answer else {
+    let Ok(response) = response else {
         *node = cluster.after(*node);
         sleep(PAUSE).await;
         return None;
     };
     let time_ms = recorder.now_ms();
     let offsets: Vec<Option<i64>> =
-        answer.into_iter().map(|found| found.committed.map(|committed| committed.offset.0)).collect();
+        response.into_iter().map(|found| found.committed.map(|committed| committed.offset.0)).collect();
     for (partition, offset) in partitions.iter().zip(&offsets) {
-        let place = Place { topic, partition: *partition };
+        let place = PartitionKey { topic, partition: *partition };
         recorder.record(Event::CommittedRead { asked_ms, time_ms, place, offset: *offset });
     }
     Some(offsets)
@@ -401,8 +403,8 @@ async fn run_offset_observer(clients: Clients, topic: u16) {
     let (mut node, partitions) = (0, all_partitions(&clients, topic));
     while clients.phase.get() == Phase::Load {
         // The next query uses another node.
-        let _ = ask(&clients, &mut node, topic, &partitions).await;
-        sleep(ASK_EVERY).await;
+        let _ = send_request(&clients, &mut node, topic, &partitions).await;
+        sleep(REQUEST_INTERVAL).await;
     }
 }
 
@@ -411,7 +413,7 @@ pub async fn query_all(clients: &Clients) {
     for topic in 0..clients.cluster.topics.len() as u16 {
         let (mut node, partitions) = (0, all_partitions(clients, topic));
         let end = Instant::now() + super::RECOVERY;
-        while ask(clients, &mut node, topic, &partitions).await.is_none() {
+        while send_request(clients, &mut node, topic, &partitions).await.is_none() {
             if Instant::now() >= end {
                 clients.report(format!("cannot fetch the committed offsets of {}", group_of(topic).0));
                 break;
@@ -426,7 +428,7 @@ pub async fn drain(clients: &Clients) {
     for place in super::places(&clients.cluster) {
         let (mut coordinator, mut leader) = (0, 0);
         loop {
-            let committed = ask(clients, &mut coordinator, place.topic, &[place.partition]).await;
+            let committed = send_request(clients, &mut coordinator, place.topic, &[place.partition]).await;
             let committed = committed.map(|committed| committed[0].unwrap_or(0));
             let read = match committed {
                 Some(committed) => clients.cluster.read(leader, place, committed).await.ok(),

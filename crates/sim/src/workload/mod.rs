@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use duolog_chaos::history::{Place, Value};
+use duolog_chaos::history::{PartitionKey, Value};
 use duolog_chaos::recorder::Recorder;
 use duolog_chaos::workload::messages::ledger::Ledger;
 use duolog_record::BatchBuilder;
@@ -59,9 +59,9 @@ pub struct Clients {
     pub phase: Rc<Cell<Phase>>,
     pub theme: Theme,
     profile: LoadProfile,
-    deleted: Rc<RefCell<BTreeMap<Place, Deleted>>>,
+    deleted: Rc<RefCell<BTreeMap<PartitionKey, Deleted>>>,
     /// The owner of each partition in each generation of its group.
-    owners: Rc<RefCell<BTreeMap<(Place, i32), u32>>>,
+    owners: Rc<RefCell<BTreeMap<(PartitionKey, i32), u32>>>,
     /// The number of times that a topic was created and deleted.
     pub lives: Rc<Cell<u64>>,
     /// The producer ids assigned so far.
@@ -156,9 +156,9 @@ pub async fn run(clients: Clients, mut random: Random) -> turmoil::Result {
 }
 
 /// The partitions of the topics of all modes, in the order of their producers.
-pub fn places(cluster: &SimCluster) -> impl Iterator<Item = Place> + use<'_> {
+pub fn places(cluster: &SimCluster) -> impl Iterator<Item = PartitionKey> + use<'_> {
     let topics = (0_u16..).zip(cluster.topics.iter());
-    topics.flat_map(|(topic, of)| (0..of.partition_count).map(move |partition| Place { topic, partition }))
+    topics.flat_map(|(topic, of)| (0..of.partition_count).map(move |partition| PartitionKey { topic, partition }))
 }
 
 /// Builds a batch without a producer id.

@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use duolog_broker::BrokerError;
 use duolog_broker::api::{BrokerApi, ProducerIdentity};
-use duolog_chaos::history::{Event, Place, Value};
+use duolog_chaos::history::{Event, PartitionKey, Value};
 use duolog_record::{BatchBuilder, Compression, RecordHeader};
 use duolog_types::{Offset, TimestampMs};
 use tokio::task::{JoinHandle, spawn_local};
@@ -52,7 +52,7 @@ struct Identity {
 
 struct Producer {
     clients: Clients,
-    place: Place,
+    place: PartitionKey,
     /// The producer's number in the history, not its producer id.
     number: u32,
     /// The presumed leader.
@@ -86,7 +86,7 @@ struct InFlight {
 struct Ended;
 
 /// Sends records to one partition until the load ends, retrying each until it is acknowledged.
-pub async fn produce(clients: Clients, place: Place, number: u32, mut random: Random) {
+pub async fn produce(clients: Clients, place: PartitionKey, number: u32, mut random: Random) {
     let node = random.below(clients.cluster.nodes.len() as u64) as usize;
     let in_flight_max = 1 + random.below(IN_FLIGHT_MAX) as usize;
     let (identity, in_flight) = (None, VecDeque::new());
@@ -253,7 +253,7 @@ impl Producer {
 
 /// Sends a batch once. Records the acknowledgement immediately, because a loss may occur before the producer handles
 /// it.
-async fn attempt(clients: Clients, node: usize, place: Place, batch: Batch) -> Result<(), Failure> {
+async fn attempt(clients: Clients, node: usize, place: PartitionKey, batch: Batch) -> Result<(), Failure> {
     let Clients { cluster, recorder, .. } = &clients;
     let Offset(base) = cluster.produce(node, place, batch.records).await?;
     let (by, time_ms) = (Some(cluster.nodes[node].id), recorder.now_ms());

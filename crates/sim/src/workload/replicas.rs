@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{Clients, RECOVERY};
 use crate::cluster::Failure;
-use crate::node::{BROKER_GROUPS, Standing};
+use crate::node::{BROKER_GROUPS, MembershipStatus};
 
 /// The time for a leadership transfer.
 const TRANSFER: Duration = Duration::from_millis(200);
@@ -23,7 +23,7 @@ type Contents = BTreeMap<(String, i32), Vec<(i64, Value)>>;
 pub async fn read_from_each(clients: &Clients) {
     let mut reference: Option<(u32, Contents)> = None;
     let nodes = clients.cluster.nodes.iter();
-    for node in nodes.filter(|node| node.standing() == Standing::Present).map(|node| node.id as usize) {
+    for node in nodes.filter(|node| node.standing() == MembershipStatus::Present).map(|node| node.id as usize) {
         let contents = match read_from(clients, node).await {
             Ok(contents) => contents,
             Err(text) => {

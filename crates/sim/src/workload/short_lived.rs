@@ -110,13 +110,17 @@ impl Operator {
 
     /// Tries the nodes in turn until the request succeeds or `is_done` accepts its error. `is_done` also learns whether
     /// a response was lost.
-    async fn until<F>(&mut self, ask: impl Fn(Broker) -> F, is_done: impl Fn(&BrokerError, bool) -> bool) -> Option<()>
+    async fn until<F>(
+        &mut self,
+        send_request: impl Fn(Broker) -> F,
+        is_done: impl Fn(&BrokerError, bool) -> bool,
+    ) -> Option<()>
     where
         F: Future<Output = Result<(), BrokerError>> + Send + 'static,
     {
         let mut may_be_done = false;
         while self.clients.phase.get() == Phase::Load {
-            match self.clients.cluster.attempt(self.node, &ask).await {
+            match self.clients.cluster.attempt(self.node, &send_request).await {
                 Ok(()) => return Some(()),
                 Err(Failure::Final(error)) if is_done(&error, may_be_done) => return Some(()),
                 // The topic is unknown, possibly because a deletion with a lost response succeeded.

@@ -1,4 +1,4 @@
-//! Applies record batches to the consume queue, leader epochs, time index and producers. See [`hidden`] for deferred
+//! Applies record batches to the consume queue, leader epochs, time index and producers. See [`deferred`] for deferred
 //! messages.
 //!
 //! Each batch writes one consume queue row. A leader epoch is written when it changes. A time index row is written when
@@ -11,7 +11,7 @@ use duolog_types::{LogIndex, Offset, ProducerEpoch, Term, TimestampMs, TopicPart
 
 use super::cache::{Caches, PartitionEnd};
 use super::context::Context;
-use super::hidden;
+use super::deferred;
 use crate::command::{BatchesOutcome, Response};
 use crate::event::StateEvent;
 use crate::kinds::AppliedEntry;
@@ -25,15 +25,15 @@ const TIME_INDEX_BYTES_MIN: u64 = 64 << 10;
 
 pub(super) fn apply(
     context: &mut Context<'_>,
-    judge: &mut EntryValidator,
+    validator: &mut EntryValidator,
     entry: &AppliedEntry,
 ) -> Result<Response, StateError> {
     let view = EntryView::parse(entry.body.clone())
         .map_err(|error| StateError::BadEntry { index: entry.index, reason: error.to_string() })?;
     let mut ends = AppliedEnds { tables: &context.tables, caches: context.caches };
-    let skipped_slots = match judge.batches(entry.term, view.header(), view.slots(), &mut ends)? {
+    let skipped_slots = match validator.batches(entry.term, view.header(), view.slots(), &mut ends)? {
         Verdict::Counts { skipped_slots } => skipped_slots,
-        Verdict::Refused(refusal) => return Ok(Response::Batches(BatchesOutcome::Refused(refusal))),
+        Verdict::Rejected(rejection) => return Ok(Response::Batches(BatchesOutcome::Rejected(rejection))),
     };
     for (slot, number) in view.slots().zip(0_u32..) {
         if skipped_slots.binary_search(&number).is_err() {
@@ -81,22 +81,22 @@ fn apply_slot(
             };
             index_records(context, (own, term), slot, &location)
         }
-        SlotKind::Hidden(of) => {
+        SlotKind::Deferred(of) => {
             let filter = BatchFilter::of_batch(&view.batch(slot));
-            hidden::store(context, (own, term), slot, of, filter);
+            deferred::store(context, (own, term), slot, of, filter);
             record_producer(context, slot)
         }
         SlotKind::Reference(payload) => {
             let flags = slot.flags | BatchRow::REFERENCE;
             let Payload { address, start, size_bytes, .. } = payload;
-            let before = reader::hidden(&context.tables, slot.partition, address)?;
+            let before = reader::deferred(&context.tables, slot.partition, address)?;
             let filter = before.map_or(BatchFilter::ANY, |row| row.filter);
             let location = Location { address, start, size_bytes, flags, filter, has_timestamp: true };
             index_records(context, (own, term), slot, &location)?;
-            hidden::make_visible(context, slot, payload, before);
+            deferred::make_visible(context, slot, payload, before);
             Ok(())
         }
-        SlotKind::Close(close) => hidden::close(context, slot.partition, close),
+        SlotKind::Close(close) => deferred::close(context, slot.partition, close),
     }
 }
 

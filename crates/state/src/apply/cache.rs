@@ -61,7 +61,7 @@ impl Caches {
     }
 
     /// Invalidates a partition whose rows were changed by something other than a batch.
-    pub(super) fn forget_partition(&mut self, tp: TopicPartition) {
+    pub(super) fn evict_partition(&mut self, tp: TopicPartition) {
         self.partitions.remove(&tp);
     }
 
@@ -93,13 +93,13 @@ impl Caches {
         }
     }
 
-    pub(super) fn forget_producer(&mut self, tp: TopicPartition, id: ProducerId) {
+    pub(super) fn evict_producer(&mut self, tp: TopicPartition, id: ProducerId) {
         self.producers.remove(&(tp, id));
         self.dirty_producers.remove(&(tp, id));
     }
 
     /// Evicts a deleted topic.
-    pub(super) fn forget_topic(&mut self, topic: TopicId) {
+    pub(super) fn evict_topic(&mut self, topic: TopicId) {
         self.partitions.retain(|tp, _| tp.topic != topic);
         self.producers.retain(|(tp, _), _| tp.topic != topic);
         self.dirty_producers.retain(|(tp, _)| tp.topic != topic);

@@ -10,8 +10,8 @@ mod batches;
 mod cache;
 mod catalog;
 mod context;
+mod deferred;
 mod groups;
-mod hidden;
 mod partitions;
 mod pop;
 
@@ -41,7 +41,7 @@ pub struct AppliedRun {
 pub struct Machine<T> {
     tables: T,
     applied: Option<Applied>,
-    judge: EntryValidator,
+    validator: EntryValidator,
     caches: Caches,
     has_failed: bool,
 }
@@ -53,8 +53,8 @@ impl<T: TableWriter> Machine<T> {
     /// If the tables fail or a row cannot be decoded.
     pub fn open(tables: T) -> Result<Self, StateError> {
         let applied = reader::applied(&tables)?;
-        let judge = EntryValidator::new(reader::open_run(&tables)?);
-        Ok(Self { tables, applied, judge, caches: Caches::default(), has_failed: false })
+        let validator = EntryValidator::new(reader::open_run(&tables)?);
+        Ok(Self { tables, applied, validator, caches: Caches::default(), has_failed: false })
     }
 
     /// The last applied entry; `None` when nothing was applied.
@@ -79,8 +79,8 @@ impl<T: TableWriter> Machine<T> {
 
     /// The validator at the applied index. The leader's append hook starts from a copy.
     #[must_use]
-    pub fn judge(&self) -> EntryValidator {
-        self.judge
+    pub fn validator(&self) -> EntryValidator {
+        self.validator
     }
 
     /// Applies entries in order and writes all their changes atomically.
@@ -101,18 +101,18 @@ impl<T: TableWriter> Machine<T> {
         let Some(last) = run.last() else {
             return Ok(AppliedRun::default());
         };
-        let before = self.judge;
+        let before = self.validator;
         let mut context = Context::new(Overlay::new(&self.tables), &mut self.caches);
         let mut responses = Vec::with_capacity(run.len());
         let mut applied = self.applied;
         for entry in run {
             check_follows(applied, entry)?;
-            responses.push(apply_entry(&mut context, &mut self.judge, entry)?);
+            responses.push(apply_entry(&mut context, &mut self.validator, entry)?);
             applied = Some(Applied { term: entry.term, index: entry.index });
         }
         let position = Applied { term: last.term, index: last.index };
         context.put(TableId::Meta, keys::APPLIED.to_vec(), &position);
-        if let Some(open) = self.judge.open().filter(|_| self.judge != before) {
+        if let Some(open) = self.validator.open().filter(|_| self.validator != before) {
             context.put(TableId::Meta, keys::RUN.to_vec(), &open);
         }
         let (changes, events) = context.finish();
@@ -138,7 +138,7 @@ fn check_follows(applied: Option<Applied>, entry: &AppliedEntry) -> Result<(), S
 
 fn apply_entry(
     context: &mut Context<'_>,
-    judge: &mut EntryValidator,
+    validator: &mut EntryValidator,
     entry: &AppliedEntry,
 ) -> Result<Response, StateError> {
     let bad = |error: StateError| StateError::BadEntry { index: entry.index, reason: error.to_string() };
@@ -150,17 +150,17 @@ fn apply_entry(
             context.put(TableId::Meta, keys::MEMBERSHIP.to_vec(), &row);
             Ok(Response::Ok)
         }
-        EntryKind::Batches => batches::apply(context, judge, entry),
+        EntryKind::Batches => batches::apply(context, validator, entry),
         EntryKind::Command => match codec::decode(&entry.body).map_err(bad)? {
             Command::Catalog(command) => catalog::apply(context, command),
             Command::Partitions(command) => partitions::apply(context, command),
             Command::Groups(command) => groups::apply(context, command),
             Command::Pop(updates) => pop::apply(context, updates),
-            Command::Hidden(command) => hidden::apply(context, command),
+            Command::Deferred(command) => deferred::apply(context, command),
         },
         EntryKind::RunBarrier => {
             let barrier = RunBarrier::decode(&entry.body).map_err(bad)?;
-            Ok(if judge.barrier(entry.term, barrier) { Response::RunOpened } else { Response::RunRefused })
+            Ok(if validator.barrier(entry.term, barrier) { Response::RunOpened } else { Response::RunSkipped })
         }
     }
 }

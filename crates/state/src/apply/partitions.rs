@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use duolog_types::{Offset, ProducerId, Term, TopicConfig, TopicId, TopicPartition};
 
 use super::context::Context;
-use super::hidden;
+use super::deferred;
 use crate::command::{PartitionCommand, Response};
 use crate::event::StateEvent;
 use crate::rows::{EpochRow, PartitionRow, TimeRow, TopicRow};
@@ -22,7 +22,7 @@ pub(super) fn apply(context: &mut Context<'_>, command: PartitionCommand) -> Res
         }
         PartitionCommand::DeleteTopic { topic_id, catalog_version } => delete_topic(context, topic_id, catalog_version),
         PartitionCommand::AdvanceLogStart { partition, offset } => advance_log_start(context, partition, offset),
-        PartitionCommand::ForgetProducers { partition, seen } => expire_producers(context, partition, &seen),
+        PartitionCommand::ExpireProducers { partition, seen } => expire_producers(context, partition, &seen),
     }
 }
 
@@ -63,14 +63,14 @@ fn delete_topic(context: &mut Context<'_>, topic: TopicId, catalog_version: u64)
     for table in [TableId::ConsumeQueue, TableId::TimeIndex, TableId::LeaderEpochs, TableId::Producers, TableId::Pop] {
         context.tables.delete_range(table, topic.0.to_vec(), keys::topic_end(topic));
     }
-    hidden::delete_topic(context, topic)?;
+    deferred::delete_topic(context, topic)?;
     for partition in partitions {
         let partition = TopicPartition { topic, partition };
         context.tables.delete(TableId::Topics, keys::topic_partition(partition));
         context.emit(StateEvent::PartitionDeleted { partition });
     }
     context.put(TableId::Topics, keys::topic(topic), &TopicRow::Deleted { catalog_version });
-    context.caches.forget_topic(topic);
+    context.caches.evict_topic(topic);
     Ok(Response::Ok)
 }
 
@@ -94,11 +94,11 @@ fn advance_log_start(context: &mut Context<'_>, tp: TopicPartition, offset: Offs
     };
     let (first_before, first_kept) = (first_kept(row.log_start)?, first_kept(log_start)?);
     context.tables.delete_range(TableId::ConsumeQueue, keys::batch(tp, Offset(0)), keys::batch(tp, first_kept));
-    hidden::unpin(context, tp, first_before..first_kept)?;
+    deferred::unpin(context, tp, first_before..first_kept)?;
     trim_time_index(context, tp, first_kept)?;
     trim_leader_epochs(context, tp, log_start)?;
     context.put(TableId::Topics, keys::topic_partition(tp), &PartitionRow { log_start, floor: tail });
-    context.caches.forget_partition(tp);
+    context.caches.evict_partition(tp);
     context.emit(StateEvent::LogStartAdvanced { partition: tp, offset: log_start });
     Ok(Response::LogStart { offset: log_start })
 }
@@ -147,7 +147,7 @@ fn expire_producers(
     for &(id, last_seen) in seen {
         let row = context.caches.producer(&context.tables as &dyn TableReader, tp, id)?;
         if row.and_then(|row| row.batches.last().copied()).is_some_and(|last| last.base_offset == last_seen) {
-            context.caches.forget_producer(tp, id);
+            context.caches.evict_producer(tp, id);
             context.tables.delete(TableId::Producers, keys::producer(tp, id));
             count += 1;
         }
@@ -155,6 +155,6 @@ fn expire_producers(
     if count == 0 {
         return Ok(Response::Unchanged);
     }
-    context.emit(StateEvent::ProducersForgotten { partition: tp, count });
+    context.emit(StateEvent::ProducersExpired { partition: tp, count });
     Ok(Response::Ok)
 }

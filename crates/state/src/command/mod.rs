@@ -4,8 +4,8 @@
 //! version of [`Command`]. Errors that a client can cause are responses; apply never fails on a well-formed command.
 
 mod catalog;
+mod deferred;
 mod groups;
-mod hidden;
 mod partitions;
 mod pop;
 
@@ -14,8 +14,8 @@ use duolog_types::{Offset, ProducerId, TopicId};
 use serde::{Deserialize, Serialize};
 
 pub use catalog::{CatalogCommand, ClusterNode};
+pub use deferred::{CheckBack, DeferredCommand};
 pub use groups::{GroupCommand, OffsetTruncation, Progress};
-pub use hidden::{CheckBack, HiddenCommand};
 pub use partitions::PartitionCommand;
 pub use pop::PopUpdate;
 
@@ -34,7 +34,7 @@ pub enum Command {
     /// To the data group that hosts the partitions, in order.
     Pop(Vec<PopUpdate>),
     /// To the data group that hosts the partitions.
-    Hidden(HiddenCommand),
+    Deferred(DeferredCommand),
 }
 versioned!(Command = 1);
 
@@ -66,7 +66,7 @@ pub enum Response {
     /// The barrier opened its run.
     RunOpened,
     /// A barrier of another term or of an older run; it opened nothing.
-    RunRefused,
+    RunSkipped,
     /// The cluster has this id: the first `InitCluster` wins.
     ClusterInitialized {
         /// Id of the cluster.
@@ -146,7 +146,7 @@ pub enum BatchesOutcome {
         skipped_slots: Vec<u32>,
     },
     /// The entry is skipped; none of it is stored.
-    Refused(crate::run::Refusal),
+    Rejected(crate::run::SkipReason),
 }
 
 #[cfg(test)]

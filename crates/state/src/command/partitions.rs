@@ -32,7 +32,7 @@ pub enum PartitionCommand {
         offset: Offset,
     },
     /// Expires idempotent producers of a partition that have sent nothing since the proposer read them.
-    ForgetProducers {
+    ExpireProducers {
         /// The partition.
         partition: TopicPartition,
         /// Producers, each with the base offset of its last batch as the proposer saw it.

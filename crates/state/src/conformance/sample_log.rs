@@ -4,7 +4,7 @@
 //! (a gap in the run, a wrong offset, an old barrier).
 
 mod access;
-mod hidden;
+mod deferred;
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ use crate::command::{
     CatalogCommand, ClusterNode, Command, GroupCommand, OffsetTruncation, PartitionCommand, Progress,
 };
 use crate::kinds::{AppliedEntry, EntryKind};
-use crate::rows::{HiddenRow, HiddenState};
+use crate::rows::{DeferredRow, DeferredState};
 use crate::run::RunBarrier;
 
 /// Live topics. A deleted topic is replaced, and later entries sometimes still refer to it.
@@ -57,7 +57,7 @@ pub struct SampleLog {
     generations: [u32; TOPICS as usize],
     partitions: BTreeMap<TopicPartition, ModelPartition>,
     next_sequence: BTreeMap<(TopicPartition, i64), i32>,
-    hidden: BTreeMap<(TopicPartition, Address), HiddenRow>,
+    deferred: BTreeMap<(TopicPartition, Address), DeferredRow>,
 }
 
 impl SampleLog {
@@ -73,7 +73,7 @@ impl SampleLog {
             generations: [0; TOPICS as usize],
             partitions: BTreeMap::new(),
             next_sequence: BTreeMap::new(),
-            hidden: BTreeMap::new(),
+            deferred: BTreeMap::new(),
         }
     }
 
@@ -85,8 +85,8 @@ impl SampleLog {
 
     /// The expected rows of deferred messages.
     #[must_use]
-    pub fn hidden(&self) -> &BTreeMap<(TopicPartition, Address), HiddenRow> {
-        &self.hidden
+    pub fn deferred(&self) -> &BTreeMap<(TopicPartition, Address), DeferredRow> {
+        &self.deferred
     }
 
     /// A superset of the partitions that the log has referred to so far.
@@ -133,7 +133,7 @@ impl SampleLog {
             (_, 23..=34) => command(self.group_command()),
             (_, 35..=42) => command(self.catalog_command()),
             (_, 43..=46) => self.skipped_batches(),
-            (_, 47..=49) => command(self.hidden_command()),
+            (_, 47..=49) => command(self.deferred_command()),
             _ => self.batches(),
         }
     }
@@ -172,7 +172,7 @@ impl SampleLog {
             self.generations[(topic % TOPICS) as usize] += 1;
         }
         self.partitions.retain(|tp, _| tp.topic != topic_id(topic));
-        self.hidden.retain(|(tp, _), _| tp.topic != topic_id(topic));
+        self.deferred.retain(|(tp, _), _| tp.topic != topic_id(topic));
         command(Command::Partitions(PartitionCommand::DeleteTopic {
             topic_id: topic_id(topic),
             catalog_version: self.catalog_version,
@@ -187,8 +187,8 @@ impl SampleLog {
             model.log_start = model.log_start.max(offset.min(end));
             let log_start = model.log_start;
             let is_gone =
-                |row: &HiddenRow| matches!(row.state, HiddenState::Visible { offset, .. } if offset.0 < log_start);
-            self.hidden.retain(|(tp, _), row| *tp != partition || !is_gone(row));
+                |row: &DeferredRow| matches!(row.state, DeferredState::Visible { offset, .. } if offset.0 < log_start);
+            self.deferred.retain(|(tp, _), row| *tp != partition || !is_gone(row));
         }
         command(Command::Partitions(PartitionCommand::AdvanceLogStart { partition, offset: Offset(offset) }))
     }
@@ -201,7 +201,7 @@ impl SampleLog {
         for _ in 0..=self.below(4) {
             match self.below(8) {
                 0..=1 => {
-                    self.push_hidden(&mut builder, &mut stored);
+                    self.push_deferred(&mut builder, &mut stored);
                     continue;
                 }
                 2 => {

@@ -4,9 +4,9 @@
 //! applied.
 
 mod catalog;
+mod deferred;
 mod epochs;
 mod groups;
-mod hidden;
 mod partitions;
 mod pop;
 mod producers;
@@ -16,12 +16,12 @@ pub use catalog::{
     acls, catalog_version, cluster, deleted_topic, group_config, group_configs, has_acl, next_producer_id,
     retired_nodes, topic_by_id, topic_by_name, topics, user, user_acls, users,
 };
+pub use deferred::{
+    Timer, deferred, deferred_of_topic, first_deferred_index, reference_behind, references, timers, timers_from,
+};
 pub(crate) use epochs::last_epoch;
 pub use epochs::{CurrentEpoch, EpochEnd, epoch_end_offset, epoch_of, leader_epochs};
 pub use groups::{committed_offset, committed_offsets, group, groups, groups_with_offsets, has_offsets, stored_group};
-pub use hidden::{
-    Timer, first_hidden_index, hidden, hidden_of_topic, reference_behind, references, timers, timers_from,
-};
 pub use partitions::{
     Batch, PartitionState, find_batch, first_needed_index, hosted_topic, hosted_topics, last_batch, log_end, log_start,
     oversize_end, partition_row, partition_size_bytes, partition_state, scan_batches, tail,

@@ -2,7 +2,7 @@
 
 use duolog_types::{LogIndex, Offset, TopicConfig, TopicId, TopicPartition};
 
-use super::{applied, first_hidden_index, for_each, get};
+use super::{applied, first_deferred_index, for_each, get};
 use crate::rows::{BatchRow, PartitionRow, Tail, TopicRow};
 use crate::tables::{Row, TableId, TableReader};
 use crate::{StateError, codec, keys};
@@ -214,7 +214,7 @@ pub fn first_needed_index(tables: &dyn TableReader) -> Result<LogIndex, StateErr
         for partition in partitions {
             let tp = TopicPartition { topic, partition };
             let visible = scan_batches(tables, tp, log_start(tables, tp)?, 1)?.first().map(|batch| batch.row.index);
-            needed = [visible, first_hidden_index(tables, tp)?].into_iter().flatten().fold(needed, LogIndex::min);
+            needed = [visible, first_deferred_index(tables, tp)?].into_iter().flatten().fold(needed, LogIndex::min);
         }
     }
     Ok(needed)

@@ -33,7 +33,7 @@ pub enum TableId {
     /// Pop cursors and unacknowledged deliveries.
     Pop = 9,
     /// Half and delayed messages, including those that became visible.
-    HiddenMessages = 10,
+    DeferredMessages = 10,
     /// Partition, offset → the deferred message that became visible there.
     References = 11,
     /// Timers of deferred messages, by time.
@@ -53,7 +53,7 @@ impl TableId {
         Self::Groups,
         Self::Offsets,
         Self::Pop,
-        Self::HiddenMessages,
+        Self::DeferredMessages,
         Self::References,
         Self::Timers,
     ];
@@ -72,7 +72,7 @@ impl TableId {
             Self::Groups => "groups",
             Self::Offsets => "offsets",
             Self::Pop => "pop",
-            Self::HiddenMessages => "hidden_messages",
+            Self::DeferredMessages => "hidden_messages",
             Self::References => "references",
             Self::Timers => "timers",
         }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use duolog_state::conformance::{self, ModelPartition, SampleLog};
 use duolog_state::keys::TimerKind;
 use duolog_state::reader::{self, CurrentEpoch};
-use duolog_state::rows::HiddenState;
+use duolog_state::rows::DeferredState;
 use duolog_state::{AppliedEntry, Machine, MemoryTables, StateError, TableId, TableReader, state_hash};
 use duolog_types::{LeaderEpoch, LogIndex, Offset, Term, TimestampMs, TopicPartition};
 use proptest::prelude::*;
@@ -95,20 +95,20 @@ proptest! {
                 }
             }
         }
-        check_hidden(machine.tables(), &sample);
+        check_deferred(machine.tables(), &sample);
     }
 }
 
 /// Exactly one row per deferred message, one timer per row that needs one, and one reference per visible message.
-fn check_hidden(tables: &dyn TableReader, sample: &SampleLog) {
+fn check_deferred(tables: &dyn TableReader, sample: &SampleLog) {
     let topics: BTreeSet<_> = sample.all_partitions().map(|tp| tp.topic).collect();
     let mut found = BTreeMap::new();
     for topic in topics {
-        for (tp, address, row) in reader::hidden_of_topic(tables, topic, |_| true).unwrap() {
+        for (tp, address, row) in reader::deferred_of_topic(tables, topic, |_| true).unwrap() {
             found.insert((tp, address), row);
         }
     }
-    assert_eq!(&found, sample.hidden());
+    assert_eq!(&found, sample.deferred());
     let mut expected: Vec<_> = found
         .iter()
         .filter_map(|((partition, address), row)| {
@@ -125,7 +125,7 @@ fn check_hidden(tables: &dyn TableReader, sample: &SampleLog) {
     assert_eq!(timers, expected);
     let mut references = 0;
     for ((tp, address), row) in &found {
-        let HiddenState::Visible { offset, .. } = row.state else { continue };
+        let DeferredState::Visible { offset, .. } = row.state else { continue };
         let batch = reader::find_batch(tables, *tp, offset).unwrap().expect("its row in the consume queue");
         let place = (batch.row.index, batch.row.slot, batch.row.start, batch.row.size_bytes);
         assert!(batch.row.is_reference());
@@ -135,7 +135,7 @@ fn check_hidden(tables: &dyn TableReader, sample: &SampleLog) {
     assert_eq!(tables.scan(TableId::References, b"", None, 10_000).unwrap().len(), references);
     for (tp, _) in found.keys() {
         let first = found.keys().find(|(other, _)| other == tp).map(|(_, address)| address.index);
-        assert_eq!(reader::first_hidden_index(tables, *tp).unwrap(), first);
+        assert_eq!(reader::first_deferred_index(tables, *tp).unwrap(), first);
     }
 }
 

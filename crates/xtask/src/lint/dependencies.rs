@@ -101,8 +101,8 @@ mod tests {
         ] {
             assert!(is_allowed(allowed), "{allowed}");
         }
-        for refused in ["GPL-3.0", "MIT AND GPL-3.0", "", "(MIT", "MIT)", "Apache-2.0 WITH other"] {
-            assert!(!is_allowed(refused), "{refused}");
+        for rejected in ["GPL-3.0", "MIT AND GPL-3.0", "", "(MIT", "MIT)", "Apache-2.0 WITH other"] {
+            assert!(!is_allowed(rejected), "{rejected}");
         }
     }
 }

@@ -63,20 +63,20 @@ fn check_crate(package: &Package) -> Vec<String> {
     let mut problems = Vec::new();
     for dependency in &package.dependencies {
         let dependency_name = dependency.name.as_str();
-        let mut refuse =
+        let mut reject =
             |why: &str| problems.push(format!("{} must not depend on {dependency_name}: {why}", package.name));
         if dependency_name.starts_with("duolog-") && !allowed.contains(short(dependency_name)) {
-            refuse("it is not below it");
+            reject("it is not below it");
         }
         if PURE.contains(&name) && dependency.kind.is_none() && IMPURE_DEPENDENCIES.contains(&dependency_name) {
-            refuse("it is a pure crate");
+            reject("it is a pure crate");
         }
         if name == "broker" && PROTOCOL_CRATES.contains(&dependency_name) {
-            refuse("the broker never sees a protocol");
+            reject("the broker never sees a protocol");
         }
         let owners = OWNED.iter().find(|(owned, _)| *owned == dependency_name).map(|(_, owners)| owners);
         if owners.is_some_and(|owners| !owners.contains(&name)) {
-            refuse("it belongs to another crate alone");
+            reject("it belongs to another crate alone");
         }
     }
     problems

@@ -12,7 +12,7 @@ use duolog_types::NodeId;
 use tokio::runtime::Runtime;
 
 /// Timeout that allows for a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub struct Node {
     pub broker: Broker,
@@ -91,7 +91,7 @@ impl Node {
         let broker = start(settings, options, &runtime);
         let begun = Instant::now();
         while !broker.is_ready() {
-            assert!(begun.elapsed() < PATIENCE, "the node is not ready");
+            assert!(begun.elapsed() < TIMEOUT, "the node is not ready");
             runtime.block_on(async { tokio::time::sleep(Duration::from_millis(5)).await });
         }
         Self { broker, runtime }
@@ -100,7 +100,7 @@ impl Node {
     /// Stops cleanly.
     pub fn stop(self) {
         self.broker.stop().unwrap();
-        self.runtime.shutdown_timeout(PATIENCE);
+        self.runtime.shutdown_timeout(TIMEOUT);
     }
 
     /// Creates a topic with two partitions.
@@ -125,7 +125,7 @@ impl Node {
 pub fn until(what: &str, look: impl Fn() -> bool) {
     let begun = Instant::now();
     while !look() {
-        assert!(begun.elapsed() < PATIENCE, "timed out waiting until: {what}");
+        assert!(begun.elapsed() < TIMEOUT, "timed out waiting until: {what}");
         std::thread::sleep(Duration::from_millis(5));
     }
 }

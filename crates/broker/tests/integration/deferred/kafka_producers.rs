@@ -100,8 +100,8 @@ fn invalid_delivery_time_is_rejected_only_on_delay_topics() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start_with_topic(dir.path(), &[("message.type", "DELAY")]);
     let far = records(0, &[("far", Some(i64::MAX))]);
-    let refused = produce(&node, &far);
-    assert!(matches!(refused, Err(BrokerError::InvalidRecord(_))), "{refused:?}");
+    let rejected = produce(&node, &far);
+    assert!(matches!(rejected, Err(BrokerError::InvalidRecord(_))), "{rejected:?}");
     node.stop();
 
     let dir = tempfile::tempdir().unwrap();

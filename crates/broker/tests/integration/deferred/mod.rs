@@ -24,7 +24,7 @@ fn is_invalid(result: Result<(), BrokerError>) -> bool {
 fn wait_invalid(end: impl Fn() -> Result<(), BrokerError>) {
     let begun = Instant::now();
     while !is_invalid(end()) {
-        assert!(begun.elapsed() < PATIENCE, "the outcome never became final");
+        assert!(begun.elapsed() < TIMEOUT, "the outcome never became final");
     }
 }
 
@@ -143,7 +143,7 @@ fn deferred_messages_survive_restart() {
 fn wait_applied(node: &Node, half: DeferredHandle) {
     let begun = Instant::now();
     while node.broker.deferred().transaction(half).unwrap().is_none() {
-        assert!(begun.elapsed() < PATIENCE, "it is not applied");
+        assert!(begun.elapsed() < TIMEOUT, "it is not applied");
     }
 }
 
@@ -235,7 +235,7 @@ fn segments(dir: &Path) -> usize {
 fn wait_freed(node: &Node, dir: &Path, count_max: usize) {
     let begun = Instant::now();
     while segments(dir) > count_max {
-        assert!(begun.elapsed() < PATIENCE, "{} segments are left", segments(dir));
+        assert!(begun.elapsed() < TIMEOUT, "{} segments are left", segments(dir));
         // The purge mark follows snapshots of the state, and these follow entries.
         node.send_message("more", Delivery::Now);
         std::thread::sleep(Duration::from_millis(50));

@@ -13,7 +13,7 @@ use duolog_record::{BatchBuilder, Record, RecordBatch};
 use duolog_types::{Offset, TimestampMs};
 
 use crate::common::copy_dir;
-pub use crate::common::{Node, PATIENCE};
+pub use crate::common::{Node, TIMEOUT};
 
 pub const TOPIC: &str = "t";
 
@@ -157,7 +157,7 @@ impl Node {
             if seen.len() >= count {
                 return seen;
             }
-            assert!(begun.elapsed() < PATIENCE, "{seen:?}");
+            assert!(begun.elapsed() < TIMEOUT, "{seen:?}");
             self.fetch(seen.len() as i64, 1_000);
         }
     }

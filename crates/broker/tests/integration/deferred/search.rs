@@ -42,7 +42,7 @@ fn check(node: &Node, end: i64) {
     let begun = Instant::now();
     // Unapplied batches are not indexed.
     while !candidates(node, "nobody", end).is_empty() {
-        assert!(begun.elapsed() < PATIENCE, "an absent name still has candidates");
+        assert!(begun.elapsed() < TIMEOUT, "an absent name still has candidates");
     }
     for (name, offset) in
         [("id-7", 7), ("order-7", 7), ("all-99", 99), ("id-half", 100), ("order-half", 100), ("all-delayed", 101)]

@@ -9,7 +9,7 @@ use duolog_broker::api::{
 };
 use duolog_types::{Offset, TimestampMs};
 
-use crate::common::{Node, PATIENCE, copy_dir};
+use crate::common::{Node, TIMEOUT, copy_dir};
 use crate::pop::node::{HOUR_MS, group, topic, values};
 
 impl Node {
@@ -41,7 +41,7 @@ impl Node {
     fn wait_committed(&self, group: &str, offset: i64) {
         let begun = Instant::now();
         while self.committed(group) != Some(Offset(offset)) {
-            assert!(begun.elapsed() < PATIENCE, "{group}: found {:?}, expected {offset}", self.committed(group));
+            assert!(begun.elapsed() < TIMEOUT, "{group}: found {:?}, expected {offset}", self.committed(group));
             std::thread::sleep(std::time::Duration::from_millis(10));
         }
     }
@@ -102,7 +102,7 @@ fn broadcast_consumers_receive_all_and_resume() {
         request.consumer.group = GroupId("operators".to_owned());
     };
     while node.receive_with(letters).map_or(true, |letters| values(&letters) != ["c"]) {
-        assert!(begun.elapsed() < PATIENCE, "no dead letter under the name of the group");
+        assert!(begun.elapsed() < TIMEOUT, "no dead letter under the name of the group");
         std::thread::sleep(std::time::Duration::from_millis(10));
     }
     node.stop();
@@ -212,7 +212,7 @@ fn kafka_tools_describe_and_reset_pop_offsets() {
     let begun = Instant::now();
     let listed = || node.runtime.block_on(node.broker.list_groups()).unwrap();
     while !listed().iter().any(|listing| listing.group == group()) {
-        assert!(begun.elapsed() < PATIENCE, "the group is not listed");
+        assert!(begun.elapsed() < TIMEOUT, "the group is not listed");
         std::thread::sleep(std::time::Duration::from_millis(50));
     }
 

@@ -10,7 +10,7 @@ use crate::common::Node;
 use crate::pop::node::{HOUR_MS, consumer};
 
 /// Dead-letters the topic's only message and returns the dead letter.
-fn bury(node: &Node) -> DeliveredMessage {
+fn move_to_dead_letters(node: &Node) -> DeliveredMessage {
     let out = node.receive(1, HOUR_MS);
     node.runtime.block_on(node.broker.dead_letter(consumer(), out[0].receipt)).unwrap();
     let mut letters = node.receive_with(|request| request.topic = TopicRef::Name("%DLQ%g".to_owned())).unwrap();
@@ -31,7 +31,7 @@ fn dead_letter_has_new_timestamp_and_keeps_born_time() {
         node.create_topic("t", &[]);
         node.send_at(TimestampMs(1), "old", None, headers);
         let before = now_ms();
-        let letter = bury(&node).record;
+        let letter = move_to_dead_letters(&node).record;
         assert!(letter.timestamp.0 >= before, "{:?} is before {before}", letter.timestamp);
         let told = letter.headers.iter().filter(|header| header.key == BORN_TIME_HEADER.as_bytes());
         let told: Vec<&[u8]> = told.map(|header| header.value.as_deref().unwrap()).collect();
@@ -55,7 +55,7 @@ fn dead_letter_bypasses_produce_validation() {
         node.create_topic("t", &[("max.message.bytes", "2097152")]);
         node.create_topic("%DLQ%g", letters);
         node.send(value, None, headers);
-        assert_eq!(bury(&node).record.value.as_deref(), Some(value.as_bytes()), "{letters:?}");
+        assert_eq!(move_to_dead_letters(&node).record.value.as_deref(), Some(value.as_bytes()), "{letters:?}");
         assert!(node.receive(1, HOUR_MS).is_empty(), "it is settled");
         node.stop();
     }

@@ -22,8 +22,8 @@ const BYTES_EACH_MAX: u64 = 160;
 const MEASURED_FROM: usize = 1_000_000;
 
 fn wanted() -> usize {
-    let asked = std::env::var("DUOLOG_IN_FLIGHT").map(|count| count.parse().expect("a number of messages"));
-    asked.unwrap_or(16_000_usize).next_multiple_of(BATCH_RECORDS * PARTITIONS as usize)
+    let requested = std::env::var("DUOLOG_IN_FLIGHT").map(|count| count.parse().expect("a number of messages"));
+    requested.unwrap_or(16_000_usize).next_multiple_of(BATCH_RECORDS * PARTITIONS as usize)
 }
 
 /// In-flight messages survive a restart, use little memory, and can be acknowledged.

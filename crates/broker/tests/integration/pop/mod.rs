@@ -11,7 +11,7 @@ mod unreadable;
 
 use std::time::{Duration, Instant};
 
-use crate::common::{Node, PATIENCE, copy_dir};
+use crate::common::{Node, TIMEOUT, copy_dir};
 use duolog_broker::BrokerError;
 use duolog_broker::api::messages::{ConnectionId, MessageApi, Receive};
 use duolog_broker::api::{BrokerApi, Fetch, FetchPartition, GroupId, OffsetQuery, TopicRef};
@@ -45,7 +45,7 @@ fn message_is_invisible_until_timeout_or_ack_across_restart() {
     assert!(values(&again).contains(&"c"), "{again:?}");
     let mut seen = values(&again).len();
     while seen < 2 {
-        assert!(begun.elapsed() < PATIENCE);
+        assert!(begun.elapsed() < TIMEOUT);
         let late = node.receive_with(|request| request.wait_ms_max = 5_000).unwrap();
         assert!(late.iter().all(|message| (message.record.value.as_deref(), message.attempt) == (Some(b"b"), 2)));
         seen += late.len();
@@ -75,8 +75,8 @@ fn long_poll_receives_new_and_released_messages() {
         assert_eq!(values(&got), ["a"]);
         let waiting = scope.spawn(|| node.receive_with(|request| request.wait_ms_max = 30_000).unwrap());
         std::thread::sleep(Duration::from_millis(100));
-        let given_back = node.broker.change_invisible(consumer(), got[0].receipt, 0);
-        let receipt = node.runtime.block_on(given_back).unwrap();
+        let released = node.broker.change_invisible(consumer(), got[0].receipt, 0);
+        let receipt = node.runtime.block_on(released).unwrap();
         let again = waiting.join().unwrap();
         assert_eq!((values(&again), again[0].attempt), (vec!["a"], 2));
         assert!(is_bad_receipt(node.acknowledge(receipt)));
@@ -100,13 +100,13 @@ fn suspended_message_keeps_delivery_attempt() {
 }
 
 /// The consumer disconnects before the response.
-fn ask_and_leave(node: &Node, change: impl Fn(&mut Receive)) {
-    let mut asked = request();
-    change(&mut asked);
+fn receive_and_disconnect(node: &Node, change: impl Fn(&mut Receive)) {
+    let mut requested = request();
+    change(&mut requested);
     node.runtime.block_on(async {
         tokio::select! {
             biased;
-            got = node.broker.receive(asked) => panic!("committed before the first wait: {got:?}"),
+            got = node.broker.receive(requested) => panic!("committed before the first wait: {got:?}"),
             () = std::future::ready(()) => {}
         }
     });
@@ -124,7 +124,7 @@ fn messages_of_cancelled_receive_are_redelivered() {
     let once = |request: &mut Receive| {
         (request.auto_renew, request.attempts_max, request.wait_ms_max) = (true, 1, 30_000);
     };
-    ask_and_leave(&node, once);
+    receive_and_disconnect(&node, once);
     let again = node.receive_with(once).unwrap();
     assert_eq!((values(&again), again[0].attempt), (vec!["a"], 1));
     node.stop();
@@ -141,7 +141,7 @@ fn late_request_does_not_steal_messages_from_its_retry() {
         (request.attempt_id, request.invisible_ms) = (Some("attempt".to_owned()), HOUR_MS);
     };
     assert_eq!(values(&node.receive_with(by_attempt).unwrap()), ["a"]);
-    ask_and_leave(&node, by_attempt);
+    receive_and_disconnect(&node, by_attempt);
     assert!(node.receive_with(|request| request.wait_ms_max = 500).unwrap().is_empty(), "it stays invisible");
     node.stop();
 }
@@ -238,12 +238,11 @@ fn message_group_blocks_only_its_own_messages() {
     assert_eq!((values(&again), again[0].attempt), (vec!["b1"], 1), "a retry gets the lost response");
     assert!(is_bad_receipt(node.acknowledge(others[0].receipt)), "the lost response's receipts are invalid");
     // Releasing the lost response must not take the messages from the retry.
-    let given_back = node.runtime.block_on(node.broker.change_invisible(consumer(), others[0].receipt, 0));
-    assert!(is_bad_receipt(given_back.map(drop)));
-    let given_back =
-        node.runtime.block_on(node.broker.change_invisible(consumer(), again[0].receipt, HOUR_MS)).unwrap();
+    let released = node.runtime.block_on(node.broker.change_invisible(consumer(), others[0].receipt, 0));
+    assert!(is_bad_receipt(released.map(drop)));
+    let released = node.runtime.block_on(node.broker.change_invisible(consumer(), again[0].receipt, HOUR_MS)).unwrap();
     assert!(node.receive_with(by_attempt).unwrap().is_empty(), "it was released, so no retry gets it");
-    node.acknowledge(given_back).unwrap();
+    node.acknowledge(released).unwrap();
     node.acknowledge(first[0].receipt).unwrap();
     assert_eq!(values(&node.receive(16, HOUR_MS)), ["a2"]);
     node.stop();
@@ -256,15 +255,15 @@ fn message_over_max_attempts_is_dead_lettered() {
     node.create_topic("t", &[]);
     node.send("poison", Some("key"), &[("colour", "red")]);
     node.send("refused", None, &[]);
-    let refused = {
+    let rejected = {
         let both = node.receive(2, 1);
         assert_eq!(values(&both), ["poison", "refused"]);
         std::thread::sleep(Duration::from_millis(5));
         node.receive(2, HOUR_MS)
     };
-    node.runtime.block_on(node.broker.dead_letter(consumer(), refused[1].receipt)).unwrap();
+    node.runtime.block_on(node.broker.dead_letter(consumer(), rejected[1].receipt)).unwrap();
     // Its third delivery would be one too many.
-    let receipt = refused[0].receipt;
+    let receipt = rejected[0].receipt;
     node.runtime.block_on(node.broker.change_invisible(consumer(), receipt, 0)).unwrap();
     assert!(node.receive_with(|request| request.attempts_max = 2).unwrap().is_empty());
     let begun = Instant::now();
@@ -273,7 +272,7 @@ fn message_over_max_attempts_is_dead_lettered() {
         if !letters.is_empty() && values(&letters) != ["refused"] {
             break letters;
         }
-        assert!(begun.elapsed() < PATIENCE, "no dead letter");
+        assert!(begun.elapsed() < TIMEOUT, "no dead letter");
         std::thread::sleep(Duration::from_millis(10));
     };
     let poison = letters.iter().find(|letter| letter.record.value.as_deref() == Some(b"poison")).unwrap();
@@ -339,9 +338,9 @@ fn dead_letters_use_colocated_partition() {
             node.send_to(partition, TimestampMs(1), "poison", None, &[]);
         }
         let out = node.receive(9, HOUR_MS);
-        let buried = out.iter().map(|message| node.broker.dead_letter(consumer(), message.receipt));
-        let buried = node.runtime.block_on(futures_util::future::join_all(buried));
-        assert_eq!(buried, [const { Ok(()) }; 3], "{letters_partitions:?}");
+        let dead_lettered = out.iter().map(|message| node.broker.dead_letter(consumer(), message.receipt));
+        let dead_lettered = node.runtime.block_on(futures_util::future::join_all(dead_lettered));
+        assert_eq!(dead_lettered, [const { Ok(()) }; 3], "{letters_partitions:?}");
         let letters = node.receive_with(|request| request.topic = TopicRef::Name("%DLQ%g".to_owned())).unwrap();
         assert_eq!(values(&letters), ["poison"; 3]);
         node.stop();

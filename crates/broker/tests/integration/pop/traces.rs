@@ -5,7 +5,7 @@ use std::time::Instant;
 use duolog_broker::api::messages::{DeliveredMessage, DeliveryId, MessageApi, ReceiptHandle};
 use duolog_broker::api::{GroupId, TopicRef};
 
-use crate::common::{Node, PATIENCE};
+use crate::common::{Node, TIMEOUT};
 use crate::pop::node::{HOUR_MS, consumer, values};
 
 /// Key and headers of a trace, each as text.
@@ -20,7 +20,7 @@ fn next(node: &Node, count: usize) -> Vec<String> {
     let begun = Instant::now();
     let mut found = Vec::new();
     while found.len() < count {
-        assert!(begun.elapsed() < PATIENCE, "{found:?}");
+        assert!(begun.elapsed() < TIMEOUT, "{found:?}");
         let more = node.receive_with(|request| {
             request.topic = TopicRef::Name("RMQ_SYS_TRACE_TOPIC".to_owned());
             request.consumer.group = GroupId("auditor".to_owned());

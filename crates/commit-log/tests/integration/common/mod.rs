@@ -13,9 +13,9 @@ use rand::{RngExt, SeedableRng};
 
 pub const DIR: &str = "/log";
 
-pub struct Deaf;
+pub struct NoopObserver;
 
-impl LogObserver for Deaf {
+impl LogObserver for NoopObserver {
     fn written(&self, _: Term, _: LogIndex) {}
     fn flushed(&self, _: Term, _: LogIndex) {}
     fn failed(&self, _: &LogError) {}
@@ -35,7 +35,7 @@ pub fn small() -> LogOptions {
 }
 
 pub fn open_with(disk: &SimDisk, options: LogOptions) -> Result<(CommitLog, Recovered), LogError> {
-    CommitLog::open(Arc::new(disk.process()), Path::new(DIR), options, Arc::new(Deaf))
+    CommitLog::open(Arc::new(disk.process()), Path::new(DIR), options, Arc::new(NoopObserver))
 }
 
 pub fn open(disk: &SimDisk) -> (CommitLog, Recovered) {

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use duolog_coordinator::sequencer::{
-    Answer, EndItem, HiddenEnd, Output, ProduceError, ProduceItem, Proposal, Reply, Sequencer, TableState, WaiterId,
+    DeferredEnd, EndItem, ItemOutcome, Output, ProduceError, ProduceItem, Proposal, Reply, Sequencer, TableState,
+    WaiterId,
 };
-use duolog_record::entry::{Address, EntryView, Hidden, HiddenReason};
+use duolog_record::entry::{Address, Deferred, DeferredReason, EntryView};
 use duolog_record::{BatchBuilder, RecordBatch};
 use duolog_state::command::PartitionCommand;
 use duolog_state::run::{EntryValidator, PendingEnds, RunBarrier, Verdict};
@@ -49,7 +50,7 @@ pub struct Cluster {
     pub hook: Option<(EntryValidator, BTreeMap<TopicPartition, Offset>)>,
     pub proposals: VecDeque<Proposal>,
     pub next_waiter: u64,
-    pub answers: BTreeMap<WaiterId, Answer>,
+    pub answers: BTreeMap<WaiterId, ItemOutcome>,
     pub ahead: usize,
 }
 
@@ -111,16 +112,16 @@ impl Cluster {
         self.submit_item(partition, batch, None, durability)
     }
 
-    pub fn hide(&mut self, partition: u32, reason: HiddenReason) -> WaiterId {
-        let hidden = Hidden { reason, time: TimestampMs(50) };
-        self.submit_item(partition, batch(None, 1, 10), Some(hidden), SYNC)
+    pub fn hide(&mut self, partition: u32, reason: DeferredReason) -> WaiterId {
+        let deferred = Deferred { reason, time: TimestampMs(50) };
+        self.submit_item(partition, batch(None, 1, 10), Some(deferred), SYNC)
     }
 
     fn submit_item(
         &mut self,
         partition: u32,
         batch: RecordBatch,
-        hidden: Option<Hidden>,
+        deferred: Option<Deferred>,
         durability: Durability,
     ) -> WaiterId {
         let waiter = self.new_waiter();
@@ -130,7 +131,7 @@ impl Cluster {
             waiter,
             partition: tp(partition),
             batch,
-            hidden,
+            deferred,
             durability,
             allows_sequence_gap: durability.replication == duolog_types::ReplicationMode::Async,
             flush: FlushPolicy::WithinMs(100),
@@ -142,7 +143,7 @@ impl Cluster {
         waiter
     }
 
-    pub fn end(&mut self, partition: u32, (address, term): (Address, Term), end: HiddenEnd) -> WaiterId {
+    pub fn end(&mut self, partition: u32, (address, term): (Address, Term), end: DeferredEnd) -> WaiterId {
         let waiter = self.new_waiter();
         let item = EndItem {
             waiter,
@@ -170,10 +171,10 @@ impl Cluster {
     /// A deferred message's handle, once its producer knows the location.
     pub fn handle(&self, waiter: WaiterId) -> Option<(Address, Term)> {
         match self.answers.get(&waiter)? {
-            Answer::WaitFor { term, index, produced, .. } => {
-                Some((Address { index: *index, slot: produced.hidden_slot? }, *term))
+            ItemOutcome::WaitFor { term, index, produced, .. } => {
+                Some((Address { index: *index, slot: produced.deferred_slot? }, *term))
             }
-            Answer::Done(_) | Answer::Refused(_) => None,
+            ItemOutcome::Done(_) | ItemOutcome::Rejected(_) => None,
         }
     }
 
@@ -219,7 +220,7 @@ impl Cluster {
     /// The append hook. Returns whether the entry is accepted.
     pub fn append_batches(&mut self, body: &bytes::Bytes) -> bool {
         self.append(EntryKind::Batches, body.clone());
-        let Some((judge, ends)) = &mut self.hook else {
+        let Some((validator, ends)) = &mut self.hook else {
             return false;
         };
         let view = EntryView::parse(body.clone()).unwrap();
@@ -228,7 +229,7 @@ impl Cluster {
             Some(end) => Ok(Some(*end)),
             None => reader::log_end(tables, tp),
         });
-        let verdict = judge.batches(self.term, view.header(), view.slots(), &mut pending).unwrap();
+        let verdict = validator.batches(self.term, view.header(), view.slots(), &mut pending).unwrap();
         let counts = matches!(verdict, Verdict::Counts { .. });
         if counts {
             let placed = view.slots().filter(|slot| slot.takes_offsets());
@@ -243,7 +244,7 @@ impl Cluster {
             let applied = self.machine.apply(std::slice::from_ref(&entry)).unwrap();
             self.sequencer.applied(entry.index);
             if entry.kind == EntryKind::RunBarrier && applied.responses == [Response::RunOpened] {
-                self.hook = Some((self.machine.judge(), BTreeMap::new()));
+                self.hook = Some((self.machine.validator(), BTreeMap::new()));
                 let output = self.sequencer.barrier_applied(RunBarrier::decode(&entry.body).unwrap());
                 self.take(output);
             }
@@ -278,14 +279,14 @@ impl Cluster {
 
     pub fn base_offset(&self, waiter: WaiterId) -> Option<i64> {
         match self.answers.get(&waiter)? {
-            Answer::WaitFor { produced, .. } | Answer::Done(produced) => Some(produced.base_offset.0),
-            Answer::Refused(_) => None,
+            ItemOutcome::WaitFor { produced, .. } | ItemOutcome::Done(produced) => Some(produced.base_offset.0),
+            ItemOutcome::Rejected(_) => None,
         }
     }
 
     pub fn refusal(&self, waiter: WaiterId) -> Option<ProduceError> {
         match self.answers.get(&waiter)? {
-            Answer::Refused(refusal) => Some(*refusal),
+            ItemOutcome::Rejected(rejection) => Some(*rejection),
             _ => None,
         }
     }
@@ -293,11 +294,11 @@ impl Cluster {
     /// Whether the producer must retry, because its batch was rejected or lost with its term.
     pub fn has_failed(&self, waiter: WaiterId) -> bool {
         match self.answers.get(&waiter) {
-            Some(Answer::Refused(_)) => true,
-            Some(Answer::WaitFor { term, index, .. }) => {
+            Some(ItemOutcome::Rejected(_)) => true,
+            Some(ItemOutcome::WaitFor { term, index, .. }) => {
                 self.log.get(index.0 as usize).is_none_or(|entry| entry.term != *term)
             }
-            Some(Answer::Done(_)) | None => false,
+            Some(ItemOutcome::Done(_)) | None => false,
         }
     }
 

@@ -2,43 +2,43 @@
 
 use std::collections::BTreeMap;
 
-use duolog_coordinator::sequencer::{Answer, HiddenEnd, ProduceError, WaiterId};
-use duolog_record::entry::{Address, EntryView, HiddenReason, SlotKind};
+use duolog_coordinator::sequencer::{DeferredEnd, ItemOutcome, ProduceError, WaiterId};
+use duolog_record::entry::{Address, DeferredReason, EntryView, SlotKind};
 use duolog_state::reader;
-use duolog_state::rows::HiddenState;
+use duolog_state::rows::DeferredState;
 use duolog_types::Term;
 use proptest::prelude::*;
 
 use super::cluster::*;
 
-pub const ENDS: [HiddenEnd; 5] =
-    [HiddenEnd::Commit, HiddenEnd::RollBack, HiddenEnd::GiveUp, HiddenEnd::Deliver, HiddenEnd::Recall];
+pub const ENDS: [DeferredEnd; 5] =
+    [DeferredEnd::Commit, DeferredEnd::RollBack, DeferredEnd::GiveUp, DeferredEnd::Deliver, DeferredEnd::Recall];
 
 const OTHERWISE: Option<ProduceError> = Some(ProduceError::ConflictingEnd);
 
 /// A half message of partition 0 that is applied.
 fn half(cluster: &mut Cluster) -> (Address, Term) {
-    let waiter = cluster.hide(0, HiddenReason::Half);
+    let waiter = cluster.hide(0, DeferredReason::Half);
     cluster.settle();
     cluster.handle(waiter).expect("it is stored")
 }
 
-fn state(cluster: &Cluster, (address, _): (Address, Term)) -> Option<HiddenState> {
-    reader::hidden(cluster.machine.tables(), tp(0), address).unwrap().map(|row| row.state)
+fn state(cluster: &Cluster, (address, _): (Address, Term)) -> Option<DeferredState> {
+    reader::deferred(cluster.machine.tables(), tp(0), address).unwrap().map(|row| row.state)
 }
 
 #[test]
 fn only_reference_assigns_offset_to_deferred_batch() {
     let mut cluster = Cluster::leading();
     let before = cluster.submit(0, None, 1, SYNC);
-    let hidden = cluster.hide(0, HiddenReason::Half);
+    let deferred = cluster.hide(0, DeferredReason::Half);
     let after = cluster.submit(0, None, 1, SYNC);
     cluster.propose();
     assert_eq!(cluster.proposals.len(), 1, "one entry");
     cluster.settle();
-    let handle = cluster.handle(hidden).expect("it is stored");
+    let handle = cluster.handle(deferred).expect("it is stored");
     assert_eq!(handle.0.slot, 1);
-    let commit = cluster.end(0, handle, HiddenEnd::Commit);
+    let commit = cluster.end(0, handle, DeferredEnd::Commit);
     let behind = cluster.submit(0, None, 1, SYNC);
     cluster.settle();
     let offsets = [before, after, commit, behind].map(|waiter| cluster.base_offset(waiter));
@@ -50,11 +50,11 @@ fn only_reference_assigns_offset_to_deferred_batch() {
 fn repeated_end_is_idempotent_and_conflicting_end_is_rejected() {
     let mut cluster = Cluster::leading();
     let handle = half(&mut cluster);
-    let first = cluster.end(0, handle, HiddenEnd::Commit);
-    let in_the_same_entry = cluster.end(0, handle, HiddenEnd::Commit);
-    let against = cluster.end(0, handle, HiddenEnd::RollBack);
+    let first = cluster.end(0, handle, DeferredEnd::Commit);
+    let in_the_same_entry = cluster.end(0, handle, DeferredEnd::Commit);
+    let against = cluster.end(0, handle, DeferredEnd::RollBack);
     cluster.propose();
-    let in_flight = cluster.end(0, handle, HiddenEnd::Commit);
+    let in_flight = cluster.end(0, handle, DeferredEnd::Commit);
     cluster.propose();
     cluster.settle();
     for waiter in [in_the_same_entry, in_flight] {
@@ -63,9 +63,9 @@ fn repeated_end_is_idempotent_and_conflicting_end_is_rejected() {
     assert_eq!(cluster.refusal(against), Some(ProduceError::Unknown), "the commit may still be lost");
     let applied = ENDS.map(|end| cluster.end(0, handle, end));
     cluster.settle();
-    assert!(matches!(cluster.answers[&applied[0]], Answer::Done(produced) if produced.base_offset.0 == 0));
-    let refusals = applied.map(|waiter| cluster.refusal(waiter));
-    assert_eq!(refusals, [None, OTHERWISE, OTHERWISE, OTHERWISE, OTHERWISE]);
+    assert!(matches!(cluster.answers[&applied[0]], ItemOutcome::Done(produced) if produced.base_offset.0 == 0));
+    let rejections = applied.map(|waiter| cluster.refusal(waiter));
+    assert_eq!(rejections, [None, OTHERWISE, OTHERWISE, OTHERWISE, OTHERWISE]);
     assert_eq!(cluster.references(0).len(), 1);
 }
 
@@ -73,13 +73,13 @@ fn repeated_end_is_idempotent_and_conflicting_end_is_rejected() {
 fn rollback_is_final() {
     let mut cluster = Cluster::leading();
     let handle = half(&mut cluster);
-    let rolled_back = cluster.end(0, handle, HiddenEnd::RollBack);
+    let rolled_back = cluster.end(0, handle, DeferredEnd::RollBack);
     cluster.settle();
     assert!(cluster.refusal(rolled_back).is_none());
-    assert!(matches!(state(&cluster, handle), Some(HiddenState::RolledBack { .. })));
-    let (again, commit) = (cluster.end(0, handle, HiddenEnd::RollBack), cluster.end(0, handle, HiddenEnd::Commit));
+    assert!(matches!(state(&cluster, handle), Some(DeferredState::RolledBack { .. })));
+    let (again, commit) = (cluster.end(0, handle, DeferredEnd::RollBack), cluster.end(0, handle, DeferredEnd::Commit));
     cluster.settle();
-    assert!(matches!(cluster.answers[&again], Answer::Done(_)));
+    assert!(matches!(cluster.answers[&again], ItemOutcome::Done(_)));
     assert_eq!(cluster.refusal(commit), OTHERWISE);
     assert_eq!(cluster.references(0), []);
 }
@@ -89,14 +89,14 @@ fn new_leader_resumes_from_stored_state() {
     for kept in [0, 1] {
         let mut cluster = Cluster::leading();
         let handle = half(&mut cluster);
-        cluster.end(0, handle, HiddenEnd::Commit);
+        cluster.end(0, handle, DeferredEnd::Commit);
         cluster.propose();
         cluster.deliver(true);
         cluster.fail_over(kept);
-        let commit = cluster.end(0, handle, HiddenEnd::Commit);
+        let commit = cluster.end(0, handle, DeferredEnd::Commit);
         cluster.settle();
         assert_eq!(cluster.base_offset(commit), Some(0), "kept: {kept}");
-        assert_eq!(matches!(cluster.answers[&commit], Answer::Done(_)), kept == 1);
+        assert_eq!(matches!(cluster.answers[&commit], ItemOutcome::Done(_)), kept == 1);
         assert_eq!(cluster.references(0), [(0, handle.0)]);
     }
 }
@@ -106,7 +106,7 @@ fn handle_of_lost_entry_does_not_resolve_its_replacement() {
     let mut cluster = Cluster::leading();
     cluster.submit(0, None, 1, SYNC);
     cluster.propose();
-    let lost = cluster.hide(0, HiddenReason::Half);
+    let lost = cluster.hide(0, DeferredReason::Half);
     cluster.propose();
     cluster.deliver(true);
     cluster.deliver(true);
@@ -116,29 +116,29 @@ fn handle_of_lost_entry_does_not_resolve_its_replacement() {
     cluster.settle();
     let other = half(&mut cluster);
     assert_eq!(lost.0, other.0);
-    let commit = cluster.end(0, lost, HiddenEnd::Commit);
+    let commit = cluster.end(0, lost, DeferredEnd::Commit);
     cluster.settle();
-    assert_eq!(cluster.refusal(commit), Some(ProduceError::NoSuchHidden));
-    assert!(matches!(state(&cluster, other), Some(HiddenState::Half { .. })));
+    assert_eq!(cluster.refusal(commit), Some(ProduceError::NoSuchDeferred));
+    assert!(matches!(state(&cluster, other), Some(DeferredState::Half { .. })));
 }
 
 /// The messages that a random schedule has deferred and ended.
 #[derive(Default)]
-pub struct HiddenBatches {
-    hidden: Vec<(u32, WaiterId)>,
-    ends: Vec<(WaiterId, Address, Term, HiddenEnd)>,
+pub struct DeferredBatches {
+    deferred: Vec<(u32, WaiterId)>,
+    ends: Vec<(WaiterId, Address, Term, DeferredEnd)>,
 }
 
-impl HiddenBatches {
-    pub fn hide(&mut self, cluster: &mut Cluster, partition: u32, reason: HiddenReason) {
+impl DeferredBatches {
+    pub fn hide(&mut self, cluster: &mut Cluster, partition: u32, reason: DeferredReason) {
         let waiter = cluster.hide(partition, reason);
-        self.hidden.push((partition, waiter));
+        self.deferred.push((partition, waiter));
     }
 
     /// Like the driver, ends only messages at or below the applied index.
-    pub fn end(&mut self, cluster: &mut Cluster, which: prop::sample::Index, end: HiddenEnd) {
+    pub fn end(&mut self, cluster: &mut Cluster, which: prop::sample::Index, end: DeferredEnd) {
         let applied = cluster.machine.applied().map(|applied| applied.index);
-        let known = self.hidden.iter().filter_map(|(partition, waiter)| Some((*partition, cluster.handle(*waiter)?)));
+        let known = self.deferred.iter().filter_map(|(partition, waiter)| Some((*partition, cluster.handle(*waiter)?)));
         let known: Vec<_> = known.filter(|(_, (address, _))| Some(address.index) <= applied).collect();
         if known.is_empty() {
             return;
@@ -149,13 +149,13 @@ impl HiddenBatches {
     }
 
     pub fn check(&self, cluster: &Cluster) {
-        for (_, waiter) in &self.hidden {
+        for (_, waiter) in &self.deferred {
             let Some((address, term)) = cluster.handle(*waiter) else { continue };
             let Some(entry) = cluster.log.get(address.index.0 as usize).filter(|entry| entry.term == term) else {
                 continue;
             };
             let slot = EntryView::parse(entry.body.clone()).unwrap().slot(address.slot).unwrap();
-            assert!(matches!(slot.kind, SlotKind::Hidden(_)), "{waiter:?} at {address:?}");
+            assert!(matches!(slot.kind, SlotKind::Deferred(_)), "{waiter:?} at {address:?}");
         }
         let mut visible = BTreeMap::new();
         for (offset, address) in (0..PARTITIONS).flat_map(|partition| cluster.references(partition)) {
@@ -164,9 +164,9 @@ impl HiddenBatches {
         }
         for (waiter, address, term, end) in &self.ends {
             let (offset, is_kept) = match &cluster.answers[waiter] {
-                Answer::Done(produced) => (produced.base_offset.0, true),
-                Answer::WaitFor { produced, .. } => (produced.base_offset.0, !cluster.has_failed(*waiter)),
-                Answer::Refused(_) => continue,
+                ItemOutcome::Done(produced) => (produced.base_offset.0, true),
+                ItemOutcome::WaitFor { produced, .. } => (produced.base_offset.0, !cluster.has_failed(*waiter)),
+                ItemOutcome::Rejected(_) => continue,
             };
             let is_of_this_entry = cluster.log.get(address.index.0 as usize).is_some_and(|entry| entry.term == *term);
             if is_kept && is_of_this_entry {

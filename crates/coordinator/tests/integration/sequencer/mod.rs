@@ -9,8 +9,10 @@ mod deferred;
 
 use std::collections::BTreeMap;
 
-use duolog_coordinator::sequencer::{Answer, HiddenEnd, ProduceError, ProduceItem, Produced, Proposal, WaiterId};
-use duolog_record::entry::{EntryView, HiddenReason, NO_OFFSET};
+use duolog_coordinator::sequencer::{
+    DeferredEnd, ItemOutcome, ProduceError, ProduceItem, Produced, Proposal, WaiterId,
+};
+use duolog_record::entry::{DeferredReason, EntryView, NO_OFFSET};
 use duolog_state::command::PartitionCommand;
 use duolog_state::run::RunBarrier;
 use duolog_state::{Command, EntryKind, reader};
@@ -29,8 +31,8 @@ fn items_are_coalesced_and_offsets_are_dense() {
     let offsets: Vec<_> = waiters.iter().map(|waiter| cluster.base_offset(*waiter)).collect();
     assert_eq!(offsets, [0, 0, 1, 2, 4, 6].map(Some));
     let index = LogIndex(cluster.log.len() as u64 - 1);
-    let produced = Produced { base_offset: Offset(0), max_timestamp: TimestampMs(1), hidden_slot: None };
-    let expected = Answer::WaitFor { term: Term(1), index, ack_point: AckPoint::Committed, produced };
+    let produced = Produced { base_offset: Offset(0), max_timestamp: TimestampMs(1), deferred_slot: None };
+    let expected = ItemOutcome::WaitFor { term: Term(1), index, ack_point: AckPoint::Committed, produced };
     assert_eq!(cluster.answers[&waiters[0]], expected);
 }
 
@@ -53,8 +55,8 @@ fn adjacent_single_record_batches_are_merged() {
 #[test]
 fn nothing_is_proposed_before_the_barrier_is_applied() {
     let mut cluster = Cluster::new();
-    let refused = cluster.submit(0, None, 1, SYNC);
-    assert_eq!(cluster.refusal(refused), Some(ProduceError::NotLeading));
+    let rejected = cluster.submit(0, None, 1, SYNC);
+    assert_eq!(cluster.refusal(rejected), Some(ProduceError::NotLeading));
     cluster.elect(1);
     let waiter = cluster.submit(0, None, 1, SYNC);
     cluster.propose();
@@ -81,7 +83,7 @@ fn duplicates_get_the_originals_offset_and_ack_point() {
     let applied = cluster.submit(0, Some((7, 0, 0)), 3, SYNC);
     cluster.propose();
     assert_eq!(cluster.base_offset(applied), Some(0));
-    assert!(matches!(cluster.answers[&applied], Answer::Done(_)));
+    assert!(matches!(cluster.answers[&applied], ItemOutcome::Done(_)));
     assert_eq!(cluster.stored(0).len(), 1);
 }
 
@@ -116,7 +118,7 @@ fn sequence_validation_matches_kafka() {
         let waiters = cases.map(|(stamp, _)| cluster.submit(0, Some(stamp), 1, SYNC));
         cluster.settle();
         let found = waiters.map(|waiter| cluster.refusal(waiter));
-        let mut expected = cases.map(|(_, refusal)| refusal);
+        let mut expected = cases.map(|(_, rejection)| rejection);
         if is_in_flight {
             expected[4] = None;
         }
@@ -248,7 +250,7 @@ fn a_sequence_gap_depends_on_the_topic_and_not_on_the_stamped_durability() {
             flush: FlushPolicy::Now,
             flush_records: None,
             log_append_time: None,
-            hidden: None,
+            deferred: None,
         });
         cluster.take(output);
     }
@@ -264,8 +266,8 @@ fn dropped_batch_accepted_after_gap_can_be_retried() {
     let attempts = [2, 2].map(|sequence| cluster.submit(0, Some((7, 0, sequence)), 1, ASYNC));
     cluster.propose();
     cluster.deliver(false);
-    let refusals = attempts.map(|waiter| cluster.refusal(waiter));
-    assert_eq!(refusals, [ProduceError::NotLeading, ProduceError::Unknown].map(Some));
+    let rejections = attempts.map(|waiter| cluster.refusal(waiter));
+    assert_eq!(rejections, [ProduceError::NotLeading, ProduceError::Unknown].map(Some));
     cluster.settle();
     let retried = [2, 3].map(|sequence| cluster.submit(0, Some((7, 0, sequence)), 1, ASYNC));
     cluster.settle();
@@ -354,7 +356,7 @@ fn entries_and_bytes_in_flight_are_bounded() {
 #[test]
 fn flush_messages_requests_flush_every_nth_record() {
     let mut cluster = Cluster::leading();
-    let mut wishes = Vec::new();
+    let mut policies = Vec::new();
     for number in 0..7 {
         let output = cluster.sequencer.submit(ProduceItem {
             split_position: None,
@@ -367,15 +369,15 @@ fn flush_messages_requests_flush_every_nth_record() {
             flush: FlushPolicy::WithinMs(100),
             flush_records: Some(5),
             log_append_time: Some(TimestampMs(9)),
-            hidden: None,
+            deferred: None,
         });
         cluster.take(output);
         cluster.propose();
         if let Some(Proposal::Batches(entry)) = cluster.proposals.back() {
-            wishes.push(entry.flush == FlushPolicy::Now);
+            policies.push(entry.flush == FlushPolicy::Now);
         }
     }
-    assert_eq!(wishes, [false, false, true, false, false, true, false]);
+    assert_eq!(policies, [false, false, true, false, false, true, false]);
 }
 
 /// One step of a random schedule.
@@ -394,19 +396,19 @@ enum Step {
     },
     Propose,
     Deliver,
-    Refuse,
+    Reject,
     Apply(usize),
     FailOver {
         kept: usize,
     },
     Hide {
         partition: u32,
-        reason: HiddenReason,
+        reason: DeferredReason,
     },
     /// Tries to end a deferred message that is applied, or was and is now lost.
     End {
         which: prop::sample::Index,
-        end: HiddenEnd,
+        end: DeferredEnd,
     },
 }
 
@@ -417,11 +419,11 @@ fn step() -> impl Strategy<Value = Step> {
             .prop_map(|(producer, partition, back, count)| Step::Send { producer, partition, back, count }),
         6 => Just(Step::Propose),
         6 => Just(Step::Deliver),
-        1 => Just(Step::Refuse),
+        1 => Just(Step::Reject),
         5 => (1_usize..4).prop_map(Step::Apply),
         1 => (0_usize..4).prop_map(|kept| Step::FailOver { kept }),
         3 => (0..PARTITIONS, prop::bool::ANY).prop_map(|(partition, is_half)| Step::Hide {
-            partition, reason: if is_half { HiddenReason::Half } else { HiddenReason::Delayed },
+            partition, reason: if is_half { DeferredReason::Half } else { DeferredReason::Delayed },
         }),
         5 => (any::<prop::sample::Index>(), prop::sample::select(&deferred::ENDS[..]))
             .prop_map(|(which, end)| Step::End { which, end }),
@@ -458,7 +460,7 @@ impl Producer {
 fn run(steps: &[Step]) {
     let mut cluster = Cluster::leading();
     let mut producers: [Producer; 3] = Default::default();
-    let mut hidden = deferred::HiddenBatches::default();
+    let mut deferred = deferred::DeferredBatches::default();
     for step in steps {
         match *step {
             Step::Plain { partition, count } => {
@@ -469,40 +471,41 @@ fn run(steps: &[Step]) {
             }
             Step::Propose => cluster.propose(),
             Step::Deliver => cluster.deliver(true),
-            Step::Refuse => cluster.deliver(false),
+            Step::Reject => cluster.deliver(false),
             Step::Apply(count) => cluster.apply(count),
             Step::FailOver { kept } => cluster.fail_over(kept),
-            Step::Hide { partition, reason } => hidden.hide(&mut cluster, partition, reason),
-            Step::End { which, end } => hidden.end(&mut cluster, which, end),
+            Step::Hide { partition, reason } => deferred.hide(&mut cluster, partition, reason),
+            Step::End { which, end } => deferred.end(&mut cluster, which, end),
         }
     }
     cluster.settle();
     let waiters: Vec<_> = (0..cluster.next_waiter).map(WaiterId).collect();
     assert_eq!(cluster.answers.keys().copied().collect::<Vec<_>>(), waiters, "every waiter gets exactly one reply");
-    check_promises(&cluster);
+    check_guarantees(&cluster);
     for partition in 0..PARTITIONS {
         check_sequences(&cluster, partition);
     }
-    hidden.check(&cluster);
+    deferred.check(&cluster);
 }
 
 /// Every batch that was acknowledged, or assigned an index that survived, is stored there.
-fn check_promises(cluster: &Cluster) {
+fn check_guarantees(cluster: &Cluster) {
     // A single-record batch may have been merged into its neighbour.
     let stored: Vec<_> = (0..PARTITIONS).flat_map(|partition| cluster.offsets(partition)).collect();
     let references: Vec<_> = (0..PARTITIONS).flat_map(|partition| cluster.references(partition)).collect();
-    for (waiter, answer) in &cluster.answers {
-        match answer {
-            Answer::Refused(ProduceError::Unknown | ProduceError::NotLeading) => {}
-            Answer::Refused(ProduceError::OutOfOrderSequence { .. }) => {}
-            Answer::Refused(ProduceError::NoSuchHidden | ProduceError::ConflictingEnd) => {}
+    for (waiter, response) in &cluster.answers {
+        match response {
+            ItemOutcome::Rejected(ProduceError::Unknown | ProduceError::NotLeading) => {}
+            ItemOutcome::Rejected(ProduceError::OutOfOrderSequence { .. }) => {}
+            ItemOutcome::Rejected(ProduceError::NoSuchDeferred | ProduceError::ConflictingEnd) => {}
             // Checked with the deferred messages.
-            Answer::Done(produced) | Answer::WaitFor { produced, .. } if produced.base_offset == NO_OFFSET => {}
-            Answer::Refused(refusal) => panic!("{waiter:?}: {refusal}"),
-            Answer::Done(produced) => {
+            ItemOutcome::Done(produced) | ItemOutcome::WaitFor { produced, .. }
+                if produced.base_offset == NO_OFFSET => {}
+            ItemOutcome::Rejected(rejection) => panic!("{waiter:?}: {rejection}"),
+            ItemOutcome::Done(produced) => {
                 assert!(stored.iter().any(|(offset, _)| *offset == produced.base_offset.0), "{waiter:?} {produced:?}");
             }
-            Answer::WaitFor { term, index, produced, .. } => {
+            ItemOutcome::WaitFor { term, index, produced, .. } => {
                 let is_kept = cluster.log.get(index.0 as usize).is_some_and(|entry| entry.term == *term);
                 let is_there = stored.iter().any(|(offset, at)| (*offset, at) == (produced.base_offset.0, index))
                     || references.iter().any(|(base, _)| *base == produced.base_offset.0);

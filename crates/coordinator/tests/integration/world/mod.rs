@@ -172,7 +172,7 @@ impl World {
         self.on(Event::Lead);
     }
 
-    fn ask(&mut self, event: impl FnOnce(RequestId) -> Event) -> RequestId {
+    fn send_request(&mut self, event: impl FnOnce(RequestId) -> Event) -> RequestId {
         self.asked += 1;
         let to = RequestId(self.asked);
         self.on(event(to));
@@ -180,19 +180,19 @@ impl World {
     }
 
     pub fn join(&mut self, request: JoinRequest) -> RequestId {
-        self.ask(|reply_to| Event::Join { reply_to, request })
+        self.send_request(|reply_to| Event::Join { reply_to, request })
     }
 
     pub fn sync(&mut self, request: SyncRequest) -> RequestId {
-        self.ask(|reply_to| Event::Sync { reply_to, request })
+        self.send_request(|reply_to| Event::Sync { reply_to, request })
     }
 
     pub fn commit(&mut self, request: OffsetCommitRequest) -> RequestId {
-        self.ask(|reply_to| Event::CommitOffsets { reply_to, request })
+        self.send_request(|reply_to| Event::CommitOffsets { reply_to, request })
     }
 
     pub fn delete(&mut self) -> Result<(), GroupError> {
-        let to = self.ask(|reply_to| Event::Delete { reply_to, group: group() });
+        let to = self.send_request(|reply_to| Event::Delete { reply_to, group: group() });
         match &self.replies[&to] {
             ReplyBody::Delete(result) => *result,
             other => panic!("{other:?}"),
@@ -200,14 +200,14 @@ impl World {
     }
 
     /// OffsetDelete for the test's partition, under this topic name.
-    pub fn ask_delete_offsets(&mut self, topic: &str) -> RequestId {
+    pub fn request_delete_offsets(&mut self, topic: &str) -> RequestId {
         let request = OffsetDeleteRequest { group: group(), partitions: vec![(topic.to_owned(), partition())] };
-        self.ask(|reply_to| Event::DeleteOffsets { reply_to, request })
+        self.send_request(|reply_to| Event::DeleteOffsets { reply_to, request })
     }
 
     /// The same, with an immediate commit.
     pub fn delete_offsets(&mut self, topic: &str) -> Result<OffsetResults, GroupError> {
-        let to = self.ask_delete_offsets(topic);
+        let to = self.request_delete_offsets(topic);
         match &self.replies[&to] {
             ReplyBody::DeleteOffsets(results) => results.clone(),
             other => panic!("{other:?}"),
@@ -221,7 +221,7 @@ impl World {
     pub fn beat_static(&mut self, member: &str, instance: Option<&str>, generation: i32) -> Result<(), GroupError> {
         let instance_id = instance.map(|i| InstanceId(i.to_owned()));
         let request = HeartbeatRequest { group: group(), member_id: id(member), instance_id, generation };
-        let to = self.ask(|reply_to| Event::Heartbeat { reply_to, request });
+        let to = self.send_request(|reply_to| Event::Heartbeat { reply_to, request });
         match &self.replies[&to] {
             ReplyBody::Heartbeat(result) => *result,
             other => panic!("{other:?}"),
@@ -238,7 +238,7 @@ impl World {
             })
             .collect();
         let request = LeaveRequest { group: group(), members };
-        let to = self.ask(|reply_to| Event::Leave { reply_to, request });
+        let to = self.send_request(|reply_to| Event::Leave { reply_to, request });
         match &self.replies[&to] {
             ReplyBody::Leave(Ok(results)) => results.clone(),
             other => panic!("{other:?}"),
@@ -254,7 +254,7 @@ impl World {
 
     pub fn refused(&self, to: RequestId) -> GroupError {
         match self.replies.get(&to) {
-            Some(ReplyBody::Join(Err(refused))) => refused.error,
+            Some(ReplyBody::Join(Err(rejected))) => rejected.error,
             Some(ReplyBody::Sync(Err(error)) | ReplyBody::CommitOffsets(Err(error))) => *error,
             other => panic!("{to:?}: {other:?}"),
         }

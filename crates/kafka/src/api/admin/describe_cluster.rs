@@ -6,7 +6,7 @@ use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 
 use crate::handler::{Handler, Versions};
-use crate::protocol::convert::{CLUSTER_OPERATIONS, OPERATIONS_NOT_ASKED, broker_id, optional_broker_id, string};
+use crate::protocol::convert::{CLUSTER_OPERATIONS, OPERATIONS_NOT_REQUESTED, broker_id, optional_broker_id, string};
 use crate::protocol::schema::{BOOL, INT8, Schema, field};
 use crate::request_context::RequestContext;
 use crate::server_state::ServerState;
@@ -50,7 +50,7 @@ impl Handler for DescribeClusterRequest {
             .with_cluster_authorized_operations(if request.include_cluster_authorized_operations {
                 CLUSTER_OPERATIONS
             } else {
-                OPERATIONS_NOT_ASKED
+                OPERATIONS_NOT_REQUESTED
             })
     }
 }

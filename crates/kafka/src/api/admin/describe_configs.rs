@@ -70,12 +70,12 @@ impl Handler for DescribeConfigsRequest {
             documentation: version >= 3 && request.include_documentation,
         };
         dedup_by_key(&mut request.resources, |resource| (resource.resource_type, resource.resource_name.clone()));
-        let room = ResponseSizeLimit::default();
+        let capacity = ResponseSizeLimit::default();
         let results = request.resources.into_iter().map(|resource| {
             let response = DescribeConfigsResult::default()
                 .with_resource_type(resource.resource_type)
                 .with_resource_name(resource.resource_name.clone());
-            let described = match room.rejection(&server) {
+            let described = match capacity.rejection(&server) {
                 None => describe(&server, wanted, &resource),
                 Some(rejection) => Err(rejection),
             };
@@ -83,7 +83,7 @@ impl Handler for DescribeConfigsRequest {
                 Ok(configs) => response.with_configs(configs).with_error_message(None),
                 Err((code, message)) => response.with_error_code(code).with_error_message(message),
             };
-            room.count(version, &response);
+            capacity.count(version, &response);
             response
         });
         DescribeConfigsResponse::default().with_results(results.collect())

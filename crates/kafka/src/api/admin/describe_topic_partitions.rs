@@ -13,7 +13,7 @@ use kafka_protocol::messages::describe_topic_partitions_response::{
 use crate::handler::{Handler, Versions};
 use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::{
-    OPERATIONS_NOT_ASKED, TOPIC_OPERATIONS, broker_ids, is_topic_name, offline_replicas, optional_broker_id,
+    OPERATIONS_NOT_REQUESTED, TOPIC_OPERATIONS, broker_ids, is_topic_name, offline_replicas, optional_broker_id,
     partition_error, topic_name, uuid,
 };
 use crate::protocol::schema::{INT32, Kind, Schema, field};
@@ -111,9 +111,9 @@ fn topic<B: BrokerApi>(
             .with_topic_id(uuid(topic.id))
             .with_partitions(topic.partitions.iter().skip(skipped).take(shown).map(partition).collect())
             .with_topic_authorized_operations(TOPIC_OPERATIONS),
-        Err(error) => {
-            response.with_error_code(server.failure(&error).0).with_topic_authorized_operations(OPERATIONS_NOT_ASKED)
-        }
+        Err(error) => response
+            .with_error_code(server.failure(&error).0)
+            .with_topic_authorized_operations(OPERATIONS_NOT_REQUESTED),
     }
 }
 

@@ -9,7 +9,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use crate::handler::{Handler, Versions};
 use crate::protocol::api::OrderingClass;
-use crate::protocol::convert::{self, GROUP_OPERATIONS, OPERATIONS_NOT_ASKED, group_state, string};
+use crate::protocol::convert::{self, GROUP_OPERATIONS, OPERATIONS_NOT_REQUESTED, group_state, string};
 use crate::protocol::schema::{BOOL, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::response_limits::{ResponseSizeLimit, dedup_by_key, map_in_chunks};
@@ -32,11 +32,12 @@ impl Handler for DescribeGroupsRequest {
         let version = context.header.version;
         let operations = match request.include_authorized_operations {
             true if version >= 3 => GROUP_OPERATIONS,
-            _ => OPERATIONS_NOT_ASKED,
+            _ => OPERATIONS_NOT_REQUESTED,
         };
         dedup_by_key(&mut request.groups, Clone::clone);
-        let room = ResponseSizeLimit::default();
-        let groups = map_in_chunks(request.groups, |group| describe(&server, version, operations, &room, group)).await;
+        let capacity = ResponseSizeLimit::default();
+        let groups =
+            map_in_chunks(request.groups, |group| describe(&server, version, operations, &capacity, group)).await;
         DescribeGroupsResponse::default().with_groups(groups)
     }
 }
@@ -45,14 +46,14 @@ async fn describe<B: BrokerApi>(
     server: &ServerState<B>,
     version: i16,
     operations: i32,
-    room: &ResponseSizeLimit,
+    capacity: &ResponseSizeLimit,
     id: GroupId,
 ) -> DescribedGroup {
     let response = DescribedGroup::default()
         .with_group_id(id.clone())
         .with_error_message(None)
-        .with_authorized_operations(OPERATIONS_NOT_ASKED);
-    if let Some(rejection) = room.rejection(server) {
+        .with_authorized_operations(OPERATIONS_NOT_REQUESTED);
+    if let Some(rejection) = capacity.rejection(server) {
         return failed(response, version, rejection);
     }
     let response = match server.broker.describe_group(convert::group_id(&id.0)).await {
@@ -64,7 +65,7 @@ async fn describe<B: BrokerApi>(
         }
         Err(error) => failed(response, version, server.failure(&error)),
     };
-    room.count(version, &response);
+    capacity.count(version, &response);
     response
 }
 

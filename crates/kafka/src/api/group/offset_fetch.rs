@@ -58,8 +58,8 @@ impl Handler for OffsetFetchRequest {
             return single(version, committed(&server, context, &request.group_id, wanted).await);
         }
         dedup_by_key(&mut request.groups, |group| group.group_id.clone());
-        let room = ResponseSizeLimit::default();
-        let groups = map_in_chunks(request.groups, |group| of_group(&server, version, context, &room, group)).await;
+        let capacity = ResponseSizeLimit::default();
+        let groups = map_in_chunks(request.groups, |group| of_group(&server, version, context, &capacity, group)).await;
         OffsetFetchResponse::default().with_groups(groups)
     }
 }
@@ -69,11 +69,11 @@ async fn of_group<B: BrokerApi>(
     server: &ServerState<B>,
     version: i16,
     context: &RequestContext,
-    room: &ResponseSizeLimit,
+    capacity: &ResponseSizeLimit,
     group: OffsetFetchRequestGroup,
 ) -> OffsetFetchResponseGroup {
     let response = OffsetFetchResponseGroup::default().with_group_id(group.group_id.clone());
-    if let Some((code, _)) = room.rejection(server) {
+    if let Some((code, _)) = capacity.rejection(server) {
         return response.with_error_code(code);
     }
     let wanted = group.topics.map(|t| t.into_iter().map(|t| (t.name, t.partition_indexes)).collect());
@@ -83,7 +83,7 @@ async fn of_group<B: BrokerApi>(
         .into_iter()
         .map(|(name, partitions)| OffsetFetchResponseTopics::default().with_name(name).with_partitions(partitions));
     let response = response.with_topics(topics.collect()).with_error_code(code);
-    room.count(version, &response);
+    capacity.count(version, &response);
     response
 }
 

@@ -14,8 +14,8 @@ use uuid::Uuid;
 use crate::handler::{Handler, Versions};
 use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::{
-    CLUSTER_OPERATIONS, OPERATIONS_NOT_ASKED, TOPIC_OPERATIONS, broker_id, broker_ids, is_topic_name, offline_replicas,
-    optional_broker_id, partition_error, string, topic_id, topic_name, uuid,
+    CLUSTER_OPERATIONS, OPERATIONS_NOT_REQUESTED, TOPIC_OPERATIONS, broker_id, broker_ids, is_topic_name,
+    offline_replicas, optional_broker_id, partition_error, string, topic_id, topic_name, uuid,
 };
 use crate::protocol::schema::{BOOL, Kind, Schema, UUID, field};
 use crate::request_context::RequestContext;
@@ -44,7 +44,7 @@ impl Handler for MetadataRequest {
     async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
         let version = context.header.version;
         let operations =
-            if request.include_topic_authorized_operations { TOPIC_OPERATIONS } else { OPERATIONS_NOT_ASKED };
+            if request.include_topic_authorized_operations { TOPIC_OPERATIONS } else { OPERATIONS_NOT_REQUESTED };
         let may_create = (version < 4 || request.allow_auto_topic_creation) && server.broker.auto_create_topics();
         let topics = match requested(version, request.topics) {
             None => server.broker.topics().await.into_iter().map(|topic| (TopicRef::Id(topic.id), Ok(topic))).collect(),
@@ -55,7 +55,7 @@ impl Handler for MetadataRequest {
         let cluster_operations = if version <= 10 && request.include_cluster_authorized_operations {
             CLUSTER_OPERATIONS
         } else {
-            OPERATIONS_NOT_ASKED
+            OPERATIONS_NOT_REQUESTED
         };
         cluster.with_topics(topics).with_cluster_authorized_operations(cluster_operations)
     }
@@ -78,7 +78,7 @@ async fn find<B: BrokerApi>(server: &ServerState<B>, requested: Vec<TopicRef>, m
     let mut found: Vec<Found> = requested
         .into_iter()
         .map(|topic| {
-            let result = look_up(server, &topic);
+            let result = lookup(server, &topic);
             (topic, result)
         })
         .collect();
@@ -89,7 +89,7 @@ async fn find<B: BrokerApi>(server: &ServerState<B>, requested: Vec<TopicRef>, m
 }
 
 /// Distinguishes an invalid name from an unknown one. An existing RocketMQ topic may have a name that Kafka rejects.
-fn look_up<B: BrokerApi>(server: &ServerState<B>, topic: &TopicRef) -> ItemResult<TopicView> {
+fn lookup<B: BrokerApi>(server: &ServerState<B>, topic: &TopicRef) -> ItemResult<TopicView> {
     match topic {
         TopicRef::Name(name) if !is_topic_name(name) && server.broker.topic(topic).is_err() => {
             Err(BrokerError::InvalidTopicName(format!("{name:?} is not a valid topic name")))

@@ -159,7 +159,7 @@ fn reply<B: BrokerApi>(
         );
     }
     match (acks, reply.first_failure.take()) {
-        (ACKS_NONE, None) => Ok(Response::Silence),
+        (ACKS_NONE, None) => Ok(Response::Omitted),
         (ACKS_NONE, Some(failure)) => Err(CloseReason(format!("Produce with acks = 0 failed: {failure}"))),
         _ => {
             let endpoints = reply.endpoints();

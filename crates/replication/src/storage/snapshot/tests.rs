@@ -137,8 +137,8 @@ async fn incomplete_snapshot_is_rejected() {
     ] {
         let case = format!("{chunks:?}");
         let (arrived, log, left) = received(chunks).await;
-        let refused = arrived.unwrap_err();
-        assert!(refused.message().contains(reason), "{case}: {refused:?}");
+        let rejected = arrived.unwrap_err();
+        assert!(rejected.message().contains(reason), "{case}: {rejected:?}");
         assert_eq!(left, 0, "{case}");
         let read = (5..=7).find_map(|index| log.read_any(LogIndex(index)).unwrap());
         assert_eq!(read.map(|entry| entry.index), None, "{case}");

@@ -28,7 +28,7 @@ pub fn damage(nodes: &Nodes, id: u64, path: &Path) -> Vec<u8> {
 }
 
 /// Flips a bit of the entry whose body begins with this text.
-pub fn damage_entry(nodes: &Nodes, id: u64, text: &str) {
+pub fn corrupt_entry(nodes: &Nodes, id: u64, text: &str) {
     let disk = nodes.disk(id);
     let begin = [text.as_bytes(), &[0]].concat();
     let find = |path: &PathBuf| disk.file(path).windows(begin.len()).position(|bytes| bytes == begin);

@@ -66,7 +66,7 @@ impl Gate {
     pub fn wait_until_somebody_waits(&self) {
         let mut state = self.0.0.lock();
         while state.waiting == 0 {
-            let waited = self.0.1.wait_for(&mut state, super::nodes::PATIENCE);
+            let waited = self.0.1.wait_for(&mut state, super::nodes::TIMEOUT);
             assert!(!waited.timed_out(), "no operation reached the gate");
         }
     }

@@ -81,7 +81,7 @@ impl Links {
         }
     }
 
-    pub fn mend(&self, from: u64, to: u64) {
+    pub fn repair_link(&self, from: u64, to: u64) {
         self.0[&(from, to)].is_cut.send_replace(false);
     }
 
@@ -91,7 +91,7 @@ impl Links {
     }
 
     pub fn rejoin(&self, node: u64) {
-        self.each_link_of(node, Self::mend);
+        self.each_link_of(node, Self::repair_link);
     }
 
     fn each_link_of(&self, node: u64, change: fn(&Self, u64, u64)) {
@@ -109,7 +109,7 @@ async fn serve(
     listener: TcpListener,
     target: SocketAddr,
     (is_cut, is_silent, delay): (watch::Receiver<bool>, watch::Receiver<bool>, watch::Receiver<Duration>),
-    refused: watch::Sender<u64>,
+    rejected: watch::Sender<u64>,
     open: Weak<()>,
 ) {
     loop {
@@ -117,7 +117,7 @@ async fn serve(
         // Taken before the check, so that a concurrent cut sees it.
         let held = open.clone();
         if *is_cut.borrow() {
-            refused.send_modify(|count| *count += 1);
+            rejected.send_modify(|count| *count += 1);
             continue;
         }
         let mut is_cut = is_cut.clone();

@@ -24,13 +24,13 @@ use tokio::sync::oneshot;
 
 use super::disk::{Door, Gate, gated};
 use super::links::Links;
-use super::state::{NoTap, Recorder};
+use super::state::{NoopListener, Recorder};
 
 /// The broker group that most tests use.
 pub const GROUP: BrokerGroupId = BrokerGroupId::SYSTEM;
 /// Timeout for a condition, allowing for a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(30);
-const LOOK_INTERVAL: Duration = Duration::from_millis(2);
+pub const TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Number of nodes that may be started. The first three are the initial members.
 const NODES: [u64; 4] = [1, 2, 3, 4];
 const MEMBERS: [u64; 3] = [1, 2, 3];
@@ -93,7 +93,7 @@ struct Node {
 /// The leaders that the nodes observed.
 pub type Elections = Arc<Mutex<Vec<(u64, Leadership)>>>;
 /// The outcome of a proposal.
-pub type Answer = oneshot::Receiver<ClientWriteResult<TypeConfig>>;
+pub type ProposalReceiver = oneshot::Receiver<ClientWriteResult<TypeConfig>>;
 
 /// The nodes of a test, by id from 1.
 pub struct Nodes {
@@ -226,7 +226,7 @@ impl Nodes {
 
     /// Starts a node, or returns its startup error.
     pub fn try_start(&mut self, id: u64) -> Result<(), StartError> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let links = self.links.clone();
             let hooks = Hooks {
@@ -234,10 +234,10 @@ impl Nodes {
                 ..self.hooks.clone()
             };
             let factory = Arc::new(self.nodes[&id].recorder.clone());
-            match Cluster::start_with(self.options(id), factory, |_| Arc::new(NoTap), hooks) {
+            match Cluster::start_with(self.options(id), factory, |_| Arc::new(NoopListener), hooks) {
                 // The previous instance has not released its resources yet.
                 Err(StartError::Listen { .. } | StartError::InUse(_)) if Instant::now() < deadline => {
-                    std::thread::sleep(LOOK_INTERVAL);
+                    std::thread::sleep(POLL_INTERVAL);
                 }
                 Err(error) => return Err(error),
                 Ok(running) => {
@@ -337,13 +337,13 @@ impl Nodes {
 
     /// Polls until the closure returns a value.
     pub fn until<T>(&self, what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             if let Some(found) = look() {
                 return found;
             }
             assert!(Instant::now() < deadline, "timed out waiting for: {what}\n{}", self.describe());
-            std::thread::sleep(LOOK_INTERVAL);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -420,7 +420,7 @@ impl Nodes {
     }
 
     /// Proposes at a leader without waiting for the response.
-    pub fn propose(&self, leader: u64, body: Bytes, flush: FlushPolicy) -> Answer {
+    pub fn propose(&self, leader: u64, body: Bytes, flush: FlushPolicy) -> ProposalReceiver {
         let group = self.group(leader);
         let term = group.leadership().borrow().term;
         let proposal = Proposal { kind: EntryKind::Command, flush, body };
@@ -429,34 +429,34 @@ impl Nodes {
 
     /// Like [`Nodes::propose`], but waits until the entry is in the leader's log. There must be no concurrent
     /// proposals.
-    pub fn append(&self, leader: u64, body: Bytes, flush: FlushPolicy) -> (LogIndex, Answer) {
+    pub fn append(&self, leader: u64, body: Bytes, flush: FlushPolicy) -> (LogIndex, ProposalReceiver) {
         let log = self.group(leader).log().clone();
         let before = log.last();
-        let answer = self.propose(leader, body, flush);
+        let response = self.propose(leader, body, flush);
         let (_, index) = self.until("an appended proposal", || log.last().filter(|last| before < Some(*last)));
-        (index, answer)
+        (index, response)
     }
 
     /// Like [`Nodes::append`] for several texts at once, because an isolated leader accepts proposals only during its
     /// lease.
-    pub fn append_all(&self, leader: u64, texts: impl Iterator<Item = String>) -> (LogIndex, Vec<Answer>) {
+    pub fn append_all(&self, leader: u64, texts: impl Iterator<Item = String>) -> (LogIndex, Vec<ProposalReceiver>) {
         let log = self.group(leader).log().clone();
         let (_, before) = log.last().expect("a leader has entries");
-        let answers: Vec<_> = texts.map(|text| self.propose(leader, body(&text, 0), FlushPolicy::Now)).collect();
-        let last = LogIndex(before.0 + answers.len() as u64);
+        let responses: Vec<_> = texts.map(|text| self.propose(leader, body(&text, 0), FlushPolicy::Now)).collect();
+        let last = LogIndex(before.0 + responses.len() as u64);
         self.until_true("appended proposals", || log.last().is_some_and(|(_, index)| index >= last));
-        (last, answers)
+        (last, responses)
     }
 
-    pub fn answer(&self, answer: Answer) -> Result<(LogIndex, CommandResponse), ProposeError> {
-        let answer = self.runtime.block_on(async { tokio::time::timeout(PATIENCE, answer).await });
-        outcome(answer.expect("a response in time").expect("the core answers"))
+    pub fn answer(&self, response: ProposalReceiver) -> Result<(LogIndex, CommandResponse), ProposeError> {
+        let response = self.runtime.block_on(async { tokio::time::timeout(TIMEOUT, response).await });
+        outcome(response.expect("a response in time").expect("the core answers"))
     }
 
     /// Proposes at the current leader, and waits until it has applied the entry.
     pub fn write(&self, text: &str) -> LogIndex {
         let id = *self.running().first().expect("a node runs");
-        let write = self.node(id).propose(GROUP, body(text, 0), FlushPolicy::Now, Instant::now() + PATIENCE);
+        let write = self.node(id).propose(GROUP, body(text, 0), FlushPolicy::Now, Instant::now() + TIMEOUT);
         self.runtime.block_on(write).unwrap().0
     }
 

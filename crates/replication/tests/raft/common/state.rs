@@ -189,9 +189,9 @@ pub const PANIC_APPLIED: &str = "panic when applied";
 pub const PANIC: &str = "panic";
 
 /// Checks only for [`PANIC`].
-pub struct NoTap;
+pub struct NoopListener;
 
-impl AppendListener for NoTap {
+impl AppendListener for NoopListener {
     fn entry_appended(&self, _: Term, _: LogIndex, _: EntryKind, body: &Bytes) {
         assert!(text_of(body) != PANIC, "as the test wants it");
     }

@@ -41,7 +41,8 @@ fn record(batch: Bytes) -> Record {
 }
 
 fn back(record: &Record, is_fifo: bool) -> (Message, SystemProperties) {
-    let mut message = to_message(record, Place { topic: &topic(), partition: PARTITION, is_fifo, host: "other" });
+    let mut message =
+        to_message(record, RecordLocation { topic: &topic(), partition: PARTITION, is_fifo, host: "other" });
     let system = message.system_properties.take().unwrap();
     (message, system)
 }

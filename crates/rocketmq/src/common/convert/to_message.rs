@@ -26,7 +26,7 @@ use crate::proto::{DeadLetterQueue, Encoding, Message, Resource, SystemPropertie
 
 /// A record's location.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Place<'a> {
+pub(crate) struct RecordLocation<'a> {
     /// The topic as the client names it.
     pub(crate) topic: &'a Resource,
     pub(crate) partition: TopicPartition,
@@ -37,7 +37,7 @@ pub(crate) struct Place<'a> {
 }
 
 /// Converts a record to a message.
-pub(crate) fn to_message(record: &Record, place: Place<'_>) -> Message {
+pub(crate) fn to_message(record: &Record, place: RecordLocation<'_>) -> Message {
     let parsed = Headers::of(record);
     let group = message_group(record, place.is_fifo);
     let keys = match (parsed.text(KEYS_HEADER), &record.key) {

@@ -54,8 +54,8 @@ async fn change_by<B: MessageApi>(
             Some(policy) => policy.delay_ms(server.broker.attempts(consumer.clone(), receipt).await?),
             None => 0,
         };
-        let receipt = match context.gives_back {
-            true => server.broker.give_back(consumer.clone(), receipt).await?,
+        let receipt = match context.releases {
+            true => server.broker.release_message(consumer.clone(), receipt).await?,
             false if is_suspended => server.broker.suspend(consumer.clone(), receipt, requested_ms).await?,
             false => server.broker.change_invisible(consumer.clone(), receipt, requested_ms.max(least_ms)).await?,
         };

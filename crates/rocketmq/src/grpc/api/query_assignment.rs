@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use duolog_broker::api::messages::MessageApi;
 use duolog_broker::api::{TopicRef, TopicView};
-use duolog_types::{AssignmentStrategy, Rooms};
+use duolog_types::{AssignmentStrategy, MachineRooms};
 
 use super::query_route::queue_of;
 use crate::common::allocation::{assigned, nearby};
@@ -58,7 +58,7 @@ pub(crate) async fn handle<B: MessageApi>(
 /// Allocates queues by machine room. A node's room follows its advertised host, a consumer's its source address.
 fn in_rooms<B: MessageApi>(
     server: &ServerState<B>,
-    rooms: &Rooms,
+    rooms: &MachineRooms,
     topic: &TopicView,
     consumers: &[String],
     context: &RequestContext,

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep_until};
 use super::invisible_ms;
 use super::query_assignment::ANY_QUEUE;
 use super::query_route::node_named;
-use crate::common::convert::{Place, to_message};
+use crate::common::convert::{RecordLocation, to_message};
 use crate::common::error_codes::RequestError;
 use crate::common::receipt_handle;
 use crate::common::time::{from_duration, to_duration};
@@ -51,7 +51,7 @@ pub(crate) async fn handle<B: MessageApi>(
     context: RequestContext,
     mut request: ReceiveMessageRequest,
 ) -> Result<Vec<Message>, RequestError> {
-    if !server.responses.has_room_soon(&context).await {
+    if !server.responses.wait_for_capacity(&context).await {
         return Ok(Vec::new());
     }
     let mut queue = request.message_queue.clone().unwrap_or_default();
@@ -276,7 +276,7 @@ async fn here<B: MessageApi>(
     server.metrics.delivered_messages.inc_by(delivered.len() as u64);
     let host = server.own_address.as_str();
     let message = |delivered: &DeliveredMessage| {
-        let place = Place { topic: resource, partition: delivered.partition, is_fifo, host };
+        let place = RecordLocation { topic: resource, partition: delivered.partition, is_fifo, host };
         let mut message = to_message(&delivered.record, place);
         let system = message.system_properties.get_or_insert_default();
         system.receipt_handle = Some(receipt_handle::write_receipt(&delivered.receipt));

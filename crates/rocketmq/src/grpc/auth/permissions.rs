@@ -22,7 +22,7 @@ use crate::proto::{
     Resource, SendMessageRequest, Settings, SyncLiteSubscriptionRequest, UpdateOffsetRequest,
 };
 
-type Needs = Result<Vec<Action>, RequestError>;
+type ActionsResult = Result<Vec<Action>, RequestError>;
 
 const PUB: &[AclOperation] = &[AclOperation::Write];
 const SUB: &[AclOperation] = &[AclOperation::Read];
@@ -42,7 +42,7 @@ fn group(resource: Option<&Resource>) -> Result<Action, RequestError> {
 }
 
 /// Producers name no group.
-fn if_named(named: Option<&Resource>) -> Needs {
+fn if_named(named: Option<&Resource>) -> ActionsResult {
     named.into_iter().filter(|named| !named.name.is_empty()).map(|named| group(Some(named))).collect()
 }
 
@@ -71,7 +71,7 @@ fn consuming<'a, B: MessageApi>(
     group: Option<&Resource>,
     named: Option<&Resource>,
     receipts: impl Iterator<Item = &'a str>,
-) -> Needs {
+) -> ActionsResult {
     let mut needs = vec![self::group(group)?];
     if named.is_some() {
         needs.push(topic(SUB, named)?);
@@ -87,7 +87,7 @@ fn consuming<'a, B: MessageApi>(
 }
 
 /// Permissions to end a transaction or recall a message.
-fn sent<B: MessageApi>(server: &ServerState<B>, named: Option<&Resource>, handle: &str) -> Needs {
+fn sent<B: MessageApi>(server: &ServerState<B>, named: Option<&Resource>, handle: &str) -> ActionsResult {
     let mut needs = Vec::new();
     if named.is_some() {
         needs.push(topic(PUB, named)?);
@@ -101,7 +101,7 @@ fn sent<B: MessageApi>(server: &ServerState<B>, named: Option<&Resource>, handle
 macro_rules! guarded {
     ($($request:ident: |$self:ident, $server:ident| $needs:expr;)*) => {$(
         impl RequiredActions for $request {
-            fn needs<B: MessageApi>(&self, $server: &ServerState<B>) -> Needs {
+            fn needs<B: MessageApi>(&self, $server: &ServerState<B>) -> ActionsResult {
                 let $self = self;
                 $needs
             }

@@ -369,14 +369,14 @@ mod tests {
         let clients = clients();
         let command = TelemetryCommand::default();
         assert!(!clients.send_to_producer("t", 0, &command, anybody));
-        let mut asked = two_producers(&clients);
+        let mut requested = two_producers(&clients);
         assert!(clients.has_producer("t", anybody) && !clients.has_producer("other", anybody));
         assert!(
             clients.send_to_producer("t", 0, &command, anybody) && clients.send_to_producer("t", 2, &command, anybody)
         );
         assert!(!clients.send_to_producer("other", 0, &command, anybody));
-        assert!(asked.iter_mut().all(|receiver| receiver.try_recv().is_ok() && receiver.try_recv().is_err()));
-        drop(asked.remove(0));
+        assert!(requested.iter_mut().all(|receiver| receiver.try_recv().is_ok() && receiver.try_recv().is_err()));
+        drop(requested.remove(0));
         assert!(clients.send_to_producer("t", 0, &command, anybody), "the other one is there");
         clients.remove("b");
         assert!(!clients.send_to_producer("t", 0, &command, anybody));
@@ -386,13 +386,13 @@ mod tests {
     fn half_message_senders_are_checked_first() {
         let clients = clients();
         let ask = |turn| clients.send_to_producer("t", turn, &TelemetryCommand::default(), anybody);
-        let mut asked = two_producers(&clients);
+        let mut requested = two_producers(&clients);
         clients.publishes("b", "t");
         assert!(ask(0) && ask(2));
-        assert_eq!((asked[0].len(), asked[1].len()), (0, 2));
+        assert_eq!((requested[0].len(), requested[1].len()), (0, 2));
         assert!(ask(1));
-        assert_eq!((asked[0].len(), asked[1].len()), (1, 2), "the other one may know");
-        drop(asked.pop());
+        assert_eq!((requested[0].len(), requested[1].len()), (1, 2), "the other one may know");
+        drop(requested.pop());
         assert!(ask(0), "it is there");
     }
 
@@ -417,9 +417,9 @@ mod tests {
         let (sender, mut received) = mpsc::channel(4);
         clients.attach(&context("a"), sender).unwrap();
         let ask = |may: &dyn Fn(&RequestContext) -> bool| {
-            let asked = clients.send_to_producer("t", 0, &TelemetryCommand::default(), may);
-            assert_eq!(clients.has_producer("t", may), asked);
-            asked
+            let requested = clients.send_to_producer("t", 0, &TelemetryCommand::default(), may);
+            assert_eq!(clients.has_producer("t", may), requested);
+            requested
         };
         clients.publishes("a", "t");
         assert!(!ask(&anybody), "its settings are not known yet");

@@ -101,9 +101,9 @@ mod tests {
     fn producer_keeps_own_settings_and_receives_limits() {
         let topics = vec![Resource { resource_namespace: String::new(), name: "t".to_owned() }];
         let publishing = Publishing { topics: topics.clone(), ..Publishing::default() };
-        let mut asked = Settings { pub_sub: Some(PubSub::Publishing(publishing)), ..Settings::default() };
-        asked.set_client_type(ClientType::Producer);
-        let told = negotiate(asked, false, &GroupConfig::default());
+        let mut requested = Settings { pub_sub: Some(PubSub::Publishing(publishing)), ..Settings::default() };
+        requested.set_client_type(ClientType::Producer);
+        let told = negotiate(requested, false, &GroupConfig::default());
         assert_eq!(told.client_type(), ClientType::Producer);
         let Some(PubSub::Publishing(publishing)) = told.pub_sub else { panic!("the variant must not change") };
         assert_eq!((publishing.topics, publishing.max_body_size), (topics, 4 << 20));
@@ -114,16 +114,17 @@ mod tests {
 
     #[test]
     fn consumer_receives_order_and_backoff_settings() {
-        let asked = Settings { pub_sub: Some(PubSub::Subscription(Subscription::default())), ..Settings::default() };
-        let told = negotiate(asked.clone(), true, &GroupConfig::default());
+        let requested =
+            Settings { pub_sub: Some(PubSub::Subscription(Subscription::default())), ..Settings::default() };
+        let told = negotiate(requested.clone(), true, &GroupConfig::default());
         let Some(PubSub::Subscription(subscription)) = told.pub_sub else { panic!("the variant must not change") };
         assert_eq!((subscription.fifo, subscription.receive_batch_size), (Some(true), Some(32)));
         assert_eq!(told.backoff_policy.as_ref().unwrap().max_attempts, 17);
         assert!(matches!(told.backoff_policy.unwrap().strategy, Some(Strategy::CustomizedBackoff(_))));
         let user_agent = Some(Ua { language: Language::NodeJs.into(), ..Ua::default() });
-        let node_js = negotiate(Settings { user_agent, ..asked.clone() }, true, &GroupConfig::default());
+        let node_js = negotiate(Settings { user_agent, ..requested.clone() }, true, &GroupConfig::default());
         assert!(matches!(node_js.backoff_policy.unwrap().strategy, Some(Strategy::ExponentialBackoff(_))));
-        let own = Settings { backoff_policy: Some(RetryPolicy { max_attempts: 3, strategy: None }), ..asked };
+        let own = Settings { backoff_policy: Some(RetryPolicy { max_attempts: 3, strategy: None }), ..requested };
         assert_eq!(negotiate(own.clone(), false, &GroupConfig::default()).backoff_policy.unwrap().max_attempts, 3);
         let group = GroupConfig::new([("retry.max.times", "1"), ("retry.policy", "exponential")]).unwrap();
         let policy = negotiate(own, false, &group).backoff_policy.unwrap();

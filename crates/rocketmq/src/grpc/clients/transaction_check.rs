@@ -15,7 +15,7 @@ use duolog_types::{MessageType, NodeId};
 use prost::Message as _;
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::common::convert::{Place, to_message};
+use crate::common::convert::{RecordLocation, to_message};
 use crate::common::receipt_handle;
 use crate::grpc::auth::access::{authorize, verify_signature};
 use crate::grpc::auth::permissions;
@@ -68,13 +68,13 @@ pub(crate) async fn relay<B: MessageApi>(server: ServerState<B>) {
 
 async fn send_due_checks<B: MessageApi>(server: &ServerState<B>) {
     let mut elsewhere: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
-    let mut asked = Vec::new();
+    let mut requested = Vec::new();
     for orphan in server.broker.due_checks().await {
         let command = question(server, &orphan);
         // Rotate per message. With a shared counter, a message could reach the same producer every time.
         let turn = orphan.handle.index.0 + u64::from(orphan.checks);
         if check_locally(server, &orphan.topic, turn, &command) {
-            asked.push((orphan.handle, orphan.checks));
+            requested.push((orphan.handle, orphan.checks));
             continue;
         }
         let nodes = match elsewhere.entry(orphan.topic.clone()) {
@@ -82,14 +82,14 @@ async fn send_due_checks<B: MessageApi>(server: &ServerState<B>) {
             Entry::Vacant(new) => new.insert(server.broker.nodes_with_publishers(&orphan.topic).await),
         };
         if check_remotely(server, nodes, &orphan.topic, turn, command.encode_to_vec().into()).await {
-            asked.push((orphan.handle, orphan.checks));
+            requested.push((orphan.handle, orphan.checks));
         } else {
             tracing::debug!(topic = orphan.topic, checks = orphan.checks, "no producer for transaction check");
         }
     }
-    if !asked.is_empty() {
-        server.metrics.checks.inc_by(asked.len() as u64);
-        server.broker.record_checks(asked).await;
+    if !requested.is_empty() {
+        server.metrics.checks.inc_by(requested.len() as u64);
+        server.broker.record_checks(requested).await;
     }
 }
 
@@ -128,7 +128,7 @@ fn question<B: MessageApi>(server: &ServerState<B>, orphan: &TransactionCheck) -
     let is_fifo = head.is_ok_and(|head| head.message_type == MessageType::Fifo);
     let host = server.own_address.as_str();
     let mut message =
-        to_message(&orphan.record, Place { topic: &topic, partition: orphan.handle.partition, is_fifo, host });
+        to_message(&orphan.record, RecordLocation { topic: &topic, partition: orphan.handle.partition, is_fifo, host });
     message.user_properties.insert(CHECK_TIMES.to_owned(), (orphan.checks + 1).to_string());
     message.system_properties.get_or_insert_default().delivery_attempt = Some(1);
     let message_id = message.system_properties.as_ref().map(|system| system.message_id.clone()).unwrap_or_default();

@@ -35,7 +35,7 @@ use tonic::codegen::{BoxFuture, Service, http};
 use tonic::server::NamedService;
 
 use crate::config::RocketmqConfig;
-use crate::grpc::limits::request_limits::{Scanner, Shape};
+use crate::grpc::limits::request_limits::{MessageSchema, Scanner};
 use crate::grpc::request_context::FORWARDED;
 use crate::metrics::RocketmqMetrics;
 
@@ -113,7 +113,7 @@ where
         let is_forwarded = request.headers().contains_key(FORWARDED);
         let is_signed = (self.budgets.is_signed)(request.headers());
         let path = request.uri().path();
-        let (is_stream, shape) = (path.ends_with(STREAM_PATH_END), Shape::of_path(path));
+        let (is_stream, shape) = (path.ends_with(STREAM_PATH_END), MessageSchema::of_path(path));
         let permits = Arc::new(Permits::new(self.budgets.metrics.clone()));
         let budget = if is_forwarded { &self.budgets.nodes } else { &self.budgets.clients };
         let request = request.map(|body| BudgetedBody {
@@ -169,7 +169,7 @@ impl Drop for Permits {
 }
 
 /// Resolves to `None` if the wait for a permit times out.
-type Admitting = Pin<Box<dyn Future<Output = Option<MemoryPermit>> + Send>>;
+type PermitFuture = Pin<Box<dyn Future<Output = Option<MemoryPermit>> + Send>>;
 
 /// A request body. A unary request with more than one message is rejected.
 pub(crate) struct BudgetedBody<T> {
@@ -181,7 +181,7 @@ pub(crate) struct BudgetedBody<T> {
     is_stream: bool,
     is_signed: bool,
     /// A frame that waits for its permit, and the permit's size.
-    waiting: Option<(Frame<Bytes>, Admitting, usize)>,
+    waiting: Option<(Frame<Bytes>, PermitFuture, usize)>,
     /// Start time of the current message.
     began: Instant,
     stall_max: Duration,
@@ -235,7 +235,7 @@ where
             return Poll::Ready(Some(Ok(frame)));
         }
         let (budget, wait_max) = (this.budget.clone(), this.stall_max / 2);
-        let mut admitting: Admitting = Box::pin(async move { timeout(wait_max, budget.admit(bytes)).await.ok() });
+        let mut admitting: PermitFuture = Box::pin(async move { timeout(wait_max, budget.admit(bytes)).await.ok() });
         match admitting.as_mut().poll(context) {
             Poll::Ready(permit) => Poll::Ready(Some(this.admitted(permit, bytes, frame))),
             Poll::Pending => {
@@ -291,7 +291,7 @@ impl<T> BudgetedBody<T> {
 #[derive(Debug, PartialEq, Eq)]
 struct Messages {
     bytes_max: usize,
-    shape: Shape,
+    shape: MessageSchema,
     prefix: [u8; PREFIX_BYTES],
     /// Bytes of the prefix that were read.
     prefix_read: usize,
@@ -305,7 +305,7 @@ struct Messages {
 }
 
 impl Messages {
-    fn new(bytes_max: usize, shape: Shape) -> Self {
+    fn new(bytes_max: usize, shape: MessageSchema) -> Self {
         Self {
             bytes_max,
             shape,
@@ -314,7 +314,7 @@ impl Messages {
             length: 0,
             read: 0,
             has_permit: false,
-            walk: Scanner::new(Shape::Plain, 0),
+            walk: Scanner::new(MessageSchema::Plain, 0),
             begun: 0,
         }
     }
@@ -344,7 +344,7 @@ impl Messages {
                 let [is_compressed, length @ ..] = self.prefix;
                 self.length = usize::try_from(u32::from_be_bytes(length)).unwrap_or(usize::MAX);
                 let is_decoded = is_compressed == 0 && self.length <= self.bytes_max;
-                self.walk = Scanner::new(if is_decoded { self.shape } else { Shape::Plain }, self.length);
+                self.walk = Scanner::new(if is_decoded { self.shape } else { MessageSchema::Plain }, self.length);
                 self.begun += 1;
             }
             let (now, rest) = bytes.split_at(bytes.len().min(self.length - self.read));
@@ -378,7 +378,7 @@ mod tests {
 
     /// Permit sizes requested when the bytes arrive in frames of this size.
     fn wanted(bytes: &[u8], frame_bytes: usize) -> (Vec<usize>, Messages) {
-        let mut messages = Messages::new(1 << 20, Shape::Plain);
+        let mut messages = Messages::new(1 << 20, MessageSchema::Plain);
         let wanted = bytes.chunks(frame_bytes).map(|frame| messages.read(frame).unwrap());
         (wanted.filter(|wanted| *wanted > 0).collect(), messages)
     }
@@ -399,10 +399,10 @@ mod tests {
 
     #[test]
     fn announced_but_unsent_bytes_take_no_permit() {
-        let mut messages = Messages::new(1 << 20, Shape::Plain);
+        let mut messages = Messages::new(1 << 20, MessageSchema::Plain);
         assert_eq!(messages.read(&message(500_000)[..UNADMITTED_BYTES_MAX]).unwrap(), 0);
         assert!(!messages.is_between());
-        let mut messages = Messages::new(1 << 20, Shape::SendMessage);
+        let mut messages = Messages::new(1 << 20, MessageSchema::SendMessage);
         assert_eq!(messages.read(&message((1 << 20) + 1)).unwrap(), 0, "too large: it is rejected");
     }
 }

@@ -20,7 +20,7 @@ const VARINT_BYTES_MAX: u32 = 10;
 
 /// A protobuf message type that may contain elements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Shape {
+pub(crate) enum MessageSchema {
     /// A type without elements, or an unknown one.
     Plain,
     SendMessage,
@@ -50,16 +50,16 @@ pub(crate) enum Shape {
 /// A field of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Field {
-    One(Shape),
+    One(MessageSchema),
     /// An item of a repeated field.
-    Element(Shape),
+    Element(MessageSchema),
     /// A property or key of a message.
     Property,
     /// Packed small integers; each byte may be one element.
     Numbers,
 }
 
-impl Shape {
+impl MessageSchema {
     /// The request type of an RPC path.
     pub(crate) fn of_path(path: &str) -> Self {
         match path.rsplit('/').next() {
@@ -119,7 +119,7 @@ pub(crate) struct Scanner {
     /// Bytes read or skipped.
     position: usize,
     /// Enclosing messages and their end positions, innermost last. The schema bounds the depth.
-    enclosing: Vec<(Shape, usize)>,
+    enclosing: Vec<(MessageSchema, usize)>,
     /// Bytes still to skip.
     skipping: usize,
     next: Next,
@@ -132,7 +132,7 @@ pub(crate) struct Scanner {
 
 impl Scanner {
     /// Creates a scanner for a request of `length` bytes.
-    pub(crate) fn new(shape: Shape, length: usize) -> Self {
+    pub(crate) fn new(shape: MessageSchema, length: usize) -> Self {
         let mut walk = Self {
             position: 0,
             enclosing: Vec::new(),
@@ -202,11 +202,11 @@ impl Scanner {
                     }
                     Field::Property => {
                         self.count_property()?;
-                        self.enter(Shape::Plain, length);
+                        self.enter(MessageSchema::Plain, length);
                     }
                     Field::Numbers => {
                         self.count_elements(length)?;
-                        self.enter(Shape::Plain, length);
+                        self.enter(MessageSchema::Plain, length);
                     }
                 }
                 Ok(())
@@ -220,7 +220,7 @@ impl Scanner {
         if number == 0 {
             return Err(self.malformed("invalid field number"));
         }
-        let field = self.enclosing.last().map_or(Field::One(Shape::Plain), |(shape, _)| shape.field(number));
+        let field = self.enclosing.last().map_or(Field::One(MessageSchema::Plain), |(shape, _)| shape.field(number));
         match tag & 7 {
             0 => {
                 self.next = Next::Value;
@@ -247,9 +247,9 @@ impl Scanner {
         Ok(length)
     }
 
-    fn enter(&mut self, shape: Shape, length: usize) {
+    fn enter(&mut self, shape: MessageSchema, length: usize) {
         match shape {
-            Shape::Plain => self.skipping = length,
+            MessageSchema::Plain => self.skipping = length,
             shape => self.enclosing.push((shape, self.position + length)),
         }
     }
@@ -301,7 +301,7 @@ mod tests {
     use crate::proto::*;
 
     /// Returns the scan result and asserts that it does not depend on the framing.
-    fn walk(shape: Shape, bytes: &[u8]) -> Result<(), (Code, String)> {
+    fn walk(shape: MessageSchema, bytes: &[u8]) -> Result<(), (Code, String)> {
         let in_frames_of = |size: usize| -> Result<(), Status> {
             let mut walk = Scanner::new(shape, bytes.len());
             bytes.chunks(size).try_for_each(|frame| walk.read(frame))?;
@@ -324,13 +324,13 @@ mod tests {
         Endpoints { addresses: vec![Address::default(); addresses], ..Endpoints::default() }
     }
 
-    fn telemetry(settings: Settings) -> (Shape, Vec<u8>) {
+    fn telemetry(settings: Settings) -> (MessageSchema, Vec<u8>) {
         let command = TelemetryCommand { status: None, command: Some(Command::Settings(settings)) };
-        (Shape::Telemetry, command.encode_to_vec())
+        (MessageSchema::Telemetry, command.encode_to_vec())
     }
 
     /// Requests with `count` elements, one for each place where elements can occur.
-    fn requests(count: usize) -> Vec<(Shape, Vec<u8>)> {
+    fn requests(count: usize) -> Vec<(MessageSchema, Vec<u8>)> {
         let queue = || {
             let broker = Broker { endpoints: Some(endpoints(count)), ..Broker::default() };
             Some(MessageQueue { broker: Some(broker), ..MessageQueue::default() })
@@ -342,29 +342,38 @@ mod tests {
         let strategy = Some(retry_policy::Strategy::CustomizedBackoff(customized));
         let metric = Metric { endpoints: Some(endpoints(count)), ..Metric::default() };
         vec![
-            (Shape::SendMessage, SendMessageRequest { messages: vec![Message::default(); count] }.encode_to_vec()),
             (
-                Shape::AckMessage,
+                MessageSchema::SendMessage,
+                SendMessageRequest { messages: vec![Message::default(); count] }.encode_to_vec(),
+            ),
+            (
+                MessageSchema::AckMessage,
                 AckMessageRequest { entries: vec![AckMessageEntry::default(); count], ..Default::default() }
                     .encode_to_vec(),
             ),
             (
-                Shape::SyncLiteSubscription,
+                MessageSchema::SyncLiteSubscription,
                 SyncLiteSubscriptionRequest { lite_topic_set: vec![String::new(); count], ..Default::default() }
                     .encode_to_vec(),
             ),
             (
-                Shape::QueryRoute,
+                MessageSchema::QueryRoute,
                 QueryRouteRequest { endpoints: Some(endpoints(count)), ..Default::default() }.encode_to_vec(),
             ),
             (
-                Shape::QueryAssignment,
+                MessageSchema::QueryAssignment,
                 QueryAssignmentRequest { endpoints: Some(endpoints(count)), ..Default::default() }.encode_to_vec(),
             ),
-            (Shape::QueryOffset, QueryOffsetRequest { message_queue: queue(), ..Default::default() }.encode_to_vec()),
-            (Shape::OfQueue, ReceiveMessageRequest { message_queue: queue(), ..Default::default() }.encode_to_vec()),
             (
-                Shape::OfQueue,
+                MessageSchema::QueryOffset,
+                QueryOffsetRequest { message_queue: queue(), ..Default::default() }.encode_to_vec(),
+            ),
+            (
+                MessageSchema::OfQueue,
+                ReceiveMessageRequest { message_queue: queue(), ..Default::default() }.encode_to_vec(),
+            ),
+            (
+                MessageSchema::OfQueue,
                 GetOffsetRequest {
                     message_queue: Some(MessageQueue { accept_message_types: vec![1; count], ..Default::default() }),
                     ..Default::default()
@@ -394,9 +403,9 @@ mod tests {
         }
         // Unpacked encoding: tags and values alternate.
         let mut queue = [0x28_u8, 1].repeat(ELEMENTS_MAX + 1);
-        assert!(walk(Shape::MessageQueue, &queue).is_err());
+        assert!(walk(MessageSchema::MessageQueue, &queue).is_err());
         queue.truncate(2 * ELEMENTS_MAX);
-        assert_eq!(walk(Shape::MessageQueue, &queue), Ok(()));
+        assert_eq!(walk(MessageSchema::MessageQueue, &queue), Ok(()));
     }
 
     #[test]
@@ -414,12 +423,12 @@ mod tests {
             (messages, recover, command(Command::VerifyMessageCommand(verify)))
         };
         let half = PROPERTIES_MAX / 2;
-        assert_eq!(walk(Shape::SendMessage, &request(half, half).0), Ok(()));
+        assert_eq!(walk(MessageSchema::SendMessage, &request(half, half).0), Ok(()));
         let (messages, ..) = request(half, half + 1);
-        assert!(walk(Shape::SendMessage, &messages).unwrap_err().1.contains("properties and keys"));
+        assert!(walk(MessageSchema::SendMessage, &messages).unwrap_err().1.contains("properties and keys"));
         let (_, recover, verify) = request(PROPERTIES_MAX + 1, PROPERTIES_MAX + 1);
         for bytes in [recover, verify] {
-            assert!(walk(Shape::Telemetry, &bytes).unwrap_err().1.contains("properties and keys"));
+            assert!(walk(MessageSchema::Telemetry, &bytes).unwrap_err().1.contains("properties and keys"));
         }
     }
 
@@ -442,7 +451,7 @@ mod tests {
             (vec![0x0d, 1, 2, 3], "a value of 4 bytes, where 3 are left"),
             (hidden_in_group, "unknown wire type"),
         ] {
-            let (code, reason) = walk(Shape::SendMessage, &bytes).unwrap_err();
+            let (code, reason) = walk(MessageSchema::SendMessage, &bytes).unwrap_err();
             assert_eq!(code, Code::InvalidArgument);
             assert!(reason.contains(why), "{reason}, expected {why}");
         }
@@ -451,9 +460,9 @@ mod tests {
     #[test]
     fn unknown_fields_are_skipped() {
         let bytes = [0x78, 0xff, 0x01, 0x79, 1, 2, 3, 4, 5, 6, 7, 8, 0x7d, 1, 2, 3, 4, 0x7a, 2, 0xff, 0xff, 0x0a, 0];
-        assert_eq!(walk(Shape::SendMessage, &bytes), Ok(()));
+        assert_eq!(walk(MessageSchema::SendMessage, &bytes), Ok(()));
         assert!(SendMessageRequest::decode(&bytes[..]).is_ok_and(|request| request.messages.len() == 1));
-        assert_eq!(walk(Shape::Plain, &[0xff; 20]), Ok(()), "unknown types are not scanned");
-        assert_eq!(Shape::of_path("/apache.rocketmq.v2.MessagingService/Heartbeat"), Shape::Plain);
+        assert_eq!(walk(MessageSchema::Plain, &[0xff; 20]), Ok(()), "unknown types are not scanned");
+        assert_eq!(MessageSchema::of_path("/apache.rocketmq.v2.MessagingService/Heartbeat"), MessageSchema::Plain);
     }
 }

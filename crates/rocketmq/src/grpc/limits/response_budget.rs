@@ -21,7 +21,7 @@ use tonic::Status;
 use crate::grpc::request_context::RequestContext;
 
 /// How long a response may make no progress. It allows for the largest message on a slow link.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 /// Scans per timeout period. A timeout is detected at most one scan interval late.
 const SCANS: u32 = 4;
 
@@ -33,7 +33,7 @@ const CAPACITY_CHECKS: u32 = 20;
 
 /// A front end's open responses.
 pub(crate) struct UnreadResponses {
-    patience: Duration,
+    idle_timeout: Duration,
     bytes: Mutex<Bytes>,
     open: Mutex<HashMap<u64, Weak<dyn Watched>>>,
     next: AtomicU64,
@@ -59,12 +59,12 @@ pub(crate) struct Counted {
 
 /// A type-erased open response.
 trait Watched: Send + Sync {
-    /// Aborts the response if no item was read for `patience`.
-    fn scan(&self, now: Instant, patience: Duration);
+    /// Aborts the response if no item was read for `idle_timeout`.
+    fn scan(&self, now: Instant, idle_timeout: Duration);
 }
 
 /// A response's remaining items, in order.
-pub(crate) struct Unread<T> {
+pub(crate) struct UnreadItems<T> {
     response: Arc<Remaining<T>>,
     /// The registry and this response's key; `None` if it never had items.
     watched: Option<(Arc<UnreadResponses>, u64)>,
@@ -82,8 +82,8 @@ struct Left<T> {
 }
 
 impl UnreadResponses {
-    pub(crate) fn new(patience: Duration) -> Self {
-        Self { patience, bytes: Mutex::default(), open: Mutex::default(), next: AtomicU64::new(0) }
+    pub(crate) fn new(idle_timeout: Duration) -> Self {
+        Self { idle_timeout, bytes: Mutex::default(), open: Mutex::default(), next: AtomicU64::new(0) }
     }
 
     /// Whether a client may get more messages.
@@ -95,7 +95,7 @@ impl UnreadResponses {
     }
 
     /// Like `has_capacity`, but waits briefly for capacity.
-    pub(crate) async fn has_room_soon(&self, context: &RequestContext) -> bool {
+    pub(crate) async fn wait_for_capacity(&self, context: &RequestContext) -> bool {
         for _ in 0..CAPACITY_CHECKS {
             if self.has_capacity(context) {
                 return true;
@@ -120,7 +120,7 @@ impl UnreadResponses {
         // Scan outside the lock, because aborting a response takes other locks.
         let open: Vec<Arc<dyn Watched>> = self.open.lock().values().filter_map(Weak::upgrade).collect();
         for response in open {
-            response.scan(now, self.patience);
+            response.scan(now, self.idle_timeout);
         }
     }
 }
@@ -146,7 +146,7 @@ fn readers(context: &RequestContext) -> [Reader; 2] {
 
 /// Scans the open responses until the front end stops.
 pub(crate) async fn run(responses: Arc<UnreadResponses>, stop: CancellationToken) {
-    let mut ticks = interval(responses.patience / SCANS);
+    let mut ticks = interval(responses.idle_timeout / SCANS);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
@@ -156,7 +156,7 @@ pub(crate) async fn run(responses: Arc<UnreadResponses>, stop: CancellationToken
     }
 }
 
-impl<T: Send + 'static> Unread<T> {
+impl<T: Send + 'static> UnreadItems<T> {
     /// `give_up` receives the remaining items if the client reads nothing for too long.
     pub(crate) fn new(
         responses: &Arc<UnreadResponses>,
@@ -193,7 +193,7 @@ impl<T: Send + 'static> Unread<T> {
     }
 }
 
-impl<T> Drop for Unread<T> {
+impl<T> Drop for UnreadItems<T> {
     fn drop(&mut self) {
         if let Some((responses, number)) = &self.watched {
             responses.open.lock().remove(number);
@@ -202,7 +202,7 @@ impl<T> Drop for Unread<T> {
 }
 
 impl<T: Send> Watched for Remaining<T> {
-    fn scan(&self, now: Instant, patience: Duration) {
+    fn scan(&self, now: Instant, idle_timeout: Duration) {
         let mut left = self.0.lock();
         let (before, since) = left.seen;
         let count = left.items.len();
@@ -210,7 +210,7 @@ impl<T: Send> Watched for Remaining<T> {
             left.seen = (count, now);
             return;
         }
-        if count == 0 || now.saturating_duration_since(since) < patience {
+        if count == 0 || now.saturating_duration_since(since) < idle_timeout {
             return;
         }
         let Some(give_up) = left.give_up.take() else { return };
@@ -233,7 +233,7 @@ mod tests {
     async fn unread_response_times_out() {
         let responses = Arc::new(UnreadResponses::new(Duration::from_millis(50)));
         let (give_up, given_up) = oneshot::channel();
-        let unread = Unread::new(&responses, vec![1, 2, 3], |rest| give_up.send(rest).unwrap());
+        let unread = UnreadItems::new(&responses, vec![1, 2, 3], |rest| give_up.send(rest).unwrap());
         assert_eq!(unread.next().unwrap(), Some(1));
         let stop = CancellationToken::new();
         let scanning = tokio::spawn(run(responses, stop.clone()));
@@ -246,16 +246,16 @@ mod tests {
 
     #[test]
     fn active_reader_loses_nothing() {
-        let responses = Arc::new(UnreadResponses::new(PATIENCE));
-        let unread = Unread::new(&responses, vec![1, 2, 3], |_| panic!("the reader was not slow"));
+        let responses = Arc::new(UnreadResponses::new(TIMEOUT));
+        let unread = UnreadItems::new(&responses, vec![1, 2, 3], |_| panic!("the reader was not slow"));
         let begun = Instant::now();
         assert_eq!(unread.next().unwrap(), Some(1));
-        responses.scan(begun + 2 * PATIENCE);
+        responses.scan(begun + 2 * TIMEOUT);
         assert_eq!(unread.next().unwrap(), Some(2), "one was taken since");
-        responses.scan(begun + 3 * PATIENCE);
-        responses.scan(begun + 4 * PATIENCE - Duration::from_millis(1));
+        responses.scan(begun + 3 * TIMEOUT);
+        responses.scan(begun + 4 * TIMEOUT - Duration::from_millis(1));
         assert_eq!(unread.take(), [3]);
-        responses.scan(begun + 9 * PATIENCE);
+        responses.scan(begun + 9 * TIMEOUT);
         assert_eq!(unread.next().unwrap(), None);
     }
 
@@ -267,7 +267,7 @@ mod tests {
             context
         };
         let (greedy, neighbour, other) = (context("proxy", "a"), context("proxy", "b"), context("other", "c"));
-        let responses = Arc::new(UnreadResponses::new(PATIENCE));
+        let responses = Arc::new(UnreadResponses::new(TIMEOUT));
         let mut unread = Vec::new();
         while responses.has_capacity(&greedy) {
             unread.push(responses.count(&greedy, BYTES_MAX / 8));
@@ -289,24 +289,24 @@ mod tests {
 
     #[test]
     fn read_or_dropped_responses_are_not_tracked() {
-        let responses = Arc::new(UnreadResponses::new(PATIENCE));
+        let responses = Arc::new(UnreadResponses::new(TIMEOUT));
         let given_up = Arc::new(Mutex::new(Vec::new()));
         let give_up = || {
             let given_up = given_up.clone();
             move |rest: Vec<i32>| given_up.lock().extend(rest)
         };
         let begun = Instant::now();
-        let empty = Unread::new(&responses, Vec::new(), give_up());
+        let empty = UnreadItems::new(&responses, Vec::new(), give_up());
         assert_eq!((empty.next().unwrap(), responses.open.lock().len()), (None, 0));
         let (kept, dropped) =
-            (Unread::new(&responses, vec![1], give_up()), Unread::new(&responses, vec![2, 3], give_up()));
+            (UnreadItems::new(&responses, vec![1], give_up()), UnreadItems::new(&responses, vec![2, 3], give_up()));
         assert_eq!(responses.open.lock().len(), 2);
         drop(dropped);
         assert_eq!(responses.open.lock().len(), 1);
-        responses.scan(begun + PATIENCE / 2);
+        responses.scan(begun + TIMEOUT / 2);
         assert!(given_up.lock().is_empty(), "not timed out yet");
         for _ in 0..2 {
-            responses.scan(begun + 2 * PATIENCE);
+            responses.scan(begun + 2 * TIMEOUT);
             assert_eq!(*given_up.lock(), [1], "once");
         }
         drop(kept);

@@ -35,12 +35,12 @@ const TIMEOUT_MIN: Duration = Duration::from_millis(50);
 type Client = MessagingServiceClient<Channel>;
 
 /// Looks up a node's RocketMQ address, if it has one.
-pub(crate) type LookUp = Box<dyn Fn(NodeId) -> Option<RocketmqNode> + Send + Sync>;
+pub(crate) type NodeResolver = Box<dyn Fn(NodeId) -> Option<RocketmqNode> + Send + Sync>;
 
 /// The nodes that serve RocketMQ clients, including this one: configured nodes and those that joined later.
 pub(crate) struct Peers {
     nodes: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
-    look_up: LookUp,
+    lookup: NodeResolver,
     message_bytes_max: usize,
     metrics: Arc<RocketmqMetrics>,
 }
@@ -97,16 +97,16 @@ forward! {
 }
 
 impl Peers {
-    pub(crate) fn new(config: &RocketmqConfig, look_up: LookUp, metrics: Arc<RocketmqMetrics>) -> Self {
+    pub(crate) fn new(config: &RocketmqConfig, lookup: NodeResolver, metrics: Arc<RocketmqMetrics>) -> Self {
         let nodes = config.nodes.iter().map(|node| (node.id, Arc::new(Peer::new(node.clone())))).collect();
-        Self { nodes: RwLock::new(nodes), look_up, message_bytes_max: config.message_bytes_max, metrics }
+        Self { nodes: RwLock::new(nodes), lookup, message_bytes_max: config.message_bytes_max, metrics }
     }
 
     fn peer(&self, node: NodeId) -> Option<Arc<Peer>> {
         if let Some(peer) = self.nodes.read().get(&node) {
             return Some(peer.clone());
         }
-        let found = Arc::new(Peer::new((self.look_up)(node)?));
+        let found = Arc::new(Peer::new((self.lookup)(node)?));
         Some(self.nodes.write().entry(node).or_insert(found).clone())
     }
 
@@ -298,8 +298,8 @@ mod tests {
         let node = |(id, host): (u64, &&str)| RocketmqNode { id: NodeId(id), host: (*host).to_owned(), port: 8_081 };
         let nodes = (0..).zip(hosts).map(node).collect();
         let joined = RocketmqNode { id: NodeId(7), host: "joined".to_owned(), port: 8_081 };
-        let look_up = Box::new(move |id| Some(joined.clone()).filter(|node| node.id == id));
-        Peers::new(&RocketmqConfig { nodes, ..RocketmqConfig::default() }, look_up, Arc::default())
+        let lookup = Box::new(move |id| Some(joined.clone()).filter(|node| node.id == id));
+        Peers::new(&RocketmqConfig { nodes, ..RocketmqConfig::default() }, lookup, Arc::default())
     }
 
     #[test]

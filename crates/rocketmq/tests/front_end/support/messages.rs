@@ -147,7 +147,7 @@ impl MessageApi for FakeBroker {
         self.change_invisible(consumer, receipt, ms).await
     }
 
-    async fn give_back(&self, consumer: Consumer, receipt: ReceiptHandle) -> ItemResult<ReceiptHandle> {
+    async fn release_message(&self, consumer: Consumer, receipt: ReceiptHandle) -> ItemResult<ReceiptHandle> {
         self.change_invisible(consumer, receipt, 0).await
     }
 
@@ -204,9 +204,9 @@ impl MessageApi for FakeBroker {
     async fn relay_to(&self, node: NodeId, topic: &str, question: Bytes) -> bool {
         let sender = self.state.lock().questions.get(&node).cloned();
         let Some(sender) = sender else { return false };
-        let (asked, answer) = oneshot::channel();
+        let (asked, response) = oneshot::channel();
         let question = RelayRequest { topic: topic.to_owned(), question, asked };
-        sender.send(question).await.is_ok() && answer.await.unwrap_or(false)
+        sender.send(question).await.is_ok() && response.await.unwrap_or(false)
     }
 
     fn questions(&self) -> mpsc::Receiver<RelayRequest> {

@@ -36,11 +36,11 @@ impl Cluster {
     }
 
     fn at_leader<T>(&self, topic: &str, ask: impl Fn(&mut Client) -> Option<T>) -> T {
-        let mut answer = None;
+        let mut response = None;
         wait_for(&format!("the leader of {topic} answers"), LIMIT, || {
-            answer = self.leader_client(topic).and_then(|mut client| ask(&mut client));
-            answer.is_some()
+            response = self.leader_client(topic).and_then(|mut client| ask(&mut client));
+            response.is_some()
         });
-        answer.expect("just seen")
+        response.expect("just seen")
     }
 }

@@ -152,11 +152,11 @@ impl Client {
         let due = |i: usize| begin + interval * i as u32;
         std::thread::scope(|scope| {
             let received = scope.spawn(move || -> Vec<Produced> {
-                let answer = |i| {
+                let reply = |i| {
                     let response = receiver.receive::<ProduceRequest>(PRODUCE_VERSION).expect("a response to Produce");
                     produced(&response, due(i))
                 };
-                (0..count).map(answer).collect()
+                (0..count).map(reply).collect()
             });
             for i in 0..count {
                 // This sleep sets the rate; it does not wait for a condition.
@@ -176,12 +176,12 @@ impl Client {
     }
 
     /// Sends a maximum-size fetch from the start of a topic.
-    pub fn ask_for_everything(&mut self, topic: &str) -> io::Result<()> {
+    pub fn send_fetch_all(&mut self, topic: &str) -> io::Result<()> {
         self.send(FETCH_VERSION, &fetch_request(topic, 0, Duration::ZERO, i32::MAX))
     }
 
     /// Receives the response to the oldest such fetch.
-    pub fn answer_for_everything(&mut self) -> io::Result<Fetched> {
+    pub fn receive_fetch_all(&mut self) -> io::Result<Fetched> {
         let response = self.receive::<FetchRequest>(FETCH_VERSION)?;
         fetched(&response, 0)
     }

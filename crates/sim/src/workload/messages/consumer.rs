@@ -9,9 +9,9 @@ use std::time::Duration;
 use duolog_broker::api::messages::{Consumer, DeliveredMessage, Filter, MessageApi, ReceiptHandle, Receive};
 use duolog_broker::api::{GroupId, TopicRef};
 use duolog_chaos::history::Value;
-use duolog_chaos::history::messages::{Kind, MessageEvent, Outcome, Spot, WANTED_TAG};
+use duolog_chaos::history::messages::{Kind, MessageEvent, MessagePosition, Outcome, WANTED_TAG};
 use duolog_chaos::workload::messages::codec;
-use duolog_chaos::workload::messages::ledger::Debt;
+use duolog_chaos::workload::messages::ledger::Obligation;
 use tokio::time::{Instant, sleep};
 
 use super::{digest, ms, spot};
@@ -45,7 +45,7 @@ const SILENCE: Duration = Duration::from_millis(5_500);
 /// A delivered message that is to be acknowledged.
 #[derive(Clone, Copy)]
 struct Held {
-    spot: Spot,
+    spot: MessagePosition,
     value: Value,
     receipt: ReceiptHandle,
 }
@@ -178,16 +178,16 @@ impl Member {
     async fn change(&self, held: &Held, invisible: Duration) -> Option<ReceiptHandle> {
         let (consumer, recorder, receipt) = (self.consumer.clone(), self.clients.recorder.clone(), held.receipt);
         let asked_ms = recorder.now_ms();
-        let answer = self.clients.cluster.attempt(self.node, move |broker| async move {
+        let response = self.clients.cluster.attempt(self.node, move |broker| async move {
             broker.change_invisible(consumer, receipt, ms(invisible)).await
         });
-        let answer = answer.await;
-        let outcome = match &answer {
+        let response = response.await;
+        let outcome = match &response {
             Ok(_) => Outcome::Ok,
             Err(Failure::Final(error)) => Outcome::Refused(error.to_string()),
             Err(failure) => Outcome::Open(format!("{failure:?}")),
         };
-        let next = answer.ok();
+        let next = response.ok();
         self.clients.record(MessageEvent::Moved {
             asked_ms,
             time_ms: recorder.now_ms(),
@@ -208,15 +208,15 @@ impl Member {
             let receipts: Vec<ReceiptHandle> = held.iter().map(|held| held.receipt).collect();
             let (consumer, recorder) = (self.consumer.clone(), self.clients.recorder.clone());
             let asked_ms = recorder.now_ms();
-            let answer = self
+            let response = self
                 .clients
                 .cluster
                 .attempt(self.node, |broker| async move { Ok(broker.acknowledge(consumer, receipts).await) });
-            let answer = answer.await;
+            let response = response.await;
             let time_ms = recorder.now_ms();
             let mut open = Vec::new();
             for (at, held) in held.into_iter().enumerate() {
-                let outcome = match &answer {
+                let outcome = match &response {
                     Ok(results) => match &results[at] {
                         Ok(()) => Outcome::Ok,
                         // An earlier attempt may have consumed the receipt handle.
@@ -229,7 +229,7 @@ impl Member {
                 };
                 let is_known = !matches!(outcome, Outcome::Open(_));
                 if outcome == Outcome::Ok {
-                    self.clients.ledger.pay(Debt::Message, held.value);
+                    self.clients.ledger.pay(Obligation::Message, held.value);
                 }
                 let (spot, receipt) = (held.spot, digest(&held.receipt));
                 self.clients.record(MessageEvent::Settled { asked_ms, time_ms, spot, receipt, outcome });
@@ -245,7 +245,7 @@ impl Member {
         }
         // The outcome is still unknown. If the acknowledgement failed, the message is redelivered.
         for held in held {
-            self.clients.ledger.pay(Debt::Message, held.value);
+            self.clients.ledger.pay(Obligation::Message, held.value);
         }
     }
 }

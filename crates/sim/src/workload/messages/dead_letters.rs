@@ -2,8 +2,8 @@
 
 use duolog_broker::api::messages::dead_letter_topic;
 use duolog_broker::api::{BrokerApi, GroupId, TopicRef};
-use duolog_chaos::history::messages::{MessageEvent, Spot};
-use duolog_chaos::workload::messages::ledger::Debt;
+use duolog_chaos::history::messages::{MessageEvent, MessagePosition};
+use duolog_chaos::workload::messages::ledger::Obligation;
 use duolog_record::Record;
 use tokio::time::sleep;
 
@@ -45,8 +45,8 @@ fn take(clients: &Clients, topic: u16, record: &Record) {
     let is_ours = text("DLQ_ORIGIN_TOPIC") == Some(&clients.message_topic(topic).name);
     let offset = if is_ours { number("DLQ_ORIGIN_OFFSET") } else { -1 };
     let value = value_of(record);
-    clients.ledger.pay(Debt::Letter, value);
-    clients.ledger.pay(Debt::Message, value);
-    let origin = Spot { topic, partition: number("DLQ_ORIGIN_PARTITION") as i32, offset };
+    clients.ledger.pay(Obligation::Letter, value);
+    clients.ledger.pay(Obligation::Message, value);
+    let origin = MessagePosition { topic, partition: number("DLQ_ORIGIN_PARTITION") as i32, offset };
     clients.record(MessageEvent::DeadLetter { origin, value });
 }

@@ -6,7 +6,7 @@ use duolog_broker::api::messages::{DeferredHandle, Delivery, MessageApi};
 use duolog_chaos::history::Value;
 use duolog_chaos::history::messages::{Form, MessageEvent, Outcome};
 use duolog_chaos::workload::messages::codec;
-use duolog_chaos::workload::messages::ledger::Debt;
+use duolog_chaos::workload::messages::ledger::Obligation;
 use duolog_types::TimestampMs;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -49,7 +49,7 @@ async fn produce(clients: Clients, topic: u16, producer: u32, mut random: Random
         for _ in 0..SENDS_MAX {
             match send(&clients, &mut node, &letter).await {
                 Attempt::Acked(sent) => {
-                    clients.owe(Debt::Message, value);
+                    clients.owe(Obligation::Message, value);
                     // A message that is already due has no recall handle.
                     if let Some(handle) = sent.handle.filter(|_| codec::percent(value, "recall") < RECALLED_PERCENT) {
                         let is_late = codec::percent(value, "late") < LATE_PERCENT;
@@ -76,8 +76,8 @@ async fn recall(
     let mut is_first = true;
     for _ in 0..RECALLS_MAX {
         let asked_ms = clients.recorder.now_ms();
-        let answer = clients.cluster.attempt(node, move |broker| async move { broker.recall(handle).await }).await;
-        let outcome = match answer {
+        let response = clients.cluster.attempt(node, move |broker| async move { broker.recall(handle).await }).await;
+        let outcome = match response {
             Ok(()) => Outcome::Ok,
             // A message can be recalled only once, and an earlier attempt may have succeeded.
             Err(Failure::Final(error)) if is_first => Outcome::Refused(error.to_string()),
@@ -91,7 +91,7 @@ async fn recall(
                 is_first = false;
                 let outcome = Outcome::Open(error);
                 // The message may have been recalled, so do not wait for it.
-                clients.ledger.pay(Debt::Message, value);
+                clients.ledger.pay(Obligation::Message, value);
                 let time_ms = clients.recorder.now_ms();
                 clients.record(MessageEvent::Recalled { asked_ms, time_ms, topic, value, outcome });
                 node = clients.cluster.after(node);
@@ -100,7 +100,7 @@ async fn recall(
             }
         };
         if !matches!(outcome, Outcome::Refused(_)) {
-            clients.ledger.pay(Debt::Message, value);
+            clients.ledger.pay(Obligation::Message, value);
         }
         let time_ms = clients.recorder.now_ms();
         clients.record(MessageEvent::Recalled { asked_ms, time_ms, topic, value, outcome });

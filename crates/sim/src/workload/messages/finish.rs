@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use duolog_chaos::history::messages::{MessageEvent, Outcome, Spot};
+use duolog_chaos::history::messages::{MessageEvent, MessagePosition, Outcome};
 use duolog_chaos::history::{Event, Value};
 use tokio::time::{Instant, sleep};
 
@@ -24,7 +24,7 @@ pub async fn follow(clients: Clients, topic: u16, partition: i32) {
         match clients.cluster.read_topic(node, &name, partition, position).await {
             Ok(read) => {
                 for (offset, value) in read.values() {
-                    let (time_ms, spot) = (clients.recorder.now_ms(), Spot { topic, partition, offset });
+                    let (time_ms, spot) = (clients.recorder.now_ms(), MessagePosition { topic, partition, offset });
                     clients.record(MessageEvent::Read { time_ms, spot, value });
                     position = offset + 1;
                 }
@@ -93,7 +93,7 @@ async fn read_partition(clients: &Clients, topic: u16, partition: i32) {
             continue;
         };
         for (offset, value) in read.values() {
-            clients.record(MessageEvent::FinalRecord { spot: Spot { topic, partition, offset }, value });
+            clients.record(MessageEvent::FinalRecord { spot: MessagePosition { topic, partition, offset }, value });
             position = offset + 1;
         }
         if position >= read.high_watermark {

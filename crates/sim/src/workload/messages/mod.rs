@@ -10,9 +10,9 @@ mod transactions;
 
 use std::time::Duration;
 
-use duolog_chaos::history::messages::{Kind, MessageEvent, MessageTopic, Spot};
+use duolog_chaos::history::messages::{Kind, MessageEvent, MessagePosition, MessageTopic};
 use duolog_chaos::history::{Event, Sync};
-use duolog_chaos::workload::messages::ledger::Debt;
+use duolog_chaos::workload::messages::ledger::Obligation;
 use tokio::task::{JoinHandle, spawn_local};
 
 use super::Clients;
@@ -91,13 +91,13 @@ impl Clients {
         })
     }
 
-    fn owe(&self, debt: Debt, value: duolog_chaos::history::Value) {
+    fn owe(&self, debt: Obligation, value: duolog_chaos::history::Value) {
         self.ledger.owe(debt, value);
     }
 }
 
-fn spot(topic: u16, partition: u32, offset: i64) -> Spot {
-    Spot { topic, partition: i32::try_from(partition).unwrap_or(i32::MAX), offset }
+fn spot(topic: u16, partition: u32, offset: i64) -> MessagePosition {
+    MessagePosition { topic, partition: i32::try_from(partition).unwrap_or(i32::MAX), offset }
 }
 
 /// Sleeps to achieve about `per_second` at the busy level.

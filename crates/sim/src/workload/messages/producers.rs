@@ -6,7 +6,7 @@ use duolog_broker::api::messages::Delivery;
 use duolog_chaos::history::Value;
 use duolog_chaos::history::messages::{Form, Kind};
 use duolog_chaos::workload::messages::codec;
-use duolog_chaos::workload::messages::ledger::Debt;
+use duolog_chaos::workload::messages::ledger::Obligation;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -42,7 +42,7 @@ async fn plain(clients: Clients, topic: u16, producer: u32, mut random: Random) 
         let letter = Letter { topic, partition, value, form, delivery: Delivery::Now };
         let is_stored = matches!(send(&clients, &mut node, &letter).await, Attempt::Acked(_));
         if is_stored && clients.message_topic(topic).wants(value) {
-            clients.owe(if is_doomed { Debt::Letter } else { Debt::Message }, value);
+            clients.owe(if is_doomed { Obligation::Letter } else { Obligation::Message }, value);
         }
     }
 }
@@ -67,7 +67,7 @@ async fn ordered(clients: Clients, topic: u16, producer: u32, mut random: Random
         loop {
             match send(&clients, &mut node, &letter).await {
                 Attempt::Acked(_) => {
-                    clients.owe(Debt::Message, value);
+                    clients.owe(Obligation::Message, value);
                     break;
                 }
                 Attempt::Refused { is_elsewhere: false } => break,

@@ -46,11 +46,11 @@ pub async fn send(clients: &Clients, node: &mut usize, letter: &Letter) -> Attem
     let name = TopicRef::Name(clients.message_topic(topic).name.clone());
     let message = SendMessage { topic: name, partition, batch, delivery };
     let asked_ms = clients.recorder.now_ms();
-    let answer = clients
+    let response = clients
         .cluster
         .attempt(*node, |broker| async move { broker.send_messages(vec![message], 2_000).await.swap_remove(0) })
         .await;
-    let (outcome, offset) = match &answer {
+    let (outcome, offset) = match &response {
         Ok(sent) => (Outcome::Ok, sent.offset.map(|offset| offset.0)),
         Err(Failure::Refused) => (Outcome::Refused("not here".to_owned()), None),
         Err(Failure::Final(error)) => (Outcome::Refused(error.to_string()), None),
@@ -60,7 +60,7 @@ pub async fn send(clients: &Clients, node: &mut usize, letter: &Letter) -> Attem
     // Half and delayed messages have no offset yet. Ignore the offset of one that was already due.
     let offset = offset.filter(|_| !matches!(form, Form::Delayed { .. } | Form::Half { .. }));
     clients.record(MessageEvent::Sent { asked_ms, time_ms, topic, value, form, outcome, offset });
-    match answer {
+    match response {
         Ok(sent) => Attempt::Acked(sent),
         // Every message sent here is valid.
         Err(Failure::Final(error)) => panic!("a message was rejected: {error}"),

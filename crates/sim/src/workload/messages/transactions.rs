@@ -7,7 +7,7 @@ use duolog_broker::api::messages::{DeferredHandle, Delivery, MessageApi, Resolut
 use duolog_chaos::history::Value;
 use duolog_chaos::history::messages::{End, Form, MessageEvent, Outcome};
 use duolog_chaos::workload::messages::codec;
-use duolog_chaos::workload::messages::ledger::Debt;
+use duolog_chaos::workload::messages::ledger::Obligation;
 use duolog_types::TimestampMs;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep};
@@ -54,7 +54,7 @@ async fn produce(clients: Clients, topic: u16, producer: u32, mut random: Random
         let partition = random.below(PARTITIONS as u64) as i32;
         let letter = Letter { topic, partition, value, form: Form::Half { end, asked }, delivery };
         let Attempt::Acked(sent) = send(&clients, &mut node, &letter).await else { continue };
-        clients.owe(Debt::End, value);
+        clients.owe(Obligation::End, value);
         let handle = sent.handle.expect("a half message has a handle");
         if !asked {
             finish(&clients, node, Open { topic, value, handle, asked: false }).await;
@@ -132,9 +132,9 @@ async fn finish(clients: &Clients, mut node: usize, open: Open) {
         };
         if outcome == Outcome::Ok {
             if end == End::Commit {
-                clients.owe(Debt::Message, value);
+                clients.owe(Obligation::Message, value);
             }
-            clients.ledger.pay(Debt::End, value);
+            clients.ledger.pay(Obligation::End, value);
         }
         let (is_done, is_open) = (outcome == Outcome::Ok, matches!(outcome, Outcome::Open(_)));
         let transaction = digest(&handle);

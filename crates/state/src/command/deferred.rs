@@ -6,19 +6,19 @@ use serde::{Deserialize, Serialize};
 
 /// A change to the state of deferred messages.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum HiddenCommand {
+pub enum DeferredCommand {
     /// Counts transaction checks that were sent. The response lists those that were not counted concurrently.
     CheckBack {
         /// The half messages.
         due: Vec<CheckBack>,
     },
     /// Deletes a limited number of expired rolled-back or abandoned messages, oldest first.
-    Forget {
+    Expire {
         /// The leader's clock.
         now: TimestampMs,
     },
     /// Claims due transaction checks exclusively while a leader finds their producers. The check count does not change.
-    /// The response is that of [`HiddenCommand::CheckBack`].
+    /// The response is that of [`DeferredCommand::CheckBack`].
     Claim {
         /// The half messages.
         due: Vec<CheckBack>,

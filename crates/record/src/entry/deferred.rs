@@ -17,8 +17,8 @@ use serde::{Deserialize, Serialize};
 use super::{ENTRY_HEADER_BYTES, SLOT_BYTES, field};
 use crate::BATCH_HEADER_BYTES;
 
-/// Bytes of a [`Hidden`] before its batch.
-pub const HIDDEN_HEAD_BYTES: usize = 16;
+/// Bytes of a [`Deferred`] before its batch.
+pub const DEFERRED_HEAD_BYTES: usize = 16;
 /// Bytes of a [`Payload`].
 pub const PAYLOAD_BYTES: usize = 32;
 /// Bytes of a [`Close`].
@@ -40,7 +40,7 @@ impl Address {
 
 /// Why a message is deferred.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum HiddenReason {
+pub enum DeferredReason {
     /// A half message: its transaction has not ended.
     Half,
     /// A delayed message that is not due yet.
@@ -49,9 +49,9 @@ pub enum HiddenReason {
 
 /// The kind and due time of a deferred message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Hidden {
+pub struct Deferred {
     /// Why it is deferred.
-    pub reason: HiddenReason,
+    pub reason: DeferredReason,
     /// The first transaction check of a half message, or the delivery time of a delayed message.
     pub time: TimestampMs,
 }
@@ -91,21 +91,21 @@ pub struct Close {
     pub keep_until: TimestampMs,
 }
 
-impl Hidden {
+impl Deferred {
     pub(super) fn put(&self, out: &mut impl BufMut) {
         out.put_i64(self.time.0);
         out.put_u8(match self.reason {
-            HiddenReason::Half => 0,
-            HiddenReason::Delayed => 1,
+            DeferredReason::Half => 0,
+            DeferredReason::Delayed => 1,
         });
         out.put_bytes(0, 7);
     }
 
     pub(super) fn read(bytes: &[u8]) -> Result<Self, &'static str> {
-        let head: &[u8; HIDDEN_HEAD_BYTES] = bytes.first_chunk().ok_or("deferred message header is truncated")?;
+        let head: &[u8; DEFERRED_HEAD_BYTES] = bytes.first_chunk().ok_or("deferred message header is truncated")?;
         let reason = match head[8] {
-            0 => HiddenReason::Half,
-            1 => HiddenReason::Delayed,
+            0 => DeferredReason::Half,
+            1 => DeferredReason::Delayed,
             _ => return Err("unknown deferred message type"),
         };
         check_reserved(&head[9..])?;
@@ -129,7 +129,7 @@ impl Payload {
         let address =
             Address { index: LogIndex(u64::from_be_bytes(field(body, 0))), slot: u32::from_be_bytes(field(body, 16)) };
         let (start, size_bytes) = (u32::from_be_bytes(field(body, 20)), u32::from_be_bytes(field(body, 24)));
-        let is_behind_table = start as usize >= ENTRY_HEADER_BYTES + SLOT_BYTES + HIDDEN_HEAD_BYTES;
+        let is_behind_table = start as usize >= ENTRY_HEADER_BYTES + SLOT_BYTES + DEFERRED_HEAD_BYTES;
         let holds_a_batch = size_bytes as usize >= BATCH_HEADER_BYTES && start.checked_add(size_bytes).is_some();
         if !is_behind_table || !holds_a_batch {
             return Err("the payload's byte range cannot hold a deferred message");

@@ -32,7 +32,7 @@ pub struct Acquisition {
     exhausted: Vec<PendingMessage>,
     missed: Vec<PendingMessage>,
     held: Vec<PendingMessage>,
-    given_back: Vec<PendingMessage>,
+    released: Vec<PendingMessage>,
     count_max: usize,
     attempts_max: u32,
 }
@@ -79,13 +79,13 @@ impl Acquisition {
     }
 
     /// Releases a message acquired for redelivery. It stays due and its attempt count is restored.
-    pub fn give_back(&mut self, offset: Offset) {
+    pub fn release_message(&mut self, offset: Offset) {
         let is_it = |message: &PendingMessage| message.offset == offset;
         if let Some(at) = self.messages.iter().position(is_it) {
             let message = self.messages.remove(at);
-            self.given_back.push(PendingMessage { attempts: message.attempts - 1, ..message });
+            self.released.push(PendingMessage { attempts: message.attempts - 1, ..message });
         } else if let Some(at) = self.exhausted.iter().position(is_it) {
-            self.given_back.push(self.exhausted.remove(at));
+            self.released.push(self.exhausted.remove(at));
         }
     }
 
@@ -98,7 +98,7 @@ impl Acquisition {
         let follows = |message: &PendingMessage| missed.order.is_some() && message.order == missed.order;
         let behind = |message: &&PendingMessage| message.offset > offset && follows(message);
         let behind: Vec<Offset> = self.messages.iter().filter(behind).map(|message| message.offset).collect();
-        behind.into_iter().for_each(|offset| self.give_back(offset));
+        behind.into_iter().for_each(|offset| self.release_message(offset));
     }
 
     fn is_taken(&self, offset: Offset) -> bool {
@@ -117,7 +117,7 @@ impl PopQueue {
             exhausted: Vec::new(),
             missed: Vec::new(),
             held: Vec::new(),
-            given_back: Vec::new(),
+            released: Vec::new(),
             count_max,
             attempts_max,
         };
@@ -220,15 +220,15 @@ impl PopQueue {
 
     /// Completes an acquisition: its messages are invisible until `due`. Exhausted and missed messages go into
     /// `aside_id`; the exhausted ones are settled once they are in the dead-letter topic. Released messages go into
-    /// `given_back_id`. Returns `None` if nothing changed.
+    /// `released_id`. Returns `None` if nothing changed.
     pub fn deliver(
         &mut self,
         taking: Acquisition,
         (id, due, keeper): (DeliveryId, TimestampMs, Option<String>),
         (aside_id, aside_due): (DeliveryId, TimestampMs),
-        given_back_id: DeliveryId,
+        released_id: DeliveryId,
     ) -> Option<PopUpdate> {
-        let Acquisition { mut update, now, messages, exhausted, missed, held, given_back, .. } = taking;
+        let Acquisition { mut update, now, messages, exhausted, missed, held, released, .. } = taking;
         if !messages.is_empty() {
             update.added.push((id, DeliveryRow { due, keeper, messages }));
         }
@@ -236,8 +236,8 @@ impl PopQueue {
         if !aside.is_empty() {
             update.added.push((aside_id, DeliveryRow { due: aside_due, keeper: None, messages: aside }));
         }
-        if !given_back.is_empty() {
-            update.added.push((given_back_id, DeliveryRow { due: now, keeper: None, messages: given_back }));
+        if !released.is_empty() {
+            update.added.push((released_id, DeliveryRow { due: now, keeper: None, messages: released }));
         }
         if !held.is_empty() {
             let mut row = self.deliveries.get(&HELD).cloned().unwrap_or(DeliveryRow {
@@ -254,7 +254,7 @@ impl PopQueue {
         if update.is_empty() {
             return None;
         }
-        self.told_cursor = self.cursor;
+        self.published_cursor = self.cursor;
         update.cursor = Some(PopCursorRow { offset: self.cursor, at: now });
         Some(update)
     }

@@ -8,7 +8,7 @@
 pub mod messages;
 
 use super::{Findings, Verdict, check};
-use crate::history::{Event, Fault, History, Place, Run, Sync, Topic, Value, WatermarkSource};
+use crate::history::{Event, Fault, History, PartitionKey, Run, Sync, Topic, Value, WatermarkSource};
 
 pub const SYNC: u16 = 0;
 pub const ASYNC: u16 = 1;
@@ -22,7 +22,7 @@ const FOLLOWER: u32 = 1;
 const RECORD_COUNT: u64 = 1_250;
 const LOAD_MS: u64 = 10_000;
 
-pub struct Plant {
+pub struct Fixture {
     pub history: History,
 }
 
@@ -32,11 +32,11 @@ pub struct Lost {
 }
 
 pub fn clean() -> History {
-    Plant::clean().history
+    Fixture::clean().history
 }
 
-pub fn finds(plant: &Plant, property: &str) {
-    let findings = check(&plant.history);
+pub fn finds(fixture: &Fixture, property: &str) {
+    let findings = check(&fixture.history);
     for text in findings.violations.iter().map(|violation| &violation.text).chain(&findings.inconclusive) {
         let is_debug = text.contains(['{', '[']) || ["Some(", "None", "(\""].iter().any(|part| text.contains(part));
         assert!(!is_debug, "Rust's debug format in a report: {text}");
@@ -48,14 +48,14 @@ pub fn finds(plant: &Plant, property: &str) {
     );
 }
 
-pub fn passes(plant: &Plant) -> Findings {
-    let findings = check(&plant.history);
+pub fn passes(fixture: &Fixture) -> Findings {
+    let findings = check(&fixture.history);
     assert_eq!(findings.verdict(), Verdict::Passed, "{:?} {:?}", findings.violations, findings.inconclusive);
     findings
 }
 
-impl Plant {
-    pub fn clean() -> Plant {
+impl Fixture {
+    pub fn clean() -> Fixture {
         let topic = |name: &str, replication| Topic {
             name: name.to_string(),
             replication,
@@ -72,30 +72,30 @@ impl Plant {
             load_begin_ms: 0,
             load_end_ms: LOAD_MS,
         };
-        let mut plant =
-            Plant { history: History { run, topics, message_topics: messages::topics(), events: Vec::new() } };
+        let mut fixture =
+            Fixture { history: History { run, topics, message_topics: messages::topics(), events: Vec::new() } };
         for topic in [SYNC, ASYNC] {
-            plant.fill(topic);
+            fixture.fill(topic);
         }
         for (round, time_ms) in [(1, 2_000), (2, 7_000)] {
-            plant.fault(round, FOLLOWER, time_ms, Fault::Kill);
+            fixture.fault(round, FOLLOWER, time_ms, Fault::Kill);
         }
         for node in 0..3 {
             let hash = "aa".to_owned();
-            plant.history.events.push(Event::StateHash { node, broker_group: 1, applied_index: 9, hash });
+            fixture.history.events.push(Event::StateHash { node, broker_group: 1, applied_index: 9, hash });
         }
-        plant.fill_messages();
-        plant
+        fixture.fill_messages();
+        fixture
     }
 
     fn fill(&mut self, topic: u16) {
         let events = &mut self.history.events;
         let first_producer = 1 + 10 * u32::from(topic);
         for partition in 0..2 {
-            events.push(Event::Assigned { time_ms: 0, reader: MEMBER, place: Place { topic, partition } });
+            events.push(Event::Assigned { time_ms: 0, reader: MEMBER, place: PartitionKey { topic, partition } });
         }
         for i in 0..RECORD_COUNT {
-            let place = Place { topic, partition: (i % 2) as i32 };
+            let place = PartitionKey { topic, partition: (i % 2) as i32 };
             let offset = (i / 2) as i64;
             let value = Value::Sent { producer: first_producer + (i / 2 % 2) as u32, sequence: i / 4 * 2 + i % 2 };
             let time_ms = i * 8;
@@ -110,7 +110,7 @@ impl Plant {
             events.push(Event::ProducerEnded { topic, producer, sent: RECORD_COUNT });
         }
         for partition in 0..2 {
-            let place = Place { topic, partition };
+            let place = PartitionKey { topic, partition };
             let high_watermark = (RECORD_COUNT / 2) as i64;
             events.push(Event::FinalEnd { place, log_start_offset: 0, high_watermark, read_all: true });
             events.push(Event::CommitAcked { asked_ms: 4_000, time_ms: 4_010, place, offset: 100 });
@@ -173,16 +173,17 @@ impl Plant {
 
     /// The offset after the partition's last record.
     pub fn end(&self, topic: u16, partition: i32) -> i64 {
-        let records =
-            self.history.events.iter().filter(
-                |event| matches!(event, Event::FinalRecord { place, .. } if *place == Place { topic, partition }),
-            );
+        let records = self.history.events.iter().filter(
+            |event| matches!(event, Event::FinalRecord { place, .. } if *place == PartitionKey { topic, partition }),
+        );
         records.count() as i64
     }
 
     pub fn final_at(&self, topic: u16, partition: i32, offset: i64) -> Value {
         let found = self.history.events.iter().find_map(|event| match *event {
-            Event::FinalRecord { place, offset: at, value } if place == Place { topic, partition } && at == offset => {
+            Event::FinalRecord { place, offset: at, value }
+                if place == PartitionKey { topic, partition } && at == offset =>
+            {
                 Some(value)
             }
             _ => None,
@@ -201,7 +202,7 @@ impl Plant {
 
     /// Removes the last record of partition 0 from the log.
     pub fn lose_last_seen(&mut self, topic: u16) -> Lost {
-        let place = Place { topic, partition: 0 };
+        let place = PartitionKey { topic, partition: 0 };
         let offset = self.end(topic, 0) - 1;
         self.remove_final(topic, 0, offset);
         self.set_end(place, offset);
@@ -217,20 +218,20 @@ impl Plant {
     pub fn remove_final(&mut self, topic: u16, partition: i32, offset: i64) {
         self.history.events.retain(|event| {
             !matches!(event, Event::FinalRecord { place, offset: at, .. }
-                if *place == Place { topic, partition } && *at == offset)
+                if *place == PartitionKey { topic, partition } && *at == offset)
         });
     }
 
     pub fn repeat_final(&mut self, topic: u16, partition: i32, offset: i64) {
         let value = self.final_at(topic, partition, offset);
-        let place = Place { topic, partition };
+        let place = PartitionKey { topic, partition };
         self.history.events.push(Event::FinalRecord { place, offset, value });
     }
 
     pub fn change_final(&mut self, topic: u16, partition: i32, offset: i64, to: Value) {
         for event in &mut self.history.events {
             if let Event::FinalRecord { place, offset: at, value } = event
-                && *place == (Place { topic, partition })
+                && *place == (PartitionKey { topic, partition })
                 && *at == offset
             {
                 *value = to;
@@ -246,7 +247,7 @@ impl Plant {
 
     pub fn append_final(&mut self, topic: u16, partition: i32, value: Value) {
         let offset = self.end(topic, partition);
-        let place = Place { topic, partition };
+        let place = PartitionKey { topic, partition };
         self.history.events.push(Event::FinalRecord { place, offset, value });
         self.set_end(place, offset + 1);
     }
@@ -257,18 +258,18 @@ impl Plant {
     }
 
     pub fn set_log_start(&mut self, topic: u16, partition: i32, to: i64) {
-        self.edit_end(Place { topic, partition }, |log_start_offset, _, _| *log_start_offset = to);
+        self.edit_end(PartitionKey { topic, partition }, |log_start_offset, _, _| *log_start_offset = to);
     }
 
     pub fn set_unread(&mut self, topic: u16, partition: i32) {
-        self.edit_end(Place { topic, partition }, |_, _, read_all| *read_all = false);
+        self.edit_end(PartitionKey { topic, partition }, |_, _, read_all| *read_all = false);
     }
 
-    fn set_end(&mut self, place: Place, to: i64) {
+    fn set_end(&mut self, place: PartitionKey, to: i64) {
         self.edit_end(place, |_, high_watermark, _| *high_watermark = to);
     }
 
-    fn edit_end(&mut self, at: Place, edit: impl Fn(&mut i64, &mut i64, &mut bool)) {
+    fn edit_end(&mut self, at: PartitionKey, edit: impl Fn(&mut i64, &mut i64, &mut bool)) {
         for event in &mut self.history.events {
             if let Event::FinalEnd { place, log_start_offset, high_watermark, read_all } = event
                 && *place == at
@@ -280,7 +281,7 @@ impl Plant {
 
     // ---- clients
 
-    pub fn forget_acked_offsets(&mut self) {
+    pub fn clear_acked_offsets(&mut self) {
         for event in &mut self.history.events {
             if let Event::Acked { offset, .. } = event {
                 *offset = None;
@@ -291,7 +292,7 @@ impl Plant {
     pub fn swap_two_acked_offsets(&mut self, topic: u16) {
         for event in &mut self.history.events {
             if let Event::Acked { place, offset: Some(offset), .. } = event
-                && *place == (Place { topic, partition: 0 })
+                && *place == (PartitionKey { topic, partition: 0 })
             {
                 *offset = match *offset {
                     3 => 4,
@@ -303,14 +304,14 @@ impl Plant {
     }
 
     pub fn see(&mut self, topic: u16, partition: i32, offset: i64, value: Value) {
-        let place = Place { topic, partition };
+        let place = PartitionKey { topic, partition };
         self.history.events.push(Event::Seen { time_ms: 50_000, reader: TAIL, place, offset, value });
     }
 
     pub fn unsee(&mut self, by: u32, topic: u16, partition: i32, offset: i64) {
         self.history.events.retain(|event| {
             !matches!(event, Event::Seen { reader, place, offset: at, .. }
-                if *reader == by && *place == Place { topic, partition } && *at == offset)
+                if *reader == by && *place == PartitionKey { topic, partition } && *at == offset)
         });
     }
 
@@ -322,14 +323,14 @@ impl Plant {
         (asked_ms, time_ms): (u64, u64),
         offset: i64,
     ) {
-        let place = Place { topic, partition };
+        let place = PartitionKey { topic, partition };
         self.history.events.push(Event::HighWatermark { asked_ms, time_ms, source, place, offset });
     }
 }
 
 #[test]
 fn a_clean_history_passes() {
-    let findings = passes(&Plant::clean());
+    let findings = passes(&Fixture::clean());
     assert_eq!(findings.kills, 2);
     assert_eq!(findings.topics[0].acked, RECORD_COUNT);
     assert_eq!(findings.topics[0].consumed, RECORD_COUNT);

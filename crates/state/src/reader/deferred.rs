@@ -7,7 +7,7 @@ use duolog_types::{LogIndex, Offset, TimestampMs, TopicId, TopicPartition};
 
 use super::for_each;
 use crate::keys::TimerKind;
-use crate::rows::{HiddenRow, ReferenceRow, TimerRow};
+use crate::rows::{DeferredRow, ReferenceRow, TimerRow};
 use crate::tables::{TableId, TableReader};
 use crate::{StateError, codec, keys};
 
@@ -26,10 +26,14 @@ pub struct Timer {
 ///
 /// # Errors
 /// See [`super::applied`].
-pub fn hidden(tables: &dyn TableReader, tp: TopicPartition, address: Address) -> Result<Option<HiddenRow>, StateError> {
+pub fn deferred(
+    tables: &dyn TableReader,
+    tp: TopicPartition,
+    address: Address,
+) -> Result<Option<DeferredRow>, StateError> {
     tables
-        .get(TableId::HiddenMessages, &keys::hidden(tp, address))?
-        .map(|row| codec::decode::<HiddenRow>(&row))
+        .get(TableId::DeferredMessages, &keys::deferred(tp, address))?
+        .map(|row| codec::decode::<DeferredRow>(&row))
         .transpose()
 }
 
@@ -37,17 +41,17 @@ pub fn hidden(tables: &dyn TableReader, tp: TopicPartition, address: Address) ->
 ///
 /// # Errors
 /// See [`super::applied`].
-pub fn hidden_of_topic(
+pub fn deferred_of_topic(
     tables: &dyn TableReader,
     topic: TopicId,
-    mut is_wanted: impl FnMut(&HiddenRow) -> bool,
-) -> Result<Vec<(TopicPartition, Address, HiddenRow)>, StateError> {
+    mut is_wanted: impl FnMut(&DeferredRow) -> bool,
+) -> Result<Vec<(TopicPartition, Address, DeferredRow)>, StateError> {
     let mut found = Vec::new();
     let end = keys::topic_end(topic);
-    for_each(tables, TableId::HiddenMessages, topic.0.to_vec(), Some(&end), |key, value| {
-        let row = codec::decode::<HiddenRow>(value)?;
+    for_each(tables, TableId::DeferredMessages, topic.0.to_vec(), Some(&end), |key, value| {
+        let row = codec::decode::<DeferredRow>(value)?;
         if is_wanted(&row) {
-            let (tp, address) = keys::split_hidden(key)?;
+            let (tp, address) = keys::split_deferred(key)?;
             found.push((tp, address, row));
         }
         Ok(())
@@ -59,9 +63,9 @@ pub fn hidden_of_topic(
 ///
 /// # Errors
 /// See [`super::applied`].
-pub fn first_hidden_index(tables: &dyn TableReader, tp: TopicPartition) -> Result<Option<LogIndex>, StateError> {
-    let rows = tables.scan(TableId::HiddenMessages, &keys::partition(tp), Some(&keys::partition_end(tp)), 1)?;
-    rows.first().map(|(key, _)| Ok(keys::split_hidden(key)?.1.index)).transpose()
+pub fn first_deferred_index(tables: &dyn TableReader, tp: TopicPartition) -> Result<Option<LogIndex>, StateError> {
+    let rows = tables.scan(TableId::DeferredMessages, &keys::partition(tp), Some(&keys::partition_end(tp)), 1)?;
+    rows.first().map(|(key, _)| Ok(keys::split_deferred(key)?.1.index)).transpose()
 }
 
 /// References of a partition in a range of offsets: offset and address of the payload.

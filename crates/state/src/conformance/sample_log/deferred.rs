@@ -2,17 +2,17 @@
 
 use bytes::Bytes;
 use duolog_record::entry::{
-    Address, BatchMeta, Close, Closing, EntryBuilder, EntryView, Hidden, HiddenReason, NO_OFFSET, Payload,
+    Address, BatchMeta, Close, Closing, Deferred, DeferredReason, EntryBuilder, EntryView, NO_OFFSET, Payload,
 };
 use duolog_record::{BatchBuilder, BatchFilter};
 use duolog_types::{Durability, LogIndex, Offset, Term, TimestampMs, TopicPartition};
 
 use super::{ModelPartition, SampleLog};
-use crate::command::{CheckBack, Command, HiddenCommand};
-use crate::rows::{HiddenRow, HiddenState};
+use crate::command::{CheckBack, Command, DeferredCommand};
+use crate::rows::{DeferredRow, DeferredState};
 
 /// The deferred messages of the entry under construction.
-pub(super) type Stored = Vec<(TopicPartition, u32, Hidden)>;
+pub(super) type Stored = Vec<(TopicPartition, u32, Deferred)>;
 
 impl SampleLog {
     fn clock(&mut self) -> TimestampMs {
@@ -24,38 +24,38 @@ impl SampleLog {
         BatchMeta { partition, base_offset, durability, flags: 0, log_append_time: None }
     }
 
-    pub(super) fn push_hidden(&mut self, builder: &mut EntryBuilder, stored: &mut Stored) {
+    pub(super) fn push_deferred(&mut self, builder: &mut EntryBuilder, stored: &mut Stored) {
         let partition = self.any_partition();
-        let reason = if self.below(2) == 0 { HiddenReason::Half } else { HiddenReason::Delayed };
-        let hidden = Hidden { reason, time: self.clock() };
+        let reason = if self.below(2) == 0 { DeferredReason::Half } else { DeferredReason::Delayed };
+        let deferred = Deferred { reason, time: self.clock() };
         let mut batch = BatchBuilder::new();
-        batch.push(hidden.time, None, Some(b"hidden")).expect("a small record fits");
+        batch.push(deferred.time, None, Some(b"hidden")).expect("a small record fits");
         if self.partitions.contains_key(&partition) {
-            stored.push((partition, builder.len() as u32, hidden));
+            stored.push((partition, builder.len() as u32, deferred));
         }
         let meta = self.meta(partition, NO_OFFSET);
-        builder.push_hidden(meta, hidden, &batch.build().expect("it has a record"));
+        builder.push_deferred(meta, deferred, &batch.build().expect("it has a record"));
     }
 
     /// Adds the entry's deferred messages to the model, so that later entries can end them.
     pub(super) fn remember(&mut self, body: &Bytes, stored: Stored) {
         let view = EntryView::parse(body.clone()).expect("a built entry parses");
-        for (partition, number, hidden) in stored {
+        for (partition, number, deferred) in stored {
             let slot = view.slot(number).expect("it was pushed");
             let address = Address { index: LogIndex(self.next_index), slot: number };
-            let row = HiddenRow::new(&slot, self.barrier.term, hidden, BatchFilter::of_batch(&view.batch(&slot)));
-            self.hidden.insert((partition, address), row);
+            let row = DeferredRow::new(&slot, self.barrier.term, deferred, BatchFilter::of_batch(&view.batch(&slot)));
+            self.deferred.insert((partition, address), row);
         }
     }
 
     /// Adds a reference or close for a pending message, or sometimes a close for one that is not pending.
     pub(super) fn push_end(&mut self, builder: &mut EntryBuilder) {
-        let waiting = self.hidden.iter().filter(|(_, row)| row.state.waiting().is_some());
+        let waiting = self.deferred.iter().filter(|(_, row)| row.state.waiting().is_some());
         let waiting: Vec<_> = waiting.map(|(key, row)| (*key, *row)).collect();
         let keep_until = self.clock();
         if waiting.is_empty() || self.below(10) == 0 {
             let close = Close { address: self.any_address(), closing: Closing::RolledBack, keep_until };
-            if !self.hidden.iter().any(|((_, address), _)| *address == close.address) {
+            if !self.deferred.iter().any(|((_, address), _)| *address == close.address) {
                 let partition = self.any_partition();
                 let meta = self.meta(partition, NO_OFFSET);
                 builder.push_close(meta, close);
@@ -65,7 +65,7 @@ impl SampleLog {
         let ((partition, address), row) = waiting[self.below(waiting.len() as u64) as usize];
         let closing = match (row.state.waiting(), self.below(4)) {
             (_, 0..=1) => None,
-            (Some(HiddenReason::Delayed), _) => Some(Closing::Recalled),
+            (Some(DeferredReason::Delayed), _) => Some(Closing::Recalled),
             (_, 2) => Some(Closing::RolledBack),
             _ => Some(Closing::GivenUp),
         };
@@ -76,26 +76,26 @@ impl SampleLog {
                 builder.push_close(meta, Close { address, closing, keep_until });
                 let state = match closing {
                     Closing::Recalled => None,
-                    Closing::RolledBack => Some(HiddenState::RolledBack { keep_until }),
-                    Closing::GivenUp => Some(HiddenState::GivenUp { keep_until }),
+                    Closing::RolledBack => Some(DeferredState::RolledBack { keep_until }),
+                    Closing::GivenUp => Some(DeferredState::GivenUp { keep_until }),
                 };
                 match state {
-                    Some(state) => self.hidden.insert((partition, address), HiddenRow { state, ..row }),
-                    None => self.hidden.remove(&(partition, address)),
+                    Some(state) => self.deferred.insert((partition, address), DeferredRow { state, ..row }),
+                    None => self.deferred.remove(&(partition, address)),
                 };
             }
         }
     }
 
-    fn push_reference(&mut self, builder: &mut EntryBuilder, tp: TopicPartition, payload: Payload, row: HiddenRow) {
+    fn push_reference(&mut self, builder: &mut EntryBuilder, tp: TopicPartition, payload: Payload, row: DeferredRow) {
         let offset = self.partitions.get(&tp).map_or(0, ModelPartition::log_end);
         let (meta, visible_at) = (self.meta(tp, Offset(offset)), self.clock());
         builder.push_reference(meta, payload, visible_at);
         let Term(term) = self.barrier.term;
         self.partitions.entry(tp).or_default().batches.push((offset, 1, visible_at.0, term));
         let reason = row.state.waiting().expect("only a pending message becomes visible");
-        let state = HiddenState::Visible { reason, offset: Offset(offset), checks: row.state.checks() };
-        self.hidden.insert((tp, payload.address), HiddenRow { state, ..row });
+        let state = DeferredState::Visible { reason, offset: Offset(offset), checks: row.state.checks() };
+        self.deferred.insert((tp, payload.address), DeferredRow { state, ..row });
     }
 
     /// An address in an earlier entry.
@@ -103,33 +103,33 @@ impl SampleLog {
         Address { index: LogIndex(self.below(self.next_index)), slot: self.below(4) as u32 }
     }
 
-    pub(super) fn hidden_command(&mut self) -> Command {
+    pub(super) fn deferred_command(&mut self) -> Command {
         if self.below(3) == 0 {
             let now = TimestampMs((self.next_index * 10).cast_signed());
-            let is_over = |state: &HiddenState| match state {
-                HiddenState::RolledBack { keep_until } | HiddenState::GivenUp { keep_until } => *keep_until <= now,
-                HiddenState::Half { .. } | HiddenState::Delayed { .. } | HiddenState::Visible { .. } => false,
+            let is_over = |state: &DeferredState| match state {
+                DeferredState::RolledBack { keep_until } | DeferredState::GivenUp { keep_until } => *keep_until <= now,
+                DeferredState::Half { .. } | DeferredState::Delayed { .. } | DeferredState::Visible { .. } => false,
             };
-            self.hidden.retain(|_, row| !is_over(&row.state));
-            return Command::Hidden(HiddenCommand::Forget { now });
+            self.deferred.retain(|_, row| !is_over(&row.state));
+            return Command::Deferred(DeferredCommand::Expire { now });
         }
-        let keys: Vec<_> = self.hidden.keys().copied().collect();
+        let keys: Vec<_> = self.deferred.keys().copied().collect();
         let is_check = self.below(2) == 0;
         let mut due = Vec::new();
         for (partition, address) in keys {
             let (checks, next) = (self.below(3) as u32, self.clock());
             due.push(CheckBack { partition, address, checks, next });
-            let row = self.hidden.get_mut(&(partition, address)).expect("it was listed");
+            let row = self.deferred.get_mut(&(partition, address)).expect("it was listed");
             match &mut row.state {
-                HiddenState::Half { check_at, checks: count } if *count == checks => {
+                DeferredState::Half { check_at, checks: count } if *count == checks => {
                     (*check_at, *count) = (next, checks + u32::from(is_check));
                 }
-                HiddenState::Visible { reason: HiddenReason::Half, checks: count, .. } if *count == checks => {
+                DeferredState::Visible { reason: DeferredReason::Half, checks: count, .. } if *count == checks => {
                     *count += u32::from(is_check);
                 }
                 _ => {}
             }
         }
-        Command::Hidden(if is_check { HiddenCommand::CheckBack { due } } else { HiddenCommand::Claim { due } })
+        Command::Deferred(if is_check { DeferredCommand::CheckBack { due } } else { DeferredCommand::Claim { due } })
     }
 }

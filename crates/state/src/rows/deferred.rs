@@ -1,7 +1,7 @@
 //! Table values for deferred (half or delayed) messages, before and after they become visible.
 
 use duolog_record::BatchFilter;
-use duolog_record::entry::{Address, Hidden, HiddenReason, Payload, Slot};
+use duolog_record::entry::{Address, Deferred, DeferredReason, Payload, Slot};
 use duolog_types::{Offset, Term, TimestampMs, TopicPartition};
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +10,7 @@ use crate::keys::TimerKind;
 
 /// A deferred message. The row pins its entry in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HiddenRow {
+pub struct DeferredRow {
     /// The term of its entry.
     pub term: Term,
     /// First byte of the batch within the entry's body.
@@ -18,14 +18,14 @@ pub struct HiddenRow {
     /// Size of the batch in bytes.
     pub size_bytes: u32,
     /// Its state.
-    pub state: HiddenState,
+    pub state: DeferredState,
     /// Bloom filters of its tags, ids and keys.
     pub filter: BatchFilter,
 }
 
 /// The state of a deferred message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum HiddenState {
+pub enum DeferredState {
     /// A half message: its transaction has not ended.
     Half {
         /// The time of the next transaction check.
@@ -41,7 +41,7 @@ pub enum HiddenState {
     /// It is visible. The row lives as long as its row in the consume queue.
     Visible {
         /// Why it was deferred.
-        reason: HiddenReason,
+        reason: DeferredReason,
         /// Its offset.
         offset: Offset,
         /// Transaction checks so far; 0 for a delayed message.
@@ -67,13 +67,13 @@ pub struct ReferenceRow(pub Address);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TimerRow(pub TopicPartition);
 
-impl HiddenRow {
+impl DeferredRow {
     /// The row of a newly stored message.
     #[must_use]
-    pub fn new(slot: &Slot, term: Term, hidden: Hidden, filter: BatchFilter) -> Self {
-        let state = match hidden.reason {
-            HiddenReason::Half => HiddenState::Half { check_at: hidden.time, checks: 0 },
-            HiddenReason::Delayed => HiddenState::Delayed { deliver_at: hidden.time },
+    pub fn new(slot: &Slot, term: Term, deferred: Deferred, filter: BatchFilter) -> Self {
+        let state = match deferred.reason {
+            DeferredReason::Half => DeferredState::Half { check_at: deferred.time, checks: 0 },
+            DeferredReason::Delayed => DeferredState::Delayed { deliver_at: deferred.time },
         };
         Self { term, start: slot.start, size_bytes: slot.size_bytes(), state, filter }
     }
@@ -85,7 +85,7 @@ impl HiddenRow {
     }
 }
 
-impl HiddenState {
+impl DeferredState {
     /// Its timer, if it has one.
     #[must_use]
     pub fn timer(&self) -> Option<(TimerKind, TimestampMs)> {
@@ -108,13 +108,13 @@ impl HiddenState {
 
     /// Why it is deferred; `None` once it has ended.
     #[must_use]
-    pub fn waiting(&self) -> Option<HiddenReason> {
+    pub fn waiting(&self) -> Option<DeferredReason> {
         match self {
-            Self::Half { .. } => Some(HiddenReason::Half),
-            Self::Delayed { .. } => Some(HiddenReason::Delayed),
+            Self::Half { .. } => Some(DeferredReason::Half),
+            Self::Delayed { .. } => Some(DeferredReason::Delayed),
             Self::Visible { .. } | Self::RolledBack { .. } | Self::GivenUp { .. } => None,
         }
     }
 }
 
-versioned!(HiddenRow = 2, ReferenceRow = 1, TimerRow = 1);
+versioned!(DeferredRow = 2, ReferenceRow = 1, TimerRow = 1);

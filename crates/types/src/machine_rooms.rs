@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 /// An ordered list of machine rooms.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Rooms(Vec<Vec<Member>>);
+pub struct MachineRooms(Vec<Vec<Member>>);
 
 /// A member of a room.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -15,7 +15,7 @@ enum Member {
     Host(String),
 }
 
-impl Rooms {
+impl MachineRooms {
     /// Parses `room=member,member; room=member`, where a member is an address, a network such as `10.1.0.0/16` or a
     /// host name. Returns `None` for invalid text. Empty text has no rooms.
     #[must_use]
@@ -78,7 +78,8 @@ mod tests {
 
     #[test]
     fn host_belongs_to_first_matching_machine_room() {
-        let rooms = Rooms::parse("east=10.1.0.0/16,10.9.9.9,fd00:1::/32; west = 10.0.0.0/8, node-2.example ;").unwrap();
+        let rooms =
+            MachineRooms::parse("east=10.1.0.0/16,10.9.9.9,fd00:1::/32; west = 10.0.0.0/8, node-2.example ;").unwrap();
         for (host, room) in [
             ("10.1.2.3", Some(0)),
             ("10.9.9.9", Some(0)),
@@ -93,9 +94,9 @@ mod tests {
         ] {
             assert_eq!(rooms.room_of(host), room, "{host}");
         }
-        let everywhere = Rooms::parse("all=0.0.0.0/0,::/0").unwrap();
+        let everywhere = MachineRooms::parse("all=0.0.0.0/0,::/0").unwrap();
         assert_eq!((everywhere.room_of("1.2.3.4"), everywhere.room_of("fd00::1")), (Some(0), Some(0)));
-        assert_eq!(Rooms::parse("").unwrap().room_of("10.1.2.3"), None);
+        assert_eq!(MachineRooms::parse("").unwrap().room_of("10.1.2.3"), None);
     }
 
     #[test]
@@ -103,7 +104,7 @@ mod tests {
         for text in
             ["east", "=10.0.0.0/8", "east=", "east=10.0.0.0/33", "east=fd00::/129", "east=a b", "east=x/8", "e=::1/x"]
         {
-            assert_eq!(Rooms::parse(text), None, "{text}");
+            assert_eq!(MachineRooms::parse(text), None, "{text}");
         }
     }
 }

@@ -170,7 +170,7 @@ impl EventContext<'_> {
         self.out.replies.push(Reply { to, body });
     }
 
-    pub fn refuse_join(&mut self, to: RequestId, error: GroupError, member_id: Option<MemberId>) {
+    pub fn reject_join(&mut self, to: RequestId, error: GroupError, member_id: Option<MemberId>) {
         self.reply(to, ReplyBody::Join(Err(JoinRejection { error, member_id })));
     }
 

@@ -7,7 +7,7 @@ use super::{PARTITION_BYTES, SIGN_BIT, parse_partition, partition, with_number};
 use crate::{StateError, TableId};
 
 const ADDRESS_BYTES: usize = 12;
-const HIDDEN_BYTES: usize = PARTITION_BYTES + ADDRESS_BYTES;
+const DEFERRED_BYTES: usize = PARTITION_BYTES + ADDRESS_BYTES;
 const TIMER_BYTES: usize = 1 + 8 + ADDRESS_BYTES;
 
 /// The kind of a timer.
@@ -33,7 +33,7 @@ impl TimerKind {
 
 /// `hidden_messages`: a deferred message.
 #[must_use]
-pub fn hidden(tp: TopicPartition, address: Address) -> Vec<u8> {
+pub fn deferred(tp: TopicPartition, address: Address) -> Vec<u8> {
     let mut key = partition(tp);
     put_address(&mut key, address);
     key
@@ -71,13 +71,13 @@ pub fn timers_end(kind: TimerKind) -> Vec<u8> {
     vec![kind.tag() + 1]
 }
 
-/// Splits a [`hidden`] key into partition and address.
+/// Splits a [`deferred`] key into partition and address.
 ///
 /// # Errors
 /// `BadKey`.
-pub fn split_hidden(key: &[u8]) -> Result<(TopicPartition, Address), StateError> {
-    let bad = || StateError::BadKey { table: TableId::HiddenMessages.name(), found: key.len(), expected: "32 bytes" };
-    let key: &[u8; HIDDEN_BYTES] = key.try_into().map_err(|_| bad())?;
+pub fn split_deferred(key: &[u8]) -> Result<(TopicPartition, Address), StateError> {
+    let bad = || StateError::BadKey { table: TableId::DeferredMessages.name(), found: key.len(), expected: "32 bytes" };
+    let key: &[u8; DEFERRED_BYTES] = key.try_into().map_err(|_| bad())?;
     let tp = parse_partition(&key[..PARTITION_BYTES]).ok_or_else(bad)?;
     Ok((tp, address(&key[PARTITION_BYTES..])))
 }
@@ -135,9 +135,9 @@ mod tests {
 
     #[test]
     fn keys_round_trip() {
-        let key = hidden(TP, at(70_000, 3));
-        assert_eq!(split_hidden(&key), Ok((TP, at(70_000, 3))));
-        split_hidden(&key[1..]).unwrap_err();
+        let key = deferred(TP, at(70_000, 3));
+        assert_eq!(split_deferred(&key), Ok((TP, at(70_000, 3))));
+        split_deferred(&key[1..]).unwrap_err();
         let key = timer(TimerKind::Expiry, TimestampMs(-2), at(5, 6));
         assert_eq!(split_timer(&key), Ok((TimestampMs(-2), at(5, 6))));
         split_timer(b"short").unwrap_err();

@@ -14,25 +14,25 @@
 use std::ops::Range;
 
 use duolog_record::BatchFilter;
-use duolog_record::entry::{Address, Close, Closing, Hidden, HiddenReason, Payload, Slot};
+use duolog_record::entry::{Address, Close, Closing, Deferred, DeferredReason, Payload, Slot};
 use duolog_types::{Offset, Term, TimestampMs, TopicId, TopicPartition};
 
 use super::context::Context;
-use crate::command::{CheckBack, HiddenCommand, Response};
+use crate::command::{CheckBack, DeferredCommand, Response};
 use crate::event::StateEvent;
 use crate::keys::TimerKind;
-use crate::rows::{HiddenRow, HiddenState, ReferenceRow, TimerRow};
+use crate::rows::{DeferredRow, DeferredState, ReferenceRow, TimerRow};
 use crate::tables::TableId;
 use crate::{StateError, keys, reader};
 
 /// Maximum rows that one command deletes.
 const EXPIRED_ROWS_MAX: usize = 1_000;
 
-pub(super) fn apply(context: &mut Context<'_>, command: HiddenCommand) -> Result<Response, StateError> {
+pub(super) fn apply(context: &mut Context<'_>, command: DeferredCommand) -> Result<Response, StateError> {
     match command {
-        HiddenCommand::CheckBack { due } => check_back(context, &due, 1),
-        HiddenCommand::Claim { due } => check_back(context, &due, 0),
-        HiddenCommand::Forget { now } => delete_expired(context, now),
+        DeferredCommand::CheckBack { due } => check_back(context, &due, 1),
+        DeferredCommand::Claim { due } => check_back(context, &due, 0),
+        DeferredCommand::Expire { now } => delete_expired(context, now),
     }
 }
 
@@ -40,42 +40,44 @@ pub(super) fn store(
     context: &mut Context<'_>,
     (address, term): (Address, Term),
     slot: &Slot,
-    hidden: Hidden,
+    deferred: Deferred,
     filter: BatchFilter,
 ) {
     let partition = slot.partition;
-    put(context, partition, address, &HiddenRow::new(slot, term, hidden, filter));
-    context.emit(StateEvent::HiddenStored { partition, address, hidden });
+    put(context, partition, address, &DeferredRow::new(slot, term, deferred, filter));
+    context.emit(StateEvent::DeferredStored { partition, address, deferred });
 }
 
 /// Marks a message as visible after a reference added it to the consume queue.
-pub(super) fn make_visible(context: &mut Context<'_>, slot: &Slot, payload: Payload, before: Option<HiddenRow>) {
+pub(super) fn make_visible(context: &mut Context<'_>, slot: &Slot, payload: Payload, before: Option<DeferredRow>) {
     let (tp, address) = (slot.partition, payload.address);
     if let Some(row) = &before {
         delete_timer(context, address, row);
     }
-    let reason = before.and_then(|row| row.state.waiting()).unwrap_or(HiddenReason::Half);
+    let reason = before.and_then(|row| row.state.waiting()).unwrap_or(DeferredReason::Half);
     let checks = before.map_or(0, |row| row.state.checks());
-    let state = HiddenState::Visible { reason, offset: slot.base_offset, checks };
+    let state = DeferredState::Visible { reason, offset: slot.base_offset, checks };
     let Payload { term, start, size_bytes, .. } = payload;
     let filter = before.map_or(BatchFilter::ANY, |row| row.filter);
-    put(context, tp, address, &HiddenRow { term, start, size_bytes, state, filter });
+    put(context, tp, address, &DeferredRow { term, start, size_bytes, state, filter });
     context.put(TableId::References, keys::reference(tp, slot.base_offset), &ReferenceRow(address));
 }
 
 /// Ends a deferred message without making it visible.
 pub(super) fn close(context: &mut Context<'_>, tp: TopicPartition, close: Close) -> Result<(), StateError> {
     let Close { address, closing, keep_until } = close;
-    let Some(row) = reader::hidden(&context.tables, tp, address)?.filter(|row| row.state.waiting().is_some()) else {
+    let Some(row) = reader::deferred(&context.tables, tp, address)?.filter(|row| row.state.waiting().is_some()) else {
         return Ok(());
     };
     delete_timer(context, address, &row);
     match closing {
         Closing::RolledBack => {
-            put(context, tp, address, &HiddenRow { state: HiddenState::RolledBack { keep_until }, ..row })
+            put(context, tp, address, &DeferredRow { state: DeferredState::RolledBack { keep_until }, ..row })
         }
-        Closing::GivenUp => put(context, tp, address, &HiddenRow { state: HiddenState::GivenUp { keep_until }, ..row }),
-        Closing::Recalled => context.tables.delete(TableId::HiddenMessages, keys::hidden(tp, address)),
+        Closing::GivenUp => {
+            put(context, tp, address, &DeferredRow { state: DeferredState::GivenUp { keep_until }, ..row })
+        }
+        Closing::Recalled => context.tables.delete(TableId::DeferredMessages, keys::deferred(tp, address)),
     }
     Ok(())
 }
@@ -84,16 +86,16 @@ pub(super) fn close(context: &mut Context<'_>, tp: TopicPartition, close: Close)
 pub(super) fn unpin(context: &mut Context<'_>, tp: TopicPartition, gone: Range<Offset>) -> Result<(), StateError> {
     for (offset, address) in reader::references(&context.tables, tp, gone)? {
         context.tables.delete(TableId::References, keys::reference(tp, offset));
-        context.tables.delete(TableId::HiddenMessages, keys::hidden(tp, address));
+        context.tables.delete(TableId::DeferredMessages, keys::deferred(tp, address));
     }
     Ok(())
 }
 
 pub(super) fn delete_topic(context: &mut Context<'_>, topic: TopicId) -> Result<(), StateError> {
-    for (_, address, row) in reader::hidden_of_topic(&context.tables, topic, |row| row.state.timer().is_some())? {
+    for (_, address, row) in reader::deferred_of_topic(&context.tables, topic, |row| row.state.timer().is_some())? {
         delete_timer(context, address, &row);
     }
-    for table in [TableId::HiddenMessages, TableId::References] {
+    for table in [TableId::DeferredMessages, TableId::References] {
         context.tables.delete_range(table, topic.0.to_vec(), keys::topic_end(topic));
     }
     Ok(())
@@ -104,18 +106,18 @@ fn check_back(context: &mut Context<'_>, due: &[CheckBack], increment: u32) -> R
     let mut counted = Vec::new();
     for (check, number) in due.iter().zip(0_u32..) {
         let CheckBack { partition, address, checks: seen, next } = *check;
-        let Some(row) = reader::hidden(&context.tables, partition, address)? else { continue };
-        if matches!(row.state, HiddenState::Half { checks, .. } if checks == seen) {
+        let Some(row) = reader::deferred(&context.tables, partition, address)? else { continue };
+        if matches!(row.state, DeferredState::Half { checks, .. } if checks == seen) {
             delete_timer(context, address, &row);
-            let state = HiddenState::Half { check_at: next, checks: seen.saturating_add(increment) };
-            put(context, partition, address, &HiddenRow { state, ..row });
+            let state = DeferredState::Half { check_at: next, checks: seen.saturating_add(increment) };
+            put(context, partition, address, &DeferredRow { state, ..row });
             counted.push(number);
-        } else if let HiddenState::Visible { reason: reason @ HiddenReason::Half, offset, checks } = row.state
+        } else if let DeferredState::Visible { reason: reason @ DeferredReason::Half, offset, checks } = row.state
             && checks == seen
         {
             // The producer's commit was applied before the count of the check that triggered it.
-            let state = HiddenState::Visible { reason, offset, checks: seen.saturating_add(increment) };
-            put(context, partition, address, &HiddenRow { state, ..row });
+            let state = DeferredState::Visible { reason, offset, checks: seen.saturating_add(increment) };
+            put(context, partition, address, &DeferredRow { state, ..row });
         }
     }
     Ok(Response::CheckBacks { counted })
@@ -127,21 +129,21 @@ fn delete_expired(context: &mut Context<'_>, now: TimestampMs) -> Result<Respons
     let mut response = Response::Unchanged;
     for timer in oldest.iter().take_while(is_expired) {
         context.tables.delete(TableId::Timers, keys::timer(TimerKind::Expiry, timer.time, timer.address));
-        context.tables.delete(TableId::HiddenMessages, keys::hidden(timer.partition, timer.address));
+        context.tables.delete(TableId::DeferredMessages, keys::deferred(timer.partition, timer.address));
         response = Response::Ok;
     }
     Ok(response)
 }
 
 /// Writes the row and its timer.
-fn put(context: &mut Context<'_>, tp: TopicPartition, address: Address, row: &HiddenRow) {
-    context.put(TableId::HiddenMessages, keys::hidden(tp, address), row);
+fn put(context: &mut Context<'_>, tp: TopicPartition, address: Address, row: &DeferredRow) {
+    context.put(TableId::DeferredMessages, keys::deferred(tp, address), row);
     if let Some((kind, time)) = row.state.timer() {
         context.put(TableId::Timers, keys::timer(kind, time, address), &TimerRow(tp));
     }
 }
 
-fn delete_timer(context: &mut Context<'_>, address: Address, row: &HiddenRow) {
+fn delete_timer(context: &mut Context<'_>, address: Address, row: &DeferredRow) {
     if let Some((kind, time)) = row.state.timer() {
         context.tables.delete(TableId::Timers, keys::timer(kind, time, address));
     }

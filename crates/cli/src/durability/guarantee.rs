@@ -4,7 +4,7 @@ use duolog_types::{AckPoint, Durability, FlushMode, ReplicationMode};
 use serde::Serialize;
 
 /// The replica count that guarantees about the loss of one machine require.
-pub(super) const REPLICAS_FOR_PROMISES: usize = 3;
+pub(super) const REPLICAS_FOR_GUARANTEES: usize = 3;
 
 /// When a record is acknowledged, and which failures it then survives.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -56,7 +56,7 @@ pub(super) fn note(replicas: usize) -> Option<String> {
         _ => return None,
     };
     Some(format!(
-        "guarantees about the loss of one machine need {REPLICAS_FOR_PROMISES} replicas, this topic has {replicas}: {left}"
+        "guarantees about the loss of one machine need {REPLICAS_FOR_GUARANTEES} replicas, this topic has {replicas}: {left}"
     ))
 }
 
