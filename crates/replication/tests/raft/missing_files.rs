@@ -149,5 +149,5 @@ fn hole_does_not_spread_through_snapshot_or_backup() {
     let rejected = backup("complete", false);
     assert!(rejected.contains("log entry 0 is missing"), "{rejected}");
     let salvaged = backup("salvaged", true);
-    assert!(salvaged.contains("without the records of") && salvaged.contains("from log index 0 on"), "{salvaged}");
+    assert!(salvaged.contains("without the records of") && salvaged.contains("starting at log index 0"), "{salvaged}");
 }
