@@ -10,8 +10,8 @@
 //! ```
 //!
 //! All nodes use the same address for node 1, because addresses are part of the replicated membership. The source node
-//! of a connection is identified by its socket ([`whose`]). Connections from other processes are clients and are never
-//! affected (ADR 0022).
+//! of a connection is identified by its socket (`socket_owner`). Connections from other processes are clients and are
+//! never affected (ADR 0022).
 
 mod relay;
 mod socket_owner;
