@@ -4,10 +4,9 @@ use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, RwLock};
 
-use crate::common::{Node, until};
-use duolog_broker::api::{Acks, BrokerApi, EpochCheck, Fetch, FetchPartition, ProducePartition, TopicRef};
+use crate::common::{Node, batch_at, fetch_request, topic, until};
+use duolog_broker::api::{Acks, BrokerApi, ProducePartition};
 use duolog_commit_log::{DiskHook, HookedDisk, RealDisk};
-use duolog_record::BatchBuilder;
 use duolog_types::{BrokerGroupId, Offset, TimestampMs};
 
 const COLD: &[u8] = b"a record that is only on the disk";
@@ -35,15 +34,9 @@ fn holds(bytes: &[u8], value: &[u8]) -> bool {
     bytes.windows(value.len()).any(|window| window == value)
 }
 
-fn topic() -> TopicRef {
-    TopicRef::Name("t".to_owned())
-}
-
 /// Produces on a worker of the runtime, as a connection does.
 fn produce(node: &Node, value: &[u8]) {
-    let mut builder = BatchBuilder::new();
-    builder.push(TimestampMs(1), None, Some(value)).unwrap();
-    let wanted = ProducePartition { topic: topic(), partition: 0, records: builder.build().unwrap().into_bytes() };
+    let wanted = ProducePartition { topic: topic(), partition: 0, records: batch_at(TimestampMs(1), value) };
     let broker = node.broker.clone();
     let task = node.runtime.spawn(async move { broker.produce(vec![wanted], Acks::All { timeout_ms: 30_000 }).await });
     until("the produce request completes", || task.is_finished());
@@ -52,9 +45,8 @@ fn produce(node: &Node, value: &[u8]) {
 
 #[test]
 fn a_produce_completes_while_more_fetches_than_workers_wait_for_the_disk() {
-    let dir = tempfile::tempdir().unwrap();
     let reads = Arc::new(GatedReads::default());
-    let node = Node::start_with(dir.path(), |_, options| {
+    let node = Node::start_with(|_, options| {
         options.disk = Arc::new(HookedDisk::new(Arc::new(RealDisk), reads.clone()));
         options.broker_groups = 1;
         options.log.tail_cache_bytes = 1;
@@ -63,23 +55,13 @@ fn a_produce_completes_while_more_fetches_than_workers_wait_for_the_disk() {
     node.create_topic_of("t", 1, &[]);
     produce(&node, COLD);
     // Apply reads the entry too, and must not be blocked.
+    node.until_applied();
     let group = node.broker.replica(BrokerGroupId::SYSTEM).unwrap();
-    until("applied", || {
-        group.applied().borrow().map(|mark| mark.index) == group.log().last().map(|(_, index)| index.0)
-    });
     let term = group.leadership().borrow().term;
 
     let closed = reads.gate.write().unwrap();
     let fetches = [(); FETCHES].map(|()| {
-        let partition = FetchPartition {
-            topic: topic(),
-            partition: 0,
-            fetch_offset: Offset(0),
-            bytes_max: 1 << 20,
-            epoch: EpochCheck::default(),
-            last_fetched_epoch: None,
-        };
-        let fetch = Fetch { partitions: vec![partition], bytes_min: 1, bytes_max: 1 << 20, wait_ms_max: 30_000 };
+        let fetch = fetch_request(0, 0, 1 << 20, 30_000);
         let broker = node.broker.clone();
         node.runtime.spawn(async move { broker.fetch(fetch).await })
     });

@@ -2,19 +2,15 @@
 
 use std::time::Duration;
 
-use crate::common::{Node, TIMEOUT, copy_dir};
+use crate::common::{Node, TIMEOUT, fetch_request, topic};
 use bytes::Bytes;
-use duolog_broker::api::{Acks, BrokerApi, EpochCheck, Fetch, FetchPartition, ProducePartition, TopicRef};
+use duolog_broker::api::{Acks, BrokerApi, Fetch, ProducePartition};
 use duolog_record::BatchBuilder;
-use duolog_types::{Offset, ProducerEpoch, ProducerId, TimestampMs};
+use duolog_types::{ProducerEpoch, ProducerId, TimestampMs};
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
 const BATCHES: usize = 300;
-
-fn topic() -> TopicRef {
-    TopicRef::Name("t".to_owned())
-}
 
 /// Each batch has its own producer, because the broker merges adjacent single records without sequences.
 fn batch(producer: usize) -> Bytes {
@@ -31,16 +27,8 @@ async fn one(node: &Node, producer: usize) {
 
 /// Fetches from the start. No more records arrive, so a fetch that waits would outlast the test.
 fn request(bytes_min: usize, bytes_max: usize) -> Fetch {
-    let partition = FetchPartition {
-        topic: topic(),
-        partition: 0,
-        fetch_offset: Offset(0),
-        bytes_max: bytes_max as i32,
-        epoch: EpochCheck::default(),
-        last_fetched_epoch: None,
-    };
     let wait_ms_max = 10 * TIMEOUT.as_millis() as i32;
-    Fetch { partitions: vec![partition], bytes_min: bytes_min as i32, bytes_max: 50 << 20, wait_ms_max }
+    Fetch { bytes_min: bytes_min as i32, bytes_max: 50 << 20, ..fetch_request(0, 0, bytes_max as i32, wait_ms_max) }
 }
 
 async fn fetch(node: &Node, bytes_min: usize, bytes_max: usize) -> usize {
@@ -50,14 +38,11 @@ async fn fetch(node: &Node, bytes_min: usize, bytes_max: usize) -> usize {
 
 #[test]
 fn fetch_returns_available_data_up_to_limits() {
-    let (dir, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let node = Node::start(dir.path());
+    let node = Node::start();
     node.create_topic_of("t", 1, &[]);
     node.runtime.block_on(join_all((0..BATCHES).map(|producer| one(&node, producer))));
-    node.stop();
     // The new leader has an empty tail.
-    copy_dir(dir.path(), copy.path());
-    let node = Node::start(copy.path());
+    let node = node.restart();
     let size = batch(0).len();
     node.runtime.block_on(async {
         assert_eq!(fetch(&node, BATCHES * size, 1 << 20).await, BATCHES);

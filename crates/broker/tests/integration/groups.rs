@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::common::{Node, TIMEOUT, copy_dir, until};
+use crate::common::{Node, TIMEOUT, until};
 use bytes::Bytes;
 use duolog_broker::api::{
     Acks, BrokerApi, ConfigEdit, GroupError, GroupId, HeartbeatRequest, JoinReply, JoinRequest, LeaveRequest,
@@ -143,9 +143,7 @@ impl Node {
 
 #[test]
 fn coordinator_failover_causes_no_rebalance() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
-    node.create_topic("t", &[]);
+    let node = Node::with_topic(&[]);
     let joined = node.join("g");
     assert_eq!((joined.generation, &joined.leader, joined.members.len()), (1, &joined.member_id, 1));
     assert!(joined.member_id.0.starts_with("client-"), "{joined:?}");
@@ -157,12 +155,8 @@ fn coordinator_failover_causes_no_rebalance() {
     assert_eq!(node.commit_offsets("g", Some(&joined), &commits), expected);
     assert_eq!(node.commit_offsets("g", None, &[("t", 0, 0)]), [Err(GroupError::UnknownMemberId.into())]);
     assert_eq!(node.commit_offsets("alone", None, &[("t", 1, 0)]), [Ok(())]);
-    node.stop();
 
-    // A process can open a state only once, so restart from a copy of the directory.
-    let copy = tempfile::tempdir().unwrap();
-    copy_dir(dir.path(), copy.path());
-    let node = Node::start(copy.path());
+    let node = node.restart();
     assert_eq!(node.beat("g", &joined.member_id, 1), Ok(()));
     assert_eq!(node.beat("g", &joined.member_id, 2), Err(GroupError::IllegalGeneration.into()));
     assert_eq!(node.sync("g", &joined, b"ignored"), Bytes::from_static(b"mine"));
@@ -183,9 +177,8 @@ fn coordinator_failover_causes_no_rebalance() {
 #[test]
 fn request_queued_during_stall_precedes_expired_deadline() {
     const REBALANCE_TIMEOUT_MS: u32 = 500;
-    let dir = tempfile::tempdir().unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().event_interval(1).enable_all().build().unwrap();
-    let node = Node::start_on(runtime, dir.path(), |_, _| {});
+    let node = Node::start_on(runtime, |_, _| {});
     // A member that does not sync within this time is removed.
     let request = JoinRequest { rebalance_timeout_ms: REBALANCE_TIMEOUT_MS, ..join_of("g") };
     let joined = node.runtime.block_on(node.broker.join_group(request, None)).unwrap();
@@ -199,8 +192,7 @@ fn request_queued_during_stall_precedes_expired_deadline() {
 
 #[test]
 fn waiting_join_releases_memory_permit() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::start();
     let joined = node.join("g");
     node.sync("g", &joined, b"mine");
     let budget = MemoryPool::new(1_000);
@@ -217,9 +209,7 @@ fn waiting_join_releases_memory_permit() {
 /// Kafka 4.4.0 returns such an offset too. A consumer commits one after its topic was recreated.
 #[test]
 fn offset_beyond_log_end_is_returned_unchanged() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
-    node.create_topic("t", &[]);
+    let node = Node::with_topic(&[]);
     let epoch = node.broker.topic(&TopicRef::Name("t".to_owned())).unwrap().partitions[1].leader_epoch;
     assert_eq!(node.commit_offsets("g", None, &[("t", 0, 7)]), [Ok(())]);
     assert_eq!(node.commit_with("g", None, &[("t", 1, 9)], epoch), [Ok(())]);
@@ -231,8 +221,7 @@ fn offset_beyond_log_end_is_returned_unchanged() {
 
 #[test]
 fn offset_beyond_epoch_end_is_truncated_on_first_fetch() {
-    let (dir, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let node = Node::start_small(dir.path());
+    let node = Node::start_small();
     node.create_topic("t", &[]);
     node.produce_records("t", 0, 5);
     let epoch = node.broker.topic(&TopicRef::Name("t".to_owned())).unwrap().partitions[0].leader_epoch;
@@ -241,7 +230,7 @@ fn offset_beyond_epoch_end_is_truncated_on_first_fetch() {
     assert_eq!(node.commit_with("old", None, &[("t", 0, 100)], epoch), [Ok(())]);
     // As if the consumer had read two more records, and the restart had lost them.
     assert_eq!(node.commit_with("g", None, &[("t", 0, 7)], epoch), [Ok(())]);
-    let node = node.restart(dir.path(), copy.path());
+    let node = node.restart_small();
     until("the partition has a new leader epoch", || {
         node.broker.topic(&TopicRef::Name("t".to_owned())).is_ok_and(|topic| topic.partitions[0].leader_epoch > epoch)
     });
@@ -256,9 +245,7 @@ fn offset_beyond_epoch_end_is_truncated_on_first_fetch() {
 /// Sarama 1.41 and kafka-go send epoch 0 with every offset.
 #[test]
 fn epoch_0_never_truncates_offset() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
-    node.create_topic("t", &[]);
+    let node = Node::with_topic(&[]);
     node.produce_records("t", 0, 5);
     assert_eq!(node.commit_with("g", None, &[("t", 0, 5)], LeaderEpoch(0)), [Ok(())]);
     let found = node.runtime.block_on(node.broker.fetch_offsets(GroupId("g".to_owned()), None)).unwrap();
@@ -271,9 +258,7 @@ fn epoch_0_never_truncates_offset() {
 /// "No committed offset" would reset the consumer to the end or the start.
 #[test]
 fn coordinator_with_stale_metadata_never_reports_missing_offset() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
-    node.create_topic("t", &[]);
+    let node = Node::with_topic(&[]);
     let topic = node.broker.topic(&TopicRef::Name("t".to_owned())).unwrap().id;
     // As if committed through another coordinator, whose catalog had more partitions.
     let partition = TopicPartition { topic, partition: 100 };
@@ -304,9 +289,7 @@ fn coordinator_with_stale_metadata_never_reports_missing_offset() {
 /// With several broker groups, each lag is reported exactly once.
 #[test]
 fn lag_is_reported_until_group_is_deleted() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
-    node.create_topic("t", &[]);
+    let node = Node::with_topic(&[]);
     let edit = ConfigEdit::Replacement(vec![("consumption.mode".to_owned(), "broadcasting".to_owned())]);
     node.runtime.block_on(node.broker.alter_group_config(GroupId("all".to_owned()), edit, false)).unwrap();
     node.produce_records("t", 0, 5);
@@ -329,9 +312,7 @@ fn lag_is_reported_until_group_is_deleted() {
 
 #[test]
 fn lag_report_is_bounded_and_reports_omissions() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
-    node.create_topic("t", &[]);
+    let node = Node::with_topic(&[]);
     // Nine million bytes.
     let name = "x".repeat(30_000);
     for number in 0..300 {
@@ -345,9 +326,7 @@ fn lag_report_is_bounded_and_reports_omissions() {
 
 #[test]
 fn id_not_encodable_as_kafka_string_is_rejected() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
-    node.create_topic("t", &[]);
+    let node = Node::with_topic(&[]);
     let id = "x".repeat(70_000);
     assert_eq!(node.commit_offsets(&id, None, &[("t", 0, 0)]), [Err(GroupError::InvalidGroupId.into())]);
     assert_eq!(node.beat(&id, &MemberId("m".to_owned()), 1), Err(GroupError::InvalidGroupId.into()));

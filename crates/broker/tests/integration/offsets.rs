@@ -1,16 +1,12 @@
 //! ListOffsets by time on a real node, after records were deleted.
 
-use crate::common::Node;
-use duolog_broker::api::{Acks, BrokerApi, EpochCheck, OffsetQuery, ProducePartition, TopicRef};
+use crate::common::{Node, topic};
+use duolog_broker::api::{BrokerApi, EpochCheck, OffsetQuery};
 use duolog_record::patch::set_timestamp;
 use duolog_record::{BatchBuilder, RecordBatch, TimestampKind};
 use duolog_types::{Offset, TimestampMs};
 
 const NOT_FOUND: (i64, i64) = (-1, -1);
-
-fn topic() -> TopicRef {
-    TopicRef::Name("t".to_owned())
-}
 
 fn batch(times: &[i64]) -> RecordBatch {
     let mut builder = BatchBuilder::new();
@@ -22,9 +18,7 @@ fn batch(times: &[i64]) -> RecordBatch {
 
 impl Node {
     fn produce_batch(&self, batch: RecordBatch) {
-        let wanted = ProducePartition { topic: topic(), partition: 0, records: batch.into_bytes() };
-        let produced = self.runtime.block_on(self.broker.produce(vec![wanted], Acks::All { timeout_ms: 30_000 }));
-        assert!(produced[0].is_ok(), "{produced:?}");
+        self.produce_to_first_partition(batch.into_bytes());
     }
 
     /// Returns the new log start.
@@ -46,8 +40,7 @@ impl Node {
 
 #[test]
 fn timestamp_lookup_finds_only_retained_records() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::start();
     node.create_topic_of("t", 1, &[("retention.ms", "-1")]);
     node.produce_batch(batch(&[30, 10, 20]));
     assert_eq!((node.at_or_after(15), node.lookup(OffsetQuery::MaxTimestamp)), ((0, 30), (0, 30)));

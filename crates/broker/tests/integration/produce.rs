@@ -30,9 +30,7 @@ fn list_offset(node: &Node, topic: &str, query: OffsetQuery) -> i64 {
 
 #[test]
 fn producer_ids_are_unique() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
-    node.create_topic("t", &[]);
+    let node = Node::with_topic(&[]);
     for expected in 0..3 {
         let identity = node.runtime.block_on(node.broker.init_producer_id()).unwrap();
         assert_eq!(identity.epoch, ProducerEpoch(0));
@@ -44,9 +42,7 @@ fn producer_ids_are_unique() {
 
 #[test]
 fn timeout_is_ignored_without_replication_wait() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
-    node.create_topic("t", &[]);
+    let node = Node::with_topic(&[]);
     for _ in 0..20 {
         produce(&node, "t", batch(BatchBuilder::new(), &[1], 100_000), Acks::All { timeout_ms: 0 }).unwrap();
     }
@@ -55,8 +51,7 @@ fn timeout_is_ignored_without_replication_wait() {
 
 #[test]
 fn acks_selects_replication_only_with_min_insync_replicas_1() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::start();
     node.create_topic("default", &[]);
     node.create_topic("one", &[("min.insync.replicas", "1")]);
     node.create_topic("async", &[("duolog.replication", "async")]);
@@ -70,9 +65,7 @@ fn acks_selects_replication_only_with_min_insync_replicas_1() {
 
 #[test]
 fn topic_configs_validate_records_not_batch_header() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
-    node.create_topic("t", &[("compression.type", "uncompressed"), ("max.message.bytes", "1000")]);
+    let node = Node::with_topic(&[("compression.type", "uncompressed"), ("max.message.bytes", "1000")]);
     // kafka-go 0.4.51 writes the last record's timestamp into the header.
     let kafka_go = |timestamps: &[i64], value_bytes| {
         let batch = batch(BatchBuilder::new().compression(Compression::Zstd), timestamps, value_bytes);
@@ -89,8 +82,7 @@ fn topic_configs_validate_records_not_batch_header() {
 
 #[test]
 fn retention_keeps_its_size_and_expires_records_without_a_timestamp() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start_with(dir.path(), |settings, _| settings.retention_check_interval_ms = 20);
+    let node = Node::start_with(|settings, _| settings.retention_check_interval_ms = 20);
     node.create_topic("kept", &[]);
     node.create_topic("time", &[("retention.ms", "1")]);
     node.create_topic("size", &[("retention.bytes", "15000")]);

@@ -7,13 +7,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::common::{Node, until};
-use duolog_broker::api::{
-    AckLease, Acks, BrokerApi, EpochCheck, Fetch, FetchPartition, ProducePartition, Produced, TopicRef,
-};
+use crate::common::{Node, batch_at, fetch_request, topic, until};
+use duolog_broker::api::{AckLease, BrokerApi, Produced};
 use duolog_broker::{Broker, BrokerError, StateReader, StateStore, StoredTables};
 use duolog_commit_log::{DiskHook, DiskUsage, HookedDisk, RealDisk};
-use duolog_record::BatchBuilder;
 use duolog_replication::testing::Hooks;
 use duolog_replication::{Mark, NodeAddress, StateFiles};
 use duolog_state::rows::Applied;
@@ -88,46 +85,26 @@ impl TableReader for Tables {
     }
 }
 
-fn topic() -> TopicRef {
-    TopicRef::Name("t".to_owned())
-}
-
 /// A consumer that got later records instead would never notice the gap.
 #[test]
 fn fetch_overtaken_by_log_start_is_out_of_range() {
-    let dir = tempfile::tempdir().unwrap();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-    let node = Node::start_by(runtime, dir.path(), |settings, mut options, runtime| {
+    let node = Node::start_by(runtime, |settings, mut options, runtime| {
         options.broker_groups = 1;
         runtime.block_on(Broker::join_here(settings, options, Tables::default(), Hooks::default())).unwrap()
     });
     node.create_topic_of("t", 1, &[]);
     for _ in 0..3 {
-        let mut builder = BatchBuilder::new();
-        builder.push(TimestampMs(1), None, Some(b"value")).unwrap();
-        let records = builder.build().unwrap().into_bytes();
-        let wanted = ProducePartition { topic: topic(), partition: 0, records };
-        node.runtime.block_on(node.broker.produce(vec![wanted], Acks::All { timeout_ms: 30_000 })).remove(0).unwrap();
+        node.produce_to_first_partition(batch_at(TimestampMs(1), b"value"));
     }
-    let group = node.broker.replica(BrokerGroupId::SYSTEM).unwrap();
-    until("applied", || {
-        group.applied().borrow().map(|mark| mark.index) == group.log().last().map(|(_, index)| index.0)
-    });
+    node.until_applied();
 
     let (broker, handle) = (node.broker.clone(), node.runtime.handle().clone());
     BEFORE_SCAN.set(Some(Box::new(move || {
         let delete = move || handle.block_on(broker.delete_records(topic(), 0, Some(Offset(2)), 30_000));
         assert_eq!(std::thread::spawn(delete).join().unwrap(), Ok(Offset(2)));
     })));
-    let partition = FetchPartition {
-        topic: topic(),
-        partition: 0,
-        fetch_offset: Offset(0),
-        bytes_max: 1 << 20,
-        epoch: EpochCheck::default(),
-        last_fetched_epoch: None,
-    };
-    let fetch = Fetch { partitions: vec![partition], bytes_min: 1, bytes_max: 1 << 20, wait_ms_max: 10_000 };
+    let fetch = fetch_request(0, 0, 1 << 20, 10_000);
     let fetched = node.runtime.block_on(node.broker.fetch(fetch)).remove(0);
     assert!(matches!(fetched, Err(BrokerError::OffsetOutOfRange { found: 0, start: 2, .. })), "{fetched:?}");
 }
@@ -147,11 +124,10 @@ impl DiskHook for Space {
 /// A follower with a full disk still confirms its leader's lease but accepts no records.
 #[test]
 fn early_ack_is_not_confirmed_without_writable_quorum() {
-    let dir = tempfile::tempdir().unwrap();
     let ports = [0, 1].map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).map(|free| free.local_addr().unwrap().port());
     let spaces = [0, 1].map(|_| Arc::new(Space::default()));
     let start = |own: usize| {
-        Node::start_with(&dir.path().join(own.to_string()), |_, options| {
+        Node::start_with(|_, options| {
             let address = |(id, grpc_port)| NodeAddress { id: NodeId(id), grpc_port, ..options.nodes[0].clone() };
             options.nodes = (0..).zip(ports).map(address).collect();
             options.node_id = options.nodes[own].id;

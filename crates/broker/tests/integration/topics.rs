@@ -18,8 +18,7 @@ impl Node {
 /// In another broker group the leader epoch could be lower, which librdkafka treats as stale.
 #[test]
 fn recreated_topic_keeps_its_placement() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::start();
     let topic = TopicRef::Name("t".to_owned());
     node.create_topic("t", &[]);
     let hosts = node.hosts(&topic);
@@ -40,9 +39,8 @@ fn request_twice(
     partitions: usize,
     ask: impl Fn(&Node) -> Result<(), BrokerError> + Sync,
 ) -> BrokerError {
-    let dir = tempfile::tempdir().unwrap();
     let disk = SimDisk::new();
-    let node = Node::start_with(dir.path(), |_, options| options.disk = Arc::new(disk.process()));
+    let node = Node::start_with(|_, options| options.disk = Arc::new(disk.process()));
     prepare(&node);
     let topic = TopicRef::Name("t".to_owned());
     let replicas = [0, 1, 2].map(|id| node.broker.replica(BrokerGroupId(id)).unwrap());

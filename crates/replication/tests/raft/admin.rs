@@ -26,8 +26,7 @@ fn change_at_any_leader(nodes: &Nodes, first: u64, add: Option<u64>, remove: Opt
 fn raft_must_14_wiped_node_is_rejected_under_old_identity() {
     let mut nodes = Nodes::start_with(Settings::patient());
     nodes.make_leader(1);
-    nodes.write("before");
-    nodes.until_everywhere("before");
+    nodes.write_everywhere("before");
     // The node acknowledges an entry that it is about to lose.
     nodes.stop(3);
     nodes.empty(3);
@@ -87,8 +86,7 @@ fn voters(nodes: &Nodes, id: u64) -> BTreeSet<u64> {
 fn wiped_node_is_replaced_by_new_node() {
     let mut nodes = Nodes::start_with(Settings::patient());
     nodes.make_leader(1);
-    nodes.write("before");
-    nodes.until_everywhere("before");
+    nodes.write_everywhere("before");
     nodes.kill(3);
     nodes.start_node(4);
     assert_eq!(
@@ -101,15 +99,13 @@ fn wiped_node_is_replaced_by_new_node() {
     assert_eq!(voters(&nodes, 1), BTreeSet::from([1, 2, 3]), "it does not vote yet");
     nodes.until_everywhere("before");
     assert!(said(&change(&nodes, 1, Some(4), Some(3))).contains("its voters are 1, 2, 4"));
-    nodes.write("after");
-    nodes.until_everywhere("after");
+    nodes.write_everywhere("after");
     assert_eq!(nodes.recorder(4).texts(GROUP), ["before", "after"]);
     assert_eq!(voters(&nodes, 1), BTreeSet::from([1, 2, 4]));
     // A retry has nothing left to do. The new node votes: it completes a majority.
     assert!(said(&change(&nodes, 1, Some(4), Some(3))).contains("already"));
     nodes.kill(2);
-    nodes.write("by 1 and 4");
-    nodes.until_everywhere("by 1 and 4");
+    nodes.write_everywhere("by 1 and 4");
     // The old node restarts and is no longer a member.
     nodes.start_node(3);
     nodes.write("the end");
@@ -169,8 +165,7 @@ fn membership_change_is_complete_only_when_committed() {
 fn voter_change_without_electable_quorum_is_rejected() {
     let mut nodes = Nodes::start_with(Settings::patient());
     nodes.make_leader(1);
-    nodes.write("before");
-    nodes.until_everywhere("before");
+    nodes.write_everywhere("before");
     nodes.kill(3);
     let reply = change(&nodes, 1, None, Some(2));
     assert!(
@@ -185,8 +180,7 @@ fn voter_change_without_electable_quorum_is_rejected() {
 fn removed_node_detects_removal_and_never_rejoins() {
     let mut nodes = Nodes::start_with(Settings::patient());
     nodes.make_leader(1);
-    nodes.write("before");
-    nodes.until_everywhere("before");
+    nodes.write_everywhere("before");
     nodes.start_node(4);
     add_learner(&nodes, 1, 4);
     nodes.until_everywhere("before");
@@ -276,8 +270,7 @@ fn raft_must_14_a_mark_of_another_term_never_counts() {
 fn raft_must_14_received_resets_each_term() {
     let nodes = Nodes::start_with(Settings::patient());
     nodes.make_leader(1);
-    nodes.write("before");
-    nodes.until_everywhere("before");
+    nodes.write_everywhere("before");
     // A long tail that only the leader has.
     nodes.links.isolate(1);
     let (last, _) = nodes.append_all(1, (0..50).map(|number| format!("lost {number}")));

@@ -12,8 +12,7 @@ use crate::common::{GROUP, Nodes, Settings};
 fn raft_must_09_apply_waits_for_the_local_flush() {
     let nodes = Nodes::start_with(Settings::patient());
     let leader = nodes.leader();
-    nodes.write("before");
-    nodes.until_everywhere("before");
+    nodes.write_everywhere("before");
     nodes.gate(leader).hold(Door::Flush);
     let group = nodes.group(leader);
     let applied = group.applied();
@@ -47,8 +46,7 @@ fn raft_must_09_apply_waits_for_flush_of_replaced_tail() {
     let nodes = Nodes::start_with(Settings::patient());
     let old = nodes.leader();
     let group = nodes.group(old);
-    nodes.write("before");
-    nodes.until_everywhere("before");
+    nodes.write_everywhere("before");
     nodes.links.isolate(old);
     nodes.append_all(old, (0..20).map(|number| format!("lost {number}")));
     nodes.until_true("the tail is flushed", || group.log().flushed() == group.log().last());
@@ -91,8 +89,7 @@ fn raft_must_08_a_state_behind_its_log_catches_up_before_it_serves() {
         nodes.until_true("caught up", || nodes.group(id).has_caught_up());
         assert_eq!(nodes.recorder(id).texts(GROUP), texts, "node {id}");
     }
-    nodes.write("after");
-    nodes.until_everywhere("after");
+    nodes.write_everywhere("after");
     for id in nodes.running() {
         assert_eq!(nodes.recorder(id).texts(GROUP)[..30], texts, "node {id}");
     }
@@ -103,8 +100,7 @@ fn raft_must_08_a_state_behind_its_log_catches_up_before_it_serves() {
 fn entries_are_applied_during_state_flush() {
     let nodes = Nodes::start();
     let leader = nodes.leader();
-    nodes.write("before");
-    nodes.until_everywhere("before");
+    nodes.write_everywhere("before");
     let (group, gate) = (nodes.group(leader), nodes.recorder(leader).gate());
     gate.hold(Door::Flush);
     let releasing = nodes.runtime.spawn(async move { group.release_log_below(LogIndex(2)).await });

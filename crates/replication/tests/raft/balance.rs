@@ -13,8 +13,7 @@ use crate::common::{GROUP, Nodes, Settings};
 #[test]
 fn planned_shutdown_transfers_leadership_without_guard() {
     let mut nodes = Nodes::start_with(Settings::patient());
-    nodes.write("before");
-    nodes.until_everywhere("before");
+    nodes.write_everywhere("before");
     let leader = nodes.leader();
     let term = nodes.term(leader);
     let mut seen_by_another = nodes.group(nodes.others(leader)[0]).leadership();
@@ -33,8 +32,7 @@ fn planned_shutdown_transfers_leadership_without_guard() {
     nodes.reboot(leader);
     nodes.start_node(leader);
     assert_eq!(nodes.node(leader).guard().guarded(), [], "a clean stop loses nothing, whatever the boot");
-    nodes.write("after");
-    nodes.until_everywhere("after");
+    nodes.write_everywhere("after");
     assert_eq!(nodes.recorder(leader).texts(GROUP), ["before", "after"]);
 }
 
@@ -86,8 +84,7 @@ fn led_by_another() -> (Nodes, Duration) {
     let flush_delay = Duration::from_millis(settings.times.election_timeout_max_ms);
     let nodes = Nodes::start_with(settings);
     nodes.make_leader(2);
-    nodes.write("before");
-    nodes.until_everywhere("before");
+    nodes.write_everywhere("before");
     (nodes, flush_delay)
 }
 

@@ -15,8 +15,7 @@ fn raft_must_03_isolated_node_does_not_raise_term() {
     let nodes = Nodes::start_with(Settings::patient());
     let leader = nodes.leader();
     let (cut_off, other) = (nodes.others(leader)[0], nodes.others(leader)[1]);
-    nodes.write("before");
-    nodes.until_everywhere("before");
+    nodes.write_everywhere("before");
     let term = nodes.term(leader);
     let elections = nodes.elections();
     nodes.links.isolate(cut_off);
@@ -27,8 +26,7 @@ fn raft_must_03_isolated_node_does_not_raise_term() {
     }
     assert_eq!(nodes.term(cut_off), term);
     nodes.links.rejoin(cut_off);
-    nodes.write("after");
-    nodes.until_everywhere("after");
+    nodes.write_everywhere("after");
     assert_eq!((nodes.leader(), nodes.term(leader)), (leader, term), "its return disturbs nobody");
     assert!(elections.lock().iter().all(|(_, seen)| seen.term.0 == term), "{elections:?}");
 }
@@ -41,13 +39,11 @@ fn idle_leader_survives_high_latency() {
     let mut nodes = Nodes::not_started(settings);
     nodes.links.part(Duration::from_millis(interval_ms));
     (1..=3).for_each(|id| nodes.start_node(id));
-    nodes.write("before");
-    nodes.until_everywhere("before");
+    nodes.write_everywhere("before");
     let (leader, elections) = (nodes.leader(), nodes.elections());
     sleep(Duration::from_millis(2 * lease_ms));
     nodes.until_true("the lease", || nodes.group(leader).lease_is_valid(Term(nodes.term(leader))));
-    nodes.write("after");
-    nodes.until_everywhere("after");
+    nodes.write_everywhere("after");
     assert!(elections.lock().is_empty(), "{elections:?}");
 }
 
@@ -56,8 +52,7 @@ fn raft_must_03_node_without_heartbeats_does_not_disrupt_leader() {
     let nodes = Nodes::start_with(Settings::patient());
     let leader = nodes.leader();
     let (deaf, other) = (nodes.others(leader)[0], nodes.others(leader)[1]);
-    nodes.write("before");
-    nodes.until_everywhere("before");
+    nodes.write_everywhere("before");
     let term = nodes.term(leader);
     let elections = nodes.elections();
     // The leader cannot reach the node, but the node reaches both peers. They reject its pre-votes because they have a
@@ -71,8 +66,7 @@ fn raft_must_03_node_without_heartbeats_does_not_disrupt_leader() {
         nodes.write("load");
     }
     nodes.links.repair_link(leader, deaf);
-    nodes.write("after");
-    nodes.until_everywhere("after");
+    nodes.write_everywhere("after");
     assert_eq!((nodes.leader(), nodes.term(other)), (leader, term));
     assert!(elections.lock().iter().all(|(_, seen)| seen.term.0 == term), "{elections:?}");
 }

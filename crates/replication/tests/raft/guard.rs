@@ -19,8 +19,7 @@ const SEED: u64 = 7;
 fn acknowledge_on_two_of_three(nodes: &Nodes) -> (u64, u64, u64) {
     let leader = nodes.leader();
     let (holder, without) = (nodes.others(leader)[0], nodes.others(leader)[1]);
-    nodes.write("before");
-    nodes.until_everywhere("before");
+    nodes.write_everywhere("before");
     nodes.links.cut(leader, without);
     nodes.gate(holder).hold(Door::Flush);
     let (index, _answer) = nodes.append(leader, body("acknowledged", BODY_BYTES), LATER);
@@ -97,8 +96,7 @@ fn release_two_of_three(wait: Duration) {
         assert_eq!(nodes.node(*id).guard().guarded(), []);
     }
     assert!(back.contains(&nodes.leader()));
-    nodes.write("after");
-    nodes.until_everywhere("after");
+    nodes.write_everywhere("after");
 }
 
 #[test]
@@ -141,8 +139,7 @@ fn raft_must_13_restarted_node_rejects_votes_for_one_election_timeout() {
     let mut nodes = Nodes::start_with(Settings::patient());
     let lease = std::time::Duration::from_millis(Settings::patient().times.election_timeout_max_ms);
     let leader = nodes.leader();
-    nodes.write("before");
-    nodes.until_everywhere("before");
+    nodes.write_everywhere("before");
     let (candidate, restarted) = (nodes.others(leader)[0], nodes.others(leader)[1]);
     nodes.kill(restarted);
     nodes.kill(leader);
@@ -172,8 +169,7 @@ fn raft_must_13_restarted_node_rejects_votes_for_one_election_timeout() {
 #[test]
 fn io_error_is_recorded_before_node_exits() {
     let mut nodes = Nodes::start();
-    nodes.write("before");
-    nodes.until_everywhere("before");
+    nodes.write_everywhere("before");
     let failed = nodes.others(nodes.leader())[0];
     let fatal = nodes.node(failed).fatal();
     nodes.disk(failed).fail_sync(0);

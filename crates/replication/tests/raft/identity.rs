@@ -9,8 +9,7 @@ use crate::common::{GROUP, Nodes, Settings};
 fn rpc_with_wrong_identity_is_rejected() {
     let nodes = Nodes::start_with(Settings::patient());
     nodes.make_leader(1);
-    nodes.write("before");
-    nodes.until_everywhere("before");
+    nodes.write_everywhere("before");
     let term = nodes.term(1);
     let wrong: [(&str, &str, &str); 7] = [
         ("duolog-cluster", "another", "belongs to cluster"),
@@ -29,6 +28,5 @@ fn rpc_with_wrong_identity_is_rejected() {
         }
     }
     assert_eq!((nodes.leader(), nodes.term(1)), (1, term), "nobody was deposed");
-    nodes.write("after");
-    nodes.until_everywhere("after");
+    nodes.write_everywhere("after");
 }

@@ -18,8 +18,7 @@ use crate::common::{GROUP, Nodes, Settings};
 fn kill_a_leader_without_its_log(nodes: &mut Nodes) -> (u64, u64, u64) {
     let leader = nodes.leader();
     let term = nodes.term(leader);
-    nodes.write("before");
-    nodes.until_everywhere("before");
+    nodes.write_everywhere("before");
     nodes.gate(leader).hold(Door::Write);
     let (index, _answer) = nodes.append(leader, body("kept", 0), FlushPolicy::Now);
     let watermarks = nodes.group(leader).watermarks();

@@ -27,8 +27,7 @@ fn depose(nodes: &Nodes) -> (u64, u64, Vec<crate::common::nodes::ProposalReceive
 #[test]
 fn raft_must_10_on_loss_of_leadership_waiting_proposals_are_unknown() {
     let nodes = Nodes::start_with(Settings::patient());
-    nodes.write("before");
-    nodes.until_everywhere("before");
+    nodes.write_everywhere("before");
     let (old, new, waiting) = depose(&nodes);
     let lease = nodes.group(old);
     nodes.until_true("the lease ends", || !lease.lease_is_valid(Term(nodes.term(old))));
@@ -57,8 +56,7 @@ fn raft_must_10_on_loss_of_leadership_waiting_proposals_are_unknown() {
 #[test]
 fn command_of_isolated_leader_is_retried_on_next_leader() {
     let nodes = Nodes::start_with(Settings::patient());
-    nodes.write("before");
-    nodes.until_everywhere("before");
+    nodes.write_everywhere("before");
     let old = nodes.leader();
     let before = nodes.group(old).log().last();
     nodes.links.isolate(old);
@@ -101,8 +99,7 @@ fn raft_must_12_proposal_of_stale_term_is_rejected() {
     nodes.make_leader(1);
     let term = Term(nodes.term(1));
     assert!(term > ended);
-    nodes.write("before");
-    nodes.until_everywhere("before");
+    nodes.write_everywhere("before");
     let group = nodes.group(1);
     let last = group.log().last();
     for wrong in [ended, Term(term.0 + 1)] {

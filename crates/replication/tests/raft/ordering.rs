@@ -93,8 +93,7 @@ fn raft_must_02_a_vote_is_on_disk_before_it_counts() {
 fn raft_must_02_unflushed_votes_elect_no_leader() {
     let mut nodes = Nodes::start();
     let leader = nodes.leader();
-    nodes.write("before");
-    nodes.until_everywhere("before");
+    nodes.write_everywhere("before");
     let left = nodes.others(leader);
     left.iter().for_each(|id| nodes.gate(*id).hold(Door::Flush));
     let term = nodes.term(leader);

@@ -43,22 +43,19 @@ fn scrubber_repairs_corrupt_entries() {
         assert_eq!(group.scrub_counts().damaged(), 2);
         assert!(group.scrub_counts().verified_bytes() > RECORD_BYTES as u64);
     }
-    nodes.write("service goes on");
-    nodes.until_everywhere("service goes on");
+    nodes.write_everywhere("service goes on");
 }
 
 /// Node 3 stopped before the load. Node 1 is also stopped and has two corrupt entries. Returns the original file.
 fn two_down_and_one_damaged() -> (Nodes, PathBuf, Vec<u8>) {
     let mut nodes = Nodes::start_with(settings(ScrubOptions { bytes_per_second: 0, interval_ms: 0 }));
     nodes.make_leader(1);
-    nodes.write("before");
-    nodes.until_everywhere("before");
+    nodes.write_everywhere("before");
     nodes.kill(3);
     load(&nodes, 1);
     // A later header must mark them as flushed, or recovery would treat the corruption as a torn tail.
     nodes.group(1).log().flush_and_wait().unwrap();
-    nodes.write("flushed");
-    nodes.until_everywhere("flushed");
+    nodes.write_everywhere("flushed");
     let path = sealed_segment(&nodes, 1);
     nodes.kill(1);
     let whole = damage(&nodes, 1, &path);
@@ -161,6 +158,5 @@ fn read_error_does_not_abort_scrub() {
     nodes.until_true("later records are repaired", || nodes.disk(1).file(&later) == whole);
     let group = nodes.group(1);
     nodes.until_true("it is counted", || group.scrub_counts().damaged() > 2);
-    nodes.write("service goes on");
-    nodes.until_everywhere("service goes on");
+    nodes.write_everywhere("service goes on");
 }

@@ -14,8 +14,7 @@ const LATER: FlushPolicy = FlushPolicy::WithinMs(1_000);
 fn raft_must_11_received_marks_come_before_the_flush_and_are_not_limited_in_number() {
     let nodes = Nodes::start_with(Settings::patient());
     let leader = nodes.leader();
-    nodes.write("before");
-    nodes.until_everywhere("before");
+    nodes.write_everywhere("before");
     let term = nodes.term(leader);
     let elections = nodes.elections();
     nodes.others(leader).iter().for_each(|id| nodes.gate(*id).hold(Door::Flush));
@@ -58,8 +57,7 @@ fn raft_must_11_no_election_while_every_flush_takes_300_ms() {
     let nodes = Nodes::start_with(Settings::patient());
     // Use the preferred leader, so that leadership does not move under load.
     nodes.make_leader(1);
-    nodes.write("before");
-    nodes.until_everywhere("before");
+    nodes.write_everywhere("before");
     let elections = nodes.elections();
     for id in nodes.running() {
         nodes.disk(id).set_flush_delay(Duration::from_millis(300));

@@ -57,16 +57,14 @@ fn raft_must_06_a_purge_is_a_mark_and_deletes_nothing() {
     };
     assert_eq!(paths(group.log().segments()), paths(segments), "segments are retention's");
     assert_purged_but_readable(&nodes, 1, LogIndex(last.0 - 1));
-    nodes.write("after");
-    nodes.until_everywhere("after");
+    nodes.write_everywhere("after");
 }
 
 #[test]
 fn raft_must_06_the_mark_stays_below_the_slowest_voter() {
     let mut nodes = Nodes::start_with(Settings::small_segments());
     nodes.make_leader(1);
-    nodes.write("before");
-    nodes.until_everywhere("before");
+    nodes.write_everywhere("before");
     nodes.kill(3);
     let has = LogIndex(nodes.group(1).applied().borrow().expect("applied").index);
     let last = load(&nodes, 1, "record", 30);
@@ -104,8 +102,7 @@ fn stalled_node_does_not_block_purge() {
     nodes.hooks.behind_bytes_max = Some(100 << 10);
     [1, 2, 3].into_iter().for_each(|id| nodes.start_node(id));
     nodes.make_leader(1);
-    nodes.write("before");
-    nodes.until_everywhere("before");
+    nodes.write_everywhere("before");
     nodes.gate(3).hold(Door::Flush);
     let last = load(&nodes, 1, "missed", 100);
     let group = nodes.group(1);
@@ -115,8 +112,7 @@ fn stalled_node_does_not_block_purge() {
         group.log().purged().is_some_and(|(_, index)| index.0 + 1 >= last.0)
     });
     nodes.gate(3).release(Door::Flush);
-    nodes.write("after");
-    nodes.until_everywhere("after");
+    nodes.write_everywhere("after");
 }
 
 /// Three nodes; the third is stopped and needs entries that the leader `purger` has purged. Also returns the purge
@@ -124,8 +120,7 @@ fn stalled_node_does_not_block_purge() {
 fn nodes_that_need_a_snapshot(settings: Settings, [first, purger]: [u64; 2]) -> (Nodes, LogIndex) {
     let mut nodes = Nodes::start_with(settings);
     nodes.make_leader(first);
-    nodes.write("before");
-    nodes.until_everywhere("before");
+    nodes.write_everywhere("before");
     nodes.kill(3);
     load(&nodes, first, "missed", 100);
     nodes.until_everywhere("missed 99");
@@ -163,8 +158,7 @@ fn raft_must_07_after_a_snapshot_consumers_read_below_the_purge_mark() {
         number += 1;
         group.installed_snapshots() > 0
     });
-    nodes.write("after");
-    nodes.until_everywhere("after");
+    nodes.write_everywhere("after");
     let purged = group.log().purged().expect("a snapshot purges").1;
     assert!(purged >= last);
     assert_purged_but_readable(&nodes, 3, purged);
@@ -175,8 +169,7 @@ fn raft_must_07_after_a_snapshot_consumers_read_below_the_purge_mark() {
     nodes.stop(3);
     nodes.start_node(3);
     assert_purged_but_readable(&nodes, 3, purged);
-    nodes.write("the end");
-    nodes.until_everywhere("the end");
+    nodes.write_everywhere("the end");
 }
 
 #[test]
@@ -189,8 +182,7 @@ fn raft_must_07_sender_corruption_is_repaired_during_transfer() {
     nodes.start_node(3);
     let receiver = nodes.group(3);
     nodes.until_true("a snapshot", || receiver.installed_snapshots() > 0);
-    nodes.write("after");
-    nodes.until_everywhere("after");
+    nodes.write_everywhere("after");
     assert_no_holes(&nodes, 3);
     assert!(nodes.disk(1).file(&path) == whole);
     assert_eq!(nodes.group(1).scrub_counts().repaired(), 2);
@@ -212,8 +204,7 @@ fn raft_must_07_interrupted_snapshot_leaves_no_holes() {
     assert_eq!(receiver.installed_snapshots(), 0);
     assert_eq!((sender.scrub_counts().damaged(), sender.scrub_counts().repaired()), (1, 0), "up to the first");
     nodes.start_node(2);
-    nodes.write("after");
-    nodes.until_everywhere("after");
+    nodes.write_everywhere("after");
     assert_no_holes(&nodes, 3);
     assert_eq!(nodes.recorder(3).texts(GROUP), nodes.recorder(2).texts(GROUP));
 }

@@ -42,8 +42,7 @@ fn assert_intact(nodes: &Nodes, texts: &[&str]) {
 fn nodes_with<T: AsRef<str>>(texts: &[T]) -> Nodes {
     let nodes = Nodes::start();
     for text in texts {
-        nodes.write(text.as_ref());
-        nodes.until_everywhere(text.as_ref());
+        nodes.write_everywhere(text.as_ref());
     }
     nodes
 }
@@ -73,8 +72,7 @@ fn corrupt_state_is_replaced_by_current_peer_state() {
     damage(&nodes, old);
     nodes.start_node(old);
     assert!(nodes.recorder(old).opened_with(GROUP) > 0, "nothing was copied");
-    nodes.write("after");
-    nodes.until_everywhere("after");
+    nodes.write_everywhere("after");
     assert_intact(&nodes, &["before", "meanwhile", "after"]);
     // The node is still a voter.
     let other = nodes.others(old)[0];
@@ -112,8 +110,7 @@ fn uncommitted_entries_are_truncated_first() {
 fn uncommitted_entries_are_truncated_although_peer_advanced() {
     let mut nodes = Nodes::start();
     nodes.make_leader(3);
-    nodes.write("before");
-    nodes.until_everywhere("before");
+    nodes.write_everywhere("before");
     // Without the third, neither can be elected.
     nodes.links.cut(1, 2);
     nodes.links.cut(2, 1);
@@ -143,8 +140,7 @@ fn uncommitted_entries_are_truncated_although_peer_advanced() {
         go_on.join().unwrap();
     }));
     nodes.start_node(3);
-    nodes.write("after");
-    nodes.until_everywhere("after");
+    nodes.write_everywhere("after");
     for id in nodes.running() {
         assert_eq!(nodes.recorder(id).texts(GROUP), nodes.recorder(1).texts(GROUP), "node {id}");
         assert!(!nodes.recorder(id).texts(GROUP).contains(&"lost".to_owned()), "node {id}");
@@ -160,8 +156,7 @@ fn peer_corruption_is_repaired_before_copy() {
     let scrub = ScrubOptions { bytes_per_second: 0, interval_ms: 0 };
     let mut nodes = Nodes::start_with(Settings { scrub, ..Settings::small_segments() });
     nodes.make_leader(1);
-    nodes.write("before");
-    nodes.until_everywhere("before");
+    nodes.write_everywhere("before");
     nodes.kill(3);
     let texts: Vec<String> = std::iter::once("before".to_owned()).chain(records(80)).collect();
     fill(&nodes, &texts[1..]);
@@ -203,8 +198,7 @@ fn state_is_rebuilt_from_log_without_peer() {
         nodes.start_node(id);
     }
     nodes.until_everywhere("before");
-    nodes.write("after");
-    nodes.until_everywhere("after");
+    nodes.write_everywhere("after");
     assert_intact(&nodes, &["before", "after"]);
 }
 
@@ -249,8 +243,7 @@ fn purge(nodes: &Nodes, id: u64) {
 
 /// Asserts that nodes with ten records accept another one and all have every record.
 fn assert_goes_on(nodes: &Nodes) {
-    nodes.write("after");
-    nodes.until_everywhere("after");
+    nodes.write_everywhere("after");
     let texts = records(10);
     assert_intact(nodes, &texts.iter().map(String::as_str).chain(["after"]).collect::<Vec<_>>());
 }
@@ -294,8 +287,7 @@ fn state_is_copied_when_peers_purged_all_shared_entries() {
     }
     nodes.start_node(3);
     assert!(nodes.recorder(3).opened_with(GROUP) > 0, "nothing was copied");
-    nodes.write("after");
-    nodes.until_everywhere("after");
+    nodes.write_everywhere("after");
     assert_eq!(nodes.recorder(3).texts(GROUP), nodes.recorder(1).texts(GROUP));
 }
 

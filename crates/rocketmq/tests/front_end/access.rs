@@ -13,13 +13,11 @@ use duolog_types::{
 };
 use tonic::metadata::MetadataMap;
 
-use crate::support::{Client, Credentials, FakeBroker, Node, message, plain, signing, start_with};
+use crate::support::{
+    Client, Credentials, FakeBroker, Node, message, plain, receive_all, resource, signing, start_with,
+};
 
 const SECRET: &str = "a-good-secret";
-
-fn resource(name: &str) -> Option<Resource> {
-    Some(Resource { resource_namespace: String::new(), name: name.to_owned() })
-}
 
 fn user(user_type: UserType, status: UserStatus) -> User {
     User { secret: Secret::new(SECRET).unwrap(), user_type, status }
@@ -81,18 +79,8 @@ async fn receive(client: &mut Client, topic: &str) -> (Status, Vec<String>) {
         invisible_duration: Some(prost_types::Duration { seconds: 30, nanos: 0 }),
         ..ReceiveMessageRequest::default()
     };
-    let mut items = client.receive_message(request).await.unwrap().into_inner();
-    let (mut status, mut receipts) = (Status::default(), Vec::new());
-    while let Some(item) = items.message().await.unwrap() {
-        match item.content.unwrap() {
-            receive_message_response::Content::Status(found) => status = found,
-            receive_message_response::Content::Message(message) => {
-                receipts.extend(message.system_properties.unwrap().receipt_handle);
-            }
-            receive_message_response::Content::DeliveryTimestamp(_) => {}
-        }
-    }
-    (status, receipts)
+    let (status, messages) = receive_all(client, request).await;
+    (status, messages.into_iter().filter_map(|message| message.system_properties.unwrap().receipt_handle).collect())
 }
 
 #[tokio::test]

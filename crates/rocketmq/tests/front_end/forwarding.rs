@@ -2,19 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{Client, FakeBroker, Node, message, start, start_with};
+use crate::support::{Client, FakeBroker, Node, code, message, receive_all, resource, start, start_with};
 use duolog_rocketmq::RocketmqConfig;
-use duolog_rocketmq::proto::receive_message_response::Content;
 use duolog_rocketmq::proto::*;
 use duolog_types::NodeId;
-
-fn resource(name: &str) -> Option<Resource> {
-    Some(Resource { resource_namespace: String::new(), name: name.to_owned() })
-}
-
-fn code(status: &Option<Status>) -> Code {
-    status.as_ref().expect("a status").code()
-}
 
 async fn send(client: &mut Client, messages: Vec<Message>) -> Vec<Code> {
     let sent = client.send_message(SendMessageRequest { messages }).await.unwrap().into_inner();
@@ -31,16 +22,8 @@ async fn receive(client: &mut Client, topic: &str, id: i32, broker: &str) -> (Co
         long_polling_timeout: Some(prost_types::Duration { seconds: 0, nanos: 200_000_000 }),
         ..ReceiveMessageRequest::default()
     };
-    let mut items = client.receive_message(request).await.unwrap().into_inner();
-    let (mut status, mut messages) = (Code::Unspecified, Vec::new());
-    while let Some(item) = items.message().await.unwrap() {
-        match item.content.unwrap() {
-            Content::Status(found) => status = found.code(),
-            Content::Message(message) => messages.push(message),
-            Content::DeliveryTimestamp(_) => {}
-        }
-    }
-    (status, messages)
+    let (status, messages) = receive_all(client, request).await;
+    (status.code(), messages)
 }
 
 async fn become_push_consumer(client: &mut Client) {

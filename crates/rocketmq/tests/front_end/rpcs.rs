@@ -3,20 +3,12 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use crate::support::{Client, FakeBroker, Node, message, start};
+use crate::support::{Client, FakeBroker, Node, code, message, resource, start};
 use duolog_broker::api::messages::{Filter, Resolution};
 use duolog_rocketmq::proto::receive_message_response::Content;
 use duolog_rocketmq::proto::*;
 use duolog_types::NodeId;
 use tonic::{IntoRequest, Request};
-
-fn resource(name: &str) -> Option<Resource> {
-    Some(Resource { resource_namespace: String::new(), name: name.to_owned() })
-}
-
-fn code(status: &Option<Status>) -> Code {
-    status.as_ref().expect("a status").code()
-}
 
 async fn send(client: &mut Client, messages: Vec<Message>) -> SendMessageResponse {
     client.send_message(SendMessageRequest { messages }).await.unwrap().into_inner()

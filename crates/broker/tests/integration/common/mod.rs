@@ -4,11 +4,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use duolog_broker::api::{BrokerApi, NewTopic};
+use bytes::Bytes;
+use duolog_broker::api::{Acks, BrokerApi, EpochCheck, Fetch, FetchPartition, NewTopic, ProducePartition, TopicRef};
 use duolog_broker::{Broker, Settings};
 use duolog_commit_log::{LogOptions, RealDisk};
+use duolog_record::BatchBuilder;
 use duolog_replication::{ClusterOptions, NodeAddress, RaftTimes, ScrubOptions};
-use duolog_types::NodeId;
+use duolog_types::{BrokerGroupId, NodeId, Offset, TimestampMs};
+use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
 /// Timeout that allows for a busy machine.
@@ -17,38 +20,39 @@ pub const TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Node {
     pub broker: Broker,
     pub runtime: Runtime,
+    pub dir: TempDir,
 }
 
 impl Node {
-    /// Starts a standalone node and waits until it is ready.
-    pub fn start(data_dir: &Path) -> Self {
-        Self::start_with(data_dir, |_, _| {})
+    /// Starts a standalone node in a temporary directory and waits until it is ready.
+    pub fn start() -> Self {
+        Self::start_with(|_, _| {})
+    }
+
+    /// Starts a node that has topic "t" with two partitions.
+    pub fn with_topic(configs: &[(&str, &str)]) -> Self {
+        let node = Self::start();
+        node.create_topic("t", configs);
+        node
     }
 
     /// Starts a node with custom settings.
-    pub fn start_with(data_dir: &Path, change: impl FnOnce(&mut Settings, &mut ClusterOptions)) -> Self {
+    pub fn start_with(change: impl FnOnce(&mut Settings, &mut ClusterOptions)) -> Self {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-        Self::start_on(runtime, data_dir, change)
+        Self::start_on(runtime, change)
     }
 
     /// Starts a node whose client-facing tasks run on a given runtime.
-    pub fn start_on(
-        runtime: Runtime,
-        data_dir: &Path,
-        change: impl FnOnce(&mut Settings, &mut ClusterOptions),
-    ) -> Self {
-        Self::start_by(runtime, data_dir, |mut settings, mut options, runtime| {
+    pub fn start_on(runtime: Runtime, change: impl FnOnce(&mut Settings, &mut ClusterOptions)) -> Self {
+        Self::start_by(runtime, |mut settings, mut options, runtime| {
             change(&mut settings, &mut options);
             Broker::start(settings, options, runtime.handle()).unwrap()
         })
     }
 
     /// Starts a node whose broker `start` creates from the default settings.
-    pub fn start_by(
-        runtime: Runtime,
-        data_dir: &Path,
-        start: impl FnOnce(Settings, ClusterOptions, &Runtime) -> Broker,
-    ) -> Self {
+    pub fn start_by(runtime: Runtime, start: impl FnOnce(Settings, ClusterOptions, &Runtime) -> Broker) -> Self {
+        let dir = tempfile::tempdir().unwrap();
         let settings = Settings {
             num_partitions: 1,
             auto_create_topics: false,
@@ -76,7 +80,7 @@ impl Node {
         let options = ClusterOptions {
             cluster_name: "test".to_owned(),
             node_id: NodeId(0),
-            data_dir: data_dir.to_owned(),
+            data_dir: dir.path().to_owned(),
             broker_groups: 3,
             boot_id_path: "/proc/sys/kernel/random/boot_id".into(),
             grpc_listen: ([127, 0, 0, 1], 0).into(),
@@ -94,13 +98,35 @@ impl Node {
             assert!(begun.elapsed() < TIMEOUT, "the node is not ready");
             runtime.block_on(async { tokio::time::sleep(Duration::from_millis(5)).await });
         }
-        Self { broker, runtime }
+        Self { broker, runtime, dir }
     }
 
-    /// Stops cleanly.
-    pub fn stop(self) {
+    /// Stops cleanly and returns the data directory.
+    pub fn stop(self) -> TempDir {
         self.broker.stop().unwrap();
         self.runtime.shutdown_timeout(TIMEOUT);
+        self.dir
+    }
+
+    /// Stops cleanly and starts again with the default settings.
+    pub fn restart(self) -> Self {
+        let dir = self.stop();
+        Self::start_with(|_, options| copy_dir(dir.path(), &options.data_dir))
+    }
+
+    /// Produces to partition 0 of topic "t".
+    pub fn produce_to_first_partition(&self, records: Bytes) {
+        let wanted = ProducePartition { topic: topic(), partition: 0, records };
+        let produced = self.runtime.block_on(self.broker.produce(vec![wanted], Acks::All { timeout_ms: 30_000 }));
+        assert!(produced[0].is_ok(), "{produced:?}");
+    }
+
+    /// Waits until the system group has applied its whole log.
+    pub fn until_applied(&self) {
+        let group = self.broker.replica(BrokerGroupId::SYSTEM).unwrap();
+        until("applied", || {
+            group.applied().borrow().map(|mark| mark.index) == group.log().last().map(|(_, index)| index.0)
+        });
     }
 
     /// Creates a topic with two partitions.
@@ -119,6 +145,30 @@ impl Node {
         let created = self.runtime.block_on(self.broker.create_topics(vec![topic], 30_000, false));
         assert!(created[0].is_ok(), "{created:?}");
     }
+}
+
+pub fn topic() -> TopicRef {
+    TopicRef::Name("t".to_owned())
+}
+
+/// A batch with one record.
+pub fn batch_at(time: TimestampMs, value: &[u8]) -> Bytes {
+    let mut builder = BatchBuilder::new();
+    builder.push(time, None, Some(value)).unwrap();
+    builder.build().unwrap().into_bytes()
+}
+
+/// A fetch from one partition of topic "t" that waits for the first byte.
+pub fn fetch_request(partition: i32, from: i64, bytes_max: i32, wait_ms_max: i32) -> Fetch {
+    let partition = FetchPartition {
+        topic: topic(),
+        partition,
+        fetch_offset: Offset(from),
+        bytes_max,
+        epoch: EpochCheck::default(),
+        last_fetched_epoch: None,
+    };
+    Fetch { partitions: vec![partition], bytes_min: 1, bytes_max, wait_ms_max }
 }
 
 /// Waits until `look` returns true.

@@ -11,8 +11,7 @@ use crate::common::until;
 /// As in RocketMQ 5.5.0.
 #[test]
 fn committed_message_carries_transaction_check_count() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start_with_topic(dir.path(), &[]);
+    let node = Node::start_with_topic(&[]);
     let half = || {
         let mut builder = BatchBuilder::new();
         builder.push_with_headers(now(), None, Some(b"a"), &[RecordHeader::text(KIND_HEADER, "TRANSACTION")]).unwrap();

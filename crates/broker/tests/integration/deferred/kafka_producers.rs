@@ -37,8 +37,7 @@ fn values(node: &Node, count: usize) -> Vec<String> {
 
 #[test]
 fn each_record_is_visible_once_at_its_delivery_time() {
-    let (dir, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let node = Node::start_with_topic(dir.path(), &[("message.type", "DELAY")]);
+    let node = Node::start_with_topic(&[("message.type", "DELAY")]);
     let (late, soon) = (after(4_000), after(2_000));
     let sent = records(0, &[("late", Some(late.0)), ("at once", None), ("soon", Some(soon.0)), ("past", Some(5))]);
     assert_eq!(produce(&node, &sent).unwrap().base_offset, Offset(-4), "no client counts up to an offset of a record");
@@ -52,7 +51,7 @@ fn each_record_is_visible_once_at_its_delivery_time() {
     assert!(now() >= soon);
     assert_eq!(values(&node, 4), ["at once", "past", "soon", "late"]);
     assert!(now() >= late);
-    let node = node.restart(dir.path(), copy.path());
+    let node = node.restart_small();
     produce(&node, &sent).unwrap();
     // The producer continues as after any batch.
     assert_eq!(produce(&node, &records(4, &[("next", None)])).unwrap().base_offset, Offset(4));
@@ -64,8 +63,7 @@ fn each_record_is_visible_once_at_its_delivery_time() {
 
 #[test]
 fn retried_part_of_split_batch_is_deduplicated() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start_with_topic(dir.path(), &[("message.type", "MIXED")]);
+    let node = Node::start_with_topic(&[("message.type", "MIXED")]);
     let time = after(500).0;
     let all: Vec<String> = (0..40).map(|number| format!("value {number}")).collect();
     let all: Vec<(&str, Option<i64>)> = all.iter().map(|value| (value.as_str(), Some(time))).collect();
@@ -79,14 +77,13 @@ fn retried_part_of_split_batch_is_deduplicated() {
 
 #[test]
 fn split_batch_counts_once_in_five_batch_window() {
-    let (dir, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let node = Node::start_with_topic(dir.path(), &[("message.type", "MIXED")]);
+    let node = Node::start_with_topic(&[("message.type", "MIXED")]);
     let mut batches = vec![records(0, &[("plain", None)])];
     batches.extend((0..4).map(|number| records(1 + 8 * number, &[("split", Some(5)); 8])));
     for batch in batches.iter().chain(&batches) {
         produce(&node, batch).unwrap();
     }
-    let node = node.restart(dir.path(), copy.path());
+    let node = node.restart_small();
     for batch in &batches {
         produce(&node, batch).unwrap();
     }
@@ -97,15 +94,13 @@ fn split_batch_counts_once_in_five_batch_window() {
 
 #[test]
 fn invalid_delivery_time_is_rejected_only_on_delay_topics() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start_with_topic(dir.path(), &[("message.type", "DELAY")]);
+    let node = Node::start_with_topic(&[("message.type", "DELAY")]);
     let far = records(0, &[("far", Some(i64::MAX))]);
     let rejected = produce(&node, &far);
     assert!(matches!(rejected, Err(BrokerError::InvalidRecord(_))), "{rejected:?}");
     node.stop();
 
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start_with_topic(dir.path(), &[]);
+    let node = Node::start_with_topic(&[]);
     assert_eq!(produce(&node, &far).unwrap().base_offset, Offset(0));
     assert_eq!(values(&node, 1), ["far"]);
     node.stop();
@@ -115,8 +110,7 @@ fn invalid_delivery_time_is_rejected_only_on_delay_topics() {
 #[test]
 fn pipelined_requests_for_many_partitions_keep_their_order() {
     const PARTITIONS: i32 = 400;
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start_small(dir.path());
+    let node = Node::start_small();
     node.create_topic_of(TOPIC, PARTITIONS, &[]);
     let broker = node.broker.clone();
     let request = |text: &'static str| {

@@ -34,8 +34,7 @@ fn seen(values: &[&str]) -> Vec<(i64, String)> {
 
 #[test]
 fn delayed_message_is_visible_only_when_due() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start_with_topic(dir.path(), &[]);
+    let node = Node::start_with_topic(&[]);
     let deliver_at = after(2_000);
     node.hide("delayed", Delivery::At(deliver_at));
     let sent = node.send_message("plain", Delivery::Now);
@@ -63,8 +62,7 @@ fn delayed_message_is_visible_only_when_due() {
 
 #[test]
 fn end_transaction_is_idempotent() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start_with_topic(dir.path(), &[]);
+    let node = Node::start_with_topic(&[]);
     let (committed, rolled_back) = (node.half("committed"), node.half("rolled back"));
     node.send_message("plain", Delivery::Now);
     assert_eq!(node.seen(), seen(&["plain"]));
@@ -91,9 +89,8 @@ fn end_transaction_is_idempotent() {
 #[test]
 fn end_transaction_right_after_ack_works_in_every_mode() {
     for (replication, flush) in [("sync", "async"), ("async", "sync"), ("async", "async")] {
-        let dir = tempfile::tempdir().unwrap();
         let configs = [("duolog.replication", replication), ("duolog.flush", flush)];
-        let node = Node::start_with_topic(dir.path(), &configs);
+        let node = Node::start_with_topic(&configs);
         for number in 0..20 {
             let handle = node.half(&number.to_string());
             assert_eq!(node.end(handle, Resolution::Commit), Ok(()));
@@ -108,8 +105,7 @@ fn end_transaction_right_after_ack_works_in_every_mode() {
 
 #[test]
 fn deferred_messages_survive_restart() {
-    let (dir, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let node = Node::start_with_topic(dir.path(), &[]);
+    let node = Node::start_with_topic(&[]);
     let (first, second, third) = (node.half("first"), node.half("second"), node.half("third"));
     assert_eq!(node.end(first, Resolution::Commit), Ok(()));
     let (overdue_at, recalled, late) = (after(6_000), after(60_000), after(12_000));
@@ -121,7 +117,7 @@ fn deferred_messages_survive_restart() {
     assert_eq!(node.end(third, Resolution::Rollback), Ok(()));
     assert_eq!(node.seen(), seen(&["first"]));
 
-    let node = node.restart_at(overdue_at, dir.path(), copy.path());
+    let node = node.restart_at(overdue_at);
     node.wait_seen(2);
     // It is visible.
     wait_invalid(|| node.recall(overdue));
@@ -149,8 +145,7 @@ fn wait_applied(node: &Node, half: DeferredHandle) {
 
 #[test]
 fn producer_is_checked_once_per_scan() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start_with_topic(dir.path(), &[]);
+    let node = Node::start_with_topic(&[]);
     let handle = node.hide("asked", Delivery::OnCommit { check_at: now() });
     node.half("not due");
     wait_applied(&node, handle);
@@ -176,8 +171,7 @@ fn producer_is_checked_once_per_scan() {
 /// A message without a reachable producer expires by age.
 #[test]
 fn old_half_message_expires() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start_with_topic(dir.path(), &[]);
+    let node = Node::start_with_topic(&[]);
     let hour = 3_600_000;
     let half = |age_hours: i64| {
         let header = RecordHeader::text(STORE_TIME_HEADER, after(-age_hours * hour).0.to_string());
@@ -200,8 +194,7 @@ fn old_half_message_expires() {
 
 #[test]
 fn deferred_send_requires_single_message() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start_with_topic(dir.path(), &[]);
+    let node = Node::start_with_topic(&[]);
     let too_late = Delivery::At(after(41 * 24 * 3_600_000));
     let send = |batch, delivery| {
         let message = SendMessage { topic: TopicRef::Name(TOPIC.to_owned()), partition: 0, batch, delivery };
@@ -232,7 +225,8 @@ fn segments(dir: &Path) -> usize {
 }
 
 /// Waits until the segment count drops to the limit.
-fn wait_freed(node: &Node, dir: &Path, count_max: usize) {
+fn wait_freed(node: &Node, count_max: usize) {
+    let dir = node.dir.path();
     let begun = Instant::now();
     while segments(dir) > count_max {
         assert!(begun.elapsed() < TIMEOUT, "{} segments are left", segments(dir));
@@ -244,8 +238,7 @@ fn wait_freed(node: &Node, dir: &Path, count_max: usize) {
 
 #[test]
 fn log_retains_deferred_entries_only_while_referenced() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start_with_topic(dir.path(), &[("flush.messages", "1000")]);
+    let node = Node::start_with_topic(&[("flush.messages", "1000")]);
     let fill = |megabytes: usize| {
         let value = "x".repeat(50_000);
         for _ in 0..megabytes {
@@ -260,14 +253,14 @@ fn log_retains_deferred_entries_only_while_referenced() {
     fill(6);
     delete_all();
     std::thread::sleep(Duration::from_millis(500));
-    let all = segments(dir.path());
+    let all = segments(node.dir.path());
     assert!(all > 5, "an undecided half message keeps its entry, and with it the log: {all} segments");
     assert_eq!(node.end(handle, Resolution::Commit), Ok(()));
     let offset = delete_all() - 1;
     fill(1);
     // Its row in the consume queue is gone, and with it the entry.
-    wait_freed(&node, dir.path(), all - 4);
-    let few = segments(dir.path());
+    wait_freed(&node, all - 4);
+    let few = segments(node.dir.path());
     assert!(is_invalid(node.end(handle, Resolution::Commit)), "deleted with its offset {offset}");
 
     let handle = node.half("kept");
@@ -278,15 +271,14 @@ fn log_retains_deferred_entries_only_while_referenced() {
     std::thread::sleep(Duration::from_millis(500));
     let first = node.fetch(before, 1_000);
     assert_eq!((first[0].offset.0, value(&first[0])), (before, "kept".to_owned()));
-    assert!(segments(dir.path()) >= few + 5, "a reference keeps the entry of its payload");
+    assert!(segments(node.dir.path()) >= few + 5, "a reference keeps the entry of its payload");
     node.stop();
 }
 
 /// Lateness is left to the benchmarks, because the test machine may be busy.
 #[test]
 fn thousand_delayed_messages_per_second_are_never_early() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start_with_topic(dir.path(), &[]);
+    let node = Node::start_with_topic(&[]);
     let begin = after(3_000).0;
     let count = 2_000;
     for chunk in (0..count).collect::<Vec<i64>>().chunks(200) {

@@ -8,12 +8,12 @@ use duolog_broker::TransactionState;
 use duolog_broker::api::messages::{
     DeferredHandle, Delivery, MessageApi, Resolution, SendMessage, Sent, TransactionCheck,
 };
-use duolog_broker::api::{BrokerApi, EpochCheck, Fetch, FetchPartition, ItemResult, TopicRef};
-use duolog_record::{BatchBuilder, Record, RecordBatch};
-use duolog_types::{Offset, TimestampMs};
+use duolog_broker::api::{BrokerApi, ItemResult};
+use duolog_record::{Record, RecordBatch};
+use duolog_types::TimestampMs;
 
-use crate::common::copy_dir;
-pub use crate::common::{Node, TIMEOUT};
+pub use crate::common::{Node, TIMEOUT, topic};
+use crate::common::{batch_at, copy_dir, fetch_request};
 
 pub const TOPIC: &str = "t";
 
@@ -25,14 +25,17 @@ pub fn after(ms: i64) -> TimestampMs {
     TimestampMs(now().0 + ms)
 }
 
-pub fn topic() -> TopicRef {
-    TopicRef::Name(TOPIC.to_owned())
-}
-
 impl Node {
     /// Starts a node with small segments and frequent retention checks.
-    pub fn start_small(data_dir: &Path) -> Self {
-        Self::start_with(data_dir, |settings, options| {
+    pub fn start_small() -> Self {
+        Self::start_small_from(None)
+    }
+
+    fn start_small_from(earlier: Option<&Path>) -> Self {
+        Self::start_with(|settings, options| {
+            if let Some(earlier) = earlier {
+                copy_dir(earlier, &options.data_dir);
+            }
             settings.retention_check_interval_ms = 50;
             options.broker_groups = 2;
             options.log.segment_size_bytes = 1 << 20;
@@ -41,25 +44,24 @@ impl Node {
     }
 
     /// Also creates the topic, with one partition.
-    pub fn start_with_topic(data_dir: &Path, configs: &[(&str, &str)]) -> Self {
-        let node = Self::start_small(data_dir);
+    pub fn start_with_topic(configs: &[(&str, &str)]) -> Self {
+        let node = Self::start_small();
         node.create_topic_of(TOPIC, 1, configs);
         node
     }
 
     /// Restarts the node from a copy of its directory, because a process can open a state only once.
-    pub fn restart(self, data_dir: &Path, copy: &Path) -> Self {
-        self.restart_at(now(), data_dir, copy)
+    pub fn restart_small(self) -> Self {
+        self.restart_at(now())
     }
 
-    /// Like [`Node::restart`], but stays down until the given time.
-    pub fn restart_at(self, time: TimestampMs, data_dir: &Path, copy: &Path) -> Self {
-        self.stop();
+    /// Like [`Node::restart_small`], but stays down until the given time.
+    pub fn restart_at(self, time: TimestampMs) -> Self {
+        let dir = self.stop();
         while now() < time {
             std::thread::sleep(Duration::from_millis(10));
         }
-        copy_dir(data_dir, copy);
-        Self::start_small(copy)
+        Self::start_small_from(Some(dir.path()))
     }
 
     pub fn send_message(&self, value: &str, delivery: Delivery) -> Sent {
@@ -118,15 +120,7 @@ impl Node {
     }
 
     pub fn fetch_of(&self, partition: i32, from: i64, wait_ms_max: i32) -> Vec<Record> {
-        let partition = FetchPartition {
-            topic: topic(),
-            partition,
-            fetch_offset: Offset(from),
-            bytes_max: 64 << 20,
-            epoch: EpochCheck::default(),
-            last_fetched_epoch: None,
-        };
-        let fetch = Fetch { partitions: vec![partition], bytes_min: 1, bytes_max: 64 << 20, wait_ms_max };
+        let fetch = fetch_request(partition, from, 64 << 20, wait_ms_max);
         let fetched = self.runtime.block_on(self.broker.fetch(fetch)).swap_remove(0).unwrap();
         let parsed = fetched.records.into_iter().flat_map(|batch| {
             let batch = RecordBatch::parse(batch).unwrap();
@@ -168,7 +162,5 @@ pub fn value(record: &Record) -> String {
 }
 
 pub fn batch(value: &[u8]) -> Bytes {
-    let mut builder = BatchBuilder::new();
-    builder.push(now(), None, Some(value)).unwrap();
-    builder.build().unwrap().into_bytes()
+    batch_at(now(), value)
 }

@@ -55,8 +55,7 @@ fn check(node: &Node, end: i64) {
 
 #[test]
 fn search_skips_batches_without_key() {
-    let (dir, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let node = Node::start_with_topic(dir.path(), &[("duolog.flush", "async")]);
+    let node = Node::start_with_topic(&[("duolog.flush", "async")]);
     let send = |name: &str, delivery| send(&node, &format!("id-{name}"), &format!("order-{name} all-{name}"), delivery);
     for number in 0..100 {
         send(&number.to_string(), Delivery::Now);
@@ -67,7 +66,7 @@ fn search_skips_batches_without_key() {
     send("delayed", Delivery::At(after(200)));
     node.wait_seen(102);
     check(&node, 102);
-    let node = node.restart(dir.path(), copy.path());
+    let node = node.restart_small();
     node.wait_seen(102);
     check(&node, 102);
     node.stop();

@@ -9,7 +9,7 @@ use duolog_broker::api::{
 };
 use duolog_types::{Offset, TimestampMs};
 
-use crate::common::{Node, TIMEOUT, copy_dir};
+use crate::common::{Node, TIMEOUT};
 use crate::pop::node::{HOUR_MS, group, topic, values};
 
 impl Node {
@@ -68,9 +68,7 @@ impl Node {
 
 #[test]
 fn broadcast_consumers_receive_all_and_resume() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
-    node.create_topic("t", &[]);
+    let node = Node::with_topic(&[]);
     node.configure(&[("consumption.mode", "broadcasting")]).unwrap();
     for value in ["a", "b"] {
         node.send(value, None, &[]);
@@ -84,11 +82,8 @@ fn broadcast_consumers_receive_all_and_resume() {
         node.acknowledge_as(client_id, &got[1]).unwrap();
     }
     node.wait_committed("g@one", 2);
-    node.stop();
 
-    let copy = tempfile::tempdir().unwrap();
-    copy_dir(dir.path(), copy.path());
-    let node = Node::start(copy.path());
+    let node = node.restart();
     node.send("c", None, &[]);
     assert_eq!(values(&node.receive_as("one", |_| {})), ["c"]);
     let given_up = node.receive_as("two", |request| request.invisible_ms = 1);
@@ -110,9 +105,7 @@ fn broadcast_consumers_receive_all_and_resume() {
 
 #[test]
 fn group_starts_at_configured_position() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
-    node.create_topic("t", &[]);
+    let node = Node::with_topic(&[]);
     for (value, born) in [("a", 1_000), ("b", 2_000), ("c", 3_000)] {
         node.send_at(TimestampMs(born), value, None, &[]);
     }
@@ -126,11 +119,8 @@ fn group_starts_at_configured_position() {
     assert_eq!(values(&start("by-time", "1500")), ["b", "c"]);
     assert!(start("later", "9000").is_empty());
     assert!(start("last", "last").is_empty());
-    node.stop();
 
-    let copy = tempfile::tempdir().unwrap();
-    copy_dir(dir.path(), copy.path());
-    let node = Node::start(copy.path());
+    let node = node.restart();
     node.send("d", None, &[]);
     let last = node.receive_with(|request| request.consumer.group = GroupId("last".to_owned())).unwrap();
     assert_eq!(values(&last), ["d"], "the original log end applies, also under the next leader");
@@ -140,9 +130,7 @@ fn group_starts_at_configured_position() {
 /// As a group with `consumeMessageOrderly` in RocketMQ 5.5.0.
 #[test]
 fn ordered_group_keeps_queue_order_regardless_of_keys() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
-    node.create_topic("t", &[]);
+    let node = Node::with_topic(&[]);
     node.configure(&[("consumption.order", "fifo")]).unwrap();
     let messages = [("1", None), ("2", None), ("3", Some("a")), ("4", Some("b"))];
     for (value, key) in messages {
@@ -164,9 +152,7 @@ fn ordered_group_keeps_queue_order_regardless_of_keys() {
 
 #[test]
 fn fifo_topic_orders_keyless_records() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
-    node.create_topic("t", &[("message.type", "FIFO")]);
+    let node = Node::with_topic(&[("message.type", "FIFO")]);
     for (value, key) in [("1", None), ("2", None), ("a", Some("a"))] {
         node.send(value, key, &[]);
     }
@@ -179,8 +165,7 @@ fn fifo_topic_orders_keyless_records() {
 
 #[test]
 fn names_allow_rocketmq_characters() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::start();
     node.create_topic("shop%orders|eu", &[("message.type", "NORMAL")]);
     node.create_topic("t", &[]);
     node.send("a", None, &[]);
@@ -194,9 +179,7 @@ fn names_allow_rocketmq_characters() {
 
 #[test]
 fn kafka_tools_describe_and_reset_pop_offsets() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
-    node.create_topic("t", &[]);
+    let node = Node::with_topic(&[]);
     for value in ["a", "b", "c"] {
         node.send(value, None, &[]);
     }
@@ -219,12 +202,9 @@ fn kafka_tools_describe_and_reset_pop_offsets() {
     node.commit(1);
     let again = node.receive_with(|request| request.wait_ms_max = 30_000).unwrap();
     assert_eq!((values(&again), again[0].attempt), (vec!["b", "c"], 1));
-    node.stop();
 
     // The group's offset is reset while no consumer is active.
-    let copy = tempfile::tempdir().unwrap();
-    copy_dir(dir.path(), copy.path());
-    let node = Node::start(copy.path());
+    let node = node.restart();
     node.commit(0);
     let again = node.receive_with(|request| request.wait_ms_max = 30_000).unwrap();
     assert_eq!(values(&again), ["a", "b", "c"]);
@@ -234,8 +214,7 @@ fn kafka_tools_describe_and_reset_pop_offsets() {
 /// The leader fails after another delivery, but before it sees the external commit.
 #[test]
 fn offset_reset_survives_leader_failure_before_sync() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start_with(dir.path(), |settings, _| settings.consumer_offset_interval_ms = 3_600_000);
+    let node = Node::start_with(|settings, _| settings.consumer_offset_interval_ms = 3_600_000);
     node.create_topic("t", &[]);
     for value in ["a", "b", "c"] {
         node.send(value, None, &[]);
@@ -245,11 +224,8 @@ fn offset_reset_survives_leader_failure_before_sync() {
     }
     node.commit(0);
     assert_eq!(values(&node.receive(1, HOUR_MS)), ["c"]);
-    node.stop();
 
-    let copy = tempfile::tempdir().unwrap();
-    copy_dir(dir.path(), copy.path());
-    let node = Node::start(copy.path());
+    let node = node.restart();
     let again = node.receive_with(|request| request.wait_ms_max = 30_000).unwrap();
     assert_eq!((values(&again), again[0].attempt), (vec!["a", "b", "c"], 1));
     // The seek happened only once.
@@ -264,9 +240,7 @@ fn offset_reset_survives_leader_failure_before_sync() {
 /// As after an allowed loss: new records must not be skipped.
 #[test]
 fn group_committed_beyond_log_end_starts_at_log_end() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
-    node.create_topic("t", &[]);
+    let node = Node::with_topic(&[]);
     node.commit(7);
     for value in ["a", "b", "c"] {
         node.send(value, None, &[]);

@@ -26,9 +26,7 @@ fn now_ms() -> i64 {
 #[test]
 fn dead_letter_has_new_timestamp_and_keeps_born_time() {
     for (headers, born) in [(&[][..], "1"), (&[(BORN_TIME_HEADER, "5")], "5")] {
-        let dir = tempfile::tempdir().unwrap();
-        let node = Node::start(dir.path());
-        node.create_topic("t", &[]);
+        let node = Node::with_topic(&[]);
         node.send_at(TimestampMs(1), "old", None, headers);
         let before = now_ms();
         let letter = move_to_dead_letters(&node).record;
@@ -50,9 +48,7 @@ fn dead_letter_bypasses_produce_validation() {
         (&[("message.type", "MIXED")], "a", &[(DELIVER_AT_HEADER, "tomorrow")]),
         (&[("message.timestamp.after.max.ms", "0"), ("message.timestamp.before.max.ms", "0")], "a", &[]),
     ] {
-        let dir = tempfile::tempdir().unwrap();
-        let node = Node::start(dir.path());
-        node.create_topic("t", &[("max.message.bytes", "2097152")]);
+        let node = Node::with_topic(&[("max.message.bytes", "2097152")]);
         node.create_topic("%DLQ%g", letters);
         node.send(value, None, headers);
         assert_eq!(move_to_dead_letters(&node).record.value.as_deref(), Some(value.as_bytes()), "{letters:?}");

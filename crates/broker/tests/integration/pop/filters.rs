@@ -9,9 +9,7 @@ use crate::pop::node::{HOUR_MS, consumer, values};
 
 #[test]
 fn filter_skips_non_matching_messages() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
-    node.create_topic("t", &[]);
+    let node = Node::with_topic(&[]);
     for (value, tag, price) in [("a", "x", "1"), ("b", "y", "20"), ("c", "z", "30")] {
         node.send(value, None, &[(TAG_HEADER, tag), ("price", price)]);
     }
@@ -34,9 +32,7 @@ fn filter_skips_non_matching_messages() {
 fn redelivery_uses_filter_of_current_request() {
     let tags = |last: &str| (0..200).map(|number| format!("shop{number}")).chain([last.to_owned()]).collect();
     for filter in [Filter::Tags(tags("new")), Filter::Sql("TAGS = 'new'".to_owned())] {
-        let dir = tempfile::tempdir().unwrap();
-        let node = Node::start(dir.path());
-        node.create_topic("t", &[("message.type", "FIFO")]);
+        let node = Node::with_topic(&[("message.type", "FIFO")]);
         for tag in ["old", "new"] {
             node.send(tag, Some("group"), &[(TAG_HEADER, tag)]);
         }

@@ -30,8 +30,7 @@ fn wanted() -> usize {
 #[test]
 fn in_flight_messages_are_compact_and_survive_restart() {
     let count = wanted();
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::start();
     node.create_topic_of("t", PARTITIONS, &[]);
     produce(&node, count);
     let before = resident_bytes();
@@ -41,12 +40,14 @@ fn in_flight_messages_are_compact_and_survive_restart() {
     println!("{count} received in {:?}; memory grew by {grown} bytes, {} each", begun.elapsed(), grown / count as u64);
     assert!(count < MEASURED_FROM || grown / (count as u64) < BYTES_EACH_MAX, "{grown} bytes for {count} messages");
     assert!(node.receive(1, 1_000).is_empty(), "everything is in flight");
-    node.stop();
+    let dir = node.stop();
 
-    let copy = tempfile::tempdir().unwrap();
-    copy_dir(dir.path(), copy.path());
-    let begun = Instant::now();
-    let node = Node::start(copy.path());
+    let mut begun = Instant::now();
+    let node = Node::start_with(|_, options| {
+        copy_dir(dir.path(), &options.data_dir);
+        // The copy is not part of the start.
+        begun = Instant::now();
+    });
     assert!(node.receive(1, 1_000).is_empty(), "everything is still in flight");
     println!("polled again {:?} after the start", begun.elapsed());
     node.acknowledge(last.receipt).unwrap();

@@ -11,10 +11,10 @@ mod unreadable;
 
 use std::time::{Duration, Instant};
 
-use crate::common::{Node, TIMEOUT, copy_dir};
+use crate::common::{Node, TIMEOUT, fetch_request};
 use duolog_broker::BrokerError;
 use duolog_broker::api::messages::{ConnectionId, MessageApi, Receive};
-use duolog_broker::api::{BrokerApi, Fetch, FetchPartition, GroupId, OffsetQuery, TopicRef};
+use duolog_broker::api::{BrokerApi, GroupId, OffsetQuery, TopicRef};
 use duolog_types::TimestampMs;
 use node::{HOUR_MS, consumer, request, topic, values};
 
@@ -24,9 +24,7 @@ fn is_bad_receipt(result: Result<(), BrokerError>) -> bool {
 
 #[test]
 fn message_is_invisible_until_timeout_or_ack_across_restart() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
-    node.create_topic("t", &[]);
+    let node = Node::with_topic(&[]);
     for value in ["a", "b", "c"] {
         node.send(value, None, &[]);
     }
@@ -34,11 +32,8 @@ fn message_is_invisible_until_timeout_or_ack_across_restart() {
     assert_eq!(values(&first), ["a"]);
     let short = node.receive(1, 300);
     assert_eq!((values(&short), short[0].attempt), (vec!["b"], 1));
-    node.stop();
 
-    let copy = tempfile::tempdir().unwrap();
-    copy_dir(dir.path(), copy.path());
-    let node = Node::start(copy.path());
+    let node = node.restart();
     let begun = Instant::now();
     let again = node.receive_with(|request| request.wait_ms_max = 5_000).unwrap();
     // c was never delivered; b is redelivered once its invisible time ends, which may be only now.
@@ -64,9 +59,7 @@ fn message_is_invisible_until_timeout_or_ack_across_restart() {
 
 #[test]
 fn long_poll_receives_new_and_released_messages() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
-    node.create_topic("t", &[]);
+    let node = Node::with_topic(&[]);
     std::thread::scope(|scope| {
         let waiting = scope.spawn(|| node.receive_with(|request| request.wait_ms_max = 30_000).unwrap());
         std::thread::sleep(Duration::from_millis(100));
@@ -88,9 +81,7 @@ fn long_poll_receives_new_and_released_messages() {
 /// As with `suspend` in RocketMQ 5.5.0.
 #[test]
 fn suspended_message_keeps_delivery_attempt() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
-    node.create_topic("t", &[]);
+    let node = Node::with_topic(&[]);
     node.send("a", None, &[]);
     let first = node.receive(1, HOUR_MS);
     node.runtime.block_on(node.broker.suspend(consumer(), first[0].receipt, 1)).unwrap();
@@ -114,9 +105,7 @@ fn receive_and_disconnect(node: &Node, change: impl Fn(&mut Receive)) {
 
 #[test]
 fn messages_of_cancelled_receive_are_redelivered() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
-    node.create_topic("t", &[]);
+    let node = Node::with_topic(&[]);
     // The group is now known, so the first poll acquires the message.
     assert!(node.receive_with(|_| {}).unwrap().is_empty());
     node.send("a", None, &[]);
@@ -133,9 +122,7 @@ fn messages_of_cancelled_receive_are_redelivered() {
 /// A delayed, abandoned request arrives after its retry was served. The retry's consumer keeps the messages.
 #[test]
 fn late_request_does_not_steal_messages_from_its_retry() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
-    node.create_topic("t", &[]);
+    let node = Node::with_topic(&[]);
     node.send("a", None, &[]);
     let by_attempt = |request: &mut Receive| {
         (request.attempt_id, request.invisible_ms) = (Some("attempt".to_owned()), HOUR_MS);
@@ -148,9 +135,7 @@ fn late_request_does_not_steal_messages_from_its_retry() {
 
 #[test]
 fn live_consumer_keeps_its_messages() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
-    node.create_topic("t", &[]);
+    let node = Node::with_topic(&[]);
     node.send("a", None, &[]);
     let over = |connection: u64| {
         move |request: &mut Receive| {
@@ -173,9 +158,7 @@ fn live_consumer_keeps_its_messages() {
 
 #[test]
 fn messages_of_terminated_consumer_are_redelivered_soon() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
-    node.create_topic("t", &[]);
+    let node = Node::with_topic(&[]);
     for value in ["kept", "lost"] {
         node.send(value, None, &[]);
     }
@@ -201,9 +184,7 @@ fn messages_of_terminated_consumer_are_redelivered_soon() {
 #[test]
 fn waiting_consumers_share_new_messages() {
     const CONSUMERS: usize = 8;
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
-    node.create_topic("t", &[]);
+    let node = Node::with_topic(&[]);
     let waits = |request: &mut Receive| (request.count_max, request.wait_ms_max) = (1, 30_000);
     std::thread::scope(|scope| {
         let waiting: Vec<_> = (0..CONSUMERS).map(|_| scope.spawn(|| node.receive_with(waits).unwrap())).collect();
@@ -223,9 +204,7 @@ fn waiting_consumers_share_new_messages() {
 
 #[test]
 fn message_group_blocks_only_its_own_messages() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
-    node.create_topic("t", &[("message.type", "FIFO")]);
+    let node = Node::with_topic(&[("message.type", "FIFO")]);
     for (value, key) in [("a1", "a"), ("a2", "a"), ("b1", "b")] {
         node.send(value, Some(key), &[]);
     }
@@ -250,9 +229,7 @@ fn message_group_blocks_only_its_own_messages() {
 
 #[test]
 fn message_over_max_attempts_is_dead_lettered() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
-    node.create_topic("t", &[]);
+    let node = Node::with_topic(&[]);
     node.send("poison", Some("key"), &[("colour", "red")]);
     node.send("refused", None, &[]);
     let rejected = {
@@ -286,21 +263,11 @@ fn message_over_max_attempts_is_dead_lettered() {
 
 #[test]
 fn kafka_clients_see_the_same_records() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
-    node.create_topic("t", &[]);
+    let node = Node::with_topic(&[]);
     node.send("a", None, &[]);
     let end = node.runtime.block_on(node.broker.list_offset(topic(), 0, OffsetQuery::Latest, Default::default()));
     assert_eq!(end.unwrap().offset.0, 1);
-    let partition = FetchPartition {
-        topic: topic(),
-        partition: 0,
-        fetch_offset: duolog_types::Offset(0),
-        bytes_max: 1 << 20,
-        epoch: Default::default(),
-        last_fetched_epoch: None,
-    };
-    let fetch = Fetch { partitions: vec![partition], bytes_min: 1, bytes_max: 1 << 20, wait_ms_max: 1_000 };
+    let fetch = fetch_request(0, 0, 1 << 20, 1_000);
     let fetched = node.runtime.block_on(node.broker.fetch(fetch)).remove(0).unwrap();
     assert_eq!(fetched.records.len(), 1);
     node.stop();
@@ -309,8 +276,7 @@ fn kafka_clients_see_the_same_records() {
 /// The partition is the priority.
 #[test]
 fn the_highest_priority_comes_first() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::start();
     node.create_topic_of("t", 3, &[("message.type", "PRIORITY")]);
     for (partition, value) in [(0, "low"), (2, "high"), (1, "middle"), (2, "high too")] {
         node.send_to(partition, TimestampMs(1), value, None, &[]);
@@ -328,8 +294,7 @@ fn the_highest_priority_comes_first() {
 #[test]
 fn dead_letters_use_colocated_partition() {
     for letters_partitions in [Some(1), None] {
-        let dir = tempfile::tempdir().unwrap();
-        let node = Node::start_with(dir.path(), |_, options| options.broker_groups = 4);
+        let node = Node::start_with(|_, options| options.broker_groups = 4);
         node.create_topic_of("t", 3, &[]);
         if let Some(count) = letters_partitions {
             node.create_topic_of("%DLQ%g", count, &[]);

@@ -1,21 +1,18 @@
 //! Test helpers for a topic with two partitions, of which the first is used.
 
 use duolog_broker::BrokerError;
+use duolog_broker::api::GroupId;
 use duolog_broker::api::messages::{
     Consumer, DeliveredMessage, Delivery, Filter, MessageApi, ReceiptHandle, Receive, SendMessage,
 };
-use duolog_broker::api::{GroupId, TopicRef};
 use duolog_record::{BatchBuilder, RecordHeader};
 use duolog_types::TimestampMs;
 
 use crate::common::Node;
+pub use crate::common::topic;
 
 /// Longer than any test.
 pub const HOUR_MS: u64 = 3_600_000;
-
-pub fn topic() -> TopicRef {
-    TopicRef::Name("t".to_owned())
-}
 
 pub fn group() -> GroupId {
     GroupId("g".to_owned())

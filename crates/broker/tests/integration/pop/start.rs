@@ -22,8 +22,7 @@ impl Node {
 #[test]
 fn unpolled_and_added_partitions_skip_no_messages() {
     for start in ["last", "5000"] {
-        let dir = tempfile::tempdir().unwrap();
-        let node = Node::start(dir.path());
+        let node = Node::start();
         node.create_topic_of("t", 3, &[]);
         node.configure(&[("consumption.start", start)]).unwrap();
         node.send_to_each(3, 1_000, "before");
@@ -37,8 +36,7 @@ fn unpolled_and_added_partitions_skip_no_messages() {
 
 #[test]
 fn group_with_deleted_offsets_still_counts_as_started() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start_with(dir.path(), |settings, _| settings.consumer_offset_interval_ms = 3_600_000);
+    let node = Node::start_with(|settings, _| settings.consumer_offset_interval_ms = 3_600_000);
     node.create_topic_of("t", 1, &[]);
     node.send("first", None, &[]);
     assert_eq!(values(&node.receive(1, HOUR_MS)), ["first"]);
@@ -52,8 +50,7 @@ fn group_with_deleted_offsets_still_counts_as_started() {
 
 #[test]
 fn started_pull_consumer_reads_added_partition_from_beginning() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::start();
     node.create_topic_of("t", 1, &[]);
     node.grow(2);
     node.send_to_each(2, 1, "a");

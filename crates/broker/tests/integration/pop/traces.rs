@@ -39,9 +39,7 @@ fn next(node: &Node, count: usize) -> Vec<String> {
 
 #[test]
 fn deliveries_acks_and_dead_letters_are_traced() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
-    node.create_topic("t", &[("duolog.trace", "true")]);
+    let node = Node::with_topic(&[("duolog.trace", "true")]);
     node.send("a", None, &[]);
     node.send("b", None, &[]);
     let got = node.receive(16, HOUR_MS);
@@ -61,9 +59,7 @@ fn deliveries_acks_and_dead_letters_are_traced() {
 
 #[test]
 fn other_topics_are_not_traced() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
-    node.create_topic("t", &[]);
+    let node = Node::with_topic(&[]);
     node.send("a", None, &[]);
     node.acknowledge(node.receive(1, HOUR_MS)[0].receipt).unwrap();
     let traces = node.receive_with(|request| {

@@ -31,9 +31,7 @@ fn produce_unreadable(node: &Node) {
 #[test]
 fn pop_skips_undecompressable_batch() {
     for message_type in ["NORMAL", "FIFO"] {
-        let dir = tempfile::tempdir().unwrap();
-        let node = Node::start(dir.path());
-        node.create_topic("t", &[("message.type", message_type)]);
+        let node = Node::with_topic(&[("message.type", message_type)]);
         produce_unreadable(&node);
         assert!(node.receive(16, HOUR_MS).is_empty(), "{message_type}");
         node.send("a", Some("key"), &[]);
@@ -56,9 +54,7 @@ fn pop_skips_undecompressable_batch() {
 
 #[test]
 fn pull_skips_undecompressable_batch() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
-    node.create_topic("t", &[]);
+    let node = Node::with_topic(&[]);
     produce_unreadable(&node);
     node.send("a", None, &[]);
     produce_unreadable(&node);
@@ -75,9 +71,7 @@ fn pull_skips_undecompressable_batch() {
 
 #[test]
 fn every_record_of_a_batch_of_any_size_is_delivered() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
-    node.create_topic("t", &[]);
+    let node = Node::with_topic(&[]);
     let mut builder = BatchBuilder::new().compression(Compression::Zstd);
     for _ in 0..20 {
         builder.push(TimestampMs(1), None, Some(&vec![0; 4 << 20])).unwrap();
@@ -97,9 +91,7 @@ fn every_record_of_a_batch_of_any_size_is_delivered() {
 #[test]
 fn highly_compressed_records_are_delivered_in_small_batches() {
     const BATCHES: usize = 8;
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
-    node.create_topic("t", &[]);
+    let node = Node::with_topic(&[]);
     for _ in 0..BATCHES {
         let mut builder = BatchBuilder::new().compression(Compression::Zstd);
         builder.push(TimestampMs(1), None, Some(&vec![0; 16 << 20])).unwrap();

@@ -460,6 +460,12 @@ impl Nodes {
         self.runtime.block_on(write).unwrap().0
     }
 
+    /// Writes a text and waits until every running node has applied it.
+    pub fn write_everywhere(&self, text: &str) {
+        self.write(text);
+        self.until_everywhere(text);
+    }
+
     /// Waits until every running node has applied a text.
     pub fn until_everywhere(&self, text: &str) {
         for id in self.running() {

@@ -16,6 +16,8 @@ use duolog_broker::api::messages::{
 };
 use duolog_broker::api::{GroupId, PartitionView, TopicRef, TopicView};
 use duolog_record::{Record, RecordBatch};
+use duolog_rocketmq::proto::receive_message_response::Content;
+use duolog_rocketmq::proto::{Code, Message, ReceiveMessageRequest, Resource, Status};
 use duolog_types::{
     Acl, BrokerGroupId, GroupConfig, LeaderEpoch, LogIndex, NodeId, Offset, TopicConfig, TopicId, TopicPartition, User,
 };
@@ -23,6 +25,28 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 
 pub use server::{Client, Credentials, Node, message, plain, signing, start, start_with, tls};
+
+pub fn resource(name: &str) -> Option<Resource> {
+    Some(Resource { resource_namespace: String::new(), name: name.to_owned() })
+}
+
+pub fn code(status: &Option<Status>) -> Code {
+    status.as_ref().expect("a status").code()
+}
+
+/// Reads the whole response stream of a receive request.
+pub async fn receive_all(client: &mut Client, request: ReceiveMessageRequest) -> (Status, Vec<Message>) {
+    let mut items = client.receive_message(request).await.unwrap().into_inner();
+    let (mut status, mut messages) = (Status::default(), Vec::new());
+    while let Some(item) = items.message().await.unwrap() {
+        match item.content.unwrap() {
+            Content::Status(found) => status = found,
+            Content::Message(message) => messages.push(message),
+            Content::DeliveryTimestamp(_) => {}
+        }
+    }
+    (status, messages)
+}
 
 /// State shared by the cluster's nodes.
 #[derive(Default)]
