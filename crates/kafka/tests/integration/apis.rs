@@ -57,8 +57,7 @@ fn fetch(version: i16, broker: &FakeBroker, topic: &str, offset: i64) -> FetchRe
 
 #[tokio::test]
 async fn api_versions_advertises_the_table_in_every_version() {
-    let server = TestServer::start(FakeBroker::new()).await;
-    let mut client = server.client().await;
+    let (server, mut client) = TestServer::with_client(FakeBroker::new()).await;
     for version in 0..=4 {
         let request = match version {
             3.. => ApiVersionsRequest::default()
@@ -77,8 +76,7 @@ async fn api_versions_advertises_the_table_in_every_version() {
 #[tokio::test]
 async fn metadata_by_name_by_id_all_none_and_on_first_use() {
     let broker = FakeBroker::new().with_topic("a", 2).with_topic("b", 1);
-    let server = TestServer::start(broker.clone()).await;
-    let mut client = server.client().await;
+    let (server, mut client) = TestServer::with_client(broker.clone()).await;
     for version in 0..=13 {
         let ask = |topic: &str| MetadataRequestTopic::default().with_name(Some(name(topic)));
         let may_not_create = |topics| {
@@ -138,8 +136,7 @@ async fn metadata_by_name_by_id_all_none_and_on_first_use() {
 #[tokio::test]
 async fn produce_and_fetch_in_every_version() {
     let broker = FakeBroker::new().with_topic("t", 1);
-    let server = TestServer::start(broker.clone()).await;
-    let mut client = server.client().await;
+    let (server, mut client) = TestServer::with_client(broker.clone()).await;
     for (offset, version) in (3..=13).enumerate() {
         let response = client.call(version, produce(version, &broker, "t", 0, Some(b"records"))).await;
         let partition = &response.responses[0].partition_responses[0];
@@ -170,8 +167,7 @@ async fn produce_and_fetch_in_every_version() {
 #[tokio::test]
 async fn fetch_session_returns_only_changes() {
     let broker = FakeBroker::new().with_topic("t", 2);
-    let server = TestServer::start(broker.clone()).await;
-    let mut client = server.client().await;
+    let (server, mut client) = TestServer::with_client(broker.clone()).await;
     for (offset, version) in (0_i64..).zip([7, 12, 13, 18]) {
         let mut full = fetch(version, &broker, "t", offset).with_session_epoch(0);
         full.topics[0].partitions.push(FetchPartition::default().with_partition(1).with_partition_max_bytes(1 << 20));
@@ -200,8 +196,7 @@ async fn fetch_session_returns_only_changes() {
 #[tokio::test]
 async fn not_leader_error_includes_leader_hint_in_newer_versions() {
     let broker = FakeBroker::new().with_topic("elsewhere", 1);
-    let server = TestServer::start(broker.clone()).await;
-    let mut client = server.client().await;
+    let (server, mut client) = TestServer::with_client(broker.clone()).await;
     let expected = ResponseError::NotLeaderOrFollower.code();
     for version in 3..=13 {
         let response = client.call(version, produce(version, &broker, "elsewhere", 0, Some(b"r"))).await;
@@ -228,8 +223,7 @@ async fn not_leader_error_includes_leader_hint_in_newer_versions() {
 #[tokio::test]
 async fn produce_rejects_what_kafka_rejects() {
     let broker = FakeBroker::new().with_topic("t", 1);
-    let server = TestServer::start(broker.clone()).await;
-    let mut client = server.client().await;
+    let (server, mut client) = TestServer::with_client(broker.clone()).await;
     let good = || produce(9, &broker, "t", 0, Some(b"r"));
     let of_batch = |mut builder: BatchBuilder| {
         builder.push(TimestampMs(1), None, None).unwrap();
@@ -258,8 +252,7 @@ async fn produce_rejects_what_kafka_rejects() {
 #[tokio::test]
 async fn fetch_creates_session_on_request_and_reports_divergence() {
     let broker = FakeBroker::new().with_topic("t", 1);
-    let server = TestServer::start(broker.clone()).await;
-    let mut client = server.client().await;
+    let (server, mut client) = TestServer::with_client(broker.clone()).await;
     let not_found = ResponseError::FetchSessionIdNotFound.code();
     for (session_id, session_epoch, expected) in
         [(0, -1, (0, false)), (0, 0, (0, true)), (5, 0, (0, true)), (5, -1, (0, false)), (5, 1, (not_found, false))]
@@ -281,8 +274,7 @@ async fn fetch_creates_session_on_request_and_reports_divergence() {
 #[tokio::test]
 async fn fetch_without_leader_returns_retriable_error() {
     let broker = FakeBroker::new().with_topic("leaderless", 1);
-    let server = TestServer::start(broker.clone()).await;
-    let mut client = server.client().await;
+    let (server, mut client) = TestServer::with_client(broker.clone()).await;
     for version in 4..=18 {
         let response = client.call(version, fetch(version, &broker, "leaderless", 0)).await;
         let code = response.responses[0].partitions[0].error_code;
@@ -294,8 +286,7 @@ async fn fetch_without_leader_returns_retriable_error() {
 #[tokio::test]
 async fn list_offsets_and_leader_epochs() {
     let broker = FakeBroker::new().with_topic("t", 1);
-    let server = TestServer::start(broker.clone()).await;
-    let mut client = server.client().await;
+    let (server, mut client) = TestServer::with_client(broker.clone()).await;
     client.call(9, produce(9, &broker, "t", 0, Some(b"r"))).await;
     let unsupported = ResponseError::UnsupportedVersion.code();
     for version in 1..=10 {
@@ -339,8 +330,7 @@ async fn list_offsets_and_leader_epochs() {
 
 #[tokio::test]
 async fn producer_ids_and_coordinators() {
-    let server = TestServer::start(FakeBroker::new()).await;
-    let mut client = server.client().await;
+    let (server, mut client) = TestServer::with_client(FakeBroker::new()).await;
     for version in 0..=5 {
         let idempotent = || InitProducerIdRequest::default().with_transactional_id(None);
         let fresh = client.call(version, idempotent()).await;
@@ -381,8 +371,7 @@ async fn producer_ids_and_coordinators() {
 #[tokio::test]
 async fn topics_are_created_and_deleted() {
     let broker = FakeBroker::new();
-    let server = TestServer::start(broker.clone()).await;
-    let mut client = server.client().await;
+    let (server, mut client) = TestServer::with_client(broker.clone()).await;
     let topic =
         |n: &str| CreatableTopic::default().with_name(name(n)).with_num_partitions(2).with_replication_factor(-1);
     for version in 2..=7 {
@@ -438,8 +427,7 @@ async fn topics_are_created_and_deleted() {
 
 #[tokio::test]
 async fn configs_are_described_and_altered() {
-    let server = TestServer::start(FakeBroker::new().with_topic("t", 1)).await;
-    let mut client = server.client().await;
+    let (server, mut client) = TestServer::with_client(FakeBroker::new().with_topic("t", 1)).await;
     let resource =
         |kind: i8, n: &str| DescribeConfigsResource::default().with_resource_type(kind).with_resource_name(text(n));
     for version in 1..=4 {
@@ -493,8 +481,7 @@ async fn configs_are_described_and_altered() {
 
 #[tokio::test]
 async fn the_cluster_is_described() {
-    let server = TestServer::start(FakeBroker::new()).await;
-    let mut client = server.client().await;
+    let (server, mut client) = TestServer::with_client(FakeBroker::new()).await;
     for version in 0..=2 {
         let response = client.call(version, DescribeClusterRequest::default()).await;
         assert_eq!((response.error_code, response.brokers.len(), response.controller_id), (0, 3, BrokerId(1)));
@@ -527,8 +514,8 @@ async fn java_client_sees_only_reachable_or_leading_nodes() {
 
 #[tokio::test]
 async fn topic_partitions_are_paginated() {
-    let server = TestServer::start(FakeBroker::new().with_topic("a", 3).with_topic("b", 2).with_topic("c", 1)).await;
-    let mut client = server.client().await;
+    let (server, mut client) =
+        TestServer::with_client(FakeBroker::new().with_topic("a", 3).with_topic("b", 2).with_topic("c", 1)).await;
     let mut seen = Vec::new();
     let mut cursor = None;
     loop {

@@ -29,8 +29,7 @@ fn resource(kind: i8, name: &str) -> DescribeConfigsResource {
 
 #[tokio::test]
 async fn describe_requests_are_deduplicated() {
-    let server = TestServer::start(FakeBroker::new().with_topic("t", 2)).await;
-    let mut client = server.client().await;
+    let (server, mut client) = TestServer::with_client(FakeBroker::new().with_topic("t", 2)).await;
 
     let groups = ["g", "x", "g", "g"].map(group).to_vec();
     let described = client.call(5, DescribeGroupsRequest::default().with_groups(groups)).await;
@@ -61,8 +60,7 @@ async fn describe_requests_are_deduplicated() {
 
 #[tokio::test]
 async fn offsets_of_a_partition_are_fetched_once() {
-    let server = TestServer::start(FakeBroker::new().with_topic("t", 2)).await;
-    let mut client = server.client().await;
+    let (server, mut client) = TestServer::with_client(FakeBroker::new().with_topic("t", 2)).await;
     for version in 1..=7 {
         let topic = |partitions: &[i32]| {
             OffsetFetchRequestTopic::default().with_name(name("t")).with_partition_indexes(partitions.to_vec())
@@ -93,8 +91,7 @@ async fn offsets_of_a_partition_are_fetched_once() {
 /// Writes and fetches are deduplicated too.
 #[tokio::test]
 async fn partition_operations_are_deduplicated() {
-    let server = TestServer::start(FakeBroker::new().with_topic("t", 3)).await;
-    let mut client = server.client().await;
+    let (server, mut client) = TestServer::with_client(FakeBroker::new().with_topic("t", 3)).await;
 
     let requested = |index: i32, timestamp: i64| {
         ListOffsetsPartition::default().with_partition_index(index).with_timestamp(timestamp)
@@ -124,8 +121,7 @@ async fn partition_operations_are_deduplicated() {
 /// A waiting fetch holds all of its partitions in memory.
 #[tokio::test]
 async fn records_of_a_partition_are_fetched_once() {
-    let server = TestServer::start(FakeBroker::new().with_topic("t", 2)).await;
-    let mut client = server.client().await;
+    let (server, mut client) = TestServer::with_client(FakeBroker::new().with_topic("t", 2)).await;
     let topic = |partitions: &[i32]| {
         let requested = partitions.iter().map(|index| FetchPartition::default().with_partition(*index));
         FetchTopic::default().with_topic(name("t")).with_partitions(requested.collect())
@@ -140,8 +136,7 @@ async fn records_of_a_partition_are_fetched_once() {
 /// Any name resolves to a full group config, so names alone could request gigabytes.
 #[tokio::test]
 async fn describe_response_size_is_limited() {
-    let server = TestServer::start(FakeBroker::new()).await;
-    let mut client = server.client().await;
+    let (server, mut client) = TestServer::with_client(FakeBroker::new()).await;
     let resources: Vec<_> = (0..40_000).map(|number| resource(GROUP, &number.to_string())).collect();
     let count = resources.len();
     let request = DescribeConfigsRequest::default()

@@ -51,8 +51,7 @@ async fn until(mut condition: impl FnMut() -> bool) {
 async fn produces_are_enqueued_in_order_without_waiting_for_acknowledgements() {
     let broker = FakeBroker::new().with_topic("t", 1);
     broker.acks.forget_permits(1 << 20);
-    let server = TestServer::start(broker.clone()).await;
-    let mut client = server.client().await;
+    let (server, mut client) = TestServer::with_client(broker.clone()).await;
     let expected: Vec<Bytes> = (0..5).map(|i| Bytes::from(format!("records {i}"))).collect();
     for records in &expected {
         client.send(9, &produce(-1, 0, records.clone())).await;
@@ -105,8 +104,7 @@ async fn queued_ack_is_reconfirmed_before_write() {
 #[tokio::test]
 async fn long_poll_delays_responses_but_not_processing() {
     let broker = FakeBroker::new().with_topic("t", 1);
-    let server = TestServer::start(broker.clone()).await;
-    let mut client = server.client().await;
+    let (server, mut client) = TestServer::with_client(broker.clone()).await;
     let poll = client.send(12, &long_poll(0, 600_000)).await;
     let metadata = client.send(9, &MetadataRequest::default().with_topics(None)).await;
     let produced = client.send(9, &produce(-1, 0, "records")).await;
@@ -141,8 +139,7 @@ async fn pending_responses_limit_request_reads() {
 #[tokio::test]
 async fn acks_0_has_no_response_and_closes_on_error() {
     let broker = FakeBroker::new().with_topic("t", 1);
-    let server = TestServer::start(broker.clone()).await;
-    let mut client = server.client().await;
+    let (server, mut client) = TestServer::with_client(broker.clone()).await;
     client.send(9, &produce(0, 0, "silent")).await;
     let requested = client.send(9, &produce(1, 0, "answered")).await;
     assert_eq!(client.receive_as::<ProduceRequest>(9).await.0, requested);
@@ -153,8 +150,7 @@ async fn acks_0_has_no_response_and_closes_on_error() {
 
 #[tokio::test]
 async fn an_unknown_version_of_api_versions_gets_version_0() {
-    let server = TestServer::start(FakeBroker::new()).await;
-    let mut client = server.client().await;
+    let (server, mut client) = TestServer::with_client(FakeBroker::new()).await;
     for version in [5_i16, 6, 32_767, -1] {
         let mut frame = BytesMut::new();
         frame.put_i32(12);
@@ -174,8 +170,7 @@ async fn an_unknown_version_of_api_versions_gets_version_0() {
 
 #[tokio::test]
 async fn produce_below_version_3_gets_an_error() {
-    let server = TestServer::start(FakeBroker::new()).await;
-    let mut client = server.client().await;
+    let (server, mut client) = TestServer::with_client(FakeBroker::new()).await;
     for (version, tail) in [(0_i16, 0), (1, 4), (2, 12)] {
         let mut frame = BytesMut::new();
         frame.put_slice(&[0, 0, 0, 0, 0, 0]);
@@ -293,8 +288,7 @@ async fn idle_connections_are_closed_and_waiting_ones_are_not() {
 
 #[tokio::test]
 async fn disconnect_releases_resources() {
-    let server = TestServer::start(FakeBroker::new().with_topic("t", 1)).await;
-    let mut client = server.client().await;
+    let (server, mut client) = TestServer::with_client(FakeBroker::new().with_topic("t", 1)).await;
     client.send(12, &long_poll(0, 600_000)).await;
     until(|| server.metrics.render().contains("api=\"Fetch\"} 1")).await;
     drop(client);
@@ -304,8 +298,7 @@ async fn disconnect_releases_resources() {
 
 #[tokio::test]
 async fn responses_preceding_error_are_written() {
-    let server = TestServer::start(FakeBroker::new()).await;
-    let mut client = server.client().await;
+    let (server, mut client) = TestServer::with_client(FakeBroker::new()).await;
     let mut bytes = crate::support::frame(0, 1, &ApiVersionsRequest::default()).to_vec();
     bytes.extend_from_slice(b"\xff\xff\xff\xff");
     client.stream.write_all(&bytes).await.unwrap();

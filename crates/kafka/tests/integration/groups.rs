@@ -41,8 +41,7 @@ fn join(version: i16, id: &str, member: &str) -> JoinGroupRequest {
 #[tokio::test]
 async fn members_join_in_every_version() {
     let broker = FakeBroker::new();
-    let server = TestServer::start(broker.clone()).await;
-    let mut client = server.client().await;
+    let (server, mut client) = TestServer::with_client(broker.clone()).await;
     for version in 0..=9 {
         let response = client.call(version, join(version, "g", "m")).await;
         assert_eq!((response.error_code, response.generation_id), (0, 5), "version {version}");
@@ -78,8 +77,7 @@ async fn members_join_in_every_version() {
 
 #[tokio::test]
 async fn members_sync_and_heartbeat_in_every_version() {
-    let server = TestServer::start(FakeBroker::new()).await;
-    let mut client = server.client().await;
+    let (server, mut client) = TestServer::with_client(FakeBroker::new()).await;
     let sync = |version: i16, id: &str, generation| {
         let assignment = |member: &str, assignment: &'static [u8]| {
             let given = Bytes::from_static(assignment);
@@ -120,8 +118,7 @@ async fn members_sync_and_heartbeat_in_every_version() {
 
 #[tokio::test]
 async fn members_leave_in_every_version() {
-    let server = TestServer::start(FakeBroker::new()).await;
-    let mut client = server.client().await;
+    let (server, mut client) = TestServer::with_client(FakeBroker::new()).await;
     let unknown = ResponseError::UnknownMemberId.code();
     for version in 0..=2 {
         for (id, member, expected) in [("g", "m", 0), ("g", "", unknown), ("elsewhere", "m", NOT_COORDINATOR)] {
@@ -176,8 +173,7 @@ fn commit(version: i16, id: &str, generation: i32) -> OffsetCommitRequest {
 
 #[tokio::test]
 async fn offsets_are_committed_in_every_version() {
-    let server = TestServer::start(FakeBroker::new().with_topic("t", 1).with_topic("u", 2)).await;
-    let mut client = server.client().await;
+    let (server, mut client) = TestServer::with_client(FakeBroker::new().with_topic("t", 1).with_topic("u", 2)).await;
     let unknown = ResponseError::UnknownTopicOrPartition.code();
     for version in 2..=9 {
         for (id, generation, known) in [("g", 5, 0), ("g", 4, ILLEGAL_GENERATION), ("elsewhere", 5, NOT_COORDINATOR)] {
@@ -327,8 +323,7 @@ async fn queued_commits_are_dropped_on_disconnect() {
 
 #[tokio::test]
 async fn committed_offsets_are_fetched_in_every_version() {
-    let server = TestServer::start(FakeBroker::new().with_topic("t", 1).with_topic("u", 2)).await;
-    let mut client = server.client().await;
+    let (server, mut client) = TestServer::with_client(FakeBroker::new().with_topic("t", 1).with_topic("u", 2)).await;
     client.call(9, commit(9, "g", 5)).await;
     let at = |topic: &str, partition, offset, epoch, metadata: &str| {
         (topic.to_owned(), partition, offset, epoch, metadata.to_owned(), 0)

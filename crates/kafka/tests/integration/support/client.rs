@@ -27,6 +27,13 @@ impl TestServer {
         Self::start_with(broker, KafkaConfig::default()).await
     }
 
+    /// Starts a server and connects a client to it.
+    pub async fn with_client(broker: FakeBroker) -> (Self, Client) {
+        let server = Self::start(broker).await;
+        let client = server.client().await;
+        (server, client)
+    }
+
     pub async fn start_with(broker: FakeBroker, config: KafkaConfig) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
