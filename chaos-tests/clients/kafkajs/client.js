@@ -11,7 +11,7 @@ async function produce(count, rate) {
   const file = fs.openSync("acked", "w");
   let ackedCount = 0;
   // One number per send(): when only some leaders of a larger one fail, kafkajs 2.2.4 tries again with other partitions, skips
-  // the leaders that have answered, and reports all as sent, although some is not (its issue 1303).
+  // the leaders that have responded, and reports all records as sent, although some are not (its issue 1303).
   const send = async (number) => {
     try {
       await producer.send({ topic, messages: [{ value: String(number) }] });

@@ -19,7 +19,7 @@ start_process() {
   client_pids[$role]=$!
 }
 
-# A member is asked to stop; a producer has ended, or is given up.
+# Signals a member to stop. A producer has already exited or is abandoned.
 end_client() {
   local role=$1 pid=${client_pids[$1]} status
   if [ "$role" != producer ]; then
@@ -37,7 +37,7 @@ end_client() {
   unset "client_pids[$role]"
 }
 
-# All at once are asked to stop.
+# Signals all processes to stop at once.
 end_all() {
   local role
   for role in "${!client_pids[@]}"; do

@@ -28,7 +28,7 @@ start_kafka_readers() {
   done
 }
 
-# Any producer of the topic may be asked about its transactions, through any node that it is connected to. The libraries for Go and Python
+# Any producer of the topic may receive its transaction checks, through any node that it is connected to. The libraries for Go and Python
 # open a stream that broke only after up to five minutes; so there is a producer that starts once the leaders have found their places
 # again.
 start_checker() {

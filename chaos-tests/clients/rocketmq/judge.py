@@ -85,7 +85,7 @@ class Run:
         return of_kafka.union(*(self.sent[type].wanted() for type in self.types_of[role]))
 
     def missing(self, role):
-        """Not received; of a simple consumer also: received, and neither acknowledged nor without an answer to that."""
+        """Not received; of a simple consumer also: received, but with no successful or unknown acknowledgement."""
         received = self.received[role]
         got = received.acked | received.unsure if role.startswith("simple") else set(received.bodies)
         return self.wanted(role) - got
@@ -129,11 +129,11 @@ class Run:
         return wrong
 
     def stored_twice(self):
-        """A client that got no answer sends again: Kafka's consumer then finds the text at two places."""
+        """A client retries a send without a response, so Kafka's consumer finds the text twice."""
         return {body for role in self.received if role.startswith("kafka-") for body in repeated(self.received[role].bodies)}
 
     def undecided(self):
-        """Transactions that were left to the check-back and about which the producer was not asked."""
+        """Transactions that were left to a transaction check that the producer never received."""
         sent = self.sent["transaction"]
         left = [id for id, plan in sent.details.items() if plan.startswith("check-")]
         return [id for id in left if not any(by == "check" for _, by in sent.decided.get(id, ()))]
@@ -154,7 +154,7 @@ class Run:
             yield missing, f"{role} has not {what} {len(missing)} messages ({some(missing)})"
             rolled_back, unknown = self.unwanted(role)
             yield rolled_back, f"{role} got {len(rolled_back)} messages that were rolled back ({some(rolled_back)})"
-            yield unknown, f"{role} got {len(unknown)} messages that nobody acknowledged ({some(unknown)})"
+            yield unknown, f"{role} got {len(unknown)} messages that were never acknowledged ({some(unknown)})"
             early = self.early(role)
             yield early, f"{role} got {len(early)} messages early ({some(early)})"
             wrong = self.out_of_order(role)
@@ -164,7 +164,7 @@ class Run:
             too_many = 100 * self.duplicates(role) > DUPLICATES_MAX_PERCENT * len(received.bodies)
             yield too_many, f"{role} got {self.duplicates(role)} duplicates"
         undecided = self.undecided()
-        yield undecided, f"nobody asked about {len(undecided)} transactions ({some(undecided)})"
+        yield undecided, f"no transaction check for {len(undecided)} transactions ({some(undecided)})"
 
     def figures(self):
         """acknowledged, by push, by simple, by Kafka, duplicates, transactions decided by a check-back, longest gap, latest delay"""

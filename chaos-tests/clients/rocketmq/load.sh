@@ -9,7 +9,7 @@
 types=(normal fifo delay transaction)
 rate=20
 start_limit_s=90
-# How long senders, and then receivers, may need beyond the load. A transaction whose check-back was lost is asked about again.
+# How long senders, and then receivers, may need beyond the load. A lost transaction check is repeated.
 settle_limit_s=120
 
 # load LABEL NAME: leaves its files in $work/LABEL and what went wrong in $work/LABEL/problems; sets kills.

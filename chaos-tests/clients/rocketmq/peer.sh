@@ -1,4 +1,4 @@
-# The scenario of run-rocketmq.sh --peer: nobody is killed, and the same programs run against Duolog and against the real RocketMQ, which
+# The scenario of run-rocketmq.sh --peer: no node is killed, and the same programs run against Duolog and against the real RocketMQ, which
 # conformance/peers/rocketmq/rocketmq.sh installs, starts and stops.
 #
 # Wants: $here, $binary, the functions of cluster.sh, processes.sh and load.sh. Redefines those of duolog.sh. Gives: use SERVER,
@@ -70,6 +70,6 @@ differences() {
   for server in rocketmq duolog; do
     sed -n 's/^probe \(.*\) => /\1\t/p' "$work/$server-$1/probe/out" | sort > "$work/$server-$1/probe/sorted"
   done
-  join -t $'\t' -a 1 -a 2 -e '(no answer)' -o 0,1.2,2.2 "$work/rocketmq-$1/probe/sorted" "$work/duolog-$1/probe/sorted" |
+  join -t $'\t' -a 1 -a 2 -e '(no result)' -o 0,1.2,2.2 "$work/rocketmq-$1/probe/sorted" "$work/duolog-$1/probe/sorted" |
     awk -F '\t' -v name="$1" '$2 != $3 { printf "%s: %s\n    RocketMQ: %s\n    Duolog:   %s\n", name, $1, $2, $3 }'
 }

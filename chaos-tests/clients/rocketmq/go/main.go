@@ -38,9 +38,9 @@ func config(options map[string]string) *rmq.Config {
 }
 
 func waitUntilAsked() {
-	asked := make(chan os.Signal, 1)
-	signal.Notify(asked, syscall.SIGTERM)
-	<-asked
+	sigterm := make(chan os.Signal, 1)
+	signal.Notify(sigterm, syscall.SIGTERM)
+	<-sigterm
 }
 
 // One write per line, so that lines of several goroutines do not mix.

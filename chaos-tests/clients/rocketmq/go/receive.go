@@ -11,7 +11,7 @@ import (
 	v2 "github.com/apache/rocketmq-clients/golang/v5/protocol/v2"
 )
 
-// A call of a simple consumer asks one queue of one topic, and waits when there is nothing in it.
+// A simple consumer's request polls one queue of one topic, and waits if it is empty.
 const loops = 4
 
 // The verb receive.
@@ -67,7 +67,7 @@ func ack(consumer rmq.SimpleConsumer, message *rmq.MessageView) {
 	for range 10 {
 		err := consumer.Ack(context.Background(), message)
 		if err == nil {
-			// The library returns no error when the server has refused.
+			// The library returns no error when the server rejects the request.
 			print("unsure", string(message.GetBody()), nowMs(), message.GetMessageId())
 			return
 		}

@@ -37,7 +37,7 @@ func send(options map[string]string) {
 		lanes.Go(func() {
 			for number := lane; number < count; number += laneCount {
 				time.Sleep(time.Until(begin.Add(time.Duration(number) * time.Second / time.Duration(rate))))
-				// The same when it is sent again: what got no answer may be stored.
+				// Unchanged on a retry: a send without a response may have been stored.
 				due := time.Unix(time.Now().Unix()+3+int64(number%5), 0)
 				for {
 					err := sendOne(producer, options["topic"], kind, number, laneCount, due)

@@ -207,7 +207,7 @@ class Probe {
                 return consumer.receive(100, Duration.ofSeconds(10)).size() <= 100;
             }
         });
-        probe("delivery attempts when nobody acknowledges", () -> {
+        probe("delivery attempts without acknowledgement", () -> {
             String body = "attempts-" + System.nanoTime();
             try (SimpleConsumer consumer = consumer("attempts", "normal", FilterExpression.SUB_ALL)) {
                 producer("normal").send(builder("normal").setBody(bytes(body)).build());

@@ -9,7 +9,7 @@ import org.apache.rocketmq.client.apis.message.MessageView;
 
 /** The verb {@code receive}. */
 class Receiver {
-    /** A call asks one queue of one topic, and waits when there is nothing in it. */
+    /** A request polls one queue of one topic, and waits if it is empty. */
     static final int LOOPS = 4;
 
     static void run(Map<String, String> options) throws Exception {

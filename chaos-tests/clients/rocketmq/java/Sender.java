@@ -82,7 +82,7 @@ class Sender {
                 acknowledged(id, producer.send(builder.setMessageGroup(group).build()), group);
             }
             case "delay" -> {
-                // The same when it is sent again: what got no answer may be stored.
+                // Unchanged on a retry: a send without a response may have been stored.
                 long due = ((begin + number * 1000L / rate) / 1000 + 3 + number % 5) * 1000;
                 acknowledged(id, producer.send(builder.setDeliveryTimestamp(due).build()), due);
             }
@@ -110,8 +110,8 @@ class Sender {
         String id = Client.text(message);
         String plan = PLANS[Integer.parseInt(id.substring(id.indexOf('-') + 1)) % PLANS.length];
         boolean commit = plan.endsWith("commit");
-        // As long as a look-up takes. After a quick answer the library ends the transaction on the thread that brought the question, and
-        // waits there; its pool has one thread per core, and when all of them wait nothing is answered any more.
+        // Simulates a lookup. After a quick result the library ends the transaction on the thread that delivered the check, and
+        // waits there; its pool has one thread per core, and when all of them wait no response is processed.
         sleepUntil(System.currentTimeMillis() + 20);
         Client.print("decided", id, System.currentTimeMillis(), commit ? "commit" : "rollback", "check");
         return commit ? TransactionResolution.COMMIT : TransactionResolution.ROLLBACK;

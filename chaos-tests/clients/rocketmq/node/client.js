@@ -5,8 +5,8 @@ const [verb, ...words] = process.argv.slice(2);
 const options = {};
 for (let i = 0; i < words.length; i += 2) options[words[i].slice(2)] = words[i + 1];
 
-const asked = new Promise((resolve) => process.on("SIGTERM", resolve));
-verbs[verb](options, asked)
+const sigterm = new Promise((resolve) => process.on("SIGTERM", resolve));
+verbs[verb](options, sigterm)
   .then(() => process.exit(0))
   .catch((error) => {
     console.error(error);

@@ -1,7 +1,7 @@
 // The verb receive.
 const { ConsumeResult, PushConsumer, SimpleConsumer } = require("rocketmq-client-nodejs");
 
-// A call of a simple consumer asks one queue of one topic, and waits when there is nothing in it.
+// A simple consumer's request polls one queue of one topic, and waits if it is empty.
 const LOOPS = 4;
 const START_LIMIT_MS = 15_000;
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
@@ -10,7 +10,7 @@ function received(message) {
   console.log("received", message.body.toString(), Date.now(), message.messageId, message.deliveryAttempt);
 }
 
-async function receive(options, asked) {
+async function receive(options, sigterm) {
   const subscriptions = new Map(options.topic.split(",").map((topic) => [topic, "*"]));
   const common = { endpoints: options.endpoints, namespace: "", consumerGroup: options.group, subscriptions };
   const consume = (message) => {
@@ -23,8 +23,8 @@ async function receive(options, asked) {
       : new SimpleConsumer({ ...common, awaitDuration: 5000 }),
   );
   console.log("ready");
-  if (options.kind === "push") await asked;
-  else await Promise.all(Array.from({ length: LOOPS }, () => receiveAndAck(consumer, asked)));
+  if (options.kind === "push") await sigterm;
+  else await Promise.all(Array.from({ length: LOOPS }, () => receiveAndAck(consumer, sigterm)));
   await consumer.shutdown();
 }
 
@@ -40,9 +40,9 @@ async function started(make) {
   }
 }
 
-async function receiveAndAck(consumer, asked) {
+async function receiveAndAck(consumer, sigterm) {
   let stopping = false;
-  asked.then(() => (stopping = true));
+  sigterm.then(() => (stopping = true));
   while (!stopping) {
     try {
       for (const message of await consumer.receive(32, 20000)) {

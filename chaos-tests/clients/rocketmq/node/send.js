@@ -12,7 +12,7 @@ async function check(message) {
   return commit ? TransactionResolution.COMMIT : TransactionResolution.ROLLBACK;
 }
 
-async function send(options, asked) {
+async function send(options, sigterm) {
   const { endpoints, topic, type } = options;
   const [count, rate] = [Number(options.count), Number(options.rate)];
   const laneCount = type === "fifo" ? 4 : 16;
@@ -24,14 +24,14 @@ async function send(options, asked) {
   const lane = async (first) => {
     for (let number = first; number < count; number += laneCount) {
       await sleep(begin + (number * 1000) / rate - Date.now());
-      // The same when it is sent again: what got no answer may be stored.
+      // Unchanged on a retry: a send without a response may have been stored.
       const due = 1000 * (Math.floor(Date.now() / 1000) + 3 + (number % 5));
       await sendUntilAcknowledged(producer, topic, type, number, laneCount, due);
     }
   };
   await Promise.all([...Array(laneCount).keys()].map(lane));
   console.log("end");
-  await asked;
+  await sigterm;
   await producer.shutdown();
 }
 

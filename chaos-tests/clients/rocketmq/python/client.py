@@ -14,9 +14,9 @@ VERBS = {"send": send.run, "receive": receive.run, "probe": probe.run}
 def main():
     words = iter(sys.argv[2:])
     options = {name.removeprefix("--"): value for name, value in zip(words, words)}
-    asked = threading.Event()
-    signal.signal(signal.SIGTERM, lambda *_: asked.set())
-    VERBS[sys.argv[1]](options, asked)
+    sigterm = threading.Event()
+    signal.signal(signal.SIGTERM, lambda *_: sigterm.set())
+    VERBS[sys.argv[1]](options, sigterm)
 
 
 if __name__ == "__main__":

@@ -199,6 +199,6 @@ class Receiving:
         raise TimeoutError("nothing came within 30 s")
 
 
-def run(options, asked):
+def run(options, sigterm):
     Probe(options).run()
-    asked.wait()
+    sigterm.wait()

@@ -14,7 +14,7 @@ from rocketmq import (
     SimpleConsumer,
 )
 
-# A call of a simple consumer asks one queue of one topic, and waits when there is nothing in it.
+# A simple consumer's request polls one queue of one topic, and waits if it is empty.
 LOOPS = 4
 
 
@@ -24,29 +24,29 @@ class Listener(MessageListener):
         return ConsumeResult.SUCCESS
 
 
-def run(options, asked):
+def run(options, sigterm):
     configuration = ClientConfiguration(options["endpoints"], Credentials())
     topics = {topic: FilterExpression() for topic in options["topic"].split(",")}
     if options["kind"] == "push":
         consumer = PushConsumer(configuration, options["group"], Listener(), topics)
         consumer.startup()
         out("ready")
-        asked.wait()
+        sigterm.wait()
     else:
         consumer = SimpleConsumer(configuration, options["group"], topics, await_duration=5)
         consumer.startup()
         out("ready")
-        loops = [threading.Thread(target=receive_and_ack, args=(consumer, asked)) for _ in range(LOOPS)]
+        loops = [threading.Thread(target=receive_and_ack, args=(consumer, sigterm)) for _ in range(LOOPS)]
         for loop in loops:
             loop.start()
-        asked.wait()
+        sigterm.wait()
         for loop in loops:
             loop.join()
     consumer.shutdown()
 
 
-def receive_and_ack(consumer, asked):
-    while not asked.is_set():
+def receive_and_ack(consumer, sigterm):
+    while not sigterm.is_set():
         try:
             for message in consumer.receive(32, 20) or []:
                 received(message)

@@ -17,7 +17,7 @@ class Checker(TransactionChecker):
         return TransactionResolution.COMMIT if commit else TransactionResolution.ROLLBACK
 
 
-def run(options, asked):
+def run(options, sigterm):
     count, rate = int(options["count"]), int(options["rate"])
     lane_count = 4 if options["type"] == "fifo" else 16
     configuration = ClientConfiguration(options["endpoints"], Credentials())
@@ -29,7 +29,7 @@ def run(options, asked):
     def lane(first):
         for number in range(first, count, lane_count):
             time.sleep(max(0, begin + number / rate - time.monotonic()))
-            # The same when it is sent again: what got no answer may be stored. The library takes seconds.
+            # Unchanged on a retry: a send without a response may have been stored. The library takes seconds.
             due_s = int(time.time()) + 3 + number % 5
             send_until_acknowledged(producer, options["topic"], options["type"], number, lane_count, due_s)
 
@@ -39,7 +39,7 @@ def run(options, asked):
     for thread in lanes:
         thread.join()
     out("end")
-    asked.wait()
+    sigterm.wait()
     producer.shutdown()
 
 

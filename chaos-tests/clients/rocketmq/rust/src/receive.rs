@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use crate::{client_option, now_ms, until_asked, Options};
 
-/// A call asks for one topic.
+/// A request polls one topic.
 const LOOPS_PER_TOPIC: usize = 2;
 const INVISIBLE: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(500);

@@ -46,7 +46,7 @@ pub async fn run(options: Options) {
             tokio::spawn(async move {
                 for number in (lane..count).step_by(lane_count) {
                     sleep_until(begin + Duration::from_secs(number as u64) / rate as u32).await;
-                    // The same when it is sent again: what got no answer may be stored.
+                    // Unchanged on a retry: a send without a response may have been stored.
                     let due_s = now().as_secs() as i64 + 3 + (number % 5) as i64;
                     while let Err(error) = send_one(&producer, &topic, &kind, number, lane, due_s).await {
                         eprintln!("{kind}-{number} is not acknowledged: {error}");
