@@ -15,7 +15,7 @@ use crate::group::GroupCoordinator;
 pub(crate) async fn list(service: &GroupCoordinator) -> ItemResult<Vec<GroupListing>> {
     let mut groups = Vec::new();
     for (_, coordinator) in service.shards.iter() {
-        match coordinator.look(|machine| machine.list().collect::<Vec<_>>()).await {
+        match coordinator.inspect(|machine| machine.list().collect::<Vec<_>>()).await {
             Ok(listed) => groups.extend(listed),
             Err(BrokerError::NotCoordinator) => {}
             Err(error) => return Err(error),
@@ -26,7 +26,7 @@ pub(crate) async fn list(service: &GroupCoordinator) -> ItemResult<Vec<GroupList
 
 /// Describes a group; `None` if it does not exist.
 pub(crate) async fn describe(service: &GroupCoordinator, group: GroupId) -> ItemResult<Option<GroupDescription>> {
-    coordinator(service, &group)?.look(move |machine| machine.describe(&group)).await
+    coordinator(service, &group)?.inspect(move |machine| machine.describe(&group)).await
 }
 
 /// Deletes a group and its committed offsets. Returns once the deletion is committed.

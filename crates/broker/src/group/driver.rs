@@ -221,8 +221,8 @@ impl Driver {
                 self.waiting.insert(id, reply);
                 self.on(event(id)).await;
             }
-            GroupRequest::Inspector(look) => {
-                if let Some(event) = look(&self.machine) {
+            GroupRequest::Inspector(inspect) => {
+                if let Some(event) = inspect(&self.machine) {
                     self.on(event).await;
                 }
             }

@@ -96,13 +96,16 @@ impl Coordinator {
         response.await.map_err(|_| BrokerError::NotCoordinator)
     }
 
-    /// Runs `look` on the machine between two events, if this node is the coordinator.
-    async fn look<T: Send + 'static>(&self, look: impl FnOnce(&GroupMachine) -> T + Send + 'static) -> ItemResult<T> {
+    /// Runs `inspect` on the machine between two events, if this node is the coordinator.
+    async fn inspect<T: Send + 'static>(
+        &self,
+        inspect: impl FnOnce(&GroupMachine) -> T + Send + 'static,
+    ) -> ItemResult<T> {
         self.serving().await?;
         let (reply, response) = oneshot::channel();
         self.step(move |machine| {
             // Dropping the sender makes the caller return `NotCoordinator`.
-            let _ = if machine.leads() { reply.send(look(machine)) } else { Ok(()) };
+            let _ = if machine.leads() { reply.send(inspect(machine)) } else { Ok(()) };
             None
         })
         .await?;

@@ -60,7 +60,7 @@ pub(crate) async fn expire(
 }
 
 async fn scan(service: &GroupCoordinator, coordinator: &Coordinator, retention_ms: i64, is_periodic: bool) {
-    let listed = coordinator.look(|machine| machine.list().map(|listing| listing.group).collect::<Vec<_>>()).await;
+    let listed = coordinator.inspect(|machine| machine.list().map(|listing| listing.group).collect::<Vec<_>>()).await;
     // The new coordinator runs its own scan.
     let Ok(groups) = listed else { return };
     let context = Arc::new(ScanContext {

@@ -35,22 +35,22 @@ pub(crate) async fn run(
 ) {
     let mut left_over = None;
     while let Some(first) = next(&mut left_over, &mut submitted).await {
-        let life = first.life;
+        let queue_epoch = first.queue_epoch;
         let (updates, replies) = gather(first, &mut left_over, &mut submitted);
         // A failed update ends its queue epoch: no update decided after it may be proposed.
-        let is_applied = queues.is_alive(life) && propose(&replica, life, updates).await;
-        queues.ended(life, replies.len(), is_applied);
+        let is_applied = queues.is_alive(queue_epoch) && propose(&replica, queue_epoch, updates).await;
+        queues.ended(queue_epoch, replies.len(), is_applied);
         respond(&replica, replies, is_applied);
     }
 }
 
 /// Returns whether the updates were applied; `false` as soon as the term ends.
-async fn propose(replica: &Replica, life: QueueEpoch, updates: Vec<PopUpdate>) -> bool {
+async fn propose(replica: &Replica, queue_epoch: QueueEpoch, updates: Vec<PopUpdate>) -> bool {
     let body = Command::Pop(updates).encode();
     let retry_until = Instant::now() + RETRY_MAX;
     loop {
         let proposal = Proposal { kind: EntryKind::Command, flush: FlushPolicy::Now, body: body.clone() };
-        let Ok(receiver) = replica.group().propose_as(life.term, proposal).await else { return false };
+        let Ok(receiver) = replica.group().propose_as(queue_epoch.term, proposal).await else { return false };
         if replica.group().injected_bugs().deliveries() {
             return true;
         }
@@ -58,7 +58,7 @@ async fn propose(replica: &Replica, life: QueueEpoch, updates: Vec<PopUpdate>) -
         let applied = tokio::select! {
             biased;
             applied = receiver => applied.map(outcome),
-            _ = serving.wait_for(|serving| *serving != Some(life.term)) => return false,
+            _ = serving.wait_for(|serving| *serving != Some(queue_epoch.term)) => return false,
         };
         match applied {
             // The leader briefly lost its lease. Retry, because dropping the queues would lose their consumer state.
@@ -86,11 +86,11 @@ fn gather(
     left_over: &mut Option<Submitted>,
     submitted: &mut mpsc::UnboundedReceiver<Submitted>,
 ) -> (Vec<PopUpdate>, Replies) {
-    let life = first.life;
+    let queue_epoch = first.queue_epoch;
     let (mut updates, mut replies) = (vec![first.update], vec![first.reply]);
     while updates.len() < UPDATES_MAX {
         match submitted.try_recv() {
-            Ok(more) if more.life == life => {
+            Ok(more) if more.queue_epoch == queue_epoch => {
                 updates.push(more.update);
                 replies.push(more.reply);
             }

@@ -28,7 +28,7 @@ pub(crate) struct QueueEpoch {
 
 /// An update waiting to be proposed.
 pub(crate) struct Submitted {
-    pub(crate) life: QueueEpoch,
+    pub(crate) queue_epoch: QueueEpoch,
     pub(crate) update: PopUpdate,
     pub(crate) reply: oneshot::Sender<ItemResult<()>>,
 }
@@ -36,8 +36,8 @@ pub(crate) struct Submitted {
 /// The pop state of one consumer group in one partition, plus leader-only state.
 pub(crate) struct Queue {
     pub(crate) pop: PopQueue,
-    life: QueueEpoch,
-    answered: VecDeque<(String, DeliveryId)>,
+    queue_epoch: QueueEpoch,
+    delivery_of_attempt: VecDeque<(String, DeliveryId)>,
     /// The cache size that triggers pruning.
     prune_at: usize,
     /// The offset sync state.
@@ -51,14 +51,14 @@ pub(crate) struct Queue {
 impl Queue {
     fn new(
         pop: PopQueue,
-        life: QueueEpoch,
+        queue_epoch: QueueEpoch,
         published: PublishedOffset,
         seeking: Option<oneshot::Receiver<ItemResult<()>>>,
     ) -> Self {
         Self {
             pop,
-            life,
-            answered: VecDeque::new(),
+            queue_epoch,
+            delivery_of_attempt: VecDeque::new(),
             prune_at: *ATTEMPTS_REMEMBERED.start(),
             published,
             seeking,
@@ -67,26 +67,27 @@ impl Queue {
     }
 
     /// The delivery that was returned for this attempt id.
-    pub(crate) fn answered(&self, attempt_id: &str) -> Option<DeliveryId> {
-        self.answered.iter().find(|(known, _)| known == attempt_id).map(|(_, delivery)| *delivery)
+    pub(crate) fn delivery_of_attempt(&self, attempt_id: &str) -> Option<DeliveryId> {
+        self.delivery_of_attempt.iter().find(|(known, _)| known == attempt_id).map(|(_, delivery)| *delivery)
     }
 
     /// Evicts a delivery that the consumer rejected in whole or in part, so that no retry gets it.
     pub(super) fn remove_attempt(&mut self, delivery: DeliveryId) {
-        self.answered.retain(|(_, known)| *known != delivery);
+        self.delivery_of_attempt.retain(|(_, known)| *known != delivery);
     }
 
     /// Caches the delivery for an attempt id, replacing any earlier one.
     pub(crate) fn remember(&mut self, attempt_id: String, delivery: DeliveryId) {
-        self.answered.retain(|(known, _)| *known != attempt_id);
-        if self.answered.len() >= self.prune_at {
-            self.answered.retain(|(_, known)| !self.pop.delivery(*known).is_empty());
-            if self.answered.len() >= *ATTEMPTS_REMEMBERED.end() {
-                self.answered.pop_front();
+        self.delivery_of_attempt.retain(|(known, _)| *known != attempt_id);
+        if self.delivery_of_attempt.len() >= self.prune_at {
+            self.delivery_of_attempt.retain(|(_, known)| !self.pop.delivery(*known).is_empty());
+            if self.delivery_of_attempt.len() >= *ATTEMPTS_REMEMBERED.end() {
+                self.delivery_of_attempt.pop_front();
             }
-            self.prune_at = (2 * self.answered.len()).clamp(*ATTEMPTS_REMEMBERED.start(), *ATTEMPTS_REMEMBERED.end());
+            self.prune_at =
+                (2 * self.delivery_of_attempt.len()).clamp(*ATTEMPTS_REMEMBERED.start(), *ATTEMPTS_REMEMBERED.end());
         }
-        self.answered.push_back((attempt_id, delivery));
+        self.delivery_of_attempt.push_back((attempt_id, delivery));
     }
 }
 
@@ -104,7 +105,7 @@ pub(crate) struct PopQueues {
 
 #[derive(Default)]
 struct Inner {
-    life: Option<QueueEpoch>,
+    queue_epoch: Option<QueueEpoch>,
     queues: HashMap<(GroupId, TopicPartition), QueueHandle>,
     /// Updates of all epochs of this term that are queued or in flight.
     in_flight: usize,
@@ -117,13 +118,13 @@ impl Inner {
     fn send(
         &mut self,
         submit: &mpsc::UnboundedSender<Submitted>,
-        life: QueueEpoch,
+        queue_epoch: QueueEpoch,
         update: PopUpdate,
         reply: oneshot::Sender<ItemResult<()>>,
     ) {
         self.in_flight += 1;
         // If the node is stopping, the closed channel drops the reply and the waiter sees that.
-        let _ = submit.send(Submitted { life, update, reply });
+        let _ = submit.send(Submitted { queue_epoch, update, reply });
     }
 }
 
@@ -137,7 +138,7 @@ impl PopQueues {
     /// The queue of a group in a partition, when it is loaded.
     pub(super) fn find(&self, term: Term, group: &GroupId, partition: TopicPartition) -> Option<QueueHandle> {
         let inner = self.inner.lock();
-        let is_current = !inner.has_failed && inner.life.is_some_and(|life| life.term == term);
+        let is_current = !inner.has_failed && inner.queue_epoch.is_some_and(|queue_epoch| queue_epoch.term == term);
         if is_current { inner.queues.get(&(group.clone(), partition)).cloned() } else { None }
     }
 
@@ -152,17 +153,17 @@ impl PopQueues {
         load: impl FnOnce() -> ItemResult<(PopQueue, PublishedOffset, Option<PopUpdate>)>,
     ) -> ItemResult<QueueHandle> {
         let mut inner = self.inner.lock();
-        if inner.life.is_some_and(|life| life.term > term) {
+        if inner.queue_epoch.is_some_and(|queue_epoch| queue_epoch.term > term) {
             return Err(replica.not_leader());
         }
-        if inner.life.is_none_or(|life| life.term < term) {
+        if inner.queue_epoch.is_none_or(|queue_epoch| queue_epoch.term < term) {
             // Entries of earlier terms are either applied or lost.
-            *inner = Inner { life: Some(QueueEpoch { term, number: 0 }), ..Inner::default() };
+            *inner = Inner { queue_epoch: Some(QueueEpoch { term, number: 0 }), ..Inner::default() };
         }
         if inner.has_failed {
             return Err(BrokerError::LeaderNotAvailable);
         }
-        let life = inner.life.unwrap_or(QueueEpoch { term, number: 0 });
+        let queue_epoch = inner.queue_epoch.unwrap_or(QueueEpoch { term, number: 0 });
         if let Some(queue) = inner.queues.get(&(group.clone(), partition)) {
             return Ok(queue.clone());
         }
@@ -170,10 +171,10 @@ impl PopQueues {
         // A failure ends the queue's epoch.
         let seeking = first.map(|update| {
             let (reply, response) = oneshot::channel();
-            inner.send(&self.submit, life, update, reply);
+            inner.send(&self.submit, queue_epoch, update, reply);
             response
         });
-        let queue = Arc::new(tokio::sync::Mutex::new(Queue::new(pop, life, published, seeking)));
+        let queue = Arc::new(tokio::sync::Mutex::new(Queue::new(pop, queue_epoch, published, seeking)));
         inner.queues.insert((group.clone(), partition), queue.clone());
         Ok(queue)
     }
@@ -181,7 +182,7 @@ impl PopQueues {
     /// Every queue of the term.
     pub(crate) fn all(&self, term: Term) -> Vec<QueueHandle> {
         let inner = self.inner.lock();
-        let is_current = inner.life.is_some_and(|life| life.term == term);
+        let is_current = inner.queue_epoch.is_some_and(|queue_epoch| queue_epoch.term == term);
         if is_current { inner.queues.values().cloned().collect() } else { Vec::new() }
     }
 
@@ -190,8 +191,8 @@ impl PopQueues {
     pub(crate) fn submit(&self, queue: &Queue, update: PopUpdate) -> oneshot::Receiver<ItemResult<()>> {
         let (reply, response) = oneshot::channel();
         let mut inner = self.inner.lock();
-        if inner.life == Some(queue.life) {
-            inner.send(&self.submit, queue.life, update, reply);
+        if inner.queue_epoch == Some(queue.queue_epoch) {
+            inner.send(&self.submit, queue.queue_epoch, update, reply);
         }
         response
     }
@@ -199,7 +200,7 @@ impl PopQueues {
     /// Remembers receipts that a locked queue has just settled.
     pub(super) fn record_acked(&self, queue: &Queue, receipts: impl Iterator<Item = (DeliveryId, Offset)>) {
         let mut inner = self.inner.lock();
-        if inner.life == Some(queue.life) {
+        if inner.queue_epoch == Some(queue.queue_epoch) {
             receipts.for_each(|receipt| inner.settled.insert(receipt));
         }
     }
@@ -210,22 +211,22 @@ impl PopQueues {
     }
 
     /// Whether updates of this epoch may still be proposed.
-    pub(crate) fn is_alive(&self, life: QueueEpoch) -> bool {
-        self.inner.lock().life == Some(life)
+    pub(crate) fn is_alive(&self, queue_epoch: QueueEpoch) -> bool {
+        self.inner.lock().queue_epoch == Some(queue_epoch)
     }
 
     /// Records that updates were applied or have failed.
-    pub(crate) fn ended(&self, life: QueueEpoch, count: usize, is_applied: bool) {
+    pub(crate) fn ended(&self, queue_epoch: QueueEpoch, count: usize, is_applied: bool) {
         let mut inner = self.inner.lock();
-        if inner.life.is_none_or(|current| current.term != life.term) {
+        if inner.queue_epoch.is_none_or(|current| current.term != queue_epoch.term) {
             return;
         }
         inner.in_flight = inner.in_flight.saturating_sub(count);
-        if !is_applied && inner.life == Some(life) {
+        if !is_applied && inner.queue_epoch == Some(queue_epoch) {
             inner.queues.clear();
             inner.settled = AckedReceipts::default();
             inner.has_failed = true;
-            inner.life = Some(QueueEpoch { number: life.number + 1, ..life });
+            inner.queue_epoch = Some(QueueEpoch { number: queue_epoch.number + 1, ..queue_epoch });
         }
         if inner.in_flight == 0 {
             inner.has_failed = false;
@@ -240,10 +241,10 @@ impl PopQueues {
         let applied = self.submit(queue, update);
         applied.await.map_err(|_| BrokerError::LeaderNotAvailable)??;
         let mut inner = self.inner.lock();
-        if inner.life == Some(queue.life) {
+        if inner.queue_epoch == Some(queue.queue_epoch) {
             inner.queues.remove(&(group, partition));
         }
-        queue.life.number = u64::MAX;
+        queue.queue_epoch.number = u64::MAX;
         Ok(())
     }
 }
@@ -263,58 +264,62 @@ mod tests {
 
     const PARTITION: TopicPartition = TopicPartition { topic: TopicId([1; 16]), partition: 0 };
 
-    fn queue(life: QueueEpoch) -> Queue {
+    fn queue(queue_epoch: QueueEpoch) -> Queue {
         let pop = PopQueue::load(GroupId("g".to_owned()), PARTITION, Offset(0), reader::PopState::default());
-        Queue::new(pop, life, PublishedOffset::nothing(TimestampMs(0), None), None)
+        Queue::new(pop, queue_epoch, PublishedOffset::nothing(TimestampMs(0), None), None)
     }
 
     #[test]
     fn last_response_to_attempt_is_cached_while_in_flight() {
         let mut queue = queue(QueueEpoch { term: Term(3), number: 0 });
         let response = |queue: &mut Queue, attempt: &str, id: u128| {
-            let mut taking = queue.pop.take(TimestampMs(1), 1, 9);
+            let mut acquisition = queue.pop.take(TimestampMs(1), 1, 9);
             let offset = queue.pop.cursor();
-            queue.pop.offer(&mut taking, offset, None, true);
+            queue.pop.offer(&mut acquisition, offset, None, true);
             let due = TimestampMs(9);
-            queue.pop.deliver(taking, (DeliveryId(id), due, None), (DeliveryId(1), due), DeliveryId(2)).unwrap();
+            queue.pop.deliver(acquisition, (DeliveryId(id), due, None), (DeliveryId(1), due), DeliveryId(2)).unwrap();
             queue.remember(attempt.to_owned(), DeliveryId(id));
             (DeliveryId(id), offset)
         };
         response(&mut queue, "again", 10);
         let last = response(&mut queue, "again", 11);
         for id in 100..5_000 {
-            assert_eq!(queue.answered("again"), Some(last.0), "{id}");
+            assert_eq!(queue.delivery_of_attempt("again"), Some(last.0), "{id}");
             let settled = response(&mut queue, &id.to_string(), id);
             queue.pop.settle(&[settled]);
         }
-        assert!(queue.answered.len() <= 2 * ATTEMPTS_REMEMBERED.start(), "{}", queue.answered.len());
+        assert!(
+            queue.delivery_of_attempt.len() <= 2 * ATTEMPTS_REMEMBERED.start(),
+            "{}",
+            queue.delivery_of_attempt.len()
+        );
         queue.pop.settle(&[last]);
         for id in 5_000..5_100 {
             response(&mut queue, &id.to_string(), id);
         }
-        assert_eq!(queue.answered("again"), None);
+        assert_eq!(queue.delivery_of_attempt("again"), None);
     }
 
     #[test]
     fn changes_depending_on_failed_proposal_are_dropped() {
         let (queues, mut submitted) = PopQueues::new();
         let first = QueueEpoch { term: Term(3), number: 0 };
-        queues.inner.lock().life = Some(first);
+        queues.inner.lock().queue_epoch = Some(first);
         let mut queue = queue(first);
         let take = |queue: &mut Queue, id| {
-            let mut taking = queue.pop.take(TimestampMs(1), 1, 9);
+            let mut acquisition = queue.pop.take(TimestampMs(1), 1, 9);
             let cursor = queue.pop.cursor();
-            queue.pop.offer(&mut taking, cursor, None, true);
+            queue.pop.offer(&mut acquisition, cursor, None, true);
             let due = TimestampMs(9);
             let update = queue
                 .pop
-                .deliver(taking, (DeliveryId(id), due, None), (DeliveryId(id + 1), due), DeliveryId(id + 2))
+                .deliver(acquisition, (DeliveryId(id), due, None), (DeliveryId(id + 1), due), DeliveryId(id + 2))
                 .unwrap();
             queues.submit(queue, update)
         };
         let (mut one, mut two) = (take(&mut queue, 10), take(&mut queue, 20));
         let epochs: Vec<QueueEpoch> =
-            std::iter::from_fn(|| submitted.try_recv().ok()).map(|change| change.life).collect();
+            std::iter::from_fn(|| submitted.try_recv().ok()).map(|change| change.queue_epoch).collect();
         assert_eq!(epochs, [first, first]);
         queues.ended(first, 1, false);
         assert!(!queues.is_alive(first), "the second one must not be proposed");
@@ -323,7 +328,7 @@ mod tests {
         assert!(queues.inner.lock().has_failed, "an update is still in flight");
         queues.ended(first, 1, false);
         let inner = queues.inner.lock();
-        assert_eq!((inner.has_failed, inner.life), (false, Some(QueueEpoch { term: Term(3), number: 1 })));
+        assert_eq!((inner.has_failed, inner.queue_epoch), (false, Some(QueueEpoch { term: Term(3), number: 1 })));
         drop(inner);
         assert!(one.try_recv().is_err() && two.try_recv().is_err());
     }

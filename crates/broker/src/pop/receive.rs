@@ -59,7 +59,7 @@ pub(crate) async fn receive(service: &PopService, request: Receive) -> ItemResul
         if registrations.is_empty() {
             retried_first(service, &mut locations, &group, &request);
         }
-        let mut look = PopResult {
+        let mut popped = PopResult {
             delivered: Vec::new(),
             next_due: None,
             has_more: false,
@@ -69,20 +69,20 @@ pub(crate) async fn receive(service: &PopService, request: Receive) -> ItemResul
         let mut failed = Vec::new();
         for location in &locations {
             // An unreadable partition does not block the others.
-            failed.extend(pop_partition(service, location, &consumer, &mut look, &mut undelivered).await.err());
-            if look.delivered.len() >= count_max(&request) || look.held_bytes >= DECOMPRESSED_BYTES_MAX {
+            failed.extend(pop_partition(service, location, &consumer, &mut popped, &mut undelivered).await.err());
+            if popped.delivered.len() >= count_max(&request) || popped.held_bytes >= DECOMPRESSED_BYTES_MAX {
                 break;
             }
         }
-        if look.delivered.is_empty()
+        if popped.delivered.is_empty()
             && (failed.len() == locations.len() || Instant::now() >= deadline)
             && let Some(error) = failed.pop()
         {
             return Err(error);
         }
-        if !look.delivered.is_empty() || Instant::now() >= deadline {
+        if !popped.delivered.is_empty() || Instant::now() >= deadline {
             undelivered.forget();
-            return Ok(look.delivered);
+            return Ok(popped.delivered);
         }
         if registrations.is_empty() {
             registrations = locations
@@ -91,11 +91,11 @@ pub(crate) async fn receive(service: &PopService, request: Receive) -> ItemResul
                 .collect();
             continue;
         }
-        if look.has_more {
+        if popped.has_more {
             tokio::task::yield_now().await;
             continue;
         }
-        let sleep = look.next_due.map_or(SLEEP_MAX, |due| until(due).min(SLEEP_MAX));
+        let sleep = popped.next_due.map_or(SLEEP_MAX, |due| until(due).min(SLEEP_MAX));
         let wake_at = deadline.min(Instant::now() + sleep);
         // The loop handles both a wakeup and a timeout.
         let _ = tokio::time::timeout_at(wake_at, poll.notified()).await;
@@ -147,8 +147,9 @@ fn retried_first(service: &PopService, locations: &mut [Location], group: &Group
     let Some(attempt_id) = request.attempt_id.as_deref().filter(|_| locations.len() > 1) else { return };
     locations.sort_by_key(|(located, replica)| {
         let queue = service.queues(replica).find(replica.leadership().term, group, located.partition);
-        let is_answered = |queue: QueueHandle| queue.try_lock().is_ok_and(|queue| queue.answered(attempt_id).is_some());
-        !queue.is_some_and(is_answered)
+        let has_delivery =
+            |queue: QueueHandle| queue.try_lock().is_ok_and(|queue| queue.delivery_of_attempt(attempt_id).is_some());
+        !queue.is_some_and(has_delivery)
     });
 }
 
@@ -177,14 +178,14 @@ struct PopResult {
 async fn pop_partition(
     service: &PopService,
     (located, replica): &Location,
-    taker: &PopRequest<'_>,
-    look: &mut PopResult,
+    pop_request: &PopRequest<'_>,
+    popped: &mut PopResult,
     undelivered: &mut Undelivered<'_>,
 ) -> ItemResult<()> {
-    let PopRequest { group, request, .. } = *taker;
+    let PopRequest { group, request, .. } = *pop_request;
     let served = serve(located, replica, EpochCheck::default()).await?;
     let partition = located.partition;
-    let handle = start_position::queue(service, replica, &served, (group, located), look.parked_until).await?;
+    let handle = start_position::queue(service, replica, &served, (group, located), popped.parked_until).await?;
     let mut queue = handle.lock().await;
     queue.is_used = true;
     // Read under the lock: the previous holder may have acquired and released messages that are newer than this poll.
@@ -196,49 +197,56 @@ async fn pop_partition(
         let messages = disk_read::from_offset(replica, partition, first, read).await.unwrap_or_default();
         if let Some((delivery, messages)) = messages {
             let update = queue.pop.resend(again, delivery, after(request.invisible_ms));
-            answered(&mut queue, delivery, request);
+            delivery_of_attempt(&mut queue, delivery, request);
             queue.remove_attempt(again);
             queue.remember(request.attempt_id.clone().unwrap_or_default(), delivery);
             let applied = service.queues(replica).submit(&queue, update);
             drop(queue);
             undelivered.extend_again(messages.iter().map(|message| message.receipt), request.invisible_ms);
             applied.await.map_err(|_| replica.not_leader())??;
-            look.held_bytes += messages.iter().map(|message| read::size_bytes(&message.record)).sum::<usize>();
-            look.delivered.extend(messages);
+            popped.held_bytes += messages.iter().map(|message| read::size_bytes(&message.record)).sum::<usize>();
+            popped.delivered.extend(messages);
             return Ok(());
         }
     }
     let log_start = reader::log_start(&*replica.tables(), partition).map_err(storage)?;
-    let (capacity, now) = (count_max(request) - look.delivered.len(), now());
+    let (capacity, now) = (count_max(request) - popped.delivered.len(), now());
     let first = queue.pop.first_to_take(now, capacity);
     let mut found = Found::new();
     // Nothing may await between `take` and `submit`: a cancelled request would lose the acquired messages.
     let acquire = || {
-        let mut taking = queue.pop.take(now, capacity, request.attempts_max.max(1));
-        read_due((located, replica), taker, &mut queue, (&mut taking, &mut found), (log_start, high_watermark, look));
+        let mut acquisition = queue.pop.take(now, capacity, request.attempts_max.max(1));
+        read_due(
+            (located, replica),
+            pop_request,
+            &mut queue,
+            (&mut acquisition, &mut found),
+            (log_start, high_watermark, popped),
+        );
         queue.pop.skip_to(log_start);
         // Deliver the readable records; report the error only if there are none.
         let error =
-            fill((located, replica), taker, &mut queue, (&mut taking, &mut found), (high_watermark, look)).err();
-        (taking, error)
+            fill((located, replica), pop_request, &mut queue, (&mut acquisition, &mut found), (high_watermark, popped))
+                .err();
+        (acquisition, error)
     };
-    let (taking, error) = disk_read::from_offset(replica, partition, first, acquire).await;
-    look.has_more |= look.held_bytes >= DECOMPRESSED_BYTES_MAX;
-    let is_full = !taking.has_capacity() || look.held_bytes >= DECOMPRESSED_BYTES_MAX;
-    let taken: Vec<Taken> = taking.taken().filter(|taken| found.contains_key(&taken.offset)).collect();
-    let exhausted: Vec<Offset> = taking.exhausted().collect();
+    let (acquisition, error) = disk_read::from_offset(replica, partition, first, acquire).await;
+    popped.has_more |= popped.held_bytes >= DECOMPRESSED_BYTES_MAX;
+    let is_full = !acquisition.has_capacity() || popped.held_bytes >= DECOMPRESSED_BYTES_MAX;
+    let taken: Vec<Taken> = acquisition.taken().filter(|taken| found.contains_key(&taken.offset)).collect();
+    let exhausted: Vec<Offset> = acquisition.exhausted().collect();
     let [delivery, aside, released] = rand::random::<[u128; 3]>().map(DeliveryId);
     let keeper = request.auto_renew.then(|| request.consumer.client_id.clone());
     let out = (delivery, after(request.invisible_ms), keeper);
-    let update = queue.pop.deliver(taking, out, (aside, after(RETRY_MS)), released);
-    look.next_due = look.next_due.into_iter().chain(queue.pop.next_due(now)).min();
+    let update = queue.pop.deliver(acquisition, out, (aside, after(RETRY_MS)), released);
+    popped.next_due = popped.next_due.into_iter().chain(queue.pop.next_due(now)).min();
     let Some(update) = update else {
         return error.map_or(Ok(()), Err);
     };
     if let Some(attempt_id) = request.attempt_id.clone().filter(|_| !taken.is_empty()) {
         queue.remember(attempt_id, delivery);
     }
-    answered(&mut queue, delivery, request);
+    delivery_of_attempt(&mut queue, delivery, request);
     let applied = service.queues(replica).submit(&queue, update);
     drop(queue);
     if is_full {
@@ -253,7 +261,7 @@ async fn pop_partition(
             dead_letters::spawn_dead_letter(service, group.clone(), receipt, record);
         }
     }
-    look.delivered.extend(taken.into_iter().filter_map(|taken| {
+    popped.delivered.extend(taken.into_iter().filter_map(|taken| {
         let record = found.remove(&taken.offset)?;
         let receipt = ReceiptHandle { partition, offset: taken.offset, delivery };
         Some(DeliveredMessage { partition, record, attempt: taken.attempt, receipt })
@@ -261,7 +269,7 @@ async fn pop_partition(
     Ok(())
 }
 
-fn answered(queue: &mut Queue, delivery: DeliveryId, request: &Receive) {
+fn delivery_of_attempt(queue: &mut Queue, delivery: DeliveryId, request: &Receive) {
     if let Some(connection) = request.connection {
         queue.pop.delivered_over(delivery, connection);
     }
@@ -272,38 +280,38 @@ type Found = HashMap<Offset, Record>;
 /// Reads the records of the acquired messages that are due again.
 fn read_due(
     (located, replica): (&PartitionLocation, &Replica),
-    taker: &PopRequest<'_>,
+    pop_request: &PopRequest<'_>,
     queue: &mut Queue,
-    (taking, found): (&mut Acquisition, &mut Found),
-    (log_start, high_watermark, look): (Offset, Offset, &mut PopResult),
+    (acquisition, found): (&mut Acquisition, &mut Found),
+    (log_start, high_watermark, popped): (Offset, Offset, &mut PopResult),
 ) {
     // In order, so that any excess stays behind the delivered messages.
-    let due_again: Vec<Offset> = taking.exhausted().chain(taking.taken().map(|taken| taken.offset)).collect();
+    let due_again: Vec<Offset> = acquisition.exhausted().chain(acquisition.taken().map(|taken| taken.offset)).collect();
     for offset in due_again {
         if offset < log_start {
             // The record was deleted, although its batch may still exist.
-            queue.pop.drop_taken(taking, offset);
-            look.has_more = true;
+            queue.pop.drop_taken(acquisition, offset);
+            popped.has_more = true;
             continue;
         }
-        if look.held_bytes >= DECOMPRESSED_BYTES_MAX {
-            taking.release_message(offset);
+        if popped.held_bytes >= DECOMPRESSED_BYTES_MAX {
+            acquisition.release_message(offset);
             continue;
         }
         match read::at(replica, located.partition, offset, high_watermark) {
-            Ok(Some(record)) if taker.filter.wants(&located.topic.row.config, &record) => {
-                look.held_bytes += read::size_bytes(&record);
+            Ok(Some(record)) if pop_request.filter.wants(&located.topic.row.config, &record) => {
+                popped.held_bytes += read::size_bytes(&record);
                 found.insert(offset, record);
             }
             // The record was deleted, or the filter has changed since its delivery.
             Ok(_) => {
-                queue.pop.drop_taken(taking, offset);
-                look.has_more = true;
+                queue.pop.drop_taken(acquisition, offset);
+                popped.has_more = true;
             }
             // It may be repaired from another node.
             Err(_) => {
-                taking.miss(offset);
-                look.has_more = true;
+                acquisition.miss(offset);
+                popped.has_more = true;
             }
         }
     }
@@ -312,38 +320,38 @@ fn read_due(
 /// Offers records from the cursor until the delivery is full. Sets `has_more` if a byte limit stops the scan.
 fn fill(
     (located, replica): (&PartitionLocation, &Replica),
-    taker: &PopRequest<'_>,
+    pop_request: &PopRequest<'_>,
     queue: &mut Queue,
-    (taking, found): (&mut Acquisition, &mut Found),
-    (high_watermark, look): (Offset, &mut PopResult),
+    (acquisition, found): (&mut Acquisition, &mut Found),
+    (high_watermark, popped): (Offset, &mut PopResult),
 ) -> ItemResult<()> {
     let mut scanned = 0;
     if queue.pop.deliveries().len() >= DELIVERIES_MAX {
         // Redeliveries free capacity.
         return Ok(());
     }
-    if taker.order == ConsumptionOrder::Fifo && queue.pop.waits(taking, Some(QUEUE_ORDER)) {
+    if pop_request.order == ConsumptionOrder::Fifo && queue.pop.waits(acquisition, Some(QUEUE_ORDER)) {
         // Every record would only be held.
         return Ok(());
     }
-    while taking.has_capacity() && queue.pop.cursor() < high_watermark {
-        if scanned >= SCAN_BYTES_MAX || look.held_bytes >= DECOMPRESSED_BYTES_MAX {
-            look.has_more = true;
+    while acquisition.has_capacity() && queue.pop.cursor() < high_watermark {
+        if scanned >= SCAN_BYTES_MAX || popped.held_bytes >= DECOMPRESSED_BYTES_MAX {
+            popped.has_more = true;
             return Ok(());
         }
         let from = queue.pop.cursor();
-        let wanted = (taker.filter, taking.room());
+        let wanted = (pop_request.filter, acquisition.room());
         let (reached, records) = read::wanted(replica, located.partition, (from, high_watermark), wanted)?;
-        scanned += READ_BYTES + records.len() * taker.filter.cost_bytes();
+        scanned += READ_BYTES + records.len() * pop_request.filter.cost_bytes();
         queue.pop.skip_to(reached);
         for record in records {
-            let (offset, is_wanted) = (record.offset, taker.filter.wants(&located.topic.row.config, &record));
-            let order = read::order(&located.topic.row.config, taker.order, &record);
-            if queue.pop.offer(taking, offset, order, is_wanted) == Offer::Full {
+            let (offset, is_wanted) = (record.offset, pop_request.filter.wants(&located.topic.row.config, &record));
+            let order = read::order(&located.topic.row.config, pop_request.order, &record);
+            if queue.pop.offer(acquisition, offset, order, is_wanted) == Offer::Full {
                 return Ok(());
             }
             if is_wanted {
-                look.held_bytes += read::size_bytes(&record);
+                popped.held_bytes += read::size_bytes(&record);
                 found.insert(offset, record);
             }
         }
@@ -357,7 +365,7 @@ fn fill(
 
 /// The delivery returned for the same attempt id, if it is still in flight and next in order.
 fn previous_delivery(queue: &Queue, request: &Receive) -> Option<DeliveryId> {
-    let delivery = queue.answered(request.attempt_id.as_deref()?)?;
+    let delivery = queue.delivery_of_attempt(request.attempt_id.as_deref()?)?;
     queue.pop.may_resend(delivery).then_some(delivery)
 }
 

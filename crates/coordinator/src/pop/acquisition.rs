@@ -110,7 +110,7 @@ impl PopQueue {
     /// Starts acquiring at most `count_max` messages, beginning with those due for redelivery. Messages delivered
     /// `attempts_max` times are [`Acquisition::exhausted`].
     pub fn take(&mut self, now: TimestampMs, count_max: usize, attempts_max: u32) -> Acquisition {
-        let mut taking = Acquisition {
+        let mut acquisition = Acquisition {
             update: PopUpdate::new(self.group.clone(), self.partition),
             now,
             messages: Vec::new(),
@@ -124,12 +124,12 @@ impl PopQueue {
         let mut again = self.due_messages(now, count_max);
         again.sort_unstable_by_key(|(message, _)| message.offset);
         for (message, id) in again {
-            if !taking.has_capacity() {
+            if !acquisition.has_capacity() {
                 break;
             }
-            self.take_again(&mut taking, id, message);
+            self.take_again(&mut acquisition, id, message);
         }
-        taking
+        acquisition
     }
 
     /// A lower bound of the offsets that an acquisition with these arguments needs to read.
@@ -156,17 +156,17 @@ impl PopQueue {
         again
     }
 
-    fn take_again(&mut self, taking: &mut Acquisition, id: DeliveryId, message: PendingMessage) {
+    fn take_again(&mut self, acquisition: &mut Acquisition, id: DeliveryId, message: PendingMessage) {
         let offset = message.offset;
         // An exhausted message is acquired but not consumed yet, so it still blocks its message group.
-        if self.orders.is_blocked(message.order, offset, |earlier| taking.is_taken(earlier)) {
+        if self.orders.is_blocked(message.order, offset, |earlier| acquisition.is_taken(earlier)) {
             return;
         }
-        self.remove(id, offset, &mut taking.update);
-        if message.attempts >= taking.attempts_max {
-            taking.exhausted.push(message);
+        self.remove(id, offset, &mut acquisition.update);
+        if message.attempts >= acquisition.attempts_max {
+            acquisition.exhausted.push(message);
         } else {
-            taking.messages.push(PendingMessage { attempts: message.attempts + 1, ..message });
+            acquisition.messages.push(PendingMessage { attempts: message.attempts + 1, ..message });
         }
         // The message stays pending until the acquisition completes.
         self.orders.insert(message.order, offset);
@@ -174,25 +174,31 @@ impl PopQueue {
 
     /// Whether a pending message blocks a new message with this ordering key.
     #[must_use]
-    pub fn waits(&self, taking: &Acquisition, order: Option<u64>) -> bool {
-        self.orders.is_blocked(order, self.cursor, |earlier| taking.is_taken(earlier))
+    pub fn waits(&self, acquisition: &Acquisition, order: Option<u64>) -> bool {
+        self.orders.is_blocked(order, self.cursor, |earlier| acquisition.is_taken(earlier))
     }
 
     /// Offers the next record at or after the cursor. `order` is the hash of its message group, if ordering applies.
-    pub fn offer(&mut self, taking: &mut Acquisition, offset: Offset, order: Option<u64>, is_wanted: bool) -> Offer {
+    pub fn offer(
+        &mut self,
+        acquisition: &mut Acquisition,
+        offset: Offset,
+        order: Option<u64>,
+        is_wanted: bool,
+    ) -> Offer {
         if !is_wanted {
             self.cursor = Offset(offset.0 + 1);
             return Offer::Done;
         }
         let message = PendingMessage { offset, attempts: 1, order };
-        if self.waits(taking, order) {
+        if self.waits(acquisition, order) {
             let held = self.deliveries.get(&HELD).map_or(0, |row| row.messages.len());
-            if held + taking.held.len() >= self.bounds.held_max {
+            if held + acquisition.held.len() >= self.bounds.held_max {
                 return Offer::Full;
             }
-            taking.held.push(PendingMessage { attempts: 0, ..message });
-        } else if taking.has_capacity() {
-            taking.messages.push(message);
+            acquisition.held.push(PendingMessage { attempts: 0, ..message });
+        } else if acquisition.has_capacity() {
+            acquisition.messages.push(message);
         } else {
             return Offer::Full;
         }
@@ -207,8 +213,8 @@ impl PopQueue {
     }
 
     /// Drops an acquired message whose record is deleted or does not match the filter. It is treated as consumed.
-    pub fn drop_taken(&mut self, taking: &mut Acquisition, offset: Offset) {
-        for list in [&mut taking.messages, &mut taking.exhausted] {
+    pub fn drop_taken(&mut self, acquisition: &mut Acquisition, offset: Offset) {
+        for list in [&mut acquisition.messages, &mut acquisition.exhausted] {
             list.retain(|message| {
                 if message.offset == offset {
                     self.orders.remove(message.order, offset);
@@ -223,12 +229,12 @@ impl PopQueue {
     /// `released_id`. Returns `None` if nothing changed.
     pub fn deliver(
         &mut self,
-        taking: Acquisition,
+        acquisition: Acquisition,
         (id, due, keeper): (DeliveryId, TimestampMs, Option<String>),
         (aside_id, aside_due): (DeliveryId, TimestampMs),
         released_id: DeliveryId,
     ) -> Option<PopUpdate> {
-        let Acquisition { mut update, now, messages, exhausted, missed, held, released, .. } = taking;
+        let Acquisition { mut update, now, messages, exhausted, missed, held, released, .. } = acquisition;
         if !messages.is_empty() {
             update.added.push((id, DeliveryRow { due, keeper, messages }));
         }
