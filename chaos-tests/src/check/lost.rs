@@ -1,7 +1,7 @@
 //! Checks that no acknowledged record is lost beyond what the topic's mode allows.
 //!
 //! A topic with synchronous replication loses nothing. With `async/*`, a loss is allowed only if no consumer saw the
-//! record, and a fault that can end leadership ([`Reach`]) hit the acknowledging leader within [`EXCUSE_MS`] of the
+//! record, and a fault that can end leadership (`Reach`) hit the acknowledging leader within [`EXCUSE_MS`] of the
 //! acknowledgement. A leader that an earlier fault isolated could not replicate the record. If that leader stopped
 //! acknowledging when its lease expired, the time of the isolation is used instead. A clean shutdown, a leadership
 //! transfer, a full or slow disk and a wrong clock allow no loss.

@@ -253,7 +253,7 @@ pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
     None
 }
 
-/// Splits a [`batch`], [`time`], [`epoch`], [`producer`] or [`reference`] key into partition and number.
+/// Splits a [`batch`], [`time`], [`epoch`], [`producer`] or [`reference()`] key into partition and number.
 ///
 /// # Errors
 /// `BadKey`.

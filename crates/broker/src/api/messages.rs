@@ -350,7 +350,7 @@ pub trait MessageApi: BrokerApi {
     ) -> impl Future<Output = ItemResult<()>> + Send;
 
     /// Half messages that are due for a transaction check, in partitions that this node leads. An unresolved message is
-    /// returned again after 10 s, or 30 s after a [recorded check](MessageApi::asked).
+    /// returned again after 10 s, or 30 s after a [recorded check](MessageApi::record_checks).
     fn due_checks(&self) -> impl Future<Output = Vec<TransactionCheck>> + Send;
 
     /// Records checks that were sent to producers, each with its previous check count. A message with too many checks
