@@ -240,9 +240,14 @@ fn check(topic: &Topic, guaranteed: &[Ack], found: &BTreeMap<i32, Vec<(u64, i64)
         .iter()
         .flat_map(|(partition, records)| records.iter().map(|(number, offset)| ((*partition, *offset), *number)))
         .collect();
+    // librdkafka reports no offset for a batch whose success it infers from that of a later batch.
+    let is_stored = |ack: &Ack| match ack.offset {
+        ..0 => found[&ack.partition].iter().any(|(number, _)| *number == ack.number),
+        offset => at.get(&(ack.partition, offset)) == Some(&ack.number),
+    };
     let missing: Vec<_> = guaranteed
         .iter()
-        .filter(|ack| at.get(&(ack.partition, ack.offset)) != Some(&ack.number))
+        .filter(|ack| !is_stored(ack))
         .map(|ack| (ack.number, ack.partition, ack.offset, at.get(&(ack.partition, ack.offset))))
         .collect();
     println!("{}: {} guaranteed, {} found", topic.name, guaranteed.len(), at.len());
