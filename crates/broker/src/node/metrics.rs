@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::fmt;
+use std::time::Duration;
 
 use duolog_replication::DiskState;
 use duolog_state::reader;
@@ -155,12 +156,16 @@ impl Broker {
                 let labels = vec![("topic", topic.row.name.to_string()), ("loss", loss.to_owned())];
                 records.push((labels.clone(), exposure.records));
                 bytes.push((labels.clone(), exposure.bytes));
-                ages.push((labels, exposure.age_ms));
+                ages.push((labels, Duration::from_millis(exposure.age_ms)));
             }
         }
         family(encoder, "topic_exposure_records", Gauge, "Acknowledged records that could still be lost.", records)?;
         family(encoder, "topic_exposure_bytes", Gauge, "Acknowledged bytes that could still be lost.", bytes)?;
-        family(encoder, "topic_exposure_age_ms", Gauge, "Age of the oldest exposed record in milliseconds.", ages)?;
+        let help = "Age of the oldest exposed record.";
+        let mut metric = encoder.encode_descriptor("topic_exposure_age_seconds", help, None, Gauge)?;
+        for (labels, age) in ages {
+            metric.encode_family(&labels)?.encode_gauge(&age.as_secs_f64())?;
+        }
 
         let led: HashMap<_, _> = led.into_iter().map(|(topic, at, ends)| (at, (topic, ends.0))).collect();
         let mut lags = Vec::new();
