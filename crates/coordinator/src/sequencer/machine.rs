@@ -498,7 +498,7 @@ impl Sequencer {
     fn accept(&mut self, item: &ProduceItem, open_entry: &mut OpenEntry) -> Produced {
         let partition = self.partitions.get_mut(&item.partition).expect("loaded before validation");
         let records = i64::from(item.batch.view().record_count());
-        open_entry.wish(partition.flush_policy(item.flush, item.flush_records, records));
+        open_entry.request_flush(partition.flush_policy(item.flush, item.flush_records, records));
         let base_offset = if item.deferred.is_some() { NO_OFFSET } else { partition.take_offsets(records) };
         let meta = BatchMeta {
             partition: item.partition,
@@ -526,7 +526,7 @@ impl Sequencer {
     fn accept_end(&mut self, item: &EndItem, payload: Payload, open_entry: &mut OpenEntry) {
         let partition = self.partitions.get_mut(&item.partition).expect("loaded before validation");
         let records = i64::from(item.end.makes_visible());
-        open_entry.wish(partition.flush_policy(item.flush, item.flush_records, records));
+        open_entry.request_flush(partition.flush_policy(item.flush, item.flush_records, records));
         let close = item.close();
         let base_offset = if close.is_some() { NO_OFFSET } else { partition.take_offsets(records) };
         let (partition, durability) = (item.partition, item.durability);

@@ -71,7 +71,7 @@ impl OpenEntry {
         self.builder.push_reference(meta, payload, visible_at);
     }
 
-    pub(super) fn wish(&mut self, policy: FlushPolicy) {
+    pub(super) fn request_flush(&mut self, policy: FlushPolicy) {
         self.flush = Some(self.flush.map_or(policy, |flush| flush.strictest(policy)));
     }
 }
