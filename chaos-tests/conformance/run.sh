@@ -8,7 +8,7 @@ conformance=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 here=$(dirname "$conformance")/clients
 . "$here/lib/cluster.sh"
 . "$here/lib/install.sh"
-for file in brokers parts judge; do . "$conformance/lib/$file.sh"; done
+for file in brokers parts results; do . "$conformance/lib/$file.sh"; done
 
 usage="usage: run.sh --binary PATH | --peer [--nodes 1|3] [--port-base PORT] [--kafka HOST:PORT] [--rocketmq HOST:PORT --name-server HOST:PORT]
               [PART | PART/TEST]… [-- OPTIONS OF THE DIFFERENTIAL TEST]
@@ -78,7 +78,7 @@ for selection in "${selected[@]}"; do
   echo "== $selection"
   "run_${part//-/_}" "${tests[@]}"
   stop_duolog
-  judge "$part" "${tests[@]}" || unexpected=$((unexpected + 1))
+  check_results "$part" "${tests[@]}" || unexpected=$((unexpected + 1))
 done
 if ((unexpected)); then echo "$unexpected of ${#selected[@]} parts have unexpected results"; else echo "every result is as expected"; fi
 failed=$((unexpected > 0))

@@ -29,11 +29,9 @@ pub struct History {
 pub struct Run {
     pub seed: u64,
     pub node_count: u32,
-    /// The names of the enabled faults; empty if the history does not record them.
-    #[serde(default)]
+    /// The names of the enabled faults.
     pub faults: Vec<String>,
     /// No faults were injected.
-    #[serde(default)]
     pub without_faults: bool,
     /// The start of load and faults.
     pub load_begin_ms: u64,
@@ -171,7 +169,6 @@ pub enum Event {
     /// A producer got a positive delivery report from node `by`. `offset` is `None` if the broker reported a duplicate
     /// without an offset. `sent_ms` is the time at which the record was passed to the client, if recorded.
     Acked {
-        #[serde(default)]
         sent_ms: Option<u64>,
         time_ms: u64,
         place: PartitionKey,
@@ -185,7 +182,6 @@ pub enum Event {
         place: PartitionKey,
         value: Value,
         error: String,
-        #[serde(default)]
         timed_out: bool,
     },
     /// The producer's client library reported a fatal error.
@@ -261,7 +257,6 @@ pub enum Event {
         node: u32,
         fault: Fault,
         leads: Vec<PartitionKey>,
-        #[serde(default)]
         detail: String,
     },
     /// All faults of the node ended.
@@ -375,7 +370,6 @@ impl History {
 struct Head {
     run: Run,
     topics: Vec<Topic>,
-    #[serde(default)]
     message_topics: Vec<MessageTopic>,
 }
 

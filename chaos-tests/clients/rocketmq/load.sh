@@ -57,4 +57,4 @@ addresses_for() { if [ "$1" = rocketmq-java ]; then echo "$endpoints"; else echo
 has_printed() { has_ended "${client_pids[$1]}" || grep -qx "$2" "$dir/$1/out"; }
 
 # Exit code 0 when nothing is missing any more.
-all_received() { python3 "$here/rocketmq/judge.py" --missing "$dir" "$count"; }
+all_received() { python3 "$here/rocketmq/check.py" --missing "$dir" "$count"; }

@@ -18,7 +18,6 @@ pub struct MessageTopic {
     /// The consumer group.
     pub group: String,
     /// The number of consumers in the topic's broadcasting group.
-    #[serde(default)]
     pub broadcast_members: u32,
 }
 

@@ -32,12 +32,6 @@ impl StoreBudget {
         self.write_buffers.get_usage()
     }
 
-    /// Bytes that the block cache holds now.
-    #[must_use]
-    pub fn block_cache_usage_bytes(&self) -> usize {
-        self.cache.get_usage()
-    }
-
     pub(crate) fn cache(&self) -> &Cache {
         &self.cache
     }

@@ -5,8 +5,7 @@
 //! byte 1..    bincode 2, config::standard() (variable-length integers, little endian), through serde
 //! ```
 //!
-//! For a rolling upgrade, the caller of [`decode`] branches on the version byte to read an older version. An unknown
-//! version is an error, and so are trailing bytes.
+//! An unknown version is an error, and so are trailing bytes.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;

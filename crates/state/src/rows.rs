@@ -10,8 +10,7 @@ use duolog_types::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::StateError;
-use crate::codec::{self, Versioned, versioned};
+use crate::codec::versioned;
 use crate::command::ClusterNode;
 
 mod deferred;
@@ -234,41 +233,13 @@ pub struct ProducerBatch {
     pub max_timestamp: TimestampMs,
 }
 
-/// A consumer group, row version 1: it has members, or the writing build did not record when it became empty.
+/// A consumer group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GroupRow(pub GroupMetadata);
-
-/// A consumer group that has lost its last member. Version 2 of its row.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct EmptyGroupRow {
+pub struct GroupRow {
     /// The group.
     pub metadata: GroupMetadata,
-    /// When it became empty, by the leader's clock.
-    pub since: TimestampMs,
-}
-
-/// A consumer group, whichever version its row has.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct StoredGroup {
-    /// The group.
-    pub metadata: GroupMetadata,
-    /// When it became empty; `None` when that is not known.
+    /// When it became empty, by the leader's clock; `None` if it was stored as a snapshot.
     pub empty_since: Option<TimestampMs>,
-}
-
-impl StoredGroup {
-    /// Reads a row of either version.
-    ///
-    /// # Errors
-    /// `UnknownVersion`, `Undecodable`.
-    pub fn decode(row: &[u8]) -> Result<Self, StateError> {
-        if row.first() == Some(&GroupRow::VERSION) {
-            let GroupRow(metadata) = codec::decode(row)?;
-            return Ok(Self { metadata, empty_since: None });
-        }
-        let EmptyGroupRow { metadata, since } = codec::decode(row)?;
-        Ok(Self { metadata, empty_since: Some(since) })
-    }
 }
 
 /// A committed offset.
@@ -323,8 +294,7 @@ versioned!(
     TimeRow = 1,
     EpochRow = 1,
     ProducerRow = 1,
-    GroupRow = 1,
-    EmptyGroupRow = 2,
+    GroupRow = 3,
     OffsetRow = 2,
     CatalogGroup = 1,
     CatalogUser = 1,

@@ -1,5 +1,6 @@
 //! Named topic and group configs: value types, validation and errors.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 /// A rejected config.
@@ -170,6 +171,31 @@ impl ConfigKeys {
         let invalid =
             || ConfigError::InvalidValue { key: known.name, value: value.to_owned(), expected: known.expected };
         known.kind.normalize(value).ok_or_else(invalid)
+    }
+
+    /// The values to store for explicit configs.
+    pub(crate) fn normalize_all(
+        &self,
+        configs: impl IntoIterator<Item = (impl Into<String>, impl Into<String>)>,
+    ) -> Result<BTreeMap<String, String>, ConfigError> {
+        let normalize = |key: String, value: String| self.normalize(&key, &value).map(|value| (key, value));
+        configs.into_iter().map(|(key, value)| normalize(key.into(), value.into())).collect()
+    }
+
+    /// `explicit` with known keys set (`Some`) or removed (`None`). The values are not validated.
+    pub(crate) fn alter<'a>(
+        &self,
+        mut explicit: BTreeMap<String, String>,
+        changes: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
+    ) -> Result<BTreeMap<String, String>, ConfigError> {
+        for (key, value) in changes {
+            self.find(key)?;
+            match value {
+                Some(value) => explicit.insert(key.to_owned(), value.to_owned()),
+                None => explicit.remove(key),
+            };
+        }
+        Ok(explicit)
     }
 }
 

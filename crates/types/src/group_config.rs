@@ -206,13 +206,7 @@ impl GroupConfig {
         K: Into<String>,
         V: Into<String>,
     {
-        let mut explicit = BTreeMap::new();
-        for (key, value) in configs {
-            let (key, value) = (key.into(), value.into());
-            let value = KEYS.normalize(&key, &value)?;
-            explicit.insert(key, value);
-        }
-        Ok(Self { explicit })
+        Ok(Self { explicit: KEYS.normalize_all(configs)? })
     }
 
     /// This config with some keys set (`Some`) or reset to their default (`None`).
@@ -223,15 +217,7 @@ impl GroupConfig {
     where
         I: IntoIterator<Item = (&'a str, Option<&'a str>)>,
     {
-        let mut explicit = self.explicit.clone();
-        for (key, value) in changes {
-            KEYS.find(key)?;
-            match value {
-                Some(value) => explicit.insert(key.to_owned(), value.to_owned()),
-                None => explicit.remove(key),
-            };
-        }
-        Self::new(explicit)
+        Self::new(KEYS.alter(self.explicit.clone(), changes)?)
     }
 
     /// Whether nothing is set.

@@ -24,7 +24,7 @@ use crate::partition::{PartitionService, producer_expiry, retention};
 use crate::pop::trace::{self, Traces};
 use crate::pop::{self, PopQueues, PopService, Submitted};
 use crate::replica::append_hook::AppendHook;
-use crate::replica::manager::{ReplicaManager, watch_failure};
+use crate::replica::manager::ReplicaManager;
 use crate::replica::sequencer::{self, SequencerQueues};
 use crate::replica::store::{Factory, RocksStore, StateSink, StateStore};
 use crate::replica::{Replica, scrubber};
@@ -171,7 +171,6 @@ fn spawn_replica_tasks(services: &Services, (replica, sequencer_queues, pop_upda
     tasks.spawn("pop-proposer", Some(id), pop::propose(replica.clone(), pop.queues[&id].clone(), pop_updates));
     tasks.spawn("pop-offset-sync", Some(id), pop::publish(pop.clone(), replica.clone()));
     tasks.spawn("ack-release", Some(id), sequencer::release(replica.clone()));
-    tasks.spawn("replica-failure", Some(id), watch_failure(replicas.clone(), replica.clone()));
     tasks.spawn("state-corruption", Some(id), scrubber::watch(replica.clone()));
     tasks.spawn("state-scrubber", Some(id), scrubber::verify(replica.clone()));
     tasks.spawn("retention", Some(id), retention::run(replica.clone(), every(settings.retention_check_interval_ms)));

@@ -76,11 +76,3 @@ impl ReplicaManager {
         }
     }
 }
-
-/// Stops the node when a replica fails.
-pub(crate) async fn watch_failure(replicas: Arc<ReplicaManager>, replica: Arc<Replica>) {
-    let mut failed = replica.subscribe_failed();
-    if let Ok(reason) = failed.wait_for(Option::is_some).await {
-        replicas.cluster.fail(reason.clone().unwrap_or_default());
-    }
-}

@@ -98,8 +98,6 @@ pub(crate) struct Replica {
     committing: Mutex<HashSet<GroupId>>,
     /// The latest probe results.
     peer_health: Mutex<PeerHealth>,
-    /// The cause of a fatal replica failure.
-    failed: watch::Sender<Option<String>>,
 }
 
 /// Probe results for the nodes of a broker group.
@@ -141,7 +139,6 @@ impl Replica {
             committing: Mutex::default(),
             // Assume healthy peers until the first probe.
             peer_health: Mutex::new(PeerHealth { leader_missed: 0, are_short_of_disk: false }),
-            failed: watch::channel(None).0,
         });
         (replica, queues)
     }
@@ -354,11 +351,7 @@ impl Replica {
 
     /// Marks the replica as failed, which stops the node.
     pub(crate) fn fail(&self, reason: String) {
-        self.failed.send_replace(Some(reason));
-    }
-
-    pub(crate) fn subscribe_failed(&self) -> watch::Receiver<Option<String>> {
-        self.failed.subscribe()
+        self.group().fail(reason);
     }
 
     /// The entry validator of the append hook.

@@ -1,6 +1,4 @@
 //! The response to `GET /durability`, shared by the server and the command.
-//!
-//! Compatibility: only add fields, each with a default, so that a newer command can read an older node's response.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,4 @@
 //! The HTTP responses about half messages, shared by the server and the commands.
-//!
-//! Compatibility: only add fields, each with a default, so that a newer command can read an older node's response.
 
 use std::collections::BTreeMap;
 

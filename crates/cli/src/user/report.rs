@@ -1,6 +1,4 @@
 //! The HTTP requests and responses about users, shared by the server and the commands. No response contains a secret.
-//!
-//! Compatibility: only add fields, each with a default, so that a newer command can read an older node's response.
 
 use duolog_types::{Secret, UserStatus, UserType};
 use serde::{Deserialize, Serialize};
@@ -29,7 +27,6 @@ pub struct UserRow {
     /// Whether it can authenticate.
     pub status: UserStatus,
     /// How many ACLs name it.
-    #[serde(default)]
     pub acls: usize,
 }
 
@@ -38,12 +35,10 @@ pub struct UserRow {
 #[serde(deny_unknown_fields)]
 pub struct UserChange {
     /// The secret; a new user must have one.
-    #[serde(default)]
     pub secret: Option<Secret>,
     /// Whether ACLs apply to it. A new user defaults to normal.
-    #[serde(default, rename = "type")]
+    #[serde(rename = "type")]
     pub user_type: Option<UserType>,
     /// Whether it can authenticate. A new user defaults to enabled.
-    #[serde(default)]
     pub status: Option<UserStatus>,
 }

@@ -1,7 +1,6 @@
 //! Admin API: cluster status, membership changes and recovery after an accepted loss.
 //!
-//! Requests and replies are JSON inside one gRPC method, so that scripts can use them and a newer CLI can query an
-//! older node.
+//! Requests and replies are JSON inside one gRPC method, so that scripts can use them.
 
 pub(crate) mod backup;
 pub(crate) mod membership;
@@ -156,10 +155,8 @@ pub struct ReplicaStatus {
     /// Whether the power-loss guard is active.
     pub guarded: bool,
     /// Whether the node is drained.
-    #[serde(default)]
     pub drained: bool,
     /// State of its disk.
-    #[serde(default)]
     pub disk: DiskState,
     /// Its last log index, if it responded.
     pub last_index: Option<u64>,

@@ -35,11 +35,9 @@ pub struct Member {
     pub grpc_port: u16,
     /// Port of the Kafka front end, for clients' metadata.
     pub kafka_port: u16,
-    /// Port of the RocketMQ front end; 0 when it has none, or joined before it was recorded.
-    #[serde(default)]
+    /// Port of the RocketMQ front end; 0 when it has none.
     pub rocketmq_port: u16,
     /// HTTP port; 0 if unknown.
-    #[serde(default)]
     pub http_port: u16,
     /// Incarnation of the node's data directory. A wiped directory is a different member.
     pub incarnation: String,

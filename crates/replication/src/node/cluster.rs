@@ -134,11 +134,6 @@ impl Cluster {
         &self.shared.tasks
     }
 
-    /// Reports a fatal error. Only the first reason is kept.
-    pub fn fail(&self, reason: String) {
-        self.shared.fail(reason);
-    }
-
     /// Watches for a fatal error, such as a disk failure, a panic of a task or an identity that the cluster rejects.
     #[must_use]
     pub fn fatal(&self) -> watch::Receiver<Option<String>> {

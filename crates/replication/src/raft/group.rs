@@ -102,6 +102,7 @@ pub(crate) struct GroupOptions {
 pub struct RaftGroup {
     id: BrokerGroupId,
     node_id: NodeId,
+    tasks: Tasks,
     pub(crate) raft: GroupRaft,
     log: CommitLog,
     pub(crate) progress: LogProgress,
@@ -247,6 +248,7 @@ impl RaftGroup {
         Ok(Arc::new(Self {
             id: options.id,
             node_id: options.node_id,
+            tasks: options.tasks,
             raft,
             log,
             progress,
@@ -269,6 +271,11 @@ impl RaftGroup {
             transfer: tokio::sync::Mutex::default(),
             injected_bugs: options.hooks.injected_bugs,
         }))
+    }
+
+    /// Reports a fatal error, which stops the node. Only the first reason is kept.
+    pub fn fail(&self, reason: String) {
+        self.tasks.fail(reason);
     }
 
     /// The bugs injected by a test.

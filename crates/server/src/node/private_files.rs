@@ -11,7 +11,7 @@ pub fn make_private() {
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(OTHERS));
 }
 
-/// Returns a warning if other users can access the directory. An older version or an operator may have created it.
+/// Returns a warning if other users can access the directory. An operator may have created it.
 pub fn warning(directory: &Path) -> Option<String> {
     let mode = std::fs::metadata(directory).ok()?.permissions().mode() & 0o777;
     let path = directory.display();

@@ -89,7 +89,7 @@ fn topics_are_created_listed_described_altered_and_deleted() {
     ]);
     assert_eq!(created, json!({"topic": "orders", "partitions": 3, "created": true}));
     assert_eq!(commands.json(&["topic", "create", "orders", "--if-not-exists"])["created"], false);
-    // The form that scripts of earlier versions use.
+    // Options may precede the name, and the durability may be given as a config.
     let output = duolog(&[
         "topic",
         "create",

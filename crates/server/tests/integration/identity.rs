@@ -104,7 +104,7 @@ fn newer_format_is_rejected_and_unmodified() {
     is_rejected(
         &mut cluster,
         0,
-        &["node.json has format version 7", "reads version 2 only", "use the duolog that wrote it"],
+        &["node.json has format version 7", "reads version 3 only", "use the duolog that wrote it"],
     );
     fs::write(&path, known).expect("node.json");
 

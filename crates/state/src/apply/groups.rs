@@ -6,7 +6,7 @@ use duolog_types::{TimestampMs, TopicPartition};
 use super::context::Context;
 use crate::command::{GroupCommand, OffsetTruncation, Progress, Response};
 use crate::event::StateEvent;
-use crate::rows::{EmptyGroupRow, GroupRow, OffsetRow};
+use crate::rows::{GroupRow, OffsetRow};
 use crate::tables::TableId;
 use crate::{StateError, keys, reader};
 
@@ -14,7 +14,7 @@ pub(super) fn apply(context: &mut Context<'_>, command: GroupCommand) -> Result<
     match command {
         GroupCommand::PutGroup(GroupRecord::Snapshot(metadata)) => {
             let group = metadata.group.clone();
-            context.put(TableId::Groups, keys::group(&group), &GroupRow(metadata));
+            context.put(TableId::Groups, keys::group(&group), &GroupRow { metadata, empty_since: None });
             context.emit(StateEvent::GroupChanged { group });
             Ok(Response::Ok)
         }
@@ -24,7 +24,7 @@ pub(super) fn apply(context: &mut Context<'_>, command: GroupCommand) -> Result<
         GroupCommand::DeleteOffsets { group, partitions } => Ok(delete_offsets(context, group, partitions)),
         GroupCommand::EmptyGroup { metadata, since } => {
             let group = metadata.group.clone();
-            context.put(TableId::Groups, keys::group(&group), &EmptyGroupRow { metadata, since });
+            context.put(TableId::Groups, keys::group(&group), &GroupRow { metadata, empty_since: Some(since) });
             context.emit(StateEvent::GroupChanged { group });
             Ok(Response::Ok)
         }

@@ -4,7 +4,7 @@ use duolog_record::group::{CommittedOffset, GroupId, GroupMetadata};
 use duolog_types::TopicPartition;
 
 use super::{for_each, get};
-use crate::rows::{CommittedOffsets, OffsetRow, StoredGroup};
+use crate::rows::{CommittedOffsets, GroupRow, OffsetRow};
 use crate::tables::{TableId, TableReader};
 use crate::{StateError, codec, keys};
 
@@ -20,8 +20,8 @@ pub fn group(tables: &dyn TableReader, id: &GroupId) -> Result<Option<GroupMetad
 ///
 /// # Errors
 /// See [`super::applied`].
-pub fn stored_group(tables: &dyn TableReader, id: &GroupId) -> Result<Option<StoredGroup>, StateError> {
-    tables.get(TableId::Groups, &keys::group(id))?.map(|row| StoredGroup::decode(&row)).transpose()
+pub fn stored_group(tables: &dyn TableReader, id: &GroupId) -> Result<Option<GroupRow>, StateError> {
+    tables.get(TableId::Groups, &keys::group(id))?.map(|row| codec::decode(&row)).transpose()
 }
 
 /// All consumer groups, by id.
@@ -31,7 +31,7 @@ pub fn stored_group(tables: &dyn TableReader, id: &GroupId) -> Result<Option<Sto
 pub fn groups(tables: &dyn TableReader) -> Result<Vec<GroupMetadata>, StateError> {
     let mut groups = Vec::new();
     for_each(tables, TableId::Groups, Vec::new(), None, |_, value| {
-        groups.push(StoredGroup::decode(value)?.metadata);
+        groups.push(codec::decode::<GroupRow>(value)?.metadata);
         Ok(())
     })?;
     Ok(groups)

@@ -34,12 +34,6 @@ impl WriteSet {
         self.ranges.is_empty() && self.rows.is_empty()
     }
 
-    /// Number of puts and deletions; for the benchmark of apply.
-    #[must_use]
-    pub fn row_count(&self) -> usize {
-        self.rows.len()
-    }
-
     /// Puts a row.
     pub fn put(&mut self, table: TableId, key: Vec<u8>, value: Vec<u8>) {
         self.rows.insert((table, key), Some(value));

@@ -111,7 +111,7 @@ fn empty_since_time_is_kept_until_members_rejoin() {
     log.apply(Command::Groups(GroupCommand::EmptyGroup { metadata: metadata.clone(), since: TimestampMs(70) }));
     assert_eq!(since(&log), Some(TimestampMs(70)));
     assert_eq!(reader::groups(log.tables()).unwrap(), std::slice::from_ref(&metadata));
-    // A version 1 row, which older builds also wrote for empty groups.
+    // A snapshot clears the time.
     log.apply(Command::Groups(GroupCommand::PutGroup(GroupRecord::Snapshot(metadata.clone()))));
     assert_eq!(since(&log), None);
     assert_eq!(reader::group(log.tables(), &group()).unwrap(), Some(metadata));

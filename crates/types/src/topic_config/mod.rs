@@ -67,13 +67,7 @@ impl TopicConfig {
         K: Into<String>,
         V: Into<String>,
     {
-        let mut explicit = BTreeMap::new();
-        for (key, value) in configs {
-            let (key, value) = (key.into(), value.into());
-            let value = KEYS.normalize(&key, &value)?;
-            explicit.insert(key, value);
-        }
-        let config = Self { explicit };
+        let config = Self { explicit: KEYS.normalize_all(configs)? };
         config.check_contradiction()?;
         Ok(config)
     }
@@ -86,15 +80,7 @@ impl TopicConfig {
     where
         I: IntoIterator<Item = (&'a str, Option<&'a str>)>,
     {
-        let mut explicit = self.explicit.clone();
-        for (key, value) in changes {
-            KEYS.find(key)?;
-            match value {
-                Some(value) => explicit.insert(key.to_owned(), value.to_owned()),
-                None => explicit.remove(key),
-            };
-        }
-        Self::new(explicit)
+        Self::new(KEYS.alter(self.explicit.clone(), changes)?)
     }
 
     /// The configs that were set.

@@ -8,8 +8,8 @@ expected_patterns() {
   done < "$conformance/expected-failures.txt"
 }
 
-# judge PART [TEST]: prints what is unexpected and a summary. Fails if anything is unexpected.
-judge() {
+# check_results PART [TEST]: prints what is unexpected and a summary. Fails if anything is unexpected.
+check_results() {
   local verdict name pattern patterns is_expected passed=0 expected=0 skipped=0 problems=()
   local -A is_used=()
   mapfile -t patterns < <(expected_patterns "$1")

@@ -1,6 +1,6 @@
 """Compares what the programs of one client printed (see README.md here).
 
-usage: judge.py [--missing] DIRECTORY COUNT
+usage: check.py [--missing] DIRECTORY COUNT
 
 COUNT is the number of messages per type. Prints one line of figures, and adds what is wrong to DIRECTORY/problems. With --missing it
 only says by its exit code whether a receiver still lacks a message.

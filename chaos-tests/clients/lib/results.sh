@@ -3,8 +3,8 @@
 # More reading again than this says that commits do not work: member 2 starts again after half of the load.
 duplicates_max_percent=40
 
-# judge NAME: sets acked, consumed, duplicates, gap, slowest and verdict; `verdict` is ok or a description of the failure.
-judge() {
+# check_results NAME: sets acked, consumed, duplicates, gap, slowest and verdict; `verdict` is ok or a description of the failure.
+check_results() {
   local dir=$work/$1 read_count missing twice changed
   touch "$dir/producer/acked" "$dir/member-1/read" "$dir/member-2/read"
   acked=$(numbers_acked | wc -l)
