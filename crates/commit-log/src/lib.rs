@@ -12,39 +12,27 @@
 
 #![warn(missing_docs)]
 
-mod archive;
-mod atomic_file;
-mod chain;
 mod disk;
 mod entry;
 mod error;
-mod flusher;
-mod format;
-mod index_file;
-mod inspect;
+mod files;
 mod log;
-mod missing;
 mod options;
 mod read;
 mod recovery;
-mod repair;
-mod scan;
-mod segment;
 mod shared;
-mod staged;
-mod steps;
 mod table;
 mod tail;
-mod writer;
+mod write;
 
-pub use archive::ArchiveWriter;
 pub use disk::{Disk, DiskFile, DiskHook, DiskUsage, HookedDisk, RealDisk, SimDisk};
 pub use entry::{BODY_BYTES_MAX, LogEntry, LogId, VOTE_BYTES_MAX};
 pub use error::LogError;
-pub use inspect::{FileReport, Finding, inspect};
+pub use files::archive::ArchiveWriter;
 pub use log::CommitLog;
-pub use missing::{ChainGap, Hole, Resume, find_holes, has_segments};
 pub use options::{LogDriver, LogObserver, LogOptions, Recovered, SegmentInfo, SegmentRole, TornTail};
-pub use repair::Repair;
+pub use recovery::inspect::{FileReport, Finding, inspect};
+pub use recovery::missing::{ChainGap, Hole, Resume, find_holes, has_segments};
+pub use recovery::repair::Repair;
 pub use shared::FlushCallback;
-pub use steps::{LogSteps, Step};
+pub use write::steps::{LogSteps, Step};

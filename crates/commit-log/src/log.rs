@@ -15,16 +15,16 @@ use parking_lot::{Condvar, Mutex, RwLock};
 use crate::disk::Disk;
 use crate::entry::{BODY_BYTES_MAX, LogEntry, LogId, VOTE_BYTES_MAX};
 use crate::error::LogError;
-use crate::format::record_bytes;
-use crate::missing::Resume;
+use crate::files::format::record_bytes;
 use crate::options::{LogDriver, LogObserver, LogOptions, Recovered};
 use crate::recovery;
+use crate::recovery::missing::Resume;
 use crate::shared::{
     Command, FlushCallback, FlushDeadline, FlushState, Front, InFlight, Phase, Queued, Shared, Space, answer,
 };
-use crate::steps::LogSteps;
 use crate::tail::Tail;
-use crate::{flusher, writer};
+use crate::write::steps::LogSteps;
+use crate::write::{flusher, writer};
 
 /// The commit log of one broker group. Cheap to clone. Dropping the last handle stops the threads without a flush, as
 /// in a crash; [`CommitLog::close`] flushes first.

@@ -9,7 +9,7 @@ use duolog_types::{LogIndex, Term};
 
 use crate::entry::LogId;
 use crate::error::LogError;
-use crate::steps::LogSteps;
+use crate::write::steps::LogSteps;
 
 /// Settings of one commit log.
 #[derive(Debug, Clone)]

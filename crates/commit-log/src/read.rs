@@ -5,14 +5,14 @@ use std::ops::Range;
 use bytes::Bytes;
 use duolog_types::{LogIndex, Term};
 
-use crate::archive::ArchiveWriter;
-use crate::atomic_file::remove_if_exists;
 use crate::entry::{LogEntry, LogId};
 use crate::error::LogError;
-use crate::index_file::{self, Row};
+use crate::files::archive::ArchiveWriter;
+use crate::files::atomic_file::remove_if_exists;
+use crate::files::index_file::{self, Row};
+use crate::files::segment::{Segment, check_range};
 use crate::log::CommitLog;
 use crate::options::{SegmentInfo, SegmentRole};
-use crate::segment::{Segment, check_range};
 use crate::shared::{Front, Phase};
 
 enum Location {

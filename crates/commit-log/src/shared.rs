@@ -18,14 +18,14 @@ use bytes::Bytes;
 use duolog_types::LogIndex;
 use parking_lot::{Condvar, Mutex, RwLock};
 
-use crate::archive::Archives;
 use crate::disk::{Disk, DiskFile};
 use crate::entry::{LogEntry, LogId};
 use crate::error::LogError;
-use crate::format::Extent;
-use crate::index_file::SegmentSummary;
+use crate::files::archive::Archives;
+use crate::files::format::Extent;
+use crate::files::index_file::SegmentSummary;
+use crate::files::segment::{Rows, Segment};
 use crate::options::{LogObserver, LogOptions};
-use crate::segment::{Rows, Segment};
 use crate::table::SegmentTable;
 use crate::tail::Tail;
 

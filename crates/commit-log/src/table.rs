@@ -13,9 +13,9 @@ use parking_lot::Mutex;
 
 use crate::disk::Disk;
 use crate::error::LogError;
-use crate::format::{Invalid, record_bytes};
-use crate::index_file::{Row, SegmentSummary};
-use crate::segment::{Rows, Segment, corrupt};
+use crate::files::format::{Invalid, record_bytes};
+use crate::files::index_file::{Row, SegmentSummary};
+use crate::files::segment::{Rows, Segment, corrupt};
 
 /// The maximum number of files that stay open with their rows loaded.
 const LOADED_FILES_MAX: usize = 32;

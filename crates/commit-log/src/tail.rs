@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use duolog_types::LogIndex;
 
 use crate::entry::{LogEntry, LogId};
-use crate::format::RECORD_HEADER_BYTES;
+use crate::files::format::RECORD_HEADER_BYTES;
 
 /// Invariant: indexes ascend. They may have a gap after a purge beyond the last entry.
 pub(crate) struct Tail {

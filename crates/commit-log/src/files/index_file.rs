@@ -20,9 +20,9 @@ use std::path::{Path, PathBuf};
 use bytes::BufMut;
 use duolog_types::{LogIndex, Term};
 
-use crate::atomic_file::write_atomically;
 use crate::disk::Disk;
 use crate::error::LogError;
+use crate::files::atomic_file::write_atomically;
 
 const HEAD_BYTES: usize = 72;
 const ROW_BYTES: usize = 20;

@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use crate::disk::{Disk, DiskFile};
 use crate::error::LogError;
-use crate::format::{Invalid, Position, RecordHeader, RecordKind, SegmentHeader};
-use crate::index_file::{self, SegmentSummary};
+use crate::files::format::{Invalid, Position, RecordHeader, RecordKind, SegmentHeader};
+use crate::files::index_file::{self, SegmentSummary};
+use crate::files::scan::{self, Scan};
+use crate::files::segment::parse_segment_name;
 use crate::options::TornTail;
-use crate::scan::{self, Scan};
-use crate::segment::parse_segment_name;
 
 /// A segment file found on disk.
 pub(crate) struct Found {

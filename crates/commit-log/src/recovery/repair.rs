@@ -22,10 +22,10 @@ use duolog_types::{LogIndex, Term};
 use crate::disk::DiskFile;
 use crate::entry::LogEntry;
 use crate::error::LogError;
-use crate::format::{RECORD_HEADER_BYTES, RecordHeader, RecordKind, record_bytes};
-use crate::index_file::Row;
+use crate::files::format::{RECORD_HEADER_BYTES, RecordHeader, RecordKind, record_bytes};
+use crate::files::index_file::Row;
+use crate::files::segment::Segment;
 use crate::log::CommitLog;
-use crate::segment::Segment;
 
 /// Header fields from here on are the flushed position.
 const FLUSHED_AT: usize = 40;

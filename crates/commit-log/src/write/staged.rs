@@ -5,8 +5,8 @@ use std::io::IoSlice;
 use bytes::Bytes;
 use duolog_types::LogIndex;
 
-use crate::format::{RECORD_HEADER_BYTES, RecordHeader, record_bytes};
-use crate::index_file::Row;
+use crate::files::format::{RECORD_HEADER_BYTES, RecordHeader, record_bytes};
+use crate::files::index_file::Row;
 use crate::table::SegmentTable;
 
 const PADDING: [u8; 8] = [0; 8];

@@ -9,11 +9,11 @@ use duolog_types::{LogIndex, Term};
 
 use crate::disk::DiskFile;
 use crate::error::LogError;
-use crate::format::{
+use crate::files::format::{
     Invalid, Position, RECORD_HEADER_BYTES, RecordHeader, RecordKind, SegmentHeader, VERSION, record_bytes,
 };
-use crate::index_file::Row;
-use crate::segment::corrupt;
+use crate::files::index_file::Row;
+use crate::files::segment::corrupt;
 
 const WINDOW_BYTES: u64 = 1 << 20;
 
@@ -115,7 +115,7 @@ fn scan_after_prefix(window: &mut Window<'_>, segment: &SegmentHeader, scan: &mu
             if word.iter().any(|byte| *byte != 0) {
                 let start = at + number as u64 * 8;
                 scan.used_bytes = start + word.len() as u64;
-                if word.starts_with(&crate::format::MAGIC) {
+                if word.starts_with(&crate::files::format::MAGIC) {
                     candidates.push(start);
                 }
             }

@@ -9,16 +9,16 @@ use duolog_types::LogIndex;
 use crate::disk::DiskFile;
 use crate::entry::{LogEntry, LogId};
 use crate::error::LogError;
-use crate::flusher;
-use crate::format::{Extent, Position, RecordHeader, RecordKind, SegmentHeader, record_bytes};
-use crate::index_file::Row;
-use crate::segment::{Segment, segment_path};
+use crate::files::format::{Extent, Position, RecordHeader, RecordKind, SegmentHeader, record_bytes};
+use crate::files::index_file::Row;
+use crate::files::segment::{Segment, segment_path};
 use crate::shared::{
     Command, FlushCallback, FlushDeadline, FlushState, Front, InFlight, Phase, Queued, SealedSegment, Shared, Space,
     answer, lesser,
 };
-use crate::staged::{RecordChain, TableChange, slices};
-use crate::steps::Step;
+use crate::write::flusher;
+use crate::write::staged::{RecordChain, TableChange, slices};
+use crate::write::steps::Step;
 
 /// The size limit of one write, unless it is a single command.
 const WRITE_BYTES_MAX: u64 = 8 << 20;
@@ -56,7 +56,7 @@ pub(crate) struct Writer {
 /// The records of the next pwritev, and their effects.
 #[derive(Default)]
 struct Staged {
-    records: Vec<crate::staged::EncodedRecord>,
+    records: Vec<crate::write::staged::EncodedRecord>,
     bytes: u64,
     /// The bytes that need a flush, which excludes marks.
     flush_bytes: u64,

@@ -7,10 +7,10 @@ use std::time::Instant;
 use crate::disk::DiskFile;
 use crate::entry::LogId;
 use crate::error::LogError;
-use crate::format::Extent;
-use crate::index_file;
+use crate::files::format::Extent;
+use crate::files::index_file;
 use crate::shared::{FlushCallback, FlushDeadline, FlushState, InFlight, SealedSegment, Shared, answer, lesser};
-use crate::steps::Step;
+use crate::write::steps::Step;
 
 /// One flush: the data written before it started, and its waiters.
 struct Flush {

@@ -4,13 +4,13 @@ use std::path::{Path, PathBuf};
 
 use duolog_types::LogIndex;
 
-use crate::archive;
-use crate::chain;
 use crate::disk::Disk;
 use crate::error::LogError;
-use crate::format::{Invalid, Position, RecordKind};
-use crate::scan::{self, Scan};
-use crate::segment::corrupt;
+use crate::files::archive;
+use crate::files::format::{Invalid, Position, RecordKind};
+use crate::files::scan::{self, Scan};
+use crate::files::segment::corrupt;
+use crate::recovery::chain;
 
 /// The inspection result of one file.
 #[derive(Debug, Clone)]

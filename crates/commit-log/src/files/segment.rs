@@ -12,9 +12,9 @@ use parking_lot::Mutex;
 use crate::disk::{Disk, DiskFile};
 use crate::entry::LogEntry;
 use crate::error::LogError;
-use crate::format::{Invalid, RECORD_HEADER_BYTES, RecordHeader, RecordKind};
-use crate::index_file::{self, Row};
-use crate::scan;
+use crate::files::format::{Invalid, RECORD_HEADER_BYTES, RecordHeader, RecordKind};
+use crate::files::index_file::{self, Row};
+use crate::files::scan;
 
 pub(crate) type Rows = Arc<Vec<Row>>;
 

@@ -557,5 +557,4 @@ impl DiskFile for SimFile {
 }
 
 #[cfg(test)]
-#[path = "sim_tests.rs"]
 mod tests;

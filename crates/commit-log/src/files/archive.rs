@@ -11,16 +11,16 @@ use std::sync::Arc;
 
 use duolog_types::LogIndex;
 
-use crate::atomic_file::{TEMPORARY_SUFFIX, remove_if_exists};
 use crate::disk::{Disk, DiskFile};
 use crate::entry::{BODY_BYTES_MAX, LogEntry};
 use crate::error::LogError;
-use crate::format::{Extent, Invalid, Position, RecordHeader, RecordKind, SegmentHeader, record_bytes};
-use crate::index_file::{self, Row, SegmentSummary};
-use crate::scan;
-use crate::segment::{Segment, corrupt};
+use crate::files::atomic_file::{TEMPORARY_SUFFIX, remove_if_exists};
+use crate::files::format::{Extent, Invalid, Position, RecordHeader, RecordKind, SegmentHeader, record_bytes};
+use crate::files::index_file::{self, Row, SegmentSummary};
+use crate::files::scan;
+use crate::files::segment::{Segment, corrupt};
 use crate::shared::Shared;
-use crate::staged::{EncodedRecord, RecordChain, slices};
+use crate::write::staged::{EncodedRecord, RecordChain, slices};
 
 pub(crate) const SUFFIX: &str = ".archive";
 const BUFFER_BYTES: u64 = 1 << 20;

@@ -19,14 +19,14 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use duolog_types::LogIndex;
 
-use crate::archive::{self, Archives};
-use crate::atomic_file::remove_if_exists;
 use crate::disk::Disk;
 use crate::entry::LogId;
 use crate::error::LogError;
+use crate::files::archive::{self, Archives};
+use crate::files::atomic_file::remove_if_exists;
+use crate::files::segment::{SEGMENT_SUFFIX, parse_segment_name};
 use crate::log::CommitLog;
 use crate::recovery;
-use crate::segment::{SEGMENT_SUFFIX, parse_segment_name};
 use crate::table::SegmentTable;
 
 /// Suffix of a segment that preceded a chain gap. The missing segment may have truncated its entries, so it is never read again.

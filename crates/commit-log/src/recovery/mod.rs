@@ -17,7 +17,12 @@
 //! segment's header defines the end of the old log, and data beyond that end is never read again. Leftovers are removed
 //! only once the rename is durable. The fresh segment records its own flushed position as the end of the tail.
 //!
-//! For missing files see `missing.rs`.
+//! For missing files see `recovery/missing.rs`.
+
+pub(crate) mod chain;
+pub(crate) mod inspect;
+pub(crate) mod missing;
+pub(crate) mod repair;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -25,25 +30,25 @@ use std::sync::Arc;
 use bytes::Bytes;
 use duolog_types::{LogIndex, Term};
 
-use crate::archive::Archives;
-use crate::atomic_file::{TEMPORARY_SUFFIX, remove_if_exists, write_atomically};
-use crate::chain::{
-    Content, Found, Prefix, after_last_gap, find_segments, had_successor, read_prefix, split_superseded, torn_tail,
-};
 use crate::disk::{Disk, DiskFile};
 use crate::entry::LogId;
 use crate::error::LogError;
-use crate::format::{
+use crate::files::archive::Archives;
+use crate::files::atomic_file::{TEMPORARY_SUFFIX, remove_if_exists, write_atomically};
+use crate::files::format::{
     Extent, Invalid, Position, RECORD_HEADER_BYTES, RecordHeader, RecordKind, SegmentHeader, record_bytes,
 };
-use crate::index_file::{self, SegmentSummary};
-use crate::missing::{self, ChainGap, DETACHED_SUFFIX, Resume};
+use crate::files::index_file::{self, SegmentSummary};
+use crate::files::scan::ScannedRecord;
+use crate::files::segment::{Rows, Segment, corrupt, segment_path};
 use crate::options::{Recovered, TornTail};
-use crate::scan::ScannedRecord;
-use crate::segment::{Rows, Segment, corrupt, segment_path};
-use crate::staged::{RecordChain, slices};
+use crate::recovery::chain::{
+    Content, Found, Prefix, after_last_gap, find_segments, had_successor, read_prefix, split_superseded, torn_tail,
+};
+use crate::recovery::missing::{ChainGap, DETACHED_SUFFIX, Resume};
 use crate::table::SegmentTable;
-use crate::writer::ActiveSegment;
+use crate::write::staged::{RecordChain, slices};
+use crate::write::writer::ActiveSegment;
 
 /// An opened, fully flushed log.
 pub(crate) struct Opened {
@@ -183,7 +188,8 @@ impl Replay {
     fn apply(&mut self, scanned: &ScannedRecord, position_bytes: u64) {
         match scanned.header.kind {
             RecordKind::Entry => {
-                self.table.push(scanned.header.index, crate::index_file::Row { position_bytes, ..scanned.row() });
+                self.table
+                    .push(scanned.header.index, crate::files::index_file::Row { position_bytes, ..scanned.row() });
             }
             RecordKind::Vote => self.vote = Some(scanned.vote.clone()),
             RecordKind::Purge => self.purged = Some(scanned.log_id()),

@@ -5,9 +5,9 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 
-use crate::flusher::{self, Begun};
 use crate::shared::Shared;
-use crate::writer::Writer;
+use crate::write::flusher::{self, Begun};
+use crate::write::writer::Writer;
 
 /// The outcome of a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,0 +1,6 @@
+//! The write path: the writer and the flusher, as threads or step by step.
+
+pub(crate) mod flusher;
+pub(crate) mod staged;
+pub(crate) mod steps;
+pub(crate) mod writer;
