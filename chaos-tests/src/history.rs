@@ -222,14 +222,14 @@ pub enum Event {
 
     /// A commit of `offset` by the topic's group was acknowledged.
     CommitAcked {
-        asked_ms: u64,
+        start_ms: u64,
         time_ms: u64,
         place: PartitionKey,
         offset: i64,
     },
     /// A commit with an unknown outcome.
     CommitUnknown {
-        asked_ms: u64,
+        start_ms: u64,
         time_ms: u64,
         place: PartitionKey,
         offset: i64,
@@ -237,7 +237,7 @@ pub enum Event {
     },
     /// A query returned the committed offset, or `None` if there is none.
     CommittedRead {
-        asked_ms: u64,
+        start_ms: u64,
         time_ms: u64,
         place: PartitionKey,
         offset: Option<i64>,
@@ -293,7 +293,7 @@ pub enum Event {
     },
 
     HighWatermark {
-        asked_ms: u64,
+        start_ms: u64,
         time_ms: u64,
         source: WatermarkSource,
         place: PartitionKey,

@@ -68,11 +68,11 @@ pub fn follow_watermarks(shared: &Shared, stop: &Stop) -> Result<()> {
     let consumer: BaseConsumer = client::reader(&shared.bootstrap).create()?;
     repeat(stop, || {
         for place in shared.places().take_while(|_| !stop.is_wanted()) {
-            let asked_ms = shared.recorder.now_ms();
+            let start_ms = shared.recorder.now_ms();
             let response = consumer.fetch_watermarks(shared.name(place.topic), place.partition, PAGE_LIMIT);
             if let Ok((_, offset)) = response {
                 let (time_ms, source) = (shared.recorder.now_ms(), WatermarkSource::Leader);
-                shared.recorder.record(Event::HighWatermark { asked_ms, time_ms, source, place, offset });
+                shared.recorder.record(Event::HighWatermark { start_ms, time_ms, source, place, offset });
             }
         }
     });
@@ -81,14 +81,14 @@ pub fn follow_watermarks(shared: &Shared, stop: &Stop) -> Result<()> {
 
 /// Reads a node's metrics once. Records nothing if the node is unreachable or lacks the metric.
 pub fn read_metrics(shared: &Shared, node: &Node) {
-    let asked_ms = shared.recorder.now_ms();
+    let start_ms = shared.recorder.now_ms();
     let Ok(page) = http::get(node.ports.http, "/metrics", PAGE_LIMIT) else { return };
     let time_ms = shared.recorder.now_ms();
     let source = WatermarkSource::Node { node: node.id, incarnation: node.incarnation };
     for (name, partition, offset) in high_watermarks(&page.body) {
         if let Some(topic) = shared.topics.iter().position(|topic| topic.name == name) {
             let place = PartitionKey { topic: topic as u16, partition };
-            shared.recorder.record(Event::HighWatermark { asked_ms, time_ms, source, place, offset });
+            shared.recorder.record(Event::HighWatermark { start_ms, time_ms, source, place, offset });
         }
     }
 }

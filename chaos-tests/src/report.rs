@@ -102,7 +102,7 @@ pub fn table(history: &History, findings: &Findings, remarks: &ReportNotes) -> S
             text,
             "{:<12} {:<47} {:>9} {:>9} {:>9} {:>6} {:>10}  {verdict}",
             topic.mode(),
-            promise(topic.replication),
+            guarantee(topic.replication),
             counts.acked,
             counts.consumed,
             counts.lost_allowed,
@@ -148,7 +148,7 @@ fn violations_of(findings: &Findings, topic: usize) -> usize {
     findings.violations.iter().filter(|violation| violation.topic == Some(topic as u16)).count()
 }
 
-fn promise(replication: Sync) -> &'static str {
+fn guarantee(replication: Sync) -> &'static str {
     match replication {
         Sync::Sync => "no acknowledged record is lost",
         Sync::Async => "may lose a failed leader's last 2 s, if unread",
@@ -197,7 +197,7 @@ mod tests {
         for key in ["violations", "kills", "pauses", "acked", "longest_no_ack_ms", "seed", "verdict"] {
             assert!(!last[key].is_null(), "{key} is missing in {last}");
         }
-        for key in ["acked", "open", "redelivered", "settled", "dead_letters"] {
+        for key in ["acked", "open", "redelivered", "consumer_acked", "dead_letters"] {
             assert!(!last["messages"]["letters"][key].is_null(), "{key} is missing in {last}");
         }
         for key in ["acked", "consumed", "lost_allowed", "lost_violation"] {

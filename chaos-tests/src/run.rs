@@ -145,12 +145,12 @@ fn recover(shared: &Arc<Shared>, cluster: &mut Cluster, producers: Threads, mess
     for node in unhealthy {
         shared.recorder.record(Event::NodeNotReady { node, waited_ms: RECOVERY_LIMIT.as_millis() as u64 });
     }
-    settle(shared, producers)?;
+    quiesce(shared, producers)?;
     messages.map_or(Ok(()), Messages::drain)
 }
 
 /// Waits for outstanding records, probes each topic and lets the readers catch up.
-pub fn settle(shared: &Arc<Shared>, producers: Threads) -> Result<()> {
+pub fn quiesce(shared: &Arc<Shared>, producers: Threads) -> Result<()> {
     producers.join()?;
     for topic in 0..shared.topics.len() as u16 {
         probe::run(shared, topic, PROBE_PRODUCER_BASE + u32::from(topic))?;

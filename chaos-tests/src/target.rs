@@ -79,10 +79,10 @@ fn under_load(settings: &Settings, shared: &Arc<Shared>, progress: &dyn Fn(&str)
         sleep(Duration::from_millis(50));
     }
     let load_end_ms = shared.recorder.now_ms();
-    let settled = run::settle(shared, producers);
+    let quiesced = run::quiesce(shared, producers);
     readers.join()?;
     observers.join()?;
-    settled?;
+    quiesced?;
     progress("reading everything back");
     let mut remarks = ReportNotes::default();
     run::read_back(shared, settings.with_groups, &mut remarks);

@@ -59,7 +59,7 @@ impl Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Ok => write!(f, "succeeded"),
-            Self::Refused(reason) => write!(f, "was rejected ({reason})"),
+            Self::Rejected(reason) => write!(f, "was rejected ({reason})"),
             Self::Open(reason) => write!(f, "has an unknown outcome ({reason})"),
         }
     }

@@ -152,13 +152,13 @@ impl Disk {
         fs::write(&new, names)?;
         fs::rename(&new, &file)?;
         let before = before.lines().filter_map(|line| line.split_once(' ')?.0.parse::<u64>().ok());
-        before.filter(|inode| !inodes.contains(inode)).for_each(|inode| self.forget(inode));
+        before.filter(|inode| !inodes.contains(inode)).for_each(|inode| self.untrack(inode));
         Ok(())
     }
 
     /// Drops a file whose removal is durable. The content goes first, because the inode may be reused once its last
     /// name is gone.
-    fn forget(&self, inode: u64) {
+    fn untrack(&self, inode: u64) {
         let removed = self.shadow.join(format!("removed/{inode}"));
         if fs::metadata(&removed).is_ok_and(|metadata| metadata.nlink() == 1) {
             let mut files = lock(&self.files);

@@ -20,14 +20,14 @@ struct Partition {
     known: Vec<(u64, i64)>,
     /// The last time that a commit of each offset was given up.
     unknown_commits: BTreeMap<i64, u64>,
-    pull_backs: Vec<(u64, i64)>,
+    truncations: Vec<(u64, i64)>,
     answers: Vec<OffsetResponse>,
     greatest_commit: i64,
     delivered: BTreeSet<i64>,
 }
 
 struct OffsetResponse {
-    asked_ms: u64,
+    start_ms: u64,
     time_ms: u64,
     offset: Option<i64>,
     what: &'static str,
@@ -52,17 +52,18 @@ pub fn check(view: &View, findings: &mut Findings) {
 }
 
 fn check_response(findings: &mut Findings, place: PartitionKey, partition: &Partition, response: &OffsetResponse) {
-    let truncated_offsets = partition.pull_backs.iter().filter(|(time_ms, _)| *time_ms <= response.time_ms).max();
+    let truncated_offsets = partition.truncations.iter().filter(|(time_ms, _)| *time_ms <= response.time_ms).max();
     let binding =
-        |time_ms: u64| time_ms < response.asked_ms && truncated_offsets.is_none_or(|(at_ms, _)| time_ms > *at_ms);
+        |time_ms: u64| time_ms < response.start_ms && truncated_offsets.is_none_or(|(at_ms, _)| time_ms > *at_ms);
     let guaranteed = partition.known.iter().filter(|(time_ms, _)| binding(*time_ms)).max_by_key(|(_, offset)| *offset);
-    let Some(&(promised_ms, guaranteed)) = guaranteed else { return };
-    let may_come_late =
-        |offset| partition.unknown_commits.get(&offset).is_some_and(|given_up_ms| promised_ms <= given_up_ms + LATE_MS);
+    let Some(&(guaranteed_ms, guaranteed)) = guaranteed else { return };
+    let may_come_late = |offset| {
+        partition.unknown_commits.get(&offset).is_some_and(|given_up_ms| guaranteed_ms <= given_up_ms + LATE_MS)
+    };
     let kept = response.offset.is_some_and(|offset| offset >= guaranteed || may_come_late(offset));
     if !kept {
         let text = format!(
-            "{} {} at {} ms, though offset {guaranteed} was committed at {promised_ms} ms",
+            "{} {} at {} ms, though offset {guaranteed} was committed at {guaranteed_ms} ms",
             response.what,
             text::or(response.offset, "no offset"),
             response.time_ms
@@ -87,13 +88,13 @@ fn collect(view: &View) -> BTreeMap<PartitionKey, Partition> {
                 let given_up_ms = partitions.entry(place).or_default().unknown_commits.entry(offset).or_default();
                 *given_up_ms = time_ms.max(*given_up_ms);
             }
-            Event::CommittedRead { asked_ms, time_ms, place, offset } => {
+            Event::CommittedRead { start_ms, time_ms, place, offset } => {
                 let partition = partitions.entry(place).or_default();
                 partition.known.extend(offset.map(|offset| (time_ms, offset)));
-                partition.answers.push(OffsetResponse { asked_ms, time_ms, offset, what: "the broker returned" });
+                partition.answers.push(OffsetResponse { start_ms, time_ms, offset, what: "the broker returned" });
             }
             Event::PulledBack { time_ms, place, offset } => {
-                partitions.entry(place).or_default().pull_backs.push((time_ms, offset));
+                partitions.entry(place).or_default().truncations.push((time_ms, offset));
             }
             Event::Assigned { time_ms, reader, place } => {
                 members.insert(reader);
@@ -102,9 +103,9 @@ fn collect(view: &View) -> BTreeMap<PartitionKey, Partition> {
             Event::Seen { time_ms, reader, place, offset, .. } if members.contains(&reader) => {
                 let partition = partitions.entry(place).or_default();
                 partition.delivered.insert(offset);
-                if let Some(asked_ms) = beginning.remove(&(reader, place)) {
+                if let Some(start_ms) = beginning.remove(&(reader, place)) {
                     let what = "a member started at";
-                    partition.answers.push(OffsetResponse { asked_ms, time_ms, offset: Some(offset), what });
+                    partition.answers.push(OffsetResponse { start_ms, time_ms, offset: Some(offset), what });
                 }
             }
             _ => {}
@@ -127,11 +128,11 @@ mod tests {
     }
 
     fn committed(time_ms: u64, offset: i64) -> Event {
-        Event::CommitAcked { asked_ms: time_ms - 10, time_ms, place: PLACE, offset }
+        Event::CommitAcked { start_ms: time_ms - 10, time_ms, place: PLACE, offset }
     }
 
     fn read(time_ms: u64, offset: Option<i64>) -> Event {
-        Event::CommittedRead { asked_ms: time_ms - 10, time_ms, place: PLACE, offset }
+        Event::CommittedRead { start_ms: time_ms - 10, time_ms, place: PLACE, offset }
     }
 
     #[test]
@@ -164,7 +165,7 @@ mod tests {
     fn overlapping_or_unknown_commits_and_reported_truncations_pass() {
         passes(&with([committed(20_000, 200), read(20_005, Some(120)), read(20_100, Some(201))]));
         let error = "timed out".to_string();
-        let unknown = Event::CommitUnknown { asked_ms: 19_000, time_ms: 20_000, place: PLACE, offset: 190, error };
+        let unknown = Event::CommitUnknown { start_ms: 19_000, time_ms: 20_000, place: PLACE, offset: 190, error };
         passes(&with([unknown.clone(), committed(20_010, 200), read(20_100, Some(190))]));
         // The commit can no longer take effect this much later.
         finds(&with([unknown, committed(40_000, 200), read(40_100, Some(190))]), "committed_offsets");

@@ -113,8 +113,8 @@ impl Fixture {
             let place = PartitionKey { topic, partition };
             let high_watermark = (RECORD_COUNT / 2) as i64;
             events.push(Event::FinalEnd { place, log_start_offset: 0, high_watermark, read_all: true });
-            events.push(Event::CommitAcked { asked_ms: 4_000, time_ms: 4_010, place, offset: 100 });
-            events.push(Event::CommittedRead { asked_ms: 5_000, time_ms: 5_010, place, offset: Some(100) });
+            events.push(Event::CommitAcked { start_ms: 4_000, time_ms: 4_010, place, offset: 100 });
+            events.push(Event::CommittedRead { start_ms: 5_000, time_ms: 5_010, place, offset: Some(100) });
         }
         events.push(Event::Probe { topic, waited_ms: 100, acked: true, seen: true });
     }
@@ -320,11 +320,11 @@ impl Fixture {
         source: WatermarkSource,
         topic: u16,
         partition: i32,
-        (asked_ms, time_ms): (u64, u64),
+        (start_ms, time_ms): (u64, u64),
         offset: i64,
     ) {
         let place = PartitionKey { topic, partition };
-        self.history.events.push(Event::HighWatermark { asked_ms, time_ms, source, place, offset });
+        self.history.events.push(Event::HighWatermark { start_ms, time_ms, source, place, offset });
     }
 }
 
@@ -335,7 +335,10 @@ fn a_clean_history_passes() {
     assert_eq!(findings.topics[0].acked, RECORD_COUNT);
     assert_eq!(findings.topics[0].consumed, RECORD_COUNT);
     let letters = &findings.messages[usize::from(messages::LETTERS)];
-    assert_eq!((letters.delivered, letters.redelivered, letters.settled, letters.dead_letters), (64, 64, 32, 32));
+    assert_eq!(
+        (letters.delivered, letters.redelivered, letters.consumer_acked, letters.dead_letters),
+        (64, 64, 32, 32)
+    );
     let transactions = &findings.messages[usize::from(messages::TRANSACTION)];
-    assert_eq!((transactions.committed, transactions.rolled_back, transactions.asked), (48, 16, 22));
+    assert_eq!((transactions.committed, transactions.rolled_back, transactions.checked), (48, 16, 22));
 }

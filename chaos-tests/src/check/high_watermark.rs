@@ -1,6 +1,6 @@
 //! Checks that a partition's high watermark never decreases and is above every consumed offset.
 //!
-//! Queries may overlap, so a response is compared only with events whose `time_ms` precedes its `asked_ms`.
+//! Queries may overlap, so a response is compared only with events whose `time_ms` precedes its `start_ms`.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ struct LowerBound {
 }
 
 struct WatermarkResponse {
-    asked_ms: u64,
+    start_ms: u64,
     offset: i64,
 }
 
@@ -24,10 +24,10 @@ pub fn check(view: &View, findings: &mut Findings) {
         BTreeMap::new();
     for event in &view.history.events {
         match *event {
-            Event::HighWatermark { asked_ms, time_ms, source, place, offset } => {
+            Event::HighWatermark { start_ms, time_ms, source, place, offset } => {
                 let (known, responses) = sequences.entry((source, place)).or_default();
                 known.push(LowerBound { time_ms, offset, how: "was reported" });
-                responses.push(WatermarkResponse { asked_ms, offset });
+                responses.push(WatermarkResponse { start_ms, offset });
             }
             Event::Seen { time_ms, place, offset, .. } => {
                 let (known, _) = sequences.entry((WatermarkSource::Leader, place)).or_default();
@@ -49,18 +49,18 @@ fn check_sequence(
     mut responses: Vec<WatermarkResponse>,
 ) {
     known.sort_by_key(|known| known.time_ms);
-    responses.sort_by_key(|response| response.asked_ms);
+    responses.sort_by_key(|response| response.start_ms);
     let mut known = known.into_iter().peekable();
     let mut greatest: Option<LowerBound> = None;
-    for WatermarkResponse { asked_ms, offset } in responses {
-        while let Some(next) = known.next_if(|next| next.time_ms < asked_ms) {
+    for WatermarkResponse { start_ms, offset } in responses {
+        while let Some(next) = known.next_if(|next| next.time_ms < start_ms) {
             if greatest.as_ref().is_none_or(|greatest| next.offset > greatest.offset) {
                 greatest = Some(next);
             }
         }
         if let Some(before) = greatest.as_ref().filter(|before| before.offset > offset) {
             let text = format!(
-                "{source} returned {offset} for a query at {asked_ms} ms, though {} {} at {} ms",
+                "{source} returned {offset} for a query at {start_ms} ms, though {} {} at {} ms",
                 before.offset, before.how, before.time_ms
             );
             findings.at("high_watermark", place, text);

@@ -74,8 +74,8 @@ pub enum Form {
     Ordered { order: u32 },
     /// Visible from `due_ms`, on the history's clock.
     Delayed { due_ms: u64 },
-    /// A half message whose transaction ends with `end`. If `asked`, the producer waits for a transaction check.
-    Half { end: End, asked: bool },
+    /// A half message whose transaction ends with `end`. If `checked`, the producer waits for a transaction check.
+    Half { end: End, checked: bool },
     /// Never acknowledged, so that it becomes a dead letter.
     Doomed,
 }
@@ -94,7 +94,7 @@ pub enum End {
 pub enum Outcome {
     Ok,
     /// The request did not take effect and never will.
-    Refused(String),
+    Rejected(String),
     /// The request may have taken effect, or may do so later.
     Open(String),
 }
@@ -103,11 +103,11 @@ pub enum Outcome {
 #[serde(tag = "message", rename_all = "snake_case")]
 pub enum MessageEvent {
     /// One send attempt. `offset` is from the response, for messages that are visible immediately.
-    Sent { asked_ms: u64, time_ms: u64, topic: u16, value: Value, form: Form, outcome: Outcome, offset: Option<i64> },
+    Sent { start_ms: u64, time_ms: u64, topic: u16, value: Value, form: Form, outcome: Outcome, offset: Option<i64> },
     /// Consumer `reader` received a message in receive request `call`. The messages of one request are recorded in
     /// response order. `receipt` is a digest of the receipt handle.
     Delivered {
-        asked_ms: u64,
+        start_ms: u64,
         time_ms: u64,
         reader: u32,
         call: u64,
@@ -120,11 +120,11 @@ pub enum MessageEvent {
     /// Member `member` of the topic's broadcasting group received a message.
     Copied { time_ms: u64, member: u32, spot: MessagePosition, value: Value },
     /// One attempt to acknowledge a delivery.
-    Settled { asked_ms: u64, time_ms: u64, spot: MessagePosition, receipt: u64, outcome: Outcome },
+    AckSent { start_ms: u64, time_ms: u64, spot: MessagePosition, receipt: u64, outcome: Outcome },
     /// One attempt to change a message's invisible time to `invisible_ms` from the request. `next` is the new receipt
     /// handle, if the response had one.
     Moved {
-        asked_ms: u64,
+        start_ms: u64,
         time_ms: u64,
         spot: MessagePosition,
         receipt: u64,
@@ -133,19 +133,19 @@ pub enum MessageEvent {
         next: Option<u64>,
     },
     /// One attempt to end a transaction. `transaction` is a digest of the transaction id; a half message that is stored
-    /// twice has two ids. `asked`: the attempt follows a transaction check.
+    /// twice has two ids. `checked`: the attempt follows a transaction check.
     Ended {
-        asked_ms: u64,
+        start_ms: u64,
         time_ms: u64,
         topic: u16,
         value: Value,
         transaction: u64,
         end: End,
-        asked: bool,
+        checked: bool,
         outcome: Outcome,
     },
     /// One attempt to recall a delayed message.
-    Recalled { asked_ms: u64, time_ms: u64, topic: u16, value: Value, outcome: Outcome },
+    Recalled { start_ms: u64, time_ms: u64, topic: u16, value: Value, outcome: Outcome },
     /// A Kafka reader of the topic received a record.
     Read { time_ms: u64, spot: MessagePosition, value: Value },
     /// A record of the final read, which uses a Kafka client.

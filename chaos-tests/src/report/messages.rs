@@ -18,10 +18,11 @@ pub fn table(history: &History, counts: &[MessageCounts]) -> String {
         "RocketMQ clients", "sent", "unknown", "rejected", "delivered", "redelivered", "acked", "no ack, ms"
     );
     for (topic, counts) in history.message_topics.iter().zip(counts) {
-        let MessageCounts { acked, open, refused, delivered, redelivered, settled, longest_no_ack_ms, .. } = counts;
+        let MessageCounts { acked, open, rejected, delivered, redelivered, consumer_acked, longest_no_ack_ms, .. } =
+            counts;
         let _ = writeln!(
             text,
-            "{:<27} {acked:>7} {open:>7} {refused:>8} {delivered:>10} {redelivered:>11} {settled:>7} {longest_no_ack_ms:>11}  {}",
+            "{:<27} {acked:>7} {open:>7} {rejected:>8} {delivered:>10} {redelivered:>11} {consumer_acked:>7} {longest_no_ack_ms:>11}  {}",
             topic.name,
             besides(topic.kind, counts)
         );
@@ -30,11 +31,11 @@ pub fn table(history: &History, counts: &[MessageCounts]) -> String {
 }
 
 pub fn besides(kind: Kind, counts: &MessageCounts) -> String {
-    let MessageCounts { committed, rolled_back, asked, recalled, recalled_late, dead_letters, .. } = counts;
+    let MessageCounts { committed, rolled_back, checked, recalled, recalled_late, dead_letters, .. } = counts;
     match kind {
         Kind::Normal | Kind::Fifo | Kind::Filtered => String::new(),
         Kind::Delay => format!("{} delayed, {recalled} recalled, {recalled_late} too late", counts.delayed),
-        Kind::Transaction => format!("{committed} committed, {rolled_back} rolled back, {asked} of them checked"),
+        Kind::Transaction => format!("{committed} committed, {rolled_back} rolled back, {checked} of them checked"),
         Kind::Letters => format!("{dead_letters} dead letters"),
     }
 }

@@ -24,8 +24,8 @@ pub fn run(shared: &Shared, topic: u16) -> Result<()> {
     let mut next: BTreeMap<PartitionKey, i64> =
         bounds.iter().map(|(place, (log_start_offset, _))| (*place, *log_start_offset)).collect();
     tail::assign(&consumer, shared, &next)?;
-    let mut heard_at = Instant::now();
-    while next.iter().any(|(place, next)| *next < bounds[place].1) && heard_at.elapsed() < SILENCE_LIMIT {
+    let mut received_at = Instant::now();
+    while next.iter().any(|(place, next)| *next < bounds[place].1) && received_at.elapsed() < SILENCE_LIMIT {
         let Some(Ok(message)) = consumer.poll(Duration::from_millis(100)) else { continue };
         let place = PartitionKey { topic, partition: message.partition() };
         let offset = message.offset();
@@ -34,7 +34,7 @@ pub fn run(shared: &Shared, topic: u16) -> Result<()> {
             let value = Value::of_payload(message.payload().unwrap_or_default());
             shared.recorder.record(Event::FinalRecord { place, offset, value });
             next.insert(place, offset + 1);
-            heard_at = Instant::now();
+            received_at = Instant::now();
         }
     }
     for (&place, &(log_start_offset, high_watermark)) in &bounds {

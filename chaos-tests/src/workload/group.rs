@@ -112,7 +112,7 @@ fn send_request(consumer: &BaseConsumer, shared: &Shared, topic: u16) -> KafkaRe
     for place in shared.places_of(topic) {
         wanted.add_partition(shared.name(topic), place.partition);
     }
-    let asked_ms = shared.recorder.now_ms();
+    let start_ms = shared.recorder.now_ms();
     let response = consumer.committed_offsets(wanted, client::REQUEST_TIMEOUT)?;
     let time_ms = shared.recorder.now_ms();
     for element in response.elements() {
@@ -122,7 +122,7 @@ fn send_request(consumer: &BaseConsumer, shared: &Shared, topic: u16) -> KafkaRe
                 Offset::Offset(offset) => Some(offset),
                 _ => None,
             };
-            shared.recorder.record(Event::CommittedRead { asked_ms, time_ms, place, offset });
+            shared.recorder.record(Event::CommittedRead { start_ms, time_ms, place, offset });
         }
     }
     Ok(())
@@ -147,12 +147,12 @@ impl Assignments {
     }
 
     fn end(&self, result: KafkaResult<()>) {
-        let Some((asked_ms, offsets)) = self.lock().take() else { return };
+        let Some((start_ms, offsets)) = self.lock().take() else { return };
         let time_ms = self.shared.recorder.now_ms();
         for (place, offset) in offsets {
             self.shared.recorder.record(match &result {
-                Ok(()) => Event::CommitAcked { asked_ms, time_ms, place, offset },
-                Err(error) => Event::CommitUnknown { asked_ms, time_ms, place, offset, error: error.to_string() },
+                Ok(()) => Event::CommitAcked { start_ms, time_ms, place, offset },
+                Err(error) => Event::CommitUnknown { start_ms, time_ms, place, offset, error: error.to_string() },
             });
         }
     }

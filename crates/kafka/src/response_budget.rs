@@ -27,18 +27,18 @@ impl UnwrittenResponses {
     }
 
     /// Counts a response until the guard is dropped.
-    fn count(&self, bytes: usize) -> Counted {
+    fn count(&self, bytes: usize) -> BudgetGuard {
         self.0.fetch_add(bytes, Ordering::Relaxed);
-        Counted { all: self.clone(), bytes }
+        BudgetGuard { all: self.clone(), bytes }
     }
 }
 
-struct Counted {
+struct BudgetGuard {
     all: UnwrittenResponses,
     bytes: usize,
 }
 
-impl Drop for Counted {
+impl Drop for BudgetGuard {
     fn drop(&mut self) {
         self.all.0.fetch_sub(self.bytes, Ordering::Relaxed);
     }
@@ -52,7 +52,7 @@ pub(crate) struct ResponseSlot(Arc<Semaphore>);
 pub(crate) struct ResponseSlotGuard {
     #[allow(dead_code, reason = "held for its drop")]
     place: OwnedSemaphorePermit,
-    counted: Option<Counted>,
+    counted: Option<BudgetGuard>,
 }
 
 impl ResponseSlot {

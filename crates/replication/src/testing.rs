@@ -117,7 +117,13 @@ pub async fn send_snapshot(from: &Cluster, group: BrokerGroupId, to: NodeId) -> 
 ///
 /// # Errors
 /// The request was rejected before it reached Raft, or `to` is unreachable.
-pub async fn ask(from: &Cluster, group: BrokerGroupId, to: NodeId, term: u64, ballot: Ballot) -> Result<bool, String> {
+pub async fn request_vote(
+    from: &Cluster,
+    group: BrokerGroupId,
+    to: NodeId,
+    term: u64,
+    ballot: Ballot,
+) -> Result<bool, String> {
     let shared = from.shared();
     let replica = shared.group(group).ok_or("no such broker group")?;
     let view = replica.members().into_iter().find(|view| view.node_id == to).ok_or("no such member")?;
@@ -139,7 +145,7 @@ pub async fn ask(from: &Cluster, group: BrokerGroupId, to: NodeId, term: u64, ba
         Ballot::Transfer => {
             let mut request = Request::new(proto::TransferRequest { group: group.0, from: Some(vote), to: to.0, last });
             shared.identity.sign(&mut request, to, &view.member.incarnation);
-            match client.transfer_leader(request).await.map_err(rejected)?.into_inner().refused {
+            match client.transfer_leader(request).await.map_err(rejected)?.into_inner().rejection {
                 rejected if rejected.is_empty() => Ok(true),
                 rejected => Err(rejected),
             }

@@ -35,7 +35,7 @@ pub struct SimCluster {
 #[derive(Debug)]
 pub enum Failure {
     /// The request certainly had no effect.
-    Refused,
+    Rejected,
     /// The request may have taken effect.
     Unknown(String),
     /// The broker returned a non-retriable error.
@@ -190,7 +190,7 @@ impl SimCluster {
                 match created.await {
                     Ok(_) | Err(Failure::Final(BrokerError::TopicExists(_))) => break,
                     Err(Failure::Final(error)) => panic!("topic {}: {error}", topic.name),
-                    Err(Failure::Refused | Failure::Unknown(_)) => sleep(PAUSE).await,
+                    Err(Failure::Rejected | Failure::Unknown(_)) => sleep(PAUSE).await,
                 }
             }
         }
@@ -241,7 +241,7 @@ fn failure(error: BrokerError) -> Failure {
         | BrokerError::UnknownLeaderEpoch { .. }
         | BrokerError::UnknownTopic(_)
         | BrokerError::UnknownTopicId(_)
-        | BrokerError::UnknownPartition { .. } => Failure::Refused,
+        | BrokerError::UnknownPartition { .. } => Failure::Rejected,
         BrokerError::RequestTimedOut(_)
         | BrokerError::Storage(_)
         | BrokerError::NotCoordinator

@@ -242,10 +242,10 @@ fn counts(outcome: &Outcome) -> Vec<(&'static str, u64)> {
             events(|event| matches!(event, Event::Message(MessageEvent::Moved { outcome: messages::Outcome::Ok, .. })))
                 as u64,
         ),
-        ("consumer acknowledgements", of(|counts| counts.settled)),
+        ("consumer acknowledgements", of(|counts| counts.consumer_acked)),
         ("transactions committed", of(|counts| counts.committed)),
         ("transactions rolled back", of(|counts| counts.rolled_back)),
-        ("of these after a check", of(|counts| counts.asked)),
+        ("of these after a check", of(|counts| counts.checked)),
         ("delayed messages", of(|counts| counts.delayed)),
         ("recalls", of(|counts| counts.recalled)),
         ("late recalls", of(|counts| counts.recalled_late)),

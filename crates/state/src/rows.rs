@@ -261,7 +261,7 @@ pub struct DeliveryRow {
     /// The redelivery time, by the leader's clock.
     pub due: TimestampMs,
     /// The consumer whose heartbeats renew the delivery; `None` for a fixed timeout.
-    pub keeper: Option<String>,
+    pub renewer: Option<String>,
     /// The messages, by offset; at least one.
     pub messages: Vec<PendingMessage>,
 }

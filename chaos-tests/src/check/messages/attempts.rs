@@ -15,7 +15,7 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
             // One receipt handle is one delivery, even if two responses contain it.
             let earlier = before.iter().map(|at| view.deliveries[*at]).find(|earlier| {
                 earlier.receipt != delivery.receipt
-                    && earlier.time_ms < delivery.asked_ms
+                    && earlier.time_ms < delivery.start_ms
                     && earlier.attempt >= delivery.attempt
             });
             if let Some(earlier) = earlier {

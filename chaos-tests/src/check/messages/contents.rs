@@ -38,7 +38,7 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::fixture::messages::{NORMAL, refused};
+    use crate::check::fixture::messages::{NORMAL, rejected};
     use crate::check::fixture::{Fixture, finds};
     use crate::history::Value;
     use crate::history::messages::MessageEvent;
@@ -87,7 +87,7 @@ mod tests {
         let mut fixture = Fixture::clean();
         fixture.change_first(|event| match event {
             MessageEvent::Sent { outcome, .. } => {
-                *outcome = refused();
+                *outcome = rejected();
                 true
             }
             _ => false,

@@ -16,17 +16,17 @@ pub struct MessageCounts {
     /// Send attempts with an unknown outcome.
     pub open: u64,
     /// Rejected send attempts.
-    pub refused: u64,
+    pub rejected: u64,
     /// Distinct messages delivered.
     pub delivered: u64,
     /// Redeliveries.
     pub redelivered: u64,
     /// Messages that a consumer acknowledged successfully.
-    pub settled: u64,
-    /// Transactions that were committed successfully. `asked` counts those ended after a transaction check.
+    pub consumer_acked: u64,
+    /// Transactions that were committed successfully. `checked` counts those ended after a transaction check.
     pub committed: u64,
     pub rolled_back: u64,
-    pub asked: u64,
+    pub checked: u64,
     pub delayed: u64,
     pub recalled: u64,
     /// Recalls that came too late.
@@ -49,7 +49,7 @@ fn of_topic(view: &MessageView, topic: u16) -> MessageCounts {
         for attempt in &sends.attempts {
             match attempt.outcome {
                 Outcome::Ok => {}
-                Outcome::Refused(_) => counts.refused += 1,
+                Outcome::Rejected(_) => counts.rejected += 1,
                 Outcome::Open(_) => counts.open += 1,
             }
         }
@@ -58,8 +58,9 @@ fn of_topic(view: &MessageView, topic: u16) -> MessageCounts {
         counts.delivered += 1;
         counts.redelivered += deliveries.len() as u64 - 1;
     }
-    let settles = view.settles.iter().filter(|(spot, _)| spot.topic == topic);
-    counts.settled = settles.filter(|(_, of)| of.iter().any(|settle| *settle.outcome == Outcome::Ok)).count() as u64;
+    let ack_attempts = view.ack_attempts.iter().filter(|(spot, _)| spot.topic == topic);
+    counts.consumer_acked =
+        ack_attempts.filter(|(_, of)| of.iter().any(|ack_attempt| *ack_attempt.outcome == Outcome::Ok)).count() as u64;
     let is_here = |value: &Value| view.sends.get(value).is_some_and(|sends| sends.topic == topic);
     for (_, ends) in view.ends.iter().filter(|(value, _)| is_here(value)) {
         let mut transactions = BTreeSet::new();
@@ -69,13 +70,13 @@ fn of_topic(view: &MessageView, topic: u16) -> MessageCounts {
                     End::Commit => counts.committed += 1,
                     End::RollBack => counts.rolled_back += 1,
                 }
-                counts.asked += u64::from(ended.asked);
+                counts.checked += u64::from(ended.checked);
             }
         }
     }
     for recall in view.recalls.iter().filter(|(value, _)| is_here(value)).flat_map(|(_, recalls)| recalls) {
         counts.recalled += u64::from(*recall.outcome == Outcome::Ok);
-        counts.recalled_late += u64::from(matches!(recall.outcome, Outcome::Refused(_)));
+        counts.recalled_late += u64::from(matches!(recall.outcome, Outcome::Rejected(_)));
     }
     counts.dead_letters = view.dead_letters.keys().filter(|spot| spot.topic == topic).count() as u64;
     counts

@@ -25,8 +25,10 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
             let text = format!("the dead letter {letter} names this offset as its origin, where {stored} is stored");
             findings.at_spot(PROPERTY, view, *spot, text);
         }
-        if let Some(settle) = view.settles_at(*spot).iter().find(|settle| *settle.outcome == Outcome::Ok) {
-            let text = format!("{letter} was acknowledged at {} ms and is a dead letter", settle.time_ms);
+        if let Some(ack_attempt) =
+            view.ack_attempts_at(*spot).iter().find(|ack_attempt| *ack_attempt.outcome == Outcome::Ok)
+        {
+            let text = format!("{letter} was acknowledged at {} ms and is a dead letter", ack_attempt.time_ms);
             findings.at_spot(PROPERTY, view, *spot, text);
         }
     }
@@ -63,7 +65,7 @@ mod tests {
     fn acked_message_is_dead_lettered() {
         let mut fixture = Fixture::clean();
         let spot = fixture.find_message(|event| match event {
-            MessageEvent::Settled { spot, outcome: Outcome::Ok, .. } if spot.topic == LETTERS => Some(*spot),
+            MessageEvent::AckSent { spot, outcome: Outcome::Ok, .. } if spot.topic == LETTERS => Some(*spot),
             _ => None,
         });
         let value = fixture.value_at(spot);

@@ -26,7 +26,7 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
         let Form::Delayed { due_ms } = sends.form else { continue };
         let Some(acked_ms) = sends.acked_ms() else { continue };
         let recalls = view.recalls.get(value).map_or(&[][..], Vec::as_slice);
-        let may_be_recalled = recalls.iter().any(|recall| !matches!(recall.outcome, Outcome::Refused(_)));
+        let may_be_recalled = recalls.iter().any(|recall| !matches!(recall.outcome, Outcome::Rejected(_)));
         if view.whole.contains(&sends.topic) && !may_be_recalled && !view.spots.contains_key(value) {
             let text = format!("{value}, acknowledged at {acked_ms} ms and due at {due_ms} ms, was never delivered");
             findings.of_message(PROPERTY, view, sends.topic, text);

@@ -32,7 +32,7 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
             Kind::Transaction => {
                 need(counts.committed, "commit");
                 need(counts.rolled_back, "rollback");
-                need(counts.asked, "transaction was checked");
+                need(counts.checked, "transaction was checked");
             }
             Kind::Letters => need(counts.dead_letters, "dead letter"),
         }

@@ -20,7 +20,7 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
             let until_ms = until_ms(view, &first);
             let by_wrong_clock = [first, second]
                 .iter()
-                .any(|of| view.clock_may_be_wrong_within(of.asked_ms.min(of.time_ms)..=of.time_ms));
+                .any(|of| view.clock_may_be_wrong_within(of.start_ms.min(of.time_ms)..=of.time_ms));
             if first.receipt != second.receipt && second.time_ms + ROUNDING_MS < until_ms && !by_wrong_clock {
                 let text = format!(
                     "{} was delivered at {} ms (attempt {}) and at {} ms (attempt {}), though invisible until {until_ms} ms",
@@ -34,10 +34,10 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
 
 /// Returns the time until which the message was certainly invisible.
 fn until_ms(view: &MessageView, delivery: &Delivery) -> u64 {
-    let mut until_ms = delivery.asked_ms + delivery.invisible_ms;
+    let mut until_ms = delivery.start_ms + delivery.invisible_ms;
     let mut receipt = delivery.receipt;
     for moved in view.moves.get(&delivery.spot).into_iter().flatten() {
-        let moved_ms = moved.asked_ms + moved.invisible_ms;
+        let moved_ms = moved.start_ms + moved.invisible_ms;
         match moved.outcome {
             _ if moved.receipt != receipt => {}
             Outcome::Ok => {
@@ -45,7 +45,7 @@ fn until_ms(view: &MessageView, delivery: &Delivery) -> u64 {
                 receipt = moved.next.unwrap_or(receipt);
             }
             Outcome::Open(_) => until_ms = until_ms.min(moved_ms),
-            Outcome::Refused(_) => {}
+            Outcome::Rejected(_) => {}
         }
     }
     until_ms
@@ -63,11 +63,11 @@ mod tests {
         for (later_ms, is_early) in [(INVISIBLE_MS / 2, true), (INVISIBLE_MS, false)] {
             let mut fixture = Fixture::clean();
             let (spot, _) = fixture.first_final(NORMAL);
-            let asked_ms = fixture.asked_ms(spot);
-            fixture.deliver_again(spot, asked_ms, asked_ms + later_ms);
+            let start_ms = fixture.start_ms(spot);
+            fixture.deliver_again(spot, start_ms, start_ms + later_ms);
             if is_early {
                 finds(&fixture, "message_invisible");
-                fixture.fault_of_leader(asked_ms + later_ms - 10, Fault::Clock);
+                fixture.fault_of_leader(start_ms + later_ms - 10, Fault::Clock);
                 passes(&fixture);
             } else {
                 passes(&fixture);
@@ -79,7 +79,7 @@ mod tests {
     fn a_changed_invisible_time() {
         let (longer_ms, shorter_ms) = (3 * INVISIBLE_MS, INVISIBLE_MS / 4);
         let open = || Outcome::Open("no response".to_string());
-        let rejected = || Outcome::Refused("a bad receipt".to_string());
+        let rejected = || Outcome::Rejected("a bad receipt".to_string());
         for (moved_to_ms, outcome, later_ms, is_early) in [
             (longer_ms, Outcome::Ok, 2 * INVISIBLE_MS, true),
             (longer_ms, Outcome::Ok, longer_ms + 10, false),
@@ -92,9 +92,9 @@ mod tests {
         ] {
             let mut fixture = Fixture::clean();
             let (spot, _) = fixture.first_final(NORMAL);
-            let asked_ms = fixture.asked_ms(spot);
+            let start_ms = fixture.start_ms(spot);
             fixture.move_first(spot, moved_to_ms, outcome.clone());
-            fixture.deliver_again(spot, asked_ms, asked_ms + later_ms);
+            fixture.deliver_again(spot, start_ms, start_ms + later_ms);
             if is_early {
                 finds(&fixture, "message_invisible");
             } else {

@@ -53,7 +53,7 @@ fn check_kept(view: &MessageView, findings: &mut Findings, value: Value) {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::fixture::messages::{LETTERS, NORMAL, ORDERED, refused, spot_of};
+    use crate::check::fixture::messages::{LETTERS, NORMAL, ORDERED, rejected, spot_of};
     use crate::check::fixture::{Fixture, finds};
     use crate::history::messages::MessageEvent;
 
@@ -93,7 +93,7 @@ mod tests {
     fn unacked_message_never_redelivered() {
         let mut fixture = Fixture::clean();
         let (of, _) = fixture.first_final(NORMAL);
-        fixture.retain_messages(|event| !matches!(event, MessageEvent::Settled { spot, .. } if *spot == of));
+        fixture.retain_messages(|event| !matches!(event, MessageEvent::AckSent { spot, .. } if *spot == of));
         finds(&fixture, "message_lost");
     }
 
@@ -102,8 +102,8 @@ mod tests {
         let mut fixture = Fixture::clean();
         let (of, _) = fixture.first_final(NORMAL);
         fixture.change_first(|event| match event {
-            MessageEvent::Settled { spot, outcome, .. } if *spot == of => {
-                *outcome = refused();
+            MessageEvent::AckSent { spot, outcome, .. } if *spot == of => {
+                *outcome = rejected();
                 true
             }
             _ => false,

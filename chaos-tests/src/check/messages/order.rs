@@ -23,22 +23,22 @@ struct Stored {
     spot: MessagePosition,
     value: Value,
     /// The request time of the first acknowledgement that may have succeeded; `u64::MAX` if there is none.
-    settled_ms: u64,
-    /// The greatest `settled_ms` of the preceding messages.
+    acked_at_ms: u64,
+    /// The greatest `acked_at_ms` of the preceding messages.
     free_ms: u64,
     /// The request time of its last delivery.
-    asked_ms: u64,
-    /// The greatest `asked_ms` of the preceding messages.
-    earlier_asked_ms: u64,
+    start_ms: u64,
+    /// The greatest `start_ms` of the preceding messages.
+    earlier_start_ms: u64,
 }
 
 pub fn check(view: &MessageView, findings: &mut Findings) {
-    let mut last_asked: BTreeMap<MessagePosition, u64> = BTreeMap::new();
+    let mut last_start: BTreeMap<MessagePosition, u64> = BTreeMap::new();
     for delivery in &view.deliveries {
-        let asked_ms = last_asked.entry(delivery.spot).or_default();
-        *asked_ms = delivery.asked_ms.max(*asked_ms);
+        let start_ms = last_start.entry(delivery.spot).or_default();
+        *start_ms = delivery.start_ms.max(*start_ms);
     }
-    let groups = groups(view, &last_asked);
+    let groups = groups(view, &last_start);
     for kept in groups.values() {
         check_log(view, findings, kept);
     }
@@ -61,18 +61,18 @@ fn order_of(view: &MessageView, value: Value) -> Option<u32> {
 }
 
 /// The messages of each group, by their offsets.
-fn groups(view: &MessageView, last_asked: &BTreeMap<MessagePosition, u64>) -> BTreeMap<(u16, u32), Vec<Stored>> {
+fn groups(view: &MessageView, last_start: &BTreeMap<MessagePosition, u64>) -> BTreeMap<(u16, u32), Vec<Stored>> {
     let mut groups: BTreeMap<(u16, u32), Vec<Stored>> = BTreeMap::new();
     for (&spot, &value) in &view.finals {
         let Some(order) = order_of(view, value) else { continue };
-        let settles = view.settles_at(spot).iter();
-        let settles = settles.filter(|settle| !matches!(settle.outcome, Outcome::Refused(_)));
-        let settled_ms = settles.map(|settle| settle.asked_ms).min().unwrap_or(u64::MAX);
+        let ack_attempts = view.ack_attempts_at(spot).iter();
+        let ack_attempts = ack_attempts.filter(|ack_attempt| !matches!(ack_attempt.outcome, Outcome::Rejected(_)));
+        let acked_at_ms = ack_attempts.map(|ack_attempt| ack_attempt.start_ms).min().unwrap_or(u64::MAX);
         let kept = groups.entry((spot.topic, order)).or_default();
-        let free_ms = kept.last().map_or(0, |last: &Stored| last.free_ms.max(last.settled_ms));
-        let earlier_asked_ms = kept.last().map_or(0, |last| last.earlier_asked_ms.max(last.asked_ms));
-        let asked_ms = last_asked.get(&spot).copied().unwrap_or(0);
-        kept.push(Stored { spot, value, settled_ms, free_ms, asked_ms, earlier_asked_ms });
+        let free_ms = kept.last().map_or(0, |last: &Stored| last.free_ms.max(last.acked_at_ms));
+        let earlier_start_ms = kept.last().map_or(0, |last| last.earlier_start_ms.max(last.start_ms));
+        let start_ms = last_start.get(&spot).copied().unwrap_or(0);
+        kept.push(Stored { spot, value, acked_at_ms, free_ms, start_ms, earlier_start_ms });
     }
     groups
 }
@@ -110,9 +110,9 @@ fn check_delivery(
     before_in_answer: &[MessagePosition],
 ) {
     let Some(at) = kept.iter().position(|kept| kept.spot == delivery.spot) else { return };
-    if kept[at].earlier_asked_ms > delivery.time_ms {
+    if kept[at].earlier_start_ms > delivery.time_ms {
         let comes_again =
-            |earlier: &&Stored| earlier.asked_ms > delivery.time_ms && !before_in_answer.contains(&earlier.spot);
+            |earlier: &&Stored| earlier.start_ms > delivery.time_ms && !before_in_answer.contains(&earlier.spot);
         if let Some(earlier) = kept[..at].iter().find(comes_again) {
             let text = format!(
                 "{} was redelivered after {}, which follows it, was delivered at {} ms",
@@ -126,7 +126,7 @@ fn check_delivery(
     }
     let blocking = kept[..at]
         .iter()
-        .find(|earlier| earlier.settled_ms > delivery.time_ms && !before_in_answer.contains(&earlier.spot));
+        .find(|earlier| earlier.acked_at_ms > delivery.time_ms && !before_in_answer.contains(&earlier.spot));
     if let Some(earlier) = blocking {
         let text = format!(
             "{} was delivered at {} ms, though {} at offset {} was neither acknowledged nor before it in the response",
@@ -154,10 +154,10 @@ mod tests {
     fn a_message_is_delivered_before_the_earlier_one_is_acknowledged() {
         let mut fixture = Fixture::clean();
         let (first, second) = fixture.two_of_a_message_group();
-        let early_ms = fixture.asked_ms(first) + 1;
+        let early_ms = fixture.start_ms(first) + 1;
         fixture.change_first(|event| match event {
-            MessageEvent::Delivered { spot, asked_ms, time_ms, .. } if *spot == second => {
-                (*asked_ms, *time_ms) = (early_ms, early_ms);
+            MessageEvent::Delivered { spot, start_ms, time_ms, .. } if *spot == second => {
+                (*start_ms, *time_ms) = (early_ms, early_ms);
                 true
             }
             _ => false,
@@ -171,14 +171,14 @@ mod tests {
         let mut fixture = Fixture::clean();
         let (first, second) = fixture.two_of_a_message_group();
         fixture.change_first(|event| match event {
-            MessageEvent::Settled { spot, outcome, .. } if *spot == first => {
+            MessageEvent::AckSent { spot, outcome, .. } if *spot == first => {
                 *outcome = open();
                 true
             }
             _ => false,
         });
         passes(&fixture);
-        let later_ms = fixture.settled_ms(second) + 1;
+        let later_ms = fixture.acked_at_ms(second) + 1;
         fixture.deliver_again(first, later_ms, later_ms + 1);
         finds(&fixture, "message_order");
     }

@@ -27,7 +27,7 @@ mod tests {
         let mut fixture = Fixture::clean();
         let (_, value) = fixture.first_final(DELAY);
         fixture.push_message(MessageEvent::Recalled {
-            asked_ms: 100,
+            start_ms: 100,
             time_ms: 110,
             topic: DELAY,
             value,

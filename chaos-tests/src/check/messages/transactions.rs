@@ -18,7 +18,7 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
         let Some(Form::Half { .. }) = view.sends.get(&value).map(|sends| sends.form) else { continue };
         let ends = view.ends.get(&value).map_or(&[][..], Vec::as_slice);
         let commits = ends.iter().filter(|ended| ended.end == End::Commit);
-        let committed_ms = commits.map(|ended| ended.asked_ms).min();
+        let committed_ms = commits.map(|ended| ended.start_ms).min();
         if committed_ms.is_none_or(|committed_ms| time_ms < committed_ms) {
             let commit = committed_ms.map_or("never".to_string(), |time_ms| format!("at {time_ms} ms"));
             let text = format!("{by} received {value} at {time_ms} ms; commit requested: {commit}");
@@ -26,18 +26,18 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
         }
     }
     for (value, sends) in &view.sends {
-        let Form::Half { asked, .. } = sends.form else { continue };
+        let Form::Half { checked, .. } = sends.form else { continue };
         let ends = view.ends.get(value).map_or(&[][..], Vec::as_slice);
         if let Some(acked_ms) = sends.acked_ms() {
-            let refused = ends.iter().find(|ended| matches!(ended.outcome, Outcome::Refused(_)));
-            if let Some(refused) = refused {
+            let rejected = ends.iter().find(|ended| matches!(ended.outcome, Outcome::Rejected(_)));
+            if let Some(rejected) = rejected {
                 let text = format!(
                     "the half message {value}, acknowledged at {acked_ms} ms, cannot be ended: its {} {} at {} ms",
-                    refused.end, refused.outcome, refused.asked_ms
+                    rejected.end, rejected.outcome, rejected.start_ms
                 );
                 findings.of_message(PROPERTY, view, sends.topic, text);
             } else if !ends.iter().any(|ended| *ended.outcome == Outcome::Ok) {
-                let cause = if asked {
+                let cause = if checked {
                     "no transaction check arrived"
                 } else {
                     "its producer got no response and no transaction check arrived"
@@ -52,7 +52,7 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
                 commits.map(|ended| ended.transaction).collect::<BTreeSet<_>>().len()
             };
             let least = transactions(|outcome| *outcome == Outcome::Ok);
-            let most = transactions(|outcome| !matches!(outcome, Outcome::Refused(_)));
+            let most = transactions(|outcome| !matches!(outcome, Outcome::Rejected(_)));
             let spots = view.spots.get(value).map_or(&[][..], Vec::as_slice);
             if !(least..=most).contains(&spots.len()) {
                 let text = format!(
@@ -67,7 +67,7 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::fixture::messages::{TRANSACTION, refused, spot_of};
+    use crate::check::fixture::messages::{TRANSACTION, rejected, spot_of};
     use crate::check::fixture::{Fixture, finds};
     use crate::history::messages::{End, MessageEvent};
 
@@ -108,7 +108,8 @@ mod tests {
     #[test]
     fn transaction_never_checked() {
         let mut fixture = Fixture::clean();
-        fixture.retain_messages(|event| !matches!(event, MessageEvent::Ended { asked: true, end: End::RollBack, .. }));
+        fixture
+            .retain_messages(|event| !matches!(event, MessageEvent::Ended { checked: true, end: End::RollBack, .. }));
         finds(&fixture, "message_transactions");
     }
 
@@ -117,7 +118,7 @@ mod tests {
         let mut fixture = Fixture::clean();
         fixture.change_first(|event| match event {
             MessageEvent::Ended { outcome, end: End::RollBack, .. } => {
-                *outcome = refused();
+                *outcome = rejected();
                 true
             }
             _ => false,

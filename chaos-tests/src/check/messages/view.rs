@@ -14,7 +14,7 @@ pub struct MessageView<'a> {
     pub deliveries: Vec<Delivery>,
     /// Indexes into `deliveries`.
     pub deliveries_at: BTreeMap<MessagePosition, Vec<usize>>,
-    pub settles: BTreeMap<MessagePosition, Vec<AckAttempt<'a>>>,
+    pub ack_attempts: BTreeMap<MessagePosition, Vec<AckAttempt<'a>>>,
     /// In recording order.
     pub moves: BTreeMap<MessagePosition, Vec<Move<'a>>>,
     pub ends: BTreeMap<Value, Vec<Ended<'a>>>,
@@ -51,7 +51,7 @@ pub struct Attempt<'a> {
 
 #[derive(Debug, Clone, Copy)]
 pub struct Delivery {
-    pub asked_ms: u64,
+    pub start_ms: u64,
     pub time_ms: u64,
     pub call: u64,
     pub spot: MessagePosition,
@@ -63,13 +63,13 @@ pub struct Delivery {
 
 pub struct AckAttempt<'a> {
     pub receipt: u64,
-    pub asked_ms: u64,
+    pub start_ms: u64,
     pub time_ms: u64,
     pub outcome: &'a Outcome,
 }
 
 pub struct Move<'a> {
-    pub asked_ms: u64,
+    pub start_ms: u64,
     pub receipt: u64,
     pub invisible_ms: u64,
     pub outcome: &'a Outcome,
@@ -77,10 +77,10 @@ pub struct Move<'a> {
 }
 
 pub struct Ended<'a> {
-    pub asked_ms: u64,
+    pub start_ms: u64,
     pub transaction: u64,
     pub end: End,
-    pub asked: bool,
+    pub checked: bool,
     pub outcome: &'a Outcome,
 }
 
@@ -108,7 +108,7 @@ impl Sends<'_> {
 
     /// Whether the broker may have stored the message.
     pub fn may_exist(&self) -> bool {
-        self.attempts.iter().any(|attempt| !matches!(attempt.outcome, Outcome::Refused(_)))
+        self.attempts.iter().any(|attempt| !matches!(attempt.outcome, Outcome::Rejected(_)))
     }
 
     pub fn is_open(&self) -> bool {
@@ -148,7 +148,7 @@ impl<'a> MessageView<'a> {
             sends: BTreeMap::new(),
             deliveries: Vec::new(),
             deliveries_at: BTreeMap::new(),
-            settles: BTreeMap::new(),
+            ack_attempts: BTreeMap::new(),
             moves: BTreeMap::new(),
             ends: BTreeMap::new(),
             recalls: BTreeMap::new(),
@@ -176,11 +176,11 @@ impl<'a> MessageView<'a> {
 
     /// Whether the message has an acknowledgement that was not rejected.
     pub fn may_be_acked(&self, spot: MessagePosition) -> bool {
-        self.settles_at(spot).iter().any(|settle| !matches!(settle.outcome, Outcome::Refused(_)))
+        self.ack_attempts_at(spot).iter().any(|ack_attempt| !matches!(ack_attempt.outcome, Outcome::Rejected(_)))
     }
 
-    pub fn settles_at(&self, spot: MessagePosition) -> &[AckAttempt<'a>] {
-        self.settles.get(&spot).map_or(&[], Vec::as_slice)
+    pub fn ack_attempts_at(&self, spot: MessagePosition) -> &[AckAttempt<'a>] {
+        self.ack_attempts.get(&spot).map_or(&[], Vec::as_slice)
     }
 
     /// Every message that a RocketMQ or Kafka consumer received, with the time and the kind of consumer.
@@ -197,20 +197,20 @@ impl<'a> MessageView<'a> {
                 sends.attempts.push(Attempt { time_ms, outcome, offset });
             }
             MessageEvent::Delivered {
-                asked_ms, time_ms, call, spot, value, attempt, receipt, invisible_ms, ..
+                start_ms, time_ms, call, spot, value, attempt, receipt, invisible_ms, ..
             } => {
                 self.deliveries_at.entry(spot).or_default().push(self.deliveries.len());
-                self.deliveries.push(Delivery { asked_ms, time_ms, call, spot, value, attempt, receipt, invisible_ms });
+                self.deliveries.push(Delivery { start_ms, time_ms, call, spot, value, attempt, receipt, invisible_ms });
             }
-            MessageEvent::Settled { asked_ms, time_ms, spot, receipt, ref outcome } => {
-                self.settles.entry(spot).or_default().push(AckAttempt { receipt, asked_ms, time_ms, outcome });
+            MessageEvent::AckSent { start_ms, time_ms, spot, receipt, ref outcome } => {
+                self.ack_attempts.entry(spot).or_default().push(AckAttempt { receipt, start_ms, time_ms, outcome });
             }
-            MessageEvent::Moved { asked_ms, spot, receipt, invisible_ms, ref outcome, next, .. } => {
-                let moved = Move { asked_ms, receipt, invisible_ms, outcome, next };
+            MessageEvent::Moved { start_ms, spot, receipt, invisible_ms, ref outcome, next, .. } => {
+                let moved = Move { start_ms, receipt, invisible_ms, outcome, next };
                 self.moves.entry(spot).or_default().push(moved);
             }
-            MessageEvent::Ended { asked_ms, value, transaction, end, asked, ref outcome, .. } => {
-                let ended = Ended { asked_ms, transaction, end, asked, outcome };
+            MessageEvent::Ended { start_ms, value, transaction, end, checked, ref outcome, .. } => {
+                let ended = Ended { start_ms, transaction, end, checked, outcome };
                 self.ends.entry(value).or_default().push(ended);
             }
             MessageEvent::Recalled { time_ms, value, ref outcome, .. } => {

@@ -6,7 +6,7 @@ mod series;
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use super::{ReportNotes, besides, describe, promise, shown, violations_of};
+use super::{ReportNotes, besides, describe, guarantee, shown, violations_of};
 use crate::check::{Findings, Verdict};
 use crate::history::{Event, History};
 use plot::Scale;
@@ -79,7 +79,7 @@ fn modes(history: &History, findings: &Findings) -> String {
             html,
             "<tr><td>{}<td class='words'>{}<td>{}<td>{}<td>{}<td>{}<td>{}<td>{} ms<td>{}",
             topic.mode(),
-            promise(topic.replication),
+            guarantee(topic.replication),
             counts.acked,
             counts.consumed,
             counts.lost_allowed,
@@ -107,10 +107,10 @@ fn messages(history: &History, findings: &Findings) -> String {
             escape(&topic.name),
             counts.acked,
             counts.open,
-            counts.refused,
+            counts.rejected,
             counts.delivered,
             counts.redelivered,
-            counts.settled,
+            counts.consumer_acked,
             counts.longest_no_ack_ms,
             besides(topic.kind, counts),
             verdict_cell(broken)

@@ -49,8 +49,8 @@ impl Timeline {
                     let took = sent_ms.map(|sent_ms| time_ms.saturating_sub(sent_ms));
                     acks.entry(history.topics[usize::from(*topic)].mode()).or_default().push((*time_ms, took));
                 }
-                Event::Message(MessageEvent::Sent { asked_ms, time_ms, outcome: Outcome::Ok, .. }) => {
-                    let took = Some(time_ms.saturating_sub(*asked_ms));
+                Event::Message(MessageEvent::Sent { start_ms, time_ms, outcome: Outcome::Ok, .. }) => {
+                    let took = Some(time_ms.saturating_sub(*start_ms));
                     acks.entry("RocketMQ".to_string()).or_default().push((*time_ms, took));
                 }
                 _ => {}

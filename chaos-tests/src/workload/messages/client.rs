@@ -70,13 +70,13 @@ impl Client {
     }
 
     /// Sends the settings to each node, and resends them after a reconnect.
-    pub fn describe(&mut self, settings: &Settings, questions: Option<&CheckSender>) {
+    pub fn describe(&mut self, settings: &Settings, checks: Option<&CheckSender>) {
         for node in &self.nodes {
-            let (id, port, settings, questions) = (self.id.clone(), node.port, settings.clone(), questions.cloned());
+            let (id, port, settings, checks) = (self.id.clone(), node.port, settings.clone(), checks.cloned());
             self.streams.spawn(async move {
                 loop {
                     // The stream breaks when the node is killed. Reopen it.
-                    let _ = follow(&id, port, &settings, questions.as_ref()).await;
+                    let _ = follow(&id, port, &settings, checks.as_ref()).await;
                     tokio::time::sleep(PAUSE).await;
                 }
             });
@@ -133,7 +133,7 @@ pub fn outcome(status: Option<&Status>) -> Outcome {
     match status.code() {
         Code::Ok => Outcome::Ok,
         Code::RequestTimeout | Code::TooManyRequests => Outcome::Open(text),
-        code if (40_000..50_000).contains(&i32::from(code)) => Outcome::Refused(text),
+        code if (40_000..50_000).contains(&i32::from(code)) => Outcome::Rejected(text),
         _ => Outcome::Open(text),
     }
 }
@@ -141,7 +141,7 @@ pub fn outcome(status: Option<&Status>) -> Outcome {
 /// Treats a rejection as an unknown outcome, because an earlier attempt may have consumed the handle.
 pub fn perhaps_done(outcome: Outcome) -> Outcome {
     match outcome {
-        Outcome::Refused(text) => Outcome::Open(text),
+        Outcome::Rejected(text) => Outcome::Open(text),
         other => other,
     }
 }
@@ -160,7 +160,7 @@ fn named<R>(id: &str, request: R, limit: Duration) -> Request<R> {
 }
 
 /// Runs one telemetry stream until it closes.
-async fn follow(id: &str, port: u16, settings: &Settings, questions: Option<&CheckSender>) -> Option<()> {
+async fn follow(id: &str, port: u16, settings: &Settings, checks: Option<&CheckSender>) -> Option<()> {
     let mut stub = connect(port).await?;
     let (to_node, commands) = mpsc::channel(4);
     let command = TelemetryCommand { status: None, command: Some(Command::Settings(settings.clone())) };
@@ -170,9 +170,9 @@ async fn follow(id: &str, port: u16, settings: &Settings, questions: Option<&Che
     let opened = tokio::time::timeout(CALL_LIMIT, stub.telemetry(request)).await;
     let mut from_node = opened.ok()?.ok()?.into_inner();
     while let Ok(Some(told)) = from_node.message().await {
-        if let (Some(Command::RecoverOrphanedTransactionCommand(question)), Some(questions)) = (told.command, questions)
+        if let (Some(Command::RecoverOrphanedTransactionCommand(check_request)), Some(checks)) = (told.command, checks)
         {
-            questions.send(question).ok()?;
+            checks.send(check_request).ok()?;
         }
     }
     Some(())

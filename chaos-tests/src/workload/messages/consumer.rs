@@ -104,7 +104,7 @@ async fn consume(mut consumer: Consumer, is_push: bool) {
         if !is_lost {
             attempt_id = None;
         }
-        consumer.settle(held).await;
+        consumer.acknowledge(held).await;
     }
 }
 
@@ -128,14 +128,14 @@ impl Consumer {
             long_polling_timeout: Some(codec::duration(if queue >= 0 { POLL_OF_ONE } else { POLL })),
             attempt_id,
         };
-        let (asked_ms, call) = (context.now_ms(), context.number());
-        let given = ResponseFields { asked_ms, role: *role, call, topic: *topic, invisible };
+        let (start_ms, call) = (context.now_ms(), context.number());
+        let given = ResponseFields { start_ms, role: *role, call, topic: *topic, invisible };
         let mut held = Vec::new();
         let result = receive(client, request, |message| held.extend(take(context, &given, &message))).await;
         (held, matches!(result, Err(Failure::Lost(_))))
     }
 
-    async fn settle(&mut self, mut held: Vec<Held>) {
+    async fn acknowledge(&mut self, mut held: Vec<Held>) {
         let Self { context, client, topic, group, role } = self;
         let of_topic = context.topic(*topic);
         for attempt in 0..ACKS_MAX {
@@ -152,7 +152,7 @@ impl Consumer {
                 topic: Some(codec::resource(&of_topic.name)),
                 entries: held.iter().map(entry).collect(),
             };
-            let (asked_ms, began) = (context.now_ms(), Instant::now());
+            let (start_ms, began) = (context.now_ms(), Instant::now());
             let response =
                 client.call(request, CALL_LIMIT, |mut stub, request| async move { stub.ack_message(request).await });
             let response = response.await;
@@ -170,12 +170,12 @@ impl Consumer {
                 };
                 let is_known = !matches!(answered, Outcome::Open(_));
                 let outcome = if is_tried_once { answered } else { perhaps_done(answered) };
-                if is_known && !matches!(outcome, Outcome::Refused(_)) {
+                if is_known && !matches!(outcome, Outcome::Rejected(_)) {
                     context.ledger.pay(role.debt(), held.value);
                 }
                 if let Role::Reader(_) = role {
                     let (spot, receipt) = (held.spot, fnv1a(held.receipt_handle.as_bytes()));
-                    context.record(MessageEvent::Settled { asked_ms, time_ms, spot, receipt, outcome });
+                    context.record(MessageEvent::AckSent { start_ms, time_ms, spot, receipt, outcome });
                 }
                 if !is_known {
                     open.push(held);
@@ -196,7 +196,7 @@ impl Consumer {
 
 /// The fields common to all messages of a response.
 struct ResponseFields {
-    asked_ms: u64,
+    start_ms: u64,
     role: Role,
     call: u64,
     topic: u16,
@@ -216,7 +216,7 @@ fn take(context: &Context, given: &ResponseFields, message: &Message) -> Option<
     context.record(match given.role {
         Role::Copier(member) => MessageEvent::Copied { time_ms, member, spot, value },
         Role::Reader(reader) => MessageEvent::Delivered {
-            asked_ms: given.asked_ms,
+            start_ms: given.start_ms,
             time_ms,
             reader,
             call: given.call,

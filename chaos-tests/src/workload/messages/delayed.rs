@@ -98,7 +98,7 @@ async fn recall(context: &Context, client: &mut Client, topic: u16, Recall { han
             topic: Some(codec::resource(&context.topic(topic).name)),
             recall_handle: handle.clone(),
         };
-        let asked_ms = context.now_ms();
+        let start_ms = context.now_ms();
         let response =
             client.call(request, CALL_LIMIT, |mut stub, request| async move { stub.recall_message(request).await });
         let answered = match response.await {
@@ -112,10 +112,10 @@ async fn recall(context: &Context, client: &mut Client, topic: u16, Recall { han
         let is_known = !matches!(answered, Outcome::Open(_));
         // A message can be recalled only once.
         let outcome = if is_first { answered } else { perhaps_done(answered) };
-        if !matches!(outcome, Outcome::Refused(_)) {
+        if !matches!(outcome, Outcome::Rejected(_)) {
             context.ledger.pay(Obligation::Message, value);
         }
-        context.record(MessageEvent::Recalled { asked_ms, time_ms: context.now_ms(), topic, value, outcome });
+        context.record(MessageEvent::Recalled { start_ms, time_ms: context.now_ms(), topic, value, outcome });
         if is_known {
             return;
         }

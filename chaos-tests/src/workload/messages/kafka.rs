@@ -71,13 +71,13 @@ fn read_all(
         ends.insert(partition, end);
     }
     assign(&consumer, topic, &next)?;
-    let mut heard_at = Instant::now();
-    while next.iter().any(|(partition, next)| *next < ends[partition]) && heard_at.elapsed() < SILENCE_LIMIT {
+    let mut received_at = Instant::now();
+    while next.iter().any(|(partition, next)| *next < ends[partition]) && received_at.elapsed() < SILENCE_LIMIT {
         let Some(Ok(message)) = consumer.poll(POLL) else { continue };
         if message.offset() < ends[&message.partition()] {
             each(&message);
             next.insert(message.partition(), message.offset() + 1);
-            heard_at = Instant::now();
+            received_at = Instant::now();
         }
     }
     Ok(ends.into_iter().map(|(partition, end)| (partition, end, next[&partition] >= end)).collect())

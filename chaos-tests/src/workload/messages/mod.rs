@@ -157,14 +157,14 @@ pub fn read_back(shared: &Shared) -> Result<()> {
 }
 
 async fn run(context: Arc<Context>, producers_ended: std::sync::mpsc::Sender<()>) {
-    let (questions, requested) = mpsc::unbounded_channel();
+    let (checks, requested) = mpsc::unbounded_channel();
     let (mut producers, mut others) = (JoinSet::new(), JoinSet::new());
     for (topic, of_topic) in (0..).zip(&context.shared.message_topics) {
         match of_topic.kind {
             Kind::Normal | Kind::Letters | Kind::Filtered => plain::spawn(&context, topic, &mut producers),
             Kind::Fifo => ordered::spawn(&context, topic, &mut producers),
             Kind::Delay => delayed::spawn(&context, topic, &mut producers),
-            Kind::Transaction => transactions::spawn(&context, topic, &questions, &mut producers),
+            Kind::Transaction => transactions::spawn(&context, topic, &checks, &mut producers),
         }
         if of_topic.kind == Kind::Letters {
             others.spawn(dead_letters::read(Arc::clone(&context), topic));
@@ -178,9 +178,9 @@ async fn run(context: Arc<Context>, producers_ended: std::sync::mpsc::Sender<()>
     }
     let requested = Arc::new(tokio::sync::Mutex::new(requested));
     for number in 0..CHECK_RESPONDERS {
-        others.spawn(transactions::answer(Arc::clone(&context), number, questions.clone(), Arc::clone(&requested)));
+        others.spawn(transactions::answer(Arc::clone(&context), number, checks.clone(), Arc::clone(&requested)));
     }
-    drop(questions);
+    drop(checks);
     while producers.join_next().await.is_some() {}
     // The receiver is gone if the run has failed.
     let _ = producers_ended.send(());

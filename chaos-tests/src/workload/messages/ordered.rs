@@ -47,7 +47,7 @@ async fn produce(context: Arc<Context>, topic: u16, producer: u32) {
                     context.ledger.owe(Obligation::Message, value);
                     break;
                 }
-                Attempt::Refused => break,
+                Attempt::Rejected => break,
                 Attempt::Open if begin.elapsed() < RETRY_TIMEOUT => {}
                 Attempt::Open => return,
             }

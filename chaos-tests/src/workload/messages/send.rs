@@ -13,7 +13,7 @@ use crate::history::messages::{Form, MessageEvent, Outcome};
 /// The result of a send attempt.
 pub enum Attempt {
     Acked(SendResultEntry),
-    Refused,
+    Rejected,
     /// The message was not sent, or the outcome is unknown. The backoff has already elapsed.
     Open,
 }
@@ -24,7 +24,7 @@ pub async fn send(
     (topic, value, form): (u16, Value, Form),
     message: Message,
 ) -> Attempt {
-    let asked_ms = context.now_ms();
+    let start_ms = context.now_ms();
     let request = SendMessageRequest { messages: vec![message] };
     let response =
         client.call(request, CALL_LIMIT, |mut stub, request| async move { stub.send_message(request).await });
@@ -42,10 +42,10 @@ pub async fn send(
     let is_visible = matches!(form, Form::Plain | Form::Ordered { .. } | Form::Doomed);
     let offset = (is_visible && outcome == Outcome::Ok).then_some(entry.offset);
     let time_ms = context.now_ms();
-    context.record(MessageEvent::Sent { asked_ms, time_ms, topic, value, form, outcome: outcome.clone(), offset });
+    context.record(MessageEvent::Sent { start_ms, time_ms, topic, value, form, outcome: outcome.clone(), offset });
     match outcome {
         Outcome::Ok => Attempt::Acked(entry),
-        Outcome::Refused(_) => Attempt::Refused,
+        Outcome::Rejected(_) => Attempt::Rejected,
         Outcome::Open(_) => {
             client.turn();
             tokio::time::sleep(PAUSE).await;

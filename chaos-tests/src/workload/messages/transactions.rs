@@ -38,23 +38,23 @@ struct Open {
     value: Value,
     message_id: String,
     transaction_id: String,
-    asked: bool,
+    checked: bool,
 }
 
-pub fn spawn(context: &Arc<Context>, topic: u16, questions: &CheckSender, producers: &mut JoinSet<()>) {
+pub fn spawn(context: &Arc<Context>, topic: u16, checks: &CheckSender, producers: &mut JoinSet<()>) {
     for i in 0..PRODUCERS_PER_TOPIC {
         let producer = 50_000 + u32::from(topic) * PRODUCERS_PER_TOPIC + i;
-        producers.spawn(produce(Arc::clone(context), topic, producer, questions.clone()));
+        producers.spawn(produce(Arc::clone(context), topic, producer, checks.clone()));
     }
 }
 
-async fn produce(context: Arc<Context>, topic: u16, producer: u32, questions: CheckSender) {
+async fn produce(context: Arc<Context>, topic: u16, producer: u32, checks: CheckSender) {
     let mut pace = pace(PER_SECOND);
     let mut sequence = 0;
     while goes_on(&context) {
         let name = format!("producer-{producer}-{}", context.number());
         let mut client = Client::new(name, &context.ports, producer as usize);
-        client.describe(&settings(&[context.topic(topic).name.as_str()]), Some(&questions));
+        client.describe(&settings(&[context.topic(topic).name.as_str()]), Some(&checks));
         let born = Instant::now();
         while goes_on(&context) && born.elapsed() < LIFE {
             pace.tick().await;
@@ -66,17 +66,17 @@ async fn produce(context: Arc<Context>, topic: u16, producer: u32, questions: Ch
 }
 
 async fn one(context: &Context, client: &mut Client, topic: u16, value: Value) {
-    let (end, asked) = codec::decided(value);
+    let (end, checked) = codec::decided(value);
     let mut message = codec::message(&context.topic(topic).name, value);
     let system = message.system_properties.get_or_insert_default();
     system.orphaned_transaction_recovery_duration = Some(codec::duration(CHECK_AFTER));
     system.set_message_type(codec::kind_of(Kind::Transaction));
     let message_id = system.message_id.clone();
-    let sent = send(context, client, (topic, value, Form::Half { end, asked }), message).await;
+    let sent = send(context, client, (topic, value, Form::Half { end, checked }), message).await;
     let Attempt::Acked(entry) = sent else { return };
     context.ledger.owe(Obligation::End, value);
-    if !asked {
-        let open = Open { topic, value, message_id, transaction_id: entry.transaction_id, asked: false };
+    if !checked {
+        let open = Open { topic, value, message_id, transaction_id: entry.transaction_id, checked: false };
         finish(context, client, open).await;
     }
 }
@@ -85,33 +85,33 @@ async fn one(context: &Context, client: &mut Client, topic: u16, value: Value) {
 pub async fn answer(
     context: Arc<Context>,
     number: usize,
-    questions: CheckSender,
-    asked: Arc<Mutex<mpsc::UnboundedReceiver<RecoverOrphanedTransactionCommand>>>,
+    checks: CheckSender,
+    checked: Arc<Mutex<mpsc::UnboundedReceiver<RecoverOrphanedTransactionCommand>>>,
 ) {
     let topics = || (0..).zip(&context.shared.message_topics).filter(|(_, topic)| topic.kind == Kind::Transaction);
     let names: Vec<&str> = topics().map(|(_, topic)| topic.name.as_str()).collect();
     let mut client = Client::new(format!("answerer-{number}"), &context.ports, number);
-    client.describe(&settings(&names), Some(&questions));
+    client.describe(&settings(&names), Some(&checks));
     let mut phase = context.phase.clone();
     loop {
-        let question = tokio::select! {
-            question = async { asked.lock().await.recv().await } => question,
+        let check_request = tokio::select! {
+            check_request = async { checked.lock().await.recv().await } => check_request,
             _ = phase.wait_for(|phase| *phase == Phase::Over) => return,
         };
-        let Some(RecoverOrphanedTransactionCommand { message: Some(message), transaction_id }) = question else {
+        let Some(RecoverOrphanedTransactionCommand { message: Some(message), transaction_id }) = check_request else {
             continue;
         };
         let name = message.topic.as_ref().map(|topic| topic.name.clone()).unwrap_or_default();
         let Some((topic, _)) = topics().find(|(_, topic)| topic.name == name) else { continue };
         let message_id = message.system_properties.as_ref().map(|system| system.message_id.clone()).unwrap_or_default();
         let value = codec::value(&message);
-        finish(&context, &mut client, Open { topic, value, message_id, transaction_id, asked: true }).await;
+        finish(&context, &mut client, Open { topic, value, message_id, transaction_id, checked: true }).await;
     }
 }
 
 /// Ends a transaction with its predetermined resolution. The request may be repeated.
 async fn finish(context: &Context, client: &mut Client, open: Open) {
-    let Open { topic, value, asked, .. } = open;
+    let Open { topic, value, checked, .. } = open;
     let (end, _) = codec::decided(value);
     let transaction = fnv1a(open.transaction_id.as_bytes());
     let mut deadline = Instant::now() + RETRY_TIMEOUT;
@@ -131,8 +131,12 @@ async fn finish(context: &Context, client: &mut Client, open: Open) {
             End::Commit => TransactionResolution::Commit,
             End::RollBack => TransactionResolution::Rollback,
         });
-        request.set_source(if asked { TransactionSource::SourceServerCheck } else { TransactionSource::SourceClient });
-        let asked_ms = context.now_ms();
+        request.set_source(if checked {
+            TransactionSource::SourceServerCheck
+        } else {
+            TransactionSource::SourceClient
+        });
+        let start_ms = context.now_ms();
         let answer =
             client.call(request, CALL_LIMIT, |mut stub, request| async move { stub.end_transaction(request).await });
         let outcome = match answer.await {
@@ -151,7 +155,7 @@ async fn finish(context: &Context, client: &mut Client, open: Open) {
         }
         let is_open = matches!(outcome, Outcome::Open(_));
         let time_ms = context.now_ms();
-        context.record(MessageEvent::Ended { asked_ms, time_ms, topic, value, transaction, end, asked, outcome });
+        context.record(MessageEvent::Ended { start_ms, time_ms, topic, value, transaction, end, checked, outcome });
         if !is_open {
             return;
         }

@@ -361,10 +361,10 @@ pub trait MessageApi: BrokerApi {
     fn nodes_with_publishers(&self, topic: &str) -> impl Future<Output = Vec<NodeId>> + Send;
 
     /// Relays an opaque front-end request to a producer of the topic on another node. Returns whether one was reached.
-    fn relay_to(&self, node: NodeId, topic: &str, question: Bytes) -> impl Future<Output = bool> + Send;
+    fn relay_to(&self, node: NodeId, topic: &str, payload: Bytes) -> impl Future<Output = bool> + Send;
 
     /// Subscribes to requests that other nodes relay.
-    fn questions(&self) -> mpsc::Receiver<RelayRequest>;
+    fn relay_requests(&self) -> mpsc::Receiver<RelayRequest>;
 
     /// Recalls a delayed message. Idempotent.
     ///

@@ -15,7 +15,7 @@ use crate::replica::Replica;
 const SCAN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Runs until the broker group stops.
-pub(crate) async fn forget(replica: Arc<Replica>) {
+pub(crate) async fn clean_up(replica: Arc<Replica>) {
     let mut tick = tokio::time::interval(SCAN_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {

@@ -33,7 +33,7 @@ use crate::replica::manager::ReplicaManager;
 use crate::replica::read::{self, StoredBatch};
 use crate::replica::{Replica, storage};
 
-pub(crate) use cleanup::forget;
+pub(crate) use cleanup::clean_up;
 pub(crate) use delivery::deliver;
 pub use describe::{Transaction, TransactionState};
 pub(crate) use end_transaction::{end_transaction, recall};

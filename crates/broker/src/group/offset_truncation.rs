@@ -89,7 +89,7 @@ pub(super) async fn check(
             check_hosted(&*replica.tables(), offset.partition)?;
             let beyond = beyond_end(&*replica.tables(), offset.partition, &offset.committed, partition_term);
             if let Some((to, to_leader_epoch)) = beyond.map_err(storage)? {
-                let pull_back = OffsetTruncation {
+                let truncation = OffsetTruncation {
                     group: group.clone(),
                     partition: offset.partition,
                     from: offset.committed.offset,
@@ -97,7 +97,7 @@ pub(super) async fn check(
                     to,
                     to_leader_epoch,
                 };
-                offset.committed = truncate_offset(coordinator, term, pull_back).await?;
+                offset.committed = truncate_offset(coordinator, term, truncation).await?;
             }
             coordinator.checked.insert(term, group, offset.partition, partition_term);
         }
@@ -173,10 +173,10 @@ fn compare(
 async fn truncate_offset(
     coordinator: &Coordinator,
     term: Term,
-    pull_back: OffsetTruncation,
+    truncation: OffsetTruncation,
 ) -> ItemResult<CommittedOffset> {
-    let (group, partition) = (pull_back.group.clone(), pull_back.partition);
-    let body = Command::Groups(GroupCommand::PullBackOffset(pull_back)).encode();
+    let (group, partition) = (truncation.group.clone(), truncation.partition);
+    let body = Command::Groups(GroupCommand::TruncateOffset(truncation)).encode();
     let proposal = duolog_replication::Proposal { kind: EntryKind::Command, flush: FlushPolicy::Now, body };
     let unknown = || BrokerError::CoordinatorNotAvailable;
     let proposed = coordinator.replica.group().propose_as(term, proposal).await.map_err(|_| unknown())?;

@@ -38,7 +38,7 @@ pub(crate) async fn watch(metadata: Arc<MetadataCache>) {
         let silent = members.into_iter().map(|view| view.node_id).filter(|id| !reachable.contains_key(id)).collect();
         metadata.set_unreachable(silent);
         disks.extend(reachable.into_iter().map(|(node, disk)| (node, (disk, Instant::now()))));
-        disks.retain(|_, (_, heard_at)| heard_at.elapsed() < DISK_STATE_TTL);
+        disks.retain(|_, (_, received_at)| received_at.elapsed() < DISK_STATE_TTL);
         let is_time_for_leaders = turn.is_multiple_of(LEADER_PROBE_ROUNDS);
         let probes = metadata.replicas.all().map(|replica| {
             let disks = &disks;

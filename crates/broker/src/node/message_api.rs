@@ -129,12 +129,12 @@ impl MessageApi for Broker {
         self.0.replicas.cluster.nodes_with_publishers(topic).await
     }
 
-    async fn relay_to(&self, node: NodeId, topic: &str, question: Bytes) -> bool {
-        self.0.replicas.cluster.ask(node, topic, question).await
+    async fn relay_to(&self, node: NodeId, topic: &str, payload: Bytes) -> bool {
+        self.0.replicas.cluster.relay(node, topic, payload).await
     }
 
-    fn questions(&self) -> mpsc::Receiver<RelayRequest> {
-        self.0.replicas.cluster.questions()
+    fn relay_requests(&self) -> mpsc::Receiver<RelayRequest> {
+        self.0.replicas.cluster.relay_requests()
     }
 
     async fn recall(&self, handle: DeferredHandle) -> ItemResult<()> {

@@ -180,6 +180,6 @@ fn spawn_replica_tasks(services: &Services, (replica, sequencer_queues, pop_upda
     let (interval, age_ms) = (every(settings.offsets_retention_check_interval_ms), age(settings.offsets_retention_ms));
     tasks.spawn("offset-expiry", Some(id), group::expire(groups.clone(), groups.shards[&id].clone(), interval, age_ms));
     tasks.spawn("delayed-delivery", Some(id), deferred::deliver(deferred.clone(), replica.clone()));
-    tasks.spawn("deferred-cleanup", Some(id), deferred::forget(replica.clone()));
+    tasks.spawn("deferred-cleanup", Some(id), deferred::clean_up(replica.clone()));
     tasks.spawn("reconciler", Some(id), reconciler::reconcile(controller.clone(), replica));
 }

@@ -38,7 +38,7 @@ pub(crate) async fn acknowledge(
     let mut results = vec![Ok(()); receipts.len()];
     for (partition, locations) in by_partition {
         let wanted: Vec<ReceiptHandle> = locations.iter().map(|at| receipts[*at]).collect();
-        match settle(service, group, partition, &wanted).await {
+        match acknowledge_partition(service, group, partition, &wanted).await {
             Ok(good) => {
                 for (at, is_good) in locations.into_iter().zip(good) {
                     results[at] = if is_good { Ok(()) } else { Err(bad_receipt()) };
@@ -51,7 +51,7 @@ pub(crate) async fn acknowledge(
 }
 
 /// Settles messages of one partition. Once that is committed, returns which receipts were valid.
-pub(super) async fn settle(
+pub(super) async fn acknowledge_partition(
     service: &PopService,
     group: &GroupId,
     partition: TopicPartition,
@@ -61,9 +61,9 @@ pub(super) async fn settle(
     let receipts: Vec<_> = receipts.iter().map(|receipt| (receipt.delivery, receipt.offset)).collect();
     let mut queue = handle.lock().await;
     let has_orders = queue.pop.has_orders();
-    let (mut good, update) = queue.pop.settle(&receipts);
-    let settled = receipts.iter().zip(&good).filter(|(_, is_good)| **is_good);
-    service.queues(&replica).record_acked(&queue, settled.map(|(receipt, _)| *receipt));
+    let (mut good, update) = queue.pop.acknowledge(&receipts);
+    let acknowledged = receipts.iter().zip(&good).filter(|(_, is_good)| **is_good);
+    service.queues(&replica).record_acked(&queue, acknowledged.map(|(receipt, _)| *receipt));
     for (is_good, receipt) in good.iter_mut().zip(&receipts) {
         *is_good = *is_good || service.queues(&replica).was_acked(*receipt);
     }
@@ -146,7 +146,8 @@ async fn move_to_new_delivery(
         // A renewal may race with the acknowledgement of its message and is then a no-op.
         let was_acked = service.queues(&replica).was_acked((receipt.delivery, receipt.offset));
         drop(queue);
-        let is_done = was_acked && settle(service, group, receipt.partition, &[receipt]).await? == [true];
+        let is_done =
+            was_acked && acknowledge_partition(service, group, receipt.partition, &[receipt]).await? == [true];
         return if is_done { Ok(receipt) } else { Err(bad_receipt()) };
     }
     let update = change(&mut queue, (receipt.delivery, receipt.offset), delivery);

@@ -39,9 +39,9 @@ mod tests {
     #[test]
     fn oldest_receipts_are_evicted() {
         let receipt = |number: usize| (DeliveryId(1 << 100), Offset(i64::try_from(number).unwrap()));
-        let mut settled = AckedReceipts::default();
-        (0..=2 * GENERATION).for_each(|number| settled.insert(receipt(number)));
-        let known = [GENERATION - 1, GENERATION, 2 * GENERATION].map(|number| settled.contains(receipt(number)));
+        let mut acknowledged = AckedReceipts::default();
+        (0..=2 * GENERATION).for_each(|number| acknowledged.insert(receipt(number)));
+        let known = [GENERATION - 1, GENERATION, 2 * GENERATION].map(|number| acknowledged.contains(receipt(number)));
         assert_eq!(known, [false, true, true]);
     }
 }

@@ -7,7 +7,7 @@ use duolog_record::group::GroupId;
 use duolog_record::{BatchBuilder, BuildError, Record, RecordHeader};
 use duolog_types::{TimestampMs, limits};
 
-use super::ack::{LedQueue, led, settle};
+use super::ack::{LedQueue, acknowledge_partition, led};
 use super::{bad_receipt, locate, read};
 use crate::api::messages::{BORN_TIME_HEADER, ReceiptHandle, dead_letter_topic};
 use crate::api::properties::ORIGIN_TOPIC_HEADER;
@@ -36,7 +36,7 @@ pub(crate) async fn dead_letter(service: &PopService, group: &GroupId, receipt: 
     match disk_read::from_offset(&replica, receipt.partition, receipt.offset, read).await? {
         Some(record) => move_to_dead_letters(service, group, receipt, record).await,
         // Retention has deleted the record.
-        None => settle(service, group, receipt.partition, &[receipt]).await.map(drop),
+        None => acknowledge_partition(service, group, receipt.partition, &[receipt]).await.map(drop),
     }
 }
 
@@ -65,7 +65,7 @@ async fn move_to_dead_letters(
     let records = letter(&origin.topic.row.name, receipt, record, now())?;
     let produce = ProducePartition { topic: TopicRef::Name(topic), partition, records };
     produce_own(&service.partitions, produce, internal_topics::TIMEOUT_MS).await?;
-    settle(service, group, receipt.partition, &[receipt]).await?;
+    acknowledge_partition(service, group, receipt.partition, &[receipt]).await?;
     service.trace(&name, (receipt.partition, receipt.offset), || TraceKind::DeadLetter);
     Ok(())
 }

@@ -190,7 +190,7 @@ async fn expire_idle(service: &PopService, replica: &Replica) -> ItemResult<()> 
     for (group, partition) in idle {
         tracing::info!(consumer_group = %group, %partition, "expiring an idle consumer of a broadcasting group");
         let LedQueue { replica, handle } = led(service, &group, partition).await?;
-        service.queues(&replica).forget(&mut *handle.lock().await).await?;
+        service.queues(&replica).delete(&mut *handle.lock().await).await?;
     }
     Ok(())
 }

@@ -111,7 +111,7 @@ struct Inner {
     in_flight: usize,
     has_failed: bool,
     /// Receipts settled in this epoch, including unapplied ones.
-    settled: AckedReceipts,
+    acknowledged: AckedReceipts,
 }
 
 impl Inner {
@@ -201,13 +201,13 @@ impl PopQueues {
     pub(super) fn record_acked(&self, queue: &Queue, receipts: impl Iterator<Item = (DeliveryId, Offset)>) {
         let mut inner = self.inner.lock();
         if inner.queue_epoch == Some(queue.queue_epoch) {
-            receipts.for_each(|receipt| inner.settled.insert(receipt));
+            receipts.for_each(|receipt| inner.acknowledged.insert(receipt));
         }
     }
 
     /// Whether this receipt was settled recently. That is committed once a change that is submitted after this call is applied.
     pub(super) fn was_acked(&self, receipt: (DeliveryId, Offset)) -> bool {
-        self.inner.lock().settled.contains(receipt)
+        self.inner.lock().acknowledged.contains(receipt)
     }
 
     /// Whether updates of this epoch may still be proposed.
@@ -224,7 +224,7 @@ impl PopQueues {
         inner.in_flight = inner.in_flight.saturating_sub(count);
         if !is_applied && inner.queue_epoch == Some(queue_epoch) {
             inner.queues.clear();
-            inner.settled = AckedReceipts::default();
+            inner.acknowledged = AckedReceipts::default();
             inner.has_failed = true;
             inner.queue_epoch = Some(QueueEpoch { number: queue_epoch.number + 1, ..queue_epoch });
         }
@@ -234,10 +234,10 @@ impl PopQueues {
     }
 
     /// Deletes a group's state in a partition. Current holders of the queue are rejected and start fresh on retry.
-    pub(super) async fn forget(&self, queue: &mut Queue) -> ItemResult<()> {
+    pub(super) async fn delete(&self, queue: &mut Queue) -> ItemResult<()> {
         let (group, partition) = (queue.pop.group().clone(), queue.pop.partition());
         let mut update = PopUpdate::new(group.clone(), partition);
-        update.forget = true;
+        update.delete = true;
         let applied = self.submit(queue, update);
         applied.await.map_err(|_| BrokerError::LeaderNotAvailable)??;
         let mut inner = self.inner.lock();
@@ -285,15 +285,15 @@ mod tests {
         let last = response(&mut queue, "again", 11);
         for id in 100..5_000 {
             assert_eq!(queue.delivery_of_attempt("again"), Some(last.0), "{id}");
-            let settled = response(&mut queue, &id.to_string(), id);
-            queue.pop.settle(&[settled]);
+            let acknowledged = response(&mut queue, &id.to_string(), id);
+            queue.pop.acknowledge(&[acknowledged]);
         }
         assert!(
             queue.delivery_of_attempt.len() <= 2 * ATTEMPTS_REMEMBERED.start(),
             "{}",
             queue.delivery_of_attempt.len()
         );
-        queue.pop.settle(&[last]);
+        queue.pop.acknowledge(&[last]);
         for id in 5_000..5_100 {
             response(&mut queue, &id.to_string(), id);
         }

@@ -81,7 +81,7 @@ pub(crate) async fn receive(service: &PopService, request: Receive) -> ItemResul
             return Err(error);
         }
         if !popped.delivered.is_empty() || Instant::now() >= deadline {
-            undelivered.forget();
+            undelivered.disarm();
             return Ok(popped.delivered);
         }
         if registrations.is_empty() {
@@ -236,8 +236,8 @@ async fn pop_partition(
     let taken: Vec<Taken> = acquisition.taken().filter(|taken| found.contains_key(&taken.offset)).collect();
     let exhausted: Vec<Offset> = acquisition.exhausted().collect();
     let [delivery, aside, released] = rand::random::<[u128; 3]>().map(DeliveryId);
-    let keeper = request.auto_renew.then(|| request.consumer.client_id.clone());
-    let out = (delivery, after(request.invisible_ms), keeper);
+    let renewer = request.auto_renew.then(|| request.consumer.client_id.clone());
+    let out = (delivery, after(request.invisible_ms), renewer);
     let update = queue.pop.deliver(acquisition, out, (aside, after(RETRY_MS)), released);
     popped.next_due = popped.next_due.into_iter().chain(queue.pop.next_due(now)).min();
     let Some(update) = update else {

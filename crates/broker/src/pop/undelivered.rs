@@ -33,7 +33,7 @@ impl<'a> Undelivered<'a> {
     }
 
     /// Disarms the guard: the response is being returned, or nothing is in flight.
-    pub(super) fn forget(&mut self) {
+    pub(super) fn disarm(&mut self) {
         self.receipts.clear();
     }
 }

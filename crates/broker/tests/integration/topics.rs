@@ -37,7 +37,7 @@ fn recreated_topic_keeps_its_placement() {
 fn request_twice(
     prepare: impl FnOnce(&Node),
     partitions: usize,
-    ask: impl Fn(&Node) -> Result<(), BrokerError> + Sync,
+    request: impl Fn(&Node) -> Result<(), BrokerError> + Sync,
 ) -> BrokerError {
     let disk = SimDisk::new();
     let node = Node::start_with(|_, options| options.disk = Arc::new(disk.process()));
@@ -48,9 +48,9 @@ fn request_twice(
     // The hosting groups are one flush behind the catalog.
     disk.set_flush_delay(Duration::from_millis(200));
     let rejection = std::thread::scope(|scope| {
-        scope.spawn(|| ask(&node).unwrap());
+        scope.spawn(|| request(&node).unwrap());
         until("the catalog has it", || node.broker.topic(&topic).is_ok_and(|view| view.partitions.len() == partitions));
-        let rejection = ask(&node).unwrap_err();
+        let rejection = request(&node).unwrap_err();
         let hosts = node.hosts(&topic);
         for (replica, before) in replicas.iter().zip(before).filter(|(replica, _)| hosts.contains(&replica.id())) {
             assert!(replica.log().flushed() > before, "{rejection:?} before broker group {} had it", replica.id());

@@ -77,7 +77,7 @@ pub enum ClientError {
 
 impl ClientError {
     /// Builds the error for a Kafka error code; `message` is the node's error message.
-    pub(crate) fn refused(what: impl Into<String>, code: ResponseError, message: Option<&str>) -> Self {
+    pub(crate) fn rejected(what: impl Into<String>, code: ResponseError, message: Option<&str>) -> Self {
         let message = message.filter(|message| !message.is_empty()).unwrap_or_else(|| meaning(code)).to_owned();
         Self::Rejected { what: what.into(), code, message }
     }

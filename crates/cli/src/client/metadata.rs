@@ -56,7 +56,7 @@ impl Client {
             let response = self.metadata(Some(&[name.to_owned()])).await?;
             match response.topics.first() {
                 Some(topic) => topic_info(topic),
-                None => Err(ClientError::refused(topic_label(name), ResponseError::UnknownTopicOrPartition, None)),
+                None => Err(ClientError::rejected(topic_label(name), ResponseError::UnknownTopicOrPartition, None)),
             }
         })
         .await

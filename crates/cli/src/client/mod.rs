@@ -256,7 +256,7 @@ async fn once_known<T>(
 fn check(what: impl FnOnce() -> String, code: i16, message: Option<&StrBytes>) -> Result<(), ClientError> {
     match ResponseError::try_from_code(code) {
         None => Ok(()),
-        Some(code) => Err(ClientError::refused(what(), code, message.map(StrBytes::as_str))),
+        Some(code) => Err(ClientError::rejected(what(), code, message.map(StrBytes::as_str))),
     }
 }
 

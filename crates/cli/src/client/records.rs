@@ -164,7 +164,7 @@ impl Client {
         let known = known.ok_or_else(|| {
             let message = format!("the topic has partitions 0 to {}", info.partitions.len().saturating_sub(1));
             // Not UNKNOWN_TOPIC_OR_PARTITION, which is retriable.
-            ClientError::refused(partition_label(topic, partition), ResponseError::InvalidPartitions, Some(&message))
+            ClientError::rejected(partition_label(topic, partition), ResponseError::InvalidPartitions, Some(&message))
         })?;
         let leader = known.leader.ok_or_else(|| ClientError::NoLeader { what: partition_label(topic, partition) })?;
         self.leaders.lock().insert(key, leader);
@@ -181,7 +181,7 @@ fn complete_batches(topic: &str, partition: i32, mut records: Bytes) -> Result<V
     let corrupt = |error: duolog_record::BatchError| {
         let message = format!("fetched a corrupt record batch: {error}");
         // Not KAFKA_STORAGE_ERROR, which is retriable.
-        ClientError::refused(partition_label(topic, partition), ResponseError::InvalidRecord, Some(&message))
+        ClientError::rejected(partition_label(topic, partition), ResponseError::InvalidRecord, Some(&message))
     };
     let mut batches = Vec::new();
     while let Some(length) = records.get(8..12) {

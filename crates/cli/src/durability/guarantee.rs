@@ -22,7 +22,7 @@ const TAIL: &str = "unreplicated records may be lost";
 const INTERVAL: &str = "the last flush interval may be lost";
 
 /// The guarantees with three or more replicas.
-pub(super) fn promise(durability: Durability) -> Guarantee {
+pub(super) fn guarantee(durability: Durability) -> Guarantee {
     let (ack_point, answered_when) = match durability.ack_point() {
         AckPoint::Committed => ("committed", "on the disks of a quorum"),
         AckPoint::Received => ("received", "in the page cache of a quorum"),
@@ -69,7 +69,7 @@ mod tests {
         let rows = Durability::ALL.map(|mode| {
             let Guarantee {
                 ack_point, kill_of_minority, power_loss_of_one_machine, power_loss_of_all_machines, ..
-            } = promise(mode);
+            } = guarantee(mode);
             (ack_point, kill_of_minority, power_loss_of_one_machine, power_loss_of_all_machines)
         });
         assert_eq!(

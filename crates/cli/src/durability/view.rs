@@ -7,7 +7,7 @@ use anyhow::ensure;
 use duolog_types::Durability;
 use serde::Serialize;
 
-use super::guarantee::{Guarantee, note, promise};
+use super::guarantee::{Guarantee, guarantee, note};
 use super::report::{Exposure, NodeReport};
 use crate::output::{Table, list};
 
@@ -29,7 +29,7 @@ struct TopicView {
     /// Partitions whose leader responded. The exposure covers only these.
     partitions_seen: usize,
     /// `None` for a mode unknown to this command.
-    promise: Option<Guarantee>,
+    guarantee: Option<Guarantee>,
     note: Option<String>,
     exposure: Losses,
     /// The exposure per leader.
@@ -73,7 +73,7 @@ impl View {
                         replicas: topic.replicas,
                         partitions: topic.partitions,
                         partitions_seen: 0,
-                        promise: mode.map(promise),
+                        guarantee: mode.map(guarantee),
                         note: note(topic.replicas).or(topic.acks_select_replication.then(|| ACKS_NOTE.to_owned())),
                         exposure: Losses::default(),
                         leaders: Vec::new(),
@@ -169,13 +169,13 @@ impl View {
         ]);
         let mut seen = BTreeSet::new();
         for topic in &self.topics {
-            let Some(promise) = topic.promise.as_ref().filter(|_| seen.insert(&topic.durability)) else { continue };
+            let Some(guarantee) = topic.guarantee.as_ref().filter(|_| seen.insert(&topic.durability)) else { continue };
             table.row(vec![
                 topic.durability.clone(),
-                format!("{}: {}", promise.ack_point, promise.answered_when),
-                promise.kill_of_minority.to_owned(),
-                promise.power_loss_of_one_machine.to_owned(),
-                promise.power_loss_of_all_machines.to_owned(),
+                format!("{}: {}", guarantee.ack_point, guarantee.answered_when),
+                guarantee.kill_of_minority.to_owned(),
+                guarantee.power_loss_of_one_machine.to_owned(),
+                guarantee.power_loss_of_all_machines.to_owned(),
             ]);
         }
         table
@@ -225,7 +225,7 @@ mod tests {
         let json = serde_json::to_value(&view).unwrap();
         assert_eq!(json["topics"][0]["exposure"]["power_loss"]["age_ms"], 30);
         assert_eq!(json["topics"][0]["leaders"][1]["leader_loss"]["bytes"], 200);
-        assert_eq!(json["topics"][0]["promise"]["ack_point"], "appended");
+        assert_eq!(json["topics"][0]["guarantee"]["ack_point"], "appended");
     }
 
     #[test]

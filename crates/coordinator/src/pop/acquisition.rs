@@ -230,25 +230,25 @@ impl PopQueue {
     pub fn deliver(
         &mut self,
         acquisition: Acquisition,
-        (id, due, keeper): (DeliveryId, TimestampMs, Option<String>),
+        (id, due, renewer): (DeliveryId, TimestampMs, Option<String>),
         (aside_id, aside_due): (DeliveryId, TimestampMs),
         released_id: DeliveryId,
     ) -> Option<PopUpdate> {
         let Acquisition { mut update, now, messages, exhausted, missed, held, released, .. } = acquisition;
         if !messages.is_empty() {
-            update.added.push((id, DeliveryRow { due, keeper, messages }));
+            update.added.push((id, DeliveryRow { due, renewer, messages }));
         }
         let aside = [exhausted, missed].concat();
         if !aside.is_empty() {
-            update.added.push((aside_id, DeliveryRow { due: aside_due, keeper: None, messages: aside }));
+            update.added.push((aside_id, DeliveryRow { due: aside_due, renewer: None, messages: aside }));
         }
         if !released.is_empty() {
-            update.added.push((released_id, DeliveryRow { due: now, keeper: None, messages: released }));
+            update.added.push((released_id, DeliveryRow { due: now, renewer: None, messages: released }));
         }
         if !held.is_empty() {
             let mut row = self.deliveries.get(&HELD).cloned().unwrap_or(DeliveryRow {
                 due: TimestampMs(0),
-                keeper: None,
+                renewer: None,
                 messages: Vec::new(),
             });
             row.messages.extend(held);

@@ -1,7 +1,7 @@
 //! Pop consumption: the per-message delivery state of one consumer group in one partition.
 //!
 //! ```text
-//!  records ──▶ offer ─┬─ taken ──▶ delivery ──▶ settle (acknowledged, dead letter)
+//!  records ──▶ offer ─┬─ taken ──▶ delivery ──▶ acknowledge (also a dead letter)
 //!      ▲              ├─ skipped (does not match the filter)
 //!   cursor            └─ held (FIFO: an earlier message of its message group is pending)
 //!                                     │

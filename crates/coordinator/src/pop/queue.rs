@@ -19,7 +19,7 @@ const CROSSED_MS: i64 = 5_000;
 
 /// The pop state of a consumer group in a partition.
 ///
-/// Invariants: `due`, `lowest`, `orders` and `keepers` are indexes of `deliveries`; a message is in at most one
+/// Invariants: `due`, `lowest`, `orders` and `renewers` are indexes of `deliveries`; a message is in at most one
 /// delivery; all pending messages are below the cursor.
 #[derive(Debug)]
 pub struct PopQueue {
@@ -34,7 +34,7 @@ pub struct PopQueue {
     lowest: BTreeSet<(Offset, DeliveryId)>,
     pub(super) orders: Orders,
     /// Auto-renewed deliveries, by the consumer whose heartbeats renew them.
-    keepers: BTreeMap<String, BTreeMap<DeliveryId, ResponseStatus>>,
+    renewers: BTreeMap<String, BTreeMap<DeliveryId, ResponseStatus>>,
     pub(super) bounds: Bounds,
 }
 
@@ -81,7 +81,7 @@ impl PopQueue {
             due: BTreeSet::new(),
             lowest: BTreeSet::new(),
             orders: Orders::default(),
-            keepers: BTreeMap::new(),
+            renewers: BTreeMap::new(),
             bounds: Bounds::default(),
         };
         for (id, row) in state.deliveries {
@@ -129,7 +129,7 @@ impl PopQueue {
     /// Moves the cursor and treats all pending messages as consumed. The update is small regardless of their number.
     pub fn seek(&mut self, offset: Offset, now: TimestampMs) -> PopUpdate {
         let mut update = PopUpdate::new(self.group.clone(), self.partition);
-        update.forget = true;
+        update.delete = true;
         update.cursor = Some(PopCursorRow { offset, at: now });
         let empty = Self::load(self.group.clone(), self.partition, offset, PopState::default());
         *self = empty.with_bounds(self.bounds);
@@ -182,22 +182,22 @@ impl PopQueue {
     }
 
     /// Settles messages. Returns whether each receipt handle was valid, in order, and the update.
-    pub fn settle(&mut self, receipts: &[(DeliveryId, Offset)]) -> (Vec<bool>, PopUpdate) {
+    pub fn acknowledge(&mut self, receipts: &[(DeliveryId, Offset)]) -> (Vec<bool>, PopUpdate) {
         let mut update = PopUpdate::new(self.group.clone(), self.partition);
-        let mut settle = |(id, offset): &(DeliveryId, Offset)| {
+        let mut acknowledge = |(id, offset): &(DeliveryId, Offset)| {
             let is_valid = self.is_out(*id, *offset) && self.remove(*id, *offset, &mut update).is_some();
             if is_valid {
                 self.mark_received(*id);
             }
             is_valid
         };
-        let good = receipts.iter().map(&mut settle).collect();
+        let good = receipts.iter().map(&mut acknowledge).collect();
         (good, update)
     }
 
     fn mark_received(&mut self, id: DeliveryId) {
-        if let Some(keeper) = self.deliveries.get(&id).and_then(|row| row.keeper.clone()) {
-            let status = self.keepers.entry(keeper).or_default().entry(id).or_insert(ResponseStatus::Unknown);
+        if let Some(renewer) = self.deliveries.get(&id).and_then(|row| row.renewer.clone()) {
+            let status = self.renewers.entry(renewer).or_default().entry(id).or_insert(ResponseStatus::Unknown);
             if !matches!(status, ResponseStatus::Received(_)) {
                 *status = ResponseStatus::Received(None);
             }
@@ -206,8 +206,8 @@ impl PopQueue {
 
     /// Records the connection on which a delivery's response is sent.
     pub fn delivered_over(&mut self, id: DeliveryId, connection: ConnectionId) {
-        if let Some(keeper) = self.deliveries.get(&id).and_then(|row| row.keeper.clone()) {
-            self.keepers.entry(keeper).or_default().insert(id, ResponseStatus::SentOn(connection));
+        if let Some(renewer) = self.deliveries.get(&id).and_then(|row| row.renewer.clone()) {
+            self.renewers.entry(renewer).or_default().insert(id, ResponseStatus::SentOn(connection));
         }
     }
 
@@ -234,9 +234,9 @@ impl PopQueue {
         new: DeliveryId,
         now: TimestampMs,
     ) -> Option<PopUpdate> {
-        let keeper = self.deliveries.get(&receipt.0).and_then(|row| row.keeper.clone());
+        let renewer = self.deliveries.get(&receipt.0).and_then(|row| row.renewer.clone());
         let update = self.redeliver(receipt, new, now, 1);
-        let status = keeper.and_then(|keeper| self.keepers.get_mut(&keeper)?.get_mut(&receipt.0));
+        let status = renewer.and_then(|renewer| self.renewers.get_mut(&renewer)?.get_mut(&receipt.0));
         if let Some(status) = status
             && matches!(status, ResponseStatus::SentOn(_))
         {
@@ -255,7 +255,7 @@ impl PopQueue {
         let mut update = PopUpdate::new(self.group.clone(), self.partition);
         let mut message = self.is_out(id, offset).then(|| self.remove(id, offset, &mut update)).flatten()?;
         message.attempts = message.attempts.saturating_sub(uncounted);
-        let row = DeliveryRow { due, keeper: None, messages: vec![message] };
+        let row = DeliveryRow { due, renewer: None, messages: vec![message] };
         self.insert(new, row.clone());
         update.added.push((new, row));
         Some(update)
@@ -286,11 +286,11 @@ impl PopQueue {
 
     /// Handles a heartbeat: renews the consumer's received deliveries that are due soon. A delivery renewed for
     /// `ms_max` is left to time out, because the consumer may have lost track of it.
-    pub fn keep(&mut self, keeper: &str, connection: ConnectionId, renewal: Renewal) -> PopUpdate {
+    pub fn keep(&mut self, renewer: &str, connection: ConnectionId, renewal: Renewal) -> PopUpdate {
         let Renewal { now, before, due, ms_max } = renewal;
         let mut update = PopUpdate::new(self.group.clone(), self.partition);
-        for (id, status) in self.keepers.get_mut(keeper).into_iter().flatten() {
-            let row = self.deliveries.get_mut(id).expect("keepers name deliveries");
+        for (id, status) in self.renewers.get_mut(renewer).into_iter().flatten() {
+            let row = self.deliveries.get_mut(id).expect("renewers name deliveries");
             let is_due_soon = row.due < before;
             // Mark it as received early, because the consumer may reconnect before it is due. The due time gives the
             // age, assuming that the invisible time equals the renewal period.
@@ -307,10 +307,10 @@ impl PopQueue {
     }
 
     /// Handles a consumer's shutdown: its deliveries become due no later than `due`.
-    pub fn release(&mut self, keeper: &str, due: TimestampMs) -> PopUpdate {
+    pub fn release(&mut self, renewer: &str, due: TimestampMs) -> PopUpdate {
         let mut update = PopUpdate::new(self.group.clone(), self.partition);
-        for id in self.keepers.get(keeper).into_iter().flat_map(BTreeMap::keys) {
-            let row = self.deliveries.get_mut(id).expect("keepers name deliveries");
+        for id in self.renewers.get(renewer).into_iter().flat_map(BTreeMap::keys) {
+            let row = self.deliveries.get_mut(id).expect("renewers name deliveries");
             if row.due > due {
                 reschedule(&mut self.due, (*id, row), due, &mut update);
             }
@@ -334,8 +334,8 @@ impl PopQueue {
         for message in &row.messages {
             self.orders.insert(message.order, message.offset);
         }
-        if let Some(keeper) = &row.keeper {
-            self.keepers.entry(keeper.clone()).or_default().insert(id, ResponseStatus::Unknown);
+        if let Some(renewer) = &row.renewer {
+            self.renewers.entry(renewer.clone()).or_default().insert(id, ResponseStatus::Unknown);
         }
         self.deliveries.insert(id, row);
     }
@@ -353,12 +353,12 @@ impl PopQueue {
         self.orders.remove(message.order, offset);
         if row.messages.is_empty() {
             self.due.remove(&(row.due, id));
-            if let Some(keeper) = &row.keeper
-                && let Some(kept) = self.keepers.get_mut(keeper)
+            if let Some(renewer) = &row.renewer
+                && let Some(kept) = self.renewers.get_mut(renewer)
             {
                 kept.remove(&id);
                 if kept.is_empty() {
-                    self.keepers.remove(keeper);
+                    self.renewers.remove(renewer);
                 }
             }
             self.deliveries.remove(&id);

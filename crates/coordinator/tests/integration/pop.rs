@@ -21,8 +21,8 @@ const BURIAL_MS: i64 = 50;
 /// Small enough for a few messages to reach.
 const NARROW: Bounds = Bounds { held_max: 3, ahead: 1 };
 
-fn connection_of(keeper: u8) -> ConnectionId {
-    ConnectionId(u64::from(keeper))
+fn connection_of(renewer: u8) -> ConnectionId {
+    ConnectionId(u64::from(renewer))
 }
 
 #[derive(Debug, Clone)]
@@ -32,7 +32,7 @@ enum Step {
     Receive {
         count: usize,
         invisible_ms: i64,
-        keeper: Option<u8>,
+        renewer: Option<u8>,
         /// Only this many redeliveries can be read. The rest are released and no new message is acquired.
         readable: Option<usize>,
     },
@@ -60,7 +60,7 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         8 => (0_u64..4, prop::bool::weighted(0.8)).prop_map(|(group, wanted)| Step::Append(group, wanted)),
         6 => (1_usize..6, 0_i64..200, prop::option::of(0_u8..2), prop::option::weighted(0.3, 0_usize..4))
-            .prop_map(|(count, invisible_ms, keeper, readable)| Step::Receive { count, invisible_ms, keeper, readable }),
+            .prop_map(|(count, invisible_ms, renewer, readable)| Step::Receive { count, invisible_ms, renewer, readable }),
         6 => (0_usize..64).prop_map(Step::Acknowledge),
         2 => (0_usize..64, 0_i64..100).prop_map(|(receipt, invisible_ms)| Step::Move { receipt, invisible_ms }),
         1 => (0_u8..2).prop_map(Step::Keep),
@@ -87,7 +87,7 @@ struct World {
     receipts: Vec<(DeliveryId, Offset)>,
     /// The due time of each pending message.
     due: BTreeMap<Offset, i64>,
-    settled: BTreeSet<Offset>,
+    acknowledged: BTreeSet<Offset>,
     /// Delivery count per message, excluding deliveries that never reached the consumer.
     attempts: BTreeMap<Offset, u32>,
     /// Messages that reached the maximum attempts, by their last delivery.
@@ -110,7 +110,7 @@ impl World {
             readable: usize::MAX,
             receipts: Vec::new(),
             due: BTreeMap::new(),
-            settled: BTreeSet::new(),
+            acknowledged: BTreeSet::new(),
             attempts: BTreeMap::new(),
             exhausted: Vec::new(),
         };
@@ -148,7 +148,7 @@ impl World {
         DeliveryId(self.next_id)
     }
 
-    fn receive(&mut self, count: usize, invisible_ms: i64, keeper: Option<u8>) {
+    fn receive(&mut self, count: usize, invisible_ms: i64, renewer: Option<u8>) {
         let mut taking = self.queue.take(TimestampMs(self.now), count, ATTEMPTS_MAX);
         let due_again: Vec<Offset> = taking.exhausted().chain(taking.taken().map(|taken| taken.offset)).collect();
         let is_too_much = due_again.len() > self.readable;
@@ -170,7 +170,7 @@ impl World {
         for message in &taken {
             let offset = message.offset;
             assert!(self.log[offset.0 as usize].1, "{offset} was not wanted");
-            assert!(!self.settled.contains(&offset), "{offset} was settled");
+            assert!(!self.acknowledged.contains(&offset), "{offset} was settled");
             assert!(self.due.get(&offset).is_none_or(|due| *due <= self.now), "{offset} is still invisible");
             let attempts = self.attempts.entry(offset).or_default();
             *attempts += 1;
@@ -183,15 +183,15 @@ impl World {
         let (delivery, burial, released) = (self.id(), self.id(), self.id());
         let due = self.now + invisible_ms;
         let dead_lettered_at = self.now + BURIAL_MS;
-        let kept_for = keeper.map(|keeper| keeper.to_string());
+        let kept_for = renewer.map(|renewer| renewer.to_string());
         let update = self.queue.deliver(
             taking,
             (delivery, TimestampMs(due), kept_for),
             (burial, TimestampMs(dead_lettered_at)),
             released,
         );
-        if let Some(keeper) = keeper {
-            self.queue.delivered_over(delivery, connection_of(keeper));
+        if let Some(renewer) = renewer {
+            self.queue.delivered_over(delivery, connection_of(renewer));
         }
         if let Some(update) = update {
             self.propose(update);
@@ -210,17 +210,17 @@ impl World {
     fn check_order(&self, offset: Offset, before: &[Offset]) {
         let Some(order) = self.log[offset.0 as usize].0 else { return };
         for (earlier, (other, is_wanted)) in (0..offset.0).map(Offset).zip(&self.log) {
-            let is_done = self.settled.contains(&earlier) || before.contains(&earlier);
+            let is_done = self.acknowledged.contains(&earlier) || before.contains(&earlier);
             assert!(*other != Some(order) || !is_wanted || is_done, "{offset} was delivered before {earlier}");
         }
     }
 
     fn acknowledge(&mut self, receipt: (DeliveryId, Offset)) {
         let is_out = self.queue.is_out(receipt.0, receipt.1);
-        let (good, update) = self.queue.settle(&[receipt, (receipt.0, Offset(9_999))]);
+        let (good, update) = self.queue.acknowledge(&[receipt, (receipt.0, Offset(9_999))]);
         assert_eq!(good, [is_out, false]);
         if is_out {
-            self.settled.insert(receipt.1);
+            self.acknowledged.insert(receipt.1);
             self.due.remove(&receipt.1);
             self.propose(update);
         } else {
@@ -231,9 +231,9 @@ impl World {
     fn run(&mut self, step: Step) {
         match step {
             Step::Append(group, is_wanted) => self.log.push(((group > 0).then_some(group), is_wanted)),
-            Step::Receive { count, invisible_ms, keeper, readable } => {
+            Step::Receive { count, invisible_ms, renewer, readable } => {
                 self.readable = readable.unwrap_or(usize::MAX);
-                self.receive(count, invisible_ms, keeper);
+                self.receive(count, invisible_ms, renewer);
                 self.readable = usize::MAX;
             }
             Step::Acknowledge(at) if !self.receipts.is_empty() => {
@@ -278,10 +278,10 @@ impl World {
                 }
             }
             Step::Acknowledge(_) | Step::Move { .. } | Step::Resend(_) | Step::ReleaseMessage(_) => {}
-            Step::Keep(keeper) => {
+            Step::Keep(renewer) => {
                 let (before, due) = (TimestampMs(self.now + 50), TimestampMs(self.now + 300));
                 let renewal = Renewal { now: TimestampMs(self.now), before, due, ms_max: i64::MAX };
-                let update = self.queue.keep(&keeper.to_string(), connection_of(keeper), renewal);
+                let update = self.queue.keep(&renewer.to_string(), connection_of(renewer), renewal);
                 for (id, due) in &update.extended {
                     for message in self.queue.delivery(*id) {
                         self.due.insert(message.offset, due.0);
@@ -291,8 +291,8 @@ impl World {
                     self.propose(update);
                 }
             }
-            Step::Release(keeper) => {
-                let update = self.queue.release(&keeper.to_string(), TimestampMs(self.now + 20));
+            Step::Release(renewer) => {
+                let update = self.queue.release(&renewer.to_string(), TimestampMs(self.now + 20));
                 for (id, due) in &update.extended {
                     for message in self.queue.delivery(*id) {
                         assert!(self.due[&message.offset] > due.0, "no due time is extended");
@@ -313,7 +313,7 @@ impl World {
             Step::Seek(by) => self.seek(by),
             Step::Expire => {
                 let mut update = PopUpdate::new(group(), TP);
-                update.forget = true;
+                update.delete = true;
                 self.propose(update);
                 self.queue = self.load();
                 assert_eq!(self.queue.cursor(), Offset(0));
@@ -333,7 +333,7 @@ impl World {
 
     /// Messages before the offset are settled; all others are delivered again.
     fn begin_at(&mut self, offset: Offset) {
-        self.settled = (0..offset.0).map(Offset).collect();
+        self.acknowledged = (0..offset.0).map(Offset).collect();
         self.due.clear();
         self.attempts.clear();
         self.exhausted.clear();
@@ -348,7 +348,7 @@ impl World {
     }
 
     /// Runs well-behaved consumers until the queue is drained.
-    fn settle_all(&mut self) {
+    fn acknowledge_all(&mut self) {
         for _ in 0..10_000 {
             self.now += 1_000;
             let before = self.receipts.len();
@@ -365,7 +365,7 @@ impl World {
         }
         let wanted = (0..).map(Offset).zip(&self.log).filter(|(_, (_, is_wanted))| *is_wanted);
         for (offset, _) in wanted {
-            assert!(self.settled.contains(&offset), "{offset} was lost");
+            assert!(self.acknowledged.contains(&offset), "{offset} was lost");
         }
         assert!(self.queue.deliveries().is_empty());
     }
@@ -381,7 +381,7 @@ proptest! {
             world.run(step);
             world.check();
         }
-        world.settle_all();
+        world.acknowledge_all();
     }
 }
 
@@ -397,7 +397,7 @@ fn blocked_message_is_delivered_after_group_head_is_acked() {
     assert_eq!(world.receipts.iter().map(|(_, offset)| offset.0).collect::<Vec<_>>(), [0, 2]);
     assert_eq!(world.queue.pending(), 4);
     let forged = (DeliveryId(0), Offset(1));
-    assert_eq!(world.queue.settle(&[forged]), (vec![false], PopUpdate::new(group(), TP)));
+    assert_eq!(world.queue.acknowledge(&[forged]), (vec![false], PopUpdate::new(group(), TP)));
     assert_eq!(world.queue.move_message(forged, DeliveryId(99), TimestampMs(1)), None);
     world.acknowledge(world.receipts[0]);
     world.queue = world.load();
@@ -422,7 +422,7 @@ fn rest_of_lost_response_waits_for_other_consumers_messages() {
     take(&mut queue, 2, 3, 10);
     assert!(queue.may_resend(DeliveryId(2)));
     assert!(!queue.may_resend(DeliveryId(1)), "the first three are in another delivery");
-    queue.settle(&[0, 1, 2].map(|offset| (DeliveryId(2), Offset(offset))));
+    queue.acknowledge(&[0, 1, 2].map(|offset| (DeliveryId(2), Offset(offset))));
     assert!(queue.may_resend(DeliveryId(1)) && !queue.may_resend(DeliveryId(2)));
 }
 
@@ -470,7 +470,7 @@ fn heartbeat_renews_only_deliveries_of_its_connection() {
     assert_eq!(live(&mut queue, 1, 30), [7], "the others may be lost");
     // Once received, a delivery is renewed over any connection.
     assert_eq!(live(&mut queue, 3, 60), [7]);
-    queue.settle(&[(DeliveryId(9), Offset(4))]);
+    queue.acknowledge(&[(DeliveryId(9), Offset(4))]);
     assert_eq!(live(&mut queue, 3, 90), [7, 9], "a message of it is settled, so it was received");
 }
 

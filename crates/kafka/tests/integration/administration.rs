@@ -373,10 +373,10 @@ async fn the_system_group_is_kafkas_metadata_quorum() {
         let ends: Vec<_> = quorum.current_voters.iter().map(|v| (v.replica_id.0, v.log_end_offset)).collect();
         assert_eq!(ends, [(0, 95), (1, 99), (2, -1)]);
         assert_eq!((quorum.observers.len(), quorum.observers[0].replica_id), (1, BrokerId(3)));
-        let heard: Vec<_> = quorum.current_voters.iter().map(|v| v.last_fetch_timestamp > 0).collect();
+        let has_fetched: Vec<_> = quorum.current_voters.iter().map(|v| v.last_fetch_timestamp > 0).collect();
         let caught_up: Vec<_> = quorum.current_voters.iter().map(|v| v.last_caught_up_timestamp > 0).collect();
         let has_times = version >= 1;
-        assert_eq!(heard, [has_times, false, false]);
+        assert_eq!(has_fetched, [has_times, false, false]);
         assert_eq!(caught_up, [false, has_times, false]);
         assert_eq!(quorum.observers[0].last_caught_up_timestamp > 0, has_times);
         assert_eq!(response.nodes.len(), if version >= 2 { 3 } else { 0 });

@@ -78,14 +78,14 @@ async fn metadata_by_name_by_id_all_none_and_on_first_use() {
     let broker = FakeBroker::new().with_topic("a", 2).with_topic("b", 1);
     let (server, mut client) = TestServer::with_client(broker.clone()).await;
     for version in 0..=13 {
-        let ask = |topic: &str| MetadataRequestTopic::default().with_name(Some(name(topic)));
+        let requested_topic = |topic: &str| MetadataRequestTopic::default().with_name(Some(name(topic)));
         let may_not_create = |topics| {
             let request = MetadataRequest::default().with_topics(topics);
             if version >= 4 { request.with_allow_auto_topic_creation(false) } else { request }
         };
         let all = client.call(version, may_not_create(if version == 0 { Some(Vec::new()) } else { None })).await;
         assert_eq!((all.brokers.len(), all.topics.len()), (3, 2), "version {version}");
-        let one = client.call(version, may_not_create(Some(vec![ask("a")]))).await;
+        let one = client.call(version, may_not_create(Some(vec![requested_topic("a")]))).await;
         let partition = &one.topics[0].partitions[1];
         assert_eq!(
             (partition.partition_index, partition.leader_id, partition.replica_nodes.len()),
@@ -99,7 +99,9 @@ async fn metadata_by_name_by_id_all_none_and_on_first_use() {
             assert_eq!((partition.leader_epoch, &partition.offline_replicas[..]), (7, &[BrokerId(1)][..]));
         }
         if version >= 4 {
-            let unknown = client.call(version, may_not_create(Some(vec![ask("c"), ask("not allowed")]))).await;
+            let unknown = client
+                .call(version, may_not_create(Some(vec![requested_topic("c"), requested_topic("not allowed")])))
+                .await;
             let codes: Vec<_> = unknown.topics.iter().map(|t| t.error_code).collect();
             let expected =
                 [ResponseError::UnknownTopicOrPartition, ResponseError::InvalidTopicException].map(|e| e.code());

@@ -210,9 +210,9 @@ async fn adopt(shared: &Shared, node: &NodeAddress, cluster_id: &str) -> Result<
     let mut request = Request::new(message);
     request.set_timeout(PROBE_TIMEOUT);
     let reply = client.adopt(request).await.map_err(|status| status.message().to_owned())?.into_inner();
-    if reply.refused.is_empty() {
+    if reply.rejection.is_empty() {
         Ok(())
     } else {
-        Err(format!("node {} rejected the cluster id: {}", node.id, reply.refused))
+        Err(format!("node {} rejected the cluster id: {}", node.id, reply.rejection))
     }
 }

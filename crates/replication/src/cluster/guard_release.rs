@@ -15,7 +15,7 @@ use crate::transport::codec::proto;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum age of a member's reported log id.
-const HEARD_VALID: Duration = Duration::from_secs(2);
+const PEER_LOG_ID_TTL: Duration = Duration::from_secs(2);
 
 /// The last log ids that the members reported since startup.
 #[derive(Debug, Default)]
@@ -38,7 +38,7 @@ impl PeerLogIds {
             && members.iter().filter(|member| member.voter).all(|member| {
                 self.0
                     .get(&(group, member.node_id))
-                    .is_some_and(|(last, at)| at.elapsed() < HEARD_VALID && candidate >= *last)
+                    .is_some_and(|(last, at)| at.elapsed() < PEER_LOG_ID_TTL && candidate >= *last)
             })
     }
 }
@@ -93,7 +93,7 @@ async fn step(
     for view in &members {
         let Some(status) = shared.query_status(group.id(), view.node_id, &view.member).await else { continue };
         let last = status.last.map(|id| Mark { term: id.term, index: id.index });
-        shared.heard().lock().note(group.id(), view.node_id, last);
+        shared.peer_log_ids().lock().note(group.id(), view.node_id, last);
         let term = |status: &proto::ReplicaStatusReply| status.vote.map_or(0, |vote| vote.term);
         if status.is_leader && leader.as_ref().is_none_or(|known| term(known) < term(&status)) {
             leader = Some(status);
@@ -113,7 +113,7 @@ async fn step(
             // There is no leader. This node may stand only if no member has a newer log, so no member holds an entry
             // that it lost.
             let own = group.log().last().map(|(term, index)| crate::model::type_config::raft_log_id(term.0, index.0));
-            let complete = shared.heard().lock().candidate_has_everything(group.id(), &members, own.as_ref());
+            let complete = shared.peer_log_ids().lock().candidate_has_everything(group.id(), &members, own.as_ref());
             update_election_flag(group, complete);
             Ok(())
         }

@@ -21,7 +21,7 @@ fn path(data_dir: &Path) -> PathBuf {
 }
 
 /// Returns the peers to use until the membership is loaded: the last known members, then the configured nodes.
-pub(crate) fn to_ask(options: &ClusterOptions) -> Vec<(NodeId, Member)> {
+pub(crate) fn nodes_to_probe(options: &ClusterOptions) -> Vec<(NodeId, Member)> {
     let known: Members = match files::read_json(&path(&options.data_dir)) {
         Ok(known) => known.unwrap_or_default(),
         Err(error) => {

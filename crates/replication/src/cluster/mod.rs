@@ -147,12 +147,12 @@ pub(crate) struct Shared {
     pub(crate) options: ClusterOptions,
     pub(crate) drop_received_marks: bool,
     pub(crate) hooks: Hooks,
-    pub(crate) questions: RelayRequests,
+    pub(crate) relay_requests: RelayRequests,
     pub(crate) drain: Drain,
     pub(crate) groups: BTreeMap<BrokerGroupId, Arc<RaftGroup>>,
     pub(crate) started: Instant,
     pub(crate) had_data: bool,
-    pub(crate) heard: Mutex<PeerLogIds>,
+    pub(crate) peer_log_ids: Mutex<PeerLogIds>,
     pub(crate) announced: Mutex<BTreeMap<u64, proto::Member>>,
     pub(crate) disk_space: watch::Receiver<DiskSpace>,
     pub(crate) tasks: Tasks,
@@ -259,14 +259,14 @@ impl Shared {
         *self.disk_space.borrow()
     }
 
-    pub(crate) fn heard(&self) -> &Mutex<PeerLogIds> {
-        &self.heard
+    pub(crate) fn peer_log_ids(&self) -> &Mutex<PeerLogIds> {
+        &self.peer_log_ids
     }
 
     /// Whether a guarded node may vote for this candidate: every voter responded recently, and none has a newer log.
     pub(crate) fn guarded_may_grant(&self, group: BrokerGroupId, candidate_last: Option<&RaftLogId>) -> bool {
         let members = self.groups.get(&group).map(|group| group.members()).unwrap_or_default();
-        self.heard.lock().candidate_has_everything(group, &members, candidate_last)
+        self.peer_log_ids.lock().candidate_has_everything(group, &members, candidate_last)
     }
 
     pub(crate) fn announced(&self, member: proto::Member) {

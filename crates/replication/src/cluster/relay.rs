@@ -27,9 +27,9 @@ pub struct RelayRequest {
     /// The request goes to one producer of this topic.
     pub topic: String,
     /// Payload, defined by the front end. If empty, the request only checks whether such a producer is connected.
-    pub question: Bytes,
+    pub payload: Bytes,
     /// Whether a client received the request.
-    pub asked: oneshot::Sender<bool>,
+    pub delivered: oneshot::Sender<bool>,
 }
 
 /// The queue of relayed requests.
@@ -44,11 +44,11 @@ impl RelayRequests {
     }
 
     /// Passes a request to the front end. Returns whether a client received it.
-    pub(crate) async fn pass(&self, request: proto::AskRequest) -> bool {
+    pub(crate) async fn pass(&self, request: proto::RelayRequest) -> bool {
         let Some(sender) = self.0.lock().clone() else { return false };
-        let (asked, response) = oneshot::channel();
-        let question = RelayRequest { topic: request.topic, question: request.question, asked };
-        sender.try_send(question).is_ok() && response.await.unwrap_or(false)
+        let (delivered, response) = oneshot::channel();
+        let relayed = RelayRequest { topic: request.topic, payload: request.payload, delivered };
+        sender.try_send(relayed).is_ok() && response.await.unwrap_or(false)
     }
 }
 
@@ -59,10 +59,10 @@ pub(crate) fn others(shared: &Shared) -> Vec<MemberView> {
 }
 
 /// Relays a request to another node. Returns whether a client received it.
-pub(crate) async fn ask(shared: &Shared, other: &MemberView, topic: &str, question: Bytes) -> bool {
+pub(crate) async fn relay(shared: &Shared, other: &MemberView, topic: &str, payload: Bytes) -> bool {
     let Ok(mut client) = shared.hooks.connect(other.node_id, &other.member) else { return false };
-    let mut request = Request::new(proto::AskRequest { topic: topic.to_owned(), question });
+    let mut request = Request::new(proto::RelayRequest { topic: topic.to_owned(), payload });
     shared.identity.sign(&mut request, other.node_id, &other.member.incarnation);
     request.set_timeout(TIMEOUT);
-    client.ask(request).await.is_ok_and(|reply| reply.into_inner().asked)
+    client.relay(request).await.is_ok_and(|reply| reply.into_inner().delivered)
 }

@@ -215,25 +215,25 @@ impl Cluster {
 
     /// Subscribes to relayed requests, replacing any earlier subscriber.
     #[must_use]
-    pub fn questions(&self) -> mpsc::Receiver<RelayRequest> {
-        self.shared().questions.subscribe()
+    pub fn relay_requests(&self) -> mpsc::Receiver<RelayRequest> {
+        self.shared().relay_requests.subscribe()
     }
 
     /// Returns the other reachable nodes to which a producer of the topic is connected.
     pub async fn nodes_with_publishers(&self, topic: &str) -> Vec<NodeId> {
         let shared = self.shared();
         let requested = relay::others(shared).into_iter().map(|other| async move {
-            let is_there = relay::ask(shared, &other, topic, Bytes::new()).await;
+            let is_there = relay::relay(shared, &other, topic, Bytes::new()).await;
             is_there.then_some(other.node_id)
         });
         join_all(requested).await.into_iter().flatten().collect()
     }
 
     /// Relays a request to a producer of the topic on another node. Returns whether there was one.
-    pub async fn ask(&self, node: NodeId, topic: &str, question: Bytes) -> bool {
+    pub async fn relay(&self, node: NodeId, topic: &str, payload: Bytes) -> bool {
         let shared = self.shared();
         match relay::others(shared).into_iter().find(|other| other.node_id == node) {
-            Some(other) => relay::ask(shared, &other, topic, question).await,
+            Some(other) => relay::relay(shared, &other, topic, payload).await,
             None => false,
         }
     }

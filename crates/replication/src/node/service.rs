@@ -305,14 +305,14 @@ impl proto::cluster_server::Cluster for ClusterService {
         self.verify(&request)?;
         let group = self.group(request.get_ref().group)?;
         if group.guard.is_guarded(group.id()) {
-            let refused = "this node is guarded after a power loss and cannot stand for election".to_owned();
-            return Ok(Response::new(proto::TransferReply { refused }));
+            let rejection = "this node is guarded after a power loss and cannot stand for election".to_owned();
+            return Ok(Response::new(proto::TransferReply { rejection }));
         }
         let request = codec::transfer_from_wire(request.get_ref())?;
         let outcome =
             group.raft.handle_transfer_leader(request).await.map_err(|error| Status::unavailable(error.to_string()))?;
-        let refused = outcome.err().map(|error| error.to_string()).unwrap_or_default();
-        Ok(Response::new(proto::TransferReply { refused }))
+        let rejection = outcome.err().map(|error| error.to_string()).unwrap_or_default();
+        Ok(Response::new(proto::TransferReply { rejection }))
     }
 
     async fn install_snapshot(
@@ -409,10 +409,10 @@ impl proto::cluster_server::Cluster for ClusterService {
         }
     }
 
-    async fn ask(&self, request: Request<proto::AskRequest>) -> Result<Response<proto::AskReply>, Status> {
+    async fn relay(&self, request: Request<proto::RelayRequest>) -> Result<Response<proto::RelayReply>, Status> {
         self.verify(&request)?;
-        let asked = self.0.questions.pass(request.into_inner()).await;
-        Ok(Response::new(proto::AskReply { asked }))
+        let delivered = self.0.relay_requests.pass(request.into_inner()).await;
+        Ok(Response::new(proto::RelayReply { delivered }))
     }
 
     async fn probe(&self, request: Request<proto::ProbeRequest>) -> Result<Response<proto::ProbeReply>, Status> {
@@ -425,12 +425,12 @@ impl proto::cluster_server::Cluster for ClusterService {
     async fn adopt(&self, request: Request<proto::AdoptRequest>) -> Result<Response<proto::AdoptReply>, Status> {
         let request = request.into_inner();
         let known = self.0.identity.get();
-        let refused = if request.cluster_name == known.cluster_name {
+        let rejection = if request.cluster_name == known.cluster_name {
             self.0.identity.adopt(&request.cluster_id).err().unwrap_or_default()
         } else {
             format!("this node belongs to cluster {:?}, not to {:?}", known.cluster_name, request.cluster_name)
         };
-        Ok(Response::new(proto::AdoptReply { refused }))
+        Ok(Response::new(proto::AdoptReply { rejection }))
     }
 
     async fn admin(&self, request: Request<proto::AdminRequest>) -> Result<Response<proto::AdminReply>, Status> {

@@ -84,12 +84,12 @@ pub(crate) async fn start(
         guard,
         drop_received_marks: options.drop_received_marks,
         hooks,
-        questions: RelayRequests::default(),
+        relay_requests: RelayRequests::default(),
         drain,
         groups,
         started: Instant::now(),
         had_data,
-        heard: Mutex::new(PeerLogIds::default()),
+        peer_log_ids: Mutex::new(PeerLogIds::default()),
         announced: Mutex::new(BTreeMap::new()),
         disk_space,
         tasks: tasks.clone(),
@@ -126,7 +126,7 @@ async fn recover(
     hooks: &Hooks,
     tasks: &Tasks,
 ) -> Result<BTreeMap<BrokerGroupId, Arc<RaftGroup>>, StartError> {
-    let nodes = member_cache::to_ask(options);
+    let nodes = member_cache::nodes_to_probe(options);
     let mut opening = Vec::new();
     for id in ids.iter().copied() {
         let dir = options.data_dir.join("groups").join(id.to_string());

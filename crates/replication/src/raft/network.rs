@@ -377,7 +377,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         let request = self.timed(codec::transfer_to_wire(self.shared.group, &req), CONTROL_TIMEOUT);
         let reply = self.client()?.transfer_leader(request).await.map_err(|status| rpc_error(&status))?;
-        match reply.into_inner().refused {
+        match reply.into_inner().rejection {
             rejected if rejected.is_empty() => Ok(Ok(())),
             rejected => Err(RPCError::Unreachable(Unreachable::from_string(rejected))),
         }

@@ -7,7 +7,7 @@ use duolog_replication::{Mark, Member, quorum_received_next};
 use duolog_types::{FlushPolicy, LogIndex};
 
 use crate::common::disk::Door;
-use crate::common::nodes::{add_learner, announced, ask, body, change};
+use crate::common::nodes::{add_learner, admin_request, announced, body, change};
 use crate::common::{GROUP, Nodes, Settings};
 
 /// Requests a change and follows redirects to the leader. Returns the responding node and its reply.
@@ -90,7 +90,7 @@ fn wiped_node_is_replaced_by_new_node() {
     nodes.kill(3);
     nodes.start_node(4);
     assert_eq!(
-        ask(&nodes, 2, &AdminRequest::ChangeVoters { broker_group: 0, add: Some(4), remove: Some(3) }),
+        admin_request(&nodes, 2, &AdminRequest::ChangeVoters { broker_group: 0, add: Some(4), remove: Some(3) }),
         AdminReply::NotLeader { leader: Some(1) }
     );
     assert!(said(&change(&nodes, 1, Some(4), Some(3))).contains("must be a learner first"));
@@ -123,11 +123,11 @@ fn node_joins_only_with_current_data_directory() {
     nodes.stop(4);
     nodes.empty(4);
     let add = AdminRequest::AddLearner { broker_group: 0, node: 4, member: before.clone() };
-    let reply = ask(&nodes, 1, &add);
+    let reply = admin_request(&nodes, 1, &add);
     assert!(matches!(&reply, AdminReply::Failed { reason } if reason.contains("node 4 is unreachable")), "{reply:?}");
     nodes.start_node(4);
     let reply = nodes.until("it answers", || {
-        let reply = ask(&nodes, 1, &add);
+        let reply = admin_request(&nodes, 1, &add);
         (!said(&reply).contains("is unreachable")).then_some(reply)
     });
     assert!(
@@ -156,7 +156,7 @@ fn membership_change_is_complete_only_when_committed() {
     let second = first.clone();
     let waiting = nodes.runtime.spawn(async move { call(&address, &first).await });
     nodes.until_true("the change is in the log", || nodes.group(1).members().len() == 4);
-    let reply = ask(&nodes, 1, &second);
+    let reply = admin_request(&nodes, 1, &second);
     assert!(!matches!(reply, AdminReply::Done { .. }), "{reply:?}");
     waiting.abort();
 }
@@ -185,7 +185,7 @@ fn removed_node_detects_removal_and_never_rejoins() {
     add_learner(&nodes, 1, 4);
     nodes.until_everywhere("before");
     assert!(said(&change(&nodes, 1, Some(4), None)).contains("its voters are 1, 2, 3, 4"));
-    assert!(matches!(ask(&nodes, 2, &AdminRequest::Retire { node: 1 }), AdminReply::Done { .. }));
+    assert!(matches!(admin_request(&nodes, 2, &AdminRequest::Retire { node: 1 }), AdminReply::Done { .. }));
     // A leader does not remove itself. It transfers leadership, and its successor removes it.
     let (leader, removed) = change_at_any_leader(&nodes, 1, None, Some(1));
     assert_ne!(leader, 1);
@@ -204,7 +204,7 @@ fn removed_node_detects_removal_and_never_rejoins() {
     let member = Member { host: "127.0.0.1".to_owned(), incarnation: "x".to_owned(), ..Member::default() };
     let again = AdminRequest::AddLearner { broker_group: 0, node: 1, member };
     let leader = nodes.others(1).into_iter().find(|id| nodes.group(*id).leadership().borrow().is_self).unwrap();
-    assert!(said(&ask(&nodes, leader, &again)).contains("cannot be reused"));
+    assert!(said(&admin_request(&nodes, leader, &again)).contains("cannot be reused"));
 }
 
 /// The leader is killed while it replaces node 2 with node 4, and node 2 must complete the change.
@@ -236,7 +236,7 @@ fn leader_transfers_before_interrupted_change_removes_it() {
 fn drained_node_leads_nothing_until_undrained() {
     let mut nodes = Nodes::start_with(Settings { broker_groups: 3, ..Settings::default() });
     nodes.until_led_by(&[1, 2, 3]);
-    nodes.until_true("it is drained", || match ask(&nodes, 2, &AdminRequest::Drain { on: true }) {
+    nodes.until_true("it is drained", || match admin_request(&nodes, 2, &AdminRequest::Drain { on: true }) {
         AdminReply::Done { lines } => lines[0].contains("node 2 is drained: it leads no broker groups"),
         // The others timed out.
         AdminReply::Failed { .. } => false,
@@ -252,7 +252,7 @@ fn drained_node_leads_nothing_until_undrained() {
     nodes.start_node(1);
     nodes.start_node(3);
     nodes.until_led_by(&[1, 3, 3]);
-    assert!(matches!(ask(&nodes, 2, &AdminRequest::Drain { on: false }), AdminReply::Done { .. }));
+    assert!(matches!(admin_request(&nodes, 2, &AdminRequest::Drain { on: false }), AdminReply::Done { .. }));
     nodes.until_led_by(&[1, 2, 3]);
 }
 

@@ -7,7 +7,7 @@ use duolog_replication::admin::{AdminReply, AdminRequest};
 use duolog_types::{BrokerGroupId, FlushPolicy, NodeId};
 
 use crate::common::disk::Door;
-use crate::common::nodes::{ask, body};
+use crate::common::nodes::{admin_request, body};
 use crate::common::{GROUP, Nodes, Settings};
 
 #[test]
@@ -98,7 +98,7 @@ fn a_leader_stays_while_all_disks_are_too_slow_for_votes() {
     sleep(Duration::from_secs(8));
     nodes.write("after");
     // The same holds for a drained leader.
-    let rejected = ask(&nodes, 2, &AdminRequest::Drain { on: true });
+    let rejected = admin_request(&nodes, 2, &AdminRequest::Drain { on: true });
     assert!(matches!(&rejected, AdminReply::Failed { reason } if reason.contains("still leads")), "{rejected:?}");
     nodes.write("more");
     assert!(elections.lock().is_empty(), "{elections:?}");

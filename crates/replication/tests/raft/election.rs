@@ -21,7 +21,7 @@ fn raft_must_03_isolated_node_does_not_raise_term() {
     nodes.links.isolate(cut_off);
     // The node keeps requesting pre-votes. Its term would rise if an unreachable peer counted as a grant.
     for peer in [leader, other] {
-        let attempts = nodes.links.refused(cut_off, peer);
+        let attempts = nodes.links.rejected_count(cut_off, peer);
         nodes.until_true("attempts to be elected", || *attempts.borrow() >= ROUNDS);
     }
     assert_eq!(nodes.term(cut_off), term);
@@ -58,7 +58,7 @@ fn raft_must_03_node_without_heartbeats_does_not_disrupt_leader() {
     // The leader cannot reach the node, but the node reaches both peers. They reject its pre-votes because they have a
     // leader.
     nodes.links.cut(leader, deaf);
-    let attempts = nodes.links.refused(leader, deaf);
+    let attempts = nodes.links.rejected_count(leader, deaf);
     nodes.until_true("it hears nothing", || *attempts.borrow() >= 10);
     // Wait until it has requested votes: a lease plus an election timeout.
     let deadline = Instant::now() + Duration::from_millis(6_000);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use duolog_replication::admin::{AdminReply, AdminRequest, call};
-use duolog_replication::testing::{Ballot, ask};
+use duolog_replication::testing::{Ballot, request_vote};
 use duolog_types::{FlushPolicy, NodeId};
 
 use crate::common::disk::Door;
@@ -31,7 +31,7 @@ fn acknowledge_on_two_of_three(nodes: &Nodes) -> (u64, u64, u64) {
 fn request_vote_after_lease(nodes: &Nodes, from: u64, to: u64, ballot: Ballot) -> Result<bool, String> {
     let term = nodes.term(from) + 1;
     nodes.until("a response after the lease", || {
-        let response = nodes.runtime.block_on(ask(nodes.node(from), GROUP, NodeId(to), term, ballot));
+        let response = nodes.runtime.block_on(request_vote(nodes.node(from), GROUP, NodeId(to), term, ballot));
         (!response.as_ref().is_err_and(|reason| reason.contains("has just started"))).then_some(response)
     })
 }
@@ -54,7 +54,7 @@ fn raft_must_13_every_election_path_is_guarded_until_safe() {
         let rejected = request_vote_after_lease(&nodes, without, holder, ballot).unwrap_err();
         assert!(rejected.contains("guarded"), "{ballot:?}: {rejected}");
     }
-    let rejected = nodes.links.refused(without, holder);
+    let rejected = nodes.links.rejected_count(without, holder);
     assert_eq!(*rejected.borrow(), 0, "the two reach each other");
     assert!(elections.lock().iter().all(|(_, seen)| seen.term.0 <= term && !seen.is_self), "{elections:?}");
     nodes.start_node(leader);
@@ -148,7 +148,8 @@ fn raft_must_13_restarted_node_rejects_votes_for_one_election_timeout() {
     let term = nodes.term(candidate) + 1;
     for ballot in [Ballot::PreVote, Ballot::Vote] {
         let response = loop {
-            let response = nodes.runtime.block_on(ask(nodes.node(candidate), GROUP, NodeId(restarted), term, ballot));
+            let response =
+                nodes.runtime.block_on(request_vote(nodes.node(candidate), GROUP, NodeId(restarted), term, ballot));
             if started.elapsed() < lease {
                 break response;
             }

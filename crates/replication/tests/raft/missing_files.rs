@@ -10,7 +10,7 @@ use duolog_types::{FlushPolicy, LogIndex, NodeId};
 use tokio::time::timeout;
 
 use crate::common::disk::Door;
-use crate::common::nodes::{TIMEOUT, ask, body};
+use crate::common::nodes::{TIMEOUT, admin_request, body};
 use crate::common::{GROUP, Nodes, Settings};
 
 const RECORD_BYTES: usize = 4 << 10;
@@ -144,7 +144,7 @@ fn hole_does_not_spread_through_snapshot_or_backup() {
 
     let backup = |name: &str, with_uncommitted| {
         let path = nodes.data_dir(1).with_file_name(name);
-        format!("{:?}", ask(&nodes, 1, &AdminRequest::Backup { path, with_uncommitted }))
+        format!("{:?}", admin_request(&nodes, 1, &AdminRequest::Backup { path, with_uncommitted }))
     };
     let rejected = backup("complete", false);
     assert!(rejected.contains("log entry 0 is missing"), "{rejected}");

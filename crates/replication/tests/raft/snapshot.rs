@@ -9,7 +9,7 @@ use duolog_types::{FlushPolicy, LogIndex, NodeId};
 
 use crate::common::corruption::{damage, sealed_segment};
 use crate::common::disk::Door;
-use crate::common::nodes::{ask, body};
+use crate::common::nodes::{admin_request, body};
 use crate::common::{GROUP, Nodes, Settings};
 
 const RECORD_BYTES: usize = 4 << 10;
@@ -279,6 +279,6 @@ fn last_node_is_backed_up_with_fully_purged_log() {
     nodes.runtime.block_on(group.delete_log_below(LogIndex(last.0 + 1))).unwrap();
     assert_eq!(group.log().read_any(last).unwrap(), None);
     let path = nodes.data_dir(3).with_file_name("backup");
-    let reply = ask(&nodes, 3, &AdminRequest::Backup { path, with_uncommitted: true });
+    let reply = admin_request(&nodes, 3, &AdminRequest::Backup { path, with_uncommitted: true });
     assert!(matches!(reply, AdminReply::Done { .. }), "{reply:?}");
 }

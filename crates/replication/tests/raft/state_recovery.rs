@@ -10,7 +10,7 @@ use duolog_replication::admin::{AdminReply, AdminRequest};
 use duolog_types::{FlushPolicy, LogIndex};
 
 use crate::common::corruption as disk_corruption;
-use crate::common::nodes::{TIMEOUT, add_learner, ask, body, change};
+use crate::common::nodes::{TIMEOUT, add_learner, admin_request, body, change};
 use crate::common::{GROUP, Nodes, Settings};
 
 fn state_dir(nodes: &Nodes, id: u64) -> PathBuf {
@@ -330,7 +330,7 @@ fn node_removed_while_down_exits() {
     nodes.make_leader(1);
     purge(&nodes, 3);
     nodes.kill(3);
-    assert!(matches!(ask(&nodes, 2, &AdminRequest::Retire { node: 3 }), AdminReply::Done { .. }));
+    assert!(matches!(admin_request(&nodes, 2, &AdminRequest::Retire { node: 3 }), AdminReply::Done { .. }));
     let reply = change(&nodes, 1, None, Some(3));
     assert!(matches!(reply, AdminReply::Done { .. }), "{reply:?}");
     damage(&nodes, 3);

@@ -356,15 +356,15 @@ async fn producer_with_revoked_permission_gets_no_checks() {
         }
         // A scan in progress sends its checks before it can be stopped.
         here.stop().await;
-        assert_eq!(broker.state.lock().asked.len(), usize::from(keeps_right));
-        let question = responses.message().await;
-        let is_asked = matches!(
-            &question,
+        assert_eq!(broker.state.lock().checks_sent.len(), usize::from(keeps_right));
+        let check_request = responses.message().await;
+        let is_checked = matches!(
+            &check_request,
             Ok(Some(TelemetryCommand {
                 command: Some(telemetry_command::Command::RecoverOrphanedTransactionCommand(_)),
                 ..
             }))
         );
-        assert_eq!(is_asked, keeps_right, "{question:?}");
+        assert_eq!(is_checked, keeps_right, "{check_request:?}");
     }
 }

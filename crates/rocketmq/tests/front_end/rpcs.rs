@@ -81,7 +81,7 @@ async fn a_route_has_a_queue_per_partition() {
 async fn assignments_are_brokers_or_partitions() {
     let broker = FakeBroker::new().with_topic("n", "NORMAL", &[0, 0, 1]).with_topic("f", "FIFO", &[0, 0, 1]);
     let (_node, mut client) = one(broker).await;
-    let mut ask = async |name: &str| {
+    let mut exchange = async |name: &str| {
         let request = QueryAssignmentRequest { topic: resource(name), group: resource("g"), endpoints: None };
         let response = client.query_assignment(request).await.unwrap().into_inner();
         assert_eq!(code(&response.status), Code::Ok);
@@ -89,8 +89,8 @@ async fn assignments_are_brokers_or_partitions() {
         queues.map(|queue| (queue.broker.unwrap().name, queue.id)).collect::<Vec<_>>()
     };
     let expected = |queues: &[(&str, i32)]| queues.iter().map(|(n, id)| ((*n).to_owned(), *id)).collect::<Vec<_>>();
-    assert_eq!(ask("n").await, expected(&[("node-0", -1), ("node-1", -1)]));
-    assert_eq!(ask("f").await, expected(&[("node-0", 0), ("node-0", 1), ("node-1", 2)]));
+    assert_eq!(exchange("n").await, expected(&[("node-0", -1), ("node-1", -1)]));
+    assert_eq!(exchange("f").await, expected(&[("node-0", 0), ("node-0", 1), ("node-1", 2)]));
 }
 
 #[tokio::test]

@@ -33,7 +33,7 @@ impl Stream {
         tokio::time::timeout(LIMIT, self.from_node.message()).await.expect("in time").unwrap()
     }
 
-    async fn ask(&mut self, settings: Settings) -> TelemetryCommand {
+    async fn exchange(&mut self, settings: Settings) -> TelemetryCommand {
         let command = TelemetryCommand { status: None, command: Some(Command::Settings(settings)) };
         self.to_node.send(command).await.unwrap();
         self.next().await.expect("an answer")
@@ -73,19 +73,19 @@ async fn settings_are_served_for_each_kind_of_client() {
     let node = start(&[broker]).await.pop().unwrap();
     let mut client = node.client("c@1").await;
     let mut stream = Stream::open(&mut client).await;
-    let told = settings(stream.ask(producer(&["n"])).await);
+    let told = settings(stream.exchange(producer(&["n"])).await);
     assert_eq!(told.backoff_policy.unwrap().max_attempts, 3);
     for (topics, is_fifo) in [(&["f"][..], true), (&["n", "f"], true), (&["n"], false), (&["none"], false)] {
-        let told = settings(stream.ask(consumer(topics)).await);
+        let told = settings(stream.exchange(consumer(topics)).await);
         let Some(PubSub::Subscription(subscription)) = told.pub_sub else { panic!("a subscription") };
         assert_eq!(subscription.fifo, Some(is_fifo), "{topics:?}");
         assert_eq!(told.backoff_policy.unwrap().max_attempts, 17);
     }
-    let rejected = stream.ask(Settings::default()).await;
+    let rejected = stream.exchange(Settings::default()).await;
     assert_eq!(rejected.status.unwrap().code(), Code::BadRequest);
     assert_eq!(stream.next().await, None, "a rejection ends the stream");
     let mut stream = Stream::open(&mut client).await;
-    assert_eq!(settings(stream.ask(producer(&["n"])).await).client_type(), ClientType::Producer);
+    assert_eq!(settings(stream.exchange(producer(&["n"])).await).client_type(), ClientType::Producer);
     node.stop().await;
     assert!(!matches!(stream.from_node.message().await, Ok(Some(_))), "the stream ends with the node");
 }
@@ -124,21 +124,21 @@ async fn transaction_check_reaches_producer_on_any_node() {
         let nodes = start(&[broker.clone(), broker.node(1)]).await;
         let mut client = nodes[connected_to].client("p@1").await;
         let mut stream = Stream::open(&mut client).await;
-        settings(stream.ask(producer(&["tx"])).await);
+        settings(stream.exchange(producer(&["tx"])).await);
         let handle = orphan(&broker, 3, 0);
         let command = stream.next().await.unwrap().command;
-        let Some(Command::RecoverOrphanedTransactionCommand(question)) = command else { panic!("{command:?}") };
-        let message = question.message.unwrap();
+        let Some(Command::RecoverOrphanedTransactionCommand(check_request)) = command else { panic!("{command:?}") };
+        let message = check_request.message.unwrap();
         assert_eq!(message.user_properties["TRANSACTION_CHECK_TIMES"], "1", "as in RocketMQ 5.5.0");
         assert_eq!((message.body.as_ref(), message.topic), (&b"half"[..], Some(topic("tx"))));
-        let mut request = EndTransactionRequest { transaction_id: question.transaction_id, ..Default::default() };
+        let mut request = EndTransactionRequest { transaction_id: check_request.transaction_id, ..Default::default() };
         request.set_resolution(TransactionResolution::Commit);
         request.set_source(TransactionSource::SourceServerCheck);
         let ended = client.end_transaction(request).await.unwrap().into_inner();
         assert_eq!(ended.status.unwrap().code(), Code::Ok);
         assert_eq!(broker.state.lock().ended.len(), 1);
         let begun = std::time::Instant::now();
-        while broker.state.lock().asked != [(NodeId(0), handle)] {
+        while broker.state.lock().checks_sent != [(NodeId(0), handle)] {
             assert!(begun.elapsed() < LIMIT, "the leader records the check");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -159,7 +159,7 @@ async fn transaction_checks_reach_every_producer() {
         for (id, node) in ["p@1", "p@2"].into_iter().zip(connected_to) {
             let mut client = nodes[node].client(id).await;
             let mut stream = Stream::open(&mut client).await;
-            settings(stream.ask(producer(&["tx"])).await);
+            settings(stream.exchange(producer(&["tx"])).await);
             producers.push((client, stream));
         }
         for checks in 0..3 {
@@ -171,8 +171,10 @@ async fn transaction_checks_reach_every_producer() {
             let mut requested = BTreeSet::new();
             while requested.len() < 2 {
                 let command = stream.next().await.unwrap().command;
-                let Some(Command::RecoverOrphanedTransactionCommand(question)) = command else { panic!("{command:?}") };
-                requested.insert(question.transaction_id);
+                let Some(Command::RecoverOrphanedTransactionCommand(check_request)) = command else {
+                    panic!("{command:?}")
+                };
+                requested.insert(check_request.transaction_id);
             }
         }
         for node in nodes {
@@ -193,7 +195,7 @@ async fn undelivered_check_is_not_counted() {
         for (id, told) in [("p@1", producer(&["other"])), ("c@1", consumer(&["tx"])), ("s@1", without_group.clone())] {
             let mut client = node.client(id).await;
             let mut stream = Stream::open(&mut client).await;
-            settings(stream.ask(told).await);
+            settings(stream.exchange(told).await);
             open.push((client, stream));
         }
     }
@@ -206,7 +208,7 @@ async fn undelivered_check_is_not_counted() {
     for node in nodes {
         node.stop().await;
     }
-    assert!(broker.state.lock().asked.is_empty());
+    assert!(broker.state.lock().checks_sent.is_empty());
 }
 
 #[tokio::test]
@@ -224,7 +226,7 @@ async fn queues_stay_in_the_machine_room_of_their_node() {
     for id in ["c@1", "c@2"] {
         let mut client = node.client(id).await;
         let mut stream = Stream::open(&mut client).await;
-        settings(stream.ask(consumer(&["n"])).await);
+        settings(stream.exchange(consumer(&["n"])).await);
         streams.push((client, stream));
     }
     for (client, _) in &mut streams {

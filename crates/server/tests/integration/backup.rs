@@ -124,10 +124,10 @@ fn new_cluster_is_restored_from_one_of_three_nodes() {
     old.node_mut(leader).start();
     let grpc = old.node(leader).grpc_address();
     let backup_dir = backup.display().to_string();
-    let ask = ["cluster", "backup", "--node", &grpc, "--to", &backup_dir, "--with-uncommitted"];
+    let request = ["cluster", "backup", "--node", &grpc, "--to", &backup_dir, "--with-uncommitted"];
     let mut text = (false, String::new());
     wait_for("a backup", LIMIT, || {
-        text = run(&ask);
+        text = run(&request);
         text.0
     });
     assert!(text.1.contains("not yet applied on this node"), "{}", text.1);

@@ -423,7 +423,7 @@ fn durability_shows_modes_guarantees_and_exposure() {
     let seen = durability(&["safe"]);
     let safe = &seen["topics"][0];
     assert_eq!((&safe["durability"], &safe["partitions_seen"]), (&json!("sync/sync"), &json!(1)));
-    assert_eq!(safe["promise"]["ack_point"], "committed");
+    assert_eq!(safe["guarantee"]["ack_point"], "committed");
     assert_eq!(safe["exposure"]["power_loss"], json!({"records": 0, "bytes": 0, "age_ms": 0}));
 
     wait_for("an acknowledged record that only the leader has is shown", LIMIT, || {

@@ -111,8 +111,8 @@ fn invalid_or_locked_data_directory_is_rejected() {
 #[test]
 fn a_node_that_is_not_guarded_has_nothing_to_recover() {
     let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 1, tables: "" });
-    let ask = ["cluster", "recover", "--node", &cluster.node(0).grpc_address(), "--accept-loss"];
-    for arguments in [&ask[..4], &ask] {
+    let request = ["cluster", "recover", "--node", &cluster.node(0).grpc_address(), "--accept-loss"];
+    for arguments in [&request[..4], &request] {
         let output = duolog(arguments);
         assert!(output.status.success(), "{}", said(&output));
         assert_eq!(said(&output), "this node is not guarded: nothing to recover\n");

@@ -70,9 +70,9 @@ impl Producer {
         next.expect("the stream holds").expect("it does not end").command
     }
 
-    async fn question(&mut self) -> RecoverOrphanedTransactionCommand {
+    async fn check_request(&mut self) -> RecoverOrphanedTransactionCommand {
         match self.next(LIMIT).await {
-            Some(Command::RecoverOrphanedTransactionCommand(question)) => question,
+            Some(Command::RecoverOrphanedTransactionCommand(check_request)) => check_request,
             other => panic!("{other:?}"),
         }
     }
@@ -138,16 +138,16 @@ fn transaction_check_is_relayed_through_producers_node() {
         let leader = kafka.leader(TOPIC).expect("a leader");
         let other = (0..3).find(|id| *id != leader).expect("three nodes");
         let mut producer = Producer::connect(cluster.node(other)).await;
-        let question = producer.question().await;
-        assert_eq!(question.message.expect("the message").body, "body of 01A");
+        let check_request = producer.check_request().await;
+        assert_eq!(check_request.message.expect("the message").body, "body of 01A");
         crate::common::wait_for("the check is counted", LIMIT, || checks([cluster.node(leader)]) == [1]);
-        assert_eq!(producer.commit(question.transaction_id).await, Code::Ok);
+        assert_eq!(producer.commit(check_request.transaction_id).await, Code::Ok);
 
         // The same when another node leads.
         cluster.node_mut(leader).kill();
         send_half(cluster.node(other), "01B").await;
-        let question = producer.question().await;
-        assert_eq!(question.message.expect("the message").body, "body of 01B");
-        assert_eq!(producer.commit(question.transaction_id).await, Code::Ok);
+        let check_request = producer.check_request().await;
+        assert_eq!(check_request.message.expect("the message").body, "body of 01B");
+        assert_eq!(producer.commit(check_request.transaction_id).await, Code::Ok);
     });
 }

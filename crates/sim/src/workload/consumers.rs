@@ -22,7 +22,7 @@ pub async fn consume(clients: Clients, place: PartitionKey, reader: u32, mut ran
         recorder.record(Event::ReaderReset { time_ms: recorder.now_ms(), reader, place, error });
     };
     while phase.get() == Phase::Load {
-        let asked_ms = recorder.now_ms();
+        let start_ms = recorder.now_ms();
         match cluster.read_after(node, place, position, epoch).await {
             Ok(read) if read.diverging.is_some() => {
                 let text = format!("the log of {place:?} ended before offset {position}: {:?}", read.diverging);
@@ -36,7 +36,7 @@ pub async fn consume(clients: Clients, place: PartitionKey, reader: u32, mut ran
                 // With asynchronous replication, an allowed loss may lower the high watermark.
                 if is_sync {
                     let (time_ms, offset, source) = (recorder.now_ms(), read.high_watermark, WatermarkSource::Leader);
-                    recorder.record(Event::HighWatermark { asked_ms, time_ms, source, place, offset });
+                    recorder.record(Event::HighWatermark { start_ms, time_ms, source, place, offset });
                 }
                 for ((offset, value), (_, of_record)) in read.values().zip(&read.records) {
                     recorder.record(Event::Seen { time_ms: recorder.now_ms(), reader, place, offset, value });

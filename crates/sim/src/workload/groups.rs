@@ -120,7 +120,7 @@ impl Member {
         F: Future<Output = Result<T, BrokerError>> + Send + 'static,
     {
         let response = self.clients.cluster.attempt(self.node, call).await;
-        if let Err(Failure::Refused | Failure::Unknown(_)) = &response {
+        if let Err(Failure::Rejected | Failure::Unknown(_)) = &response {
             self.node = self.clients.cluster.after(self.node);
             sleep(PAUSE).await;
         }
@@ -320,7 +320,7 @@ impl Member {
             generation: self.generation,
             partitions: offsets.iter().map(partition).collect(),
         };
-        let asked_ms = recorder.now_ms();
+        let start_ms = recorder.now_ms();
         let responses = self.send_request(|broker| async move {
             let results = broker.commit_offsets(request).await;
             // All or none of a group's offsets are committed.
@@ -332,7 +332,7 @@ impl Member {
             let place = PartitionKey { topic: self.topic, partition };
             match &responses {
                 Ok(_) => {
-                    recorder.record(Event::CommitAcked { asked_ms, time_ms, place, offset });
+                    recorder.record(Event::CommitAcked { start_ms, time_ms, place, offset });
                     if let Some(position) = self.positions.get_mut(&partition) {
                         position.is_committed = position.next == offset;
                     }
@@ -340,7 +340,7 @@ impl Member {
                 Err(Failure::Final(_)) => {}
                 Err(failure) => {
                     let error = format!("{failure:?}");
-                    recorder.record(Event::CommitUnknown { asked_ms, time_ms, place, offset, error });
+                    recorder.record(Event::CommitUnknown { start_ms, time_ms, place, offset, error });
                 }
             }
         }
@@ -377,7 +377,7 @@ pub(super) async fn send_request(
     let Clients { cluster, recorder, .. } = clients;
     let (group, name) = (group_of(topic), cluster.topics[usize::from(topic)].name.clone());
     let wanted = partitions.iter().map(|partition| (TopicRef::Name(name.clone()), *partition)).collect();
-    let asked_ms = recorder.now_ms();
+    let start_ms = recorder.now_ms();
     let response =
         cluster.attempt(*node, move |broker| async move { broker.fetch_offsets(group, Some(wanted)).await }).await;
     let Ok(response) = response else {
@@ -390,7 +390,7 @@ pub(super) async fn send_request(
         response.into_iter().map(|found| found.committed.map(|committed| committed.offset.0)).collect();
     for (partition, offset) in partitions.iter().zip(&offsets) {
         let place = PartitionKey { topic, partition: *partition };
-        recorder.record(Event::CommittedRead { asked_ms, time_ms, place, offset: *offset });
+        recorder.record(Event::CommittedRead { start_ms, time_ms, place, offset: *offset });
     }
     Some(offsets)
 }

@@ -108,7 +108,7 @@ impl Producer {
                 .front()
                 .is_some_and(|oldest| u64::from(batch.number - oldest.batch.number) >= IN_FLIGHT_MAX)
             {
-                self.settle().await?;
+                self.await_response().await?;
             }
             self.send(batch);
             let pause = random.ms(0..30 * count);
@@ -116,14 +116,14 @@ impl Producer {
                 sleep(pause).await;
             } else {
                 // Retry failed batches without waiting for the next batch.
-                self.settle_all().await?;
+                self.await_all().await?;
                 self.clients.rest(pause).await;
             }
             while self.in_flight.len() >= self.in_flight_max {
-                self.settle().await?;
+                self.await_response().await?;
             }
         }
-        self.settle_all().await
+        self.await_all().await
     }
 
     /// `None` when the load ends before the producer has an id.
@@ -134,7 +134,7 @@ impl Producer {
             .is_none_or(|identity| identity.batches >= BATCHES_PER_ID / self.clients.profile.divisor())
         {
             // Batches with the old producer id must complete first.
-            self.settle_all().await?;
+            self.await_all().await?;
             self.identity = self.new_identity().await;
         }
         let Some(identity) = &mut self.identity else { return Ok(None) };
@@ -185,15 +185,15 @@ impl Producer {
         InFlight { batch, node: self.node, is_first, response }
     }
 
-    async fn settle_all(&mut self) -> Result<(), Ended> {
+    async fn await_all(&mut self) -> Result<(), Ended> {
         while !self.in_flight.is_empty() {
-            self.settle().await?;
+            self.await_response().await?;
         }
         Ok(())
     }
 
     /// Waits until the oldest batch in flight is acknowledged.
-    async fn settle(&mut self) -> Result<(), Ended> {
+    async fn await_response(&mut self) -> Result<(), Ended> {
         let end = Instant::now() + GIVE_UP;
         while let Some((failed, node)) = self.response().await? {
             let mut again = vec![failed];
@@ -232,7 +232,7 @@ impl Producer {
                 self.clients.recorder.record(Event::ProducerDied { time_ms, topic, producer, error });
                 Err(Ended)
             }
-            Err(Failure::Refused | Failure::Unknown(_)) => Ok(Some((batch, node))),
+            Err(Failure::Rejected | Failure::Unknown(_)) => Ok(Some((batch, node))),
         }
     }
 

@@ -83,7 +83,7 @@ async fn read_partition(
                 position = start
             }
             Err(failure) => {
-                if matches!(failure, Failure::Refused) {
+                if matches!(failure, Failure::Rejected) {
                     lead_everything(clients, node);
                 }
                 last = format!("{failure:?}");

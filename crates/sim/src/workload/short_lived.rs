@@ -124,12 +124,12 @@ impl Operator {
                 Ok(()) => return Some(()),
                 Err(Failure::Final(error)) if is_done(&error, may_be_done) => return Some(()),
                 // The topic is unknown, possibly because a deletion with a lost response succeeded.
-                Err(Failure::Refused) if may_be_done => return Some(()),
+                Err(Failure::Rejected) if may_be_done => return Some(()),
                 Err(Failure::Final(error)) => {
                     self.clients.report(format!("{NAME}: {error}"));
                     return None;
                 }
-                Err(Failure::Refused) => {}
+                Err(Failure::Rejected) => {}
                 Err(Failure::Unknown(_)) => may_be_done = true,
             }
             self.node = self.clients.cluster.after(self.node);

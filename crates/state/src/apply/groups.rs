@@ -20,7 +20,7 @@ pub(super) fn apply(context: &mut Context<'_>, command: GroupCommand) -> Result<
         }
         GroupCommand::PutGroup(GroupRecord::Tombstone(group)) => Ok(delete_group(context, group)),
         GroupCommand::CommitOffsets(commit) => Ok(commit_offsets(context, commit)),
-        GroupCommand::PullBackOffset(pull_back) => truncate_offset(context, pull_back),
+        GroupCommand::TruncateOffset(truncation) => truncate_offset(context, truncation),
         GroupCommand::DeleteOffsets { group, partitions } => Ok(delete_offsets(context, group, partitions)),
         GroupCommand::EmptyGroup { metadata, since } => {
             let group = metadata.group.clone();
@@ -66,8 +66,8 @@ fn publish_progress(
     Ok(commit_offsets(context, OffsetCommit { group, offsets }))
 }
 
-fn truncate_offset(context: &mut Context<'_>, pull_back: OffsetTruncation) -> Result<Response, StateError> {
-    let OffsetTruncation { group, partition, from, from_leader_epoch, to, to_leader_epoch } = pull_back;
+fn truncate_offset(context: &mut Context<'_>, truncation: OffsetTruncation) -> Result<Response, StateError> {
+    let OffsetTruncation { group, partition, from, from_leader_epoch, to, to_leader_epoch } = truncation;
     let seen = reader::committed_offset(&context.tables, &group, partition)?
         .filter(|stored| stored.offset == from && stored.leader_epoch == from_leader_epoch && to < from);
     let Some(stored) = seen else {

@@ -17,8 +17,8 @@ pub(super) fn apply(context: &mut Context<'_>, updates: Vec<PopUpdate>) -> Resul
 }
 
 fn apply_update(context: &mut Context<'_>, update: PopUpdate) -> Result<(), StateError> {
-    let PopUpdate { group, partition, cursor, removed, extended, added, forget } = update;
-    if forget {
+    let PopUpdate { group, partition, cursor, removed, extended, added, delete } = update;
+    if delete {
         let prefix = keys::pop_group(partition, &group);
         let end =
             keys::prefix_end(&prefix).expect("the length before a group id is below 2^15, so the prefix has an end");

@@ -12,7 +12,7 @@ pub enum GroupCommand {
     /// Commits offsets atomically.
     CommitOffsets(OffsetCommit),
     /// Truncates a committed offset after a loss that the topic's durability allows.
-    PullBackOffset(OffsetTruncation),
+    TruncateOffset(OffsetTruncation),
     /// Deletes committed offsets.
     DeleteOffsets {
         /// The group.

@@ -23,7 +23,7 @@ pub struct PopUpdate {
     /// New deliveries; one with the id of an old one replaces it.
     pub added: Vec<(DeliveryId, DeliveryRow)>,
     /// Deletes all of the group's state in this partition first.
-    pub forget: bool,
+    pub delete: bool,
 }
 
 impl PopUpdate {
@@ -37,14 +37,14 @@ impl PopUpdate {
             removed: Vec::new(),
             extended: Vec::new(),
             added: Vec::new(),
-            forget: false,
+            delete: false,
         }
     }
 
     /// Whether it changes nothing.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        !self.forget
+        !self.delete
             && self.cursor.is_none()
             && self.removed.is_empty()
             && self.extended.is_empty()

@@ -303,7 +303,7 @@ impl SampleLog {
             8 => GroupCommand::EmptyGroup { metadata: metadata(group, self.next_index as i32), since: seen },
             9 => GroupCommand::ExpireOffsets { group, seen: vec![(partition, seen)] },
             2 => GroupCommand::DeleteOffsets { group, partitions: vec![partition] },
-            3 => GroupCommand::PullBackOffset(OffsetTruncation {
+            3 => GroupCommand::TruncateOffset(OffsetTruncation {
                 group,
                 partition,
                 from: offset,

@@ -92,7 +92,7 @@ fn described(response: PartitionData, version: i16, quorum: &QuorumView) -> Part
 /// leader's entire log.
 fn replica_state(version: i16, quorum: &QuorumView, leader_end: u64, replica: &QuorumReplica) -> ReplicaState {
     let now = now_ms();
-    let heard = match replica.log_end_next {
+    let last_fetch = match replica.log_end_next {
         Some(_) if replica.node != quorum.leader => now,
         _ => UNKNOWN,
     };
@@ -104,7 +104,7 @@ fn replica_state(version: i16, quorum: &QuorumView, leader_end: u64, replica: &Q
         .with_replica_id(broker_id(replica.node))
         .with_log_end_offset(replica.log_end_next.map_or(UNKNOWN, signed));
     match version {
-        1.. => response.with_last_fetch_timestamp(heard).with_last_caught_up_timestamp(caught_up),
+        1.. => response.with_last_fetch_timestamp(last_fetch).with_last_caught_up_timestamp(caught_up),
         _ => response,
     }
 }

@@ -18,7 +18,7 @@ struct Link {
     is_silent: watch::Sender<bool>,
     delay: watch::Sender<Duration>,
     /// Attempts to connect while it was cut.
-    refused: watch::Sender<u64>,
+    rejected_count: watch::Sender<u64>,
     /// Each open connection holds one reference.
     open: Arc<()>,
 }
@@ -39,7 +39,7 @@ impl Links {
                     is_cut: watch::channel(false).0,
                     is_silent: watch::channel(false).0,
                     delay: watch::channel(Duration::ZERO).0,
-                    refused: watch::channel(0).0,
+                    rejected_count: watch::channel(0).0,
                     open: Arc::new(()),
                 };
                 let target = SocketAddr::from(([127, 0, 0, 1], *target));
@@ -47,7 +47,7 @@ impl Links {
                     listener,
                     target,
                     (link.is_cut.subscribe(), link.is_silent.subscribe(), link.delay.subscribe()),
-                    link.refused.clone(),
+                    link.rejected_count.clone(),
                     Arc::downgrade(&link.open),
                 ));
                 links.insert((*from, *to), link);
@@ -100,8 +100,8 @@ impl Links {
     }
 
     /// Attempts of `from` to connect to `to` while the link was cut.
-    pub fn refused(&self, from: u64, to: u64) -> watch::Receiver<u64> {
-        self.0[&(from, to)].refused.subscribe()
+    pub fn rejected_count(&self, from: u64, to: u64) -> watch::Receiver<u64> {
+        self.0[&(from, to)].rejected_count.subscribe()
     }
 }
 

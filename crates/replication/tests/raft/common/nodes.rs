@@ -134,13 +134,13 @@ pub fn body(text: &str, bytes: usize) -> Bytes {
 }
 
 /// Sends an admin request.
-pub fn ask(nodes: &Nodes, id: u64, request: &AdminRequest) -> AdminReply {
+pub fn admin_request(nodes: &Nodes, id: u64, request: &AdminRequest) -> AdminReply {
     nodes.runtime.block_on(call(&nodes.address(id), request)).unwrap()
 }
 
 /// Waits until a node has announced itself, and returns the announcement.
 pub fn announced(nodes: &Nodes, id: u64) -> Member {
-    nodes.until("the node announces itself", || match ask(nodes, 1, &AdminRequest::Announced { node: id }) {
+    nodes.until("the node announces itself", || match admin_request(nodes, 1, &AdminRequest::Announced { node: id }) {
         AdminReply::Announced { member } => member,
         other => panic!("{other:?}"),
     })
@@ -148,11 +148,11 @@ pub fn announced(nodes: &Nodes, id: u64) -> Member {
 
 pub fn add_learner(nodes: &Nodes, leader: u64, node: u64) -> AdminReply {
     let member = announced(nodes, node);
-    ask(nodes, leader, &AdminRequest::AddLearner { broker_group: 0, node, member })
+    admin_request(nodes, leader, &AdminRequest::AddLearner { broker_group: 0, node, member })
 }
 
 pub fn change(nodes: &Nodes, leader: u64, add: Option<u64>, remove: Option<u64>) -> AdminReply {
-    ask(nodes, leader, &AdminRequest::ChangeVoters { broker_group: 0, add, remove })
+    admin_request(nodes, leader, &AdminRequest::ChangeVoters { broker_group: 0, add, remove })
 }
 
 impl Nodes {

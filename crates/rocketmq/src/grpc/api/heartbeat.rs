@@ -12,7 +12,7 @@ pub(crate) async fn handle<B: MessageApi>(
     context: RequestContext,
     request: HeartbeatRequest,
 ) -> Result<HeartbeatResponse, RequestError> {
-    server.clients.heard(&context.client_id, request.client_type())?;
+    server.clients.record_heartbeat(&context.client_id, request.client_type())?;
     if let Some(connection) = context.connection {
         server.broker.renew(&context.client_id, connection).await;
     }

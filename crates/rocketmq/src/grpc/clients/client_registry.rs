@@ -112,7 +112,7 @@ impl Clients {
     ///
     /// # Errors
     /// The client limit of the node or of the user is reached.
-    pub(crate) fn heard(&self, id: &str, kind: ClientType) -> Result<(), RequestError> {
+    pub(crate) fn record_heartbeat(&self, id: &str, kind: ClientType) -> Result<(), RequestError> {
         self.change(id, |client| {
             if kind != ClientType::Unspecified {
                 client.kind = kind;
@@ -123,7 +123,7 @@ impl Clients {
     /// Records a client's settings. `topics` are those that it publishes or subscribes to.
     ///
     /// # Errors
-    /// As [`Clients::heard`].
+    /// As [`Clients::record_heartbeat`].
     pub(crate) fn described(
         &self,
         id: &str,
@@ -151,7 +151,7 @@ impl Clients {
     /// Registers a telemetry stream and returns its number.
     ///
     /// # Errors
-    /// As [`Clients::heard`].
+    /// As [`Clients::record_heartbeat`].
     pub(crate) fn attach(&self, context: &Arc<RequestContext>, commands: Commands) -> Result<u64, RequestError> {
         self.change(&context.client_id, |client| {
             client.next_stream += 1;
@@ -385,15 +385,15 @@ mod tests {
     #[test]
     fn half_message_senders_are_checked_first() {
         let clients = clients();
-        let ask = |turn| clients.send_to_producer("t", turn, &TelemetryCommand::default(), anybody);
+        let send_check = |turn| clients.send_to_producer("t", turn, &TelemetryCommand::default(), anybody);
         let mut requested = two_producers(&clients);
         clients.publishes("b", "t");
-        assert!(ask(0) && ask(2));
+        assert!(send_check(0) && send_check(2));
         assert_eq!((requested[0].len(), requested[1].len()), (0, 2));
-        assert!(ask(1));
+        assert!(send_check(1));
         assert_eq!((requested[0].len(), requested[1].len()), (1, 2), "the other one may know");
         drop(requested.pop());
-        assert!(ask(0), "it is there");
+        assert!(send_check(0), "it is there");
     }
 
     #[test]
@@ -416,23 +416,23 @@ mod tests {
             Settings { pub_sub: Some(PubSub::Subscription(Subscription::default())), ..Settings::default() };
         let (sender, mut received) = mpsc::channel(4);
         clients.attach(&context("a"), sender).unwrap();
-        let ask = |may: &dyn Fn(&RequestContext) -> bool| {
+        let send_check = |may: &dyn Fn(&RequestContext) -> bool| {
             let requested = clients.send_to_producer("t", 0, &TelemetryCommand::default(), may);
             assert_eq!(clients.has_producer("t", may), requested);
             requested
         };
         clients.publishes("a", "t");
-        assert!(!ask(&anybody), "its settings are not known yet");
+        assert!(!send_check(&anybody), "its settings are not known yet");
         // Without a group.
         clients.described("a", &subscription, vec!["t".to_owned()], None).unwrap();
         clients.publishes("a", "t");
-        assert!(!ask(&anybody), "it subscribes");
+        assert!(!send_check(&anybody), "it subscribes");
         clients.described("a", &producer(), vec!["other".to_owned()], None).unwrap();
-        assert!(!ask(&anybody), "it has subscribed once, but publishes to another topic");
+        assert!(!send_check(&anybody), "it has subscribed once, but publishes to another topic");
         clients.publishes("a", "t");
-        assert!(!ask(&|context| context.client_id != "a"));
+        assert!(!send_check(&|context| context.client_id != "a"));
         assert!(received.try_recv().is_err());
-        assert!(ask(&anybody) && received.try_recv().is_ok());
+        assert!(send_check(&anybody) && received.try_recv().is_ok());
     }
 
     #[test]
@@ -469,7 +469,7 @@ mod tests {
         );
         assert_eq!(clients.attempts_max("c"), Some(5));
         assert!(clients.is_simple_consumer("c") && !clients.is_simple_consumer("d"));
-        clients.heard("p", ClientType::PushConsumer).unwrap();
+        clients.record_heartbeat("p", ClientType::PushConsumer).unwrap();
         assert!(clients.is_push_consumer("p") && !clients.is_push_consumer("c"));
     }
 
@@ -478,9 +478,9 @@ mod tests {
         let clients = Clients::new(2, Duration::ZERO);
         let (sender, receiver) = mpsc::channel(1);
         clients.attach(&context("a"), sender).unwrap();
-        clients.heard("b", ClientType::Producer).unwrap();
-        assert_eq!(clients.heard("c", ClientType::Producer).unwrap_err().code(), Code::TooManyRequests);
-        clients.heard("a", ClientType::Producer).unwrap();
+        clients.record_heartbeat("b", ClientType::Producer).unwrap();
+        assert_eq!(clients.record_heartbeat("c", ClientType::Producer).unwrap_err().code(), Code::TooManyRequests);
+        clients.record_heartbeat("a", ClientType::Producer).unwrap();
         clients.expire();
         assert_eq!(clients.count(), 1, "the one with a stream stays");
         drop(receiver);
@@ -491,13 +491,17 @@ mod tests {
     #[test]
     fn user_is_limited_to_half_of_client_slots() {
         let clients = Clients::new(4, Duration::ZERO);
-        let heard = |id: &str| clients.heard(id, ClientType::Producer).map_err(|rejection| rejection.code());
-        assert_eq!(["a/1", "a/2", "a/1", "a/3"].map(heard), [Ok(()), Ok(()), Ok(()), Err(Code::TooManyRequests)]);
+        let record_heartbeat =
+            |id: &str| clients.record_heartbeat(id, ClientType::Producer).map_err(|rejection| rejection.code());
+        assert_eq!(
+            ["a/1", "a/2", "a/1", "a/3"].map(record_heartbeat),
+            [Ok(()), Ok(()), Ok(()), Err(Code::TooManyRequests)]
+        );
         clients.remove("a/1");
         clients.remove("a/1");
-        assert_eq!(["a/3", "a/4", "b/1"].map(heard), [Ok(()), Err(Code::TooManyRequests), Ok(())]);
+        assert_eq!(["a/3", "a/4", "b/1"].map(record_heartbeat), [Ok(()), Err(Code::TooManyRequests), Ok(())]);
         clients.expire();
         assert!(clients.known.lock().of_user.is_empty());
-        assert_eq!(heard("a/4"), Ok(()));
+        assert_eq!(record_heartbeat("a/4"), Ok(()));
     }
 }

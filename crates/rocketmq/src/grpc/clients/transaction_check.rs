@@ -46,15 +46,15 @@ pub(crate) async fn run<B: MessageApi>(server: ServerState<B>) {
 
 /// Relays other nodes' transaction checks to local producers until the front end stops.
 pub(crate) async fn relay<B: MessageApi>(server: ServerState<B>) {
-    let mut questions = server.broker.questions();
+    let mut relay_requests = server.broker.relay_requests();
     loop {
-        let question = tokio::select! {
-            question = questions.recv() => question,
+        let request = tokio::select! {
+            request = relay_requests.recv() => request,
             () = server.stop.cancelled() => None,
         };
-        let Some(RelayRequest { topic, question, asked }) = question else { return };
-        let was_asked = match TelemetryCommand::decode(question.clone()) {
-            Ok(_) if question.is_empty() => {
+        let Some(RelayRequest { topic, payload, delivered }) = request else { return };
+        let was_delivered = match TelemetryCommand::decode(payload.clone()) {
+            Ok(_) if payload.is_empty() => {
                 server.clients.has_producer(&topic, |context| is_authorized(&server, context, &topic))
             }
             Ok(command) => check_locally(&server, &topic, server.next_turn().into(), &command),
@@ -62,7 +62,7 @@ pub(crate) async fn relay<B: MessageApi>(server: ServerState<B>) {
             Err(_) => false,
         };
         // The other node may have timed out.
-        let _ = asked.send(was_asked);
+        let _ = delivered.send(was_delivered);
     }
 }
 
@@ -70,7 +70,7 @@ async fn send_due_checks<B: MessageApi>(server: &ServerState<B>) {
     let mut elsewhere: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
     let mut requested = Vec::new();
     for orphan in server.broker.due_checks().await {
-        let command = question(server, &orphan);
+        let command = check_command(server, &orphan);
         // Rotate per message. With a shared counter, a message could reach the same producer every time.
         let turn = orphan.handle.index.0 + u64::from(orphan.checks);
         if check_locally(server, &orphan.topic, turn, &command) {
@@ -111,18 +111,18 @@ async fn check_remotely<B: MessageApi>(
     nodes: &[NodeId],
     topic: &str,
     turn: u64,
-    question: Bytes,
+    payload: Bytes,
 ) -> bool {
     let first = (turn as usize).checked_rem(nodes.len()).unwrap_or(0);
     for node in nodes[first..].iter().chain(&nodes[..first]) {
-        if server.broker.relay_to(*node, topic, question.clone()).await {
+        if server.broker.relay_to(*node, topic, payload.clone()).await {
             return true;
         }
     }
     false
 }
 
-fn question<B: MessageApi>(server: &ServerState<B>, orphan: &TransactionCheck) -> TelemetryCommand {
+fn check_command<B: MessageApi>(server: &ServerState<B>, orphan: &TransactionCheck) -> TelemetryCommand {
     let topic = Resource { resource_namespace: String::new(), name: orphan.topic.clone() };
     let head = server.broker.topic_head(&TopicRef::Name(orphan.topic.clone()));
     let is_fifo = head.is_ok_and(|head| head.message_type == MessageType::Fifo);
@@ -133,6 +133,6 @@ fn question<B: MessageApi>(server: &ServerState<B>, orphan: &TransactionCheck) -
     message.system_properties.get_or_insert_default().delivery_attempt = Some(1);
     let message_id = message.system_properties.as_ref().map(|system| system.message_id.clone()).unwrap_or_default();
     let transaction_id = receipt_handle::write_hidden(&orphan.handle, &message_id);
-    let question = RecoverOrphanedTransactionCommand { message: Some(message), transaction_id };
-    TelemetryCommand { status: None, command: Some(Command::RecoverOrphanedTransactionCommand(question)) }
+    let check = RecoverOrphanedTransactionCommand { message: Some(message), transaction_id };
+    TelemetryCommand { status: None, command: Some(Command::RecoverOrphanedTransactionCommand(check)) }
 }

@@ -51,7 +51,7 @@ struct Bytes {
 type Reader = (String, Option<String>);
 
 /// Accounts a response's bytes until dropped.
-pub(crate) struct Counted {
+pub(crate) struct BudgetGuard {
     responses: Arc<UnreadResponses>,
     readers: [Reader; 2],
     bytes: usize,
@@ -106,14 +106,14 @@ impl UnreadResponses {
     }
 
     /// Accounts a response to a client.
-    pub(crate) fn count(self: &Arc<Self>, context: &RequestContext, bytes: usize) -> Counted {
+    pub(crate) fn count(self: &Arc<Self>, context: &RequestContext, bytes: usize) -> BudgetGuard {
         let readers = readers(context);
         let mut counted = self.bytes.lock();
         counted.all += bytes;
         for reader in &readers {
             *counted.of.entry(reader.clone()).or_default() += bytes;
         }
-        Counted { responses: self.clone(), readers, bytes }
+        BudgetGuard { responses: self.clone(), readers, bytes }
     }
 
     fn scan(&self, now: Instant) {
@@ -125,7 +125,7 @@ impl UnreadResponses {
     }
 }
 
-impl Drop for Counted {
+impl Drop for BudgetGuard {
     fn drop(&mut self) {
         let mut counted = self.responses.bytes.lock();
         counted.all -= self.bytes;

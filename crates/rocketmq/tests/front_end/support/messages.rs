@@ -187,11 +187,12 @@ impl MessageApi for FakeBroker {
     }
 
     async fn record_checks(&self, orphans: Vec<(DeferredHandle, u32)>) {
-        self.state.lock().asked.extend(orphans.into_iter().map(|(handle, _)| (self.id, handle)));
+        self.state.lock().checks_sent.extend(orphans.into_iter().map(|(handle, _)| (self.id, handle)));
     }
 
     async fn nodes_with_publishers(&self, topic: &str) -> Vec<NodeId> {
-        let nodes: Vec<NodeId> = self.state.lock().questions.keys().copied().filter(|node| *node != self.id).collect();
+        let nodes: Vec<NodeId> =
+            self.state.lock().relay_requests.keys().copied().filter(|node| *node != self.id).collect();
         let mut found = Vec::new();
         for node in nodes {
             if self.relay_to(node, topic, Bytes::new()).await {
@@ -201,17 +202,17 @@ impl MessageApi for FakeBroker {
         found
     }
 
-    async fn relay_to(&self, node: NodeId, topic: &str, question: Bytes) -> bool {
-        let sender = self.state.lock().questions.get(&node).cloned();
+    async fn relay_to(&self, node: NodeId, topic: &str, payload: Bytes) -> bool {
+        let sender = self.state.lock().relay_requests.get(&node).cloned();
         let Some(sender) = sender else { return false };
-        let (asked, response) = oneshot::channel();
-        let question = RelayRequest { topic: topic.to_owned(), question, asked };
-        sender.send(question).await.is_ok() && response.await.unwrap_or(false)
+        let (delivered, response) = oneshot::channel();
+        let request = RelayRequest { topic: topic.to_owned(), payload, delivered };
+        sender.send(request).await.is_ok() && response.await.unwrap_or(false)
     }
 
-    fn questions(&self) -> mpsc::Receiver<RelayRequest> {
+    fn relay_requests(&self) -> mpsc::Receiver<RelayRequest> {
         let (sender, receiver) = mpsc::channel(4);
-        self.state.lock().questions.insert(self.id, sender);
+        self.state.lock().relay_requests.insert(self.id, sender);
         receiver
     }
 

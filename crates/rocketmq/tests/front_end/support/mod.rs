@@ -62,9 +62,9 @@ pub struct State {
     /// Whether the query for due transaction checks panics.
     pub checks_panic: bool,
     /// Transaction checks that were sent, with the node that recorded each.
-    pub asked: Vec<(NodeId, DeferredHandle)>,
+    pub checks_sent: Vec<(NodeId, DeferredHandle)>,
     /// Each node's channel for relayed transaction checks.
-    pub questions: BTreeMap<NodeId, mpsc::Sender<RelayRequest>>,
+    pub relay_requests: BTreeMap<NodeId, mpsc::Sender<RelayRequest>>,
     pub acknowledged: Vec<ReceiptHandle>,
     /// Invisible durations set on delivered messages.
     pub invisible_ms: Vec<u64>,

@@ -35,10 +35,10 @@ impl Cluster {
         })
     }
 
-    fn at_leader<T>(&self, topic: &str, ask: impl Fn(&mut Client) -> Option<T>) -> T {
+    fn at_leader<T>(&self, topic: &str, request: impl Fn(&mut Client) -> Option<T>) -> T {
         let mut response = None;
         wait_for(&format!("the leader of {topic} answers"), LIMIT, || {
-            response = self.leader_client(topic).and_then(|mut client| ask(&mut client));
+            response = self.leader_client(topic).and_then(|mut client| request(&mut client));
             response.is_some()
         });
         response.expect("just seen")

@@ -89,7 +89,7 @@ pub async fn run(clients: Clients, topic: u16, number: u32, mut random: Random) 
                 let mut held = member.move_some(held).await;
                 let late = member.late.extract_if(.., |(at, _)| *at <= Instant::now());
                 held.extend(late.map(|(_, held)| held));
-                member.settle(held).await;
+                member.acknowledge(held).await;
             }
             Err(_) => {
                 tries += 1;
@@ -124,7 +124,7 @@ impl Member {
             attempts_max: if is_letters { LETTER_ATTEMPTS_MAX } else { ATTEMPTS_MAX },
             wait_ms_max: POLL_MS,
         };
-        let (asked_ms, call) = (clients.recorder.now_ms(), clients.number());
+        let (start_ms, call) = (clients.recorder.now_ms(), clients.number());
         let delivered =
             clients.cluster.attempt(self.node, |broker| async move { broker.receive(request).await }).await?;
         let mut held = Vec::new();
@@ -132,7 +132,7 @@ impl Member {
             let (spot, value) = (spot(*topic, partition.partition, record.offset.0), value_of(&record));
             clients.ledger.delivered();
             clients.record(MessageEvent::Delivered {
-                asked_ms,
+                start_ms,
                 time_ms: clients.recorder.now_ms(),
                 reader: *reader,
                 call,
@@ -177,19 +177,19 @@ impl Member {
     /// Returns the new receipt handle, or `None` if the valid handle is unknown.
     async fn change(&self, held: &Held, invisible: Duration) -> Option<ReceiptHandle> {
         let (consumer, recorder, receipt) = (self.consumer.clone(), self.clients.recorder.clone(), held.receipt);
-        let asked_ms = recorder.now_ms();
+        let start_ms = recorder.now_ms();
         let response = self.clients.cluster.attempt(self.node, move |broker| async move {
             broker.change_invisible(consumer, receipt, ms(invisible)).await
         });
         let response = response.await;
         let outcome = match &response {
             Ok(_) => Outcome::Ok,
-            Err(Failure::Final(error)) => Outcome::Refused(error.to_string()),
+            Err(Failure::Final(error)) => Outcome::Rejected(error.to_string()),
             Err(failure) => Outcome::Open(format!("{failure:?}")),
         };
         let next = response.ok();
         self.clients.record(MessageEvent::Moved {
-            asked_ms,
+            start_ms,
             time_ms: recorder.now_ms(),
             spot: held.spot,
             receipt: digest(&receipt),
@@ -200,14 +200,14 @@ impl Member {
         next
     }
 
-    async fn settle(&mut self, mut held: Vec<Held>) {
+    async fn acknowledge(&mut self, mut held: Vec<Held>) {
         for attempt in 0..ACKS_MAX {
             if held.is_empty() {
                 return;
             }
             let receipts: Vec<ReceiptHandle> = held.iter().map(|held| held.receipt).collect();
             let (consumer, recorder) = (self.consumer.clone(), self.clients.recorder.clone());
-            let asked_ms = recorder.now_ms();
+            let start_ms = recorder.now_ms();
             let response = self
                 .clients
                 .cluster
@@ -221,7 +221,7 @@ impl Member {
                         Ok(()) => Outcome::Ok,
                         // An earlier attempt may have consumed the receipt handle.
                         Err(duolog_broker::BrokerError::InvalidReceipt(text)) if attempt == 0 => {
-                            Outcome::Refused(text.clone())
+                            Outcome::Rejected(text.clone())
                         }
                         Err(error) => Outcome::Open(error.to_string()),
                     },
@@ -232,7 +232,7 @@ impl Member {
                     self.clients.ledger.pay(Obligation::Message, held.value);
                 }
                 let (spot, receipt) = (held.spot, digest(&held.receipt));
-                self.clients.record(MessageEvent::Settled { asked_ms, time_ms, spot, receipt, outcome });
+                self.clients.record(MessageEvent::AckSent { start_ms, time_ms, spot, receipt, outcome });
                 if !is_known {
                     open.push(held);
                 }

@@ -59,8 +59,8 @@ async fn produce(clients: Clients, topic: u16, producer: u32, mut random: Random
                     }
                     break;
                 }
-                Attempt::Refused { is_elsewhere: true } => {}
-                Attempt::Refused { .. } | Attempt::Open => break,
+                Attempt::Rejected { is_elsewhere: true } => {}
+                Attempt::Rejected { .. } | Attempt::Open => break,
             }
         }
     }
@@ -75,14 +75,14 @@ async fn recall(
     sleep(after).await;
     let mut is_first = true;
     for _ in 0..RECALLS_MAX {
-        let asked_ms = clients.recorder.now_ms();
+        let start_ms = clients.recorder.now_ms();
         let response = clients.cluster.attempt(node, move |broker| async move { broker.recall(handle).await }).await;
         let outcome = match response {
             Ok(()) => Outcome::Ok,
             // A message can be recalled only once, and an earlier attempt may have succeeded.
-            Err(Failure::Final(error)) if is_first => Outcome::Refused(error.to_string()),
+            Err(Failure::Final(error)) if is_first => Outcome::Rejected(error.to_string()),
             Err(Failure::Final(error)) => Outcome::Open(error.to_string()),
-            Err(Failure::Refused) => {
+            Err(Failure::Rejected) => {
                 node = clients.cluster.after(node);
                 sleep(PAUSE).await;
                 continue;
@@ -93,17 +93,17 @@ async fn recall(
                 // The message may have been recalled, so do not wait for it.
                 clients.ledger.pay(Obligation::Message, value);
                 let time_ms = clients.recorder.now_ms();
-                clients.record(MessageEvent::Recalled { asked_ms, time_ms, topic, value, outcome });
+                clients.record(MessageEvent::Recalled { start_ms, time_ms, topic, value, outcome });
                 node = clients.cluster.after(node);
                 sleep(PAUSE).await;
                 continue;
             }
         };
-        if !matches!(outcome, Outcome::Refused(_)) {
+        if !matches!(outcome, Outcome::Rejected(_)) {
             clients.ledger.pay(Obligation::Message, value);
         }
         let time_ms = clients.recorder.now_ms();
-        clients.record(MessageEvent::Recalled { asked_ms, time_ms, topic, value, outcome });
+        clients.record(MessageEvent::Recalled { start_ms, time_ms, topic, value, outcome });
         return;
     }
 }

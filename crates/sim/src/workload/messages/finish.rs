@@ -68,7 +68,7 @@ fn check_counts(clients: &Clients) {
         for event in events {
             match event {
                 Event::Message(MessageEvent::Sent { value, outcome, .. })
-                    if !matches!(outcome, Outcome::Refused(_)) =>
+                    if !matches!(outcome, Outcome::Rejected(_)) =>
                 {
                     *left.entry(*value).or_default() += 1;
                 }

@@ -70,9 +70,9 @@ async fn ordered(clients: Clients, topic: u16, producer: u32, mut random: Random
                     clients.owe(Obligation::Message, value);
                     break;
                 }
-                Attempt::Refused { is_elsewhere: false } => break,
-                Attempt::Refused { .. } | Attempt::Open if Instant::now() < end => {}
-                Attempt::Refused { .. } | Attempt::Open => return,
+                Attempt::Rejected { is_elsewhere: false } => break,
+                Attempt::Rejected { .. } | Attempt::Open if Instant::now() < end => {}
+                Attempt::Rejected { .. } | Attempt::Open => return,
             }
         }
     }

@@ -14,7 +14,7 @@ use crate::cluster::{Failure, PAUSE};
 pub enum Attempt {
     Acked(Sent),
     /// The message was not stored. `is_elsewhere`: another node may accept it.
-    Refused {
+    Rejected {
         is_elsewhere: bool,
     },
     /// The outcome is unknown.
@@ -45,21 +45,21 @@ pub async fn send(clients: &Clients, node: &mut usize, letter: &Letter) -> Attem
     let batch = builder.build().expect("a small batch").into_bytes();
     let name = TopicRef::Name(clients.message_topic(topic).name.clone());
     let message = SendMessage { topic: name, partition, batch, delivery };
-    let asked_ms = clients.recorder.now_ms();
+    let start_ms = clients.recorder.now_ms();
     let response = clients
         .cluster
         .attempt(*node, |broker| async move { broker.send_messages(vec![message], 2_000).await.swap_remove(0) })
         .await;
     let (outcome, offset) = match &response {
         Ok(sent) => (Outcome::Ok, sent.offset.map(|offset| offset.0)),
-        Err(Failure::Refused) => (Outcome::Refused("not here".to_owned()), None),
-        Err(Failure::Final(error)) => (Outcome::Refused(error.to_string()), None),
+        Err(Failure::Rejected) => (Outcome::Rejected("not here".to_owned()), None),
+        Err(Failure::Final(error)) => (Outcome::Rejected(error.to_string()), None),
         Err(Failure::Unknown(error)) => (Outcome::Open(error.clone()), None),
     };
     let time_ms = clients.recorder.now_ms();
     // Half and delayed messages have no offset yet. Ignore the offset of one that was already due.
     let offset = offset.filter(|_| !matches!(form, Form::Delayed { .. } | Form::Half { .. }));
-    clients.record(MessageEvent::Sent { asked_ms, time_ms, topic, value, form, outcome, offset });
+    clients.record(MessageEvent::Sent { start_ms, time_ms, topic, value, form, outcome, offset });
     match response {
         Ok(sent) => Attempt::Acked(sent),
         // Every message sent here is valid.
@@ -68,7 +68,7 @@ pub async fn send(clients: &Clients, node: &mut usize, letter: &Letter) -> Attem
             *node = clients.cluster.after(*node);
             sleep(PAUSE).await;
             match failure {
-                Failure::Refused => Attempt::Refused { is_elsewhere: true },
+                Failure::Rejected => Attempt::Rejected { is_elsewhere: true },
                 _ => Attempt::Open,
             }
         }

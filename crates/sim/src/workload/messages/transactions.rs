@@ -35,7 +35,7 @@ struct Open {
     topic: u16,
     value: Value,
     handle: DeferredHandle,
-    asked: bool,
+    checked: bool,
 }
 
 pub fn spawn(clients: &Clients, topic: u16, random: &mut Random) -> Vec<JoinHandle<()>> {
@@ -49,15 +49,15 @@ async fn produce(clients: Clients, topic: u16, producer: u32, mut random: Random
         pace(&clients, &mut random, PER_SECOND).await;
         let value = Value::Sent { producer, sequence };
         sequence += 1;
-        let (end, asked) = codec::decided(value);
+        let (end, checked) = codec::decided(value);
         let delivery = Delivery::OnCommit { check_at: TimestampMs(wall_now().0 + CHECK_AFTER_MS) };
         let partition = random.below(PARTITIONS as u64) as i32;
-        let letter = Letter { topic, partition, value, form: Form::Half { end, asked }, delivery };
+        let letter = Letter { topic, partition, value, form: Form::Half { end, checked }, delivery };
         let Attempt::Acked(sent) = send(&clients, &mut node, &letter).await else { continue };
         clients.owe(Obligation::End, value);
         let handle = sent.handle.expect("a half message has a handle");
-        if !asked {
-            finish(&clients, node, Open { topic, value, handle, asked: false }).await;
+        if !checked {
+            finish(&clients, node, Open { topic, value, handle, checked: false }).await;
         }
     }
 }
@@ -72,24 +72,24 @@ pub async fn answer(clients: Clients, mut random: Random) {
                 if clients.phase.get() == Phase::Load && random.one_in(DROP_ONE_IN) {
                     continue;
                 }
-                drop(spawn_local(heard(clients.clone(), node, orphan)));
+                drop(spawn_local(on_check(clients.clone(), node, orphan)));
             }
         }
         sleep(POLL_INTERVAL).await;
     }
 }
 
-async fn heard(clients: Clients, node: usize, orphan: TransactionCheck) {
+async fn on_check(clients: Clients, node: usize, orphan: TransactionCheck) {
     let TransactionCheck { handle, topic: name, record, checks } = orphan;
-    let asked = clients.cluster.attempt(node, move |broker| async move {
+    let checked = clients.cluster.attempt(node, move |broker| async move {
         broker.record_checks(vec![(handle, checks)]).await;
         Ok(())
     });
     // A check that is not recorded is repeated.
-    let _ = asked.await;
+    let _ = checked.await;
     let topic = clients.cluster.message_topics.iter().position(|topic| topic.name == name);
     let topic = topic.expect("a topic of this run") as u16;
-    finish(&clients, node, Open { topic, value: value_of(&record), handle, asked: true }).await;
+    finish(&clients, node, Open { topic, value: value_of(&record), handle, checked: true }).await;
 }
 
 /// Checks that an ended transaction cannot get the opposite resolution.
@@ -107,7 +107,7 @@ async fn end_otherwise(clients: &Clients, node: usize, handle: DeferredHandle, (
 
 /// Ends a transaction with its predetermined resolution. The request may be repeated.
 async fn finish(clients: &Clients, mut node: usize, open: Open) {
-    let Open { topic, value, handle, asked } = open;
+    let Open { topic, value, handle, checked } = open;
     let (end, _) = codec::decided(value);
     let resolution = match end {
         End::Commit => Resolution::Commit,
@@ -115,16 +115,16 @@ async fn finish(clients: &Clients, mut node: usize, open: Open) {
     };
     let until = Instant::now() + RETRY_TIMEOUT;
     while Instant::now() < until && clients.phase.get() != Phase::Over {
-        let asked_ms = clients.recorder.now_ms();
+        let start_ms = clients.recorder.now_ms();
         let answer = clients
             .cluster
             .attempt(node, move |broker| async move { broker.end_transaction(handle, resolution).await })
             .await;
         let outcome = match answer {
             Ok(()) => Outcome::Ok,
-            Err(Failure::Final(error)) => Outcome::Refused(error.to_string()),
+            Err(Failure::Final(error)) => Outcome::Rejected(error.to_string()),
             Err(Failure::Unknown(error)) => Outcome::Open(error),
-            Err(Failure::Refused) => {
+            Err(Failure::Rejected) => {
                 node = clients.cluster.after(node);
                 sleep(PAUSE).await;
                 continue;
@@ -139,7 +139,7 @@ async fn finish(clients: &Clients, mut node: usize, open: Open) {
         let (is_done, is_open) = (outcome == Outcome::Ok, matches!(outcome, Outcome::Open(_)));
         let transaction = digest(&handle);
         let time_ms = clients.recorder.now_ms();
-        clients.record(MessageEvent::Ended { asked_ms, time_ms, topic, value, transaction, end, asked, outcome });
+        clients.record(MessageEvent::Ended { start_ms, time_ms, topic, value, transaction, end, checked, outcome });
         if is_done {
             end_otherwise(clients, node, handle, (value, end)).await;
         }
