@@ -87,7 +87,7 @@ pub enum SkipReason {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
     /// The entry is accepted, except for these slots (usually none).
-    Counts {
+    Accepted {
         /// Slots whose partition is unknown or deleted here, ascending.
         skipped_slots: Vec<u32>,
     },
@@ -158,7 +158,7 @@ impl EntryValidator {
             ends.advance(partition, end);
         }
         self.open = Some(OpenRun { next_number: open.next_number + 1, ..open });
-        Ok(Verdict::Counts { skipped_slots })
+        Ok(Verdict::Accepted { skipped_slots })
     }
 
     fn check_run(&self, entry_term: Term, header: EntryHeader) -> Result<OpenRun, SkipReason> {
@@ -223,7 +223,7 @@ where
     }
 
     /// Removes a deleted partition.
-    pub fn forget(&mut self, partition: TopicPartition) {
+    pub fn remove_partition(&mut self, partition: TopicPartition) {
         self.pending.remove(&partition);
     }
 }
@@ -287,7 +287,7 @@ mod tests {
     }
 
     fn accepted() -> Verdict {
-        Verdict::Counts { skipped_slots: Vec::new() }
+        Verdict::Accepted { skipped_slots: Vec::new() }
     }
 
     #[test]
@@ -355,7 +355,7 @@ mod tests {
             slot(0, 3, 1),
         ];
         let found = validator.batches(Term(1), header(1, 0, 0), slots.into_iter(), &mut ends).unwrap();
-        assert_eq!(found, Verdict::Counts { skipped_slots: vec![2] });
+        assert_eq!(found, Verdict::Accepted { skipped_slots: vec![2] });
         assert_eq!(ends.log_end(tp(0)), Ok(Some(Offset(4))));
         let again = validator.batches(Term(1), header(1, 0, 1), [reference(2)].into_iter(), &mut ends).unwrap();
         let rejection = SkipReason::WrongOffset { slot: 0, found: Offset(2), expected: Offset(4) };
@@ -368,7 +368,7 @@ mod tests {
         validator.barrier(Term(1), barrier(1, 0));
         let slots = vec![slot(0, 0, 1), slot(99, 7, 1), slot(0, 1, 1)];
         let found = validator.batches(Term(1), header(1, 0, 0), slots.into_iter(), &mut ends).unwrap();
-        assert_eq!(found, Verdict::Counts { skipped_slots: vec![1] });
+        assert_eq!(found, Verdict::Accepted { skipped_slots: vec![1] });
         assert_eq!(ends.log_end(tp(0)), Ok(Some(Offset(2))));
     }
 }

@@ -79,7 +79,7 @@ impl AppendHook {
         let verdict = validator.batches(term, header, view.slots(), &mut Ends { log, tables: tables.clone() });
         drop(validator);
         let event = match verdict {
-            Ok(Verdict::Counts { skipped_slots }) => {
+            Ok(Verdict::Accepted { skipped_slots }) => {
                 let now_ms = self.0.now_ms();
                 let accepted = || {
                     let slots = view.slots().zip(0_u32..);

@@ -62,7 +62,7 @@ impl TailBatch {
         self.reference.map_or(self.index, |reference| reference.index)
     }
 
-    fn stake(&self) -> ExposedBatch {
+    fn exposed(&self) -> ExposedBatch {
         let records = u32::try_from(self.end_offset.0 - self.base_offset.0).unwrap_or(0);
         let (index, durability, appended_ms) = (self.index, self.durability, self.appended_ms);
         ExposedBatch { index, records, bytes: self.end - self.start, durability, appended_ms }
@@ -324,7 +324,7 @@ impl<W> LeaderLog<W> {
     }
 
     /// Removes a deleted partition.
-    pub(crate) fn forget(&mut self, partition: TopicPartition) {
+    pub(crate) fn remove_partition(&mut self, partition: TopicPartition) {
         self.partitions.remove(&partition);
         self.deferred.remove(&partition);
     }
@@ -358,7 +358,7 @@ impl<W> LeaderLog<W> {
     /// The partition's acknowledged data that could still be lost.
     pub(crate) fn exposure(&self, partition: TopicPartition, now_ms: u64) -> PartitionExposure {
         let mut exposure = PartitionExposure::default();
-        let tail = self.partitions.get(&partition).into_iter().flat_map(|tail| &tail.batches).map(TailBatch::stake);
+        let tail = self.partitions.get(&partition).into_iter().flat_map(|tail| &tail.batches).map(TailBatch::exposed);
         let deferred = self.deferred.get(&partition).into_iter().flatten().copied();
         for batch in tail.chain(deferred) {
             let acknowledged = batch.index.0 < next_of(queue(batch.durability.ack_point()), &self.marks);

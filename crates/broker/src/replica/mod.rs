@@ -425,7 +425,7 @@ impl StateSink for Replica {
         if let Some(leader) = self.leader.lock().as_mut() {
             leader.applied(index, touched);
             for partition in &deleted {
-                leader.forget(*partition);
+                leader.remove_partition(*partition);
             }
         }
         if !deleted.is_empty() {

@@ -42,7 +42,7 @@ pub struct Sequencer {
     endings: Endings,
     /// Producers of `async` topics that had batches accepted in this term, and the entries with the first ones.
     seen_in_term: BTreeMap<ProducerKey, Vec<EntryHeader>>,
-    refused: RejectedSequences,
+    rejected_sequences: RejectedSequences,
     /// Each producer's first batch after a sequence gap, until one of its batches is accepted.
     gaps: RejectedSequences,
     last_term: Option<Term>,
@@ -80,7 +80,7 @@ impl Sequencer {
             self.gaps.clear();
             // If there was another leader in between, producers have continued there.
             if self.last_term.is_none_or(|last| term.0 > last.0 + 1) {
-                self.refused.clear();
+                self.rejected_sequences.clear();
             }
         }
         self.last_term = Some(term);
@@ -267,7 +267,7 @@ impl Sequencer {
     fn reject(&mut self, entries: Vec<InFlightEntry>, queued: ProduceError, output: &mut Output) {
         for entry in entries {
             for (key, claim) in entry.claims_to_retry() {
-                self.refused.note(key, claim);
+                self.rejected_sequences.note(key, claim);
             }
             entry.reject(&mut output.replies);
         }
@@ -276,7 +276,7 @@ impl Sequencer {
             if let Item::Produce(item) = &item
                 && let Some((id, claim)) = claim_of(item)
             {
-                self.refused.note((item.partition, id), &claim);
+                self.rejected_sequences.note((item.partition, id), &claim);
             }
             output.reject(item.waiter(), queued);
         }
@@ -349,7 +349,7 @@ impl Sequencer {
         let key = (item.partition, producer_id);
         self.load_window(key, state)?;
         match producer::validate(self.windows.get(&key), &claim) {
-            Verdict::New => match self.refused.missing_before(key, &claim) {
+            Verdict::New => match self.rejected_sequences.missing_before(key, &claim) {
                 Some(missing) => output.reject(item.waiter, self.gap_error(key, &claim, missing - 1)),
                 // Nothing can come before sequence 0.
                 None if claim.base_sequence == 0 || self.is_first_to_resend(key, &claim) => {
@@ -371,7 +371,7 @@ impl Sequencer {
             Verdict::Behind { last } => output.reject(item.waiter, out_of_order(&claim, last)),
             Verdict::Duplicate(original) => {
                 // The previously rejected batches were stored after all.
-                self.refused.forget(key);
+                self.rejected_sequences.remove(key);
                 self.join(item.waiter, original.produced, original.origin, open_entry, output);
             }
             Verdict::StaleEpoch { current } => {
@@ -445,7 +445,7 @@ impl Sequencer {
         item.allows_sequence_gap
             && !item.batch.view().is_transactional()
             && is_new_here
-            && self.refused.missing_before(key, claim).is_none()
+            && self.rejected_sequences.missing_before(key, claim).is_none()
     }
 
     /// Whether a batch after a gap is, as far as can be known, the first that its producer has to send.
@@ -453,11 +453,11 @@ impl Sequencer {
     /// Requests are pipelined: the previous batch may have just been rejected because this node was not the leader yet.
     /// So the first attempt is rejected and recorded. The earliest recorded batch is accepted when it is resent.
     fn is_first_to_resend(&mut self, key: ProducerKey, claim: &Claim) -> bool {
-        let settled = self.refused.is_noted(key, claim);
-        if !settled {
-            self.refused.note(key, claim);
+        let was_rejected = self.rejected_sequences.is_noted(key, claim);
+        if !was_rejected {
+            self.rejected_sequences.note(key, claim);
         }
-        settled
+        was_rejected
     }
 
     /// The error for a batch after a gap: retriable the first time, out of order the second time.
@@ -468,7 +468,7 @@ impl Sequencer {
     fn gap_error(&mut self, key: ProducerKey, claim: &Claim, last: i32) -> ProduceError {
         if self.gaps.is_noted(key, claim) {
             // A producer that abandons this batch must get the same treatment for its next one.
-            self.gaps.forget(key);
+            self.gaps.remove(key);
             return out_of_order(claim, last);
         }
         self.gaps.note(key, claim);
@@ -485,8 +485,8 @@ impl Sequencer {
             None => drop(self.windows.insert(key, ProducerWindow::new(claim, produced, origin))),
         }
         open_entry.entry.claims.push((key, *claim, origin.ack_point));
-        self.refused.forget(key);
-        self.gaps.forget(key);
+        self.rejected_sequences.remove(key);
+        self.gaps.remove(key);
         if item.allows_sequence_gap && self.seen_in_term.len() < SEEN_PRODUCERS_MAX {
             let seen = self.seen_in_term.entry(key).or_default();
             seen.push(open_entry.id);

@@ -46,7 +46,7 @@ impl RejectedSequences {
     }
 
     /// Clears the record once a batch of the producer is accepted.
-    pub(super) fn forget(&mut self, key: (TopicPartition, ProducerId)) {
+    pub(super) fn remove(&mut self, key: (TopicPartition, ProducerId)) {
         self.first.remove(&key);
     }
 

@@ -32,7 +32,7 @@ pub(super) fn apply(
         .map_err(|error| StateError::BadEntry { index: entry.index, reason: error.to_string() })?;
     let mut ends = AppliedEnds { tables: &context.tables, caches: context.caches };
     let skipped_slots = match validator.batches(entry.term, view.header(), view.slots(), &mut ends)? {
-        Verdict::Counts { skipped_slots } => skipped_slots,
+        Verdict::Accepted { skipped_slots } => skipped_slots,
         Verdict::Rejected(rejection) => return Ok(Response::Batches(BatchesOutcome::Rejected(rejection))),
     };
     for (slot, number) in view.slots().zip(0_u32..) {
@@ -40,7 +40,7 @@ pub(super) fn apply(
             apply_slot(context, (entry.index, entry.term), &view, &slot, number)?;
         }
     }
-    Ok(Response::Batches(BatchesOutcome::Counted { skipped_slots }))
+    Ok(Response::Batches(BatchesOutcome::Accepted { skipped_slots }))
 }
 
 /// The applied log ends, for the validator. `index_records` advances them.

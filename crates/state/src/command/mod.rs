@@ -141,7 +141,7 @@ pub enum Response {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BatchesOutcome {
     /// The entry is accepted, except for slots whose partition is unknown or deleted here.
-    Counted {
+    Accepted {
         /// The skipped slots.
         skipped_slots: Vec<u32>,
     },

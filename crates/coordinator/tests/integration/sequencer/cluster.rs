@@ -83,7 +83,7 @@ impl Cluster {
     pub fn leading() -> Self {
         let mut cluster = Self::new();
         cluster.elect(1);
-        cluster.settle();
+        cluster.run_until_idle();
         cluster
     }
 
@@ -230,7 +230,7 @@ impl Cluster {
             None => reader::log_end(tables, tp),
         });
         let verdict = validator.batches(self.term, view.header(), view.slots(), &mut pending).unwrap();
-        let counts = matches!(verdict, Verdict::Counts { .. });
+        let counts = matches!(verdict, Verdict::Accepted { .. });
         if counts {
             let placed = view.slots().filter(|slot| slot.takes_offsets());
             ends.extend(placed.map(|slot| (slot.partition, slot.end_offset())));
@@ -264,7 +264,7 @@ impl Cluster {
     }
 
     /// Runs to completion without rejections.
-    pub fn settle(&mut self) {
+    pub fn run_until_idle(&mut self) {
         loop {
             while !self.proposals.is_empty() {
                 self.deliver(true);

@@ -19,7 +19,7 @@ const OTHERWISE: Option<ProduceError> = Some(ProduceError::ConflictingEnd);
 /// A half message of partition 0 that is applied.
 fn half(cluster: &mut Cluster) -> (Address, Term) {
     let waiter = cluster.hide(0, DeferredReason::Half);
-    cluster.settle();
+    cluster.run_until_idle();
     cluster.handle(waiter).expect("it is stored")
 }
 
@@ -35,12 +35,12 @@ fn only_reference_assigns_offset_to_deferred_batch() {
     let after = cluster.submit(0, None, 1, SYNC);
     cluster.propose();
     assert_eq!(cluster.proposals.len(), 1, "one entry");
-    cluster.settle();
+    cluster.run_until_idle();
     let handle = cluster.handle(deferred).expect("it is stored");
     assert_eq!(handle.0.slot, 1);
     let commit = cluster.end(0, handle, DeferredEnd::Commit);
     let behind = cluster.submit(0, None, 1, SYNC);
-    cluster.settle();
+    cluster.run_until_idle();
     let offsets = [before, after, commit, behind].map(|waiter| cluster.base_offset(waiter));
     assert_eq!(offsets, [0, 1, 2, 3].map(Some));
     assert_eq!(cluster.references(0), [(2, handle.0)]);
@@ -56,13 +56,13 @@ fn repeated_end_is_idempotent_and_conflicting_end_is_rejected() {
     cluster.propose();
     let in_flight = cluster.end(0, handle, DeferredEnd::Commit);
     cluster.propose();
-    cluster.settle();
+    cluster.run_until_idle();
     for waiter in [in_the_same_entry, in_flight] {
         assert_eq!(cluster.answers[&waiter], cluster.answers[&first]);
     }
     assert_eq!(cluster.refusal(against), Some(ProduceError::Unknown), "the commit may still be lost");
     let applied = ENDS.map(|end| cluster.end(0, handle, end));
-    cluster.settle();
+    cluster.run_until_idle();
     assert!(matches!(cluster.answers[&applied[0]], ItemOutcome::Done(produced) if produced.base_offset.0 == 0));
     let rejections = applied.map(|waiter| cluster.refusal(waiter));
     assert_eq!(rejections, [None, OTHERWISE, OTHERWISE, OTHERWISE, OTHERWISE]);
@@ -74,11 +74,11 @@ fn rollback_is_final() {
     let mut cluster = Cluster::leading();
     let handle = half(&mut cluster);
     let rolled_back = cluster.end(0, handle, DeferredEnd::RollBack);
-    cluster.settle();
+    cluster.run_until_idle();
     assert!(cluster.refusal(rolled_back).is_none());
     assert!(matches!(state(&cluster, handle), Some(DeferredState::RolledBack { .. })));
     let (again, commit) = (cluster.end(0, handle, DeferredEnd::RollBack), cluster.end(0, handle, DeferredEnd::Commit));
-    cluster.settle();
+    cluster.run_until_idle();
     assert!(matches!(cluster.answers[&again], ItemOutcome::Done(_)));
     assert_eq!(cluster.refusal(commit), OTHERWISE);
     assert_eq!(cluster.references(0), []);
@@ -94,7 +94,7 @@ fn new_leader_resumes_from_stored_state() {
         cluster.deliver(true);
         cluster.fail_over(kept);
         let commit = cluster.end(0, handle, DeferredEnd::Commit);
-        cluster.settle();
+        cluster.run_until_idle();
         assert_eq!(cluster.base_offset(commit), Some(0), "kept: {kept}");
         assert_eq!(matches!(cluster.answers[&commit], ItemOutcome::Done(_)), kept == 1);
         assert_eq!(cluster.references(0), [(0, handle.0)]);
@@ -113,11 +113,11 @@ fn handle_of_lost_entry_does_not_resolve_its_replacement() {
     let lost = cluster.handle(lost).expect("it was appended");
     // Both are lost; the new run's barrier takes the first one's place.
     cluster.fail_over(0);
-    cluster.settle();
+    cluster.run_until_idle();
     let other = half(&mut cluster);
     assert_eq!(lost.0, other.0);
     let commit = cluster.end(0, lost, DeferredEnd::Commit);
-    cluster.settle();
+    cluster.run_until_idle();
     assert_eq!(cluster.refusal(commit), Some(ProduceError::NoSuchDeferred));
     assert!(matches!(state(&cluster, other), Some(DeferredState::Half { .. })));
 }

@@ -27,7 +27,7 @@ fn items_are_coalesced_and_offsets_are_dense() {
     let waiters: Vec<_> = (0..6).map(|n| cluster.submit(n % 2, None, 1 + n, SYNC)).collect();
     cluster.propose();
     assert_eq!(cluster.proposals.len(), 1, "one entry");
-    cluster.settle();
+    cluster.run_until_idle();
     let offsets: Vec<_> = waiters.iter().map(|waiter| cluster.base_offset(*waiter)).collect();
     assert_eq!(offsets, [0, 0, 1, 2, 4, 6].map(Some));
     let index = LogIndex(cluster.log.len() as u64 - 1);
@@ -45,7 +45,7 @@ fn adjacent_single_record_batches_are_merged() {
     {
         cluster.submit(partition, stamp, count, SYNC);
     }
-    cluster.settle();
+    cluster.run_until_idle();
     let stored = |partition| cluster.stored(partition).iter().map(|(base, ..)| *base).collect::<Vec<_>>();
     assert_eq!((stored(0), stored(1)), (vec![0, 2, 3, 5], vec![0]));
     let offsets: Vec<i64> = cluster.offsets(0).iter().map(|(offset, _)| *offset).collect();
@@ -61,7 +61,7 @@ fn nothing_is_proposed_before_the_barrier_is_applied() {
     let waiter = cluster.submit(0, None, 1, SYNC);
     cluster.propose();
     assert_eq!(cluster.proposals, [Proposal::Barrier(RunBarrier { term: Term(1), run: 0 })]);
-    cluster.settle();
+    cluster.run_until_idle();
     assert_eq!(cluster.base_offset(waiter), Some(0));
 }
 
@@ -76,7 +76,7 @@ fn duplicates_get_the_originals_offset_and_ack_point() {
     cluster.deliver(true);
     let appended = cluster.submit(0, Some((7, 0, 0)), 3, SYNC);
     cluster.propose();
-    cluster.settle();
+    cluster.run_until_idle();
     for waiter in [in_the_same_entry, in_flight, appended] {
         assert_eq!(cluster.answers[&waiter], cluster.answers[&original]);
     }
@@ -112,11 +112,11 @@ fn sequence_validation_matches_kafka() {
             cluster.submit(0, Some((7, 1, sequence)), 1, SYNC);
         }
         if !is_in_flight {
-            cluster.settle();
+            cluster.run_until_idle();
             cluster.fail_over(0);
         }
         let waiters = cases.map(|(stamp, _)| cluster.submit(0, Some(stamp), 1, SYNC));
-        cluster.settle();
+        cluster.run_until_idle();
         let found = waiters.map(|waiter| cluster.refusal(waiter));
         let mut expected = cases.map(|(_, rejection)| rejection);
         if is_in_flight {
@@ -131,14 +131,14 @@ fn unknown_and_deleted_partitions_are_rejected() {
     let mut cluster = Cluster::leading();
     let unknown = cluster.submit(99, None, 1, SYNC);
     cluster.submit(0, None, 1, SYNC);
-    cluster.settle();
+    cluster.run_until_idle();
     assert_eq!(cluster.refusal(unknown), Some(ProduceError::UnknownPartition));
     let delete = PartitionCommand::DeleteTopic { topic_id: TOPIC, catalog_version: 2 };
     cluster.append(EntryKind::Command, Command::Partitions(delete).encode());
     cluster.apply(1);
     cluster.sequencer.partitions_deleted(&[tp(0)].into());
     let deleted = cluster.submit(0, None, 1, SYNC);
-    cluster.settle();
+    cluster.run_until_idle();
     assert_eq!(cluster.refusal(deleted), Some(ProduceError::UnknownPartition));
 }
 
@@ -161,9 +161,9 @@ fn rejected_proposal_starts_new_run() {
     for waiter in [waiters[1], waiters[2], queued] {
         assert_eq!(cluster.refusal(waiter), Some(ProduceError::Unknown));
     }
-    cluster.settle();
+    cluster.run_until_idle();
     let retried: Vec<_> = (1..4).map(|sequence| cluster.submit(0, Some((7, 0, sequence)), 1, SYNC)).collect();
-    cluster.settle();
+    cluster.run_until_idle();
     let offsets: Vec<_> = retried.iter().map(|waiter| cluster.base_offset(*waiter)).collect();
     assert_eq!(offsets, [1, 2, 3].map(Some));
 }
@@ -177,10 +177,10 @@ fn the_second_batch_of_an_unknown_producer_waits_for_the_retry_of_the_first() {
     assert_eq!(cluster.refusal(first), Some(ProduceError::Unknown));
     // It was already in flight when the first was rejected.
     let second = cluster.submit(0, Some((7, 0, 1)), 1, ASYNC);
-    cluster.settle();
+    cluster.run_until_idle();
     assert_eq!(cluster.refusal(second), Some(ProduceError::NotLeading));
     let retried = [0, 1].map(|sequence| cluster.submit(0, Some((7, 0, sequence)), 1, ASYNC));
-    cluster.settle();
+    cluster.run_until_idle();
     assert_eq!(retried.map(|waiter| cluster.base_offset(waiter)), [Some(0), Some(1)]);
 }
 
@@ -190,15 +190,15 @@ fn reordered_pipeline_at_new_leader_recovers_through_retries() {
     for durability in [SYNC, ASYNC] {
         let mut cluster = Cluster::leading();
         cluster.submit(0, Some((7, 0, 0)), 1, durability);
-        cluster.settle();
+        cluster.run_until_idle();
         cluster.fail_over(0);
         let early = [2, 3, 4].map(|sequence| cluster.submit(0, Some((7, 0, sequence)), 1, durability));
         let retried = [1, 2, 3, 4, 5].map(|sequence| cluster.submit(0, Some((7, 0, sequence)), 1, durability));
-        cluster.settle();
+        cluster.run_until_idle();
         assert_eq!(early.map(|waiter| cluster.refusal(waiter)), [Some(ProduceError::NotLeading); 3]);
         assert_eq!(retried.map(|waiter| cluster.base_offset(waiter)), [1, 2, 3, 4, 5].map(Some));
         let gap = [7, 7].map(|sequence| cluster.submit(0, Some((7, 0, sequence)), 1, durability));
-        cluster.settle();
+        cluster.run_until_idle();
         let out_of_order = ProduceError::OutOfOrderSequence { found: 7, last: 5 };
         assert_eq!(gap.map(|waiter| cluster.refusal(waiter)), [ProduceError::NotLeading, out_of_order].map(Some));
     }
@@ -208,7 +208,7 @@ fn reordered_pipeline_at_new_leader_recovers_through_retries() {
 fn without_sequence_1(durability: Durability) -> Cluster {
     let mut cluster = Cluster::leading();
     cluster.submit(0, Some((7, 0, 0)), 1, durability);
-    cluster.settle();
+    cluster.run_until_idle();
     cluster.submit(0, Some((7, 0, 1)), 1, durability);
     cluster.propose();
     cluster.deliver(true);
@@ -223,7 +223,7 @@ fn sequence_gap_after_loss_is_accepted_only_in_async_modes() {
         // Sequence 3 was acknowledged and is lost too; 2 and 4 were not acknowledged.
         let attempts = [2, 2, 4, 4, 5, 6, 7].map(|sequence| cluster.submit(0, Some((7, 0, sequence)), 1, durability));
         let gap = [9, 9].map(|sequence| cluster.submit(0, Some((7, 0, sequence)), 1, durability));
-        cluster.settle();
+        cluster.run_until_idle();
         let expected = [None, Some(1), None, Some(2), Some(3), Some(4), Some(5)];
         let expected = if is_allowed { expected } else { [None; 7] };
         assert_eq!(attempts.map(|waiter| cluster.base_offset(waiter)), expected, "{durability}");
@@ -236,7 +236,7 @@ fn sequence_gap_after_loss_is_accepted_only_in_async_modes() {
 #[test]
 fn a_sequence_gap_depends_on_the_topic_and_not_on_the_stamped_durability() {
     let mut cluster = without_sequence_1(ASYNC);
-    cluster.settle();
+    cluster.run_until_idle();
     let retries = [WaiterId(1_000), WaiterId(1_001)];
     for waiter in retries {
         let output = cluster.sequencer.submit(ProduceItem {
@@ -254,7 +254,7 @@ fn a_sequence_gap_depends_on_the_topic_and_not_on_the_stamped_durability() {
         });
         cluster.take(output);
     }
-    cluster.settle();
+    cluster.run_until_idle();
     assert_eq!(retries.map(|waiter| cluster.base_offset(waiter)), [None, Some(1)]);
 }
 
@@ -262,22 +262,22 @@ fn a_sequence_gap_depends_on_the_topic_and_not_on_the_stamped_durability() {
 #[test]
 fn dropped_batch_accepted_after_gap_can_be_retried() {
     let mut cluster = without_sequence_1(ASYNC);
-    cluster.settle();
+    cluster.run_until_idle();
     let attempts = [2, 2].map(|sequence| cluster.submit(0, Some((7, 0, sequence)), 1, ASYNC));
     cluster.propose();
     cluster.deliver(false);
     let rejections = attempts.map(|waiter| cluster.refusal(waiter));
     assert_eq!(rejections, [ProduceError::NotLeading, ProduceError::Unknown].map(Some));
-    cluster.settle();
+    cluster.run_until_idle();
     let retried = [2, 3].map(|sequence| cluster.submit(0, Some((7, 0, sequence)), 1, ASYNC));
-    cluster.settle();
+    cluster.run_until_idle();
     assert_eq!(retried.map(|waiter| cluster.base_offset(waiter)), [1, 2].map(Some));
     // Now it is stored. Once all batches in flight have arrived, the next gap is an error.
     for sequence in [4, 5, 6] {
         cluster.submit(0, Some((7, 0, sequence)), 1, ASYNC);
     }
     let gap = [8, 8].map(|sequence| cluster.submit(0, Some((7, 0, sequence)), 1, ASYNC));
-    cluster.settle();
+    cluster.run_until_idle();
     assert_eq!(gap.map(|waiter| cluster.base_offset(waiter)), [None, None]);
 }
 
@@ -285,24 +285,24 @@ fn dropped_batch_accepted_after_gap_can_be_retried() {
 fn later_pipelined_batch_is_never_treated_as_first() {
     let mut cluster = Cluster::leading();
     cluster.submit(0, Some((7, 0, 0)), 1, ASYNC);
-    cluster.settle();
+    cluster.run_until_idle();
     cluster.fail_over(0);
     // Sequence 5 was rejected before this node became leader; 6 and 7 were in flight behind it.
     for sequence in [6, 7] {
         let waiter = cluster.submit(0, Some((7, 0, sequence)), 1, ASYNC);
-        cluster.settle();
+        cluster.run_until_idle();
         assert!(cluster.refusal(waiter).is_some(), "{sequence}");
     }
     // The producer resends in order until all are accepted.
     let first_round = [5, 6, 7].map(|sequence| cluster.submit(0, Some((7, 0, sequence)), 1, ASYNC));
-    cluster.settle();
+    cluster.run_until_idle();
     assert!(first_round.iter().all(|waiter| cluster.refusal(*waiter).is_some()));
     let second_round = [5, 6, 7].map(|sequence| cluster.submit(0, Some((7, 0, sequence)), 1, ASYNC));
-    cluster.settle();
+    cluster.run_until_idle();
     assert_eq!(second_round.map(|waiter| cluster.base_offset(waiter)), [1, 2, 3].map(Some));
     // Sequences in the gap were never stored, so they are never acknowledged as duplicates.
     let lost = cluster.submit(0, Some((7, 0, 1)), 1, ASYNC);
-    cluster.settle();
+    cluster.run_until_idle();
     assert!(matches!(cluster.refusal(lost), Some(ProduceError::OutOfOrderSequence { .. })));
 }
 
@@ -310,15 +310,15 @@ fn later_pipelined_batch_is_never_treated_as_first() {
 fn sequences_wrap_through_the_sequencer() {
     let mut cluster = Cluster::leading();
     let first_attempt = cluster.submit(0, Some((7, 0, i32::MAX - 1)), 3, SYNC);
-    cluster.settle();
+    cluster.run_until_idle();
     assert_eq!(cluster.refusal(first_attempt), Some(ProduceError::NotLeading));
     let waiters = [(i32::MAX - 1, 3), (1 + 1, 2), (4, 1)]
         .map(|(sequence, count)| cluster.submit(0, Some((7, 0, sequence)), count, SYNC));
-    cluster.settle();
+    cluster.run_until_idle();
     // MAX−1, MAX, 0 | 1 is missing.
     assert_eq!(waiters.map(|waiter| cluster.base_offset(waiter)), [Some(0), None, None]);
     let next = cluster.submit(0, Some((7, 0, 1)), 2, SYNC);
-    cluster.settle();
+    cluster.run_until_idle();
     assert_eq!(cluster.base_offset(next), Some(3));
 }
 
@@ -348,7 +348,7 @@ fn entries_and_bytes_in_flight_are_bounded() {
         .collect();
     assert!(sizes.iter().all(|slots| *slots == 1), "a large batch gets its own entry: {sizes:?}");
     assert_eq!(sizes.len(), 17, "2 small ones and 15 of 1 MiB fit 16 MiB");
-    cluster.settle();
+    cluster.run_until_idle();
     assert_eq!(cluster.answers.len(), 23);
     assert_eq!(cluster.sequencer.in_flight_bytes(), 0);
 }
@@ -478,7 +478,7 @@ fn run(steps: &[Step]) {
             Step::End { which, end } => deferred.end(&mut cluster, which, end),
         }
     }
-    cluster.settle();
+    cluster.run_until_idle();
     let waiters: Vec<_> = (0..cluster.next_waiter).map(WaiterId).collect();
     assert_eq!(cluster.answers.keys().copied().collect::<Vec<_>>(), waiters, "every waiter gets exactly one reply");
     check_guarantees(&cluster);
