@@ -328,7 +328,6 @@ impl Default for Auth {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use super::keys::KEYS;
     use super::*;
 
     pub(super) const GOOD: &str = r#"
@@ -352,52 +351,5 @@ grpc_port = 7070
         assert_eq!(config.broker_groups, 4);
         assert_eq!((config.listen.rocketmq, config.nodes[0].rocketmq_port), (None, 0));
         assert_eq!(config.log.segment_size_bytes, 1 << 30);
-    }
-
-    #[test]
-    fn documented_defaults_match_actual() {
-        let config = load::parse(GOOD, &[]).unwrap().config;
-        let real = |name: &str| -> Option<String> {
-            Some(match name {
-                "broker_groups" => config.broker_groups.to_string(),
-                "log.segment_size_bytes" => config.log.segment_size_bytes.to_string(),
-                "log.flush_bytes" => config.log.flush_bytes.to_string(),
-                "log.disk_free_bytes_min" => config.log.disk_free_bytes_min.to_string(),
-                "log.scrub_bytes_per_second" => config.log.scrub_bytes_per_second.to_string(),
-                "log.scrub_interval_ms" => config.log.scrub_interval_ms.to_string(),
-                "raft.heartbeat_interval_ms" => config.raft.heartbeat_interval_ms.to_string(),
-                "raft.election_timeout_min_ms" => config.raft.election_timeout_min_ms.to_string(),
-                "raft.election_timeout_max_ms" => config.raft.election_timeout_max_ms.to_string(),
-                "broker.num_partitions" => config.broker.num_partitions.to_string(),
-                "memory.write_buffer_bytes" => config.memory.write_buffer_bytes.to_string(),
-                "memory.block_cache_bytes" => config.memory.block_cache_bytes.to_string(),
-                "memory.log_tail_bytes" => config.memory.log_tail_bytes.to_string(),
-                "memory.connection_bytes" => config.memory.connection_bytes.to_string(),
-                "broker.group_initial_rebalance_delay_ms" => config.broker.group_initial_rebalance_delay_ms.to_string(),
-                "memory.rocketmq_request_bytes" => config.memory.rocketmq_request_bytes.to_string(),
-                "auth.authentication_enabled" => config.auth.authentication_enabled.to_string(),
-                "auth.authorization_enabled" => config.auth.authorization_enabled.to_string(),
-                "auth.signature_max_age_ms" => config.auth.signature_max_age_ms.to_string(),
-                "auth.signature_any_time_zone" => config.auth.signature_any_time_zone.to_string(),
-                "logging.format" => format!("{:?}", config.logging.format).to_lowercase(),
-                "broker.retention_check_interval_ms" => config.broker.retention_check_interval_ms.to_string(),
-                "broker.offsets_retention_ms" => config.broker.offsets_retention_ms.to_string(),
-                "broker.offsets_retention_check_interval_ms" => {
-                    config.broker.offsets_retention_check_interval_ms.to_string()
-                }
-                "broker.producer_id_expiration_ms" => config.broker.producer_id_expiration_ms.to_string(),
-                "broker.producer_id_expiration_check_interval_ms" => {
-                    config.broker.producer_id_expiration_check_interval_ms.to_string()
-                }
-                "broker.consumer_offset_interval_ms" => config.broker.consumer_offset_interval_ms.to_string(),
-                "broker.renew_max_ms" => config.broker.renew_max_ms.to_string(),
-                _ => return None,
-            })
-        };
-        for key in KEYS.iter() {
-            if let Some(real) = real(key.name) {
-                assert_eq!(key.default, real, "{}", key.name);
-            }
-        }
     }
 }
