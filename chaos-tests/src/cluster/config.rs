@@ -3,8 +3,8 @@
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Result, bail};
-use serde::Serialize;
+use anyhow::{Context, Result, bail};
+use serde_json::json;
 
 /// The first port to try. It is below the ephemeral range (from 32768), so a client cannot take the port of a node that
 /// is down. It also avoids `cargo xtask up` (7070 to 9292) and the Kafka reference broker (19092).
@@ -75,83 +75,39 @@ impl Files {
     }
 }
 
-/// `node.toml`, as the server reads it.
-#[derive(Serialize)]
-pub struct NodeConfig {
-    cluster_name: String,
-    node_id: u32,
-    data_dir: PathBuf,
-    broker_groups: u32,
-    boot_id_path: PathBuf,
-    listen: Listen,
-    log: Log,
-    testing: Testing,
-    nodes: Vec<Peer>,
-}
-
-#[derive(Serialize)]
-struct Listen {
-    kafka: String,
-    rocketmq: String,
-    http: String,
-    grpc: String,
-}
-
-#[derive(Serialize)]
-struct Log {
-    segment_size_bytes: u64,
-    scrub_interval_ms: u64,
-    scrub_bytes_per_second: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    disk_free_bytes_min: Option<u64>,
-}
-
-#[derive(Serialize)]
-struct Testing {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    disk_free_bytes_path: Option<PathBuf>,
-}
-
-#[derive(Serialize)]
-struct Peer {
-    id: u32,
-    host: &'static str,
-    kafka_port: u16,
-    rocketmq_port: u16,
-    http_port: u16,
-    grpc_port: u16,
-}
-
-impl NodeConfig {
-    /// `nodes` lists the nodes that it knows, including itself.
-    pub fn new(node_id: u32, nodes: &[(u32, Ports)], files: &Files, plan: Plan) -> NodeConfig {
-        let (_, own) = *nodes.iter().find(|(id, _)| *id == node_id).expect("a node knows itself");
-        let at = |port: u16| format!("127.0.0.1:{port}");
-        let peer = |(id, ports): (u32, Ports)| Peer {
-            id,
-            host: "127.0.0.1",
-            kafka_port: ports.kafka,
-            rocketmq_port: if plan.relays { ports.rocketmq_relay } else { ports.rocketmq },
-            http_port: ports.http,
-            grpc_port: if plan.relays { ports.grpc_relay } else { ports.grpc },
-        };
-        NodeConfig {
-            cluster_name: "chaos".to_string(),
-            node_id,
-            data_dir: files.data.clone(),
-            broker_groups: BROKER_GROUPS,
-            boot_id_path: files.boot_id.clone(),
-            listen: Listen { kafka: at(own.kafka), rocketmq: at(own.rocketmq), http: at(own.http), grpc: at(own.grpc) },
-            log: Log {
-                segment_size_bytes: SEGMENT_SIZE_BYTES,
-                scrub_interval_ms: SCRUB_INTERVAL_MS,
-                scrub_bytes_per_second: SCRUB_BYTES_PER_SECOND,
-                disk_free_bytes_min: plan.disk_space.then_some(DISK_FREE_BYTES_MIN),
-            },
-            testing: Testing { disk_free_bytes_path: plan.disk_space.then(|| files.free_bytes.clone()) },
-            nodes: nodes.iter().copied().map(peer).collect(),
-        }
+/// The text of `node.toml`. `nodes` lists the nodes that it knows, including itself.
+pub fn node_toml(node_id: u32, nodes: &[(u32, Ports)], files: &Files, plan: Plan) -> Result<String> {
+    let (_, own) = *nodes.iter().find(|(id, _)| *id == node_id).expect("a node knows itself");
+    let at = |port: u16| format!("127.0.0.1:{port}");
+    let peer = |(id, ports): &(u32, Ports)| {
+        json!({
+            "id": id,
+            "host": "127.0.0.1",
+            "kafka_port": ports.kafka,
+            "rocketmq_port": if plan.relays { ports.rocketmq_relay } else { ports.rocketmq },
+            "http_port": ports.http,
+            "grpc_port": if plan.relays { ports.grpc_relay } else { ports.grpc },
+        })
+    };
+    let mut config = json!({
+        "cluster_name": "chaos",
+        "node_id": node_id,
+        "data_dir": files.data.to_str().context("the data directory's name is not UTF-8")?,
+        "broker_groups": BROKER_GROUPS,
+        "boot_id_path": files.boot_id,
+        "listen": { "kafka": at(own.kafka), "rocketmq": at(own.rocketmq), "http": at(own.http), "grpc": at(own.grpc) },
+        "log": {
+            "segment_size_bytes": SEGMENT_SIZE_BYTES,
+            "scrub_interval_ms": SCRUB_INTERVAL_MS,
+            "scrub_bytes_per_second": SCRUB_BYTES_PER_SECOND,
+        },
+        "nodes": nodes.iter().map(peer).collect::<Vec<_>>(),
+    });
+    if plan.disk_space {
+        config["log"]["disk_free_bytes_min"] = json!(DISK_FREE_BYTES_MIN);
+        config["testing"] = json!({ "disk_free_bytes_path": files.free_bytes });
     }
+    Ok(toml::to_string(&config)?)
 }
 
 /// Finds a block of free ports. Concurrent runs find different blocks.

@@ -21,7 +21,7 @@ use crate::net::{Network, Route};
 use crate::power::{self, Lost};
 use crate::preload::{self, Control};
 use crate::recorder::{Recorder, wait_until};
-use config::{Files, NodeConfig, Ports, free_ports};
+use config::{Files, Ports, free_ports, node_toml};
 
 pub use config::{DISK_FREE_BYTES_MIN, Plan, SCRUB_BYTES_PER_SECOND};
 pub use guest::{Guest, Step};
@@ -384,7 +384,7 @@ fn cluster_command(binary: &Path, args: &[&str], addresses: &str) -> Command {
 
 fn make_node(id: u32, known: &[(u32, Ports)], binary: &Path, dir: &Path, plan: Plan) -> Result<Node> {
     let files = Files::new(dir, id);
-    let text = toml::to_string(&NodeConfig::new(id, known, &files, plan))?;
+    let text = node_toml(id, known, &files, plan)?;
     write(&files.config, &text)?;
     write(&files.boot_id, "boot-0")?;
     write(&files.free_bytes, &MUCH_FREE_BYTES.to_string())?;

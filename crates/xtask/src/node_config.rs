@@ -3,7 +3,7 @@
 use std::fs;
 
 use anyhow::{Context, Result};
-use serde::Serialize;
+use serde_json::json;
 
 use crate::process::NodeFiles;
 
@@ -34,59 +34,32 @@ pub fn bootstrap(nodes: u16) -> String {
     hosts.join(",")
 }
 
-#[derive(Serialize)]
-struct NodeConfig {
-    cluster_name: &'static str,
-    node_id: u16,
-    data_dir: String,
-    broker_groups: u32,
-    listen: Listen,
-    nodes: Vec<Peer>,
-}
-
-#[derive(Serialize)]
-struct Listen {
-    kafka: String,
-    rocketmq: String,
-    http: String,
-    grpc: String,
-}
-
-#[derive(Serialize)]
-struct Peer {
-    id: u16,
-    host: &'static str,
-    kafka_port: u16,
-    rocketmq_port: u16,
-    http_port: u16,
-    grpc_port: u16,
-}
-
 /// Writes the configuration of node `id` of `node_count`.
 pub fn write(files: &NodeFiles, id: u16, node_count: u16) -> Result<()> {
     let at = |port: u16| format!("127.0.0.1:{port}");
-    let peer = |id| Peer {
-        id,
-        host: "127.0.0.1",
-        kafka_port: kafka_port(id),
-        rocketmq_port: rocketmq_port(id),
-        http_port: http_port(id),
-        grpc_port: grpc_port(id),
+    let peer = |id: u16| {
+        json!({
+            "id": id,
+            "host": "127.0.0.1",
+            "kafka_port": kafka_port(id),
+            "rocketmq_port": rocketmq_port(id),
+            "http_port": http_port(id),
+            "grpc_port": grpc_port(id),
+        })
     };
-    let data_dir = files.data();
-    let config = NodeConfig {
-        cluster_name: "local",
-        node_id: id,
-        data_dir: data_dir.to_str().context("the data directory's name is not UTF-8")?.to_string(),
-        broker_groups: BROKER_GROUPS,
-        listen: Listen {
-            kafka: at(kafka_port(id)),
-            rocketmq: at(rocketmq_port(id)),
-            http: at(http_port(id)),
-            grpc: at(grpc_port(id)),
+    let config = json!({
+        "cluster_name": "local",
+        "node_id": id,
+        "data_dir": files.data().to_str().context("the data directory's name is not UTF-8")?,
+        "broker_groups": BROKER_GROUPS,
+        "listen": {
+            "kafka": at(kafka_port(id)),
+            "rocketmq": at(rocketmq_port(id)),
+            "http": at(http_port(id)),
+            "grpc": at(grpc_port(id)),
         },
-        nodes: (0..node_count).map(peer).collect(),
-    };
+        "nodes": (0..node_count).map(peer).collect::<Vec<_>>(),
+    });
     fs::create_dir_all(&files.dir)?;
     fs::write(files.config(), toml::to_string(&config)?)
         .with_context(|| format!("cannot write {}", files.config().display()))
