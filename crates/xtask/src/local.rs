@@ -123,7 +123,7 @@ impl DirectoryArgs {
     }
 }
 
-fn nodes_in(dir: &Path, node_count: u16) -> Vec<NodeFiles> {
+pub fn nodes_in(dir: &Path, node_count: u16) -> Vec<NodeFiles> {
     (0..node_count).map(|id| NodeFiles { dir: dir.join(format!("node-{id}")) }).collect()
 }
 
@@ -145,7 +145,8 @@ fn check_node_count(dir: &Path, node_count: u16) -> Result<()> {
     }
 }
 
-fn wait_ready(nodes: &[NodeFiles]) -> Result<()> {
+/// Waits until nodes 0.. are healthy. Fails early if one exits.
+pub fn wait_ready(nodes: &[NodeFiles]) -> Result<()> {
     let begin = Instant::now();
     for (id, node) in (0..).zip(nodes) {
         eprint!("waiting for node {id} … ");

@@ -3,15 +3,13 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
 use crate::process::{self, NodeFiles};
-use crate::{http, node_config};
+use crate::{http, local, node_config};
 
-const READY_LIMIT: Duration = Duration::from_secs(120);
 const STOP_LIMIT: Duration = Duration::from_secs(60);
 
 /// The durability of a topic.
@@ -26,14 +24,6 @@ impl Durability {
         match self {
             Durability::SyncSync => "sync-sync",
             Durability::SyncAsync => "sync-async",
-        }
-    }
-
-    /// The value of `--durability`.
-    fn option(self) -> &'static str {
-        match self {
-            Durability::SyncSync => "sync/sync",
-            Durability::SyncAsync => "sync/async",
         }
     }
 }
@@ -62,7 +52,7 @@ impl Duolog {
             node_config::write(node, id, self.node_count)?;
             node.start(&self.binary)?;
         }
-        (0..).zip(&nodes).try_for_each(|(id, node)| wait_ready(node, id))
+        local::wait_ready(&nodes)
     }
 
     pub fn stop(&self) -> Result<()> {
@@ -83,8 +73,8 @@ impl Duolog {
     }
 
     pub fn create_topic(&self, name: &str, partitions: u32, durability: Durability, configs: &[&str]) -> Result<()> {
-        let partitions = partitions.to_string();
-        let fixed = ["create", name, "--partitions", &partitions, "--durability", durability.option()];
+        let (partitions, durability) = (partitions.to_string(), durability.name().replace('-', "/"));
+        let fixed = ["create", name, "--partitions", &partitions, "--durability", &durability];
         let configs: Vec<&str> = configs.iter().flat_map(|config| ["--config", config]).collect();
         self.topic_command(&[&fixed[..], &configs].concat()).map(drop)
     }
@@ -108,13 +98,12 @@ impl Duolog {
 
     pub fn restart(&self, node: u32) -> Result<()> {
         process::reap();
-        let files = self.nodes().swap_remove(node as usize);
-        files.start(&self.binary)?;
-        wait_ready(&files, node as u16)
+        self.nodes()[node as usize].start(&self.binary)?;
+        local::wait_ready(&self.nodes())
     }
 
     fn nodes(&self) -> Vec<NodeFiles> {
-        (0..self.node_count).map(|id| NodeFiles { dir: self.dir.join(format!("node-{id}")) }).collect()
+        local::nodes_in(&self.dir, self.node_count)
     }
 
     /// Runs `duolog topic …` and returns its output.
@@ -127,15 +116,4 @@ impl Duolog {
         ensure!(output.status.success(), "duolog topic {} failed: {errors}", arguments.join(" "));
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
-}
-
-fn wait_ready(node: &NodeFiles, id: u16) -> Result<()> {
-    let begin = Instant::now();
-    while !http::is_healthy(node_config::http_port(id)) {
-        let log = node.log();
-        ensure!(node.pid().is_some(), "node {id} exited:\n{}", node.last_log_lines(20));
-        ensure!(begin.elapsed() < READY_LIMIT, "node {id} is not ready after {READY_LIMIT:?}; see {}", log.display());
-        sleep(Duration::from_millis(50));
-    }
-    Ok(())
 }
