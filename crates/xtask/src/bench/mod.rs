@@ -14,6 +14,7 @@ mod report;
 mod rocketmq;
 mod round;
 mod script;
+mod side;
 
 use std::path::PathBuf;
 

@@ -7,19 +7,13 @@ use anyhow::{Context, Result};
 use super::measure::{Sample, fsync_probe};
 use super::page_cache::PageCache;
 use super::report::{Figures, Report};
+use super::side::Side;
 
 /// The cluster of one side and its load tool.
 pub trait Bench {
     type Case;
 
-    /// Starts an empty cluster.
-    fn start(&self) -> Result<()>;
-
-    /// Stops the cluster and removes its data.
-    fn stop(&self) -> Result<()>;
-
-    /// Returns the ids of all server processes.
-    fn pids(&self) -> Result<Vec<u32>>;
+    fn side(&self) -> &Side;
 
     /// Loads the cluster until its throughput is steady.
     fn warm(&mut self) -> Result<()>;
@@ -28,9 +22,9 @@ pub trait Bench {
 
     /// Runs `load`, which returns its message count and results, and adds the brokers' resource usage.
     fn sampled(&self, load: impl FnOnce() -> Result<(u64, Figures)>) -> Result<Figures> {
-        let before = Sample::take(&self.pids()?);
+        let before = Sample::take(&self.side().pids()?);
         let (messages, mut figures) = load()?;
-        let used = Sample::take(&self.pids()?).since(&before);
+        let used = Sample::take(&self.side().pids()?).since(&before);
         figures.insert("broker_cpu_s_per_million", used.broker_cpu_s / messages as f64 * 1e6);
         figures.insert("rss_mib", used.rss_mib);
         figures.insert("rss_anon_mib", used.rss_anon_mib);
@@ -54,9 +48,9 @@ pub fn measure<B: Bench>(
     dir: &Path,
     report: &mut Report,
 ) -> Result<()> {
-    bench.start()?;
+    bench.side().start()?;
     let result = measure_started(bench, runs, round, dir, report);
-    bench.stop()?;
+    bench.side().stop()?;
     result
 }
 

@@ -14,9 +14,10 @@ use super::duolog::Duolog;
 use super::report::{Figures, Report};
 use super::round::{self, Bench, Run};
 use super::script::Script;
+use super::side::Side;
 use cases::{Case, END_TO_END_RECORDS, LATENCY_RECORDS_PER_SECOND, LATENCY_SECONDS, Load, Suite};
 use payload::Payload;
-use side::{Side, Topic};
+use side::Topic;
 use tools::Tools;
 
 pub fn case_names() -> Vec<String> {
@@ -31,17 +32,13 @@ pub fn install() -> Result<Script> {
 pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
     let tools = Tools::new(script.clone(), &lab.dir)?;
     for suite in cases::suites().into_iter().filter_map(|suite| wanted(suite, lab)) {
-        let duolog = |name, binary| Side::Duolog {
-            name,
-            cluster: Duolog::new(binary, &lab.dir, suite.nodes),
-            tools: tools.clone(),
-        };
+        let duolog = |name, binary| (name, Side::Duolog(Duolog::new(binary, &lab.dir, suite.nodes)));
         let mut sides = vec![duolog("duolog", &lab.server)];
         sides.extend(lab.baseline.as_ref().map(|binary| duolog("baseline", binary)));
-        sides.push(Side::Kafka { tools: tools.clone(), nodes: suite.nodes });
+        sides.push(("kafka", Side::Peer { script: script.clone(), nodes: suite.nodes }));
         for round in 0..lab.rounds {
-            for side in &sides {
-                let run = |case: &Case| Run { name: case.name.clone(), side: side.name(), case: case.clone() };
+            for &(name, ref side) in &sides {
+                let run = |case: &Case| Run { name: case.name.clone(), side: name, case: case.clone() };
                 let runs: Vec<Run<Case>> = suite.cases.iter().map(run).collect();
                 let mut bench =
                     KafkaBench { side, tools: &tools, load_bytes: lab.load_bytes, cases: &suite.cases, filled: None };
@@ -49,8 +46,8 @@ pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
             }
         }
         for case in &suite.cases {
-            for other in &sides[1..] {
-                report.compare(&case.name, sides[0].name(), other.name());
+            for (other, _) in &sides[1..] {
+                report.compare(&case.name, sides[0].0, other);
             }
         }
     }
@@ -101,16 +98,8 @@ struct Filled {
 impl Bench for KafkaBench<'_> {
     type Case = Case;
 
-    fn start(&self) -> Result<()> {
-        self.side.start()
-    }
-
-    fn stop(&self) -> Result<()> {
-        self.side.stop()
-    }
-
-    fn pids(&self) -> Result<Vec<u32>> {
-        self.side.pids()
+    fn side(&self) -> &Side {
+        self.side
     }
 
     fn warm(&mut self) -> Result<()> {
@@ -125,7 +114,7 @@ impl Bench for KafkaBench<'_> {
                 let topic = self.create(&self.cases[0].topic)?;
                 let (bootstrap, records) = (self.side.bootstrap()?, self.load_bytes / payload.record_bytes());
                 let figures = self.tools.produce(&bootstrap, &topic, records, 0, payload, None)?;
-                self.side.delete_topic(&topic)?;
+                self.delete(&topic)?;
                 Ok(figures.get("records_per_s").copied().unwrap_or_default())
             })
         })
@@ -164,10 +153,10 @@ impl Bench for KafkaBench<'_> {
         if let Load::Produce = case.load {
             let new = Filled { payload: case.payload, topic, records: warm_up + records };
             if let Some(old) = self.filled.replace(new) {
-                self.side.delete_topic(&old.topic)?;
+                self.delete(&old.topic)?;
             }
         } else {
-            self.side.delete_topic(&topic)?;
+            self.delete(&topic)?;
         }
         Ok(figures)
     }
@@ -186,8 +175,12 @@ impl KafkaBench<'_> {
 
     fn create(&self, topic: &Topic) -> Result<String> {
         let name = format!("bench-{}", unique());
-        self.side.create_topic(&name, topic)?;
+        self.side.create_topic(self.tools, &name, topic)?;
         Ok(name)
+    }
+
+    fn delete(&self, topic: &str) -> Result<()> {
+        self.tools.topics(&self.side.bootstrap()?, &["--delete", "--topic", topic]).map(drop)
     }
 }
 

@@ -15,7 +15,6 @@ use super::payload::{self, Payload};
 const PACKAGE: &str = "org.apache.kafka.tools";
 const FAILOVER_RECORDS_PER_SECOND: u64 = 500;
 
-#[derive(Clone)]
 pub struct Tools {
     script: Script,
     compressible_records: PathBuf,
@@ -38,10 +37,6 @@ impl Tools {
     fn call(&self, verb: &str, class: &str, bootstrap: &str, arguments: &[&str]) -> Result<String> {
         let class = format!("{PACKAGE}.{class}");
         self.script.call(&[&[verb, &class, "--bootstrap-server", bootstrap], arguments].concat())
-    }
-
-    pub fn script(&self) -> &Script {
-        &self.script
     }
 
     /// Runs ProducerPerformance, excluding the first `warm_up` records. Without a rate, it runs unthrottled.

@@ -16,9 +16,10 @@ use super::duolog::{Duolog, Durability};
 use super::report::{Figures, Report};
 use super::round::{self, Bench, Run};
 use super::script::Script;
+use super::side::Side;
 use crate::process;
 use cases::{CLUSTERS, COMPARED, Case, DELAY_SECONDS, FILL_SECONDS_MAX, Load, Mode, Suite};
-use side::{MessageType, PROXY_PORT, Side, Topic};
+use side::{MessageType, PROXY_PORT, Topic};
 use tool::Tool;
 
 const WARM_IN_FLIGHT: u32 = 256;
@@ -106,16 +107,8 @@ struct RocketMqBench {
 impl Bench for RocketMqBench {
     type Case = Planned;
 
-    fn start(&self) -> Result<()> {
-        self.side.start()
-    }
-
-    fn stop(&self) -> Result<()> {
-        self.side.stop()
-    }
-
-    fn pids(&self) -> Result<Vec<u32>> {
-        self.side.pids()
+    fn side(&self) -> &Side {
+        &self.side
     }
 
     fn warm(&mut self) -> Result<()> {

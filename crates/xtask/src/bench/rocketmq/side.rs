@@ -1,12 +1,13 @@
-//! A common interface to the two brokers that are compared.
+//! What the RocketMQ cases do on either side.
 
 use std::io::Write;
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
 
-use super::super::duolog::{Duolog, Durability};
+use super::super::duolog::Durability;
 use super::super::script::Script;
+use super::super::side::Side;
 
 /// RocketMQ's proxy accepts plaintext and TLS on this port.
 pub const PROXY_PORT: u16 = 28_081;
@@ -40,13 +41,8 @@ impl MessageType {
     }
 
     /// The value of `message.type`, the same on both sides.
-    fn config(self) -> &'static str {
-        match self {
-            MessageType::Normal => "NORMAL",
-            MessageType::Fifo => "FIFO",
-            MessageType::Delay => "DELAY",
-            MessageType::Transaction => "TRANSACTION",
-        }
+    fn config(self) -> String {
+        self.name().to_uppercase()
     }
 }
 
@@ -60,15 +56,6 @@ pub struct Topic {
     pub durability: Durability,
 }
 
-pub enum Side {
-    Duolog(Duolog),
-    /// The script's environment sets the flush policy.
-    RocketMq {
-        script: Script,
-        nodes: u16,
-    },
-}
-
 impl Side {
     /// Three RocketMQ brokers replicate under a controller and acknowledge once all in-sync replicas have a message.
     pub fn rocketmq(script: &Script, flush: Flush, nodes: u16) -> Side {
@@ -77,34 +64,19 @@ impl Side {
             Flush::Sync => "SYNC_FLUSH",
         };
         let script = script.clone().with("ROCKETMQ_FLUSH", flush);
-        Side::RocketMq { script, nodes }
-    }
-
-    /// Starts an empty cluster.
-    pub fn start(&self) -> Result<()> {
-        match self {
-            Side::RocketMq { script, nodes } => script.call_unread(&["start", &nodes.to_string()]),
-            Side::Duolog(cluster) => cluster.start(),
-        }
-    }
-
-    pub fn stop(&self) -> Result<()> {
-        match self {
-            Side::RocketMq { script, .. } => script.call(&["stop"]).map(drop),
-            Side::Duolog(cluster) => cluster.stop(),
-        }
+        Side::Peer { script, nodes }
     }
 
     pub fn endpoints(&self) -> String {
         match self {
-            Side::RocketMq { .. } => format!("127.0.0.1:{PROXY_PORT}"),
+            Side::Peer { .. } => format!("127.0.0.1:{PROXY_PORT}"),
             Side::Duolog(cluster) => cluster.endpoints(),
         }
     }
 
     pub fn create_topics(&self, topics: &[Topic]) -> Result<()> {
         match self {
-            Side::RocketMq { script, .. } => create_at_rocketmq(script, topics),
+            Side::Peer { script, .. } => create_at_rocketmq(script, topics),
             // Duolog creates groups on first use.
             Side::Duolog(cluster) => topics.iter().try_for_each(|topic| {
                 let config = format!("message.type={}", topic.message_type.config());
@@ -113,17 +85,10 @@ impl Side {
         }
     }
 
-    pub fn pids(&self) -> Result<Vec<u32>> {
-        match self {
-            Side::RocketMq { script, .. } => Ok(script.pids()?.into_iter().map(|(_, pid)| pid).collect()),
-            Side::Duolog(cluster) => Ok(cluster.pids()),
-        }
-    }
-
     /// The process id of the leader of the topic's first partition. RocketMQ's master leads all partitions.
     pub fn leader_pid(&self, topic: &str) -> Result<u32> {
         match self {
-            Side::RocketMq { script, .. } => {
+            Side::Peer { script, .. } => {
                 let pid = script.call(&["master"])?;
                 pid.trim().parse().with_context(|| format!("not a process id: {pid}"))
             }

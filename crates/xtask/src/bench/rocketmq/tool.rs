@@ -34,12 +34,7 @@ impl Tool {
 
     /// Sends for `seconds`, twice in one JVM. Returns the message count of both passes and the results of the second.
     pub fn send(&self, topic: &str, message_type: MessageType, in_flight: u32, seconds: u32) -> Result<(u64, Figures)> {
-        let mode = match message_type {
-            MessageType::Normal => "normal",
-            MessageType::Fifo => "fifo",
-            MessageType::Delay => "delay",
-            MessageType::Transaction => "tx",
-        };
+        let mode = if message_type == MessageType::Transaction { "tx" } else { message_type.name() };
         let text = self.call(
             "produce",
             &[
