@@ -1,9 +1,6 @@
 //! Front ends on real sockets, and clients with and without TLS.
 
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 
 use duolog_rocketmq::proto::messaging_service_client::MessagingServiceClient;
 use duolog_rocketmq::proto::{Message, Resource, SystemProperties};
@@ -74,22 +71,7 @@ impl Credentials {
 
 /// The time in the Rust client's format.
 fn now() -> String {
-    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
-    let (days, seconds) = (since.as_secs() / 86_400, since.as_secs() % 86_400);
-    let (mut year, mut day) = (1_970, days);
-    let is_leap = |year: u64| year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400));
-    while day >= 365 + u64::from(is_leap(year)) {
-        day -= 365 + u64::from(is_leap(year));
-        year += 1;
-    }
-    let lengths = [31, 28 + u64::from(is_leap(year)), 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
-    let mut month = 0;
-    while day >= lengths[month] {
-        day -= lengths[month];
-        month += 1;
-    }
-    let (hour, minute, second) = (seconds / 3_600, seconds / 60 % 60, seconds % 60);
-    format!("{year}-{:02}-{:02}T{hour:02}:{minute:02}:{second:02}Z", month + 1, day + 1)
+    jiff::Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
 }
 
 /// Adds the metadata of a client.
@@ -160,8 +142,7 @@ pub async fn start_with(brokers: &[FakeBroker], config: RocketmqConfig) -> Vec<N
 
 /// A client without TLS.
 pub async fn plain(port: u16, id: &str) -> Client {
-    let endpoint = Endpoint::from_shared(format!("http://127.0.0.1:{port}")).unwrap();
-    client(endpoint.connect().await.unwrap(), id)
+    signing(port, id, Credentials::none()).await
 }
 
 /// A plaintext client that signs its requests.
@@ -173,43 +154,24 @@ pub async fn signing(port: u16, id: &str, credentials: Credentials) -> Client {
 /// A TLS client that accepts any certificate.
 pub async fn tls(port: u16, id: &str) -> Client {
     let endpoint = Endpoint::from_shared(format!("http://127.0.0.1:{port}")).unwrap();
-    client(endpoint.connect_with_connector(Tls(port)).await.unwrap(), id)
-}
-
-fn client(channel: Channel, id: &str) -> Client {
+    let channel = endpoint.connect_with_connector(tower::service_fn(move |_: Uri| connect_tls(port))).await.unwrap();
     MessagingServiceClient::with_interceptor(channel, Named(id.to_owned(), Credentials::none()))
 }
 
-#[derive(Clone)]
-struct Tls(u16);
-
-impl tonic::codegen::Service<Uri> for Tls {
-    type Response = TokioIo<TlsStream<TcpStream>>;
-    type Error = std::io::Error;
-    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Self::Error>> + Send>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, _: Uri) -> Self::Future {
-        let port = self.0;
-        Box::pin(async move {
-            let provider = Arc::new(provider_of_ring::default_provider());
-            let mut config = ClientConfig::builder_with_provider(provider.clone())
-                .with_safe_default_protocol_versions()
-                .unwrap()
-                .dangerous()
-                .with_custom_certificate_verifier(Arc::new(AnyCertificate(provider)))
-                .with_no_client_auth();
-            config.alpn_protocols = vec![b"h2".to_vec()];
-            let tcp = TcpStream::connect(("127.0.0.1", port)).await?;
-            let name = ServerName::try_from("localhost").unwrap();
-            let stream = TlsConnector::from(Arc::new(config)).connect(name, tcp).await?;
-            assert_eq!(stream.get_ref().1.alpn_protocol(), Some(&b"h2"[..]));
-            Ok(TokioIo::new(stream))
-        })
-    }
+async fn connect_tls(port: u16) -> std::io::Result<TokioIo<TlsStream<TcpStream>>> {
+    let provider = Arc::new(provider_of_ring::default_provider());
+    let mut config = ClientConfig::builder_with_provider(provider.clone())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(AnyCertificate(provider)))
+        .with_no_client_auth();
+    config.alpn_protocols = vec![b"h2".to_vec()];
+    let tcp = TcpStream::connect(("127.0.0.1", port)).await?;
+    let name = ServerName::try_from("localhost").unwrap();
+    let stream = TlsConnector::from(Arc::new(config)).connect(name, tcp).await?;
+    assert_eq!(stream.get_ref().1.alpn_protocol(), Some(&b"h2"[..]));
+    Ok(TokioIo::new(stream))
 }
 
 #[derive(Debug)]
