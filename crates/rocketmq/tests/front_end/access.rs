@@ -1,21 +1,19 @@
 //! Authentication and authorization, on the receiving node and on the node that a request is forwarded to.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use bytes::Bytes;
-use duolog_broker::api::messages::{DeferredHandle, TransactionCheck};
-use duolog_record::Record;
 use duolog_rocketmq::proto::*;
 use duolog_rocketmq::{AccessConfig, RocketmqConfig};
 use duolog_types::{
-    Acl, AclOperation, AclPermission, AclResourceType, LogIndex, Offset, PatternType, Secret, Term, TimestampMs,
-    TopicId, TopicPartition, User, UserStatus, UserType,
+    Acl, AclOperation, AclPermission, AclResourceType, PatternType, Secret, User, UserStatus, UserType,
 };
+use tokio_stream::StreamExt;
 use tonic::metadata::MetadataMap;
 
 use crate::support::{
-    Client, Credentials, FakeBroker, Node, message, plain, receive_all, resource, signing, start_with,
+    Client, Credentials, FakeBroker, Node, message, plain, receive_all, resource, signing, start_with, until,
 };
+use crate::telemetry::{Stream, orphan, producer};
 
 const SECRET: &str = "a-good-secret";
 
@@ -70,16 +68,19 @@ async fn send(node: &Node, credentials: Credentials, topic: &str) -> Status {
     client.send_message(request).await.unwrap().into_inner().status.unwrap()
 }
 
-/// Receives for group `g` and returns the status and receipt handles.
-async fn receive(client: &mut Client, topic: &str) -> (Status, Vec<String>) {
-    let request = ReceiveMessageRequest {
-        group: resource("g"),
+fn receive_request(topic: &str, group: &str) -> ReceiveMessageRequest {
+    ReceiveMessageRequest {
+        group: resource(group),
         message_queue: Some(MessageQueue { topic: resource(topic), id: -1, ..MessageQueue::default() }),
         batch_size: 1,
         invisible_duration: Some(prost_types::Duration { seconds: 30, nanos: 0 }),
         ..ReceiveMessageRequest::default()
-    };
-    let (status, messages) = receive_all(client, request).await;
+    }
+}
+
+/// Receives for group `g` and returns the status and receipt handles.
+async fn receive(client: &mut Client, topic: &str) -> (Status, Vec<String>) {
+    let (status, messages) = receive_all(client, receive_request(topic, "g")).await;
     (status, messages.into_iter().filter_map(|message| message.system_properties.unwrap().receipt_handle).collect())
 }
 
@@ -139,15 +140,7 @@ async fn acls_authorize_topics_and_groups() {
         ("t-here", "other", Code::Forbidden),
         ("secret-there", "g", Code::Forbidden),
     ] {
-        let queue = MessageQueue { topic: resource(topic), id: -1, ..MessageQueue::default() };
-        let request = ReceiveMessageRequest {
-            group: resource(group),
-            message_queue: Some(queue),
-            batch_size: 1,
-            invisible_duration: Some(prost_types::Duration { seconds: 30, nanos: 0 }),
-            ..ReceiveMessageRequest::default()
-        };
-        let mut items = client.receive_message(request).await.unwrap().into_inner();
+        let mut items = client.receive_message(receive_request(topic, group)).await.unwrap().into_inner();
         let first = items.message().await.unwrap().unwrap().content.unwrap();
         let receive_message_response::Content::Status(status) = first else { panic!("{first:?}") };
         assert_eq!(status.code(), code, "{topic} {group}: {status:?}");
@@ -215,9 +208,7 @@ async fn user_deleted_during_long_poll_gets_no_message() {
     let state = nodes[0].broker.state.clone();
     let mut ann = signing(nodes[0].port, "ann@1", Credentials::new("ann", SECRET)).await;
     let waiting = tokio::spawn(async move { receive(&mut ann, "t-here").await });
-    while state.lock().received.is_empty() {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    until("the poll waits", || !state.lock().received.is_empty()).await;
     // Permissions are not checked again after shorter waits.
     tokio::time::sleep(Duration::from_secs(1)).await;
     state.lock().users.remove("ann");
@@ -288,14 +279,10 @@ async fn telemetry_is_authenticated_like_other_rpcs() {
         (Credentials::new("ann", SECRET), "t-here", Code::Ok),
     ] {
         let mut client = signing(nodes[0].port, "c@1", credentials).await;
-        let publishing = Publishing { topics: resource(topic).into_iter().collect(), ..Publishing::default() };
-        let told = Settings { pub_sub: Some(settings::PubSub::Publishing(publishing)), ..Settings::default() };
-        let command = TelemetryCommand { status: None, command: Some(telemetry_command::Command::Settings(told)) };
-        let (sender, commands) = tokio::sync::mpsc::channel(1);
-        sender.send(command).await.unwrap();
-        let commands = tokio_stream::wrappers::ReceiverStream::new(commands);
-        let mut responses = client.telemetry(commands).await.unwrap().into_inner();
-        let response = responses.message().await.unwrap().unwrap();
+        let told =
+            TelemetryCommand { status: None, command: Some(telemetry_command::Command::Settings(producer(&[topic]))) };
+        let commands = tokio_stream::iter([told]).chain(tokio_stream::pending());
+        let response = client.telemetry(commands).await.unwrap().into_inner().message().await.unwrap().unwrap();
         assert_eq!(response.status.unwrap().code(), code, "{topic}");
         assert_eq!(response.command.is_some(), code == Code::Ok);
     }
@@ -305,25 +292,13 @@ async fn telemetry_is_authenticated_like_other_rpcs() {
 async fn a_user_that_is_disabled_loses_its_stream() {
     let nodes = cluster(AccessConfig { stream_check_interval_ms: 50, ..both() }).await;
     let mut client = signing(nodes[0].port, "c@1", Credentials::new("ann", SECRET)).await;
-    let (_open, commands) = tokio::sync::mpsc::channel(1);
-    let commands = tokio_stream::wrappers::ReceiverStream::new(commands);
-    let mut responses = client.telemetry(commands).await.unwrap().into_inner();
-    let silent = tokio::time::timeout(std::time::Duration::from_millis(300), responses.message()).await;
+    let mut stream = Stream::open(&mut client).await;
+    let silent = tokio::time::timeout(std::time::Duration::from_millis(300), stream.next()).await;
     assert!(silent.is_err(), "no command while authorized: {silent:?}");
     let disabled = user(UserType::Normal, UserStatus::Disabled);
     nodes[0].broker.state.lock().users.insert("ann".to_owned(), disabled);
-    let response = responses.message().await.unwrap().unwrap();
-    assert_eq!(response.status.unwrap().code(), Code::Unauthorized);
-    assert!(responses.message().await.unwrap().is_none(), "the stream ends");
-}
-
-/// An unresolved half message of topic `t-here`.
-fn orphan() -> TransactionCheck {
-    let partition = TopicPartition { topic: TopicId([1; 16]), partition: 0 };
-    let handle = DeferredHandle { partition, index: LogIndex(3), slot: 0, term: Term(1) };
-    let value = Some(Bytes::from_static(b"half"));
-    let record = Record { offset: Offset(-1), timestamp: TimestampMs(1), key: None, value, headers: Vec::new() };
-    TransactionCheck { handle, topic: "t-here".to_owned(), record, checks: 0 }
+    assert_eq!(stream.next().await.unwrap().status.unwrap().code(), Code::Unauthorized);
+    assert!(stream.next().await.is_none(), "the stream ends");
 }
 
 /// The stream stays open, because its permissions are checked rarely.
@@ -335,29 +310,16 @@ async fn producer_with_revoked_permission_gets_no_checks() {
         // This node would scan for due checks too.
         there.stop().await;
         let mut client = signing(here.port, "p@1", Credentials::new("ann", SECRET)).await;
-        let publishing = Publishing { topics: resource("t-here").into_iter().collect(), ..Publishing::default() };
-        let told = Settings { pub_sub: Some(settings::PubSub::Publishing(publishing)), ..Settings::default() };
-        let command = TelemetryCommand { status: None, command: Some(telemetry_command::Command::Settings(told)) };
-        let (sender, commands) = tokio::sync::mpsc::channel(1);
-        sender.send(command).await.unwrap();
-        let commands = tokio_stream::wrappers::ReceiverStream::new(commands);
-        let mut responses = client.telemetry(commands).await.unwrap().into_inner();
-        assert_eq!(responses.message().await.unwrap().unwrap().status.unwrap().code(), Code::Ok);
+        let mut stream = Stream::open(&mut client).await;
+        assert_eq!(stream.exchange(producer(&["t-here"])).await.status.unwrap().code(), Code::Ok);
         let broker = here.broker.clone();
-        {
-            let mut state = broker.state.lock();
-            state.acls.retain(|acl| keeps_right || acl.operation != AclOperation::Write);
-            state.orphans.push(orphan());
-        }
-        let begun = Instant::now();
-        while !broker.state.lock().orphans.is_empty() {
-            assert!(begun.elapsed() < Duration::from_secs(10), "the leader scans");
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        broker.state.lock().acls.retain(|acl| keeps_right || acl.operation != AclOperation::Write);
+        orphan(&broker, "t-here", 3, 0);
+        until("the leader scans", || broker.state.lock().orphans.is_empty()).await;
         // A scan in progress sends its checks before it can be stopped.
         here.stop().await;
         assert_eq!(broker.state.lock().checks_sent.len(), usize::from(keeps_right));
-        let check_request = responses.message().await;
+        let check_request = stream.from_node.message().await;
         let is_checked = matches!(
             &check_request,
             Ok(Some(TelemetryCommand {

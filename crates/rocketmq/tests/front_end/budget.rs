@@ -21,7 +21,7 @@ use tonic::Code as GrpcCode;
 use tonic::codegen::{Service, http};
 use tonic::transport::{Channel, Endpoint};
 
-use crate::support::{FakeBroker, Node, message, start_with};
+use crate::support::{FakeBroker, Node, message, start_with, until};
 
 const LIMIT: Duration = Duration::from_secs(20);
 
@@ -117,9 +117,7 @@ async fn partial_request_blocks_others_only_briefly() {
     let node = node(4_000).await;
     let port = node.port;
     let half = tokio::spawn(half_sent(port));
-    while node.metrics.requests_bytes() == 0 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    until("the request has a permit", || node.metrics.requests_bytes() > 0).await;
     let mut client = node.client("a").await;
     // Only one of the two fits; the second waits at most half a second.
     let crowded_out = client.send_message(large()).await.unwrap_err();

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::{Client, FakeBroker, Node, message, plain, start_with, tls};
+use crate::support::{Client, FakeBroker, Node, message, plain, start_with, tls, until};
 use duolog_rocketmq::proto::{Code, HeartbeatRequest};
 use duolog_rocketmq::{RocketmqConfig, RocketmqServer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -75,9 +75,7 @@ async fn too_many_connections_are_rejected() {
     let node = node(RocketmqConfig { connections_max: 2, ..RocketmqConfig::default() }).await;
     let mut client = node.client("a").await;
     let _silent = TcpStream::connect(("127.0.0.1", node.port)).await.unwrap();
-    while node.metrics.connections() < 2 {
-        tokio::task::yield_now().await;
-    }
+    until("both are connected", || node.metrics.connections() >= 2).await;
     let mut rejected = TcpStream::connect(("127.0.0.1", node.port)).await.unwrap();
     assert!(is_closed(&mut rejected).await);
     beat(&mut client).await;

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use crate::support::{Client, FakeBroker, Node, code, message, resource, start};
+use crate::support::{Client, FakeBroker, Node, code, message, resource, start, until};
 use duolog_broker::api::messages::{Filter, Resolution};
 use duolog_rocketmq::proto::receive_message_response::Content;
 use duolog_rocketmq::proto::*;
@@ -310,9 +310,7 @@ async fn long_poll_waits_and_reports_no_message() {
     let (mut producer, request) = (client.clone(), receive_request("t", -1, 5_000));
     let begun = Instant::now();
     let waiting = tokio::spawn(async move { receive(&mut client, request).await });
-    while node.broker.state.lock().received.len() < 2 {
-        tokio::task::yield_now().await;
-    }
+    until("the poll waits", || node.broker.state.lock().received.len() >= 2).await;
     send(&mut producer, vec![message("t", "01A", 0)]).await;
     let (status, messages) = waiting.await.unwrap();
     assert_eq!((status.code(), messages.len()), (Code::Ok, 1));
@@ -329,9 +327,7 @@ async fn poll_without_timeout_returns_well_before_deadline() {
     request.set_timeout(Duration::from_secs(30));
     let waiting = tokio::spawn(async move { client.receive_message(request).await });
     // All leaders are polled first.
-    while node.broker.state.lock().received.len() < 2 {
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
+    until("the poll waits", || node.broker.state.lock().received.len() >= 2).await;
     let wait_ms = node.broker.state.lock().received[1].1.wait_ms_max;
     assert!((1..=28_500).contains(&wait_ms), "{wait_ms}");
     waiting.abort();
@@ -352,16 +348,7 @@ async fn unconsumed_messages_are_released() {
     let items = client.receive_message(receive_request("t", -1, 900)).await.unwrap();
     assert_eq!(node.broker.state.lock().delivered.len(), 12);
     drop(items);
-    let changed = node.broker.changed.clone();
-    let came_back = async {
-        while node.broker.state.lock().stored.values().all(Vec::is_empty) {
-            tokio::select! {
-                () = changed.notified() => {}
-                () = tokio::time::sleep(Duration::from_millis(10)) => {}
-            }
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(10), came_back).await.expect("messages come back");
+    until("messages come back", || !node.broker.state.lock().stored.values().all(Vec::is_empty)).await;
 }
 
 /// Large unread responses would exhaust memory.

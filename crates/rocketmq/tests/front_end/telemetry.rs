@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::support::{Client, FakeBroker, start};
+use crate::support::{Client, FakeBroker, start, until};
 use bytes::Bytes;
 use duolog_broker::api::messages::{DeferredHandle, TransactionCheck};
 use duolog_record::Record;
@@ -17,23 +17,23 @@ use tonic::Streaming;
 
 const LIMIT: Duration = Duration::from_secs(10);
 
-struct Stream {
+pub struct Stream {
     to_node: mpsc::Sender<TelemetryCommand>,
-    from_node: Streaming<TelemetryCommand>,
+    pub from_node: Streaming<TelemetryCommand>,
 }
 
 impl Stream {
-    async fn open(client: &mut Client) -> Self {
+    pub async fn open(client: &mut Client) -> Self {
         let (to_node, commands) = mpsc::channel(4);
         let from_node = client.telemetry(ReceiverStream::new(commands)).await.unwrap().into_inner();
         Self { to_node, from_node }
     }
 
-    async fn next(&mut self) -> Option<TelemetryCommand> {
+    pub async fn next(&mut self) -> Option<TelemetryCommand> {
         tokio::time::timeout(LIMIT, self.from_node.message()).await.expect("in time").unwrap()
     }
 
-    async fn exchange(&mut self, settings: Settings) -> TelemetryCommand {
+    pub async fn exchange(&mut self, settings: Settings) -> TelemetryCommand {
         let command = TelemetryCommand { status: None, command: Some(Command::Settings(settings)) };
         self.to_node.send(command).await.unwrap();
         self.next().await.expect("an answer")
@@ -44,7 +44,7 @@ fn topic(name: &str) -> Resource {
     Resource { resource_namespace: String::new(), name: name.to_owned() }
 }
 
-fn producer(topics: &[&str]) -> Settings {
+pub fn producer(topics: &[&str]) -> Settings {
     let topics = topics.iter().map(|name| topic(name)).collect();
     let publishing = Publishing { topics, ..Publishing::default() };
     let mut settings = Settings { pub_sub: Some(PubSub::Publishing(publishing)), ..Settings::default() };
@@ -100,7 +100,7 @@ async fn client_without_id_is_rejected() {
 }
 
 /// An unresolved half message in a topic's partition.
-fn orphan(broker: &FakeBroker, index: u64, checks: u32) -> DeferredHandle {
+pub fn orphan(broker: &FakeBroker, topic: &str, index: u64, checks: u32) -> DeferredHandle {
     let partition = TopicPartition { topic: TopicId([1; 16]), partition: 0 };
     let record = Record {
         offset: Offset(-1),
@@ -112,7 +112,7 @@ fn orphan(broker: &FakeBroker, index: u64, checks: u32) -> DeferredHandle {
     let handle = DeferredHandle { partition, index: LogIndex(index), slot: 0, term: duolog_types::Term(1) };
     let mut state = broker.state.lock();
     state.hidden.push((handle, record.clone()));
-    state.orphans.push(TransactionCheck { handle, topic: "tx".to_owned(), record, checks });
+    state.orphans.push(TransactionCheck { handle, topic: topic.to_owned(), record, checks });
     handle
 }
 
@@ -125,7 +125,7 @@ async fn transaction_check_reaches_producer_on_any_node() {
         let mut client = nodes[connected_to].client("p@1").await;
         let mut stream = Stream::open(&mut client).await;
         settings(stream.exchange(producer(&["tx"])).await);
-        let handle = orphan(&broker, 3, 0);
+        let handle = orphan(&broker, "tx", 3, 0);
         let command = stream.next().await.unwrap().command;
         let Some(Command::RecoverOrphanedTransactionCommand(check_request)) = command else { panic!("{command:?}") };
         let message = check_request.message.unwrap();
@@ -137,11 +137,7 @@ async fn transaction_check_reaches_producer_on_any_node() {
         let ended = client.end_transaction(request).await.unwrap().into_inner();
         assert_eq!(ended.status.unwrap().code(), Code::Ok);
         assert_eq!(broker.state.lock().ended.len(), 1);
-        let begun = std::time::Instant::now();
-        while broker.state.lock().checks_sent != [(NodeId(0), handle)] {
-            assert!(begun.elapsed() < LIMIT, "the leader records the check");
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        until("the leader records the check", || broker.state.lock().checks_sent == [(NodeId(0), handle)]).await;
         for node in nodes {
             node.stop().await;
         }
@@ -164,7 +160,7 @@ async fn transaction_checks_reach_every_producer() {
         }
         for checks in 0..3 {
             for index in [3, 4] {
-                orphan(&broker, index, checks);
+                orphan(&broker, "tx", index, checks);
             }
         }
         for (_, stream) in &mut producers {
@@ -199,12 +195,8 @@ async fn undelivered_check_is_not_counted() {
             open.push((client, stream));
         }
     }
-    orphan(&broker, 3, 0);
-    let begun = std::time::Instant::now();
-    while !broker.state.lock().orphans.is_empty() {
-        assert!(begun.elapsed() < LIMIT, "the leader scans");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    orphan(&broker, "tx", 3, 0);
+    until("the leader scans", || broker.state.lock().orphans.is_empty()).await;
     for node in nodes {
         node.stop().await;
     }

@@ -8,6 +8,7 @@ mod server;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use duolog_broker::BrokerError;
@@ -32,6 +33,15 @@ pub fn resource(name: &str) -> Option<Resource> {
 
 pub fn code(status: &Option<Status>) -> Code {
     status.as_ref().expect("a status").code()
+}
+
+/// Polls until the condition holds. Panics on timeout.
+pub async fn until(what: &str, holds: impl Fn() -> bool) {
+    let begun = Instant::now();
+    while !holds() {
+        assert!(begun.elapsed() < Duration::from_secs(30), "timed out waiting until: {what}");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
 }
 
 /// Reads the whole response stream of a receive request.
