@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use crate::common::{Client, Cluster, Layout, wait_for};
+use crate::common::{Client, Cluster, Layout, text, topic_name as name, wait_for, wait_for_some};
 use bytes::Bytes;
 use duolog_record::BatchBuilder;
 use duolog_types::{ProducerEpoch, ProducerId, TimestampMs};
@@ -16,22 +16,11 @@ use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::*;
-use kafka_protocol::protocol::StrBytes;
 
 const LIMIT: Duration = Duration::from_secs(60);
 const EARLIEST: i64 = -2;
-
-fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
-}
-
-fn name(name: &str) -> TopicName {
-    TopicName(text(name))
-}
 
 /// Timeouts with which a briefly paused leader stays the leader.
 const CALM: &str =
@@ -44,26 +33,22 @@ fn cluster(nodes: u64, tables: &'static str) -> Cluster {
 
 /// A client of the topic's leader, discovered through a running node.
 fn leader_of(cluster: &Cluster, requested: u64, topic: &str) -> (u64, Client) {
-    let mut leader = None;
-    wait_for(&format!("a leader of {topic}"), LIMIT, || {
-        leader = cluster.node(requested).client().leader(topic).filter(|id| cluster.node(*id).has_started());
-        leader.is_some()
+    let leader = wait_for_some(&format!("a leader of {topic}"), LIMIT, || {
+        cluster.node(requested).client().leader(topic).filter(|id| cluster.node(*id).has_started())
     });
-    let leader = leader.expect("it was awaited");
     (leader, cluster.node(leader).client())
 }
 
 /// A client of the group's coordinator.
 fn coordinator_of(cluster: &Cluster, requested: u64, group: &str) -> (u64, Client) {
     let request = FindCoordinatorRequest::default().with_coordinator_keys(vec![text(group)]);
-    let mut found = None;
-    wait_for(&format!("a coordinator of {group}"), LIMIT, || {
+    let found = wait_for_some(&format!("a coordinator of {group}"), LIMIT, || {
         let response = cluster.node(requested).client().call(4, &request).expect("a response to FindCoordinator");
         let coordinator = &response.coordinators[0];
-        found = u64::try_from(coordinator.node_id.0).ok().filter(|id| cluster.node(*id).has_started());
-        coordinator.error_code == 0 && found.is_some()
+        u64::try_from(coordinator.node_id.0)
+            .ok()
+            .filter(|id| coordinator.error_code == 0 && cluster.node(*id).has_started())
     });
-    let found = found.expect("it was awaited");
     (found, cluster.node(found).client())
 }
 
@@ -84,13 +69,7 @@ fn try_commit(client: &mut Client, group: &str, topic: &str) -> i16 {
 
 /// Groups that the running nodes coordinate.
 fn groups(cluster: &Cluster) -> Vec<String> {
-    let mut all = Vec::new();
-    for id in (0..3).filter(|id| cluster.node(*id).has_started()) {
-        let response = cluster.node(id).client().call(5, &ListGroupsRequest::default());
-        let response = response.expect("a response to ListGroups");
-        all.extend(response.groups.iter().map(|group| group.group_id.to_string()));
-    }
-    all
+    cluster.started().into_iter().flat_map(|id| list(&mut cluster.node(id).client())).collect()
 }
 
 fn earliest(client: &mut Client, topic: &str) -> (i16, i64) {
@@ -188,28 +167,22 @@ fn new_partitions_are_on_every_node_after_response() {
     assert_eq!(grow(&mut client, &request.clone().with_validate_only(true)), 0);
     assert_eq!(grow(&mut client, &request), 0);
     assert_eq!(grow(&mut client, &request), ResponseError::InvalidPartitions.code());
-    let wanted = MetadataRequestTopic::default().with_name(Some(name("t")));
-    let metadata = MetadataRequest::default().with_topics(Some(vec![wanted])).with_allow_auto_topic_creation(false);
-    let found = client.call(12, &metadata).expect("a response to Metadata");
+    let found = client.metadata("t").expect("a response to Metadata");
     assert_eq!(found.topics[0].partitions.len(), 6);
     for id in 0..3 {
         wait_for(&format!("node {id} knows six partitions"), LIMIT, || {
-            let found = cluster.node(id).client().call(12, &metadata).expect("a response to Metadata");
+            let found = cluster.node(id).client().metadata("t").expect("a response to Metadata");
             found.topics[0].partitions.len() == 6
         });
     }
     // The result is usable immediately: the responding node has the confirmation of every hosting group.
     for partition in found.topics[0].partitions.iter() {
         assert!(partition.leader_id.0 >= 0, "every partition has a leader");
-        let data =
-            PartitionProduceData::default().with_index(partition.partition_index).with_records(Some(batch(None)));
-        let data = TopicProduceData::default().with_name(name("t")).with_partition_data(vec![data]);
-        let request = ProduceRequest::default().with_acks(-1).with_timeout_ms(20_000).with_topic_data(vec![data]);
         // Leadership may have moved meanwhile.
         wait_for(&format!("partition {} takes records", partition.partition_index), LIMIT, || {
             (0..3).any(|node| {
-                let response = cluster.node(node).client().call(9, &request).expect("a response to Produce");
-                response.responses[0].partition_responses[0].error_code == 0
+                let produced = cluster.node(node).client().produce_records("t", partition.partition_index, batch(None));
+                produced.expect("a response to Produce").error_code == 0
             })
         });
     }
@@ -243,9 +216,7 @@ fn an_assignment_chooses_preferred_leaders() {
     let topic = CreatePartitionsTopic::default().with_name(name("t")).with_count(5).with_assignments(Some(lists));
     let request = CreatePartitionsRequest::default().with_topics(vec![topic]).with_timeout_ms(20_000);
     assert_eq!(client.call(3, &request).expect("a response to CreatePartitions").results[0].error_code, 0);
-    let wanted = MetadataRequestTopic::default().with_name(Some(name("t")));
-    let metadata = MetadataRequest::default().with_topics(Some(vec![wanted])).with_allow_auto_topic_creation(false);
-    let found = client.call(12, &metadata).expect("a response to Metadata");
+    let found = client.metadata("t").expect("a response to Metadata");
     let mut first: Vec<_> =
         found.topics[0].partitions.iter().map(|p| (p.partition_index, p.replica_nodes[0].0)).collect();
     first.sort_unstable();
@@ -282,12 +253,7 @@ fn offsets_of_deleted_topics_expire_at_once() {
     let deleted = cluster.node(0).client().call(6, &request).expect("a response to DeleteTopics");
     assert_eq!(deleted.responses[0].error_code, 0);
     wait_for("both offsets are counted as expired", LIMIT, || {
-        let counted = |id: u64| {
-            let (_, metrics) = cluster.node(id).get("/metrics").expect("metrics");
-            let lines = metrics.lines().filter(|line| line.starts_with("duolog_group_offsets_expired_total{"));
-            lines.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).sum::<u64>()
-        };
-        (0..3).map(counted).sum::<u64>() == 2
+        (0..3).map(|id| cluster.node(id).metric("duolog_group_offsets_expired_total{")).sum::<u64>() == 2
     });
     wait_for("the group with another topic is left", LIMIT, || groups(&cluster).iter().any(|group| group == "b"));
 }
@@ -302,11 +268,7 @@ fn offsets_and_producers_expire_by_age() {
     let mut client = cluster.node(0).client();
     client.create_topic("t", &[]);
     commit(&mut client, "g", "t");
-    let data = PartitionProduceData::default().with_records(Some(batch(Some(7))));
-    let data = TopicProduceData::default().with_name(name("t")).with_partition_data(vec![data]);
-    let request = ProduceRequest::default().with_acks(-1).with_timeout_ms(20_000).with_topic_data(vec![data]);
-    let response = client.call(9, &request).expect("a response to Produce");
-    assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+    assert_eq!(client.produce_records("t", 0, batch(Some(7))).expect("a response to Produce").error_code, 0);
     let producers = |client: &mut Client| {
         let topic = TopicRequest::default().with_name(name("t")).with_partition_indexes(vec![0]);
         let request = DescribeProducersRequest::default().with_topics(vec![topic]);
@@ -354,10 +316,8 @@ fn records_without_a_timestamp_do_not_expire() {
 fn election_restores_preferred_leader() {
     let mut cluster = cluster(3, "");
     cluster.node(0).client().create_topic("t", &[]);
-    let wanted = MetadataRequestTopic::default().with_name(Some(name("t")));
-    let metadata = MetadataRequest::default().with_topics(Some(vec![wanted])).with_allow_auto_topic_creation(false);
     let seen_by = |cluster: &Cluster, id: u64| {
-        let found = cluster.node(id).client().call(12, &metadata).expect("a response to Metadata");
+        let found = cluster.node(id).client().metadata("t").expect("a response to Metadata");
         // A node that has not seen the topic yet reports no partitions.
         let partition = found.topics[0].partitions.first();
         let leader = partition.map_or(-2, |partition| partition.leader_id.0);

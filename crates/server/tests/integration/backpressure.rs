@@ -4,7 +4,7 @@ use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use crate::common::{Client, Cluster, Layout, wait_for};
+use crate::common::{Client, Cluster, Ending, Layout, wait_for};
 
 const SMALL: &str = "small";
 const GREEDY: &str = "greedy";
@@ -39,12 +39,8 @@ fn stalled_consumers_buffer_few_responses() {
             consumer.send_fetch_all(GREEDY).expect("the requests are small");
         }
     }
-    let fetches = || {
-        let (_, metrics) = cluster.node(0).get("/metrics").expect("metrics");
-        let line = metrics.lines().find(|line| line.starts_with("duolog_kafka_requests_total{api=\"Fetch\"}"));
-        line.and_then(|line| line.rsplit(' ').next()?.parse::<usize>().ok()).unwrap_or(0)
-    };
-    wait_for("the node has read the requests", LIMIT, || fetches() >= CONSUMERS);
+    let fetches = || cluster.node(0).metric("duolog_kafka_requests_total{api=\"Fetch\"}");
+    wait_for("the node has read the requests", LIMIT, || fetches() >= CONSUMERS as u64);
     for i in 0..50 {
         let value = i.to_string();
         let produced = client.produce(SMALL, &value).expect("a response");
@@ -75,7 +71,7 @@ fn a_flood_on_one_topic_does_not_starve_another() {
                 client.flood(GREEDY, &value, &stop, &flooded);
             });
         }
-        let end_with = EndWith(&stop);
+        let ending = Ending(&stop);
         wait_for("the flood is on", LIMIT, || flooded.load(Ordering::Relaxed) > 2 * PRODUCERS);
         let begin = flooded.load(Ordering::Relaxed);
         let mut small = Client::connect(port).expect("the node accepts connections");
@@ -87,20 +83,11 @@ fn a_flood_on_one_topic_does_not_starve_another() {
         // Scheduling is fair: a record waits only behind what each other producer sent before it.
         let fair = RECORDS * PRODUCERS * 40;
         assert!(meanwhile > 0 && meanwhile < fair, "{meanwhile} of the flood went before {RECORDS} records");
-        drop(end_with);
+        drop(ending);
     });
     let grown = cluster.node(0).resident_bytes().saturating_sub(before);
     assert!(grown < GROWTH_BYTES_MAX, "{} MiB", grown >> 20);
     assert!(cluster.node_mut(0).is_running() && cluster.node(0).is_healthy());
-}
-
-/// Stops the flood on drop, so that the threads are joined even after a failed assertion.
-struct EndWith<'a>(&'a AtomicBool);
-
-impl Drop for EndWith<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
 }
 
 /// With more connections than the open file limit allows, the excess is closed and the node keeps its file descriptors.

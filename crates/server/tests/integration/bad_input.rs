@@ -1,6 +1,6 @@
 //! Malformed, truncated and oversized requests on every port. The node stays healthy and its memory stays bounded.
 
-use std::io::{ErrorKind, Read, Write};
+use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
@@ -38,17 +38,9 @@ fn response_to(port: u16, bytes: &[u8]) -> Vec<u8> {
 
 /// Reads until the node closes the connection.
 fn read_to_end(stream: &mut TcpStream) -> Vec<u8> {
-    let mut response = vec![0; 4_096];
-    let mut read = 0;
-    loop {
-        match stream.read(&mut response[read..]) {
-            Ok(0) => break,
-            Ok(bytes) => read += bytes,
-            Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            Err(_) => break,
-        }
-    }
-    response.truncate(read);
+    let mut response = Vec::new();
+    // What was read before a reset or a timeout is kept.
+    let _ = stream.take(4_096).read_to_end(&mut response);
     response
 }
 

@@ -17,12 +17,7 @@ fn cluster_with_records(nodes: u64) -> Cluster {
 }
 
 fn with_records(layout: Layout) -> Cluster {
-    let cluster = Cluster::start(layout);
-    cluster.node(0).client().create_topic(TOPIC, &[]);
-    for number in 0..RECORDS {
-        assert_eq!(cluster.produce(TOPIC, &format!("record {number}")).error_code, 0);
-    }
-    cluster
+    Cluster::with_records(layout, TOPIC, (0..RECORDS).map(|number| format!("record {number}")))
 }
 
 fn assert_intact(cluster: &Cluster) {

@@ -13,16 +13,12 @@ const STORAGE_ERROR: i16 = 56;
 /// Also returned while the leader has no valid lease.
 const NOT_LEADER: i16 = 6;
 const LIMIT: Duration = Duration::from_secs(30);
+const TABLES: &str = "[log]\nsegment_size_bytes = 1048576\n[memory]\nlog_tail_bytes = 65536\n";
+const ONE: Layout = Layout { nodes: 1, broker_groups: 1, tables: TABLES };
 
 #[test]
 fn corrupt_batch_is_reported_and_neither_served_nor_truncated() {
-    let tables = "[log]\nsegment_size_bytes = 1048576\n[memory]\nlog_tail_bytes = 65536\n";
-    let mut cluster = Cluster::start(Layout { nodes: 1, broker_groups: 1, tables });
-    cluster.node(0).client().create_topic(TOPIC, &[]);
-    for i in 0..RECORDS {
-        let produced = cluster.node(0).client().produce(TOPIC, &value(i)).expect("a response");
-        assert_eq!(produced.error_code, 0);
-    }
+    let mut cluster = Cluster::with_records(ONE, TOPIC, (0..RECORDS).map(value));
     // Corrupt the third record, so that it has intact neighbours.
     let (corrupt, _) = damage(&cluster, 0, &value(2));
     let before = fs::read(&corrupt).expect("a segment");
@@ -48,12 +44,7 @@ fn corrupt_batch_is_reported_and_neither_served_nor_truncated() {
 
 /// Three nodes with the records, and the id of the leader.
 fn three_nodes() -> (Cluster, u64) {
-    let tables = "[log]\nsegment_size_bytes = 1048576\n[memory]\nlog_tail_bytes = 65536\n";
-    let cluster = Cluster::start(Layout { nodes: 3, broker_groups: 1, tables });
-    cluster.node(0).client().create_topic(TOPIC, &[]);
-    for i in 0..RECORDS {
-        assert_eq!(cluster.produce(TOPIC, &value(i)).error_code, 0);
-    }
+    let cluster = Cluster::with_records(Layout { nodes: 3, ..ONE }, TOPIC, (0..RECORDS).map(value));
     let leader = cluster.node(0).client().leader(TOPIC).expect("a leader");
     (cluster, leader)
 }
@@ -91,13 +82,7 @@ fn backup_waits_for_repair() {
 /// No other node has the entry, but the remaining data can still be backed up.
 #[test]
 fn last_node_backup_omits_corrupt_entries() {
-    let tables = "[log]\nsegment_size_bytes = 1048576\n[memory]\nlog_tail_bytes = 65536\n";
-    let layout = || Layout { nodes: 1, broker_groups: 1, tables };
-    let old = Cluster::start(layout());
-    old.node(0).client().create_topic(TOPIC, &[]);
-    for i in 0..RECORDS {
-        assert_eq!(old.produce(TOPIC, &value(i)).error_code, 0);
-    }
+    let old = Cluster::with_records(ONE, TOPIC, (0..RECORDS).map(value));
     damage(&old, 0, &value(2));
     let place = tempfile::tempdir().expect("a directory");
     let path = |name: &str| place.path().join(name).display().to_string();
@@ -112,7 +97,7 @@ fn last_node_backup_omits_corrupt_entries() {
         assert_eq!(entries, last + 1, "no gap: a node that joins later would not get what lies before it");
     }
 
-    let mut new = Cluster::down(layout());
+    let mut new = Cluster::down(ONE);
     let config = new.node(0).config().display().to_string();
     let restored = duolog(&["restore", "--from", &path("backup"), "--to", &path("restored"), "--config", &config]);
     assert!(restored.status.success(), "{}", String::from_utf8_lossy(&restored.stderr));

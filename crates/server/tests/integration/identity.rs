@@ -189,7 +189,8 @@ fn a_node_that_lost_its_disk_is_replaced_by_a_new_one() {
         let same = |hash: &Option<(u16, String)>| matches!(hash, Some((200, _))) && *hash == hashes[0];
         hashes.iter().all(same)
     });
-    assert!(installed_snapshots(&cluster, 3) > 0, "the new node caught up without a snapshot");
+    let snapshots = cluster.node(3).metric("duolog_broker_group_installed_snapshots_total{");
+    assert!(snapshots > 0, "the new node caught up without a snapshot");
     let voters = &cluster.node(3).cluster_status().expect("a status")["groups"];
     for group in voters.as_array().expect("groups") {
         let replicas = group["replicas"].as_array().expect("replicas");
@@ -226,20 +227,12 @@ fn has_first_segment(log: &Path) -> bool {
     first.any(|first: u64| first == 0)
 }
 
-fn installed_snapshots(cluster: &Cluster, id: u64) -> u64 {
-    let (_, metrics) = cluster.node(id).get("/metrics").expect("metrics");
-    let of_groups = metrics.lines().filter(|line| line.starts_with("duolog_broker_group_installed_snapshots_total{"));
-    of_groups.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).sum()
-}
-
 /// The node would remove its replicas of the other groups from the cluster.
 #[test]
 fn reducing_broker_group_count_is_rejected() {
     let mut cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, ..ONE });
     assert!(cluster.node_mut(0).terminate().success());
-    let config = cluster.node(0).config();
-    let text = fs::read_to_string(&config).expect("its config");
-    fs::write(&config, text.replace("broker_groups = 2", "broker_groups = 1")).expect("its config again");
+    edit_config(&cluster, 0, "broker_groups = 2", "broker_groups = 1");
     cluster.node_mut(0).start();
     let status = cluster.node_mut(0).wait_for_end();
     let output = cluster.node(0).output();

@@ -2,8 +2,7 @@
 
 use std::fs;
 use std::sync::atomic::AtomicBool;
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::common::{Cluster, Ending, Layout, duolog, never_within, produce_until, wait_for};
 use duolog_replication::admin::{self, AdminReply, AdminRequest};
@@ -141,11 +140,7 @@ fn a_drained_node_leads_nothing_and_clients_do_not_notice() {
     assert!(cluster.node_mut(1).terminate().success());
     cluster.node_mut(1).start();
     cluster.wait_ready();
-    let end = Instant::now() + Duration::from_secs(7);
-    while Instant::now() < end {
-        assert!(!drained(&cluster), "a restart made it lead");
-        sleep(Duration::from_millis(100));
-    }
+    never_within("a restart made it lead", Duration::from_secs(7), || drained(&cluster));
     succeeds(&cluster, &["drain", "--id", "1", "--undo"], "node 1 is no longer drained");
     wait_for("preferred leaders", LIMIT, || led_by(&cluster, 1) == Some(1));
 }

@@ -18,12 +18,7 @@ fn value(number: usize) -> String {
 }
 
 fn cluster_with_segments(nodes: u64) -> Cluster {
-    let cluster = Cluster::start(Layout { nodes, broker_groups: 1, tables: TABLES });
-    cluster.node(0).client().create_topic(TOPIC, &[]);
-    for number in 0..RECORDS {
-        assert_eq!(cluster.produce(TOPIC, &value(number)).error_code, 0);
-    }
-    cluster
+    Cluster::with_records(Layout { nodes, broker_groups: 1, tables: TABLES }, TOPIC, (0..RECORDS).map(value))
 }
 
 /// The oldest log file of node 0 with this extension.

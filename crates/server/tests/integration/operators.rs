@@ -4,7 +4,7 @@ use std::io::Write;
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
-use crate::common::{Cluster, Layout, duolog, wait_for};
+use crate::common::{Cluster, Layout, duolog, wait_for, wait_for_some};
 
 const LIMIT: Duration = Duration::from_secs(60);
 const NOT_LEADER_OR_FOLLOWER: i16 = 6;
@@ -71,12 +71,7 @@ fn planned_shutdown_completes_long_polls() {
     let mut cluster = Cluster::start(Layout { nodes: 3, broker_groups: 1, tables: "" });
     let mut client = cluster.node(0).client();
     client.create_topic("t", &[]);
-    let mut leader = None;
-    wait_for("a leader", LIMIT, || {
-        leader = client.leader("t");
-        leader.is_some()
-    });
-    let leader = leader.expect("found above");
+    let leader = wait_for_some("a leader", LIMIT, || client.leader("t"));
     let mut waits = cluster.node(leader).client();
     let waiting = std::thread::spawn(move || waits.fetch("t", 0, 10 * LIMIT));
     std::thread::sleep(Duration::from_millis(500));

@@ -2,13 +2,23 @@
 
 use std::time::Duration;
 
-use super::{Client, Cluster, Produced, wait_for};
+use super::{Client, Cluster, Layout, Produced, wait_for_some};
 
 const LIMIT: Duration = Duration::from_secs(60);
 /// LEADER_NOT_AVAILABLE and NOT_LEADER_OR_FOLLOWER.
 const MOVED: [i16; 2] = [5, 6];
 
 impl Cluster {
+    /// Starts a cluster with a topic that holds these values.
+    pub fn with_records(layout: Layout, topic: &str, values: impl Iterator<Item = String>) -> Self {
+        let cluster = Self::start(layout);
+        cluster.node(0).client().create_topic(topic, &[]);
+        for value in values {
+            assert_eq!(cluster.produce(topic, &value).error_code, 0);
+        }
+        cluster
+    }
+
     /// Connects to the topic's leader, according to the first node that responds.
     pub fn leader_client(&self, topic: &str) -> Option<Client> {
         let connect = |id: &u64| Client::connect(self.node(*id).ports.kafka).ok();
@@ -36,11 +46,6 @@ impl Cluster {
     }
 
     fn at_leader<T>(&self, topic: &str, request: impl Fn(&mut Client) -> Option<T>) -> T {
-        let mut response = None;
-        wait_for(&format!("the leader of {topic} answers"), LIMIT, || {
-            response = self.leader_client(topic).and_then(|mut client| request(&mut client));
-            response.is_some()
-        });
-        response.expect("just seen")
+        wait_for_some(&format!("the leader of {topic} answers"), LIMIT, || request(&mut self.leader_client(topic)?))
     }
 }

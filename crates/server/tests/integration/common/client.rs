@@ -14,8 +14,8 @@ use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{
-    CreateTopicsRequest, FetchRequest, FetchResponse, MetadataRequest, ProduceRequest, ProduceResponse, RequestHeader,
-    ResponseHeader, TopicName,
+    CreateTopicsRequest, FetchRequest, FetchResponse, MetadataRequest, MetadataResponse, ProduceRequest,
+    ProduceResponse, RequestHeader, ResponseHeader, TopicName,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 
@@ -113,11 +113,15 @@ impl Client {
         assert_eq!(created.error_code, 0, "topic {name}: {:?}", created.error_message);
     }
 
-    /// The partition leader according to this node; `None` if there is none or the node is shutting down.
-    pub fn leader(&mut self, topic: &str) -> Option<u64> {
+    pub fn metadata(&mut self, topic: &str) -> io::Result<MetadataResponse> {
         let wanted = MetadataRequestTopic::default().with_name(Some(topic_name(topic)));
         let request = MetadataRequest::default().with_topics(Some(vec![wanted])).with_allow_auto_topic_creation(false);
-        let response = self.call(METADATA_VERSION, &request).ok()?;
+        self.call(METADATA_VERSION, &request)
+    }
+
+    /// The partition leader according to this node; `None` if there is none or the node is shutting down.
+    pub fn leader(&mut self, topic: &str) -> Option<u64> {
+        let response = self.metadata(topic).ok()?;
         let partition = response.topics.first()?.partitions.first()?;
         u64::try_from(partition.leader_id.0).ok()
     }
@@ -274,11 +278,11 @@ fn batches(mut records: Bytes) -> io::Result<Vec<RecordBatch>> {
     Ok(batches)
 }
 
-fn text(text: &str) -> StrBytes {
+pub fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-fn topic_name(name: &str) -> TopicName {
+pub fn topic_name(name: &str) -> TopicName {
     TopicName(text(name))
 }
 

@@ -10,7 +10,7 @@ use std::io::Write;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-pub use client::{Client, Produced, batch};
+pub use client::{Client, Produced, batch, text, topic_name};
 pub use cluster::{Cluster, Layout};
 pub use load::{Ending, produce_until};
 pub use node::{BINARY, Node, duolog};
@@ -19,8 +19,16 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Polls until the condition holds. Panics on timeout.
 pub fn wait_for(what: &str, limit: Duration, mut holds: impl FnMut() -> bool) {
+    wait_for_some(what, limit, || holds().then_some(()));
+}
+
+/// Polls until there is a value, and returns it. Panics on timeout.
+pub fn wait_for_some<T>(what: &str, limit: Duration, mut look: impl FnMut() -> Option<T>) -> T {
     let end = Instant::now() + limit;
-    while !holds() {
+    loop {
+        if let Some(found) = look() {
+            return found;
+        }
         assert!(Instant::now() < end, "not within {limit:?}: {what}");
         sleep(POLL_INTERVAL);
     }

@@ -11,7 +11,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use super::client::Client;
-use super::wait_for;
+use super::wait_for_some;
 
 pub const BINARY: &str = env!("CARGO_BIN_EXE_duolog");
 const HTTP_LIMIT: Duration = Duration::from_secs(5);
@@ -109,12 +109,9 @@ impl Node {
 
     pub fn wait_for_end(&mut self) -> ExitStatus {
         let mut child = self.child.take().expect("the node runs");
-        let mut status = None;
-        wait_for(&format!("end of node {}", self.id), END_LIMIT, || {
-            status = child.try_wait().expect("our child can be asked");
-            status.is_some()
-        });
-        status.expect("it has ended")
+        wait_for_some(&format!("end of node {}", self.id), END_LIMIT, || {
+            child.try_wait().expect("our child can be asked")
+        })
     }
 
     /// Whether the test has started and not stopped the node.
@@ -160,6 +157,13 @@ impl Node {
         stream.read_to_string(&mut response).ok()?;
         let (head, body) = response.split_once("\r\n\r\n")?;
         Some((head.split(' ').nth(1)?.parse().ok()?, body.to_owned()))
+    }
+
+    /// The sum of the samples whose line starts with `prefix`.
+    pub fn metric(&self, prefix: &str) -> u64 {
+        let (_, metrics) = self.get("/metrics").expect("metrics");
+        let lines = metrics.lines().filter(|line| line.starts_with(prefix));
+        lines.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).sum()
     }
 
     pub fn grpc_address(&self) -> String {
