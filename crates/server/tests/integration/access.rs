@@ -3,14 +3,15 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::process::{Command, Output, Stdio};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::process::Command;
+use std::time::Duration;
 
-use crate::common::{BINARY, Cluster, Layout, wait_for};
+use crate::cli::Commands;
+use crate::common::{Cluster, Layout, wait_for};
 use duolog_rocketmq::proto::messaging_service_client::MessagingServiceClient;
 use duolog_rocketmq::proto::{Code, Message, Resource, SendMessageRequest, Status, SystemProperties};
 use ring::hmac;
-use serde_json::{Value, json};
+use serde_json::json;
 use tonic::transport::Endpoint;
 
 const LIMIT: Duration = Duration::from_secs(30);
@@ -18,38 +19,9 @@ const ADMIN_SECRET: &str = "the-first-secret";
 const TABLES: &str = "[auth]\nauthentication_enabled = true\nauthorization_enabled = true\ninit_user = \"admin\"\n\
                       init_user_secret = \"the-first-secret\"\n";
 
-struct Commands<'a>(&'a Cluster);
-
-impl Commands<'_> {
-    fn output(&self, arguments: &[&str]) -> Output {
-        let ports = self.0.node(0).ports;
-        let address = match arguments[0] {
-            "user" => ["--http".to_owned(), format!("127.0.0.1:{}", ports.http)],
-            _ => ["--bootstrap".to_owned(), format!("127.0.0.1:{}", ports.kafka)],
-        };
-        let mut command = Command::new(BINARY);
-        command.args(arguments).args(address).args(["--output", "json"]).stdin(Stdio::null());
-        command.output().expect("the binary runs")
-    }
-
-    fn run(&self, arguments: &[&str]) -> Value {
-        let output = self.output(arguments);
-        assert!(output.status.success(), "{arguments:?}: {output:?}");
-        serde_json::from_slice(&output.stdout).unwrap_or(Value::Null)
-    }
-
-    /// Standard error of a command that must fail.
-    fn fails(&self, arguments: &[&str]) -> String {
-        let output = self.output(arguments);
-        assert_eq!(output.status.code(), Some(1), "{arguments:?}: {output:?}");
-        String::from_utf8_lossy(&output.stderr).into_owned()
-    }
-}
-
 /// The current time in the Java client's format.
 fn date_time() -> String {
-    let seconds = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
-    let output = Command::new("date").args(["-u", "-d", &format!("@{seconds}"), "+%Y%m%dT%H%M%SZ"]).output().unwrap();
+    let output = Command::new("date").args(["-u", "+%Y%m%dT%H%M%SZ"]).output().unwrap();
     String::from_utf8(output.stdout).unwrap().trim().to_owned()
 }
 
@@ -86,7 +58,7 @@ fn send(cluster: &Cluster, proof: Option<(&str, &str)>, topic: &str) -> Status {
 #[test]
 fn cli_creates_and_deletes_users_and_acls() {
     let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, tables: TABLES });
-    let commands = Commands(&cluster);
+    let commands = Commands::of(&cluster);
     for topic in ["orders-eu", "salaries"] {
         commands.run(&["topic", "create", topic, "--partitions", "1"]);
     }
@@ -110,8 +82,8 @@ fn cli_creates_and_deletes_users_and_acls() {
         "resource_type": "topic", "pattern": "prefixed", "name": "orders-", "principal": "User:shop", "host": "*",
         "operation": "write", "permission": "allow"
     }]);
-    assert_eq!(commands.run(&["acl", "list", "--topic", "orders-eu", "--matching"]), rule);
-    assert_eq!(commands.run(&["acl", "list", "--topic", "orders-eu"]), json!([]));
+    assert_eq!(commands.json(&["acl", "list", "--topic", "orders-eu", "--matching"]), rule);
+    assert_eq!(commands.json(&["acl", "list", "--topic", "orders-eu"]), json!([]));
     commands.run(&["acl", "create", "--user", "*", "--operation", "all", "--topic", "orders-eu", "--deny"]);
     let rejected = send(&cluster, shop, "orders-eu");
     assert_eq!(rejected.code(), Code::Forbidden);
@@ -120,7 +92,7 @@ fn cli_creates_and_deletes_users_and_acls() {
     commands.run(&["acl", "delete", "--user", "*", "--yes"]);
     assert_eq!(code(shop, "orders-eu"), Code::Ok);
 
-    let users = commands.run(&["user", "list"]);
+    let users = commands.json(&["user", "list"]);
     let expected = json!([
         {"name": "admin", "type": "super", "status": "enabled", "acls": 0},
         {"name": "shop", "type": "normal", "status": "enabled", "acls": 1}
@@ -135,7 +107,7 @@ fn cli_creates_and_deletes_users_and_acls() {
     );
     commands.run(&["user", "delete", "shop", "--yes"]);
     assert!(commands.fails(&["user", "describe", "shop"]).contains("no user"));
-    assert_eq!(commands.run(&["acl", "list"]), json!([]), "the rules go with the user");
+    assert_eq!(commands.json(&["acl", "list"]), json!([]), "the rules go with the user");
     for secret in [ADMIN_SECRET, "a-good-secret", "another-secret"] {
         assert!(!cluster.node(0).output().contains(secret), "a secret was logged");
     }
@@ -144,9 +116,9 @@ fn cli_creates_and_deletes_users_and_acls() {
 #[test]
 fn users_survive_restart_and_bootstrap_user_is_created_once() {
     let mut cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, tables: TABLES });
-    Commands(&cluster).run(&["topic", "create", "t", "--partitions", "1"]);
+    Commands::of(&cluster).run(&["topic", "create", "t", "--partitions", "1"]);
     wait_for("the first super user", LIMIT, || send(&cluster, Some(("admin", ADMIN_SECRET)), "t").code() == Code::Ok);
-    let commands = Commands(&cluster);
+    let commands = Commands::of(&cluster);
     commands.run(&["user", "create", "root", "--type", "super", "--secret", "a-good-secret"]);
     commands.run(&["user", "delete", "admin", "--yes"]);
     cluster.node_mut(0).kill();
@@ -179,7 +151,7 @@ fn cross_origin_request_cannot_create_users() {
     let response = create_user(&cluster, "operator", "");
     assert!(response.starts_with("HTTP/1.1 200"), "{response}");
     let expected = json!([{"name": "operator", "type": "super", "status": "enabled", "acls": 0}]);
-    assert_eq!(Commands(&cluster).run(&["user", "list"]), expected);
+    assert_eq!(Commands::of(&cluster).json(&["user", "list"]), expected);
 }
 
 #[test]

@@ -18,19 +18,22 @@ fn start(nodes: u64) -> Cluster {
 }
 
 /// A cluster with its addresses formatted for the CLI.
-struct Commands<'a> {
-    bootstrap: String,
+pub struct Commands<'a> {
+    pub bootstrap: String,
     cluster: &'a Cluster,
 }
 
 impl<'a> Commands<'a> {
-    fn of(cluster: &'a Cluster) -> Self {
+    pub fn of(cluster: &'a Cluster) -> Self {
         Self { bootstrap: format!("127.0.0.1:{}", cluster.node(0).ports.kafka), cluster }
     }
 
     fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(crate::common::BINARY);
-        command.args(arguments).args(["--bootstrap", &self.bootstrap]);
+        match arguments[0] {
+            "user" => command.args(arguments).args(["--http", &self.http()]),
+            _ => command.args(arguments).args(["--bootstrap", &self.bootstrap]),
+        };
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command
     }
@@ -40,19 +43,19 @@ impl<'a> Commands<'a> {
     }
 
     /// Standard output of a command that must succeed.
-    fn run(&self, arguments: &[&str]) -> String {
+    pub fn run(&self, arguments: &[&str]) -> String {
         let output = self.output(arguments);
         assert!(output.status.success(), "{arguments:?}: {output:?}");
         String::from_utf8(output.stdout).expect("text")
     }
 
-    fn json(&self, arguments: &[&str]) -> Value {
+    pub fn json(&self, arguments: &[&str]) -> Value {
         let text = self.run(&[arguments, &["--output", "json"]].concat());
         serde_json::from_str(&text).unwrap_or_else(|error| panic!("{arguments:?}: {error}: {text}"))
     }
 
     /// Standard error of a command that must fail with exit code 1.
-    fn fails(&self, arguments: &[&str]) -> String {
+    pub fn fails(&self, arguments: &[&str]) -> String {
         let output = self.output(arguments);
         let text = String::from_utf8_lossy(&output.stderr).into_owned();
         assert_eq!(output.status.code(), Some(1), "{arguments:?}: {output:?}");
@@ -60,7 +63,7 @@ impl<'a> Commands<'a> {
         text
     }
 
-    fn produce(&self, arguments: &[&str], lines: &str) -> Output {
+    pub fn produce(&self, arguments: &[&str], lines: &str) -> Output {
         let mut child =
             self.command(&[&["produce"], arguments].concat()).stdin(Stdio::piped()).spawn().expect("it runs");
         child.stdin.take().expect("a pipe").write_all(lines.as_bytes()).expect("the command reads its input");

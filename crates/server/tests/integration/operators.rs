@@ -1,9 +1,9 @@
 //! Error messages of the operator commands: each names what was expected, what was found and the remedy.
 
-use std::io::Write;
-use std::process::{Command, Output, Stdio};
+use std::process::Output;
 use std::time::Duration;
 
+use crate::cli::Commands;
 use crate::common::{Cluster, Layout, duolog, wait_for, wait_for_some};
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -117,20 +117,9 @@ fn a_node_that_is_not_guarded_has_nothing_to_recover() {
 #[test]
 fn missing_message_error_shows_valid_range() {
     let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 1, tables: "" });
-    let bootstrap = format!("127.0.0.1:{}", cluster.node(0).ports.kafka);
-    let at = |arguments: &[&str]| -> Vec<String> {
-        arguments.iter().copied().chain(["--bootstrap", bootstrap.as_str()]).map(str::to_owned).collect()
-    };
-    let created = at(&["topic", "create", "t", "--partitions", "2"]);
-    assert!(duolog(&created.iter().map(String::as_str).collect::<Vec<_>>()).status.success());
-    let mut producing = Command::new(crate::common::BINARY)
-        .args(at(&["produce", "t", "--partition", "0", "--key-separator", ":"]))
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .spawn()
-        .expect("the binary runs");
-    producing.stdin.take().expect("a pipe").write_all(b"a:1\nb:2\nc:3\n").expect("the command reads its input");
-    assert!(producing.wait().expect("our child ends").success());
+    let commands = Commands::of(&cluster);
+    commands.run(&["topic", "create", "t", "--partitions", "2"]);
+    assert!(commands.produce(&["t", "--partition", "0", "--key-separator", ":"], "a:1\nb:2\nc:3\n").status.success());
 
     let id = "01A1B2C3D4E5F60007055A3B0000000001";
     for (arguments, code, messages) in [
@@ -174,7 +163,6 @@ fn missing_message_error_shows_valid_range() {
             &["\"nothing\"", "topic list"],
         ),
     ] {
-        let arguments = at(arguments);
-        ends_with(&arguments.iter().map(String::as_str).collect::<Vec<_>>(), code, messages);
+        ends_with(&[arguments, &["--bootstrap", &commands.bootstrap]].concat(), code, messages);
     }
 }
