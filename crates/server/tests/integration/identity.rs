@@ -100,7 +100,7 @@ fn newer_format_is_rejected_and_unmodified() {
 
     let path = cluster.node(0).data().join("node.json");
     let known = fs::read_to_string(&path).expect("node.json");
-    fs::write(&path, known.replacen("\"format_version\": 2", "\"format_version\": 7", 1)).expect("node.json");
+    fs::write(&path, known.replacen("\"format_version\": 3", "\"format_version\": 7", 1)).expect("node.json");
     is_rejected(
         &mut cluster,
         0,
