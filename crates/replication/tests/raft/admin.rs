@@ -24,9 +24,7 @@ fn change_at_any_leader(nodes: &Nodes, first: u64, add: Option<u64>, remove: Opt
 
 #[test]
 fn raft_must_14_wiped_node_is_rejected_under_old_identity() {
-    let mut nodes = Nodes::start_with(Settings::patient());
-    nodes.make_leader(1);
-    nodes.write_everywhere("before");
+    let mut nodes = Nodes::led_by(1, Settings::patient());
     // The node acknowledges an entry that it is about to lose.
     nodes.stop(3);
     nodes.empty(3);
@@ -38,7 +36,6 @@ fn raft_must_14_wiped_node_is_rejected_under_old_identity() {
     );
     // The leader does not replicate to it either; later writes commit without it.
     for number in 0..20 {
-        nodes.node(1);
         let (index, response) = nodes.append(1, body(&format!("without it {number}"), 0), FlushPolicy::Now);
         assert_eq!(nodes.answer(response).unwrap().0, index);
     }
@@ -84,9 +81,7 @@ fn voters(nodes: &Nodes, id: u64) -> BTreeSet<u64> {
 
 #[test]
 fn wiped_node_is_replaced_by_new_node() {
-    let mut nodes = Nodes::start_with(Settings::patient());
-    nodes.make_leader(1);
-    nodes.write_everywhere("before");
+    let mut nodes = Nodes::led_by(1, Settings::patient());
     nodes.kill(3);
     nodes.start_node(4);
     assert_eq!(
@@ -114,9 +109,7 @@ fn wiped_node_is_replaced_by_new_node() {
 
 #[test]
 fn node_joins_only_with_current_data_directory() {
-    let mut nodes = Nodes::start_with(Settings::patient());
-    nodes.make_leader(1);
-    nodes.write("before");
+    let mut nodes = Nodes::led_by(1, Settings::patient());
     nodes.start_node(4);
     let before = announced(&nodes, 4);
     // Its announcement is still cached, but the node now has another incarnation or is down.
@@ -142,9 +135,7 @@ fn node_joins_only_with_current_data_directory() {
 
 #[test]
 fn membership_change_is_complete_only_when_committed() {
-    let mut nodes = Nodes::start_with(Settings::patient());
-    nodes.make_leader(1);
-    nodes.write("before");
+    let mut nodes = Nodes::led_by(1, Settings::patient());
     nodes.start_node(4);
     let member = announced(&nodes, 4);
     // The leader knows the change, and no other voter does.
@@ -163,9 +154,7 @@ fn membership_change_is_complete_only_when_committed() {
 
 #[test]
 fn voter_change_without_electable_quorum_is_rejected() {
-    let mut nodes = Nodes::start_with(Settings::patient());
-    nodes.make_leader(1);
-    nodes.write_everywhere("before");
+    let mut nodes = Nodes::led_by(1, Settings::patient());
     nodes.kill(3);
     let reply = change(&nodes, 1, None, Some(2));
     assert!(
@@ -178,9 +167,7 @@ fn voter_change_without_electable_quorum_is_rejected() {
 
 #[test]
 fn removed_node_detects_removal_and_never_rejoins() {
-    let mut nodes = Nodes::start_with(Settings::patient());
-    nodes.make_leader(1);
-    nodes.write_everywhere("before");
+    let mut nodes = Nodes::led_by(1, Settings::patient());
     nodes.start_node(4);
     add_learner(&nodes, 1, 4);
     nodes.until_everywhere("before");
@@ -210,9 +197,7 @@ fn removed_node_detects_removal_and_never_rejoins() {
 /// The leader is killed while it replaces node 2 with node 4, and node 2 must complete the change.
 #[test]
 fn leader_transfers_before_interrupted_change_removes_it() {
-    let mut nodes = Nodes::start_with(Settings::patient());
-    nodes.make_leader(1);
-    nodes.write("before");
+    let mut nodes = Nodes::led_by(1, Settings::patient());
     nodes.start_node(4);
     assert!(said(&add_learner(&nodes, 1, 4)).contains("added as a learner"));
     nodes.until_everywhere("before");
@@ -268,14 +253,11 @@ fn raft_must_14_a_mark_of_another_term_never_counts() {
 
 #[test]
 fn raft_must_14_received_resets_each_term() {
-    let nodes = Nodes::start_with(Settings::patient());
-    nodes.make_leader(1);
-    nodes.write_everywhere("before");
+    let nodes = Nodes::led_by(1, Settings::patient());
     // A long tail that only the leader has.
     nodes.links.isolate(1);
     let (last, _) = nodes.append_all(1, (0..50).map(|number| format!("lost {number}")));
-    let new =
-        nodes.until("another leader", || [2, 3].into_iter().find(|id| nodes.group(*id).leadership().borrow().is_self));
+    let new = nodes.successor_of(1);
     let third = 5 - new;
     // Only the new leader writes. Neither the old leader's tail, from another term, nor the third node's log counts.
     nodes.until_true("its first entry is committed", || {

@@ -50,9 +50,7 @@ fn raft_must_09_apply_waits_for_flush_of_replaced_tail() {
     nodes.links.isolate(old);
     nodes.append_all(old, (0..20).map(|number| format!("lost {number}")));
     nodes.until_true("the tail is flushed", || group.log().flushed() == group.log().last());
-    let new = nodes.until("another leader", || {
-        nodes.others(old).into_iter().find(|id| nodes.group(*id).leadership().borrow().is_self)
-    });
+    let new = nodes.successor_of(old);
     let write = nodes.node(new).propose(GROUP, body("instead", 0), FlushPolicy::Now, Instant::now() + TIMEOUT);
     nodes.runtime.block_on(write).unwrap();
     nodes.disk(old).set_flush_delay(Duration::from_millis(300));

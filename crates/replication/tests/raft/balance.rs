@@ -82,9 +82,7 @@ fn a_node_leads_nothing_before_it_has_caught_up_in_all_groups() {
 fn led_by_another() -> (Nodes, Duration) {
     let settings = Settings::patient();
     let flush_delay = Duration::from_millis(settings.times.election_timeout_max_ms);
-    let nodes = Nodes::start_with(settings);
-    nodes.make_leader(2);
-    nodes.write_everywhere("before");
+    let nodes = Nodes::led_by(2, settings);
     (nodes, flush_delay)
 }
 

@@ -7,9 +7,7 @@ use crate::common::{GROUP, Nodes, Settings};
 
 #[test]
 fn rpc_with_wrong_identity_is_rejected() {
-    let nodes = Nodes::start_with(Settings::patient());
-    nodes.make_leader(1);
-    nodes.write_everywhere("before");
+    let nodes = Nodes::led_by(1, Settings::patient());
     let term = nodes.term(1);
     let wrong: [(&str, &str, &str); 7] = [
         ("duolog-cluster", "another", "belongs to cluster"),

@@ -18,9 +18,7 @@ fn depose(nodes: &Nodes) -> (u64, u64, Vec<crate::common::nodes::ProposalReceive
     let old = nodes.leader();
     nodes.links.isolate(old);
     let (_, waiting) = nodes.append_all(old, (0..20).map(|number| format!("waiting {number}")));
-    let new = nodes.until("another leader", || {
-        nodes.others(old).into_iter().find(|id| nodes.group(*id).leadership().borrow().is_self)
-    });
+    let new = nodes.successor_of(old);
     (old, new, waiting)
 }
 
@@ -66,9 +64,7 @@ fn command_of_isolated_leader_is_retried_on_next_leader() {
             nodes.runtime.block_on(nodes.node(old).propose(GROUP, command, FlushPolicy::Now, deadline))
         });
         nodes.until_true("only it has the command", || nodes.group(old).log().last() > before);
-        nodes.until_true("another leader", || {
-            nodes.others(old).into_iter().any(|id| nodes.group(id).leadership().borrow().is_self)
-        });
+        nodes.successor_of(old);
         nodes.links.rejoin(old);
         command.join().unwrap().expect("it is proposed again");
     });

@@ -12,6 +12,7 @@ use tokio::time::timeout;
 use crate::common::disk::Door;
 use crate::common::nodes::{TIMEOUT, admin_request, body};
 use crate::common::{GROUP, Nodes, Settings};
+use crate::snapshot::purge;
 
 const RECORD_BYTES: usize = 4 << 10;
 
@@ -35,13 +36,8 @@ fn delete(nodes: &Nodes, id: u64, file: &Path) {
     nodes.disk(id).process().remove(file).unwrap();
 }
 
-fn purge(nodes: &Nodes, id: u64) {
-    let group = nodes.group(id);
-    let last = group.applied().borrow().expect("applied").index;
-    nodes.until_true("purged", || {
-        nodes.runtime.block_on(group.release_log_below(LogIndex(last + 1))).unwrap();
-        group.log().purged().is_some_and(|(_, index)| index.0 + 1 >= last)
-    });
+fn applied(nodes: &Nodes, id: u64) -> LogIndex {
+    LogIndex(nodes.group(id).applied().borrow().expect("applied").index)
 }
 
 /// Waits until node `id` has the state and every entry of node `model`, and no leftover file.
@@ -81,7 +77,7 @@ fn a_missing_segment_is_restored() {
 #[test]
 fn a_missing_purged_segment_and_a_missing_archive_are_restored() {
     let mut nodes = nodes_with_segments();
-    purge(&nodes, 3);
+    purge(&nodes, 3, applied(&nodes, 3));
     for (role, position) in [(SegmentRole::Sealed, 0), (SegmentRole::Archive, 0), (SegmentRole::Sealed, 1)] {
         let file = files(&nodes, 3, role).remove(position);
         nodes.stop(3);
@@ -126,7 +122,7 @@ fn a_node_without_its_newest_segment_does_not_start() {
 #[test]
 fn hole_does_not_spread_through_snapshot_or_backup() {
     let mut nodes = nodes_with_segments();
-    purge(&nodes, 1);
+    purge(&nodes, 1, applied(&nodes, 1));
     let oldest = files(&nodes, 1, SegmentRole::Sealed).remove(0);
     [2, 3].into_iter().for_each(|id| nodes.kill(id));
     nodes.stop(1);

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use duolog_commit_log::SegmentRole;
 use duolog_replication::ScrubOptions;
-use duolog_types::{FlushPolicy, LogIndex};
+use duolog_types::LogIndex;
 
 use crate::common::corruption::{corrupt_entry, damage, sealed_segment};
-use crate::common::nodes::body;
 use crate::common::{GROUP, Nodes, Settings};
+use crate::snapshot::load;
 
 const RECORDS: u64 = 80;
 const RECORD_BYTES: usize = 4 << 10;
@@ -19,21 +19,18 @@ fn settings(scrub: ScrubOptions) -> Settings {
     Settings { scrub, ..Settings::small_segments() }
 }
 
-fn load(nodes: &Nodes, leader: u64) {
-    let propose =
-        |number| nodes.propose(leader, body(&format!("record {number}"), RECORD_BYTES), FlushPolicy::WithinMs(20));
-    let responses: Vec<_> = (0..RECORDS).map(propose).collect();
-    responses.into_iter().for_each(|response| {
-        nodes.answer(response).unwrap();
-    });
+/// Three nodes that have applied all records; node 1 leads.
+fn loaded(scrub: ScrubOptions) -> Nodes {
+    let nodes = Nodes::start_with(settings(scrub));
+    nodes.make_leader(1);
+    load(&nodes, 1, "record", RECORDS);
+    nodes.until_everywhere(&format!("record {}", RECORDS - 1));
+    nodes
 }
 
 #[test]
 fn scrubber_repairs_corrupt_entries() {
-    let nodes = Nodes::start_with(settings(ScrubOptions { bytes_per_second: 1 << 30, interval_ms: 20 }));
-    nodes.make_leader(1);
-    load(&nodes, 1);
-    nodes.until_everywhere(&format!("record {}", RECORDS - 1));
+    let nodes = loaded(ScrubOptions { bytes_per_second: 1 << 30, interval_ms: 20 });
     for id in [1, 2] {
         let path = sealed_segment(&nodes, id);
         let whole = damage(&nodes, id, &path);
@@ -48,11 +45,9 @@ fn scrubber_repairs_corrupt_entries() {
 
 /// Node 3 stopped before the load. Node 1 is also stopped and has two corrupt entries. Returns the original file.
 fn two_down_and_one_damaged() -> (Nodes, PathBuf, Vec<u8>) {
-    let mut nodes = Nodes::start_with(settings(ScrubOptions { bytes_per_second: 0, interval_ms: 0 }));
-    nodes.make_leader(1);
-    nodes.write_everywhere("before");
+    let mut nodes = Nodes::led_by(1, settings(ScrubOptions { bytes_per_second: 0, interval_ms: 0 }));
     nodes.kill(3);
-    load(&nodes, 1);
+    load(&nodes, 1, "record", RECORDS);
     // A later header must mark them as flushed, or recovery would treat the corruption as a torn tail.
     nodes.group(1).log().flush_and_wait().unwrap();
     nodes.write_everywhere("flushed");
@@ -98,10 +93,7 @@ fn repair_waits_until_peer_with_entry_is_reachable() {
 
 #[test]
 fn unrepairable_entry_is_unchanged_and_reported() {
-    let mut nodes = Nodes::start_with(settings(ScrubOptions { bytes_per_second: 1 << 30, interval_ms: 20 }));
-    nodes.make_leader(1);
-    load(&nodes, 1);
-    nodes.until_everywhere(&format!("record {}", RECORDS - 1));
+    let mut nodes = loaded(ScrubOptions { bytes_per_second: 1 << 30, interval_ms: 20 });
     nodes.kill(2);
     nodes.kill(3);
     let path = sealed_segment(&nodes, 1);
@@ -123,10 +115,7 @@ fn unrepairable_entry_is_unchanged_and_reported() {
 /// One peer is unreachable and the other's copy is also corrupt, so each search lasts until the timeout.
 #[test]
 fn unrepairable_entry_does_not_block_other_repairs() {
-    let nodes = Nodes::start_with(settings(ScrubOptions { bytes_per_second: 0, interval_ms: 0 }));
-    nodes.make_leader(1);
-    load(&nodes, 1);
-    nodes.until_everywhere(&format!("record {}", RECORDS - 1));
+    let nodes = loaded(ScrubOptions { bytes_per_second: 0, interval_ms: 0 });
     for (id, text) in [(1, "record 10"), (3, "record 10"), (1, "record 20")] {
         corrupt_entry(&nodes, id, text);
     }
@@ -145,10 +134,7 @@ fn unrepairable_entry_does_not_block_other_repairs() {
 
 #[test]
 fn read_error_does_not_abort_scrub() {
-    let nodes = Nodes::start_with(settings(ScrubOptions { bytes_per_second: 1 << 30, interval_ms: 20 }));
-    nodes.make_leader(1);
-    load(&nodes, 1);
-    nodes.until_everywhere(&format!("record {}", RECORDS - 1));
+    let nodes = loaded(ScrubOptions { bytes_per_second: 1 << 30, interval_ms: 20 });
     let segments = nodes.group(1).log().segments();
     let first = segments.into_iter().find(|segment| segment.role == SegmentRole::Sealed).expect("several segments");
     // Two records share the page, so neither can be repaired.

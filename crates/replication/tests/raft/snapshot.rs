@@ -15,7 +15,7 @@ use crate::common::{GROUP, Nodes, Settings};
 const RECORD_BYTES: usize = 4 << 10;
 
 /// Writes this many records, and waits for the last.
-fn load(nodes: &Nodes, leader: u64, name: &str, count: u64) -> LogIndex {
+pub fn load(nodes: &Nodes, leader: u64, name: &str, count: u64) -> LogIndex {
     let responses: Vec<_> = (0..count)
         .map(|number| nodes.propose(leader, body(&format!("{name} {number}"), RECORD_BYTES), FlushPolicy::WithinMs(20)))
         .collect();
@@ -25,6 +25,15 @@ fn load(nodes: &Nodes, leader: u64, name: &str, count: u64) -> LogIndex {
 
 fn release(nodes: &Nodes, group: &RaftGroup, wanted: u64) {
     nodes.runtime.block_on(group.release_log_below(LogIndex(wanted))).unwrap();
+}
+
+/// Requests a purge of everything up to `last` until it has happened.
+pub fn purge(nodes: &Nodes, id: u64, last: LogIndex) {
+    let group = nodes.group(id);
+    nodes.until_true("purged", || {
+        release(nodes, &group, last.0 + 1);
+        group.log().purged().is_some_and(|(_, index)| index.0 + 1 >= last.0)
+    });
 }
 
 /// Purged entries are unreadable for Raft but readable for consumers.
@@ -62,9 +71,7 @@ fn raft_must_06_a_purge_is_a_mark_and_deletes_nothing() {
 
 #[test]
 fn raft_must_06_the_mark_stays_below_the_slowest_voter() {
-    let mut nodes = Nodes::start_with(Settings::small_segments());
-    nodes.make_leader(1);
-    nodes.write_everywhere("before");
+    let mut nodes = Nodes::led_by(1, Settings::small_segments());
     nodes.kill(3);
     let has = LogIndex(nodes.group(1).applied().borrow().expect("applied").index);
     let last = load(&nodes, 1, "record", 30);
@@ -118,25 +125,19 @@ fn stalled_node_does_not_block_purge() {
 /// Three nodes; the third is stopped and needs entries that the leader `purger` has purged. Also returns the purge
 /// index.
 fn nodes_that_need_a_snapshot(settings: Settings, [first, purger]: [u64; 2]) -> (Nodes, LogIndex) {
-    let mut nodes = Nodes::start_with(settings);
-    nodes.make_leader(first);
-    nodes.write_everywhere("before");
+    let mut nodes = Nodes::led_by(first, settings);
     nodes.kill(3);
     load(&nodes, first, "missed", 100);
     nodes.until_everywhere("missed 99");
     // A follower does not know the third node's lag, so it purges and then becomes the leader.
-    let purge = nodes.group(purger);
-    let last = LogIndex(purge.applied().borrow().expect("applied").index);
-    nodes.until_true("purged", || {
-        release(&nodes, &purge, last.0 + 1);
-        purge.log().purged().is_some_and(|(_, index)| index.0 + 1 >= last.0)
-    });
+    let last = LogIndex(nodes.group(purger).applied().borrow().expect("applied").index);
+    purge(&nodes, purger, last);
     nodes.make_leader(purger);
     (nodes, last)
 }
 
 /// Consumers find every entry that was applied.
-fn assert_no_holes(nodes: &Nodes, id: u64) {
+pub fn assert_no_holes(nodes: &Nodes, id: u64) {
     let applied = || nodes.group(id).applied().borrow().map(|mark| mark.index);
     nodes.until_true("applied", || applied().is_some());
     let applied = applied().unwrap();
@@ -220,11 +221,7 @@ fn raft_must_07_a_receiver_that_restarts_before_the_transfer_keeps_its_entries()
     nodes.until_everywhere("before 9");
     nodes.links.isolate(3);
     let last = load(&nodes, 2, "missed", 50);
-    let sender = nodes.group(1);
-    nodes.until_true("purged", || {
-        release(&nodes, &sender, last.0 + 1);
-        sender.log().purged().is_some_and(|(_, index)| index.0 + 1 >= last.0)
-    });
+    purge(&nodes, 1, last);
     // A new leader does not know what node 3 has, so its heartbeats commit nothing there.
     nodes.make_leader(1);
     // The checkpoint is written between the status request and the transfer.

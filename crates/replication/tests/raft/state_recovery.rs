@@ -12,6 +12,7 @@ use duolog_types::{FlushPolicy, LogIndex};
 use crate::common::corruption as disk_corruption;
 use crate::common::nodes::{TIMEOUT, add_learner, admin_request, body, change};
 use crate::common::{GROUP, Nodes, Settings};
+use crate::snapshot::assert_no_holes;
 
 fn state_dir(nodes: &Nodes, id: u64) -> PathBuf {
     nodes.data_dir(id).join("groups").join(GROUP.to_string()).join("state")
@@ -30,11 +31,7 @@ fn damage(nodes: &Nodes, id: u64) {
 fn assert_intact(nodes: &Nodes, texts: &[&str]) {
     for id in nodes.running() {
         assert_eq!(nodes.recorder(id).texts(GROUP), texts, "node {id}");
-        let applied = nodes.group(id).applied().borrow().expect("applied").index;
-        for index in (0..=applied).map(LogIndex) {
-            let entry = nodes.group(id).log().read_any(index).unwrap();
-            assert_eq!(entry.map(|entry| entry.index), Some(index), "node {id}");
-        }
+        assert_no_holes(nodes, id);
     }
 }
 
@@ -93,9 +90,7 @@ fn uncommitted_entries_are_truncated_first() {
     let old = nodes.leader();
     nodes.links.isolate(old);
     nodes.append_all(old, (0..20).map(|number| format!("lost {number}")));
-    nodes.until("another leader", || {
-        nodes.others(old).into_iter().find(|id| nodes.group(*id).leadership().borrow().is_self)
-    });
+    nodes.successor_of(old);
     nodes.kill(old);
     nodes.write("instead");
     damage(&nodes, old);
@@ -154,9 +149,7 @@ fn uncommitted_entries_are_truncated_although_peer_advanced() {
 #[test]
 fn peer_corruption_is_repaired_before_copy() {
     let scrub = ScrubOptions { bytes_per_second: 0, interval_ms: 0 };
-    let mut nodes = Nodes::start_with(Settings { scrub, ..Settings::small_segments() });
-    nodes.make_leader(1);
-    nodes.write_everywhere("before");
+    let mut nodes = Nodes::led_by(1, Settings { scrub, ..Settings::small_segments() });
     nodes.kill(3);
     let texts: Vec<String> = std::iter::once("before".to_owned()).chain(records(80)).collect();
     fill(&nodes, &texts[1..]);

@@ -168,6 +168,14 @@ impl Nodes {
         nodes
     }
 
+    /// Three nodes that have applied the text "before", with this leader.
+    pub fn led_by(leader: u64, settings: Settings) -> Self {
+        let nodes = Self::start_with(settings);
+        nodes.make_leader(leader);
+        nodes.write_everywhere("before");
+        nodes
+    }
+
     /// Three nodes with empty directories, to be started one by one.
     pub fn not_started(settings: Settings) -> Self {
         let root = tempfile::tempdir().unwrap();
@@ -375,6 +383,12 @@ impl Nodes {
     /// Waits for a leader.
     pub fn leader(&self) -> u64 {
         self.until("a leader", || self.leader_of(GROUP))
+    }
+
+    /// Waits until another node than `old` is elected.
+    pub fn successor_of(&self, old: u64) -> u64 {
+        let is_leader = |id: &u64| self.group(*id).leadership().borrow().is_self;
+        self.until("another leader", || self.others(old).into_iter().find(is_leader))
     }
 
     /// Waits for leaders of these groups: group `i` led by the `i`-th.
