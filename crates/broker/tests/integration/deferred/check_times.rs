@@ -1,11 +1,11 @@
 //! The transaction check count that consumers see on a committed half message.
 
-use duolog_broker::api::messages::{Delivery, Filter, MessageApi, Pull, Resolution, SendMessage};
+use duolog_broker::api::messages::{Delivery, Filter, MessageApi, Pull, Resolution};
 use duolog_broker::api::properties::{CHECK_TIMES, KIND_HEADER};
-use duolog_record::{BatchBuilder, RecordHeader};
+use duolog_record::RecordHeader;
 use duolog_types::Offset;
 
-use super::node::{Node, after, now, topic};
+use super::node::{Node, after, batch_with, topic};
 use crate::common::until;
 
 /// As in RocketMQ 5.5.0.
@@ -13,12 +13,8 @@ use crate::common::until;
 fn committed_message_carries_transaction_check_count() {
     let node = Node::start_with_topic(&[]);
     let half = || {
-        let mut builder = BatchBuilder::new();
-        builder.push_with_headers(now(), None, Some(b"a"), &[RecordHeader::text(KIND_HEADER, "TRANSACTION")]).unwrap();
-        let (batch, delivery) =
-            (builder.build().unwrap().into_bytes(), Delivery::OnCommit { check_at: after(600_000) });
-        let message = SendMessage { topic: topic(), partition: 0, batch, delivery };
-        node.runtime.block_on(node.broker.send_messages(vec![message], 30_000)).remove(0).unwrap().handle.unwrap()
+        let batch = batch_with(b"a", &[RecordHeader::text(KIND_HEADER, "TRANSACTION")]);
+        node.send_batch(batch, Delivery::OnCommit { check_at: after(600_000) }).unwrap().handle.unwrap()
     };
     let count = |handle, before| node.runtime.block_on(node.broker.record_checks(vec![(handle, before)]));
     let (never, twice, overtaken) = (half(), half(), half());

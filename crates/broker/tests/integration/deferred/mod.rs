@@ -2,18 +2,19 @@
 
 mod check_times;
 mod kafka_producers;
-mod node;
+pub mod node;
 mod search;
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::messages::{DeferredHandle, Delivery, MessageApi, Resolution, STORE_TIME_HEADER, SendMessage};
+use duolog_broker::api::messages::{DeferredHandle, Delivery, Resolution, STORE_TIME_HEADER};
 use duolog_broker::api::{BrokerApi, EpochCheck, OffsetQuery, TopicRef};
 use duolog_record::{BatchBuilder, RecordHeader};
 use duolog_types::{LogIndex, Offset};
 
+use crate::common::until;
 use node::*;
 
 fn is_invalid(result: Result<(), BrokerError>) -> bool {
@@ -22,10 +23,7 @@ fn is_invalid(result: Result<(), BrokerError>) -> bool {
 
 /// Until an outcome is applied, the same outcome is a duplicate and a different one is retriable.
 fn wait_invalid(end: impl Fn() -> Result<(), BrokerError>) {
-    let begun = Instant::now();
-    while !is_invalid(end()) {
-        assert!(begun.elapsed() < TIMEOUT, "the outcome never became final");
-    }
+    until("the outcome is final", || is_invalid(end()));
 }
 
 fn seen(values: &[&str]) -> Vec<(i64, String)> {
@@ -137,10 +135,7 @@ fn deferred_messages_survive_restart() {
 
 /// Acknowledged entries are applied shortly afterwards.
 fn wait_applied(node: &Node, half: DeferredHandle) {
-    let begun = Instant::now();
-    while node.broker.deferred().transaction(half).unwrap().is_none() {
-        assert!(begun.elapsed() < TIMEOUT, "it is not applied");
-    }
+    until("it is applied", || node.broker.deferred().transaction(half).unwrap().is_some());
 }
 
 #[test]
@@ -175,13 +170,7 @@ fn old_half_message_expires() {
     let hour = 3_600_000;
     let half = |age_hours: i64| {
         let header = RecordHeader::text(STORE_TIME_HEADER, after(-age_hours * hour).0.to_string());
-        let mut batch = BatchBuilder::new();
-        batch.push_with_headers(now(), None, Some(b"half"), &[header]).unwrap();
-        let batch = batch.build().unwrap().into_bytes();
-        let delivery = Delivery::OnCommit { check_at: now() };
-        let message = SendMessage { topic: TopicRef::Name(TOPIC.to_owned()), partition: 0, batch, delivery };
-        let sent = node.runtime.block_on(node.broker.send_messages(vec![message], 30_000));
-        sent[0].as_ref().unwrap().handle.unwrap()
+        node.send_batch(batch_with(b"half", &[header]), Delivery::OnCommit { check_at: now() }).unwrap().handle.unwrap()
     };
     let (young, old) = (half(71), half(73));
     wait_applied(&node, old);
@@ -196,17 +185,13 @@ fn old_half_message_expires() {
 fn deferred_send_requires_single_message() {
     let node = Node::start_with_topic(&[]);
     let too_late = Delivery::At(after(41 * 24 * 3_600_000));
-    let send = |batch, delivery| {
-        let message = SendMessage { topic: TopicRef::Name(TOPIC.to_owned()), partition: 0, batch, delivery };
-        node.runtime.block_on(node.broker.send_messages(vec![message], 30_000)).swap_remove(0)
-    };
-    assert!(matches!(send(batch(b"v"), too_late), Err(BrokerError::InvalidRecord(_))));
+    assert!(matches!(node.send_batch(batch(b"v"), too_late), Err(BrokerError::InvalidRecord(_))));
     let mut two = BatchBuilder::new();
     for _ in 0..2 {
         two.push(now(), None, Some(b"v")).unwrap();
     }
     let two = two.build().unwrap().into_bytes();
-    assert!(matches!(send(two, Delivery::At(after(1_000))), Err(BrokerError::InvalidRecord(_))));
+    assert!(matches!(node.send_batch(two, Delivery::At(after(1_000))), Err(BrokerError::InvalidRecord(_))));
     node.stop();
 }
 

@@ -9,7 +9,7 @@ use duolog_broker::api::messages::{
     DeferredHandle, Delivery, MessageApi, Resolution, SendMessage, Sent, TransactionCheck,
 };
 use duolog_broker::api::{BrokerApi, ItemResult};
-use duolog_record::{Record, RecordBatch};
+use duolog_record::{BatchBuilder, Record, RecordBatch, RecordHeader};
 use duolog_types::TimestampMs;
 
 pub use crate::common::{Node, TIMEOUT, topic};
@@ -77,6 +77,11 @@ impl Node {
         };
         let sent = self.broker.send_messages(messages.into_iter().map(message).collect(), 30_000);
         self.runtime.block_on(sent).into_iter().map(Result::unwrap).collect()
+    }
+
+    pub fn send_batch(&self, batch: Bytes, delivery: Delivery) -> ItemResult<Sent> {
+        let message = SendMessage { topic: topic(), partition: 0, batch, delivery };
+        self.runtime.block_on(self.broker.send_messages(vec![message], 30_000)).swap_remove(0)
     }
 
     /// Sends a deferred message.
@@ -163,4 +168,10 @@ pub fn value(record: &Record) -> String {
 
 pub fn batch(value: &[u8]) -> Bytes {
     batch_at(now(), value)
+}
+
+pub fn batch_with(value: &[u8], headers: &[RecordHeader]) -> Bytes {
+    let mut builder = BatchBuilder::new();
+    builder.push_with_headers(now(), None, Some(value), headers).unwrap();
+    builder.build().unwrap().into_bytes()
 }

@@ -1,23 +1,16 @@
 //! Search by message id and key, without reading other messages.
 
-use std::time::Instant;
-
-use duolog_broker::api::messages::{
-    Delivery, KEYS_HEADER, MESSAGE_ID_HEADER, MessageApi, Resolution, SendMessage, Sent,
-};
+use duolog_broker::api::messages::{Delivery, KEYS_HEADER, MESSAGE_ID_HEADER, Resolution, Sent};
 use duolog_broker::api::{BrokerApi, EpochCheck, NameFilter, NameSearch, OffsetQuery};
-use duolog_record::{BatchBuilder, RecordHeader};
+use duolog_record::RecordHeader;
 use duolog_types::Offset;
 
+use crate::common::until;
 use crate::deferred::node::*;
 
 fn send(node: &Node, id: &str, keys: &str, delivery: Delivery) -> Sent {
-    let mut builder = BatchBuilder::new();
     let headers = [RecordHeader::text(MESSAGE_ID_HEADER, id), RecordHeader::text(KEYS_HEADER, keys)];
-    builder.push_with_headers(now(), None, Some(id.as_bytes()), &headers).unwrap();
-    let batch = builder.build().unwrap().into_bytes();
-    let message = SendMessage { topic: topic(), partition: 0, batch, delivery };
-    node.runtime.block_on(node.broker.send_messages(vec![message], 30_000)).swap_remove(0).unwrap()
+    node.send_batch(batch_with(id.as_bytes(), &headers), delivery).unwrap()
 }
 
 /// Every offset below `end` that must be read for the name.
@@ -39,11 +32,8 @@ fn candidates(node: &Node, name: &str, end: i64) -> Vec<i64> {
 }
 
 fn check(node: &Node, end: i64) {
-    let begun = Instant::now();
     // Unapplied batches are not indexed.
-    while !candidates(node, "nobody", end).is_empty() {
-        assert!(begun.elapsed() < TIMEOUT, "an absent name still has candidates");
-    }
+    until("an absent name has no candidates", || candidates(node, "nobody", end).is_empty());
     for (name, offset) in
         [("id-7", 7), ("order-7", 7), ("all-99", 99), ("id-half", 100), ("order-half", 100), ("all-delayed", 101)]
     {

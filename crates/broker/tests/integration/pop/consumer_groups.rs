@@ -1,7 +1,5 @@
 //! Consumer group configs, and Kafka's group tools applied to pop groups.
 
-use std::time::Instant;
-
 use duolog_broker::BrokerError;
 use duolog_broker::api::messages::{Consumer, DeliveredMessage, MessageApi, Receive};
 use duolog_broker::api::{
@@ -9,7 +7,7 @@ use duolog_broker::api::{
 };
 use duolog_types::{Offset, TimestampMs};
 
-use crate::common::{Node, TIMEOUT};
+use crate::common::{Node, until};
 use crate::pop::node::{HOUR_MS, group, topic, values};
 
 impl Node {
@@ -39,11 +37,7 @@ impl Node {
     }
 
     fn wait_committed(&self, group: &str, offset: i64) {
-        let begun = Instant::now();
-        while self.committed(group) != Some(Offset(offset)) {
-            assert!(begun.elapsed() < TIMEOUT, "{group}: found {:?}, expected {offset}", self.committed(group));
-            std::thread::sleep(std::time::Duration::from_millis(10));
-        }
+        until(&format!("{group} has committed {offset}"), || self.committed(group) == Some(Offset(offset)));
     }
 
     pub fn commit(&self, offset: i64) {
@@ -70,9 +64,7 @@ impl Node {
 fn broadcast_consumers_receive_all_and_resume() {
     let node = Node::with_topic(&[]);
     node.configure(&[("consumption.mode", "broadcasting")]).unwrap();
-    for value in ["a", "b"] {
-        node.send(value, None, &[]);
-    }
+    node.send_each(&["a", "b"]);
     for client_id in ["one", "two"] {
         let got = node.receive_as(client_id, |_| {});
         assert_eq!(values(&got), ["a", "b"], "{client_id}");
@@ -90,16 +82,12 @@ fn broadcast_consumers_receive_all_and_resume() {
     assert_eq!(values(&given_up), ["c"]);
     std::thread::sleep(std::time::Duration::from_millis(5));
     assert!(node.receive_as("two", |request| request.attempts_max = 1).is_empty());
-    let begun = Instant::now();
     let dead = TopicRef::Name("%DLQ%g".to_owned());
     let letters = |request: &mut Receive| {
         request.topic = dead.clone();
         request.consumer.group = GroupId("operators".to_owned());
     };
-    while node.receive_with(letters).map_or(true, |letters| values(&letters) != ["c"]) {
-        assert!(begun.elapsed() < TIMEOUT, "no dead letter under the name of the group");
-        std::thread::sleep(std::time::Duration::from_millis(10));
-    }
+    until("the group has a dead letter", || node.receive_with(letters).is_ok_and(|letters| values(&letters) == ["c"]));
     node.stop();
 }
 
@@ -180,9 +168,7 @@ fn names_allow_rocketmq_characters() {
 #[test]
 fn kafka_tools_describe_and_reset_pop_offsets() {
     let node = Node::with_topic(&[]);
-    for value in ["a", "b", "c"] {
-        node.send(value, None, &[]);
-    }
+    node.send_each(&["a", "b", "c"]);
     let got = node.receive(3, HOUR_MS);
     node.wait_committed("g", 0);
     node.acknowledge(got[0].receipt).unwrap();
@@ -192,12 +178,8 @@ fn kafka_tools_describe_and_reset_pop_offsets() {
     node.wait_committed("g", 3);
     let end = node.runtime.block_on(node.broker.list_offset(topic(), 0, OffsetQuery::Latest, EpochCheck::default()));
     assert_eq!(end.unwrap().offset, Offset(3), "the lag is 0");
-    let begun = Instant::now();
     let listed = || node.runtime.block_on(node.broker.list_groups()).unwrap();
-    while !listed().iter().any(|listing| listing.group == group()) {
-        assert!(begun.elapsed() < TIMEOUT, "the group is not listed");
-        std::thread::sleep(std::time::Duration::from_millis(50));
-    }
+    until("the group is listed", || listed().iter().any(|listing| listing.group == group()));
 
     node.commit(1);
     let again = node.receive_with(|request| request.wait_ms_max = 30_000).unwrap();
@@ -216,9 +198,7 @@ fn kafka_tools_describe_and_reset_pop_offsets() {
 fn offset_reset_survives_leader_failure_before_sync() {
     let node = Node::start_with(|settings, _| settings.consumer_offset_interval_ms = 3_600_000);
     node.create_topic("t", &[]);
-    for value in ["a", "b", "c"] {
-        node.send(value, None, &[]);
-    }
+    node.send_each(&["a", "b", "c"]);
     for message in node.receive(2, HOUR_MS) {
         node.acknowledge(message.receipt).unwrap();
     }
@@ -242,9 +222,7 @@ fn offset_reset_survives_leader_failure_before_sync() {
 fn group_committed_beyond_log_end_starts_at_log_end() {
     let node = Node::with_topic(&[]);
     node.commit(7);
-    for value in ["a", "b", "c"] {
-        node.send(value, None, &[]);
-    }
+    node.send_each(&["a", "b", "c"]);
     // The log end was 3 when the group was first loaded.
     assert!(node.receive_as("one", |_| {}).is_empty());
     node.send("d", None, &[]);

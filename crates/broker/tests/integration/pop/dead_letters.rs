@@ -1,12 +1,11 @@
 //! Dead letters: retention restarts, headers describe the origin, and size limits do not apply.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use duolog_broker::api::TopicRef;
 use duolog_broker::api::messages::{BORN_TIME_HEADER, DELIVER_AT_HEADER, DeliveredMessage, MessageApi};
 use duolog_types::TimestampMs;
 
 use crate::common::Node;
+use crate::deferred::node::now;
 use crate::pop::node::{HOUR_MS, consumer};
 
 /// Dead-letters the topic's only message and returns the dead letter.
@@ -18,17 +17,13 @@ fn move_to_dead_letters(node: &Node) -> DeliveredMessage {
     letters.remove(0)
 }
 
-fn now_ms() -> i64 {
-    i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis()).unwrap()
-}
-
 /// The message is older than the dead-letter topic's seven days of retention.
 #[test]
 fn dead_letter_has_new_timestamp_and_keeps_born_time() {
     for (headers, born) in [(&[][..], "1"), (&[(BORN_TIME_HEADER, "5")], "5")] {
         let node = Node::with_topic(&[]);
         node.send_at(TimestampMs(1), "old", None, headers);
-        let before = now_ms();
+        let before = now().0;
         let letter = move_to_dead_letters(&node).record;
         assert!(letter.timestamp.0 >= before, "{:?} is before {before}", letter.timestamp);
         let told = letter.headers.iter().filter(|header| header.key == BORN_TIME_HEADER.as_bytes());

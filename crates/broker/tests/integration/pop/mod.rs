@@ -25,9 +25,7 @@ fn is_bad_receipt(result: Result<(), BrokerError>) -> bool {
 #[test]
 fn message_is_invisible_until_timeout_or_ack_across_restart() {
     let node = Node::with_topic(&[]);
-    for value in ["a", "b", "c"] {
-        node.send(value, None, &[]);
-    }
+    node.send_each(&["a", "b", "c"]);
     let first = node.receive(1, HOUR_MS);
     assert_eq!(values(&first), ["a"]);
     let short = node.receive(1, 300);
@@ -159,9 +157,7 @@ fn live_consumer_keeps_its_messages() {
 #[test]
 fn messages_of_terminated_consumer_are_redelivered_soon() {
     let node = Node::with_topic(&[]);
-    for value in ["kept", "lost"] {
-        node.send(value, None, &[]);
-    }
+    node.send_each(&["kept", "lost"]);
     let renewed =
         |request: &mut Receive| (request.auto_renew, request.invisible_ms, request.count_max) = (true, HOUR_MS, 1);
     let kept = node.receive_with(|request| (request.invisible_ms, request.count_max) = (HOUR_MS, 1)).unwrap();

@@ -44,6 +44,10 @@ impl Node {
         self.send_at(TimestampMs(1), value, key, headers);
     }
 
+    pub fn send_each(&self, values: &[&str]) {
+        values.iter().for_each(|value| self.send(value, None, &[]));
+    }
+
     pub fn send_at(&self, born: TimestampMs, value: &str, key: Option<&str>, headers: &[(&str, &str)]) {
         self.send_to(0, born, value, key, headers);
     }

@@ -22,25 +22,19 @@ fn unreadable() -> Bytes {
     BATCH.clone()
 }
 
-fn produce_unreadable(node: &Node) {
-    let produce = ProducePartition { topic: topic(), partition: 0, records: unreadable() };
-    let produced = node.runtime.block_on(node.broker.produce(vec![produce], Acks::All { timeout_ms: 30_000 }));
-    assert!(produced[0].is_ok(), "{produced:?}");
-}
-
 #[test]
 fn pop_skips_undecompressable_batch() {
     for message_type in ["NORMAL", "FIFO"] {
         let node = Node::with_topic(&[("message.type", message_type)]);
-        produce_unreadable(&node);
+        node.produce_to_first_partition(unreadable());
         assert!(node.receive(16, HOUR_MS).is_empty(), "{message_type}");
         node.send("a", Some("key"), &[]);
-        produce_unreadable(&node);
+        node.produce_to_first_partition(unreadable());
         node.send("b", Some("other"), &[]);
         assert_eq!(values(&node.receive(16, HOUR_MS)), ["a", "b"], "{message_type}");
         // More than are read at a time.
         for _ in 0..20 {
-            produce_unreadable(&node);
+            node.produce_to_first_partition(unreadable());
         }
         node.send("c", Some("another"), &[]);
         assert_eq!(values(&node.receive(1, HOUR_MS)), ["c"], "{message_type}");
@@ -55,9 +49,9 @@ fn pop_skips_undecompressable_batch() {
 #[test]
 fn pull_skips_undecompressable_batch() {
     let node = Node::with_topic(&[]);
-    produce_unreadable(&node);
+    node.produce_to_first_partition(unreadable());
     node.send("a", None, &[]);
-    produce_unreadable(&node);
+    node.produce_to_first_partition(unreadable());
     let pull = |offset| {
         let pull = Pull { topic: topic(), partition: 0, offset, count_max: 16, filter: Filter::All, wait_ms_max: 0 };
         node.runtime.block_on(node.broker.pull(pull)).unwrap()
@@ -95,10 +89,7 @@ fn highly_compressed_records_are_delivered_in_small_batches() {
     for _ in 0..BATCHES {
         let mut builder = BatchBuilder::new().compression(Compression::Zstd);
         builder.push(TimestampMs(1), None, Some(&vec![0; 16 << 20])).unwrap();
-        let records = builder.build().unwrap().into_bytes();
-        let produce = ProducePartition { topic: topic(), partition: 0, records };
-        let produced = node.runtime.block_on(node.broker.produce(vec![produce], Acks::All { timeout_ms: 30_000 }));
-        assert!(produced[0].is_ok(), "{produced:?}");
+        node.produce_to_first_partition(builder.build().unwrap().into_bytes());
     }
     let offsets =
         |received: &[DeliveredMessage]| received.iter().map(|message| message.record.offset.0).collect::<Vec<_>>();
