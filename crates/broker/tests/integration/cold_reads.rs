@@ -76,5 +76,4 @@ fn a_produce_completes_while_more_fetches_than_workers_wait_for_the_disk() {
         assert_eq!((fetched.high_watermark, fetched.records.len()), (Offset(1), 1));
         assert!(holds(&fetched.records[0], COLD));
     }
-    node.stop();
 }

@@ -46,5 +46,4 @@ fn unreadable_batch_fails_fetch_and_is_marked_suspect() {
     );
 
     until("looked for", || group.scrub_counts().damaged() == 1);
-    node.stop();
 }

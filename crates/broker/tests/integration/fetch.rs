@@ -57,5 +57,4 @@ fn fetch_returns_available_data_up_to_limits() {
         let (fetched, _) = tokio::join!(fetch(&node, (BATCHES + 1) * size, 1 << 20), one_more);
         assert_eq!(fetched, BATCHES + 1);
     });
-    node.stop();
 }

@@ -169,7 +169,6 @@ fn coordinator_failover_causes_no_rebalance() {
     assert_eq!(node.beat("g", &joined.member_id, 1), Err(GroupError::UnknownMemberId.into()));
     assert_eq!(node.join("g").generation, 3, "the empty group is a generation too");
     assert_eq!(node.truncated_offsets(), 0);
-    node.stop();
 }
 
 /// The client-facing tasks run on this thread and stall with it. After the stall, the member's request is queued and
@@ -187,7 +186,6 @@ fn request_queued_during_stall_precedes_expired_deadline() {
     let synced =
         node.runtime.block_on(async { tokio::spawn(async move { broker.sync_group(request, None).await }).await });
     assert_eq!(synced.unwrap().map(|reply| reply.assignment), Ok(Bytes::from_static(b"mine")));
-    node.stop();
 }
 
 #[test]
@@ -203,7 +201,6 @@ fn waiting_join_releases_memory_permit() {
     let admitted = node.runtime.block_on(async { tokio::time::timeout(TIMEOUT, budget.admit(700)).await });
     assert!(admitted.is_ok(), "the permit is still held");
     assert!(!waits.is_finished());
-    node.stop();
 }
 
 /// Kafka 4.4.0 returns such an offset too. A consumer commits one after its topic was recreated.
@@ -216,7 +213,6 @@ fn offset_beyond_log_end_is_returned_unchanged() {
     let expected = [("t".to_owned(), 0, 7, "at 7".to_owned()), ("t".to_owned(), 1, 9, "at 9".to_owned())];
     assert_eq!(node.committed_offsets("g", None), expected);
     assert_eq!(node.truncated_offsets(), 0);
-    node.stop();
 }
 
 #[test]
@@ -239,7 +235,6 @@ fn offset_beyond_epoch_end_is_truncated_on_first_fetch() {
         assert_eq!(node.committed_offsets("old", None), [("t".to_owned(), 0, 100, "at 100".to_owned())]);
     }
     assert_eq!(node.truncated_offsets(), 1);
-    node.stop();
 }
 
 /// Sarama 1.41 and kafka-go send epoch 0 with every offset.
@@ -252,7 +247,6 @@ fn epoch_0_never_truncates_offset() {
     let committed = found[0].committed.as_ref().unwrap();
     assert_eq!((committed.offset, committed.leader_epoch), (Offset(5), Some(LeaderEpoch(0))));
     assert_eq!(node.truncated_offsets(), 0);
-    node.stop();
 }
 
 /// "No committed offset" would reset the consumer to the end or the start.
@@ -283,7 +277,6 @@ fn coordinator_with_stale_metadata_never_reports_missing_offset() {
         let found = node.runtime.block_on(node.broker.fetch_offsets(GroupId("g".to_owned()), wanted));
         assert_eq!(found, Err(BrokerError::CoordinatorLoading));
     }
-    node.stop();
 }
 
 /// With several broker groups, each lag is reported exactly once.
@@ -307,7 +300,6 @@ fn lag_is_reported_until_group_is_deleted() {
     assert_eq!(node.commit_offsets("g", None, &[("t", 0, 6)]), [Ok(())]);
     node.runtime.block_on(node.broker.delete_group(GroupId("a\"b".to_owned()))).unwrap();
     assert_eq!(node.lags(), [lag("g", 0, 0), lag("h", 0, 4), lag("h", 1, 0)]);
-    node.stop();
 }
 
 #[test]
@@ -321,7 +313,6 @@ fn lag_report_is_bounded_and_reports_omissions() {
     let metrics = node.broker.render_metrics();
     assert!(metrics.contains("\nduolog_consumer_group_lag_cut 1\n"));
     assert!(metrics.len() < 8_500_000, "{} bytes", metrics.len());
-    node.stop();
 }
 
 #[test]
@@ -333,5 +324,4 @@ fn id_not_encodable_as_kafka_string_is_rejected() {
     let edit = ConfigEdit::Replacement(vec![("retry.max.times".to_owned(), "3".to_owned())]);
     let altered = node.runtime.block_on(node.broker.alter_group_config(GroupId(id), edit, false));
     assert!(matches!(altered, Err(BrokerError::InvalidRequest(_))), "{altered:?}");
-    node.stop();
 }

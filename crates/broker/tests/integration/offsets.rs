@@ -59,5 +59,4 @@ fn timestamp_lookup_finds_only_retained_records() {
     assert_eq!((node.at_or_after(0), node.lookup(OffsetQuery::MaxTimestamp)), (NOT_FOUND, NOT_FOUND));
     node.produce_batch(batch(&[7]));
     assert_eq!((node.at_or_after(0), node.lookup(OffsetQuery::MaxTimestamp)), ((5, 7), (5, 7)));
-    node.stop();
 }

@@ -37,7 +37,6 @@ fn producer_ids_are_unique() {
         let first = batch(BatchBuilder::new().producer(identity.id, identity.epoch, 0), &[1], 1);
         assert_eq!(produce(&node, "t", first, ALL).unwrap().base_offset.0, expected);
     }
-    node.stop();
 }
 
 #[test]
@@ -46,7 +45,6 @@ fn timeout_is_ignored_without_replication_wait() {
     for _ in 0..20 {
         produce(&node, "t", batch(BatchBuilder::new(), &[1], 100_000), Acks::All { timeout_ms: 0 }).unwrap();
     }
-    node.stop();
 }
 
 #[test]
@@ -60,7 +58,6 @@ fn acks_selects_replication_only_with_min_insync_replicas_1() {
         |topic, acks| produce(&node, topic, batch(BatchBuilder::new(), &[1], 1), acks).unwrap().lease.is_some();
     let found = ["default", "one", "async"].map(|topic| [is_early(topic, Acks::Leader), is_early(topic, ALL)]);
     assert_eq!(found, [[false, false], [true, false], [true, true]]);
-    node.stop();
 }
 
 #[test]
@@ -77,7 +74,6 @@ fn topic_configs_validate_records_not_batch_header() {
     assert!(matches!(&future, Err(BrokerError::InvalidTimestamp { records, .. }) if records[0].0 == 1), "{future:?}");
     let grown = produce(&node, "t", kafka_go(&[10], 2_000), ALL);
     assert!(matches!(grown, Err(BrokerError::MessageTooLarge { limit: 1_000, .. })), "{grown:?}");
-    node.stop();
 }
 
 #[test]
@@ -95,5 +91,4 @@ fn retention_keeps_its_size_and_expires_records_without_a_timestamp() {
     until("retention has run", || start("time") == 4 && start("size") >= 2);
     assert_eq!((start("kept"), start("size")), (0, 2));
     assert_eq!(list_offset(&node, "kept", OffsetQuery::AtOrAfter(TimestampMs(0))), -1, "the arrival is no timestamp");
-    node.stop();
 }

@@ -28,7 +28,6 @@ fn recreated_topic_keeps_its_placement() {
         node.create_topic("t", &[]);
         assert_eq!(node.hosts(&topic), hosts);
     }
-    node.stop();
 }
 
 /// Requests a partition count for topic `t`, and again once the catalog has it. Returns the second response, a

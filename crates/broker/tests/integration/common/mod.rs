@@ -20,7 +20,16 @@ pub const TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Node {
     pub broker: Broker,
     pub runtime: Runtime,
-    pub dir: TempDir,
+    pub dir: Arc<TempDir>,
+}
+
+/// Every test ends with a clean stop, unless it has failed.
+impl Drop for Node {
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            self.broker.stop().unwrap();
+        }
+    }
 }
 
 impl Node {
@@ -98,14 +107,12 @@ impl Node {
             assert!(begun.elapsed() < TIMEOUT, "the node is not ready");
             runtime.block_on(async { tokio::time::sleep(Duration::from_millis(5)).await });
         }
-        Self { broker, runtime, dir }
+        Self { broker, runtime, dir: Arc::new(dir) }
     }
 
     /// Stops cleanly and returns the data directory.
-    pub fn stop(self) -> TempDir {
-        self.broker.stop().unwrap();
-        self.runtime.shutdown_timeout(TIMEOUT);
-        self.dir
+    pub fn stop(self) -> Arc<TempDir> {
+        self.dir.clone()
     }
 
     /// Stops cleanly and starts again with the default settings.

@@ -31,5 +31,4 @@ fn committed_message_carries_transaction_check_count() {
         records.iter().map(|record| record.offset.0).collect::<Vec<_>>()
     };
     until("each has its count", || ["IS NULL", "= 2", "= 1"].map(matching) == [[0], [1], [2]]);
-    node.stop();
 }

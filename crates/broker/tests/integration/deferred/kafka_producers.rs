@@ -58,7 +58,6 @@ fn each_record_is_visible_once_at_its_delivery_time() {
     let gap = produce(&node, &records(9, &[("gap", Some(after(100).0))]));
     assert!(gap.is_err(), "{gap:?}");
     assert_eq!(values(&node, 5), ["at once", "past", "soon", "late", "next"]);
-    node.stop();
 }
 
 #[test]
@@ -72,7 +71,6 @@ fn retried_part_of_split_batch_is_deduplicated() {
     produce(&node, &records(0, &all)).unwrap();
     let expected: Vec<&str> = all.iter().map(|(value, _)| *value).collect();
     assert_eq!(values(&node, 40), expected);
-    node.stop();
 }
 
 #[test]
@@ -89,7 +87,6 @@ fn split_batch_counts_once_in_five_batch_window() {
     }
     assert_eq!(produce(&node, &records(33, &[("next", None)])).unwrap().base_offset, Offset(33));
     assert_eq!(produce(&node, &batches[0]), Err(BrokerError::OutOfOrderSequence { found: 0, last: 33 }));
-    node.stop();
 }
 
 #[test]
@@ -103,7 +100,6 @@ fn invalid_delivery_time_is_rejected_only_on_delay_topics() {
     let node = Node::start_with_topic(&[]);
     assert_eq!(produce(&node, &far).unwrap().base_offset, Offset(0));
     assert_eq!(values(&node, 1), ["far"]);
-    node.stop();
 }
 
 /// A connection polls a request once before reading the next. This request has more partitions than one poll's budget.
@@ -131,5 +127,4 @@ fn pipelined_requests_for_many_partitions_keep_their_order() {
         }
         assert_eq!(found, ["first", "second"], "partition {partition}");
     }
-    node.stop();
 }

@@ -55,7 +55,6 @@ fn delayed_message_is_visible_only_when_due() {
         let found = node.runtime.block_on(node.broker.list_offset(topic.clone(), 0, query, EpochCheck::default()));
         assert_eq!(found.unwrap().offset, Offset(expected), "{query:?}");
     }
-    node.stop();
 }
 
 #[test]
@@ -80,7 +79,6 @@ fn end_transaction_is_idempotent() {
         assert!(is_invalid(node.end(unknown, Resolution::Commit)), "{unknown:?}");
     }
     assert_eq!(node.seen(), seen(&["plain", "committed"]));
-    node.stop();
 }
 
 /// In asynchronous modes, a message is acknowledged and a reference is readable before being applied.
@@ -97,7 +95,6 @@ fn end_transaction_right_after_ack_works_in_every_mode() {
             let last = node.fetch(number, 10_000);
             assert_eq!(last.iter().map(value).collect::<Vec<_>>(), [number.to_string()], "{replication}/{flush}");
         }
-        node.stop();
     }
 }
 
@@ -130,7 +127,6 @@ fn deferred_messages_survive_restart() {
         found.iter().map(|(_, value)| value.as_str()).collect::<Vec<_>>(),
         ["first", "overdue", "second", "late"]
     );
-    node.stop();
 }
 
 /// Acknowledged entries are applied shortly afterwards.
@@ -160,7 +156,6 @@ fn producer_is_checked_once_per_scan() {
     assert!(node.runtime.block_on(deleted)[0].is_ok());
     assert!(node.due_checks().is_empty(), "deferred messages are deleted with their topic");
     assert!(is_invalid(node.end(handle, Resolution::Commit)));
-    node.stop();
 }
 
 /// A message without a reachable producer expires by age.
@@ -178,7 +173,6 @@ fn old_half_message_expires() {
     assert_eq!(found, [young]);
     wait_invalid(|| node.end(old, Resolution::Commit));
     assert_eq!(node.end(young, Resolution::Commit), Ok(()));
-    node.stop();
 }
 
 #[test]
@@ -192,7 +186,6 @@ fn deferred_send_requires_single_message() {
     }
     let two = two.build().unwrap().into_bytes();
     assert!(matches!(node.send_batch(two, Delivery::At(after(1_000))), Err(BrokerError::InvalidRecord(_))));
-    node.stop();
 }
 
 /// Segments of all broker groups.
@@ -257,7 +250,6 @@ fn log_retains_deferred_entries_only_while_referenced() {
     let first = node.fetch(before, 1_000);
     assert_eq!((first[0].offset.0, value(&first[0])), (before, "kept".to_owned()));
     assert!(segments(node.dir.path()) >= few + 5, "a reference keeps the entry of its payload");
-    node.stop();
 }
 
 /// Lateness is left to the benchmarks, because the test machine may be busy.
@@ -285,5 +277,4 @@ fn thousand_delayed_messages_per_second_are_never_early() {
     let at = |percent: usize| late_ms[(late_ms.len() - 1) * percent / 100];
     println!("late by {} ms (p50), {} ms (p99), {} ms at most", at(50), at(99), at(100));
     assert!(at(0) >= 0, "{} ms too early", -at(0));
-    node.stop();
 }

@@ -59,5 +59,4 @@ fn search_skips_batches_without_key() {
     let node = node.restart_small();
     node.wait_seen(102);
     check(&node, 102);
-    node.stop();
 }

@@ -88,7 +88,6 @@ fn broadcast_consumers_receive_all_and_resume() {
         request.consumer.group = GroupId("operators".to_owned());
     };
     until("the group has a dead letter", || node.receive_with(letters).is_ok_and(|letters| values(&letters) == ["c"]));
-    node.stop();
 }
 
 #[test]
@@ -112,7 +111,6 @@ fn group_starts_at_configured_position() {
     node.send("d", None, &[]);
     let last = node.receive_with(|request| request.consumer.group = GroupId("last".to_owned())).unwrap();
     assert_eq!(values(&last), ["d"], "the original log end applies, also under the next leader");
-    node.stop();
 }
 
 /// As a group with `consumeMessageOrderly` in RocketMQ 5.5.0.
@@ -135,7 +133,6 @@ fn ordered_group_keeps_queue_order_regardless_of_keys() {
         }
     }
     node.configure(&[("consumption.order", "sideways")]).unwrap_err();
-    node.stop();
 }
 
 #[test]
@@ -148,7 +145,6 @@ fn fifo_topic_orders_keyless_records() {
     assert_eq!(values(&node.receive(16, HOUR_MS)), ["a"]);
     node.acknowledge(first[0].receipt).unwrap();
     assert_eq!(values(&node.receive(16, HOUR_MS)), ["2"]);
-    node.stop();
 }
 
 #[test]
@@ -162,7 +158,6 @@ fn names_allow_rocketmq_characters() {
     node.runtime.block_on(node.broker.dead_letter(consumer, got[0].receipt)).unwrap();
     let letters = node.receive_with(|request| request.topic = TopicRef::Name("%DLQ%shop%billing|eu".to_owned()));
     assert_eq!(values(&letters.unwrap()), ["a"]);
-    node.stop();
 }
 
 #[test]
@@ -190,7 +185,6 @@ fn kafka_tools_describe_and_reset_pop_offsets() {
     node.commit(0);
     let again = node.receive_with(|request| request.wait_ms_max = 30_000).unwrap();
     assert_eq!(values(&again), ["a", "b", "c"]);
-    node.stop();
 }
 
 /// The leader fails after another delivery, but before it sees the external commit.
@@ -214,7 +208,6 @@ fn offset_reset_survives_leader_failure_before_sync() {
     }
     node.wait_committed("g", 3);
     assert!(node.receive(16, HOUR_MS).is_empty());
-    node.stop();
 }
 
 /// As after an allowed loss: new records must not be skipped.
@@ -227,5 +220,4 @@ fn group_committed_beyond_log_end_starts_at_log_end() {
     assert!(node.receive_as("one", |_| {}).is_empty());
     node.send("d", None, &[]);
     assert_eq!(values(&node.receive_as("one", |_| {})), ["d"]);
-    node.stop();
 }

@@ -29,7 +29,6 @@ fn dead_letter_has_new_timestamp_and_keeps_born_time() {
         let told = letter.headers.iter().filter(|header| header.key == BORN_TIME_HEADER.as_bytes());
         let told: Vec<&[u8]> = told.map(|header| header.value.as_deref().unwrap()).collect();
         assert_eq!(told, [born.as_bytes()]);
-        node.stop();
     }
 }
 
@@ -48,6 +47,5 @@ fn dead_letter_bypasses_produce_validation() {
         node.send(value, None, headers);
         assert_eq!(move_to_dead_letters(&node).record.value.as_deref(), Some(value.as_bytes()), "{letters:?}");
         assert!(node.receive(1, HOUR_MS).is_empty(), "it is settled");
-        node.stop();
     }
 }

@@ -24,7 +24,6 @@ fn filter_skips_non_matching_messages() {
     let wrong = by("wrong", Filter::Sql("price >".to_owned()));
     assert!(matches!(&wrong, Err(BrokerError::InvalidRequest(text)) if text.contains("found the end")), "{wrong:?}");
     assert!(by("tags", Filter::All).unwrap().is_empty(), "skipped messages count as consumed");
-    node.stop();
 }
 
 /// As in RocketMQ 5.5.0.
@@ -43,6 +42,5 @@ fn redelivery_uses_filter_of_current_request() {
         assert_eq!((values(&again), again[0].attempt), (vec!["new"], 2));
         node.acknowledge(again[0].receipt).unwrap();
         assert!(node.receive(2, HOUR_MS).is_empty(), "filtered messages count as consumed");
-        node.stop();
     }
 }

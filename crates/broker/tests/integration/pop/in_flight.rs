@@ -51,7 +51,6 @@ fn in_flight_messages_are_compact_and_survive_restart() {
     assert!(node.receive(1, 1_000).is_empty(), "everything is still in flight");
     println!("polled again {:?} after the start", begun.elapsed());
     node.acknowledge(last.receipt).unwrap();
-    node.stop();
 }
 
 fn produce(node: &Node, count: usize) {

@@ -52,7 +52,6 @@ fn message_is_invisible_until_timeout_or_ack_across_restart() {
     // Another group has its own view.
     let other = node.receive_with(|request| request.consumer.group = GroupId("other".to_owned())).unwrap();
     assert_eq!(values(&other), ["a", "b", "c"]);
-    node.stop();
 }
 
 #[test]
@@ -73,7 +72,6 @@ fn long_poll_receives_new_and_released_messages() {
         assert!(is_bad_receipt(node.acknowledge(receipt)));
         node.acknowledge(again[0].receipt).unwrap();
     });
-    node.stop();
 }
 
 /// As with `suspend` in RocketMQ 5.5.0.
@@ -85,7 +83,6 @@ fn suspended_message_keeps_delivery_attempt() {
     node.runtime.block_on(node.broker.suspend(consumer(), first[0].receipt, 1)).unwrap();
     let again = node.receive_with(|request| request.wait_ms_max = 30_000).unwrap();
     assert_eq!((values(&again), again[0].attempt), (vec!["a"], 1));
-    node.stop();
 }
 
 /// The consumer disconnects before the response.
@@ -114,7 +111,6 @@ fn messages_of_cancelled_receive_are_redelivered() {
     receive_and_disconnect(&node, once);
     let again = node.receive_with(once).unwrap();
     assert_eq!((values(&again), again[0].attempt), (vec!["a"], 1));
-    node.stop();
 }
 
 /// A delayed, abandoned request arrives after its retry was served. The retry's consumer keeps the messages.
@@ -128,7 +124,6 @@ fn late_request_does_not_steal_messages_from_its_retry() {
     assert_eq!(values(&node.receive_with(by_attempt).unwrap()), ["a"]);
     receive_and_disconnect(&node, by_attempt);
     assert!(node.receive_with(|request| request.wait_ms_max = 500).unwrap().is_empty(), "it stays invisible");
-    node.stop();
 }
 
 #[test]
@@ -151,7 +146,6 @@ fn live_consumer_keeps_its_messages() {
     assert!(node.receive(1, 1).is_empty());
     assert!(is_bad_receipt(node.acknowledge(lost[0].receipt)));
     node.acknowledge(kept[0].receipt).unwrap();
-    node.stop();
 }
 
 #[test]
@@ -173,7 +167,6 @@ fn messages_of_terminated_consumer_are_redelivered_soon() {
     // A receive without renewal sets its own invisible time.
     node.acknowledge(kept[0].receipt).unwrap();
     assert!(is_bad_receipt(node.acknowledge(lost[0].receipt)));
-    node.stop();
 }
 
 /// A message wakes one waiting consumer, which wakes the next if more messages remain.
@@ -195,7 +188,6 @@ fn waiting_consumers_share_new_messages() {
         got.sort();
         assert_eq!(got, (0..CONSUMERS).map(|number| number.to_string()).collect::<Vec<_>>());
     });
-    node.stop();
 }
 
 #[test]
@@ -220,7 +212,6 @@ fn message_group_blocks_only_its_own_messages() {
     node.acknowledge(released).unwrap();
     node.acknowledge(first[0].receipt).unwrap();
     assert_eq!(values(&node.receive(16, HOUR_MS)), ["a2"]);
-    node.stop();
 }
 
 #[test]
@@ -254,7 +245,6 @@ fn message_over_max_attempts_is_dead_lettered() {
         poison.record.headers.iter().map(|header| (&header.key[..], header.value.as_deref().unwrap())).collect();
     assert_eq!(headers[..2], [(&b"colour"[..], &b"red"[..]), (b"DLQ_ORIGIN_TOPIC", b"t")]);
     assert!(node.receive_with(|request| request.attempts_max = 2).unwrap().is_empty());
-    node.stop();
 }
 
 #[test]
@@ -266,7 +256,6 @@ fn kafka_clients_see_the_same_records() {
     let fetch = fetch_request(0, 0, 1 << 20, 1_000);
     let fetched = node.runtime.block_on(node.broker.fetch(fetch)).remove(0).unwrap();
     assert_eq!(fetched.records.len(), 1);
-    node.stop();
 }
 
 /// The partition is the priority.
@@ -283,7 +272,6 @@ fn the_highest_priority_comes_first() {
     // A redelivered message keeps its priority.
     node.runtime.block_on(node.broker.change_invisible(consumer(), first[0].receipt, 0)).unwrap();
     assert_eq!(values(&node.receive(9, HOUR_MS)), ["high", "low"]);
-    node.stop();
 }
 
 /// The dead-letter topic already exists with fewer partitions than broker groups, or is being created.
@@ -304,6 +292,5 @@ fn dead_letters_use_colocated_partition() {
         assert_eq!(dead_lettered, [const { Ok(()) }; 3], "{letters_partitions:?}");
         let letters = node.receive_with(|request| request.topic = TopicRef::Name("%DLQ%g".to_owned())).unwrap();
         assert_eq!(values(&letters), ["poison"; 3]);
-        node.stop();
     }
 }

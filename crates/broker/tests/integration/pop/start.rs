@@ -30,7 +30,6 @@ fn unpolled_and_added_partitions_skip_no_messages() {
         node.grow(8);
         node.send_to_each(8, 2_000, "after");
         assert_eq!(values(&node.receive(16, HOUR_MS)), ["after"; 8], "{start}");
-        node.stop();
     }
 }
 
@@ -45,7 +44,6 @@ fn group_with_deleted_offsets_still_counts_as_started() {
     node.grow(2);
     node.send_to(1, TimestampMs(1), "added", None, &[]);
     assert_eq!(values(&node.receive(16, HOUR_MS)), ["added"]);
-    node.stop();
 }
 
 #[test]
@@ -59,5 +57,4 @@ fn started_pull_consumer_reads_added_partition_from_beginning() {
     assert_eq!(from(), Ok(None));
     node.commit(1);
     assert_eq!(from(), Ok(Some(Offset(0))));
-    node.stop();
 }

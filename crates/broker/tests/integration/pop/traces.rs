@@ -54,7 +54,6 @@ fn deliveries_acks_and_dead_letters_are_traced() {
         "t/0/1: event=delivered group=g client=c attempt=1",
     ];
     assert_eq!(next(&node, 4), expected);
-    node.stop();
 }
 
 #[test]
@@ -67,5 +66,4 @@ fn other_topics_are_not_traced() {
         request.wait_ms_max = 300;
     });
     assert!(traces.is_err(), "{traces:?}");
-    node.stop();
 }

@@ -42,7 +42,6 @@ fn pop_skips_undecompressable_batch() {
         let is_counted =
             |line: &str| line.starts_with("duolog_broker_group_oversized_records_total{") && !line.ends_with(" 0");
         assert!(metrics.lines().any(is_counted), "{metrics}");
-        node.stop();
     }
 }
 
@@ -60,7 +59,6 @@ fn pull_skips_undecompressable_batch() {
     assert_eq!(first.records.iter().map(|record| record.offset).collect::<Vec<_>>(), [Offset(1)]);
     let rest = pull(Offset(2));
     assert_eq!((rest.records.len(), rest.next_offset), (0, Offset(3)));
-    node.stop();
 }
 
 #[test]
@@ -78,7 +76,6 @@ fn every_record_of_a_batch_of_any_size_is_delivered() {
         received.extend(node.receive(16, HOUR_MS).iter().map(|message| message.record.offset.0));
     }
     assert_eq!(received, (0..=20).collect::<Vec<_>>());
-    node.stop();
 }
 
 /// A few kilobytes may decompress to gigabytes.
@@ -105,5 +102,4 @@ fn highly_compressed_records_are_delivered_in_small_batches() {
         received.extend(offsets(&some));
     }
     assert_eq!(received, (0..BATCHES as i64).collect::<Vec<_>>());
-    node.stop();
 }
