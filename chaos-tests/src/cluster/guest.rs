@@ -59,10 +59,6 @@ impl Guest {
         matches!(self.standing, Standing::Leaving | Standing::Gone)
     }
 
-    pub(super) fn into_node(self) -> Node {
-        self.node
-    }
-
     /// Starts the removal of the guest.
     pub fn request_exit(&mut self) {
         self.standing = Standing::Leaving;
@@ -84,16 +80,9 @@ impl Guest {
             None => None,
         };
         self.command = None;
-        match (ended, self.standing) {
-            (Some(status), Standing::Joining) if status.success() => {
-                self.standing = Standing::Member;
-                return Ok(Step::Joined);
-            }
-            (Some(status), _) if status.success() => {
-                self.standing = Standing::Gone;
-                return Ok(Step::Left);
-            }
-            _ => {}
+        if ended.is_some_and(|status| status.success()) {
+            self.standing = if self.standing == Standing::Joining { Standing::Member } else { Standing::Gone };
+            return self.step(binary, addresses);
         }
         let mut command = cluster_command(binary, &[verb, "--id", &self.node.id.to_string()], addresses);
         let command = command.spawn().with_context(|| format!("cannot run duolog cluster {verb}"))?;

@@ -345,7 +345,7 @@ impl Cluster {
         let Some(mut guest) = self.guest.take() else { return Ok(true) };
         let has_ended = guest.node.wait_end(limit).is_some();
         guest.node.kill()?;
-        self.former.push(guest.into_node());
+        self.former.push(guest.node);
         if let Some(network) = &self.network {
             network.set_process(self.guest_slot(), None);
         }

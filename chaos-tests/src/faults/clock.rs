@@ -18,8 +18,7 @@ pub fn jump(context: &mut FaultContext) -> Result<()> {
     let offset_ms = if context.chance(1, 2) { jump_ms } else { -jump_ms };
     context.begin(node, Fault::Clock, &format!("the wall clock jumps by {offset_ms} ms, and back"));
     context.cluster.control(node).set_clock_offset_ms(offset_ms)?;
-    let length = context.millis(LENGTH_MS);
-    context.wait(length)?;
+    context.wait_random(LENGTH_MS)?;
     context.cluster.control(node).set_clock_offset_ms(0)?;
     context.end(node);
     Ok(())

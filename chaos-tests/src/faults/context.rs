@@ -123,8 +123,7 @@ impl<'a> FaultContext<'a> {
     }
 
     pub fn calm(&mut self) -> Result<()> {
-        let calm = self.millis(CALM_MS);
-        self.wait(calm)
+        self.wait_random(CALM_MS)
     }
 
     /// Waits for every node to become healthy. On timeout, returns a node that is not.
@@ -153,8 +152,7 @@ impl<'a> FaultContext<'a> {
         let seed = self.random.random();
         let lost = self.cluster.cut_power(node, seed, is_new_boot)?;
         self.note(&format!("node {node} lost {} pages and {} directory entries", lost.pages, lost.names));
-        let down = self.millis(DOWN_MS);
-        self.wait(down)?;
+        self.wait_random(DOWN_MS)?;
         self.cluster.restart(node)?;
         self.end(node);
         Ok(())
@@ -181,6 +179,12 @@ impl<'a> FaultContext<'a> {
             }
             sleep(Duration::from_millis(50));
         }
+    }
+
+    /// Waits for a random number of milliseconds in the range.
+    pub fn wait_random(&mut self, range: Range<u64>) -> Result<()> {
+        let length = self.millis(range);
+        self.wait(length)
     }
 
     /// Sleeps while monitoring the processes and their metrics.

@@ -26,8 +26,7 @@ pub fn slow(context: &mut FaultContext) -> Result<()> {
     let delay = context.millis(FLUSH_DELAY_MS);
     context.begin(node, Fault::SlowDisk, &format!("every flush takes {} ms more", delay.as_millis()));
     context.cluster.control(node).set_flush_delay(delay)?;
-    let length = context.millis(SLOW_MS);
-    context.wait(length)?;
+    context.wait_random(SLOW_MS)?;
     context.cluster.control(node).set_flush_delay(Duration::ZERO)?;
     context.end(node);
     Ok(())
@@ -62,8 +61,7 @@ pub fn full(context: &mut FaultContext) -> Result<()> {
     let detail = format!("{free_bytes} bytes free, {DISK_FREE_BYTES_MIN} required");
     context.begin(node, Fault::FullDisk, &detail);
     context.cluster.set_free_bytes(node, Some(free_bytes))?;
-    let length = context.millis(FULL_MS);
-    context.wait(length)?;
+    context.wait_random(FULL_MS)?;
     context.cluster.set_free_bytes(node, None)?;
     context.end(node);
     Ok(())

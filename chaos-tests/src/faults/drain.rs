@@ -17,8 +17,7 @@ pub fn drain(context: &mut FaultContext) -> Result<()> {
     let node = context.victim();
     context.begin(node, Fault::Transfer, "drained");
     send_request(context, node, &[])?;
-    let length = context.millis(DRAINED_MS);
-    context.wait(length)?;
+    context.wait_random(DRAINED_MS)?;
     send_request(context, node, &["--undo"])?;
     context.end(node);
     Ok(())

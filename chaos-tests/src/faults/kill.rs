@@ -43,8 +43,7 @@ pub fn storm(context: &mut FaultContext) -> Result<()> {
     let victim = context.victim();
     for number in 1..=context.random.random_range(STORM_KILLS) {
         kill(context, &[victim], &format!("kill {number} of a storm"))?;
-        let up = context.millis(STORM_UP_MS);
-        context.wait(up)?;
+        context.wait_random(STORM_UP_MS)?;
     }
     Ok(())
 }
@@ -54,8 +53,7 @@ fn kill(context: &mut FaultContext, victims: &[u32], detail: &str) -> Result<()>
         context.begin(*node, Fault::Kill, detail);
         context.cluster.kill(*node)?;
     }
-    let down = context.millis(DOWN_MS);
-    context.wait(down)?;
+    context.wait_random(DOWN_MS)?;
     for node in victims {
         context.cluster.restart(*node)?;
         context.end(*node);

@@ -77,8 +77,7 @@ pub fn delay(context: &mut FaultContext) -> Result<()> {
             context.cluster.network().set(from, to, Link::Slow(delay));
         }
     }
-    let length = context.millis(SLOW_MS);
-    context.wait(length)?;
+    context.wait_random(SLOW_MS)?;
     context.cluster.network().heal();
     nodes.iter().for_each(|node| context.end(*node));
     Ok(())
@@ -92,8 +91,7 @@ pub fn reset(context: &mut FaultContext) -> Result<()> {
         for peer in context.slots().into_iter().filter(|peer| *peer != node) {
             context.cluster.network().reset(node, peer);
         }
-        let pause = context.millis(BETWEEN_RESETS_MS);
-        context.wait(pause)?;
+        context.wait_random(BETWEEN_RESETS_MS)?;
     }
     context.end(node);
     Ok(())

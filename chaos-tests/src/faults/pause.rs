@@ -14,8 +14,7 @@ pub fn pause(context: &mut FaultContext) -> Result<()> {
     let node = context.victim();
     context.begin(node, Fault::Pause, "");
     context.cluster.pause(node)?;
-    let pause = context.millis(PAUSE_MS);
-    context.wait(pause)?;
+    context.wait_random(PAUSE_MS)?;
     context.cluster.resume(node)?;
     context.end(node);
     Ok(())

@@ -33,8 +33,7 @@ pub fn transfer(context: &mut FaultContext) -> Result<()> {
         if responses == 0 {
             context.wait(REQUEST_TIMEOUT)?;
         }
-        let pause = context.millis(PAUSE_MS);
-        context.wait(pause)?;
+        context.wait_random(PAUSE_MS)?;
     }
     context.end(node);
     Ok(())
