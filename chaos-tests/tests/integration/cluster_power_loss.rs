@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 use std::net::TcpStream;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -170,25 +170,14 @@ fn all_but_one_return(cluster: &mut Cluster, binary: &Path) {
     assert!(wait_until(START_LIMIT, || cluster.unhealthy() == [GONE]), "unhealthy: {:?}", cluster.unhealthy());
 }
 
-struct Scratch(PathBuf);
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        if !thread::panicking() {
-            let _ = std::fs::remove_dir_all(&self.0);
-        }
-    }
-}
-
 #[test]
 fn flushed_data_survives_cluster_power_loss() {
     let binary = Path::new(env!("CARGO_BIN_EXE_duolog-chaos")).with_file_name("duolog");
-    let dir = std::env::temp_dir().join(format!("duolog-power-of-all-{}", std::process::id()));
-    std::fs::create_dir_all(&dir).expect("a directory");
-    let scratch = Scratch(dir);
-    println!("data and logs: {}", scratch.0.display());
+    // A failed test leaves the directory.
+    let dir = tempfile::tempdir().expect("a directory").keep();
+    println!("data and logs: {}", dir.display());
     let plan = Plan { relays: false, disk_space: false, preload: true };
-    let mut cluster = Cluster::start(&binary, None, &scratch.0, NODES, plan).expect("a cluster");
+    let mut cluster = Cluster::start(&binary, None, &dir, NODES, plan).expect("a cluster");
     cluster.wait_healthy(START_LIMIT).expect("it is healthy");
     let bootstrap = cluster.bootstrap();
     let modes = topics::of_modes(&[], false);
@@ -229,6 +218,7 @@ fn flushed_data_survives_cluster_power_loss() {
         }
     }
     cluster.stop(START_LIMIT).expect("it stops");
+    std::fs::remove_dir_all(dir).expect("the directory");
 }
 
 /// Checks that each guaranteed record is stored once at its acknowledged offset, and that each partition is in order.

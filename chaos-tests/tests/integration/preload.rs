@@ -23,15 +23,16 @@ struct Sandbox {
     dir: PathBuf,
     library: PathBuf,
     control: Control,
+    _root: tempfile::TempDir,
 }
 
 impl Sandbox {
-    fn new(name: &str) -> Sandbox {
-        let dir = std::env::temp_dir().join(format!("duolog-chaos-preload-{}-{name}", std::process::id()));
-        fs::create_dir_all(dir.join("data")).expect("a directory");
-        let dir = dir.canonicalize().expect("it exists");
+    fn new() -> Sandbox {
+        let root = tempfile::tempdir().expect("a directory");
+        let dir = root.path().canonicalize().expect("it exists");
+        fs::create_dir(dir.join("data")).expect("a directory");
         let control = Control::create(&dir.join("control")).expect("a control file");
-        Sandbox { library: preload::write_library(&dir).expect("the library"), control, dir }
+        Sandbox { library: preload::write_library(&dir).expect("the library"), control, dir, _root: root }
     }
 
     fn data(&self) -> PathBuf {
@@ -49,12 +50,6 @@ impl Sandbox {
 
     fn cut(&self, seed: u64) {
         power::cut(&self.data(), &self.dir.join("shadow"), seed).expect("a cut");
-    }
-}
-
-impl Drop for Sandbox {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.dir);
     }
 }
 
@@ -128,9 +123,9 @@ fn all(path: &Path) -> Option<u8> {
 
 #[test]
 fn power_loss_keeps_flushed_data_and_may_drop_unflushed_writes() {
-    let mut seen = [const { BTreeSet::new() }; 4];
+    let mut seen = [const { BTreeSet::new() }; 3];
     for seed in 0..SEEDS {
-        let sandbox = Sandbox::new(&format!("write-{seed}"));
+        let sandbox = Sandbox::new();
         assert!(!sandbox.run("write").success(), "it aborts");
         assert!(sandbox.control.is_alive());
         sandbox.cut(seed);
@@ -154,14 +149,13 @@ fn power_loss_keeps_flushed_data_and_may_drop_unflushed_writes() {
             power::Lost::default()
         );
         assert_eq!(fs::read_dir(sandbox.data()).expect("a list").count(), before);
-        seen[3].insert((true, true));
     }
-    assert_eq!(seen.map(|seen| seen.len()), [4, 4, 2, 1]);
+    assert_eq!(seen.map(|seen| seen.len()), [4, 4, 2]);
 }
 
 #[test]
 fn injects_io_errors_slow_flushes_and_clock_skew() {
-    let sandbox = Sandbox::new("asked");
+    let sandbox = Sandbox::new();
     assert!(!sandbox.run("fail").success(), "no fault is set yet, so the flush succeeds");
     sandbox.control.set_flush_fails(true).expect("asked");
     assert!(sandbox.run("fail").success());
