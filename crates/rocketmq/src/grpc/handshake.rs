@@ -14,7 +14,6 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::server::TlsStream;
 use tokio_util::sync::WaitForCancellationFutureOwned;
 use tonic::transport::server::Connected;
 
@@ -36,14 +35,14 @@ pub(crate) enum HandshakeError {
     Socket(#[from] io::Error),
 }
 
-enum Transport {
-    Plain(TcpStream),
-    Tls(Box<TlsStream<TcpStream>>),
-}
+/// A plaintext or TLS stream.
+trait Transport: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Transport for T {}
 
 /// A connection that has completed the handshake.
 pub(crate) struct Connection {
-    transport: Transport,
+    transport: Box<dyn Transport>,
     /// The part of the preface not yet replayed.
     preface: &'static [u8],
     peer: Peer,
@@ -76,18 +75,15 @@ pub(crate) async fn begin(
     Ok(Connection { transport, preface: PREFACE, peer, abort, has_yielded: false, _permit: permit })
 }
 
-async fn handshake(mut tcp: TcpStream, tls: &TlsAcceptor) -> Result<Transport, HandshakeError> {
+async fn handshake(tcp: TcpStream, tls: &TlsAcceptor) -> Result<Box<dyn Transport>, HandshakeError> {
     let mut first = [0];
     if tcp.peek(&mut first).await? == 0 {
         return Err(HandshakeError::Silent);
     }
-    if first[0] == TLS_HANDSHAKE {
-        let mut stream = tls.accept(tcp).await?;
-        read_preface(&mut stream).await?;
-        return Ok(Transport::Tls(Box::new(stream)));
-    }
-    read_preface(&mut tcp).await?;
-    Ok(Transport::Plain(tcp))
+    let mut transport: Box<dyn Transport> =
+        if first[0] == TLS_HANDSHAKE { Box::new(tls.accept(tcp).await?) } else { Box::new(tcp) };
+    read_preface(&mut transport).await?;
+    Ok(transport)
 }
 
 /// Reads exactly the preface and fails as soon as the bytes differ.
@@ -148,10 +144,7 @@ impl AsyncRead for Connection {
             self.preface = later;
             return Poll::Ready(Ok(()));
         }
-        match &mut self.transport {
-            Transport::Plain(stream) => Pin::new(stream).poll_read(context, buffer),
-            Transport::Tls(stream) => Pin::new(stream).poll_read(context, buffer),
-        }
+        Pin::new(&mut self.transport).poll_read(context, buffer)
     }
 }
 
@@ -159,25 +152,16 @@ impl AsyncWrite for Connection {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.poll_abort(context)?;
         ready!(self.poll_turn(context));
-        match &mut self.transport {
-            Transport::Plain(stream) => Pin::new(stream).poll_write(context, bytes),
-            Transport::Tls(stream) => Pin::new(stream).poll_write(context, bytes),
-        }
+        Pin::new(&mut self.transport).poll_write(context, bytes)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.has_yielded = false;
-        match &mut self.transport {
-            Transport::Plain(stream) => Pin::new(stream).poll_flush(context),
-            Transport::Tls(stream) => Pin::new(stream).poll_flush(context),
-        }
+        Pin::new(&mut self.transport).poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.transport {
-            Transport::Plain(stream) => Pin::new(stream).poll_shutdown(context),
-            Transport::Tls(stream) => Pin::new(stream).poll_shutdown(context),
-        }
+        Pin::new(&mut self.transport).poll_shutdown(context)
     }
 
     fn poll_write_vectored(
@@ -187,17 +171,11 @@ impl AsyncWrite for Connection {
     ) -> Poll<io::Result<usize>> {
         self.poll_abort(context)?;
         ready!(self.poll_turn(context));
-        match &mut self.transport {
-            Transport::Plain(stream) => Pin::new(stream).poll_write_vectored(context, pieces),
-            Transport::Tls(stream) => Pin::new(stream).poll_write_vectored(context, pieces),
-        }
+        Pin::new(&mut self.transport).poll_write_vectored(context, pieces)
     }
 
     fn is_write_vectored(&self) -> bool {
-        match &self.transport {
-            Transport::Plain(stream) => stream.is_write_vectored(),
-            Transport::Tls(stream) => stream.is_write_vectored(),
-        }
+        self.transport.is_write_vectored()
     }
 }
 
