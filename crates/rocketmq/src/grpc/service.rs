@@ -64,16 +64,6 @@ impl<B: MessageApi> Service<B> {
         self.server.metrics.count_took(call, began.elapsed());
         Ok(Response::new(response))
     }
-
-    /// Rejects an RPC that is not implemented.
-    async fn reject<R: RequiredActions, A: UnaryResponse>(
-        &self,
-        call: Call,
-        request: Request<R>,
-        what: &str,
-    ) -> Result<Response<A>, Status> {
-        self.unary(call, request, |_, _, _| async { Err(api::not_implemented(what)) }).await
-    }
 }
 
 #[async_trait]
@@ -243,6 +233,7 @@ impl<B: MessageApi> MessagingService for Service<B> {
         &self,
         request: Request<SyncLiteSubscriptionRequest>,
     ) -> Result<Response<SyncLiteSubscriptionResponse>, Status> {
-        self.reject(Call::SyncLiteSubscription, request, "SyncLiteSubscription").await
+        let reject = |_, _, _| async { Err(api::not_implemented("SyncLiteSubscription")) };
+        self.unary(Call::SyncLiteSubscription, request, reject).await
     }
 }

@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_broker::{MemoryPermit, MemoryPool};
-use http_body::{Body, Frame, SizeHint};
+use http_body::{Body, Frame};
 use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep, sleep_until, timeout};
 use tonic::Status;
@@ -114,7 +114,7 @@ where
         let is_signed = (self.budgets.is_signed)(request.headers());
         let path = request.uri().path();
         let (is_stream, shape) = (path.ends_with(STREAM_PATH_END), MessageSchema::of_path(path));
-        let permits = Arc::new(Permits::new(self.budgets.metrics.clone()));
+        let permits = Arc::new(Permits { held: Mutex::default(), metrics: self.budgets.metrics.clone() });
         let budget = if is_forwarded { &self.budgets.nodes } else { &self.budgets.clients };
         let request = request.map(|body| BudgetedBody {
             inner: body,
@@ -145,10 +145,6 @@ struct Permits {
 }
 
 impl Permits {
-    fn new(metrics: Arc<RocketmqMetrics>) -> Self {
-        Self { held: Mutex::new(Vec::new()), metrics }
-    }
-
     fn hold(&self, permit: MemoryPermit, bytes: usize) {
         self.metrics.requests_bytes.inc_by(bytes as u64);
         self.held.lock().push((permit, bytes));
@@ -247,10 +243,6 @@ where
 
     fn is_end_stream(&self) -> bool {
         self.waiting.is_none() && self.inner.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        SizeHint::default()
     }
 }
 

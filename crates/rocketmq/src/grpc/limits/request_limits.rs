@@ -185,33 +185,20 @@ impl Scanner {
     }
 
     fn read_field(&mut self, number: u64) -> Result<(), Status> {
-        match self.next {
-            Next::Tag => self.read_tag(number),
-            Next::Value => {
-                self.next = Next::Tag;
-                Ok(())
-            }
-            Next::LengthOf(field) => {
-                self.next = Next::Tag;
-                let length = self.within(number)?;
-                match field {
-                    Field::One(shape) => self.enter(shape, length),
-                    Field::Element(shape) => {
-                        self.count_elements(1)?;
-                        self.enter(shape, length);
-                    }
-                    Field::Property => {
-                        self.count_property()?;
-                        self.enter(MessageSchema::Plain, length);
-                    }
-                    Field::Numbers => {
-                        self.count_elements(length)?;
-                        self.enter(MessageSchema::Plain, length);
-                    }
-                }
-                Ok(())
-            }
-        }
+        let field = match std::mem::replace(&mut self.next, Next::Tag) {
+            Next::Tag => return self.read_tag(number),
+            Next::Value => return Ok(()),
+            Next::LengthOf(field) => field,
+        };
+        let length = self.within(number)?;
+        let shape = match field {
+            Field::One(shape) => shape,
+            Field::Element(shape) => self.count_elements(1).map(|()| shape)?,
+            Field::Property => self.count_property().map(|()| MessageSchema::Plain)?,
+            Field::Numbers => self.count_elements(length).map(|()| MessageSchema::Plain)?,
+        };
+        self.enter(shape, length);
+        Ok(())
     }
 
     /// A tag is the field number plus a three-bit wire type.

@@ -129,11 +129,7 @@ where
                 results[at] = Some(result);
             }
         }
-        let is_pending = |at: &usize| match &results[*at] {
-            Some(Err(rejection)) => rejection.is_transient(),
-            Some(Ok(_)) => false,
-            None => false,
-        };
+        let is_pending = |at: &usize| matches!(&results[*at], Some(Err(rejection)) if rejection.is_transient());
         pending = (0..items.len()).filter(is_pending).collect();
         if pending.is_empty() || !backoff.wait().await {
             break;
