@@ -223,30 +223,25 @@ impl Client {
     }
 
     /// Retries an operation on retriable errors until the timeout, then returns the last error.
-    async fn with_retries<T>(&self, mut step: impl AsyncFnMut() -> Result<T, ClientError>) -> Result<T, ClientError> {
-        let end = Instant::now() + self.options.timeout;
-        loop {
-            match step().await {
-                Err(error) if error.is_retriable() && Instant::now() + BACKOFF < end => {
-                    tokio::time::sleep(BACKOFF).await;
-                }
-                other => return other,
-            }
-        }
+    async fn with_retries<T>(&self, step: impl AsyncFnMut() -> Result<T, ClientError>) -> Result<T, ClientError> {
+        retry(self.options.timeout, ClientError::is_retriable, step).await
     }
 }
 
 /// Retries an operation while a restarted node is still loading its topic metadata.
-async fn once_known<T>(
+async fn once_known<T>(limit: Duration, step: impl AsyncFnMut() -> Result<T, ClientError>) -> Result<T, ClientError> {
+    retry(limit, |error| error.code() == Some(ResponseError::LeaderNotAvailable), step).await
+}
+
+async fn retry<T>(
     limit: Duration,
+    is_transient: fn(&ClientError) -> bool,
     mut step: impl AsyncFnMut() -> Result<T, ClientError>,
 ) -> Result<T, ClientError> {
     let end = Instant::now() + limit;
     loop {
         match step().await {
-            Err(error) if error.code() == Some(ResponseError::LeaderNotAvailable) && Instant::now() + BACKOFF < end => {
-                tokio::time::sleep(BACKOFF).await;
-            }
+            Err(error) if is_transient(&error) && Instant::now() + BACKOFF < end => tokio::time::sleep(BACKOFF).await,
             other => return other,
         }
     }
