@@ -202,19 +202,13 @@ fn corrupt_sealed_entry_is_not_served() {
     log.close().unwrap();
     drop(open(&disk));
     let file = segment_files(&disk)[1].clone();
-    let mut bytes = disk.file(&file);
-    let at = bytes.len() - 20;
-    bytes[at] ^= 1;
-    disk.set_file(&file, &bytes);
+    flip(&disk, &file, disk.file(&file).len() - 20);
     let (log, _) = open(&disk);
     let errors = (0..200).filter(|i| log.read_any(LogIndex(*i)).is_err()).count();
     assert!(errors <= 1, "at most the corrupt entry");
     // A corrupt sidecar only costs a scan.
     let sidecar = PathBuf::from(format!("{}.index", segment_files(&disk)[2].display()));
-    let mut bytes = disk.file(&sidecar);
-    let at = bytes.len() - 1;
-    bytes[at] ^= 1;
-    disk.set_file(&sidecar, &bytes);
+    flip(&disk, &sidecar, disk.file(&sidecar).len() - 1);
     let (log, _) = open(&disk);
     assert_eq!((0..200).filter(|i| log.read_any(LogIndex(*i)).is_err()).count(), errors);
 }
@@ -274,11 +268,8 @@ fn failed_open_changes_nothing_when_tail_spans_corrupt_segment() {
     drop(log);
     let segment = segment_files(&disk)[0].clone();
     let sidecar = PathBuf::from(format!("{}.index", segment.display()));
-    for (path, at) in [(&segment, 400), (&sidecar, 80)] {
-        let mut bytes = disk.file(path);
-        bytes[at] ^= 1;
-        disk.set_file(path, &bytes);
-    }
+    flip(&disk, &segment, 400);
+    flip(&disk, &sidecar, 80);
     assert_rejected_unchanged(&disk);
 }
 
@@ -308,9 +299,7 @@ fn failed_open_writes_no_sidecar_and_deletes_no_files() {
     assert!(!whole.paths().iter().any(|path| path.ends_with("left.tmp")), "a start that succeeds removes it");
     // Corrupt the second archive, and in another case a segment.
     let corrupt = without_sidecars.fork();
-    let mut content = corrupt.file(&archives[1]);
-    content[130] ^= 1;
-    corrupt.set_file(&archives[1], &content);
+    flip(&corrupt, &archives[1], 130);
     assert_rejected_unchanged(&corrupt);
     let corrupt = without_sidecars;
     let segment = segment_files(&corrupt)[0].clone();

@@ -109,9 +109,7 @@ fn corrupt_sealed_entry_is_repaired_after_power_loss() {
         disk.power_loss(seed);
         let (log, _) = open(&disk);
         log.close().unwrap();
-        let mut bytes = disk.file(&sealed.path);
-        bytes[position + HEADER_BYTES] ^= 1;
-        disk.set_file(&sealed.path, &bytes);
+        flip(&disk, &sealed.path, position + HEADER_BYTES);
         let (log, _) = open(&disk);
         assert_eq!(sealed.repair(&log), [(entry.index, Repair::Repaired)], "seed {seed}");
     }

@@ -53,6 +53,13 @@ pub fn append_and_wait(log: &CommitLog, indexes: std::ops::Range<u64>, term: u64
     receiver.recv().unwrap().unwrap();
 }
 
+/// Flips the lowest bit of a byte of a file.
+pub fn flip(disk: &SimDisk, path: &Path, at: usize) {
+    let mut bytes = disk.file(path);
+    bytes[at] ^= 1;
+    disk.set_file(path, &bytes);
+}
+
 pub fn segment_files(disk: &SimDisk) -> Vec<PathBuf> {
     let mut paths: Vec<PathBuf> =
         disk.paths().into_iter().filter(|p| p.extension().is_some_and(|e| e == "segment")).collect();
