@@ -67,20 +67,8 @@ mod tests {
             name: name.to_owned(),
             principal: Acl::principal_of(user),
             host: host.to_owned(),
-            operation: self::operation(operation),
+            operation: operation.parse().unwrap(),
             permission: if permission == "DENY" { AclPermission::Deny } else { AclPermission::Allow },
-        }
-    }
-
-    fn operation(text: &str) -> AclOperation {
-        match text {
-            "all" => AclOperation::All,
-            "read" => AclOperation::Read,
-            "write" => AclOperation::Write,
-            "alter-configs" => AclOperation::AlterConfigs,
-            "describe-configs" => AclOperation::DescribeConfigs,
-            "describe" => AclOperation::Describe,
-            other => panic!("{other}"),
         }
     }
 
@@ -119,7 +107,7 @@ mod tests {
             let access = Access {
                 user: "ann",
                 host: "10.0.0.1",
-                operation: operation(wanted),
+                operation: wanted.parse().unwrap(),
                 resource_type: AclResourceType::Topic,
                 name: "orders",
             };
