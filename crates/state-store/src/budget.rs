@@ -7,8 +7,8 @@ use rocksdb::{Cache, WriteBufferManager};
 /// When the write buffers are full, RocksDB flushes the group that writes; writers are never stalled for it.
 #[derive(Clone)]
 pub struct StoreBudget {
-    cache: Cache,
-    write_buffers: WriteBufferManager,
+    pub(crate) cache: Cache,
+    pub(crate) write_buffers: WriteBufferManager,
 }
 
 impl StoreBudget {
@@ -30,14 +30,6 @@ impl StoreBudget {
     #[must_use]
     pub fn write_buffer_usage_bytes(&self) -> usize {
         self.write_buffers.get_usage()
-    }
-
-    pub(crate) fn cache(&self) -> &Cache {
-        &self.cache
-    }
-
-    pub(crate) fn write_buffers(&self) -> &WriteBufferManager {
-        &self.write_buffers
     }
 }
 

@@ -19,7 +19,7 @@ pub(crate) fn database(budget: &StoreBudget) -> Options {
     options.create_missing_column_families(true);
     // Tables must become durable together, because no write-ahead log can reconcile them.
     options.set_atomic_flush(true);
-    options.set_write_buffer_manager(budget.write_buffers());
+    options.set_write_buffer_manager(&budget.write_buffers);
     options.set_max_background_jobs(BACKGROUND_JOBS);
     options.set_max_open_files(OPEN_FILES_MAX);
     options.set_bytes_per_sync(1 << 20);
@@ -38,7 +38,7 @@ pub(crate) fn tables(budget: &StoreBudget) -> Vec<ColumnFamilyDescriptor> {
 
 fn table_options(budget: &StoreBudget) -> Options {
     let mut blocks = BlockBasedOptions::default();
-    blocks.set_block_cache(budget.cache());
+    blocks.set_block_cache(&budget.cache);
     // Index and filter blocks count against the budget as well.
     blocks.set_cache_index_and_filter_blocks(true);
     blocks.set_pin_l0_filter_and_index_blocks_in_cache(true);

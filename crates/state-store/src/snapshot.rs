@@ -15,7 +15,7 @@ pub struct RocksSnapshot<'a> {
 
 impl<'a> RocksSnapshot<'a> {
     pub(crate) fn new(store: &'a Store) -> Self {
-        Self { store, snapshot: store.db().snapshot() }
+        Self { store, snapshot: store.db.snapshot() }
     }
 
     /// The applied position and the state hash at it, for comparing replicas.

@@ -30,7 +30,7 @@ pub struct RocksReader {
 pub struct RocksFiles(RocksTables);
 
 pub(crate) struct Store {
-    db: DB,
+    pub(crate) db: DB,
     path: PathBuf,
     damage: OnceLock<String>,
     is_read_only: bool,
@@ -230,10 +230,6 @@ impl RocksReader {
 }
 
 impl Store {
-    pub(crate) fn db(&self) -> &DB {
-        &self.db
-    }
-
     pub(crate) fn handle(&self, table: TableId) -> &ColumnFamily {
         self.db.cf_handle(table.name()).expect("every table is opened as a column family")
     }
