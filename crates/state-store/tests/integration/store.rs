@@ -46,19 +46,9 @@ fn rocksdb_conforms() {
 }
 
 #[test]
-fn disk_state_equals_memory_state() {
+fn snapshot_equals_memory_state_without_later_runs() {
     let directory = TempDir::new().unwrap();
     let log = log(600);
-    let mut machine = open(directory.path());
-    apply_all(&mut machine, &log);
-    let (applied, hash) = machine.tables().snapshot().state_hash().unwrap();
-    assert_eq!((index(applied), hash), (Some(LogIndex(599)), hash_of_replay(&log)));
-}
-
-#[test]
-fn a_snapshot_does_not_see_later_runs() {
-    let directory = TempDir::new().unwrap();
-    let log = log(200);
     let mut machine = open(directory.path());
     apply_all(&mut machine, &log[..100]);
     let reader = machine.tables().reader();
@@ -66,6 +56,8 @@ fn a_snapshot_does_not_see_later_runs() {
     apply_all(&mut machine, &log[100..]);
     let (applied, hash) = snapshot.state_hash().unwrap();
     assert_eq!((index(applied), hash), (Some(LogIndex(99)), hash_of_replay(&log[..100])));
+    let (applied, hash) = reader.snapshot().state_hash().unwrap();
+    assert_eq!((index(applied), hash), (Some(LogIndex(599)), hash_of_replay(&log)));
 }
 
 #[test]
