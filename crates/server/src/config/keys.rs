@@ -41,11 +41,7 @@ impl Key {
         self.variable_with(&place.to_string())
     }
 
-    /// The variable name with `<N>` as the index.
-    fn variable_shown(&self) -> String {
-        self.variable_with("<N>")
-    }
-
+    /// The variable name with `place` as the index.
     fn variable_with(&self, place: &str) -> String {
         let path: Vec<String> = match self.name.split_once('.') {
             Some((NODES, key)) => vec![NODES.to_uppercase(), place.to_owned(), key.to_uppercase()],
@@ -106,7 +102,7 @@ pub fn markdown() -> String {
          | key | variable | default | meaning |\n|---|---|---|---|\n",
     );
     for key in KEYS.iter() {
-        text += &format!("| `{}` | `{}` | {} | {} |\n", key.name, key.variable_shown(), key.default, key.doc);
+        text += &format!("| `{}` | `{}` | {} | {} |\n", key.name, key.variable_with("<N>"), key.default, key.doc);
     }
     text += "\n## Topic configs\n\nSet with `duolog topic create|alter --config`, any AdminClient, or `kafka-configs`. Changes apply without a restart. `kafka-topics \
              --config` accepts only Kafka's own keys.\n\n";
