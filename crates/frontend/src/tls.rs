@@ -167,16 +167,10 @@ mod tests {
 
     use super::*;
 
-    struct Files {
-        directory: tempfile::TempDir,
-    }
-
-    impl Files {
-        fn write(&self, name: &str, text: &str) -> PathBuf {
-            let path = self.directory.path().join(name);
-            std::fs::write(&path, text).unwrap();
-            path
-        }
+    fn write_in(directory: &tempfile::TempDir, name: &str, text: &str) -> PathBuf {
+        let path = directory.path().join(name);
+        std::fs::write(&path, text).unwrap();
+        path
     }
 
     fn pem(label: &str, der: &[u8]) -> String {
@@ -185,11 +179,11 @@ mod tests {
 
     #[test]
     fn reload_accepts_only_valid_certificate() {
-        let files = Files { directory: tempfile::tempdir().unwrap() };
+        let files = tempfile::tempdir().unwrap();
         let write = |name: &str| {
             let own = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
-            let chain = files.write("chain.pem", &pem("CERTIFICATE", own.cert.der()));
-            let key = files.write("key.pem", &pem("PRIVATE KEY", &own.signing_key.serialize_der()));
+            let chain = write_in(&files, "chain.pem", &pem("CERTIFICATE", own.cert.der()));
+            let key = write_in(&files, "key.pem", &pem("PRIVATE KEY", &own.signing_key.serialize_der()));
             (CertificateFiles { chain, key }, own.cert.der().clone())
         };
         let (paths, first) = write("a");
@@ -198,24 +192,24 @@ mod tests {
         let (_, second) = write("b");
         assert_eq!(used.current().cert, std::slice::from_ref(&second));
         // Only one of the two files has been replaced so far.
-        files.write("key.pem", "no PEM\n");
+        write_in(&files, "key.pem", "no PEM\n");
         assert_eq!(used.current().cert, [second]);
     }
 
     #[test]
     fn unusable_file_is_reported_with_reason() {
-        let files = Files { directory: tempfile::tempdir().unwrap() };
+        let files = tempfile::tempdir().unwrap();
         let own = rcgen::generate_simple_self_signed(["a".to_owned()]).unwrap();
         let other = rcgen::generate_simple_self_signed(["b".to_owned()]).unwrap();
-        let chain = files.write("chain.pem", &pem("CERTIFICATE", own.cert.der()));
-        let key = files.write("key.pem", &pem("PRIVATE KEY", &own.signing_key.serialize_der()));
+        let chain = write_in(&files, "chain.pem", &pem("CERTIFICATE", own.cert.der()));
+        let key = write_in(&files, "key.pem", &pem("PRIVATE KEY", &own.signing_key.serialize_der()));
         let of = |chain: &Path, key: &Path| {
             acceptor([], Some(&CertificateFiles { chain: chain.to_owned(), key: key.to_owned() })).map(drop)
         };
         of(&chain, &key).unwrap();
-        let (missing, nothing) = (files.directory.path().join("none.pem"), files.write("nothing.pem", "no PEM\n"));
-        let another = files.write("another.pem", &pem("PRIVATE KEY", &other.signing_key.serialize_der()));
-        let broken = files.write("broken.pem", "-----BEGIN CERTIFICATE-----\n%%%\n-----END CERTIFICATE-----\n");
+        let (missing, nothing) = (files.path().join("none.pem"), write_in(&files, "nothing.pem", "no PEM\n"));
+        let another = write_in(&files, "another.pem", &pem("PRIVATE KEY", &other.signing_key.serialize_der()));
+        let broken = write_in(&files, "broken.pem", "-----BEGIN CERTIFICATE-----\n%%%\n-----END CERTIFICATE-----\n");
         for (chain, key, name, expected) in [
             (&missing, &key, "none.pem", "cannot be read"),
             (&chain, &missing, "none.pem", "cannot be read"),
