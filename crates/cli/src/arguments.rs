@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::Args;
 
-use crate::client::{Address, Client, ClientOptions};
+use crate::client::{Address, Client};
 use crate::output::OutputFormat;
 
 /// Connection options of the Kafka client.
@@ -26,7 +26,7 @@ impl ConnectionArgs {
     /// An address is not HOST:PORT.
     pub fn client(&self) -> anyhow::Result<Client> {
         let bootstrap = addresses(&self.bootstrap).with_context(|| format!("--bootstrap {:?}", self.bootstrap))?;
-        Ok(Client::new(bootstrap, ClientOptions { timeout: Duration::from_secs(self.timeout) }))
+        Ok(Client::new(bootstrap, Duration::from_secs(self.timeout)))
     }
 }
 

@@ -79,13 +79,6 @@ impl fmt::Display for Address {
     }
 }
 
-/// Client settings.
-#[derive(Debug, Clone, Copy)]
-pub struct ClientOptions {
-    /// Timeout of one operation, including retries.
-    pub timeout: Duration,
-}
-
 /// A Kafka API and the versions of it that this client implements.
 #[derive(Debug, Clone, Copy)]
 struct Api {
@@ -102,7 +95,8 @@ const fn api(name: &'static str, version_min: i16, version_max_inclusive: i16) -
 #[derive(Debug)]
 pub struct Client {
     bootstrap: Vec<Address>,
-    options: ClientOptions,
+    /// Timeout of one operation, including retries.
+    timeout: Duration,
     nodes: Mutex<BTreeMap<i32, Address>>,
     connections: Mutex<BTreeMap<Address, Arc<Slot>>>,
     /// Node ids of the leaders of partitions that were produced to, by topic and partition.
@@ -117,10 +111,10 @@ type Slot = tokio::sync::Mutex<Option<Connection>>;
 impl Client {
     /// Creates a client, which connects on first use.
     #[must_use]
-    pub fn new(bootstrap: Vec<Address>, options: ClientOptions) -> Self {
+    pub fn new(bootstrap: Vec<Address>, timeout: Duration) -> Self {
         Self {
             bootstrap,
-            options,
+            timeout,
             nodes: Mutex::default(),
             connections: Mutex::default(),
             leaders: Mutex::default(),
@@ -131,17 +125,17 @@ impl Client {
     /// The timeout of an operation.
     #[must_use]
     pub fn timeout(&self) -> Duration {
-        self.options.timeout
+        self.timeout
     }
 
     /// The timeout of one attempt. An unresponsive node must leave time to try another.
     fn attempt(&self) -> Duration {
-        (self.options.timeout / 3).max(ATTEMPT_MIN).min(self.options.timeout)
+        (self.timeout / 3).max(ATTEMPT_MIN).min(self.timeout)
     }
 
     /// The timeout sent in requests. It is shorter than the operation's, so that the node's response still arrives.
     fn timeout_ms(&self) -> i32 {
-        i32::try_from(self.options.timeout.as_millis() * 3 / 4).unwrap_or(i32::MAX)
+        i32::try_from(self.timeout.as_millis() * 3 / 4).unwrap_or(i32::MAX)
     }
 
     /// Sends a request to an address. `request` builds it for the negotiated version.
@@ -224,7 +218,7 @@ impl Client {
 
     /// Retries an operation on retriable errors until the timeout, then returns the last error.
     async fn with_retries<T>(&self, step: impl AsyncFnMut() -> Result<T, ClientError>) -> Result<T, ClientError> {
-        retry(self.options.timeout, ClientError::is_retriable, step).await
+        retry(self.timeout, ClientError::is_retriable, step).await
     }
 }
 
