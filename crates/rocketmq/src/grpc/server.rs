@@ -138,7 +138,7 @@ async fn serve_http2<B: MessageApi>(server: ServerState<B>, incoming: mpsc::Rece
         .http2_max_header_list_size(METADATA_BYTES_MAX)
         .http2_keepalive_interval(Some(PING_INTERVAL))
         .http2_keepalive_timeout(Some(PING_TIMEOUT))
-        .add_service(Budgeted::new(service, budgets))
+        .add_service(Budgeted { service, budgets })
         .serve_with_incoming_shutdown(ReceiverStream::new(incoming), stop.cancelled_owned())
         .await;
     if let Err(error) = served {

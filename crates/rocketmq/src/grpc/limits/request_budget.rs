@@ -82,14 +82,8 @@ impl Budgets {
 /// A service whose requests acquire permits from a budget.
 #[derive(Clone)]
 pub(crate) struct Budgeted<S> {
-    service: S,
-    budgets: Budgets,
-}
-
-impl<S> Budgeted<S> {
-    pub(crate) fn new(service: S, budgets: Budgets) -> Self {
-        Self { service, budgets }
-    }
+    pub(crate) service: S,
+    pub(crate) budgets: Budgets,
 }
 
 impl<S: NamedService> NamedService for Budgeted<S> {
