@@ -26,7 +26,7 @@ pub fn kill(node: &Cluster) {
 /// The reply cannot be parsed.
 pub async fn admin(node: &Cluster, request: &AdminRequest) -> Result<AdminReply, String> {
     let json = serde_json::to_string(request).map_err(|error| error.to_string())?;
-    serde_json::from_str(&admin::handle(node.shared(), &json).await).map_err(|error| error.to_string())
+    serde_json::from_str(&admin::handle(&node.shared, &json).await).map_err(|error| error.to_string())
 }
 
 /// An election RPC.
@@ -51,7 +51,7 @@ pub async fn pretend(
     to: NodeId,
     replaced: &[(&'static str, &str)],
 ) -> Result<Vec<(&'static str, Option<String>)>, String> {
-    let shared = from.shared();
+    let shared = &from.shared;
     let replica = shared.group(group).ok_or("no such broker group")?;
     let view = replica.members().into_iter().find(|view| view.node_id == to).ok_or("no such member")?;
     let mut client = shared.hooks.connect(to, &view.member)?;
@@ -97,7 +97,7 @@ pub async fn pretend(
 /// # Errors
 /// `from` does not know `to` as a member, or `to` rejected the snapshot.
 pub async fn send_snapshot(from: &Cluster, group: BrokerGroupId, to: NodeId) -> Result<(), String> {
-    let shared = from.shared();
+    let shared = &from.shared;
     let replica = shared.group(group).ok_or("no such broker group")?;
     let view = replica.members().into_iter().find(|view| view.node_id == to).ok_or("no such member")?;
     let transfer = Transfer {
@@ -124,7 +124,7 @@ pub async fn request_vote(
     term: u64,
     ballot: Ballot,
 ) -> Result<bool, String> {
-    let shared = from.shared();
+    let shared = &from.shared;
     let replica = shared.group(group).ok_or("no such broker group")?;
     let view = replica.members().into_iter().find(|view| view.node_id == to).ok_or("no such member")?;
     let mut client = shared.hooks.connect(to, &view.member)?;

@@ -93,7 +93,7 @@ async fn step(
     for view in &members {
         let Some(status) = shared.query_status(group.id(), view.node_id, &view.member).await else { continue };
         let last = status.last.map(|id| Mark { term: id.term, index: id.index });
-        shared.peer_log_ids().lock().note(group.id(), view.node_id, last);
+        shared.peer_log_ids.lock().note(group.id(), view.node_id, last);
         let term = |status: &proto::ReplicaStatusReply| status.vote.map_or(0, |vote| vote.term);
         if status.is_leader && leader.as_ref().is_none_or(|known| term(known) < term(&status)) {
             leader = Some(status);
@@ -113,7 +113,7 @@ async fn step(
             // There is no leader. This node may stand only if no member has a newer log, so no member holds an entry
             // that it lost.
             let own = group.log().last().map(|(term, index)| crate::model::type_config::raft_log_id(term.0, index.0));
-            let complete = shared.peer_log_ids().lock().candidate_has_everything(group.id(), &members, own.as_ref());
+            let complete = shared.peer_log_ids.lock().candidate_has_everything(group.id(), &members, own.as_ref());
             update_election_flag(group, complete);
             Ok(())
         }

@@ -259,10 +259,6 @@ impl Shared {
         *self.disk_space.borrow()
     }
 
-    pub(crate) fn peer_log_ids(&self) -> &Mutex<PeerLogIds> {
-        &self.peer_log_ids
-    }
-
     /// Whether a guarded node may vote for this candidate: every voter responded recently, and none has a newer log.
     pub(crate) fn guarded_may_grant(&self, group: BrokerGroupId, candidate_last: Option<&RaftLogId>) -> bool {
         let members = self.groups.get(&group).map(|group| group.members()).unwrap_or_default();

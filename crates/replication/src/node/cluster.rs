@@ -30,7 +30,7 @@ use crate::util::tasks::Tasks;
 
 /// The replication layer of one node.
 pub struct Cluster {
-    shared: Arc<Shared>,
+    pub(crate) shared: Arc<Shared>,
     runtime: Mutex<Option<Runtime>>,
     _lock: File,
 }
@@ -83,10 +83,6 @@ impl Cluster {
     ) -> Result<Self, StartError> {
         let (shared, lock) = start::start(options, factory, tap, hooks).await?;
         Ok(Self { shared, runtime: Mutex::new(None), _lock: lock })
-    }
-
-    pub(crate) fn shared(&self) -> &Arc<Shared> {
-        &self.shared
     }
 
     pub(crate) fn take_runtime(&self) -> Option<Runtime> {
@@ -175,14 +171,14 @@ impl Cluster {
     /// Transfers leadership of all groups to other ready nodes. Called before a planned shutdown, while clients can
     /// still be redirected to the new leaders.
     pub async fn transfer_leaderships(&self) {
-        self.shared().drain.stop();
-        leader_balancer::transfer_all_leaderships(self.shared()).await;
+        self.shared.drain.stop();
+        leader_balancer::transfer_all_leaderships(&self.shared).await;
     }
 
     /// Whether shutdown has started.
     #[must_use]
     pub fn is_stopping(&self) -> bool {
-        self.shared().drain.is_stopping()
+        self.shared.drain.is_stopping()
     }
 
     /// Requests a transfer to the preferred leader from the group's current leader. Waits for it, with a timeout.
@@ -193,8 +189,8 @@ impl Cluster {
         let replica = self.group(group).ok_or_else(|| format!("no broker group {group}"))?;
         let leader = replica.leadership().borrow().leader;
         let leader = leader.ok_or_else(|| format!("broker group {group} has no leader at the moment"))?;
-        if leader == self.shared().node_id() {
-            return leader_balancer::transfer_to_preferred(self.shared(), replica).await;
+        if leader == self.shared.node_id() {
+            return leader_balancer::transfer_to_preferred(&self.shared, replica).await;
         }
         let members = replica.members();
         let member = members.iter().find(|view| view.node_id == leader).map(|view| &view.member);
@@ -210,18 +206,18 @@ impl Cluster {
 
     /// Queries every replica of a broker group for its status. `None` if this node has no such group.
     pub async fn group_status(&self, group: BrokerGroupId) -> Option<GroupStatus> {
-        Some(admin::group_status(self.shared(), self.group(group)?).await)
+        Some(admin::group_status(&self.shared, self.group(group)?).await)
     }
 
     /// Subscribes to relayed requests, replacing any earlier subscriber.
     #[must_use]
     pub fn relay_requests(&self) -> mpsc::Receiver<RelayRequest> {
-        self.shared().relay_requests.subscribe()
+        self.shared.relay_requests.subscribe()
     }
 
     /// Returns the other reachable nodes to which a producer of the topic is connected.
     pub async fn nodes_with_publishers(&self, topic: &str) -> Vec<NodeId> {
-        let shared = self.shared();
+        let shared = &self.shared;
         let requested = relay::others(shared).into_iter().map(|other| async move {
             let is_there = relay::relay(shared, &other, topic, Bytes::new()).await;
             is_there.then_some(other.node_id)
@@ -231,7 +227,7 @@ impl Cluster {
 
     /// Relays a request to a producer of the topic on another node. Returns whether there was one.
     pub async fn relay(&self, node: NodeId, topic: &str, payload: Bytes) -> bool {
-        let shared = self.shared();
+        let shared = &self.shared;
         match relay::others(shared).into_iter().find(|other| other.node_id == node) {
             Some(other) => relay::relay(shared, &other, topic, payload).await,
             None => false,
