@@ -127,26 +127,28 @@ fn deleted_records_and_groups_stay_deleted_after_failover() {
     });
 }
 
+/// Grows topic `t` to six partitions and returns the error code.
+fn grow(client: &mut Client, validate_only: bool) -> i16 {
+    let topic = CreatePartitionsTopic::default().with_name(name("t")).with_count(6).with_assignments(None);
+    let request = CreatePartitionsRequest::default().with_topics(vec![topic]).with_timeout_ms(20_000);
+    client.call(3, &request.with_validate_only(validate_only)).expect("a response").results[0].error_code
+}
+
 /// Simulation seed 34002519: stale metadata from before a topic was recreated must not cause rejections.
 #[test]
 fn lagging_node_changes_topics_using_latest_catalog() {
     let cluster = cluster(3, "");
     let (mut client, mut late) = (cluster.node(0).client(), cluster.node(2).client());
-    let grow = |client: &mut Client, count: i32| {
-        let topic = CreatePartitionsTopic::default().with_name(name("t")).with_count(count).with_assignments(None);
-        let request = CreatePartitionsRequest::default().with_topics(vec![topic]).with_timeout_ms(20_000);
-        client.call(3, &request).expect("a response to CreatePartitions").results[0].error_code
-    };
     client.create_topic("t", &[]);
-    assert_eq!(grow(&mut client, 6), 0);
-    wait_for("node 2 knows it", LIMIT, || grow(&mut late, 6) == ResponseError::InvalidPartitions.code());
+    assert_eq!(grow(&mut client, false), 0);
+    wait_for("node 2 knows it", LIMIT, || grow(&mut late, false) == ResponseError::InvalidPartitions.code());
     cluster.node(2).pause();
     let state = DeleteTopicState::default().with_name(Some(name("t")));
     let request = DeleteTopicsRequest::default().with_topics(vec![state]).with_timeout_ms(20_000);
     assert_eq!(client.call(6, &request).expect("a response to DeleteTopics").responses[0].error_code, 0);
     client.create_topic("t", &[]);
     std::thread::scope(|scope| {
-        let growing = scope.spawn(|| grow(&mut late, 6));
+        let growing = scope.spawn(|| grow(&mut late, false));
         // Ensures that the node sees this request first.
         std::thread::sleep(Duration::from_millis(200));
         cluster.node(2).resume();
@@ -158,15 +160,10 @@ fn lagging_node_changes_topics_using_latest_catalog() {
 fn new_partitions_are_on_every_node_after_response() {
     let cluster = cluster(3, "");
     cluster.node(1).client().create_topic("t", &[]);
-    let topic = CreatePartitionsTopic::default().with_name(name("t")).with_count(6).with_assignments(None);
-    let request = CreatePartitionsRequest::default().with_topics(vec![topic]).with_timeout_ms(20_000);
     let mut client = cluster.node(1).client();
-    let grow = |client: &mut Client, request: &CreatePartitionsRequest| {
-        client.call(3, request).expect("a response to CreatePartitions").results[0].error_code
-    };
-    assert_eq!(grow(&mut client, &request.clone().with_validate_only(true)), 0);
-    assert_eq!(grow(&mut client, &request), 0);
-    assert_eq!(grow(&mut client, &request), ResponseError::InvalidPartitions.code());
+    assert_eq!(grow(&mut client, true), 0);
+    assert_eq!(grow(&mut client, false), 0);
+    assert_eq!(grow(&mut client, false), ResponseError::InvalidPartitions.code());
     let found = client.metadata("t").expect("a response to Metadata");
     assert_eq!(found.topics[0].partitions.len(), 6);
     for id in 0..3 {
