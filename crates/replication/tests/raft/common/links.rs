@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy_bidirectional};
@@ -25,7 +25,7 @@ struct Link {
 
 /// All links, by (from, to).
 #[derive(Clone)]
-pub struct Links(Arc<BTreeMap<(u64, u64), Link>>);
+pub struct Links(Arc<BTreeMap<(u64, u64), Arc<Link>>>);
 
 impl Links {
     /// Opens links between all nodes that listen at `ports`.
@@ -34,22 +34,16 @@ impl Links {
         for from in ports.keys() {
             for (to, target) in ports {
                 let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
-                let link = Link {
+                let link = Arc::new(Link {
                     port: listener.local_addr().unwrap().port(),
                     is_cut: watch::channel(false).0,
                     is_silent: watch::channel(false).0,
                     delay: watch::channel(Duration::ZERO).0,
                     rejected_count: watch::channel(0).0,
                     open: Arc::new(()),
-                };
+                });
                 let target = SocketAddr::from(([127, 0, 0, 1], *target));
-                runtime.spawn(serve(
-                    listener,
-                    target,
-                    (link.is_cut.subscribe(), link.is_silent.subscribe(), link.delay.subscribe()),
-                    link.rejected_count.clone(),
-                    Arc::downgrade(&link.open),
-                ));
+                runtime.spawn(serve(listener, target, link.clone()));
                 links.insert((*from, *to), link);
             }
         }
@@ -64,7 +58,7 @@ impl Links {
     pub fn cut(&self, from: u64, to: u64) {
         let link = &self.0[&(from, to)];
         link.is_cut.send_replace(true);
-        while Arc::weak_count(&link.open) > 1 {
+        while Arc::weak_count(&link.open) > 0 {
             std::thread::yield_now();
         }
     }
@@ -105,23 +99,17 @@ impl Links {
     }
 }
 
-async fn serve(
-    listener: TcpListener,
-    target: SocketAddr,
-    (is_cut, is_silent, delay): (watch::Receiver<bool>, watch::Receiver<bool>, watch::Receiver<Duration>),
-    rejected: watch::Sender<u64>,
-    open: Weak<()>,
-) {
+async fn serve(listener: TcpListener, target: SocketAddr, link: Arc<Link>) {
     loop {
         let Ok((mut near, _)) = listener.accept().await else { return };
         // Taken before the check, so that a concurrent cut sees it.
-        let held = open.clone();
-        if *is_cut.borrow() {
-            rejected.send_modify(|count| *count += 1);
+        let held = Arc::downgrade(&link.open);
+        if *link.is_cut.borrow() {
+            link.rejected_count.send_modify(|count| *count += 1);
             continue;
         }
-        let mut is_cut = is_cut.clone();
-        let (is_silent, delay) = (*is_silent.borrow(), *delay.borrow());
+        let mut is_cut = link.is_cut.subscribe();
+        let (is_silent, delay) = (*link.is_silent.borrow(), *link.delay.borrow());
         tokio::spawn(async move {
             let _held = held;
             if is_silent {
