@@ -21,6 +21,10 @@ pub struct Settings {
     pub producer_id_expiration_ms: u64,
     /// Interval of the producer expiry check, in milliseconds (`producer.id.expiration.check.interval.ms`).
     pub producer_id_expiration_check_interval_ms: u64,
+    /// Longest timeout that a producer may set for its transactions, in milliseconds (`transaction.max.timeout.ms`).
+    pub transaction_max_timeout_ms: u64,
+    /// Idle time after which a transactional id expires, in milliseconds (`transactional.id.expiration.ms`).
+    pub transactional_id_expiration_ms: u64,
     /// Interval at which pop progress is synced to committed offsets, in milliseconds.
     pub consumer_offset_interval_ms: u64,
     /// How long a delivery is renewed for a live consumer, at most, in milliseconds.

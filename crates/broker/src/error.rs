@@ -129,8 +129,8 @@ pub enum BrokerError {
     /// The request timed out; it may still take effect.
     #[error("timed out with unknown outcome: {0}")]
     RequestTimedOut(String),
-    /// The group is coordinated elsewhere.
-    #[error("this node does not coordinate the group")]
+    /// The consumer group or transactional id is coordinated elsewhere.
+    #[error("this node is not the coordinator")]
     NotCoordinator,
     /// The coordinator is not known or reachable at the moment.
     #[error("the coordinator is not available at the moment")]
@@ -138,6 +138,9 @@ pub enum BrokerError {
     /// The group coordinator rejected the request.
     #[error(transparent)]
     Group(#[from] duolog_coordinator::groups::GroupError),
+    /// A request of a Kafka transaction was rejected.
+    #[error(transparent)]
+    Transaction(#[from] duolog_types::TransactionError),
     /// The coordinator is still applying its log.
     #[error("the coordinator is still loading")]
     CoordinatorLoading,

@@ -17,6 +17,7 @@ mod partition;
 mod pop;
 pub mod prometheus;
 mod replica;
+mod transaction;
 
 pub use api::AccessApi;
 pub use config::{BootstrapUser, Settings};

@@ -508,6 +508,8 @@ fn settings() -> Settings {
         offsets_retention_check_interval_ms: 600_000,
         producer_id_expiration_ms: 86_400_000,
         // Longer than a client needs to find the leader. The records have no timestamps, so only activity keeps a producer id.
+        transaction_max_timeout_ms: 900_000,
+        transactional_id_expiration_ms: 604_800_000,
         producer_id_expiration_check_interval_ms: 10_000,
         consumer_offset_interval_ms: 2_000,
         renew_max_ms: 10_800_000,

@@ -25,6 +25,11 @@
 //! hidden_messages tp[20] index u64 slot u32 deferred message
 //! references      tp[20] offset u64         the deferred message that became visible there
 //! timers          'd' | 'h' | 'x' time u64* index u64 slot u32   partition of the deferred message
+//! transactions    't' transactional id      the coordinator's row
+//!                 'o' tp[20]                open transactions of a partition
+//!                 'a' tp[20] offset u64     the transaction that the marker at that offset aborted
+//!                 'c' length u16, group id, tp[20]   pending offset commits
+//!                 'p' producer id u64       a producer that commits offsets
 //!
 //! tp = topic id[16] partition u32;   * = sign bit flipped, so that negative timestamps sort first
 //! ```
@@ -38,6 +43,7 @@ use crate::StateError;
 
 mod access;
 mod deferred;
+pub mod transactions;
 
 pub use access::{acl, user, user_acls};
 pub use deferred::{TimerKind, deferred, reference, split_deferred, split_timer, timer, timers_end, timers_from};

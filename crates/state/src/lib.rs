@@ -27,6 +27,7 @@ pub mod rows;
 pub mod run;
 pub mod sequence;
 pub mod tables;
+pub mod transaction;
 
 pub use apply::{AppliedRun, Machine};
 pub use command::{BatchesOutcome, Command, Response};

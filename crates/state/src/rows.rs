@@ -14,8 +14,13 @@ use crate::codec::versioned;
 use crate::command::ClusterNode;
 
 mod deferred;
+mod transactions;
 
 pub use deferred::{DeferredRow, DeferredState, ReferenceRow, TimerRow};
+pub use transactions::{
+    AbortedTransaction, LastMarker, OffsetProducerRow, OpenTransaction, OpenTransactionsRow, Participant, Participants,
+    PendingOffset, PendingOffsetsRow, TransactionPhase, TransactionRow,
+};
 
 /// The last applied entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -216,8 +221,27 @@ pub struct EpochRow {
 pub struct ProducerRow {
     /// Its epoch.
     pub epoch: ProducerEpoch,
-    /// Its last batches, oldest first; between 1 and `PRODUCER_BATCHES_REMEMBERED`.
+    /// Its last batches, oldest first; at most `PRODUCER_BATCHES_REMEMBERED`. Empty if a marker started the epoch.
     pub batches: Vec<ProducerBatch>,
+    /// The first offset of its open transaction.
+    pub transaction_start: Option<Offset>,
+    /// The marker that ended its last transaction.
+    pub last_marker: Option<LastMarker>,
+}
+
+impl ProducerRow {
+    /// The base offset and timestamp of its last batch or marker.
+    #[must_use]
+    pub fn last_write(&self) -> Option<(Offset, TimestampMs)> {
+        let batch = self.batches.last().map(|batch| (batch.base_offset, batch.max_timestamp));
+        batch.max(self.last_marker.map(|marker| (marker.offset, marker.timestamp)))
+    }
+
+    /// The sequence of its last record; −1 if its epoch has none.
+    #[must_use]
+    pub fn last_sequence(&self) -> i32 {
+        self.batches.last().map_or(-1, |batch| batch.last_sequence)
+    }
 }
 
 /// A batch of an idempotent producer.
@@ -293,7 +317,7 @@ versioned!(
     BatchRow = 4,
     TimeRow = 1,
     EpochRow = 1,
-    ProducerRow = 1,
+    ProducerRow = 2,
     GroupRow = 3,
     OffsetRow = 2,
     CatalogGroup = 1,

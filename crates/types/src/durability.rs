@@ -75,6 +75,9 @@ impl FlushPolicy {
 }
 
 impl Durability {
+    /// The strictest mode: flushed on a quorum.
+    pub const SYNC_SYNC: Self = Self::ALL[0];
+
     /// All four modes, strictest first.
     pub const ALL: [Self; 4] = [
         Self { replication: ReplicationMode::Sync, flush: FlushMode::Sync },

@@ -13,6 +13,7 @@ mod machine_rooms;
 mod nearest;
 mod partitioner;
 mod topic_config;
+mod transaction;
 
 pub use access::{
     Access, AccessError, Acl, AclFilter, AclOperation, AclPatternFilter, AclPermission, AclResourceType, PatternType,
@@ -33,3 +34,7 @@ pub use machine_rooms::MachineRooms;
 pub use nearest::nearest;
 pub use partitioner::{partition_of_key, partition_of_message_group};
 pub use topic_config::{MessageType, TOPIC_CONFIG_KEYS, TimestampType, TopicConfig, TopicEnvironment};
+pub use transaction::{
+    IsolationLevel, ProducerIdentity, TransactionError, TransactionMarker, TransactionNumber, TransactionOutcome,
+    TransactionVersion, TransactionalId,
+};

@@ -40,3 +40,6 @@ pub const ACLS_MAX: usize = 100_000;
 pub const ACLS_PER_COMMAND_MAX: usize = 1_000;
 /// Maximum length of an ACL's resource name, principal or host.
 pub const ACL_TEXT_BYTES_MAX: usize = 249 + 5;
+
+/// Maximum consumer groups whose offsets one Kafka transaction commits. Each is stored in the transaction's row.
+pub const TRANSACTION_GROUPS_MAX: usize = 64;

@@ -56,4 +56,6 @@ pub struct GroupOffset {
     pub partition: i32,
     /// `None` when there is none.
     pub committed: Option<CommittedOffset>,
+    /// Whether an open transaction commits another offset (KIP-447).
+    pub is_unstable: bool,
 }

@@ -8,13 +8,14 @@ mod configs;
 mod groups;
 pub mod messages;
 pub mod properties;
+mod transactions;
 
 use std::future::Future;
 
 use bytes::Bytes;
 use duolog_types::{
-    BrokerGroupId, ConfigValue, GroupConfig, LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, Term, TimestampMs,
-    TopicConfig, TopicId,
+    BrokerGroupId, ConfigValue, GroupConfig, IsolationLevel, LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId,
+    Term, TimestampMs, TopicConfig, TopicId,
 };
 
 use crate::error::BrokerError;
@@ -28,7 +29,10 @@ pub use duolog_coordinator::groups::{
 };
 pub use duolog_record::group::{CommittedOffset, GroupId, InstanceId, MemberId, MemberProtocol};
 pub use duolog_record::{NameFilter, NameSearch};
+pub use duolog_state::rows::{AbortedTransaction, TransactionPhase};
+pub use duolog_types::ProducerIdentity;
 pub use groups::{GroupOffset, JoinError, OffsetCommits, PartitionOffset};
+pub use transactions::{TransactionApi, TransactionView, TransactionalProducer};
 
 /// The result of an operation on one item.
 pub type ItemResult<T> = Result<T, BrokerError>;
@@ -207,6 +211,8 @@ pub struct Fetch {
     pub bytes_max: i32,
     /// Longest wait in milliseconds.
     pub wait_ms_max: i32,
+    /// Whether the read stops at the last stable offset.
+    pub isolation: IsolationLevel,
 }
 
 /// The point where a client's log diverges from the leader's (KIP-320).
@@ -229,6 +235,8 @@ pub struct Fetched {
     pub log_start_offset: Offset,
     /// Set when the client's log diverged; then there are no records.
     pub diverging: Option<EpochEnd>,
+    /// Under `read_committed`: the aborted transactions whose batches the consumer must skip in `records`.
+    pub aborted: Vec<AbortedTransaction>,
     /// Complete record batches in order, as chunks to write in sequence (a patched header, a body, …).
     pub records: Vec<Bytes>,
 }
@@ -240,6 +248,8 @@ pub enum OffsetQuery {
     Earliest,
     /// The high watermark.
     Latest,
+    /// The last stable offset: the first offset of an open transaction, or the high watermark.
+    LastStable,
     /// The record with the greatest timestamp.
     MaxTimestamp,
     /// The first record whose timestamp is at or after this.
@@ -257,15 +267,6 @@ pub struct FoundOffset {
     pub timestamp: TimestampMs,
     /// Leader epoch of the record, if known.
     pub leader_epoch: Option<LeaderEpoch>,
-}
-
-/// A producer's identity.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ProducerIdentity {
-    /// Its id.
-    pub id: ProducerId,
-    /// Its epoch.
-    pub epoch: ProducerEpoch,
 }
 
 /// Partitions to add to a topic.
@@ -310,10 +311,14 @@ pub struct ProducerView {
     pub id: ProducerId,
     /// Its epoch.
     pub epoch: ProducerEpoch,
-    /// Sequence of its last record.
+    /// Sequence of its last record; −1 if its epoch has none.
     pub last_sequence: i32,
-    /// Greatest timestamp of its last batch.
+    /// Greatest timestamp of its last batch or marker.
     pub last_timestamp: TimestampMs,
+    /// The epoch of the coordinator that sent its last marker.
+    pub coordinator_epoch: Option<LeaderEpoch>,
+    /// The first offset of its open transaction.
+    pub transaction_start: Option<Offset>,
 }
 
 /// The type of a leader election.
@@ -474,7 +479,8 @@ pub trait BrokerApi: AccessApi + Clone + Send + Sync + 'static {
     /// `LeaderNotAvailable`.
     fn system_quorum(&self) -> impl Future<Output = ItemResult<QuorumView>> + Send;
 
-    /// Produces; each partition is acknowledged at its topic's ack point. Results in order.
+    /// Produces; each partition is acknowledged at its topic's ack point. Results in order. Transactional batches
+    /// need [`TransactionApi::produce_in_txn`].
     fn produce(
         &self,
         partitions: Vec<ProducePartition>,

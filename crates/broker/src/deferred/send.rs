@@ -41,8 +41,13 @@ async fn send_one(service: &DeferredService, message: SendMessage, timeout_ms: i
     )?;
     check_single(&batch)?;
     let extra_replicas = ExtraReplicas::required(&service.partitions, &location, &replica)?;
-    let response =
-        submit_batch(&location, &replica, Part { batch, deferred, split_position: None }, Acks::All { timeout_ms })?;
+    let response = submit_batch(
+        &location,
+        &replica,
+        Part { batch, deferred, split_position: None },
+        Acks::All { timeout_ms },
+        None,
+    )?;
     let Sequenced { base_offset, lease, entry, deferred_slot, .. } = wait(&replica, response, deadline).await?;
     extra_replicas.wait(&replica, entry, deadline).await?;
     let partition = location.partition;

@@ -13,9 +13,9 @@ use duolog_coordinator::groups::{
     RequestId,
 };
 use duolog_record::group::{GroupRecord, GroupState, OffsetCommit};
-use duolog_replication::{ProposeError, outcome};
-use duolog_state::command::{self, Command};
-use duolog_state::{EntryKind, StateError, TableReader, reader};
+use duolog_replication::{CommandResponse, ProposeError, outcome};
+use duolog_state::command::{self, Command, TransactionCommand};
+use duolog_state::{EntryKind, Response, StateError, TableReader, reader};
 use duolog_types::{FlushPolicy, Term, TimestampMs};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
@@ -272,7 +272,13 @@ impl Driver {
             let result = match proposed {
                 Ok(_) if is_early => Ok(()),
                 Ok(receiver) => match tokio::time::timeout(PROPOSAL_TIMEOUT, receiver).await {
-                    Ok(Ok(result)) => outcome(result).map(|_| ()).map_err(|error| failure(&error)),
+                    Ok(Ok(result)) => match (outcome(result), &command) {
+                        (Ok((_, CommandResponse(Response::Unchanged))), GroupCommand::PendingOffsets { .. }) => {
+                            Err(ProposalFailure::TransactionEnded)
+                        }
+                        (Ok(_), _) => Ok(()),
+                        (Err(error), _) => Err(failure(&error)),
+                    },
                     Ok(Err(_)) | Err(_) => Err(ProposalFailure::Unknown),
                 },
                 Err(error) => Err(failure(&error)),
@@ -298,6 +304,9 @@ fn entry(command: GroupCommand, now: TimestampMs) -> Command {
         }
         GroupCommand::Group(record) => command::GroupCommand::PutGroup(record),
         GroupCommand::Offsets(commit) => command::GroupCommand::CommitOffsets(commit),
+        GroupCommand::PendingOffsets { producer_id, number, commit } => {
+            return Command::Transactions(TransactionCommand::StageOffsets { producer_id, number, commit });
+        }
         GroupCommand::DeleteOffsets { group, partitions } => command::GroupCommand::DeleteOffsets { group, partitions },
         GroupCommand::ExpireOffsets { group, offsets } => command::GroupCommand::ExpireOffsets { group, seen: offsets },
     })

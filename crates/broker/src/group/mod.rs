@@ -28,7 +28,6 @@ use duolog_replication::Tasks;
 use duolog_types::BrokerGroupId;
 use duolog_types::Term;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::Instant;
 
 pub(crate) use admin::{delete, delete_offsets, describe, list};
 pub(crate) use offset_commit::commit;
@@ -45,7 +44,7 @@ use crate::metadata::cache::MetadataCache;
 use crate::metadata::image::PartitionLocation;
 use crate::metadata::routing::GROUP_ID_BYTES_MAX;
 use crate::replica::manager::ReplicaManager;
-use crate::replica::{PARK_MAX, Replica};
+use crate::replica::Replica;
 
 /// Capacity of a driver's request queue.
 const REQUESTS_MAX: usize = 4_096;
@@ -81,11 +80,7 @@ impl Coordinator {
 
     /// The term in which this node coordinates now.
     async fn serving(&self) -> ItemResult<Term> {
-        match self.replica.served_term(Instant::now() + PARK_MAX).await {
-            Ok(term) if self.replica.group().lease_is_valid(term) => Ok(term),
-            Err(_) if self.replica.leadership().is_self => Err(BrokerError::CoordinatorLoading),
-            Ok(_) | Err(_) => Err(BrokerError::NotCoordinator),
-        }
+        self.replica.coordinator_term().await
     }
 
     async fn send_event(&self, event: impl FnOnce(RequestId) -> Event + Send + 'static) -> ItemResult<ReplyBody> {
@@ -130,8 +125,15 @@ fn coordinator(service: &GroupCoordinator, group: &GroupId) -> ItemResult<Arc<Co
         .ok_or(BrokerError::CoordinatorNotAvailable)
 }
 
+/// Fails unless this node coordinates the group. Returns the group's broker group.
+pub(crate) async fn check_coordinator(service: &GroupCoordinator, group: &GroupId) -> ItemResult<BrokerGroupId> {
+    let coordinator = coordinator(service, group)?;
+    coordinator.serving().await?;
+    Ok(coordinator.replica.id())
+}
+
 /// Finds a partition. While the catalog is loading, the coordinator also reports that it is loading.
-fn locate(service: &GroupCoordinator, topic: &TopicRef, partition: i32) -> ItemResult<PartitionLocation> {
+pub(crate) fn locate(service: &GroupCoordinator, topic: &TopicRef, partition: i32) -> ItemResult<PartitionLocation> {
     service.metadata.locate(topic, partition).map_err(|error| match error {
         BrokerError::LeaderNotAvailable => BrokerError::CoordinatorLoading,
         error => error,

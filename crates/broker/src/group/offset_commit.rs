@@ -5,26 +5,29 @@ use std::collections::BTreeMap;
 use duolog_coordinator::groups::{Event, OffsetCommitRequest, PartitionCommit, ReplyBody};
 use duolog_record::group::GroupId;
 use duolog_state::reader;
-use duolog_types::TopicPartition;
+use duolog_types::{ProducerId, TopicPartition, TransactionNumber};
 use tokio::time::Instant;
 
-use super::{Coordinator, coordinator, locate, offset_truncation};
+use super::{Coordinator, check_coordinator, coordinator, locate, offset_truncation};
 use crate::api::{ItemResult, OffsetCommits, PartitionOffset};
 use crate::clock::now;
 use crate::group::GroupCoordinator;
 use crate::metadata::image::PartitionLocation;
 use crate::replica::PARK_MAX;
 
-/// Commits offsets; one result per partition, in order.
-pub(crate) async fn commit(service: &GroupCoordinator, request: OffsetCommits) -> Vec<ItemResult<()>> {
+/// Commits offsets, or stores them as pending in a transaction that the group was added to. One result per partition, in order.
+pub(crate) async fn commit(
+    service: &GroupCoordinator,
+    request: OffsetCommits,
+    transaction: Option<(ProducerId, TransactionNumber)>,
+) -> Vec<ItemResult<()>> {
     // Coordinator errors take precedence over topic errors.
-    let serving = async { coordinator(service, &request.group)?.serving().await };
-    if let Err(error) = serving.await {
+    if let Err(error) = check_coordinator(service, &request.group).await {
         return vec![Err(error); request.partitions.len()];
     }
     let located: Vec<ItemResult<PartitionLocation>> =
         request.partitions.iter().map(|wanted| locate(service, &wanted.topic, wanted.partition)).collect();
-    let response = commit_located(service, request, &located).await;
+    let response = commit_located(service, request, transaction, &located).await;
     located
         .into_iter()
         .map(|location| {
@@ -68,6 +71,7 @@ type Results = BTreeMap<TopicPartition, ItemResult<()>>;
 async fn commit_located(
     service: &GroupCoordinator,
     request: OffsetCommits,
+    transaction: Option<(ProducerId, TransactionNumber)>,
     located: &[ItemResult<PartitionLocation>],
 ) -> ItemResult<Results> {
     let coordinator = coordinator(service, &request.group)?;
@@ -91,6 +95,7 @@ async fn commit_located(
         generation: request.generation,
         commit_timestamp: now(),
         retention_ms: request.retention_ms,
+        transaction,
         partitions: commits.into_values().collect(),
     };
     match coordinator.send_event(|reply_to| Event::CommitOffsets { reply_to, request }).await? {

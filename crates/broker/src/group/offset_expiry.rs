@@ -1,7 +1,7 @@
 //! Expiry of committed offsets. The coordinator scans them by its own clock and proposes the deletions.
 //!
 //! Each group is checked in one driver step, so no request comes between the check and the proposal. Groups with a
-//! proposal in flight wait for the next scan. Offsets of a deleted topic are removed as soon as the local catalog shows
+//! proposal in flight or pending offsets wait for the next scan. Offsets of a deleted topic are removed as soon as the local catalog shows
 //! the deletion.
 
 use std::sync::Arc;
@@ -87,6 +87,9 @@ async fn scan(service: &GroupCoordinator, coordinator: &Coordinator, retention_m
 
 impl ScanContext {
     fn check(&self, machine: &GroupMachine, group: &GroupId) -> Result<Option<Event>, StateError> {
+        if reader::has_pending_offsets(&*self.own, group)? {
+            return Ok(None);
+        }
         let mut offsets = Vec::new();
         for (partition, committed) in reader::committed_offsets(&*self.own, group)? {
             let topic = match known(&self.catalog, &*self.system, partition.topic)? {

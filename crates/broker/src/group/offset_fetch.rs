@@ -66,17 +66,19 @@ pub(crate) async fn fetch(
             }
             // As in Kafka, nothing is committed for a partition that does not exist.
             Err(_) => {
-                responses.push((GroupOffset { topic, partition, committed: None }, None));
+                responses.push((GroupOffset { topic, partition, committed: None, is_unstable: false }, None));
                 continue;
             }
         };
+        // Read first: the end of a transaction replaces the pending offset with the committed one.
+        let is_unstable = !reader::pending_offsets(&*tables, &group, location.partition).map_err(storage)?.is_empty();
         let committed = reader::committed_offset(&*tables, &group, location.partition).map_err(storage)?;
         let index = committed.map(|committed| {
             found.push(Found { partition: location.partition, host: location.group, committed });
             found.len() - 1
         });
         let topic = if all { TopicRef::Name(location.topic.row.name.clone()) } else { topic };
-        responses.push((GroupOffset { topic, partition, committed: None }, index));
+        responses.push((GroupOffset { topic, partition, committed: None, is_unstable }, index));
     }
     if is_short || responses.iter().any(|(_, committed)| committed.is_none()) {
         check_catalog(service, &*tables, &group)?;

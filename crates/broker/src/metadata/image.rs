@@ -161,7 +161,7 @@ impl PartitionLocation {
         if self.is_settled {
             (config.durability(), config.flush_policy())
         } else {
-            (Durability::ALL[0], FlushPolicy::Now)
+            (Durability::SYNC_SYNC, FlushPolicy::Now)
         }
     }
 

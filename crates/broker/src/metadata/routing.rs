@@ -1,9 +1,8 @@
-//! Routing of a consumer group to the broker group that coordinates it.
+//! Routing of a consumer group or a transactional id to the broker group that coordinates it.
 
 use duolog_coordinator::groups::GroupError;
 use duolog_record::group::GroupId;
-use duolog_types::BrokerGroupId;
-use duolog_types::fnv1a;
+use duolog_types::{BrokerGroupId, TransactionalId, fnv1a};
 
 use crate::api::ItemResult;
 use crate::error::BrokerError;
@@ -21,6 +20,18 @@ pub(crate) fn coordinating_group(catalog: &MetadataImage, group_id: &str) -> Ite
 
     let broadcasting = consumers::broadcasting(catalog, &GroupId(group_id.to_owned()));
     let name = broadcasting.as_ref().map_or(group_id, |group| &group.0);
+    coordinator_of(catalog, name)
+}
+
+/// The broker group that coordinates a transactional id, once the catalog is initialized.
+pub(crate) fn transaction_coordinator(catalog: &MetadataImage, id: &TransactionalId) -> ItemResult<BrokerGroupId> {
+    if id.0.len() > GROUP_ID_BYTES_MAX {
+        return Err(BrokerError::InvalidRequest(format!("a transactional id has at most {GROUP_ID_BYTES_MAX} bytes")));
+    }
+    coordinator_of(catalog, &id.0)
+}
+
+fn coordinator_of(catalog: &MetadataImage, name: &str) -> ItemResult<BrokerGroupId> {
     let slot = slot_of(name, catalog.coordinator_slots.len());
     let group = slot.and_then(|slot| catalog.coordinator_slots.get(slot));
     group.copied().ok_or(BrokerError::CoordinatorNotAvailable)

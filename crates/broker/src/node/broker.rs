@@ -28,6 +28,7 @@ use crate::metadata::{consumers, describe};
 use crate::partition::{PartitionService, delete_records, fetch, list_offsets, produce};
 use crate::pop::PopService;
 use crate::replica::manager::ReplicaManager;
+use crate::transaction::TransactionService;
 
 /// The broker of a node; a clone is a handle.
 #[derive(Clone)]
@@ -41,6 +42,7 @@ pub(super) struct Services {
     pub(super) controller: Controller,
     pub(super) partitions: PartitionService,
     pub(super) groups: GroupCoordinator,
+    pub(super) transactions: Arc<TransactionService>,
     pub(super) deferred: DeferredService,
     pub(super) pop: PopService,
 }
@@ -118,6 +120,13 @@ impl Broker {
     #[must_use]
     pub fn is_guarded(&self) -> bool {
         !self.0.replicas.cluster.guard().guarded().is_empty()
+    }
+
+    /// The leader of a coordinator's broker group.
+    pub(super) fn coordinator_node(&self, group: BrokerGroupId) -> ItemResult<NodeView> {
+        let leader = self.0.replicas.get(group)?.leadership().leader.ok_or(BrokerError::CoordinatorNotAvailable)?;
+        let nodes = describe::cluster(&self.0.metadata).nodes;
+        nodes.into_iter().find(|node| node.id == leader).ok_or(BrokerError::CoordinatorNotAvailable)
     }
 
     /// Whether this node serves clients, see [`Broker::unready`].
@@ -268,10 +277,7 @@ impl BrokerApi for Broker {
     }
 
     fn find_group_coordinator(&self, group_id: &str) -> ItemResult<NodeView> {
-        let group = self.0.metadata.coordinating_group(group_id)?;
-        let leader = self.0.replicas.get(group)?.leadership().leader.ok_or(BrokerError::CoordinatorNotAvailable)?;
-        let nodes = describe::cluster(&self.0.metadata).nodes;
-        nodes.into_iter().find(|node| node.id == leader).ok_or(BrokerError::CoordinatorNotAvailable)
+        self.coordinator_node(self.0.metadata.coordinating_group(group_id)?)
     }
 
     async fn join_group(&self, request: JoinRequest, permit: Option<MemoryPermit>) -> Result<JoinReply, JoinError> {
@@ -291,7 +297,7 @@ impl BrokerApi for Broker {
     }
 
     async fn commit_offsets(&self, request: OffsetCommits) -> Vec<ItemResult<()>> {
-        group::commit(&self.0.groups, request).await
+        group::commit(&self.0.groups, request, None).await
     }
 
     async fn fetch_offsets(

@@ -12,11 +12,13 @@ use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType::{self, Counter, Gauge};
 use prometheus_client::registry::Registry;
 
+use crate::clock::now;
 use crate::metadata::consumers;
 use crate::metadata::image::{MetadataImage, Topic};
 use crate::node::broker::Broker;
 use crate::prometheus;
 use crate::replica::Replica;
+use crate::transaction::shard::TransactionStats;
 
 /// Byte limit for all lag lines. Any offset commit creates a group, and group names may be long.
 const LAG_BYTES_MAX: usize = 8 << 20;
@@ -65,6 +67,7 @@ impl Collector for Broker {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         self.encode_node(&mut encoder)?;
         self.encode_groups(&mut encoder)?;
+        self.encode_transactions(&mut encoder)?;
         self.encode_topics(&mut encoder)
     }
 }
@@ -138,6 +141,29 @@ impl Broker {
         family(encoder, "group_offsets_pulled_back", Counter, "Committed offsets truncated after a loss.", truncated)
     }
 
+    fn encode_transactions(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
+        let shards = self.0.transactions.shards.iter().filter(|(group, _)| !group.is_system());
+        let stats: Vec<_> = shards.map(|(group, shard)| (of_group(*group), *shard.stats.lock())).collect();
+        let of =
+            |value: fn(&TransactionStats) -> u64| stats.iter().map(move |(labels, of)| (labels.clone(), value(of)));
+        family(
+            encoder,
+            "kafka_transactions_open",
+            Gauge,
+            "Kafka transactions that are not complete.",
+            of(|of| of.open),
+        )?;
+        family(encoder, "kafka_transaction_commits", Counter, "Committed Kafka transactions.", of(|of| of.commits))?;
+        family(encoder, "kafka_transaction_aborts", Counter, "Aborted Kafka transactions.", of(|of| of.aborts))?;
+        let help = "Age of the oldest Kafka transaction that is not complete.";
+        let mut metric = encoder.encode_descriptor("kafka_transaction_oldest_age_seconds", help, None, Gauge)?;
+        for (labels, of) in &stats {
+            let age_ms = of.oldest.map_or(0, |started| non_negative(now().0.saturating_sub(started.0)));
+            metric.encode_family(labels)?.encode_gauge(&Duration::from_millis(age_ms).as_secs_f64())?;
+        }
+        Ok(())
+    }
+
     fn encode_topics(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
         let catalog = self.0.metadata.catalog();
         let led: Vec<_> = self.led_partitions(&catalog).collect();
@@ -145,6 +171,13 @@ impl Broker {
         family(encoder, "partition_high_watermark", Gauge, "First offset that consumers may not see yet.", visible)?;
         let log_ends = led.iter().map(|(topic, at, ends)| (of_partition(topic, at), non_negative(ends.1.0)));
         family(encoder, "partition_log_end_offset", Gauge, "Next offset to be assigned.", log_ends)?;
+        let unstable = led.iter().filter_map(|(topic, at, (high_watermark, _))| {
+            let replica = self.0.replicas.get(*topic.row.partitions.get(at.partition as usize)?).ok()?;
+            let last_stable_offset = replica.last_stable_offset(*at, *high_watermark).ok()?;
+            Some((of_partition(topic, at), non_negative(high_watermark.0 - last_stable_offset.0)))
+        });
+        let help = "Offsets from the last stable offset to the high watermark.";
+        family(encoder, "partition_last_stable_offset_lag", Gauge, help, unstable)?;
 
         let (mut records, mut bytes, mut ages) = (Vec::new(), Vec::new(), Vec::new());
         for topic in catalog.topics() {

@@ -6,3 +6,4 @@ pub(crate) mod exposure;
 pub(crate) mod message_api;
 pub(crate) mod metrics;
 pub(crate) mod start;
+mod transaction_api;

@@ -28,6 +28,9 @@ use crate::replica::manager::ReplicaManager;
 use crate::replica::sequencer::{self, SequencerQueues};
 use crate::replica::store::{Factory, RocksStore, StateSink, StateStore};
 use crate::replica::{Replica, scrubber};
+use crate::transaction::shard::Shard;
+use crate::transaction::writes::ProduceOrder;
+use crate::transaction::{self, TransactionService};
 
 /// The components that exist before the replicas are open.
 struct Parts {
@@ -128,6 +131,7 @@ impl Broker {
             |replica: &Arc<Replica>| Coordinator::start(replica.clone(), config.clone(), replicas.cluster.tasks());
         let shards = Arc::new(replicas.all().map(|replica| (replica.id(), start(replica))).collect());
         let groups = GroupCoordinator { replicas: replicas.clone(), metadata: metadata.clone(), shards };
+        let transactions = start_transactions(&settings, &controller, &partitions, &groups);
         let deferred = DeferredService {
             replicas: replicas.clone(),
             metadata: metadata.clone(),
@@ -144,7 +148,8 @@ impl Broker {
             traces: Arc::new(traces),
             settings: settings.clone(),
         };
-        let services = Services { settings, replicas, metadata, controller, partitions, groups, deferred, pop };
+        let services =
+            Services { settings, replicas, metadata, controller, partitions, groups, transactions, deferred, pop };
         for input in inputs {
             spawn_replica_tasks(&services, input);
         }
@@ -159,6 +164,42 @@ impl Broker {
         }
         Self(Arc::new(services))
     }
+}
+
+/// Creates the transaction service and starts its tasks.
+fn start_transactions(
+    settings: &Arc<Settings>,
+    controller: &Controller,
+    partitions: &PartitionService,
+    groups: &GroupCoordinator,
+) -> Arc<TransactionService> {
+    let PartitionService { replicas, metadata } = partitions.clone();
+    let (mut shards, mut queues) = (BTreeMap::new(), Vec::new());
+    for replica in replicas.all() {
+        let (shard, queue) = Shard::new(replica.clone());
+        shards.insert(replica.id(), shard);
+        queues.push((replica.id(), queue));
+    }
+    let service = Arc::new(TransactionService {
+        settings: settings.clone(),
+        replicas,
+        metadata,
+        controller: controller.clone(),
+        partitions: partitions.clone(),
+        groups: groups.clone(),
+        shards,
+        produce_order: ProduceOrder::default(),
+    });
+    let cluster = &service.replicas.cluster;
+    cluster.tasks().spawn("transaction-calls", None, transaction::calls::serve(service.clone(), cluster.calls()));
+    for (id, queue) in queues {
+        cluster.tasks().spawn(
+            "transaction-coordinator",
+            Some(id),
+            transaction::driver::run(service.clone(), id, queue),
+        );
+    }
+    service
 }
 
 /// Starts the tasks of one broker group.

@@ -1,10 +1,10 @@
 //! Inspection of local replicas: disk usage and idempotent producers.
 
 use duolog_state::reader;
-use duolog_types::TopicPartition;
+use duolog_state::rows::ProducerRow;
+use duolog_types::{TimestampMs, TopicPartition};
 
 use crate::api::{EpochCheck, ItemResult, LogDirView, PartitionSize, ProducerView, TopicRef};
-use crate::error::BrokerError;
 use crate::partition::PartitionService;
 use crate::partition::fetch::serve;
 use crate::replica::storage;
@@ -45,9 +45,13 @@ pub(crate) async fn producers(
     let replica = service.replicas.get(location.group)?;
     serve(&location, &replica, EpochCheck::default()).await?;
     let rows = reader::producers(&*replica.tables(), location.partition).map_err(storage)?;
-    let view = |(id, row): (_, duolog_state::rows::ProducerRow)| {
-        let last = row.batches.last().ok_or_else(|| BrokerError::Storage(format!("producer {id:?} has no batch")))?;
-        Ok(ProducerView { id, epoch: row.epoch, last_sequence: last.last_sequence, last_timestamp: last.max_timestamp })
+    let view = |(id, row): (_, ProducerRow)| ProducerView {
+        id,
+        epoch: row.epoch,
+        last_sequence: row.last_sequence(),
+        last_timestamp: row.last_write().map_or(TimestampMs(-1), |(_, timestamp)| timestamp),
+        coordinator_epoch: row.last_marker.map(|marker| marker.coordinator_epoch),
+        transaction_start: row.transaction_start,
     };
-    rows.into_iter().map(view).collect()
+    Ok(rows.into_iter().map(view).collect())
 }

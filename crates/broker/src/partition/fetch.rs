@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use duolog_record::BatchView;
 use duolog_state::reader;
-use duolog_types::{BrokerGroupId, LeaderEpoch, Offset, Term, TimestampMs, TopicPartition};
+use duolog_types::{BrokerGroupId, IsolationLevel, LeaderEpoch, Offset, Term, TimestampMs, TopicPartition};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::api::{EpochCheck, EpochEnd, Fetch, FetchPartition, Fetched, ItemResult};
+use crate::api::{AbortedTransaction, EpochCheck, EpochEnd, Fetch, FetchPartition, Fetched, ItemResult};
 use crate::error::BrokerError;
 use crate::metadata::image::PartitionLocation;
 use crate::partition::PartitionService;
@@ -105,7 +106,9 @@ async fn collect(
                 // The first batch of the response is always returned, so that a consumer never gets stuck.
                 let read = match serve_by(location, replica, wanted.epoch, parked_until).await {
                     Ok(served) => {
-                        let read = || read_partition(location, replica, wanted, &served, (limit, total == 0));
+                        let read = || {
+                            read_partition(location, replica, (wanted, fetch.isolation), &served, (limit, total == 0))
+                        };
                         disk_read::from_offset(replica, location.partition, wanted.fetch_offset, read).await
                     }
                     Err(error) => Err(error),
@@ -131,6 +134,8 @@ async fn collect(
 /// A partition that this node serves now.
 pub(crate) struct Served {
     pub(crate) term: Term,
+    /// See [`Replica::last_stable_offset`].
+    pub(crate) last_stable_offset: Offset,
     pub(crate) high_watermark: Offset,
     pub(crate) log_end: Offset,
 }
@@ -157,7 +162,8 @@ async fn serve_by(
         _ => {
             // The catalog has the partition, but the hosting group has not applied it yet.
             let (high_watermark, log_end) = replica.ends(location.partition)?.ok_or(BrokerError::LeaderNotAvailable)?;
-            Ok(Served { term, high_watermark, log_end })
+            let last_stable_offset = replica.last_stable_offset(location.partition, high_watermark)?;
+            Ok(Served { term, last_stable_offset, high_watermark, log_end })
         }
     }
 }
@@ -166,8 +172,8 @@ async fn serve_by(
 fn read_partition(
     location: &PartitionLocation,
     replica: &Replica,
-    wanted: &FetchPartition,
-    &Served { term, high_watermark, log_end }: &Served,
+    (wanted, isolation): (&FetchPartition, IsolationLevel),
+    &Served { term, last_stable_offset, high_watermark, log_end }: &Served,
     (bytes_max, first): (usize, bool),
 ) -> ItemResult<(Fetched, bool)> {
     let partition = location.partition;
@@ -175,10 +181,9 @@ fn read_partition(
     let log_start = reader::log_start(&*tables, partition).map_err(storage)?;
     let mut fetched = Fetched {
         high_watermark,
-        last_stable_offset: high_watermark,
+        last_stable_offset: last_stable_offset.max(log_start),
         log_start_offset: log_start,
-        diverging: None,
-        records: Vec::new(),
+        ..Fetched::default()
     };
     if let Some(epoch) = wanted.last_fetched_epoch {
         fetched.diverging = diverging(replica, partition, term, log_end, epoch, wanted.fetch_offset)?;
@@ -194,11 +199,18 @@ fn read_partition(
         Err(BrokerError::OffsetOutOfRange { found, start, end_inclusive })
     };
     check_range(log_start)?;
-    if wanted.fetch_offset >= high_watermark {
+    let end = match isolation {
+        IsolationLevel::ReadUncommitted => high_watermark,
+        IsolationLevel::ReadCommitted => last_stable_offset,
+    };
+    if wanted.fetch_offset >= end {
         return Ok((fetched, false));
     }
     let amount = Amount { bytes_max, batches_max: BATCHES_MAX, at_least_one: first };
-    let read = read_batches(replica, partition, (wanted.fetch_offset, high_watermark), amount);
+    let read = read_batches(replica, partition, (wanted.fetch_offset, end), amount);
+    if let (IsolationLevel::ReadCommitted, Ok(read)) = (isolation, &read) {
+        fetched.aborted = aborted_in(replica, partition, wanted.fetch_offset, &read.records)?;
+    }
     // The log start never decreases, and it moves in the same write that deletes rows. If it has not passed the fetch offset by now,
     // no row was deleted under the read. Otherwise the read may have skipped records, or failed on a deleted file.
     fetched.log_start_offset = reader::log_start(&*tables, partition).map_err(storage)?;
@@ -206,6 +218,20 @@ fn read_partition(
     let Batches { records, is_cut } = read?;
     fetched.records = records;
     Ok((fetched, is_cut))
+}
+
+/// The aborted transactions among batches that were read from `offset` on, below the last stable offset. The state is
+/// read only if a batch is transactional.
+pub(crate) fn aborted_in(
+    replica: &Replica,
+    partition: TopicPartition,
+    offset: Offset,
+    batches: &[Bytes],
+) -> ItemResult<Vec<AbortedTransaction>> {
+    let mut views = batches.iter().filter_map(|batch| BatchView::parse(batch).ok());
+    let Some(last) = views.rfind(BatchView::is_transactional) else { return Ok(Vec::new()) };
+    let end = last.base_offset().plus(i64::from(last.record_count()));
+    reader::aborted_transactions(&*replica.tables(), partition, offset..end).map_err(storage)
 }
 
 /// Whether the epoch of the client's last record ended before that record in this log (KIP-595).
@@ -241,18 +267,18 @@ pub(crate) struct Batches {
     pub(crate) is_cut: bool,
 }
 
-/// Batches from the one that holds `offset`, below the high watermark.
+/// Batches from the one that holds `offset`, below `limit`, which is at most the high watermark.
 pub(crate) fn read_batches(
     replica: &Replica,
     partition: TopicPartition,
-    (offset, high_watermark): (Offset, Offset),
+    (offset, limit): (Offset, Offset),
     amount: Amount,
 ) -> ItemResult<Batches> {
     let mut read = Batches::default();
     let (mut next, mut total) = (offset, 0_usize);
-    while next < high_watermark && read.records.len() < amount.batches_max {
+    while next < limit && read.records.len() < amount.batches_max {
         let batches_max = amount.batches_max - read.records.len();
-        let (batches, end) = match locate(replica, partition, (next, high_watermark), batches_max) {
+        let (batches, end) = match locate(replica, partition, (next, limit), batches_max) {
             Ok(located) => located,
             Err(_) if !read.records.is_empty() => return Ok(read),
             Err(error) => return Err(error),
@@ -276,7 +302,7 @@ pub(crate) fn read_batches(
         }
         next = end;
     }
-    read.is_cut = next < high_watermark;
+    read.is_cut = next < limit;
     Ok(read)
 }
 
@@ -285,17 +311,18 @@ pub(crate) fn read_batches(
 fn locate(
     replica: &Replica,
     partition: TopicPartition,
-    (offset, high_watermark): (Offset, Offset),
+    (offset, limit): (Offset, Offset),
     batches_max: usize,
 ) -> ItemResult<(Vec<StoredBatch>, Offset)> {
-    let (term, tail) = visible_tail(replica, partition, offset, batches_max)?;
+    let (term, mut tail) = visible_tail(replica, partition, offset, batches_max)?;
+    tail.retain(|batch| batch.end_offset <= limit);
     if tail.first().is_some_and(|batch| batch.base_offset <= offset) {
         let end = tail.last().map_or(offset, |batch| batch.end_offset);
         return Ok((tail.iter().map(|batch| of_tail(term, batch)).collect(), end));
     }
     let mut rows =
         reader::scan_batches(&*replica.tables(), partition, offset, batches_max.min(ROWS_MAX)).map_err(storage)?;
-    rows.retain(|batch| batch.end_offset() <= high_watermark);
+    rows.retain(|batch| batch.end_offset() <= limit);
     let end = rows.last().map_or(offset, reader::Batch::end_offset);
     Ok((rows.iter().map(of_queue).collect(), end))
 }

@@ -28,7 +28,7 @@ pub(crate) async fn list_offset(
 ) -> ItemResult<FoundOffset> {
     let location = service.metadata.locate(&topic, partition)?;
     let replica = service.replicas.get(location.group)?;
-    let Served { term, high_watermark, .. } = serve(&location, &replica, epoch).await?;
+    let Served { term, last_stable_offset, high_watermark, .. } = serve(&location, &replica, epoch).await?;
     let tp = location.partition;
     let tables = replica.tables();
     let epoch_at = |offset: Offset| -> ItemResult<Option<LeaderEpoch>> {
@@ -50,6 +50,11 @@ pub(crate) async fn list_offset(
         }
         OffsetQuery::Latest => Ok(FoundOffset {
             offset: high_watermark,
+            timestamp: TimestampMs(-1),
+            leader_epoch: Some(term.leader_epoch()),
+        }),
+        OffsetQuery::LastStable => Ok(FoundOffset {
+            offset: last_stable_offset.max(reader::log_start(&*tables, tp).map_err(storage)?),
             timestamp: TimestampMs(-1),
             leader_epoch: Some(term.leader_epoch()),
         }),

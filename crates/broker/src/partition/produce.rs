@@ -4,12 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_coordinator::sequencer::{Item, ProduceItem};
+use duolog_coordinator::sequencer::{Item, ProduceItem, TransactionalWrite};
 use duolog_record::entry::{Deferred, DeferredReason};
 use duolog_record::{RecordBatch, ValidationRules, validate_produced};
 use duolog_replication::DiskState;
 use duolog_state::reader;
-use duolog_types::{FlushPolicy, LogIndex, Offset, ReplicationMode, Term, TimestampType};
+use duolog_types::{
+    Durability, FlushPolicy, LogIndex, Offset, ProducerId, ReplicationMode, Term, TimestampType, TransactionError,
+};
 use futures_util::future::join_all;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -61,7 +63,7 @@ pub(crate) async fn produce_own(
 
 /// The source of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Origin {
+pub(crate) enum Origin {
     /// A client. The topic's size and timestamp limits apply, and records may be delayed.
     Producer,
     /// The broker itself.
@@ -69,7 +71,7 @@ enum Origin {
 }
 
 /// A partition's batch that was submitted to the sequencer.
-struct PendingBatch {
+pub(crate) struct PendingBatch {
     replica: Arc<Replica>,
     /// One per batch, or one per record if the batch was split.
     responses: Vec<PendingResponse>,
@@ -79,36 +81,76 @@ struct PendingBatch {
     timeout: Duration,
 }
 
+/// A partition's batch that this node can accept.
+pub(crate) struct ValidBatch {
+    pub(crate) location: PartitionLocation,
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) batch: RecordBatch,
+    /// Its records, if any of them is delayed.
+    split: Option<Vec<Part>>,
+}
+
 fn begin(service: &PartitionService, wanted: ProducePartition, acks: Acks, origin: Origin) -> ItemResult<PendingBatch> {
-    let location = service.metadata.locate(&wanted.topic, wanted.partition)?;
-    let (replica, config) = (service.replicas.get(location.group)?, &location.topic.row.config);
-    let rules = match origin {
-        Origin::Producer => kafka_rules(config, now()),
-        Origin::Broker => ValidationRules::default(),
-    };
-    let batch = validate_batch(service, &replica, wanted.records, &rules)?;
-    let log_start = reader::log_start(&*replica.tables(), location.partition).map_err(storage)?;
-    let split = match origin {
-        Origin::Producer => split(&batch, config, now())?,
-        Origin::Broker => None,
-    };
-    // As in Kafka, the timeout bounds only the wait for other replicas.
-    let (extra_replicas, timeout) = match acks {
-        Acks::All { timeout_ms } if replica.group().voter_count() > 1 => {
-            let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0).max(1));
-            (ExtraReplicas::required(service, &location, &replica)?, timeout)
+    ValidBatch::new(service, wanted, origin)?.submit(service, acks, None)
+}
+
+impl ValidBatch {
+    pub(crate) fn new(service: &PartitionService, wanted: ProducePartition, origin: Origin) -> ItemResult<Self> {
+        let location = service.metadata.locate(&wanted.topic, wanted.partition)?;
+        let (replica, config) = (service.replicas.get(location.group)?, &location.topic.row.config);
+        let rules = match origin {
+            Origin::Producer => kafka_rules(config, now()),
+            Origin::Broker => ValidationRules::default(),
+        };
+        let batch = validate_batch(service, &replica, wanted.records, &rules)?;
+        let split = match origin {
+            Origin::Producer => split(&batch, config, now())?,
+            Origin::Broker => None,
+        };
+        if batch.view().is_transactional() {
+            let invalid = |reason: &str| Err(BrokerError::InvalidRecord(reason.to_owned()));
+            if batch.view().producer_id() < ProducerId(0) {
+                return invalid("a transactional batch needs a producer id");
+            }
+            // A delayed record has no offset yet, so an abort would not cover it.
+            if split.is_some() {
+                return invalid("a record of a transaction cannot be delayed: send it outside of the transaction");
+            }
         }
-        Acks::All { .. } | Acks::Leader => (ExtraReplicas::NONE, WAIT_MAX),
-    };
-    let is_split = split.is_some();
-    let parts = split.unwrap_or_else(|| vec![Part { batch, deferred: None, split_position: None }]);
-    let responses =
-        parts.into_iter().map(|part| submit_batch(&location, &replica, part, acks)).collect::<ItemResult<_>>()?;
-    Ok(PendingBatch { replica, responses, is_split, log_start, extra_replicas, timeout })
+        Ok(Self { location, replica, batch, split })
+    }
+
+    /// Submits the batch to the sequencer. A transactional batch needs its `transaction`.
+    pub(crate) fn submit(
+        self,
+        service: &PartitionService,
+        acks: Acks,
+        transaction: Option<TransactionalWrite>,
+    ) -> ItemResult<PendingBatch> {
+        let Self { location, replica, batch, split } = self;
+        if batch.view().is_transactional() && transaction.is_none() {
+            return Err(TransactionError::MissingTransactionalId.into());
+        }
+        let log_start = reader::log_start(&*replica.tables(), location.partition).map_err(storage)?;
+        // As in Kafka, the timeout bounds only the wait for other replicas.
+        let (extra_replicas, timeout) = match acks {
+            Acks::All { timeout_ms } if replica.group().voter_count() > 1 => {
+                let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0).max(1));
+                (ExtraReplicas::required(service, &location, &replica)?, timeout)
+            }
+            Acks::All { .. } | Acks::Leader => (ExtraReplicas::NONE, WAIT_MAX),
+        };
+        let is_split = split.is_some();
+        let parts = split.unwrap_or_else(|| vec![Part { batch, deferred: None, split_position: None }]);
+        let submit = |part| submit_batch(&location, &replica, part, acks, transaction);
+        let responses = parts.into_iter().map(submit).collect::<ItemResult<_>>()?;
+        Ok(PendingBatch { replica, responses, is_split, log_start, extra_replicas, timeout })
+    }
 }
 
 impl PendingBatch {
-    async fn finish(self, began: Instant) -> ItemResult<Produced> {
+    /// Waits for the ack point. `began` is the start of the request's timeout.
+    pub(crate) async fn finish(self, began: Instant) -> ItemResult<Produced> {
         let deadline = began + self.timeout;
         // Records with different delivery times have no common offset. Clients count up from the base offset (only
         // Java's understands −1), so it is low enough that all results stay negative.
@@ -201,11 +243,7 @@ pub(crate) fn validate_batch(
             replica.id()
         )));
     }
-    let batch = validate_produced(records, rules).map_err(batch_error)?;
-    if batch.view().is_transactional() {
-        return Err(BrokerError::Unsupported("transactions are not supported yet".to_owned()));
-    }
-    Ok(batch)
+    validate_produced(records, rules).map_err(batch_error)
 }
 
 /// Submits a validated batch to the sequencer.
@@ -214,10 +252,14 @@ pub(crate) fn submit_batch(
     replica: &Replica,
     part: Part,
     acks: Acks,
+    transaction: Option<TransactionalWrite>,
 ) -> ItemResult<PendingResponse> {
     let (Part { batch, deferred, split_position }, config, arrival) = (part, &location.topic.row.config, now());
-    let (mut durability, flush) = location.durability();
-    if acks == Acks::Leader && location.is_settled && config.acks_select_replication() {
+    let (mut durability, mut flush) = location.durability();
+    if transaction.is_some() {
+        // Otherwise an acknowledged batch could be lost while the rest of its transaction commits.
+        (durability, flush) = (Durability::SYNC_SYNC, FlushPolicy::Now);
+    } else if acks == Acks::Leader && location.is_settled && config.acks_select_replication() {
         durability.replication = ReplicationMode::Async;
     }
     let size_bytes = batch.size_bytes();
@@ -227,6 +269,7 @@ pub(crate) fn submit_batch(
         batch,
         deferred,
         split_position,
+        transaction,
         arrival,
         durability,
         allows_sequence_gap: config.durability().replication == ReplicationMode::Async,

@@ -3,7 +3,7 @@
 //!
 //! As in Kafka, a producer's age is measured from the greatest timestamp of its last batch. Copied old records make
 //! that unreliable, so a producer must also have been idle since the previous scan, which is longer than a client
-//! retries a batch. An expired producer may resume with any sequence.
+//! retries a batch. An expired producer may resume with any sequence. A producer with an open transaction never expires.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -82,9 +82,8 @@ fn expired(
     now: TimestampMs,
     expiration_ms: i64,
 ) -> Option<(ProducerId, (Offset, i32))> {
-    let last = row.batches.last()?;
-    let age_ms = now.0.saturating_sub(last.max_timestamp.0);
-    (age_ms >= expiration_ms).then_some((id, (last.base_offset, last.last_sequence)))
+    let (offset, timestamp) = row.last_write().filter(|_| row.transaction_start.is_none())?;
+    (now.0.saturating_sub(timestamp.0) >= expiration_ms).then_some((id, (offset, row.last_sequence())))
 }
 
 async fn propose(replica: &Replica, commands: Vec<Command>) {

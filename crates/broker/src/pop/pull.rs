@@ -31,12 +31,12 @@ pub(crate) async fn pull(service: &PopService, pull: Pull) -> ItemResult<Pulled>
         let served = serve(&location, &replica, EpochCheck::default()).await?;
         check_range(&replica, location.partition, next_offset, served.high_watermark)?;
         let at = Pull { offset: next_offset, ..pull.clone() };
-        let read = || read(&replica, &location, &at, served.high_watermark, &filter);
+        let read = || read(&replica, &location, &at, served.last_stable_offset, &filter);
         let pulled = disk_read::from_offset(&replica, location.partition, next_offset, read).await?;
         if !pulled.records.is_empty() || Instant::now() >= deadline {
             return Ok(pulled);
         }
-        let is_at_end = pulled.next_offset >= served.high_watermark || pulled.next_offset == next_offset;
+        let is_at_end = pulled.next_offset >= served.last_stable_offset || pulled.next_offset == next_offset;
         next_offset = pulled.next_offset;
         if is_at_end {
             // The loop handles both a wakeup and a timeout.
@@ -59,17 +59,17 @@ fn read(
     replica: &Replica,
     location: &PartitionLocation,
     pull: &Pull,
-    high_watermark: Offset,
+    stable_end: Offset,
     filter: &Compiled,
 ) -> ItemResult<Pulled> {
     let partition = location.partition;
     let count_max = usize::try_from(pull.count_max).unwrap_or(1).max(1);
     let mut pulled = Pulled { partition, records: Vec::new(), next_offset: pull.offset };
     let (mut scanned, mut held_bytes) = (0, 0);
-    while pulled.next_offset < high_watermark && scanned < SCAN_BYTES_MAX && held_bytes < DECOMPRESSED_BYTES_MAX {
+    while pulled.next_offset < stable_end && scanned < SCAN_BYTES_MAX && held_bytes < DECOMPRESSED_BYTES_MAX {
         let wanted = (filter, count_max - pulled.records.len());
         let from = pulled.next_offset;
-        let (reached, found) = match read::wanted(replica, partition, (from, high_watermark), wanted) {
+        let (reached, found) = match read::wanted(replica, partition, (from, stable_end), wanted) {
             Ok(found) => found,
             Err(error) if pulled.records.is_empty() => return Err(error),
             // Return the records before the corruption.

@@ -1,5 +1,7 @@
 //! Reads the records that a delivery needs.
 //!
+//! RocketMQ consumers read committed: a read stops at the last stable offset, and skips aborted Kafka transactions and markers.
+//!
 //! A record that decompresses to more than any client could receive is skipped, logged and counted. A batch that the disk corrupted
 //! fails its checksum, and that is an error.
 
@@ -13,7 +15,7 @@ use super::filter::Compiled;
 use crate::api::ItemResult;
 use crate::api::properties::{CHECK_TIMES, is_transactional, message_group};
 use crate::error::BrokerError;
-use crate::partition::fetch::{Amount, read_batches};
+use crate::partition::fetch::{Amount, aborted_in, read_batches};
 use crate::replica::{Replica, storage};
 
 /// Bytes per read.
@@ -33,31 +35,31 @@ const SHARED_BYTES_MAX: usize = READ_BYTES;
 /// Maximum decompressed size of a record.
 const RECORD_BYTES_MAX: usize = 64 << 20;
 
-/// Skips batches that the filter excludes, then reads below the high watermark for a caller that needs `room` records.
+/// Skips batches that the filter excludes, then reads below the last stable offset for a caller that needs `room` records.
 /// Returns the offset reached and the records there.
 pub(super) fn wanted(
     replica: &Replica,
     partition: TopicPartition,
-    (offset, high_watermark): (Offset, Offset),
+    (offset, stable_end): (Offset, Offset),
     (filter, capacity): (&Compiled, usize),
 ) -> ItemResult<(Offset, Vec<Record>)> {
-    let reached = wanted_from(replica, partition, (offset, high_watermark), filter)?;
-    if reached >= high_watermark {
+    let reached = wanted_from(replica, partition, (offset, stable_end), filter)?;
+    if reached >= stable_end {
         return Ok((reached, Vec::new()));
     }
     let batches_min = if matches!(filter, Compiled::All) { BATCHES_MIN } else { BATCHES_MIN_FILTERED };
-    let found = from(replica, partition, (reached, high_watermark), (high_watermark, capacity.max(batches_min)))?;
+    let found = from(replica, partition, (reached, stable_end), (stable_end, capacity.max(batches_min)))?;
     // If no batch has records, continue after them.
     let reached = if found.records.is_empty() { found.end } else { reached };
     Ok((reached, found.records))
 }
 
-/// The offset of the first batch that may match the filter, from `offset` up to the high watermark. Uses the tags in
+/// The offset of the first batch that may match the filter, from `offset` up to the last stable offset. Uses the tags in
 /// the consume queue and reads no batch.
 fn wanted_from(
     replica: &Replica,
     partition: TopicPartition,
-    (offset, high_watermark): (Offset, Offset),
+    (offset, stable_end): (Offset, Offset),
     filter: &Compiled,
 ) -> ItemResult<Offset> {
     if !matches!(filter, Compiled::Tags(..)) {
@@ -65,7 +67,7 @@ fn wanted_from(
     }
     let mut reached = offset;
     for batch in reader::scan_batches(&*replica.tables(), partition, offset, ROWS).map_err(storage)? {
-        if batch.end_offset() > high_watermark || filter.may_want(batch.row.filter.tags) {
+        if batch.end_offset() > stable_end || filter.may_want(batch.row.filter.tags) {
             break;
         }
         reached = batch.end_offset();
@@ -80,7 +82,7 @@ struct Found {
     end: Offset,
 }
 
-/// The records from `offset` on and before `end`, of `batches_max` batches at most, below the high watermark.
+/// The records from `offset` on and before `end`, of `batches_max` batches at most, below the last stable offset.
 fn from(
     replica: &Replica,
     partition: TopicPartition,
@@ -90,13 +92,21 @@ fn from(
     let (offset, _) = range;
     let amount = Amount { bytes_max: READ_BYTES, batches_max, at_least_one: true };
     let mut found = Found { records: Vec::new(), end: offset };
-    let mut decoded_bytes = 0;
-    for bytes in read_batches(replica, partition, range, amount)?.records {
+    let (mut decoded_bytes, mut has_transactions) = (0, false);
+    let batches = read_batches(replica, partition, range, amount)?.records;
+    let aborted = aborted_in(replica, partition, offset, &batches)?;
+    for bytes in batches {
         if decoded_bytes > DECOMPRESSED_BYTES_MAX {
             break;
         }
         let batch = RecordBatch::parse(bytes).map_err(storage)?;
         found.end = found.end.max(batch.end_offset());
+        has_transactions |= batch.view().is_transactional();
+        let (producer_id, base_offset) = (batch.view().producer_id(), batch.view().base_offset());
+        let mut of_producer = aborted.iter().filter(|transaction| transaction.producer_id == producer_id);
+        if of_producer.any(|transaction| (transaction.first_offset..transaction.marker_offset).contains(&base_offset)) {
+            continue;
+        }
         let mut skipped_bytes = 0;
         let skip = |index, size_bytes| {
             skipped_bytes += size_bytes;
@@ -107,6 +117,11 @@ fn from(
         let (mut records, bytes) = decode_records(&batch, (offset, end), skip).map_err(storage)?;
         decoded_bytes += bytes + skipped_bytes;
         found.records.append(&mut records);
+    }
+    // The outcomes of transactions are deleted with their records, which may have happened after those were read.
+    if has_transactions {
+        let log_start = reader::log_start(&*replica.tables(), partition).map_err(storage)?;
+        found.records.retain(|record| record.offset >= log_start);
     }
     for record in found.records.iter_mut().filter(|record| is_transactional(record)) {
         add_check_times(replica, partition, record)?;
@@ -133,17 +148,17 @@ pub(super) fn size_bytes(record: &Record) -> usize {
     size_of::<Record>() + length(&record.key) + length(&record.value) + headers.sum::<usize>()
 }
 
-/// Reads one record; `None` if it was deleted. Fails at or beyond the high watermark, where it may still appear.
+/// Reads one record; `None` if it was deleted. Fails at or beyond the last stable offset, where it may still appear.
 pub(super) fn at(
     replica: &Replica,
     partition: TopicPartition,
     offset: Offset,
-    high_watermark: Offset,
+    stable_end: Offset,
 ) -> ItemResult<Option<Record>> {
-    if offset >= high_watermark {
+    if offset >= stable_end {
         return Err(BrokerError::LeaderNotAvailable);
     }
-    let found = from(replica, partition, (offset, high_watermark), (Offset(offset.0 + 1), 1))?;
+    let found = from(replica, partition, (offset, stable_end), (Offset(offset.0 + 1), 1))?;
     let mut record = found.records.into_iter().next();
     record.iter_mut().for_each(detach);
     Ok(record)

@@ -190,9 +190,10 @@ async fn pop_partition(
     queue.is_used = true;
     // Read under the lock: the previous holder may have acquired and released messages that are newer than this poll.
     let (high_watermark, _) = replica.ends(partition)?.ok_or_else(|| replica.not_leader())?;
+    let stable_end = replica.last_stable_offset(partition, high_watermark)?;
     if let Some(again) = previous_delivery(&queue, request) {
-        let first = queue.pop.delivery(again).iter().map(|message| message.offset).min().unwrap_or(high_watermark);
-        let read = || read_again(replica, &queue, partition, high_watermark, again);
+        let first = queue.pop.delivery(again).iter().map(|message| message.offset).min().unwrap_or(stable_end);
+        let read = || read_again(replica, &queue, partition, stable_end, again);
         // Unreadable messages wait out their invisible time, or this consumer would retry forever.
         let messages = disk_read::from_offset(replica, partition, first, read).await.unwrap_or_default();
         if let Some((delivery, messages)) = messages {
@@ -221,12 +222,12 @@ async fn pop_partition(
             pop_request,
             &mut queue,
             (&mut acquisition, &mut found),
-            (log_start, high_watermark, popped),
+            (log_start, stable_end, popped),
         );
         queue.pop.skip_to(log_start);
         // Deliver the readable records; report the error only if there are none.
         let error =
-            fill((located, replica), pop_request, &mut queue, (&mut acquisition, &mut found), (high_watermark, popped))
+            fill((located, replica), pop_request, &mut queue, (&mut acquisition, &mut found), (stable_end, popped))
                 .err();
         (acquisition, error)
     };
@@ -283,7 +284,7 @@ fn read_due(
     pop_request: &PopRequest<'_>,
     queue: &mut Queue,
     (acquisition, found): (&mut Acquisition, &mut Found),
-    (log_start, high_watermark, popped): (Offset, Offset, &mut PopResult),
+    (log_start, stable_end, popped): (Offset, Offset, &mut PopResult),
 ) {
     // In order, so that any excess stays behind the delivered messages.
     let due_again: Vec<Offset> = acquisition.exhausted().chain(acquisition.taken().map(|taken| taken.offset)).collect();
@@ -298,7 +299,7 @@ fn read_due(
             acquisition.release_message(offset);
             continue;
         }
-        match read::at(replica, located.partition, offset, high_watermark) {
+        match read::at(replica, located.partition, offset, stable_end) {
             Ok(Some(record)) if pop_request.filter.wants(&located.topic.row.config, &record) => {
                 popped.held_bytes += read::size_bytes(&record);
                 found.insert(offset, record);
@@ -323,7 +324,7 @@ fn fill(
     pop_request: &PopRequest<'_>,
     queue: &mut Queue,
     (acquisition, found): (&mut Acquisition, &mut Found),
-    (high_watermark, popped): (Offset, &mut PopResult),
+    (stable_end, popped): (Offset, &mut PopResult),
 ) -> ItemResult<()> {
     let mut scanned = 0;
     if queue.pop.deliveries().len() >= DELIVERIES_MAX {
@@ -334,14 +335,14 @@ fn fill(
         // Every record would only be held.
         return Ok(());
     }
-    while acquisition.has_capacity() && queue.pop.cursor() < high_watermark {
+    while acquisition.has_capacity() && queue.pop.cursor() < stable_end {
         if scanned >= SCAN_BYTES_MAX || popped.held_bytes >= DECOMPRESSED_BYTES_MAX {
             popped.has_more = true;
             return Ok(());
         }
         let from = queue.pop.cursor();
         let wanted = (pop_request.filter, acquisition.room());
-        let (reached, records) = read::wanted(replica, located.partition, (from, high_watermark), wanted)?;
+        let (reached, records) = read::wanted(replica, located.partition, (from, stable_end), wanted)?;
         scanned += READ_BYTES + records.len() * pop_request.filter.cost_bytes();
         queue.pop.skip_to(reached);
         for record in records {
@@ -375,13 +376,13 @@ fn read_again(
     replica: &Replica,
     queue: &Queue,
     partition: TopicPartition,
-    high_watermark: Offset,
+    stable_end: Offset,
     before: DeliveryId,
 ) -> ItemResult<Option<(DeliveryId, Vec<DeliveredMessage>)>> {
     let delivery = DeliveryId(rand::random());
     let mut again = Vec::new();
     for message in queue.pop.delivery(before) {
-        if let Some(record) = read::at(replica, partition, message.offset, high_watermark)? {
+        if let Some(record) = read::at(replica, partition, message.offset, stable_end)? {
             let receipt = ReceiptHandle { partition, offset: message.offset, delivery };
             again.push(DeliveredMessage { partition, record, attempt: message.attempts, receipt });
         }

@@ -85,6 +85,7 @@ impl AppendHook {
                     let slots = view.slots().zip(0_u32..);
                     slots.filter(|(_, number)| skipped_slots.binary_search(number).is_err()).map(|(slot, _)| slot)
                 };
+                accepted().for_each(|slot| log.transactions.appended(index, &slot));
                 log.deferred(
                     index,
                     accepted().filter_map(|slot| Some((slot.partition, deferred_exposure(index, &slot, now_ms)?))),
@@ -129,7 +130,7 @@ fn deferred_exposure(index: LogIndex, slot: &Slot, appended_ms: u64) -> Option<E
 /// The batch that the slot adds to its partition; `None` for a deferred batch or a close.
 fn tail_batch(index: LogIndex, slot: &Slot, now_ms: u64) -> Option<TailBatch> {
     let (reference, start, end) = match slot.kind {
-        SlotKind::Batch => (None, slot.start, slot.end),
+        SlotKind::Batch | SlotKind::Marker(_) => (None, slot.start, slot.end),
         SlotKind::Reference(payload) => {
             let reference = TailReference { index: payload.address.index, at: slot.max_timestamp };
             (Some(reference), payload.start, payload.start + payload.size_bytes)

@@ -17,6 +17,8 @@ use duolog_types::{
     AckPoint, Durability, LogIndex, Offset, Term, TimestampMs, TopicId, TopicPartition, VisibilityPoint,
 };
 
+use crate::replica::open_transactions::OpenTransactions;
+
 /// Batches per partition whose entry is remembered. A consumer that lags further is treated as a cold reader.
 const RECENT_MAX: usize = 256;
 
@@ -149,6 +151,7 @@ pub(crate) struct LeaderLog<W> {
     term: Term,
     marks: Watermarks,
     partitions: HashMap<TopicPartition, PartitionTail>,
+    pub(crate) transactions: OpenTransactions,
     /// Uncommitted deferred messages, in order. They have no offsets yet, but can be acknowledged and lost.
     deferred: HashMap<TopicPartition, VecDeque<ExposedBatch>>,
     /// Topics deleted in this term's log. Topic ids are never reused.
@@ -193,6 +196,7 @@ impl<W> LeaderLog<W> {
             term,
             marks: Watermarks { term: term.0, ..Watermarks::default() },
             partitions: HashMap::new(),
+            transactions: OpenTransactions::default(),
             deferred: HashMap::new(),
             deleted: HashSet::new(),
             uncommitted: VecDeque::new(),
@@ -326,6 +330,7 @@ impl<W> LeaderLog<W> {
     /// Removes a deleted partition.
     pub(crate) fn remove_partition(&mut self, partition: TopicPartition) {
         self.partitions.remove(&partition);
+        self.transactions.remove(partition);
         self.deferred.remove(&partition);
     }
 

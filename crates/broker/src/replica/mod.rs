@@ -4,6 +4,7 @@ pub(crate) mod append_hook;
 pub(crate) mod disk_read;
 pub(crate) mod leader_log;
 pub(crate) mod manager;
+pub(crate) mod open_transactions;
 pub(crate) mod purgatory;
 pub(crate) mod read;
 pub(crate) mod scrubber;
@@ -29,6 +30,7 @@ use tokio::sync::{oneshot, watch};
 use crate::api::{AckLease, ItemResult};
 use crate::error::BrokerError;
 use crate::replica::leader_log::LeaderLog;
+use crate::replica::open_transactions::OpenTransactions;
 use crate::replica::purgatory::FetchPurgatory;
 use crate::replica::sequencer::{SequencerEvent, SequencerHandle, SequencerQueues};
 use crate::replica::store::{StateReader, StateSink};
@@ -202,7 +204,12 @@ impl Replica {
         if leader.as_ref().is_some_and(|log| log.term() == term) {
             return;
         }
-        *leader = Some(LeaderLog::new(term));
+        let mut log = LeaderLog::new(term);
+        match reader::all_open_transactions(&*self.tables()) {
+            Ok(open) => log.transactions = OpenTransactions::new(open),
+            Err(error) => return self.fail(format!("the state of broker group {} cannot be read: {error}", self.id)),
+        }
+        *leader = Some(log);
         drop(leader);
         self.listeners.iter().for_each(|listener| listener.term_started());
         self.serving.send_replace(Some(term));
@@ -270,6 +277,26 @@ impl Replica {
             log.learn(partition, end);
         }
         Ok(end.map(|end| (end, end)))
+    }
+
+    /// The last stable offset of a partition that this node serves, for a high watermark that was read earlier. It is
+    /// below the log start offset if records of an open transaction were deleted.
+    pub(crate) fn last_stable_offset(&self, partition: TopicPartition, high_watermark: Offset) -> ItemResult<Offset> {
+        let leader = self.leader.lock();
+        let log = leader.as_ref().ok_or_else(|| self.not_leader())?;
+        Ok(log.transactions.first_offset(partition).map_or(high_watermark, |first| first.min(high_watermark)))
+    }
+
+    /// The term in which this node serves as a coordinator now.
+    ///
+    /// # Errors
+    /// `CoordinatorLoading`, `NotCoordinator`.
+    pub(crate) async fn coordinator_term(&self) -> ItemResult<Term> {
+        match self.served_term(tokio::time::Instant::now() + PARK_MAX).await {
+            Ok(term) if self.group().lease_is_valid(term) => Ok(term),
+            Err(_) if self.leadership().is_self => Err(BrokerError::CoordinatorLoading),
+            Ok(_) | Err(_) => Err(BrokerError::NotCoordinator),
+        }
     }
 
     /// The partitions that this replica hosts.
@@ -422,11 +449,16 @@ impl StateSink for Replica {
                 | StateEvent::GroupDeleted { .. } => {}
             }
         }
+        let mut stabilized = Vec::new();
         if let Some(leader) = self.leader.lock().as_mut() {
             leader.applied(index, touched);
+            stabilized = leader.transactions.applied(index);
             for partition in &deleted {
                 leader.remove_partition(*partition);
             }
+        }
+        if !stabilized.is_empty() {
+            self.purgatory.wake(&stabilized);
         }
         if !deleted.is_empty() {
             self.listeners.iter().for_each(|listener| listener.partitions_deleted(&deleted));

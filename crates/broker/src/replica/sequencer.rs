@@ -22,7 +22,7 @@ use duolog_record::entry::EntryHeader;
 use duolog_replication::{Leadership, Proposal, Watermarks, outcome};
 use duolog_state::run::RunBarrier;
 use duolog_state::{EntryKind, Response};
-use duolog_types::{AckPoint, FlushPolicy, LogIndex, Term, TopicPartition};
+use duolog_types::{AckPoint, FlushPolicy, LogIndex, Term, TopicPartition, TransactionError};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -370,6 +370,8 @@ fn rejection_error(replica: &Replica, rejection: ProduceError) -> BrokerError {
             tracing::info!(broker_group = %replica.id(), found, last, "a producer's batch is out of order");
             BrokerError::OutOfOrderSequence { found, last }
         }
+        ProduceError::TransactionEnded => TransactionError::Concurrent.into(),
+        ProduceError::TransactionOpen => TransactionError::InvalidState.into(),
         ProduceError::StaleEpoch { found, current } => {
             BrokerError::InvalidProducerEpoch { found: found.0, current: current.0 }
         }
@@ -384,6 +386,8 @@ fn rejection_error_without_lease(replica: &Replica, rejection: ProduceError) -> 
         | ProduceError::NoSuchDeferred
         | ProduceError::ConflictingEnd
         | ProduceError::OutOfOrderSequence { .. }
+        | ProduceError::TransactionEnded
+        | ProduceError::TransactionOpen
         | ProduceError::StaleEpoch { .. } => replica.not_leader(),
     }
 }

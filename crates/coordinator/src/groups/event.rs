@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use duolog_record::group::{GroupId, InstanceId, MemberId, MemberProtocol};
-use duolog_types::{LeaderEpoch, Offset, TimestampMs, TopicPartition};
+use duolog_types::{LeaderEpoch, Offset, ProducerId, TimestampMs, TopicPartition, TransactionNumber};
 
 /// Identifies a request. The driver chooses it; it is unique among pending requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -95,6 +95,8 @@ pub enum ProposalFailure {
     Unknown,
     /// It does not fit an entry.
     TooLarge,
+    /// It had no effect, because its transaction had ended.
+    TransactionEnded,
 }
 
 /// JoinGroup, any version.
@@ -191,6 +193,8 @@ pub struct OffsetCommitRequest {
     pub commit_timestamp: TimestampMs,
     /// Overrides the broker's retention time for these offsets, in milliseconds.
     pub retention_ms: Option<i64>,
+    /// For TxnOffsetCommit: the transaction that the group was added to.
+    pub transaction: Option<(ProducerId, TransactionNumber)>,
     /// Each partition at most once.
     pub partitions: Vec<PartitionCommit>,
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use duolog_record::group::{GroupId, GroupRecord, InstanceId, MemberId, OffsetCommit};
-use duolog_types::{TimestampMs, TopicPartition};
+use duolog_types::{ProducerId, TimestampMs, TopicPartition, TransactionNumber};
 use serde::{Deserialize, Serialize};
 
 use super::config::GroupConfig;
@@ -38,6 +38,15 @@ pub enum GroupCommand {
     Group(GroupRecord),
     /// Committed offsets.
     Offsets(OffsetCommit),
+    /// Offsets that are committed if their transaction commits.
+    PendingOffsets {
+        /// The transaction's producer.
+        producer_id: ProducerId,
+        /// The transaction.
+        number: TransactionNumber,
+        /// The offsets.
+        commit: OffsetCommit,
+    },
     /// Offsets are deleted.
     DeleteOffsets {
         /// The group.

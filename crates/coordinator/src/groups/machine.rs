@@ -58,7 +58,7 @@ impl GroupMachine {
             GroupCommand::Group(GroupRecord::Tombstone(group)) => {
                 self.durable.remove(group);
             }
-            GroupCommand::Offsets(commit) => {
+            GroupCommand::Offsets(commit) | GroupCommand::PendingOffsets { commit, .. } => {
                 self.durable.entry(commit.group.clone()).or_insert(None);
             }
             // A group without offsets still exists until its tombstone.

@@ -21,12 +21,17 @@ impl Group {
         if let Some(member) = request.member_id.as_ref().and_then(|id| self.members.get_mut(id)) {
             member.renew(context);
         }
+        let transaction = request.transaction;
         let (results, offsets) = split_by_size(request, context.config.offset_metadata_bytes_max);
         if offsets.is_empty() {
             return context.reply(reply_to, ReplyBody::CommitOffsets(Ok(results)));
         }
-        let commit = GroupCommand::Offsets(OffsetCommit { group: self.id.clone(), offsets });
-        context.propose(&self.id, commit, Purpose::Offsets { reply_to, results });
+        let commit = OffsetCommit { group: self.id.clone(), offsets };
+        let command = match transaction {
+            Some((producer_id, number)) => GroupCommand::PendingOffsets { producer_id, number, commit },
+            None => GroupCommand::Offsets(commit),
+        };
+        context.propose(&self.id, command, Purpose::Offsets { reply_to, results });
     }
 
     pub fn delete_offsets(
@@ -72,7 +77,8 @@ impl Group {
             return Ok(());
         }
         if request.generation < 0 && request.member_id.is_none() && request.instance_id.is_none() {
-            return Err(GroupError::UnknownMemberId);
+            // A producer without the consumer's group metadata cannot name a member (before KIP-447).
+            return if request.transaction.is_some() { Ok(()) } else { Err(GroupError::UnknownMemberId) };
         }
         let member = request.member_id.clone().unwrap_or_default();
         self.check_member(&member, request.instance_id.as_ref())?;
@@ -80,7 +86,7 @@ impl Group {
             return Err(GroupError::IllegalGeneration);
         }
         // The member is in the new generation and has released its old partitions, so it must sync first.
-        if self.phase == Phase::CompletingRebalance {
+        if self.phase == Phase::CompletingRebalance && request.transaction.is_none() {
             return Err(GroupError::RebalanceInProgress);
         }
         Ok(())

@@ -56,7 +56,8 @@ impl Group {
 pub(super) fn error_of(reason: ProposalFailure, purpose: &Purpose) -> GroupError {
     match (reason, purpose) {
         (ProposalFailure::NotLeader, _) => GroupError::NotCoordinator,
-        (ProposalFailure::Unknown, _) => GroupError::CoordinatorNotAvailable,
+        // The client retries, and the transaction coordinator then rejects it.
+        (ProposalFailure::Unknown | ProposalFailure::TransactionEnded, _) => GroupError::CoordinatorNotAvailable,
         (ProposalFailure::TooLarge, Purpose::Offsets { .. } | Purpose::DeleteOffsets { .. }) => {
             GroupError::InvalidCommitOffsetSize
         }

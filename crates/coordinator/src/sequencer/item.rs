@@ -1,8 +1,13 @@
 //! Inputs of the sequencer.
 
 use duolog_record::RecordBatch;
-use duolog_record::entry::{Address, CLOSE_BYTES, DEFERRED_HEAD_BYTES, Deferred, PAYLOAD_BYTES};
-use duolog_types::{Durability, FlushPolicy, Term, TimestampMs, TopicPartition};
+use duolog_record::entry::{
+    Address, CLOSE_BYTES, DEFERRED_HEAD_BYTES, Deferred, MARKER_BATCH_BYTES, MARKER_HEAD_BYTES, PAYLOAD_BYTES,
+};
+use duolog_types::{
+    Durability, FlushPolicy, LeaderEpoch, Term, TimestampMs, TopicPartition, TransactionMarker, TransactionNumber,
+    TransactionVersion,
+};
 
 /// Identifies a waiter. The driver chooses it and never reuses it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -15,6 +20,8 @@ pub enum Item {
     Produce(ProduceItem),
     /// The end of a deferred message.
     End(EndItem),
+    /// The end of a Kafka transaction.
+    Marker(MarkerItem),
 }
 
 /// A record batch to be sequenced. It has passed `validate_produced`.
@@ -30,6 +37,8 @@ pub struct ProduceItem {
     pub deferred: Option<Deferred>,
     /// For a single record split off the producer's batch: its position in that batch, from 0.
     pub split_position: Option<u32>,
+    /// Set for a batch of a Kafka transaction.
+    pub transaction: Option<TransactionalWrite>,
     /// When it arrived, by the leader's clock.
     pub arrival: TimestampMs,
     /// The topic's durability now; it is stamped on the batch.
@@ -43,6 +52,31 @@ pub struct ProduceItem {
     pub flush_records: Option<i64>,
     /// The leader's clock, for topics with log append time.
     pub log_append_time: Option<TimestampMs>,
+}
+
+/// The transaction that a batch belongs to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TransactionalWrite {
+    /// The transaction that the coordinator has added the partition to. Without it, the batch can only continue a
+    /// transaction that is open in the partition.
+    pub number: Option<TransactionNumber>,
+    /// Under version 2, a producer that is new to the partition starts with sequence 0.
+    pub version: TransactionVersion,
+}
+
+/// A transaction marker, to be sequenced. It is always `sync/sync`.
+#[derive(Debug, Clone, Copy)]
+pub struct MarkerItem {
+    /// The recipient of the reply.
+    pub waiter: WaiterId,
+    /// The target partition.
+    pub partition: TopicPartition,
+    /// The transaction and its outcome.
+    pub marker: TransactionMarker,
+    /// The term of the coordinator that sent it.
+    pub coordinator_epoch: LeaderEpoch,
+    /// The leader's clock.
+    pub now: TimestampMs,
 }
 
 /// The end of a deferred message, to be sequenced. The entry that carries the message is applied.
@@ -92,6 +126,7 @@ impl Item {
         match self {
             Self::Produce(item) => item.waiter,
             Self::End(item) => item.waiter,
+            Self::Marker(item) => item.waiter,
         }
     }
 
@@ -99,6 +134,7 @@ impl Item {
         match self {
             Self::Produce(item) => item.partition,
             Self::End(item) => item.partition,
+            Self::Marker(item) => item.partition,
         }
     }
 
@@ -108,6 +144,7 @@ impl Item {
             Self::Produce(item) if item.deferred.is_some() => DEFERRED_HEAD_BYTES + item.batch.size_bytes(),
             Self::Produce(item) => item.batch.size_bytes(),
             Self::End(_) => PAYLOAD_BYTES.max(CLOSE_BYTES),
+            Self::Marker(_) => MARKER_HEAD_BYTES + MARKER_BATCH_BYTES,
         }
     }
 }

@@ -3,10 +3,13 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use duolog_record::entry::{BatchMeta, ENTRY_HEADER_BYTES, EntryHeader, NO_OFFSET, Payload, SLOT_BYTES, Slot};
+use duolog_record::entry::{BatchMeta, ENTRY_HEADER_BYTES, EntryHeader, Marker, NO_OFFSET, Payload, SLOT_BYTES, Slot};
 use duolog_state::StateError;
 use duolog_state::run::RunBarrier;
-use duolog_types::{LogIndex, ProducerId, Term, TimestampMs, TopicPartition, limits};
+use duolog_types::{
+    Durability, FlushPolicy, LogIndex, ProducerId, Term, TimestampMs, TopicPartition, TransactionMarker,
+    TransactionVersion, limits,
+};
 
 use super::ending::{self, Ending, Endings};
 use super::in_flight::{InFlight, InFlightEntry, Waiting};
@@ -15,7 +18,7 @@ use super::output::{ItemOutcome, Output, ProduceError, Produced, Proposal, Propo
 use super::producer::{self, Claim, Origin, ProducerWindow, Verdict};
 use super::rejected_sequences::RejectedSequences;
 use super::state::SequencerState;
-use super::{EndItem, Item, ProduceItem, WaiterId};
+use super::{EndItem, Item, MarkerItem, ProduceItem, WaiterId};
 
 /// Maximum queued bytes: two entries, so that the next one can always be filled.
 const QUEUE_BYTES_MAX: usize = 2 * limits::ENTRY_BYTES_TARGET;
@@ -332,6 +335,7 @@ impl Sequencer {
         match item {
             Item::Produce(item) => self.sequence_batch(item, state, open_entry, output),
             Item::End(item) => self.sequence_end(item, state, open_entry, output),
+            Item::Marker(item) => self.sequence_marker(item, state, open_entry, output),
         }
     }
 
@@ -348,7 +352,19 @@ impl Sequencer {
         };
         let key = (item.partition, producer_id);
         self.load_window(key, state)?;
-        match producer::validate(self.windows.get(&key), &claim) {
+        let window = self.windows.get(&key);
+        let verdict = producer::validate(window, &claim);
+        if !matches!(verdict, Verdict::Duplicate(_) | Verdict::StaleEpoch { .. })
+            && let Err(error) = producer::check_transaction(window, &claim, item.transaction)
+        {
+            output.reject(item.waiter, error);
+            return Ok(());
+        }
+        let starts_at_zero = item.transaction.is_some_and(|write| write.version == TransactionVersion::V2);
+        match verdict {
+            Verdict::New if starts_at_zero && claim.base_sequence != 0 => {
+                output.reject(item.waiter, self.gap_error(key, &claim, -1));
+            }
             Verdict::New => match self.rejected_sequences.missing_before(key, &claim) {
                 Some(missing) => output.reject(item.waiter, self.gap_error(key, &claim, missing - 1)),
                 // Nothing can come before sequence 0.
@@ -378,6 +394,35 @@ impl Sequencer {
                 output.reject(item.waiter, ProduceError::StaleEpoch { found: claim.epoch, current });
             }
         }
+        Ok(())
+    }
+
+    /// Ends a Kafka transaction in a partition, unless it has already ended there.
+    fn sequence_marker(
+        &mut self,
+        item: &MarkerItem,
+        state: &dyn SequencerState,
+        open_entry: &mut OpenEntry,
+        output: &mut Output,
+    ) -> Result<(), StateError> {
+        let TransactionMarker { producer, number, outcome } = item.marker;
+        let key = (item.partition, producer.id);
+        self.load_window(key, state)?;
+        if let Some(last) = self.windows.get(&key).and_then(|window| window.ended(number)) {
+            self.join(item.waiter, last.produced, last.origin, open_entry, output);
+            return Ok(());
+        }
+        let partition = self.partitions.get_mut(&item.partition).expect("loaded before validation");
+        open_entry.request_flush(partition.flush_policy(FlushPolicy::Now, None, 1));
+        let (base_offset, durability) = (partition.take_offsets(1), Durability::SYNC_SYNC);
+        let meta = BatchMeta { partition: item.partition, base_offset, durability, flags: 0, log_append_time: None };
+        let marker = Marker { number, outcome, coordinator_epoch: item.coordinator_epoch };
+        open_entry.push_marker(meta, marker, producer, item.now);
+        let produced = Produced { base_offset, max_timestamp: item.now, deferred_slot: None };
+        let ack_point = durability.ack_point();
+        open_entry.entry.push_waiting(Waiting { waiter: item.waiter, ack_point, produced });
+        let origin = Origin { entry: open_entry.id, ack_point };
+        self.windows.entry(key).or_default().push_marker(item.marker, produced, origin);
         Ok(())
     }
 
@@ -428,7 +473,7 @@ impl Sequencer {
 
     fn load_window(&mut self, key: ProducerKey, state: &dyn SequencerState) -> Result<(), StateError> {
         if !self.windows.contains_key(&key)
-            && let Some(window) = state.producer(key.0, key.1)?.and_then(ProducerWindow::of)
+            && let Some(window) = state.producer(key.0, key.1)?.map(ProducerWindow::of)
         {
             self.windows.insert(key, window);
         }
@@ -480,10 +525,9 @@ impl Sequencer {
         let origin = Origin { entry: open_entry.id, ack_point: item.durability.ack_point() };
         let in_flight = &self.in_flight;
         let is_in_flight = |entry| entry == open_entry.id || in_flight.contains(entry);
-        match self.windows.get_mut(&key) {
-            Some(window) => window.push(claim, produced, origin, is_in_flight),
-            None => drop(self.windows.insert(key, ProducerWindow::new(claim, produced, origin))),
-        }
+        let window = self.windows.entry(key).or_default();
+        window.push(claim, produced, origin, is_in_flight);
+        window.has_open_transaction = item.transaction.is_some();
         open_entry.entry.claims.push((key, *claim, origin.ack_point));
         self.rejected_sequences.remove(key);
         self.gaps.remove(key);
@@ -504,7 +548,7 @@ impl Sequencer {
             partition: item.partition,
             base_offset,
             durability: item.durability,
-            flags: if item.split_position > Some(0) { Slot::CONTINUES_BATCH } else { 0 },
+            flags: flags_of(item),
             log_append_time: item.log_append_time,
         };
         open_entry.builder.note_arrival(item.arrival);
@@ -590,6 +634,11 @@ fn claim_of(item: &ProduceItem) -> Option<(ProducerId, Claim)> {
         split_position: item.split_position,
     };
     (view.producer_id() >= ProducerId(0)).then_some((view.producer_id(), claim))
+}
+
+fn flags_of(item: &ProduceItem) -> u8 {
+    let flag = |is_set, flag| if is_set { flag } else { 0 };
+    flag(item.split_position > Some(0), Slot::CONTINUES_BATCH) | flag(item.transaction.is_some(), Slot::TRANSACTIONAL)
 }
 
 fn out_of_order(claim: &Claim, last: i32) -> ProduceError {

@@ -18,10 +18,11 @@
 //! - every submitted waiter gets exactly one [`Reply`];
 //! - a run's entries are numbered 0, 1, 2 … without gaps;
 //! - nothing is proposed until the barrier is applied, so the applied state is exact when a run first uses a partition;
+//! - a batch opens a Kafka transaction in a partition only if that transaction's marker is still to come;
 //! - a partition's offsets are dense over the run's accepted entries (see [`duolog_state::run`]).
 //!
 //! Not handled here: topic limits and timestamps (the broker checks them), watermarks and acknowledgements (a waiter
-//! gets an index to wait for), Kafka transactions.
+//! gets an index to wait for), the coordination of Kafka transactions.
 
 mod ending;
 mod in_flight;
@@ -33,7 +34,7 @@ mod producer;
 mod rejected_sequences;
 mod state;
 
-pub use item::{DeferredEnd, EndItem, Item, ProduceItem, WaiterId};
+pub use item::{DeferredEnd, EndItem, Item, MarkerItem, ProduceItem, TransactionalWrite, WaiterId};
 pub use machine::Sequencer;
 pub use output::{ItemOutcome, Output, ProduceError, Produced, Proposal, ProposedEntry, Reply, SequenceGap};
 pub use state::{SequencerState, TableState};

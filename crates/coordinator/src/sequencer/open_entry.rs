@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use duolog_record::RecordBatch;
-use duolog_record::entry::{BatchMeta, EntryBuilder, EntryHeader, Payload};
-use duolog_types::{FlushPolicy, Offset, TimestampMs, TopicPartition};
+use duolog_record::entry::{BatchMeta, EntryBuilder, EntryHeader, Marker, Payload};
+use duolog_types::{FlushPolicy, Offset, ProducerIdentity, TimestampMs, TopicPartition};
 
 use super::in_flight::InFlightEntry;
 
@@ -69,6 +69,17 @@ impl OpenEntry {
     pub(super) fn push_reference(&mut self, meta: BatchMeta, payload: Payload, visible_at: TimestampMs) {
         self.last_slots.insert(meta.partition, self.builder.len());
         self.builder.push_reference(meta, payload, visible_at);
+    }
+
+    pub(super) fn push_marker(
+        &mut self,
+        meta: BatchMeta,
+        marker: Marker,
+        producer: ProducerIdentity,
+        now: TimestampMs,
+    ) {
+        self.last_slots.insert(meta.partition, self.builder.len());
+        self.builder.push_marker(meta, marker, producer, now);
     }
 
     pub(super) fn request_flush(&mut self, policy: FlushPolicy) {

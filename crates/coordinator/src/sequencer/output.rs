@@ -110,6 +110,12 @@ pub enum ProduceError {
         /// Last sequence that was accepted; −1 when none was.
         last: i32,
     },
+    /// The batch's transaction has ended in the partition. Retriable: the coordinator then decides.
+    #[error("the batch's transaction has ended")]
+    TransactionEnded,
+    /// The batch does not belong to the transaction that its producer has open in the partition.
+    #[error("the producer has another transaction open")]
+    TransactionOpen,
     /// The producer is fenced by a newer epoch.
     #[error("producer epoch {found} is older than {current}")]
     StaleEpoch {

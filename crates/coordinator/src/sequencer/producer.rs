@@ -2,15 +2,16 @@
 //!
 //! It follows Kafka's `ProducerAppendInfo` and `ProducerStateEntry`. A window holds a producer's last five batches in a
 //! partition with their offsets, plus all batches in flight. Sequences wrap from `i32::MAX` to 0.
+//! It also tracks the producer's Kafka transaction in the partition, with the batches and markers in flight.
 
 use std::collections::VecDeque;
 
 use duolog_record::entry::EntryHeader;
 use duolog_state::rows::ProducerRow;
 use duolog_state::sequence;
-use duolog_types::{AckPoint, ProducerEpoch, limits};
+use duolog_types::{AckPoint, ProducerEpoch, TransactionMarker, TransactionNumber, limits};
 
-use super::Produced;
+use super::{ProduceError, Produced, TransactionalWrite};
 
 /// The epoch and sequence range of an idempotent batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,11 +46,23 @@ pub(super) struct Origin {
     pub(super) ack_point: AckPoint,
 }
 
-/// Never empty.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// A producer in a partition.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct ProducerWindow {
     epoch: ProducerEpoch,
+    /// Empty if a marker started the epoch.
     batches: VecDeque<WindowBatch>,
+    pub(super) has_open_transaction: bool,
+    last_marker: Option<WindowMarker>,
+}
+
+/// The marker that ended the producer's last transaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct WindowMarker {
+    number: TransactionNumber,
+    pub(super) produced: Produced,
+    /// Set if this run sequenced the marker.
+    pub(super) origin: Option<Origin>,
 }
 
 /// The result of validating a batch against its producer's window.
@@ -71,7 +84,7 @@ pub(super) enum Verdict {
 
 impl ProducerWindow {
     /// Loads the window from the applied state.
-    pub(super) fn of(row: ProducerRow) -> Option<Self> {
+    pub(super) fn of(row: ProducerRow) -> Self {
         let batches: VecDeque<_> = row
             .batches
             .into_iter()
@@ -86,14 +99,27 @@ impl ProducerWindow {
                 origin: None,
             })
             .collect();
-        (!batches.is_empty()).then_some(Self { epoch: row.epoch, batches })
+        let last_marker = row.last_marker.map(|marker| WindowMarker {
+            number: marker.number,
+            produced: Produced { base_offset: marker.offset, max_timestamp: marker.timestamp, deferred_slot: None },
+            origin: None,
+        });
+        Self { epoch: row.epoch, batches, has_open_transaction: row.transaction_start.is_some(), last_marker }
     }
 
-    /// Creates a window with one batch.
-    pub(super) fn new(claim: &Claim, produced: Produced, origin: Origin) -> Self {
-        let mut window = Self { epoch: claim.epoch, batches: VecDeque::new() };
-        window.push(claim, produced, origin, |_| true);
-        window
+    /// The last marker, if it ended this transaction or a later one.
+    pub(super) fn ended(&self, number: TransactionNumber) -> Option<WindowMarker> {
+        self.last_marker.filter(|marker| number <= marker.number)
+    }
+
+    /// Adds an accepted marker. The sequences continue unless it raises the epoch.
+    pub(super) fn push_marker(&mut self, marker: TransactionMarker, produced: Produced, origin: Origin) {
+        if marker.producer.epoch > self.epoch {
+            self.epoch = marker.producer.epoch;
+            self.batches.clear();
+        }
+        self.has_open_transaction = false;
+        self.last_marker = Some(WindowMarker { number: marker.number, produced, origin: Some(origin) });
     }
 
     /// Adds an accepted batch and evicts old ones that are no longer in flight.
@@ -124,20 +150,21 @@ impl ProducerWindow {
         }
     }
 
-    /// Whether any batch is in flight. If so, the window must not be evicted.
+    /// Whether any batch or marker is in flight. If so, the window must not be evicted.
     pub(super) fn is_in_flight(&self, is_in_flight: impl Fn(EntryHeader) -> bool) -> bool {
-        self.batches.iter().any(|batch| batch.origin.is_some_and(|origin| is_in_flight(origin.entry)))
+        let origins = self.batches.iter().map(|batch| batch.origin).chain(self.last_marker.map(|marker| marker.origin));
+        origins.flatten().any(|origin| is_in_flight(origin.entry))
     }
 
     fn last_sequence(&self) -> i32 {
-        self.batches.back().expect("a window is never empty").last_sequence
+        self.batches.back().map_or(-1, |batch| batch.last_sequence)
     }
 
     fn validate(&self, claim: &Claim) -> Verdict {
         if claim.epoch < self.epoch {
             return Verdict::StaleEpoch { current: self.epoch };
         }
-        if claim.epoch > self.epoch {
+        if claim.epoch > self.epoch || self.batches.is_empty() {
             return if claim.base_sequence == 0 { Verdict::Next } else { Verdict::Ahead { last: -1 } };
         }
         let is_same = |batch: &&WindowBatch| match claim.split_position {
@@ -167,6 +194,25 @@ pub(super) fn validate(window: Option<&ProducerWindow>, claim: &Claim) -> Verdic
     window.map_or(Verdict::New, |window| window.validate(claim))
 }
 
+/// Checks that a new batch fits the producer's transaction in the partition. A batch of a transaction that has ended
+/// here would open a transaction that no marker ends.
+pub(super) fn check_transaction(
+    window: Option<&ProducerWindow>,
+    claim: &Claim,
+    write: Option<TransactionalWrite>,
+) -> Result<(), ProduceError> {
+    let open = window.filter(|window| window.has_open_transaction);
+    let has_ended = write.is_some_and(|write| match write.number {
+        Some(number) => window.is_some_and(|window| window.ended(number).is_some()),
+        None => open.is_none(),
+    });
+    match open {
+        _ if has_ended => Err(ProduceError::TransactionEnded),
+        Some(window) if write.is_none() || window.epoch != claim.epoch => Err(ProduceError::TransactionOpen),
+        Some(_) | None => Ok(()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use duolog_types::{Offset, Term, TimestampMs};
@@ -188,8 +234,8 @@ mod tests {
 
     /// Batches of 10 records from sequence `first`, in epoch 1.
     fn window(first: i32, count: usize) -> ProducerWindow {
-        let mut window = ProducerWindow::new(&claim(1, first, 10), produced(0), origin(0));
-        for number in 1..count {
+        let mut window = ProducerWindow::default();
+        for number in 0..count {
             let base = sequence::advance(first, 10 * number as u32);
             window.push(&claim(1, base, 10), produced(10 * number as i64), origin(number as u64), |_| false);
         }

@@ -1,11 +1,12 @@
 //! The builder of entry bodies.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use duolog_types::{Durability, Offset, ProducerEpoch, ProducerId, TimestampMs, TopicPartition};
+use duolog_types::{Durability, Offset, ProducerEpoch, ProducerId, ProducerIdentity, TimestampMs, TopicPartition};
 
 use super::deferred::{CLOSE_BYTES, Close, DEFERRED_HEAD_BYTES, Deferred, PAYLOAD_BYTES, Payload};
+use super::marker::{MARKER_HEAD_BYTES, Marker};
 use super::slot::{KIND_BITS, Slot, SlotKind};
-use super::{ENTRY_HEADER_BYTES, EntryHeader, NO_OFFSET, SLOT_BYTES, VERSION_BATCHES, VERSION_KINDS};
+use super::{ENTRY_HEADER_BYTES, EntryHeader, NO_OFFSET, SLOT_BYTES, VERSION};
 use crate::merge::MergedBatch;
 use crate::patch::{patch_prefix, patch_timestamp};
 use crate::{RecordBatch, TimestampKind};
@@ -19,7 +20,7 @@ pub struct BatchMeta {
     pub base_offset: Offset,
     /// The topic's durability at the moment of sequencing.
     pub durability: Durability,
-    /// Flags defined by the replicated state. The lowest two bits are reserved for this crate.
+    /// Flags defined by the replicated state. The lowest three bits are reserved for this crate.
     pub flags: u8,
     /// The leader's clock, for topics with log append time: stamped while the batch is copied in.
     pub log_append_time: Option<TimestampMs>,
@@ -41,6 +42,7 @@ enum Part {
     Deferred(Deferred, RecordBatch),
     Reference(Payload, TimestampMs),
     Close(Close),
+    Marker(Marker, RecordBatch),
 }
 
 impl Part {
@@ -51,6 +53,7 @@ impl Part {
             Self::Deferred(_, batch) => DEFERRED_HEAD_BYTES + batch.size_bytes(),
             Self::Reference(..) => PAYLOAD_BYTES,
             Self::Close(_) => CLOSE_BYTES,
+            Self::Marker(_, batch) => MARKER_HEAD_BYTES + batch.size_bytes(),
         }
     }
 }
@@ -97,7 +100,7 @@ impl EntryBuilder {
                 let next = merged.record_count();
                 merged.push(batch).then_some(next)?
             }
-            Part::Deferred(..) | Part::Reference(..) | Part::Close(_) => return None,
+            Part::Deferred(..) | Part::Reference(..) | Part::Close(_) | Part::Marker(..) => return None,
         };
         assert_eq!(known.base_offset.plus(i64::from(next)), meta.base_offset, "offset of a merged batch: {batch:?}");
         self.size_bytes += part.size_bytes() - before;
@@ -132,6 +135,14 @@ impl EntryBuilder {
         self.add(meta, Part::Close(close));
     }
 
+    /// Adds the marker that ends a producer's transaction, at this time by the leader's clock.
+    ///
+    /// # Panics
+    /// As [`EntryBuilder::push`].
+    pub fn push_marker(&mut self, meta: BatchMeta, marker: Marker, producer: ProducerIdentity, now: TimestampMs) {
+        self.add(meta, Part::Marker(marker, marker.control_batch(producer, now)));
+    }
+
     fn add(&mut self, meta: BatchMeta, part: Part) {
         assert_eq!(meta.flags & KIND_BITS, 0, "the lowest bits of the flags belong to the format");
         self.size_bytes += SLOT_BYTES + part.size_bytes();
@@ -162,8 +173,7 @@ impl EntryBuilder {
     #[must_use]
     pub fn finish(self) -> Bytes {
         let mut out = BytesMut::with_capacity(self.size_bytes);
-        let has_batches_alone = self.parts.iter().all(|(_, part)| matches!(part, Part::Batch(_) | Part::Merged(_)));
-        out.put_u8(if has_batches_alone { VERSION_BATCHES } else { VERSION_KINDS });
+        out.put_u8(VERSION);
         out.put_bytes(0, 3);
         out.put_u32(self.parts.len() as u32);
         out.put_u64(self.header.run_term.0);
@@ -193,6 +203,10 @@ impl EntryBuilder {
                 }
                 Part::Reference(payload, _) => payload.put(&mut out),
                 Part::Close(close) => close.put(&mut out),
+                Part::Marker(marker, batch) => {
+                    marker.put(&mut out);
+                    self.put_batch(&mut out, meta, batch);
+                }
             }
         }
         assert_eq!(out.len(), self.size_bytes, "an entry is sized exactly");
@@ -244,6 +258,11 @@ fn slot_of(meta: &BatchMeta, part: &Part, start: u32, end: u32) -> Slot {
             Slot { kind: SlotKind::Reference(*payload), record_count: 1, max_timestamp: *visible_at, ..without_batch }
         }
         Part::Close(close) => Slot { kind: SlotKind::Close(*close), ..without_batch },
+        Part::Marker(marker, batch) => Slot {
+            kind: SlotKind::Marker(*marker),
+            start: start + MARKER_HEAD_BYTES as u32,
+            ..of_batch(without_batch, meta, batch)
+        },
     }
 }
 

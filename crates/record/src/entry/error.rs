@@ -1,13 +1,13 @@
 //! Errors from parsing an entry body.
 
-use super::{VERSION_BATCHES, VERSION_KINDS};
+use super::VERSION;
 use crate::BatchError;
 
 /// An entry that is corrupt or has an unknown version.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EntryError {
     /// The format version is unknown.
-    #[error("unknown entry version {found}: expected {VERSION_BATCHES} or {VERSION_KINDS}")]
+    #[error("unknown entry version {found}: expected {VERSION}")]
     Version {
         /// The version byte.
         found: u8,

@@ -4,7 +4,7 @@
 //! big endian; the CRC is the log record's, outside of this body
 //!
 //! entry header, 32 bytes                          slot, 64 bytes
-//!  0  version u8 = 1 or 2                          0 topic id [16]
+//!  0  version u8 = 3                               0 topic id [16]
 //!  1  reserved [3] = 0                            16 partition u32
 //!  4  slot count u32                              20 base offset i64; −1: none
 //!  8  run term u64                                28 record count u32
@@ -14,22 +14,23 @@
 //! 32            slots: 64 × slot count            48 mode u8 (durability), flags u8
 //! 32 + 64 n     the byte ranges, without a gap    50 producer id i64, producer epoch i16, base sequence i32
 //!
-//! version 2: bits 0 and 1 of the flags give the content of the byte range ([`SlotKind`])
+//! bits 0 to 2 of the flags give the content of the byte range ([`SlotKind`])
 //!  0 batch       a record batch                                                       base offset, count ≥ 1
 //!  1 hidden      16 bytes ([`Deferred`]), then a record batch without an offset         −1,          count = 1
 //!  2 reference   32 bytes ([`Payload`]): makes a deferred message visible here        base offset, count = 1
 //!  3 close       24 bytes ([`Close`]): ends a deferred message without delivery       −1,          count = 0
+//!  4 marker      16 bytes ([`Marker`]), then the control batch of a Kafka transaction  base offset, count = 1
 //! ```
 //!
 //! Invariants of a parsed entry: the byte ranges are contiguous to the end of the body; a batch slot's base offset,
 //! count and length match the batch's header.
 //!
-//! A reader rejects an unknown version, and a layout change requires a new version. An entry with only batch slots is
-//! written as version 1, so that older builds can read it.
+//! A reader rejects an unknown version, and a layout change requires a new version.
 
 mod builder;
 mod deferred;
 mod error;
+mod marker;
 mod slot;
 mod view;
 
@@ -40,6 +41,7 @@ pub use deferred::{
     Address, CLOSE_BYTES, Close, Closing, DEFERRED_HEAD_BYTES, Deferred, DeferredReason, PAYLOAD_BYTES, Payload,
 };
 pub use error::EntryError;
+pub use marker::{MARKER_BATCH_BYTES, MARKER_HEAD_BYTES, Marker};
 pub use slot::{Slot, SlotKind};
 pub use view::EntryView;
 
@@ -50,10 +52,7 @@ pub const SLOT_BYTES: usize = 64;
 /// The base offset of a deferred message, in its slot and in its batch header.
 pub const NO_OFFSET: Offset = Offset(-1);
 
-/// The version of an entry with only batch slots.
-const VERSION_BATCHES: u8 = 1;
-/// The version of an entry with a slot of another kind.
-const VERSION_KINDS: u8 = 2;
+const VERSION: u8 = 3;
 
 /// The entry's sequencer run and its position in that run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

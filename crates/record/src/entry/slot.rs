@@ -4,10 +4,11 @@ use bytes::BufMut;
 use duolog_types::{Durability, Offset, ProducerEpoch, ProducerId, TimestampMs, TopicId, TopicPartition};
 
 use super::deferred::{Close, DEFERRED_HEAD_BYTES, Deferred, Payload};
-use super::{NO_OFFSET, SLOT_BYTES, VERSION_BATCHES, field};
+use super::marker::{MARKER_HEAD_BYTES, Marker};
+use super::{NO_OFFSET, SLOT_BYTES, field};
 
 /// The flag bits that hold the slot's kind.
-pub(super) const KIND_BITS: u8 = 0b11;
+pub(super) const KIND_BITS: u8 = 0b111;
 
 /// The content of a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,6 +21,8 @@ pub enum SlotKind {
     Reference(Payload),
     /// Ends a deferred message of an earlier entry without making it visible.
     Close(Close),
+    /// A control batch that ends a Kafka transaction in the partition.
+    Marker(Marker),
 }
 
 impl SlotKind {
@@ -29,6 +32,7 @@ impl SlotKind {
             Self::Deferred(_) => 1,
             Self::Reference(_) => 2,
             Self::Close(_) => 3,
+            Self::Marker(_) => 4,
         }
     }
 
@@ -36,6 +40,7 @@ impl SlotKind {
     fn head_bytes(self) -> u32 {
         match self {
             Self::Deferred(_) => DEFERRED_HEAD_BYTES as u32,
+            Self::Marker(_) => MARKER_HEAD_BYTES as u32,
             Self::Batch | Self::Reference(_) | Self::Close(_) => 0,
         }
     }
@@ -73,18 +78,26 @@ pub struct Slot {
 impl Slot {
     /// The flag of a record that the leader split off a producer's batch, other than that batch's first. It counts as part of
     /// the producer's previous batch.
-    pub const CONTINUES_BATCH: u8 = 1 << 2;
+    pub const CONTINUES_BATCH: u8 = 1 << 3;
+    /// The flag of a batch that belongs to a Kafka transaction.
+    pub const TRANSACTIONAL: u8 = 1 << 4;
 
-    /// Whether it takes partition offsets, as batches and references do.
+    /// Whether it opens or continues a Kafka transaction.
+    #[must_use]
+    pub fn is_transactional(&self) -> bool {
+        self.flags & Self::TRANSACTIONAL != 0
+    }
+
+    /// Whether it takes partition offsets, as batches, references and markers do.
     #[must_use]
     pub fn takes_offsets(&self) -> bool {
-        matches!(self.kind, SlotKind::Batch | SlotKind::Reference(_))
+        matches!(self.kind, SlotKind::Batch | SlotKind::Reference(_) | SlotKind::Marker(_))
     }
 
     /// Whether it contains a batch.
     #[must_use]
     pub fn holds_batch(&self) -> bool {
-        matches!(self.kind, SlotKind::Batch | SlotKind::Deferred(_))
+        matches!(self.kind, SlotKind::Batch | SlotKind::Deferred(_) | SlotKind::Marker(_))
     }
 
     /// The offset after the last record; meaningless if the slot takes no offsets.
@@ -120,15 +133,16 @@ impl Slot {
         out.put_i32(self.base_sequence);
     }
 
-    pub(super) fn read(version: u8, row: &[u8; SLOT_BYTES], body: &[u8]) -> Result<Self, &'static str> {
+    pub(super) fn read(row: &[u8; SLOT_BYTES], body: &[u8]) -> Result<Self, &'static str> {
         let (range_start, end) = (u32::from_be_bytes(field(row, 32)), u32::from_be_bytes(field(row, 36)));
         let range = body.get(range_start as usize..end as usize).ok_or("byte range out of place")?;
-        let (kind, flags) = match (version, row[49] & KIND_BITS) {
-            // Version 1 has no kinds.
-            (VERSION_BATCHES, _) | (_, 0) => (SlotKind::Batch, row[49]),
-            (_, 1) => (SlotKind::Deferred(Deferred::read(range)?), row[49] & !KIND_BITS),
-            (_, 2) => (SlotKind::Reference(Payload::read(range)?), row[49] & !KIND_BITS),
-            (_, _) => (SlotKind::Close(Close::read(range)?), row[49] & !KIND_BITS),
+        let kind = match row[49] & KIND_BITS {
+            0 => SlotKind::Batch,
+            1 => SlotKind::Deferred(Deferred::read(range)?),
+            2 => SlotKind::Reference(Payload::read(range)?),
+            3 => SlotKind::Close(Close::read(range)?),
+            4 => SlotKind::Marker(Marker::read(range)?),
+            _ => return Err("unknown slot kind"),
         };
         let slot = Self {
             kind,
@@ -139,7 +153,7 @@ impl Slot {
             end,
             max_timestamp: TimestampMs(i64::from_be_bytes(field(row, 40))),
             durability: Durability::from_bits(row[48]).ok_or("unknown durability bits")?,
-            flags,
+            flags: row[49] & !KIND_BITS,
             producer_id: ProducerId(i64::from_be_bytes(field(row, 50))),
             producer_epoch: ProducerEpoch(i16::from_be_bytes(field(row, 58))),
             base_sequence: i32::from_be_bytes(field(row, 60)),
@@ -166,7 +180,10 @@ impl Slot {
             SlotKind::Reference(_) | SlotKind::Close(_) if !is_without_producer => {
                 Err("only a slot with a batch can have an idempotent producer")
             }
-            SlotKind::Deferred(_) | SlotKind::Reference(_) | SlotKind::Close(_) => Ok(()),
+            SlotKind::Marker(_) if self.record_count != 1 || self.producer_id < ProducerId(0) => {
+                Err("a marker must have one record and a producer")
+            }
+            SlotKind::Deferred(_) | SlotKind::Reference(_) | SlotKind::Close(_) | SlotKind::Marker(_) => Ok(()),
         }
     }
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use duolog_types::Term;
 
 use super::slot::Slot;
-use super::{ENTRY_HEADER_BYTES, EntryError, EntryHeader, SLOT_BYTES, VERSION_BATCHES, VERSION_KINDS, field};
+use super::{ENTRY_HEADER_BYTES, EntryError, EntryHeader, SLOT_BYTES, VERSION, field};
 use crate::{BATCH_HEADER_BYTES, RecordBatch};
 
 /// A parsed entry. Slots and batches are read in place.
@@ -23,7 +23,7 @@ impl EntryView {
     pub fn parse(body: Bytes) -> Result<Self, EntryError> {
         let truncated = |expected: u64| EntryError::Truncated { expected, found: body.len() };
         let header: &[u8; ENTRY_HEADER_BYTES] = body.first_chunk().ok_or(truncated(ENTRY_HEADER_BYTES as u64))?;
-        if !matches!(header[0], VERSION_BATCHES | VERSION_KINDS) {
+        if header[0] != VERSION {
             return Err(EntryError::Version { found: header[0] });
         }
         if header[1..4] != [0; 3] {
@@ -80,7 +80,7 @@ impl EntryView {
     fn read(&self, number: u32) -> Result<Slot, &'static str> {
         let at = ENTRY_HEADER_BYTES + SLOT_BYTES * number as usize;
         let row = self.body[at..].first_chunk().expect("the table was checked when parsed");
-        Slot::read(self.body[0], row, &self.body)
+        Slot::read(row, &self.body)
     }
 
     /// Run and number.

@@ -1,6 +1,7 @@
 //! A node's options and shared state, and the tasks that span all its broker groups.
 
 pub(crate) mod bootstrap;
+pub(crate) mod calls;
 pub(crate) mod decommission;
 pub(crate) mod group_count;
 pub(crate) mod guard_release;
@@ -21,6 +22,7 @@ use duolog_types::{BrokerGroupId, LogIndex, NodeId, Term};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::cluster::calls::Calls;
 use crate::cluster::guard_release::PeerLogIds;
 use crate::cluster::relay::RelayRequests;
 use crate::model::drain::Drain;
@@ -143,6 +145,7 @@ pub enum StartError {
 /// State shared by the node's background tasks and its gRPC service.
 pub(crate) struct Shared {
     pub(crate) identity: Arc<Identity>,
+    pub(crate) calls: Calls,
     pub(crate) guard: Arc<PowerLossGuard>,
     pub(crate) options: ClusterOptions,
     pub(crate) drop_received_marks: bool,

@@ -14,6 +14,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
 
 use crate::admin::{self, AdminReply, AdminRequest, GroupStatus};
+use crate::cluster::calls::{self, Call};
 use crate::cluster::relay::{self, RelayRequest};
 use crate::cluster::{ClusterOptions, Shared, StartError, context, leader_balancer};
 use crate::model::identity::Identity;
@@ -149,6 +150,18 @@ impl Cluster {
         deadline: Instant,
     ) -> Result<(LogIndex, CommandResponse), ProposeError> {
         self.shared.propose(group, command, flush, deadline).await
+    }
+
+    /// Sends one request to the broker that leads a broker group, which may be this node's. Returns `None` if there is
+    /// no leader, it fails to respond, or its term ends; the request may still take effect. There is no timeout.
+    pub async fn call(&self, group: BrokerGroupId, payload: Bytes) -> Option<Bytes> {
+        calls::call(&self.shared, group, payload).await
+    }
+
+    /// Subscribes to the requests of [`Cluster::call`], replacing any earlier subscriber.
+    #[must_use]
+    pub fn calls(&self) -> mpsc::Receiver<Call> {
+        self.shared.calls.subscribe()
     }
 
     /// Queries the leader of a broker group for its term and last log index. `None` unless a leader with a valid lease

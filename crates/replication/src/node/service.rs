@@ -390,6 +390,13 @@ impl proto::cluster_server::Cluster for ClusterService {
         Ok(Response::new(Box::pin(group.entries().stream(from..end.min(applied_next(&group))))))
     }
 
+    async fn call(&self, request: Request<proto::CallRequest>) -> Result<Response<proto::CallReply>, Status> {
+        self.verify(&request)?;
+        let proto::CallRequest { group, payload } = request.into_inner();
+        let payload = self.0.calls.serve(BrokerGroupId(group), payload).await;
+        Ok(Response::new(proto::CallReply { payload: payload.ok_or_else(|| Status::unavailable("no response"))? }))
+    }
+
     async fn propose(&self, request: Request<proto::ProposeRequest>) -> Result<Response<proto::ProposeReply>, Status> {
         self.verify(&request)?;
         let request = request.into_inner();

@@ -11,6 +11,7 @@ use duolog_types::BrokerGroupId;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::cluster::calls::Calls;
 use crate::cluster::guard_release::{self, PeerLogIds};
 use crate::cluster::relay::RelayRequests;
 use crate::cluster::{ClusterOptions, Shared, StartError, context};
@@ -84,6 +85,7 @@ pub(crate) async fn start(
         guard,
         drop_received_marks: options.drop_received_marks,
         hooks,
+        calls: Calls::default(),
         relay_requests: RelayRequests::default(),
         drain,
         groups,

@@ -115,6 +115,7 @@ fn code_of(error: &BrokerError) -> Code {
         | BrokerError::UnknownLeaderEpoch { .. }
         | BrokerError::OutOfOrderSequence { .. }
         | BrokerError::InvalidProducerEpoch { .. }
+        | BrokerError::Transaction(_)
         | BrokerError::Storage(_) => Code::InternalServerError,
     }
 }

@@ -175,8 +175,15 @@ pub struct Broker {
     /// How long the state of an idle idempotent producer is kept, in milliseconds (Kafka's
     /// `producer.id.expiration.ms`).
     pub producer_id_expiration_ms: u64,
-    /// Milliseconds between checks for expired producer ids (Kafka's `producer.id.expiration.check.interval.ms`).
+    /// Milliseconds between checks for expired producer ids and transactional ids (Kafka's
+    /// `producer.id.expiration.check.interval.ms`).
     pub producer_id_expiration_check_interval_ms: u64,
+    /// The longest `transaction.timeout.ms` that a Kafka producer may request, in milliseconds (Kafka's
+    /// `transaction.max.timeout.ms`).
+    pub transaction_max_timeout_ms: u64,
+    /// How long a transactional id is kept after its last transaction, in milliseconds (Kafka's
+    /// `transactional.id.expiration.ms`).
+    pub transactional_id_expiration_ms: u64,
     /// Milliseconds between commits of the progress of RocketMQ consumer groups as Kafka consumer offsets (RocketMQ's
     /// `flushConsumerOffsetInterval`).
     pub consumer_offset_interval_ms: u64,
@@ -295,6 +302,8 @@ impl Default for Broker {
             offsets_retention_check_interval_ms: 600_000,
             producer_id_expiration_ms: 86_400_000,
             producer_id_expiration_check_interval_ms: 600_000,
+            transaction_max_timeout_ms: 900_000,
+            transactional_id_expiration_ms: 604_800_000,
             consumer_offset_interval_ms: 5_000,
             renew_max_ms: 10_800_000,
         }

@@ -124,6 +124,8 @@ impl Broker {
             ("retention_check_interval_ms", self.retention_check_interval_ms),
             ("offsets_retention_check_interval_ms", self.offsets_retention_check_interval_ms),
             ("producer_id_expiration_check_interval_ms", self.producer_id_expiration_check_interval_ms),
+            ("transaction_max_timeout_ms", self.transaction_max_timeout_ms),
+            ("transactional_id_expiration_ms", self.transactional_id_expiration_ms),
             ("consumer_offset_interval_ms", self.consumer_offset_interval_ms),
         ] {
             if interval == 0 {

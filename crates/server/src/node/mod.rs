@@ -255,6 +255,8 @@ fn settings(config: &NodeConfig) -> Settings {
         offsets_retention_ms: config.broker.offsets_retention_ms,
         offsets_retention_check_interval_ms: config.broker.offsets_retention_check_interval_ms,
         producer_id_expiration_ms: config.broker.producer_id_expiration_ms,
+        transaction_max_timeout_ms: config.broker.transaction_max_timeout_ms,
+        transactional_id_expiration_ms: config.broker.transactional_id_expiration_ms,
         producer_id_expiration_check_interval_ms: config.broker.producer_id_expiration_check_interval_ms,
         consumer_offset_interval_ms: config.broker.consumer_offset_interval_ms,
         renew_max_ms: config.broker.renew_max_ms,
@@ -313,6 +315,12 @@ fn broker_configs(config: &NodeConfig) -> Vec<BrokerConfigValue> {
             default.producer_id_expiration_check_interval_ms,
         ),
         set("producer.id.expiration.ms", broker.producer_id_expiration_ms, default.producer_id_expiration_ms),
+        set("transaction.max.timeout.ms", broker.transaction_max_timeout_ms, default.transaction_max_timeout_ms),
+        set(
+            "transactional.id.expiration.ms",
+            broker.transactional_id_expiration_ms,
+            default.transactional_id_expiration_ms,
+        ),
     ]
 }
 

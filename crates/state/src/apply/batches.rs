@@ -7,18 +7,18 @@
 
 use duolog_record::BatchFilter;
 use duolog_record::entry::{Address, EntryView, Payload, Slot, SlotKind};
-use duolog_types::{LogIndex, Offset, ProducerEpoch, Term, TimestampMs, TopicPartition, limits};
+use duolog_types::{LogIndex, Offset, Term, TimestampMs, TopicPartition};
 
 use super::cache::{Caches, PartitionEnd};
 use super::context::Context;
-use super::deferred;
+use super::{deferred, producers};
 use crate::command::{BatchesOutcome, Response};
 use crate::event::StateEvent;
 use crate::kinds::AppliedEntry;
-use crate::rows::{BatchRow, EpochRow, ProducerBatch, ProducerRow, Tail, TimeRow};
+use crate::rows::{BatchRow, EpochRow, Tail, TimeRow};
 use crate::run::{EntryValidator, LogEnds, Verdict};
 use crate::tables::{Overlay, TableId};
-use crate::{StateError, keys, reader, sequence};
+use crate::{StateError, keys, reader};
 
 /// Minimum partition bytes between two time index rows.
 const TIME_INDEX_BYTES_MIN: u64 = 64 << 10;
@@ -66,7 +66,7 @@ fn apply_slot(
 ) -> Result<(), StateError> {
     let own = Address { index, slot: number };
     match slot.kind {
-        SlotKind::Batch => {
+        SlotKind::Batch | SlotKind::Marker(_) => {
             let flags = slot.flags & !BatchRow::REFERENCE;
             let batch = view.batch(slot);
             let (filter, has_timestamp) =
@@ -84,7 +84,7 @@ fn apply_slot(
         SlotKind::Deferred(of) => {
             let filter = BatchFilter::of_batch(&view.batch(slot));
             deferred::store(context, (own, term), slot, of, filter);
-            record_producer(context, slot)
+            producers::record_batch(context, slot)
         }
         SlotKind::Reference(payload) => {
             let flags = slot.flags | BatchRow::REFERENCE;
@@ -132,7 +132,10 @@ fn index_records(
         let time = TimeRow { base_offset: slot.base_offset, position_bytes: row.position_bytes };
         context.put(TableId::TimeIndex, keys::time(tp, row.running_max_timestamp), &time);
     }
-    record_producer(context, slot)?;
+    match slot.kind {
+        SlotKind::Marker(marker) => producers::record_marker(context, slot, marker)?,
+        _ => producers::record_batch(context, slot)?,
+    }
     let tail = Tail {
         end: slot.end_offset(),
         position_bytes: row.position_bytes + u64::from(row.size_bytes),
@@ -173,35 +176,4 @@ fn batch_row(tail: Tail, term: Term, slot: &Slot, location: &Location) -> BatchR
 fn wants_time_row(end: &PartitionEnd, row: &BatchRow) -> bool {
     let is_far = end.last_time_position_bytes.is_none_or(|last| row.position_bytes - last >= TIME_INDEX_BYTES_MIN);
     is_far && row.running_max_timestamp > end.tail.max_timestamp
-}
-
-/// Adds the batch to its producer's state. The sequencer has already validated the sequence.
-fn record_producer(context: &mut Context<'_>, slot: &Slot) -> Result<(), StateError> {
-    if slot.producer_id.0 < 0 {
-        return Ok(());
-    }
-    let new = || ProducerRow { epoch: ProducerEpoch(-1), batches: Vec::new() };
-    let row = context.caches.producer_mut(&context.tables, slot.partition, slot.producer_id, new)?;
-    if slot.producer_epoch != row.epoch {
-        row.epoch = slot.producer_epoch;
-        row.batches.clear();
-    }
-    let last_sequence = sequence::last_of(slot.base_sequence, slot.record_count);
-    if slot.flags & Slot::CONTINUES_BATCH != 0
-        && let Some(batch) =
-            row.batches.last_mut().filter(|batch| sequence::advance(batch.last_sequence, 1) == slot.base_sequence)
-    {
-        batch.last_sequence = last_sequence;
-        return Ok(());
-    }
-    if row.batches.len() == limits::PRODUCER_BATCHES_REMEMBERED {
-        row.batches.remove(0);
-    }
-    row.batches.push(ProducerBatch {
-        first_sequence: slot.base_sequence,
-        last_sequence,
-        base_offset: slot.base_offset,
-        max_timestamp: slot.max_timestamp,
-    });
-    Ok(())
 }

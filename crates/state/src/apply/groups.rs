@@ -4,6 +4,7 @@ use duolog_record::group::{CommittedOffset, GroupId, GroupRecord, OffsetCommit};
 use duolog_types::{TimestampMs, TopicPartition};
 
 use super::context::Context;
+use super::transactions;
 use crate::command::{GroupCommand, OffsetTruncation, Progress, Response};
 use crate::event::StateEvent;
 use crate::rows::{GroupRow, OffsetRow};
@@ -19,7 +20,7 @@ pub(super) fn apply(context: &mut Context<'_>, command: GroupCommand) -> Result<
             Ok(Response::Ok)
         }
         GroupCommand::PutGroup(GroupRecord::Tombstone(group)) => Ok(delete_group(context, group)),
-        GroupCommand::CommitOffsets(commit) => Ok(commit_offsets(context, commit)),
+        GroupCommand::CommitOffsets(commit) => commit_offsets(context, commit),
         GroupCommand::TruncateOffset(truncation) => truncate_offset(context, truncation),
         GroupCommand::DeleteOffsets { group, partitions } => Ok(delete_offsets(context, group, partitions)),
         GroupCommand::EmptyGroup { metadata, since } => {
@@ -37,19 +38,22 @@ fn delete_group(context: &mut Context<'_>, group: GroupId) -> Response {
     let prefix = keys::group_offsets(&group);
     let end = keys::prefix_end(&prefix).expect("the length before a group id is below 2^15, so the prefix has an end");
     context.tables.delete_range(TableId::Offsets, prefix, end);
+    let pending = keys::transactions::of_group(&group);
+    context.tables.delete_range(TableId::Transactions, pending.start, pending.end);
     context.tables.delete(TableId::Groups, keys::group(&group));
     context.emit(StateEvent::GroupDeleted { group });
     Response::Ok
 }
 
-fn commit_offsets(context: &mut Context<'_>, commit: OffsetCommit) -> Response {
+fn commit_offsets(context: &mut Context<'_>, commit: OffsetCommit) -> Result<Response, StateError> {
     let mut partitions = Vec::with_capacity(commit.offsets.len());
     for (tp, offset) in commit.offsets {
         context.put(TableId::Offsets, keys::committed_offset(&commit.group, tp), &OffsetRow(offset));
+        transactions::supersede_pending(context, &commit.group, tp)?;
         partitions.push(tp);
     }
     context.emit(StateEvent::OffsetsChanged { group: commit.group, partitions });
-    Response::Ok
+    Ok(Response::Ok)
 }
 
 fn publish_progress(
@@ -63,7 +67,7 @@ fn publish_progress(
         }
     }
     let offsets = progress.into_iter().map(|of| (of.partition, of.now)).collect();
-    Ok(commit_offsets(context, OffsetCommit { group, offsets }))
+    commit_offsets(context, OffsetCommit { group, offsets })
 }
 
 fn truncate_offset(context: &mut Context<'_>, truncation: OffsetTruncation) -> Result<Response, StateError> {
@@ -83,6 +87,7 @@ fn truncate_offset(context: &mut Context<'_>, truncation: OffsetTruncation) -> R
 fn delete_offsets(context: &mut Context<'_>, group: GroupId, partitions: Vec<TopicPartition>) -> Response {
     for tp in &partitions {
         context.tables.delete(TableId::Offsets, keys::committed_offset(&group, *tp));
+        context.tables.delete(TableId::Transactions, keys::transactions::pending_offsets(&group, *tp));
     }
     context.emit(StateEvent::OffsetsChanged { group, partitions });
     Response::Ok

@@ -14,6 +14,8 @@ mod deferred;
 mod groups;
 mod partitions;
 mod pop;
+mod producers;
+mod transactions;
 
 use duolog_types::LogIndex;
 
@@ -157,6 +159,7 @@ fn apply_entry(
             Command::Groups(command) => groups::apply(context, command),
             Command::Pop(updates) => pop::apply(context, updates),
             Command::Deferred(command) => deferred::apply(context, command),
+            Command::Transactions(command) => transactions::apply(context, command),
         },
         EntryKind::RunBarrier => {
             let barrier = RunBarrier::decode(&entry.body).map_err(bad)?;

@@ -63,6 +63,9 @@ fn delete_topic(context: &mut Context<'_>, topic: TopicId, catalog_version: u64)
     for table in [TableId::ConsumeQueue, TableId::TimeIndex, TableId::LeaderEpochs, TableId::Producers, TableId::Pop] {
         context.tables.delete_range(table, topic.0.to_vec(), keys::topic_end(topic));
     }
+    for keys in keys::transactions::of_topic(topic) {
+        context.tables.delete_range(TableId::Transactions, keys.start, keys.end);
+    }
     deferred::delete_topic(context, topic)?;
     for partition in partitions {
         let partition = TopicPartition { topic, partition };
@@ -95,12 +98,22 @@ fn advance_log_start(context: &mut Context<'_>, tp: TopicPartition, offset: Offs
     let (first_before, first_kept) = (first_kept(row.log_start)?, first_kept(log_start)?);
     context.tables.delete_range(TableId::ConsumeQueue, keys::batch(tp, Offset(0)), keys::batch(tp, first_kept));
     deferred::unpin(context, tp, first_before..first_kept)?;
+    trim_aborted(context, tp, log_start)?;
     trim_time_index(context, tp, first_kept)?;
     trim_leader_epochs(context, tp, log_start)?;
     context.put(TableId::Topics, keys::topic_partition(tp), &PartitionRow { log_start, floor: tail });
     context.caches.evict_partition(tp);
     context.emit(StateEvent::LogStartAdvanced { partition: tp, offset: log_start });
     Ok(Response::LogStart { offset: log_start })
+}
+
+/// Deletes the aborted transactions whose marker is deleted. Range deletions slow reads, so there is none without a row.
+fn trim_aborted(context: &mut Context<'_>, tp: TopicPartition, log_start: Offset) -> Result<(), StateError> {
+    let [from, end] = [Offset(0), log_start].map(|offset| keys::transactions::aborted(tp, offset));
+    if !context.tables.scan(TableId::Transactions, &from, Some(&end), 1)?.is_empty() {
+        context.tables.delete_range(TableId::Transactions, from, end);
+    }
+    Ok(())
 }
 
 /// Deletes the rows of deleted batches. Time and offset grow together, so the scan stops at the first retained row.
@@ -146,7 +159,8 @@ fn expire_producers(
     let mut count = 0;
     for &(id, last_seen) in seen {
         let row = context.caches.producer(&context.tables as &dyn TableReader, tp, id)?;
-        if row.and_then(|row| row.batches.last().copied()).is_some_and(|last| last.base_offset == last_seen) {
+        let last_write = row.filter(|row| row.transaction_start.is_none()).and_then(|row| row.last_write());
+        if last_write.is_some_and(|(offset, _)| offset == last_seen) {
             context.caches.evict_producer(tp, id);
             context.tables.delete(TableId::Producers, keys::producer(tp, id));
             count += 1;

@@ -8,6 +8,7 @@ mod deferred;
 mod groups;
 mod partitions;
 mod pop;
+mod transactions;
 
 use bytes::Bytes;
 use duolog_types::{Offset, ProducerId, TopicId};
@@ -18,6 +19,7 @@ pub use deferred::{CheckBack, DeferredCommand};
 pub use groups::{GroupCommand, OffsetTruncation, Progress};
 pub use partitions::PartitionCommand;
 pub use pop::PopUpdate;
+pub use transactions::{TransactionAction, TransactionCommand, TransactionResult, TransactionUpdate};
 
 use crate::StateError;
 use crate::codec::{self, versioned};
@@ -35,6 +37,8 @@ pub enum Command {
     Pop(Vec<PopUpdate>),
     /// To the data group that hosts the partitions.
     Deferred(DeferredCommand),
+    /// To the data group that coordinates the transactional ids or the consumer groups.
+    Transactions(TransactionCommand),
 }
 versioned!(Command = 1);
 
@@ -135,6 +139,8 @@ pub enum Response {
     },
     /// There is no such user.
     NoSuchUser,
+    /// The result of each update of a transactional id, in order.
+    Transactions(Vec<TransactionResult>),
 }
 
 /// The result of an entry of kind `Batches`.

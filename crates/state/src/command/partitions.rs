@@ -35,7 +35,7 @@ pub enum PartitionCommand {
     ExpireProducers {
         /// The partition.
         partition: TopicPartition,
-        /// Producers, each with the base offset of its last batch as the proposer saw it.
+        /// Producers, each with the base offset of its last batch or marker as the proposer saw it.
         seen: Vec<(ProducerId, Offset)>,
     },
 }

@@ -11,6 +11,7 @@ mod partitions;
 mod pop;
 mod producers;
 mod times;
+mod transactions;
 
 pub use catalog::{
     acls, catalog_version, cluster, deleted_topic, group_config, group_configs, has_acl, next_producer_id,
@@ -30,6 +31,10 @@ pub use pop::{PopState, pop_cursor, pop_groups, pop_state};
 pub use producers::{producer, producers};
 pub(crate) use times::last_time_row;
 pub use times::{expired_end, find_batch_by_time, max_timestamp_batch};
+pub use transactions::{
+    aborted_transactions, all_open_transactions, has_pending_offsets, offset_producer, offset_producers,
+    open_transactions, pending_offsets, transaction, transactions,
+};
 
 use crate::codec::{self, Versioned};
 use crate::rows::{Applied, MembershipRow};

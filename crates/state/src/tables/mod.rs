@@ -38,11 +38,13 @@ pub enum TableId {
     References = 11,
     /// Timers of deferred messages, by time.
     Timers = 12,
+    /// Kafka transactions: transactional ids, open and aborted transactions of partitions, and pending offsets.
+    Transactions = 13,
 }
 
 impl TableId {
     /// All tables, in the order of the state hash.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::Meta,
         Self::Catalog,
         Self::Topics,
@@ -56,6 +58,7 @@ impl TableId {
         Self::DeferredMessages,
         Self::References,
         Self::Timers,
+        Self::Transactions,
     ];
 
     /// The name on disk. Never change one.
@@ -75,6 +78,7 @@ impl TableId {
             Self::DeferredMessages => "hidden_messages",
             Self::References => "references",
             Self::Timers => "timers",
+            Self::Transactions => "transactions",
         }
     }
 }

@@ -8,7 +8,7 @@ use super::sources::Source;
 const ORDER: [(&str, &str); 5] = [
     (
         "broker",
-        "error memory_pool api config clock prometheus replica metadata controller partition group deferred pop node",
+        "error memory_pool api config clock prometheus replica metadata controller partition group transaction deferred pop node",
     ),
     ("replication", "util model transport storage raft cluster admin node testing"),
     (

@@ -69,6 +69,8 @@ impl Node {
             offsets_retention_ms: 604_800_000,
             offsets_retention_check_interval_ms: 600_000,
             producer_id_expiration_ms: 86_400_000,
+            transaction_max_timeout_ms: 900_000,
+            transactional_id_expiration_ms: 604_800_000,
             producer_id_expiration_check_interval_ms: 600_000,
             consumer_offset_interval_ms: 50,
             renew_max_ms: 10_800_000,

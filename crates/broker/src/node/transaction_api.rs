@@ -1,0 +1,79 @@
+//! [`TransactionApi`] of a node's broker.
+
+use duolog_record::group::GroupId;
+use duolog_types::{ProducerIdentity, TransactionOutcome, TransactionVersion, TransactionalId};
+
+use crate::api::{
+    Acks, ItemResult, NodeView, OffsetCommits, ProducePartition, Produced, TopicRef, TransactionApi, TransactionView,
+    TransactionalProducer,
+};
+use crate::metadata::routing::transaction_coordinator;
+use crate::node::broker::Broker;
+use crate::transaction::{admin, coordinator, writes};
+
+impl TransactionApi for Broker {
+    fn find_txn_coordinator(&self, id: &TransactionalId) -> ItemResult<NodeView> {
+        self.coordinator_node(transaction_coordinator(&self.0.metadata.catalog(), id)?)
+    }
+
+    async fn init_txn_producer(
+        &self,
+        id: TransactionalId,
+        timeout_ms: i32,
+        current: Option<ProducerIdentity>,
+    ) -> ItemResult<ProducerIdentity> {
+        coordinator::init_producer(&self.0.transactions, id, timeout_ms, current).await
+    }
+
+    async fn add_partitions_to_txn(
+        &self,
+        producer: TransactionalProducer,
+        partitions: Vec<(TopicRef, i32)>,
+    ) -> Vec<ItemResult<()>> {
+        coordinator::add_partitions(&self.0.transactions, producer, partitions).await
+    }
+
+    async fn add_offsets_to_txn(&self, producer: TransactionalProducer, group: GroupId) -> ItemResult<()> {
+        coordinator::add_offsets(&self.0.transactions, producer, group).await
+    }
+
+    async fn produce_in_txn(
+        &self,
+        id: TransactionalId,
+        version: TransactionVersion,
+        partitions: Vec<ProducePartition>,
+        acks: Acks,
+    ) -> Vec<ItemResult<Produced>> {
+        writes::produce(&self.0.transactions, id, version, partitions, acks).await
+    }
+
+    async fn commit_offsets_in_txn(
+        &self,
+        producer: TransactionalProducer,
+        version: TransactionVersion,
+        request: OffsetCommits,
+    ) -> Vec<ItemResult<()>> {
+        writes::commit_offsets(&self.0.transactions, producer, version, request).await
+    }
+
+    async fn end_txn(
+        &self,
+        producer: TransactionalProducer,
+        outcome: TransactionOutcome,
+        version: TransactionVersion,
+    ) -> ItemResult<ProducerIdentity> {
+        coordinator::end(&self.0.transactions, producer, outcome, version).await
+    }
+
+    async fn describe_txn(&self, id: TransactionalId) -> ItemResult<TransactionView> {
+        admin::describe(&self.0.transactions, id).await
+    }
+
+    async fn list_txns(&self) -> ItemResult<Vec<TransactionView>> {
+        admin::list(&self.0.transactions).await
+    }
+
+    async fn abort_txn(&self, topic: TopicRef, partition: i32, producer: ProducerIdentity) -> ItemResult<()> {
+        admin::abort(&self.0.transactions, &topic, partition, producer).await
+    }
+}

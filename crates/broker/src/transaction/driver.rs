@@ -1,0 +1,217 @@
+//! The task of a shard. It proposes the updates, sends the markers, and aborts and expires by its clock.
+//!
+//! Invariant: in a term, only this task proposes updates of the shard's ids. It starts from the applied state and reads
+//! a row after each update, so it knows every active transaction.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use duolog_replication::{CommandResponse, Proposal, outcome};
+use duolog_state::command::{Command, TransactionAction, TransactionCommand, TransactionResult};
+use duolog_state::rows::TransactionRow;
+use duolog_state::{EntryKind, Response, StateError, reader};
+use duolog_types::{BrokerGroupId, FlushPolicy, Term, TimestampMs, TransactionOutcome, TransactionalId};
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, MissedTickBehavior, interval, interval_at};
+
+use super::shard::{QueuedUpdate, Shard};
+use super::{TransactionService, coordinator, markers};
+use crate::clock::now;
+use crate::replica::disk_read;
+
+/// Interval of the check for timeouts and for transactions to complete.
+const TICK_INTERVAL: Duration = Duration::from_millis(250);
+/// Maximum updates per log entry.
+const UPDATES_PER_ENTRY: usize = 64;
+/// Maximum entries in flight. Further updates wait in the queue and then share an entry.
+const ENTRIES_MAX: usize = 8;
+/// Maximum rows of each kind that one scan expires.
+const EXPIRED_MAX: usize = 10_000;
+
+/// The waiters of an entry's updates, and the results if it was applied.
+type Outcome = (Vec<(TransactionalId, oneshot::Sender<TransactionResult>)>, Vec<TransactionResult>);
+
+/// The coordinator in one term.
+struct Driver<'a> {
+    service: &'a TransactionService,
+    shard: &'a Shard,
+    term: Term,
+    /// The applied rows with an ongoing or prepared transaction.
+    active: BTreeMap<TransactionalId, TransactionRow>,
+    entries: FuturesUnordered<BoxFuture<'static, Outcome>>,
+    /// One per prepared transaction whose participants may lack their marker.
+    markers: FuturesUnordered<BoxFuture<'a, ()>>,
+    /// Completions, timeouts and expiries in flight.
+    maintenance: FuturesUnordered<BoxFuture<'a, ()>>,
+}
+
+/// Runs until the node stops.
+pub(crate) async fn run(service: Arc<TransactionService>, id: BrokerGroupId, mut queue: mpsc::Receiver<QueuedUpdate>) {
+    let shard = &service.shards[&id];
+    let mut serving = shard.replica.subscribe_serving();
+    loop {
+        let term = *serving.borrow_and_update();
+        let role = async {
+            if let Some(term) = term {
+                let Err(error) = Driver::new(&service, shard, term).lead(&mut queue).await else { return };
+                shard.replica.fail(format!("the transactions of broker group {id} cannot be read: {error}"));
+            }
+            // Dropping an update fails its request.
+            while queue.recv().await.is_some() {}
+        };
+        tokio::select! {
+            biased;
+            changed = serving.changed() => if changed.is_err() { return },
+            () = role => return,
+        }
+        shard.retain_markers(|_| false);
+        let mut stats = shard.stats.lock();
+        (stats.open, stats.oldest) = (0, None);
+    }
+}
+
+impl<'a> Driver<'a> {
+    fn new(service: &'a TransactionService, shard: &'a Shard, term: Term) -> Self {
+        let (entries, markers, maintenance) = Default::default();
+        Self { service, shard, term, active: BTreeMap::new(), entries, markers, maintenance }
+    }
+
+    async fn lead(mut self, queue: &mut mpsc::Receiver<QueuedUpdate>) -> Result<(), StateError> {
+        let tables = self.shard.replica.tables();
+        for (id, row) in disk_read::cold(|| reader::transactions(&*tables)).await? {
+            self.track(id, Some(row));
+        }
+        drop(tables);
+        let expiry_interval =
+            Duration::from_millis(self.service.settings.producer_id_expiration_check_interval_ms.max(1));
+        let (mut ticks, mut scans) =
+            (interval(TICK_INTERVAL), interval_at(Instant::now() + expiry_interval, expiry_interval));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        scans.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut updates = Vec::new();
+        loop {
+            tokio::select! {
+                biased;
+                Some(outcome) = self.entries.next() => self.on_outcome(outcome)?,
+                Some(()) = self.markers.next() => {}
+                Some(()) = self.maintenance.next() => {}
+                _ = ticks.tick() => self.tick(),
+                _ = scans.tick() => self.expire().await?,
+                count = queue.recv_many(&mut updates, UPDATES_PER_ENTRY), if self.entries.len() < ENTRIES_MAX => {
+                    if count == 0 {
+                        return Ok(());
+                    }
+                    self.propose(std::mem::take(&mut updates)).await;
+                }
+            }
+        }
+    }
+
+    async fn propose(&mut self, queued: Vec<QueuedUpdate>) {
+        let (updates, waiters) = queued.into_iter().map(|(update, reply)| (update.clone(), (update.id, reply))).unzip();
+        let body = Command::Transactions(TransactionCommand::Update(updates)).encode();
+        let proposal = Proposal { kind: EntryKind::Command, flush: FlushPolicy::Now, body };
+        let Ok(receiver) = self.shard.replica.group().propose_as(self.term, proposal).await else { return };
+        self.entries.push(Box::pin(async move {
+            match receiver.await.map(outcome) {
+                Ok(Ok((_, CommandResponse(Response::Transactions(results))))) => (waiters, results),
+                Ok(_) | Err(_) => (waiters, Vec::new()),
+            }
+        }));
+    }
+
+    fn on_outcome(&mut self, (waiters, results): Outcome) -> Result<(), StateError> {
+        let (tables, mut results) = (self.shard.replica.tables(), results.into_iter());
+        for (id, reply) in waiters {
+            if let Some(result) = results.next() {
+                // The connection may be closed.
+                let _ = reply.send(result);
+            }
+            let row = reader::transaction(&*tables, &id)?;
+            self.track(id, row);
+        }
+        Ok(())
+    }
+
+    /// Records an applied row, and starts sending the marker of a newly prepared transaction.
+    fn track(&mut self, id: TransactionalId, row: Option<TransactionRow>) {
+        let known = self.active.remove(&id).and_then(|row| row.marker());
+        let Some(row) = row.filter(TransactionRow::is_active) else { return };
+        if let Some(marker) = row.marker().filter(|marker| Some(*marker) != known) {
+            let (service, shard, participants) = (self.service, self.shard, row.participants.clone());
+            let coordinator_epoch = self.term.leader_epoch();
+            self.markers.push(Box::pin(async move {
+                markers::send(service, marker, coordinator_epoch, participants).await;
+                shard.set_written(marker);
+                let mut stats = shard.stats.lock();
+                match marker.outcome {
+                    TransactionOutcome::Commit => stats.commits += 1,
+                    TransactionOutcome::Abort => stats.aborts += 1,
+                }
+            }));
+        }
+        self.active.insert(id, row);
+    }
+
+    fn tick(&mut self) {
+        let markers: BTreeSet<_> = self.active.values().filter_map(TransactionRow::marker).collect();
+        self.shard.retain_markers(|marker| markers.contains(marker));
+        let (written, open): (Vec<_>, Vec<_>) =
+            self.active.iter().partition(|(_, row)| self.shard.written(row).is_some());
+        let mut stats = self.shard.stats.lock();
+        (stats.open, stats.oldest) = (open.len() as u64, open.iter().filter_map(|(_, row)| row.started).min());
+        drop(stats);
+        if !self.maintenance.is_empty() {
+            return;
+        }
+        let now = now();
+        for (id, _) in written {
+            self.maintain(id.clone(), TransactionAction::Complete);
+        }
+        for (id, row) in open.into_iter().filter(|(_, row)| row.has_timed_out(now)) {
+            tracing::info!(transactional_id = %id, timeout_ms = row.timeout_ms, "aborting a transaction that timed out");
+            self.maintain(id.clone(), TransactionAction::Abort(row.number));
+        }
+    }
+
+    /// Expires idle transactional ids, and the idle producers of pending offsets.
+    async fn expire(&mut self) -> Result<(), StateError> {
+        let (replica, tables, now) = (&self.shard.replica, self.shard.replica.tables(), now());
+        let settings = &self.service.settings;
+        let is_older =
+            |time: TimestampMs, age_ms| u64::try_from(now.0.saturating_sub(time.0)).is_ok_and(|age| age >= age_ms);
+        let (ids, producers) =
+            disk_read::cold(|| (reader::transactions(&*tables), reader::offset_producers(&*tables))).await;
+        let is_idle =
+            |row: &TransactionRow| !row.is_active() && is_older(row.updated, settings.transactional_id_expiration_ms);
+        for (id, row) in ids?.into_iter().filter(|(_, row)| is_idle(row)).take(EXPIRED_MAX) {
+            self.maintain(id, TransactionAction::Expire(row.updated));
+        }
+        let idle = producers?
+            .into_iter()
+            .filter(|(_, row)| row.pending.is_empty() && is_older(row.ended_at, settings.producer_id_expiration_ms));
+        let seen: Vec<_> = idle.map(|(id, row)| (id, row.ended)).take(EXPIRED_MAX).collect();
+        if !seen.is_empty() {
+            let command = Command::Transactions(TransactionCommand::ExpireOffsetProducers(seen)).encode();
+            self.maintenance.push(Box::pin(async move {
+                // The next scan retries.
+                let _ = replica.group().propose_command(command, FlushPolicy::Now).await;
+            }));
+        }
+        Ok(())
+    }
+
+    /// Runs an action in the background. A later tick or scan retries it.
+    fn maintain(&self, id: TransactionalId, action: TransactionAction) {
+        let service = self.service;
+        self.maintenance.push(Box::pin(async move {
+            if let Err(error) = coordinator::update(service, id.clone(), action).await {
+                tracing::debug!(transactional_id = %id, %error, "failed to update a transaction");
+            }
+        }));
+    }
+}

@@ -1,0 +1,81 @@
+//! Transaction markers: the coordinator sends them, and the leaders of the participants append them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use duolog_coordinator::sequencer::{Item, MarkerItem};
+use duolog_record::entry::MARKER_BATCH_BYTES;
+use duolog_state::command::{Command, TransactionCommand};
+use duolog_state::reader;
+use duolog_state::rows::{Participant, Participants};
+use duolog_types::{BrokerGroupId, FlushPolicy, LeaderEpoch, TopicPartition, TransactionMarker};
+use futures_util::future::{join, join_all};
+use tokio::time::{Instant, sleep};
+
+use super::TransactionService;
+use super::calls::{self, CALL_TIMEOUT, Request};
+use crate::api::ItemResult;
+use crate::clock::{POLL_INTERVAL, now};
+use crate::partition::produce::{submit, wait};
+use crate::replica::storage;
+
+/// Sends the marker to all participants, and returns when each has applied it. It never gives up.
+pub(super) async fn send(
+    service: &TransactionService,
+    marker: TransactionMarker,
+    coordinator_epoch: LeaderEpoch,
+    participants: Participants,
+) {
+    let (mut partitions, mut offsets) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
+    for (group, participant) in participants {
+        match participant {
+            Participant::Partition(partition) => partitions.entry(group).or_default().push(partition),
+            Participant::Offsets(_) => drop(offsets.insert(group)),
+        }
+    }
+    let to_partitions = partitions.into_iter().map(|(group, partitions)| async move {
+        let request = Request::WriteMarkers { marker, coordinator_epoch, partitions };
+        while calls::call(service, group, &request).await.is_err() {
+            sleep(POLL_INTERVAL).await;
+        }
+    });
+    let to_offsets = offsets.into_iter().map(|group| async move {
+        let command = Command::Transactions(TransactionCommand::EndOffsets { marker, now: now() });
+        while service.replicas.propose(group, &command, FlushPolicy::Now, Instant::now() + CALL_TIMEOUT).await.is_err()
+        {
+            sleep(POLL_INTERVAL).await;
+        }
+    });
+    join(join_all(to_partitions), join_all(to_offsets)).await;
+}
+
+/// Appends the marker to partitions of a broker group that this node leads, and returns once it is applied here. A
+/// partition of a deleted topic needs none. A full disk does not reject markers: they let consumers advance.
+pub(super) async fn append(
+    service: &TransactionService,
+    group: BrokerGroupId,
+    marker: TransactionMarker,
+    coordinator_epoch: LeaderEpoch,
+    partitions: Vec<TopicPartition>,
+) -> ItemResult<()> {
+    let (replica, catalog) = (service.replicas.get(group)?, service.metadata.catalog());
+    let mut responses = Vec::new();
+    for partition in partitions {
+        let deletion = || reader::deleted_topic(&*service.replicas.system().tables(), partition.topic).map_err(storage);
+        if catalog.by_id(partition.topic).is_some() || deletion()?.is_none() {
+            let item =
+                MarkerItem { waiter: replica.sequencer().waiter(), partition, marker, coordinator_epoch, now: now() };
+            responses.push(submit(&replica, Item::Marker(item), MARKER_BATCH_BYTES)?);
+        }
+    }
+    let (deadline, mut last) = (Instant::now() + CALL_TIMEOUT, None);
+    for response in responses {
+        last = last.max(wait(&replica, response, deadline).await?.entry);
+    }
+    // The producer's next transaction must not find this one open in the applied state.
+    if let Some((_, index)) = last {
+        let mut applied = replica.group().applied();
+        let reached = applied.wait_for(|mark| mark.is_some_and(|mark| mark.index >= index.0)).await;
+        reached.map_err(|_| replica.not_leader())?;
+    }
+    Ok(())
+}

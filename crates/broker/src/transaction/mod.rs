@@ -1,0 +1,62 @@
+//! Kafka transactions: the coordinator, and the participants' side of its protocol (ADR 0031).
+//!
+//! ```text
+//!  Produce, TxnOffsetCommit                    InitProducerId, Add…ToTxn, EndTxn
+//!            │                                                │
+//!            ▼           1. join: add or verify               ▼
+//!       participant ───────────────────────────────────▶ coordinator ──▶ Raft ──▶ the id's row
+//!  (partition leader,  ◀─────────────────────────────────     │
+//!   group coordinator)   2. transaction number n              │ 4. the decision is committed
+//!            │                                                │
+//!            │ 3. write, unless n has ended here              │
+//!            ▼                                                │
+//!           log  ◀──────────── 5. marker n, repeated until it is applied
+//! ```
+//!
+//! Invariant: no transaction hangs. A write is accepted only for a transaction whose marker is still to come, and every
+//! new coordinator repeats the markers of the transactions that are not complete.
+
+pub(crate) mod admin;
+pub(crate) mod calls;
+pub(crate) mod coordinator;
+pub(crate) mod driver;
+mod markers;
+pub(crate) mod shard;
+pub(crate) mod writes;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use duolog_types::{BrokerGroupId, TransactionalId};
+
+use self::shard::Shard;
+use self::writes::ProduceOrder;
+use crate::api::ItemResult;
+use crate::config::Settings;
+use crate::controller::Controller;
+use crate::error::BrokerError;
+use crate::group::GroupCoordinator;
+use crate::metadata::cache::MetadataCache;
+use crate::metadata::routing::transaction_coordinator;
+use crate::partition::PartitionService;
+use crate::replica::manager::ReplicaManager;
+
+/// The service for Kafka transactions.
+pub(crate) struct TransactionService {
+    pub(crate) settings: Arc<Settings>,
+    pub(crate) replicas: Arc<ReplicaManager>,
+    pub(crate) metadata: Arc<MetadataCache>,
+    pub(crate) controller: Controller,
+    pub(crate) partitions: PartitionService,
+    pub(crate) groups: GroupCoordinator,
+    pub(crate) shards: BTreeMap<BrokerGroupId, Shard>,
+    pub(crate) produce_order: ProduceOrder,
+}
+
+impl TransactionService {
+    /// The shard of a transactional id, on whichever node it is active.
+    pub(crate) fn shard(&self, id: &TransactionalId) -> ItemResult<&Shard> {
+        let group = transaction_coordinator(&self.metadata.catalog(), id)?;
+        self.shards.get(&group).ok_or(BrokerError::CoordinatorNotAvailable)
+    }
+}

@@ -1,0 +1,143 @@
+//! A transaction's writes: Produce and TxnOffsetCommit. Each first joins the transaction at its coordinator.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use duolog_coordinator::sequencer::TransactionalWrite;
+use duolog_state::command::TransactionAction;
+use duolog_state::reader;
+use duolog_state::rows::{Participant, Participants};
+use duolog_types::{ProducerIdentity, TransactionError, TransactionNumber, TransactionVersion, TransactionalId};
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use tokio::sync::OwnedMutexGuard;
+use tokio::time::Instant;
+
+use super::{TransactionService, calls};
+use crate::api::{Acks, ItemResult, OffsetCommits, ProducePartition, Produced, TransactionalProducer};
+use crate::group;
+use crate::partition::produce::{Origin, ValidBatch};
+
+/// Keeps the pipelined requests of each transactional id in order while one of them waits for the coordinator.
+#[derive(Default)]
+pub(crate) struct ProduceOrder(Mutex<HashMap<TransactionalId, Arc<tokio::sync::Mutex<()>>>>);
+
+/// A request's place in the queue of its transactional id.
+struct Turn<'a> {
+    order: &'a ProduceOrder,
+    id: &'a TransactionalId,
+    guard: Option<OwnedMutexGuard<()>>,
+}
+
+impl ProduceOrder {
+    /// Takes a place in the first poll, and waits for the earlier requests.
+    async fn turn<'a>(&'a self, id: &'a TransactionalId) -> Turn<'a> {
+        let mut turn = Turn { order: self, id, guard: None };
+        let queue = self.0.lock().entry(id.clone()).or_default().clone();
+        // A task that has used up its budget would otherwise yield before it has a place.
+        turn.guard = Some(tokio::task::coop::unconstrained(queue.lock_owned()).await);
+        turn
+    }
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        self.guard = None;
+        let mut queues = self.order.0.lock();
+        if queues.get(self.id).is_some_and(|queue| Arc::strong_count(queue) == 1) {
+            queues.remove(self.id);
+        }
+    }
+}
+
+/// See [`crate::api::TransactionApi::produce_in_txn`].
+pub(crate) async fn produce(
+    service: &TransactionService,
+    id: TransactionalId,
+    version: TransactionVersion,
+    partitions: Vec<ProducePartition>,
+    acks: Acks,
+) -> Vec<ItemResult<Produced>> {
+    let turn = service.produce_order.turn(&id).await;
+    let validate = |wanted| {
+        let valid = ValidBatch::new(&service.partitions, wanted, Origin::Producer)?;
+        Ok((producer_of(&valid).filter(|producer| !is_open(&valid, *producer)), valid))
+    };
+    // Each batch comes with its producer if it must join.
+    let batches: Vec<ItemResult<(Option<ProducerIdentity>, ValidBatch)>> =
+        partitions.into_iter().map(validate).collect();
+    let mut joined = None;
+    if let Some(identity) = batches.iter().flatten().find_map(|(joining, _)| *joining) {
+        let own = batches.iter().flatten().filter(|(joining, _)| *joining == Some(identity));
+        let participants =
+            own.map(|(_, valid)| (valid.location.group, Participant::Partition(valid.location.partition)));
+        let participants = participants.collect();
+        let producer = TransactionalProducer { id: id.clone(), identity };
+        joined = Some((identity, join(service, producer, version, participants).await));
+    }
+    let began = Instant::now();
+    let submit = |batch: ItemResult<(Option<ProducerIdentity>, ValidBatch)>| {
+        let (joining, valid) = batch?;
+        let number = match (joining, &joined) {
+            (None, _) => None,
+            (Some(own), Some((identity, number))) if own == *identity => Some(number.clone()?),
+            (Some(_), _) => return Err(TransactionError::InvalidProducerIdMapping.into()),
+        };
+        let write = producer_of(&valid).map(|_| TransactionalWrite { number, version });
+        valid.submit(&service.partitions, acks, write)
+    };
+    let pending: Vec<_> = batches.into_iter().map(submit).collect();
+    drop(turn);
+    join_all(pending.into_iter().map(|pending| async move { pending?.finish(began).await })).await
+}
+
+/// The producer of a transactional batch.
+fn producer_of(valid: &ValidBatch) -> Option<ProducerIdentity> {
+    let view = valid.batch.view();
+    view.is_transactional().then(|| ProducerIdentity { id: view.producer_id(), epoch: view.producer_epoch() })
+}
+
+/// Whether the applied state shows an open transaction of the producer in the batch's partition. The sequencer checks
+/// that it is still open.
+fn is_open(valid: &ValidBatch, producer: ProducerIdentity) -> bool {
+    let row = reader::producer(&*valid.replica.tables(), valid.location.partition, producer.id).ok().flatten();
+    row.is_some_and(|row| row.epoch == producer.epoch && row.transaction_start.is_some())
+}
+
+/// See [`crate::api::TransactionApi::commit_offsets_in_txn`].
+///
+/// The group's generation is checked after the join, when the offsets are proposed. Otherwise a rebalance could come in
+/// between, and a member that has lost its partitions could commit.
+pub(crate) async fn commit_offsets(
+    service: &TransactionService,
+    producer: TransactionalProducer,
+    version: TransactionVersion,
+    request: OffsetCommits,
+) -> Vec<ItemResult<()>> {
+    let producer_id = producer.identity.id;
+    let joined = async {
+        let host = group::check_coordinator(&service.groups, &request.group).await?;
+        join(service, producer, version, [(host, Participant::Offsets(request.group.clone()))].into()).await
+    };
+    match joined.await {
+        Ok(number) => group::commit(&service.groups, request, Some((producer_id, number))).await,
+        Err(error) => vec![Err(error); request.partitions.len()],
+    }
+}
+
+/// Returns the open transaction once its coordinator has stored the participants.
+async fn join(
+    service: &TransactionService,
+    TransactionalProducer { id, identity: producer }: TransactionalProducer,
+    version: TransactionVersion,
+    participants: Participants,
+) -> ItemResult<TransactionNumber> {
+    if id.0.is_empty() {
+        return Err(TransactionError::InvalidProducerIdMapping.into());
+    }
+    let action = match version {
+        TransactionVersion::V1 => TransactionAction::Verify { producer, participants },
+        TransactionVersion::V2 => TransactionAction::Add { producer, participants },
+    };
+    calls::update(service, id, action).await
+}
