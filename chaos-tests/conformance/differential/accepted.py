@@ -80,7 +80,8 @@ def sequence_gap(difference):
 
 
 def duplicate_time(difference):
-    return difference.origin.endswith("producers") and difference.mismatch.path.endswith("log_append_time_ms") and difference.mismatch.duolog == -1
+    has_retries = difference.origin.endswith(("producers", "transactions"))
+    return has_retries and difference.mismatch.path.endswith("log_append_time_ms") and difference.mismatch.duolog == -1
 
 
 def negative_epoch(difference):
@@ -128,6 +129,14 @@ def unused_group(difference):
     return is_not_found or (mismatch.kafka, mismatch.duolog) == ("Empty", "Dead")
 
 
+def abortable_code(difference):
+    """Duolog's code is the one that belongs to the request's version."""
+    first_version = {"Produce": 11, "TxnOffsetCommit": 4}.get(difference.api)
+    if first_version is None:
+        return False
+    return codes(difference, difference.api) == ((48, 120) if difference.version >= first_version else (120, 48))
+
+
 RULES = {
     "leader-epoch": leader_epoch,
     "compaction": compaction,
@@ -146,6 +155,7 @@ RULES = {
     "created-configs": created_configs,
     "broker-flags": broker_flags,
     "unused-group": unused_group,
+    "abortable-code": abortable_code,
 }
 
 

@@ -167,6 +167,8 @@ def decode_batch(data):
         records = [decode_record(reader, base_offset, base_timestamp) for _ in range(count)]
     except Exception as error:  # Each codec has error types of its own.
         return {"base_offset": base_offset, "unreadable": str(error)}
+    if attributes & CONTROL:  # A marker's value is a version and the coordinator epoch, which each broker counts in its own way.
+        records = [record | {"value": record["value"] and record["value"][:2] + bytes(len(record["value"][2:]))} for record in records]
     if attributes & LOG_APPEND_TIME:
         records = [record | {"timestamp": max_timestamp} for record in records]
     return {

@@ -13,7 +13,7 @@ NOT_COMPARED = {
 NOT_COMPARED_AFTER_ERROR = {"aborted_transactions", "authorized_operations", "log_start_offset"}
 # The items of a list are matched by the first of these fields that they have, because their order has no meaning.
 IDENTITIES = (
-    "name", "topic", "topic_id", "resource_name", "group_id", "member_id", "key", "producer_id",
+    "name", "topic", "topic_id", "resource_name", "group_id", "member_id", "key", "transactional_id", "producer_id",
     "index", "partition_index", "partition", "batch_index",
 )
 ORDERED = {"records", "synonyms"}

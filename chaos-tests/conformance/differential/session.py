@@ -9,6 +9,7 @@ import compare
 import wire
 from values import DUOLOG, KAFKA, SIDES, Clock, Symbol
 
+CONCURRENT_TRANSACTIONS = 51
 GROUP_RESOURCE = 32
 BARRIER_CONFIG = "consumer.session.timeout.ms"
 BARRIER_MIN = 45_000  # The lowest value that Kafka takes for it.
@@ -51,6 +52,13 @@ def is_not_leader(response):
     """Whether every partition of a Produce response has NOT_LEADER_OR_FOLLOWER."""
     codes = {partition["error_code"] for topic in response.get("responses", []) for partition in topic["partition_responses"]}
     return codes == {6}
+
+
+def has_error(value, code):
+    """Whether a response has this error code at any depth."""
+    if isinstance(value, dict):
+        return any(item == code if name.endswith("error_code") else has_error(item, code) for name, item in value.items())
+    return isinstance(value, list) and any(has_error(item, code) for item in value)
 
 
 class Session:
@@ -118,13 +126,27 @@ class Session:
             raise Diverged
         return exchange.kafka
 
-    def read(self, api, version, case, **fields):
+    def exchange(self, api, version, case, **fields):
+        """Sends a request and receives both responses. A side gets it again while it responds with CONCURRENT_TRANSACTIONS."""
+        exchange = self.receive(self.send(api, version, case, **fields))
+        for side, connection in exchange.connections.items():
+
+            def is_final():
+                if has_error(exchange.responses[side], CONCURRENT_TRANSACTIONS):
+                    exchange.responses[side] = connection.call(api, version, **exchange.request)
+                    return False
+                return True
+
+            self.wait_until(f"the end of a concurrent transaction on {side}", is_final)
+        return exchange
+
+    def read(self, api, version, case, keep=lambda response: response, **fields):
         """Sends a request that changes nothing, compares, and returns Kafka's response."""
-        return self.check(self.receive(self.send(api, version, case, **fields)), is_write=False)
+        return self.check(self.exchange(api, version, case, **fields), is_write=False, keep=keep)
 
     def write(self, api, version, case, **fields):
         """As `read`, for a request that may change state."""
-        exchange = self.receive(self.send(api, version, case, **fields))
+        exchange = self.exchange(api, version, case, **fields)
         if api == "Produce" and is_not_leader(exchange.responses[DUOLOG]):
             # A client retries this code. Duolog responds with it to the first batch after a sequence gap.
             self.check(exchange, is_write=False)
@@ -146,7 +168,7 @@ class Session:
                 return repr(value)
             if isinstance(value, str) and value.startswith(self.prefix):
                 return value.removeprefix(self.prefix)
-            if isinstance(value, int) and name.endswith(("timestamp", "log_append_time_ms")):
+            if isinstance(value, int) and name.endswith(("timestamp", "log_append_time_ms", "start_time_ms")):
                 return self.clock.label(value)
             if name in ("topic_id", "producer_id", "member_id", "leader"):
                 return next((repr(symbol) for symbol in self.symbols if symbol.values.get(side) == value), value)

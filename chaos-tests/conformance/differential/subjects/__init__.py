@@ -2,7 +2,7 @@
 
 Each scenario has a random generator of its own, so a new scenario does not change the requests of the others.
 """
-from . import configs, groups, offsets, producers, records, topics
+from . import configs, groups, offsets, producers, records, topics, transactions
 from .groups import await_coordinator
 
 __all__ = ["SCENARIOS", "await_coordinator"]
@@ -11,6 +11,7 @@ SCENARIOS = {
     "records": records.produce_and_read,
     "flawed-batches": records.produce_flawed_batches,
     "producers": producers.produce_idempotently,
+    "transactions": transactions.transact,
     "offsets": offsets.commit_and_fetch,
     "groups": groups.rebalance,
     "config-values": configs.validate_values,

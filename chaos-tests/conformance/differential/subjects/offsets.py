@@ -28,9 +28,9 @@ def commit_offset(session, group, partition, case, version=None, item=None, **fi
     session.write("OffsetCommit", version or session.random.randint(2, 9), case, group_id=group, topics=topics, **fields)
 
 
-def fetch_offsets(session, group, topics, case):
+def fetch_offsets(session, group, topics, case, version=None):
     """`topics` None means all."""
-    version = session.random.randint(2 if topics is None else 1, 9)
+    version = version or session.random.randint(2 if topics is None else 1, 9)
     session.read("OffsetFetch", version, case, group_id=group, topics=topics, groups=[{"group_id": group, "topics": topics}],
                  require_stable=session.random.random() < 0.5)
 
