@@ -3,6 +3,7 @@
 use super::super::duolog::Durability;
 use super::payload::Payload;
 use super::side::{KafkaFlush, Topic};
+use super::transactions::{self, TransactionLoad};
 
 /// Records per second of the latency cases.
 pub const LATENCY_RECORDS_PER_SECOND: u32 = 3_000;
@@ -23,6 +24,8 @@ pub enum Load {
     EndToEnd,
     /// kill -9 of the leader of a topic with one partition.
     LeaderKill,
+    /// Transactions, from a load program of their own.
+    Transactions(TransactionLoad),
 }
 
 #[derive(Clone)]
@@ -40,7 +43,7 @@ pub struct Suite {
 }
 
 pub fn suites() -> Vec<Suite> {
-    vec![three_nodes(), Suite { nodes: 3, cases: leader_kills() }, one_node(), codecs()]
+    vec![three_nodes(), Suite { nodes: 3, cases: leader_kills() }, transactions(), one_node(), codecs()]
 }
 
 fn three_nodes() -> Suite {
@@ -89,6 +92,24 @@ fn leader_kills() -> Vec<Case> {
         payload: Payload::Random { bytes: 1_024 },
         topic,
     }]
+}
+
+fn transactions() -> Suite {
+    let topic =
+        Topic { partitions: transactions::PARTITIONS, durability: Durability::SyncSync, kafka_flush: KafkaFlush::Os };
+    let case = |(name, load): (&str, _)| Case {
+        name: format!("txn-{name}"),
+        load: Load::Transactions(load),
+        payload: Payload::Random { bytes: 1_024 },
+        topic,
+    };
+    // The kill is last, because the restarted node is cold and leads nothing.
+    let loads = [
+        ("throughput", TransactionLoad::Throughput),
+        ("commit-to-consumer", TransactionLoad::Latency),
+        ("coordinator-kill", TransactionLoad::CoordinatorKill),
+    ];
+    Suite { nodes: 3, cases: loads.map(case).into() }
 }
 
 fn one_node() -> Suite {

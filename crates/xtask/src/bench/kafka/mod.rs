@@ -1,9 +1,10 @@
-//! Benchmark of Duolog against Apache Kafka, with Kafka's load tools.
+//! Benchmark of Duolog against Apache Kafka, with Kafka's load tools and a franz-go program for transactions.
 
 mod cases;
 mod payload;
 mod side;
 mod tools;
+mod transactions;
 
 use std::time::{Duration, SystemTime};
 
@@ -19,6 +20,7 @@ use cases::{Case, END_TO_END_RECORDS, LATENCY_RECORDS_PER_SECOND, LATENCY_SECOND
 use payload::Payload;
 use side::Topic;
 use tools::Tools;
+use transactions::{LoadProgram, TransactionLoad};
 
 pub fn case_names() -> Vec<String> {
     cases::suites().into_iter().flat_map(|suite| suite.cases).map(|case| case.name).collect()
@@ -31,7 +33,11 @@ pub fn install() -> Result<Script> {
 
 pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
     let tools = Tools::new(script.clone(), &lab.dir)?;
-    for suite in cases::suites().into_iter().filter_map(|suite| wanted(suite, lab)) {
+    let suites: Vec<Suite> = cases::suites().into_iter().filter_map(|suite| wanted(suite, lab)).collect();
+    let has_transactions =
+        suites.iter().flat_map(|suite| &suite.cases).any(|case| matches!(case.load, Load::Transactions(_)));
+    let load_program = has_transactions.then(|| LoadProgram::build(&lab.dir)).transpose()?;
+    for suite in suites {
         let duolog = |name, binary| (name, Side::Duolog(Duolog::new(binary, &lab.dir, suite.nodes)));
         let mut sides = vec![duolog("duolog", &lab.server)];
         sides.extend(lab.baseline.as_ref().map(|binary| duolog("baseline", binary)));
@@ -40,8 +46,14 @@ pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
             for &(name, ref side) in &sides {
                 let run = |case: &Case| Run { name: case.name.clone(), side: name, case: case.clone() };
                 let runs: Vec<Run<Case>> = suite.cases.iter().map(run).collect();
-                let mut bench =
-                    KafkaBench { side, tools: &tools, load_bytes: lab.load_bytes, cases: &suite.cases, filled: None };
+                let mut bench = KafkaBench {
+                    side,
+                    tools: &tools,
+                    load_program: load_program.as_ref(),
+                    load_bytes: lab.load_bytes,
+                    cases: &suite.cases,
+                    filled: None,
+                };
                 round::measure(&mut bench, &runs, round, &lab.dir, report)?;
             }
         }
@@ -83,6 +95,8 @@ fn wanted(suite: Suite, lab: &Lab) -> Option<Suite> {
 struct KafkaBench<'a> {
     side: &'a Side,
     tools: &'a Tools,
+    /// None unless a transaction case is selected.
+    load_program: Option<&'a LoadProgram>,
     load_bytes: u64,
     cases: &'a [Case],
     filled: Option<Filled>,
@@ -103,6 +117,14 @@ impl Bench for KafkaBench<'_> {
     }
 
     fn warm(&mut self) -> Result<()> {
+        if let Load::Transactions(_) = self.cases[0].load {
+            return round::until_steady(|| {
+                let topic = self.create(&self.cases[0].topic)?;
+                let figures = self.transactions(TransactionLoad::Throughput, &self.side.bootstrap()?, &topic)?;
+                self.side.delete_topic(&topic)?;
+                Ok(figures.get("transactions_per_s").copied().unwrap_or_default())
+            });
+        }
         let mut payloads = Vec::new();
         for case in self.cases {
             if !payloads.contains(&case.payload) {
@@ -148,6 +170,7 @@ impl Bench for KafkaBench<'_> {
                 })?
             }
             Load::LeaderKill => self.leader_kill(&bootstrap, &topic)?,
+            Load::Transactions(load) => self.transactions(load, &bootstrap, &topic)?,
             Load::Consume => unreachable!("measured above"),
         };
         if let Load::Produce = case.load {
@@ -170,6 +193,23 @@ impl KafkaBench<'_> {
         let kill = || self.side.kill(leader);
         let figures = self.tools.produce_through_kill(bootstrap, topic, RUN, KILL_AFTER, kill)?;
         self.side.restart(leader)?;
+        Ok(figures)
+    }
+
+    /// Broker CPU is per million transactions.
+    fn transactions(&self, load: TransactionLoad, bootstrap: &str, topic: &str) -> Result<Figures> {
+        let program = self.load_program.context("the transactional load program was not built")?;
+        let mut killed = None;
+        let mut run = || {
+            let mut figures = program.run(load, bootstrap, topic, |node| self.side.kill(*killed.insert(node)))?;
+            let count = figures.remove("transactions").context("the load program printed no count")?;
+            Ok((count as u64, figures))
+        };
+        if load != TransactionLoad::CoordinatorKill {
+            return self.sampled(run);
+        }
+        let (_, figures) = run()?;
+        self.side.restart(killed.context("the load program ended before the kill")?)?;
         Ok(figures)
     }
 

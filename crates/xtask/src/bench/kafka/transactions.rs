@@ -1,0 +1,76 @@
+//! Builds and runs the transactional load program, `chaos-tests/conformance/peers/kafka/transaction_load.go`.
+
+use std::io::{BufRead, BufReader};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, Result, ensure};
+
+use super::super::report::Figures;
+use crate::build;
+
+/// The partitions that the program writes to.
+pub const PARTITIONS: u32 = 4;
+/// The names of the program's results.
+const FIGURES: [&str; 6] = ["transactions", "transactions_per_s", "p50_ms", "p99_ms", "no_commit_ms", "aborts"];
+
+/// A load of the program. Each transaction has 10 records of 1 KiB and an offset commit.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum TransactionLoad {
+    /// 16 producers at the maximum rate.
+    Throughput,
+    /// One transaction at a time, from its commit to a `read_committed` consumer.
+    Latency,
+    /// One producer, and kill -9 of its transaction coordinator.
+    CoordinatorKill,
+}
+
+pub struct LoadProgram {
+    path: PathBuf,
+}
+
+impl LoadProgram {
+    /// Builds the program into `dir`.
+    pub fn build(dir: &Path) -> Result<LoadProgram> {
+        let (path, tests) = (dir.join("transaction-load"), build::root().join("chaos-tests"));
+        let mut go = Command::new("go");
+        go.current_dir(tests.join("clients/franz")).args(["build", "-o"]).arg(&path);
+        go.arg(tests.join("conformance/peers/kafka/transaction_load.go"));
+        let status = go.status().context("the transaction cases need Go: cannot run `go`")?;
+        ensure!(status.success(), "cannot build the transactional load program ({status})");
+        Ok(LoadProgram { path })
+    }
+
+    /// Runs a load and returns its figures. [`TransactionLoad::CoordinatorKill`] calls `kill` with the coordinator's node id.
+    pub fn run(
+        &self,
+        load: TransactionLoad,
+        bootstrap: &str,
+        topic: &str,
+        mut kill: impl FnMut(u32) -> Result<()>,
+    ) -> Result<Figures> {
+        let (name, seconds) = match load {
+            TransactionLoad::Throughput => ("throughput", "10"),
+            TransactionLoad::Latency => ("latency", "20"),
+            TransactionLoad::CoordinatorKill => ("failover", "24"),
+        };
+        let mut command = Command::new(&self.path);
+        let mut child = command.args([name, bootstrap, topic, seconds]).stdout(Stdio::piped()).spawn()?;
+        let output = child.stdout.take().context("the program's output is piped")?;
+        let mut figures = Figures::new();
+        let read = BufReader::new(output).lines().try_for_each(|line| {
+            let line = line?;
+            let (name, value) = line.split_once(' ').with_context(|| format!("no value in {line}"))?;
+            if name == "coordinator" {
+                return kill(value.parse()?);
+            }
+            let name = FIGURES.into_iter().find(|known| *known == name);
+            figures.insert(name.with_context(|| format!("unknown result: {line}"))?, value.parse()?);
+            Ok(())
+        });
+        let status = child.wait()?;
+        read?;
+        ensure!(status.success(), "the transactional load program failed ({status})");
+        Ok(figures)
+    }
+}
