@@ -3,14 +3,23 @@
 # install_PART installs what the part needs, or says what is missing. run_PART [TEST] starts its broker and leaves lines "PASS TEST",
 # "FAIL TEST" and "SKIP TEST" in $work/out, each FAIL followed by a line "# reason".
 
-all_parts=(differential kafka-cases kafka-python kafkajs kafka-tools rocketmq-cases rocketmq-java rocketmq-python rocketmq-classic)
+all_parts=(differential kafka-cases kafka-python kafkajs kafka-tools exactly-once
+  rocketmq-cases rocketmq-java rocketmq-python rocketmq-classic)
 part_limit_s=2400
 suites=$conformance/suites
 
 # run_program PROGRAM ARGUMENTS…: in $work, with a time limit. A program exits with 0 once it has reported every test.
 run_program() {
+  start_program "$@"
+  await_program
+}
+
+start_program() {
   (cd "$work" && exec setsid timeout $part_limit_s "$@") > "$work/out" 2> "$work/log" < /dev/null &
   part_pid=$!
+}
+
+await_program() {
   wait $part_pid || printf 'FAIL (all)\n# the program ended with exit code %s\n' $? >> "$work/out"
   part_pid=
 }
@@ -82,6 +91,35 @@ install_kafka_tools() { needs kcat kcat && "$kafka_sh" install; }
 run_kafka_tools() {
   use_kafka_for_suites
   run_program "$suites/kafka-tools.sh" "$kafka" "$@"
+}
+
+install_exactly_once() {
+  local java=$cache/conformance/exactly-once/java
+  install_kafka_clients && here=$conformance cache=$cache/conformance install_maven exactly-once/java &&
+    javac -cp "$java/lib/*" -d "$java/classes" "$conformance"/exactly-once/java/*.java &&
+    build_go_cases "$here/franz" "$conformance/exactly-once"
+}
+run_exactly_once() {
+  local java=$cache/conformance/exactly-once/java
+  if [ $target = duolog ]; then start_duolog 3 && kafka=$bootstrap; else start_kafka; fi
+  start_program "$python" "$conformance/exactly-once/driver.py" "$kafka" "$java/classes:$java/lib/*" "$cache/conformance/go/franz_loop" "$@"
+  [ $target = peer ] || kill_nodes_in_turn
+  await_program
+}
+
+# Until the program ends: kills a node, starts it again after 2 s, and goes on 5 s after all nodes are healthy.
+kill_nodes_in_turn() {
+  local kills=0 node
+  until wait_until 5 has_ended $part_pid; do
+    node=$((kills++ % ${#node_ids[@]}))
+    kill_node $node
+    sleep 2
+    start_node $node
+    wait_until $start_limit_s all_healthy && continue
+    wait_until $part_limit_s has_ended $part_pid
+    printf 'FAIL (nodes)\n# the nodes are not healthy %s s after the restart of node %s\n' $start_limit_s $node >> "$work/out"
+  done
+  echo "$kills nodes were killed"
 }
 
 install_rocketmq_cases() { install_rocketmq_python && build_go_cases "$here/rocketmq/go" "$conformance/cases/rocketmq"; }
