@@ -43,8 +43,8 @@ use crate::memory_pool::MemoryPermit;
 use crate::metadata::cache::MetadataCache;
 use crate::metadata::image::PartitionLocation;
 use crate::metadata::routing::GROUP_ID_BYTES_MAX;
-use crate::replica::manager::ReplicaManager;
 use crate::replica::Replica;
+use crate::replica::manager::ReplicaManager;
 
 /// Capacity of a driver's request queue.
 const REQUESTS_MAX: usize = 4_096;

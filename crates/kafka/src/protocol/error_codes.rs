@@ -2,6 +2,7 @@
 
 use duolog_broker::BrokerError;
 use duolog_broker::api::GroupError;
+use duolog_types::TransactionError;
 use kafka_protocol::ResponseError;
 
 /// Error for every request that needs transactions, which are not supported yet. The code is specific to transactions
@@ -40,6 +41,7 @@ pub(crate) fn response_error(error: &BrokerError) -> ResponseError {
         BrokerError::InvalidRequest(_) => ResponseError::InvalidRequest,
         BrokerError::RequestTimedOut(_) => ResponseError::RequestTimedOut,
         BrokerError::Group(error) => group_error(*error),
+        BrokerError::Transaction(error) => transaction_error(*error),
         BrokerError::NotCoordinator => ResponseError::NotCoordinator,
         BrokerError::CoordinatorNotAvailable => ResponseError::CoordinatorNotAvailable,
         BrokerError::CoordinatorLoading => ResponseError::CoordinatorLoadInProgress,
@@ -49,6 +51,21 @@ pub(crate) fn response_error(error: &BrokerError) -> ResponseError {
         BrokerError::Storage(_) => ResponseError::KafkaStorageError,
         // Not retriable, and Kafka's closest code to "not implemented".
         BrokerError::Unsupported(_) => ResponseError::UnsupportedVersion,
+    }
+}
+
+fn transaction_error(error: TransactionError) -> ResponseError {
+    match error {
+        TransactionError::InvalidProducerIdMapping => ResponseError::InvalidProducerIdMapping,
+        TransactionError::ProducerFenced => ResponseError::ProducerFenced,
+        TransactionError::InvalidState => ResponseError::InvalidTxnState,
+        TransactionError::NotAdded => ResponseError::TransactionAbortable,
+        TransactionError::Concurrent => ResponseError::ConcurrentTransactions,
+        TransactionError::InvalidTimeout => ResponseError::InvalidTransactionTimeout,
+        TransactionError::NotFound => ResponseError::TransactionalIdNotFound,
+        TransactionError::MissingTransactionalId => ResponseError::TransactionalIdAuthorizationFailed,
+        TransactionError::NotAttempted => ResponseError::OperationNotAttempted,
+        TransactionError::TooManyGroups => ResponseError::InvalidRequest,
     }
 }
 

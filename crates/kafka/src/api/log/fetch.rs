@@ -90,7 +90,8 @@ async fn fetch<B: BrokerApi>(
         Ok(turn) => turn,
         Err(error) => return reject(error),
     };
-    let fetch = Fetch { partitions: partitions.clone(), bytes_min, bytes_max, wait_ms_max };
+    let isolation = duolog_types::IsolationLevel::ReadUncommitted;
+    let fetch = Fetch { partitions: partitions.clone(), bytes_min, bytes_max, wait_ms_max, isolation };
     let fetched = if partitions.is_empty() { Vec::new() } else { server.broker.fetch(fetch).await };
     let mut results: Vec<Option<ItemResult<Fetched>>> = fetched.into_iter().map(Some).collect();
     results.resize_with(partitions.len(), || None);
