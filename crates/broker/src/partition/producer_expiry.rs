@@ -127,7 +127,12 @@ mod tests {
             base_offset: Offset(base_offset),
             max_timestamp: TimestampMs(timestamp),
         };
-        let row = ProducerRow { epoch: ProducerEpoch(0), batches: vec![batch(3, 900), batch(4, 500)] };
+        let row = ProducerRow {
+            epoch: ProducerEpoch(0),
+            batches: vec![batch(3, 900), batch(4, 500)],
+            transaction_start: None,
+            last_marker: None,
+        };
         let at = |now: i64| expired(ProducerId(7), &row, TimestampMs(now), 100);
         assert_eq!((at(599), at(600)), (None, Some((ProducerId(7), (Offset(4), 0)))));
     }

@@ -11,3 +11,4 @@ mod pop;
 mod produce;
 mod races;
 mod topics;
+mod transactions;

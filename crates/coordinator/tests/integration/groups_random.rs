@@ -242,7 +242,10 @@ impl Run {
     fn durable(&self) -> Option<&GroupMetadata> {
         let last = self.world.committed.iter().rev().find_map(|command| match command {
             GroupCommand::Group(record) => Some(record),
-            GroupCommand::Offsets(_) | GroupCommand::DeleteOffsets { .. } | GroupCommand::ExpireOffsets { .. } => None,
+            GroupCommand::Offsets(_)
+            | GroupCommand::PendingOffsets { .. }
+            | GroupCommand::DeleteOffsets { .. }
+            | GroupCommand::ExpireOffsets { .. } => None,
         });
         match last? {
             GroupRecord::Snapshot(metadata) => Some(metadata),
@@ -269,7 +272,10 @@ impl Run {
                     generation = now.generation;
                 }
                 GroupCommand::Group(GroupRecord::Tombstone(_)) => generation = 0,
-                GroupCommand::Offsets(_) | GroupCommand::DeleteOffsets { .. } | GroupCommand::ExpireOffsets { .. } => {}
+                GroupCommand::Offsets(_)
+                | GroupCommand::PendingOffsets { .. }
+                | GroupCommand::DeleteOffsets { .. }
+                | GroupCommand::ExpireOffsets { .. } => {}
             }
         }
     }

@@ -1,14 +1,16 @@
-//! Version 2 entry bodies: deferred messages, references and closes alongside batches.
+//! Entry bodies with deferred messages, references, closes and markers alongside batches.
 
 use crate::common::stamped;
 use bytes::Bytes;
 use duolog_record::entry::{
     Address, BatchMeta, CLOSE_BYTES, Close, Closing, DEFERRED_HEAD_BYTES, Deferred, DeferredReason, ENTRY_HEADER_BYTES,
-    EntryBuilder, EntryHeader, EntryView, NO_OFFSET, PAYLOAD_BYTES, Payload, SLOT_BYTES, Slot, SlotKind,
+    EntryBuilder, EntryHeader, EntryView, MARKER_BATCH_BYTES, Marker, NO_OFFSET, PAYLOAD_BYTES, Payload, SLOT_BYTES,
+    Slot, SlotKind,
 };
 use duolog_record::{BatchBuilder, Compression};
 use duolog_types::{
-    Durability, LeaderEpoch, LogIndex, Offset, ProducerEpoch, ProducerId, Term, TimestampMs, TopicId, TopicPartition,
+    Durability, LeaderEpoch, LogIndex, Offset, ProducerEpoch, ProducerId, ProducerIdentity, Term, TimestampMs, TopicId,
+    TopicPartition, TransactionNumber, TransactionOutcome,
 };
 use proptest::prelude::*;
 
@@ -68,7 +70,7 @@ fn every_kind_round_trips() {
 fn layout_matches_documentation() {
     let body = entry();
     let slots = slots(body.clone());
-    assert_eq!(body[..4], [2, 0, 0, 0], "the version");
+    assert_eq!(body[..4], [3, 0, 0, 0], "the version");
     let flags: Vec<_> = (0..4).map(|slot| body[ENTRY_HEADER_BYTES + slot * SLOT_BYTES + 49]).collect();
     assert_eq!(flags, [0x40, 0x41, 0x42, 0x43]);
     let at = |slot: &Slot| &body[slot.range_start() as usize..slot.end as usize];
@@ -79,16 +81,28 @@ fn layout_matches_documentation() {
 }
 
 #[test]
-fn batch_only_entry_is_backward_compatible() {
+fn marker_is_a_control_batch_after_its_transaction_number() {
+    let marker = Marker {
+        number: TransactionNumber(0x0506),
+        outcome: TransactionOutcome::Commit,
+        coordinator_epoch: LeaderEpoch(9),
+    };
+    let producer = ProducerIdentity { id: ProducerId(7), epoch: ProducerEpoch(2) };
     let mut builder = EntryBuilder::new(HEADER);
-    builder.push(meta(Offset(100)), &stamped(Compression::None, &[5]));
-    let body = builder.finish();
-    assert_eq!(body[0], 1);
-    // In version 1 the lowest flag bits have no meaning.
-    let mut flagged = body.to_vec();
-    flagged[ENTRY_HEADER_BYTES + 49] = 0xff;
-    let slots = slots(flagged.into());
-    assert_eq!((slots[0].kind, slots[0].flags), (SlotKind::Batch, 0xff));
+    builder.push_marker(meta(Offset(100)), marker, producer, TimestampMs(5));
+    let view = EntryView::parse(builder.finish()).unwrap();
+    let slot = view.slot(0).unwrap();
+    assert_eq!((slot.kind, slot.producer_id, slot.end_offset()), (SlotKind::Marker(marker), producer.id, Offset(101)));
+    assert_eq!(
+        view.body()[slot.range_start() as usize..slot.start as usize],
+        [0, 0, 0, 0, 0, 0, 5, 6, 0, 0, 0, 9, 1, 0, 0, 0]
+    );
+    let batch = view.batch(&slot);
+    assert_eq!(
+        (batch.view().attributes(), batch.view().base_sequence(), batch.size_bytes()),
+        (48, -1, MARKER_BATCH_BYTES)
+    );
+    assert_eq!(batch.record_bytes()[..], [32, 0, 0, 0, 8, 0, 0, 0, 1, 12, 0, 0, 0, 0, 0, 9, 0]);
 }
 
 #[test]

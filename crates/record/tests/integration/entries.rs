@@ -18,7 +18,7 @@ fn meta(partition: u32, base_offset: i64) -> BatchMeta {
         partition: TopicPartition { topic: TopicId([partition as u8; 16]), partition },
         base_offset: Offset(base_offset),
         durability: Durability::ALL[partition as usize % 4],
-        flags: 0x80 | (partition as u8) << 2,
+        flags: 0x80 | (partition as u8) << 3,
         log_append_time: None,
     }
 }
@@ -37,7 +37,7 @@ fn batches_are_stored_in_fetch_format() {
     let slot = view.slot(0).unwrap();
     assert_eq!((slot.base_offset, slot.end_offset(), slot.record_count), (Offset(100), Offset(102), 2));
     assert_eq!(slot.start as usize, ENTRY_HEADER_BYTES + 2 * SLOT_BYTES);
-    assert_eq!((slot.max_timestamp, slot.flags), (TimestampMs(6), 0x84));
+    assert_eq!((slot.max_timestamp, slot.flags), (TimestampMs(6), 0x88));
     assert_eq!((slot.producer_id, slot.producer_epoch, slot.base_sequence), (ProducerId::NONE, ProducerEpoch(-1), -1));
     let batch = view.batch(&slot);
     batch.check_crc().unwrap();
@@ -74,7 +74,7 @@ fn layout_matches_documentation() {
     let (header, table) = body.split_at(ENTRY_HEADER_BYTES);
     assert_eq!(
         header,
-        [1, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 77]
+        [3, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 77]
     );
     assert_eq!(table[..16], [1; 16]);
     assert_eq!(table[16..20], 1u32.to_be_bytes());
@@ -82,7 +82,7 @@ fn layout_matches_documentation() {
     assert_eq!(table[28..32], 2u32.to_be_bytes());
     assert_eq!(table[32..36], 160u32.to_be_bytes());
     assert_eq!(table[40..48], 6i64.to_be_bytes());
-    assert_eq!(table[48..50], [Durability::ALL[1].to_bits(), 0x84]);
+    assert_eq!(table[48..50], [Durability::ALL[1].to_bits(), 0x88]);
     assert_eq!(table[50..64], [0xff; 14]);
 }
 
@@ -104,7 +104,7 @@ fn slot_table_is_validated_against_batches() {
         let error = EntryView::parse(bad.into()).expect_err(what).to_string();
         assert!(error.contains(what), "byte {at}: {error}");
     };
-    check(0, "unknown entry version 65: expected 1 or 2");
+    check(0, "unknown entry version 67: expected 3");
     check(1, "reserved bytes");
     check(4, "truncated");
     let slot = ENTRY_HEADER_BYTES;

@@ -5,3 +5,4 @@ mod apply;
 mod expiry;
 mod overlay;
 mod retention;
+mod transactions;

@@ -10,7 +10,7 @@ use duolog_broker::{Broker, Settings};
 use duolog_commit_log::{LogOptions, RealDisk};
 use duolog_record::BatchBuilder;
 use duolog_replication::{ClusterOptions, NodeAddress, RaftTimes, ScrubOptions};
-use duolog_types::{BrokerGroupId, NodeId, Offset, TimestampMs};
+use duolog_types::{BrokerGroupId, IsolationLevel, NodeId, Offset, TimestampMs};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
@@ -177,7 +177,13 @@ pub fn fetch_request(partition: i32, from: i64, bytes_max: i32, wait_ms_max: i32
         epoch: EpochCheck::default(),
         last_fetched_epoch: None,
     };
-    Fetch { partitions: vec![partition], bytes_min: 1, bytes_max, wait_ms_max }
+    Fetch {
+        partitions: vec![partition],
+        bytes_min: 1,
+        bytes_max,
+        wait_ms_max,
+        isolation: IsolationLevel::ReadUncommitted,
+    }
 }
 
 /// Waits until `look` returns true.

@@ -4,7 +4,7 @@ mod consumer_groups;
 mod dead_letters;
 mod filters;
 mod in_flight;
-mod node;
+pub mod node;
 mod start;
 mod traces;
 mod unreadable;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use duolog_coordinator::sequencer::{
     DeferredEnd, EndItem, ItemOutcome, Output, ProduceError, ProduceItem, Proposal, Reply, Sequencer, TableState,
-    WaiterId,
+    TransactionalWrite, WaiterId,
 };
 use duolog_record::entry::{Address, Deferred, DeferredReason, EntryView};
 use duolog_record::{BatchBuilder, RecordBatch};
@@ -109,19 +109,20 @@ impl Cluster {
     }
 
     pub fn submit_batch(&mut self, partition: u32, batch: RecordBatch, durability: Durability) -> WaiterId {
-        self.submit_item(partition, batch, None, durability)
+        self.submit_item(partition, batch, None, None, durability)
     }
 
     pub fn hide(&mut self, partition: u32, reason: DeferredReason) -> WaiterId {
         let deferred = Deferred { reason, time: TimestampMs(50) };
-        self.submit_item(partition, batch(None, 1, 10), Some(deferred), SYNC)
+        self.submit_item(partition, batch(None, 1, 10), Some(deferred), None, SYNC)
     }
 
-    fn submit_item(
+    pub fn submit_item(
         &mut self,
         partition: u32,
         batch: RecordBatch,
         deferred: Option<Deferred>,
+        transaction: Option<TransactionalWrite>,
         durability: Durability,
     ) -> WaiterId {
         let waiter = self.new_waiter();
@@ -132,6 +133,7 @@ impl Cluster {
             partition: tp(partition),
             batch,
             deferred,
+            transaction,
             durability,
             allows_sequence_gap: durability.replication == duolog_types::ReplicationMode::Async,
             flush: FlushPolicy::WithinMs(100),
@@ -162,7 +164,7 @@ impl Cluster {
         waiter
     }
 
-    fn new_waiter(&mut self) -> WaiterId {
+    pub fn new_waiter(&mut self) -> WaiterId {
         let waiter = WaiterId(self.next_waiter);
         self.next_waiter += 1;
         waiter

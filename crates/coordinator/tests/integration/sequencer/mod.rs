@@ -6,6 +6,7 @@
 
 mod cluster;
 mod deferred;
+mod transactions;
 
 use std::collections::BTreeMap;
 
@@ -240,6 +241,7 @@ fn a_sequence_gap_depends_on_the_topic_and_not_on_the_stamped_durability() {
     let retries = [WaiterId(1_000), WaiterId(1_001)];
     for waiter in retries {
         let output = cluster.sequencer.submit(ProduceItem {
+            transaction: None,
             split_position: None,
             arrival: TimestampMs(1),
             waiter,
@@ -359,6 +361,7 @@ fn flush_messages_requests_flush_every_nth_record() {
     let mut policies = Vec::new();
     for number in 0..7 {
         let output = cluster.sequencer.submit(ProduceItem {
+            transaction: None,
             split_position: None,
             arrival: TimestampMs(1),
             waiter: WaiterId(number),

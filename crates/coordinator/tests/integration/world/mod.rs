@@ -82,6 +82,7 @@ pub fn sync(member: &str, generation: i32, assignments: &[(&str, &str)]) -> Sync
 
 pub fn commit(member: &str, generation: i32) -> OffsetCommitRequest {
     OffsetCommitRequest {
+        transaction: None,
         retention_ms: None,
         group: group(),
         member_id: (!member.is_empty()).then(|| id(member)),

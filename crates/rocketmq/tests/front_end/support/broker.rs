@@ -128,7 +128,7 @@ impl BrokerApi for FakeBroker {
         let offset = match query {
             OffsetQuery::Earliest => 0,
             OffsetQuery::MayHold(search) => search.from.0,
-            OffsetQuery::Latest | OffsetQuery::MaxTimestamp => end,
+            OffsetQuery::Latest | OffsetQuery::LastStable | OffsetQuery::MaxTimestamp => end,
             OffsetQuery::AtOrAfter(time) => {
                 let found = stored.iter().find(|(record, _)| record.timestamp >= time);
                 found.map_or(-1, |(record, _)| record.offset.0)
@@ -204,7 +204,7 @@ impl BrokerApi for FakeBroker {
                 metadata: String::new(),
                 commit_timestamp: TimestampMs(1),
             });
-            GroupOffset { topic, partition, committed }
+            GroupOffset { topic, partition, committed, is_unstable: false }
         };
         Ok(wanted.unwrap_or_default().into_iter().map(find).collect())
     }
