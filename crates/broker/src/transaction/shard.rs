@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use duolog_state::command::{TransactionResult, TransactionUpdate};
 use duolog_state::reader;
@@ -9,6 +10,7 @@ use duolog_state::rows::TransactionRow;
 use duolog_types::{TimestampMs, TransactionMarker, TransactionalId};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::timeout;
 
 use crate::api::ItemResult;
 use crate::error::BrokerError;
@@ -16,6 +18,8 @@ use crate::replica::{Replica, storage};
 
 /// Capacity of the driver's queue.
 const UPDATES_MAX: usize = 4_096;
+/// After this time, the client of a coordinator without a quorum is sent to look for another.
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// An update for the driver to propose. A dropped sender means that its outcome is unknown.
 pub(crate) type QueuedUpdate = (TransactionUpdate, oneshot::Sender<TransactionResult>);
@@ -57,8 +61,11 @@ impl Shard {
     /// Proposes an update and returns its result once it is applied.
     pub(super) async fn propose(&self, update: TransactionUpdate) -> ItemResult<TransactionResult> {
         let (reply, result) = oneshot::channel();
-        self.updates.send((update, reply)).await.map_err(|_| BrokerError::NotCoordinator)?;
-        result.await.map_err(|_| BrokerError::NotCoordinator)
+        let applied = async {
+            self.updates.send((update, reply)).await.ok()?;
+            result.await.ok()
+        };
+        timeout(PROPOSAL_TIMEOUT, applied).await.ok().flatten().ok_or(BrokerError::NotCoordinator)
     }
 
     /// The marker of a prepared transaction, if all participants have it.

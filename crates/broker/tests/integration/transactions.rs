@@ -272,7 +272,7 @@ fn deleted_topic_and_group_do_not_block_the_end() {
 
 #[test]
 fn bad_input_is_rejected_and_stores_nothing() {
-    let node = Node::with_topic(&[]);
+    let node = Node::with_topic(&[("message.type", "MIXED")]);
     let init = |timeout_ms| {
         node.runtime.block_on(node.broker.init_txn_producer(TransactionalId("p".to_owned()), timeout_ms, None))
     };
