@@ -30,6 +30,7 @@
 //!                 'a' tp[20] offset u64     the transaction that the marker at that offset aborted
 //!                 'c' length u16, group id, tp[20]   pending offset commits
 //!                 'p' producer id u64       a producer that commits offsets
+//!                 'z'                       the last pause for a backup
 //!
 //! tp = topic id[16] partition u32;   * = sign bit flipped, so that negative timestamps sort first
 //! ```

@@ -19,7 +19,7 @@ mod transactions;
 pub use deferred::{DeferredRow, DeferredState, ReferenceRow, TimerRow};
 pub use transactions::{
     AbortedTransaction, LastMarker, OffsetProducerRow, OpenTransaction, OpenTransactionsRow, Participant, Participants,
-    PendingOffset, PendingOffsetsRow, TransactionPhase, TransactionRow,
+    PauseRow, PauseState, PendingOffset, PendingOffsetsRow, TransactionPhase, TransactionRow,
 };
 
 /// The last applied entry.

@@ -108,6 +108,17 @@ impl TransactionRow {
         }
     }
 
+    /// Aborts an ongoing transaction and fences the producer, which may have outlived the backup. That producer may have
+    /// any later epoch, so the row takes the reserved one.
+    pub(crate) fn restore(&mut self) {
+        (self.producer.epoch, self.previous) = (ProducerEpoch(i16::MAX), None);
+        if self.phase == TransactionPhase::Ongoing {
+            let (producer, number) = (self.producer, self.number);
+            self.phase =
+                TransactionPhase::Prepare(TransactionMarker { producer, number, outcome: TransactionOutcome::Abort });
+        }
+    }
+
     fn done(&self) -> TransactionResult {
         TransactionResult::Done { producer: self.producer, number: self.number }
     }
@@ -219,7 +230,8 @@ impl TransactionRow {
     /// Starts the next epoch, and returns the identity that fences the old one. The greatest epoch is reserved for
     /// that purpose: the producer continues with a new id instead.
     fn bump(&mut self, new_id: Option<ProducerId>) -> Result<ProducerIdentity, Failure> {
-        let bumped = ProducerIdentity { epoch: ProducerEpoch(self.producer.epoch.0 + 1), ..self.producer };
+        let bumped =
+            ProducerIdentity { epoch: ProducerEpoch(self.producer.epoch.0.saturating_add(1)), ..self.producer };
         let next = match bumped.epoch.0 {
             i16::MAX => ProducerIdentity { id: new_id.ok_or(Failure::NeedsProducerId)?, epoch: ProducerEpoch(0) },
             _ => bumped,

@@ -24,7 +24,7 @@ pub struct BackupCommand {
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
     /// Include log entries that are not known to be committed, acknowledged or not. Use it after permanent loss of the
-    /// majority.
+    /// majority. Kafka transactions are not paused, so the backup may hold only a part of the latest ones.
     #[arg(long)]
     with_uncommitted: bool,
 }

@@ -7,10 +7,11 @@
 //! ```
 //!
 //! A group's state and entries end at the same log index. The catalog is copied after the data groups, so that it
-//! contains every topic that they hold.
+//! contains every topic that they hold. Kafka transactions are paused while the data groups are checkpointed.
 //!
 //! A restored node looks as if it had just installed a snapshot. The entries are in archives, and the Raft log starts
-//! above them with a membership entry. In the system group, an entry that skips producer ids follows. All data
+//! above them with a membership entry. In the system group, an entry that skips producer ids follows, and in a
+//! data group, one that aborts ongoing Kafka transactions and fences their producers. All data
 //! directories are created together, with a new cluster id and new incarnations, so nodes of the old cluster or of
 //! another restore are never accepted as members.
 
@@ -22,9 +23,10 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use duolog_commit_log::{ArchiveWriter, CommitLog, LogEntry, LogError, LogOptions, RealDisk};
-use duolog_state::EntryKind;
-use duolog_state::command::{CatalogCommand, Command};
-use duolog_types::{BrokerGroupId, FlushPolicy, Incarnation, LogIndex, NodeId, ProducerId, Term};
+use duolog_state::command::{CatalogCommand, Command, TransactionCommand};
+use duolog_state::{EntryKind, Response};
+use duolog_types::{BrokerGroupId, FlushPolicy, Incarnation, LogIndex, NodeId, ProducerId, Term, TimestampMs};
+use futures_util::future::join_all;
 use openraft::{EntryPayload, Membership};
 use parking_lot::MutexGuard;
 use prost::Message;
@@ -38,7 +40,7 @@ use crate::model::watermarks::Mark;
 use crate::raft::group::RaftGroup;
 use crate::storage::entries;
 use crate::storage::log_store::{ProgressObserver, encode_vote};
-use crate::storage::snapshot::SnapshotSource;
+use crate::storage::snapshot::{Scratch, SnapshotSource};
 use crate::storage::state_dir::write_current;
 use crate::transport::codec::{self, proto, to_log_entry};
 use crate::util::blocking::blocking;
@@ -52,6 +54,10 @@ const ENTRIES: &str = "entries";
 const REPAIRS_LIMIT: Duration = Duration::from_secs(60);
 /// Timeout for a lagging replica to catch up.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(30);
+/// How long Kafka transactions stay paused if the node fails during its checkpoints.
+const PAUSE_LIMIT: Duration = Duration::from_secs(30);
+/// Timeout for a command of the pause. It spans a leader election.
+const PROPOSE_LIMIT: Duration = Duration::from_secs(10);
 /// Maximum size of an entry with its frame.
 const MESSAGE_BYTES_MAX: usize = codec::MESSAGE_BYTES_MAX;
 
@@ -101,7 +107,7 @@ fn begin(dir: &Path) -> io::Result<()> {
 /// line per broker group.
 ///
 /// # Errors
-/// The directory is not empty, I/O failed, or uncommitted entries changed during the backup.
+/// The directory is not empty, I/O failed, transactions could not be paused, or uncommitted entries changed during the backup.
 pub(crate) async fn write(shared: &Arc<Shared>, dir: &Path, with_uncommitted: bool) -> io::Result<Vec<String>> {
     let mut groups: Vec<Arc<RaftGroup>> = shared.groups().cloned().collect();
     groups.sort_unstable_by_key(|group| (group.id() == BrokerGroupId::SYSTEM, group.id()));
@@ -116,19 +122,27 @@ pub(crate) async fn write(shared: &Arc<Shared>, dir: &Path, with_uncommitted: bo
             node_id: file.node_id.0,
             groups: Vec::new(),
         };
-        // Checkpoint all states before the slow copy of the entries. References between broker groups, such as
-        // committed offsets, are then from the same time.
-        let mut begun = Vec::new();
-        for group in &groups {
-            // The catalog must contain every topic of the data groups.
-            if group.id() == BrokerGroupId::SYSTEM && !with_uncommitted {
-                runtime.block_on(catch_up(&shared, group));
-            }
-            begun.push(begin_group(group, &dir.join("groups"), with_uncommitted)?);
+        // Checkpoint all states before the slow copies. References between broker groups, such as committed offsets,
+        // are then from the same time. A wait for a lock must not prolong the pause.
+        let mut locked: Vec<_> = groups.iter().map(|group| (&**group, group.copying.lock())).collect();
+        let system = locked.pop().expect("every node has the system group");
+        let data: Vec<&RaftGroup> = locked.iter().map(|(group, _)| *group).collect();
+        let pause = (!with_uncommitted).then(|| runtime.block_on(Pause::prepare(&shared, data)));
+        let paused = pause.as_ref().map_or(Ok(()), |pause| runtime.block_on(pause.begin()));
+        let checkpoints = paused.and_then(|()| locked.into_iter().map(checkpoint).collect::<io::Result<Vec<_>>>());
+        let resumed = pause.map_or(Ok(()), |pause| runtime.block_on(pause.end()));
+        let mut checkpoints = checkpoints?;
+        resumed?;
+        // The catalog must contain every topic of the data groups.
+        if !with_uncommitted {
+            runtime.block_on(catch_up(&shared, system.0));
         }
+        checkpoints.push(checkpoint(system)?);
+        let copy = |checkpoint| copy_state(checkpoint, &dir.join("groups"), with_uncommitted);
+        let begun = checkpoints.into_iter().map(copy).collect::<io::Result<Vec<_>>>()?;
         let mut lines = Vec::new();
         for begun in begun {
-            let id = begun.group.id();
+            let id = begun.checkpointed.group.id();
             let (written, uncommitted, corrupt) = write_entries(begun, with_uncommitted, &runtime)?;
             let GroupManifest { index, entries, .. } = written;
             let mut line = format!("broker group {id}: up to log index {index}, {entries} entries");
@@ -162,42 +176,115 @@ async fn catch_up(shared: &Shared, group: &RaftGroup) {
     }
 }
 
+/// A pause of the Kafka transaction coordinators (ADR 0031). Checkpoints that are taken during it agree on every
+/// transaction: its coordinator knows all participants, and they have all records of a decided one.
+struct Pause<'a> {
+    shared: &'a Shared,
+    groups: Vec<&'a RaftGroup>,
+    until: TimestampMs,
+}
+
+impl<'a> Pause<'a> {
+    /// Lets lagging replicas catch up first, which keeps the pause short.
+    async fn prepare(shared: &'a Shared, groups: Vec<&'a RaftGroup>) -> Self {
+        join_all(groups.iter().map(|group| catch_up(shared, group))).await;
+        let end = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default() + PAUSE_LIMIT;
+        Self { shared, groups, until: TimestampMs(i64::try_from(end.as_millis()).unwrap_or(i64::MAX)) }
+    }
+
+    /// Returns once this node has applied everything that was committed before the last coordinator paused.
+    async fn begin(&self) -> io::Result<()> {
+        let until = self.until;
+        self.propose(TransactionCommand::Pause { until }).await?;
+        // One coordinator may have decided a transaction whose records follow another group's first command.
+        self.propose(TransactionCommand::Pause { until }).await.map(drop)
+    }
+
+    /// Fails if a coordinator has not been paused all the time.
+    async fn end(self) -> io::Result<()> {
+        if self.propose(TransactionCommand::Resume { until: self.until }).await?.contains(&Response::Unchanged) {
+            return Err(io::Error::other(format!(
+                "the pause of Kafka transactions ended early: another backup started, the checkpoints took over {} s, or the nodes' clocks differ; retry with an empty directory",
+                PAUSE_LIMIT.as_secs()
+            )));
+        }
+        Ok(())
+    }
+
+    /// Proposes a command to all groups, and waits until this node has applied it.
+    async fn propose(&self, command: TransactionCommand) -> io::Result<Vec<Response>> {
+        let (body, deadline) = (Command::Transactions(command).encode(), Instant::now() + PROPOSE_LIMIT);
+        let propose = async |group: &RaftGroup| {
+            let failed = |reason: String| {
+                io::Error::other(format!(
+                    "broker group {}: {reason}; retry, or use --with-uncommitted if the group cannot commit",
+                    group.id()
+                ))
+            };
+            let proposed = self.shared.propose(group.id(), body.clone(), FlushPolicy::Now, deadline).await;
+            let (index, response) = proposed.map_err(|error| failed(error.to_string()))?;
+            let mut applied = group.applied();
+            let reached = applied.wait_for(|mark| mark.is_some_and(|mark| mark.index >= index.0));
+            let is_applied = matches!(tokio::time::timeout_at(deadline.into(), reached).await, Ok(Ok(_)));
+            if is_applied { Ok(response.0) } else { Err(failed("this node lags behind the leader".to_owned())) }
+        };
+        join_all(self.groups.iter().map(|group| propose(group))).await.into_iter().collect()
+    }
+}
+
 /// A broker group whose state has been checkpointed.
 struct Checkpointed<'a> {
     group: &'a RaftGroup,
-    dir: PathBuf,
     first: LogIndex,
     /// An absent entry from here on was not deleted by retention.
     first_needed: LogIndex,
     applied: Option<Mark>,
-    last: Mark,
     /// Blocks deletion: the checkpoint needs its entries even if log start offsets advance meanwhile.
     _copying: MutexGuard<'a, ()>,
 }
 
-fn begin_group<'a>(group: &'a Arc<RaftGroup>, dir: &Path, with_uncommitted: bool) -> io::Result<Checkpointed<'a>> {
-    let dir = dir.join(group.id().to_string());
-    files::create_dir_all(&dir).map_err(named(&dir))?;
-    let copying = group.copying.lock();
+/// Writes a checkpoint inside the data directory, where it needs only hard links.
+fn checkpoint<'a>((group, copying): (&'a RaftGroup, MutexGuard<'a, ()>)) -> io::Result<(Checkpointed<'a>, Scratch)> {
     // Before the checkpoint, whose own first needed entry is not earlier.
     let first_needed = group.cell.first_needed()?;
     let first = group.log().segments().iter().map(|segment| segment.first).fold(first_needed, LogIndex::min);
+    let parent = group.cell.scratch_dir();
+    fs::create_dir_all(&parent).map_err(named(&parent))?;
+    let scratch = Scratch(parent.join(format!("outgoing-{}", uuid::Uuid::new_v4())));
+    let applied = group.cell.copy_to(&scratch.0)?;
+    Ok((Checkpointed { group, first, first_needed, applied, _copying: copying }, scratch))
+}
+
+/// A broker group whose state is in the backup.
+struct Begun<'a> {
+    checkpointed: Checkpointed<'a>,
+    dir: PathBuf,
+    last: Mark,
+}
+
+fn copy_state<'a>(
+    (checkpointed, scratch): (Checkpointed<'a>, Scratch),
+    dir: &Path,
+    with_uncommitted: bool,
+) -> io::Result<Begun<'a>> {
+    let Checkpointed { group, applied, .. } = checkpointed;
+    let dir = dir.join(group.id().to_string());
     let state_dir = dir.join("state");
-    let applied = group.cell.copy_to(&state_dir)?;
+    copy_flat(&scratch.0, &state_dir)?;
     let end = group.log().last().map_or(0, |(_, index)| index.0 + 1);
     let last = if with_uncommitted { group.cell.apply_to_copy(&state_dir, end)?.applied() } else { applied };
     let last = last.ok_or_else(|| io::Error::other(format!("broker group {} has applied nothing yet", group.id())))?;
-    Ok(Checkpointed { group, dir, first, first_needed, applied, last, _copying: copying })
+    Ok(Begun { checkpointed, dir, last })
 }
 
 /// Returns the manifest, the number of unapplied entries and the corrupt entries, which are written as blanks. With
 /// `with_uncommitted` this may be the last replica, so a partial backup is better than none.
 fn write_entries(
-    begun: Checkpointed<'_>,
+    begun: Begun<'_>,
     with_uncommitted: bool,
     runtime: &Handle,
 ) -> io::Result<(GroupManifest, u64, Vec<LogIndex>)> {
-    let Checkpointed { group, ref dir, first, first_needed, applied, last, .. } = begun;
+    let Begun { checkpointed: Checkpointed { group, first, first_needed, applied, .. }, ref dir, last } = begun;
     let log = group.log();
     let path = dir.join(ENTRIES);
     let mut file = BufWriter::new(File::create(&path).map_err(named(&path))?);
@@ -357,6 +444,10 @@ fn restore_group(
     let mut entries = vec![to_log_entry(&entry)];
     if group.broker_group == BrokerGroupId::SYSTEM.0 {
         entries.push(skip_producer_ids(now, Term(term), LogIndex(group.index + 2)));
+    } else {
+        let (index, body) = (LogIndex(group.index + 2), Command::Transactions(TransactionCommand::Restore).encode());
+        let kind = EntryKind::Command.to_byte();
+        entries.push(LogEntry { index, term: Term(term), kind, flush: FlushPolicy::Now, body });
     }
     log.append(entries, None).map_err(io::Error::other)?;
     let voted_for = membership.voter_ids().min().unwrap_or(0);

@@ -32,6 +32,19 @@ pub enum TransactionCommand {
     },
     /// Deletes the rows of producers without pending offsets whose last transaction is still the one that was seen.
     ExpireOffsetProducers(Vec<(ProducerId, TransactionNumber)>),
+    /// Rejects all updates of transactional ids as `Concurrent`, so that a backup can copy every broker group with the
+    /// same decisions. It replaces another pause. A repeated command changes nothing.
+    Pause {
+        /// The first update from this time on ends the pause. The time also identifies the pause.
+        until: TimestampMs,
+    },
+    /// Ends a pause. The response is `Unchanged` if the pause expired or was replaced.
+    Resume {
+        /// The pause.
+        until: TimestampMs,
+    },
+    /// The first command after a restore. It ends the pause, aborts all ongoing transactions and fences all producers.
+    Restore,
 }
 
 /// One step of a transactional id.

@@ -33,7 +33,7 @@ pub(crate) use times::last_time_row;
 pub use times::{expired_end, find_batch_by_time, max_timestamp_batch};
 pub use transactions::{
     aborted_transactions, all_open_transactions, has_pending_offsets, offset_producer, offset_producers,
-    open_transactions, pending_offsets, transaction, transactions,
+    open_transactions, pending_offsets, transaction, transaction_pause, transactions,
 };
 
 use crate::codec::{self, Versioned};

@@ -6,3 +6,4 @@ mod expiry;
 mod overlay;
 mod retention;
 mod transactions;
+mod transaction_pause;
