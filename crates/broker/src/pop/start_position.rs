@@ -117,14 +117,18 @@ async fn begin_topic(
     committed.map(drop).map_err(|_| BrokerError::LeaderNotAvailable)
 }
 
-/// Uses the applied state of the local replica, which need not be the leader.
+/// Uses the applied state of the local replica, which need not be the leader. A start at the end precedes open Kafka
+/// transactions, so that the group gets all their records.
 fn start_offset(replica: &Replica, partition: TopicPartition, start: ConsumptionStart) -> ItemResult<Offset> {
     let end = reader::log_end(&*replica.tables(), partition).map_err(storage)?.unwrap_or_default();
+    let log_start = reader::log_start(&*replica.tables(), partition).map_err(storage)?;
+    let open = reader::open_transactions(&*replica.tables(), partition).map_err(storage)?;
+    let stable_end = open.first().map_or(end, |transaction| transaction.first_offset.clamp(log_start.min(end), end));
     match start {
-        ConsumptionStart::First => reader::log_start(&*replica.tables(), partition).map_err(storage),
-        ConsumptionStart::Last => Ok(end),
+        ConsumptionStart::First => Ok(log_start),
+        ConsumptionStart::Last => Ok(stable_end),
         ConsumptionStart::At(time) => {
-            Ok(list_offsets::applied_at_or_after(replica, partition, time, end)?.unwrap_or(end))
+            Ok(list_offsets::applied_at_or_after(replica, partition, time, end)?.unwrap_or(stable_end))
         }
     }
 }

@@ -1,4 +1,6 @@
 //! QueryOffset: a queue's first offset, its end offset, or the first offset at or after a timestamp.
+//!
+//! The end is the last stable offset, so that a consumer that starts there gets all records of open Kafka transactions.
 
 use duolog_broker::api::messages::MessageApi;
 use duolog_broker::api::{EpochCheck, OffsetQuery, TopicRef};
@@ -26,7 +28,7 @@ pub(crate) async fn handle<B: MessageApi>(
         let mut found = list(query).await?;
         if found.offset.0 < 0 {
             // No message is that recent. Return the end offset, as RocketMQ does.
-            found = list(OffsetQuery::Latest).await?;
+            found = list(OffsetQuery::LastStable).await?;
         }
         Ok(QueryOffsetResponse { status: None, offset: found.offset.0 })
     };
@@ -36,7 +38,7 @@ pub(crate) async fn handle<B: MessageApi>(
 fn query(request: &QueryOffsetRequest) -> Result<OffsetQuery, RequestError> {
     match request.query_offset_policy() {
         QueryOffsetPolicy::Beginning => Ok(OffsetQuery::Earliest),
-        QueryOffsetPolicy::End => Ok(OffsetQuery::Latest),
+        QueryOffsetPolicy::End => Ok(OffsetQuery::LastStable),
         QueryOffsetPolicy::Timestamp => {
             let time = request.timestamp.as_ref().map(from_timestamp);
             let time = time.ok_or_else(|| RequestError::new(Code::BadRequest, "the request has no timestamp"))?;
