@@ -69,7 +69,7 @@ Environment variables override the keys in the file: see docs/reference/config.m
     /// Single messages: query by id or key, trace, resend.
     #[command(subcommand)]
     Message(MessageCommand),
-    /// Half messages whose transactions are stuck: list, describe, commit, rollback.
+    /// Kafka transactions and RocketMQ half messages: list, describe, abort, commit.
     #[command(subcommand)]
     Transaction(TransactionCommand),
     /// Users that authenticate RocketMQ clients: create, list, describe, alter, delete.

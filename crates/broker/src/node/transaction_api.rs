@@ -11,6 +11,17 @@ use crate::metadata::routing::transaction_coordinator;
 use crate::node::broker::Broker;
 use crate::transaction::{admin, coordinator, writes};
 
+impl Broker {
+    /// Aborts the ongoing transaction of an id that this node coordinates, and fences its producer. It also succeeds if
+    /// the id's last transaction was aborted.
+    ///
+    /// # Errors
+    /// As [`TransactionApi::describe_txn`]; `TransactionError::InvalidState` if there is nothing to abort.
+    pub async fn abort_transactional_id(&self, id: TransactionalId) -> ItemResult<()> {
+        admin::abort_id(&self.0.transactions, id).await
+    }
+}
+
 impl TransactionApi for Broker {
     fn find_txn_coordinator(&self, id: &TransactionalId) -> ItemResult<NodeView> {
         self.coordinator_node(transaction_coordinator(&self.0.metadata.catalog(), id)?)

@@ -2,13 +2,15 @@
 
 use duolog_state::command::TransactionAction;
 use duolog_state::reader;
-use duolog_state::rows::{Participant, TransactionRow};
-use duolog_types::{ProducerIdentity, TransactionError, TransactionalId};
+use duolog_state::rows::{Participant, TransactionPhase, TransactionRow};
+use duolog_types::{
+    ProducerIdentity, TransactionError, TransactionMarker, TransactionNumber, TransactionOutcome, TransactionalId,
+};
 use tokio::time::Instant;
 
-use super::TransactionService;
 use super::calls::{self, CALL_TIMEOUT};
 use super::shard::Shard;
+use super::{TransactionService, coordinator, markers};
 use crate::api::{EpochCheck, ItemResult, TopicRef, TransactionView, TransactionalProducer};
 use crate::error::BrokerError;
 use crate::partition::fetch::serve;
@@ -44,7 +46,7 @@ pub(crate) async fn abort(
 ) -> ItemResult<()> {
     let location = service.metadata.locate(topic, partition)?;
     let replica = service.replicas.get(location.group)?;
-    serve(&location, &replica, EpochCheck::default()).await?;
+    let term = serve(&location, &replica, EpochCheck::default()).await?.term;
     let stored = reader::producer(&*replica.tables(), location.partition, producer.id).map_err(storage)?;
     let Some(stored) = stored else { return Ok(()) };
     if producer.epoch < stored.epoch {
@@ -67,8 +69,36 @@ pub(crate) async fn abort(
             return calls::update(service, id, TransactionAction::Abort(row.number)).await.map(drop);
         }
     }
-    // It has ended in the meantime.
-    Ok(())
+    let current = reader::producer(&*replica.tables(), location.partition, producer.id).map_err(storage)?;
+    if current.is_none_or(|current| current.transaction_start != stored.transaction_start) {
+        // It has ended in the meantime.
+        return Ok(());
+    }
+    // Only a backup without a pause leaves a transaction that no coordinator knows.
+    tracing::warn!(producer_id = producer.id.0, "aborting a transaction that has no coordinator");
+    let marker = TransactionMarker {
+        producer: ProducerIdentity { epoch: stored.epoch, ..producer },
+        number: TransactionNumber(stored.last_marker.map_or(0, |marker| marker.number.0) + 1),
+        outcome: TransactionOutcome::Abort,
+    };
+    markers::append(service, location.group, marker, term.leader_epoch(), vec![location.partition]).await
+}
+
+/// See [`crate::Broker::abort_transactional_id`].
+pub(crate) async fn abort_id(service: &TransactionService, id: TransactionalId) -> ItemResult<()> {
+    let shard = service.shard(&id)?;
+    shard.replica.coordinator_term().await?;
+    let row = shard.row(&id)?.ok_or(TransactionError::NotFound)?;
+    tracing::info!(transactional_id = %id, "aborting a transaction at an operator's request");
+    coordinator::update(service, id.clone(), TransactionAction::Abort(row.number)).await?;
+    // The action also succeeds if the transaction has committed in the meantime, or none was open.
+    match shard.row(&id)?.filter(|after| after.number == row.number).map(|after| after.phase) {
+        Some(
+            TransactionPhase::Prepare(TransactionMarker { outcome: TransactionOutcome::Abort, .. })
+            | TransactionPhase::Complete(TransactionOutcome::Abort),
+        ) => Ok(()),
+        Some(_) | None => Err(TransactionError::InvalidState.into()),
+    }
 }
 
 async fn rows(shard: &Shard) -> ItemResult<Vec<(TransactionalId, TransactionRow)>> {

@@ -38,7 +38,7 @@ pub use groups::{GroupMember, Joined, MemberState, OffsetToCommit};
 pub use metadata::TopicInfo;
 pub use offsets::OffsetSpec;
 pub(crate) use records::FETCH_PARTITION_BYTES_MAX;
-pub use records::{FetchFrom, FetchedPartition};
+pub use records::{FetchFrom, FetchedBatch, FetchedPartition};
 
 const BACKOFF: Duration = Duration::from_millis(100);
 const ATTEMPT_MIN: Duration = Duration::from_secs(1);
@@ -79,6 +79,17 @@ impl fmt::Display for Address {
     }
 }
 
+/// Kafka's `isolation.level`. The values are those of the protocol.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
+#[value(rename_all = "snake_case")]
+pub enum IsolationLevel {
+    /// All records, including those of open and aborted transactions.
+    #[default]
+    ReadUncommitted = 0,
+    /// The records before the first open transaction, except those of aborted transactions.
+    ReadCommitted = 1,
+}
+
 /// A Kafka API and the versions of it that this client implements.
 #[derive(Debug, Clone, Copy)]
 struct Api {
@@ -97,6 +108,7 @@ pub struct Client {
     bootstrap: Vec<Address>,
     /// Timeout of one operation, including retries.
     timeout: Duration,
+    isolation_level: IsolationLevel,
     nodes: Mutex<BTreeMap<i32, Address>>,
     connections: Mutex<BTreeMap<Address, Arc<Slot>>>,
     /// Node ids of the leaders of partitions that were produced to, by topic and partition.
@@ -115,11 +127,18 @@ impl Client {
         Self {
             bootstrap,
             timeout,
+            isolation_level: IsolationLevel::default(),
             nodes: Mutex::default(),
             connections: Mutex::default(),
             leaders: Mutex::default(),
             coordinators: Mutex::default(),
         }
+    }
+
+    /// Sets the isolation level of fetches and offset lookups.
+    #[must_use]
+    pub fn with_isolation_level(self, isolation_level: IsolationLevel) -> Self {
+        Self { isolation_level, ..self }
     }
 
     /// The timeout of an operation.

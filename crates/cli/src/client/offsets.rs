@@ -11,14 +11,14 @@ use kafka_protocol::messages::{BrokerId, ListOffsetsRequest, TopicName};
 
 use super::{Api, BACKOFF, Client, ClientError, TopicInfo, api, check, text};
 
-const LIST_OFFSETS: Api = api("ListOffsets", 1, 7);
+const LIST_OFFSETS: Api = api("ListOffsets", 2, 7);
 
 /// The offset to look up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OffsetSpec {
     /// The log start offset.
     Earliest,
-    /// The next that consumers will see.
+    /// The high watermark, or the last stable offset if the client reads committed.
     Latest,
     /// The first record with this timestamp or a later one, in milliseconds since the epoch.
     AtOrAfter(i64),
@@ -161,7 +161,10 @@ impl Client {
             let topics = topics.into_iter().map(|(name, partitions)| {
                 ListOffsetsTopic::default().with_name(TopicName(text(name))).with_partitions(partitions)
             });
-            ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(topics.collect())
+            ListOffsetsRequest::default()
+                .with_replica_id(BrokerId(-1))
+                .with_isolation_level(self.isolation_level as i8)
+                .with_topics(topics.collect())
         };
         let response = match self.call_node(leader, LIST_OFFSETS, self.attempt(), request).await {
             Ok(response) => response,

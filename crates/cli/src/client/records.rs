@@ -8,6 +8,7 @@ use duolog_record::RecordBatch;
 use duolog_types::{ProducerEpoch, ProducerId};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::fetch_response::AbortedTransaction;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{BrokerId, FetchRequest, InitProducerIdRequest, ProduceRequest, TopicName};
 
@@ -46,7 +47,19 @@ pub struct FetchedPartition {
     /// The partition.
     pub partition: i32,
     /// The stored record batches, or the partition's error. A batch may start before the requested offset.
-    pub batches: Result<Vec<RecordBatch>, ClientError>,
+    pub batches: Result<Vec<FetchedBatch>, ClientError>,
+}
+
+/// A batch of a fetch response.
+#[derive(Debug)]
+pub enum FetchedBatch {
+    /// Records for the consumer.
+    Records(RecordBatch),
+    /// A transaction marker, or records of a transaction that the response lists as aborted.
+    Skipped {
+        /// The offset after the batch.
+        end_offset: i64,
+    },
 }
 
 impl Client {
@@ -128,6 +141,7 @@ impl Client {
                 .with_partitions(from.iter().map(partition).collect());
             FetchRequest::default()
                 .with_replica_id(BrokerId(-1))
+                .with_isolation_level(self.isolation_level as i8)
                 .with_max_wait_ms(i32::try_from(wait.as_millis()).unwrap_or(i32::MAX))
                 .with_min_bytes(1)
                 .with_max_bytes(FETCH_BYTES_MAX)
@@ -139,7 +153,8 @@ impl Client {
         let partitions = response.responses.into_iter().flat_map(|topic| topic.partitions);
         let fetched = partitions.map(|data| {
             let batches = check(|| partition_label(topic, data.partition_index), data.error_code, None)
-                .and_then(|()| complete_batches(topic, data.partition_index, data.records.unwrap_or_default()));
+                .and_then(|()| complete_batches(topic, data.partition_index, data.records.unwrap_or_default()))
+                .map(|batches| classify(batches, data.aborted_transactions.unwrap_or_default()));
             FetchedPartition { partition: data.partition_index, batches }
         });
         Ok(fetched.collect())
@@ -174,6 +189,24 @@ impl Client {
 
 fn partition_label(topic: &str, partition: i32) -> String {
     format!("partition {partition} of topic {topic:?}")
+}
+
+/// An aborted transaction covers its producer's batches from its first offset to that producer's next marker.
+fn classify(batches: Vec<RecordBatch>, mut aborted: Vec<AbortedTransaction>) -> Vec<FetchedBatch> {
+    let classify = |batch: RecordBatch| {
+        let view = batch.view();
+        let covers = |transaction: &AbortedTransaction| {
+            transaction.producer_id.0 == view.producer_id().0 && transaction.first_offset <= view.base_offset().0
+        };
+        if view.is_control() {
+            aborted.retain(|transaction| !covers(transaction));
+        }
+        match view.is_control() || view.is_transactional() && aborted.iter().any(covers) {
+            true => FetchedBatch::Skipped { end_offset: batch.end_offset().0 },
+            false => FetchedBatch::Records(batch),
+        }
+    };
+    batches.into_iter().map(classify).collect()
 }
 
 /// Parses the fetched batches. A full response may truncate the last one; the next fetch returns it complete.

@@ -17,7 +17,7 @@ use anyhow::{Context, bail, ensure};
 use clap::{Args, ValueEnum};
 
 use crate::arguments::ConnectionArgs;
-use crate::client::{Client, OffsetSpec};
+use crate::client::{Client, IsolationLevel, OffsetSpec};
 use crate::exit::Exit;
 use crate::run;
 use format::Format;
@@ -33,7 +33,7 @@ pub(crate) use reader::{Reader, Sink};
   duolog consume payments --from-beginning
   duolog consume payments --from-beginning --until-end --format '%p %o %k=%v\\n'
   duolog consume payments --partition 0,2 --offset 1000 --max-records 10 --output json
-  duolog consume payments --group billing
+  duolog consume payments --group billing --isolation-level read_committed
 
 In --format: %t topic, %p partition, %o offset, %T timestamp in ms, %k key, %K its length (-1: none), %v or %s value,
 %S its length, %h headers as k=v,k=v, %% a percent sign, and \\n \\r \\t \\0 \\\\ as usual.
@@ -63,6 +63,9 @@ pub struct ConsumeCommand {
     /// Join this consumer group.
     #[arg(long)]
     group: Option<String>,
+    /// Whether to print the records of open and aborted Kafka transactions.
+    #[arg(long, value_enum, value_name = "LEVEL", default_value_t)]
+    isolation_level: IsolationLevel,
     /// Format string for each record; see below.
     #[arg(long, default_value = "%v\\n", conflicts_with = "output")]
     format: String,
@@ -98,7 +101,7 @@ async fn consume(command: ConsumeCommand) -> anyhow::Result<Exit> {
         }
         RecordOutput::Json => Format::Json,
     };
-    let client = command.connection.client()?;
+    let client = command.connection.client()?.with_isolation_level(command.isolation_level);
     let mut printer = Printer::new(&command.topic, format, command.max_records);
     match &command.group {
         Some(group) => member::consume(&client, &command.topic, group, command.from_beginning, &mut printer).await?,

@@ -32,10 +32,6 @@ impl Sink for Printer {
 
     /// Prints the records of a batch from `position` on, and returns the next position.
     fn take(&mut self, partition: i32, batch: &RecordBatch, position: i64) -> anyhow::Result<i64> {
-        // Skip transaction markers.
-        if batch.view().is_control() {
-            return Ok(position.max(batch.end_offset().0));
-        }
         for record in batch.records(RECORDS_BYTES_MAX)? {
             let record = record?;
             if record.offset.0 < position {

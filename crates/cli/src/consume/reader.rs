@@ -7,14 +7,16 @@ use duolog_record::RecordBatch;
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
 
-use crate::client::{Client, ClientError, FETCH_PARTITION_BYTES_MAX, FetchFrom, FetchedPartition, OffsetSpec};
+use crate::client::{
+    Client, ClientError, FETCH_PARTITION_BYTES_MAX, FetchFrom, FetchedBatch, FetchedPartition, OffsetSpec,
+};
 
 /// How long a leader waits for records. With several leaders, an available record may be delayed this long by the
 /// others.
 const WAIT: Duration = Duration::from_millis(250);
 const BACKOFF: Duration = Duration::from_millis(100);
 
-/// The receiver of fetched records.
+/// The receiver of fetched records. It never gets a transaction marker.
 pub(crate) trait Sink {
     /// Whether the sink needs no more records.
     fn is_done(&self) -> bool;
@@ -135,7 +137,10 @@ impl<'a> Reader<'a> {
                     if sink.is_done() {
                         break;
                     }
-                    *position = sink.take(fetched.partition, &batch, *position)?;
+                    *position = match batch {
+                        FetchedBatch::Records(batch) => sink.take(fetched.partition, &batch, *position)?,
+                        FetchedBatch::Skipped { end_offset } => end_offset.max(*position),
+                    };
                 }
                 Ok(Ok(()))
             }

@@ -52,15 +52,7 @@ pub(crate) async fn get_within(address: &Address, path: &str, limit: Duration) -
 ///
 /// # Errors
 /// The node is unreachable, or the response is not HTTP.
-pub(crate) async fn call(address: &Address, method: &str, path: &str) -> anyhow::Result<Response> {
-    call_with(address, method, path, "").await
-}
-
-/// Like [`call`], with a request body.
-///
-/// # Errors
-/// As [`call`].
-pub(crate) async fn call_with(address: &Address, method: &str, path: &str, body: &str) -> anyhow::Result<Response> {
+pub(crate) async fn call(address: &Address, method: &str, path: &str, body: &str) -> anyhow::Result<Response> {
     exchange_within(address, method, path, body, if method == "GET" { LIMIT } else { CHANGE_LIMIT }).await
 }
 

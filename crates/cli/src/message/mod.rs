@@ -18,7 +18,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::arguments::{ConnectionArgs, OutputArgs};
-use crate::client::Client;
+use crate::client::{Client, IsolationLevel};
 use crate::exit::Exit;
 use crate::output::{Out, OutputFormat, Table, count, or_dash};
 use crate::run::block_on;
@@ -185,8 +185,13 @@ impl SearchArgs {
     }
 }
 
+/// A record of an open or aborted Kafka transaction is not a message.
+fn committed_client(connection: &ConnectionArgs) -> anyhow::Result<Client> {
+    Ok(connection.client()?.with_isolation_level(IsolationLevel::ReadCommitted))
+}
+
 async fn query(command: QueryCommand) -> anyhow::Result<()> {
-    let found = command.search.search(&command.connection.client()?, command.max as usize).await?;
+    let found = command.search.search(&committed_client(&command.connection)?, command.max as usize).await?;
     let mut out = Out::default();
     let is_json = command.output.output == OutputFormat::Json;
     if is_json {
@@ -225,7 +230,7 @@ struct GroupRow {
 }
 
 async fn trace(command: TraceCommand) -> anyhow::Result<()> {
-    let client = command.connection.client()?;
+    let client = committed_client(&command.connection)?;
     let found = command.search.search(&client, 1).await?;
     let message = found.messages.into_iter().next().ok_or_else(|| command.search.not_found(found.searched))?;
     let leader = client.leaders(&message.topic).await?.get(&message.partition).copied();
@@ -329,7 +334,7 @@ async fn groups(client: &Client, message: &Message) -> anyhow::Result<Vec<GroupR
 }
 
 async fn resend(command: ResendCommand) -> anyhow::Result<()> {
-    let client = command.connection.client()?;
+    let client = committed_client(&command.connection)?;
     let ResendCommand { topic, partition, offset, .. } = &command;
     let record = record_at(&client, topic, *partition, *offset).await?;
     let origin = header(&record, ORIGIN_TOPIC).filter(|_| topic.starts_with(limits::DEAD_LETTER_TOPIC_PREFIX));

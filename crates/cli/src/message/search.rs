@@ -38,12 +38,10 @@ impl Sink for Found {
     }
 
     fn take(&mut self, partition: i32, batch: &RecordBatch, from: i64) -> anyhow::Result<i64> {
-        if !batch.view().is_control() {
-            for record in batch.records(RECORDS_BYTES_MAX)? {
-                let record = record?;
-                if record.offset.0 >= from && !self.is_done() {
-                    self.examine(partition, &record);
-                }
+        for record in batch.records(RECORDS_BYTES_MAX)? {
+            let record = record?;
+            if record.offset.0 >= from && !self.is_done() {
+                self.examine(partition, &record);
             }
         }
         Ok(from.max(batch.end_offset().0))
@@ -114,7 +112,9 @@ pub(super) async fn record_at(client: &Client, topic: &str, partition: i32, offs
         reader.poll(&mut one).await?;
     }
     one.record.with_context(|| {
-        format!("partition {partition} of topic {topic:?} has no client record at offset {offset}; inspect it with: duolog consume")
+        format!(
+            "partition {partition} of topic {topic:?} has a transaction marker or an aborted record at offset {offset}"
+        )
     })
 }
 

@@ -1,11 +1,13 @@
-//! `duolog transaction`: list, describe, commit and roll back stuck half messages.
+//! `duolog transaction`: list, describe and end Kafka's transactions and RocketMQ's half messages.
 
+mod kafka;
 pub mod report;
 
 use std::collections::BTreeSet;
 
 use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
+use serde::Serialize;
 use serde_json::json;
 
 use crate::arguments::{OutputArgs, addresses};
@@ -16,22 +18,23 @@ use crate::http::{self, NodeResponse, Response, query_all};
 use crate::output::{Out, OutputFormat, Table, count};
 use crate::run::{block_on, confirm};
 use crate::time::format_ms;
-use report::{State, TransactionDetails, TransactionReport, TransactionRow};
+use report::{KafkaTransaction, State, TransactionDetails, TransactionReport, TransactionRow};
 
-/// HTTP's "misdirected request": the node does not lead the partition.
+/// HTTP's "misdirected request": the node does not lead the partition, or does not coordinate the transactional id.
 const NOT_LEADER: u16 = 421;
 
-/// Manages the half messages of unfinished transactions.
+/// Manages unfinished transactions of Kafka and RocketMQ producers.
 #[derive(Debug, Subcommand)]
 pub enum TransactionCommand {
-    /// Lists invisible half messages: open, given up, and recently rolled back.
+    /// Lists Kafka transactions that are not complete, and half messages: open, given up, and recently rolled back.
     List(ListCommand),
-    /// Shows a half message with its properties and body.
+    /// Shows a Kafka transactional id, or a half message with its properties and body.
     Describe(DescribeCommand),
-    /// Commits an open transaction, so that its message is delivered.
+    /// Commits an open half message, so that it is delivered.
     Commit(EndCommand),
-    /// Rolls back an open transaction, so that its message is never delivered.
-    Rollback(EndCommand),
+    /// Aborts a Kafka transaction and fences its producer, or rolls back an open half message.
+    #[command(visible_alias = "rollback")]
+    Abort(EndCommand),
 }
 
 #[derive(Debug, Args)]
@@ -63,20 +66,21 @@ pub struct ListCommand {
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
+  duolog transaction describe billing-1
   duolog transaction describe SAcHBwcHBwcHBwcHBwcHBwcAAAAD...")]
 pub struct DescribeCommand {
     #[command(flatten)]
     http: HttpArgs,
     #[command(flatten)]
     output: OutputArgs,
-    /// Id of the transaction.
+    /// A Kafka transactional id, or the transaction id of a half message.
     id: String,
 }
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   duolog transaction commit SAcHBwcHBwcHBwcHBwcHBwcAAAAD...
-  duolog transaction rollback SAcHBwcHBwcHBwcHBwcHBwcAAAAD... --yes
+  duolog transaction abort billing-1 --yes
 
 The outcome is final: a later, conflicting request from the producer is rejected.")]
 pub struct EndCommand {
@@ -84,7 +88,7 @@ pub struct EndCommand {
     http: HttpArgs,
     #[command(flatten)]
     output: OutputArgs,
-    /// Ids of the transactions.
+    /// Kafka transactional ids, or transaction ids of half messages.
     #[arg(required = true)]
     ids: Vec<String>,
     /// Do not ask for confirmation.
@@ -102,10 +106,24 @@ impl TransactionCommand {
             Self::List(command) => block_on(list(command))?,
             Self::Describe(command) => block_on(describe(command))?,
             Self::Commit(command) => block_on(end(command, "commit", "committed"))?,
-            Self::Rollback(command) => block_on(end(command, "rollback", "rolled back"))?,
+            Self::Abort(command) => block_on(end(command, "abort", "aborted"))?,
         }
         Ok(Exit::Success)
     }
+}
+
+/// A transaction in JSON output.
+#[derive(Serialize)]
+#[serde(tag = "kind", rename_all = "lowercase")]
+enum Kind<'a, R> {
+    Kafka(&'a KafkaTransaction),
+    Rocketmq(&'a R),
+}
+
+/// The transaction that an id names.
+enum Found {
+    Kafka(KafkaTransaction),
+    Half(Box<TransactionDetails>),
 }
 
 impl NodeResponse for TransactionReport {
@@ -128,15 +146,23 @@ async fn list(command: ListCommand) -> anyhow::Result<()> {
         None => "/transactions".to_owned(),
     };
     let (reports, errors) = query_all::<TransactionReport>(&command.http.addresses()?, &path).await?;
+    let mut of_kafka: Vec<KafkaTransaction> = reports.values().flat_map(|report| report.kafka.clone()).collect();
+    of_kafka.sort_by(|a, b| a.id.cmp(&b.id));
     let rows: Vec<TransactionRow> = reports.into_values().flat_map(|report| report.transactions).collect();
     let mut out = Out::default();
     if command.output.output == OutputFormat::Json {
-        out.json(&rows)?;
+        out.json(&of_kafka.iter().map(Kind::Kafka).chain(rows.iter().map(Kind::Rocketmq)).collect::<Vec<_>>())?;
     } else {
         let mut table = Table::new(&["TOPIC", ">PARTITION", "STATE", ">CHECKS", "UNTIL", "BORN", "ID"]);
         rows.iter().for_each(|row| table.row(cells(row)));
-        out.table(&table)?;
-        out.line(&count(rows.len() as u64, "transaction"))?;
+        if !of_kafka.is_empty() {
+            out.table(&kafka::list(&of_kafka))?;
+        }
+        out.line(&count(of_kafka.len() as u64, "Kafka transaction"))?;
+        if !rows.is_empty() {
+            out.table(&table)?;
+        }
+        out.line(&count(rows.len() as u64, "half message"))?;
     }
     // The partitions of an unreachable leader are missing. A script must not mistake the list for complete.
     ensure!(errors.is_empty(), "incomplete list, some nodes are unreachable: {}", errors.join("; "));
@@ -153,14 +179,29 @@ fn cells(row: &TransactionRow) -> Vec<String> {
     vec![row.topic.clone(), row.partition.to_string(), state.to_owned(), checks, format_ms(until), born, row.id.clone()]
 }
 
+/// Looks up a transactional id, and then a half message. Each kind works while the other is unavailable.
+async fn find(http: &[Address], id: &str) -> anyhow::Result<Found> {
+    let of_kafka = at_leader(http, "POST", "/transactions/kafka", id).await;
+    let context = match of_kafka.and_then(|body| Ok(serde_json::from_str(&body)?)) {
+        Ok(Some(transaction)) => return Ok(Found::Kafka(transaction)),
+        Ok(None) => format!("{id:?} is not a known transactional id, and no half message was found"),
+        Err(error) => format!("cannot look up the transactional id {id:?} ({error:#}), and no half message was found"),
+    };
+    let half = async {
+        let body = at_leader(http, "GET", &format!("/transactions/{}", checked(id)?), "").await?;
+        serde_json::from_str(&body).context("invalid response from the node")
+    };
+    half.await.map(Found::Half).context(context)
+}
+
 async fn describe(command: DescribeCommand) -> anyhow::Result<()> {
-    let body =
-        at_leader(&command.http.addresses()?, "GET", &format!("/transactions/{}", checked(&command.id)?)).await?;
-    let details: TransactionDetails = serde_json::from_str(&body).context("invalid response from the node")?;
     let mut out = Out::default();
-    if command.output.output == OutputFormat::Json {
-        return out.json(&details);
-    }
+    let details = match (find(&command.http.addresses()?, &command.id).await?, command.output.output) {
+        (Found::Kafka(transaction), OutputFormat::Json) => return out.json(&Kind::<()>::Kafka(&transaction)),
+        (Found::Kafka(transaction), OutputFormat::Table) => return out.table(&kafka::details(&transaction)),
+        (Found::Half(details), OutputFormat::Json) => return out.json(&Kind::Rocketmq(&*details)),
+        (Found::Half(details), OutputFormat::Table) => *details,
+    };
     let row = &details.transaction;
     let mut table = Table::new(&["FIELD", "VALUE"]);
     let mut line = |what: &str, value: String| table.row(vec![what.to_owned(), value]);
@@ -182,13 +223,21 @@ async fn describe(command: DescribeCommand) -> anyhow::Result<()> {
 
 async fn end(command: EndCommand, verb: &str, done: &str) -> anyhow::Result<()> {
     let http = command.http.addresses()?;
-    let ids = command.ids.iter().map(|id| checked(id)).collect::<anyhow::Result<Vec<&str>>>()?;
+    let (ids, is_commit) = (&command.ids, verb == "commit");
+    let mut requests = Vec::new();
+    for id in ids {
+        requests.push(match find(&http, id).await? {
+            Found::Kafka(_) if is_commit => bail!("{id:?} is a Kafka transactional id: only its producer can commit"),
+            Found::Kafka(_) => (id, "/transactions/kafka/abort".to_owned(), id.as_str()),
+            Found::Half(_) => (id, format!("/transactions/{id}/{}", if is_commit { "commit" } else { "rollback" }), ""),
+        });
+    }
     if !command.yes {
         confirm(&format!("this irreversibly ends {}", count(ids.len() as u64, "transaction")), verb)?;
     }
     let mut out = Out::default();
-    for id in &ids {
-        at_leader(&http, "POST", &format!("/transactions/{id}/{verb}")).await?;
+    for (id, path, body) in requests {
+        at_leader(&http, "POST", &path, body).await?;
         if command.output.output == OutputFormat::Table {
             out.line(&format!("{done}: {id}"))?;
         }
@@ -209,21 +258,21 @@ fn checked(id: &str) -> anyhow::Result<&str> {
     Ok(id)
 }
 
-/// Returns the response body from the leader of the transaction's partition.
-async fn at_leader(http: &[Address], method: &str, path: &str) -> anyhow::Result<String> {
+/// Returns the response body from the transaction's partition leader or coordinator.
+async fn at_leader(http: &[Address], method: &str, path: &str, body: &str) -> anyhow::Result<String> {
     let (reports, errors) = query_all::<TransactionReport>(http, "/transactions?limit=0").await?;
     let known = reports.values().flat_map(|report| report.nodes.iter().map(|node| node.http.clone()));
     let addresses: BTreeSet<String> = http.iter().map(ToString::to_string).chain(known).collect();
     let mut others = errors;
     for address in addresses {
-        match http::call(&address.parse()?, method, path).await {
+        match http::call(&address.parse()?, method, path, body).await {
             Ok(Response { status: 200, body }) => return Ok(body),
             Ok(Response { status: NOT_LEADER, .. }) => {}
             Ok(Response { status, body }) => bail!("{} (status {status} of {address})", body.trim()),
             Err(error) => others.push(format!("{error:#}")),
         }
     }
-    bail!("no reachable node leads the transaction's partition: {}", others.join("; "))
+    bail!("no reachable node leads the transaction's broker group: {}", others.join("; "))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The HTTP responses about half messages, shared by the server and the commands.
+//! The HTTP responses about transactions, shared by the server and the commands.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::durability::report::NodeHttp;
 
-/// `GET /transactions`: half messages of the partitions that the node leads.
+/// `GET /transactions`: half messages of the partitions that the node leads, and the Kafka transactions that it
+/// coordinates.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransactionReport {
     /// The responding node.
@@ -15,6 +16,29 @@ pub struct TransactionReport {
     pub nodes: Vec<NodeHttp>,
     /// Sorted by the time of the transaction check, oldest first.
     pub transactions: Vec<TransactionRow>,
+    /// The Kafka transactions that are not complete.
+    pub kafka: Vec<KafkaTransaction>,
+}
+
+/// A Kafka transactional id and its current or last transaction.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KafkaTransaction {
+    /// The transactional id.
+    pub id: String,
+    /// Kafka's name of the state.
+    pub state: String,
+    /// The current producer's id.
+    pub producer_id: i64,
+    /// Its epoch.
+    pub producer_epoch: i16,
+    /// The transaction timeout.
+    pub timeout_ms: i32,
+    /// When the transaction began, in milliseconds since the epoch.
+    pub started_ms: Option<i64>,
+    /// Its partitions, as `TOPIC-NUMBER`.
+    pub partitions: Vec<String>,
+    /// The consumer groups whose offsets it commits.
+    pub groups: Vec<String>,
 }
 
 /// A half message.

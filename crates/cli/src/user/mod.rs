@@ -309,7 +309,7 @@ async fn at_any(http: &HttpArgs, method: &str, path: &str, body: &str) -> anyhow
     let addresses: Vec<Address> = addresses(&http.http).with_context(|| format!("--http {:?}", http.http))?;
     let mut errors = Vec::new();
     for address in &addresses {
-        match http::call_with(address, method, path, body).await {
+        match http::call(address, method, path, body).await {
             Ok(Response { status: 200, body }) => return Ok(body),
             Ok(Response { status: 404, body }) if body.is_empty() => {
                 bail!("{address} does not support {path}: its Duolog version differs from this command's")

@@ -75,6 +75,8 @@ pub async fn serve(listener: LimitedListener, stage: HttpState) {
         .route("/metrics", get(metrics))
         .route("/durability", get(durability))
         .route("/transactions", get(transactions::list))
+        .route("/transactions/kafka", post(transactions::describe_kafka))
+        .route("/transactions/kafka/abort", post(transactions::abort_kafka))
         .route("/transactions/{id}", get(transactions::describe))
         .route("/transactions/{id}/commit", post(transactions::commit))
         .route("/transactions/{id}/rollback", post(transactions::rollback))

@@ -1,15 +1,20 @@
-//! Endpoints for `duolog transaction`. They cover the half messages of the partitions that this node leads.
+//! Endpoints for `duolog transaction`. They cover the half messages of the partitions that this node leads, and the
+//! Kafka transactions that it coordinates. A transactional id may be any text, so it is sent as the request body.
 
 use axum::extract::{Path, RawQuery};
 use axum::http::StatusCode;
 use duolog_broker::api::messages::{DeferredHandle, MessageApi, Resolution};
+use duolog_broker::api::{TransactionApi, TransactionPhase, TransactionView};
 use duolog_broker::{BrokerError, Transaction, TransactionState};
-use duolog_cli::transaction_report::{State as Fate, TransactionDetails, TransactionReport, TransactionRow};
+use duolog_cli::transaction_report::{
+    KafkaTransaction, State as Fate, TransactionDetails, TransactionReport, TransactionRow,
+};
 use duolog_rocketmq::{parts_of, read_transaction_id, transaction_id};
+use duolog_types::{TransactionError, TransactionalId};
 
 use super::NodeHandles;
 
-/// Maximum half messages per response.
+/// Maximum transactions of each kind per response.
 const LIMIT_MAX: usize = 10_000;
 
 type HttpError = (StatusCode, String);
@@ -25,10 +30,17 @@ pub(super) async fn list(parts: NodeHandles, RawQuery(query): RawQuery) -> Resul
         None => LIMIT_MAX,
     };
     let (node_id, nodes) = (parts.node_id, parts.nodes());
+    // The commands use an empty list to discover the nodes.
+    let views = if limit == 0 { Vec::new() } else { parts.broker.list_txns().await.map_err(http_error)? };
+    let is_wanted = |view: &TransactionView| {
+        matches!(view.phase, TransactionPhase::Ongoing | TransactionPhase::Prepare(_))
+            && topic.as_ref().is_none_or(|topic| view.partitions.iter().any(|(name, _)| name == topic))
+    };
+    let kafka = views.into_iter().filter(is_wanted).take(limit).map(kafka_row).collect();
     let found =
         tokio::task::spawn_blocking(move || parts.broker.deferred().transactions(topic.as_deref(), limit, row)).await;
     let transactions = found.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")))?;
-    Ok(json(&TransactionReport { node_id, nodes, transactions: transactions.map_err(http_error)? }))
+    Ok(json(&TransactionReport { node_id, nodes, kafka, transactions: transactions.map_err(http_error)? }))
 }
 
 pub(super) async fn describe(parts: NodeHandles, Path(id): Path<String>) -> Result<String, HttpError> {
@@ -63,6 +75,36 @@ async fn end(parts: &NodeHandles, id: &str, resolution: Resolution) -> Result<&'
     Ok("done\n")
 }
 
+pub(super) async fn describe_kafka(parts: NodeHandles, id: String) -> Result<String, HttpError> {
+    let view = match parts.broker.describe_txn(TransactionalId(id)).await {
+        Err(BrokerError::Transaction(TransactionError::NotFound)) => None,
+        view => Some(view.map_err(http_error)?),
+    };
+    Ok(json(&view.map(kafka_row)))
+}
+
+pub(super) async fn abort_kafka(parts: NodeHandles, id: String) -> Result<&'static str, HttpError> {
+    match parts.broker.abort_transactional_id(TransactionalId(id.clone())).await {
+        Err(BrokerError::Transaction(TransactionError::InvalidState)) => {
+            Err((StatusCode::CONFLICT, format!("transactional id {id:?} has no ongoing transaction\n")))
+        }
+        aborted => aborted.map(|()| "done\n").map_err(http_error),
+    }
+}
+
+fn kafka_row(view: TransactionView) -> KafkaTransaction {
+    KafkaTransaction {
+        id: view.producer.id.0,
+        state: view.phase.name().to_owned(),
+        producer_id: view.producer.identity.id.0,
+        producer_epoch: view.producer.identity.epoch.0,
+        timeout_ms: view.timeout_ms,
+        started_ms: view.started.map(|started| started.0),
+        partitions: view.partitions.into_iter().map(|(topic, partition)| format!("{topic}-{partition}")).collect(),
+        groups: view.groups.into_iter().map(|group| group.0).collect(),
+    }
+}
+
 fn json(report: &impl serde::Serialize) -> String {
     serde_json::to_string(report).expect("a report is plain data")
 }
@@ -93,8 +135,11 @@ fn unknown(id: &str) -> HttpError {
 
 fn http_error(error: BrokerError) -> HttpError {
     let status = match &error {
-        BrokerError::NotLeader { .. } => StatusCode::MISDIRECTED_REQUEST,
-        BrokerError::LeaderNotAvailable | BrokerError::RequestTimedOut(_) => StatusCode::SERVICE_UNAVAILABLE,
+        BrokerError::NotLeader { .. } | BrokerError::NotCoordinator => StatusCode::MISDIRECTED_REQUEST,
+        BrokerError::LeaderNotAvailable
+        | BrokerError::CoordinatorLoading
+        | BrokerError::CoordinatorNotAvailable
+        | BrokerError::RequestTimedOut(_) => StatusCode::SERVICE_UNAVAILABLE,
         BrokerError::UnknownTopic(_) => StatusCode::NOT_FOUND,
         BrokerError::InvalidReceipt(_) => StatusCode::CONFLICT,
         _ => StatusCode::INTERNAL_SERVER_ERROR,

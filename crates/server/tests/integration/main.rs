@@ -14,6 +14,7 @@ mod corruption;
 mod full_disk;
 mod guard;
 mod identity;
+mod kafka_transactions;
 mod membership;
 mod metrics;
 mod missing_files;
