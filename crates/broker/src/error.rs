@@ -156,7 +156,4 @@ pub enum BrokerError {
     /// The disk failed or is full.
     #[error("storage: {0}")]
     Storage(String),
-    /// A feature that this version does not support.
-    #[error("{0}")]
-    Unsupported(String),
 }

@@ -15,6 +15,7 @@ pub fn seeds() -> Vec<Seed> {
     seeds.data();
     seeds.topics();
     seeds.groups();
+    seeds.transactions();
     seeds.administration();
     let several: Vec<u8> = seeds.0.iter().step_by(9).take(20).flat_map(|(_, frame)| frame.clone()).collect();
     seeds.0.push(("several".to_owned(), several));
@@ -112,6 +113,31 @@ impl Seeds {
         self.add(|_| {
             let wanted = describe_producers_request::TopicRequest::default().with_name(topic());
             DescribeProducersRequest::default().with_topics(vec![wanted.with_partition_indexes(vec![0, 9])])
+        });
+    }
+
+    fn transactions(&mut self) {
+        let id = || TransactionalId("open".into());
+        self.add(|_| {
+            let added = add_partitions_to_txn_request::AddPartitionsToTxnTopic::default().with_name(topic());
+            AddPartitionsToTxnRequest::default().with_v3_and_below_topics(vec![added.with_partitions(vec![0, 9])])
+        });
+        self.add(|_| AddOffsetsToTxnRequest::default().with_transactional_id(id()));
+        self.add(|_| EndTxnRequest::default().with_transactional_id(id()));
+        self.add(|_| {
+            let partition = txn_offset_commit_request::TxnOffsetCommitRequestPartition::default();
+            let offsets = txn_offset_commit_request::TxnOffsetCommitRequestTopic::default().with_name(topic());
+            TxnOffsetCommitRequest::default().with_topics(vec![offsets.with_partitions(vec![partition])])
+        });
+        self.add(|_| {
+            let aborted = write_txn_markers_request::WritableTxnMarkerTopic::default().with_name(topic());
+            let marker = write_txn_markers_request::WritableTxnMarker::default();
+            let marker = marker.with_topics(vec![aborted.with_partition_indexes(vec![0])]);
+            WriteTxnMarkersRequest::default().with_markers(vec![marker])
+        });
+        self.add(|_| DescribeTransactionsRequest::default().with_transactional_ids(vec![id()]));
+        self.add(|version| {
+            ListTransactionsRequest::default().with_transactional_id_pattern((version >= 2).then(|| "o.*".into()))
         });
     }
 

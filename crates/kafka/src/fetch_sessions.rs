@@ -419,6 +419,16 @@ mod tests {
     }
 
     #[test]
+    fn new_last_stable_offset_is_sent() {
+        let w = World::new(10);
+        let id = w.open(&[(0, 1)]);
+        let stable =
+            |_| Some(Ok(Fetched { high_watermark: Offset(5), last_stable_offset: Offset(1), ..Fetched::default() }));
+        assert_eq!(w.turn(request(id, 1, &[]), stable).unwrap().1, [(0, true)]);
+        assert_eq!(w.turn(request(id, 2, &[]), stable).unwrap().1, [(0, false)]);
+    }
+
+    #[test]
     fn errors_divergence_and_next_response_are_always_sent() {
         let w = World::new(10);
         let id = w.open(&[(0, 1)]);

@@ -1,4 +1,4 @@
-//! The Kafka front end. It translates TCP frames to and from calls of [`duolog_broker::api::BrokerApi`] and contains no
+//! The Kafka front end. It translates TCP frames to and from calls of a [`KafkaBroker`] and contains no
 //! broker logic.
 //!
 //! ```text
@@ -15,7 +15,7 @@
 //! - `handler`: the trait of an API. `api`: one file per API.
 //! - [`server`]: the registry of APIs, request ordering on a connection, and the listener.
 //!
-//! Not supported: quotas, authentication, authorization, TLS, transactions. ACLs are stored, but only the RocketMQ
+//! Not supported: quotas, authentication, authorization, TLS. ACLs are stored, but only the RocketMQ
 //! front end enforces them.
 #![warn(missing_docs)]
 
@@ -33,6 +33,7 @@ pub mod metrics;
 pub mod server;
 
 pub use config::KafkaConfig;
+pub use handler::KafkaBroker;
 pub use metrics::KafkaMetrics;
 pub use protocol::api::SupportedApi;
 pub use server::registry::supported_apis;

@@ -4,7 +4,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::{BrokerApi, ClusterView, GroupId};
+use duolog_broker::api::{BrokerApi, ClusterView, GroupId, ItemResult};
 use duolog_types::NodeId;
 use kafka_protocol::messages;
 use kafka_protocol::protocol::StrBytes;
@@ -41,6 +41,15 @@ impl<B> ServerState<B> {
     /// Maps an error to a Kafka code and message, and counts it.
     pub(crate) fn failure(&self, error: &BrokerError) -> (i16, Option<StrBytes>) {
         self.rejection(error_codes::response_error(error), error.to_string())
+    }
+
+    /// Maps a result to an API's error code, and counts an error. Success is 0.
+    pub(crate) fn error_code<T>(
+        &self,
+        result: &ItemResult<T>,
+        code_of: impl FnOnce(&BrokerError) -> kafka_protocol::ResponseError,
+    ) -> i16 {
+        result.as_ref().err().map_or(0, |error| self.rejection(code_of(error), "").0)
     }
 
     /// Returns the code and message of an error raised by the front end, and counts it.

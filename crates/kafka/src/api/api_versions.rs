@@ -13,13 +13,21 @@ use crate::request_context::RequestContext;
 use crate::server_state::ServerState;
 
 /// `kafka-features describe` needs at least one feature. The level names the Kafka release whose metadata the catalog
-/// resembles, and has no effect. Features that clients act on (`transaction.version`, `group.version`, …) are omitted
+/// resembles, and has no effect. Features that clients act on (`group.version`, …) are omitted
 /// until they are implemented.
 const METADATA_VERSION: StrBytes = StrBytes::from_static_str("metadata.version");
 /// 3.3-IV3, the lowest that Kafka 4 knows.
 const METADATA_LEVEL_MIN: i16 = 7;
 /// 4.0-IV3.
 const METADATA_LEVEL: i16 = 25;
+/// Java 4 and franz-go use transaction version 2 only if it is finalized (KIP-890). The level cannot be changed.
+const TRANSACTION_VERSION: StrBytes = StrBytes::from_static_str("transaction.version");
+const TRANSACTION_LEVEL: i16 = 2;
+/// Name, lowest supported level, and finalized level of each feature.
+const FEATURES: [(StrBytes, i16, i16); 2] = [
+    (METADATA_VERSION, METADATA_LEVEL_MIN, METADATA_LEVEL),
+    (TRANSACTION_VERSION, TRANSACTION_LEVEL, TRANSACTION_LEVEL),
+];
 
 impl Handler for ApiVersionsRequest {
     const SUPPORTED: Versions = 0..=4;
@@ -51,17 +59,15 @@ fn response(apis: &[SupportedApi]) -> ApiVersionsResponse {
                 .with_max_version(api.version_max_inclusive)
         })
         .collect();
-    let supported = SupportedFeatureKey::default()
-        .with_name(METADATA_VERSION)
-        .with_min_version(METADATA_LEVEL_MIN)
-        .with_max_version(METADATA_LEVEL);
-    let finalized = FinalizedFeatureKey::default()
-        .with_name(METADATA_VERSION)
-        .with_min_version_level(METADATA_LEVEL)
-        .with_max_version_level(METADATA_LEVEL);
+    let supported = FEATURES.map(|(name, level_min, level)| {
+        SupportedFeatureKey::default().with_name(name).with_min_version(level_min).with_max_version(level)
+    });
+    let finalized = FEATURES.map(|(name, _, level)| {
+        FinalizedFeatureKey::default().with_name(name).with_min_version_level(level).with_max_version_level(level)
+    });
     ApiVersionsResponse::default()
         .with_api_keys(api_keys)
-        .with_supported_features(vec![supported])
+        .with_supported_features(supported.into())
         .with_finalized_features_epoch(0)
-        .with_finalized_features(vec![finalized])
+        .with_finalized_features(finalized.into())
 }

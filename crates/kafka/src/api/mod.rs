@@ -5,6 +5,7 @@ pub(crate) mod api_versions;
 mod group;
 mod log;
 mod security;
+mod transaction;
 
 /// Kafka's ConfigResource.Type of a topic.
 const RESOURCE_TOPIC: i8 = 2;

@@ -6,10 +6,14 @@ use std::time::SystemTime;
 use duolog_broker::BrokerError;
 use duolog_broker::api::{
     BrokerApi, EpochCheck, GroupId, InstanceId, MemberId, NodeView, PartitionView, Phase, TopicRef,
+    TransactionalProducer,
 };
-use duolog_types::{LeaderEpoch, NodeId, TopicId, limits};
+use duolog_types::{
+    IsolationLevel, LeaderEpoch, NodeId, ProducerEpoch, ProducerId, ProducerIdentity, TopicId, TransactionVersion,
+    TransactionalId, limits,
+};
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::{BrokerId, TopicName};
+use kafka_protocol::messages::{self, BrokerId, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
@@ -84,6 +88,31 @@ pub(crate) fn epoch_check(current_leader_epoch: i32) -> EpochCheck {
 
 pub(crate) fn group_id(id: &StrBytes) -> GroupId {
     GroupId(id.to_string())
+}
+
+pub(crate) fn transactional_id(id: &StrBytes) -> TransactionalId {
+    TransactionalId(id.to_string())
+}
+
+pub(crate) fn producer_identity(id: messages::ProducerId, epoch: i16) -> ProducerIdentity {
+    ProducerIdentity { id: ProducerId(id.0), epoch: ProducerEpoch(epoch) }
+}
+
+pub(crate) fn transactional_producer(
+    id: &StrBytes,
+    producer_id: messages::ProducerId,
+    epoch: i16,
+) -> TransactionalProducer {
+    TransactionalProducer { id: transactional_id(id), identity: producer_identity(producer_id, epoch) }
+}
+
+/// A client selects transaction version 2 by sending at least version `v2_from` of an API (KIP-890).
+pub(crate) fn transaction_version(version: i16, v2_from: i16) -> TransactionVersion {
+    if version >= v2_from { TransactionVersion::V2 } else { TransactionVersion::V1 }
+}
+
+pub(crate) fn isolation_level(level: i8) -> IsolationLevel {
+    if level == 1 { IsolationLevel::ReadCommitted } else { IsolationLevel::ReadUncommitted }
 }
 
 /// Kafka's name of a group's state.

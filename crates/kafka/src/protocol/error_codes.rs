@@ -5,15 +5,6 @@ use duolog_broker::api::GroupError;
 use duolog_types::TransactionError;
 use kafka_protocol::ResponseError;
 
-/// Error for every request that needs transactions, which are not supported yet. The code is specific to transactions
-/// and fatal: librdkafka 2.0.2 fails the producer immediately and shows the message. A retriable code such as
-/// COORDINATOR_NOT_AVAILABLE would make clients wait until they time out.
-pub(crate) const TRANSACTIONS_UNSUPPORTED: ResponseError = ResponseError::TransactionalIdAuthorizationFailed;
-
-/// Message for [`TRANSACTIONS_UNSUPPORTED`] in responses that can carry one.
-pub(crate) const TRANSACTIONS_UNSUPPORTED_MESSAGE: &str =
-    "transactions are not supported yet: remove transactional.id from the producer's configuration";
-
 /// Kafka's code for an error.
 pub(crate) fn response_error(error: &BrokerError) -> ResponseError {
     match error {
@@ -49,8 +40,6 @@ pub(crate) fn response_error(error: &BrokerError) -> ResponseError {
         BrokerError::InvalidReceipt(_) => ResponseError::InvalidRequest,
         BrokerError::EligibleLeadersNotAvailable => ResponseError::EligibleLeadersNotAvailable,
         BrokerError::Storage(_) => ResponseError::KafkaStorageError,
-        // Not retriable, and Kafka's closest code to "not implemented".
-        BrokerError::Unsupported(_) => ResponseError::UnsupportedVersion,
     }
 }
 
@@ -106,15 +95,79 @@ pub(crate) fn offset_fetch_error(error: &BrokerError) -> ResponseError {
     }
 }
 
-/// Kafka's code for an error in InitProducerId.
+/// Kafka's code for an error of the transaction coordinator.
 ///
-/// Older Java producers treat REQUEST_TIMED_OUT as fatal, so Kafka brokers do not return it here
-/// (`RPCProducerIdManager`).
-pub(crate) fn init_producer_error(error: &BrokerError) -> ResponseError {
+/// Kafka's coordinator never returns the errors of its log, and producers treat several of them as fatal. Every client
+/// retries COORDINATOR_LOAD_IN_PROGRESS.
+pub(crate) fn coordinator_error(error: &BrokerError) -> ResponseError {
     match response_error(error) {
-        ResponseError::RequestTimedOut | ResponseError::LeaderNotAvailable | ResponseError::NotLeaderOrFollower => {
-            ResponseError::CoordinatorLoadInProgress
+        ResponseError::RequestTimedOut
+        | ResponseError::LeaderNotAvailable
+        | ResponseError::NotLeaderOrFollower
+        | ResponseError::NotEnoughReplicas
+        | ResponseError::KafkaStorageError => ResponseError::CoordinatorLoadInProgress,
+        code => code,
+    }
+}
+
+/// Kafka's code for an error in InitProducerId. PRODUCER_FENCED exists from version 4 (KIP-588).
+pub(crate) fn init_producer_error(error: &BrokerError, version: i16) -> ResponseError {
+    match coordinator_error(error) {
+        ResponseError::ProducerFenced if version < 4 => ResponseError::InvalidProducerEpoch,
+        code => code,
+    }
+}
+
+/// Kafka's code for an error in AddPartitionsToTxn, AddOffsetsToTxn and EndTxn. PRODUCER_FENCED exists from version 2
+/// of each (KIP-588).
+pub(crate) fn transaction_coordinator_error(error: &BrokerError, version: i16) -> ResponseError {
+    match coordinator_error(error) {
+        ResponseError::ProducerFenced if version < 2 => ResponseError::InvalidProducerEpoch,
+        code => code,
+    }
+}
+
+/// Kafka's code for an error of one partition in Produce. TRANSACTION_ABORTABLE exists from version 11 (KIP-890).
+///
+/// Producers do not expect the coordinator's errors here. They retry NOT_ENOUGH_REPLICAS, and know that nothing was
+/// stored.
+pub(crate) fn produce_error(error: &BrokerError, version: i16) -> ResponseError {
+    match response_error(error) {
+        ResponseError::ProducerFenced => ResponseError::InvalidProducerEpoch,
+        ResponseError::TransactionAbortable if version < 11 => ResponseError::InvalidTxnState,
+        ResponseError::ConcurrentTransactions
+        | ResponseError::NotCoordinator
+        | ResponseError::CoordinatorNotAvailable
+        | ResponseError::CoordinatorLoadInProgress => ResponseError::NotEnoughReplicas,
+        code => code,
+    }
+}
+
+/// Kafka's code for an error of one partition in TxnOffsetCommit. TRANSACTION_ABORTABLE exists from version 4
+/// (KIP-890). Before version 2, Java treats COORDINATOR_LOAD_IN_PROGRESS as fatal (KAFKA-7296).
+pub(crate) fn txn_offset_commit_error(error: &BrokerError, version: i16) -> ResponseError {
+    match coordinator_error(error) {
+        ResponseError::ProducerFenced => ResponseError::InvalidProducerEpoch,
+        ResponseError::TransactionAbortable if version < 4 => ResponseError::InvalidTxnState,
+        ResponseError::ConcurrentTransactions | ResponseError::CoordinatorLoadInProgress if version < 2 => {
+            ResponseError::CoordinatorNotAvailable
         }
+        ResponseError::ConcurrentTransactions => ResponseError::CoordinatorLoadInProgress,
+        ResponseError::GroupIdNotFound | ResponseError::StaleMemberEpoch => ResponseError::IllegalGeneration,
+        ResponseError::UnknownTopicId => ResponseError::UnknownTopicOrPartition,
+        code => code,
+    }
+}
+
+/// Kafka's code for an error of one partition in WriteTxnMarkers.
+///
+/// Java's AdminClient retries NOT_LEADER_OR_FOLLOWER here, but no error of a coordinator (`AbortTransactionHandler`).
+pub(crate) fn write_txn_markers_error(error: &BrokerError) -> ResponseError {
+    match coordinator_error(error) {
+        ResponseError::ConcurrentTransactions
+        | ResponseError::NotCoordinator
+        | ResponseError::CoordinatorNotAvailable
+        | ResponseError::CoordinatorLoadInProgress => ResponseError::NotLeaderOrFollower,
         code => code,
     }
 }

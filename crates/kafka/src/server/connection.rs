@@ -25,7 +25,6 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use duolog_broker::MemoryPool;
-use duolog_broker::api::BrokerApi;
 use futures_util::poll;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tokio::net::TcpStream;
@@ -35,6 +34,7 @@ use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::handler::KafkaBroker;
 use crate::metrics::KafkaMetrics;
 use crate::protocol::api::OrderingClass;
 use crate::protocol::frame::{self, FrameError};
@@ -131,7 +131,7 @@ enum ConnectionError {
 
 /// Serves a connection until the client closes it, violates the protocol, or `stop` is cancelled. After `stop`, pending
 /// responses are written until the caller drops the future.
-pub(crate) async fn run<B: BrokerApi>(
+pub(crate) async fn run<B: KafkaBroker>(
     server: ServerState<B>,
     budget: MemoryPool,
     stream: TcpStream,
@@ -167,7 +167,7 @@ pub(crate) async fn run<B: BrokerApi>(
     }
 }
 
-async fn read_requests<B: BrokerApi, R: AsyncRead + Unpin>(
+async fn read_requests<B: KafkaBroker, R: AsyncRead + Unpin>(
     server: &ServerState<B>,
     budget: &MemoryPool,
     peer: IpAddr,
@@ -203,7 +203,7 @@ async fn read_requests<B: BrokerApi, R: AsyncRead + Unpin>(
 }
 
 /// Waits for the first byte of a request. Returns `false` on end of stream or idle timeout.
-async fn next_request<B: BrokerApi, R: AsyncRead + Unpin>(
+async fn next_request<B: KafkaBroker, R: AsyncRead + Unpin>(
     server: &ServerState<B>,
     reader: &mut BufReader<R>,
     pending_responses: &AtomicUsize,
@@ -219,7 +219,7 @@ async fn next_request<B: BrokerApi, R: AsyncRead + Unpin>(
 }
 
 /// Starts a request and polls its future once.
-async fn begin<B: BrokerApi>(
+async fn begin<B: KafkaBroker>(
     server: &ServerState<B>,
     peer: &Peer,
     (response_slot, commits): (&ResponseSlot, &mut Commits),
@@ -272,7 +272,7 @@ async fn timed(metrics: Arc<KafkaMetrics>, api: usize, response: Pending) -> Res
     response
 }
 
-async fn compute<B: BrokerApi>(
+async fn compute<B: KafkaBroker>(
     server: ServerState<B>,
     response: impl Future<Output = Result<Response, CloseReason>>,
     place: impl Future<Output = Option<ResponseSlotGuard>>,
@@ -285,7 +285,7 @@ async fn compute<B: BrokerApi>(
     Ok(Computed { response, place })
 }
 
-async fn write_responses<B: BrokerApi, W: AsyncWrite + Unpin>(
+async fn write_responses<B: KafkaBroker, W: AsyncWrite + Unpin>(
     server: &ServerState<B>,
     mut output: W,
     mut queue: mpsc::Receiver<Slot>,
@@ -303,7 +303,7 @@ async fn write_responses<B: BrokerApi, W: AsyncWrite + Unpin>(
     Ok(())
 }
 
-fn log_end<B: BrokerApi>(server: &ServerState<B>, peer: SocketAddr, error: &ConnectionError) {
+fn log_end<B: KafkaBroker>(server: &ServerState<B>, peer: SocketAddr, error: &ConnectionError) {
     match error {
         // Client disconnects are routine.
         ConnectionError::Frame(FrameError::Socket(error)) | ConnectionError::Write(error)

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_broker::MemoryPool;
-use duolog_broker::api::BrokerApi;
 use duolog_frontend::listener::{Accepted, ConnectionObserver, Listener};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::KafkaConfig;
+use crate::handler::KafkaBroker;
 use crate::metrics::KafkaMetrics;
 use crate::server_state::ServerState;
 
@@ -24,7 +24,7 @@ pub struct KafkaServer<B> {
 }
 
 /// Serves Kafka clients on a listener until `shutdown` is ready; see [`KafkaServer::serve`].
-pub async fn serve<B: BrokerApi>(
+pub async fn serve<B: KafkaBroker>(
     listener: TcpListener,
     broker: B,
     config: KafkaConfig,
@@ -33,7 +33,7 @@ pub async fn serve<B: BrokerApi>(
     KafkaServer::new(broker, config).serve(listener, shutdown).await;
 }
 
-impl<B: BrokerApi> KafkaServer<B> {
+impl<B: KafkaBroker> KafkaServer<B> {
     /// Creates a front end for a broker.
     #[must_use]
     pub fn new(broker: B, config: KafkaConfig) -> Self {

@@ -8,12 +8,11 @@ use std::pin::Pin;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use duolog_broker::api::BrokerApi;
 use kafka_protocol::messages::{self, ApiKey};
 use kafka_protocol::protocol::{Decodable, Request};
 
 use crate::api::api_versions;
-use crate::handler::{Handler, IntoResponse};
+use crate::handler::{Handler, IntoResponse, KafkaBroker};
 use crate::protocol::api::SupportedApi;
 use crate::protocol::frame::Frame;
 use crate::protocol::header::RequestHeader;
@@ -27,7 +26,7 @@ macro_rules! registry {
     ($($request:ident,)*) => {
         static TABLE: LazyLock<Vec<SupportedApi>> = LazyLock::new(|| vec![$(describe::<messages::$request>()),*]);
 
-        fn route<B: BrokerApi>(
+        fn route<B: KafkaBroker>(
             server: &ServerState<B>,
             context: RequestContext,
             body: Bytes,
@@ -60,6 +59,11 @@ registry! {
     DeleteRecordsRequest,
     InitProducerIdRequest,
     OffsetForLeaderEpochRequest,
+    AddPartitionsToTxnRequest,
+    AddOffsetsToTxnRequest,
+    EndTxnRequest,
+    WriteTxnMarkersRequest,
+    TxnOffsetCommitRequest,
     DescribeAclsRequest,
     CreateAclsRequest,
     DeleteAclsRequest,
@@ -76,6 +80,8 @@ registry! {
     DescribeQuorumRequest,
     DescribeClusterRequest,
     DescribeProducersRequest,
+    DescribeTransactionsRequest,
+    ListTransactionsRequest,
     ListConfigResourcesRequest,
     DescribeTopicPartitionsRequest,
 }
@@ -116,7 +122,7 @@ fn unsupported(key: i16) -> CloseReason {
 /// # Errors
 /// An unsupported version or a malformed request. Like Kafka, the server closes the connection without a response,
 /// since the client could not know the response's version.
-pub(crate) fn dispatch<B: BrokerApi>(
+pub(crate) fn dispatch<B: KafkaBroker>(
     server: &ServerState<B>,
     peer: &Peer,
     header: RequestHeader,
@@ -135,7 +141,7 @@ pub(crate) fn dispatch<B: BrokerApi>(
     })
 }
 
-fn start<H: Handler, B: BrokerApi>(
+fn start<H: Handler, B: KafkaBroker>(
     server: &ServerState<B>,
     mut context: RequestContext,
     body: Bytes,
@@ -159,7 +165,7 @@ fn checked_body(header: RequestHeader, api: &SupportedApi, frame: &Bytes) -> Res
     Ok(body)
 }
 
-fn reject_version<B: BrokerApi>(
+fn reject_version<B: KafkaBroker>(
     server: &ServerState<B>,
     header: RequestHeader,
     api: &SupportedApi,
@@ -337,6 +343,7 @@ mod tests {
         });
         check(|_| DescribeClusterRequest::default());
         check_administration();
+        check_transactions();
         check(|_| {
             DescribeTopicPartitionsRequest::default()
                 .with_topics(vec![TopicRequest::default(); 2])
@@ -395,6 +402,30 @@ mod tests {
         check(|version| {
             let request = ListConfigResourcesRequest::default();
             if version >= 1 { request.with_resource_types(vec![2, 4]) } else { request }
+        });
+    }
+
+    fn check_transactions() {
+        check(|_| {
+            let topic = add_partitions_to_txn_request::AddPartitionsToTxnTopic::default().with_partitions(vec![1, 2]);
+            AddPartitionsToTxnRequest::default().with_v3_and_below_topics(vec![topic; 2])
+        });
+        check(|_| AddOffsetsToTxnRequest::default().with_group_id(GroupId("g".into())));
+        check(|_| EndTxnRequest::default().with_transactional_id(TransactionalId("x".into())));
+        check(|_| {
+            let topic = write_txn_markers_request::WritableTxnMarkerTopic::default().with_partition_indexes(vec![1, 2]);
+            let marker = write_txn_markers_request::WritableTxnMarker::default().with_topics(vec![topic; 2]);
+            WriteTxnMarkersRequest::default().with_markers(vec![marker; 2])
+        });
+        check(|_| {
+            let partition = txn_offset_commit_request::TxnOffsetCommitRequestPartition::default();
+            let topic = txn_offset_commit_request::TxnOffsetCommitRequestTopic::default();
+            TxnOffsetCommitRequest::default().with_topics(vec![topic.with_partitions(vec![partition; 2]); 2])
+        });
+        check(|_| DescribeTransactionsRequest::default().with_transactional_ids(vec![TransactionalId("x".into()); 2]));
+        check(|_| {
+            let request = ListTransactionsRequest::default().with_state_filters(vec!["Empty".into()]);
+            request.with_producer_id_filters(vec![ProducerId(1); 2])
         });
     }
 

@@ -321,7 +321,7 @@ async fn log_dirs_and_producers_are_described() {
         (producer.producer_id.0, producer.producer_epoch, producer.last_sequence, producer.last_timestamp),
         (4_000, 2, 9, 77)
     );
-    assert_eq!((producer.coordinator_epoch, producer.current_txn_start_offset), (-1, -1));
+    assert_eq!((producer.coordinator_epoch, producer.current_txn_start_offset), (3, 8));
     assert_eq!(unknown.error_code, code(ResponseError::UnknownTopicOrPartition));
     server.stop().await;
 }

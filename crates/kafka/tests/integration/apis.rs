@@ -241,7 +241,6 @@ async fn produce_rejects_what_kafka_rejects() {
         (produce(9, &broker, "t", 1, Some(b"r")), ResponseError::UnknownTopicOrPartition),
         (produce(9, &broker, "no", 0, Some(b"r")), ResponseError::UnknownTopicOrPartition),
         (good().with_acks(2), ResponseError::InvalidRequiredAcks),
-        (of_batch(BatchBuilder::new().transactional()), ResponseError::TransactionalIdAuthorizationFailed),
     ] {
         let response = client.call(9, request).await;
         assert_eq!(response.responses[0].partition_responses[0].error_code, expected.code());
@@ -345,9 +344,6 @@ async fn producer_ids_and_coordinators() {
             let half = idempotent().with_producer_id(ProducerId(9));
             assert_eq!(client.call(version, half).await.error_code, ResponseError::InvalidRequest.code());
         }
-        let transactional = InitProducerIdRequest::default().with_transactional_id(Some(TransactionalId(text("x"))));
-        let rejected = client.call(version, transactional).await;
-        assert_eq!(rejected.error_code, ResponseError::TransactionalIdAuthorizationFailed.code());
     }
     for version in 0..=3 {
         let found = client.call(version, FindCoordinatorRequest::default().with_key(text("g"))).await;
@@ -364,8 +360,8 @@ async fn producer_ids_and_coordinators() {
         assert_eq!((found[0].error_code, found[0].key.as_str(), found[0].node_id), (0, "g", BrokerId(2)));
         assert!(found[0].error_message.is_none());
         assert_eq!(found[1].error_code, ResponseError::CoordinatorNotAvailable.code());
-        let rejected = client.call(version, request.with_key_type(1)).await.coordinators;
-        assert_eq!(rejected[0].error_code, ResponseError::TransactionalIdAuthorizationFailed.code());
+        let of_transactions = client.call(version, request.with_key_type(1)).await.coordinators;
+        assert_eq!((of_transactions[0].error_code, of_transactions[0].node_id), (0, BrokerId(1)));
     }
     server.stop().await;
 }

@@ -7,3 +7,4 @@ mod connections;
 mod garbage;
 mod groups;
 mod support;
+mod transactions;

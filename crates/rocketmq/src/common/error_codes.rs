@@ -109,7 +109,6 @@ fn code_of(error: &BrokerError) -> Code {
         | BrokerError::InvalidRequest(_)
         | BrokerError::Group(_) => Code::BadRequest,
         BrokerError::RequestTimedOut(_) => Code::MasterPersistenceTimeout,
-        BrokerError::Unsupported(_) => Code::NotImplemented,
         // Except for storage errors, requests of this front end cannot cause these.
         BrokerError::FencedLeaderEpoch { .. }
         | BrokerError::UnknownLeaderEpoch { .. }

@@ -1,4 +1,4 @@
-//! DescribeProducers (61), version 0: a partition's idempotent producer state. KIP-664.
+//! DescribeProducers (61), version 0: a partition's idempotent and transactional producers. KIP-664.
 
 use duolog_broker::api::{BrokerApi, ProducerView, TopicRef};
 use futures_util::future::join_all;
@@ -11,9 +11,6 @@ use crate::protocol::schema::{INT32, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::response_limits::each_partition_once;
 use crate::server_state::ServerState;
-
-/// Value of the transaction fields, which are unused.
-const NONE: i32 = -1;
 
 impl Handler for DescribeProducersRequest {
     const SUPPORTED: Versions = 0..=0;
@@ -55,6 +52,6 @@ fn state(producer: ProducerView) -> ProducerState {
         .with_producer_epoch(i32::from(producer.epoch.0))
         .with_last_sequence(producer.last_sequence)
         .with_last_timestamp(producer.last_timestamp.0)
-        .with_coordinator_epoch(NONE)
-        .with_current_txn_start_offset(i64::from(NONE))
+        .with_coordinator_epoch(producer.coordinator_epoch.map_or(-1, |epoch| epoch.0))
+        .with_current_txn_start_offset(producer.transaction_start.map_or(-1, |offset| offset.0))
 }

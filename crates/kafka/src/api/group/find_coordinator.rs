@@ -1,14 +1,14 @@
-//! FindCoordinator (10), versions 0–6: a consumer group's coordinator. Multiple keys from version 4 (KIP-699).
+//! FindCoordinator (10), versions 0–6: the coordinator of a consumer group or a transactional id. Multiple keys from
+//! version 4 (KIP-699).
 
-use duolog_broker::api::{BrokerApi, NodeView};
+use duolog_broker::api::NodeView;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use crate::handler::{Handler, Versions};
-use crate::protocol::convert::{broker_id, string};
-use crate::protocol::error_codes::{TRANSACTIONS_UNSUPPORTED, TRANSACTIONS_UNSUPPORTED_MESSAGE};
+use crate::handler::{Handler, KafkaBroker, Versions};
+use crate::protocol::convert::{broker_id, string, transactional_id};
 use crate::protocol::schema::{INT8, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::response_limits::dedup_by_key;
@@ -26,7 +26,7 @@ impl Handler for FindCoordinatorRequest {
     type Output = FindCoordinatorResponse;
 
     async fn handle(
-        server: ServerState<impl BrokerApi>,
+        server: ServerState<impl KafkaBroker>,
         context: &mut RequestContext,
         mut request: Self,
     ) -> Self::Output {
@@ -48,7 +48,7 @@ impl Handler for FindCoordinatorRequest {
     }
 }
 
-fn coordinator<B: BrokerApi>(server: &ServerState<B>, key_type: i8, key: StrBytes) -> Coordinator {
+fn coordinator<B: KafkaBroker>(server: &ServerState<B>, key_type: i8, key: StrBytes) -> Coordinator {
     match find(server, key_type, &key) {
         Ok(node) => Coordinator::default()
             .with_key(key)
@@ -65,17 +65,19 @@ fn coordinator<B: BrokerApi>(server: &ServerState<B>, key_type: i8, key: StrByte
     }
 }
 
-fn find<B: BrokerApi>(
+fn find<B: KafkaBroker>(
     server: &ServerState<B>,
     key_type: i8,
     key: &StrBytes,
 ) -> Result<NodeView, (i16, Option<StrBytes>)> {
     match key_type {
         GROUP => server.broker.find_group_coordinator(key).map_err(|error| server.failure(&error)),
-        TRANSACTION => Err(server.rejection(TRANSACTIONS_UNSUPPORTED, TRANSACTIONS_UNSUPPORTED_MESSAGE)),
+        TRANSACTION => {
+            server.broker.find_txn_coordinator(&transactional_id(key)).map_err(|error| server.failure(&error))
+        }
         other => Err(server.rejection(
             ResponseError::InvalidRequest,
-            format!("coordinator type {other} is not supported: use 0 (consumer group)"),
+            format!("coordinator type {other} is not supported: use 0 (consumer group) or 1 (transaction)"),
         )),
     }
 }

@@ -1,7 +1,9 @@
 //! OffsetFetch (9), versions 1–9: committed offsets of one group, or of several from version 8 (KIP-709). From version
-//! 2, null topics mean all topics. Without transactions, every offset is stable (KIP-447).
+//! 2, null topics mean all topics. From version 7 a client can ask for an error in place of an offset that an open
+//! transaction may replace (KIP-447).
 
 use duolog_broker::api::{BrokerApi, GroupOffset, ItemResult, TopicRef};
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions, OffsetFetchResponseTopic,
@@ -53,13 +55,17 @@ impl Handler for OffsetFetchRequest {
         mut request: Self,
     ) -> Self::Output {
         let version = context.header.version;
+        let require_stable = request.require_stable;
         if version < 8 {
             let wanted = request.topics.map(|t| t.into_iter().map(|t| (t.name, t.partition_indexes)).collect());
-            return single(version, committed(&server, context, &request.group_id, wanted).await);
+            return single(version, committed(&server, context, &request.group_id, wanted, require_stable).await);
         }
         dedup_by_key(&mut request.groups, |group| group.group_id.clone());
         let capacity = ResponseSizeLimit::default();
-        let groups = map_in_chunks(request.groups, |group| of_group(&server, version, context, &capacity, group)).await;
+        let groups = map_in_chunks(request.groups, |group| {
+            of_group(&server, version, context, &capacity, group, require_stable)
+        })
+        .await;
         OffsetFetchResponse::default().with_groups(groups)
     }
 }
@@ -71,13 +77,14 @@ async fn of_group<B: BrokerApi>(
     context: &RequestContext,
     capacity: &ResponseSizeLimit,
     group: OffsetFetchRequestGroup,
+    require_stable: bool,
 ) -> OffsetFetchResponseGroup {
     let response = OffsetFetchResponseGroup::default().with_group_id(group.group_id.clone());
     if let Some((code, _)) = capacity.rejection(server) {
         return response.with_error_code(code);
     }
     let wanted = group.topics.map(|t| t.into_iter().map(|t| (t.name, t.partition_indexes)).collect());
-    let (code, topics) = committed(server, context, &group.group_id, wanted).await;
+    let (code, topics) = committed(server, context, &group.group_id, wanted, require_stable).await;
     let topics = if code == 0 { topics } else { Vec::new() };
     let topics = topics
         .into_iter()
@@ -110,6 +117,7 @@ async fn committed<B: BrokerApi>(
     context: &RequestContext,
     group: &GroupId,
     mut wanted: Option<Wanted>,
+    require_stable: bool,
 ) -> (i16, Committed) {
     if let Some(topics) = &mut wanted {
         each_partition_once(topics.iter_mut().map(|(name, partitions)| (&*name, partitions)), |index| *index);
@@ -120,16 +128,22 @@ async fn committed<B: BrokerApi>(
     });
     let found: ItemResult<Vec<GroupOffset>> =
         server.broker.fetch_offsets(server.member_group(group, context), partitions).await;
+    let result = |offset: GroupOffset| {
+        if require_stable && offset.is_unstable {
+            return none(offset.partition).with_error_code(server.rejection(ResponseError::UnstableOffsetCommit, "").0);
+        }
+        partition_result(offset)
+    };
     match (found, wanted) {
         (Ok(found), Some(wanted)) => {
             // One result per partition, in request order.
             let mut found = found.into_iter();
             let response = |(name, partitions): (TopicName, Vec<i32>)| {
-                (name, found.by_ref().take(partitions.len()).map(partition_result).collect())
+                (name, found.by_ref().take(partitions.len()).map(result).collect())
             };
             (0, wanted.into_iter().map(response).collect())
         }
-        (Ok(found), None) => (0, by_topic(found)),
+        (Ok(found), None) => (0, by_topic(found, result)),
         (Err(error), wanted) => {
             let (code, _) = server.rejection(offset_fetch_error(&error), error.to_string());
             let failed = |partition: i32| none(partition).with_error_code(code);
@@ -140,7 +154,7 @@ async fn committed<B: BrokerApi>(
 }
 
 /// Offsets come ordered by topic.
-fn by_topic(found: Vec<GroupOffset>) -> Committed {
+fn by_topic(found: Vec<GroupOffset>, result: impl Fn(GroupOffset) -> OffsetFetchResponsePartitions) -> Committed {
     let mut topics: Committed = Vec::new();
     for offset in found {
         // A query for all offsets returns topics by name.
@@ -149,7 +163,7 @@ fn by_topic(found: Vec<GroupOffset>) -> Committed {
             topics.push((topic_name(name.clone()), Vec::new()));
         }
         if let Some((_, partitions)) = topics.last_mut() {
-            partitions.push(partition_result(offset));
+            partitions.push(result(offset));
         }
     }
     topics

@@ -1,6 +1,6 @@
 //! Fetch (1), versions 4–18: by name up to version 12, by topic id from 13 on.
 //!
-//! Sessions (KIP-227) are in `fetch_sessions`. Without transactions, both isolation levels behave the same.
+//! Sessions (KIP-227) are in `fetch_sessions`.
 
 use std::time::Instant;
 
@@ -13,7 +13,7 @@ use super::fetch_response::{FetchResult, PartitionResult, TopicResult};
 use crate::fetch_sessions::{NO_SESSION, SessionFetch, SessionRequest};
 use crate::handler::{Encoded, Handler, Versions};
 use crate::protocol::api::OrderingClass;
-use crate::protocol::convert::{epoch_check, leader_epoch, topic_ref};
+use crate::protocol::convert::{epoch_check, isolation_level, leader_epoch, topic_ref};
 use crate::protocol::response::{CloseReason, Response};
 use crate::protocol::schema::{INT8, INT32, INT64, Kind, Schema, UUID, field};
 use crate::request_context::RequestContext;
@@ -74,14 +74,14 @@ async fn fetch<B: BrokerApi>(
     request: FetchRequest,
 ) -> Result<Response, CloseReason> {
     let header = context.header;
-    let isolation_level = request.isolation_level;
+    let isolation = isolation_level(request.isolation_level);
     let bytes_left = i32::try_from(server.unwritten.response_bytes_max()).unwrap_or(i32::MAX);
     let bytes_max = request.max_bytes.clamp(0, server.config.fetch_bytes_max.min(bytes_left));
     let (bytes_min, wait_ms_max) = (request.min_bytes.clamp(0, bytes_max), request.max_wait_ms.clamp(0, WAIT_MS_MAX));
     let reject = |error: ResponseError| {
         let (error_code, _) = server.rejection(error, "");
         let result = FetchResult { error_code, session_id: NO_SESSION, topics: Vec::new() };
-        result.encode(&server, header, isolation_level)
+        result.encode(&server, header, isolation)
     };
     let begun = server.sessions.begin(session_request(header.version, request), Instant::now());
     // The remaining state is small and does not reference the frame, so a waiting fetch needs no permit.
@@ -90,7 +90,6 @@ async fn fetch<B: BrokerApi>(
         Ok(turn) => turn,
         Err(error) => return reject(error),
     };
-    let isolation = duolog_types::IsolationLevel::ReadUncommitted;
     let fetch = Fetch { partitions: partitions.clone(), bytes_min, bytes_max, wait_ms_max, isolation };
     let fetched = if partitions.is_empty() { Vec::new() } else { server.broker.fetch(fetch).await };
     let mut results: Vec<Option<ItemResult<Fetched>>> = fetched.into_iter().map(Some).collect();
@@ -101,7 +100,7 @@ async fn fetch<B: BrokerApi>(
     };
     let included = partitions.into_iter().zip(results).zip(told.partitions).filter(|(_, is_told)| *is_told);
     let topics = by_topic(included.map(|(result, _)| result));
-    FetchResult { error_code: 0, session_id: told.session_id, topics }.encode(&server, header, isolation_level)
+    FetchResult { error_code: 0, session_id: told.session_id, topics }.encode(&server, header, isolation)
 }
 
 fn session_request(version: i16, mut request: FetchRequest) -> SessionRequest {

@@ -5,7 +5,8 @@
 //! throttle i32, (7: error i16, session id i32),
 //! [ (–12: topic string | 13: topic id uuid),
 //!   [ partition i32, error i16, high watermark i64, last stable offset i64, (5: log start offset i64),
-//!     aborted transactions: null or [], (11: preferred read replica i32), records: length and pieces,
+//!     aborted transactions: null or [ producer id i64, first offset i64 (12: tagged: none) ],
+//!     (11: preferred read replica i32), records: length and pieces,
 //!     (12: tagged: 0 diverging epoch {i32, i64}, 1 current leader {i32, i32}) ] (12: tagged: none) ]
 //! (12: tagged: 16: 0 node endpoints [ id i32, host, port i32, rack ])
 //! ```
@@ -17,8 +18,8 @@ use std::mem;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use duolog_broker::BrokerError;
-use duolog_broker::api::{BrokerApi, Fetched, ItemResult, NodeView, TopicRef};
-use duolog_types::NodeId;
+use duolog_broker::api::{AbortedTransaction, BrokerApi, Fetched, ItemResult, NodeView, TopicRef};
+use duolog_types::{IsolationLevel, NodeId};
 use kafka_protocol::ResponseError;
 
 use crate::protocol::convert::{broker_id, current_leader, endpoints, optional_broker_id};
@@ -26,8 +27,6 @@ use crate::protocol::error_codes::fetch_error;
 use crate::protocol::header::RequestHeader;
 use crate::protocol::response::{self, CloseReason, Pieces, Response};
 use crate::server_state::ServerState;
-
-const READ_COMMITTED: i8 = 1;
 
 /// A Fetch response.
 pub(super) struct FetchResult {
@@ -53,12 +52,12 @@ impl FetchResult {
         self,
         server: &ServerState<B>,
         header: RequestHeader,
-        isolation_level: i8,
+        isolation: IsolationLevel,
     ) -> Result<Response, CloseReason> {
         let flexible = header.version >= 12;
         let mut out =
             Output { buffer: response::begin(header, if flexible { 1 } else { 0 }), done: Vec::new(), flexible };
-        let mut writer = Writer { server, version: header.version, isolation_level, leaders: BTreeSet::new() };
+        let mut writer = Writer { server, version: header.version, isolation, leaders: BTreeSet::new() };
         writer.response(&mut out, self);
         out.finish()
     }
@@ -133,7 +132,7 @@ impl Output {
 struct Writer<'a, B> {
     server: &'a ServerState<B>,
     version: i16,
-    isolation_level: i8,
+    isolation: IsolationLevel,
     leaders: BTreeSet<NodeId>,
 }
 
@@ -184,7 +183,8 @@ impl<B: BrokerApi> Writer<'_, B> {
     }
 
     fn fetched(&mut self, out: &mut Output, fetched: Fetched) {
-        self.offsets(out, 0, [fetched.high_watermark.0, fetched.last_stable_offset.0, fetched.log_start_offset.0]);
+        let offsets = [fetched.high_watermark.0, fetched.last_stable_offset.0, fetched.log_start_offset.0];
+        self.offsets(out, 0, offsets, &fetched.aborted);
         out.records(fetched.records);
         let diverging = fetched.diverging.filter(|_| self.version >= 12);
         tagged_fields(
@@ -194,7 +194,7 @@ impl<B: BrokerApi> Writer<'_, B> {
     }
 
     fn failed(&mut self, out: &mut Output, code: i16, leader: &Option<(Option<NodeId>, i32)>) {
-        self.offsets(out, code, [-1, -1, -1]);
+        self.offsets(out, code, [-1, -1, -1], &[]);
         out.records(Vec::new());
         let leader = leader.map(|(leader, epoch)| {
             self.leaders.extend(leader);
@@ -203,7 +203,13 @@ impl<B: BrokerApi> Writer<'_, B> {
         tagged_fields(out, leader.into_iter().collect());
     }
 
-    fn offsets(&self, out: &mut Output, code: i16, [high_watermark, last_stable, log_start]: [i64; 3]) {
+    fn offsets(
+        &self,
+        out: &mut Output,
+        code: i16,
+        [high_watermark, last_stable, log_start]: [i64; 3],
+        aborted: &[AbortedTransaction],
+    ) {
         out.buffer.put_i16(code);
         out.buffer.put_i64(high_watermark);
         out.buffer.put_i64(last_stable);
@@ -211,10 +217,15 @@ impl<B: BrokerApi> Writer<'_, B> {
             out.buffer.put_i64(log_start);
         }
         // Kafka returns null for read_uncommitted and a list for read_committed.
-        if self.isolation_level == READ_COMMITTED {
-            out.array(0)
+        if self.isolation == IsolationLevel::ReadCommitted {
+            out.array(aborted.len());
+            for transaction in aborted {
+                out.buffer.put_i64(transaction.producer_id.0);
+                out.buffer.put_i64(transaction.first_offset.0);
+                out.no_tagged_fields();
+            }
         } else {
-            out.null_array()
+            out.null_array();
         }
         if self.version >= 11 {
             out.buffer.put_i32(-1);

@@ -1,11 +1,11 @@
-//! ListOffsets (2), versions 1–10. Without transactions, both isolation levels behave the same.
+//! ListOffsets (2), versions 1–10. Under `read_committed` a partition ends at its last stable offset.
 //!
 //! A Duolog-specific tagged field queries for offsets that may contain a name: [`NameSearch`].
 
 use std::collections::BTreeSet;
 
-use duolog_broker::api::{BrokerApi, FoundOffset, NameSearch, OffsetQuery, TopicRef};
-use duolog_types::{Offset, TimestampMs};
+use duolog_broker::api::{BrokerApi, EpochCheck, FoundOffset, ItemResult, NameSearch, OffsetQuery, TopicRef};
+use duolog_types::{IsolationLevel, Offset, TimestampMs};
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::TopicName;
@@ -15,10 +15,12 @@ use kafka_protocol::messages::list_offsets_response::{
 };
 
 use crate::handler::{Handler, Versions};
-use crate::protocol::convert::epoch_check;
+use crate::protocol::convert::{epoch_check, isolation_level};
 use crate::protocol::schema::{INT8, INT32, INT64, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::server_state::ServerState;
+
+const NOT_FOUND: FoundOffset = FoundOffset { offset: Offset(-1), timestamp: TimestampMs(-1), leader_epoch: None };
 
 /// Meaning of a request's timestamp.
 enum Target {
@@ -46,12 +48,13 @@ impl Handler for ListOffsetsRequest {
 
     async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
         let version = context.header.version;
+        let isolation = isolation_level(request.isolation_level);
         let repeated = repeated(&request.topics);
         let topics = request.topics.into_iter().map(|topic| {
             let name = topic.name;
             let partitions = topic.partitions.into_iter().map(|requested| {
                 let is_repeated = repeated.contains(&(name.clone(), requested.partition_index));
-                partition(&server, version, TopicRef::Name(name.to_string()), requested, is_repeated)
+                partition(&server, version, isolation, TopicRef::Name(name.to_string()), requested, is_repeated)
             });
             let partitions = join_all(partitions);
             async move { ListOffsetsTopicResponse::default().with_name(name).with_partitions(partitions.await) }
@@ -71,6 +74,7 @@ fn repeated(topics: &[ListOffsetsTopic]) -> BTreeSet<(TopicName, i32)> {
 async fn partition<B: BrokerApi>(
     server: &ServerState<B>,
     version: i16,
+    isolation: IsolationLevel,
     topic: TopicRef,
     requested: ListOffsetsPartition,
     is_repeated: bool,
@@ -86,9 +90,13 @@ async fn partition<B: BrokerApi>(
     {
         Target::Query(query) => {
             let epoch = epoch_check(requested.current_leader_epoch);
-            server.broker.list_offset(topic, requested.partition_index, query, epoch).await
+            let index = requested.partition_index;
+            match isolation {
+                IsolationLevel::ReadUncommitted => server.broker.list_offset(topic, index, query, epoch).await,
+                IsolationLevel::ReadCommitted => stable_offset(&server.broker, topic, index, query, epoch).await,
+            }
         }
-        Target::Tiered => Ok(FoundOffset { offset: Offset(-1), timestamp: TimestampMs(-1), leader_epoch: None }),
+        Target::Tiered => Ok(NOT_FOUND),
         Target::Unsupported => {
             let (code, _) = server.rejection(ResponseError::UnsupportedVersion, "");
             return none(response).with_error_code(code);
@@ -100,6 +108,25 @@ async fn partition<B: BrokerApi>(
             .with_offset(found.offset.0)
             .with_leader_epoch(known_since(version, found.leader_epoch.map_or(-1, |epoch| epoch.0))),
         Err(error) => none(response).with_error_code(server.failure(&error).0),
+    }
+}
+
+/// Finds an offset for a `read_committed` consumer.
+async fn stable_offset(
+    broker: &impl BrokerApi,
+    topic: TopicRef,
+    partition: i32,
+    query: OffsetQuery,
+    epoch: EpochCheck,
+) -> ItemResult<FoundOffset> {
+    let find = |query| broker.list_offset(topic.clone(), partition, query, epoch);
+    match query {
+        OffsetQuery::Latest => find(OffsetQuery::LastStable).await,
+        OffsetQuery::MaxTimestamp | OffsetQuery::AtOrAfter(_) => {
+            let found = find(query).await?;
+            Ok(if found.offset < find(OffsetQuery::LastStable).await?.offset { found } else { NOT_FOUND })
+        }
+        OffsetQuery::Earliest | OffsetQuery::LastStable | OffsetQuery::MayHold(_) => find(query).await,
     }
 }
 

@@ -21,9 +21,11 @@ use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
 use super::produce_legacy;
-use crate::handler::{Encoded, Handler, Versions};
-use crate::protocol::convert::{broker_id, current_leader, endpoints, optional_broker_id, string, topic_ref};
-use crate::protocol::error_codes::{TRANSACTIONS_UNSUPPORTED, TRANSACTIONS_UNSUPPORTED_MESSAGE};
+use crate::handler::{Encoded, Handler, KafkaBroker, Versions};
+use crate::protocol::convert::{
+    broker_id, current_leader, endpoints, optional_broker_id, string, topic_ref, transaction_version, transactional_id,
+};
+use crate::protocol::error_codes::produce_error;
 use crate::protocol::header::RequestHeader;
 use crate::protocol::response::{self, CloseReason, Response};
 use crate::protocol::schema::{INT16, INT32, Kind, Schema, UUID, field};
@@ -34,6 +36,8 @@ const ACKS_NONE: i16 = 0;
 const ACKS_ALL: i16 = -1;
 /// The first version that may carry zstd (KIP-110).
 const ZSTD_FROM: i16 = 7;
+/// The first version that adds its partitions to the transaction (KIP-890).
+const TRANSACTION_V2_FROM: i16 = 12;
 
 /// Result for one partition.
 enum Outcome {
@@ -60,7 +64,11 @@ impl Handler for ProduceRequest {
     };
     type Output = Encoded;
 
-    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(
+        server: ServerState<impl KafkaBroker>,
+        context: &mut RequestContext,
+        request: Self,
+    ) -> Self::Output {
         Encoded(produce(server, context.header, request, context.body_bytes).await)
     }
 
@@ -76,7 +84,7 @@ impl Handler for ProduceRequest {
 }
 
 /// Enqueues during the first poll, before the broker's first await. `frame_bytes` is the approximate frame size.
-async fn produce<B: BrokerApi>(
+async fn produce<B: KafkaBroker>(
     server: ServerState<B>,
     header: RequestHeader,
     request: ProduceRequest,
@@ -109,7 +117,14 @@ async fn produce<B: BrokerApi>(
         topics.push((topic.name, topic.topic_id, indexes));
     }
     let wanted = if acks == ACKS_ALL { Acks::All { timeout_ms: request.timeout_ms } } else { Acks::Leader };
-    let results = if partitions.is_empty() { Vec::new() } else { server.broker.produce(partitions, wanted).await };
+    let results = match request.transactional_id.filter(|id| !id.is_empty()).map(|id| transactional_id(&id)) {
+        _ if partitions.is_empty() => Vec::new(),
+        Some(id) => {
+            let version = transaction_version(header.version, TRANSACTION_V2_FROM);
+            server.broker.produce_in_txn(id, version, partitions, wanted).await
+        }
+        None => server.broker.produce(partitions, wanted).await,
+    };
     let depends_on_lease = results.iter().flatten().any(|produced| produced.lease.is_some());
     if !depends_on_lease || acks == ACKS_NONE {
         return reply(&server, header, acks, topics, results);
@@ -180,9 +195,6 @@ fn validate_request(request: &ProduceRequest) -> Option<(ResponseError, &'static
 /// Validates a batch against the request version. The broker validates the rest.
 fn validate_batch(version: i16, records: &[u8]) -> Option<(ResponseError, &'static str)> {
     let header = BatchView::parse(records).ok().filter(|header| header.magic() == 2)?;
-    if header.is_transactional() {
-        return Some((TRANSACTIONS_UNSUPPORTED, TRANSACTIONS_UNSUPPORTED_MESSAGE));
-    }
     let is_too_early = version < ZSTD_FROM && header.compression() == Ok(Compression::Zstd);
     is_too_early
         .then_some((ResponseError::UnsupportedCompressionType, "zstd needs version 7 of Produce: upgrade the client"))
@@ -227,7 +239,7 @@ impl<B: BrokerApi> ResponseBuilder<'_, B> {
                 .with_log_append_time_ms(produced.log_append_time.map_or(-1, |time| time.0))
                 .with_log_start_offset(if self.version >= 5 { produced.log_start_offset.0 } else { -1 }),
             Outcome::Failed(error) => {
-                let failure = self.server.failure(&error);
+                let failure = self.server.rejection(produce_error(&error, self.version), error.to_string());
                 let leader = self.leader(&error);
                 let records = if self.version >= 8 { record_errors(&error) } else { Vec::new() };
                 self.failed(reply, failure).with_current_leader(leader).with_record_errors(records)

@@ -5,6 +5,7 @@ mod client;
 mod fetch;
 pub mod names;
 mod samples;
+mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -54,6 +55,8 @@ struct State {
 }
 
 /// Node 0 of three. It leads all topics except those named "elsewhere…", which node 2 leads.
+///
+/// Topic "unstable" has an open transaction at offset 1, an aborted one before it, and pending offset commits.
 #[derive(Clone)]
 pub struct FakeBroker {
     state: Arc<Mutex<State>>,
@@ -140,6 +143,14 @@ impl FakeBroker {
             state.topics.get_mut(&name).unwrap().partitions.get_mut(usize::try_from(partition).unwrap_or(usize::MAX));
         f(records.ok_or(BrokerError::UnknownPartition { topic: name, partition })?)
     }
+}
+
+fn is_unstable(topic: &TopicRef) -> bool {
+    matches!(topic, TopicRef::Name(name) if name == "unstable")
+}
+
+fn last_stable_offset(topic: &TopicRef, records: &[Bytes]) -> Offset {
+    Offset(if is_unstable(topic) { 1 } else { records.len() as i64 })
 }
 
 fn node(id: u64) -> NodeView {
@@ -338,6 +349,7 @@ impl BrokerApi for FakeBroker {
             let (offset, timestamp) = match query {
                 OffsetQuery::Earliest => (0, -1),
                 OffsetQuery::Latest => (records.len() as i64, -1),
+                OffsetQuery::LastStable => (last_stable_offset(&topic, records).0, -1),
                 OffsetQuery::MaxTimestamp => (records.len() as i64 - 1, 99),
                 OffsetQuery::AtOrAfter(time) => (1, time.0),
                 OffsetQuery::MayHold(search) => (search.from.0 + 1, -1),
@@ -458,7 +470,7 @@ impl BrokerApi for FakeBroker {
         let found = wanted.unwrap_or(all).into_iter().map(|(topic, partition)| {
             let TopicRef::Name(name) = &topic else { panic!("no version that is served has topic ids") };
             let committed = committed.get(&(group.clone(), name.clone(), partition)).cloned();
-            GroupOffset { topic, partition, committed }
+            GroupOffset { is_unstable: is_unstable(&topic), topic, partition, committed }
         });
         Ok(found.collect())
     }
@@ -521,6 +533,8 @@ impl BrokerApi for FakeBroker {
                 epoch: ProducerEpoch(2),
                 last_sequence: 9,
                 last_timestamp: TimestampMs(77),
+                coordinator_epoch: Some(LeaderEpoch(3)),
+                transaction_start: Some(Offset(8)),
             }])
         })
     }

@@ -9,7 +9,7 @@ use duolog_types::{ConfigValue, GroupConfig, LeaderEpoch, NodeId, Offset, Timest
 use super::FakeBroker;
 
 fn no_business<T>() -> ItemResult<T> {
-    Err(BrokerError::Unsupported("not used by this front end".to_owned()))
+    Err(BrokerError::InvalidRequest("not used by this front end".to_owned()))
 }
 
 impl BrokerApi for FakeBroker {

@@ -1,0 +1,30 @@
+//! AddOffsetsToTxn (25), versions 0–4: adds a consumer group's offsets to a transaction. KIP-98.
+
+use kafka_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
+
+use crate::handler::{Handler, KafkaBroker, Versions};
+use crate::protocol::convert::transactional_producer;
+use crate::protocol::error_codes::transaction_coordinator_error;
+use crate::protocol::schema::{INT16, INT64, Kind, Schema, field};
+use crate::request_context::RequestContext;
+use crate::server_state::ServerState;
+
+impl Handler for AddOffsetsToTxnRequest {
+    const SUPPORTED: Versions = 0..=4;
+    const SCHEMA: &'static Schema =
+        &Schema { flexible_from: 3, fields: &[field(Kind::String), field(INT64), field(INT16), field(Kind::String)] };
+    type Output = AddOffsetsToTxnResponse;
+
+    async fn handle(
+        server: ServerState<impl KafkaBroker>,
+        context: &mut RequestContext,
+        request: Self,
+    ) -> Self::Output {
+        let version = context.header.version;
+        let producer = transactional_producer(&request.transactional_id, request.producer_id, request.producer_epoch);
+        let group = server.member_group(&request.group_id, context);
+        let result = server.broker.add_offsets_to_txn(producer, group).await;
+        let code = server.error_code(&result, |error| transaction_coordinator_error(error, version));
+        AddOffsetsToTxnResponse::default().with_error_code(code)
+    }
+}

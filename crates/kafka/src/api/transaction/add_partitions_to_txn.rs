@@ -1,0 +1,61 @@
+//! AddPartitionsToTxn (24), versions 0–3: adds all partitions to a transaction, or none. KIP-98.
+
+use duolog_broker::api::TopicRef;
+use kafka_protocol::messages::add_partitions_to_txn_response::{
+    AddPartitionsToTxnPartitionResult, AddPartitionsToTxnTopicResult,
+};
+use kafka_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
+
+use crate::handler::{Handler, KafkaBroker, Versions};
+use crate::protocol::convert::transactional_producer;
+use crate::protocol::error_codes::transaction_coordinator_error;
+use crate::protocol::schema::{INT16, INT32, INT64, Kind, Schema, field};
+use crate::request_context::RequestContext;
+use crate::response_limits::each_partition_once;
+use crate::server_state::ServerState;
+
+impl Handler for AddPartitionsToTxnRequest {
+    // Only Kafka's brokers send later versions, to each other.
+    const SUPPORTED: Versions = 0..=3;
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 3,
+        fields: &[
+            field(Kind::String),
+            field(INT64),
+            field(INT16),
+            field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::Array(&INT32))]))),
+        ],
+    };
+    type Output = AddPartitionsToTxnResponse;
+
+    async fn handle(
+        server: ServerState<impl KafkaBroker>,
+        context: &mut RequestContext,
+        request: Self,
+    ) -> Self::Output {
+        let version = context.header.version;
+        let producer = transactional_producer(
+            &request.v3_and_below_transactional_id,
+            request.v3_and_below_producer_id,
+            request.v3_and_below_producer_epoch,
+        );
+        let mut topics = request.v3_and_below_topics;
+        each_partition_once(topics.iter_mut().map(|topic| (&topic.name, &mut topic.partitions)), |index| *index);
+        let partitions = topics
+            .iter()
+            .flat_map(|topic| topic.partitions.iter().map(|index| (TopicRef::Name(topic.name.to_string()), *index)))
+            .collect();
+        let mut results = server.broker.add_partitions_to_txn(producer, partitions).await.into_iter();
+        let topics = topics.into_iter().map(|topic| {
+            let partitions = topic.partitions.iter().zip(results.by_ref()).map(|(index, result)| {
+                let code = server.error_code(&result, |error| transaction_coordinator_error(error, version));
+                AddPartitionsToTxnPartitionResult::default()
+                    .with_partition_index(*index)
+                    .with_partition_error_code(code)
+            });
+            let partitions = partitions.collect();
+            AddPartitionsToTxnTopicResult::default().with_name(topic.name).with_results_by_partition(partitions)
+        });
+        AddPartitionsToTxnResponse::default().with_results_by_topic_v3_and_below(topics.collect())
+    }
+}

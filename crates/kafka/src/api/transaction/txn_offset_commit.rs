@@ -1,0 +1,86 @@
+//! TxnOffsetCommit (28), versions 0–5: offsets that take effect when their transaction commits. Names the group member
+//! from version 3 (KIP-447). Version 5 adds the group to the transaction (KIP-890).
+
+use duolog_broker::api::{OffsetCommits, PartitionOffset, TopicRef};
+use duolog_types::Offset;
+use kafka_protocol::messages::txn_offset_commit_response::{
+    TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
+};
+use kafka_protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
+
+use crate::handler::{Handler, KafkaBroker, Versions};
+use crate::protocol::api::OrderingClass;
+use crate::protocol::convert::{instance_id, leader_epoch, member_id, transaction_version, transactional_producer};
+use crate::protocol::error_codes::txn_offset_commit_error;
+use crate::protocol::schema::{INT16, INT32, INT64, Kind, Schema, field};
+use crate::request_context::RequestContext;
+use crate::server_state::ServerState;
+
+const TRANSACTION_V2_FROM: i16 = 5;
+
+impl Handler for TxnOffsetCommitRequest {
+    // kafka-protocol 0.18 has no later version.
+    const SUPPORTED: Versions = 0..=5;
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 3,
+        fields: &[
+            field(Kind::String),
+            field(Kind::String),
+            field(INT64),
+            field(INT16),
+            field(INT32).from(3),
+            field(Kind::String).from(3),
+            field(Kind::String).from(3),
+            field(Kind::Array(&Kind::Struct(&[
+                field(Kind::String),
+                field(Kind::Array(&Kind::Struct(&[
+                    field(INT32),
+                    field(INT64),
+                    field(INT32).from(2),
+                    field(Kind::String),
+                ]))),
+            ]))),
+        ],
+    };
+    const ORDERING: OrderingClass = OrderingClass::Commit;
+    type Output = TxnOffsetCommitResponse;
+
+    async fn handle(
+        server: ServerState<impl KafkaBroker>,
+        context: &mut RequestContext,
+        request: Self,
+    ) -> Self::Output {
+        let version = context.header.version;
+        let producer = transactional_producer(&request.transactional_id, request.producer_id, request.producer_epoch);
+        let partitions = request.topics.iter().flat_map(|topic| {
+            topic.partitions.iter().map(|partition| PartitionOffset {
+                topic: TopicRef::Name(topic.name.to_string()),
+                partition: partition.partition_index,
+                offset: Offset(partition.committed_offset),
+                leader_epoch: leader_epoch(partition.committed_leader_epoch),
+                metadata: partition.committed_metadata.as_ref().map_or_else(String::new, ToString::to_string),
+            })
+        });
+        let commits = OffsetCommits {
+            group: server.member_group(&request.group_id, context),
+            member_id: member_id(&request.member_id),
+            instance_id: instance_id(request.group_instance_id.as_ref()),
+            generation: request.generation_id,
+            retention_ms: None,
+            partitions: partitions.collect(),
+        };
+        let protocol = transaction_version(version, TRANSACTION_V2_FROM);
+        let mut results = server.broker.commit_offsets_in_txn(producer, protocol, commits).await.into_iter();
+        let topics = request.topics.into_iter().map(|topic| {
+            // One result per partition, in the order of the request.
+            let partitions = topic.partitions.iter().zip(results.by_ref()).map(|(partition, result)| {
+                TxnOffsetCommitResponsePartition::default()
+                    .with_partition_index(partition.partition_index)
+                    .with_error_code(server.error_code(&result, |error| txn_offset_commit_error(error, version)))
+            });
+            let partitions = partitions.collect();
+            TxnOffsetCommitResponseTopic::default().with_name(topic.name).with_partitions(partitions)
+        });
+        TxnOffsetCommitResponse::default().with_topics(topics.collect())
+    }
+}

@@ -1,0 +1,62 @@
+//! WriteTxnMarkers (27), version 1: the forced abort of `kafka-transactions abort` (KIP-664).
+//!
+//! Nodes do not use this API among themselves. A commit marker is rejected, because only the coordinator decides a commit.
+
+use duolog_broker::BrokerError;
+use duolog_broker::api::TopicRef;
+use kafka_protocol::messages::write_txn_markers_request::WritableTxnMarker;
+use kafka_protocol::messages::write_txn_markers_response::{
+    WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
+};
+use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+
+use crate::handler::{Handler, KafkaBroker, Versions};
+use crate::protocol::convert::producer_identity;
+use crate::protocol::error_codes::write_txn_markers_error;
+use crate::protocol::schema::{BOOL, INT16, INT32, INT64, Kind, Schema, field};
+use crate::request_context::RequestContext;
+use crate::server_state::ServerState;
+
+impl Handler for WriteTxnMarkersRequest {
+    // kafka-protocol 0.18 has no later version.
+    const SUPPORTED: Versions = 1..=1;
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 1,
+        fields: &[field(Kind::Array(&Kind::Struct(&[
+            field(INT64),
+            field(INT16),
+            field(BOOL),
+            field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::Array(&INT32))]))),
+            field(INT32),
+        ])))],
+    };
+    type Output = WriteTxnMarkersResponse;
+
+    async fn handle(server: ServerState<impl KafkaBroker>, _: &mut RequestContext, request: Self) -> Self::Output {
+        let mut markers = Vec::new();
+        for marker in request.markers {
+            markers.push(write(&server, marker).await);
+        }
+        WriteTxnMarkersResponse::default().with_markers(markers)
+    }
+}
+
+async fn write<B: KafkaBroker>(server: &ServerState<B>, marker: WritableTxnMarker) -> WritableTxnMarkerResult {
+    let producer = producer_identity(marker.producer_id, marker.producer_epoch);
+    let mut topics = Vec::new();
+    for topic in marker.topics {
+        let mut partitions = Vec::new();
+        for index in topic.partition_indexes {
+            let result = if marker.transaction_result {
+                Err(BrokerError::InvalidRequest("only its producer can commit a transaction".to_owned()))
+            } else {
+                server.broker.abort_txn(TopicRef::Name(topic.name.to_string()), index, producer).await
+            };
+            let code = server.error_code(&result, write_txn_markers_error);
+            partitions
+                .push(WritableTxnMarkerPartitionResult::default().with_partition_index(index).with_error_code(code));
+        }
+        topics.push(WritableTxnMarkerTopicResult::default().with_name(topic.name).with_partitions(partitions));
+    }
+    WritableTxnMarkerResult::default().with_producer_id(marker.producer_id).with_topics(topics)
+}
