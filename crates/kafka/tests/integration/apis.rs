@@ -241,6 +241,7 @@ async fn produce_rejects_what_kafka_rejects() {
         (produce(9, &broker, "t", 1, Some(b"r")), ResponseError::UnknownTopicOrPartition),
         (produce(9, &broker, "no", 0, Some(b"r")), ResponseError::UnknownTopicOrPartition),
         (good().with_acks(2), ResponseError::InvalidRequiredAcks),
+        (of_batch(BatchBuilder::new().transactional()), ResponseError::TransactionalIdAuthorizationFailed),
     ] {
         let response = client.call(9, request).await;
         assert_eq!(response.responses[0].partition_responses[0].error_code, expected.code());

@@ -91,6 +91,7 @@ async fn produce<B: KafkaBroker>(
     frame_bytes: usize,
 ) -> Result<Response, CloseReason> {
     let acks = request.acks;
+    let has_id = request.transactional_id.is_some();
     let rejection = validate_request(&request);
     let mut topics = Vec::with_capacity(request.topic_data.len());
     let mut partitions = Vec::new();
@@ -98,7 +99,7 @@ async fn produce<B: KafkaBroker>(
     for topic in request.topic_data {
         let mut indexes = Vec::with_capacity(topic.partition_data.len());
         for partition in topic.partition_data {
-            let rejection = rejection.or_else(|| validate_batch(header.version, partition.records.as_deref()?));
+            let rejection = rejection.or_else(|| validate_batch(header.version, has_id, partition.records.as_deref()?));
             let outcome = match (rejection, partition.records) {
                 (Some((code, message)), _) => Some(Outcome::Rejected(code, message)),
                 (None, None) => Some(Outcome::Rejected(ResponseError::InvalidRecord, "records are null")),
@@ -192,9 +193,13 @@ fn validate_request(request: &ProduceRequest) -> Option<(ResponseError, &'static
     }
 }
 
-/// Validates a batch against the request version. The broker validates the rest.
-fn validate_batch(version: i16, records: &[u8]) -> Option<(ResponseError, &'static str)> {
+/// Validates a batch against the request's version and transactional id. The broker validates the rest.
+fn validate_batch(version: i16, has_transactional_id: bool, records: &[u8]) -> Option<(ResponseError, &'static str)> {
     let header = BatchView::parse(records).ok().filter(|header| header.magic() == 2)?;
+    if header.is_transactional() && !has_transactional_id {
+        let message = "a transactional batch needs a transactional id in its request";
+        return Some((ResponseError::TransactionalIdAuthorizationFailed, message));
+    }
     let is_too_early = version < ZSTD_FROM && header.compression() == Ok(Compression::Zstd);
     is_too_early
         .then_some((ResponseError::UnsupportedCompressionType, "zstd needs version 7 of Produce: upgrade the client"))
