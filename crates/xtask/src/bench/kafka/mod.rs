@@ -121,7 +121,7 @@ impl Bench for KafkaBench<'_> {
             return round::until_steady(|| {
                 let topic = self.create(&self.cases[0].topic)?;
                 let figures = self.transactions(TransactionLoad::Throughput, &self.side.bootstrap()?, &topic)?;
-                self.side.delete_topic(&topic)?;
+                self.delete(&topic)?;
                 Ok(figures.get("transactions_per_s").copied().unwrap_or_default())
             });
         }
