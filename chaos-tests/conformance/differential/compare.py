@@ -37,7 +37,7 @@ class Mismatch:
         """Whether the brokers hold different state if this is a difference in the response to a write."""
         if self.path.endswith("error_code"):
             return 0 in (self.kafka, self.duolog)
-        return self.path.endswith(("connection", "base_offset", "low_watermark", "generation_id", "leader", "producer_epoch"))
+        return self.path.endswith(("connection", "base_offset", "low_watermark", "generation_id", "member_epoch", "leader", "producer_epoch"))
 
 
 def normalize(value, label, name=""):

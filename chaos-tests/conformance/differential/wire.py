@@ -9,13 +9,14 @@ import struct
 
 from kafka.protocol import admin, consumer, metadata, producer
 
+import consumer_messages
 from values import resolve
 
 TIMEOUT_S = 30
 
 
 def schema(name):
-    return next(getattr(module, name) for module in (admin, consumer, metadata, producer) if hasattr(module, name))
+    return next(getattr(module, name) for module in (admin, consumer, metadata, producer, consumer_messages) if hasattr(module, name))
 
 
 def in_version(data_class, version, fields):

@@ -1,6 +1,7 @@
 //! Seeds: valid batches in every codec, entries and commands.
 
 use bytes::Bytes;
+use duolog_record::consumer_group::{ConsumerGroupHeader, ConsumerGroupUpdate, ConsumerMember};
 use duolog_record::entry::{
     Address, BatchMeta, Close, Closing, Deferred, DeferredReason, EntryBuilder, EntryHeader, NO_OFFSET, Payload,
 };
@@ -157,6 +158,18 @@ fn commands() -> Vec<Command> {
     let commands = [
         GroupCommand::PutGroup(GroupRecord::Tombstone(group.clone())),
         GroupCommand::PutGroup(snapshot),
+        GroupCommand::UpdateConsumerGroup(ConsumerGroupUpdate {
+            header: ConsumerGroupHeader {
+                group: group.clone(),
+                epoch: 3,
+                assignment_epoch: 2,
+                topics_hash: 7,
+                catalog_version: 1,
+            },
+            is_complete: true,
+            members: vec![ConsumerMember { assigned: [(partition, 2)].into(), ..ConsumerMember::default() }],
+            removed: Vec::new(),
+        }),
         GroupCommand::CommitOffsets(OffsetCommit { group: group.clone(), offsets: vec![(partition, committed)] }),
         GroupCommand::DeleteOffsets { group, partitions: vec![partition] },
     ];

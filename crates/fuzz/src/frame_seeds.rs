@@ -158,6 +158,16 @@ impl Seeds {
             let request = SyncGroupRequest::default().with_group_id(group()).with_generation_id(5);
             request.with_member_id("m".into()).with_assignments(vec![assignment])
         });
+        self.add(|_| ConsumerGroupDescribeRequest::default().with_group_ids(vec![group()]));
+        self.add(|version| {
+            ConsumerGroupHeartbeatRequest::default()
+                .with_group_id(group())
+                .with_member_id("m".into())
+                .with_rebalance_timeout_ms(1_000)
+                .with_subscribed_topic_names(Some(vec![TopicName("t".into())]))
+                .with_subscribed_topic_regex((version >= 1).then(|| "t.*".into()))
+                .with_topic_partitions(Some(Vec::new()))
+        });
         self.add(|_| HeartbeatRequest::default().with_group_id(group()).with_generation_id(5));
         self.add(|version| match version {
             3.. => {

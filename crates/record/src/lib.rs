@@ -5,7 +5,7 @@
 //! - [`RecordIter`], [`first_record_at_or_after`], [`max_timestamp_record`]: reading records;
 //! - [`BatchBuilder`]: building a batch;
 //! - [`entry`]: the body of a log entry of kind "batches";
-//! - [`group`]: the records of consumer groups and committed offsets.
+//! - [`group`], [`consumer_group`]: the records of consumer groups and committed offsets.
 //!
 //! Invariant: no input, however corrupt, causes a panic or an allocation sized by an unchecked length.
 //! Not handled here: message formats 0 and 1 (Kafka 4 dropped them), offset assignment.
@@ -13,6 +13,7 @@
 mod batch;
 mod builder;
 mod compression;
+pub mod consumer_group;
 pub mod entry;
 mod error;
 mod filter;

@@ -29,6 +29,8 @@ pub enum InjectedBug {
     EarlyLease,
     /// Membership changes are acknowledged when they are proposed.
     EarlyChange,
+    /// Member epochs and assignments of KIP-848 groups are sent when they are proposed.
+    EarlyAssignment,
     /// A new leader has no idempotent producer state.
     ForgottenProducers,
     /// Some half messages are open again after their commit.
@@ -47,6 +49,7 @@ impl InjectedBug {
             deliveries: bug == Some(Self::EarlyDelivery),
             leases: bug == Some(Self::EarlyLease),
             changes: bug == Some(Self::EarlyChange),
+            assignments: bug == Some(Self::EarlyAssignment),
         }
     }
 }

@@ -19,6 +19,8 @@
 //! leader_epochs   tp[20] term u64           first offset
 //! producers       tp[20] producer id u64    producer
 //! groups          group id                  group
+//! consumer_groups length u16, group id      header of a KIP-848 group
+//!                 length u16, group id, 'm' member id   member
 //! offsets         length u16, group id, tp[20]   committed offset
 //! pop             tp[20] length u16, group id, 'c'                 cursor
 //!                 tp[20] length u16, group id, 'd' delivery u128   delivery
@@ -37,7 +39,7 @@
 //!
 //! Offsets and producer ids of rows are never negative.
 
-use duolog_record::group::GroupId;
+use duolog_record::group::{GroupId, MemberId};
 use duolog_types::{DeliveryId, NodeId, Offset, ProducerId, Term, TimestampMs, TopicId, TopicPartition};
 
 use crate::StateError;
@@ -177,6 +179,18 @@ pub fn group_offsets(id: &GroupId) -> Vec<u8> {
     key.extend_from_slice(&length.to_be_bytes());
     key.extend_from_slice(id.0.as_bytes());
     key
+}
+
+/// Consumer groups: the header of a group, and the prefix of its members.
+#[must_use]
+pub fn consumer_group(id: &GroupId) -> Vec<u8> {
+    group_offsets(id)
+}
+
+/// Consumer groups: a member.
+#[must_use]
+pub fn consumer_member(id: &GroupId, member: &MemberId) -> Vec<u8> {
+    [&consumer_group(id), b"m".as_slice(), member.0.as_bytes()].concat()
 }
 
 /// Offsets: a committed offset.

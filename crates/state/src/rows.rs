@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use duolog_record::BatchFilter;
+use duolog_record::consumer_group::{ConsumerGroupHeader, ConsumerMember};
 use duolog_record::group::{CommittedOffset, GroupMetadata};
 use duolog_types::{
     Acl, BrokerGroupId, Durability, GroupConfig, LogIndex, NodeId, Offset, ProducerEpoch, Term, TimestampMs,
@@ -326,4 +327,6 @@ versioned!(
     RetiredNodeRow = 1,
     PopCursorRow = 2,
     DeliveryRow = 1,
+    ConsumerGroupHeader = 1,
+    ConsumerMember = 1,
 );

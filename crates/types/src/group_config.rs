@@ -1,4 +1,4 @@
-//! Consumer group configs, which control delivery to RocketMQ clients.
+//! Consumer group configs, which control delivery to RocketMQ clients and the timeouts of KIP-848 groups.
 //!
 //! Invariant: a [`GroupConfig`] holds only validated keys and values, so its accessors cannot fail.
 
@@ -14,7 +14,7 @@ pub const GROUP_CONFIG_KEYS: &[ConfigKey] = &[
     ConfigKey {
         name: "assignment.rooms",
         default: "",
-        doc: "With assignment.strategy=machine-room, the machine rooms and their members: addresses, networks and host names of nodes and consumers.",
+        doc: "With the machine-room strategy or assignor, the machine rooms and their members: addresses, networks and host names of nodes and consumers. A Kafka consumer may name its room in client.rack.",
         expected: "rooms as east=10.1.0.0/16,node-1.example; west=10.2.0.0/16",
         kind: Kind::MachineRooms,
     },
@@ -31,6 +31,27 @@ pub const GROUP_CONFIG_KEYS: &[ConfigKey] = &[
             "sticky",
             "machine-room",
         ]),
+    },
+    ConfigKey {
+        name: "consumer.assignment.interval.ms",
+        default: "1000",
+        doc: "With group.protocol=consumer, the shortest time between two computations of the target assignment.",
+        expected: "an integer from 0 to 15000",
+        kind: Kind::Integer { min: 0, max: 15_000 },
+    },
+    ConfigKey {
+        name: "consumer.heartbeat.interval.ms",
+        default: "5000",
+        doc: "With group.protocol=consumer, the time between two heartbeats of a member. It must be below the session timeout.",
+        expected: "an integer from 100 to 15000",
+        kind: Kind::Integer { min: 100, max: 15_000 },
+    },
+    ConfigKey {
+        name: "consumer.session.timeout.ms",
+        default: "45000",
+        doc: "With group.protocol=consumer, a member is removed after this long without a heartbeat.",
+        expected: "an integer from 6000 to 1800000",
+        kind: Kind::Integer { min: 6_000, max: 1_800_000 },
     },
     ConfigKey {
         name: "consumption.mode",
@@ -199,14 +220,23 @@ impl GroupConfig {
     /// Validates explicit configs.
     ///
     /// # Errors
-    /// An unknown key or an invalid value.
+    /// An unknown key, an invalid value, or a heartbeat interval that is not below the session timeout.
     pub fn new<I, K, V>(configs: I) -> Result<Self, ConfigError>
     where
         I: IntoIterator<Item = (K, V)>,
         K: Into<String>,
         V: Into<String>,
     {
-        Ok(Self { explicit: KEYS.normalize_all(configs)? })
+        let config = Self { explicit: KEYS.normalize_all(configs)? };
+        let (heartbeat_ms, session_ms) = (config.heartbeat_interval_ms(), config.session_timeout_ms());
+        if heartbeat_ms >= session_ms {
+            return Err(ConfigError::Contradiction {
+                first: format!("consumer.heartbeat.interval.ms={heartbeat_ms}"),
+                second: format!("consumer.session.timeout.ms={session_ms}"),
+                remedy: "set the heartbeat interval below the session timeout",
+            });
+        }
+        Ok(config)
     }
 
     /// This config with some keys set (`Some`) or reset to their default (`None`).
@@ -307,6 +337,28 @@ impl GroupConfig {
         times.parse::<u32>().ok().map(|times| times + 1)
     }
 
+    /// The shortest time between two target assignments of a KIP-848 group.
+    #[must_use]
+    pub fn assignment_interval_ms(&self) -> u32 {
+        self.milliseconds("consumer.assignment.interval.ms")
+    }
+
+    /// The time between two heartbeats of a member of a KIP-848 group.
+    #[must_use]
+    pub fn heartbeat_interval_ms(&self) -> u32 {
+        self.milliseconds("consumer.heartbeat.interval.ms")
+    }
+
+    /// How long a member of a KIP-848 group may go without a heartbeat.
+    #[must_use]
+    pub fn session_timeout_ms(&self) -> u32 {
+        self.milliseconds("consumer.session.timeout.ms")
+    }
+
+    fn milliseconds(&self, key: &'static str) -> u32 {
+        self.value(key).parse().expect("checked to be a small integer")
+    }
+
     fn value(&self, key: &'static str) -> &str {
         self.explicit.get(key).map_or_else(|| KEYS.find(key).expect("a known key").default, String::as_str)
     }
@@ -353,6 +405,8 @@ mod tests {
         ] {
             assert!(matches!(one(key, value), Err(ConfigError::InvalidValue { .. })), "{key}={value}");
         }
+        let slow = [("consumer.heartbeat.interval.ms", "6000"), ("consumer.session.timeout.ms", "6000")];
+        assert!(matches!(GroupConfig::new(slow), Err(ConfigError::Contradiction { .. })));
         let typo = one("consumption.mod", "clustering").unwrap_err().to_string();
         assert_eq!(typo, "unknown group config consumption.mod; did you mean consumption.mode?");
     }

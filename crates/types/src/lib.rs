@@ -3,6 +3,7 @@
 //! This crate uses no IO, clock or entropy. Its terms are defined in `docs/concepts/glossary.md`.
 
 mod access;
+pub mod allocation;
 mod config;
 mod durability;
 mod group_config;

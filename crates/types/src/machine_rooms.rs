@@ -1,10 +1,10 @@
-//! The mapping of hosts to machine rooms (`assignment.rooms`). Neither clients nor nodes report their room.
+//! The mapping of hosts to machine rooms (`assignment.rooms`). Only a Kafka consumer reports its room, as its rack.
 
 use std::net::IpAddr;
 
 /// An ordered list of machine rooms.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct MachineRooms(Vec<Vec<Member>>);
+pub struct MachineRooms(Vec<(String, Vec<Member>)>);
 
 /// A member of a room.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,7 +21,7 @@ impl MachineRooms {
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let rooms = text.split(';').map(str::trim).filter(|room| !room.is_empty());
-        rooms.map(members).collect::<Option<Vec<_>>>().map(Self)
+        rooms.map(parse_room).collect::<Option<Vec<_>>>().map(Self)
     }
 
     /// The index of the first room that contains the host, given by address or name.
@@ -34,14 +34,21 @@ impl MachineRooms {
             }
             Member::Host(name) => name.eq_ignore_ascii_case(host),
         };
-        self.0.iter().position(|members| members.iter().any(is_in))
+        self.0.iter().position(|(_, members)| members.iter().any(is_in))
+    }
+
+    /// The index of the first room with this name.
+    #[must_use]
+    pub fn room_named(&self, name: &str) -> Option<usize> {
+        self.0.iter().position(|(room, _)| room == name)
     }
 }
 
-fn members(room: &str) -> Option<Vec<Member>> {
+fn parse_room(room: &str) -> Option<(String, Vec<Member>)> {
     let (name, members) = room.split_once('=')?;
     (!name.trim().is_empty()).then_some(())?;
-    members.split(',').map(|member| parse_member(member.trim())).collect()
+    let members = members.split(',').map(|member| parse_member(member.trim())).collect::<Option<_>>()?;
+    Some((name.trim().to_owned(), members))
 }
 
 fn parse_member(text: &str) -> Option<Member> {

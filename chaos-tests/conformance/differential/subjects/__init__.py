@@ -2,7 +2,7 @@
 
 Each scenario has a random generator of its own, so a new scenario does not change the requests of the others.
 """
-from . import configs, groups, offsets, producers, records, topics, transactions
+from . import configs, consumer_groups, groups, offsets, producers, records, topics, transactions
 from .groups import await_coordinator
 
 __all__ = ["SCENARIOS", "await_coordinator"]
@@ -14,6 +14,7 @@ SCENARIOS = {
     "transactions": transactions.transact,
     "offsets": offsets.commit_and_fetch,
     "groups": groups.rebalance,
+    "consumer-groups": consumer_groups.reconcile,
     "config-values": configs.validate_values,
     "config-changes": configs.alter_and_describe,
     "topics": topics.life_cycle,

@@ -24,8 +24,10 @@ pub struct OffsetCommits {
     pub member_id: Option<MemberId>,
     /// Set for a static member.
     pub instance_id: Option<InstanceId>,
-    /// −1 for a client that does not use group management.
+    /// The generation or member epoch; −1 for a client that does not use group management.
     pub generation: i32,
+    /// Version 9 and later: the client understands the errors of member epochs (KIP-848).
+    pub supports_member_epochs: bool,
     /// Milliseconds that replace the broker's retention time for these offsets.
     pub retention_ms: Option<i64>,
     /// The partitions.

@@ -24,9 +24,11 @@ use crate::memory_pool::MemoryPermit;
 pub use access::AccessApi;
 pub use configs::{BrokerConfigValue, ConfigChange, ConfigEdit};
 pub use duolog_coordinator::groups::{
-    GroupDescription, GroupError, GroupListing, HeartbeatRequest, JoinReply, JoinRequest, JoinedMember, LeaveRequest,
-    LeavingMember, MemberDescription, Phase, SyncReply, SyncRequest,
+    ConsumerGroupDescription, ConsumerHeartbeatReply, ConsumerHeartbeatRequest, ConsumerPhase, GroupDescription,
+    GroupError, GroupListing, GroupStatus, HeartbeatRequest, JoinReply, JoinRequest, JoinedMember, LEAVE_EPOCH,
+    LeaveRequest, LeavingMember, MemberDescription, Phase, SyncReply, SyncRequest,
 };
+pub use duolog_record::consumer_group::{Assignor, ConsumerMember, Partitions};
 pub use duolog_record::group::{CommittedOffset, GroupId, InstanceId, MemberId, MemberProtocol};
 pub use duolog_record::{NameFilter, NameSearch};
 pub use duolog_state::rows::{AbortedTransaction, TransactionPhase};
@@ -545,6 +547,30 @@ pub trait BrokerApi: AccessApi + Clone + Send + Sync + 'static {
     /// Removes members from a group. Results in order.
     fn leave_group(&self, request: LeaveRequest) -> impl Future<Output = ItemResult<Vec<ItemResult<()>>>> + Send;
 
+    /// Joins, updates or leaves a group of the consumer protocol (KIP-848). Returns once the response's epoch and
+    /// assignment are committed.
+    fn consumer_heartbeat(
+        &self,
+        request: ConsumerHeartbeatRequest,
+    ) -> impl Future<Output = ItemResult<ConsumerHeartbeatReply>> + Send;
+
+    /// Describes a group of the consumer protocol; `None` if there is none with this id.
+    fn describe_consumer_group(
+        &self,
+        group: GroupId,
+    ) -> impl Future<Output = ItemResult<Option<ConsumerGroupDescription>>> + Send;
+
+    /// Checks the member that an OffsetFetch names. Only groups of the consumer protocol check it.
+    ///
+    /// # Errors
+    /// `GroupError::UnknownMemberId`, `StaleMemberEpoch`, `IllegalGeneration`.
+    fn check_member_epoch(
+        &self,
+        group: GroupId,
+        member: MemberId,
+        epoch: i32,
+    ) -> impl Future<Output = ItemResult<()>> + Send;
+
     /// Commits offsets and returns once Raft has committed them. Results in order.
     fn commit_offsets(&self, request: OffsetCommits) -> impl Future<Output = Vec<ItemResult<()>>> + Send;
 
@@ -558,7 +584,7 @@ pub trait BrokerApi: AccessApi + Clone + Send + Sync + 'static {
     /// Consumer groups that this node coordinates, including those with only committed offsets.
     fn list_groups(&self) -> impl Future<Output = ItemResult<Vec<GroupListing>>> + Send;
 
-    /// Describes a consumer group; `None` if it does not exist.
+    /// Describes a classic group; `None` if there is none with this id.
     fn describe_group(&self, group: GroupId) -> impl Future<Output = ItemResult<Option<GroupDescription>>> + Send;
 
     /// Deletes a consumer group without members, with its committed offsets.

@@ -4,7 +4,7 @@
 //! the leader of that term, so no proposal of an earlier machine can follow in the log. Proposals reach Raft in the
 //! machine's order, and outcomes return in log order. The task never blocks on an outcome.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,15 +16,18 @@ use duolog_record::group::{GroupRecord, GroupState, OffsetCommit};
 use duolog_replication::{CommandResponse, ProposeError, outcome};
 use duolog_state::command::{self, Command, TransactionCommand};
 use duolog_state::{EntryKind, Response, StateError, TableReader, reader};
-use duolog_types::{FlushPolicy, Term, TimestampMs};
+use duolog_types::{BrokerGroupId, FlushPolicy, Term, TimestampMs};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
+use super::catalog::{catalog, preferred_hosts};
 use crate::clock::now;
+use crate::metadata::cache::MetadataCache;
 use crate::replica::Replica;
+use crate::replica::manager::ReplicaManager;
 
 /// Maximum proposals in flight; further requests wait in the queue.
 const PROPOSALS_MAX: usize = 4_096;
@@ -77,6 +80,12 @@ impl Clock {
 
 struct Driver {
     replica: Arc<Replica>,
+    replicas: Arc<ReplicaManager>,
+    metadata: Arc<MetadataCache>,
+    /// The version of the machine's catalog; `None` if the machine needs a new one.
+    catalog_version: Option<u64>,
+    /// The hosts in the machine's catalog.
+    hosts: BTreeMap<BrokerGroupId, String>,
     clock: Clock,
     /// As of the last scan for groups.
     had_lease: bool,
@@ -91,12 +100,22 @@ struct Driver {
 }
 
 /// Runs until the node stops.
-pub(super) async fn run(replica: Arc<Replica>, config: GroupConfig, mut requests: mpsc::Receiver<GroupRequest>) {
+pub(super) async fn run(
+    replica: Arc<Replica>,
+    replicas: Arc<ReplicaManager>,
+    metadata: Arc<MetadataCache>,
+    config: GroupConfig,
+    mut requests: mpsc::Receiver<GroupRequest>,
+) {
     let mut serving = replica.subscribe_serving();
     let mut ticks = tokio::time::interval(LEARN_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut driver = Driver {
         replica,
+        replicas,
+        metadata,
+        catalog_version: None,
+        hosts: BTreeMap::new(),
         clock: Clock::default(),
         had_lease: true,
         machine: GroupMachine::new(config.clone()),
@@ -129,6 +148,7 @@ pub(super) async fn run(replica: Arc<Replica>, config: GroupConfig, mut requests
             }
             _ = ticks.tick() => {
                 driver.learn();
+                driver.check_hosts();
                 driver.reject_without_lease();
             }
             request = requests.recv(), if driver.outcomes.len() < PROPOSALS_MAX => {
@@ -161,10 +181,29 @@ impl Driver {
                 tracing::info!(broker_group = %self.replica.id(), %term, consumer_groups = commands.len(), "became coordinator");
                 commands.iter().for_each(|command| self.machine.replay(command));
                 self.term = Some(term);
+                self.catalog_version = None;
+                self.update_catalog().await;
                 self.on(Event::Lead).await;
             }
             // Retried at the next wakeup. Until then the machine rejects requests as a non-leader.
             Err(error) => tracing::error!(broker_group = %self.replica.id(), %error, "failed to load consumer groups"),
+        }
+    }
+
+    /// Gives a leading machine the current catalog, if it has another.
+    async fn update_catalog(&mut self) {
+        let image = self.metadata.catalog();
+        if self.term.is_some() && self.catalog_version != Some(image.version) {
+            self.catalog_version = Some(image.version);
+            self.hosts = preferred_hosts(&self.replicas);
+            self.on(Event::Catalog(catalog(&image, self.hosts.clone()))).await;
+        }
+    }
+
+    /// Preferred leaders change with the membership, which has no catalog version.
+    fn check_hosts(&mut self) {
+        if self.term.is_some() && self.hosts != preferred_hosts(&self.replicas) {
+            self.catalog_version = None;
         }
     }
 
@@ -214,6 +253,7 @@ impl Driver {
     }
 
     async fn submit(&mut self, request: GroupRequest) {
+        self.update_catalog().await;
         match request {
             GroupRequest::Submit { event, reply } => {
                 let id = RequestId(self.next_request);
@@ -266,8 +306,9 @@ impl Driver {
         }
         let proposal = duolog_replication::Proposal { kind: EntryKind::Command, flush: FlushPolicy::Now, body };
         let proposed = self.replica.group().propose_as(term, proposal).await;
-        let is_early =
-            self.replica.group().injected_bugs().offset_commits() && matches!(command, GroupCommand::Offsets(_));
+        let bugs = self.replica.group().injected_bugs();
+        let is_early = (bugs.offset_commits() && matches!(command, GroupCommand::Offsets(_)))
+            || (bugs.assignments() && matches!(command, GroupCommand::ConsumerGroup(_)));
         self.outcomes.push_back(Box::pin(async move {
             let result = match proposed {
                 Ok(_) if is_early => Ok(()),
@@ -293,7 +334,8 @@ fn load(tables: &dyn TableReader) -> Result<Vec<GroupCommand>, StateError> {
     let known = reader::groups_with_offsets(tables)?;
     let offsets = known.into_iter().map(|group| GroupCommand::Offsets(OffsetCommit { group, offsets: Vec::new() }));
     let snapshots = reader::groups(tables)?.into_iter().map(|group| GroupCommand::Group(GroupRecord::Snapshot(group)));
-    Ok(offsets.chain(snapshots).collect())
+    let consumer_groups = reader::consumer_groups(tables)?.into_iter().map(GroupCommand::ConsumerGroup);
+    Ok(offsets.chain(snapshots).chain(consumer_groups).collect())
 }
 
 /// An empty snapshot is written when the last member leaves, so the group is empty as of now.
@@ -303,6 +345,7 @@ fn entry(command: GroupCommand, now: TimestampMs) -> Command {
             command::GroupCommand::EmptyGroup { metadata, since: now }
         }
         GroupCommand::Group(record) => command::GroupCommand::PutGroup(record),
+        GroupCommand::ConsumerGroup(update) => command::GroupCommand::UpdateConsumerGroup(update),
         GroupCommand::Offsets(commit) => command::GroupCommand::CommitOffsets(commit),
         GroupCommand::PendingOffsets { producer_id, number, commit } => {
             return Command::Transactions(TransactionCommand::StageOffsets { producer_id, number, commit });

@@ -9,6 +9,8 @@
 //! Requests are served only under a valid lease. A new leader parks them until it has applied all earlier terms.
 
 mod admin;
+mod catalog;
+mod consumer;
 mod driver;
 mod offset_commit;
 mod offset_expiry;
@@ -24,12 +26,12 @@ use duolog_coordinator::groups::{
     RequestId, SyncReply, SyncRequest,
 };
 use duolog_record::group::GroupId;
-use duolog_replication::Tasks;
 use duolog_types::BrokerGroupId;
 use duolog_types::Term;
 use tokio::sync::{mpsc, oneshot};
 
 pub(crate) use admin::{delete, delete_offsets, describe, list};
+pub(crate) use consumer::{check_member_epoch, consumer_heartbeat, describe_consumer_group};
 pub(crate) use offset_commit::commit;
 pub(crate) use offset_expiry::expire;
 pub(crate) use offset_fetch::fetch;
@@ -67,9 +69,15 @@ pub(crate) struct Coordinator {
 
 impl Coordinator {
     /// Starts the driver of a broker group on the current runtime.
-    pub(crate) fn start(replica: Arc<Replica>, config: GroupConfig, tasks: &Tasks) -> Arc<Self> {
+    pub(crate) fn start(
+        replica: Arc<Replica>,
+        replicas: &Arc<ReplicaManager>,
+        metadata: &Arc<MetadataCache>,
+        config: GroupConfig,
+    ) -> Arc<Self> {
         let (requests, queue) = mpsc::channel(REQUESTS_MAX);
-        tasks.spawn("group-coordinator", Some(replica.id()), driver::run(replica.clone(), config, queue));
+        let driver = driver::run(replica.clone(), replicas.clone(), metadata.clone(), config, queue);
+        replicas.cluster.tasks().spawn("group-coordinator", Some(replica.id()), driver);
         Arc::new(Self { replica, requests, checked: CheckedOffsets::default(), truncated_offsets: AtomicU64::new(0) })
     }
 

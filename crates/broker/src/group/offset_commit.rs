@@ -93,6 +93,7 @@ async fn commit_located(
         member_id: request.member_id,
         instance_id: request.instance_id,
         generation: request.generation,
+        supports_member_epochs: request.supports_member_epochs,
         commit_timestamp: now(),
         retention_ms: request.retention_ms,
         transaction,

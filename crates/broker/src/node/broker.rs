@@ -3,8 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_coordinator::groups::{HeartbeatRequest, JoinReply, JoinRequest, LeaveRequest, SyncReply, SyncRequest};
-use duolog_record::group::GroupId;
+use duolog_coordinator::groups::{
+    ConsumerGroupDescription, ConsumerHeartbeatReply, ConsumerHeartbeatRequest, HeartbeatRequest, JoinReply,
+    JoinRequest, LeaveRequest, SyncReply, SyncRequest,
+};
+use duolog_record::group::{GroupId, MemberId};
 use duolog_replication::admin::{AdminReply, AdminRequest};
 use duolog_types::GroupConfig as ConsumerGroupConfig;
 use duolog_types::{BrokerGroupId, ConfigValue, LeaderEpoch, NodeId, Offset};
@@ -314,6 +317,18 @@ impl BrokerApi for Broker {
 
     async fn describe_group(&self, group: GroupId) -> ItemResult<Option<GroupDescription>> {
         group::describe(&self.0.groups, group).await
+    }
+
+    async fn consumer_heartbeat(&self, request: ConsumerHeartbeatRequest) -> ItemResult<ConsumerHeartbeatReply> {
+        group::consumer_heartbeat(&self.0.groups, request).await
+    }
+
+    async fn describe_consumer_group(&self, group: GroupId) -> ItemResult<Option<ConsumerGroupDescription>> {
+        group::describe_consumer_group(&self.0.groups, group).await
+    }
+
+    async fn check_member_epoch(&self, group: GroupId, member: MemberId, epoch: i32) -> ItemResult<()> {
+        group::check_member_epoch(&self.0.groups, group, member, epoch).await
     }
 
     async fn delete_group(&self, group: GroupId) -> ItemResult<()> {

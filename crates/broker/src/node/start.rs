@@ -127,8 +127,7 @@ impl Broker {
             initial_rebalance_delay_ms: settings.group_initial_rebalance_delay_ms,
             ..GroupConfig::default()
         };
-        let start =
-            |replica: &Arc<Replica>| Coordinator::start(replica.clone(), config.clone(), replicas.cluster.tasks());
+        let start = |replica: &Arc<Replica>| Coordinator::start(replica.clone(), &replicas, &metadata, config.clone());
         let shards = Arc::new(replicas.all().map(|replica| (replica.id(), start(replica))).collect());
         let groups = GroupCoordinator { replicas: replicas.clone(), metadata: metadata.clone(), shards };
         let transactions = start_transactions(&settings, &controller, &partitions, &groups);

@@ -29,6 +29,9 @@ pub(super) fn own_commit(offset: Offset, commit_timestamp: TimestampMs) -> Commi
 /// Whether a group has Kafka members.
 pub(super) fn has_members(service: &PopService, group: &GroupId) -> ItemResult<bool> {
     let coordinator = service.replicas.get(service.metadata.coordinating_group(&group.0)?)?;
+    if reader::has_consumer_members(&*coordinator.tables(), group).map_err(storage)? {
+        return Ok(true);
+    }
     let stored = reader::stored_group(&*coordinator.tables(), group).map_err(storage)?;
     Ok(stored.is_some_and(|stored| !stored.metadata.members.is_empty()))
 }

@@ -96,6 +96,7 @@ impl Node {
             member_id: member.map(|joined| joined.member_id.clone()),
             instance_id: None,
             generation: member.map_or(-1, |joined| joined.generation),
+            supports_member_epochs: false,
             partitions: partitions.collect(),
         };
         self.runtime.block_on(self.broker.commit_offsets(request))

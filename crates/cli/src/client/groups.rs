@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
+use kafka_protocol::messages::consumer_group_describe_response::Member;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{
-    DeleteGroupsRequest, DescribeGroupsRequest, FindCoordinatorRequest, GroupId, HeartbeatRequest, JoinGroupRequest,
-    LeaveGroupRequest, ListGroupsRequest, OffsetCommitRequest, OffsetFetchRequest, SyncGroupRequest, TopicName,
+    ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest, FindCoordinatorRequest, GroupId,
+    HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, ListGroupsRequest, OffsetCommitRequest, OffsetFetchRequest,
+    SyncGroupRequest, TopicName,
 };
 use kafka_protocol::protocol::Request;
 
@@ -24,8 +26,9 @@ const HEARTBEAT: Api = api("Heartbeat", 3, 3);
 const LEAVE_GROUP: Api = api("LeaveGroup", 3, 3);
 const OFFSET_COMMIT: Api = api("OffsetCommit", 7, 8);
 const OFFSET_FETCH: Api = api("OffsetFetch", 5, 7);
-const LIST_GROUPS: Api = api("ListGroups", 0, 4);
+const LIST_GROUPS: Api = api("ListGroups", 0, 5);
 const DESCRIBE_GROUPS: Api = api("DescribeGroups", 0, 5);
+const CONSUMER_GROUP_DESCRIBE: Api = api("ConsumerGroupDescribe", 0, 1);
 const DELETE_GROUPS: Api = api("DeleteGroups", 0, 2);
 
 const PROTOCOL_TYPE: &str = "consumer";
@@ -41,6 +44,8 @@ pub struct GroupListing {
     pub state: Option<String>,
     /// The protocol type of its members, usually `consumer`.
     pub protocol_type: String,
+    /// `classic`, or `consumer` for KIP-848; `None` if the node does not report it.
+    pub group_type: Option<String>,
 }
 
 /// A consumer group with its members.
@@ -65,8 +70,17 @@ pub struct GroupMember {
     pub client_id: String,
     /// The host it connected from.
     pub client_host: String,
-    /// Its assignment, encoded in the consumer protocol.
-    pub assignment: Bytes,
+    /// Its assignment.
+    pub assignment: MemberAssignment,
+}
+
+/// The assignment of a [`GroupMember`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum MemberAssignment {
+    /// In a classic group: encoded as its protocol type defines.
+    Encoded(Bytes),
+    /// In a KIP-848 group: partitions by topic.
+    Partitions(BTreeMap<String, Vec<i32>>),
 }
 
 /// A member's id and generation.
@@ -124,8 +138,9 @@ impl Client {
             for listed in response.groups {
                 let group = listed.group_id.to_string();
                 let state = Some(listed.group_state.to_string()).filter(|state| !state.is_empty());
-                let listing =
-                    GroupListing { group: group.clone(), state, protocol_type: listed.protocol_type.to_string() };
+                let group_type = Some(listed.group_type.to_string()).filter(|kind| !kind.is_empty());
+                let protocol_type = listed.protocol_type.to_string();
+                let listing = GroupListing { group: group.clone(), state, protocol_type, group_type };
                 groups.insert(group, listing);
             }
         }
@@ -140,6 +155,45 @@ impl Client {
     /// # Errors
     /// For every request below: no coordinator is found within the timeout, or it rejects the request.
     pub async fn describe_group(&self, group: &str) -> Result<GroupDescription, ClientError> {
+        match self.describe_consumer_group(group).await {
+            Err(ClientError::NotOffered { .. }) => self.describe_classic_group(group).await,
+            Err(error) if error.code() == Some(ResponseError::GroupIdNotFound) => {
+                self.describe_classic_group(group).await
+            }
+            described => described,
+        }
+    }
+
+    async fn describe_consumer_group(&self, group: &str) -> Result<GroupDescription, ClientError> {
+        let request =
+            |_version: i16| ConsumerGroupDescribeRequest::default().with_group_ids(vec![GroupId(text(group))]);
+        self.with_retries(async || {
+            let response = self.at_coordinator(group, CONSUMER_GROUP_DESCRIBE, self.attempt(), request).await?;
+            let Some(described) = response.groups.into_iter().next() else {
+                return Err(ClientError::refused(group_label(group), ResponseError::GroupIdNotFound, None));
+            };
+            self.check_coordinator_error(group, described.error_code)?;
+            let member = |member: Member| {
+                let topics = member.assignment.topic_partitions.into_iter();
+                let partitions = topics.map(|topic| (topic.topic_name.to_string(), topic.partitions));
+                GroupMember {
+                    member_id: member.member_id.to_string(),
+                    client_id: member.client_id.to_string(),
+                    client_host: member.client_host.to_string(),
+                    assignment: MemberAssignment::Partitions(partitions.collect()),
+                }
+            };
+            Ok(GroupDescription {
+                group: group.to_owned(),
+                state: described.group_state.to_string(),
+                strategy: described.assignor_name.to_string(),
+                members: described.members.into_iter().map(member).collect(),
+            })
+        })
+        .await
+    }
+
+    async fn describe_classic_group(&self, group: &str) -> Result<GroupDescription, ClientError> {
         let request = |_version: i16| DescribeGroupsRequest::default().with_groups(vec![GroupId(text(group))]);
         self.with_retries(async || {
             let response = self.at_coordinator(group, DESCRIBE_GROUPS, self.attempt(), request).await?;
@@ -152,7 +206,7 @@ impl Client {
                     member_id: member.member_id.to_string(),
                     client_id: member.client_id.to_string(),
                     client_host: member.client_host.to_string(),
-                    assignment: member.member_assignment,
+                    assignment: MemberAssignment::Encoded(member.member_assignment),
                 };
             Ok(GroupDescription {
                 group: group.to_owned(),

@@ -34,7 +34,7 @@ use connection::Connection;
 
 pub use configs::{ConfigChange, ConfigEntry, ConfigOrigin, Resource};
 pub use error::ClientError;
-pub use groups::{GroupMember, Joined, MemberState, OffsetToCommit};
+pub use groups::{GroupMember, Joined, MemberAssignment, MemberState, OffsetToCommit};
 pub use metadata::TopicInfo;
 pub use offsets::OffsetSpec;
 pub(crate) use records::FETCH_PARTITION_BYTES_MAX;

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::DEAD;
 use crate::arguments::{ConnectionArgs, OutputArgs};
-use crate::client::{Client, ConfigOrigin, GroupMember, OffsetSpec, Resource, TopicInfo};
+use crate::client::{Client, ConfigOrigin, GroupMember, MemberAssignment, OffsetSpec, Resource, TopicInfo};
 use crate::consume::assigned_partitions;
 use crate::output::{Out, OutputFormat, Table, count, or_dash};
 
@@ -173,8 +173,11 @@ fn member_row(member: &GroupMember) -> MemberRow {
         member_id: member.member_id.clone(),
         client_id: member.client_id.clone(),
         host: member.client_host.clone(),
-        // Groups of other protocol types encode assignments differently.
-        partitions: assigned_partitions(member.assignment.clone()).unwrap_or_default(),
+        partitions: match member.assignment.clone() {
+            // Groups of other protocol types encode assignments differently.
+            MemberAssignment::Encoded(bytes) => assigned_partitions(bytes).unwrap_or_default(),
+            MemberAssignment::Partitions(partitions) => partitions,
+        },
     }
 }
 

@@ -26,13 +26,15 @@ pub async fn run(command: ListCommand) -> anyhow::Result<()> {
     if command.output.output == OutputFormat::Json {
         let json = groups
             .iter()
-            .map(|group| json!({"group": group.group, "state": group.state, "protocol_type": group.protocol_type}));
+            .map(|group| {
+json!({"group": group.group, "state": group.state, "protocol_type": group.protocol_type, "type": group.group_type})
+});
         return out.json(&json.collect::<Vec<_>>());
     }
-    let mut table = Table::new(&["GROUP", "STATE", "PROTOCOL"]);
+    let mut table = Table::new(&["GROUP", "STATE", "PROTOCOL", "TYPE"]);
     for group in groups {
         let protocol = Some(group.protocol_type).filter(|protocol| !protocol.is_empty());
-        table.row(vec![group.group, or_dash(group.state), or_dash(protocol)]);
+        table.row(vec![group.group, or_dash(group.state), or_dash(protocol), or_dash(group.group_type)]);
     }
     out.table(&table)
 }

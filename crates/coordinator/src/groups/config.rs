@@ -1,6 +1,6 @@
 //! Group coordinator settings, with Kafka's defaults.
 
-/// Limits and timeouts of classic groups.
+/// Limits and timeouts. Consumer groups take their timeouts from their group configs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupConfig {
     /// How long an empty group waits for more members after the first; `group.initial.rebalance.delay.ms`, 3000.

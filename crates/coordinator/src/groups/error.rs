@@ -56,6 +56,32 @@ pub enum GroupError {
     /// The group's snapshot does not fit an entry (−1).
     #[error("the group metadata is too large")]
     UnknownServerError,
+    /// A ConsumerGroupHeartbeat breaks the stated rule (42).
+    #[error("{0}")]
+    InvalidRequest(&'static str),
+    /// The member must give up its partitions and rejoin (110).
+    #[error("the member epoch is fenced: give up all partitions and rejoin")]
+    FencedMemberEpoch,
+    /// The static member that has the instance id has not left (111).
+    #[error("another member still uses the instance id")]
+    UnreleasedInstanceId,
+    /// There is no such assignor (112).
+    #[error("unknown assignor: use uniform, range, averaging-by-circle, consistent-hashing or machine-room")]
+    UnsupportedAssignor,
+    /// The member must retry with the epoch of its next heartbeat response (113).
+    #[error("stale member epoch")]
+    StaleMemberEpoch,
+    /// The subscription's regular expression is invalid or too large (128).
+    #[error("the regular expression is invalid or too large")]
+    InvalidRegularExpression,
+    /// A member of the consumer protocol used an OffsetCommit version without member epochs (35).
+    #[error("members of the consumer protocol must use OffsetCommit version 9 or later")]
+    UnsupportedVersion,
+    /// A classic group with members cannot change to the consumer protocol (69).
+    #[error(
+        "the classic group cannot be upgraded while it has members that are not consumers or use a custom assignor"
+    )]
+    NotUpgradable,
 }
 
 /// A rejected JoinGroup.

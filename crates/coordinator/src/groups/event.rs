@@ -1,8 +1,13 @@
 //! Inputs of the group state machine. Identifiers that Kafka leaves empty are `None` here.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
+use duolog_record::consumer_group::Partitions;
 use duolog_record::group::{GroupId, InstanceId, MemberId, MemberProtocol};
 use duolog_types::{LeaderEpoch, Offset, ProducerId, TimestampMs, TopicPartition, TransactionNumber};
+
+use super::catalog::Catalog;
 
 /// Identifies a request. The driver chooses it; it is unique among pending requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -19,6 +24,15 @@ pub enum Event {
     Lead,
     /// This node lost leadership: every pending request fails with `NotCoordinator`.
     Resign,
+    /// The catalog has changed. Each consumer group reacts in its next heartbeat.
+    Catalog(Catalog),
+    /// ConsumerGroupHeartbeat.
+    ConsumerHeartbeat {
+        /// The request id.
+        reply_to: RequestId,
+        /// The request.
+        request: ConsumerHeartbeatRequest,
+    },
     /// JoinGroup.
     Join {
         /// The request id.
@@ -97,6 +111,35 @@ pub enum ProposalFailure {
     TooLarge,
     /// It had no effect, because its transaction had ended.
     TransactionEnded,
+}
+
+/// ConsumerGroupHeartbeat, any version. `None` means unchanged since the member's last heartbeat.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ConsumerHeartbeatRequest {
+    /// The group.
+    pub group: GroupId,
+    /// The member.
+    pub member_id: MemberId,
+    /// 0 to join, [`super::LEAVE_EPOCH`] or [`super::STATIC_LEAVE_EPOCH`] to leave, otherwise from the last response.
+    pub member_epoch: i32,
+    /// Set for a static member.
+    pub instance_id: Option<InstanceId>,
+    /// The client's rack.
+    pub rack: Option<String>,
+    /// The request's client id.
+    pub client_id: String,
+    /// The client's address.
+    pub client_host: String,
+    /// How long the member may take to revoke partitions.
+    pub rebalance_timeout_ms: Option<u32>,
+    /// The topics that it subscribes to by name.
+    pub topics: Option<BTreeSet<String>>,
+    /// A regular expression for further topics; empty for none.
+    pub regex: Option<String>,
+    /// The name of the assignor that it votes for.
+    pub assignor: Option<String>,
+    /// The partitions that it owns.
+    pub owned: Option<Partitions>,
 }
 
 /// JoinGroup, any version.
@@ -187,8 +230,10 @@ pub struct OffsetCommitRequest {
     pub member_id: Option<MemberId>,
     /// Set for a static member.
     pub instance_id: Option<InstanceId>,
-    /// −1 for a client that does not use group management.
+    /// The generation or member epoch; −1 for a client that does not use group management.
     pub generation: i32,
+    /// Version 9 and later: the client understands the errors of member epochs (KIP-848).
+    pub supports_member_epochs: bool,
     /// The leader's wall clock: becomes the commit timestamp.
     pub commit_timestamp: TimestampMs,
     /// Overrides the broker's retention time for these offsets, in milliseconds.

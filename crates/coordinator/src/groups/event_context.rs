@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use duolog_record::consumer_group::{ConsumerGroupUpdate, Partitions};
 use duolog_record::group::{GroupId, GroupRecord, InstanceId, MemberId, OffsetCommit};
 use duolog_types::{ProducerId, TimestampMs, TopicPartition, TransactionNumber};
 use serde::{Deserialize, Serialize};
 
+use super::catalog::Catalog;
 use super::config::GroupConfig;
 use super::error::{GroupError, JoinRejection};
 use super::event::{ProposalId, RequestId};
@@ -36,6 +38,8 @@ pub struct Proposal {
 pub enum GroupCommand {
     /// A snapshot or a tombstone.
     Group(GroupRecord),
+    /// A change of a consumer group.
+    ConsumerGroup(ConsumerGroupUpdate),
     /// Committed offsets.
     Offsets(OffsetCommit),
     /// Offsets that are committed if their transaction commits.
@@ -78,6 +82,8 @@ pub type OffsetResults = Vec<(TopicPartition, Result<(), GroupError>)>;
 /// A response, by request type.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ReplyBody {
+    /// To ConsumerGroupHeartbeat.
+    ConsumerHeartbeat(Result<ConsumerHeartbeatReply, GroupError>),
     /// To JoinGroup.
     Join(Result<JoinReply, JoinRejection>),
     /// To SyncGroup.
@@ -92,6 +98,38 @@ pub enum ReplyBody {
     Delete(Result<(), GroupError>),
     /// To OffsetDelete: one result per partition of the request, in its order.
     DeleteOffsets(Result<OffsetResults, GroupError>),
+}
+
+impl ReplyBody {
+    /// The response to the same request with an error.
+    pub(super) fn rejected(self, error: GroupError) -> Self {
+        match self {
+            Self::ConsumerHeartbeat(_) => Self::ConsumerHeartbeat(Err(error)),
+            Self::Join(result) => {
+                let member_id = result.map_or_else(|rejection| rejection.member_id, |reply| Some(reply.member_id));
+                Self::Join(Err(JoinRejection { error, member_id }))
+            }
+            Self::Sync(_) => Self::Sync(Err(error)),
+            Self::Heartbeat(_) => Self::Heartbeat(Err(error)),
+            Self::Leave(_) => Self::Leave(Err(error)),
+            Self::CommitOffsets(_) => Self::CommitOffsets(Err(error)),
+            Self::Delete(_) => Self::Delete(Err(error)),
+            Self::DeleteOffsets(_) => Self::DeleteOffsets(Err(error)),
+        }
+    }
+}
+
+/// A successful ConsumerGroupHeartbeat response.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ConsumerHeartbeatReply {
+    /// The member's id.
+    pub member_id: MemberId,
+    /// The epoch for the member's next requests.
+    pub member_epoch: i32,
+    /// The time until the next heartbeat.
+    pub heartbeat_interval_ms: u32,
+    /// The partitions that the member may own; `None` if they are unchanged.
+    pub assignment: Option<Partitions>,
 }
 
 /// A successful JoinGroup response.
@@ -141,6 +179,8 @@ pub struct SyncReply {
 pub(super) enum Purpose {
     /// The leader's assignments of a generation.
     Assignment { generation: i32, assignments: BTreeMap<MemberId, Bytes> },
+    /// A consumer group has changed; `replies` show its new state.
+    ConsumerGroup { replies: Vec<Reply> },
     /// The group became empty; no request waits.
     Emptied,
     /// A static member rejoined under a new id.
@@ -162,10 +202,11 @@ pub(super) struct Proposals {
     pub open: BTreeMap<ProposalId, (GroupId, Purpose)>,
 }
 
-/// The context of one event: the time, the config and the output.
+/// The context of one event: the time, the config, the catalog and the output.
 pub(super) struct EventContext<'a> {
     pub now: u64,
     pub config: &'a GroupConfig,
+    pub catalog: &'a Catalog,
     pub proposals: &'a mut Proposals,
     pub out: &'a mut Output,
 }

@@ -1,273 +1,193 @@
-//! A live group: members, protocol votes and leader. Its transitions are in `join`, `sync`, `rebalance`, `leave` and
-//! `expiry`.
-//!
-//! Invariants: `leader` is a member, and `Some` exactly when there are members; `static_members` maps each instance id
-//! to the member that has it; all members share a protocol; an Empty group has no members.
+//! A live group of either protocol, and the requests that both protocols serve.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use bytes::Bytes;
-use duolog_record::group::{GroupId, GroupMember, GroupMetadata, GroupState, InstanceId, MemberId, MemberProtocol};
+use duolog_record::group::{GroupId, GroupRecord};
 
+use super::catalog::Catalog;
+use super::classic::{ClassicGroup, Phase};
+use super::consumer::{ConsumerGroup, ConsumerPhase};
+use super::embedded::CONSUMER;
 use super::error::GroupError;
-use super::event::ProposalId;
-use super::event_context::{EventContext, JoinReply, JoinedMember, SyncReply};
-use super::member::Member;
+use super::event::{ConsumerHeartbeatRequest, HeartbeatRequest, JoinRequest, LeavingMember, RequestId, SyncRequest};
+use super::event_context::{EventContext, GroupCommand, Purpose, ReplyBody};
+use super::migration;
 
-/// The state of a group, with Kafka's names.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Phase {
-    /// No members.
-    Empty,
-    /// Members are joining.
-    PreparingRebalance,
-    /// Members wait for the leader's assignments.
-    CompletingRebalance,
-    /// Every member has an assignment.
-    Stable,
-    /// Being deleted.
-    Dead,
+/// A group as ListGroups shows it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GroupListing {
+    /// The group.
+    pub group: GroupId,
+    /// Empty before the first member.
+    pub protocol_type: String,
+    /// Its type and state.
+    pub status: GroupStatus,
 }
 
-/// The initial rebalance delay: an empty group waits for members that start together (KIP-134).
-#[derive(Debug)]
-pub(super) struct InitialDelay {
-    /// The current delay.
-    pub delay_ms: u32,
-    /// How much longer it may be extended.
-    pub remaining_ms: u32,
-    /// A member joined during the current delay, so the delay is extended.
-    pub member_added: bool,
+/// The type of a group, with its state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum GroupStatus {
+    /// It uses the classic protocol, or only commits offsets.
+    Classic(Phase),
+    /// It uses the consumer protocol of KIP-848.
+    Consumer(ConsumerPhase),
+}
+
+/// The subscribed topics of a group, which determine the offsets that are still needed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Subscription {
+    /// Topic names.
+    Topics(BTreeSet<String>),
+    /// The subscription may include any topic.
+    Unknown,
+}
+
+impl Subscription {
+    pub fn includes(&self, topic: &str) -> bool {
+        match self {
+            Self::Topics(topics) => topics.contains(topic),
+            Self::Unknown => true,
+        }
+    }
 }
 
 #[derive(Debug)]
-pub(super) struct Group {
-    pub id: GroupId,
-    pub phase: Phase,
-    pub generation: i32,
-    pub protocol_type: Option<String>,
-    pub protocol_name: Option<String>,
-    pub leader: Option<MemberId>,
-    pub members: BTreeMap<MemberId, Member>,
-    pub static_members: BTreeMap<InstanceId, MemberId>,
-    /// Member ids that were issued and have not joined yet, with their expiry time.
-    pub pending_members: BTreeMap<MemberId, u64>,
-    /// In PreparingRebalance: when the rebalance proceeds without the missing members.
-    pub join_deadline: Option<u64>,
-    /// Set in a PreparingRebalance that started from Empty.
-    pub initial: Option<InitialDelay>,
-    /// Members that got a JoinGroup response and have not sent SyncGroup.
-    pub pending_sync: BTreeSet<MemberId>,
-    /// When the members in `pending_sync` are removed.
-    pub sync_deadline: Option<u64>,
-    /// The proposal with this generation's assignments.
-    pub assignment_in_flight: Option<ProposalId>,
+pub(super) enum Group {
+    Classic(ClassicGroup),
+    Consumer(ConsumerGroup),
 }
 
 impl Group {
+    /// A group without members.
     pub fn new(id: GroupId) -> Self {
-        Self {
-            id,
-            phase: Phase::Empty,
-            generation: 0,
-            protocol_type: None,
-            protocol_name: None,
-            leader: None,
-            members: BTreeMap::new(),
-            static_members: BTreeMap::new(),
-            pending_members: BTreeMap::new(),
-            join_deadline: None,
-            initial: None,
-            pending_sync: BTreeSet::new(),
-            sync_deadline: None,
-            assignment_in_flight: None,
+        Self::Classic(ClassicGroup::new(id))
+    }
+
+    pub fn id(&self) -> &GroupId {
+        match self {
+            Self::Classic(group) => &group.id,
+            Self::Consumer(group) => group.id(),
         }
     }
 
-    /// Loads a group from its last committed snapshot. Every session gets its full timeout.
-    pub fn load(metadata: &GroupMetadata, context: &EventContext<'_>) -> Self {
-        let mut group = Self::new(metadata.group.clone());
-        group.generation = metadata.generation;
-        group.protocol_type.clone_from(&metadata.protocol_type);
-        group.protocol_name.clone_from(&metadata.protocol_name);
-        group.leader.clone_from(&metadata.leader);
-        group.phase = if metadata.members.is_empty() { Phase::Empty } else { Phase::Stable };
-        for durable in &metadata.members {
-            let mut member = Member::new(durable.clone(), false);
-            member.renew(context);
-            if let Some(instance) = &durable.instance_id {
-                group.static_members.insert(instance.clone(), durable.member_id.clone());
+    pub fn listing(&self) -> GroupListing {
+        let (protocol_type, status) = match self {
+            Self::Classic(group) => (group.protocol_type.as_deref(), GroupStatus::Classic(group.phase)),
+            Self::Consumer(group) => (Some(CONSUMER), GroupStatus::Consumer(group.phase())),
+        };
+        GroupListing { group: self.id().clone(), protocol_type: protocol_type.unwrap_or_default().to_owned(), status }
+    }
+
+    pub fn subscription(&self, catalog: &Catalog) -> Subscription {
+        match self {
+            Self::Classic(group) => group.subscription(),
+            Self::Consumer(group) => group.subscription(catalog),
+        }
+    }
+
+    pub fn join(&mut self, context: &mut EventContext<'_>, reply_to: RequestId, request: JoinRequest) {
+        if request.member_id.is_none() && matches!(self, Self::Consumer(group) if group.is_vacant()) {
+            *self = Self::new(self.id().clone());
+        }
+        match self {
+            Self::Classic(group) => group.join(context, reply_to, request),
+            Self::Consumer(group) => group.join(context, reply_to, request),
+        }
+    }
+
+    pub fn sync(&mut self, context: &mut EventContext<'_>, reply_to: RequestId, request: SyncRequest) {
+        match self {
+            Self::Classic(group) => group.sync(context, reply_to, request),
+            Self::Consumer(group) => group.sync(context, reply_to, request),
+        }
+    }
+
+    pub fn heartbeat(&mut self, context: &mut EventContext<'_>, reply_to: RequestId, request: &HeartbeatRequest) {
+        match self {
+            Self::Classic(group) => group.heartbeat(context, reply_to, request),
+            Self::Consumer(group) => group.classic_heartbeat(context, reply_to, request),
+        }
+    }
+
+    pub fn leave(&mut self, context: &mut EventContext<'_>, reply_to: RequestId, members: &[LeavingMember]) {
+        match self {
+            Self::Classic(group) => group.leave(context, reply_to, members),
+            Self::Consumer(group) => group.leave(reply_to, members),
+        }
+    }
+
+    /// The first member that joins with the consumer protocol upgrades a classic group.
+    pub fn consumer_heartbeat(
+        &mut self,
+        context: &mut EventContext<'_>,
+        reply_to: RequestId,
+        request: ConsumerHeartbeatRequest,
+    ) {
+        let upgraded = match self {
+            Self::Consumer(group) => return group.heartbeat(context, reply_to, request),
+            Self::Classic(group) if request.member_epoch == 0 => migration::upgrade(group, context),
+            Self::Classic(_) => Err(GroupError::GroupIdNotFound),
+        };
+        match upgraded {
+            Ok(mut group) => {
+                group.heartbeat(context, reply_to, request);
+                *self = Self::Consumer(group);
             }
-            group.members.insert(durable.member_id.clone(), member);
-        }
-        group
-    }
-
-    /// The snapshot to be replicated, with these assignments.
-    pub fn snapshot(&self, assignment: impl Fn(&GroupMember) -> Bytes) -> GroupMetadata {
-        let members =
-            self.members.values().map(|m| GroupMember { assignment: assignment(&m.durable), ..m.durable.clone() });
-        GroupMetadata {
-            group: self.id.clone(),
-            state: if self.members.is_empty() { GroupState::Empty } else { GroupState::Stable },
-            generation: self.generation,
-            protocol_type: self.protocol_type.clone(),
-            protocol_name: self.protocol_name.clone(),
-            leader: self.leader.clone(),
-            members: members.collect(),
+            Err(error) => context.reply(reply_to, ReplyBody::ConsumerHeartbeat(Err(error))),
         }
     }
 
-    pub fn is_leader(&self, member: &MemberId) -> bool {
-        self.leader.as_ref() == Some(member)
-    }
-
-    /// Returns a member that is known to exist.
-    pub fn member_mut(&mut self, id: &MemberId) -> &mut Member {
-        self.members.get_mut(id).expect("the id was found among the members")
-    }
-
-    /// Checks that the ids identify a member. A replaced static member is fenced.
-    pub fn check_member(&self, member: &MemberId, instance: Option<&InstanceId>) -> Result<(), GroupError> {
-        match instance {
-            None if self.members.contains_key(member) => Ok(()),
-            None => Err(GroupError::UnknownMemberId),
-            Some(instance) => match self.static_members.get(instance) {
-                None => Err(GroupError::UnknownMemberId),
-                Some(current) if current != member => Err(GroupError::FencedInstanceId),
-                Some(_) => Ok(()),
+    /// Proposes the tombstone of a group without members. No request waits if the group has expired.
+    pub fn delete(&mut self, context: &mut EventContext<'_>, reply_to: Option<RequestId>) -> Result<(), GroupError> {
+        match self {
+            Self::Classic(group) => match group.phase {
+                Phase::Empty => group.phase = Phase::Dead,
+                Phase::Dead => return Err(GroupError::GroupIdNotFound),
+                Phase::PreparingRebalance | Phase::CompletingRebalance | Phase::Stable => {
+                    return Err(GroupError::NonEmptyGroup);
+                }
             },
+            Self::Consumer(group) => group.mark_dead()?,
+        }
+        let tombstone = GroupCommand::Group(GroupRecord::Tombstone(self.id().clone()));
+        context.propose(self.id(), tombstone, Purpose::Delete { reply_to });
+        Ok(())
+    }
+
+    /// Processes all due deadlines.
+    pub fn expire(&mut self, context: &mut EventContext<'_>) {
+        match self {
+            Self::Classic(group) => group.expire(context),
+            Self::Consumer(group) => group.expire(context),
         }
     }
 
-    pub fn add(&mut self, member: Member, protocol_type: String) {
-        let id = member.durable.member_id.clone();
-        if self.members.is_empty() {
-            self.protocol_type = Some(protocol_type);
-        }
-        if let Some(initial) = &mut self.initial {
-            initial.member_added = true;
-        }
-        if let Some(instance) = &member.durable.instance_id {
-            self.static_members.insert(instance.clone(), id.clone());
-        }
-        self.leader.get_or_insert_with(|| id.clone());
-        self.pending_members.remove(&id);
-        self.members.insert(id, member);
-    }
-
-    /// Removes a member. Its parked requests fail with `UnknownMemberId`.
-    pub fn remove(&mut self, context: &mut EventContext<'_>, id: &MemberId) {
-        let Some(mut member) = self.members.remove(id) else { return };
-        member.reject_all(context, GroupError::UnknownMemberId);
-        if let Some(instance) = &member.durable.instance_id {
-            self.static_members.remove(instance);
-        }
-        if self.is_leader(id) {
-            self.leader = self.members.keys().next().cloned();
-        }
-        self.synced(id);
-    }
-
-    /// Gives a static member a new id and fences the old one.
-    pub fn replace_static(&mut self, context: &mut EventContext<'_>, old: &MemberId, new: &MemberId) {
-        let mut member = self.members.remove(old).expect("static members name members");
-        member.reject_all(context, GroupError::FencedInstanceId);
-        member.durable.member_id = new.clone();
-        let instance = member.durable.instance_id.clone().expect("a static member has an instance id");
-        self.static_members.insert(instance, new.clone());
-        if self.is_leader(old) {
-            self.leader = Some(new.clone());
-        }
-        if self.pending_sync.remove(old) {
-            self.pending_sync.insert(new.clone());
-        }
-        self.members.insert(new.clone(), member);
-    }
-
-    /// Records that a member sent its SyncGroup, or never will.
-    pub fn synced(&mut self, id: &MemberId) {
-        self.pending_sync.remove(id);
-        if self.pending_sync.is_empty() {
-            self.sync_deadline = None;
+    /// Ends an event. A consumer group proposes its changes, and turns classic if only classic members remain.
+    pub fn finish_event(&mut self, context: &mut EventContext<'_>) {
+        let Self::Consumer(group) = self else { return };
+        group.flush(context);
+        if let Some(classic) = migration::downgrade(group, context) {
+            *self = Self::Classic(classic);
         }
     }
 
-    /// Whether these protocols are compatible with the current members.
-    pub fn supports_protocols(&self, protocol_type: &str, protocols: &[MemberProtocol]) -> bool {
-        if self.members.is_empty() {
-            return !protocol_type.is_empty() && !protocols.is_empty();
+    /// Fails all requests that wait in the group.
+    pub fn reject_all(&mut self, context: &mut EventContext<'_>, error: GroupError) {
+        match self {
+            Self::Classic(group) => group.members.values_mut().for_each(|member| member.reject_all(context, error)),
+            Self::Consumer(group) => group.reject_held(context, error),
         }
-        let common = self.common_protocols();
-        self.protocol_type.as_deref() == Some(protocol_type)
-            && protocols.iter().any(|p| common.contains(p.name.as_str()))
-    }
-
-    /// The protocols that all members support. Visits each protocol of each member once, since both can be many.
-    fn common_protocols(&self) -> BTreeSet<&str> {
-        let mut members = self.members.values().map(Member::protocol_names);
-        let Some(mut common) = members.next() else { return BTreeSet::new() };
-        for names in members {
-            common.retain(|name| names.contains(name));
-        }
-        common
-    }
-
-    /// The protocol with the most votes. Each member votes for its first protocol that all members support. Ties go to
-    /// the first name.
-    pub fn select_protocol(&self) -> Option<String> {
-        let common = self.common_protocols();
-        let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
-        for member in self.members.values() {
-            let favourite = member.durable.protocols.iter().find(|p| common.contains(p.name.as_str()));
-            *votes.entry(&favourite.expect("members have a protocol in common").name).or_default() += 1;
-        }
-        let most = votes.values().max()?;
-        votes.iter().find(|(_, count)| *count == most).map(|(name, _)| (*name).to_owned())
-    }
-
-    pub fn all_joined(&self) -> bool {
-        self.pending_members.is_empty() && self.members.values().all(|m| m.join_waiter.is_some())
-    }
-
-    pub fn joined_count(&self) -> usize {
-        self.members.values().filter(|m| m.join_waiter.is_some()).count()
-    }
-
-    pub fn rebalance_timeout_ms(&self) -> u32 {
-        self.members.values().map(|m| m.durable.rebalance_timeout_ms).max().unwrap_or(0)
-    }
-
-    /// The JoinGroup response for this generation. The leader also gets the member list.
-    pub fn join_reply(&self, member: &MemberId) -> JoinReply {
-        JoinReply {
-            member_id: member.clone(),
-            generation: self.generation,
-            protocol_type: self.protocol_type.clone(),
-            protocol_name: self.protocol_name.clone(),
-            leader: self.leader.clone().expect("a group with members has a leader"),
-            skip_assignment: false,
-            members: if self.is_leader(member) { self.joined_members() } else { Vec::new() },
-        }
-    }
-
-    pub fn joined_members(&self) -> Vec<JoinedMember> {
-        let protocol = self.protocol_name.as_deref().unwrap_or_default();
-        let joined = self.members.values().map(|m| JoinedMember {
-            member_id: m.durable.member_id.clone(),
-            instance_id: m.durable.instance_id.clone(),
-            metadata: m.metadata(protocol),
-        });
-        joined.collect()
-    }
-
-    pub fn sync_reply(&self, assignment: Bytes) -> SyncReply {
-        SyncReply { protocol_type: self.protocol_type.clone(), protocol_name: self.protocol_name.clone(), assignment }
     }
 
     pub fn next_deadline(&self) -> Option<u64> {
-        let sessions = self.members.values().filter_map(Member::session_deadline);
-        let pending = self.pending_members.values().copied();
-        sessions.chain(pending).chain(self.join_deadline).chain(self.sync_deadline).min()
+        match self {
+            Self::Classic(group) => group.next_deadline(),
+            Self::Consumer(group) => group.next_deadline(),
+        }
+    }
+
+    /// Whether no member has ever joined, or is about to.
+    pub fn is_unused(&self) -> bool {
+        matches!(self, Self::Classic(g) if g.phase == Phase::Empty && g.generation == 0 && g.pending_members.is_empty())
     }
 }

@@ -2,29 +2,39 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use duolog_record::group::{GroupId, GroupMetadata, GroupRecord};
+use duolog_record::group::{GroupId, GroupMetadata, GroupRecord, MemberId};
 
+use super::catalog::Catalog;
+use super::classic::{ClassicGroup, GroupDescription, Phase};
 use super::config::GroupConfig;
-use super::describe::{GroupDescription, GroupListing};
+use super::consumer::{ConsumerGroup, ConsumerGroupDescription, DurableConsumerGroup};
 use super::error::{GroupError, JoinRejection};
 use super::event::{Event, Expired, JoinRequest, ProposalFailure, ProposalId, RequestId};
 use super::event_context::{EventContext, GroupCommand, Output, Proposals, Purpose, ReplyBody};
-use super::group::{Group, Phase};
+use super::group::{Group, GroupListing};
 use super::offset_expiry::{ExpiryRule, StoredOffset};
 use super::outcome;
 
-/// All classic groups of one broker group.
+/// The committed state of a group.
+#[derive(Debug)]
+enum Durable {
+    Classic(GroupMetadata),
+    Consumer(DurableConsumerGroup),
+}
+
+/// All consumer groups of one broker group.
 ///
 /// Driver contract:
 /// - Every replica passes committed commands to [`GroupMachine::replay`] in log order.
-/// - `Event::Lead` is sent once all commands of earlier terms are replayed.
+/// - `Event::Lead` is sent once all commands of earlier terms are replayed, and after the first `Event::Catalog`.
 /// - Each proposal's outcome is reported; success is reported after the replay.
 /// - `now_ms` is monotonic and restarts with the process.
 #[derive(Debug)]
 pub struct GroupMachine {
     config: GroupConfig,
+    catalog: Catalog,
     /// Committed state; `None` for a group that only has committed offsets.
-    durable: BTreeMap<GroupId, Option<GroupMetadata>>,
+    durable: BTreeMap<GroupId, Option<Durable>>,
     leads: bool,
     /// Every group on the leader; empty on followers.
     live: BTreeMap<GroupId, Group>,
@@ -40,6 +50,7 @@ impl GroupMachine {
     pub fn new(config: GroupConfig) -> Self {
         Self {
             config,
+            catalog: Catalog::default(),
             durable: BTreeMap::new(),
             leads: false,
             live: BTreeMap::new(),
@@ -53,7 +64,15 @@ impl GroupMachine {
     pub fn replay(&mut self, command: &GroupCommand) {
         match command {
             GroupCommand::Group(GroupRecord::Snapshot(metadata)) => {
-                self.durable.insert(metadata.group.clone(), Some(metadata.clone()));
+                self.durable.insert(metadata.group.clone(), Some(Durable::Classic(metadata.clone())));
+            }
+            GroupCommand::ConsumerGroup(update) => {
+                let durable = self.durable.entry(update.header.group.clone()).or_default();
+                let before = match durable.take() {
+                    Some(Durable::Consumer(group)) => Some(group),
+                    Some(Durable::Classic(_)) | None => None,
+                };
+                *durable = Some(Durable::Consumer(DurableConsumerGroup::updated(before, update)));
             }
             GroupCommand::Group(GroupRecord::Tombstone(group)) => {
                 self.durable.remove(group);
@@ -80,6 +99,7 @@ impl GroupMachine {
         match event {
             Event::Lead => self.lead(now_ms, &mut out),
             Event::Resign => self.resign(now_ms, &mut out),
+            Event::Catalog(catalog) => self.set_catalog(catalog),
             Event::Tick => self.tick(now_ms, &mut out),
             Event::Expire(expired) => self.expire(expired, now_ms, &mut out),
             Event::Committed { proposal } => self.committed(proposal, now_ms, &mut out),
@@ -96,10 +116,33 @@ impl GroupMachine {
         self.leads
     }
 
-    /// Describes a group; `None` if it does not exist or this node is not the leader.
+    /// Describes a classic group; `None` if there is none with this id or this node is not the leader.
     #[must_use]
     pub fn describe(&self, group: &GroupId) -> Option<GroupDescription> {
-        self.live.get(group).map(Group::describe)
+        match self.live.get(group)? {
+            Group::Classic(group) => Some(group.describe()),
+            Group::Consumer(_) => None,
+        }
+    }
+
+    /// The same for a group of the consumer protocol.
+    #[must_use]
+    pub fn describe_consumer_group(&self, group: &GroupId) -> Option<ConsumerGroupDescription> {
+        match self.live.get(group)? {
+            Group::Classic(_) => None,
+            Group::Consumer(group) => Some(group.describe()),
+        }
+    }
+
+    /// Checks the member that an OffsetFetch names. Only groups of the consumer protocol check it.
+    ///
+    /// # Errors
+    /// `UnknownMemberId`; `StaleMemberEpoch`, or `IllegalGeneration` for a classic member.
+    pub fn check_member_epoch(&self, group: &GroupId, member: &MemberId, epoch: i32) -> Result<(), GroupError> {
+        match self.live.get(group) {
+            Some(Group::Consumer(group)) => group.check_fetch(member, epoch),
+            Some(Group::Classic(_)) | None => Ok(()),
+        }
     }
 
     /// Lists all groups by id; empty if this node is not the leader.
@@ -112,7 +155,16 @@ impl GroupMachine {
     #[must_use]
     pub fn expired(&self, group: &GroupId, offsets: &[StoredOffset], rule: &ExpiryRule) -> Option<Expired> {
         let is_busy = self.proposals.open.values().any(|(of, _)| of == group);
-        self.live.get(group).filter(|_| !is_busy).and_then(|group| group.expired_offsets(offsets, rule))
+        self.live.get(group).filter(|_| !is_busy).and_then(|group| group.expired_offsets(offsets, rule, &self.catalog))
+    }
+
+    fn set_catalog(&mut self, catalog: Catalog) {
+        self.catalog = catalog;
+        for group in self.live.values_mut() {
+            if let Group::Consumer(group) = group {
+                group.catalog_changed();
+            }
+        }
     }
 
     fn expire(&mut self, expired: Expired, now: u64, out: &mut Output) {
@@ -121,13 +173,9 @@ impl GroupMachine {
         }
         let Expired { group: id, offsets, removes_group } = expired;
         self.with(&id, now, out, |group, context| {
-            if removes_group && group.phase == Phase::Empty {
-                group.phase = Phase::Dead;
-                let tombstone = GroupCommand::Group(GroupRecord::Tombstone(group.id.clone()));
-                context.propose(&group.id, tombstone, Purpose::Delete { reply_to: None });
-            } else if !offsets.is_empty() {
-                let command = GroupCommand::ExpireOffsets { group: group.id.clone(), offsets };
-                context.propose(&group.id, command, Purpose::Expired);
+            let is_deleted = removes_group && group.delete(context, None).is_ok();
+            if !is_deleted && !offsets.is_empty() {
+                context.propose(&id, GroupCommand::ExpireOffsets { group: id.clone(), offsets }, Purpose::Expired);
             }
         });
     }
@@ -135,17 +183,22 @@ impl GroupMachine {
     fn lead(&mut self, now: u64, out: &mut Output) {
         self.resign(now, out);
         self.leads = true;
-        let context = EventContext { now, config: &self.config, proposals: &mut self.proposals, out };
-        for (id, metadata) in &self.durable {
-            let group = match metadata {
-                Some(metadata) => Group::load(metadata, &context),
-                None => Group::new(id.clone()),
-            };
-            self.live.insert(id.clone(), group);
-        }
         for id in self.durable.keys().cloned().collect::<Vec<_>>() {
-            self.update_deadline(&id);
+            self.load(&id, now, out);
         }
+    }
+
+    /// Replaces the live copy of a group with the durable copy.
+    fn load(&mut self, id: &GroupId, now: u64, out: &mut Output) {
+        let context =
+            EventContext { now, config: &self.config, catalog: &self.catalog, proposals: &mut self.proposals, out };
+        let group = match self.durable.get(id) {
+            Some(Some(Durable::Classic(metadata))) => Group::Classic(ClassicGroup::load(metadata, &context)),
+            Some(Some(Durable::Consumer(durable))) => Group::Consumer(ConsumerGroup::load(durable, &context)),
+            Some(None) | None => Group::new(id.clone()),
+        };
+        self.live.insert(id.clone(), group);
+        self.update_deadline(id);
     }
 
     fn resign(&mut self, now: u64, out: &mut Output) {
@@ -153,14 +206,13 @@ impl GroupMachine {
         self.deadlines.clear();
         self.deadline_of.clear();
         let open = std::mem::take(&mut self.proposals.open);
-        let mut context = EventContext { now, config: &self.config, proposals: &mut self.proposals, out };
+        let mut context =
+            EventContext { now, config: &self.config, catalog: &self.catalog, proposals: &mut self.proposals, out };
         for (_, purpose) in open.into_values() {
             outcome::reject(&mut context, purpose, GroupError::NotCoordinator);
         }
         for mut group in std::mem::take(&mut self.live).into_values() {
-            for member in group.members.values_mut() {
-                member.reject_all(&mut context, GroupError::NotCoordinator);
-            }
+            group.reject_all(&mut context, GroupError::NotCoordinator);
         }
     }
 
@@ -168,28 +220,35 @@ impl GroupMachine {
         let due: Vec<GroupId> =
             self.deadlines.iter().take_while(|(deadline, _)| *deadline <= now).map(|(_, id)| id.clone()).collect();
         for id in due {
-            self.with(&id, now, out, |group, context| group.expire(context));
+            self.with(&id, now, out, Group::expire);
         }
     }
 
     fn request(&mut self, event: Event, now: u64, out: &mut Output) {
         let (reply_to, group) = address(&event);
         if let Err(error) = self.check_request(&event, &group) {
-            let mut context = EventContext { now, config: &self.config, proposals: &mut self.proposals, out };
+            let mut context =
+                EventContext { now, config: &self.config, catalog: &self.catalog, proposals: &mut self.proposals, out };
             return context.reply(reply_to, error_reply(&event, error));
         }
         // Only a valid request creates a group. The group is dropped below if it stays unused.
         self.live.entry(group.clone()).or_insert_with(|| Group::new(group.clone()));
         self.with(&group, now, out, |group, context| match event {
+            Event::ConsumerHeartbeat { request, .. } => group.consumer_heartbeat(context, reply_to, request),
             Event::Join { request, .. } => group.join(context, reply_to, request),
             Event::Sync { request, .. } => group.sync(context, reply_to, request),
             Event::Heartbeat { request, .. } => group.heartbeat(context, reply_to, &request),
             Event::Leave { request, .. } => group.leave(context, reply_to, &request.members),
             Event::CommitOffsets { request, .. } => group.commit_offsets(context, reply_to, request),
-            Event::Delete { .. } => delete(group, context, reply_to),
+            Event::Delete { .. } => {
+                if let Err(error) = group.delete(context, Some(reply_to)) {
+                    context.reply(reply_to, ReplyBody::Delete(Err(error)));
+                }
+            }
             Event::DeleteOffsets { request, .. } => group.delete_offsets(context, reply_to, request),
             Event::Lead
             | Event::Resign
+            | Event::Catalog(_)
             | Event::Committed { .. }
             | Event::ProposalFailed { .. }
             | Event::Tick
@@ -201,6 +260,9 @@ impl GroupMachine {
     fn check_request(&self, event: &Event, group: &GroupId) -> Result<(), GroupError> {
         if !self.leads {
             return Err(GroupError::NotCoordinator);
+        }
+        if let Event::ConsumerHeartbeat { request, .. } = event {
+            request.check()?;
         }
         if group.0.is_empty() && !matches!(event, Event::CommitOffsets { .. } | Event::Delete { .. }) {
             return Err(GroupError::InvalidGroupId);
@@ -216,12 +278,14 @@ impl GroupMachine {
         }
         match event {
             Event::Join { request: JoinRequest { member_id: None, .. }, .. } => Ok(()),
+            Event::ConsumerHeartbeat { request, .. } if request.member_epoch == 0 => Ok(()),
             Event::CommitOffsets { request, .. } if request.generation < 0 => Ok(()),
             // Each member gets its own error.
             Event::Leave { .. } => Ok(()),
-            Event::CommitOffsets { .. } | Event::Delete { .. } | Event::DeleteOffsets { .. } => {
-                Err(GroupError::GroupIdNotFound)
-            }
+            Event::ConsumerHeartbeat { .. }
+            | Event::CommitOffsets { .. }
+            | Event::Delete { .. }
+            | Event::DeleteOffsets { .. } => Err(GroupError::GroupIdNotFound),
             _ => Err(GroupError::UnknownMemberId),
         }
     }
@@ -233,15 +297,28 @@ impl GroupMachine {
         if let Purpose::Delete { .. } = purpose {
             self.live.remove(&id);
         }
-        let mut context = EventContext { now, config: &self.config, proposals: &mut self.proposals, out };
+        let mut context =
+            EventContext { now, config: &self.config, catalog: &self.catalog, proposals: &mut self.proposals, out };
         let group = self.live.get_mut(&id);
         match (purpose, group) {
-            (Purpose::Assignment { generation, assignments }, Some(group)) => {
+            (Purpose::ConsumerGroup { replies }, group) => {
+                context.out.replies.extend(replies);
+                let group = group.expect("a group stays while its update is in flight");
+                if let Group::Consumer(group) = group {
+                    group.update_committed();
+                }
+                group.finish_event(&mut context);
+            }
+            (Purpose::Assignment { generation, assignments }, Some(Group::Classic(group))) => {
                 group.assignments_committed(&mut context, proposal, generation, assignments);
             }
-            (Purpose::StaticRejoin { reply_to, instance, reply }, Some(group)) => {
+            (Purpose::StaticRejoin { reply_to, instance, reply }, Some(Group::Classic(group))) => {
                 let reply = group.static_rejoin_committed(&instance, reply);
                 context.reply(reply_to, ReplyBody::Join(reply));
+            }
+            // The group was upgraded meanwhile.
+            (Purpose::StaticRejoin { reply_to, reply, .. }, _) => {
+                context.reject_join(reply_to, GroupError::RebalanceInProgress, Some(reply.member_id));
             }
             (Purpose::Offsets { reply_to, results }, _) => {
                 context.reply(reply_to, ReplyBody::CommitOffsets(Ok(results)))
@@ -250,8 +327,10 @@ impl GroupMachine {
                 context.reply(reply_to, ReplyBody::DeleteOffsets(Ok(results)));
             }
             (Purpose::Delete { reply_to: Some(reply_to) }, _) => context.reply(reply_to, ReplyBody::Delete(Ok(()))),
-            (Purpose::Emptied | Purpose::Expired | Purpose::Delete { reply_to: None }, _)
-            | (Purpose::Assignment { .. } | Purpose::StaticRejoin { .. }, None) => {}
+            (
+                Purpose::Assignment { .. } | Purpose::Emptied | Purpose::Expired | Purpose::Delete { reply_to: None },
+                _,
+            ) => {}
         }
         self.update_deadline(&id);
     }
@@ -259,32 +338,48 @@ impl GroupMachine {
     fn failed(&mut self, proposal: ProposalId, reason: ProposalFailure, now: u64, out: &mut Output) {
         let Some((id, purpose)) = self.proposals.open.remove(&proposal) else { return };
         let error = outcome::error_of(reason, &purpose);
-        self.with(&id, now, out, |group, context| {
-            match &purpose {
-                Purpose::Assignment { .. } => group.assignments_failed(context, proposal, error),
-                Purpose::Delete { .. } => group.phase = Phase::Empty,
-                Purpose::Emptied
-                | Purpose::StaticRejoin { .. }
-                | Purpose::Offsets { .. }
-                | Purpose::DeleteOffsets { .. }
-                | Purpose::Expired => {}
+        let mut context =
+            EventContext { now, config: &self.config, catalog: &self.catalog, proposals: &mut self.proposals, out };
+        let mut is_reverted = false;
+        match (&purpose, self.live.get_mut(&id)) {
+            (Purpose::Assignment { .. }, Some(Group::Classic(group))) => {
+                group.assignments_failed(&mut context, proposal, error);
             }
-            outcome::reject(context, purpose, error);
-        });
+            (Purpose::Delete { .. }, Some(Group::Classic(group))) => group.phase = Phase::Empty,
+            (Purpose::ConsumerGroup { .. } | Purpose::Delete { .. }, Some(Group::Consumer(group))) => {
+                group.reject_held(&mut context, error);
+                is_reverted = true;
+            }
+            _ => {}
+        }
+        outcome::reject(&mut context, purpose, error);
+        if is_reverted {
+            self.revert(&id, now, out);
+        }
+        self.update_deadline(&id);
+    }
+
+    /// Drops the uncommitted changes of a consumer group. No member has learned of them.
+    fn revert(&mut self, id: &GroupId, now: u64, out: &mut Output) {
+        self.load(id, now, out);
+        if let Some(Group::Consumer(group)) = self.live.get_mut(id) {
+            group.distrust_stored_state();
+        }
     }
 
     /// Runs a step on a group, creating the group if needed, and updates its deadline.
     fn with(&mut self, id: &GroupId, now: u64, out: &mut Output, step: impl FnOnce(&mut Group, &mut EventContext<'_>)) {
         let group = self.live.entry(id.clone()).or_insert_with(|| Group::new(id.clone()));
-        let mut context = EventContext { now, config: &self.config, proposals: &mut self.proposals, out };
+        let mut context =
+            EventContext { now, config: &self.config, catalog: &self.catalog, proposals: &mut self.proposals, out };
         step(group, &mut context);
+        group.finish_event(&mut context);
         self.update_deadline(id);
     }
 
     /// Drops an unused group and records the group's next deadline.
     fn update_deadline(&mut self, id: &GroupId) {
-        let is_unused = |g: &Group| g.phase == Phase::Empty && g.generation == 0 && g.pending_members.is_empty();
-        if !self.durable.contains_key(id) && self.live.get(id).is_some_and(is_unused) {
+        if !self.durable.contains_key(id) && self.live.get(id).is_some_and(Group::is_unused) {
             self.live.remove(id);
         }
         if let Some(before) = self.deadline_of.remove(id) {
@@ -297,22 +392,9 @@ impl GroupMachine {
     }
 }
 
-fn delete(group: &mut Group, context: &mut EventContext<'_>, reply_to: RequestId) {
-    match group.phase {
-        Phase::Empty => {
-            group.phase = Phase::Dead;
-            let tombstone = GroupCommand::Group(GroupRecord::Tombstone(group.id.clone()));
-            context.propose(&group.id, tombstone, Purpose::Delete { reply_to: Some(reply_to) });
-        }
-        Phase::Dead => context.reply(reply_to, ReplyBody::Delete(Err(GroupError::GroupIdNotFound))),
-        Phase::PreparingRebalance | Phase::CompletingRebalance | Phase::Stable => {
-            context.reply(reply_to, ReplyBody::Delete(Err(GroupError::NonEmptyGroup)));
-        }
-    }
-}
-
 fn address(event: &Event) -> (RequestId, GroupId) {
     match event {
+        Event::ConsumerHeartbeat { reply_to, request } => (*reply_to, request.group.clone()),
         Event::Join { reply_to, request } => (*reply_to, request.group.clone()),
         Event::Sync { reply_to, request } => (*reply_to, request.group.clone()),
         Event::Heartbeat { reply_to, request } => (*reply_to, request.group.clone()),
@@ -322,6 +404,7 @@ fn address(event: &Event) -> (RequestId, GroupId) {
         Event::DeleteOffsets { reply_to, request } => (*reply_to, request.group.clone()),
         Event::Lead
         | Event::Resign
+        | Event::Catalog(_)
         | Event::Committed { .. }
         | Event::ProposalFailed { .. }
         | Event::Tick
@@ -334,6 +417,7 @@ fn error_reply(event: &Event, error: GroupError) -> ReplyBody {
         Event::Join { request, .. } => {
             ReplyBody::Join(Err(JoinRejection { error, member_id: request.member_id.clone() }))
         }
+        Event::ConsumerHeartbeat { .. } => ReplyBody::ConsumerHeartbeat(Err(error)),
         Event::Sync { .. } => ReplyBody::Sync(Err(error)),
         Event::Heartbeat { .. } => ReplyBody::Heartbeat(Err(error)),
         Event::Leave { .. } => ReplyBody::Leave(Err(error)),
@@ -342,6 +426,7 @@ fn error_reply(event: &Event, error: GroupError) -> ReplyBody {
         Event::DeleteOffsets { .. } => ReplyBody::DeleteOffsets(Err(error)),
         Event::Lead
         | Event::Resign
+        | Event::Catalog(_)
         | Event::Committed { .. }
         | Event::ProposalFailed { .. }
         | Event::Tick

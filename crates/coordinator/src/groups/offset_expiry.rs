@@ -3,8 +3,8 @@
 //! | group | its offsets expire |
 //! |---|---|
 //! | never had members | one retention time after their commit |
-//! | Empty | one retention time after it became empty, or after their commit if that was later |
-//! | Stable consumer group | for unsubscribed topics: one retention time after their commit |
+//! | classic, Empty | one retention time after it became empty, or after their commit if that was later |
+//! | classic, Stable, of consumers; or of the consumer protocol | for unsubscribed topics: one retention time after their commit |
 //! | any other | never |
 //!
 //! In the first three rows, an offset committed with its own retention time expires that long after its commit instead.
@@ -14,9 +14,10 @@
 
 use duolog_types::{TimestampMs, TopicPartition};
 
+use super::catalog::Catalog;
+use super::classic::Phase;
 use super::event::Expired;
-use super::group::{Group, Phase};
-use super::subscription::Subscription;
+use super::group::{Group, Subscription};
 
 /// A committed offset in the applied state.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,17 +51,20 @@ impl ExpiryRule {
 
 impl Group {
     /// The expired offsets; `None` if there is nothing to delete.
-    pub fn expired_offsets(&self, offsets: &[StoredOffset], rule: &ExpiryRule) -> Option<Expired> {
-        let subscription = self.subscription();
+    pub fn expired_offsets(&self, offsets: &[StoredOffset], rule: &ExpiryRule, catalog: &Catalog) -> Option<Expired> {
+        let subscription = self.subscription(catalog);
         let is_expired = |offset: &&StoredOffset| match &offset.topic {
             None => true,
             Some(topic) => self.is_expired(topic, offset, &subscription, rule),
         };
         let expired: Vec<_> = offsets.iter().filter(is_expired).map(|o| (o.partition, o.commit_timestamp)).collect();
-        let is_unused = self.phase == Phase::Empty && self.pending_members.is_empty();
+        let is_unused = match self {
+            Self::Classic(group) => group.phase == Phase::Empty && group.pending_members.is_empty(),
+            Self::Consumer(group) => group.is_vacant(),
+        };
         let removes_group = is_unused && expired.len() == offsets.len();
         (removes_group || !expired.is_empty()).then(|| Expired {
-            group: self.id.clone(),
+            group: self.id().clone(),
             offsets: expired,
             removes_group,
         })
@@ -69,10 +73,11 @@ impl Group {
     fn is_expired(&self, topic: &str, offset: &StoredOffset, subscription: &Subscription, rule: &ExpiryRule) -> bool {
         let committed = offset.commit_timestamp;
         let is_over = |since| offset.expire_timestamp.map_or_else(|| rule.is_over(since), |expiry| rule.now >= expiry);
-        match (&self.protocol_type, self.phase) {
+        let Self::Classic(group) = self else { return !subscription.includes(topic) && is_over(committed) };
+        match (&group.protocol_type, group.phase) {
             (None, Phase::Empty) => is_over(committed),
             (Some(_), Phase::Empty) => is_over(rule.empty_since.map_or(committed, |since| since.max(committed))),
-            (Some(_), Phase::Stable) => self.is_of_consumers() && !subscription.includes(topic) && is_over(committed),
+            (Some(_), Phase::Stable) => group.is_of_consumers() && !subscription.includes(topic) && is_over(committed),
             (_, Phase::PreparingRebalance | Phase::CompletingRebalance | Phase::Dead) | (None, Phase::Stable) => false,
         }
     }

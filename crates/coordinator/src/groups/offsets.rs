@@ -1,12 +1,15 @@
 //! OffsetCommit and OffsetDelete. This module validates and proposes changes; the replicated state stores the offsets.
 
-use duolog_record::group::{CommittedOffset, OffsetCommit};
+use duolog_record::consumer_group::ConsumerMember;
+use duolog_record::group::{CommittedOffset, MemberId, OffsetCommit};
 use duolog_types::{TimestampMs, TopicPartition};
 
+use super::classic::{ClassicGroup, Phase};
+use super::consumer::ConsumerGroup;
 use super::error::GroupError;
 use super::event::{OffsetCommitRequest, OffsetDeleteRequest, RequestId};
 use super::event_context::{EventContext, GroupCommand, OffsetResults, Purpose, ReplyBody};
-use super::group::{Group, Phase};
+use super::group::Group;
 
 impl Group {
     pub fn commit_offsets(
@@ -18,7 +21,9 @@ impl Group {
         if let Err(error) = self.check_commit(&request) {
             return context.reply(reply_to, ReplyBody::CommitOffsets(Err(error)));
         }
-        if let Some(member) = request.member_id.as_ref().and_then(|id| self.members.get_mut(id)) {
+        if let Self::Classic(group) = self
+            && let Some(member) = request.member_id.as_ref().and_then(|id| group.members.get_mut(id))
+        {
             member.renew(context);
         }
         let transaction = request.transaction;
@@ -26,12 +31,12 @@ impl Group {
         if offsets.is_empty() {
             return context.reply(reply_to, ReplyBody::CommitOffsets(Ok(results)));
         }
-        let commit = OffsetCommit { group: self.id.clone(), offsets };
+        let commit = OffsetCommit { group: self.id().clone(), offsets };
         let command = match transaction {
             Some((producer_id, number)) => GroupCommand::PendingOffsets { producer_id, number, commit },
             None => GroupCommand::Offsets(commit),
         };
-        context.propose(&self.id, command, Purpose::Offsets { reply_to, results });
+        context.propose(self.id(), command, Purpose::Offsets { reply_to, results });
     }
 
     pub fn delete_offsets(
@@ -43,7 +48,7 @@ impl Group {
         if let Err(error) = self.check_delete_offsets() {
             return context.reply(reply_to, ReplyBody::DeleteOffsets(Err(error)));
         }
-        let subscription = self.subscription();
+        let subscription = self.subscription(context.catalog);
         let check = |topic: &str| match subscription.includes(topic) {
             true => Err(GroupError::GroupSubscribedToTopic),
             false => Ok(()),
@@ -54,10 +59,27 @@ impl Group {
         if partitions.is_empty() {
             return context.reply(reply_to, ReplyBody::DeleteOffsets(Ok(results)));
         }
-        let command = GroupCommand::DeleteOffsets { group: self.id.clone(), partitions };
-        context.propose(&self.id, command, Purpose::DeleteOffsets { reply_to, results });
+        let command = GroupCommand::DeleteOffsets { group: self.id().clone(), partitions };
+        context.propose(self.id(), command, Purpose::DeleteOffsets { reply_to, results });
     }
 
+    fn check_delete_offsets(&self) -> Result<(), GroupError> {
+        match self {
+            Self::Classic(group) => group.check_delete_offsets(),
+            Self::Consumer(group) if group.is_dead() => Err(GroupError::GroupIdNotFound),
+            Self::Consumer(_) => Ok(()),
+        }
+    }
+
+    fn check_commit(&self, request: &OffsetCommitRequest) -> Result<(), GroupError> {
+        match self {
+            Self::Classic(group) => group.check_commit(request),
+            Self::Consumer(group) => group.check_commit(request),
+        }
+    }
+}
+
+impl ClassicGroup {
     /// The subscriptions of non-consumer members are unknown, so their offsets cannot be deleted.
     fn check_delete_offsets(&self) -> Result<(), GroupError> {
         match self.phase {
@@ -90,6 +112,47 @@ impl Group {
             return Err(GroupError::RebalanceInProgress);
         }
         Ok(())
+    }
+}
+
+impl ConsumerGroup {
+    fn check_commit(&self, request: &OffsetCommitRequest) -> Result<(), GroupError> {
+        if self.is_dead() {
+            return Err(GroupError::CoordinatorNotAvailable);
+        }
+        // A consumer without group management, or an administrator, may commit to a group that has no members.
+        if request.generation < 0 && self.members().len() == 0 {
+            return Ok(());
+        }
+        let member = request.member_id.as_ref().and_then(|id| self.member(id)).ok_or(GroupError::UnknownMemberId)?;
+        if member.classic.is_some() {
+            return check_epoch(member, request.generation);
+        }
+        if !request.supports_member_epochs {
+            return Err(GroupError::UnsupportedVersion);
+        }
+        // An older epoch is good for the partitions that the member has owned since that epoch (KIP-1251).
+        let is_owned_since = |partition| {
+            let since = member.assigned.get(partition).or_else(|| member.revoking.get(partition));
+            since.is_some_and(|since| (*since..member.epoch).contains(&request.generation))
+        };
+        if request.partitions.iter().all(|commit| is_owned_since(&commit.partition)) {
+            return Ok(());
+        }
+        check_epoch(member, request.generation)
+    }
+
+    /// Checks the member that an OffsetFetch names.
+    pub fn check_fetch(&self, member: &MemberId, epoch: i32) -> Result<(), GroupError> {
+        check_epoch(self.member(member).ok_or(GroupError::UnknownMemberId)?, epoch)
+    }
+}
+
+fn check_epoch(member: &ConsumerMember, epoch: i32) -> Result<(), GroupError> {
+    match member.classic {
+        _ if epoch == member.epoch => Ok(()),
+        Some(_) => Err(GroupError::IllegalGeneration),
+        None => Err(GroupError::StaleMemberEpoch),
     }
 }
 

@@ -497,7 +497,7 @@ fn offsets_are_committed_without_group_management() {
     let results = vec![(partition(), Ok(())), (partition(), Err(GroupError::OffsetMetadataTooLarge))];
     assert_eq!(w.replies[&to], ReplyBody::CommitOffsets(Ok(results)));
     w.fail_over();
-    assert_eq!(w.machine.list().map(|g| g.phase).collect::<Vec<_>>(), [Phase::Empty]);
+    assert_eq!(w.machine.list().map(|g| g.status).collect::<Vec<_>>(), [GroupStatus::Classic(Phase::Empty)]);
 }
 
 #[test]

@@ -244,6 +244,7 @@ impl Run {
             GroupCommand::Group(record) => Some(record),
             GroupCommand::Offsets(_)
             | GroupCommand::PendingOffsets { .. }
+            | GroupCommand::ConsumerGroup(_)
             | GroupCommand::DeleteOffsets { .. }
             | GroupCommand::ExpireOffsets { .. } => None,
         });
@@ -274,6 +275,7 @@ impl Run {
                 GroupCommand::Group(GroupRecord::Tombstone(_)) => generation = 0,
                 GroupCommand::Offsets(_)
                 | GroupCommand::PendingOffsets { .. }
+                | GroupCommand::ConsumerGroup(_)
                 | GroupCommand::DeleteOffsets { .. }
                 | GroupCommand::ExpireOffsets { .. } => {}
             }

@@ -1,5 +1,7 @@
 //! The pure state machines of a leader.
 
+mod consumer_groups;
+mod consumer_groups_random;
 mod groups;
 mod groups_random;
 mod offset_expiry;

@@ -1,15 +1,15 @@
 //! Conversions shared by several APIs: ids, names, leaders, permissions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
 use duolog_broker::BrokerError;
 use duolog_broker::api::{
-    BrokerApi, EpochCheck, GroupId, InstanceId, MemberId, NodeView, PartitionView, Phase, TopicRef,
+    BrokerApi, ConsumerPhase, EpochCheck, GroupId, InstanceId, MemberId, NodeView, PartitionView, Phase, TopicRef,
     TransactionalProducer,
 };
 use duolog_types::{
-    IsolationLevel, LeaderEpoch, NodeId, ProducerEpoch, ProducerId, ProducerIdentity, TopicId, TransactionVersion,
+    IsolationLevel, LeaderEpoch, NodeId, ProducerEpoch, ProducerId, ProducerIdentity, TopicId, TopicPartition, TransactionVersion,
     TransactionalId, limits,
 };
 use kafka_protocol::ResponseError;
@@ -124,6 +124,25 @@ pub(crate) fn group_state(phase: Phase) -> &'static str {
         Phase::Stable => "Stable",
         Phase::Dead => "Dead",
     }
+}
+
+/// Kafka's name of the state of a KIP-848 group.
+pub(crate) fn consumer_group_state(phase: ConsumerPhase) -> &'static str {
+    match phase {
+        ConsumerPhase::Empty => "Empty",
+        ConsumerPhase::Assigning => "Assigning",
+        ConsumerPhase::Reconciling => "Reconciling",
+        ConsumerPhase::Stable => "Stable",
+        ConsumerPhase::Dead => "Dead",
+    }
+}
+
+pub(crate) fn partitions_by_topic(partitions: impl IntoIterator<Item = TopicPartition>) -> BTreeMap<TopicId, Vec<i32>> {
+    let mut topics: BTreeMap<TopicId, Vec<i32>> = BTreeMap::new();
+    for at in partitions {
+        topics.entry(at.topic).or_default().push(at.partition.cast_signed());
+    }
+    topics
 }
 
 /// Milliseconds since the epoch.

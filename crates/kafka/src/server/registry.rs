@@ -82,6 +82,8 @@ registry! {
     DescribeProducersRequest,
     DescribeTransactionsRequest,
     ListTransactionsRequest,
+    ConsumerGroupHeartbeatRequest,
+    ConsumerGroupDescribeRequest,
     ListConfigResourcesRequest,
     DescribeTopicPartitionsRequest,
 }
@@ -436,6 +438,17 @@ mod tests {
             if version >= 5 { request.with_types_filter(vec!["classic".into(), "consumer".into()]) } else { request }
         });
         check(|_| DescribeGroupsRequest::default().with_groups(vec![GroupId("a".into()), GroupId("b".into())]));
+        check(|_| {
+            ConsumerGroupDescribeRequest::default().with_group_ids(vec![GroupId("a".into()), GroupId("b".into())])
+        });
+        check(|version| {
+            let owned = consumer_group_heartbeat_request::TopicPartitions::default().with_partitions(vec![1, 2]);
+            ConsumerGroupHeartbeatRequest::default()
+                .with_rack_id(Some("east".into()))
+                .with_subscribed_topic_names(Some(vec![TopicName("t".into()); 2]))
+                .with_subscribed_topic_regex((version >= 1).then(|| "t.*".into()))
+                .with_topic_partitions(Some(vec![owned; 2]))
+        });
         check(|_| DeleteGroupsRequest::default().with_groups_names(vec![GroupId("a".into()), GroupId("b".into())]));
         check(|_| {
             let partition = offset_delete_request::OffsetDeleteRequestPartition::default();

@@ -4,6 +4,7 @@ mod administration;
 mod apis;
 mod bounds;
 mod connections;
+mod consumer_groups;
 mod garbage;
 mod groups;
 mod support;

@@ -39,4 +39,6 @@ injected_bugs! {
     leases,
     /// Membership changes are acknowledged when they are proposed.
     changes,
+    /// Member epochs and assignments of KIP-848 groups are sent when they are proposed.
+    assignments,
 }

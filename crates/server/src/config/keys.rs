@@ -107,7 +107,7 @@ pub fn markdown() -> String {
     text += "\n## Topic configs\n\nSet with `duolog topic create|alter --config`, any AdminClient, or `kafka-configs`. Changes apply without a restart. `kafka-topics \
              --config` accepts only Kafka's own keys.\n\n";
     text += &client_configs(duolog_types::TOPIC_CONFIG_KEYS);
-    text += "\n## Group configs\n\nFor RocketMQ consumer groups. Set with `duolog group alter --config`, any AdminClient, or `kafka-configs \
+    text += "\n## Group configs\n\nFor RocketMQ consumer groups and KIP-848 groups. Set with `duolog group alter --config`, any AdminClient, or `kafka-configs \
              --entity-type groups`. Changes apply without a restart. [Details](rocketmq.md#consumer-groups).\n\n";
     text + &client_configs(duolog_types::GROUP_CONFIG_KEYS)
 }

@@ -289,7 +289,7 @@ fn groups_are_listed_described_reset_and_deleted() {
     let listed = commands.output(&["group", "list", "--output", "json"]);
     assert!(listed.status.success(), "{listed:?}");
     let listed: Value = serde_json::from_slice(&listed.stdout).expect("JSON");
-    assert_eq!(listed, json!([{"group": "g", "state": "Empty", "protocol_type": "consumer"}]));
+    assert_eq!(listed, json!([{"group": "g", "state": "Empty", "protocol_type": "consumer", "type": "classic"}]));
     let offsets = |group: &str| -> Vec<(i64, i64)> {
         let described = commands.json(&["group", "describe", group]);
         let rows = described["offsets"].as_array().expect("offsets").clone();

@@ -318,6 +318,7 @@ impl Member {
             member_id: self.id.clone(),
             instance_id: None,
             generation: self.generation,
+            supports_member_epochs: false,
             partitions: offsets.iter().map(partition).collect(),
         };
         let start_ms = recorder.now_ms();

@@ -8,6 +8,7 @@
 //! ```
 
 mod configs;
+mod consumer_protocol;
 mod consumers;
 mod deletions;
 mod final_read;
@@ -149,6 +150,7 @@ pub async fn run(clients: Clients, mut random: Random) -> turmoil::Result {
     if clients.theme != Theme::Power {
         tasks.push(spawn_local(configs::change(clients.clone(), random.fork())));
     }
+    tasks.extend(consumer_protocol::spawn(&clients, &mut random));
     for task in tasks {
         task.await?;
     }

@@ -3,6 +3,7 @@
 use duolog_record::group::{CommittedOffset, GroupId, GroupRecord, OffsetCommit};
 use duolog_types::{TimestampMs, TopicPartition};
 
+use super::consumer_groups;
 use super::context::Context;
 use super::transactions;
 use crate::command::{GroupCommand, OffsetTruncation, Progress, Response};
@@ -15,22 +16,28 @@ pub(super) fn apply(context: &mut Context<'_>, command: GroupCommand) -> Result<
     match command {
         GroupCommand::PutGroup(GroupRecord::Snapshot(metadata)) => {
             let group = metadata.group.clone();
+            consumer_groups::delete(context, &group)?;
             context.put(TableId::Groups, keys::group(&group), &GroupRow { metadata, empty_since: None });
             context.emit(StateEvent::GroupChanged { group });
             Ok(Response::Ok)
         }
-        GroupCommand::PutGroup(GroupRecord::Tombstone(group)) => Ok(delete_group(context, group)),
+        GroupCommand::PutGroup(GroupRecord::Tombstone(group)) => {
+            consumer_groups::delete(context, &group)?;
+            Ok(delete_group(context, group))
+        }
         GroupCommand::CommitOffsets(commit) => commit_offsets(context, commit),
         GroupCommand::TruncateOffset(truncation) => truncate_offset(context, truncation),
         GroupCommand::DeleteOffsets { group, partitions } => Ok(delete_offsets(context, group, partitions)),
         GroupCommand::EmptyGroup { metadata, since } => {
             let group = metadata.group.clone();
+            consumer_groups::delete(context, &group)?;
             context.put(TableId::Groups, keys::group(&group), &GroupRow { metadata, empty_since: Some(since) });
             context.emit(StateEvent::GroupChanged { group });
             Ok(Response::Ok)
         }
         GroupCommand::ExpireOffsets { group, seen } => expire_offsets(context, group, seen),
         GroupCommand::PublishProgress { group, progress } => publish_progress(context, group, progress),
+        GroupCommand::UpdateConsumerGroup(update) => consumer_groups::update(context, update),
     }
 }
 

@@ -9,6 +9,7 @@ mod access;
 mod batches;
 mod cache;
 mod catalog;
+mod consumer_groups;
 mod context;
 mod deferred;
 mod groups;

@@ -1,5 +1,6 @@
 //! Commands for consumer groups and their committed offsets.
 
+use duolog_record::consumer_group::ConsumerGroupUpdate;
 use duolog_record::group::{CommittedOffset, GroupId, GroupMetadata, GroupRecord, OffsetCommit};
 use duolog_types::{LeaderEpoch, Offset, TimestampMs, TopicPartition};
 use serde::{Deserialize, Serialize};
@@ -41,6 +42,8 @@ pub enum GroupCommand {
         /// The progress per partition.
         progress: Vec<Progress>,
     },
+    /// Changes a group of the consumer protocol (KIP-848).
+    UpdateConsumerGroup(ConsumerGroupUpdate),
 }
 
 /// A pop group's progress in a partition.

@@ -10,8 +10,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use duolog_record::BatchBuilder;
+use duolog_record::consumer_group::{ConsumerGroupHeader, ConsumerGroupUpdate, ConsumerMember};
 use duolog_record::entry::{Address, BatchMeta, EntryBuilder, EntryHeader};
-use duolog_record::group::{CommittedOffset, GroupId, GroupMetadata, GroupRecord, GroupState, OffsetCommit};
+use duolog_record::group::{CommittedOffset, GroupId, GroupMetadata, GroupRecord, GroupState, MemberId, OffsetCommit};
 use duolog_types::{
     BrokerGroupId, Durability, GroupConfig, LogIndex, NodeId, Offset, ProducerEpoch, ProducerId, Term, TimestampMs,
     TopicConfig, TopicId, TopicPartition,
@@ -293,7 +294,23 @@ impl SampleLog {
             metadata: String::new(),
             commit_timestamp: TimestampMs(self.next_index.cast_signed()),
         };
-        Command::Groups(match self.below(11) {
+        Command::Groups(match self.below(13) {
+            11 | 12 => GroupCommand::UpdateConsumerGroup(ConsumerGroupUpdate {
+                header: ConsumerGroupHeader {
+                    group,
+                    epoch: 2,
+                    assignment_epoch: 2,
+                    topics_hash: self.next_index,
+                    catalog_version: 1,
+                },
+                is_complete: self.below(3) == 0,
+                members: vec![ConsumerMember {
+                    id: MemberId(self.below(3).to_string()),
+                    target: [partition].into(),
+                    ..ConsumerMember::default()
+                }],
+                removed: vec![MemberId(self.below(3).to_string())],
+            }),
             10 => GroupCommand::PublishProgress {
                 group,
                 progress: vec![Progress { partition, seen: None, now: committed }],

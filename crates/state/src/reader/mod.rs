@@ -4,6 +4,7 @@
 //! applied.
 
 mod catalog;
+mod consumer_groups;
 mod deferred;
 mod epochs;
 mod groups;
@@ -17,6 +18,7 @@ pub use catalog::{
     acls, catalog_version, cluster, deleted_topic, group_config, group_configs, has_acl, next_producer_id,
     retired_nodes, topic_by_id, topic_by_name, topics, user, user_acls, users,
 };
+pub use consumer_groups::{consumer_groups, has_consumer_members};
 pub use deferred::{
     Timer, deferred, deferred_of_topic, first_deferred_index, reference_behind, references, timers, timers_from,
 };

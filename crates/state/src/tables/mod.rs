@@ -26,7 +26,7 @@ pub enum TableId {
     LeaderEpochs = 5,
     /// Idempotent producers per partition.
     Producers = 6,
-    /// Consumer groups.
+    /// Classic groups.
     Groups = 7,
     /// Committed offsets.
     Offsets = 8,
@@ -40,11 +40,13 @@ pub enum TableId {
     Timers = 12,
     /// Kafka transactions: transactional ids, open and aborted transactions of partitions, and pending offsets.
     Transactions = 13,
+    /// Groups of the consumer protocol (KIP-848) and their members.
+    ConsumerGroups = 14,
 }
 
 impl TableId {
     /// All tables, in the order of the state hash.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::Meta,
         Self::Catalog,
         Self::Topics,
@@ -59,6 +61,7 @@ impl TableId {
         Self::References,
         Self::Timers,
         Self::Transactions,
+        Self::ConsumerGroups,
     ];
 
     /// The name on disk. Never change one.
@@ -79,6 +82,7 @@ impl TableId {
             Self::References => "references",
             Self::Timers => "timers",
             Self::Transactions => "transactions",
+            Self::ConsumerGroups => "consumer_groups",
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The effects of expiry and growth commands on the state.
 
-use duolog_record::group::{CommittedOffset, GroupId, GroupMetadata, GroupRecord, GroupState, OffsetCommit};
+use duolog_record::consumer_group::{ConsumerGroupHeader, ConsumerGroupUpdate, ConsumerMember};
+use duolog_record::group::{CommittedOffset, GroupId, GroupMetadata, GroupRecord, GroupState, MemberId, OffsetCommit};
 use duolog_state::command::{CatalogCommand, ClusterNode, Command, GroupCommand, Progress};
 use duolog_state::{AppliedEntry, EntryKind, Machine, MemoryTables, Response, StateEvent, TableReader, reader};
 use duolog_types::{BrokerGroupId, LogIndex, NodeId, Offset, Term, TimestampMs, TopicConfig, TopicId, TopicPartition};
@@ -151,4 +152,33 @@ fn adding_partitions_requires_expected_version() {
     assert!(matches!(log.apply(add(&[9], version + 1)).0, Response::Invalid(_)), "broker group 9 holds no data");
     log.apply(Command::Catalog(CatalogCommand::DeleteTopic { id: TOPIC }));
     assert_eq!(log.apply(add(&[1], version + 1)).0, Response::TopicDeleted);
+}
+
+#[test]
+fn consumer_group_is_stored_by_member_until_it_is_replaced_or_deleted() {
+    let update = |group: &str, is_complete, members: &[&str], removed: &[&str]| {
+        let id = |id: &&str| MemberId((*id).to_owned());
+        let group = GroupId(group.to_owned());
+        ConsumerGroupUpdate {
+            header: ConsumerGroupHeader { group, epoch: 2, assignment_epoch: 2, topics_hash: 0, catalog_version: 0 },
+            is_complete,
+            members: members.iter().map(|name| ConsumerMember { id: id(name), ..ConsumerMember::default() }).collect(),
+            removed: removed.iter().map(id).collect(),
+        }
+    };
+    let mut log = Log::new();
+    let other = update("gm", true, &["a"], &[]);
+    log.apply(Command::Groups(GroupCommand::UpdateConsumerGroup(other.clone())));
+    for (change, members) in [
+        (update("g", true, &["a", "b"], &[]), &["a", "b"][..]),
+        (update("g", false, &["c"], &["a"]), &["b", "c"]),
+        (update("g", true, &[], &[]), &[]),
+        (update("g", false, &["d"], &[]), &["d"]),
+    ] {
+        log.apply(Command::Groups(GroupCommand::UpdateConsumerGroup(change)));
+        assert_eq!(reader::consumer_groups(log.tables()).unwrap(), [update("g", true, members, &[]), other.clone()]);
+        assert_eq!(reader::has_consumer_members(log.tables(), &group()).unwrap(), !members.is_empty());
+    }
+    log.apply(Command::Groups(GroupCommand::PutGroup(GroupRecord::Tombstone(group()))));
+    assert_eq!(reader::consumer_groups(log.tables()).unwrap(), [other]);
 }

@@ -54,6 +54,7 @@ impl Node {
             member_id: None,
             instance_id: None,
             generation: -1,
+            supports_member_epochs: false,
             partitions: vec![partition],
         };
         assert_eq!(self.runtime.block_on(self.broker.commit_offsets(request)), [Ok(())]);

@@ -1,5 +1,7 @@
 //! A test driver that owns the clock and the log, and checks that no request gets two responses.
 
+pub mod consumers;
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -28,6 +30,7 @@ pub struct World {
     pub asked: u64,
     pub replies: BTreeMap<RequestId, ReplyBody>,
     pub config: GroupConfig,
+    pub catalog: Catalog,
 }
 
 pub fn group() -> GroupId {
@@ -84,6 +87,7 @@ pub fn commit(member: &str, generation: i32) -> OffsetCommitRequest {
     OffsetCommitRequest {
         transaction: None,
         retention_ms: None,
+        supports_member_epochs: true,
         group: group(),
         member_id: (!member.is_empty()).then(|| id(member)),
         instance_id: None,
@@ -119,6 +123,7 @@ impl World {
             asked: 0,
             replies: BTreeMap::new(),
             config,
+            catalog: Catalog::default(),
         };
         world.on(Event::Lead);
         world
@@ -170,6 +175,7 @@ impl World {
         for command in &self.committed {
             self.machine.replay(command);
         }
+        self.on(Event::Catalog(self.catalog.clone()));
         self.on(Event::Lead);
     }
 

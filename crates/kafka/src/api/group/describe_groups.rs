@@ -1,5 +1,5 @@
 //! DescribeGroups (15), versions 0–6: state, members and assignments. Static members from version 4 (KIP-345). An
-//! unknown group is an error from version 6 and has state Dead before that (KIP-1043).
+//! unknown group or a KIP-848 group is an error from version 6 and has state Dead before that (KIP-1043).
 
 use duolog_broker::api::{BrokerApi, GroupDescription, MemberDescription};
 use kafka_protocol::ResponseError;
@@ -60,7 +60,7 @@ async fn describe<B: BrokerApi>(
         Ok(Some(group)) => described(response, version, group).with_authorized_operations(operations),
         Ok(None) if version < 6 => response.with_group_state(DEAD).with_authorized_operations(operations),
         Ok(None) => {
-            let message = format!("group {} was not found", id.0);
+            let message = format!("classic group {} was not found", id.0);
             failed(response.with_group_state(DEAD), version, server.rejection(ResponseError::GroupIdNotFound, message))
         }
         Err(error) => failed(response, version, server.failure(&error)),

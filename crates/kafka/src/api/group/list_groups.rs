@@ -3,20 +3,17 @@
 
 use std::collections::BTreeSet;
 
-use duolog_broker::api::BrokerApi;
+use duolog_broker::api::{BrokerApi, GroupStatus};
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::{GroupId, ListGroupsRequest, ListGroupsResponse};
 use kafka_protocol::protocol::StrBytes;
 
 use crate::handler::{Handler, Versions};
 use crate::protocol::api::OrderingClass;
-use crate::protocol::convert::{group_state, string};
+use crate::protocol::convert::{consumer_group_state, group_state, string};
 use crate::protocol::schema::{Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::server_state::ServerState;
-
-/// The only supported group type.
-const TYPE_CLASSIC: &str = "classic";
 
 impl Handler for ListGroupsRequest {
     const SUPPORTED: Versions = 0..=5;
@@ -38,16 +35,24 @@ impl Handler for ListGroupsRequest {
             |filter: &BTreeSet<String>, value: &str| filter.is_empty() || filter.contains(&value.to_lowercase());
         let listed = groups
             .into_iter()
-            .filter(|group| passes(&states, group_state(group.phase)) && passes(&types, TYPE_CLASSIC))
-            .map(|group| {
-                let state = StrBytes::from_static_str(group_state(group.phase));
+            .map(|group| (type_and_state(group.status), group))
+            .filter(|((kind, state), _)| passes(&states, state) && passes(&types, kind))
+            .map(|((kind, state), group)| {
+                let state = StrBytes::from_static_str(state);
                 let response = ListedGroup::default()
                     .with_group_id(GroupId(string(group.group.0)))
                     .with_protocol_type(string(group.protocol_type));
                 let response = if version >= 4 { response.with_group_state(state) } else { response };
-                if version >= 5 { response.with_group_type(StrBytes::from_static_str(TYPE_CLASSIC)) } else { response }
+                if version >= 5 { response.with_group_type(StrBytes::from_static_str(kind)) } else { response }
             });
         ListGroupsResponse::default().with_groups(listed.collect())
+    }
+}
+
+fn type_and_state(status: GroupStatus) -> (&'static str, &'static str) {
+    match status {
+        GroupStatus::Classic(phase) => ("classic", group_state(phase)),
+        GroupStatus::Consumer(phase) => ("consumer", consumer_group_state(phase)),
     }
 }
 

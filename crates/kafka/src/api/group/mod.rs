@@ -1,5 +1,7 @@
 //! Consumer group APIs.
 
+mod consumer_group_describe;
+mod consumer_group_heartbeat;
 mod delete_groups;
 mod describe_groups;
 mod find_coordinator;

@@ -54,6 +54,7 @@ impl Handler for OffsetCommitRequest {
             member_id: member_id(&request.member_id),
             instance_id: instance_id(request.group_instance_id.as_ref()),
             generation: request.generation_id_or_member_epoch,
+            supports_member_epochs: version >= 9,
             retention_ms: Some(request.retention_time_ms).filter(|ms| *ms != -1),
             partitions: partitions.collect(),
         };

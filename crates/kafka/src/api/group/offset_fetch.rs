@@ -13,7 +13,7 @@ use kafka_protocol::messages::{GroupId, OffsetFetchRequest, OffsetFetchResponse,
 
 use crate::handler::{Handler, Versions};
 use crate::protocol::api::OrderingClass;
-use crate::protocol::convert::{string, topic_name};
+use crate::protocol::convert::{member_id, string, topic_name};
 use crate::protocol::error_codes::offset_fetch_error;
 use crate::protocol::schema::{BOOL, INT32, Kind, Schema, field};
 use crate::request_context::RequestContext;
@@ -82,6 +82,14 @@ async fn of_group<B: BrokerApi>(
     let response = OffsetFetchResponseGroup::default().with_group_id(group.group_id.clone());
     if let Some((code, _)) = capacity.rejection(server) {
         return response.with_error_code(code);
+    }
+    // From version 9 a member of a KIP-848 group names itself.
+    let member = group.member_id.as_ref().and_then(member_id);
+    if member.is_some() || group.member_epoch >= 0 {
+        let id = server.member_group(&group.group_id, context);
+        if let Err(error) = server.broker.check_member_epoch(id, member.unwrap_or_default(), group.member_epoch).await {
+            return response.with_error_code(server.rejection(offset_fetch_error(&error), error.to_string()).0);
+        }
     }
     let wanted = group.topics.map(|t| t.into_iter().map(|t| (t.name, t.partition_indexes)).collect());
     let (code, topics) = committed(server, context, &group.group_id, wanted, require_stable).await;

@@ -14,12 +14,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_broker::api::{
-    AckLease, Acks, BrokerApi, BrokerConfigValue, ClusterView, CommittedOffset, ConfigChange, ConfigEdit, CreatedTopic,
-    Elected, Election, EpochCheck, EpochEnd, Fetch, Fetched, FoundOffset, GroupDescription, GroupError, GroupId,
-    GroupListing, GroupOffset, HeartbeatRequest, ItemResult, JoinError, JoinReply, JoinRequest, JoinedMember,
-    LeaveRequest, LogDirView, MemberId, NewPartitions, NewTopic, NodeView, OffsetCommits, OffsetQuery, PartitionSize,
-    PartitionView, ProducePartition, Produced, ProducerIdentity, ProducerView, QuorumReplica, QuorumView, SyncReply,
-    SyncRequest, TopicRef, TopicView,
+    AckLease, Acks, BrokerApi, BrokerConfigValue, ClusterView, CommittedOffset, ConfigChange, ConfigEdit,
+    ConsumerGroupDescription, ConsumerHeartbeatReply, ConsumerHeartbeatRequest, CreatedTopic, Elected, Election,
+    EpochCheck, EpochEnd, Fetch, Fetched, FoundOffset, GroupDescription, GroupError, GroupId, GroupListing,
+    GroupOffset, HeartbeatRequest, ItemResult, JoinError, JoinReply, JoinRequest, JoinedMember, LeaveRequest,
+    LogDirView, MemberId, NewPartitions, NewTopic, NodeView, OffsetCommits, OffsetQuery, PartitionSize, PartitionView,
+    ProducePartition, Produced, ProducerIdentity, ProducerView, QuorumReplica, QuorumView, SyncReply, SyncRequest,
+    TopicRef, TopicView,
 };
 use duolog_broker::{BrokerError, MemoryPermit};
 use duolog_types::{
@@ -576,6 +577,20 @@ impl BrokerApi for FakeBroker {
     async fn describe_group(&self, group: GroupId) -> ItemResult<Option<GroupDescription>> {
         elsewhere(&group)?;
         Ok((group.0 == "g").then(|| samples::group_description(group)))
+    }
+
+    async fn consumer_heartbeat(&self, request: ConsumerHeartbeatRequest) -> ItemResult<ConsumerHeartbeatReply> {
+        samples::consumer_heartbeat(request)
+    }
+
+    async fn describe_consumer_group(&self, group: GroupId) -> ItemResult<Option<ConsumerGroupDescription>> {
+        elsewhere(&group)?;
+        Ok((group.0 == "modern").then(|| samples::consumer_group(self.topic_id("t"))))
+    }
+
+    async fn check_member_epoch(&self, group: GroupId, _: MemberId, epoch: i32) -> ItemResult<()> {
+        elsewhere(&group)?;
+        if epoch == 5 { Ok(()) } else { Err(GroupError::StaleMemberEpoch.into()) }
     }
 
     async fn delete_group(&self, group: GroupId) -> ItemResult<()> {

@@ -3,8 +3,11 @@
 use bytes::Bytes;
 use duolog_broker::BrokerError;
 use duolog_broker::api::{
-    GroupDescription, GroupError, GroupId, GroupListing, InstanceId, ItemResult, MemberDescription, MemberId, Phase,
+    Assignor, ConsumerGroupDescription, ConsumerHeartbeatReply, ConsumerHeartbeatRequest, ConsumerMember,
+    ConsumerPhase, GroupDescription, GroupError, GroupId, GroupListing, GroupStatus, InstanceId, ItemResult,
+    MemberDescription, MemberId, Phase,
 };
+use duolog_types::{TopicId, TopicPartition};
 
 /// Groups named "elsewhere…" have a remote coordinator. The coordinator of "loading" is not ready, and "lost" has none.
 pub(super) fn elsewhere(group: &GroupId) -> ItemResult<()> {
@@ -27,7 +30,7 @@ pub(super) fn group_listings() -> Vec<GroupListing> {
     let listing = |group: &str, protocol_type: &str, phase| GroupListing {
         group: GroupId(group.to_owned()),
         protocol_type: protocol_type.to_owned(),
-        phase,
+        status: GroupStatus::Classic(phase),
     };
     vec![listing("g", "consumer", Phase::Stable), listing("offsets", "", Phase::Empty)]
 }
@@ -51,4 +54,29 @@ pub(super) fn group_description(group: GroupId) -> GroupDescription {
         leader: Some(member.member_id.clone()),
         members: vec![member],
     }
+}
+
+/// Confirms the member's partitions in the next epoch.
+pub(super) fn consumer_heartbeat(request: ConsumerHeartbeatRequest) -> ItemResult<ConsumerHeartbeatReply> {
+    elsewhere(&request.group)?;
+    let ConsumerHeartbeatRequest { member_id, member_epoch, owned, .. } = request;
+    Ok(ConsumerHeartbeatReply {
+        member_id,
+        member_epoch: member_epoch + 1,
+        heartbeat_interval_ms: 500,
+        assignment: owned,
+    })
+}
+
+/// A group whose member has partition 0 of a topic and waits for partition 1.
+pub(super) fn consumer_group(topic: TopicId) -> ConsumerGroupDescription {
+    let [first, second] = [0, 1].map(|partition| TopicPartition { topic, partition });
+    let member = ConsumerMember {
+        epoch: 5,
+        assigned: [(first, 4)].into(),
+        target: [first, second].into(),
+        ..ConsumerMember::default()
+    };
+    let phase = ConsumerPhase::Reconciling;
+    ConsumerGroupDescription { phase, epoch: 5, assignment_epoch: 5, assignor: Assignor::Range, members: vec![member] }
 }

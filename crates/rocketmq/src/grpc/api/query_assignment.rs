@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 
 use duolog_broker::api::messages::MessageApi;
 use duolog_broker::api::{TopicRef, TopicView};
+use duolog_types::allocation::{assigned, nearby};
 use duolog_types::{AssignmentStrategy, MachineRooms};
 
 use super::query_route::queue_of;
-use crate::common::allocation::{assigned, nearby};
 use crate::common::error_codes::RequestError;
 use crate::grpc::clients::settings;
 use crate::grpc::names;

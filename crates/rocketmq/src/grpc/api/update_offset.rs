@@ -32,6 +32,7 @@ pub(crate) async fn handle<B: MessageApi>(
         member_id: None,
         instance_id: None,
         generation: -1,
+        supports_member_epochs: false,
         partitions: vec![PartitionOffset {
             topic: TopicRef::Id(queue.topic.id),
             partition: queue.id,

@@ -217,6 +217,18 @@ impl BrokerApi for FakeBroker {
         no_business()
     }
 
+    async fn consumer_heartbeat(&self, _: ConsumerHeartbeatRequest) -> ItemResult<ConsumerHeartbeatReply> {
+        no_business()
+    }
+
+    async fn describe_consumer_group(&self, _: GroupId) -> ItemResult<Option<ConsumerGroupDescription>> {
+        no_business()
+    }
+
+    async fn check_member_epoch(&self, _: GroupId, _: MemberId, _: i32) -> ItemResult<()> {
+        no_business()
+    }
+
     async fn delete_group(&self, _: GroupId) -> ItemResult<()> {
         no_business()
     }

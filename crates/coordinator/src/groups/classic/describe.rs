@@ -1,9 +1,9 @@
-//! Read-only views for DescribeGroups and ListGroups.
+//! The read-only view for DescribeGroups.
 
 use bytes::Bytes;
 use duolog_record::group::{GroupId, InstanceId, MemberId};
 
-use super::group::{Group, Phase};
+use super::group::{ClassicGroup, Phase};
 
 /// A group as DescribeGroups shows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,18 +41,7 @@ pub struct MemberDescription {
     pub assignment: Bytes,
 }
 
-/// A group as ListGroups shows it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GroupListing {
-    /// The group.
-    pub group: GroupId,
-    /// Empty before the first member.
-    pub protocol_type: String,
-    /// Its state.
-    pub phase: Phase,
-}
-
-impl Group {
+impl ClassicGroup {
     pub fn describe(&self) -> GroupDescription {
         let stable = self.phase == Phase::Stable;
         let protocol_name = self.protocol_name.clone().filter(|_| stable).unwrap_or_default();
@@ -72,14 +61,6 @@ impl Group {
             members: members.collect(),
             protocol_name,
             leader: self.leader.clone(),
-        }
-    }
-
-    pub fn listing(&self) -> GroupListing {
-        GroupListing {
-            group: self.id.clone(),
-            protocol_type: self.protocol_type.clone().unwrap_or_default(),
-            phase: self.phase,
         }
     }
 }

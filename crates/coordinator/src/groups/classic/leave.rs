@@ -1,11 +1,11 @@
 //! LeaveGroup.
 
-use super::error::GroupError;
-use super::event::{LeavingMember, RequestId};
-use super::event_context::{EventContext, ReplyBody};
-use super::group::{Group, Phase};
+use super::group::{ClassicGroup, Phase};
+use crate::groups::error::GroupError;
+use crate::groups::event::{LeavingMember, RequestId};
+use crate::groups::event_context::{EventContext, ReplyBody};
 
-impl Group {
+impl ClassicGroup {
     pub fn leave(&mut self, context: &mut EventContext<'_>, reply_to: RequestId, members: &[LeavingMember]) {
         if self.phase == Phase::Dead {
             return context.reply(reply_to, ReplyBody::Leave(Err(GroupError::CoordinatorNotAvailable)));

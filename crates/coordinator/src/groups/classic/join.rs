@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use duolog_record::group::{GroupMember, GroupRecord, MemberId, MemberProtocol};
 
-use super::error::GroupError;
-use super::event::{JoinRequest, RequestId};
-use super::event_context::{EventContext, GroupCommand, Purpose, ReplyBody};
-use super::group::{Group, Phase};
+use super::group::{ClassicGroup, Phase};
 use super::member::Member;
+use crate::groups::error::GroupError;
+use crate::groups::event::{JoinRequest, RequestId};
+use crate::groups::event_context::{EventContext, GroupCommand, Purpose, ReplyBody};
 
 /// Maximum protocols per member. Clients send one per assignor, and the names are compared across all members.
 const PROTOCOLS_MAX: usize = 64;
@@ -15,7 +15,7 @@ const PROTOCOLS_MAX: usize = 64;
 /// memory.
 const PROTOCOLS_BYTES_MAX: usize = 4 << 20;
 
-impl Group {
+impl ClassicGroup {
     pub fn join(&mut self, context: &mut EventContext<'_>, reply_to: RequestId, request: JoinRequest) {
         if self.phase == Phase::Dead {
             return context.reject_join(reply_to, GroupError::CoordinatorNotAvailable, request.member_id);
@@ -182,7 +182,7 @@ impl Group {
     }
 }
 
-fn are_bounded(protocols: &[MemberProtocol]) -> bool {
+pub(in crate::groups) fn are_bounded(protocols: &[MemberProtocol]) -> bool {
     let bytes: usize = protocols.iter().map(|protocol| protocol.name.len() + protocol.metadata.len()).sum();
     protocols.len() <= PROTOCOLS_MAX && bytes <= PROTOCOLS_BYTES_MAX
 }

@@ -2,11 +2,11 @@
 
 use duolog_record::group::{GroupRecord, MemberId};
 
-use super::error::GroupError;
-use super::event_context::{EventContext, GroupCommand, Purpose};
-use super::group::{Group, InitialDelay, Phase};
+use super::group::{ClassicGroup, InitialDelay, Phase};
+use crate::groups::error::GroupError;
+use crate::groups::event_context::{EventContext, GroupCommand, Purpose};
 
-impl Group {
+impl ClassicGroup {
     /// Starts a rebalance, or advances the running one.
     pub fn rebalance(&mut self, context: &mut EventContext<'_>) {
         match self.phase {

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use duolog_record::group::{GroupRecord, MemberId};
 
-use super::error::GroupError;
-use super::event::{RequestId, SyncRequest};
-use super::event_context::{EventContext, GroupCommand, Purpose, ReplyBody};
-use super::group::{Group, Phase};
+use super::group::{ClassicGroup, Phase};
+use crate::groups::error::GroupError;
+use crate::groups::event::{RequestId, SyncRequest};
+use crate::groups::event_context::{EventContext, GroupCommand, Purpose, ReplyBody};
 
-impl Group {
+impl ClassicGroup {
     pub fn sync(&mut self, context: &mut EventContext<'_>, reply_to: RequestId, request: SyncRequest) {
         if let Err(error) = self.check_sync(&request) {
             return context.reply(reply_to, ReplyBody::Sync(Err(error)));

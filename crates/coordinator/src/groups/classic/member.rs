@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use duolog_record::group::{GroupMember, MemberProtocol};
 
-use super::error::GroupError;
-use super::event::{JoinRequest, RequestId};
-use super::event_context::{EventContext, JoinReply, ReplyBody, SyncReply};
+use crate::groups::error::GroupError;
+use crate::groups::event::{JoinRequest, RequestId};
+use crate::groups::event_context::{EventContext, JoinReply, ReplyBody, SyncReply};
 
 #[derive(Debug)]
-pub(super) struct Member {
+pub(in crate::groups) struct Member {
     /// Includes the assignment, which is empty unless Stable.
     pub durable: GroupMember,
     /// The member's first JoinGroup has no response yet.

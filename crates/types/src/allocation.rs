@@ -1,9 +1,9 @@
-//! Queue allocation strategies for consumer groups. The functions are pure: nodes that know the same consumers compute
-//! the same result, so no state is stored.
+//! RocketMQ's queue allocation strategies, for RocketMQ push consumers and for the assignors of Kafka consumer groups.
+//! The functions are pure: nodes that know the same consumers compute the same result.
 
 use std::ops::Range;
 
-use duolog_types::{AssignmentStrategy, SplitMix64, fnv1a, fnv1a_extend};
+use crate::{AssignmentStrategy, SplitMix64, fnv1a, fnv1a_extend};
 
 /// Virtual nodes per consumer on the hash ring.
 const VIRTUAL_NODES: u32 = 16;
@@ -11,31 +11,38 @@ const VIRTUAL_NODES: u32 = 16;
 /// Returns the ids, out of `0..queues`, allocated to `consumer`. `consumers` must be sorted and unique.
 ///
 /// `Shared` returns all queues.
-pub(crate) fn assigned(
-    strategy: AssignmentStrategy,
-    queues: usize,
-    consumers: &[String],
-    consumer: &str,
-) -> Vec<usize> {
+#[must_use]
+pub fn assigned(strategy: AssignmentStrategy, queues: usize, consumers: &[String], consumer: &str) -> Vec<usize> {
     let Some(own) = consumers.iter().position(|other| other == consumer) else { return Vec::new() };
-    let is_own: Box<dyn FnMut(&usize) -> bool> = match strategy {
-        AssignmentStrategy::Shared => Box::new(|_| true),
+    let names: Vec<&str> = consumers.iter().map(String::as_str).collect();
+    shares(strategy, queues, &names).swap_remove(own)
+}
+
+/// Returns the queue ids of each consumer, in the order of `consumers`.
+///
+/// # Panics
+/// If there are queues and no consumers.
+#[must_use]
+pub fn shares(strategy: AssignmentStrategy, queues: usize, consumers: &[&str]) -> Vec<Vec<usize>> {
+    let count = consumers.len();
+    let owners: Vec<usize> = match strategy {
+        AssignmentStrategy::Shared => return vec![(0..queues).collect(); count],
         // Without configured machine rooms, everything is in the same room.
         AssignmentStrategy::Averaging | AssignmentStrategy::MachineRoom => {
-            let part = part(queues, consumers.len(), own);
-            Box::new(move |queue| part.contains(queue))
+            return (0..count).map(|own| part(queues, count, own).collect()).collect();
         }
-        AssignmentStrategy::AveragingByCircle => Box::new(move |queue| queue % consumers.len() == own),
+        AssignmentStrategy::AveragingByCircle => (0..queues).map(|queue| queue % count).collect(),
         AssignmentStrategy::ConsistentHashing => {
             let ring = Ring::new(consumers);
-            Box::new(move |queue| ring.owner(*queue) == own)
+            (0..queues).map(|queue| ring.owner(queue)).collect()
         }
-        AssignmentStrategy::Sticky => {
-            let owners = sticky(queues, consumers);
-            Box::new(move |queue| owners[*queue] == own)
-        }
+        AssignmentStrategy::Sticky => sticky(queues, consumers),
     };
-    (0..queues).filter(is_own).collect()
+    let mut shares = vec![Vec::new(); count];
+    for (queue, owner) in owners.into_iter().enumerate() {
+        shares[owner].push(queue);
+    }
+    shares
 }
 
 /// Returns consumer `own`'s contiguous range of `count` items. Range sizes differ by at most one.
@@ -48,7 +55,8 @@ fn part(count: usize, consumers: usize, own: usize) -> Range<usize> {
 /// Machine-room allocation for consumer `own`. It shares the queues of its room with the other consumers there. Queues
 /// in no room, or in a room without consumers, are shared by all. `rooms` holds the room of each queue's leader,
 /// `consumers` the room of each consumer.
-pub(crate) fn nearby(rooms: &[Option<usize>], consumers: &[Option<usize>], own: usize) -> Vec<usize> {
+#[must_use]
+pub fn nearby(rooms: &[Option<usize>], consumers: &[Option<usize>], own: usize) -> Vec<usize> {
     let has_consumer = |room: &Option<usize>| room.is_some() && consumers.contains(room);
     let in_room = |room: &Option<usize>| room.is_some() && *room == consumers[own];
     let queues = |is_it: &dyn Fn(&Option<usize>) -> bool| -> Vec<usize> {
@@ -66,7 +74,7 @@ pub(crate) fn nearby(rooms: &[Option<usize>], consumers: &[Option<usize>], own: 
 struct Ring(Vec<(u64, usize)>);
 
 impl Ring {
-    fn new(consumers: &[String]) -> Self {
+    fn new(consumers: &[&str]) -> Self {
         let place = |own: usize, number: u32| (hash(consumers[own].as_bytes(), u64::from(number)), own);
         let mut ring: Vec<_> =
             (0..consumers.len()).flat_map(|own| (0..VIRTUAL_NODES).map(move |number| place(own, number))).collect();
@@ -83,7 +91,7 @@ impl Ring {
 
 /// Gives each queue to its highest-ranked consumer with spare capacity. Counts differ by at most one, and a membership
 /// change moves few queues unnecessarily.
-fn sticky(queues: usize, consumers: &[String]) -> Vec<usize> {
+fn sticky(queues: usize, consumers: &[&str]) -> Vec<usize> {
     let mut ranked: Vec<(u64, usize, usize)> = (0..queues)
         .flat_map(|queue| {
             (0..consumers.len()).map(move |own| (hash(consumers[own].as_bytes(), queue as u64), queue, own))

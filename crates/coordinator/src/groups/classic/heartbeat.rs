@@ -1,11 +1,11 @@
 //! Heartbeat.
 
-use super::error::GroupError;
-use super::event::{HeartbeatRequest, RequestId};
-use super::event_context::{EventContext, ReplyBody};
-use super::group::{Group, Phase};
+use super::group::{ClassicGroup, Phase};
+use crate::groups::error::GroupError;
+use crate::groups::event::{HeartbeatRequest, RequestId};
+use crate::groups::event_context::{EventContext, ReplyBody};
 
-impl Group {
+impl ClassicGroup {
     pub fn heartbeat(&mut self, context: &mut EventContext<'_>, reply_to: RequestId, request: &HeartbeatRequest) {
         let result = self.beat(context, request);
         context.reply(reply_to, ReplyBody::Heartbeat(result));

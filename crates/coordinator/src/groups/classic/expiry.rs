@@ -2,10 +2,10 @@
 
 use duolog_record::group::MemberId;
 
-use super::event_context::EventContext;
-use super::group::{Group, Phase};
+use super::group::{ClassicGroup, Phase};
+use crate::groups::event_context::EventContext;
 
-impl Group {
+impl ClassicGroup {
     /// Processes all due deadlines. Afterwards the next deadline is after `context.now`, or the group is due again
     /// immediately.
     pub fn expire(&mut self, context: &mut EventContext<'_>) {

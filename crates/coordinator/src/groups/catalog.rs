@@ -1,0 +1,38 @@
+//! What the coordinator knows of the cluster: topics, group configs and the hosts of partitions.
+
+use std::collections::BTreeMap;
+
+use duolog_record::group::GroupId;
+use duolog_types::{BrokerGroupId, GroupConfig, TopicId};
+
+/// The catalog at one version. It enters the machine as [`super::Event::Catalog`].
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Catalog {
+    /// Grows with each change of topics or configs, and means the same on all nodes.
+    pub version: u64,
+    /// By name.
+    pub topics: BTreeMap<String, CatalogTopic>,
+    /// The groups that have configs.
+    pub configs: BTreeMap<GroupId, GroupConfig>,
+    /// The host of each broker group's preferred leader.
+    pub hosts: BTreeMap<BrokerGroupId, String>,
+}
+
+/// A topic of the [`Catalog`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CatalogTopic {
+    /// Its id.
+    pub id: TopicId,
+    /// The broker group of each partition.
+    pub partitions: Vec<BrokerGroupId>,
+}
+
+impl Catalog {
+    pub(super) fn config(&self, group: &GroupId) -> GroupConfig {
+        self.configs.get(group).cloned().unwrap_or_default()
+    }
+
+    pub(super) fn topic_names(&self) -> BTreeMap<TopicId, &str> {
+        self.topics.iter().map(|(name, topic)| (topic.id, name.as_str())).collect()
+    }
+}

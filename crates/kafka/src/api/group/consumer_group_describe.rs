@@ -1,0 +1,102 @@
+//! ConsumerGroupDescribe (69), versions 0–1: epochs, members and assignments of KIP-848 groups. Member types from version 1
+//! (KIP-1099). A classic group is not found; clients then send DescribeGroups.
+
+use std::collections::BTreeMap;
+
+use duolog_broker::api::{BrokerApi, ConsumerGroupDescription, GroupError, TopicRef};
+use duolog_types::{TopicId, TopicPartition};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::consumer_group_describe_response::{Assignment, DescribedGroup, Member, TopicPartitions};
+use kafka_protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, GroupId, TopicName};
+
+use crate::handler::{Handler, Versions};
+use crate::protocol::api::OrderingClass;
+use crate::protocol::convert::{
+    GROUP_OPERATIONS, OPERATIONS_NOT_REQUESTED, consumer_group_state, group_id, partitions_by_topic, string,
+    topic_name, uuid,
+};
+use crate::protocol::schema::{BOOL, Kind, Schema, field};
+use crate::request_context::RequestContext;
+use crate::response_limits::{ResponseSizeLimit, dedup_by_key, map_in_chunks};
+use crate::server_state::ServerState;
+
+const MEMBER_TYPE_CLASSIC: i8 = 0;
+const MEMBER_TYPE_CONSUMER: i8 = 1;
+
+impl Handler for ConsumerGroupDescribeRequest {
+    const SUPPORTED: Versions = 0..=1;
+    const SCHEMA: &'static Schema =
+        &Schema { flexible_from: 0, fields: &[field(Kind::Array(&Kind::String)), field(BOOL)] };
+    const ORDERING: OrderingClass = OrderingClass::Large;
+    type Output = ConsumerGroupDescribeResponse;
+
+    async fn handle(
+        server: ServerState<impl BrokerApi>,
+        context: &mut RequestContext,
+        mut request: Self,
+    ) -> Self::Output {
+        let version = context.header.version;
+        let operations =
+            if request.include_authorized_operations { GROUP_OPERATIONS } else { OPERATIONS_NOT_REQUESTED };
+        dedup_by_key(&mut request.group_ids, Clone::clone);
+        let capacity = ResponseSizeLimit::default();
+        let groups =
+            map_in_chunks(request.group_ids, |group| describe(&server, version, operations, &capacity, group)).await;
+        ConsumerGroupDescribeResponse::default().with_groups(groups)
+    }
+}
+
+async fn describe<B: BrokerApi>(
+    server: &ServerState<B>,
+    version: i16,
+    operations: i32,
+    capacity: &ResponseSizeLimit,
+    id: GroupId,
+) -> DescribedGroup {
+    let found = match capacity.rejection(server) {
+        Some(rejection) => Err(rejection),
+        None if id.is_empty() => Err(server.failure(&GroupError::InvalidGroupId.into())),
+        None => server.broker.describe_consumer_group(group_id(&id.0)).await.map_err(|error| server.failure(&error)),
+    };
+    let missing = || server.rejection(ResponseError::GroupIdNotFound, format!("consumer group {} was not found", id.0));
+    let response = match found.and_then(|group| group.ok_or_else(missing)) {
+        Ok(group) => described(server, group).with_authorized_operations(operations),
+        Err((code, message)) => DescribedGroup::default().with_error_code(code).with_error_message(message),
+    };
+    let response = response.with_group_id(id);
+    capacity.count(version, &response);
+    response
+}
+
+fn described<B: BrokerApi>(server: &ServerState<B>, group: ConsumerGroupDescription) -> DescribedGroup {
+    let mut names: BTreeMap<TopicId, Option<TopicName>> = BTreeMap::new();
+    // Deleted topics are omitted.
+    let mut assignment = |partitions: Vec<TopicPartition>| {
+        let topics = partitions_by_topic(partitions).into_iter().filter_map(|(id, numbers)| {
+            let look_up = || server.broker.topic(&TopicRef::Id(id)).ok().map(|topic| topic_name(topic.name));
+            let name = names.entry(id).or_insert_with(look_up).clone()?;
+            Some(TopicPartitions::default().with_topic_id(uuid(id)).with_topic_name(name).with_partitions(numbers))
+        });
+        Assignment::default().with_topic_partitions(topics.collect())
+    };
+    let members = group.members.into_iter().map(|member| {
+        Member::default()
+            .with_member_id(string(member.id.0))
+            .with_instance_id(member.instance_id.map(|instance| string(instance.0)))
+            .with_rack_id(member.rack.map(string))
+            .with_member_epoch(member.epoch)
+            .with_client_id(string(member.client_id))
+            .with_client_host(string(member.client_host))
+            .with_subscribed_topic_names(member.topics.into_iter().map(topic_name).collect())
+            .with_subscribed_topic_regex(Some(string(member.regex.unwrap_or_default())))
+            .with_assignment(assignment(member.assigned.into_keys().collect()))
+            .with_target_assignment(assignment(member.target.into_iter().collect()))
+            .with_member_type(if member.classic.is_some() { MEMBER_TYPE_CLASSIC } else { MEMBER_TYPE_CONSUMER })
+    });
+    DescribedGroup::default()
+        .with_group_state(string(consumer_group_state(group.phase)))
+        .with_group_epoch(group.epoch)
+        .with_assignment_epoch(group.assignment_epoch)
+        .with_assignor_name(string(group.assignor.name()))
+        .with_members(members.collect())
+}

@@ -1,0 +1,87 @@
+//! ConsumerGroupHeartbeat (68), versions 0–1: membership and assignment in the consumer protocol (KIP-848). From version 1
+//! the client chooses its member id (KIP-1082) and may subscribe by a regular expression.
+
+use duolog_broker::api::{BrokerApi, ConsumerHeartbeatRequest, MemberId, Partitions};
+use duolog_types::TopicPartition;
+use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions as Owned;
+use kafka_protocol::messages::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
+use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
+use kafka_protocol::protocol::StrBytes;
+use uuid::Uuid;
+
+use crate::handler::{Handler, Versions};
+use crate::protocol::api::OrderingClass;
+use crate::protocol::convert::{instance_id, member_id, partitions_by_topic, string, topic_id, uuid};
+use crate::protocol::schema::{INT32, Kind, Schema, UUID, field};
+use crate::request_context::RequestContext;
+use crate::server_state::ServerState;
+
+impl Handler for ConsumerGroupHeartbeatRequest {
+    const SUPPORTED: Versions = 0..=1;
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 0,
+        fields: &[
+            field(Kind::String),
+            field(Kind::String),
+            field(INT32),
+            field(Kind::String),
+            field(Kind::String),
+            field(INT32),
+            field(Kind::Array(&Kind::String)),
+            field(Kind::String).from(1),
+            field(Kind::String),
+            field(Kind::Array(&Kind::Struct(&[field(UUID), field(Kind::Array(&INT32))]))),
+        ],
+    };
+    // A heartbeat can give up partitions, so the member's earlier commits go first.
+    const ORDERING: OrderingClass = OrderingClass::Join;
+    type Output = ConsumerGroupHeartbeatResponse;
+
+    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+        let needs_id = context.header.version == 0 && request.member_epoch == 0;
+        let new_id = || needs_id.then(|| MemberId(Uuid::new_v4().to_string()));
+        let text = |text: StrBytes| text.to_string();
+        let heartbeat = ConsumerHeartbeatRequest {
+            group: server.member_group(&request.group_id, context),
+            member_id: member_id(&request.member_id).or_else(new_id).unwrap_or_default(),
+            member_epoch: request.member_epoch,
+            instance_id: instance_id(request.instance_id.as_ref()),
+            rack: request.rack_id.map(text),
+            client_id: context.client_id(),
+            client_host: context.host(),
+            rebalance_timeout_ms: u32::try_from(request.rebalance_timeout_ms).ok(),
+            topics: request.subscribed_topic_names.map(|names| names.into_iter().map(|name| text(name.0)).collect()),
+            regex: request.subscribed_topic_regex.map(text),
+            assignor: request.server_assignor.map(text),
+            owned: request.topic_partitions.as_deref().map(owned),
+        };
+        let response = ConsumerGroupHeartbeatResponse::default();
+        match server.broker.consumer_heartbeat(heartbeat).await {
+            Ok(reply) => response
+                .with_member_id(Some(string(reply.member_id.0)))
+                .with_member_epoch(reply.member_epoch)
+                .with_heartbeat_interval_ms(reply.heartbeat_interval_ms.cast_signed())
+                .with_assignment(reply.assignment.map(assignment)),
+            Err(error) => {
+                let (code, message) = server.failure(&error);
+                response.with_error_code(code).with_error_message(message)
+            }
+        }
+    }
+}
+
+/// A negative number becomes one that no topic has.
+fn owned(topics: &[Owned]) -> Partitions {
+    let partitions = topics.iter().flat_map(|owned| {
+        let topic = topic_id(owned.topic_id);
+        owned.partitions.iter().map(move |number| TopicPartition { topic, partition: number.cast_unsigned() })
+    });
+    partitions.collect()
+}
+
+fn assignment(partitions: Partitions) -> Assignment {
+    let topics = partitions_by_topic(partitions)
+        .into_iter()
+        .map(|(topic, numbers)| TopicPartitions::default().with_topic_id(uuid(topic)).with_partitions(numbers));
+    Assignment::default().with_topic_partitions(topics.collect())
+}

@@ -1,0 +1,38 @@
+//! Groups of the consumer protocol (KIP-848).
+
+use duolog_record::consumer_group::ConsumerGroupUpdate;
+use duolog_record::group::GroupId;
+
+use super::for_each;
+use crate::tables::{TableId, TableReader};
+use crate::{StateError, codec, keys};
+
+/// All groups, each as a complete update.
+///
+/// # Errors
+/// See [`super::applied`].
+pub fn consumer_groups(tables: &dyn TableReader) -> Result<Vec<ConsumerGroupUpdate>, StateError> {
+    let mut groups: Vec<ConsumerGroupUpdate> = Vec::new();
+    for_each(tables, TableId::ConsumerGroups, Vec::new(), None, |key, value| {
+        match groups.last_mut().filter(|last| key.starts_with(&keys::consumer_group(&last.header.group))) {
+            Some(group) => group.members.push(codec::decode(value)?),
+            None => groups.push(ConsumerGroupUpdate {
+                header: codec::decode(value)?,
+                is_complete: true,
+                members: Vec::new(),
+                removed: Vec::new(),
+            }),
+        }
+        Ok(())
+    })?;
+    Ok(groups)
+}
+
+/// Whether a group uses the consumer protocol and has members.
+///
+/// # Errors
+/// See [`super::applied`].
+pub fn has_consumer_members(tables: &dyn TableReader, id: &GroupId) -> Result<bool, StateError> {
+    let header = keys::consumer_group(id);
+    Ok(tables.scan(TableId::ConsumerGroups, &header, keys::prefix_end(&header).as_deref(), 2)?.len() == 2)
+}
