@@ -47,6 +47,9 @@ pub(crate) async fn abort(
     let location = service.metadata.locate(topic, partition)?;
     let replica = service.replicas.get(location.group)?;
     let term = serve(&location, &replica, EpochCheck::default()).await?.term;
+    let deadline = Instant::now() + CALL_TIMEOUT;
+    // An acknowledged batch may not be applied yet.
+    service.replicas.catch_up(&replica, deadline).await.ok_or_else(|| replica.not_leader())?;
     let stored = reader::producer(&*replica.tables(), location.partition, producer.id).map_err(storage)?;
     let Some(stored) = stored else { return Ok(()) };
     if producer.epoch < stored.epoch {
@@ -61,7 +64,6 @@ pub(crate) async fn abort(
         row.marker().map_or(row.producer, |marker| marker.producer).id == producer.id
             && row.participants.contains(&participant)
     };
-    let deadline = Instant::now() + CALL_TIMEOUT;
     for shard in service.shards.values().filter(|shard| !shard.replica.id().is_system()) {
         service.replicas.catch_up(&shard.replica, deadline).await.ok_or(BrokerError::CoordinatorNotAvailable)?;
         if let Some((id, row)) = rows(shard).await?.into_iter().find(|(_, row)| is_wanted(row)) {

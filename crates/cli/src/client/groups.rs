@@ -170,7 +170,7 @@ impl Client {
         self.with_retries(async || {
             let response = self.at_coordinator(group, CONSUMER_GROUP_DESCRIBE, self.attempt(), request).await?;
             let Some(described) = response.groups.into_iter().next() else {
-                return Err(ClientError::refused(group_label(group), ResponseError::GroupIdNotFound, None));
+                return Err(ClientError::rejected(group_label(group), ResponseError::GroupIdNotFound, None));
             };
             self.check_coordinator_error(group, described.error_code)?;
             let member = |member: Member| {

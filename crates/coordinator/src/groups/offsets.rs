@@ -79,6 +79,17 @@ impl Group {
     }
 }
 
+impl OffsetCommitRequest {
+    fn names_no_member(&self) -> bool {
+        self.generation < 0 && self.member_id.is_none() && self.instance_id.is_none()
+    }
+}
+
+/// Only a transaction may commit to a group with members without naming one. Producers before KIP-447 cannot name one.
+fn check_without_member(request: &OffsetCommitRequest) -> Result<(), GroupError> {
+    request.transaction.map(drop).ok_or(GroupError::UnknownMemberId)
+}
+
 impl ClassicGroup {
     /// The subscriptions of non-consumer members are unknown, so their offsets cannot be deleted.
     fn check_delete_offsets(&self) -> Result<(), GroupError> {
@@ -98,9 +109,8 @@ impl ClassicGroup {
         if request.generation < 0 && self.phase == Phase::Empty {
             return Ok(());
         }
-        if request.generation < 0 && request.member_id.is_none() && request.instance_id.is_none() {
-            // A producer without the consumer's group metadata cannot name a member (before KIP-447).
-            return if request.transaction.is_some() { Ok(()) } else { Err(GroupError::UnknownMemberId) };
+        if request.names_no_member() {
+            return check_without_member(request);
         }
         let member = request.member_id.clone().unwrap_or_default();
         self.check_member(&member, request.instance_id.as_ref())?;
@@ -123,6 +133,9 @@ impl ConsumerGroup {
         // A consumer without group management, or an administrator, may commit to a group that has no members.
         if request.generation < 0 && self.members().len() == 0 {
             return Ok(());
+        }
+        if request.names_no_member() {
+            return check_without_member(request);
         }
         let member = request.member_id.as_ref().and_then(|id| self.member(id)).ok_or(GroupError::UnknownMemberId)?;
         if member.classic.is_some() {
