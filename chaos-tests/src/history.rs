@@ -10,8 +10,10 @@ use duolog_types::fnv1a;
 use serde::{Deserialize, Serialize};
 
 pub mod messages;
+pub mod transactions;
 
 use messages::{MessageEvent, MessageTopic};
+use transactions::TransactionEvent;
 
 /// A complete run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -337,6 +339,8 @@ pub enum Event {
 
     /// An event of a RocketMQ client. The JSON object has a `message` field next to `kind`.
     Message(MessageEvent),
+    /// An event of a Kafka transaction. The JSON object has a `step` field next to `kind`.
+    Transaction(TransactionEvent),
 }
 
 impl History {

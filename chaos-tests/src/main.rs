@@ -62,6 +62,9 @@ struct Options {
     /// Run without RocketMQ clients.
     #[arg(long)]
     no_messages: bool,
+    /// Run without Kafka transactions.
+    #[arg(long)]
+    no_transactions: bool,
     /// Select the modes with Kafka's topic configs instead of `duolog.*`.
     #[arg(long)]
     kafka_config_names: bool,
@@ -145,6 +148,7 @@ fn run_new(options: &Options) -> Result<Outcome> {
         node_count: options.nodes,
         with_groups: !options.no_groups,
         with_messages: !options.no_messages,
+        with_transactions: !options.no_transactions,
         config_names: config_names(options),
         modes: options.mode.clone(),
         records_per_second: options.rate,

@@ -10,6 +10,7 @@ pub mod html;
 mod messages;
 
 use crate::check::messages::MessageCounts;
+use crate::check::transactions::TransactionCounts;
 use crate::check::{Findings, TopicCounts, Verdict, Violation};
 use crate::history::{History, Sync};
 use messages::besides;
@@ -46,6 +47,7 @@ struct Summary<'a> {
     modes: BTreeMap<String, &'a TopicCounts>,
     /// By topic.
     messages: BTreeMap<&'a str, &'a MessageCounts>,
+    kafka_transactions: &'a TransactionCounts,
     error_lines: usize,
     notes: &'a [String],
     kept: Option<&'a Path>,
@@ -75,6 +77,7 @@ pub fn json(history: &History, findings: &Findings, remarks: &ReportNotes) -> St
         duration_ms: history.run.load_end_ms - history.run.load_begin_ms,
         modes: history.topics.iter().zip(&findings.topics).map(|(topic, counts)| (topic.mode(), counts)).collect(),
         messages: history.message_topics.iter().map(|topic| topic.name.as_str()).zip(&findings.messages).collect(),
+        kafka_transactions: &findings.transactions,
         error_lines: remarks.error_lines.len(),
         notes: &remarks.notes,
         kept: remarks.kept.as_deref(),
@@ -111,6 +114,9 @@ pub fn table(history: &History, findings: &Findings, remarks: &ReportNotes) -> S
         );
     }
     text += &messages::table(history, &findings.messages);
+    if let Some(counts) = transactions(findings) {
+        let _ = writeln!(text, "\nKafka transactions: {counts}");
+    }
     let _ = writeln!(text, "\nlongest time without an acknowledgement: {} ms", longest_no_ack_ms(findings));
     for note in &remarks.notes {
         let _ = writeln!(text, "note: {note}");
@@ -142,6 +148,17 @@ pub fn table(history: &History, findings: &Findings, remarks: &ReportNotes) -> S
         }
     );
     text
+}
+
+/// `None` for a run without Kafka transactions.
+fn transactions(findings: &Findings) -> Option<String> {
+    let TransactionCounts { began, committed, aborted, unknown, fenced, read } = findings.transactions;
+    (began > 0).then(|| {
+        format!(
+            "{began} began, {committed} committed, {aborted} aborted, {unknown} with unknown outcome, \
+             {fenced} of fenced producers; committed readers got {read} records"
+        )
+    })
 }
 
 fn violations_of(findings: &Findings, topic: usize) -> usize {

@@ -17,6 +17,7 @@ use crate::recorder::{Recorder, wait_until};
 use crate::report::ReportNotes;
 use crate::workload::messages::{self, Messages};
 use crate::workload::topics::ConfigNames;
+use crate::workload::transactions::Transactions;
 use crate::workload::{Shared, Threads, final_read, group, probe, producer, tail, topics};
 
 /// The first startup includes the elections of all groups, on a busy machine.
@@ -45,6 +46,8 @@ pub struct Settings {
     pub with_groups: bool,
     /// Whether to run RocketMQ clients.
     pub with_messages: bool,
+    /// Whether to run Kafka transactions.
+    pub with_transactions: bool,
     pub config_names: ConfigNames,
     /// Modes to test, as `sync-async`; empty: all.
     pub modes: Vec<String>,
@@ -89,6 +92,8 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     let observers = start_observers(&shared, &leaders);
     let producers = start_producers(&shared, settings.records_per_second);
     let messages = settings.with_messages.then(|| Messages::start(&shared, cluster.rocketmq_ports())).transpose()?;
+    let transactions =
+        settings.with_transactions.then(|| Transactions::start(&shared, settings.config_names)).transpose()?;
     let load_begin_ms = shared.recorder.now_ms();
     let mut context = FaultContext::new(&shared, &leaders, &mut cluster, settings.seed, progress, on_fault);
     faults::run(&mut context, &settings.faults, settings.duration)?;
@@ -97,9 +102,11 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     progress("faults ended; waiting for recovery");
     messages.iter().for_each(Messages::end_load);
     let recovered = recover(&shared, &mut cluster, producers, messages);
+    let finished = transactions.map_or(Ok(()), Transactions::finish);
     readers.join()?;
     observers.join()?;
     recovered?;
+    finished?;
 
     progress("reading everything back");
     let mut remarks = ReportNotes::default();

@@ -19,6 +19,7 @@ pub mod order;
 pub mod processes;
 pub mod read_order;
 pub mod stable_reads;
+pub mod transactions;
 mod view;
 
 pub use view::View;
@@ -29,6 +30,7 @@ use serde::Serialize;
 
 use crate::history::{History, PartitionKey};
 use messages::MessageCounts;
+use transactions::TransactionCounts;
 
 /// A violated guarantee.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -65,6 +67,8 @@ pub struct Findings {
     pub topics: Vec<TopicCounts>,
     /// Indexed like [`History::message_topics`].
     pub messages: Vec<MessageCounts>,
+    /// All zero in a run without Kafka transactions.
+    pub transactions: TransactionCounts,
     pub kills: u64,
     pub pauses: u64,
     /// Rounds by [`Fault::as_str`](crate::history::Fault::as_str).
@@ -120,5 +124,6 @@ pub fn check(history: &History) -> Findings {
     processes::check(&view, &mut findings);
     enough::check(&view, &mut findings);
     messages::check(history, &mut findings);
+    transactions::check(history, &mut findings);
     findings
 }

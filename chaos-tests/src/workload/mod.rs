@@ -1,5 +1,5 @@
 //! The clients of a run. Each Kafka topic has two idempotent producers, a tail reader and optionally a group of two
-//! members. The RocketMQ clients are in [`messages`].
+//! members. The RocketMQ clients are in [`messages`], and the transactional Kafka clients in [`transactions`].
 //!
 //! Each Kafka client is a thread that runs until stopped and writes its events to the recorder.
 
@@ -11,6 +11,7 @@ pub mod probe;
 pub mod producer;
 pub mod tail;
 pub mod topics;
+pub mod transactions;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_broker::api::{
-    Acks, BrokerApi, EpochCheck, EpochEnd, Fetch, FetchPartition, GroupError, ItemResult, NewTopic, ProducePartition,
-    Produced, TopicRef,
+    Acks, BrokerApi, EpochCheck, EpochEnd, Fetch, FetchPartition, Fetched, GroupError, ItemResult, NewTopic,
+    ProducePartition, Produced, TopicRef,
 };
 use duolog_broker::{Broker, BrokerError};
 use duolog_chaos::history::messages::{Kind, MessageTopic};
 use duolog_chaos::history::{PartitionKey, Topic, Value};
 use duolog_record::{Record, RecordBatch};
-use duolog_types::{LeaderEpoch, Offset};
+use duolog_types::{IsolationLevel, LeaderEpoch, Offset};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::node::{MembershipStatus, SimNode};
@@ -29,6 +29,8 @@ pub struct SimCluster {
     pub nodes: Arc<Vec<Arc<SimNode>>>,
     pub topics: Arc<Vec<Topic>>,
     pub message_topics: Arc<Vec<MessageTopic>>,
+    /// The topics of Kafka transactions. Empty in a seed without them.
+    pub transaction_topics: Arc<Vec<Topic>>,
 }
 
 /// The reason why an attempt failed.
@@ -135,28 +137,41 @@ impl SimCluster {
         self.fetch(node, topic, partition, (from, None)).await
     }
 
-    async fn fetch(
+    /// One fetch of a partition, if this node leads it.
+    pub async fn fetch_batches(
         &self,
         node: usize,
         topic: &str,
         partition: i32,
         (from, last_fetched_epoch): (i64, Option<LeaderEpoch>),
-    ) -> Result<Read, Failure> {
+        isolation: IsolationLevel,
+    ) -> Result<Fetched, Failure> {
         let topic = TopicRef::Name(topic.to_owned());
-        let fetched = self
-            .attempt(node, move |broker| async move {
-                let partition = FetchPartition {
-                    topic,
-                    partition,
-                    fetch_offset: Offset(from),
-                    bytes_max: 1 << 20,
-                    epoch: EpochCheck::default(),
-                    last_fetched_epoch,
-                };
-                let fetch = Fetch { partitions: vec![partition], bytes_min: 1, bytes_max: 1 << 20, wait_ms_max: 200 };
-                broker.fetch(fetch).await.remove(0)
-            })
-            .await?;
+        self.attempt(node, move |broker| async move {
+            let partition = FetchPartition {
+                topic,
+                partition,
+                fetch_offset: Offset(from),
+                bytes_max: 1 << 20,
+                epoch: EpochCheck::default(),
+                last_fetched_epoch,
+            };
+            let fetch =
+                Fetch { partitions: vec![partition], bytes_min: 1, bytes_max: 1 << 20, wait_ms_max: 200, isolation };
+            broker.fetch(fetch).await.remove(0)
+        })
+        .await
+    }
+
+    async fn fetch(
+        &self,
+        node: usize,
+        topic: &str,
+        partition: i32,
+        (from, epoch): (i64, Option<LeaderEpoch>),
+    ) -> Result<Read, Failure> {
+        let fetched =
+            self.fetch_batches(node, topic, partition, (from, epoch), IsolationLevel::ReadUncommitted).await?;
         let mut records = Vec::new();
         for bytes in fetched.records {
             let batch = RecordBatch::parse(bytes).expect("a batch that was stored");
@@ -174,8 +189,11 @@ impl SimCluster {
 
     /// Creates the topics, trying one node after another.
     pub async fn create_topics(&self) {
-        let of_modes =
-            self.topics.iter().map(|topic| new_topic(&topic.name, topic.partition_count, topic.mode(), None));
+        let of_modes = self
+            .topics
+            .iter()
+            .chain(self.transaction_topics.iter())
+            .map(|topic| new_topic(&topic.name, topic.partition_count, topic.mode(), None));
         let of_messages = self.message_topics.iter().map(|topic| {
             let mode = format!("{}/{}", topic.replication.as_str(), topic.flush.as_str());
             new_topic(&topic.name, topic.partition_count, mode, Some(message_type(topic.kind)))

@@ -37,6 +37,12 @@ pub enum InjectedBug {
     ForgottenDecision,
     /// The consume queue marks some tagged batches as untagged.
     LostTags,
+    /// A new transaction coordinator does not repeat the markers of prepared transactions.
+    ForgottenMarkers,
+    /// Transactional batches are acknowledged with their topic's durability.
+    AsyncTransactions,
+    /// A new leader's last stable offset ignores the transactions that are already open.
+    ForgottenTransactions,
 }
 
 impl InjectedBug {
@@ -50,6 +56,9 @@ impl InjectedBug {
             leases: bug == Some(Self::EarlyLease),
             changes: bug == Some(Self::EarlyChange),
             assignments: bug == Some(Self::EarlyAssignment),
+            markers: bug == Some(Self::ForgottenMarkers),
+            transaction_durability: bug == Some(Self::AsyncTransactions),
+            open_transactions: bug == Some(Self::ForgottenTransactions),
         }
     }
 }

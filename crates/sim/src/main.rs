@@ -221,7 +221,7 @@ fn counted(text: &str) -> impl Iterator<Item = (&str, u64)> {
 
 /// Activity counts, which reveal a run that exercised nothing.
 fn counts(outcome: &Outcome) -> Vec<(&'static str, u64)> {
-    let Findings { topics, messages: of_messages, kills, .. } = &outcome.findings;
+    let Findings { topics, messages: of_messages, transactions, kills, .. } = &outcome.findings;
     let of = |count: fn(&MessageCounts) -> u64| of_messages.iter().map(count).sum::<u64>();
     let events = |is_wanted: fn(&Event) -> bool| outcome.history.events.iter().filter(|event| is_wanted(event)).count();
     let faults = outcome.faults.iter().map(|(what, count)| (*what, *count));
@@ -250,6 +250,12 @@ fn counts(outcome: &Outcome) -> Vec<(&'static str, u64)> {
         ("recalls", of(|counts| counts.recalled)),
         ("late recalls", of(|counts| counts.recalled_late)),
         ("dead letters", of(|counts| counts.dead_letters)),
+        ("Kafka transactions begun", transactions.began),
+        ("Kafka transactions committed", transactions.committed),
+        ("Kafka transactions aborted", transactions.aborted),
+        ("Kafka transactions with unknown outcome", transactions.unknown),
+        ("Kafka transactions of fenced producers", transactions.fenced),
+        ("records read committed", transactions.read),
     ];
     counts.extend(faults);
     counts

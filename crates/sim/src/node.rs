@@ -238,7 +238,7 @@ impl SimNode {
     /// Runs the process until a fatal error. A crash drops it.
     pub async fn run(self: Arc<Self>) {
         interpose::enter(self.id);
-        let (settings, store) = (settings(), self.storage().store);
+        let (settings, store) = (settings(self.profile), self.storage().store);
         let applied = self.applied_from_log();
         let reason = match Broker::join_here(settings, self.options(), store, self.hooks()).await {
             Ok(broker) => {
@@ -499,17 +499,19 @@ impl SimNode {
     }
 }
 
-fn settings() -> Settings {
+fn settings(profile: LoadProfile) -> Settings {
+    let expires_early = profile != LoadProfile::Busy;
     Settings {
         num_partitions: 1,
         auto_create_topics: false,
         retention_check_interval_ms: 1_000,
         offsets_retention_ms: 604_800_000,
         offsets_retention_check_interval_ms: 600_000,
-        producer_id_expiration_ms: 86_400_000,
-        // Longer than a client needs to find the leader. The records have no timestamps, so only activity keeps a producer id.
+        // Longer than a late request is under way, plus the clock errors of two nodes.
+        producer_id_expiration_ms: if expires_early { 12_000 } else { 86_400_000 },
         transaction_max_timeout_ms: 900_000,
-        transactional_id_expiration_ms: 604_800_000,
+        transactional_id_expiration_ms: if expires_early { 300 } else { 604_800_000 },
+        // Longer than a client needs to find the leader. The records have no timestamps, so only activity keeps a producer id.
         producer_id_expiration_check_interval_ms: 10_000,
         consumer_offset_interval_ms: 2_000,
         renew_max_ms: 10_800_000,

@@ -91,8 +91,13 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
     }
     let theme = Theme::choose(&mut random);
     let (topics, message_topics) = (theme.topics(), workload::message_topics(theme, &mut random));
-    let cluster =
-        SimCluster { nodes: Arc::new(nodes), topics: Arc::new(topics), message_topics: Arc::new(message_topics) };
+    let transaction_topics = Arc::new(workload::transaction_topics(theme, &mut random));
+    let cluster = SimCluster {
+        nodes: Arc::new(nodes),
+        topics: Arc::new(topics),
+        message_topics: Arc::new(message_topics),
+        transaction_topics,
+    };
     let clients = Clients::new(cluster.clone(), recorder.clone(), skew.max, theme, plan.profile);
     let mut world = World {
         theme,

@@ -6,7 +6,7 @@ mod series;
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use super::{ReportNotes, besides, describe, guarantee, shown, violations_of};
+use super::{ReportNotes, besides, describe, guarantee, shown, transactions, violations_of};
 use crate::check::{Findings, Verdict};
 use crate::history::{Event, History};
 use plot::Scale;
@@ -35,6 +35,9 @@ pub fn page(history: &History, findings: &Findings, remarks: &ReportNotes) -> St
     html += &head(history, findings);
     html += &modes(history, findings);
     html += &messages(history, findings);
+    if let Some(counts) = transactions(findings) {
+        let _ = writeln!(html, "<h2>Kafka transactions</h2>\n<p>{counts}.</p>");
+    }
     html += &legend(&timeline);
     section(&mut html, "Acknowledged per second", &plot::throughput(&timeline, &scale));
     section(

@@ -206,6 +206,7 @@ impl Replica {
         }
         let mut log = LeaderLog::new(term);
         match reader::all_open_transactions(&*self.tables()) {
+            Ok(_) if self.group.get().is_some_and(|group| group.injected_bugs().open_transactions()) => {}
             Ok(open) => log.transactions = OpenTransactions::new(open),
             Err(error) => return self.fail(format!("the state of broker group {} cannot be read: {error}", self.id)),
         }

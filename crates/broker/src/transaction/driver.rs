@@ -83,6 +83,10 @@ impl<'a> Driver<'a> {
     async fn lead(mut self, queue: &mut mpsc::Receiver<QueuedUpdate>) -> Result<(), StateError> {
         let tables = self.shard.replica.tables();
         for (id, row) in disk_read::cold(|| reader::transactions(&*tables)).await? {
+            if let Some(marker) = row.marker().filter(|_| self.shard.replica.group().injected_bugs().markers()) {
+                self.shard.set_written(marker);
+                self.active.insert(id.clone(), row.clone());
+            }
             self.track(id, Some(row));
         }
         drop(tables);

@@ -41,4 +41,10 @@ injected_bugs! {
     changes,
     /// Member epochs and assignments of KIP-848 groups are sent when they are proposed.
     assignments,
+    /// A new transaction coordinator does not repeat the markers of prepared transactions.
+    markers,
+    /// Transactional batches are acknowledged with their topic's durability.
+    transaction_durability,
+    /// A new leader's last stable offset ignores the transactions that are already open.
+    open_transactions,
 }

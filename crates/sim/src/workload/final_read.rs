@@ -7,7 +7,7 @@ use duolog_broker::BrokerError;
 use duolog_chaos::history::{Event, PartitionKey, Value};
 use tokio::time::{Instant, sleep};
 
-use super::{Clients, Phase, RECOVERY, batch, groups, messages, replicas};
+use super::{Clients, Phase, RECOVERY, batch, groups, messages, replicas, transactions};
 use crate::cluster::{Failure, PAUSE, Read, SimCluster};
 use crate::node::MembershipStatus;
 
@@ -23,6 +23,7 @@ pub async fn final_read(clients: &Clients) {
     }
     messages::drain(clients).await;
     groups::drain(clients).await;
+    transactions::drain(clients).await;
     clients.phase.set(Phase::Over);
     messages::read_back(clients).await;
     groups::query_all(clients).await;

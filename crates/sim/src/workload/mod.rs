@@ -17,6 +17,7 @@ mod messages;
 mod producers;
 mod replicas;
 mod short_lived;
+mod transactions;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,6 +42,7 @@ use deletions::Deleted;
 
 pub use final_read::final_read;
 pub use messages::topics as message_topics;
+pub use transactions::topics as transaction_topics;
 
 /// The time limit for the cluster to recover.
 pub const RECOVERY: Duration = Duration::from_secs(60);
@@ -71,6 +73,8 @@ pub struct Clients {
     ledger: Rc<Ledger>,
     /// The number of running message producers.
     producers: Rc<Cell<usize>>,
+    /// Whether the clients of Kafka transactions are running.
+    is_transacting: Rc<Cell<bool>>,
     next_number: Rc<Cell<u64>>,
     /// Violations that clients observed and that no history checker covers.
     broken: Rc<RefCell<Vec<String>>>,
@@ -98,6 +102,7 @@ impl Clients {
             producer_ids: Rc::default(),
             ledger: Rc::new(Ledger::new()),
             producers: Rc::default(),
+            is_transacting: Rc::default(),
             next_number: Rc::default(),
             broken: Rc::default(),
             skew,
@@ -151,6 +156,7 @@ pub async fn run(clients: Clients, mut random: Random) -> turmoil::Result {
         tasks.push(spawn_local(configs::change(clients.clone(), random.fork())));
     }
     tasks.extend(consumer_protocol::spawn(&clients, &mut random));
+    tasks.push(spawn_local(transactions::run(clients.clone(), random.fork())));
     for task in tasks {
         task.await?;
     }

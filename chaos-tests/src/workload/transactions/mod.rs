@@ -1,0 +1,86 @@
+//! Kafka transactions with librdkafka, which uses transaction version 1. [`crate::history::transactions`] describes the
+//! workload.
+
+mod readers;
+mod worker;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Result;
+use rdkafka::producer::{BaseRecord, DefaultProducerContext, ThreadedProducer};
+
+use super::topics::{self, ConfigNames};
+use super::{Shared, Stop, Threads};
+use crate::client;
+use crate::history::transactions::TransactionEvent;
+use crate::history::{Event, Sync, Topic};
+
+const INPUT_TOPIC: &str = "chaos-input";
+const WORKERS: u32 = 3;
+/// The interval between the input records of a worker.
+const INPUT_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The running clients.
+pub struct Transactions {
+    shared: Arc<Shared>,
+    workers: Threads,
+    /// The input producer and the readers.
+    others: Threads,
+}
+
+impl Transactions {
+    /// Creates the input topic and one account topic per mode, and starts the clients.
+    pub fn start(shared: &Arc<Shared>, names: ConfigNames) -> Result<Self> {
+        let input = Topic {
+            name: INPUT_TOPIC.to_owned(),
+            replication: Sync::Sync,
+            flush: Sync::Sync,
+            partition_count: WORKERS as i32,
+            has_group: true,
+        };
+        let accounts =
+            (0..).zip(&shared.topics).map(|(topic, of)| Topic { name: account_topic(shared, topic), ..of.clone() });
+        topics::create(&shared.bootstrap, &accounts.chain([input]).collect::<Vec<_>>(), names, &[])?;
+        let (mut workers, mut others) = (Threads::default(), Threads::default());
+        for worker in 0..WORKERS {
+            let shared = Arc::clone(shared);
+            workers.spawn(format!("transaction worker {worker}"), move |stop| worker::run(&shared, worker, stop));
+        }
+        let [of_input, of_reader, of_observer] = [shared; 3].map(Arc::clone);
+        others.spawn("input producer".into(), move |stop| produce_input(&of_input, stop));
+        others.spawn("committed reader".into(), move |stop| readers::follow(&of_reader, stop));
+        others.spawn("stable offset observer".into(), move |stop| readers::observe(&of_observer, stop));
+        Ok(Self { shared: Arc::clone(shared), workers, others })
+    }
+
+    /// Stops the clients and performs the final read. Call it after the faults.
+    pub fn finish(self) -> Result<()> {
+        let workers = self.workers.join();
+        self.others.join()?;
+        workers?;
+        readers::read_back(&self.shared)?;
+        (0..WORKERS).try_for_each(|worker| worker::record_final_offset(&self.shared, worker))
+    }
+}
+
+/// Workers identify an input by its offset, so a failed send does no harm.
+fn produce_input(shared: &Shared, stop: &Stop) -> Result<()> {
+    let producer: ThreadedProducer<DefaultProducerContext> = client::producer(&shared.bootstrap).create()?;
+    while !stop.is_wanted() {
+        for partition in 0..WORKERS as i32 {
+            let _ = producer.send(BaseRecord::<(), _>::to(INPUT_TOPIC).partition(partition).payload("transfer"));
+        }
+        std::thread::sleep(INPUT_INTERVAL);
+    }
+    Ok(())
+}
+
+/// The account topic with the mode of one of the run's topics.
+fn account_topic(shared: &Shared, topic: u16) -> String {
+    format!("accounts-{}", shared.name(topic))
+}
+
+fn record(shared: &Shared, event: TransactionEvent) {
+    shared.recorder.record(Event::Transaction(event));
+}
