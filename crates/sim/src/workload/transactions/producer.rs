@@ -69,7 +69,7 @@ impl Session {
         TransactionalId(format!("worker-{}", self.worker))
     }
 
-    /// Its name differs from the transactional id, so the two coordinators are often in different broker groups.
+    /// The numbers 0, 3 and 7 make some groups hash to the broker group of their transactional id, and some not.
     pub fn group(&self) -> GroupId {
         GroupId(format!("input-group-{}", self.worker * 7 / 2))
     }
