@@ -110,7 +110,15 @@ fn commit_of(offset: i64) -> OffsetCommits {
         leader_epoch: None,
         metadata: String::new(),
     }];
-    OffsetCommits { group: group(), member_id: None, instance_id: None, generation: -1, retention_ms: None, supports_member_epochs: true, partitions }
+    OffsetCommits {
+        group: group(),
+        member_id: None,
+        instance_id: None,
+        generation: -1,
+        retention_ms: None,
+        supports_member_epochs: true,
+        partitions,
+    }
 }
 
 /// The committed offset, and whether it is unstable.

@@ -25,7 +25,7 @@ const TRANSACTION_VERSION: StrBytes = StrBytes::from_static_str("transaction.ver
 const TRANSACTION_LEVEL: i16 = 2;
 /// Name, lowest supported level, and finalized level of each feature.
 const FEATURES: [(StrBytes, i16, i16); 3] = [
- (StrBytes::from_static_str("group.version"), 1, 1),
+    (StrBytes::from_static_str("group.version"), 1, 1),
     (METADATA_VERSION, METADATA_LEVEL_MIN, METADATA_LEVEL),
     (TRANSACTION_VERSION, TRANSACTION_LEVEL, TRANSACTION_LEVEL),
 ];

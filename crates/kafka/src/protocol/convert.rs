@@ -9,8 +9,8 @@ use duolog_broker::api::{
     TransactionalProducer,
 };
 use duolog_types::{
-    IsolationLevel, LeaderEpoch, NodeId, ProducerEpoch, ProducerId, ProducerIdentity, TopicId, TopicPartition, TransactionVersion,
-    TransactionalId, limits,
+    IsolationLevel, LeaderEpoch, NodeId, ProducerEpoch, ProducerId, ProducerIdentity, TopicId, TopicPartition,
+    TransactionVersion, TransactionalId, limits,
 };
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{self, BrokerId, TopicName};

@@ -5,5 +5,5 @@ mod apply;
 mod expiry;
 mod overlay;
 mod retention;
-mod transactions;
 mod transaction_pause;
+mod transactions;

@@ -62,7 +62,7 @@ impl Handler for TxnOffsetCommitRequest {
             })
         });
         let commits = OffsetCommits {
- supports_member_epochs: true,
+            supports_member_epochs: true,
             group: server.member_group(&request.group_id, context),
             member_id: member_id(&request.member_id),
             instance_id: instance_id(request.group_instance_id.as_ref()),
