@@ -66,7 +66,8 @@ class Group:
         }
 
     def heartbeat(self, member, case, fields):
-        response = self.session.write(HEARTBEAT, self.random.randint(0, 1), case, **fields)
+        exchange = self.session.exchange(HEARTBEAT, self.random.randint(0, 1), case, **fields)
+        response = self.session.check(exchange, is_write=True, keep=with_sorted_partitions)
         member.epoch = response["member_epoch"]
         if response["assignment"] is not None:
             member.assigned = sorted(index for topic in response["assignment"]["topic_partitions"] for index in topic["partitions"])
@@ -109,7 +110,8 @@ class Group:
 
     def describe(self, case):
         version, operations = self.random.randint(0, 1), self.random.random() < 0.5
-        self.session.read("ConsumerGroupDescribe", version, case, group_ids=[self.id], include_authorized_operations=operations)
+        self.session.read("ConsumerGroupDescribe", version, case, keep=with_sorted_partitions, group_ids=[self.id],
+                          include_authorized_operations=operations)
 
     def probe(self):
         session, member = self.session, self.random.choice(self.members)
@@ -152,3 +154,12 @@ class Group:
         cases += [("instance id in use", joining | {"instance_id": member.instance_id})] * 3 * (member.instance_id is not None)
         case, fields = self.random.choice(cases)
         self.session.write(HEARTBEAT, 1, case, **fields)
+
+
+def with_sorted_partitions(value):
+    """An assignment is a set, which Kafka lists in hash order."""
+    if isinstance(value, list):
+        return [with_sorted_partitions(item) for item in value]
+    if isinstance(value, dict):
+        return {name: sorted(item) if name == "partitions" else with_sorted_partitions(item) for name, item in value.items()}
+    return value

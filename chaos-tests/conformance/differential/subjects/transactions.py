@@ -87,13 +87,13 @@ class Scenario:
         self.await_description(producer, "the start of the coordinator", lambda item: item["error_code"] == TRANSACTIONAL_ID_NOT_FOUND)
         self.session.read("FindCoordinator", self.random.randint(1, 6), "transactional id", coordinator_keys=[producer.name], **request)
 
-    def identity(self, producer, is_valid=False):
+    def identity(self, producer, is_valid=False, with_future_epoch=True):
         """Returns a case, and the transactional id, producer id and epoch to send."""
         valid = {"transactional_id": producer.name, "producer_id": producer.id, "producer_epoch": producer.epoch}
         case, wrong = ("valid", {}) if is_valid or self.random.random() < 0.75 else self.random.choice([
             *[("previous epoch", {"producer_epoch": producer.epoch - 1})] * 3 * (producer.epoch > 0),
             *[("old epoch", {"producer_epoch": 0})] * (producer.epoch > 1),
-            ("future epoch", {"producer_epoch": producer.epoch + 5}),
+            *[("future epoch", {"producer_epoch": producer.epoch + 5})] * with_future_epoch,
             ("wrong producer id", {"producer_id": UNKNOWN_PRODUCER}),
             ("unknown transactional id", {"transactional_id": producer.name + "-unknown"}),
         ])
@@ -107,10 +107,12 @@ class Scenario:
 
     def init(self, producer, is_valid=False):
         known = {"producer_id": producer.id, "producer_epoch": producer.epoch}
+        # Kafka aborts an ongoing transaction before it rejects a wrong epoch. Duolog only rejects it.
+        is_idle = producer.state != "Ongoing"
         case, fields = ("without an id", {}) if is_valid else self.random.choice([
             *[("without an id", {}), ("own id and epoch", known)] * 3,
-            *[("previous epoch", known | {"producer_epoch": producer.epoch - 1})] * (producer.epoch > 0),
-            ("future epoch", known | {"producer_epoch": producer.epoch + 5}),
+            *[("previous epoch", known | {"producer_epoch": producer.epoch - 1})] * (producer.epoch > 0 and is_idle),
+            *[("future epoch", known | {"producer_epoch": producer.epoch + 5})] * is_idle,
             ("wrong producer id", known | {"producer_id": UNKNOWN_PRODUCER}),
             ("shorter time-out", {"transaction_timeout_ms": 600_000}),
             ("time-out out of range", {"transaction_timeout_ms": self.random.choice([-1, 0, TIMEOUT_MAX_MS + 1])}),
@@ -147,7 +149,8 @@ class Scenario:
         if self.adds_first(producer):
             self.add_partitions(producer, partition)
             self.settle(producer)
-        case, identity = self.identity(producer)
+        # After Kafka has rejected a batch of a future epoch, it rejects the producer's next valid batch as out of order.
+        case, identity = self.identity(producer, with_future_epoch=False)
         last, name = producer.last.get(partition.index), identity.pop("transactional_id")
         continues = last is not None and last.producer_epoch == identity["producer_epoch"]
         sequence = last.base_sequence + len(last.records) if continues else 0

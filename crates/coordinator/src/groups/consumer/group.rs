@@ -200,6 +200,10 @@ impl ConsumerGroup {
         if !ids.is_empty() {
             self.advance_epoch();
         }
+        // The target of an empty group needs no assignor.
+        if self.members().len() == 0 {
+            self.header.assignment_epoch = self.header.epoch;
+        }
     }
 
     /// Removes the members whose session or rebalance timeout has passed.

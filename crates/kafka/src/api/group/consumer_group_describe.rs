@@ -80,6 +80,8 @@ fn described<B: BrokerApi>(server: &ServerState<B>, group: ConsumerGroupDescript
         Assignment::default().with_topic_partitions(topics.collect())
     };
     let members = group.members.into_iter().map(|member| {
+        // Kafka 4.4.0 lists the partitions that the member has yet to revoke, too.
+        let owned: BTreeMap<_, _> = member.assigned.into_iter().chain(member.revoking).collect();
         Member::default()
             .with_member_id(string(member.id.0))
             .with_instance_id(member.instance_id.map(|instance| string(instance.0)))
@@ -89,7 +91,7 @@ fn described<B: BrokerApi>(server: &ServerState<B>, group: ConsumerGroupDescript
             .with_client_host(string(member.client_host))
             .with_subscribed_topic_names(member.topics.into_iter().map(topic_name).collect())
             .with_subscribed_topic_regex(Some(string(member.regex.unwrap_or_default())))
-            .with_assignment(assignment(member.assigned.into_keys().collect()))
+            .with_assignment(assignment(owned.into_keys().collect()))
             .with_target_assignment(assignment(member.target.into_iter().collect()))
             .with_member_type(if member.classic.is_some() { MEMBER_TYPE_CLASSIC } else { MEMBER_TYPE_CONSUMER })
     });
