@@ -137,6 +137,11 @@ def abortable_code(difference):
     return codes(difference, difference.api) == ((48, 120) if difference.version >= first_version else (120, 48))
 
 
+def unknown_transactional_id(difference):
+    found = codes(difference, "TxnOffsetCommit")
+    return difference.case.startswith("unknown transactional id") and found == (0, 49)
+
+
 RULES = {
     "leader-epoch": leader_epoch,
     "compaction": compaction,
@@ -156,6 +161,7 @@ RULES = {
     "broker-flags": broker_flags,
     "unused-group": unused_group,
     "abortable-code": abortable_code,
+    "unknown-transactional-id": unknown_transactional_id,
 }
 
 

@@ -118,11 +118,14 @@ def survive_faults(command, test):
 
 def migrate(test):
     """Restarts the three members of a classic group one by one with the protocol of KIP-848."""
-    pipeline = test.pipeline
+    pipeline, described = test.pipeline, []
 
     def await_group(kind, when):
         def is_of_kind():
             group = pipeline.admin.describe_consumer_groups([pipeline.group], request_timeout=10)[pipeline.group].result()
+            if (seen := f"a {group.type.name} group of {len(group.members)} members") not in described[-1:]:
+                described.append(seen)
+                test.log(seen)
             return group.type == kind and len(group.members) == len(members)
 
         pipeline.wait_until(f"a {kind.name} group of all members {when}", is_of_kind)

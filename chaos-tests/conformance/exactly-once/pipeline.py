@@ -5,12 +5,14 @@ import uuid
 from collections import Counter
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, IsolationLevel, KafkaError, KafkaException, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic, OffsetSpec, ResourceType
 
 PARTITIONS = 6
 FEED_INTERVAL_S = 0.2
-# Only a stall takes this long. A killed member of a KIP-848 group keeps its partitions for 45 s.
+# Only a stall takes this long.
 WAIT_LIMIT_S = 120
+# For KIP-848 members. Every new coordinator restarts the sessions, so the default of 45 s would never pass between two node kills.
+GROUP_CONFIGS = {"consumer.session.timeout.ms": "6000", "consumer.heartbeat.interval.ms": "1000"}
 
 
 class Failure(Exception):
@@ -52,6 +54,7 @@ class Pipeline:
     def __enter__(self):
         for topic in (self.input, self.output):
             self.wait_until(f"the creation of {topic}", lambda: self.create(topic))
+        self.wait_until("the group configs", self.configure_group)
         self.tail = self.reader("read_committed")
         self.feeder.start()
         return self
@@ -65,6 +68,12 @@ class Pipeline:
         if topic not in self.admin.list_topics(timeout=10).topics:
             self.admin.create_topics([NewTopic(topic, PARTITIONS)], request_timeout=10)[topic].result()
         return self.ends(topic, IsolationLevel.READ_UNCOMMITTED)
+
+    def configure_group(self):
+        entries = [ConfigEntry(name, value, incremental_operation=AlterConfigOpType.SET) for name, value in GROUP_CONFIGS.items()]
+        resource = ConfigResource(ResourceType.GROUP, self.group, incremental_configs=entries)
+        self.admin.incremental_alter_configs([resource], request_timeout=10)[resource].result()
+        return True
 
     def ends(self, topic, isolation):
         wanted = {TopicPartition(topic, index): OffsetSpec.latest() for index in range(PARTITIONS)}

@@ -101,7 +101,11 @@ install_exactly_once() {
 }
 run_exactly_once() {
   local java=$cache/conformance/exactly-once/java
-  if [ $target = duolog ]; then start_duolog 3 && kafka=$bootstrap; else start_kafka; fi
+  if [ $target = duolog ]; then
+    start_duolog 3 && kafka=$bootstrap
+  else
+    start_kafka group.consumer.min.session.timeout.ms=6000 group.consumer.min.heartbeat.interval.ms=1000
+  fi
   start_program "$python" "$conformance/exactly-once/driver.py" "$kafka" "$java/classes:$java/lib/*" "$cache/conformance/go/franz_loop" "$@"
   [ $target = peer ] || kill_nodes_in_turn
   await_program

@@ -133,7 +133,7 @@ impl TransactionRow {
                 Ok(self.end_v1(*producer, *outcome)?)
             }
             TransactionAction::End { producer, outcome, version: TransactionVersion::V2 } => {
-                self.end_v2(*producer, *outcome, new_id)
+                self.end_v2(*producer, *outcome, new_id, update.now)
             }
             TransactionAction::Abort(number) if *number == self.number => match self.phase {
                 TransactionPhase::Ongoing => self.prepare_with_bump(TransactionOutcome::Abort, new_id),
@@ -209,16 +209,22 @@ impl TransactionRow {
         producer: ProducerIdentity,
         outcome: TransactionOutcome,
         new_id: Option<ProducerId>,
+        now: TimestampMs,
     ) -> Result<(), Failure> {
         if self.previous == Some(producer) && self.outcome().is_some() {
             return Ok(self.check_outcome(outcome)?);
         }
         self.check_writer(producer)?;
         // A client aborts without knowing whether a write has begun a transaction. The bump fences such a write.
-        if self.phase != TransactionPhase::Ongoing && outcome == TransactionOutcome::Commit {
+        let is_empty = self.phase != TransactionPhase::Ongoing;
+        if is_empty && outcome == TransactionOutcome::Commit {
             return Err(TransactionError::InvalidState.into());
         }
-        self.prepare_with_bump(outcome, new_id)
+        self.prepare_with_bump(outcome, new_id)?;
+        if is_empty {
+            self.started = Some(now);
+        }
+        Ok(())
     }
 
     fn prepare_with_bump(&mut self, outcome: TransactionOutcome, new_id: Option<ProducerId>) -> Result<(), Failure> {

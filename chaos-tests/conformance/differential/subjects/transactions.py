@@ -22,7 +22,8 @@ VERSIONS = {
 
 @dataclass
 class Producer:
-    """`epoch` and `state` are those of Kafka's coordinator. `last` has the last stored batch by partition index."""
+    """`epoch` and `state` are those of Kafka's coordinator. `last` has the last stored batch by partition index, and `written`
+    the indexes that the open transaction has written to."""
 
     name: str
     flow: int
@@ -30,6 +31,7 @@ class Producer:
     epoch: int = 0
     state: str = "new"
     last: dict = field(default_factory=dict)
+    written: set = field(default_factory=set)
 
 
 def transact(session):
@@ -80,6 +82,8 @@ class Scenario:
     def settle(self, producer):
         found = self.await_description(producer, "the end of a transaction", lambda item: not item["transaction_state"].startswith("Prepare"))
         producer.epoch, producer.state = found["producer_epoch"], found["transaction_state"]
+        if producer.state != "Ongoing":
+            producer.written.clear()
 
     def find_coordinator(self, producer):
         request = {"key_type": TRANSACTION_KEY, "key": producer.name}
@@ -160,7 +164,8 @@ class Scenario:
 
         suffix, chosen, name = ("", batch(), name) if not case.startswith("valid") else self.random.choice([
             *[("", batch(), name)] * 12,
-            *[(", retry of the last batch", last, name)] * continues,
+            # After a retry of an earlier transaction's batch, Kafka rejects the next valid one as out of order.
+            *[(", retry of the last batch", last, name)] * (continues and partition.index in producer.written),
             (", sequence gap", batch(base_sequence=sequence + 7), name),
             (", not transactional", batch(flags=0), None),
             (", no transactional id", batch(), None),
@@ -170,6 +175,7 @@ class Scenario:
         log.produce(self.session, partition, chosen, case + suffix, self.version("Produce", producer), acks=-1, transactional_id=name)
         if partition.end > end and chosen.producer_id is producer.id:
             producer.last[partition.index] = chosen
+            producer.written.update([partition.index] * bool(chosen.flags))
 
     def commit_offset(self, producer):
         partition, item = self.random.choice(self.partitions), {"committed_offset": self.random.randrange(1000)}

@@ -14,7 +14,7 @@ use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 
 use super::{TransactionService, calls};
-use crate::api::{Acks, ItemResult, OffsetCommits, ProducePartition, Produced, TransactionalProducer};
+use crate::api::{Acks, ItemResult, OffsetCommits, PartitionOffset, ProducePartition, Produced, TransactionalProducer};
 use crate::group;
 use crate::partition::produce::{Origin, ValidBatch};
 
@@ -114,12 +114,18 @@ pub(crate) async fn commit_offsets(
     version: TransactionVersion,
     request: OffsetCommits,
 ) -> Vec<ItemResult<()>> {
+    // As in Kafka, a request without a known partition does not begin a transaction.
+    let locate = |wanted: &PartitionOffset| group::locate(&service.groups, &wanted.topic, wanted.partition).map(drop);
+    let located: Vec<_> = request.partitions.iter().map(locate).collect();
     let producer_id = producer.identity.id;
-    let joined = async {
-        let host = group::check_coordinator(&service.groups, &request.group).await?;
-        join(service, producer, version, [(host, Participant::Offsets(request.group.clone()))].into()).await
+    let joined = match group::check_coordinator(&service.groups, &request.group).await {
+        Ok(_) if located.iter().all(Result::is_err) => return located,
+        Ok(host) => {
+            join(service, producer, version, [(host, Participant::Offsets(request.group.clone()))].into()).await
+        }
+        Err(error) => Err(error),
     };
-    match joined.await {
+    match joined {
         Ok(number) => group::commit(&service.groups, request, Some((producer_id, number))).await,
         Err(error) => vec![Err(error); request.partitions.len()],
     }
