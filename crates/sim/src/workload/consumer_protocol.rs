@@ -113,7 +113,7 @@ impl Member<'_> {
                 Err(Failure::Final(error)) => {
                     return self.clients.report(format!("{} was rejected in epoch {}: {error}", self.id, self.epoch));
                 }
-                Err(Failure::Refused | Failure::Unknown(_)) => sleep(PAUSE).await,
+                Err(Failure::Rejected | Failure::Unknown(_)) => sleep(PAUSE).await,
             }
         }
     }

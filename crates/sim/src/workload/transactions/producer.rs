@@ -181,6 +181,7 @@ impl Producer {
             metadata: String::new(),
         };
         let request = OffsetCommits {
+            supports_member_epochs: true,
             group: self.session.group(),
             member_id: None,
             instance_id: None,
