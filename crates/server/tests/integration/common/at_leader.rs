@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Client, Cluster, Layout, Produced, wait_for_some};
+use super::{Client, Cluster, Layout, Produced, wait_for, wait_for_some};
 
 const LIMIT: Duration = Duration::from_secs(60);
 /// LEADER_NOT_AVAILABLE and NOT_LEADER_OR_FOLLOWER.
@@ -13,6 +13,8 @@ impl Cluster {
     pub fn with_records(layout: Layout, topic: &str, values: impl Iterator<Item = String>) -> Self {
         let cluster = Self::start(layout);
         cluster.node(0).client().create_topic(topic, &[]);
+        // A leadership transfer leaves the outcome of a record in flight unknown.
+        wait_for("the preferred node leads", LIMIT, || cluster.node(0).client().has_preferred_leader(topic));
         for value in values {
             assert_eq!(cluster.produce(topic, &value).error_code, 0);
         }

@@ -126,6 +126,13 @@ impl Client {
         u64::try_from(partition.leader_id.0).ok()
     }
 
+    /// Whether the first partition is led by its first replica, so that the leader balancer leaves it alone.
+    pub fn has_preferred_leader(&mut self, topic: &str) -> bool {
+        let response = self.metadata(topic).expect("a response to Metadata");
+        let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+        partitions.next().is_some_and(|partition| partition.replica_nodes.first() == Some(&partition.leader_id))
+    }
+
     /// One record, acks = all.
     pub fn produce(&mut self, topic: &str, value: &str) -> io::Result<Produced> {
         let begin = Instant::now();
