@@ -39,8 +39,8 @@ pub enum InjectedBug {
     LostTags,
     /// A new transaction coordinator does not repeat the markers of prepared transactions.
     ForgottenMarkers,
-    /// Transactional batches are acknowledged with their topic's durability.
-    AsyncTransactions,
+    /// A transaction's offsets are committed at once, whatever its outcome.
+    EarlyOffsets,
     /// A new leader's last stable offset ignores the transactions that are already open.
     ForgottenTransactions,
 }
@@ -57,7 +57,7 @@ impl InjectedBug {
             changes: bug == Some(Self::EarlyChange),
             assignments: bug == Some(Self::EarlyAssignment),
             markers: bug == Some(Self::ForgottenMarkers),
-            transaction_durability: bug == Some(Self::AsyncTransactions),
+            pending_offsets: bug == Some(Self::EarlyOffsets),
             open_transactions: bug == Some(Self::ForgottenTransactions),
         }
     }

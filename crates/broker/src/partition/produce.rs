@@ -256,7 +256,7 @@ pub(crate) fn submit_batch(
 ) -> ItemResult<PendingResponse> {
     let (Part { batch, deferred, split_position }, config, arrival) = (part, &location.topic.row.config, now());
     let (mut durability, mut flush) = location.durability();
-    if transaction.is_some() && !replica.group().injected_bugs().transaction_durability() {
+    if transaction.is_some() {
         // Otherwise an acknowledged batch could be lost while the rest of its transaction commits.
         (durability, flush) = (Durability::SYNC_SYNC, FlushPolicy::Now);
     } else if acks == Acks::Leader && location.is_settled && config.acks_select_replication() {

@@ -126,7 +126,10 @@ pub(crate) async fn commit_offsets(
         Err(error) => Err(error),
     };
     match joined {
-        Ok(number) => group::commit(&service.groups, request, Some((producer_id, number))).await,
+        Ok(number) => {
+            let is_pending = !service.replicas.system().group().injected_bugs().pending_offsets();
+            group::commit(&service.groups, request, is_pending.then_some((producer_id, number))).await
+        }
         Err(error) => vec![Err(error); request.partitions.len()],
     }
 }

@@ -213,6 +213,18 @@ fn rocketmq_consumers_read_committed() {
     assert_eq!(pull().records.iter().map(|record| record.offset.0).collect::<Vec<_>>(), [1, 2]);
 }
 
+/// Only an acknowledgement without a quorum has a lease.
+#[test]
+fn transactional_batch_waits_for_a_quorum_in_an_async_topic() {
+    let node = Node::with_topic(&[("duolog.replication", "async")]);
+    let plain = ProducePartition { topic: topic(), partition: 0, records: batch_at(TimestampMs(1), b"plain") };
+    let produce_plain = || node.runtime.block_on(node.broker.produce(vec![plain.clone()], ACKS)).remove(0);
+    until("the topic's own mode applies", || produce_plain().is_ok_and(|produced| produced.lease.is_some()));
+    let producer = Producer::new(&node, "p", V2, 60_000);
+    let produce = node.broker.produce_in_txn(producer.of.id.clone(), V2, vec![producer.batch(0, "v", &[])], ACKS);
+    assert_eq!(node.runtime.block_on(produce).remove(0).unwrap().lease, None);
+}
+
 #[test]
 fn pipelined_batches_wait_for_the_join_in_order() {
     let node = Node::with_topic(&[]);

@@ -43,8 +43,8 @@ injected_bugs! {
     assignments,
     /// A new transaction coordinator does not repeat the markers of prepared transactions.
     markers,
-    /// Transactional batches are acknowledged with their topic's durability.
-    transaction_durability,
+    /// A transaction's offsets are committed at once, whatever its outcome.
+    pending_offsets,
     /// A new leader's last stable offset ignores the transactions that are already open.
     open_transactions,
 }
