@@ -150,6 +150,7 @@ fn static_successor_gets_the_epoch_and_the_partitions() {
     w.fail_over();
     assert_eq!(w.heartbeat(of_s(full("b", 0, &[]))), gets(2, &[0, 1, 2, 3]));
     assert_eq!(w.heartbeat(of_s(beat("a", 2))), Err(GroupError::FencedInstanceId));
+    assert_eq!(commit_to(&mut w, "b", 1, 0), Ok(()));
 }
 
 #[test]

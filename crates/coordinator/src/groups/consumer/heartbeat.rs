@@ -144,6 +144,8 @@ impl ConsumerGroup {
         if request.member_epoch == STATIC_LEAVE_EPOCH {
             member.epoch = STATIC_LEAVE_EPOCH;
             member.revoking.clear();
+            // As in Kafka 4.4.0, the successor may commit these partitions with any older epoch.
+            member.assigned.values_mut().for_each(|since| *since = 0);
             *self.rebalance_deadline(&member.id) = None;
             self.put(member);
         } else {
