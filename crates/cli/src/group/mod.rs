@@ -18,7 +18,7 @@ pub enum GroupCommand {
     List(list::ListCommand),
     /// Shows a consumer group's members, and its committed offset and lag per partition.
     Describe(describe::DescribeCommand),
-    /// Changes consumer group configs for RocketMQ clients: consumption mode, start position, retries.
+    /// Changes consumer group configs: KIP-848 timeouts, and RocketMQ's consumption mode, start position and retries.
     Alter(alter::AlterCommand),
     /// Resets the committed offsets of a group without members. This is a dry run without `--execute`.
     Seek(seek::SeekCommand),

@@ -47,7 +47,7 @@ pub(crate) async fn query_all<A: NodeResponse>(
         }
     }
     if responses.is_empty() {
-        bail!("no node is reachable: {}", errors.join("; "));
+        bail!("the request failed on every node: {}", errors.join("; "));
     }
     Ok((responses, errors))
 }
