@@ -22,6 +22,9 @@ use side::Topic;
 use tools::Tools;
 use transactions::{LoadProgram, TransactionLoad};
 
+/// Runs of 10 s that warm Kafka up for the transaction cases.
+const TRANSACTION_WARM_UP_RUNS: u32 = 45;
+
 pub fn case_names() -> Vec<String> {
     cases::suites().into_iter().flat_map(|suite| suite.cases).map(|case| case.name).collect()
 }
@@ -118,12 +121,13 @@ impl Bench for KafkaBench<'_> {
 
     fn warm(&mut self) -> Result<()> {
         if let Load::Transactions(_) = self.cases[0].load {
-            return round::until_steady(|| {
-                let topic = self.create(&self.cases[0].topic)?;
-                let figures = self.transactions(TransactionLoad::Throughput, &self.side.bootstrap()?, &topic)?;
-                self.delete(&topic)?;
-                Ok(figures.get("transactions_per_s").copied().unwrap_or_default())
-            });
+            // Kafka's rate rises for minutes, too slowly to show from one run to the next.
+            let runs = if matches!(self.side, Side::Peer { .. }) { TRANSACTION_WARM_UP_RUNS } else { 1 };
+            let topic = self.create(&self.cases[0].topic)?;
+            for _ in 0..runs {
+                self.transactions(TransactionLoad::Throughput, &self.side.bootstrap()?, &topic)?;
+            }
+            return self.delete(&topic);
         }
         let mut payloads = Vec::new();
         for case in self.cases {
