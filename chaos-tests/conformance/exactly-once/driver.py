@@ -17,6 +17,7 @@ from functools import partial
 from pathlib import Path
 
 from confluent_kafka import ConsumerGroupType
+from confluent_kafka.admin import AdminClient
 
 from pipeline import Failure, Pipeline, flaws
 
@@ -122,7 +123,9 @@ def migrate(test):
 
     def await_group(kind, when):
         def is_of_kind():
-            group = pipeline.admin.describe_consumer_groups([pipeline.group], request_timeout=10)[pipeline.group].result()
+            # A long-lived librdkafka admin client may keep asking the previous coordinator.
+            admin = AdminClient(pipeline.config)
+            group = admin.describe_consumer_groups([pipeline.group], request_timeout=10)[pipeline.group].result()
             if (seen := f"a {group.type.name} group of {len(group.members)} members") not in described[-1:]:
                 described.append(seen)
                 test.log(seen)
