@@ -507,7 +507,7 @@ fn settings(profile: LoadProfile) -> Settings {
         retention_check_interval_ms: 1_000,
         offsets_retention_ms: 604_800_000,
         offsets_retention_check_interval_ms: 600_000,
-        // Longer than a late request is under way, plus the clock errors of two nodes.
+        // Longer than a late request is in flight, plus the clock errors of two nodes.
         producer_id_expiration_ms: if expires_early { 12_000 } else { 86_400_000 },
         transaction_max_timeout_ms: 900_000,
         transactional_id_expiration_ms: if expires_early { 300 } else { 604_800_000 },

@@ -1,7 +1,7 @@
 //! A transactional producer in one epoch. It retries its requests, and repeats some of them late.
 //!
 //! In version 1, a late EndTxn, TxnOffsetCommit or unacknowledged batch may hit the next transaction of the same epoch,
-//! as in Kafka. So the producer tracks whether such a request may be under way, and the worker then bumps the epoch.
+//! as in Kafka. So the producer tracks whether such a request may be in flight, and the worker then bumps the epoch.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,7 +60,7 @@ pub struct Producer {
     pub identity: ProducerIdentity,
     version: TransactionVersion,
     next_sequences: RefCell<BTreeMap<PartitionKey, i32>>,
-    /// Whether a request may be under way that could change the next transaction of this epoch.
+    /// Whether a request may be in flight that could change the next transaction of this epoch.
     pub has_late_request: Cell<bool>,
 }
 
