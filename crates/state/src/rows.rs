@@ -163,6 +163,9 @@ impl Default for Tail {
 pub struct BatchRow {
     /// The entry that carries it.
     pub index: LogIndex,
+    /// The entry that assigned its offsets, if that is not the entry that carries it. Such a batch also has a row that is
+    /// keyed by its address. See [`BatchRow::sequenced_at`].
+    pub origin: Option<LogIndex>,
     /// Its slot in the entry.
     pub slot: u32,
     /// Its first byte within the entry's body, so that a read does not need the batch table.
@@ -193,6 +196,12 @@ impl BatchRow {
     /// Marks a deferred message that became visible. Index, slot, start and size refer to the payload, which has no
     /// offset and a different leader epoch. The greatest timestamp is the time at which it became visible.
     pub const REFERENCE: u8 = 1;
+
+    /// The entry that assigned its offsets. It never decreases from one row of a partition to the next.
+    #[must_use]
+    pub fn sequenced_at(&self) -> LogIndex {
+        self.origin.unwrap_or(self.index)
+    }
 
     /// Whether the row is a reference.
     #[must_use]
@@ -315,7 +324,7 @@ versioned!(
     NameRow = 1,
     TopicRow = 1,
     PartitionRow = 1,
-    BatchRow = 4,
+    BatchRow = 5,
     TimeRow = 1,
     EpochRow = 1,
     ProducerRow = 2,

@@ -125,6 +125,20 @@ pub struct TopicPartition {
     pub partition: u32,
 }
 
+/// The location of a record batch in a broker group's log. It names the same bytes on every replica, whichever file holds them.
+/// Locations sort by partition, and within a partition in log order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct BatchLocation {
+    /// The batch's partition.
+    pub partition: TopicPartition,
+    /// The entry that carried it.
+    pub index: LogIndex,
+    /// Its first byte within the entry's body.
+    pub start: u32,
+    /// Its size in bytes.
+    pub size_bytes: u32,
+}
+
 impl fmt::Display for TopicPartition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{}", self.topic, self.partition)

@@ -28,8 +28,8 @@ pub use group_config::{
 };
 pub use hash::{SplitMix64, fnv1a, fnv1a_extend};
 pub use ids::{
-    BrokerGroupId, DeliveryId, Incarnation, LeaderEpoch, LogIndex, NodeId, Offset, ProducerEpoch, ProducerId, Term,
-    TimestampMs, TopicId, TopicPartition,
+    BatchLocation, BrokerGroupId, DeliveryId, Incarnation, LeaderEpoch, LogIndex, NodeId, Offset, ProducerEpoch,
+    ProducerId, Term, TimestampMs, TopicId, TopicPartition,
 };
 pub use machine_rooms::MachineRooms;
 pub use nearest::nearest;

@@ -121,7 +121,7 @@ fn index_records(
     let tp = slot.partition;
     let end = context.caches.partition(&context.tables, tp)?.expect("the validator found the partition");
     assert_eq!(end.tail.end, slot.base_offset, "the validator checked the base offset of {tp}");
-    let row = batch_row(end.tail, term, slot, location);
+    let row = batch_row(end.tail, (own.index, term), slot, location);
     context.put(TableId::ConsumeQueue, keys::batch(tp, slot.base_offset), &row);
     if end.last_term != Some(term) {
         let epoch = EpochRow { first_offset: slot.base_offset };
@@ -154,10 +154,11 @@ fn index_records(
     Ok(())
 }
 
-fn batch_row(tail: Tail, term: Term, slot: &Slot, location: &Location) -> BatchRow {
+fn batch_row(tail: Tail, (index, term): (LogIndex, Term), slot: &Slot, location: &Location) -> BatchRow {
     let max_timestamp = if location.has_timestamp { slot.max_timestamp } else { TimestampMs(-1) };
     BatchRow {
         index: location.address.index,
+        origin: (location.flags & BatchRow::REFERENCE != 0).then_some(index),
         slot: location.address.slot,
         start: location.start,
         term,

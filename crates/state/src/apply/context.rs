@@ -1,5 +1,9 @@
 //! State shared by the handlers of one applied run: overlay, caches and events.
 
+use std::ops::RangeInclusive;
+
+use duolog_types::LogIndex;
+
 use crate::apply::cache::Caches;
 use crate::codec::{self, Versioned};
 use crate::event::StateEvent;
@@ -10,11 +14,13 @@ pub(super) struct Context<'a> {
     pub(super) tables: Overlay<'a>,
     pub(super) caches: &'a mut Caches,
     events: Vec<StateEvent>,
+    /// See [`super::AppliedRun::released`].
+    pub(super) released: Vec<RangeInclusive<LogIndex>>,
 }
 
 impl<'a> Context<'a> {
     pub(super) fn new(tables: Overlay<'a>, caches: &'a mut Caches) -> Self {
-        Self { tables, caches, events: Vec::new() }
+        Self { tables, caches, events: Vec::new(), released: Vec::new() }
     }
 
     pub(super) fn put<V: Versioned>(&mut self, table: TableId, key: Vec<u8>, value: &V) {

@@ -77,7 +77,7 @@ pub(super) fn close(context: &mut Context<'_>, tp: TopicPartition, close: Close)
         Closing::GivenUp => {
             put(context, tp, address, &DeferredRow { state: DeferredState::GivenUp { keep_until }, ..row })
         }
-        Closing::Recalled => context.tables.delete(TableId::DeferredMessages, keys::deferred(tp, address)),
+        Closing::Recalled => delete(context, tp, address),
     }
     Ok(())
 }
@@ -86,7 +86,7 @@ pub(super) fn close(context: &mut Context<'_>, tp: TopicPartition, close: Close)
 pub(super) fn unpin(context: &mut Context<'_>, tp: TopicPartition, gone: Range<Offset>) -> Result<(), StateError> {
     for (offset, address) in reader::references(&context.tables, tp, gone)? {
         context.tables.delete(TableId::References, keys::reference(tp, offset));
-        context.tables.delete(TableId::DeferredMessages, keys::deferred(tp, address));
+        delete(context, tp, address);
     }
     Ok(())
 }
@@ -129,7 +129,7 @@ fn delete_expired(context: &mut Context<'_>, now: TimestampMs) -> Result<Respons
     let mut response = Response::Unchanged;
     for timer in oldest.iter().take_while(is_expired) {
         context.tables.delete(TableId::Timers, keys::timer(TimerKind::Expiry, timer.time, timer.address));
-        context.tables.delete(TableId::DeferredMessages, keys::deferred(timer.partition, timer.address));
+        delete(context, timer.partition, timer.address);
         response = Response::Ok;
     }
     Ok(response)
@@ -141,6 +141,12 @@ fn put(context: &mut Context<'_>, tp: TopicPartition, address: Address, row: &De
     if let Some((kind, time)) = row.state.timer() {
         context.put(TableId::Timers, keys::timer(kind, time, address), &TimerRow(tp));
     }
+}
+
+/// Deletes the row, which releases the payload.
+fn delete(context: &mut Context<'_>, tp: TopicPartition, address: Address) {
+    context.tables.delete(TableId::DeferredMessages, keys::deferred(tp, address));
+    context.released.push(address.index..=address.index);
 }
 
 fn delete_timer(context: &mut Context<'_>, address: Address, row: &DeferredRow) {

@@ -18,6 +18,8 @@ mod pop;
 mod producers;
 mod transactions;
 
+use std::ops::RangeInclusive;
+
 use duolog_types::LogIndex;
 
 use crate::codec;
@@ -38,6 +40,9 @@ pub struct AppliedRun {
     pub responses: Vec<Response>,
     /// The changes, in log order.
     pub events: Vec<StateEvent>,
+    /// Log entries that may have fewer live batches than before ([`reader::live_batches`]). They tell the log cleaner
+    /// which files to measure again.
+    pub released: Vec<RangeInclusive<LogIndex>>,
 }
 
 /// The replicated state of one broker group on one node: the tables and what is derived from them.
@@ -118,11 +123,12 @@ impl<T: TableWriter> Machine<T> {
         if let Some(open) = self.validator.open().filter(|_| self.validator != before) {
             context.put(TableId::Meta, keys::RUN.to_vec(), &open);
         }
+        let released = std::mem::take(&mut context.released);
         let (changes, events) = context.finish();
         self.tables.write(&changes)?;
         self.caches.trim();
         self.applied = Some(position);
-        Ok(AppliedRun { responses, events })
+        Ok(AppliedRun { responses, events, released })
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use duolog_types::{Offset, ProducerId, Term, TopicConfig, TopicId, TopicPartition};
+use duolog_types::{LogIndex, Offset, ProducerId, Term, TopicConfig, TopicId, TopicPartition};
 
 use super::context::Context;
 use super::deferred;
@@ -73,6 +73,7 @@ fn delete_topic(context: &mut Context<'_>, topic: TopicId, catalog_version: u64)
         context.emit(StateEvent::PartitionDeleted { partition });
     }
     context.put(TableId::Topics, keys::topic(topic), &TopicRow::Deleted { catalog_version });
+    context.released.push(LogIndex(0)..=LogIndex(u64::MAX));
     context.caches.evict_topic(topic);
     Ok(Response::Ok)
 }
@@ -96,6 +97,11 @@ fn advance_log_start(context: &mut Context<'_>, tp: TopicPartition, offset: Offs
         Ok::<_, StateError>(batch.map_or(log_start, |batch| batch.base_offset))
     };
     let (first_before, first_kept) = (first_kept(row.log_start)?, first_kept(log_start)?);
+    if let Some(first) = reader::scan_batches(&context.tables, tp, row.log_start, 1)?.first() {
+        let kept = reader::scan_batches(&context.tables, tp, first_kept, 1)?.pop();
+        let last = if kept.is_some() { kept } else { reader::last_batch(&context.tables, tp)? };
+        context.released.extend(last.map(|last| first.row.sequenced_at()..=last.row.sequenced_at()));
+    }
     context.tables.delete_range(TableId::ConsumeQueue, keys::batch(tp, Offset(0)), keys::batch(tp, first_kept));
     deferred::unpin(context, tp, first_before..first_kept)?;
     trim_aborted(context, tp, log_start)?;
