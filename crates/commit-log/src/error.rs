@@ -97,6 +97,14 @@ pub enum LogError {
         /// Length of the body.
         body_bytes: u32,
     },
+    /// The batches of a pack must be within its range, in ascending order of their locations.
+    #[error("the batch at log index {index} is out of order in {}", file.display())]
+    Unsorted {
+        /// The pack.
+        file: PathBuf,
+        /// The log index of the batch.
+        index: LogIndex,
+    },
     /// A body or a vote over its limit.
     #[error("expected a {what} of at most {bytes_max} bytes, found {bytes}")]
     TooLarge {

@@ -7,11 +7,14 @@
 //! Invariant: `flushed <= written <= last`, in write order. An entry is reported flushed only once it would survive a
 //! power loss. [`CommitLog::open`] recovers everything that was reported flushed, or fails.
 //!
-//! Deliberately absent: recycled segments, the scrubber, rewriting of sealed segments, the batch table. A log does not
+//! Sealed segments below the purge mark can leave the chain and be replaced by packs of their live batches (`cold.rs`).
+//!
+//! Deliberately absent: recycled segments, the scrubber, the choice of what to clean, the batch table. A log does not
 //! lock its directory: the caller must open it only once.
 
 #![warn(missing_docs)]
 
+mod cold;
 mod disk;
 mod entry;
 mod error;
@@ -28,7 +31,8 @@ mod write;
 pub use disk::{Disk, DiskFile, DiskHook, DiskUsage, HookedDisk, RealDisk, SimDisk};
 pub use entry::{BODY_BYTES_MAX, LogEntry, LogId, VOTE_BYTES_MAX};
 pub use error::LogError;
-pub use files::archive::ArchiveWriter;
+pub use files::pack::{PackScan, PackSize, PackWriter, WrittenPack};
+pub use files::segment::BatchRead;
 pub use log::CommitLog;
 pub use options::{LogDriver, LogObserver, LogOptions, Recovered, SegmentInfo, SegmentRole, TornTail};
 pub use recovery::inspect::{FileReport, Finding, inspect};

@@ -117,8 +117,8 @@ impl CommitLog {
             work: Condvar::new(),
             room: Condvar::new(),
             table: RwLock::new(opened.table),
-            archives: RwLock::new(opened.archives),
-            naming_archives: Mutex::new(()),
+            cold: RwLock::new(opened.cold),
+            naming: Mutex::new(()),
             flush: Mutex::new(flush),
             due: Condvar::new(),
             flush_done: Condvar::new(),
@@ -279,7 +279,7 @@ impl CommitLog {
     }
 
     /// Records the purge mark: Raft may no longer read at or below `index`. The entries remain available to
-    /// [`CommitLog::read_any`] until [`CommitLog::delete_segments_below`]. A mark beyond the last entry empties the log
+    /// [`CommitLog::read_any`] until their file is replaced or deleted. A mark beyond the last entry empties the log
     /// for Raft, which continues at `index` + 1; truncate any uncommitted tail first. A mark below the current one
     /// changes nothing.
     pub fn purge(&self, index: LogIndex, term: Term) {
@@ -306,6 +306,20 @@ impl CommitLog {
     /// The log's fatal error.
     pub fn flush_and_wait(&self) -> Result<(), LogError> {
         self.wait_for(|callback| self.flush(callback))
+    }
+
+    /// Seals the active segment, unless it holds no entry or the disk has no space for the next one. Blocks for a flush.
+    ///
+    /// # Errors
+    /// The log's fatal error.
+    pub fn seal(&self) -> Result<(), LogError> {
+        self.wait_for(|callback| self.command(0, FlushDeadline::Now, Some(callback), |_| Command::Seal))
+    }
+
+    /// The size at which a segment is sealed, in bytes.
+    #[must_use]
+    pub fn segment_size_bytes(&self) -> u64 {
+        self.shared().options.segment_size_bytes
     }
 
     /// Queues a command. On a failed log, passes the error to the callback instead.

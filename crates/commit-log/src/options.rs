@@ -1,6 +1,7 @@
 //! The options, reports and observer of a log.
 
 use std::fmt;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use crate::write::steps::LogSteps;
 /// Settings of one commit log.
 #[derive(Debug, Clone)]
 pub struct LogOptions {
-    /// A segment that would exceed this size is sealed, and a new one starts. Default 1 GiB.
+    /// A segment that would exceed this size is sealed, and a new one starts. Default 256 MiB.
     pub segment_size_bytes: u64,
     /// The record limit of a segment. The record positions of the newest segments stay in memory, and startup scans the
     /// last segment. Default 1,048,576.
@@ -35,7 +36,7 @@ pub struct LogOptions {
     pub idle_mark_after_ms: u64,
     /// An append blocks while more bytes than this are queued for the writer. Default 32 MiB.
     pub queue_bytes_max: u64,
-    /// The preallocation step. Default 64 MiB.
+    /// The largest preallocation step. Default 64 MiB.
     pub allocation_step_bytes: u64,
     /// How the writer and the flusher run. Default: threads.
     pub driver: LogDriver,
@@ -67,7 +68,7 @@ impl fmt::Debug for LogDriver {
 impl Default for LogOptions {
     fn default() -> Self {
         Self {
-            segment_size_bytes: 1 << 30,
+            segment_size_bytes: 256 << 20,
             segment_records_max: 1 << 20,
             flush_bytes: 8 << 20,
             flush_delay_ms_max: 60,
@@ -130,8 +131,10 @@ pub enum SegmentRole {
     Active,
     /// Complete; never written again.
     Sealed,
-    /// Committed entries received with a snapshot.
+    /// A sealed segment that has left the chain. It holds committed entries that Raft no longer reads.
     Archive,
+    /// The live batches of a range of committed entries.
+    Pack,
 }
 
 /// A file of the log.
@@ -141,10 +144,16 @@ pub struct SegmentInfo {
     pub path: PathBuf,
     /// Its role.
     pub role: SegmentRole,
-    /// The first log index read from it, or the next index if it holds no entries.
-    pub first: LogIndex,
-    /// Last log index that is read from it, inclusive. `None` means that it holds none.
-    pub last_inclusive: Option<LogIndex>,
+    /// The log indexes that are read from it; empty for a segment without entries.
+    pub range: Range<LogIndex>,
     /// Bytes up to the end of its last record; for the active segment, the bytes written so far.
     pub size_bytes: u64,
+}
+
+impl SegmentInfo {
+    /// Whether it is an archive or a pack.
+    #[must_use]
+    pub fn is_cold(&self) -> bool {
+        matches!(self.role, SegmentRole::Archive | SegmentRole::Pack)
+    }
 }

@@ -1,23 +1,22 @@
-//! The read path. Raft reads above the purge mark; consumers read every retained entry.
+//! The read path. Raft reads entries above the purge mark; consumers read batches from every file.
 
 use std::ops::Range;
+use std::sync::Arc;
 
-use bytes::Bytes;
-use duolog_types::{LogIndex, Term};
+use duolog_types::{BatchLocation, LogIndex, Term};
 
+use crate::cold::Content;
 use crate::entry::{LogEntry, LogId};
 use crate::error::LogError;
-use crate::files::archive::ArchiveWriter;
-use crate::files::atomic_file::remove_if_exists;
-use crate::files::index_file::{self, Row};
-use crate::files::segment::{Segment, check_range};
+use crate::files::index_file::Row;
+use crate::files::segment::{BatchRead, Segment, body_range};
 use crate::log::CommitLog;
 use crate::options::{SegmentInfo, SegmentRole};
 use crate::shared::{Front, Phase};
 
 enum Location {
     Memory(LogEntry),
-    File(std::sync::Arc<Segment>, Row),
+    File(Arc<Segment>, Row),
 }
 
 impl CommitLog {
@@ -96,34 +95,88 @@ impl CommitLog {
         Ok(entries)
     }
 
-    /// Reads an entry for consumers, also at or below the purge mark. `None` if no segment or archive holds it. The
-    /// caller must check that it is committed.
+    /// Reads and verifies an entry, also at or below the purge mark. `None` if no segment or archive holds it; packs hold no
+    /// entries. The caller must check that it is committed.
     ///
     /// # Errors
     /// [`LogError::Corrupt`], [`LogError::Io`]; the log's fatal error.
     pub fn read_any(&self, index: LogIndex) -> Result<Option<LogEntry>, LogError> {
-        match self.read_at(index)? {
-            Some(entry) => Ok(Some(entry)),
-            None => self.in_archives(index, |segment, row| segment.read_entry(&*self.shared().disk, index, row)),
+        if let Some(entry) = self.read_at(index)? {
+            return Ok(Some(entry));
         }
+        let archived = self.locate_archived(index)?;
+        archived.map(|(segment, row)| segment.read_entry(&*self.shared().disk, index, row)).transpose()
     }
 
-    /// As [`CommitLog::read_any`], but reads only this range of the body, **unverified**: the CRC covers the entire
-    /// record. A read from the tail cache does not copy.
+    /// Reads batches from whichever files hold them, and returns one result per location. Ascending locations of one partition are
+    /// the fastest. A read from the tail cache does not copy.
     ///
-    /// # Errors
-    /// [`LogError::OutOfRange`] if the range exceeds the body; [`LogError::Corrupt`] if the disk has lost the bytes;
-    /// [`LogError::Io`]; the log's fatal error.
-    pub fn read_slice(&self, index: LogIndex, range: Range<u32>) -> Result<Option<Bytes>, LogError> {
-        let disk = &*self.shared().disk;
-        match self.locate(index)? {
-            Some(Location::Memory(entry)) => {
-                let body_bytes = u32::try_from(entry.body.len()).expect("checked against BODY_BYTES_MAX");
-                check_range(index, &range, body_bytes)?;
-                Ok(Some(entry.body.slice(range.start as usize..range.end as usize)))
+    /// A result is [`LogError::OutOfRange`] if the location exceeds its entry, [`LogError::Corrupt`] if the disk has lost the bytes,
+    /// [`LogError::Io`], or the log's fatal error.
+    #[must_use]
+    pub fn read_batches(&self, locations: &[BatchLocation]) -> Vec<BatchRead> {
+        let generation = || self.shared().cold.read().generation;
+        let mut reads = self.read_from_chain(locations);
+        while !reads.iter().all(is_found) {
+            let before = generation();
+            self.read_from_cold(locations, &mut reads);
+            if generation() == before {
+                break;
             }
-            Some(Location::File(segment, row)) => if_not_deleted(segment.read_slice(disk, index, row, range)),
-            None => self.in_archives(index, |segment, row| segment.read_slice(disk, index, row, range.clone())),
+        }
+        reads
+    }
+
+    fn read_from_chain(&self, locations: &[BatchLocation]) -> Vec<BatchRead> {
+        let (mut reads, mut in_files) = (Vec::with_capacity(locations.len()), Vec::new());
+        for (number, location) in locations.iter().enumerate() {
+            reads.push(match self.locate(location.index) {
+                Ok(Some(Location::Memory(LogEntry { body, .. }))) => {
+                    let body_bytes = u32::try_from(body.len()).expect("checked against BODY_BYTES_MAX");
+                    body_range(location, body_bytes).map(|range| Some(body.slice(range)))
+                }
+                Ok(Some(Location::File(segment, row))) => {
+                    in_files.push((segment, number, row));
+                    Ok(None)
+                }
+                Ok(None) => Ok(None),
+                Err(error) => Err(error),
+            });
+        }
+        for in_file in in_files.chunk_by(|before, next| Arc::ptr_eq(&before.0, &next.0)) {
+            let batches: Vec<_> = in_file.iter().map(|(_, number, row)| (locations[*number], *row)).collect();
+            let found = in_file[0].0.read_batches(&*self.shared().disk, &batches);
+            merge(&mut reads, in_file.iter().map(|(_, number, _)| *number), found);
+        }
+        reads
+    }
+
+    /// Reads the batches that were not found yet from the cold files that cover them.
+    fn read_from_cold(&self, locations: &[BatchLocation], reads: &mut [BatchRead]) {
+        let indexes = || locations.iter().map(|location| location.index);
+        let Some((first, last)) = indexes().min().zip(indexes().max()) else { return };
+        let files = self.shared().cold.read().overlapping(&(first..LogIndex(last.0.saturating_add(1))));
+        for file in files {
+            let is_wanted =
+                |number: &usize| !is_found(&reads[*number]) && file.range.contains(&locations[*number].index);
+            let mut numbers: Vec<usize> = (0..locations.len()).filter(is_wanted).collect();
+            if numbers.is_empty() {
+                continue;
+            }
+            let found = match self.load(&file) {
+                Ok(Content::Pack(pack)) => {
+                    pack.read(&numbers.iter().map(|number| locations[*number]).collect::<Vec<_>>())
+                }
+                Ok(Content::Archive(archive)) => {
+                    let with_row =
+                        |number: usize| Some((number, (locations[number], archive.row(locations[number].index)?)));
+                    let batches: Vec<_>;
+                    (numbers, batches) = numbers.into_iter().filter_map(with_row).unzip();
+                    archive.segment.read_batches(&*self.shared().disk, &batches)
+                }
+                Err(error) => vec![Err(error); numbers.len()],
+            };
+            merge(reads, numbers.into_iter(), found);
         }
     }
 
@@ -162,99 +215,37 @@ impl CommitLog {
         Ok(row.map(|row| Location::File(found.segment, row)))
     }
 
-    fn in_archives<T>(
-        &self,
-        index: LogIndex,
-        read: impl Fn(&Segment, Row) -> Result<T, LogError>,
-    ) -> Result<Option<T>, LogError> {
-        let shared = self.shared();
-        let Some(archive) = shared.archives.read().find(index) else { return Ok(None) };
-        shared.table.read().loaded(&archive.segment, archive.count);
-        let read = archive.row(&*shared.disk, index).and_then(|row| read(&archive.segment, row));
-        if_not_deleted(read)
+    pub(crate) fn locate_archived(&self, index: LogIndex) -> Result<Option<(Arc<Segment>, Row)>, LogError> {
+        let files = self.shared().cold.read().overlapping(&(index..LogIndex(index.0.saturating_add(1))));
+        let Some(file) = files.iter().find(|file| file.role == SegmentRole::Archive) else { return Ok(None) };
+        let Some(Content::Archive(archive)) = if_not_deleted(self.load(file))? else { return Ok(None) };
+        Ok(archive.row(index).map(|row| (archive.segment.clone(), row)))
     }
 
-    /// All files: archives by first index, then segments in write order. A segment with index gaps is listed once per
-    /// run.
+    /// All files: archives and packs by first index, then segments in write order. A segment that is being archived may be listed
+    /// in both roles.
     #[must_use]
     pub fn segments(&self) -> Vec<SegmentInfo> {
         let shared = self.shared();
-        let mut infos: Vec<SegmentInfo> = shared
-            .archives
-            .read()
-            .iter()
-            .map(|archive| SegmentInfo {
-                path: archive.segment.path.clone(),
-                role: SegmentRole::Archive,
-                first: archive.first,
-                last_inclusive: archive.end().0.checked_sub(1).filter(|_| archive.count > 0).map(LogIndex),
-                size_bytes: archive.size_bytes,
-            })
-            .collect();
-        let table = shared.table.read();
-        let written_bytes = shared.flush.lock().written.position.bytes;
-        infos.extend(table.slots().iter().map(|slot| SegmentInfo {
-            path: slot.segment.path.clone(),
-            role: if slot.is_active() { SegmentRole::Active } else { SegmentRole::Sealed },
-            first: slot.first,
-            last_inclusive: slot.last(),
-            size_bytes: if slot.is_active() { written_bytes } else { slot.sealed_bytes },
-        }));
-        infos
-    }
-
-    /// Deletes sealed segments, oldest first, whose last index is below `index` and at or below the purge mark. Also
-    /// deletes archives entirely below `index`. Returns the bytes freed. Blocks for a flush and one sync per segment:
-    /// each deletion is durable before the next, so that a gap never looks like retention.
-    ///
-    /// # Errors
-    /// [`LogError::Io`]; the log's fatal error.
-    pub fn delete_segments_below(&self, index: LogIndex) -> Result<u64, LogError> {
-        let shared = self.shared();
-        let disk = &*shared.disk;
-        let purged = self.purged();
-        // Select the segments before the flush. The active segment may be sealed meanwhile, leaving its vote and purge
-        // mark only in an unflushed successor. Or a truncation that a power loss reverts may empty a segment.
-        let below = purged.map(|(_, purged)| index.min(LogIndex(purged.0 + 1)));
-        let kept = below.map(|below| shared.table.read().first_kept(below));
-        // The mark must outlive the entries.
-        self.flush_and_wait()?;
-        let remove = |segment: &Segment| {
-            // Delete the sidecar first, so that it is never orphaned.
-            remove_if_exists(disk, &index_file::path_of(&segment.path))?;
-            remove_if_exists(disk, &segment.path)?;
-            disk.sync_dir(&shared.dir).map_err(|e| LogError::io("flush", &shared.dir, e))
-        };
-        let mut freed_bytes = 0;
-        if let Some((below, kept)) = below.zip(kept) {
-            loop {
-                let Some(taken) = shared.table.write().take_first_below(below, kept) else { break };
-                if let Err(error) = remove(taken.segment()) {
-                    // It must be deleted before the next one: a gap would look like corruption.
-                    shared.table.write().put_back(taken);
-                    return Err(error);
-                }
-                freed_bytes += taken.size_bytes();
-            }
+        let mut chain: Vec<SegmentInfo> = shared.table.read().infos().collect();
+        if let Some(active) = chain.last_mut() {
+            active.size_bytes = shared.flush.lock().written.position.bytes;
         }
-        loop {
-            // A new archive may get the name of this one meanwhile.
-            let _naming = shared.naming_archives.lock();
-            let Some(archive) = shared.archives.write().take_below(index) else { break };
-            if let Err(error) = remove(&archive.segment) {
-                shared.archives.write().put_back(archive);
-                return Err(error);
-            }
-            freed_bytes += archive.size_bytes;
-        }
-        Ok(freed_bytes)
+        shared.cold.read().infos().chain(chain).collect()
     }
+}
 
-    /// Starts an archive of entries from `first` on. Only [`CommitLog::read_any`] and [`CommitLog::read_slice`] read
-    /// archives, and only for entries that no segment holds.
-    #[must_use]
-    pub fn archive_writer(&self, first: LogIndex) -> ArchiveWriter {
-        ArchiveWriter::new(self.shared().clone(), first)
+fn is_found(read: &BatchRead) -> bool {
+    matches!(read, Ok(Some(_)))
+}
+
+/// Records what one file gave for the batches with these numbers. An earlier error is kept unless the batch was found.
+fn merge(reads: &mut [BatchRead], numbers: impl Iterator<Item = usize>, found: Vec<BatchRead>) {
+    for (number, read) in numbers.zip(found) {
+        let read = if_not_deleted(read).map(Option::flatten);
+        if is_found(&read) || matches!(reads[number], Ok(None)) {
+            reads[number] = read;
+        }
     }
 }
 
@@ -265,8 +256,8 @@ fn check_alive(front: &Front) -> Result<(), LogError> {
     }
 }
 
-/// A segment may be deleted between the look-up and the read.
-fn if_not_deleted<T>(result: Result<T, LogError>) -> Result<Option<T>, LogError> {
+/// A file may be renamed or deleted between the look-up and the read.
+pub(crate) fn if_not_deleted<T>(result: Result<T, LogError>) -> Result<Option<T>, LogError> {
     match result {
         Ok(value) => Ok(Some(value)),
         Err(error) if error.is_not_found() => Ok(None),

@@ -18,10 +18,10 @@ use bytes::Bytes;
 use duolog_types::LogIndex;
 use parking_lot::{Condvar, Mutex, RwLock};
 
+use crate::cold::ColdFiles;
 use crate::disk::{Disk, DiskFile};
 use crate::entry::{LogEntry, LogId};
 use crate::error::LogError;
-use crate::files::archive::Archives;
 use crate::files::format::Extent;
 use crate::files::index_file::SegmentSummary;
 use crate::files::segment::{Rows, Segment};
@@ -43,9 +43,9 @@ pub(crate) struct Shared {
     /// Appends wait here for the queue to shrink.
     pub(crate) room: Condvar,
     pub(crate) table: RwLock<SegmentTable>,
-    pub(crate) archives: RwLock<Archives>,
-    /// Held while archives are renamed into place.
-    pub(crate) naming_archives: Mutex<()>,
+    pub(crate) cold: RwLock<ColdFiles>,
+    /// Held while cold files are renamed or deleted.
+    pub(crate) naming: Mutex<()>,
     pub(crate) flush: Mutex<FlushState>,
     /// The flusher waits here until a flush is due.
     pub(crate) due: Condvar,
@@ -116,6 +116,8 @@ pub(crate) enum Command {
         kept: Option<LogId>,
     },
     Purge(LogId),
+    /// Seals the active segment if it holds an entry.
+    Seal,
     /// Writes nothing; flushes the preceding commands.
     Barrier,
     Close,

@@ -16,6 +16,7 @@ use crate::error::LogError;
 use crate::files::format::{Invalid, record_bytes};
 use crate::files::index_file::{Row, SegmentSummary};
 use crate::files::segment::{Rows, Segment, corrupt};
+use crate::options::{SegmentInfo, SegmentRole};
 
 /// The maximum number of files that stay open with their rows loaded.
 const LOADED_FILES_MAX: usize = 32;
@@ -238,35 +239,29 @@ impl SegmentTable {
         self.slots.iter().find(|slot| !slot.is_below(index)).map_or(0, |slot| slot.segment.sequence)
     }
 
-    /// Removes the oldest segment if it is sealed, entirely below `index`, and its sequence number is below `end`.
-    pub(crate) fn take_first_below(&mut self, index: LogIndex, end: u64) -> Option<Taken> {
-        let sequence = self.slots.first()?.segment.sequence;
-        if sequence >= end {
-            return None;
-        }
-        let runs = self.slots.iter().take_while(|slot| slot.segment.sequence == sequence).count();
-        if !self.slots[..runs].iter().all(|slot| slot.is_below(index)) {
-            return None;
-        }
-        Some(Taken(self.slots.drain(..runs).collect()))
+    /// One item per segment, in write order. Its range spans all of its runs.
+    pub(crate) fn infos(&self) -> impl Iterator<Item = SegmentInfo> {
+        self.slots.chunk_by(|before, next| before.segment.sequence == next.segment.sequence).map(|runs| {
+            let last = &runs[runs.len() - 1];
+            let held = runs.iter().filter(|run| run.first < run.end).map(|run| run.first..run.end);
+            SegmentInfo {
+                path: last.segment.path.clone(),
+                role: if last.is_active() { SegmentRole::Active } else { SegmentRole::Sealed },
+                range: held.reduce(|all, next| all.start..next.end).unwrap_or(last.end..last.end),
+                size_bytes: last.sealed_bytes,
+            }
+        })
     }
 
-    /// Reinserts the oldest segment after its deletion failed.
-    pub(crate) fn put_back(&mut self, taken: Taken) {
-        self.slots.splice(..0, taken.0);
-    }
-}
-
-/// A removed segment, with all its runs.
-pub(crate) struct Taken(Vec<Slot>);
-
-impl Taken {
-    pub(crate) fn segment(&self) -> &Segment {
-        &self.0[0].segment
+    /// The oldest segment, if its sequence number is below `end`.
+    pub(crate) fn oldest_before(&self, end: u64) -> Option<SegmentInfo> {
+        self.infos().next().filter(|_| self.slots[0].segment.sequence < end)
     }
 
-    pub(crate) fn size_bytes(&self) -> u64 {
-        self.0.last().map_or(0, |slot| slot.sealed_bytes)
+    /// Removes the oldest segment with all its runs.
+    pub(crate) fn remove_oldest(&mut self) {
+        let oldest = self.slots[0].segment.sequence;
+        self.slots.retain(|slot| slot.segment.sequence != oldest);
     }
 }
 

@@ -35,6 +35,7 @@ pub use model::type_config::{CommandResponse, Member, Proposal, TypeConfig};
 pub use model::watermarks::{Mark, Watermarks, quorum_received_next};
 pub use node::cluster::Cluster;
 pub use node::start::lock_data_dir;
+pub use raft::cleaner::{CleanerOptions, CleanerStatus};
 pub use raft::group::{Leadership, MemberView, ProposeError, RaftGroup, outcome};
 pub use storage::log_store::AppendListener;
 pub use storage::scrub::{ScrubCounts, ScrubOptions};

@@ -108,7 +108,7 @@ pub async fn send_snapshot(from: &Cluster, group: BrokerGroupId, to: NodeId) -> 
         target: to,
         target_incarnation: view.member.incarnation.clone(),
         source: replica.cell.clone(),
-        scrub: replica.scrub.clone(),
+        sources: replica.sources.clone(),
     };
     snapshot::send(transfer).await.map(drop)
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use duolog_broker::{Broker, Settings};
 use duolog_commit_log::{LogOptions, SimDisk};
 use duolog_replication::testing::Hooks;
-use duolog_replication::{ClusterOptions, NodeAddress, RaftTimes, ScrubOptions};
+use duolog_replication::{CleanerOptions, ClusterOptions, NodeAddress, RaftTimes, ScrubOptions};
 use duolog_types::{BrokerGroupId, NodeId};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -460,6 +460,7 @@ impl SimNode {
             disk: Arc::new(disk.process()),
             disk_free_bytes_min: DISK_FREE_BYTES_MIN,
             scrub: ScrubOptions { bytes_per_second: 1 << 20, interval_ms: 3_000 },
+            cleaner: CleanerOptions { interval_ms: 2_000, bytes_per_second: 1 << 20, pack_after_ms: 20_000 },
             times: RaftTimes { heartbeat_interval_ms: 50, election_timeout_min_ms: 250, election_timeout_max_ms: 400 },
             drop_received_marks: false,
         }

@@ -4,15 +4,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use duolog_broker::{StateReader, StateStore, StoredTables};
 use duolog_replication::{Mark, StateFiles};
+use duolog_state::reader::StoredBatch;
 use duolog_state::rows::Applied;
 use duolog_state::tables::{MemorySnapshot, MemoryTables, Row};
 use duolog_state::{StateError, TableId, TableReader, TableWriter, WriteSet, reader, state_hash};
-use duolog_types::{BrokerGroupId, LogIndex};
+use duolog_types::{BatchLocation, BrokerGroupId, LogIndex};
 use parking_lot::Mutex;
 
 use crate::injected_bug::{self, InjectedBug};
@@ -148,8 +150,13 @@ impl StateFiles for SimTables {
         if self.dir.join(CHECKPOINT).exists() { self.checkpoint(&self.dir) } else { self.applied() }
     }
 
-    fn first_needed(&self) -> io::Result<LogIndex> {
-        reader::first_needed_index(&self.tables).map_err(io::Error::other)
+    fn live_batches(
+        &self,
+        range: Range<LogIndex>,
+        after: Option<BatchLocation>,
+        limit: usize,
+    ) -> io::Result<Vec<StoredBatch>> {
+        Ok(reader::live_batches(&self.tables, range, after, limit)?)
     }
 
     /// `table u8, key length u32, key, value length u32, value`, each row.

@@ -20,8 +20,8 @@ mod transaction_check;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use duolog_record::entry::NO_OFFSET;
 use duolog_record::{Record, RecordBatch};
+use duolog_state::reader::StoredBatch;
 use duolog_state::rows::DeferredRow;
 use duolog_types::BrokerGroupId;
 
@@ -30,7 +30,7 @@ use crate::api::messages::DeferredHandle;
 use crate::metadata::cache::MetadataCache;
 use crate::partition::PartitionService;
 use crate::replica::manager::ReplicaManager;
-use crate::replica::read::{self, StoredBatch};
+use crate::replica::read::{self, WantedBatch};
 use crate::replica::{Replica, storage};
 
 pub(crate) use cleanup::clean_up;
@@ -61,10 +61,8 @@ impl DeferredService {
 
 /// The record of a deferred batch.
 fn record(replica: &Replica, handle: DeferredHandle, row: &DeferredRow) -> ItemResult<Record> {
-    let range = row.start..row.start + row.size_bytes;
-    let leader_epoch = row.term.leader_epoch();
-    let batch = StoredBatch { index: handle.index, range, base_offset: NO_OFFSET, leader_epoch, is_reference: false };
-    let batch = RecordBatch::parse(read::read(replica, handle.partition, &batch)?).map_err(storage)?;
+    let batch = WantedBatch { stored: StoredBatch::of_deferred(handle.partition, handle.index, row), placed_at: None };
+    let batch = RecordBatch::parse(read::read(replica, batch)?).map_err(storage)?;
     let first = batch.records(RECORD_BYTES_MAX).map_err(storage)?.next();
     first.ok_or_else(|| storage("a half or delayed message has no record"))?.map_err(storage)
 }

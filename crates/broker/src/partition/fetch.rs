@@ -6,8 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_record::BatchView;
-use duolog_state::reader;
-use duolog_types::{BrokerGroupId, IsolationLevel, LeaderEpoch, Offset, Term, TimestampMs, TopicPartition};
+use duolog_record::entry::NO_OFFSET;
+use duolog_state::reader::{self, StoredBatch};
+use duolog_types::{
+    BatchLocation, BrokerGroupId, IsolationLevel, LeaderEpoch, Offset, Term, TimestampMs, TopicPartition,
+};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -17,7 +20,7 @@ use crate::metadata::image::PartitionLocation;
 use crate::partition::PartitionService;
 use crate::replica::leader_log::TailBatch;
 use crate::replica::purgatory::Registration;
-use crate::replica::read::{self, StoredBatch};
+use crate::replica::read::{self, WantedBatch};
 use crate::replica::{PARK_MAX, Replica, disk_read, storage};
 
 /// Poll interval after a transient error. No event signals a regained quorum or a repaired batch.
@@ -283,21 +286,24 @@ pub(crate) fn read_batches(
             Err(_) if !read.records.is_empty() => return Ok(read),
             Err(error) => return Err(error),
         };
+        let mut count = 0;
         for batch in &batches {
-            let must = amount.at_least_one && read.records.is_empty();
-            if !must && total + batch.size_bytes() > amount.bytes_max {
-                read.is_cut = true;
-                return Ok(read);
+            let must = amount.at_least_one && read.records.is_empty() && count == 0;
+            read.is_cut = !must && total + batch.size_bytes() > amount.bytes_max;
+            if read.is_cut {
+                break;
             }
-            match read::read(replica, partition, batch) {
+            (count, total) = (count + 1, total + batch.size_bytes());
+        }
+        for bytes in read::read_all(replica, &batches[..count]) {
+            match bytes {
                 Ok(bytes) => read.records.push(bytes),
                 // Serve the batches before a corrupt one. The next fetch starts at it and fails.
-                Err(_) if !read.records.is_empty() => return Ok(read),
+                Err(_) if !read.records.is_empty() => return Ok(Batches { is_cut: false, ..read }),
                 Err(error) => return Err(error),
             }
-            total += batch.size_bytes();
         }
-        if end <= next {
+        if read.is_cut || end <= next {
             return Ok(read);
         }
         next = end;
@@ -313,18 +319,18 @@ fn locate(
     partition: TopicPartition,
     (offset, limit): (Offset, Offset),
     batches_max: usize,
-) -> ItemResult<(Vec<StoredBatch>, Offset)> {
+) -> ItemResult<(Vec<WantedBatch>, Offset)> {
     let (term, mut tail) = visible_tail(replica, partition, offset, batches_max)?;
     tail.retain(|batch| batch.end_offset <= limit);
     if tail.first().is_some_and(|batch| batch.base_offset <= offset) {
         let end = tail.last().map_or(offset, |batch| batch.end_offset);
-        return Ok((tail.iter().map(|batch| of_tail(term, batch)).collect(), end));
+        return Ok((tail.iter().map(|batch| of_tail(partition, term, batch)).collect(), end));
     }
     let mut rows =
         reader::scan_batches(&*replica.tables(), partition, offset, batches_max.min(ROWS_MAX)).map_err(storage)?;
     rows.retain(|batch| batch.end_offset() <= limit);
     let end = rows.last().map_or(offset, reader::Batch::end_offset);
-    Ok((rows.iter().map(of_queue).collect(), end))
+    Ok((rows.iter().map(|batch| of_queue(partition, batch)).collect(), end))
 }
 
 /// The visible batches of the tail, and its term.
@@ -339,25 +345,26 @@ pub(crate) fn visible_tail(
     Ok((log.term(), log.visible_from(partition, offset, batches_max)))
 }
 
-fn of_tail(term: Term, batch: &TailBatch) -> StoredBatch {
-    StoredBatch {
-        index: batch.stored_in(),
-        range: batch.start..batch.end,
-        base_offset: batch.base_offset,
-        leader_epoch: term.leader_epoch(),
-        is_reference: batch.reference.is_some(),
+fn of_tail(partition: TopicPartition, term: Term, batch: &TailBatch) -> WantedBatch {
+    let location =
+        BatchLocation { partition, index: batch.stored_in(), start: batch.start, size_bytes: batch.end - batch.start };
+    let (base_offset, leader_epoch) = (batch.base_offset, term.leader_epoch());
+    match batch.reference {
+        Some(_) => WantedBatch {
+            stored: StoredBatch { location, base_offset: NO_OFFSET, leader_epoch: None },
+            placed_at: Some((base_offset, leader_epoch)),
+        },
+        None => WantedBatch {
+            stored: StoredBatch { location, base_offset, leader_epoch: Some(leader_epoch) },
+            placed_at: None,
+        },
     }
 }
 
-/// The location of a consume queue batch.
-pub(crate) fn of_queue(batch: &reader::Batch) -> StoredBatch {
-    StoredBatch {
-        index: batch.row.index,
-        range: batch.row.start..batch.row.start + batch.row.size_bytes,
-        base_offset: batch.base_offset,
-        leader_epoch: batch.row.term.leader_epoch(),
-        is_reference: batch.row.is_reference(),
-    }
+/// A batch of the consume queue, for [`read::read`].
+pub(crate) fn of_queue(partition: TopicPartition, batch: &reader::Batch) -> WantedBatch {
+    let placed_at = batch.row.is_reference().then(|| (batch.base_offset, batch.row.term.leader_epoch()));
+    WantedBatch { stored: StoredBatch::of_row(partition, batch), placed_at }
 }
 
 /// A batch, for lookups by timestamp.
@@ -378,7 +385,7 @@ pub(crate) fn tail_batch(
 ) -> ItemResult<Timed> {
     match batch.reference {
         Some(reference) => Ok(Timed::Reference(batch.base_offset, reference.at)),
-        None => read::read(replica, partition, &of_tail(term, batch)).map(Timed::Batch),
+        None => read::read(replica, of_tail(partition, term, batch)).map(Timed::Batch),
     }
 }
 
@@ -387,5 +394,5 @@ pub(crate) fn queue_batch(replica: &Replica, partition: TopicPartition, batch: &
     if batch.row.is_reference() {
         return Ok(Timed::Reference(batch.base_offset, batch.row.max_timestamp));
     }
-    read::read(replica, partition, &of_queue(batch)).map(Timed::Batch)
+    read::read(replica, of_queue(partition, batch)).map(Timed::Batch)
 }

@@ -1,16 +1,14 @@
-//! Retention: leaders advance log start offsets, and every replica deletes the segments that no partition needs.
+//! Retention: leaders advance log start offsets.
 //!
-//! Log start offsets are replicated (`AdvanceLogStart`); each replica decides when to delete. Only complete sealed
-//! segments are deleted, so one retained batch keeps its segment. Segments are not rewritten yet.
+//! Log start offsets are replicated (`AdvanceLogStart`), which deletes rows. The log cleaner of each replica then frees the disk.
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_commit_log::SegmentRole;
 use duolog_replication::blocking;
 use duolog_state::{StateError, reader};
-use duolog_types::{LogIndex, Offset, TimestampMs, TopicPartition};
+use duolog_types::{Offset, TimestampMs, TopicPartition};
 use futures_util::{StreamExt, TryFutureExt, TryStreamExt, stream};
 
 use crate::clock::now;
@@ -33,9 +31,6 @@ pub(crate) async fn run(replica: Arc<Replica>, interval: Duration) {
                 Ok(log_starts) => advance(&replica, log_starts).await,
                 Err(error) => tracing::error!(broker_group = %replica.id(), %error, "failed to check retention"),
             }
-        }
-        if let Err(error) = delete_obsolete(&replica).await {
-            tracing::error!(broker_group = %replica.id(), %error, "failed to delete old segments");
         }
     }
 }
@@ -62,7 +57,7 @@ fn overdue(replica: &Replica) -> Result<Vec<(TopicPartition, Offset)>, StateErro
     Ok(log_starts)
 }
 
-/// Bounded by a timeout, so that obsolete segments are still deleted without a quorum.
+/// Bounded by a timeout, because a proposal waits for ever without a quorum.
 async fn advance(replica: &Replica, log_starts: Vec<(TopicPartition, Offset)>) {
     // Advances that are applied together cost little more than one.
     let late_max = log_start::LATE_MAX / log_starts.len().clamp(1, ADVANCED_AT_ONCE);
@@ -78,21 +73,4 @@ async fn advance(replica: &Replica, log_starts: Vec<(TopicPartition, Offset)>) {
             tracing::warn!(broker_group = %replica.id(), "timed out advancing log start offsets: no quorum, or much to delete");
         }
     }
-}
-
-async fn delete_obsolete(replica: &Arc<Replica>) -> Result<(), String> {
-    let (log, group) = (replica.group().log(), replica.clone());
-    let wanted = blocking(move || reader::first_needed_index(&*group.tables()).map_err(io::Error::other)).await;
-    let wanted = wanted.map_err(|error| error.to_string())?;
-    let is_obsolete = |last: Option<LogIndex>| last.is_some_and(|last| last < wanted);
-    let worth_it =
-        log.segments().iter().any(|segment| segment.role != SegmentRole::Active && is_obsolete(segment.last_inclusive));
-    if !worth_it {
-        return Ok(());
-    }
-    let freed = replica.group().delete_log_below(wanted).await.map_err(|error| error.to_string())?;
-    if freed > 0 {
-        tracing::info!(broker_group = %replica.id(), bytes = freed, log_index = %wanted, "deleted obsolete segments");
-    }
-    Ok(())
 }

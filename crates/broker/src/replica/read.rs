@@ -1,83 +1,65 @@
-//! Verified reads of stored batches. Corrupt batches are reported and never served.
-
-use std::ops::Range;
+//! Verified reads of stored batches. Corrupt and missing batches are reported and never served.
 
 use bytes::Bytes;
-use duolog_commit_log::LogError;
+use duolog_commit_log::BatchRead;
 use duolog_record::RecordBatch;
-use duolog_record::entry::NO_OFFSET;
 use duolog_record::patch::{body_after_header, patched_header};
-use duolog_types::{LeaderEpoch, LogIndex, Offset, TopicPartition};
+use duolog_state::reader::StoredBatch;
+use duolog_types::{LeaderEpoch, Offset};
 
 use crate::api::ItemResult;
 use crate::error::BrokerError;
 use crate::replica::{Replica, storage};
 
-/// The location of a batch.
-#[derive(Debug, Clone)]
-pub(crate) struct StoredBatch {
-    pub(crate) index: LogIndex,
-    /// Byte range within the entry's body.
-    pub(crate) range: Range<u32>,
-    pub(crate) base_offset: Offset,
-    /// The epoch of the leader that assigned the offset or, for a deferred batch, stored it.
-    pub(crate) leader_epoch: LeaderEpoch,
-    /// Whether it is a delivered deferred batch, whose base offset and leader epoch are patched in on read.
-    pub(crate) is_reference: bool,
+/// A batch to read.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct WantedBatch {
+    pub(crate) stored: StoredBatch,
+    /// For a delivered deferred batch, the base offset and the leader epoch that are patched in on read.
+    pub(crate) placed_at: Option<(Offset, LeaderEpoch)>,
 }
 
-impl StoredBatch {
+impl WantedBatch {
     pub(crate) fn size_bytes(&self) -> usize {
-        usize::try_from(self.range.end - self.range.start).expect("a batch fits the memory")
+        self.stored.location.size_bytes as usize
     }
 }
 
-/// The bytes of one batch. Reads from the tail cache are zero-copy, except for deferred batches.
-///
-/// # Errors
-/// `Storage` if the batch is unreadable or corrupt.
-pub(crate) fn read(replica: &Replica, partition: TopicPartition, batch: &StoredBatch) -> ItemResult<Bytes> {
-    let log = replica.group().log();
-    let index = batch.index;
-    let read = log.read_slice(index, batch.range.clone());
-    // An unreadable entry can be repaired like any other corruption.
-    if let Err(LogError::Corrupt { .. }) = read {
-        replica.group().suspect(index);
-    }
-    let bytes = read.map_err(storage)?;
-    let bytes = bytes
-        .ok_or_else(|| BrokerError::Storage(format!("log entry {index} of {partition} is not in this node's log")))?;
-    match verify(bytes, batch) {
-        Ok(stored) if batch.is_reference => Ok(placed(&stored, batch.base_offset, batch.leader_epoch)),
-        Ok(stored) => Ok(stored.into_bytes()),
-        Err(found) => {
-            replica.group().suspect(index);
-            // The log record has its own checksum: reading it reports the file and position.
-            let cause = match log.read_any(index) {
-                Err(error) => error.to_string(),
-                Ok(_) => format!("log entry {index}, bytes {:?}: {found}", batch.range),
-            };
-            tracing::error!(broker_group = %replica.id(), %partition, offset = %batch.base_offset, log_index = %index,
-                "a stored batch is corrupt and is not served: {cause}");
-            Err(BrokerError::Storage(cause))
-        }
-    }
+/// The bytes of one batch; see [`read_all`].
+pub(crate) fn read(replica: &Replica, batch: WantedBatch) -> ItemResult<Bytes> {
+    read_all(replica, &[batch]).next().expect("one result per batch")
 }
 
-/// The batch's own CRC covers neither its base offset nor its leader epoch. The stored epoch of a reference is never served.
-fn verify(bytes: Bytes, expected: &StoredBatch) -> Result<RecordBatch, String> {
-    let batch = RecordBatch::parse(bytes).map_err(|error| error.to_string())?;
-    batch.check_crc().map_err(|error| error.to_string())?;
-    let base_offset = if expected.is_reference { NO_OFFSET } else { expected.base_offset };
-    let found = batch.view().base_offset();
-    if found != base_offset {
-        return Err(format!("expected the batch at offset {base_offset}, found {found}"));
-    }
-    let (leader_epoch, found) = (expected.leader_epoch, batch.view().leader_epoch());
-    if !expected.is_reference && found != leader_epoch {
-        return Err(format!("expected the batch with leader epoch {}, found {}", leader_epoch.0, found.0));
-    }
-    Ok(batch)
+/// The bytes of each batch, or `Storage` if it is unreadable or corrupt. Reads from the tail cache are zero-copy, except for
+/// deferred batches.
+pub(crate) fn read_all(replica: &Replica, batches: &[WantedBatch]) -> impl Iterator<Item = ItemResult<Bytes>> {
+    let locations: Vec<_> = batches.iter().map(|batch| batch.stored.location).collect();
+    let reads = replica.group().log().read_batches(&locations);
+    batches.iter().zip(reads).map(|(batch, read)| {
+        // The scrubber checks a report before it repairs anything. A batch that has died since its row was read is no damage.
+        let stored = verify(replica, &batch.stored, read)
+            .inspect_err(|_| replica.group().suspect(batch.stored.location.index))?;
+        Ok(match batch.placed_at {
+            Some((base_offset, leader_epoch)) => placed(&stored, base_offset, leader_epoch),
+            None => stored.into_bytes(),
+        })
+    })
+}
+
+fn verify(replica: &Replica, batch: &StoredBatch, read: BatchRead) -> ItemResult<RecordBatch> {
+    let (partition, index) = (batch.location.partition, batch.location.index);
+    let missing = || BrokerError::Storage(format!("log entry {index} of {partition} is not in this node's log"));
+    let bytes = read.map_err(storage)?.filter(|bytes| !bytes.is_empty()).ok_or_else(missing)?;
+    batch.verify(bytes).map_err(|found| {
+        // A log record has its own checksum: reading it reports the file and position.
+        let cause = match replica.group().log().read_any(index) {
+            Err(error) => error.to_string(),
+            Ok(_) => format!("log entry {index}, byte {}: {found}", batch.location.start),
+        };
+        tracing::error!(broker_group = %replica.id(), %partition, offset = %batch.base_offset, log_index = %index,
+            "a stored batch is corrupt and is not served: {cause}");
+        BrokerError::Storage(cause)
+    })
 }
 
 /// Patches the offset and epoch into a deferred batch. These are small, so the result is one copied buffer.
@@ -89,25 +71,24 @@ fn placed(batch: &RecordBatch, base_offset: Offset, leader_epoch: LeaderEpoch) -
 #[cfg(test)]
 mod tests {
     use duolog_record::BatchBuilder;
-    use duolog_types::TimestampMs;
+    use duolog_record::entry::NO_OFFSET;
+    use duolog_types::{BatchLocation, LogIndex, TimestampMs, TopicId, TopicPartition};
 
     use super::*;
-
-    fn at(offset: i64, is_reference: bool) -> StoredBatch {
-        let (base_offset, leader_epoch) = (Offset(offset), LeaderEpoch(4));
-        StoredBatch { index: LogIndex(1), range: 0..0, base_offset, leader_epoch, is_reference }
-    }
 
     #[test]
     fn every_corrupt_byte_is_detected() {
         let mut builder = BatchBuilder::new();
         builder.push(TimestampMs(1), Some(b"key"), Some(b"value")).unwrap();
         let good = placed(&builder.build().unwrap(), Offset(7), LeaderEpoch(4));
-        verify(good.clone(), &at(7, false)).unwrap();
+        let partition = TopicPartition { topic: TopicId([1; 16]), partition: 0 };
+        let location = BatchLocation { partition, index: LogIndex(1), start: 0, size_bytes: 0 };
+        let stored = StoredBatch { location, base_offset: Offset(7), leader_epoch: Some(LeaderEpoch(4)) };
+        stored.verify(good.clone()).unwrap();
         for position in 0..good.len() {
             let mut corrupt = good.to_vec();
             corrupt[position] ^= 0x10;
-            assert!(verify(corrupt.into(), &at(7, false)).is_err(), "byte {position}");
+            assert!(stored.verify(corrupt.into()).is_err(), "byte {position}");
         }
     }
 
@@ -115,7 +96,7 @@ mod tests {
     fn deferred_batch_gets_offset_and_epoch_on_read() {
         let mut builder = BatchBuilder::new().base_offset(NO_OFFSET);
         builder.push(TimestampMs(1), None, Some(b"value")).unwrap();
-        let stored = verify(builder.build().unwrap().into_bytes(), &at(70, true)).unwrap();
+        let stored = builder.build().unwrap();
         let batch = RecordBatch::parse(placed(&stored, Offset(70), LeaderEpoch(4))).unwrap();
         batch.check_crc().unwrap();
         assert_eq!((batch.view().base_offset(), batch.view().leader_epoch()), (Offset(70), LeaderEpoch(4)));

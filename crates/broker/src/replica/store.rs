@@ -2,14 +2,19 @@
 //! simulation.
 
 use std::io;
+use std::ops::{Range, RangeInclusive};
 use std::path::Path;
 use std::sync::Arc;
 
 use duolog_replication::{CommandResponse, Mark, ReplicatedState, StateFactory, StateFiles};
+use duolog_state::reader::StoredBatch;
 use duolog_state::rows::Applied;
 use duolog_state::{AppliedEntry, Machine, StateError, StateEvent, TableId, TableReader, TableWriter, reader};
 use duolog_state_store::{RocksFiles, RocksReader, RocksTables, StoreBudget};
-use duolog_types::{BrokerGroupId, LogIndex, NodeId};
+use duolog_types::{BatchLocation, BrokerGroupId, LogIndex, NodeId};
+
+/// More released ranges than this are merged into one.
+const RELEASED_RANGES_MAX: usize = 4_096;
 
 /// Storage for the tables of replicas.
 pub trait StateStore: Send + Sync + 'static {
@@ -75,6 +80,7 @@ pub(crate) struct Factory<S> {
 struct StoredState<T> {
     machine: Machine<T>,
     sink: Arc<dyn StateSink>,
+    released: Vec<RangeInclusive<LogIndex>>,
 }
 
 /// The listener for copies; ignores all events.
@@ -95,7 +101,7 @@ impl<S: StateStore> Factory<S> {
         let tables = self.store.open(group, dir)?;
         sink.opened(tables.reader());
         let machine = Machine::open(tables)?;
-        Ok(Box::new(StoredState { machine, sink }))
+        Ok(Box::new(StoredState { machine, sink, released: vec![LogIndex(0)..=LogIndex(u64::MAX)] }))
     }
 }
 
@@ -133,7 +139,16 @@ impl<T: StoredTables> ReplicatedState for StoredState<T> {
         if let Some(last) = run.last() {
             self.sink.applied(last.index, &applied.events);
         }
+        self.released.extend(applied.released);
+        if self.released.len() > RELEASED_RANGES_MAX {
+            let hull = self.released.drain(..).reduce(|a, b| *a.start().min(b.start())..=*a.end().max(b.end()));
+            self.released.extend(hull);
+        }
         Ok(applied.responses.into_iter().map(CommandResponse).collect())
+    }
+
+    fn take_released(&mut self) -> Vec<RangeInclusive<LogIndex>> {
+        std::mem::take(&mut self.released)
     }
 
     fn files(&self) -> Arc<dyn StateFiles> {
@@ -174,8 +189,13 @@ impl StateFiles for Files {
         Ok(self.0.checkpoint(dir)?.map(mark))
     }
 
-    fn first_needed(&self) -> io::Result<LogIndex> {
-        Ok(reader::first_needed_index(&self.1)?)
+    fn live_batches(
+        &self,
+        range: Range<LogIndex>,
+        after: Option<BatchLocation>,
+        limit: usize,
+    ) -> io::Result<Vec<StoredBatch>> {
+        Ok(reader::live_batches(&self.1, range, after, limit)?)
     }
 }
 

@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::io;
 use std::net::TcpListener;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,10 +14,11 @@ use duolog_broker::{Broker, BrokerError, StateReader, StateStore, StoredTables};
 use duolog_commit_log::{DiskHook, DiskUsage, HookedDisk, RealDisk};
 use duolog_replication::testing::Hooks;
 use duolog_replication::{Mark, NodeAddress, StateFiles};
+use duolog_state::reader::StoredBatch;
 use duolog_state::rows::Applied;
 use duolog_state::tables::{MemoryTables, Row};
 use duolog_state::{StateError, TableId, TableReader, TableWriter, WriteSet, reader};
-use duolog_types::{BrokerGroupId, LogIndex, NodeId, Offset, TimestampMs};
+use duolog_types::{BatchLocation, BrokerGroupId, LogIndex, NodeId, Offset, TimestampMs};
 
 thread_local! {
     /// Runs once, before this thread's next scan of the consume queue.
@@ -51,8 +53,13 @@ impl StateFiles for Tables {
     fn checkpoint(&self, _: &Path) -> io::Result<Option<Mark>> {
         Err(io::ErrorKind::Unsupported.into())
     }
-    fn first_needed(&self) -> io::Result<LogIndex> {
-        Ok(reader::first_needed_index(self)?)
+    fn live_batches(
+        &self,
+        range: Range<LogIndex>,
+        after: Option<BatchLocation>,
+        limit: usize,
+    ) -> io::Result<Vec<StoredBatch>> {
+        Ok(reader::live_batches(self, range, after, limit)?)
     }
 }
 

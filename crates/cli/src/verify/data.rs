@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail, ensure};
-use duolog_commit_log::{FileReport, Finding, LogError, RealDisk, find_holes, has_segments, inspect};
+use duolog_commit_log::{FileReport, Finding, Hole, LogError, RealDisk, find_holes, has_segments, inspect};
 use duolog_replication::{NodeFile, StartError, files, lock_data_dir};
 use duolog_state::reader;
 use duolog_state_store::{RocksReader, StoreBudget};
@@ -28,7 +28,7 @@ pub(super) struct DataReport {
 struct GroupReport {
     broker_group: u32,
     files: Vec<LogFile>,
-    /// Parts of the log that are absent although retention did not delete them, one message each.
+    /// Parts of the log that are absent although the state points to them, one message each.
     missing: Vec<String>,
     /// The applied log index and hash of the state, or the error from reading it.
     state: Result<State, String>,
@@ -37,8 +37,6 @@ struct GroupReport {
 #[derive(Debug, Serialize)]
 struct State {
     applied_index: Option<u64>,
-    /// The first log index that the state needs.
-    first_needed_index: u64,
     hash: String,
 }
 
@@ -102,16 +100,15 @@ fn verify_group(broker_group: u32, dir: &Path) -> Result<GroupReport, LogError> 
     let log_dir = dir.join("log");
     let files = if has_segments(&RealDisk, &log_dir)? { inspect(&RealDisk, &log_dir)? } else { Vec::new() };
     let files: Vec<LogFile> = files.into_iter().map(log_file).collect();
-    let state = state_of(&dir.join("state")).map_err(|error| format!("{error:#}"));
-    // Only the state knows which entries retention may have deleted.
-    let (first_needed, end) = state
-        .as_ref()
-        .map_or((0, 0), |state| (state.first_needed_index, state.applied_index.map_or(0, |index| index + 1)));
+    let opened = state_of(&dir.join("state")).map_err(|error| format!("{error:#}"));
+    let end = opened.as_ref().ok().and_then(|(state, _)| state.applied_index).map_or(0, |index| index + 1);
+    // Only the state knows which entries the cleaner may have deleted. All of its rows were readable a moment ago.
+    let is_needed = |hole: &Hole| {
+        let live = opened.as_ref().map(|(_, tables)| reader::live_batches(tables, hole.range.clone(), None, 1));
+        !matches!(live, Ok(Ok(batches)) if batches.is_empty())
+    };
     let missing = match find_holes(&RealDisk, &log_dir, LogIndex(end)) {
-        Ok(holes) => {
-            let needed = holes.into_iter().filter_map(|hole| hole.needed_from(LogIndex(first_needed)));
-            needed.map(|hole| hole.to_string()).collect()
-        }
+        Ok(holes) => holes.into_iter().filter(is_needed).map(|hole| hole.to_string()).collect(),
         Err(LogError::Corrupt { .. }) if files.iter().any(|file| file.damage.is_some()) => Vec::new(),
         // Without a finding in any file, `Corrupt` means a segment that was truncated between two records.
         Err(
@@ -121,7 +118,7 @@ fn verify_group(broker_group: u32, dir: &Path) -> Result<GroupReport, LogError> 
         }
         Err(error) => return Err(error),
     };
-    Ok(GroupReport { broker_group, files, missing, state })
+    Ok(GroupReport { broker_group, files, missing, state: opened.map(|(state, _)| state) })
 }
 
 fn log_file(report: FileReport) -> LogFile {
@@ -141,17 +138,12 @@ fn log_file(report: FileReport) -> LogFile {
 }
 
 /// Reads every row; the blocks of the files have checksums of their own.
-fn state_of(dir: &Path) -> anyhow::Result<State> {
+fn state_of(dir: &Path) -> anyhow::Result<(State, RocksReader)> {
     let current = dir.join("CURRENT");
     let name = fs::read_to_string(&current).with_context(|| current.display().to_string())?;
     let tables = RocksReader::open_read_only(&dir.join(name.trim()), &StoreBudget::new(CACHE_BYTES, CACHE_BYTES))?;
     let (applied, hash) = tables.snapshot().state_hash()?;
-    let first_needed_index = reader::first_needed_index(&tables)?.0;
-    Ok(State {
-        applied_index: applied.map(|applied| applied.index.0),
-        first_needed_index,
-        hash: format!("{hash:016x}"),
-    })
+    Ok((State { applied_index: applied.map(|applied| applied.index.0), hash: format!("{hash:016x}") }, tables))
 }
 
 /// # Errors
@@ -205,7 +197,7 @@ pub(super) fn show(out: &mut Out, report: &DataReport) -> anyhow::Result<()> {
     }
     if !report.is_whole {
         out.line(
-            "A running node restores corrupt entries of sealed segments and missing files from another node. If the node does not \
+            "A running node restores corrupt and missing log files from another node. If the node does not \
              start, replace it: duolog cluster replace. A cluster of one node needs a backup: duolog restore",
         )?;
     }

@@ -1,6 +1,7 @@
 //! A disk wrapper with hooks, to test what waits for a write or a flush, and to simulate a full disk.
 
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -32,6 +33,14 @@ pub trait DiskHook: Send + Sync {
     /// # Errors
     /// An error prevents the removal.
     fn before_remove(&self, _: &Path) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Before a file is renamed.
+    ///
+    /// # Errors
+    /// The rename fails with this error.
+    fn before_rename(&self, _from: &Path) -> io::Result<()> {
         Ok(())
     }
 
@@ -77,6 +86,7 @@ impl Disk for HookedDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.hook.before_rename(from)?;
         self.inner.rename(from, to)
     }
 
@@ -107,6 +117,10 @@ impl DiskFile for HookedFile {
     fn read_exact_at(&self, buffer: &mut [u8], position_bytes: u64) -> io::Result<()> {
         self.inner.read_exact_at(buffer, position_bytes)?;
         self.hook.after_read(buffer)
+    }
+
+    fn prefetch(&self, ranges: &[Range<u64>]) {
+        self.inner.prefetch(ranges);
     }
 
     fn write_all_at(&self, slices: &[IoSlice<'_>], position_bytes: u64) -> io::Result<()> {

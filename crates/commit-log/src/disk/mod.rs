@@ -5,6 +5,7 @@ mod real;
 mod sim;
 
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -83,6 +84,9 @@ pub trait DiskFile: Send + Sync {
     /// # Errors
     /// [`io::ErrorKind::UnexpectedEof`] when the file is shorter, and other file system errors.
     fn read_exact_at(&self, buffer: &mut [u8], position_bytes: u64) -> io::Result<()>;
+
+    /// Announces reads of these byte ranges, so that the disk can work on all of them at once. Only a hint.
+    fn prefetch(&self, _ranges: &[Range<u64>]) {}
 
     /// Writes all slices, one after the other, from `position_bytes` on.
     ///

@@ -3,11 +3,16 @@
 //! `pwritev`, `fallocate` and `getrandom` go through libc, where the chaos shim and the simulation intercept them.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, IoSlice};
+use std::io::{self, IoSlice, IoSliceMut};
+use std::num::NonZeroU64;
+use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
+
+use rustix::fs::{Advice, fadvise};
+use rustix::io::{Errno, ReadWriteFlags, preadv2};
 
 use super::{Disk, DiskFile, DiskUsage};
 
@@ -80,6 +85,19 @@ struct RealFile(File);
 impl DiskFile for RealFile {
     fn read_exact_at(&self, buffer: &mut [u8], position_bytes: u64) -> io::Result<()> {
         self.0.read_exact_at(buffer, position_bytes)
+    }
+
+    /// The advice costs a system call per range. It is skipped if the page cache has the first and the last range.
+    fn prefetch(&self, ranges: &[Range<u64>]) {
+        let is_on_disk = |range: &Range<u64>| {
+            preadv2(&self.0, &mut [IoSliceMut::new(&mut [0])], range.start, ReadWriteFlags::NOWAIT) == Err(Errno::AGAIN)
+        };
+        if [ranges.last(), ranges.first()].into_iter().flatten().any(is_on_disk) {
+            for range in ranges {
+                // The read that follows reports a failure.
+                let _ = fadvise(&self.0, range.start, NonZeroU64::new(range.end - range.start), Advice::WillNeed);
+            }
+        }
     }
 
     fn write_all_at(&self, slices: &[IoSlice<'_>], mut position_bytes: u64) -> io::Result<()> {

@@ -1,4 +1,4 @@
-//! One segment file: its names, its lazily opened handle and row table, and reading single entries from it.
+//! One segment file: its names, its lazily opened handle and row table, and reading entries and batches from it.
 
 use std::io;
 use std::ops::Range;
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use duolog_types::LogIndex;
+use duolog_types::{BatchLocation, LogIndex};
 use parking_lot::Mutex;
 
 use crate::disk::{Disk, DiskFile};
@@ -17,6 +17,12 @@ use crate::files::index_file::{self, Row};
 use crate::files::scan;
 
 pub(crate) type Rows = Arc<Vec<Row>>;
+
+/// The bytes of a batch, which the caller **must verify**. `None` if no file holds it.
+pub type BatchRead = Result<Option<Bytes>, LogError>;
+
+/// Batches that are at most this far apart are read together.
+const GAP_BYTES_MAX: u64 = 4 << 10;
 
 /// A file of records: a segment or an archive. Its records never change once they are written.
 pub(crate) struct Segment {
@@ -77,9 +83,8 @@ impl Segment {
 
     /// Reads and verifies an entry.
     pub(crate) fn read_entry(&self, disk: &dyn Disk, index: LogIndex, row: Row) -> Result<LogEntry, LogError> {
-        let mut bytes = vec![0; RECORD_HEADER_BYTES + row.body_bytes as usize];
-        self.read_exact(disk, &mut bytes, row.position_bytes, row)?;
-        let bytes = Bytes::from(bytes);
+        let end = row.position_bytes + RECORD_HEADER_BYTES as u64 + u64::from(row.body_bytes);
+        let bytes = self.read_bytes(disk, &(row.position_bytes..end), row)?;
         let header: &[u8; RECORD_HEADER_BYTES] = bytes[..RECORD_HEADER_BYTES].try_into().expect("the header's length");
         let body = bytes.slice(RECORD_HEADER_BYTES..);
         let corrupt = |invalid: Invalid| corrupt(&self.path, row.position_bytes, invalid);
@@ -91,46 +96,68 @@ impl Segment {
         Ok(LogEntry { index, term: record.term, kind: record.entry_kind, flush: record.flush, body })
     }
 
-    /// Reads a part of an entry's body, unverified.
-    pub(crate) fn read_slice(
-        &self,
-        disk: &dyn Disk,
-        index: LogIndex,
-        row: Row,
-        range: Range<u32>,
-    ) -> Result<Bytes, LogError> {
-        check_range(index, &range, row.body_bytes)?;
-        let mut bytes = vec![0; (range.end - range.start) as usize];
-        let at = row.position_bytes + RECORD_HEADER_BYTES as u64 + u64::from(range.start);
-        self.read_exact(disk, &mut bytes, at, row)?;
+    /// Reads batches, each from the entry with its row. Neighbours take one read, and the disk gets all reads at once.
+    pub(crate) fn read_batches(&self, disk: &dyn Disk, batches: &[(BatchLocation, Row)]) -> Vec<BatchRead> {
+        let extent = |(location, row): &(BatchLocation, Row)| {
+            let start = row.position_bytes + RECORD_HEADER_BYTES as u64 + u64::from(location.start);
+            start..start + u64::from(location.size_bytes)
+        };
+        let is_within = |(location, row): &(BatchLocation, Row)| body_range(location, row.body_bytes).is_ok();
+        let runs: Vec<_> = batches
+            .chunk_by(|before, next| {
+                let gap = extent(next).start.checked_sub(extent(before).end);
+                gap.is_some_and(|gap| gap <= GAP_BYTES_MAX) && is_within(before) && is_within(next)
+            })
+            .collect();
+        let spans: Vec<_> = runs.iter().map(|run| extent(&run[0]).start..extent(&run[run.len() - 1]).end).collect();
+        if let (2.., Ok(file)) = (spans.len(), self.file(disk)) {
+            file.prefetch(&spans);
+        }
+        let mut reads = Vec::with_capacity(batches.len());
+        for (run, span) in runs.into_iter().zip(spans) {
+            let together = (run.len() > 1).then(|| self.read_bytes(disk, &span, run[0].1));
+            reads.extend(run.iter().map(|batch| {
+                let own = extent(batch);
+                body_range(&batch.0, batch.1.body_bytes)?;
+                match &together {
+                    Some(Ok(bytes)) => {
+                        Ok(Some(bytes.slice((own.start - span.start) as usize..(own.end - span.start) as usize)))
+                    }
+                    // An unreadable sector must not hide the other batches.
+                    Some(Err(_)) | None => self.read_bytes(disk, &own, batch.1).map(Some),
+                }
+            }));
+        }
+        reads
+    }
+
+    /// Reads bytes from the record of `row` on.
+    fn read_bytes(&self, disk: &dyn Disk, range: &Range<u64>, row: Row) -> Result<Bytes, LogError> {
+        let mut bytes = vec![0; usize::try_from(range.end - range.start).expect("a read fits the memory")];
+        let read = self.file(disk)?.read_exact_at(&mut bytes, range.start);
+        read.map_err(|error| read_error(&self.path, row.position_bytes, error))?;
         Ok(bytes.into())
     }
-
-    /// Reads part of the record of `row`. Unreadable bytes count as corruption of that record only: it can be repaired,
-    /// and other records stay readable.
-    fn read_exact(&self, disk: &dyn Disk, bytes: &mut [u8], at_bytes: u64, row: Row) -> Result<(), LogError> {
-        self.file(disk)?.read_exact_at(bytes, at_bytes).map_err(|error| match missing(&error) {
-            Some(invalid) => corrupt(&self.path, row.position_bytes, invalid),
-            None => LogError::io("read", &self.path, error),
-        })
-    }
 }
 
-/// Classifies a read error as permanent data loss; `None` if it may be transient.
-fn missing(error: &io::Error) -> Option<Invalid> {
+/// Classifies a failed read. Permanent data loss counts as corruption at that position only: it can be repaired, and the rest of the
+/// file stays readable.
+pub(crate) fn read_error(path: &Path, position_bytes: u64, error: io::Error) -> LogError {
     match (error.kind(), error.raw_os_error()) {
-        (io::ErrorKind::UnexpectedEof, _) => Some(Invalid::EndOfFile),
+        (io::ErrorKind::UnexpectedEof, _) => corrupt(path, position_bytes, Invalid::EndOfFile),
         // A bad sector, or a file system whose own checksum does not match.
-        (_, Some(libc::EIO)) => Some(Invalid::Unreadable),
-        _ => None,
+        (_, Some(libc::EIO)) => corrupt(path, position_bytes, Invalid::Unreadable),
+        _ => LogError::io("read", path, error),
     }
 }
 
-pub(crate) fn check_range(index: LogIndex, range: &Range<u32>, body_bytes: u32) -> Result<(), LogError> {
-    if range.start <= range.end && range.end <= body_bytes {
-        Ok(())
+/// The range of a batch within the body of its entry.
+pub(crate) fn body_range(location: &BatchLocation, body_bytes: u32) -> Result<Range<usize>, LogError> {
+    let (start, end) = (location.start, location.start.saturating_add(location.size_bytes));
+    if end <= body_bytes {
+        Ok(start as usize..end as usize)
     } else {
-        Err(LogError::OutOfRange { index, start: range.start, end: range.end, body_bytes })
+        Err(LogError::OutOfRange { index: location.index, start, end, body_bytes })
     }
 }
 
@@ -151,4 +178,15 @@ pub(crate) fn segment_path(dir: &Path, first: LogIndex, sequence: u64) -> PathBu
 pub(crate) fn parse_segment_name(name: &str) -> Option<(LogIndex, u64)> {
     let (first, sequence) = name.strip_suffix(SEGMENT_SUFFIX)?.split_once('-')?;
     Some((LogIndex(first.parse().ok()?), sequence.parse().ok()?))
+}
+
+/// `<first log index>-<end log index><suffix>`, with 20 digits each: the path of an archive or a pack.
+pub(crate) fn range_path(dir: &Path, range: &Range<LogIndex>, suffix: &str) -> PathBuf {
+    dir.join(format!("{:020}-{:020}{suffix}", range.start.0, range.end.0))
+}
+
+/// The index range in a name from [`range_path`].
+pub(crate) fn parse_range_name(name: &str, suffix: &str) -> Option<Range<LogIndex>> {
+    let (first, end) = name.strip_suffix(suffix)?.split_once('-')?;
+    Some(LogIndex(first.parse().ok()?)..LogIndex(end.parse().ok()?)).filter(|range| !range.is_empty())
 }

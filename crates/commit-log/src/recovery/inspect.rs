@@ -1,15 +1,18 @@
-//! Read-only inspection of a log. Verifies every record of every file, ignoring the sidecars.
+//! Read-only inspection of a log. Verifies every record and batch of every file.
 
 use std::path::{Path, PathBuf};
 
 use duolog_types::LogIndex;
 
+use crate::cold;
 use crate::disk::Disk;
 use crate::error::LogError;
-use crate::files::archive;
 use crate::files::format::{Invalid, Position, RecordKind};
+use crate::files::index_file;
+use crate::files::pack::PackScan;
 use crate::files::scan::{self, Scan};
 use crate::files::segment::corrupt;
+use crate::options::SegmentRole;
 use crate::recovery::chain;
 
 /// The inspection result of one file.
@@ -19,7 +22,7 @@ pub struct FileReport {
     pub path: PathBuf,
     /// Valid bytes.
     pub bytes: u64,
-    /// The number of entries in the valid bytes.
+    /// The number of entries in the valid bytes; 0 for a pack.
     pub entries: u64,
     /// The highest log index among them.
     pub last: Option<LogIndex>,
@@ -45,10 +48,15 @@ pub enum Finding {
 /// # Errors
 /// [`LogError::Io`], [`LogError::UnsupportedVersion`]. Corruption is a finding, not an error.
 pub fn inspect(disk: &dyn Disk, dir: &Path) -> Result<Vec<FileReport>, LogError> {
-    let names = disk.list(dir).map_err(|error| LogError::io("list", dir, error))?;
+    let mut names = disk.list(dir).map_err(|error| LogError::io("list", dir, error))?;
+    names.sort_unstable();
     let mut reports = Vec::new();
-    for name in names.iter().filter(|name| name.ends_with(archive::SUFFIX)) {
-        reports.push(inspect_archive(disk, &dir.join(name))?);
+    for (name, (role, range)) in names.iter().filter_map(|name| Some((name, cold::parse_name(name)?))) {
+        let path = dir.join(name);
+        reports.push(match role {
+            SegmentRole::Pack => inspect_pack(disk, path, LogIndex(range.end.0 - 1))?,
+            _ => inspect_archive(disk, &path)?,
+        });
     }
     let found = chain::find_segments(disk, dir, &names)?;
     let (live, _) = chain::split_superseded(found);
@@ -103,11 +111,31 @@ fn report(path: &Path, scan: &Scan, is_corrupt: bool) -> FileReport {
     }
 }
 
-/// An archive was synced before its rename, so all of it must be valid.
+fn inspect_pack(disk: &dyn Disk, path: PathBuf, last: LogIndex) -> Result<FileReport, LogError> {
+    let mut bytes = 0;
+    let verified =
+        PackScan::open(disk, &path).and_then(|mut scan| scan.try_for_each(|chunk| chunk.map(|count| bytes += count)));
+    let finding = match verified {
+        Ok(()) => None,
+        Err(error @ LogError::Corrupt { .. }) => Some(Finding::Corruption(error)),
+        Err(error) => return Err(error),
+    };
+    Ok(FileReport { path, bytes, entries: 0, last: Some(last), finding })
+}
+
+/// An archive was flushed before its rename, so all of it must be valid. A power loss may have kept a torn tail after the end that
+/// its sidecar gives.
 fn inspect_archive(disk: &dyn Disk, path: &Path) -> Result<FileReport, LogError> {
     let file = disk.open(path).map_err(|error| LogError::io("open", path, error))?;
+    let end_bytes = index_file::read_summary(disk, path).map(|summary| summary.end_bytes);
     match scan::read_segment_header(&file, path) {
-        Ok((header, record)) => Ok(report(path, &scan::scan(&file, path, &header, &record, None)?, true)),
+        Ok((header, record)) => {
+            let mut scan = scan::scan(&file, path, &header, &record, end_bytes)?;
+            if end_bytes.is_some_and(|end| scan.end_bytes < end) {
+                scan.invalid.get_or_insert(Invalid::EndOfFile);
+            }
+            Ok(report(path, &scan, true))
+        }
         Err(Some(error)) => Err(error),
         Err(None) => Ok(FileReport {
             path: path.to_owned(),

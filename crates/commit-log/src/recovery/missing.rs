@@ -1,13 +1,13 @@
-//! Files of the log that are missing although retention did not delete them.
+//! Files of the log that are missing although the cleaner did not delete them.
 //!
 //! ```text
-//!   archives, purged segments │ segments that Raft reads      │ newest segment
+//!   cold files, old segments  │ segments that Raft reads      │ newest segment
 //!   ======   hole   ==========│=========   chain gap   =======│===============
 //!                        purge mark
 //! ```
 //!
 //! - A *hole* is a range of entries at or below the purge mark that no file holds. The log opens, and only the state knows whether the
-//!   range is still needed. An archive fills it.
+//!   range is still needed. A pack fills it.
 //! - A *chain gap* is a missing segment that recovery needs. The log opens only with a [`Resume`], which moves the purge mark past the
 //!   gap and so turns it into a hole.
 //! - The newest segment holds the vote, which no other replica knows. Without it the log does not open.
@@ -19,11 +19,12 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use duolog_types::LogIndex;
 
+use crate::cold;
 use crate::disk::Disk;
 use crate::entry::LogId;
 use crate::error::LogError;
-use crate::files::archive::{self, Archives};
 use crate::files::atomic_file::remove_if_exists;
+use crate::files::pack;
 use crate::files::segment::{SEGMENT_SUFFIX, parse_segment_name};
 use crate::log::CommitLog;
 use crate::recovery;
@@ -61,18 +62,9 @@ pub enum Resume {
 pub struct Hole {
     /// Log indexes, end exclusive; never empty.
     pub range: Range<LogIndex>,
-    /// The missing files, as far as their sidecars remain. Otherwise the likely name of the last one, with `*` for the
+    /// The missing files, as far as their sidecars remain. Otherwise their possible names, with `*` for the
     /// unknown part.
     pub files: Vec<PathBuf>,
-}
-
-impl Hole {
-    /// The part of the hole from `first_needed` on; `None` if retention explains all of it.
-    #[must_use]
-    pub fn needed_from(self, first_needed: LogIndex) -> Option<Self> {
-        let range = self.range.start.max(first_needed)..self.range.end;
-        (!range.is_empty()).then_some(Self { range, ..self })
-    }
 }
 
 impl fmt::Display for Hole {
@@ -84,15 +76,16 @@ impl fmt::Display for Hole {
 }
 
 impl CommitLog {
-    /// The holes in ascending order. They include what retention has deleted: see [`Hole::needed_from`].
+    /// The holes in ascending order. They include the ranges without a live batch, whose files the cleaner has deleted.
     ///
     /// # Errors
     /// [`LogError::Io`].
     pub fn holes(&self) -> Result<Vec<Hole>, LogError> {
         let shared = self.shared();
         let end = LogIndex(self.purged().map_or(0, |(_, purged)| purged.0 + 1));
-        let mut stored = ranges_of_archives(&shared.archives.read());
-        stored.extend(ranges_of_segments(&shared.table.read()));
+        // Read the chain first: an entry moves only from there to a cold file.
+        let mut stored: Vec<_> = ranges_of_segments(&shared.table.read()).collect();
+        stored.extend(shared.cold.read().infos().map(|file| file.range));
         name_holes(&*shared.disk, &shared.dir, uncovered(stored, end))
     }
 
@@ -102,7 +95,7 @@ impl CommitLog {
     /// [`LogError::Io`].
     pub fn remove_leftovers(&self) -> Result<(), LogError> {
         let shared = self.shared();
-        let _naming = shared.naming_archives.lock();
+        let _naming = shared.naming.lock();
         let names = list(&*shared.disk, &shared.dir)?;
         let detached = names.iter().filter(|name| name.ends_with(DETACHED_SUFFIX)).cloned();
         let sidecars = orphaned(&names).map(|name| format!("{name}.index"));
@@ -131,7 +124,7 @@ pub fn find_holes(disk: &dyn Disk, dir: &Path, end: LogIndex) -> Result<Vec<Hole
         return Err(LogError::NewestSegmentMissing { dir: dir.to_owned() });
     }
     let names = list(disk, dir)?;
-    let mut stored = ranges_of_archives(&Archives::open(disk, dir, &names)?.0);
+    let mut stored: Vec<_> = names.iter().filter_map(|name| cold::parse_name(name)).map(|(_, range)| range).collect();
     stored.extend(ranges_of_segments(&recovery::read_table(disk, dir, &names)?));
     name_holes(disk, dir, uncovered(stored, end))
 }
@@ -150,10 +143,6 @@ fn list(disk: &dyn Disk, dir: &Path) -> Result<Vec<String>, LogError> {
 fn orphaned(names: &[String]) -> impl Iterator<Item = &str> {
     let described = names.iter().filter_map(|name| name.strip_suffix(".index"));
     described.filter(|file| !names.iter().any(|name| name == file))
-}
-
-fn ranges_of_archives(archives: &Archives) -> Vec<Range<LogIndex>> {
-    archives.iter().map(|archive| archive.first..archive.end()).collect()
 }
 
 fn ranges_of_segments(table: &SegmentTable) -> impl Iterator<Item = Range<LogIndex>> {
@@ -186,14 +175,12 @@ fn name_holes(disk: &dyn Disk, dir: &Path, ranges: Vec<Range<LogIndex>>) -> Resu
         let within = orphans.iter().filter(|(first, _)| range.contains(first));
         let mut files: Vec<PathBuf> = within.map(|(_, name)| dir.join(name)).collect();
         if files.is_empty() {
-            // Segments are deleted from the oldest on, so a hole that ends at the oldest one is in its predecessor, if it had one.
+            // Segments leave the chain from the oldest on, so a hole that ends at the oldest one may be its predecessor.
             let oldest = names.iter().filter_map(|name| parse_segment_name(name)).min_by_key(|(_, sequence)| *sequence);
-            files.push(match oldest {
-                Some((first, sequence)) if first == range.end && sequence > 0 => {
-                    segment_file(dir, &names, sequence - 1)
-                }
-                _ => dir.join(format!("*{}", archive::SUFFIX)),
-            });
+            let predecessor =
+                oldest.filter(|(first, _)| *first == range.end).and_then(|(_, sequence)| sequence.checked_sub(1));
+            files.extend(predecessor.map(|sequence| segment_file(dir, &names, sequence)));
+            files.push(dir.join(format!("*{}", pack::SUFFIX)));
         }
         Hole { range, files }
     };
@@ -202,8 +189,5 @@ fn name_holes(disk: &dyn Disk, dir: &Path, ranges: Vec<Range<LogIndex>>) -> Resu
 
 /// The log index in the name of a segment or an archive.
 fn first_index_of(name: &str) -> Option<LogIndex> {
-    match name.strip_suffix(archive::SUFFIX) {
-        Some(first) => first.parse().ok().map(LogIndex),
-        None => parse_segment_name(name).map(|(first, _)| first),
-    }
+    cold::parse_name(name).map(|(_, range)| range.start).or_else(|| parse_segment_name(name).map(|(first, _)| first))
 }

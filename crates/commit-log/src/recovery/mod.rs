@@ -30,10 +30,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use duolog_types::{LogIndex, Term};
 
+use crate::cold::ColdFiles;
 use crate::disk::{Disk, DiskFile};
 use crate::entry::LogId;
 use crate::error::LogError;
-use crate::files::archive::Archives;
 use crate::files::atomic_file::{TEMPORARY_SUFFIX, remove_if_exists, write_atomically};
 use crate::files::format::{
     Extent, Invalid, Position, RECORD_HEADER_BYTES, RecordHeader, RecordKind, SegmentHeader, record_bytes,
@@ -54,7 +54,7 @@ use crate::write::writer::ActiveSegment;
 pub(crate) struct Opened {
     pub(crate) recovered: Recovered,
     pub(crate) table: SegmentTable,
-    pub(crate) archives: Archives,
+    pub(crate) cold: ColdFiles,
     pub(crate) active: ActiveSegment,
     /// As recorded in the fresh segment's header.
     pub(crate) flushed: Extent,
@@ -95,7 +95,7 @@ pub(crate) fn open(disk: &Arc<dyn Disk>, dir: &Path, resume: Option<Resume>) -> 
     let io = |action| move |error| LogError::io(action, dir, error);
     disk.create_dir_all(dir).map_err(io("create"))?;
     let names = disk.list(dir).map_err(io("list"))?;
-    let (archives, missing_sidecars) = Archives::open(&**disk, dir, &names)?;
+    let cold = ColdFiles::open(&**disk, dir, &names)?;
     let mut survey = survey(&**disk, dir, &names)?;
     if let Some(resume) = resume {
         survey.resume(resume);
@@ -106,11 +106,8 @@ pub(crate) fn open(disk: &Arc<dyn Disk>, dir: &Path, resume: Option<Resume>) -> 
     if let Some(torn) = &survey.torn {
         tracing::warn!(segment = %torn.segment.display(), torn.position_bytes, torn.bytes_cut, torn.reason, "truncated a torn log tail");
     }
-    let opened = rewrite(disk, dir, survey, archives)?;
+    let opened = rewrite(disk, dir, survey, cold)?;
     // All checks have passed by now. A failed check must leave the files unchanged.
-    for sidecar in missing_sidecars {
-        sidecar.write(&**disk)?;
-    }
     for name in names.iter().filter(|name| name.ends_with(TEMPORARY_SUFFIX)) {
         remove_if_exists(&**disk, &dir.join(name))?;
     }
@@ -295,7 +292,7 @@ impl RecoveryScan {
         self.tail.iter().filter_map(|record| record.scanned.cut_from()).fold(first, LogIndex::min)
     }
 
-    /// Retention deletes only purged entries.
+    /// Only purged entries leave the chain.
     fn lacks_unpurged_entries(&self) -> bool {
         self.first_index() > self.purged_next()
     }
@@ -325,7 +322,7 @@ impl RecoveryScan {
 }
 
 /// Writes the fresh segment, and removes what it supersedes.
-fn rewrite(disk: &Arc<dyn Disk>, dir: &Path, survey: RecoveryScan, archives: Archives) -> Result<Opened, LogError> {
+fn rewrite(disk: &Arc<dyn Disk>, dir: &Path, survey: RecoveryScan, cold: ColdFiles) -> Result<Opened, LogError> {
     let RecoveryScan { mut replay, tail, kept, base, sealed, superseded, detached, next_sequence, torn, .. } = survey;
     let first = match replay.last(&**disk)? {
         Some((_, last)) => LogIndex(last.0 + 1),
@@ -355,7 +352,7 @@ fn rewrite(disk: &Arc<dyn Disk>, dir: &Path, survey: RecoveryScan, archives: Arc
     let rewritten_bytes = tail.iter().map(|record| record_bytes(record.body.len())).sum();
     let last = replay.last(&**disk)?;
     let recovered = Recovered { torn, vote: replay.vote, purged: replay.purged, last, rewritten_bytes };
-    Ok(Opened { recovered, table: replay.table, archives, active, flushed })
+    Ok(Opened { recovered, table: replay.table, cold, active, flushed })
 }
 
 fn read_tail_record(segment: &Found, scanned: &ScannedRecord) -> Result<TailRecord, LogError> {

@@ -17,7 +17,7 @@
 use std::io::IoSlice;
 use std::sync::Arc;
 
-use duolog_types::{LogIndex, Term};
+use duolog_types::LogIndex;
 
 use crate::disk::DiskFile;
 use crate::entry::LogEntry;
@@ -26,6 +26,7 @@ use crate::files::format::{RECORD_HEADER_BYTES, RecordHeader, RecordKind, record
 use crate::files::index_file::Row;
 use crate::files::segment::Segment;
 use crate::log::CommitLog;
+use crate::read::if_not_deleted;
 
 /// Header fields from here on are the flushed position.
 const FLUSHED_AT: usize = 40;
@@ -56,14 +57,6 @@ struct Location {
 }
 
 impl CommitLog {
-    /// The term of the stored entry at `index`, according to the file's index. `None` if no file holds it.
-    ///
-    /// # Errors
-    /// [`LogError::Io`] and [`LogError::Corrupt`] from reading that index.
-    pub fn stored_term(&self, index: LogIndex) -> Result<Option<Term>, LogError> {
-        Ok(self.locate_in_file(index)?.map(|location| location.row.term))
-    }
-
     /// Reads and verifies the entry at `index` from its file, even if it is cached. Returns the record size in bytes,
     /// or `None` if no file holds it.
     ///
@@ -123,12 +116,9 @@ impl CommitLog {
         let row_of = |at: LogIndex| -> Result<Option<(Arc<Segment>, Row)>, LogError> {
             let found = shared.table.read().find(at);
             if let Some(found) = found {
-                return Ok(Some((found.segment.clone(), found.row(disk)?)));
+                return Ok(if_not_deleted(found.row(disk))?.map(|row| (found.segment, row)));
             }
-            let archive = shared.archives.read().find(at);
-            let Some(archive) = archive else { return Ok(None) };
-            shared.table.read().loaded(&archive.segment, archive.count);
-            Ok(Some((archive.segment.clone(), archive.row(disk, at)?)))
+            self.locate_archived(at)
         };
         let Some((segment, row)) = row_of(index)? else { return Ok(None) };
         let before = match index.0.checked_sub(1).map(LogIndex) {

@@ -25,6 +25,9 @@ const WRITE_BYTES_MAX: u64 = 8 << 20;
 /// Space reserved for votes, marks and similar records while entries are rejected.
 const SPACE_RESERVE_BYTES: u64 = 64 << 10;
 
+/// The least preallocation. It grows with the bytes written, so that a quiet log takes little space.
+const ALLOCATION_BYTES_MIN: u64 = 1 << 20;
+
 /// The end of the active segment.
 pub(crate) struct ActiveSegment {
     pub(crate) file: Arc<dyn DiskFile>,
@@ -49,6 +52,8 @@ pub(crate) struct Writer {
     run_end: Option<LogIndex>,
     /// The highest flushed position stored in a written record.
     recorded_flushed: Position,
+    /// The bytes written since the log was opened or sealed on request.
+    recent_bytes: u64,
     busy_at: Instant,
     staged: Staged,
 }
@@ -92,7 +97,18 @@ impl Writer {
     ) -> Self {
         let run_end = shared.table.read().slots().last().and_then(|slot| slot.last()).map(|last| LogIndex(last.0 + 1));
         let staged = Staged::default();
-        Self { shared, active, vote, purged, last, run_end, recorded_flushed, busy_at: Instant::now(), staged }
+        Self {
+            shared,
+            active,
+            vote,
+            purged,
+            last,
+            run_end,
+            recorded_flushed,
+            recent_bytes: 0,
+            busy_at: Instant::now(),
+            staged,
+        }
     }
 
     pub(crate) fn run(mut self) {
@@ -279,7 +295,12 @@ impl Writer {
                 }
                 self.stage(RecordHeader { index, term, ..plain(RecordKind::Purge) }, Bytes::new());
             }
-            Command::Barrier | Command::Close => {}
+            Command::Seal if self.run_end.is_some() => {
+                self.write_staged()?;
+                self.recent_bytes = 0;
+                self.roll().or_else(|error| if error.is_no_space() { Ok(()) } else { Err(error) })?;
+            }
+            Command::Seal | Command::Barrier | Command::Close => {}
         }
         Ok(())
     }
@@ -355,6 +376,7 @@ impl Writer {
     fn publish(&mut self) {
         let staged = std::mem::take(&mut self.staged);
         self.active.end_bytes += staged.bytes;
+        self.recent_bytes += staged.bytes;
         {
             let mut table = self.shared.table.write();
             for change in &staged.changes {
@@ -413,15 +435,20 @@ impl Writer {
         Extent { position, index: self.last.map(|(_, index)| index) }
     }
 
-    /// Preallocates space for a full queue, so that every accepted command can be written. On a full disk, new entries
-    /// are rejected from now on. Fails only if `bytes` themselves do not fit.
+    /// The space to keep allocated ahead, and the step in which it is allocated. Under load it holds a full queue.
+    fn allocation(&self) -> (u64, u64) {
+        let (options, limit) = (&self.shared.options, self.recent_bytes.max(ALLOCATION_BYTES_MIN));
+        (options.queue_bytes_max.min(limit) + SPACE_RESERVE_BYTES, options.allocation_step_bytes.clamp(1, limit))
+    }
+
+    /// Preallocates space, so that accepted commands can be written. On a full disk, new entries are rejected from now on.
+    /// Fails only if `bytes` themselves do not fit.
     fn allocate_ahead(&mut self, bytes: u64) -> Result<(), LogError> {
-        let options = &self.shared.options;
+        let (ahead_bytes, step) = self.allocation();
         let needed = self.active.end_bytes + bytes;
-        let wanted = needed + options.queue_bytes_max + SPACE_RESERVE_BYTES;
+        let wanted = needed + ahead_bytes;
         let mut space = None;
         while self.active.allocated_bytes < wanted {
-            let step = options.allocation_step_bytes.max(1);
             match self.active.file.allocate(self.active.allocated_bytes, step) {
                 Ok(()) => self.active.allocated_bytes += step,
                 Err(error) => {
@@ -475,9 +502,8 @@ impl Writer {
         let header_bytes = encoded[0].bytes();
 
         let file = shared.disk.create(&path).map_err(|e| LogError::io("create", &path, e))?;
-        let step = shared.options.allocation_step_bytes.max(1);
-        let allocated_bytes =
-            (header_bytes + shared.options.queue_bytes_max + SPACE_RESERVE_BYTES).next_multiple_of(step);
+        let (ahead_bytes, step) = self.allocation();
+        let allocated_bytes = (header_bytes + ahead_bytes).next_multiple_of(step);
         let begun = file
             .allocate(0, allocated_bytes)
             .and_then(|()| file.write_all_at(&slices(&encoded), 0))

@@ -276,32 +276,13 @@ fn failed_open_changes_nothing_when_tail_spans_corrupt_segment() {
 #[test]
 fn failed_open_writes_no_sidecar_and_deletes_no_files() {
     let (disk, path, bytes, _) = killed_log();
-    let (log, _) = open(&disk);
-    for first in [100, 200] {
-        let mut archive = log.archive_writer(LogIndex(first));
-        archive.append(&entry(first, 1, "archived", FlushPolicy::Now)).unwrap();
-        archive.finish().unwrap();
-    }
-    log.close().unwrap();
-    let archives: Vec<PathBuf> =
-        disk.paths().into_iter().filter(|path| path.to_string_lossy().ends_with(".archive")).collect();
-    assert_eq!(archives.len(), 2);
-    // Archives without sidecars are scanned. A crashed process has also left a temporary file.
-    let without_sidecars = disk.fork();
-    for archive in &archives {
-        without_sidecars.set_file(&PathBuf::from(format!("{}.index", archive.display())), b"");
-    }
-    without_sidecars.set_file(&PathBuf::from(format!("{DIR}/left.tmp")), b"x");
-    let whole = without_sidecars.fork();
-    let (log, _) = open(&whole);
-    assert!(log.read_any(LogIndex(200)).unwrap().is_some());
-    drop(log);
+    // A crashed process has left a temporary file.
+    let corrupt = disk.fork();
+    open(&corrupt).0.close().unwrap();
+    corrupt.set_file(&PathBuf::from(format!("{DIR}/left.tmp")), b"x");
+    let whole = corrupt.fork();
+    drop(open(&whole));
     assert!(!whole.paths().iter().any(|path| path.ends_with("left.tmp")), "a start that succeeds removes it");
-    // Corrupt the second archive, and in another case a segment.
-    let corrupt = without_sidecars.fork();
-    flip(&corrupt, &archives[1], 130);
-    assert_rejected_unchanged(&corrupt);
-    let corrupt = without_sidecars;
     let segment = segment_files(&corrupt)[0].clone();
     assert_eq!(segment, path);
     let mut content = bytes;

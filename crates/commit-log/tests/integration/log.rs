@@ -43,10 +43,10 @@ fn entries_are_readable_at_once_and_after_reopening() {
     assert_eq!((recovered.last, recovered.torn, recovered.rewritten_bytes), (Some((Term(1), LogIndex(49))), None, 0));
     for i in 0..50 {
         assert_eq!(log.read_any(LogIndex(i)).unwrap().unwrap().body, vec![i as u8; 300]);
-        assert_eq!(log.read_slice(LogIndex(i), 7..9).unwrap().unwrap(), vec![i as u8; 2]);
+        assert_eq!(read_batch(&log, location(i, 7..9)).unwrap().unwrap(), vec![i as u8; 2]);
         assert_eq!(log.term_of(LogIndex(i)).unwrap(), Some(Term(1)));
     }
-    assert!(matches!(log.read_slice(LogIndex(3), 7..301), Err(LogError::OutOfRange { .. })));
+    assert!(matches!(read_batch(&log, location(3, 7..301)), Err(LogError::OutOfRange { .. })));
     assert!(log.segments().len() > 3);
 }
 
@@ -278,8 +278,7 @@ fn purge_beyond_the_last_entry_empties_the_log_for_raft_only() {
     }
     let log = open(&disk).0;
     append_and_wait(&log, 501..503, 4);
-    let freed = log.delete_segments_below(LogIndex(501)).unwrap();
-    assert!(freed > 0);
+    delete_below(&log, 501).unwrap();
     assert_eq!(log.read_any(LogIndex(9)).unwrap(), None);
     disk.power_loss(3);
     let (log, recovered) = open(&disk);
@@ -295,53 +294,6 @@ fn records_per_segment_are_limited() {
     append_and_wait(&log, 0..95, 1);
     assert!(log.segments().len() >= 9, "{:?}", log.segments());
     assert_eq!(indexes(&log.read(LogIndex(0)..LogIndex(95), usize::MAX).unwrap()), (0..95).collect::<Vec<_>>());
-}
-
-#[test]
-fn archives_serve_entries_missing_from_segments() {
-    let disk = SimDisk::new();
-    let (log, _) = open(&disk);
-    let mut writer = log.archive_writer(LogIndex(100));
-    for i in 100..120 {
-        writer.append(&entry(i, 2, format!("archived {i}"), NEVER)).unwrap();
-    }
-    assert!(writer.append(&entry(121, 2, "", NEVER)).is_err());
-    drop(log.archive_writer(LogIndex(7)));
-    writer.finish().unwrap();
-    log.purge(LogIndex(119), Term(2));
-    append_and_wait(&log, 120..122, 2);
-    disk.power_loss(9);
-    let (log, _) = open(&disk);
-    for i in 100..120 {
-        assert_eq!(log.read_any(LogIndex(i)).unwrap().unwrap().body, format!("archived {i}"));
-    }
-    assert_eq!(log.read_slice(LogIndex(105), 0..8).unwrap().unwrap(), "archived");
-    assert_eq!(log.read_any(LogIndex(99)).unwrap(), None);
-    log.delete_segments_below(LogIndex(119)).unwrap();
-    assert!(log.read_any(LogIndex(105)).unwrap().is_some(), "the archive reaches to 119");
-    assert!(log.delete_segments_below(LogIndex(120)).unwrap() > 0);
-    assert_eq!(log.read_any(LogIndex(105)).unwrap(), None);
-}
-
-#[test]
-fn shorter_archive_never_replaces_longer_one() {
-    let disk = SimDisk::new();
-    let (log, _) = open(&disk);
-    let archive = |end: u64| {
-        let mut writer = log.archive_writer(LogIndex(100));
-        for i in 100..end {
-            writer.append(&entry(i, 2, "x", NEVER)).unwrap();
-        }
-        writer
-    };
-    // Two leaders send a snapshot; the older one is slow.
-    let (late, good) = (archive(105), archive(110));
-    good.finish().unwrap();
-    late.finish().unwrap();
-    assert!(log.read_any(LogIndex(108)).unwrap().is_some());
-    assert!(disk.paths().iter().all(|path| !path.to_string_lossy().contains(".tmp")));
-    disk.power_loss(9);
-    assert!(open(&disk).0.read_any(LogIndex(108)).unwrap().is_some());
 }
 
 #[test]
@@ -365,46 +317,13 @@ fn repeated_restarts_leave_few_segments() {
 }
 
 #[test]
-fn archives_are_truncated_like_segments() {
-    let disk = SimDisk::new();
-    let (log, _) = open(&disk);
-    let archives =
-        |log: &CommitLog| log.segments().into_iter().filter(|file| file.role == SegmentRole::Archive).count();
-    let mut writer = log.archive_writer(LogIndex(100));
-    for i in 100..200 {
-        writer.append(&entry(i, 2, vec![i as u8; 1000], NEVER)).unwrap();
-    }
-    assert_eq!((archives(&log), log.read_any(LogIndex(100)).unwrap()), (0, None), "all of them, or none");
-    writer.finish().unwrap();
-    assert_eq!(archives(&log), 34, "three entries fit a segment");
-    log.purge(LogIndex(199), Term(2));
-    append_and_wait(&log, 200..202, 2);
-    disk.power_loss(9);
-    let (log, _) = open(&disk);
-    for i in 100..200 {
-        assert_eq!(log.read_any(LogIndex(i)).unwrap().unwrap().body, vec![i as u8; 1000]);
-    }
-    assert!(disk.paths().iter().all(|path| !path.to_string_lossy().contains(".tmp")));
-    log.delete_segments_below(LogIndex(150)).unwrap();
-    let kept: Vec<u64> = (100..200).filter(|i| log.read_any(LogIndex(*i)).unwrap().is_some()).collect();
-    assert_eq!(kept, (148..200).collect::<Vec<_>>());
-    // An unfinished archive leaves no files.
-    let mut writer = log.archive_writer(LogIndex(300));
-    for i in 300..320 {
-        writer.append(&entry(i, 2, vec![i as u8; 1000], NEVER)).unwrap();
-    }
-    drop(writer);
-    assert!(disk.paths().iter().all(|path| !path.to_string_lossy().contains("00300")));
-}
-
-#[test]
-fn failed_segment_deletion_is_retried_before_next() {
-    /// Fails the first removal of a segment.
+fn failed_deletion_is_retried() {
+    /// Fails the first removal of an archive.
     struct FailsOnce(AtomicBool);
     impl DiskHook for FailsOnce {
         fn before_remove(&self, path: &Path) -> std::io::Result<()> {
             let is_rejected =
-                path.extension().is_some_and(|end| end == "segment") && !self.0.swap(true, Ordering::Relaxed);
+                path.extension().is_some_and(|end| end == "archive") && !self.0.swap(true, Ordering::Relaxed);
             if is_rejected { Err(std::io::ErrorKind::PermissionDenied.into()) } else { Ok(()) }
         }
     }
@@ -413,9 +332,9 @@ fn failed_segment_deletion_is_retried_before_next() {
     let (log, _) = CommitLog::open(Arc::new(hooked), Path::new(DIR), small(), Arc::new(NoopObserver)).unwrap();
     append_and_wait(&log, 0..400, 1);
     log.purge(LogIndex(390), Term(1));
-    assert!(matches!(log.delete_segments_below(LogIndex(300)), Err(LogError::Io { .. })));
+    assert!(matches!(delete_below(&log, 300), Err(LogError::Io { .. })));
     assert!(log.read_any(LogIndex(0)).unwrap().is_some(), "it is still there");
-    assert!(log.delete_segments_below(LogIndex(300)).unwrap() > 0);
+    delete_below(&log, 300).unwrap();
     assert_eq!(log.read_any(LogIndex(0)).unwrap(), None);
     log.close().unwrap();
     // A gap before the first segment would fail the open.

@@ -1,5 +1,6 @@
 //! The commit log on real and simulated disks.
 
+mod cold;
 mod common;
 mod corruption;
 mod inspect;

@@ -106,22 +106,22 @@ fn a_gap_is_detected_although_no_entry_follows_it() {
 fn a_missing_purged_file_is_a_hole() {
     let intact = closed_log(Some(END - 1));
     let (log, _) = open(&intact);
-    let mut archive = log.archive_writer(LogIndex(END));
-    archive.append(&entry(END, 1, "archived", duolog_types::FlushPolicy::Now)).unwrap();
-    archive.finish().unwrap();
-    log.purge(LogIndex(END), Term(1));
-    assert_eq!(log.holes().unwrap(), []);
-    log.close().unwrap();
     let files = segment_files(&intact);
-    let archive = Path::new(DIR).join(format!("{END:020}.archive"));
-    for (file, range) in [(&files[0], 0..first_index(&files[1])), (&archive, END..END + 1)] {
+    let [first, second, third] = [1, 2, 3].map(|number| LogIndex(first_index(&files[number])));
+    log.archive_below(second).unwrap();
+    let mut pack = log.pack_writer(LogIndex(0)..first);
+    pack.append(location(0, 0..4), b"body").unwrap();
+    log.replace_cold(&(LogIndex(0)..first), &[pack.finish().unwrap().unwrap()]).unwrap();
+    assert_eq!(log.holes().unwrap(), []);
+    let paths: Vec<PathBuf> = log.segments().into_iter().map(|file| file.path).collect();
+    log.close().unwrap();
+    // A pack leaves no sidecar that would name it.
+    let names = [Path::new(DIR).join("*.pack"), paths[1].clone(), paths[2].clone()];
+    for ((file, name), range) in paths.iter().zip(names).zip([LogIndex(0)..first, first..second, second..third]) {
         let disk = without(&intact, file);
-        let hole = Hole { range: LogIndex(range.start)..LogIndex(range.end), files: vec![file.clone()] };
-        let expected = std::slice::from_ref(&hole);
-        assert_eq!(find_holes(&disk.process(), Path::new(DIR), LogIndex(END + 1)).unwrap(), expected);
+        let expected = [Hole { range, files: vec![name] }];
+        assert_eq!(find_holes(&disk.process(), Path::new(DIR), LogIndex(END)).unwrap(), expected);
         assert_eq!(open(&disk).0.holes().unwrap(), expected);
-        assert!(hole.clone().needed_from(LogIndex(range.end - 1)).is_some());
-        assert_eq!(hole.needed_from(LogIndex(range.end)), None, "retention explains it");
     }
 }
 

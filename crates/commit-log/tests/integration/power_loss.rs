@@ -62,7 +62,7 @@ fn a_crash_at_any_operation_leaves_a_legal_state() {
         }
         let next = history.now().next();
         log.flush_and_wait()?;
-        log.delete_segments_below(duolog_types::LogIndex(next))?;
+        delete_below(&log, next)?;
         log.close()
     };
     for seed in 0..4 {
@@ -102,7 +102,7 @@ fn a_crash_at_any_operation_leaves_a_legal_state() {
     }
 }
 
-/// Runs an action when the next segment is deleted.
+/// Runs an action when the next segment leaves the chain.
 #[derive(Default)]
 struct AtRemoval(Mutex<Option<Box<dyn FnOnce() + Send>>>);
 
@@ -117,8 +117,8 @@ impl AtRemoval {
 }
 
 impl DiskHook for AtRemoval {
-    fn before_remove(&self, path: &Path) -> std::io::Result<()> {
-        if path.extension().is_some_and(|end| end == "segment") {
+    fn before_rename(&self, path: &Path) -> std::io::Result<()> {
+        if path.extension().is_some_and(|end| end == "index") {
             let act = self.0.lock().expect("no panic").take();
             act.into_iter().for_each(|act| act());
         }
@@ -136,10 +136,10 @@ fn with_hook(disk: &SimDisk) -> (CommitLog, Arc<AtRemoval>) {
     (log, hook)
 }
 
-/// Entries after a snapshot are truncated while retention deletes earlier ones. A power loss then reverts the
+/// Entries after a snapshot are truncated while earlier ones are archived. A power loss then reverts the
 /// truncation.
 #[test]
-fn retention_keeps_concurrently_truncated_segment() {
+fn archiving_keeps_concurrently_truncated_segment() {
     for seed in 0..20 {
         let disk = SimDisk::new();
         let (log, hook) = with_hook(&disk);
@@ -148,11 +148,11 @@ fn retention_keeps_concurrently_truncated_segment() {
         let cuts = log.clone();
         hook.at_next_removal(move || {
             cuts.truncate_after(Some(LogIndex(149))).expect("an open log");
-            while cuts.segments().iter().any(|file| file.last_inclusive > Some(LogIndex(149))) {
+            while cuts.segments().iter().any(|file| file.range.end > LogIndex(150)) {
                 std::thread::yield_now();
             }
         });
-        log.delete_segments_below(LogIndex(150)).expect("old segments");
+        delete_below(&log, 150).expect("old segments");
         assert!(hook.is_done(), "it was cut");
         disk.power_loss(seed);
         let (_, recovered) = open(&disk);
@@ -163,7 +163,7 @@ fn retention_keeps_concurrently_truncated_segment() {
 
 /// The next segment repeats a sealed segment's vote and purge mark, but may not be flushed yet.
 #[test]
-fn retention_keeps_concurrently_sealed_segment() {
+fn archiving_keeps_concurrently_sealed_segment() {
     for seed in 0..20 {
         let disk = SimDisk::new();
         let (log, hook) = with_hook(&disk);
@@ -174,11 +174,11 @@ fn retention_keeps_concurrently_sealed_segment() {
         let appends = log.clone();
         hook.at_next_removal(move || {
             appends.append(vec![entry(501, 1, "new", FlushPolicy::WithinMs(60_000))], None).expect("an open log");
-            while appends.segments().iter().all(|file| file.first != LogIndex(501)) {
+            while appends.segments().iter().all(|file| file.range.start != LogIndex(501)) {
                 std::thread::yield_now();
             }
         });
-        log.delete_segments_below(LogIndex(501)).expect("old segments");
+        delete_below(&log, 501).expect("old segments");
         assert!(hook.is_done(), "it appended");
         disk.power_loss(seed);
         let (log, recovered) = open(&disk);

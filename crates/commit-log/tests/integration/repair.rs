@@ -41,8 +41,7 @@ fn sealed_by(segment_size_bytes: u64, append: impl Fn(&CommitLog, u64) -> u64) -
     log.flush_and_wait().unwrap();
     let path = segment_files(&disk)[1].clone();
     let info = log.segments().into_iter().find(|info| info.path == path).unwrap();
-    let range = info.first..LogIndex(info.last_inclusive.unwrap().0 + 1);
-    let entries = log.read(range, usize::MAX).unwrap();
+    let entries = log.read(info.range, usize::MAX).unwrap();
     log.close().unwrap();
     let bytes = disk.file(&path);
     Sealed { disk, path, bytes, entries }
@@ -171,7 +170,7 @@ fn unreadable_entry_is_repaired_only_on_unshared_page() {
                 other => panic!("page {page}: {other:?}"),
             }
         } else if !has_header {
-            let slice = log.read_slice(good.index, 0..good.body.len() as u32);
+            let slice = read_batch(&log, location(good.index.0, 0..good.body.len() as u32));
             assert!(matches!(slice, Err(LogError::Corrupt { .. })), "page {page}: {slice:?}");
             assert_eq!(sealed.repair(&log), [(good.index, Repair::Repaired)], "page {page}");
             assert_eq!(log.read_any(good.index).unwrap().as_ref(), Some(good));
@@ -232,8 +231,6 @@ fn repair_rejects_different_entry() {
     }
     let beyond = LogEntry { index: LogIndex(1_000_000), ..entry.clone() };
     assert_eq!(log.repair(&beyond).unwrap(), Repair::NotNeeded);
-    assert_eq!(log.stored_term(entry.index).unwrap(), Some(Term(1)));
-    assert_eq!(log.stored_term(beyond.index).unwrap(), None);
     assert_eq!(log.verify_stored(beyond.index).unwrap(), None);
     let whole = sealed.entries[0].body.len() + HEADER_BYTES;
     assert_eq!(log.verify_stored(sealed.entries[0].index).unwrap(), Some(whole.next_multiple_of(8) as u64));

@@ -3,63 +3,57 @@
 //! ```text
 //! backup.json              the manifest; written last, so it marks the backup as complete
 //! groups/<id>/state/       a checkpoint of the state
-//! groups/<id>/entries      committed entries: length u32, CRC-32C u32, message `Entry`; little endian
+//! groups/<id>/packs/       the batches that the checkpoint points to, as packs of the commit log
 //! ```
 //!
-//! A group's state and entries end at the same log index. The catalog is copied after the data groups, so that it
+//! A group's state and batches end at the same log index. The catalog is copied after the data groups, so that it
 //! contains every topic that they hold. Kafka transactions are paused while the data groups are checkpointed.
 //!
-//! A restored node looks as if it had just installed a snapshot. The entries are in archives, and the Raft log starts
+//! A restored node looks as if it had just installed a snapshot. The batches are in packs, and the Raft log starts
 //! above them with a membership entry. In the system group, an entry that skips producer ids follows, and in a
 //! data group, one that aborts ongoing Kafka transactions and fences their producers. All data
 //! directories are created together, with a new cluster id and new incarnations, so nodes of the old cluster or of
 //! another restore are never accepted as members.
 
 use std::fs::{self, File};
-use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use bytes::Bytes;
-use duolog_commit_log::{ArchiveWriter, CommitLog, LogEntry, LogError, LogOptions, RealDisk};
+use duolog_commit_log::{CommitLog, LogEntry, LogOptions, PackScan, PackWriter, RealDisk};
 use duolog_state::command::{CatalogCommand, Command, TransactionCommand};
 use duolog_state::{EntryKind, Response};
 use duolog_types::{BrokerGroupId, FlushPolicy, Incarnation, LogIndex, NodeId, ProducerId, Term, TimestampMs};
 use futures_util::future::join_all;
 use openraft::{EntryPayload, Membership};
-use parking_lot::MutexGuard;
-use prost::Message;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
+use tokio::sync::MutexGuard;
 
 use crate::cluster::{NodeAddress, Shared};
 use crate::model::identity::{FORMAT_VERSION, NodeFile};
 use crate::model::type_config::{Member, RaftEntry, RaftVote, raft_log_id};
 use crate::model::watermarks::Mark;
 use crate::raft::group::RaftGroup;
-use crate::storage::entries;
+use crate::storage::copy::{LiveBatches, finish_pack, write_page};
 use crate::storage::log_store::{ProgressObserver, encode_vote};
 use crate::storage::snapshot::{Scratch, SnapshotSource};
-use crate::storage::state_dir::write_current;
-use crate::transport::codec::{self, proto, to_log_entry};
+use crate::storage::state_dir::{ReplicatedState, write_current};
+use crate::transport::codec::to_log_entry;
 use crate::util::blocking::blocking;
 use crate::util::files;
 
 /// Version of the backup's layout.
-const BACKUP_VERSION: u32 = 2;
+const BACKUP_VERSION: u32 = 3;
 const MANIFEST: &str = "backup.json";
-const ENTRIES: &str = "entries";
-/// Total time per broker group to wait for repairs that fail.
-const REPAIRS_LIMIT: Duration = Duration::from_secs(60);
+const PACKS: &str = "packs";
 /// Timeout for a lagging replica to catch up.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(30);
 /// How long Kafka transactions stay paused if the node fails during its checkpoints.
 const PAUSE_LIMIT: Duration = Duration::from_secs(30);
 /// Timeout for a command of the pause. It spans a leader election.
 const PROPOSE_LIMIT: Duration = Duration::from_secs(10);
-/// Maximum size of an entry with its frame.
-const MESSAGE_BYTES_MAX: usize = codec::MESSAGE_BYTES_MAX;
 
 /// Contents of `backup.json`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -80,7 +74,8 @@ struct GroupManifest {
     /// Last log id in the backup.
     term: u64,
     index: u64,
-    entries: u64,
+    /// The number of packs.
+    packs: u64,
 }
 
 fn invalid(reason: String) -> io::Error {
@@ -124,7 +119,7 @@ pub(crate) async fn write(shared: &Arc<Shared>, dir: &Path, with_uncommitted: bo
         };
         // Checkpoint all states before the slow copies. References between broker groups, such as committed offsets,
         // are then from the same time. A wait for a lock must not prolong the pause.
-        let mut locked: Vec<_> = groups.iter().map(|group| (&**group, group.copying.lock())).collect();
+        let mut locked: Vec<_> = groups.iter().map(|group| (&**group, group.cleaner.files.blocking_lock())).collect();
         let system = locked.pop().expect("every node has the system group");
         let data: Vec<&RaftGroup> = locked.iter().map(|(group, _)| *group).collect();
         let pause = (!with_uncommitted).then(|| runtime.block_on(Pause::prepare(&shared, data)));
@@ -142,19 +137,7 @@ pub(crate) async fn write(shared: &Arc<Shared>, dir: &Path, with_uncommitted: bo
         let begun = checkpoints.into_iter().map(copy).collect::<io::Result<Vec<_>>>()?;
         let mut lines = Vec::new();
         for begun in begun {
-            let id = begun.checkpointed.group.id();
-            let (written, uncommitted, corrupt) = write_entries(begun, with_uncommitted, &runtime)?;
-            let GroupManifest { index, entries, .. } = written;
-            let mut line = format!("broker group {id}: up to log index {index}, {entries} entries");
-            if with_uncommitted {
-                line += &format!(", {uncommitted} of them not yet applied on this node");
-            }
-            if let Some(first) = corrupt.first() {
-                line += &format!(
-                    "; without the records of {} corrupt entries, starting at log index {first}, that no other node could provide",
-                    corrupt.len()
-                );
-            }
+            let (written, line) = runtime.block_on(write_packs(begun, with_uncommitted))?;
             lines.push(line);
             manifest.groups.push(written);
         }
@@ -235,31 +218,26 @@ impl<'a> Pause<'a> {
 /// A broker group whose state has been checkpointed.
 struct Checkpointed<'a> {
     group: &'a RaftGroup,
-    first: LogIndex,
-    /// An absent entry from here on was not deleted by retention.
-    first_needed: LogIndex,
     applied: Option<Mark>,
-    /// Blocks deletion: the checkpoint needs its entries even if log start offsets advance meanwhile.
+    /// Pauses the cleaner: the checkpoint needs its batches even if log start offsets advance meanwhile.
     _copying: MutexGuard<'a, ()>,
 }
 
 /// Writes a checkpoint inside the data directory, where it needs only hard links.
 fn checkpoint<'a>((group, copying): (&'a RaftGroup, MutexGuard<'a, ()>)) -> io::Result<(Checkpointed<'a>, Scratch)> {
-    // Before the checkpoint, whose own first needed entry is not earlier.
-    let first_needed = group.cell.first_needed()?;
-    let first = group.log().segments().iter().map(|segment| segment.first).fold(first_needed, LogIndex::min);
     let parent = group.cell.scratch_dir();
     fs::create_dir_all(&parent).map_err(named(&parent))?;
     let scratch = Scratch(parent.join(format!("outgoing-{}", uuid::Uuid::new_v4())));
     let applied = group.cell.copy_to(&scratch.0)?;
-    Ok((Checkpointed { group, first, first_needed, applied, _copying: copying }, scratch))
+    Ok((Checkpointed { group, applied, _copying: copying }, scratch))
 }
 
 /// A broker group whose state is in the backup.
 struct Begun<'a> {
     checkpointed: Checkpointed<'a>,
     dir: PathBuf,
-    last: Mark,
+    /// The backup's copy of the state.
+    state: Box<dyn ReplicatedState>,
 }
 
 fn copy_state<'a>(
@@ -267,88 +245,59 @@ fn copy_state<'a>(
     dir: &Path,
     with_uncommitted: bool,
 ) -> io::Result<Begun<'a>> {
-    let Checkpointed { group, applied, .. } = checkpointed;
+    let group = checkpointed.group;
     let dir = dir.join(group.id().to_string());
-    let state_dir = dir.join("state");
-    copy_flat(&scratch.0, &state_dir)?;
-    let end = group.log().last().map_or(0, |(_, index)| index.0 + 1);
-    let last = if with_uncommitted { group.cell.apply_to_copy(&state_dir, end)?.applied() } else { applied };
-    let last = last.ok_or_else(|| io::Error::other(format!("broker group {} has applied nothing yet", group.id())))?;
-    Ok(Begun { checkpointed, dir, last })
+    copy_flat(&scratch.0, &dir.join("state"))?;
+    let end = group.log().last().filter(|_| with_uncommitted).map_or(0, |(_, index)| index.0 + 1);
+    let state = group.cell.apply_to_copy(&dir.join("state"), end)?;
+    Ok(Begun { checkpointed, dir, state })
 }
 
-/// Returns the manifest, the number of unapplied entries and the corrupt entries, which are written as blanks. With
-/// `with_uncommitted` this may be the last replica, so a partial backup is better than none.
-fn write_entries(
-    begun: Begun<'_>,
-    with_uncommitted: bool,
-    runtime: &Handle,
-) -> io::Result<(GroupManifest, u64, Vec<LogIndex>)> {
-    let Begun { checkpointed: Checkpointed { group, first, first_needed, applied, .. }, ref dir, last } = begun;
-    let log = group.log();
-    let path = dir.join(ENTRIES);
-    let mut file = BufWriter::new(File::create(&path).map_err(named(&path))?);
-    let (mut entries, mut last_term, mut corrupt, mut repair_budget) = (0, None, Vec::new(), REPAIRS_LIMIT);
-    let stored = group.entries();
-    for index in (first.0..=last.index).map(LogIndex) {
-        let begun = Instant::now();
-        let read = match repair_budget.is_zero() {
-            true => log.read_any(index).map_err(io::Error::other),
-            false => runtime.block_on(stored.read(index)),
-        };
-        let is_applied = applied.is_some_and(|applied| index.0 <= applied.index);
-        let read = read.and_then(|entry| match entry {
-            None if index >= first_needed && is_applied => Err(entries::missing(index)),
-            entry => Ok(entry),
-        });
-        let entry = match read {
-            Ok(Some(entry)) => entry,
-            Ok(None) => continue,
-            Err(error) if with_uncommitted && is_corruption(&error) && is_applied => {
-                repair_budget = repair_budget.saturating_sub(begun.elapsed());
-                corrupt.push(index);
-                let term = if index.0 == last.index { Term(last.term) } else { last_term.unwrap_or(Term(0)) };
-                // Leave no gap: a node that joins later would treat all earlier entries as deleted.
-                empty(index, term)
+/// Returns the group's manifest and its line of the report. With `with_uncommitted` this may be the last replica, so a backup
+/// without the batches that are lost is better than none.
+async fn write_packs(begun: Begun<'_>, with_uncommitted: bool) -> io::Result<(GroupManifest, String)> {
+    let Checkpointed { group, applied, .. } = begun.checkpointed;
+    let (id, dir) = (group.id(), begun.dir.join(PACKS));
+    let last =
+        begun.state.applied().ok_or_else(|| io::Error::other(format!("broker group {id} has applied nothing yet")))?;
+    let live = LiveBatches { state: begun.state.files(), sources: group.sources.clone() };
+    files::create_dir_all(&dir).map_err(named(&dir))?;
+    let (mut packs, mut bytes, mut lost) = (0, 0, Vec::new());
+    for mut rest in live.split_by_files(LogIndex(0)..LogIndex(last.index + 1)) {
+        while let Some(range) = live.next_pack(rest.clone()).await? {
+            rest.start = range.end;
+            let (mut reader, mut writer) = (live.read(range.clone()), PackWriter::new(Arc::new(RealDisk), &dir, range));
+            reader.lost = with_uncommitted.then(Vec::new);
+            while let Some(page) = reader.next().await? {
+                writer = write_page(writer, page).await?;
             }
-            Err(error) => return Err(error),
-        };
-        last_term = Some(entry.term);
-        let message = codec::log_entry_to_wire(entry).encode_to_vec();
-        let length = u32::try_from(message.len()).map_err(io::Error::other)?;
-        file.write_all(&length.to_le_bytes())?;
-        file.write_all(&crc32c::crc32c(&message).to_le_bytes())?;
-        file.write_all(&message)?;
-        entries += 1;
+            lost.extend(reader.lost.into_iter().flatten().map(|location| location.index));
+            if let Some(pack) = finish_pack(writer).await? {
+                pack.publish().map_err(io::Error::other)?;
+                (packs, bytes) = (packs + 1, bytes + pack.size_bytes());
+            }
+        }
     }
-    file.into_inner().map_err(|error| error.into_error())?.sync_all()?;
-    files::sync_dir(dir)?;
-    // Only a leader truncates entries, and its log is then the better backup. If the last entry was deleted, the purge
-    // mark has its term.
-    let (end, term) = (LogIndex(last.index), Some(Term(last.term)));
-    if with_uncommitted && last_term != term && log.term_of(end).map_err(io::Error::other)? != term {
-        return Err(io::Error::other(format!(
-            "entries of broker group {} were truncated during the backup: another node is the leader, so back up committed entries only",
-            group.id()
-        )));
+    files::sync_dir(&dir)?;
+    let mut line = format!("broker group {id}: up to log index {}, {bytes} bytes of records", last.index);
+    if with_uncommitted {
+        // Only a leader truncates entries, and its log is then the better backup.
+        let is_current = || group.log().term_of(LogIndex(last.index)).is_ok_and(|term| term == Some(Term(last.term)));
+        if applied != Some(last) && !is_current() {
+            return Err(io::Error::other(format!(
+                "entries of broker group {id} were truncated during the backup: another node is the leader, so back up committed entries only"
+            )));
+        }
+        let uncommitted = last.index + 1 - applied.map_or(0, |mark| mark.index + 1);
+        line += &format!(", {uncommitted} entries not yet applied on this node");
     }
-    let uncommitted = last.index + 1 - applied.map_or(0, |mark| mark.index + 1);
-    Ok((
-        GroupManifest { broker_group: group.id().0, term: last.term, index: last.index, entries },
-        uncommitted,
-        corrupt,
-    ))
-}
-
-/// A placeholder for a lost entry.
-fn empty(index: LogIndex, term: Term) -> LogEntry {
-    LogEntry { index, term, kind: EntryKind::Blank.to_byte(), flush: FlushPolicy::Now, body: Bytes::new() }
-}
-
-/// Whether the entry is corrupt or missing. Other errors may be transient.
-fn is_corruption(error: &io::Error) -> bool {
-    let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<LogError>());
-    matches!(cause, Some(LogError::Corrupt { .. })) || error.kind() == io::ErrorKind::NotFound
+    if let Some(first) = lost.iter().min() {
+        line += &format!(
+            "; without {} corrupt or missing batches, starting at log index {first}, that no other node could provide",
+            lost.len()
+        );
+    }
+    Ok((GroupManifest { broker_group: id.0, term: last.term, index: last.index, packs }, line))
 }
 
 /// Creates `<to>/node-<id>` for each node of a new cluster from a backup. Returns one report line per node. Blocks.
@@ -428,13 +377,10 @@ fn restore_group(
     let first = state_dir.join("db-1");
     copy_flat(&from.join("state"), &first)?;
     write_current(&state_dir, &first)?;
+    restore_packs(&from.join(PACKS), &to.join("log"), group.packs)?;
     let (observer, _) = ProgressObserver::new();
     let (log, _) =
         CommitLog::open(Arc::new(RealDisk), &to.join("log"), options.clone(), observer).map_err(io::Error::other)?;
-    let found = restore_entries(&log, &from.join(ENTRIES), group)?;
-    if found != group.entries {
-        return Err(invalid(format!("{}: expected {} entries, found {found}", from.display(), group.entries)));
-    }
     // The term must exceed any that the old cluster reached after the backup, because running clients reject an older
     // leader epoch. Unix time in minutes is about 30 million, far below Kafka's maximum leader epoch.
     let term = (now.as_secs() / 60).max(group.term + 1);
@@ -465,55 +411,19 @@ fn skip_producer_ids(now: Duration, term: Term, index: LogIndex) -> LogEntry {
     LogEntry { index, term, kind: EntryKind::Command.to_byte(), flush: FlushPolicy::Now, body }
 }
 
-/// Reads the entries into archives, one per contiguous range.
-fn restore_entries(log: &CommitLog, path: &Path, group: &GroupManifest) -> io::Result<u64> {
-    let mut file = BufReader::new(File::open(path).map_err(named(path))?);
-    let mut archive: Option<(ArchiveWriter, LogIndex)> = None;
-    let mut count = 0;
-    while let Some(entry) = next_entry(&mut file).map_err(named(path))? {
-        if entry.index.0 > group.index {
-            return Err(invalid(format!(
-                "{}: entry {} is past the last index, {}",
-                path.display(),
-                entry.index,
-                group.index
-            )));
-        }
-        let continues = archive.as_ref().is_some_and(|(_, next)| *next == entry.index);
-        if !continues && let Some((done, _)) = archive.take() {
-            done.finish().map_err(io::Error::other)?;
-        }
-        let (writer, next) = archive.get_or_insert_with(|| (log.archive_writer(entry.index), entry.index));
-        writer.append(&entry).map_err(io::Error::other)?;
-        *next = LogIndex(entry.index.0 + 1);
-        count += 1;
+/// Verifies the packs of a backup, and copies them into a log's directory.
+fn restore_packs(from: &Path, to: &Path, expected: u64) -> io::Result<()> {
+    let mut found = 0;
+    for entry in fs::read_dir(from).map_err(named(from))? {
+        let verified =
+            PackScan::open(&RealDisk, &entry?.path()).and_then(|mut scan| scan.try_for_each(|chunk| chunk.map(drop)));
+        verified.map_err(|error| invalid(format!("the backup is corrupt: {error}")))?;
+        found += 1;
     }
-    if let Some((done, _)) = archive {
-        done.finish().map_err(io::Error::other)?;
+    if found != expected {
+        return Err(invalid(format!("{}: expected {expected} packs, found {found}", from.display())));
     }
-    Ok(count)
-}
-
-/// The next entry; `None` at the end of the file.
-fn next_entry(file: &mut impl Read) -> io::Result<Option<LogEntry>> {
-    let mut head = [0; 8];
-    match file.read(&mut head[..1])? {
-        0 => return Ok(None),
-        _ => file.read_exact(&mut head[1..])?,
-    }
-    let (length, crc) = head.split_at(4);
-    let number = |bytes: &[u8]| u32::from_le_bytes(bytes.try_into().expect("four bytes"));
-    let length = number(length) as usize;
-    if length > MESSAGE_BYTES_MAX {
-        return Err(invalid(format!("found an entry of {length} bytes, expected at most {MESSAGE_BYTES_MAX}")));
-    }
-    let mut message = vec![0; length];
-    file.read_exact(&mut message)?;
-    if crc32c::crc32c(&message) != number(crc) {
-        return Err(invalid("entry checksum mismatch: the backup is corrupt".to_owned()));
-    }
-    let entry = proto::Entry::decode(Bytes::from(message)).map_err(io::Error::other)?;
-    codec::log_entry_from_wire(entry).map(Some).map_err(|status| invalid(status.message().to_owned()))
+    copy_flat(from, to)
 }
 
 /// Durably copies a directory without subdirectories.

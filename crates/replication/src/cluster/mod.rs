@@ -31,6 +31,7 @@ use crate::model::power_loss_guard::PowerLossGuard;
 use crate::model::raft_times::RaftTimes;
 use crate::model::type_config::{Member, RaftLogId};
 use crate::model::watermarks::Mark;
+use crate::raft::cleaner::CleanerOptions;
 use crate::raft::group::RaftGroup;
 use crate::storage::scrub::ScrubOptions;
 use crate::transport::client;
@@ -94,6 +95,8 @@ pub struct ClusterOptions {
     pub disk_free_bytes_min: u64,
     /// Scrubber options.
     pub scrub: ScrubOptions,
+    /// Log cleaner options.
+    pub cleaner: CleanerOptions,
     /// Raft timeouts.
     pub times: RaftTimes,
     /// Test only: do not send *received* marks.
@@ -247,6 +250,7 @@ impl Shared {
             disk: codec::disk_to_wire(self.disk_space().state).into(),
             flushes_slowly: false,
             recovering: !group.has_caught_up(),
+            purge_limit: leadership.is_self.then(|| group.purge_limit().0),
         }
     }
 

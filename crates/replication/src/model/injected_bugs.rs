@@ -47,4 +47,6 @@ injected_bugs! {
     pending_offsets,
     /// A new leader's last stable offset ignores the transactions that are already open.
     open_transactions,
+    /// The log cleaner takes the batches of half and delayed messages for dead.
+    deferred_batches,
 }

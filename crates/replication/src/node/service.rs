@@ -22,6 +22,7 @@ use crate::raft::group::{ProposeError, RaftGroup};
 use crate::storage::snapshot::{self, Scratch, SnapshotHandle};
 use crate::transport::codec::{self, proto};
 use crate::transport::connector;
+use crate::util::blocking::blocking;
 use crate::util::disk_space::DiskState;
 
 /// Maximum bytes of in-flight appends per stream. Further requests wait in the connection.
@@ -323,7 +324,7 @@ impl proto::cluster_server::Cluster for ClusterService {
         let mut stream = request.into_inner();
         let header = snapshot::receive_header(&mut stream).await?;
         let group = self.group(header.group)?;
-        snapshot::check_first_index(&header, applied_next(&group))?;
+        snapshot::check_first_index(&header, group.applied_next().0)?;
         let scratch = self.0.group_dir(group.id()).join("snapshot");
         let shared = self.0.clone();
         // Checked for every chunk, because the disk may fill up during a large transfer.
@@ -347,7 +348,7 @@ impl proto::cluster_server::Cluster for ClusterService {
         let vote = group.current_vote();
         let committed = committed.map(|id| Mark { term: id.term, index: id.index });
         let wanted = (entries_from, committed);
-        let chunks = snapshot::serve(group.cell.clone(), group.scrub.clone(), group.id().0, vote, wanted)
+        let chunks = snapshot::serve(group.cell.clone(), group.sources.clone(), group.id().0, vote, wanted)
             .await
             .map_err(|error| Status::unavailable(error.to_string()))?;
         Ok(Response::new(Box::pin(ReceiverStream::new(chunks))))
@@ -371,23 +372,29 @@ impl proto::cluster_server::Cluster for ClusterService {
         self.verify(&request)?;
         let proto::ReadEntryRequest { group, index } = request.into_inner();
         let group = self.group(group)?;
-        let read = (index < applied_next(&group)).then(|| group.log().read_any(LogIndex(index)));
-        let deleted = matches!(read, Some(Ok(None)))
-            && group.entries().first_needed().await.is_ok_and(|first_needed| index < first_needed.0);
+        let (log, is_applied) = (group.log().clone(), index < group.applied_next().0);
+        let read = blocking(move || Ok(is_applied.then(|| log.read_any(LogIndex(index))))).await?;
+        let deleted = matches!(read, Some(Ok(None)));
         let entry = read.and_then(Result::ok).flatten();
         Ok(Response::new(proto::ReadEntryReply { entry: entry.map(codec::log_entry_to_wire), deleted }))
     }
 
-    type FetchEntriesStream = Pin<Box<dyn Stream<Item = Result<proto::Entry, Status>> + Send>>;
-
-    async fn fetch_entries(
+    async fn read_batches(
         &self,
-        request: Request<proto::FetchEntriesRequest>,
-    ) -> Result<Response<Self::FetchEntriesStream>, Status> {
+        request: Request<proto::ReadBatchesRequest>,
+    ) -> Result<Response<proto::ReadBatchesReply>, Status> {
         self.verify(&request)?;
-        let proto::FetchEntriesRequest { group, from, end } = request.into_inner();
+        let proto::ReadBatchesRequest { group, locations } = request.into_inner();
         let group = self.group(group)?;
-        Ok(Response::new(Box::pin(group.entries().stream(from..end.min(applied_next(&group))))))
+        let locations = locations.iter().map(codec::location_from_wire).collect::<Result<Vec<_>, _>>()?;
+        let (log, applied_next) = (group.log().clone(), group.applied_next());
+        let read = move || {
+            let reads = log.read_batches(&locations).into_iter().zip(&locations);
+            // An entry that is not applied here may never be committed.
+            let applied = reads.map(|(read, location)| read.ok().flatten().filter(|_| location.index < applied_next));
+            Ok(applied.map(|data| proto::BatchData { data }).collect())
+        };
+        Ok(Response::new(proto::ReadBatchesReply { batches: blocking(read).await? }))
     }
 
     async fn call(&self, request: Request<proto::CallRequest>) -> Result<Response<proto::CallReply>, Status> {
@@ -444,8 +451,4 @@ impl proto::cluster_server::Cluster for ClusterService {
         let json = crate::admin::handle(&self.0, &request.into_inner().json).await;
         Ok(Response::new(proto::AdminReply { json }))
     }
-}
-
-fn applied_next(group: &RaftGroup) -> u64 {
-    group.applied().borrow().map_or(0, |mark| mark.index + 1)
 }

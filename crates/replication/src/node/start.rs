@@ -20,13 +20,14 @@ use crate::model::drain::Drain;
 use crate::model::identity::Identity;
 use crate::model::power_loss_guard::PowerLossGuard;
 use crate::node::service;
+use crate::raft::cleaner::{self, Cleaner};
 use crate::raft::group::{GroupOptions, RaftGroup};
-use crate::raft::log_recovery::{self, FillContext};
+use crate::raft::log_recovery;
 use crate::storage::log_store::AppendListener;
 use crate::storage::scrub::ScrubOptions;
 use crate::storage::state_dir::StateFactory;
 use crate::transport::hooks::Hooks;
-use crate::util::disk_space::{self, DiskState};
+use crate::util::disk_space::{self, DiskSpace, DiskState};
 use crate::util::files;
 use crate::util::tasks::Tasks;
 
@@ -70,7 +71,6 @@ pub(crate) async fn start(
     let guard = Arc::new(guard);
     let drain = Drain::open(&options.data_dir).map_err(context("failed to read the drain marker"))?;
     let tasks = Tasks::default();
-    let groups = recover(&options, &ids, (identity.clone(), guard.clone()), factory, tap, &hooks, &tasks).await?;
     let watcher = disk_space::Watcher {
         disk: options.disk.clone(),
         data_dir: options.data_dir.clone(),
@@ -78,6 +78,8 @@ pub(crate) async fn start(
     };
     let space = watcher.look(DiskState::Writable).map_err(context("failed to check free disk space"))?;
     let (space_tx, disk_space) = watch::channel(space);
+    let node = (identity.clone(), guard.clone(), disk_space.clone());
+    let groups = recover(&options, &ids, node, factory, tap, &hooks, &tasks).await?;
     tasks.spawn("disk-space-watcher", None, watcher.run(space_tx));
     let had_data = groups.values().any(|group| group.log().vote().is_some() || group.log().last().is_some());
     let shared = Arc::new(Shared {
@@ -103,12 +105,8 @@ pub(crate) async fn start(
         let id = Some(group.id());
         tasks.spawn("log-failure-watcher", id, watch_failure(tasks.clone(), group.clone()));
         tasks.spawn("raft-core-watcher", id, watch_core(tasks.clone(), group.clone()));
-        let node = FillContext {
-            hooks: shared.hooks.clone(),
-            identity: shared.identity.clone(),
-            disk_space: shared.disk_space.clone(),
-        };
-        tasks.spawn("log-recovery", id, log_recovery::fill_holes(node, group.clone()));
+        tasks.spawn("log-recovery", id, log_recovery::fill_holes(group.clone()));
+        tasks.spawn("log-cleaner", id, cleaner::run(group.clone()));
     }
     service::listen(shared.clone()).await?;
     tasks.spawn("bootstrap", None, bootstrap::run(shared.clone()));
@@ -122,13 +120,14 @@ pub(crate) async fn start(
 async fn recover(
     options: &ClusterOptions,
     ids: &[BrokerGroupId],
-    (identity, guard): (Arc<Identity>, Arc<PowerLossGuard>),
+    (identity, guard, disk_space): (Arc<Identity>, Arc<PowerLossGuard>, watch::Receiver<DiskSpace>),
     factory: Arc<dyn StateFactory>,
     tap: impl Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
     hooks: &Hooks,
     tasks: &Tasks,
 ) -> Result<BTreeMap<BrokerGroupId, Arc<RaftGroup>>, StartError> {
     let nodes = member_cache::nodes_to_probe(options);
+    let cleaning_turn = Arc::default();
     let mut opening = Vec::new();
     for id in ids.iter().copied() {
         let dir = options.data_dir.join("groups").join(id.to_string());
@@ -151,6 +150,7 @@ async fn recover(
                 bytes_per_second: options.scrub.bytes_per_second / u64::from(options.broker_groups.max(1)),
                 ..options.scrub
             },
+            cleaner: Cleaner::new(options.cleaner, disk_space.clone(), Arc::clone(&cleaning_turn)),
         };
         let opened = tokio::spawn(async move {
             let group = RaftGroup::open(&dir, group_options).await;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -27,19 +27,25 @@ use crate::model::raft_times::RaftTimes;
 use crate::model::received_marks::ReceivedMarks;
 use crate::model::type_config::{CommandResponse, CommittedLeaderId, Member, Proposal, RaftVote, TypeConfig};
 use crate::model::watermarks::{Mark, Watermarks};
+use crate::raft::cleaner::{Cleaner, CleanerStatus};
 use crate::raft::network::{GroupNetwork, PeerFactory};
 use crate::raft::progress::ProgressTracker;
-use crate::raft::scrubber::{Peers, Scrubber};
+use crate::raft::repair_source::Peers;
+use crate::raft::scrubber::Scrubber;
 use crate::raft::{heartbeat, log_recovery, state_recovery};
-use crate::storage::entries::Entries;
+use crate::storage::copy::{BatchSources, LiveBatches};
 use crate::storage::log_store::{AppendListener, LogProgress, LogStore, ProgressObserver};
 use crate::storage::scrub::{Scrub, ScrubCounts, ScrubOptions};
-use crate::storage::snapshot;
+use crate::storage::snapshot::{self, SnapshotSource};
 use crate::storage::state_dir::{StateDir, StateFactory};
 use crate::storage::state_machine::StateMachine;
 use crate::transport::hooks::Hooks;
 use crate::util::blocking::blocking;
 use crate::util::tasks::Tasks;
+
+/// Longest wait for openraft to take a snapshot and purge, and the poll interval.
+const PURGE_TIMEOUT: Duration = Duration::from_secs(30);
+const PURGE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(crate) type GroupRaft = Raft<TypeConfig, StateMachine>;
 
@@ -96,6 +102,7 @@ pub(crate) struct GroupOptions {
     /// Nodes that the scrubber queries until the membership is known.
     pub(crate) nodes: Vec<(NodeId, Member)>,
     pub(crate) scrub: ScrubOptions,
+    pub(crate) cleaner: Cleaner,
 }
 
 /// A replica of a broker group on this node.
@@ -118,8 +125,9 @@ pub struct RaftGroup {
     lagging_replicas: Mutex<LaggingReplicas>,
     /// See [`GroupNetwork::purging`].
     purging: watch::Sender<u64>,
-    /// Blocks segment deletion while the log is copied from its start.
-    pub(crate) copying: Arc<Mutex<()>>,
+    pub(crate) cleaner: Cleaner,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) sources: BatchSources,
     pub(crate) scrub: Arc<Scrub>,
     pub(crate) transferring_leadership: watch::Sender<bool>,
     /// Serializes leadership transfers.
@@ -139,7 +147,7 @@ pub(crate) fn raft_config(cluster_name: &str, times: RaftTimes, hooks: &Hooks) -
         // A leader restored in the same term may lack entries that a quorum committed in that term.
         enable_leader_restore: Some(false),
         enable_pre_vote: Some(true),
-        // Retention deletes segments and triggers the snapshots.
+        // The cleaner purges the log and triggers the snapshots.
         snapshot_policy: SnapshotPolicy::Never,
         // A snapshot must not trigger a purge. Only `purge_log` purges, and never past the slowest voter.
         max_in_snapshot_log_to_keep: u64::MAX,
@@ -169,11 +177,12 @@ pub(crate) fn check_raft_config(config: &Config) -> Result<(), String> {
         return Err("enable_pre_vote must be on: without it a rejoining node disrupts a healthy leader".to_owned());
     }
     if config.snapshot_policy != SnapshotPolicy::Never {
-        return Err("snapshot_policy must be Never: retention decides when the log is purged".to_owned());
+        return Err("snapshot_policy must be Never: the log cleaner decides when the log is purged".to_owned());
     }
     if config.max_in_snapshot_log_to_keep != u64::MAX {
         return Err(
-            "max_in_snapshot_log_to_keep must be unlimited: retention decides how much of the log is purged".to_owned()
+            "max_in_snapshot_log_to_keep must be unlimited: the log cleaner decides how much of the log is purged"
+                .to_owned(),
         );
     }
     Ok(())
@@ -195,26 +204,19 @@ impl RaftGroup {
         let lease = Arc::new(Lease::new(options.node_id.0));
         let scrub = Arc::new(Scrub::new(options.scrub));
         let purging = watch::Sender::new(0);
+        let peers = Arc::new(Peers::new(&options));
+        let sources = BatchSources { log: log.clone(), peers: peers.clone(), scrub: Some(scrub.clone()) };
         let network = Arc::new(GroupNetwork {
             group: options.id.0,
             identity: options.identity.clone(),
             marks: marks.clone(),
             lease: lease.clone(),
             snapshots: cell.clone(),
-            scrub: scrub.clone(),
+            sources: sources.clone(),
             hooks: options.hooks.clone(),
             purging: purging.clone(),
         });
-        let peers = Arc::new(Peers { configured: options.nodes, raft: OnceLock::new() });
-        let scrubber = Scrubber {
-            group: options.id,
-            node_id: options.node_id,
-            log: log.clone(),
-            identity: options.identity,
-            hooks: options.hooks.clone(),
-            peers: peers.clone(),
-            scrub: scrub.clone(),
-        };
+        let scrubber = Scrubber::new(options.id, cell.clone(), peers.clone(), scrub.clone());
         options.tasks.spawn("log-scrubber", Some(options.id), scrubber.run());
         let config = raft_config(&options.cluster_name, options.times, &options.hooks).map_err(io::Error::other)?;
         let raft = Raft::build(
@@ -226,8 +228,6 @@ impl RaftGroup {
         )
         .await
         .map_err(io::Error::other)?;
-        // This is the only writer.
-        let _ = peers.raft.set(raft.clone());
         let (watermarks_tx, watermarks) = watch::channel(Watermarks::default());
         let (leadership_tx, leadership) = watch::channel(Leadership::default());
         let tracker = ProgressTracker {
@@ -245,7 +245,7 @@ impl RaftGroup {
         options.tasks.spawn("heartbeat", Some(options.id), heartbeat::beat(raft.clone(), leadership.clone(), interval));
         let (caught_up_tx, caught_up) = watch::channel(false);
         options.tasks.spawn("recovery-watcher", Some(options.id), watch_recovery(raft.clone(), caught_up_tx));
-        Ok(Arc::new(Self {
+        let group = Arc::new(Self {
             id: options.id,
             node_id: options.node_id,
             tasks: options.tasks,
@@ -265,12 +265,17 @@ impl RaftGroup {
                 options.hooks.behind_bytes_max.map_or_else(LaggingReplicas::default, LaggingReplicas::new),
             ),
             purging,
-            copying: Arc::default(),
+            cleaner: options.cleaner,
+            peers,
+            sources,
             scrub,
             transferring_leadership: watch::channel(false).0,
             transfer: tokio::sync::Mutex::default(),
             injected_bugs: options.hooks.injected_bugs,
-        }))
+        });
+        // This is the only writer.
+        let _ = group.peers.group.set(Arc::downgrade(&group));
+        Ok(group)
     }
 
     /// Reports a fatal error, which stops the node. Only the first reason is kept.
@@ -291,13 +296,13 @@ impl RaftGroup {
         self.id
     }
 
-    /// The commit log, for readers that serve consumers and for retention.
+    /// The commit log, for readers that serve consumers.
     #[must_use]
     pub fn log(&self) -> &CommitLog {
         &self.log
     }
 
-    /// Reports a corrupt log entry. The scrubber repairs it from another replica in the background.
+    /// Reports a corrupt or missing batch of the entry at `index`. The scrubber repairs it from another replica in the background.
     pub fn suspect(&self, index: LogIndex) {
         self.scrub.suspect(index);
     }
@@ -356,9 +361,26 @@ impl RaftGroup {
         self.caught_up.clone().wait_for(|caught_up| *caught_up).await.is_ok()
     }
 
-    /// A reader of the committed entries.
-    pub(crate) fn entries(&self) -> Entries {
-        Entries::new(self.cell.clone(), self.scrub.clone())
+    /// The batches that the current state points to.
+    pub(crate) fn live_batches(&self) -> LiveBatches {
+        LiveBatches { state: self.cell.files(), sources: self.sources.clone() }
+    }
+
+    /// The index of the next entry to apply.
+    pub(crate) fn applied_next(&self) -> LogIndex {
+        LogIndex(self.applied().borrow().map_or(0, |mark| mark.index + 1))
+    }
+
+    /// Watches the log's disk use and the cleaner's work.
+    #[must_use]
+    pub fn cleaner_status(&self) -> watch::Receiver<CleanerStatus> {
+        self.cleaner.status.subscribe()
+    }
+
+    /// Makes the cleaner seal the active segment and pack every file now. Returns the number that [`CleanerStatus::completed`]
+    /// reaches when it is done.
+    pub fn request_cleaning(&self) -> u64 {
+        self.cleaner.request()
     }
 
     /// Waits until the Raft core stops. Returns the cause, or `None` after a requested shutdown.
@@ -494,38 +516,31 @@ impl RaftGroup {
         }
     }
 
-    /// Makes the applied state durable and advances Raft's purge mark towards `wanted`. The mark never passes the
-    /// durable state nor, on the leader, the slowest voter that is not lagging (see `lagging_replicas`). openraft takes the
-    /// snapshot in the background, so the mark may not move until the next call.
+    /// Makes the applied state durable and purges the applied entries below `end`, whether or not other replicas have them. Returns
+    /// when the purge mark has moved, or after a timeout.
     ///
     /// # Errors
-    /// The state cannot be written, or the Raft core has stopped.
-    pub async fn release_log_below(&self, wanted: LogIndex) -> io::Result<()> {
-        self.raft.trigger().snapshot().await.map_err(io::Error::other)?;
-        let cell = self.cell.clone();
-        let durable = blocking(move || cell.make_durable()).await?.map_or(0, |mark| mark.index);
-        let slowest = self.slowest_voter_index().unwrap_or(u64::MAX);
-        let upto = wanted.0.min(durable).min(slowest);
-        if let Some(upto) = upto.checked_sub(1) {
-            self.raft.trigger().purge_log(upto).await.map_err(io::Error::other)?;
-            self.purging.send_replace(upto);
+    /// The Raft core has stopped.
+    pub async fn purge_below(&self, end: LogIndex) -> io::Result<()> {
+        let Some(last) = end.min(self.applied_next()).0.checked_sub(1) else { return Ok(()) };
+        let deadline = tokio::time::Instant::now() + PURGE_TIMEOUT;
+        while self.log.purged().is_none_or(|(_, purged)| purged.0 < last) && tokio::time::Instant::now() < deadline {
+            // openraft purges only what its snapshot covers.
+            if self.cell.last_snapshot().and_then(|meta| meta.last_log_id).is_some_and(|id| id.index >= last) {
+                self.raft.trigger().purge_log(last).await.map_err(io::Error::other)?;
+                self.purging.send_replace(last);
+            } else {
+                self.raft.trigger().snapshot().await.map_err(io::Error::other)?;
+            }
+            tokio::time::sleep(PURGE_POLL_INTERVAL).await;
         }
         Ok(())
     }
 
-    /// Deletes the log files entirely below `wanted` that Raft no longer needs, and returns the bytes freed. Deletes
-    /// nothing during a backup, which may need them.
-    ///
-    /// # Errors
-    /// [`RaftGroup::release_log_below`] failed, or a file cannot be deleted.
-    pub async fn delete_log_below(&self, wanted: LogIndex) -> io::Result<u64> {
-        self.release_log_below(wanted).await?;
-        let (log, copying) = (self.log.clone(), self.copying.clone());
-        blocking(move || match copying.try_lock() {
-            Some(_deleting) => log.delete_segments_below(wanted).map_err(io::Error::other),
-            None => Ok(0),
-        })
-        .await
+    /// On the leader, the index below which every replica has all entries, except those that lag too far (see `lagging_replicas`).
+    #[must_use]
+    pub fn purge_limit(&self) -> LogIndex {
+        LogIndex(self.slowest_voter_index().map_or(u64::MAX, |index| index + 1))
     }
 
     /// On the leader, the lowest match index of the voters that hold back the purge mark.
@@ -539,7 +554,7 @@ impl RaftGroup {
         let last_index = self.log.last().map_or(0, |(_, index)| index.0);
         let segments = self.log.segments();
         let behind_bytes = |index: u64| {
-            let above = segments.iter().filter(|segment| segment.last_inclusive.is_none_or(|last| last.0 > index));
+            let above = segments.iter().filter(|segment| segment.range.end.0 > index + 1);
             above.map(|segment| segment.size_bytes).sum()
         };
         self.lagging_replicas.lock().slowest(voters, last_index, Instant::now(), behind_bytes)
@@ -575,7 +590,7 @@ async fn watch_recovery(raft: GroupRaft, caught_up: watch::Sender<bool>) {
 }
 
 /// Members of the effective membership.
-pub(crate) fn members_of(raft: &GroupRaft) -> Vec<MemberView> {
+fn members_of(raft: &GroupRaft) -> Vec<MemberView> {
     let metrics = raft.server_metrics();
     let metrics = metrics.borrow_watched();
     let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();

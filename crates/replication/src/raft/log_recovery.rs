@@ -1,4 +1,4 @@
-//! Recovery from missing log files: the entries are copied from another replica.
+//! Recovery from missing log files: the live batches are copied from another replica.
 //!
 //! A chain gap is handled before Raft starts. Another replica confirms a committed log id past the gap, and that id becomes the purge mark.
 //! Raft then needs nothing before it; a state that is behind it is copied (`raft/state_recovery.rs`). What remains is a hole below the purge mark.
@@ -7,33 +7,25 @@
 //! The vote always survives, and so does every acknowledged entry that may be committed above the new purge mark.
 
 use std::io;
-use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_commit_log::{ChainGap, CommitLog, Hole, LogError, LogObserver, Recovered, Resume, has_segments};
 use duolog_types::{LogIndex, NodeId, Term};
-use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
-use crate::model::identity::Identity;
 use crate::model::type_config::Member;
+use crate::raft::cleaner;
 use crate::raft::group::{GroupOptions, RaftGroup};
 use crate::raft::repair_source::{Peer, Sources};
 use crate::storage::log_store::decode_vote;
-use crate::storage::snapshot::SnapshotSource;
-use crate::transport::codec::{self, proto};
-use crate::transport::hooks::Hooks;
 use crate::util::blocking::blocking;
-use crate::util::disk_space::{DiskSpace, DiskState};
 
 /// Pause between two attempts to fill the holes.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// Time between two reports of a hole that no replica could fill.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
-/// Longest wait for the next entry. The sender may be waiting for the repair of a corrupt one.
-const ENTRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Opens the log of the replica in `dir`. With a chain gap it waits until another replica confirms where the log can resume.
 ///
@@ -103,15 +95,8 @@ async fn query_resume(gap: &ChainGap, options: &GroupOptions, node: (NodeId, &Me
     Err(format!("it has applied only up to log index {}", applied.index))
 }
 
-/// What [`fill_holes`] needs from the node.
-pub(crate) struct FillContext {
-    pub(crate) hooks: Hooks,
-    pub(crate) identity: Arc<Identity>,
-    pub(crate) disk_space: watch::Receiver<DiskSpace>,
-}
-
-/// Copies the needed entries that the log lacks from other replicas, and ends when none is missing.
-pub(crate) async fn fill_holes(node: FillContext, group: Arc<RaftGroup>) {
+/// Copies the live batches that the log lacks from other replicas, and ends when none is missing.
+pub(crate) async fn fill_holes(group: Arc<RaftGroup>) {
     // Until then, the state may not reflect the deletions by retention.
     if !group.wait_caught_up().await {
         return;
@@ -129,8 +114,9 @@ pub(crate) async fn fill_holes(node: FillContext, group: Arc<RaftGroup>) {
             if is_first_attempt {
                 tracing::warn!(%broker_group, %hole, "a log file is missing; copying its entries from another node");
             }
-            if let Err(reason) = fill(&node, &group, &hole).await {
-                failures.push((hole, reason));
+            match cleaner::repair(&group, hole.range.start).await {
+                Ok(()) => tracing::info!(%broker_group, log_index = %hole.range.start, "restored missing log entries"),
+                Err(error) => failures.push((hole, error.to_string())),
             }
         }
         is_first_attempt = false;
@@ -155,65 +141,17 @@ pub(crate) async fn fill_holes(node: FillContext, group: Arc<RaftGroup>) {
     }
 }
 
+/// The holes with a live batch. The cleaner leaves the others.
 async fn needed_holes(group: &RaftGroup) -> io::Result<Vec<Hole>> {
-    let (log, cell) = (group.log().clone(), group.cell.clone());
+    let (log, state) = (group.log().clone(), group.live_batches().state);
     blocking(move || {
-        // Read in this order, so that entries that retention deletes in between are not reported as needed.
-        let holes = log.holes().map_err(io::Error::other)?;
-        let first_needed = cell.first_needed()?;
-        Ok(holes.into_iter().filter_map(|hole| hole.needed_from(first_needed)).collect())
+        let mut needed = Vec::new();
+        for hole in log.holes().map_err(io::Error::other)? {
+            if !state.live_batches(hole.range.clone(), None, 1)?.is_empty() {
+                needed.push(hole);
+            }
+        }
+        Ok(needed)
     })
     .await
-}
-
-/// Fills the beginning of a hole, or all of it, from the first replica that has it.
-async fn fill(node: &FillContext, group: &RaftGroup, hole: &Hole) -> Result<(), String> {
-    let mut last_failure = "there is no other node".to_owned();
-    for view in group.members().iter().filter(|view| view.node_id != group.node_id()) {
-        let peer = Peer::new(&node.hooks, &node.identity, group.id(), (view.node_id, &view.member));
-        match async { copy(node, group, peer?, hole.range.clone()).await }.await {
-            Ok(count) => {
-                let (broker_group, from, log_index) = (group.id(), view.node_id, hole.range.start);
-                tracing::info!(%broker_group, %from, %log_index, count, "restored missing log entries");
-                return Ok(());
-            }
-            Err(reason) => last_failure = format!("node {}: {reason}", view.node_id),
-        }
-    }
-    Err(last_failure)
-}
-
-/// Writes the entries that the peer sends into archives, and returns their number. What arrived before a failure is kept.
-async fn copy(
-    node: &FillContext,
-    group: &RaftGroup,
-    mut peer: Peer<'_>,
-    range: Range<LogIndex>,
-) -> Result<u64, String> {
-    let mut archive = group.log().archive_writer(range.start);
-    let mut count = 0;
-    let receive = async {
-        let timed_out = |_| "request timed out".to_owned();
-        let message = |status: tonic::Status| status.message().to_owned();
-        let request =
-            peer.request(proto::FetchEntriesRequest { group: group.id().0, from: range.start.0, end: range.end.0 });
-        let response = timeout(ENTRY_TIMEOUT, peer.client.fetch_entries(request)).await.map_err(timed_out)?;
-        let mut entries = response.map_err(message)?.into_inner();
-        for _ in range.start.0..range.end.0 {
-            if node.disk_space.borrow().state != DiskState::Writable {
-                return Err("the disk of this node is too full for its entries".to_owned());
-            }
-            let entry = timeout(ENTRY_TIMEOUT, entries.message()).await.map_err(timed_out)?.map_err(message)?;
-            let entry = codec::log_entry_from_wire(entry.ok_or("its response ended early")?).map_err(message)?;
-            archive.append(&entry).map_err(|error| error.to_string())?;
-            count += 1;
-        }
-        Ok(())
-    };
-    let received: Result<(), String> = receive.await;
-    if count == 0 {
-        return received.map(|()| 0);
-    }
-    blocking(move || archive.finish().map_err(io::Error::other)).await.map_err(|error| error.to_string())?;
-    Ok(count)
 }

@@ -30,7 +30,7 @@ use crate::model::lease::{Lease, Support};
 use crate::model::received_marks::ReceivedMarks;
 use crate::model::type_config::{Member, RaftLogId, RaftVote, TypeConfig, term_of};
 use crate::model::watermarks::Mark;
-use crate::storage::scrub::Scrub;
+use crate::storage::copy::BatchSources;
 use crate::storage::snapshot::{self, SnapshotHandle, SnapshotSource};
 use crate::transport::client::Client;
 use crate::transport::codec::{self, proto};
@@ -50,7 +50,7 @@ pub(crate) struct GroupNetwork {
     pub(crate) marks: Arc<ReceivedMarks>,
     pub(crate) lease: Arc<Lease>,
     pub(crate) snapshots: Arc<dyn SnapshotSource>,
-    pub(crate) scrub: Arc<Scrub>,
+    pub(crate) sources: BatchSources,
     pub(crate) hooks: Hooks,
     /// The requested purge index. openraft defers a purge while it replicates from that range, so a stalled or slow
     /// follower is switched to a snapshot.
@@ -361,7 +361,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             target: NodeId(self.target),
             target_incarnation: self.member.incarnation.clone(),
             source: self.shared.snapshots.clone(),
-            scrub: self.shared.scrub.clone(),
+            sources: self.shared.sources.clone(),
         })
         .map_err(|error| StreamingError::Unreachable(Unreachable::from_string(error)));
         tokio::select! {

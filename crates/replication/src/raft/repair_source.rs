@@ -2,20 +2,24 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use duolog_types::{BrokerGroupId, NodeId};
+use bytes::Bytes;
+use duolog_types::{BatchLocation, BrokerGroupId, LogIndex, NodeId};
+use futures_util::StreamExt;
 use futures_util::future::join_all;
+use futures_util::stream::{BoxStream, FuturesUnordered};
 use tokio::time::Instant;
 use tonic::{Request, Status};
 
 use crate::model::identity::Identity;
 use crate::model::type_config::Member;
 use crate::model::watermarks::Mark;
-use crate::raft::group::GroupOptions;
+use crate::raft::group::{GroupOptions, RaftGroup};
+use crate::storage::copy::BatchPeers;
 use crate::transport::client::{self, Client};
-use crate::transport::codec::{member_from_wire, proto};
+use crate::transport::codec::{location_to_wire, member_from_wire, proto};
 use crate::transport::hooks::Hooks;
 
 /// Request timeout. It allows for large entries.
@@ -66,9 +70,12 @@ impl<'a> Peer<'a> {
     /// # Errors
     /// The peer is unreachable.
     pub(crate) async fn applied(&mut self) -> Result<Option<Mark>, Status> {
+        Ok(self.status().await?.applied.map(|id| Mark { term: id.term, index: id.index }))
+    }
+
+    async fn status(&mut self) -> Result<proto::ReplicaStatusReply, Status> {
         let request = self.timed(proto::ReplicaStatusRequest { group: self.group.0, with_flush: false });
-        let applied = self.client.replica_status(request).await?.into_inner().applied;
-        Ok(applied.map(|id| Mark { term: id.term, index: id.index }))
+        Ok(self.client.replica_status(request).await?.into_inner())
     }
 
     /// Reads an applied entry from the peer. The reply says whether an absent entry was deleted.
@@ -78,6 +85,76 @@ impl<'a> Peer<'a> {
     pub(crate) async fn entry(&mut self, index: u64) -> Result<proto::ReadEntryReply, Status> {
         let request = self.timed(proto::ReadEntryRequest { group: self.group.0, index });
         Ok(self.client.read_entry(request).await?.into_inner())
+    }
+}
+
+/// The other replicas of a broker group: its members, or the configured nodes while the group is being opened.
+pub(crate) struct Peers {
+    id: BrokerGroupId,
+    node_id: NodeId,
+    identity: Arc<Identity>,
+    hooks: Hooks,
+    configured: Vec<(NodeId, Member)>,
+    pub(crate) group: OnceLock<Weak<RaftGroup>>,
+}
+
+impl Peers {
+    pub(crate) fn new(options: &GroupOptions) -> Self {
+        let GroupOptions { id, node_id, identity, hooks, nodes, .. } = options;
+        let (identity, hooks, configured) = (identity.clone(), hooks.clone(), nodes.clone());
+        Self { id: *id, node_id: *node_id, identity, hooks, configured, group: OnceLock::new() }
+    }
+
+    /// The local replica, once it is open.
+    pub(crate) fn local(&self) -> Option<Arc<RaftGroup>> {
+        self.group.get()?.upgrade()
+    }
+
+    fn others(&self) -> impl Iterator<Item = (NodeId, Member)> {
+        let members = match self.local() {
+            Some(group) => group.members().into_iter().map(|view| (view.node_id, view.member)).collect(),
+            None => self.configured.clone(),
+        };
+        members.into_iter().filter(|(node, _)| *node != self.node_id)
+    }
+
+    fn connect<'a>(&'a self, node: NodeId, member: &'a Member) -> Result<Peer<'a>, String> {
+        Peer::new(&self.hooks, &self.identity, self.id, (node, member))
+    }
+
+    /// Requests an applied entry from all peers at once, so that an unreachable one delays nobody. Yields the responses.
+    pub(crate) fn entry(&self, index: LogIndex) -> BoxStream<'_, (NodeId, proto::ReadEntryReply)> {
+        let read =
+            |(node, member)| async move { Some((node, self.connect(node, &member).ok()?.entry(index.0).await.ok()?)) };
+        self.others().map(read).collect::<FuturesUnordered<_>>().filter_map(std::future::ready).boxed()
+    }
+
+    /// The index below which `leader` allows entries to be purged.
+    ///
+    /// # Errors
+    /// The node is unreachable or does not lead.
+    pub(crate) async fn purge_limit(&self, leader: NodeId) -> Result<LogIndex, String> {
+        let unknown = || "the leader of the broker group does not respond".to_owned();
+        let (_, member) = self.others().find(|(node, _)| *node == leader).ok_or_else(unknown)?;
+        let status = self.connect(leader, &member)?.status().await.map_err(|_| unknown())?;
+        status.purge_limit.map(LogIndex).ok_or_else(unknown)
+    }
+}
+
+impl BatchPeers for Peers {
+    fn fetch(&self, locations: Vec<BatchLocation>) -> BoxStream<'_, Vec<Option<Bytes>>> {
+        let message =
+            proto::ReadBatchesRequest { group: self.id.0, locations: locations.iter().map(location_to_wire).collect() };
+        let read = |(node, member)| {
+            let message = message.clone();
+            async move {
+                let mut peer = self.connect(node, &member).ok()?;
+                let request = peer.timed(message);
+                let batches = peer.client.read_batches(request).await.ok()?.into_inner().batches;
+                Some(batches.into_iter().map(|batch| batch.data).collect::<Vec<_>>())
+            }
+        };
+        self.others().map(read).collect::<FuturesUnordered<_>>().filter_map(std::future::ready).boxed()
     }
 }
 

@@ -1,14 +1,14 @@
 //! Recovery of a corrupt state from another replica. The local log is kept, with all acknowledged entries.
 //!
 //! ```text
-//!  own log    ─────────── shared ──────────┤─ tail ─┤        tail: never committed, if the peer applied other entries there
+//!  own log    ─────────── shared ──────────┤─ tail ─┤        tail: conflicts, or cannot be compared
 //!  the peer   ─────────── shared ──────────┤──────────────┤ P
-//!                                          state at P, and the entries that this log lacks up to P
+//!                                          state at P, and the live batches from the tail on
 //! ```
 //!
-//! Entries that the peer has applied are committed. A local entry with the same index and a different term was
-//! therefore never committed, and is truncated with all later entries. If the terms match, all earlier entries match
-//! too.
+//! Entries that the peer has applied are committed. If a local entry has the same index and term as one of them, all
+//! earlier entries match too. The local log is kept if it has entry P. Otherwise nothing after P in it is committed, and
+//! the copy replaces its tail, like a Raft snapshot.
 //!
 //! Entries purged from the local log were applied, so they are also committed. A peer that has just restarted may have
 //! them but need this node's vote to learn that. The request therefore carries the purge mark, and the peer's copy of
@@ -18,14 +18,14 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use duolog_commit_log::CommitLog;
+use duolog_commit_log::{CommitLog, LogId};
 use duolog_types::{LogIndex, NodeId, Term};
 
 use crate::model::type_config::{Member, term_of};
 use crate::model::watermarks::Mark;
 use crate::raft::group::GroupOptions;
 use crate::raft::repair_source::{Peer, Sources};
-use crate::storage::log_store::truncate_durably;
+use crate::storage::log_store::flushed;
 use crate::storage::snapshot;
 use crate::storage::state_dir::{Received, StateDir};
 use crate::transport::codec::proto;
@@ -106,14 +106,10 @@ impl Rebuild<'_> {
         let GroupOptions { hooks, identity, .. } = self.options;
         let mut peer = Peer::new(hooks, identity, self.options.id, (node, member))?;
         let purged = self.log.purged().map(|(term, index)| proto::LogId { term: term.0, index: index.0 });
-        let applied_next = peer.applied().await.map_err(status_message)?.map_or(0, |mark| mark.index + 1);
-        if purged.is_none_or(|purged| purged.index < applied_next) {
-            self.truncate_conflicts(&mut peer, applied_next).await?;
-        }
+        let next = self.first_unshared(&mut peer).await?;
         if let Some(before_copy) = &hooks.before_copy {
             before_copy();
         }
-        let next = self.log.last().map_or(0, |(_, index)| index.0 + 1);
         let request =
             peer.request(proto::FetchStateRequest { group: self.options.id.0, entries_from: next, committed: purged });
         let mut stream = peer.client.fetch_state(request).await.map_err(status_message)?.into_inner();
@@ -121,64 +117,49 @@ impl Rebuild<'_> {
         let arrived = snapshot::receive(header, stream, self.scratch_dir, self.log).await.map_err(status_message)?;
         let last = arrived.meta.last_log_id.ok_or("the received state has no log id")?;
         let last = Mark { term: term_of(&last), index: last.index };
-        let is_shared = self.is_shared(&mut peer, last).await;
-        if is_shared != Ok(true) {
-            std::fs::remove_dir_all(&arrived.dir).map_err(|error| error.to_string())?;
-            return Err(is_shared.err().unwrap_or_else(|| "its log changed during the copy".to_owned()));
+        if self.term_of(last.index)? != Some(Term(last.term)) {
+            self.replace_tail(next, last).await.map_err(|error| error.to_string())?;
         }
         Ok(Received { dir: arrived.dir, last: Some(last) })
     }
 
-    /// Whether the local log matches the peer's, up to the end of the local log or of the state, whichever is earlier.
-    /// The peer may have applied more entries since the first comparison, and they may conflict with the local tail.
-    async fn is_shared(&self, peer: &mut Peer<'_>, state: Mark) -> Result<bool, String> {
-        match self.log.last() {
-            None => Ok(true),
-            // The peer may have deleted the entry, and openraft rejects a state whose term is older than the end of the
-            // log.
-            Some((term, own_last)) if own_last.0 < state.index => {
-                Ok(term.0 <= state.term && is_same(peer, own_last.0, Some(term)).await?)
-            }
-            Some(_) => Ok(self.term_of(state.index)? == Some(Term(state.term))),
+    /// The first index at which the local log is not known to hold a committed entry.
+    async fn first_unshared(&self, peer: &mut Peer<'_>) -> Result<u64, String> {
+        let next_of = |id: Option<LogId>| id.map_or(0, |(_, index)| index.0 + 1);
+        let purged_next = next_of(self.log.purged());
+        let applied_next = peer.applied().await.map_err(status_message)?.map_or(0, |mark| mark.index + 1);
+        if applied_next == 0 && purged_next == 0 {
+            return Err("it has applied nothing yet".to_owned());
         }
+        for index in (purged_next..next_of(self.log.last()).min(applied_next)).rev() {
+            match peer.entry(index).await.map_err(status_message)?.entry {
+                Some(entry) if self.term_of(index)? == Some(Term(entry.term)) => return Ok(index + 1),
+                Some(_) => {}
+                // The peer has cleaned it, and probably the earlier ones too.
+                None => break,
+            }
+        }
+        Ok(purged_next)
     }
 
-    /// Truncates a tail that conflicts with the peer's applied entries.
-    async fn truncate_conflicts(&self, peer: &mut Peer<'_>, applied_next: u64) -> Result<(), String> {
-        let (Some((_, own_last)), Some(applied)) = (self.log.last(), applied_next.checked_sub(1)) else {
-            return if applied_next == 0 { Err("it has applied nothing yet".to_owned()) } else { Ok(()) };
-        };
-        let first = own_last.0.min(applied);
-        let mut shared = first;
-        while !is_same(peer, shared, self.term_of(shared)?).await? {
-            if self.log.purged().is_some_and(|(_, purged)| purged.0 >= shared) {
-                return Err(format!("its log conflicts with the locally applied entry at index {shared}"));
-            }
-            let Some(before) = shared.checked_sub(1) else {
-                return Err("its log has no entry in common with the local log".to_owned());
-            };
-            shared = before;
+    /// Drops the entries from `next` on, and continues the log after `last`.
+    async fn replace_tail(&self, next: u64, last: Mark) -> io::Result<()> {
+        if last.index + 1 < next {
+            return Err(io::Error::other("its state is older than the entries that it has just confirmed"));
         }
-        if shared == first {
-            return Ok(());
+        // The dropped entries may be committed. A purge mark comes first, so that a crash cannot lead to a rebuild from this log.
+        // The first entry is the same on every replica.
+        if let Some(term) = self.log.term_of(LogIndex(0)).map_err(io::Error::other)? {
+            self.log.purge(LogIndex(0), term);
         }
-        tracing::warn!(broker_group = %self.options.id, after = shared, "truncating uncommitted entries");
-        truncate_durably(self.log, Some(LogIndex(shared))).await.map_err(|error| error.to_string())
+        let keep = next.checked_sub(1).map(LogIndex).max(self.log.purged().map(|(_, index)| index));
+        self.log.truncate_after(keep).map_err(io::Error::other)?;
+        self.log.purge(LogIndex(last.index), Term(last.term));
+        flushed(self.log).await
     }
 
     fn term_of(&self, index: u64) -> Result<Option<Term>, String> {
         self.log.term_of(LogIndex(index)).map_err(|error| error.to_string())
-    }
-}
-
-/// Whether the peer has applied an entry of this term at `index`. An entry that its retention has deleted counts as a
-/// match: the peer's state covers it and no longer needs it.
-async fn is_same(peer: &mut Peer<'_>, index: u64, term: Option<Term>) -> Result<bool, String> {
-    let reply = peer.entry(index).await.map_err(status_message)?;
-    match reply.entry {
-        Some(entry) => Ok(term == Some(Term(entry.term))),
-        None if reply.deleted => Ok(true),
-        None => Err(format!("it has no entry {index} to compare with")),
     }
 }
 

@@ -3,13 +3,16 @@
 //! Invariant: switching to another state is one atomic rename of `CURRENT`.
 
 use std::io;
+use std::ops::{Range, RangeInclusive};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use bytes::Bytes;
 use duolog_commit_log::{CommitLog, LogEntry};
+use duolog_state::reader::StoredBatch;
 use duolog_state::{AppliedEntry, EntryKind};
-use duolog_types::{BrokerGroupId, LogIndex, NodeId, Term};
+use duolog_types::{BatchLocation, BrokerGroupId, LogIndex, NodeId, Term};
 use openraft::SnapshotMeta;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -25,6 +28,9 @@ use crate::transport::codec;
 use crate::util::blocking::blocking;
 use crate::util::files;
 
+/// A file in the directory of a state: the state cannot advance from this replica's log.
+const COPY_REQUIRED: &str = "COPY_REQUIRED";
+
 /// The state of one replica: applies committed entries, one atomic run at a time.
 pub trait ReplicatedState: Send + 'static {
     /// The last entry that was applied.
@@ -38,11 +44,13 @@ pub trait ReplicatedState: Send + 'static {
     /// # Errors
     /// The state is corrupt or cannot be written. The replica stops.
     fn apply(&mut self, run: &[AppliedEntry]) -> io::Result<Vec<CommandResponse>>;
+    /// The entries that may have lost a live batch since the last call, or since the state was opened.
+    fn take_released(&mut self) -> Vec<RangeInclusive<LogIndex>>;
     /// A handle for writing the state to disk.
     fn files(&self) -> Arc<dyn StateFiles>;
 }
 
-/// Writes a replica's state to disk. This can be slow, so entries are applied concurrently.
+/// Writes a replica's state to disk and lists its live batches. This can be slow, so entries are applied concurrently.
 pub trait StateFiles: Send + Sync {
     /// Makes at least the entries applied before the call durable, and returns the durable position.
     ///
@@ -55,11 +63,23 @@ pub trait StateFiles: Send + Sync {
     /// # Errors
     /// It cannot be written.
     fn checkpoint(&self, dir: &Path) -> io::Result<Option<Mark>>;
-    /// The first log entry that the applied state needs. Retention MUST NOT have deleted it or any later entry.
+    /// The batches that the applied state points to; see [`duolog_state::reader::live_batches`]. The log MUST hold them.
     ///
     /// # Errors
     /// It cannot be read.
-    fn first_needed(&self) -> io::Result<LogIndex>;
+    fn live_batches(
+        &self,
+        range: Range<LogIndex>,
+        after: Option<BatchLocation>,
+        limit: usize,
+    ) -> io::Result<Vec<StoredBatch>>;
+    /// Checks the bytes of a live batch.
+    ///
+    /// # Errors
+    /// A description of the corruption.
+    fn verify(&self, batch: &StoredBatch, bytes: &Bytes) -> Result<(), String> {
+        batch.verify(bytes.clone()).map(drop)
+    }
 }
 
 /// Opens the state of a replica in a directory; called again when a snapshot replaced it.
@@ -123,6 +143,9 @@ impl StateDir {
         let state_dir = dir.join("state");
         let current = current_dir(&state_dir)?;
         remove_replaced(&state_dir, &current)?;
+        if current.join(COPY_REQUIRED).exists() {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "a log entry that it has not applied is corrupt"));
+        }
         let state = factory.open(group, &current)?;
         Ok(Self::with(state, group, dir, log, factory))
     }
@@ -217,8 +240,14 @@ impl StateDir {
         self.files().make_durable()
     }
 
-    fn files(&self) -> Arc<dyn StateFiles> {
-        self.inner.lock().state.files()
+    /// Makes the next start treat this state as corrupt, and copy another replica's. Blocks.
+    pub(crate) fn require_copy(&self) -> io::Result<()> {
+        std::fs::write(current_dir(&self.dir.join("state"))?.join(COPY_REQUIRED), "")
+    }
+
+    /// See [`ReplicatedState::take_released`].
+    pub(crate) fn take_released(&self) -> Vec<RangeInclusive<LogIndex>> {
+        self.inner.lock().state.take_released()
     }
 
     /// Makes the state durable, and records the position before the flush as the snapshot. Blocks.
@@ -413,9 +442,8 @@ impl SnapshotSource for StateDir {
         }
     }
 
-    fn first_needed(&self) -> io::Result<LogIndex> {
-        let _writing = self.writing.lock();
-        self.files().first_needed()
+    fn files(&self) -> Arc<dyn StateFiles> {
+        self.inner.lock().state.files()
     }
 
     fn log(&self) -> CommitLog {
@@ -468,6 +496,9 @@ mod tests {
         fn apply(&mut self, _: &[AppliedEntry]) -> io::Result<Vec<CommandResponse>> {
             Err(io::Error::other("nothing is applied in this test"))
         }
+        fn take_released(&mut self) -> Vec<RangeInclusive<LogIndex>> {
+            Vec::new()
+        }
         fn files(&self) -> Arc<dyn StateFiles> {
             self.1.clone()
         }
@@ -494,8 +525,8 @@ mod tests {
         fn checkpoint(&self, _: &Path) -> io::Result<Option<Mark>> {
             Ok(self.write())
         }
-        fn first_needed(&self) -> io::Result<LogIndex> {
-            Ok(LogIndex(0))
+        fn live_batches(&self, _: Range<LogIndex>, _: Option<BatchLocation>, _: usize) -> io::Result<Vec<StoredBatch>> {
+            Ok(Vec::new())
         }
     }
 

@@ -5,7 +5,7 @@ use std::io;
 use bytes::Bytes;
 use duolog_commit_log::LogEntry;
 use duolog_state::EntryKind;
-use duolog_types::{FlushPolicy, LogIndex, NodeId, Term};
+use duolog_types::{BatchLocation, FlushPolicy, LogIndex, NodeId, Term, TopicId, TopicPartition};
 use openraft::EntryPayload;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse};
 use tonic::Status;
@@ -269,4 +269,15 @@ pub(crate) fn from_log_entry(entry: LogEntry) -> Result<RaftEntry, io::Error> {
         }
     };
     Ok(RaftEntry { log_id, payload })
+}
+
+pub(crate) fn location_to_wire(location: &BatchLocation) -> proto::BatchLocation {
+    let BatchLocation { partition: TopicPartition { topic, partition }, index, start, size_bytes: size } = *location;
+    proto::BatchLocation { topic: Bytes::copy_from_slice(&topic.0), partition, index: index.0, start, size }
+}
+
+pub(crate) fn location_from_wire(wire: &proto::BatchLocation) -> Result<BatchLocation, Status> {
+    let topic = wire.topic[..].try_into().map_err(|_| Status::invalid_argument("a topic id must have 16 bytes"))?;
+    let partition = TopicPartition { topic: TopicId(topic), partition: wire.partition };
+    Ok(BatchLocation { partition, index: LogIndex(wire.index), start: wire.start, size_bytes: wire.size })
 }

@@ -93,7 +93,7 @@ fn raft_must_08_a_state_behind_its_log_catches_up_before_it_serves() {
     }
 }
 
-/// Retention triggers this in production.
+/// The cleaner triggers this in production.
 #[test]
 fn entries_are_applied_during_state_flush() {
     let nodes = Nodes::start();
@@ -101,7 +101,7 @@ fn entries_are_applied_during_state_flush() {
     nodes.write_everywhere("before");
     let (group, gate) = (nodes.group(leader), nodes.recorder(leader).gate());
     gate.hold(Door::Flush);
-    let releasing = nodes.runtime.spawn(async move { group.release_log_below(LogIndex(2)).await });
+    let releasing = nodes.runtime.spawn(async move { group.purge_below(LogIndex(2)).await });
     gate.wait_until_somebody_waits();
     for number in 0..10 {
         nodes.write(&format!("meanwhile {number}"));

@@ -40,18 +40,12 @@ fn applied(nodes: &Nodes, id: u64) -> LogIndex {
     LogIndex(nodes.group(id).applied().borrow().expect("applied").index)
 }
 
-/// Waits until node `id` has the state and every entry of node `model`, and no leftover file.
+/// Waits until node `id` has the state of node `model`, its batches, and no leftover file.
 fn until_restored(nodes: &Nodes, id: u64, model: u64, text: &str) {
-    let last = nodes.write(text);
+    nodes.write(text);
     nodes.until_everywhere(text);
     assert_eq!(nodes.recorder(id).texts(GROUP), nodes.recorder(model).texts(GROUP));
-    let entries = |id: u64| {
-        let group = nodes.group(id);
-        (0..=last.0).map(|index| group.log().read_any(LogIndex(index)).unwrap()).collect::<Vec<_>>()
-    };
-    let expected = entries(model);
-    assert!(expected.iter().all(Option::is_some));
-    nodes.until_true("all entries", || entries(id) == expected);
+    nodes.until_true("all batches", || nodes.has_live_batches(id));
     let is_detached = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "detached");
     nodes.until_true("no leftovers", || !nodes.disk(id).paths().iter().any(is_detached));
 }
@@ -75,10 +69,17 @@ fn a_missing_segment_is_restored() {
 }
 
 #[test]
-fn a_missing_purged_segment_and_a_missing_archive_are_restored() {
+fn a_missing_purged_segment_archive_or_pack_is_restored() {
     let mut nodes = nodes_with_segments();
+    // The peer's files differ.
+    assert_eq!(nodes.clean(1).problem, None);
     purge(&nodes, 3, applied(&nodes, 3));
-    for (role, position) in [(SegmentRole::Sealed, 0), (SegmentRole::Archive, 0), (SegmentRole::Sealed, 1)] {
+    for (role, position) in
+        [(SegmentRole::Sealed, 0), (SegmentRole::Pack, 0), (SegmentRole::Sealed, 1), (SegmentRole::Archive, 0)]
+    {
+        if role == SegmentRole::Archive {
+            nodes.group(3).log().archive_below(applied(&nodes, 3)).unwrap();
+        }
         let file = files(&nodes, 3, role).remove(position);
         nodes.stop(3);
         delete(&nodes, 3, &file);
@@ -97,7 +98,7 @@ fn a_gap_in_entries_that_were_never_committed_is_discarded() {
     }
     let log = nodes.group(1).log().clone();
     nodes.until_true("flushed", || log.flushed().is_some_and(|(_, index)| index.0 >= committed.0 + 60));
-    let uncommitted = log.segments().into_iter().find(|file| file.first > committed).expect("several segments");
+    let uncommitted = log.segments().into_iter().find(|file| file.range.start > committed).expect("several segments");
     nodes.kill(1);
     delete(&nodes, 1, &uncommitted.path);
     nodes.write("instead");
@@ -136,14 +137,14 @@ fn hole_does_not_spread_through_snapshot_or_backup() {
         let sent = nodes.runtime.block_on(send).expect("the snapshot was sent, and waits for node 3's disk");
         (nodes.recorder(1).checkpoints(GROUP) > 0).then_some(sent)
     });
-    assert!(rejected.as_ref().is_err_and(|reason| reason.contains("log entry 0 is missing")), "{rejected:?}");
+    assert!(rejected.as_ref().is_err_and(|reason| reason.contains("log entry 0 is unreadable")), "{rejected:?}");
 
     let backup = |name: &str, with_uncommitted| {
         let path = nodes.data_dir(1).with_file_name(name);
         format!("{:?}", admin_request(&nodes, 1, &AdminRequest::Backup { path, with_uncommitted }))
     };
     let rejected = backup("complete", false);
-    assert!(rejected.contains("log entry 0 is missing"), "{rejected}");
+    assert!(rejected.contains("Failed"), "{rejected}");
     let salvaged = backup("salvaged", true);
-    assert!(salvaged.contains("without the records of") && salvaged.contains("starting at log index 0"), "{salvaged}");
+    assert!(salvaged.contains("missing batches, starting at log index 0"), "{salvaged}");
 }

@@ -139,15 +139,16 @@ fn uncommitted_entries_are_truncated_although_peer_advanced() {
     for id in nodes.running() {
         assert_eq!(nodes.recorder(id).texts(GROUP), nodes.recorder(1).texts(GROUP), "node {id}");
         assert!(!nodes.recorder(id).texts(GROUP).contains(&"lost".to_owned()), "node {id}");
+        assert_no_holes(&nodes, id);
         for seen in nodes.recorder(id).seen(GROUP) {
             let entry = nodes.group(id).log().read_any(LogIndex(seen.index)).unwrap();
-            assert_eq!(entry.map(|entry| entry.term.0), Some(seen.term), "node {id}: {seen:?}");
+            assert!(entry.is_none_or(|entry| entry.term.0 == seen.term), "node {id}: {seen:?}");
         }
     }
 }
 
 #[test]
-fn peer_corruption_is_repaired_before_copy() {
+fn peer_corruption_is_not_copied() {
     let scrub = ScrubOptions { bytes_per_second: 0, interval_ms: 0 };
     let mut nodes = Nodes::led_by(1, Settings { scrub, ..Settings::small_segments() });
     nodes.kill(3);
@@ -156,11 +157,11 @@ fn peer_corruption_is_repaired_before_copy() {
     nodes.until_everywhere("record 79");
     // The first node to be queried.
     let path = disk_corruption::sealed_segment(&nodes, 1);
-    let whole = disk_corruption::damage(&nodes, 1, &path);
+    disk_corruption::damage(&nodes, 1, &path);
     damage(&nodes, 3);
     nodes.start_node(3);
     assert!(nodes.recorder(3).opened_with(GROUP) > 0, "nothing was copied");
-    assert!(nodes.disk(1).file(&path) == whole);
+    nodes.until_true("repaired", || nodes.has_live_batches(1));
     nodes.until_everywhere("record 79");
     assert_intact(&nodes, &texts.iter().map(String::as_str).collect::<Vec<_>>());
 }
@@ -227,7 +228,7 @@ fn nodes_with_a_new_one() -> Nodes {
 fn purge(nodes: &Nodes, id: u64) {
     let group = nodes.group(id);
     nodes.until_true("purged", || {
-        nodes.runtime.block_on(group.release_log_below(LogIndex(8))).unwrap();
+        nodes.runtime.block_on(group.purge_below(LogIndex(8))).unwrap();
         group.log().purged().is_some()
     });
     // Otherwise a kill may lose the purge mark.
@@ -253,35 +254,29 @@ fn missing_state_is_copied() {
     assert_goes_on(&nodes);
 }
 
-/// The node was down so long that the others have no entries left to compare with its log.
+/// The node was down so long that the others have no entries left to compare with its log, whose tail was never committed.
 #[test]
-fn state_is_copied_when_peers_purged_all_shared_entries() {
-    let mut nodes = Nodes::start_with(Settings::small_segments());
-    nodes.make_leader(1);
-    let texts = records(90);
-    fill(&nodes, &texts[..10]);
-    nodes.until_everywhere("record 9");
-    purge(&nodes, 3);
-    let (_, last) = nodes.group(3).log().last().expect("entries");
+fn state_is_copied_when_peers_packed_all_shared_entries() {
+    let mut nodes = Nodes::not_started(Settings::default());
+    nodes.hooks.behind_bytes_max = Some(1);
+    [1, 2, 3].into_iter().for_each(|id| nodes.start_node(id));
+    nodes.make_leader(3);
+    nodes.write_everywhere("before");
+    nodes.links.isolate(3);
+    nodes.append_all(3, (0..5).map(|number| format!("lost {number}")));
+    nodes.successor_of(3);
     nodes.kill(3);
     damage(&nodes, 3);
-    fill(&nodes, &texts[10..]);
-    nodes.until_everywhere("record 89");
-    // Only a leader waits for the third one.
-    for (leader, follower) in [(2, 1), (1, 2)] {
-        nodes.make_leader(leader);
-        let group = nodes.group(follower);
-        let (_, wanted) = group.log().last().expect("entries");
-        [follower, 3].into_iter().for_each(|id| nodes.recorder(id).need_from(wanted));
-        nodes.until_true("deleted", || {
-            nodes.runtime.block_on(group.delete_log_below(wanted)).unwrap();
-            group.log().read_any(last).unwrap().is_none()
-        });
+    nodes.links.rejoin(3);
+    let texts: Vec<String> = std::iter::once("before".to_owned()).chain(records(10)).collect();
+    texts[1..].iter().for_each(|text| nodes.write_everywhere(text));
+    for id in [1, 2] {
+        assert_eq!(nodes.clean(id).problem, None);
     }
     nodes.start_node(3);
     assert!(nodes.recorder(3).opened_with(GROUP) > 0, "nothing was copied");
     nodes.write_everywhere("after");
-    assert_eq!(nodes.recorder(3).texts(GROUP), nodes.recorder(1).texts(GROUP));
+    assert_intact(&nodes, &texts.iter().map(String::as_str).chain(["after"]).collect::<Vec<_>>());
 }
 
 /// None of the nodes in its config exists any more.

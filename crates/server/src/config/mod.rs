@@ -123,14 +123,22 @@ pub struct Node {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Log {
-    /// Size of a commit log segment, in bytes.
+    /// Size of a commit log segment, and the largest size of a pack, in bytes.
     pub segment_size_bytes: u64,
     /// The log is flushed when this many bytes are unflushed, regardless of the topics' flush modes.
     pub flush_bytes: u64,
     /// Minimum free disk space, in bytes. Below it, the node rejects new records but serves reads. Below half of it,
     /// the node also stops replicating from other leaders. It accepts records again at 125% of this value.
     pub disk_free_bytes_min: u64,
-    /// Scrubber read rate, applied separately to sealed segments and to the state. A corrupt entry is repaired from
+    /// Milliseconds between two passes of the log cleaner, which frees the disk space of deleted records. With 0, it runs only on
+    /// `duolog cluster clean`.
+    pub cleaner_interval_ms: u64,
+    /// The rate at which the log cleaner copies retained records, for all broker groups together. 0 means no limit.
+    pub cleaner_bytes_per_second: u64,
+    /// Age in milliseconds at which a sealed segment of small batches is sorted by partition, which speeds up catch-up reads.
+    /// The age restarts with the node.
+    pub pack_after_ms: u64,
+    /// Scrubber read rate, applied separately to log files and to the state. A corrupt entry is repaired from
     /// another node. A node with a corrupt state exits and copies the state on restart. 0 disables scrubbing;
     /// corruption that readers find is still repaired.
     pub scrub_bytes_per_second: u64,
@@ -276,9 +284,12 @@ fn default_boot_id_path() -> PathBuf {
 impl Default for Log {
     fn default() -> Self {
         Self {
-            segment_size_bytes: 1 << 30,
+            segment_size_bytes: 256 << 20,
             flush_bytes: 8 << 20,
             disk_free_bytes_min: 1 << 30,
+            cleaner_interval_ms: 15_000,
+            cleaner_bytes_per_second: 64 << 20,
+            pack_after_ms: 3_600_000,
             scrub_bytes_per_second: 4 << 20,
             scrub_interval_ms: 86_400_000,
         }
@@ -359,6 +370,6 @@ grpc_port = 7070
         let config = load::parse(GOOD, &[]).unwrap().config;
         assert_eq!(config.broker_groups, 4);
         assert_eq!((config.listen.rocketmq, config.nodes[0].rocketmq_port), (None, 0));
-        assert_eq!(config.log.segment_size_bytes, 1 << 30);
+        assert_eq!(config.log.segment_size_bytes, 256 << 20);
     }
 }

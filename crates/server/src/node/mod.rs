@@ -15,7 +15,7 @@ use duolog_broker::{BootstrapUser, Broker, Settings};
 use duolog_commit_log::LogOptions;
 use duolog_frontend::tls::CertificateFiles;
 use duolog_kafka::{KafkaConfig, KafkaServer};
-use duolog_replication::{ClusterOptions, NodeAddress, RaftTimes, ScrubOptions, StartError};
+use duolog_replication::{CleanerOptions, ClusterOptions, NodeAddress, RaftTimes, ScrubOptions, StartError};
 use duolog_rocketmq::{AccessConfig, RocketmqConfig, RocketmqNode, RocketmqServer};
 use duolog_types::NodeId;
 use prometheus_client::registry::Registry;
@@ -364,6 +364,11 @@ pub fn cluster_options(config: &NodeConfig) -> ClusterOptions {
         scrub: ScrubOptions {
             bytes_per_second: config.log.scrub_bytes_per_second,
             interval_ms: config.log.scrub_interval_ms,
+        },
+        cleaner: CleanerOptions {
+            interval_ms: config.log.cleaner_interval_ms,
+            bytes_per_second: config.log.cleaner_bytes_per_second,
+            pack_after_ms: config.log.pack_after_ms,
         },
         times: RaftTimes {
             heartbeat_interval_ms: config.raft.heartbeat_interval_ms,

@@ -100,11 +100,11 @@ fn newer_format_is_rejected_and_unmodified() {
 
     let path = cluster.node(0).data().join("node.json");
     let known = fs::read_to_string(&path).expect("node.json");
-    fs::write(&path, known.replacen("\"format_version\": 4", "\"format_version\": 7", 1)).expect("node.json");
+    fs::write(&path, known.replacen("\"format_version\": 5", "\"format_version\": 7", 1)).expect("node.json");
     is_rejected(
         &mut cluster,
         0,
-        &["node.json has format version 7", "reads version 4 only", "use the duolog that wrote it"],
+        &["node.json has format version 7", "reads version 5 only", "use the duolog that wrote it"],
     );
     fs::write(&path, known).expect("node.json");
 
@@ -147,7 +147,8 @@ fn directory_of_another_node_is_rejected() {
 #[test]
 fn a_node_that_lost_its_disk_is_replaced_by_a_new_one() {
     const TOPIC: &str = "load";
-    let tables = "[log]\nsegment_size_bytes = 1048576\n[broker]\nretention_check_interval_ms = 200\n";
+    let tables =
+        "[log]\nsegment_size_bytes = 1048576\ncleaner_interval_ms = 200\n[broker]\nretention_check_interval_ms = 200\n";
     let mut cluster = Cluster::start(Layout { nodes: 3, broker_groups: 4, tables });
     cluster.node(0).client().create_topic(TOPIC, &[]);
     outlive_the_first_segment(&cluster);

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use duolog_record::entry::Address;
-use duolog_types::{LogIndex, Offset, TimestampMs, TopicId, TopicPartition};
+use duolog_types::{Offset, TimestampMs, TopicId, TopicPartition};
 
 use super::for_each;
 use crate::keys::TimerKind;
@@ -57,15 +57,6 @@ pub fn deferred_of_topic(
         Ok(())
     })?;
     Ok(found)
-}
-
-/// The oldest log entry that a deferred message of the partition pins.
-///
-/// # Errors
-/// See [`super::applied`].
-pub fn first_deferred_index(tables: &dyn TableReader, tp: TopicPartition) -> Result<Option<LogIndex>, StateError> {
-    let rows = tables.scan(TableId::DeferredMessages, &keys::partition(tp), Some(&keys::partition_end(tp)), 1)?;
-    rows.first().map(|(key, _)| Ok(keys::split_deferred(key)?.1.index)).transpose()
 }
 
 /// References of a partition in a range of offsets: offset and address of the payload.

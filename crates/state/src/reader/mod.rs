@@ -20,16 +20,14 @@ pub use catalog::{
     retired_nodes, topic_by_id, topic_by_name, topics, user, user_acls, users,
 };
 pub use consumer_groups::{consumer_groups, has_consumer_members};
-pub use deferred::{
-    Timer, deferred, deferred_of_topic, first_deferred_index, reference_behind, references, timers, timers_from,
-};
+pub use deferred::{Timer, deferred, deferred_of_topic, reference_behind, references, timers, timers_from};
 pub(crate) use epochs::last_epoch;
 pub use epochs::{CurrentEpoch, EpochEnd, epoch_end_offset, epoch_of, leader_epochs};
 pub use groups::{committed_offset, committed_offsets, group, groups, groups_with_offsets, has_offsets, stored_group};
 pub use live::{StoredBatch, live_batches};
 pub use partitions::{
-    Batch, PartitionState, find_batch, first_needed_index, hosted_topic, hosted_topics, last_batch, log_end, log_start,
-    oversize_end, partition_row, partition_size_bytes, partition_state, scan_batches, tail,
+    Batch, PartitionState, find_batch, hosted_topic, hosted_topics, last_batch, log_end, log_start, oversize_end,
+    partition_row, partition_size_bytes, partition_state, scan_batches, tail,
 };
 pub use pop::{PopState, pop_cursor, pop_groups, pop_state};
 pub use producers::{producer, producers};

@@ -1,8 +1,8 @@
 //! Partitions and their consume queues. Only in data groups.
 
-use duolog_types::{LogIndex, Offset, TopicConfig, TopicId, TopicPartition};
+use duolog_types::{Offset, TopicConfig, TopicId, TopicPartition};
 
-use super::{applied, first_deferred_index, for_each, get};
+use super::{for_each, get};
 use crate::rows::{BatchRow, PartitionRow, Tail, TopicRow};
 use crate::tables::{Row, TableId, TableReader};
 use crate::{StateError, codec, keys};
@@ -199,25 +199,6 @@ pub fn oversize_end(
         }
     }
     Ok(Some(low))
-}
-
-/// The first log entry that the state needs: the oldest one that a row points to, or else the next one to apply. It never decreases.
-/// Retention may delete the entries before it; any later applied entry that is absent is lost.
-///
-/// # Errors
-/// See [`super::applied`].
-pub fn first_needed_index(tables: &dyn TableReader) -> Result<LogIndex, StateError> {
-    // Read this first: rows written during the scan point at or above it.
-    let mut needed = LogIndex(applied(tables)?.map_or(0, |applied| applied.index.0 + 1));
-    for (topic, row) in hosted_topics(tables)? {
-        let TopicRow::Live { partitions, .. } = row else { continue };
-        for partition in partitions {
-            let tp = TopicPartition { topic, partition };
-            let visible = scan_batches(tables, tp, log_start(tables, tp)?, 1)?.first().map(|batch| batch.row.index);
-            needed = [visible, first_deferred_index(tables, tp)?].into_iter().flatten().fold(needed, LogIndex::min);
-        }
-    }
-    Ok(needed)
 }
 
 /// The last batch whose key is below `key`.

@@ -133,10 +133,6 @@ fn check_deferred(tables: &dyn TableReader, sample: &SampleLog) {
         references += 1;
     }
     assert_eq!(tables.scan(TableId::References, b"", None, 10_000).unwrap().len(), references);
-    for (tp, _) in found.keys() {
-        let first = found.keys().find(|(other, _)| other == tp).map(|(_, address)| address.index);
-        assert_eq!(reader::first_deferred_index(tables, *tp).unwrap(), first);
-    }
 }
 
 fn check_partition(tables: &dyn TableReader, tp: TopicPartition, model: &ModelPartition) {

@@ -9,7 +9,7 @@ use duolog_broker::api::{Acks, BrokerApi, EpochCheck, Fetch, FetchPartition, New
 use duolog_broker::{Broker, Settings};
 use duolog_commit_log::{LogOptions, RealDisk};
 use duolog_record::BatchBuilder;
-use duolog_replication::{ClusterOptions, NodeAddress, RaftTimes, ScrubOptions};
+use duolog_replication::{CleanerOptions, ClusterOptions, NodeAddress, RaftTimes, ScrubOptions};
 use duolog_types::{BrokerGroupId, IsolationLevel, NodeId, Offset, TimestampMs};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
@@ -100,6 +100,7 @@ impl Node {
             disk: Arc::new(RealDisk),
             disk_free_bytes_min: 0,
             scrub: ScrubOptions::default(),
+            cleaner: CleanerOptions::default(),
             times: RaftTimes { heartbeat_interval_ms: 50, election_timeout_min_ms: 250, election_timeout_max_ms: 400 },
             drop_received_marks: false,
         };

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use duolog_commit_log::*;
-use duolog_types::{FlushPolicy, LogIndex, Term};
+use duolog_types::{BatchLocation, FlushPolicy, LogIndex, Term, TopicId, TopicPartition};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -51,6 +51,22 @@ pub fn append_and_wait(log: &CommitLog, indexes: std::ops::Range<u64>, term: u64
     let (sender, receiver) = std::sync::mpsc::channel();
     log.append(entries, Some(Box::new(move |result| sender.send(result).unwrap()))).unwrap();
     receiver.recv().unwrap().unwrap();
+}
+
+/// These bytes of an entry's body, as a batch of one of three partitions.
+pub fn location(index: u64, bytes: std::ops::Range<u32>) -> BatchLocation {
+    let partition = TopicPartition { topic: TopicId([7; 16]), partition: (index % 3) as u32 };
+    BatchLocation { partition, index: LogIndex(index), start: bytes.start, size_bytes: bytes.end - bytes.start }
+}
+
+pub fn read_batch(log: &CommitLog, location: BatchLocation) -> BatchRead {
+    log.read_batches(&[location]).remove(0)
+}
+
+/// Deletes the purged segments below `index`, as the cleaner does when nothing in them is live.
+pub fn delete_below(log: &CommitLog, index: u64) -> Result<(), LogError> {
+    log.archive_below(LogIndex(index))?;
+    log.replace_cold(&(LogIndex(0)..LogIndex(index)), &[])
 }
 
 /// Flips the lowest bit of a byte of a file.

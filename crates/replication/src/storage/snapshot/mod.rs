@@ -1,22 +1,22 @@
-//! Snapshot transfer: the files of a state checkpoint, then the committed entries that the receiver lacks.
+//! Snapshot transfer: the files of a state checkpoint, then the live batches of the entries that the receiver lacks.
 //!
-//! The entries go into an archive segment of the receiver's log. They are committed, so consumers may read them
-//! immediately, and Raft never reads them. Files, archive and directories are durable before openraft installs the
-//! snapshot.
+//! The batches go into packs of the receiver's log. Files, packs and directories are durable before openraft installs the snapshot.
 //!
-//! A failed sender closes the stream just like a successful one. An end marker therefore follows the data, and a
-//! snapshot without it is discarded. If retention deletes the next entries during the transfer, the sender reports it
-//! and the receiver restarts its archive after them. An absent entry that the sender's state still needs fails the
-//! transfer, so that a hole does not spread.
+//! The sender's *current* state selects the batches, so its cleaner need not pause. The checkpoint may point to batches that have died
+//! since. The receiver never serves those: a leader first applies everything that is committed.
+//!
+//! A failed sender closes the stream just like a successful one. An end marker therefore follows the data, and a snapshot without it is
+//! discarded. A live batch that no replica provides fails the transfer, so that a hole does not spread.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_commit_log::{ArchiveWriter, CommitLog, LogEntry, LogError};
+use duolog_commit_log::{CommitLog, PackWriter, WrittenPack};
 use duolog_types::{LogIndex, NodeId};
 use futures_util::{Stream, TryStreamExt};
 use openraft::SnapshotMeta;
@@ -27,8 +27,8 @@ use tonic::{Request, Status, Streaming};
 use crate::model::identity::Identity;
 use crate::model::type_config::{CommittedLeaderId, Member, RaftVote};
 use crate::model::watermarks::Mark;
-use crate::storage::entries::{self, Entries};
-use crate::storage::scrub::Scrub;
+use crate::storage::copy::{BatchSources, LiveBatches, finish_pack, page_bytes, write_page};
+use crate::storage::state_dir::StateFiles;
 use crate::transport::codec::{self, proto};
 use crate::util::blocking::blocking;
 use crate::util::files;
@@ -57,9 +57,9 @@ pub(crate) struct SnapshotPoint {
 pub(crate) trait SnapshotSource: Send + Sync {
     /// Writes a checkpoint into a new directory. It covers `committed`, even if this replica has not seen that commit.
     fn materialize(&self, dir: &Path, committed: Option<Mark>) -> io::Result<SnapshotPoint>;
-    /// See [`crate::storage::state_dir::StateFiles::first_needed`]. Blocks.
-    fn first_needed(&self) -> io::Result<LogIndex>;
-    /// The log that supplies the snapshot's entries.
+    /// The current state.
+    fn files(&self) -> Arc<dyn StateFiles>;
+    /// The replica's log.
     fn log(&self) -> CommitLog;
     /// Directory for temporary files.
     fn scratch_dir(&self) -> PathBuf;
@@ -74,7 +74,7 @@ pub(crate) struct Transfer {
     pub(crate) target: NodeId,
     pub(crate) target_incarnation: String,
     pub(crate) source: Arc<dyn SnapshotSource>,
-    pub(crate) scrub: Arc<Scrub>,
+    pub(crate) sources: BatchSources,
 }
 
 /// A directory that is deleted on drop.
@@ -109,9 +109,9 @@ pub(crate) async fn send(mut transfer: Transfer) -> Result<RaftVote, String> {
     let chunks = tokio_stream::StreamExt::map_while(ReceiverStream::new(receiver), Result::ok);
     let mut request = Request::new(chunks);
     transfer.identity.sign(&mut request, transfer.target, &transfer.target_incarnation);
-    let entries = Entries::new(transfer.source, transfer.scrub);
+    let live = LiveBatches { state: transfer.source.files(), sources: transfer.sources };
     let header = header(transfer.group, &transfer.vote, point, status.applied_next);
-    let feed = feed(sender, header, scratch.0.clone(), entries);
+    let feed = feed(sender, header, scratch.0.clone(), live);
     match tokio::join!(transfer.client.install_snapshot(request), feed) {
         (Ok(reply), Ok(())) => {
             codec::vote_from_wire(reply.into_inner().vote.as_ref()).map_err(|status| status.message().to_owned())
@@ -137,21 +137,21 @@ async fn materialize(source: Arc<dyn SnapshotSource>, committed: Option<Mark>) -
     blocking(write).await
 }
 
-/// Streams the state to a replica whose own state is corrupt. The state covers `committed`, and the entries start at
+/// Streams the state to a replica whose own state is corrupt. The state covers `committed`, and the batches start at
 /// `entries_from`. An interrupted stream ends with an error.
 pub(crate) async fn serve(
     source: Arc<dyn SnapshotSource>,
-    scrub: Arc<Scrub>,
+    sources: BatchSources,
     group: u32,
     vote: RaftVote,
     (entries_from, committed): (u64, Option<Mark>),
 ) -> io::Result<mpsc::Receiver<Result<proto::SnapshotChunk, Status>>> {
     let (scratch, point) = materialize(source.clone(), committed).await?;
     let (sender, receiver) = mpsc::channel(4);
-    let entries = Entries::new(source, scrub);
+    let live = LiveBatches { state: source.files(), sources };
     let header = header(group, &vote, point, entries_from);
     tokio::spawn(async move {
-        if let Err(error) = feed(sender.clone(), header, scratch.0.clone(), entries).await {
+        if let Err(error) = feed(sender.clone(), header, scratch.0.clone(), live).await {
             tracing::warn!(broker_group = group, %error, "failed to send the state to another node");
             // The receiver may have closed the stream.
             let _ = sender.send(Err(Status::unavailable(error.to_string()))).await;
@@ -176,9 +176,9 @@ async fn put(sender: &Chunks, kind: proto::snapshot_chunk::Kind) -> io::Result<(
 }
 
 /// Sends the snapshot and the end marker. [`io::ErrorKind::BrokenPipe`] means that the receiver aborted.
-async fn feed(sender: Chunks, header: proto::SnapshotHeader, dir: PathBuf, entries: Entries) -> io::Result<()> {
+async fn feed(sender: Chunks, header: proto::SnapshotHeader, dir: PathBuf, live: LiveBatches) -> io::Result<()> {
     use proto::snapshot_chunk::Kind;
-    let (mut next, end) = (LogIndex(header.first_index), LogIndex(header.last.map_or(0, |last| last.index + 1)));
+    let entries = entries_of(&header);
     put(&sender, Kind::Header(header)).await?;
     let mut pace = tokio::time::interval(CHUNK_INTERVAL);
     for entry in std::fs::read_dir(&dir)? {
@@ -199,32 +199,29 @@ async fn feed(sender: Chunks, header: proto::SnapshotHeader, dir: PathBuf, entri
         }
     }
     let mut bytes = 0;
-    let mut has_sent = false;
-    while next < end {
-        let after = LogIndex(next.0 + 1);
-        let Some(entry) = entries.read(next).await? else {
-            let stored = entries.next_stored(after).map_or(end, |stored| stored.min(end));
-            let first_needed = entries.first_needed().await?;
-            if first_needed < stored {
-                return Err(entries::missing(first_needed.max(next)));
+    for mut rest in live.split_by_files(entries) {
+        while let Some(range) = live.next_pack(rest.clone()).await? {
+            rest.start = range.end;
+            put(&sender, Kind::Pack(proto::PackRange { first: range.start.0, end: range.end.0 })).await?;
+            let mut reader = live.read(range);
+            while let Some(page) = reader.next().await? {
+                bytes += page_bytes(&page);
+                let batch =
+                    |(location, data)| proto::Batch { location: Some(codec::location_to_wire(&location)), data };
+                put(&sender, Kind::Batches(proto::Batches { batches: page.into_iter().map(batch).collect() })).await?;
+                while bytes >= CHUNK_BYTES as u64 {
+                    bytes -= CHUNK_BYTES as u64;
+                    pace.tick().await;
+                }
             }
-            // The receiver needs neither the entries that retention deleted nor any earlier ones.
-            if std::mem::take(&mut has_sent) {
-                put(&sender, Kind::Gone(proto::SnapshotGone {})).await?;
-            }
-            next = stored;
-            continue;
-        };
-        next = after;
-        has_sent = true;
-        bytes += entry.body.len();
-        put(&sender, Kind::Entry(codec::log_entry_to_wire(entry))).await?;
-        if bytes >= CHUNK_BYTES {
-            bytes = 0;
-            pace.tick().await;
         }
     }
     put(&sender, Kind::End(proto::SnapshotEnd {})).await
+}
+
+/// The entries whose live batches a snapshot has.
+fn entries_of(header: &proto::SnapshotHeader) -> Range<LogIndex> {
+    LogIndex(header.first_index)..LogIndex(header.last.map_or(0, |last| last.index + 1))
 }
 
 fn read_full(file: &mut File, buffer: &mut [u8]) -> io::Result<usize> {
@@ -267,10 +264,10 @@ pub(crate) fn check_first_index(header: &proto::SnapshotHeader, applied_next: u6
     )))
 }
 
-/// Receives files and entries and makes them durable.
+/// Receives files and batches and makes them durable.
 ///
 /// # Errors
-/// The end marker is missing, or the entries end before the state's position. Nothing is kept.
+/// The end marker is missing, or a pack or batch is out of order. Nothing is kept.
 pub(crate) async fn receive(
     header: proto::SnapshotHeader,
     mut stream: impl Stream<Item = Result<proto::SnapshotChunk, Status>> + Unpin,
@@ -284,7 +281,7 @@ pub(crate) async fn receive(
     let scratch = Scratch(dir);
     let last = header.last.ok_or_else(|| Status::invalid_argument("snapshot header has no last log id"))?;
     let mut open: Option<(String, File)> = None;
-    let mut archive = Archive { log, writer: None, last: None };
+    let mut packs = Packs { log, rest: entries_of(&header), writer: None, written: Vec::new() };
     loop {
         let Some(chunk) = stream.try_next().await? else {
             return Err(Status::data_loss("the snapshot stream ended prematurely"));
@@ -295,12 +292,10 @@ pub(crate) async fn receive(
                     blocking(move || file.sync_all()).await.map_err(internal)?;
                 }
             }
-            Some(Kind::Entry(entry)) => {
-                archive
-                    .append(codec::log_entry_from_wire(entry)?)
-                    .map_err(|error| internal(io::Error::other(error)))?;
+            Some(Kind::Pack(range)) => {
+                packs.begin(LogIndex(range.first)..LogIndex(range.end)).await.map_err(internal)?
             }
-            Some(Kind::Gone(_)) => archive = Archive { log, writer: None, last: None },
+            Some(Kind::Batches(batches)) => packs.append(batches).await.map_err(internal)?,
             Some(Kind::End(_)) => break,
             Some(Kind::Header(_)) | None => {
                 return Err(Status::invalid_argument("unexpected chunk in snapshot stream"));
@@ -310,8 +305,7 @@ pub(crate) async fn receive(
     if let Some((name, _)) = open {
         return Err(Status::data_loss(format!("the snapshot ended within file {name}")));
     }
-    archive.check_reaches(Mark { term: last.term, index: last.index })?;
-    archive.finish().await.map_err(internal)?;
+    packs.finish().await.map_err(internal)?;
     files::sync_dir(&scratch.0).map_err(internal)?;
     let last_membership = codec::stored_membership_from_bytes(&header.membership).map_err(Status::invalid_argument)?;
     let arrived = Arrived {
@@ -324,35 +318,49 @@ pub(crate) async fn receive(
     Ok(arrived)
 }
 
-/// Writes a snapshot's entries into a log archive. The first entry creates the archive.
-struct Archive<'a> {
+/// Writes a snapshot's batches into packs. They are added to the log together.
+struct Packs<'a> {
     log: &'a CommitLog,
-    writer: Option<ArchiveWriter>,
-    last: Option<Mark>,
+    /// The entries that later packs may cover.
+    rest: Range<LogIndex>,
+    writer: Option<PackWriter>,
+    written: Vec<WrittenPack>,
 }
 
-impl Archive<'_> {
-    fn append(&mut self, entry: LogEntry) -> Result<(), LogError> {
-        let writer = self.writer.get_or_insert_with(|| self.log.archive_writer(entry.index));
-        writer.append(&entry)?;
-        self.last = Some(Mark { term: entry.term.0, index: entry.index.0 });
+impl Packs<'_> {
+    async fn begin(&mut self, range: Range<LogIndex>) -> io::Result<()> {
+        if range.start < self.rest.start || range.end > self.rest.end {
+            return Err(io::Error::other(format!(
+                "the pack of entries {} to {} is out of order",
+                range.start, range.end
+            )));
+        }
+        self.complete_pack().await?;
+        self.rest.start = range.end;
+        self.writer = Some(self.log.pack_writer(range));
         Ok(())
     }
 
-    /// Checks that the entries reach `end`. Retention deletes all entries or a prefix, never only a suffix, and a
-    /// deletion during the transfer restarts the archive.
-    fn check_reaches(&self, end: Mark) -> Result<(), Status> {
-        match self.last {
-            Some(last) if last != end => {
-                Err(Status::data_loss(format!("the state is at {end:?}, but the entries end at {last:?}")))
-            }
-            Some(_) | None => Ok(()),
-        }
+    async fn append(&mut self, proto::Batches { batches }: proto::Batches) -> io::Result<()> {
+        let writer = self.writer.take().ok_or_else(|| io::Error::other("batches precede the first pack"))?;
+        let decode =
+            |batch: proto::Batch| Ok((codec::location_from_wire(&batch.location.unwrap_or_default())?, batch.data));
+        let page = batches.into_iter().map(decode).collect::<Result<_, Status>>().map_err(io::Error::other)?;
+        self.writer = Some(write_page(writer, page).await?);
+        Ok(())
     }
 
-    async fn finish(self) -> io::Result<()> {
-        let Some(writer) = self.writer else { return Ok(()) };
-        blocking(move || writer.finish().map_err(io::Error::other)).await
+    async fn complete_pack(&mut self) -> io::Result<()> {
+        if let Some(writer) = self.writer.take() {
+            self.written.extend(finish_pack(writer).await?);
+        }
+        Ok(())
+    }
+
+    async fn finish(mut self) -> io::Result<()> {
+        self.complete_pack().await?;
+        let (log, written) = (self.log.clone(), self.written);
+        blocking(move || log.add_packs(&written).map_err(io::Error::other)).await
     }
 }
 

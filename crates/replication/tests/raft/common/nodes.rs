@@ -12,8 +12,8 @@ use duolog_commit_log::{LogOptions, SimDisk};
 use duolog_replication::admin::{AdminReply, AdminRequest, call};
 use duolog_replication::testing::{self, Hooks};
 use duolog_replication::{
-    Cluster, ClusterOptions, CommandResponse, Leadership, Member, NodeAddress, Proposal, ProposeError, RaftGroup,
-    RaftTimes, ScrubOptions, StartError, TypeConfig, outcome,
+    CleanerOptions, CleanerStatus, Cluster, ClusterOptions, CommandResponse, Leadership, Member, NodeAddress, Proposal,
+    ProposeError, RaftGroup, RaftTimes, ScrubOptions, StartError, TypeConfig, outcome,
 };
 use duolog_state::EntryKind;
 use duolog_types::{BrokerGroupId, FlushPolicy, LogIndex, NodeId};
@@ -24,7 +24,7 @@ use tokio::sync::oneshot;
 
 use super::disk::{Door, Gate, gated};
 use super::links::Links;
-use super::state::{NoopListener, Recorder};
+use super::state::{NoopListener, Recorder, Seen};
 
 /// The broker group that most tests use.
 pub const GROUP: BrokerGroupId = BrokerGroupId::SYSTEM;
@@ -42,6 +42,7 @@ pub struct Settings {
     pub times: RaftTimes,
     pub log: LogOptions,
     pub scrub: ScrubOptions,
+    pub cleaner: CleanerOptions,
     pub disk_free_bytes_min: u64,
 }
 
@@ -57,6 +58,7 @@ impl Default for Settings {
                 ..LogOptions::default()
             },
             scrub: ScrubOptions::default(),
+            cleaner: CleanerOptions { interval_ms: 0, bytes_per_second: 0, ..CleanerOptions::default() },
             disk_free_bytes_min: 0,
         }
     }
@@ -227,6 +229,7 @@ impl Nodes {
             disk: Arc::new(gated(node.disk.process(), node.gate.clone())),
             disk_free_bytes_min: self.settings.disk_free_bytes_min,
             scrub: self.settings.scrub,
+            cleaner: self.settings.cleaner,
             times: self.settings.times,
             drop_received_marks: false,
         }
@@ -487,6 +490,20 @@ impl Nodes {
                 self.recorder(id).texts(GROUP).iter().any(|t| t == text)
             });
         }
+    }
+
+    /// Whether a node's log has the body of every entry that its state needs.
+    pub fn has_live_batches(&self, id: u64) -> bool {
+        let live = self.recorder(id).live(GROUP);
+        let reads = self.group(id).log().read_batches(&live.iter().map(Seen::location).collect::<Vec<_>>());
+        !live.is_empty()
+            && live.iter().zip(reads).all(|(seen, read)| matches!(read, Ok(Some(bytes)) if seen.is_body(&bytes)))
+    }
+
+    /// Makes a node pack its whole log, and waits until it is done.
+    pub fn clean(&self, id: u64) -> CleanerStatus {
+        let (number, status) = (self.group(id).request_cleaning(), self.group(id).cleaner_status());
+        self.until("cleaned", || Some(status.borrow().clone()).filter(|status| status.completed >= number))
     }
 
     /// Waits until a quorum has written everything below `next`.

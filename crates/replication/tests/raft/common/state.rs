@@ -1,15 +1,18 @@
-//! A replicated state that only records the applied entries, in memory and on request in a file.
+//! A replicated state that only records the applied entries, in memory and on request in a file. The body of each
+//! entry counts as one batch.
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::{Range, RangeInclusive};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use duolog_replication::{AppendListener, CommandResponse, Mark, ReplicatedState, StateFactory, StateFiles};
 use duolog_state::command::CatalogCommand;
+use duolog_state::reader::StoredBatch;
 use duolog_state::{AppliedEntry, Command, EntryKind, Response};
-use duolog_types::{BrokerGroupId, LogIndex, NodeId, Term};
+use duolog_types::{BatchLocation, BrokerGroupId, LogIndex, NodeId, Offset, Term, TopicId, TopicPartition, fnv1a};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +24,19 @@ pub struct Seen {
     pub term: u64,
     pub index: u64,
     pub text: String,
+    size_bytes: u32,
+    hash: u64,
+}
+
+impl Seen {
+    pub fn location(&self) -> BatchLocation {
+        let partition = TopicPartition { topic: TopicId([1; 16]), partition: (self.index % 2) as u32 };
+        BatchLocation { partition, index: LogIndex(self.index), start: 0, size_bytes: self.size_bytes }
+    }
+
+    pub fn is_body(&self, bytes: &[u8]) -> bool {
+        fnv1a(bytes) == self.hash
+    }
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -37,9 +53,9 @@ impl File {
 }
 
 /// Records what each state of a node applied and was opened with. Flushes and checkpoints pass a gate. The last field
-/// is the first log index that the states need.
+/// lists the text prefixes of the entries whose batch is dead.
 #[derive(Clone, Default)]
-pub struct Recorder(Arc<Mutex<BTreeMap<BrokerGroupId, Recorded>>>, Gate, Arc<Mutex<LogIndex>>);
+pub struct Recorder(Arc<Mutex<BTreeMap<BrokerGroupId, Recorded>>>, Gate, Arc<Mutex<Vec<&'static str>>>);
 
 #[derive(Default)]
 struct Recorded {
@@ -60,9 +76,16 @@ pub fn text_of(body: &[u8]) -> String {
 }
 
 impl Recorder {
-    /// Retention may delete the entries before this one.
-    pub fn need_from(&self, index: LogIndex) {
-        *self.2.lock() = index;
+    /// From now on, the batches of the entries whose text has this prefix are dead.
+    pub fn release(&self, prefix: &'static str) {
+        self.2.lock().push(prefix);
+    }
+
+    /// The applied entries with a live batch.
+    pub fn live(&self, group: BrokerGroupId) -> Vec<Seen> {
+        let (mut live, dead) = (self.seen(group), self.2.lock());
+        live.retain(|seen| seen.size_bytes > 0 && !dead.iter().any(|prefix| seen.text.starts_with(prefix)));
+        live
     }
 
     /// Blocks the states' flushes at [`Door::Flush`], and their checkpoints at [`Door::Write`].
@@ -102,7 +125,7 @@ impl StateFactory for Recorder {
 
     /// Use a separate recorder, because the cluster's keeps recording.
     fn open_copy(&self, group: BrokerGroupId, dir: &Path) -> io::Result<Box<dyn ReplicatedState>> {
-        Self::default().open(group, dir)
+        Self(Arc::default(), Gate::default(), self.2.clone()).open(group, dir)
     }
 }
 
@@ -150,10 +173,15 @@ impl ReplicatedState for State {
                 } else {
                     text_of(&entry.body)
                 };
-                file.seen.push(Seen { term: entry.term.0, index: entry.index.0, text });
+                let (size_bytes, hash) = (entry.body.len() as u32, fnv1a(&entry.body));
+                file.seen.push(Seen { term: entry.term.0, index: entry.index.0, text, size_bytes, hash });
             }
         });
         Ok(run.iter().map(|_| CommandResponse(Response::Ok)).collect())
+    }
+
+    fn take_released(&mut self) -> Vec<RangeInclusive<LogIndex>> {
+        vec![LogIndex(0)..=LogIndex(u64::MAX)]
     }
 
     fn files(&self) -> Arc<dyn StateFiles> {
@@ -178,8 +206,22 @@ impl StateFiles for State {
         Ok(file.applied())
     }
 
-    fn first_needed(&self) -> io::Result<LogIndex> {
-        Ok(*self.recorder.2.lock())
+    fn live_batches(
+        &self,
+        range: Range<LogIndex>,
+        after: Option<BatchLocation>,
+        limit: usize,
+    ) -> io::Result<Vec<StoredBatch>> {
+        let mut live: Vec<_> = self.recorder.live(self.group).iter().map(Seen::location).collect();
+        live.retain(|location| range.contains(&location.index) && Some(*location) > after);
+        live.sort();
+        let stored = |location| StoredBatch { location, base_offset: Offset(0), leader_epoch: None };
+        Ok(live.into_iter().take(limit).map(stored).collect())
+    }
+
+    fn verify(&self, batch: &StoredBatch, bytes: &Bytes) -> Result<(), String> {
+        let is_intact = self.with(|file| file.seen[batch.location.index.0 as usize].is_body(bytes));
+        if is_intact { Ok(()) } else { Err("the hash differs".to_owned()) }
     }
 }
 
