@@ -237,7 +237,8 @@ impl RecoveryScan {
                     let (before, after): (Vec<_>, Vec<_>) = scan.records.iter().partition(|record| {
                         Position { sequence: segment.sequence, bytes: record.position_bytes } < prefix.flushed
                     });
-                    for scanned in before {
+                    // A dropped segment may hold flushed marks. The fresh segment must not continue from them.
+                    for scanned in before.into_iter().filter(|_| is_kept) {
                         replay.apply(scanned, scanned.position_bytes);
                         let end_bytes = scanned.position_bytes + record_bytes(scanned.header.body_bytes as usize);
                         *kept = Some((Position { sequence: segment.sequence, bytes: end_bytes }, scanned.header.crc));

@@ -296,6 +296,25 @@ fn records_per_segment_are_limited() {
     assert_eq!(indexes(&log.read(LogIndex(0)..LogIndex(95), usize::MAX).unwrap()), (0..95).collect::<Vec<_>>());
 }
 
+/// The segment is dropped at the next start, so its successor must not name it as its predecessor.
+#[test]
+fn a_last_segment_of_flushed_marks_leaves_no_gap() {
+    let disk = SimDisk::new();
+    let (log, _) = open(&disk);
+    append_and_wait(&log, 0..10, 1);
+    log.seal().unwrap();
+    let has_mark = || disk.file(&segment_files(&disk)[1]).windows(4).filter(|bytes| bytes == b"DLOG").count() > 1;
+    while !has_mark() {
+        std::thread::yield_now();
+    }
+    log.close().unwrap();
+    for _ in 0..2 {
+        let (log, recovered) = open(&disk);
+        assert_eq!(recovered.last, Some((Term(1), LogIndex(9))));
+        log.close().unwrap();
+    }
+}
+
 #[test]
 fn repeated_restarts_leave_few_segments() {
     let disk = SimDisk::new();
