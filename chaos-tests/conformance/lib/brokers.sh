@@ -1,14 +1,17 @@
 # Starts the broker that a part needs: Duolog, or with --peer the real one. Sourced by run.sh.
 #
-# Ports from $port_base: Duolog's three nodes + 0, 100 and 200; Kafka + 300; its SASL listener + 390; RocketMQ + 400.
+# Ports from $port_base: Duolog's three nodes + 0, 100 and 200; Kafka + 300; the Kafka that is mirrored + 350; Kafka Connect + 380;
+# Kafka's SASL listener + 390; RocketMQ + 400.
 
 kafka_sh=$conformance/peers/kafka/kafka.sh
 rocketmq_sh=$conformance/peers/rocketmq/rocketmq.sh
-# The properties of the Kafka that this run has started, and whether it has started RocketMQ.
+# The properties of the Kafka that this run has started, and whether it has started the other peers.
 started_kafka=
+started_source_kafka=
 started_rocketmq=
 
 kafka_peer() { KAFKA_CLUSTER=conformance-$port_base KAFKA_BASE_PORT=$((port_base + 300)) "$kafka_sh" "$@"; }
+source_kafka_peer() { KAFKA_CLUSTER=conformance-source-$port_base KAFKA_BASE_PORT=$((port_base + 350)) "$kafka_sh" "$@"; }
 rocketmq_peer() { ROCKETMQ_CLUSTER=conformance-$port_base ROCKETMQ_BASE_PORT=$((port_base + 400)) "$rocketmq_sh" "$@"; }
 
 # start_duolog NODE_COUNT [VARIABLE=VALUE…]: a new cluster in $work.
@@ -35,6 +38,12 @@ start_kafka() {
   stop_peers
   started_kafka=$properties
   KAFKA_EXTRA=$properties kafka_peer start 1 || exit 2
+}
+
+# The Kafka that MirrorMaker copies from.
+start_source_kafka() {
+  started_source_kafka=yes
+  source_kafka_peer start 1 || exit 2
 }
 
 # Sets $kafka and $kafka_sasl. The users are admin (PLAIN) and scram (SCRAM), with the passwords admin-secret and scram-secret.
@@ -95,7 +104,8 @@ use_rocketmq() {
 stop_peers() {
   [ -z "$started_kafka" ] || kafka_peer stop
   [ -z "$started_rocketmq" ] || rocketmq_peer stop
-  started_kafka= started_rocketmq=
+  [ -z "$started_source_kafka" ] || source_kafka_peer stop
+  started_kafka= started_rocketmq= started_source_kafka=
 }
 
 stop_brokers() {

@@ -3,7 +3,7 @@
 # install_PART installs what the part needs, or says what is missing. run_PART [TEST] starts its broker and leaves lines "PASS TEST",
 # "FAIL TEST" and "SKIP TEST" in $work/out, each FAIL followed by a line "# reason".
 
-all_parts=(differential kafka-cases kafka-python kafkajs kafka-tools exactly-once
+all_parts=(differential kafka-cases kafka-python kafkajs kafka-tools exactly-once stateful
   rocketmq-cases rocketmq-java rocketmq-python rocketmq-classic)
 part_limit_s=2400
 suites=$conformance/suites
@@ -109,6 +109,26 @@ run_exactly_once() {
   start_program "$python" "$conformance/exactly-once/driver.py" "$kafka" "$java/classes:$java/lib/*" "$cache/conformance/go/franz_loop" "$@"
   [ $target = peer ] || kill_nodes_in_turn
   await_program
+}
+
+install_stateful() {
+  local java=$cache/conformance/stateful/java
+  install_kafka_clients && "$kafka_sh" install && here=$conformance cache=$cache/conformance install_maven stateful/java &&
+    javac -proc:none -cp "$java/lib/*" -d "$java/classes" "$conformance"/stateful/java/*.java
+}
+run_stateful() {
+  local java=$cache/conformance/stateful/java
+  if [ $target = duolog ]; then
+    start_duolog 3 DUOLOG_BROKER_COMPACTION_CHECK_INTERVAL_MS=1000 && kafka=$bootstrap
+  else
+    start_kafka log.cleaner.backoff.ms=1000
+  fi
+  [[ ${1:-mirror_maker} != mirror_maker ]] || start_source_kafka
+  start_program "$python" "$conformance/stateful/driver.py" "$kafka" "127.0.0.1:$((port_base + 350))" "$java/classes:$java/lib/*" \
+    $((port_base + 380)) "$@"
+  [ $target = peer ] || kill_nodes_in_turn
+  await_program
+  stop_peers
 }
 
 # Until the program ends: kills a node, starts it again after 2 s, and goes on 5 s after all nodes are healthy.
