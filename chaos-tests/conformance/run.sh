@@ -11,16 +11,18 @@ here=$(dirname "$conformance")/clients
 for file in brokers parts results; do . "$conformance/lib/$file.sh"; done
 
 usage="usage: run.sh --binary PATH | --peer [--nodes 1|3] [--port-base PORT] [--kafka HOST:PORT] [--rocketmq HOST:PORT --name-server HOST:PORT]
-              [PART | PART/TEST]… [-- OPTIONS OF THE DIFFERENTIAL TEST]
+              [PART | PART/TEST]… [-- OPTIONS OF THE PART differential OR disk]
 parts: ${all_parts[*]}"
 cache=${DUOLOG_CLIENTS_DIR:-$HOME/.cache/duolog/clients}
 target=duolog binary= node_count=1 port_base=17000 running_kafka= running_rocketmq= running_name_server=
-selected=() differential_options=()
+selected=() part_options=()
 
 cannot() {
   echo "$1" >&2
   exit 2
 }
+
+suits_target() { [[ $target = duolog || " ${duolog_only_parts[*]} " != *" $1 "* ]]; }
 
 while (($# > 0)); do
   case $1 in
@@ -31,7 +33,7 @@ while (($# > 0)); do
     --kafka) running_kafka=${2:?"$usage"} && shift ;;
     --rocketmq) running_rocketmq=${2:?"$usage"} && shift ;;
     --name-server) running_name_server=${2:?"$usage"} && shift ;;
-    --) differential_options=("${@:2}") && break ;;
+    --) part_options=("${@:2}") && break ;;
     -*) cannot "$usage" ;;
     *) selected+=("$1") ;;
   esac
@@ -41,8 +43,7 @@ done
 [ $target = peer ] || [ -x "$binary" ] || cannot "there is no duolog binary at '$binary'"$'\n'"$usage"
 [ "${running_rocketmq:+set}" = "${running_name_server:+set}" ] || cannot "--rocketmq and --name-server go together"
 if ((${#selected[@]} == 0)); then
-  selected=("${all_parts[@]}")
-  [ $target = duolog ] || selected=("${selected[@]:1}")
+  for part in "${all_parts[@]}"; do ! suits_target "$part" || selected+=("$part"); done
 fi
 for tool in curl setsid setpriv timeout; do needs $tool $tool || exit 2; done
 mkdir -p "$cache"
@@ -52,7 +53,7 @@ export PYTHONDONTWRITEBYTECODE=1
 for selection in "${selected[@]}"; do
   part=${selection%%/*}
   [[ " ${all_parts[*]} " == *" $part "* ]] || cannot "there is no part $part; there are: ${all_parts[*]}"
-  [ "$target $part" != "peer differential" ] || cannot "the differential test compares Duolog with Kafka; it does not run with --peer"
+  suits_target "$part" || cannot "the part $part needs Duolog; it does not run with --peer"
   "install_${part//-/_}" || cannot "cannot install what $part needs"
 done
 

@@ -4,7 +4,8 @@
 # "FAIL TEST" and "SKIP TEST" in $work/out, each FAIL followed by a line "# reason".
 
 all_parts=(differential kafka-cases kafka-python kafkajs kafka-tools exactly-once stateful
-  rocketmq-cases rocketmq-java rocketmq-python rocketmq-classic)
+  rocketmq-cases rocketmq-java rocketmq-python rocketmq-classic disk)
+duolog_only_parts=(differential disk)
 part_limit_s=2400
 suites=$conformance/suites
 
@@ -52,7 +53,7 @@ run_differential() {
   start_kafka
   start_duolog 1 DUOLOG_BROKER_GROUP_INITIAL_REBALANCE_DELAY_MS=0
   if "$python" "$conformance/differential/main.py" --kafka "$kafka" --duolog "$bootstrap" ${1:+--scenario "$1"} \
-    "${differential_options[@]}" | tee "$work/log"; then
+    "${part_options[@]}" | tee "$work/log"; then
     echo "PASS seeds" > "$work/out"
   else
     printf 'FAIL seeds\n# see above\n' > "$work/out"
@@ -144,6 +145,16 @@ kill_nodes_in_turn() {
     printf 'FAIL (nodes)\n# the nodes are not healthy %s s after the restart of node %s\n' $start_limit_s $node >> "$work/out"
   done
   echo "$kills nodes were killed"
+}
+
+install_disk() { install_kafka_clients; }
+# Only the two check intervals differ from the defaults. The disk use is printed as it is measured.
+run_disk() {
+  local -x DUOLOG_BROKER_RETENTION_CHECK_INTERVAL_MS=2000 DUOLOG_LOG_CLEANER_INTERVAL_MS=2000
+  mapfile -t node_ids < <(seq 0 $((node_count - 1)))
+  start_cluster || exit 2
+  "$python" "$conformance/disk/driver.py" --bootstrap "$bootstrap" --data-dirs "$work"/node-? ${1:+--test "$1"} "${part_options[@]}" \
+    > "$work/out"
 }
 
 install_rocketmq_cases() { install_rocketmq_python && build_go_cases "$here/rocketmq/go" "$conformance/cases/rocketmq"; }

@@ -12,7 +12,7 @@ use crate::{build, native};
 #[derive(Args)]
 pub struct Options {
     /// What to run: PART or PART/TEST. Default: everything. The parts are differential, kafka-cases, kafka-python, kafkajs,
-    /// kafka-tools, exactly-once, rocketmq-cases, rocketmq-java, rocketmq-python and rocketmq-classic.
+    /// kafka-tools, exactly-once, stateful, rocketmq-cases, rocketmq-java, rocketmq-python, rocketmq-classic and disk.
     parts: Vec<String>,
     /// Run the suites and cases against Apache Kafka and Apache RocketMQ instead of Duolog.
     #[arg(long, conflicts_with_all = ["binary", "nodes"])]
@@ -20,7 +20,7 @@ pub struct Options {
     /// The Duolog binary to test. Default: build one.
     #[arg(long)]
     binary: Option<PathBuf>,
-    /// The number of Duolog nodes: 1 or 3. The differential test always uses one, and exactly-once three.
+    /// The number of Duolog nodes: 1 or 3. The differential test always uses one, and exactly-once and stateful three.
     #[arg(long, default_value_t = 1)]
     nodes: u16,
     /// The brokers listen on this port and the 500 above it.
@@ -35,9 +35,9 @@ pub struct Options {
     /// The name server of that RocketMQ.
     #[arg(long, value_name = "HOST:PORT", requires = "rocketmq")]
     name_server: Option<String>,
-    /// Options of the differential test, after `--`: `--seeds N`, `--seed FIRST`, `--trace`.
+    /// Options of one part, after `--`. differential: `--seeds N`, `--seed FIRST`, `--trace`. disk: `--minutes N`.
     #[arg(last = true)]
-    differential: Vec<String>,
+    part_options: Vec<String>,
 }
 
 /// Replaces this process with the script, so that its exit code and signals are those of the command.
@@ -56,6 +56,6 @@ pub fn run(options: &Options) -> Result<()> {
     for (option, address) in running {
         command.args(address.iter().flat_map(|address| [option, address]));
     }
-    command.args(&options.parts).arg("--").args(&options.differential);
+    command.args(&options.parts).arg("--").args(&options.part_options);
     Err(command.exec()).with_context(|| format!("cannot run {}", script.display()))
 }

@@ -1,0 +1,158 @@
+"""Checks that the disk use of Duolog's nodes follows what is retained. The tests run in turn on one new cluster."""
+import argparse
+import os
+import sys
+import time
+import traceback
+from contextlib import suppress
+from pathlib import Path
+
+from confluent_kafka import OFFSET_BEGINNING, OFFSET_END, Consumer, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
+
+MIB = 1 << 20
+EMPTY_NODE_MIB = 64
+# Each of the four broker groups may keep 16 MiB of dead data in its active segment.
+FREED_NODE_MIB = EMPTY_NODE_MIB + 4 * 16
+BULK_MIB, FREEING_LIMIT_S = 401, 60
+# Each topic has a partition in every broker group that holds data.
+PARTITIONS = 6
+VALUE = os.urandom(16 << 10)
+RECORDS_PER_MIB = MIB // len(VALUE)
+STEADY_MIB_PER_S, STEADY_RETENTION_MS, SAMPLE_INTERVAL_S = 5, 10_000, 10
+# Files die before the cleaner can rewrite them, so the limit may be exceeded briefly.
+SAMPLES_OVER_LIMIT_MAX = 2
+
+parser = argparse.ArgumentParser(description=__doc__)
+parser.add_argument("--bootstrap", required=True)
+parser.add_argument("--data-dirs", required=True, nargs="+", type=Path)
+parser.add_argument("--test", help="run only this test")
+parser.add_argument("--minutes", type=float, default=10, help="the duration of steady_load")
+options = parser.parse_args()
+CONFIG = {"bootstrap.servers": options.bootstrap, "log_level": 2}
+admin = AdminClient(CONFIG)
+producer = Producer(CONFIG | {"enable.idempotence": True})
+
+
+class Failure(Exception):
+    pass
+
+
+def log(line):
+    print(line, file=sys.stderr, flush=True)
+
+
+def disk_use(data_dir):
+    """Returns the allocated MiB of a node: all, and those of its active segments."""
+    total = active = 0
+    for directory, _, names in os.walk(data_dir):
+        newest_segment = max((name for name in names if name.endswith(".segment")), default=None)
+        for name in names:
+            with suppress(FileNotFoundError):
+                size = Path(directory, name).stat().st_blocks * 512 / MIB
+                total += size
+                active += size * (name == newest_segment)
+    return total, active
+
+
+def largest_use():
+    return max(disk_use(data_dir)[0] for data_dir in options.data_dirs)
+
+
+def create(topic, retention_ms):
+    admin.create_topics([NewTopic(topic, PARTITIONS, config={"retention.ms": str(retention_ms)})])[topic].result(60)
+    return topic
+
+
+def send(topic, count, first=0):
+    errors = []
+    for number in range(first, first + count):
+        producer.produce(topic, VALUE, str(number), number % PARTITIONS, on_delivery=lambda error, _: error and errors.append(error))
+    if producer.flush(120) or errors:
+        raise Failure(f"a record was not written to {topic}: {errors[:1] or 'no acknowledgement'}")
+
+
+def retained_mib(topic):
+    def total(spec):
+        found = admin.list_offsets({TopicPartition(topic, index): spec for index in range(PARTITIONS)})
+        return sum(offset.result(60).offset for offset in found.values())
+
+    return (total(OffsetSpec.latest()) - total(OffsetSpec.earliest())) / RECORDS_PER_MIB
+
+
+def check_intact(topic, count):
+    consumer = Consumer(CONFIG | {"group.id": topic, "enable.auto.commit": False})
+    consumer.assign([TopicPartition(topic, index, OFFSET_BEGINNING) for index in range(PARTITIONS)])
+    records = consumer.consume(count, 60)
+    consumer.close()
+    intact = {int(record.key()) for record in records if not record.error() and record.value() == VALUE}
+    if intact != set(range(count)):
+        raise Failure(f"only {len(intact)} of the {count} records of {topic} can be read")
+
+
+def empty_node():
+    log(f"empty_node: {(used := largest_use()):.0f} MiB")
+    if used > EMPTY_NODE_MIB:
+        raise Failure(f"an empty node takes {used:.0f} MiB; the limit is {EMPTY_NODE_MIB}")
+
+
+def frees_bulk(name, retention_ms, remove):
+    """Writes a large topic with 12 records of another topic in between. `remove` returns once the large topic's records are due to go."""
+    bulk, kept = create(f"{name}-bulk", retention_ms), create(f"{name}-kept", -1)
+    for number in range(12):
+        send(kept, 1, number)
+        send(bulk, -(-BULK_MIB * RECORDS_PER_MIB // 12))
+    written = largest_use()
+    if retention_ms < 0 and written < BULK_MIB:
+        raise Failure(f"{BULK_MIB} MiB are retained, but the data directories have only {written:.0f} MiB")
+    remove(bulk)
+    begin = time.monotonic()
+    while (used := largest_use()) > FREED_NODE_MIB:
+        if time.monotonic() - begin > FREEING_LIMIT_S:
+            raise Failure(f"a node takes {used:.0f} MiB after {FREEING_LIMIT_S} s; the limit is {FREED_NODE_MIB}")
+        time.sleep(0.5)
+    log(f"{name}: {written:.0f} MiB after the writes, {used:.0f} MiB {time.monotonic() - begin:.0f} s after the records were due to go")
+    check_intact(kept, 12)
+
+
+def delete_records(topic):
+    for deletion in admin.delete_records([TopicPartition(topic, index, OFFSET_END) for index in range(PARTITIONS)]).values():
+        deletion.result(60)
+
+
+def steady_load():
+    """Outside its active segments a node may take twice the live bytes, and what an empty node takes."""
+    short, kept = create("steady-short", STEADY_RETENTION_MS), create("steady-kept", -1)
+    begin, seconds, samples_over = time.monotonic(), round(options.minutes * 60), 0
+    for second in range(1, seconds + 1):
+        send(short, STEADY_MIB_PER_S * RECORDS_PER_MIB)
+        send(kept, PARTITIONS, (second - 1) * PARTITIONS)
+        time.sleep(max(0, begin + second - time.monotonic()))
+        if second % SAMPLE_INTERVAL_S:
+            continue
+        live = retained_mib(short) + retained_mib(kept)
+        total, active = max(map(disk_use, options.data_dirs), key=lambda use: use[0] - use[1])
+        limit = 2 * live + active + EMPTY_NODE_MIB
+        log(f"steady_load: {time.monotonic() - begin:4.0f} s, written {second * STEADY_MIB_PER_S:5} MiB, live {live:4.0f}, "
+            f"on disk {total:4.0f}, in active segments {active:4.0f}, limit {limit:4.0f}")
+        samples_over = samples_over + 1 if total > limit else 0
+        if samples_over > SAMPLES_OVER_LIMIT_MAX:
+            raise Failure(f"a node was over the limit in {samples_over} samples in a row; it takes {total:.0f} MiB for {live:.0f} live MiB")
+    check_intact(kept, seconds * PARTITIONS)
+
+
+TESTS = {
+    "empty_node": empty_node,
+    "retention": lambda: frees_bulk("retention", 5000, lambda _: time.sleep(5)),
+    "topic_deletion": lambda: frees_bulk("topic_deletion", -1, lambda topic: admin.delete_topics([topic])[topic].result(60)),
+    "delete_records": lambda: frees_bulk("delete_records", -1, delete_records),
+    "steady_load": steady_load,
+}
+for name, test in TESTS.items():
+    if options.test in (None, name):
+        try:
+            test()
+            print(f"PASS {name}", flush=True)
+        except Exception as error:  # The other tests go on.
+            traceback.print_exc()
+            print(f"FAIL {name}\n# {error}", flush=True)
