@@ -7,6 +7,8 @@
 #   kafka.sh bootstrap            prints its bootstrap servers
 #   kafka.sh pids                 prints "node-ID PID" for each running node
 #   kafka.sh start-node ID        starts a node again that was killed
+#   kafka.sh launch-node ID       the same, without waiting until it serves
+#   kafka.sh directory            prints the directory of the cluster's data
 #   kafka.sh tool CLASS ARGS…     runs an administration tool, such as org.apache.kafka.tools.TopicCommand
 #   kafka.sh load CLASS ARGS…     runs a tool whose speed matters
 #
@@ -112,6 +114,8 @@ tool() { java $quick_jvm "${tool_jvm[@]}" "$@"; }
 case ${1:-} in
   install | start | stop | bootstrap | pids) "$@" ;;
   start-node) start_node "${2:?start-node takes a node id}" ;;
+  launch-node) launch_node "${2:?launch-node takes a node id}" ;;
+  directory) echo "$run" ;;
   tool) exec java $quick_jvm "${tool_jvm[@]}" "${@:2}" ;;
   load) exec java -XX:+UseG1GC "${tool_jvm[@]}" "${@:2}" ;;
   *) usage >&2 && exit 2 ;;

@@ -79,6 +79,10 @@ impl Duolog {
         self.topic_command(&[&fixed[..], &configs].concat()).map(drop)
     }
 
+    pub fn delete_topic(&self, name: &str) -> Result<()> {
+        self.topic_command(&["delete", name, "--yes"]).map(drop)
+    }
+
     /// Node id of the leader of partition 0.
     pub fn leader(&self, topic: &str) -> Result<u32> {
         let text = self.topic_command(&["describe", topic, "--output", "json"])?;
@@ -96,10 +100,26 @@ impl Duolog {
         pid.with_context(|| format!("node {node} is not running"))
     }
 
-    pub fn restart(&self, node: u32) -> Result<()> {
+    /// The directory with the files of all nodes.
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// Starts a node that has exited, and does not wait until it is ready.
+    pub fn launch(&self, node: u32) -> Result<()> {
         process::reap();
-        self.nodes()[node as usize].start(&self.binary)?;
+        self.nodes()[node as usize].start(&self.binary).map(drop)
+    }
+
+    pub fn restart(&self, node: u32) -> Result<()> {
+        self.launch(node)?;
         local::wait_ready(&self.nodes())
+    }
+
+    /// Seals and packs the logs of all nodes, and waits until that is done.
+    pub fn clean(&self) -> Result<()> {
+        let node = format!("127.0.0.1:{}", node_config::grpc_port(0));
+        self.command(&["cluster", "clean", "--wait", "--node", &node]).map(drop)
     }
 
     fn nodes(&self) -> Vec<NodeFiles> {
@@ -109,11 +129,15 @@ impl Duolog {
     /// Runs `duolog topic …` and returns its output.
     fn topic_command(&self, arguments: &[&str]) -> Result<String> {
         let (verb, rest) = arguments.split_first().context("the subcommand is missing")?;
-        let mut command = Command::new(&self.binary);
-        command.args(["topic", verb, "--bootstrap", &self.bootstrap()]).args(rest);
-        let output = command.output().with_context(|| format!("cannot run {}", self.binary.display()))?;
+        self.command(&[&["topic", verb, "--bootstrap", &self.bootstrap()], rest].concat())
+    }
+
+    /// Runs `duolog …` and returns its output.
+    fn command(&self, arguments: &[&str]) -> Result<String> {
+        let output = Command::new(&self.binary).args(arguments).output();
+        let output = output.with_context(|| format!("cannot run {}", self.binary.display()))?;
         let errors = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "duolog topic {} failed: {errors}", arguments.join(" "));
+        ensure!(output.status.success(), "duolog {} failed: {errors}", arguments.join(" "));
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 }

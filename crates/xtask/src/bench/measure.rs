@@ -1,4 +1,4 @@
-//! Measurements of CPU time, memory and fdatasync latency.
+//! Measurements of CPU time, memory, disk reads and fdatasync latency.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -15,6 +15,7 @@ pub struct Sample {
     machine_cpu_s: f64,
     rss_mib: f64,
     rss_anon_mib: f64,
+    disk_read_mib: f64,
 }
 
 /// Resource usage between two samples.
@@ -24,6 +25,8 @@ pub struct Used {
     pub rss_mib: f64,
     /// Resident memory without mapped files: some brokers map their logs.
     pub rss_anon_mib: f64,
+    /// What the brokers read from the disk, not from the page cache.
+    pub disk_read_mib: f64,
     /// Cores used by other processes than the brokers and the load tool. Near zero on a quiet machine.
     pub other_cores: f64,
 }
@@ -37,6 +40,7 @@ impl Sample {
             machine_cpu_s: machine_cpu_s(),
             rss_mib: pids.iter().map(|pid| memory_mib(*pid, "VmRSS:")).sum(),
             rss_anon_mib: pids.iter().map(|pid| memory_mib(*pid, "RssAnon:")).sum(),
+            disk_read_mib: pids.iter().map(|pid| proc_field(*pid, "io", "read_bytes:") / f64::from(1 << 20)).sum(),
         }
     }
 
@@ -46,7 +50,8 @@ impl Sample {
         let tools_cpu_s = self.tools_cpu_s - before.tools_cpu_s;
         let other_cpu_s = self.machine_cpu_s - before.machine_cpu_s - broker_cpu_s - tools_cpu_s;
         let other_cores = (other_cpu_s / seconds).max(0.0);
-        Used { broker_cpu_s, rss_mib: self.rss_mib, rss_anon_mib: self.rss_anon_mib, other_cores }
+        let disk_read_mib = self.disk_read_mib - before.disk_read_mib;
+        Used { broker_cpu_s, rss_mib: self.rss_mib, rss_anon_mib: self.rss_anon_mib, disk_read_mib, other_cores }
     }
 }
 
@@ -120,10 +125,14 @@ fn children_cpu_s() -> f64 {
 
 /// Reads a KiB field of the process status; 0 if the process has exited.
 fn memory_mib(pid: u32, line: &str) -> f64 {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    let value = status.lines().find_map(|text| text.strip_prefix(line));
-    let kib: f64 = value.and_then(|value| value.split_whitespace().next()?.parse().ok()).unwrap_or(0.0);
-    kib / 1024.0
+    proc_field(pid, "status", line) / 1024.0
+}
+
+/// Reads the number after `line` in a file of the process; 0 if the process has exited.
+fn proc_field(pid: u32, file: &str, line: &str) -> f64 {
+    let fields = fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
+    let value = fields.lines().find_map(|text| text.strip_prefix(line));
+    value.and_then(|value| value.split_whitespace().next()?.parse().ok()).unwrap_or(0.0)
 }
 
 fn ticks_per_second() -> f64 {

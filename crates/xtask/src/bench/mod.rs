@@ -30,9 +30,9 @@ pub struct Options {
     /// The broker to compare with. Default: both, in sequence.
     #[arg(long)]
     peer: Option<Peer>,
-    /// Run only the cases whose name contains this text.
-    #[arg(long = "case")]
-    name: Option<String>,
+    /// Run only the case of this name, or else the cases whose name contains this text. Takes a comma-separated list.
+    #[arg(long = "case", value_name = "NAME", value_delimiter = ',')]
+    cases: Vec<String>,
     /// Print one JSON object per line; the last is a summary.
     #[arg(long)]
     json: bool,
@@ -42,6 +42,9 @@ pub struct Options {
     /// Kafka: payload of a warm-up run and of a throughput run, in MiB.
     #[arg(long, default_value_t = 400)]
     load_mib: u64,
+    /// Kafka: what the node of the case `restart` retains, in GiB.
+    #[arg(long, default_value_t = 20)]
+    retained_gib: u64,
     /// RocketMQ: duration of a send run and of the warm-up run before it, in seconds.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     seconds: u32,
@@ -66,29 +69,46 @@ struct Lab {
     dir: PathBuf,
     rounds: u32,
     load_bytes: u64,
+    retained_bytes: u64,
     seconds: u32,
-    name: Option<String>,
+    /// The names of the selected cases.
+    cases: Vec<String>,
 }
 
 impl Lab {
     fn is_wanted(&self, case: &str) -> bool {
-        self.name.as_ref().is_none_or(|part| case.contains(part))
+        self.cases.iter().any(|name| name == case)
     }
 }
 
+/// Returns the cases among `names` that the values of `--case` select; all without a value.
+fn select(names: Vec<String>, selectors: &[String]) -> Result<Vec<String>> {
+    if selectors.is_empty() {
+        return Ok(names);
+    }
+    let mut selected = Vec::new();
+    for selector in selectors {
+        let is_name = names.contains(selector);
+        let before = selected.len();
+        selected
+            .extend(names.iter().filter(|name| *name == selector || (!is_name && name.contains(selector))).cloned());
+        ensure!(selected.len() > before, "there is no case {selector}; available cases: {}", names.join(", "));
+    }
+    Ok(selected)
+}
+
 pub fn run(options: &Options) -> Result<()> {
+    let peers = options.peer.map_or(vec![Peer::Kafka, Peer::Rocketmq], |peer| vec![peer]);
     let mut lab = Lab {
         server: PathBuf::new(),
         baseline: options.baseline.as_ref().map(std::path::absolute).transpose()?,
         dir: build::user_dir("XDG_CACHE_HOME", ".cache")?.join("duolog/bench"),
         rounds: options.rounds,
         load_bytes: options.load_mib << 20,
+        retained_bytes: options.retained_gib << 30,
         seconds: options.seconds,
-        name: options.name.clone(),
+        cases: select(peers.iter().flat_map(|peer| peer.case_names()).collect(), &options.cases)?,
     };
-    let peers = options.peer.map_or(vec![Peer::Kafka, Peer::Rocketmq], |peer| vec![peer]);
-    let names: Vec<String> = peers.iter().flat_map(|peer| peer.case_names()).collect();
-    ensure!(names.iter().any(|name| lab.is_wanted(name)), "no such case; available cases: {}", names.join(", "));
     let peers = peers.into_iter().filter(|peer| peer.case_names().iter().any(|name| lab.is_wanted(name)));
     // Install first, so that a missing dependency fails early.
     let peers: Vec<(Peer, Script)> = peers.map(|peer| Ok((peer, peer.install()?))).collect::<Result<_>>()?;

@@ -1,4 +1,4 @@
-//! Page cache filler that keeps first-touch page faults out of the measurement.
+//! The page cache: eviction of a broker's files, and a filler that keeps first-touch page faults out of the measurement.
 //!
 //! On a virtual machine, the first use of a page causes a page fault on the host. It costs 2 to 4 µs per KiB written,
 //! more than the broker's own work, and is charged to the writing process. A long-running machine has no untouched
@@ -6,10 +6,11 @@
 //! file, which the kernel reclaims first.
 
 use std::fs::{self, File};
-use std::io::{Read, Seek, SeekFrom};
+use std::io::{ErrorKind, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use rustix::fs::{Advice, fadvise};
 
 /// Memory left free. Exceeds the kernel's own reserve.
 const LEFT_FREE_BYTES: u64 = 384 << 20;
@@ -45,6 +46,20 @@ impl Drop for PageCache {
         // A leftover file uses no blocks.
         let _ = fs::remove_file(&self.path);
     }
+}
+
+/// Flushes the files below `path` and drops them from the page cache. Mapped pages stay.
+pub fn evict(path: &Path) -> Result<()> {
+    let file = match File::open(path) {
+        // A running broker deletes files.
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        opened => opened.with_context(|| format!("cannot open {}", path.display()))?,
+    };
+    if file.metadata()?.is_dir() {
+        return fs::read_dir(path)?.try_for_each(|entry| evict(&entry?.path()));
+    }
+    file.sync_data()?;
+    Ok(fadvise(&file, 0, None, Advice::DontNeed)?)
 }
 
 fn free_bytes() -> Result<u64> {

@@ -78,12 +78,14 @@ impl Report {
     }
 
     fn medians(&self, case: &str, side: &'static str) -> Figures {
-        let runs = self.runs.get(&(case.to_string(), side)).map_or(&[][..], Vec::as_slice);
-        let names = runs.iter().flat_map(|figures| figures.keys().copied());
-        names
-            .map(|name| (name, median(runs.iter().filter_map(|figures| figures.get(name).copied()).collect())))
-            .collect()
+        medians(self.runs.get(&(case.to_string(), side)).map_or(&[][..], Vec::as_slice))
     }
+}
+
+/// Returns the median of each figure.
+pub fn medians(runs: &[Figures]) -> Figures {
+    let names = runs.iter().flat_map(|figures| figures.keys().copied());
+    names.map(|name| (name, median(runs.iter().filter_map(|figures| figures.get(name).copied()).collect()))).collect()
 }
 
 /// Returns the mean of the middle two for an even count, and NaN for no values.

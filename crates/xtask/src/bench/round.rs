@@ -28,6 +28,7 @@ pub trait Bench {
         figures.insert("broker_cpu_s_per_million", used.broker_cpu_s / messages as f64 * 1e6);
         figures.insert("rss_mib", used.rss_mib);
         figures.insert("rss_anon_mib", used.rss_anon_mib);
+        figures.insert("disk_read_mib", used.disk_read_mib);
         figures.insert("other_cores", used.other_cores);
         Ok(figures)
     }

@@ -1,8 +1,10 @@
-//! Benchmark of Duolog against Apache Kafka, with Kafka's load tools and a franz-go program for transactions.
+//! Benchmark of Duolog against Apache Kafka, with Kafka's load tools and franz-go programs for transactions and storage.
 
 mod cases;
+mod go;
 mod payload;
 mod side;
+mod storage;
 mod tools;
 mod transactions;
 
@@ -26,7 +28,12 @@ use transactions::{LoadProgram, TransactionLoad};
 const TRANSACTION_WARM_UP_RUNS: u32 = 45;
 
 pub fn case_names() -> Vec<String> {
-    cases::suites().into_iter().flat_map(|suite| suite.cases).map(|case| case.name).collect()
+    cases::suites()
+        .into_iter()
+        .flat_map(|suite| suite.cases)
+        .map(|case| case.name)
+        .chain(storage::case_names())
+        .collect()
 }
 
 /// Returns the script for a cluster with a name and ports of its own.
@@ -41,10 +48,7 @@ pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
         suites.iter().flat_map(|suite| &suite.cases).any(|case| matches!(case.load, Load::Transactions(_)));
     let load_program = has_transactions.then(|| LoadProgram::build(&lab.dir)).transpose()?;
     for suite in suites {
-        let duolog = |name, binary| (name, Side::Duolog(Duolog::new(binary, &lab.dir, suite.nodes)));
-        let mut sides = vec![duolog("duolog", &lab.server)];
-        sides.extend(lab.baseline.as_ref().map(|binary| duolog("baseline", binary)));
-        sides.push(("kafka", Side::Peer { script: script.clone(), nodes: suite.nodes }));
+        let sides = sides(script, lab, suite.nodes);
         for round in 0..lab.rounds {
             for &(name, ref side) in &sides {
                 let run = |case: &Case| Run { name: case.name.clone(), side: name, case: case.clone() };
@@ -66,7 +70,16 @@ pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
             }
         }
     }
-    Ok(())
+    storage::run(script, &tools, lab, report)
+}
+
+/// Returns the clusters to compare, with their names in the report. The first is the Duolog under test.
+fn sides(script: &Script, lab: &Lab, nodes: u16) -> Vec<(&'static str, Side)> {
+    let duolog = |name, binary| (name, Side::Duolog(Duolog::new(binary, &lab.dir, nodes)));
+    let mut sides = vec![duolog("duolog", &lab.server)];
+    sides.extend(lab.baseline.as_ref().map(|binary| duolog("baseline", binary)));
+    sides.push(("kafka", Side::Peer { script: script.clone(), nodes }));
+    sides
 }
 
 /// Filters the suite to the selected cases. A consume case also needs the case that fills its topic.

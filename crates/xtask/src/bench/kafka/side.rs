@@ -1,6 +1,9 @@
 //! What the Kafka cases do on either side.
 
+use std::path::PathBuf;
+
 use anyhow::{Context, Result};
+use rustix::process::Signal;
 
 use super::super::duolog::Durability;
 use super::super::side::Side;
@@ -49,7 +52,27 @@ impl Side {
         }
     }
 
+    /// Makes Duolog's cleaner seal and pack the logs, and waits for it. Kafka's files are sorted by partition already.
+    pub fn clean(&self) -> Result<()> {
+        match self {
+            Side::Peer { .. } => Ok(()),
+            Side::Duolog(cluster) => cluster.clean(),
+        }
+    }
+
+    /// The directory with the files of all nodes.
+    pub fn data_dir(&self) -> Result<PathBuf> {
+        match self {
+            Side::Peer { script, .. } => Ok(script.call(&["directory"])?.trim().into()),
+            Side::Duolog(cluster) => Ok(cluster.dir().to_owned()),
+        }
+    }
+
     pub fn kill(&self, node: u32) -> Result<()> {
+        self.signal(node, Signal::KILL)
+    }
+
+    pub fn signal(&self, node: u32, signal: Signal) -> Result<()> {
         let pid = match self {
             Side::Peer { script, .. } => {
                 let found = script.pids()?.into_iter().find(|(name, _)| *name == format!("node-{node}"));
@@ -57,7 +80,15 @@ impl Side {
             }
             Side::Duolog(cluster) => cluster.pid(node)?,
         };
-        process::signal(pid, rustix::process::Signal::KILL)
+        process::signal(pid, signal)
+    }
+
+    /// Starts a node that has exited, and does not wait until it serves.
+    pub fn launch(&self, node: u32) -> Result<()> {
+        match self {
+            Side::Peer { script, .. } => script.call_unread(&["launch-node", &node.to_string()]),
+            Side::Duolog(cluster) => cluster.launch(node),
+        }
     }
 
     pub fn restart(&self, node: u32) -> Result<()> {

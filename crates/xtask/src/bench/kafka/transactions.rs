@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 
 use super::super::report::Figures;
-use crate::build;
+use super::go;
 
 /// The partitions that the program writes to.
 pub const PARTITIONS: u32 = 4;
@@ -32,13 +32,7 @@ pub struct LoadProgram {
 impl LoadProgram {
     /// Builds the program into `dir`.
     pub fn build(dir: &Path) -> Result<LoadProgram> {
-        let (path, tests) = (dir.join("transaction-load"), build::root().join("chaos-tests"));
-        let mut go = Command::new("go");
-        go.current_dir(tests.join("clients/franz")).args(["build", "-o"]).arg(&path);
-        go.arg(tests.join("conformance/peers/kafka/transaction_load.go"));
-        let status = go.status().context("the transaction cases need Go: cannot run `go`")?;
-        ensure!(status.success(), "cannot build the transactional load program ({status})");
-        Ok(LoadProgram { path })
+        Ok(LoadProgram { path: go::build("transaction_load", dir)? })
     }
 
     /// Runs a load and returns its figures. [`TransactionLoad::CoordinatorKill`] calls `kill` with the coordinator's node id.

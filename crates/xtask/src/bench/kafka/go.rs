@@ -1,0 +1,19 @@
+//! Builds the load programs in `chaos-tests/conformance/peers/kafka`, which use franz-go.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+
+use crate::build;
+
+/// Builds `name`.go into `dir` and returns the path of the program.
+pub fn build(name: &str, dir: &Path) -> Result<PathBuf> {
+    let (path, tests) = (dir.join(name), build::root().join("chaos-tests"));
+    let mut go = Command::new("go");
+    go.current_dir(tests.join("clients/franz")).args(["build", "-o"]).arg(&path);
+    go.arg(tests.join(format!("conformance/peers/kafka/{name}.go")));
+    let status = go.status().context("the transaction and storage cases need Go: cannot run `go`")?;
+    ensure!(status.success(), "cannot build {name}.go ({status})");
+    Ok(path)
+}
