@@ -37,6 +37,8 @@ pub enum InjectedBug {
     ForgottenDecision,
     /// The consume queue marks some tagged batches as untagged.
     LostTags,
+    /// The log cleaner drops the batches of half and delayed messages.
+    LostDeferredBatches,
     /// A new transaction coordinator does not repeat the markers of prepared transactions.
     ForgottenMarkers,
     /// A transaction's offsets are committed at once, whatever its outcome.
@@ -53,6 +55,7 @@ impl InjectedBug {
             apply: bug == Some(Self::EarlyApply),
             offset_commits: bug == Some(Self::EarlyCommit),
             deliveries: bug == Some(Self::EarlyDelivery),
+            deferred_batches: bug == Some(Self::LostDeferredBatches),
             leases: bug == Some(Self::EarlyLease),
             changes: bug == Some(Self::EarlyChange),
             assignments: bug == Some(Self::EarlyAssignment),

@@ -6,6 +6,7 @@
 //! ```
 
 mod cluster;
+mod cold_files;
 mod faults;
 mod injected_bug;
 mod interpose;

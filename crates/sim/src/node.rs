@@ -9,12 +9,14 @@ use std::time::Duration;
 use duolog_broker::{Broker, Settings};
 use duolog_commit_log::{LogOptions, SimDisk};
 use duolog_replication::testing::Hooks;
-use duolog_replication::{CleanerOptions, ClusterOptions, NodeAddress, RaftTimes, ScrubOptions};
+use duolog_replication::{CleanerOptions, ClusterOptions, NodeAddress, RaftGroup, RaftTimes, ScrubOptions};
+use duolog_state::tables::MemoryTables;
 use duolog_types::{BrokerGroupId, NodeId};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::cold_files::{ColdFiles, WatchedDisk};
 use crate::injected_bug::InjectedBug;
 use crate::load_profile::LoadProfile;
 use crate::log_driver::Slowness;
@@ -51,6 +53,7 @@ pub enum MembershipStatus {
 /// A node, across restarts.
 pub struct SimNode {
     pub id: u32,
+    pub cold_files: Arc<Mutex<ColdFiles>>,
     standing: Mutex<MembershipStatus>,
     /// The nodes that its config lists.
     listed: Mutex<Vec<u32>>,
@@ -160,6 +163,7 @@ impl SimNode {
         let own = Storage::new(home.join(host(id)), &mut random, bug);
         let node = Self {
             id,
+            cold_files: Arc::default(),
             standing: Mutex::new(if id < NODES { MembershipStatus::Present } else { MembershipStatus::Absent }),
             listed: Mutex::new((0..NODES).collect()),
             storage: Mutex::new(own.clone()),
@@ -200,6 +204,11 @@ impl SimNode {
         (0..BROKER_GROUPS).any(|group| own.store.is_corrupt(&own.state_dir(BrokerGroupId(group))))
     }
 
+    /// Whether its state is corrupt, or one of its cold files may be.
+    pub fn is_damaged(&self) -> bool {
+        self.has_corrupt_state() || self.cold_files.lock().is_damaged
+    }
+
     /// Applies the injected disk bug. Needed after each crash, which clears all disk faults.
     pub fn spoil(&self) {
         self.own.lock().disk.set_sync_does_nothing(self.bug == Some(InjectedBug::LyingDisk));
@@ -215,6 +224,8 @@ impl SimNode {
             })),
             configure: restores.then_some(|config| config.enable_leader_restore = Some(true)),
             skip_config_check: restores,
+            // Otherwise a leader keeps the entries for every node that is down, and few nodes need a snapshot.
+            behind_bytes_max: self.random.lock().one_in(2).then(|| self.profile.shrink(256 << 10)),
             injected_bugs: InjectedBug::in_replication(self.bug),
             ..Hooks::default()
         }
@@ -345,13 +356,19 @@ impl SimNode {
 
     /// Number of data groups with a purged log.
     pub fn cut_logs(&self) -> u64 {
-        (1..BROKER_GROUPS).filter(|group| self.is_log_cut(BrokerGroupId(*group))).count() as u64
+        let replicas = (1..BROKER_GROUPS).filter_map(|group| self.replica(BrokerGroupId(group)));
+        replicas.filter(|replica| replica.log().purged().is_some()).count() as u64
     }
 
-    /// Whether a broker group's log has been purged.
-    pub fn is_log_cut(&self, group: BrokerGroupId) -> bool {
-        let Some(NodeProcess { broker, .. }) = self.life.lock().clone() else { return false };
-        broker.replica(group).is_some_and(|replica| replica.log().purged().is_some())
+    /// Its replica of a broker group; `None` if the node is down.
+    pub fn replica(&self, group: BrokerGroupId) -> Option<Arc<RaftGroup>> {
+        self.life.lock().as_ref()?.broker.replica(group)
+    }
+
+    /// The tables of its replica of a broker group.
+    pub fn tables(&self, group: BrokerGroupId) -> Option<MemoryTables> {
+        let storage = self.storage();
+        storage.store.tables(&storage.state_dir(group))
     }
 
     /// Gives the node its own disk back at its next start.
@@ -405,7 +422,7 @@ impl SimNode {
 
     /// Whether a disk failure is pending.
     pub fn is_disk_failing(&self) -> bool {
-        self.expected.lock().disk
+        self.expected.lock().disk || self.cold_files.lock().trap.is_some()
     }
 
     /// Adds latency to each flush from now on.
@@ -434,6 +451,7 @@ impl SimNode {
 
     fn options(&self) -> ClusterOptions {
         let Storage { dir, disk, .. } = self.storage();
+        let cleaner = cleaner_options(&mut self.random.lock());
         let address = |id: u32| NodeAddress {
             id: NodeId(u64::from(id)),
             host: host(id),
@@ -457,10 +475,10 @@ impl SimNode {
                 driver: log_driver::driver(self.random.lock().fork(), self.slowness.clone()),
                 ..LogOptions::default()
             },
-            disk: Arc::new(disk.process()),
+            disk: Arc::new(WatchedDisk { disk: disk.process(), cold_files: self.cold_files.clone() }),
             disk_free_bytes_min: DISK_FREE_BYTES_MIN,
             scrub: ScrubOptions { bytes_per_second: 1 << 20, interval_ms: 3_000 },
-            cleaner: CleanerOptions { interval_ms: 2_000, bytes_per_second: 1 << 20, pack_after_ms: 20_000 },
+            cleaner,
             times: RaftTimes { heartbeat_interval_ms: 50, election_timeout_min_ms: 250, election_timeout_max_ms: 400 },
             drop_received_marks: false,
         }
@@ -471,6 +489,7 @@ impl SimNode {
         *self.life.lock() = None;
         *self.end.lock() = None;
         self.expected.lock().disk = false;
+        self.cold_files.lock().trap = None;
         let disk = self.storage().disk;
         match how {
             Crash::Kill => disk.kill(),
@@ -497,6 +516,15 @@ impl SimNode {
     {
         let NodeProcess { broker, runtime } = self.life.lock().clone()?;
         AbortOnDropHandle::new(runtime.spawn(call(broker))).await.ok()
+    }
+}
+
+/// Each start of a node cleans at another pace. At the lower rates, many faults begin during a step.
+fn cleaner_options(random: &mut Random) -> CleanerOptions {
+    CleanerOptions {
+        interval_ms: random.within(500..4_000),
+        bytes_per_second: (512 << 10) << random.below(5),
+        pack_after_ms: if random.one_in(3) { 3_600_000 } else { random.within(1_000..15_000) },
     }
 }
 

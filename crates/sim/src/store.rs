@@ -28,6 +28,8 @@ const CHECKPOINT: &str = "tables";
 #[derive(Clone)]
 pub struct SimStore {
     durable: Arc<Mutex<BTreeMap<PathBuf, MemorySnapshot>>>,
+    /// The tables that were opened last.
+    opened: Arc<Mutex<BTreeMap<PathBuf, MemoryTables>>>,
     /// The last durable log index that came from applying entries, not from a snapshot.
     applied_from_log: Arc<Mutex<BTreeMap<PathBuf, u64>>>,
     /// Directories whose tables cannot be opened any more.
@@ -40,6 +42,7 @@ impl SimStore {
     pub fn new(random: Random, bug: Option<InjectedBug>) -> Self {
         Self {
             durable: Arc::default(),
+            opened: Arc::default(),
             applied_from_log: Arc::default(),
             damaged: Arc::default(),
             random: Arc::new(Mutex::new(random)),
@@ -50,6 +53,11 @@ impl SimStore {
     /// The last entry that the current tables have durably applied from the local log.
     pub fn applied_from_log(&self, state_dir: &Path) -> Option<u64> {
         self.applied_from_log.lock().get(&in_use(state_dir)?).copied()
+    }
+
+    /// The current tables in a replica's `state` directory.
+    pub fn tables(&self, state_dir: &Path) -> Option<MemoryTables> {
+        self.opened.lock().get(&in_use(state_dir)?).cloned()
     }
 
     /// Corrupts the current tables in a replica's `state` directory.
@@ -103,6 +111,7 @@ impl StateStore for SimStore {
             None => MemoryTables::new(),
         };
         fs::create_dir_all(dir)?;
+        self.opened.lock().insert(dir.to_owned(), tables.clone());
         let opened_at = applied_index(&tables);
         Ok(SimTables { group, tables, dir: dir.to_owned(), opened_at, store: self.clone() })
     }

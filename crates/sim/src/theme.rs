@@ -11,8 +11,8 @@ const PARTITIONS: i32 = 2;
 pub enum Theme {
     /// A topic of each mode, and messages of each kind: one machine at a time may lose power.
     Modes,
-    /// Records are deleted during reads and writes, so logs are purged and lagging replicas get snapshots. There are no
-    /// RocketMQ messages, because they would prevent the purge.
+    /// Records are deleted during reads and writes, in all topics but the first. Delayed messages are the only RocketMQ
+    /// messages.
     Deletions,
     /// All data must survive any power loss, even of all machines at once.
     Power,

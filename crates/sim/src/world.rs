@@ -205,6 +205,7 @@ impl World {
         });
         self.steps(|_| !is_read.get())?;
         self.count_cut_logs();
+        self.count_cleaning();
         self.check_members()
     }
 
@@ -281,6 +282,7 @@ impl World {
         if self.sim.elapsed() >= LIMIT {
             return Err("the simulated time is over".into());
         }
+        self.crash_trapped();
         self.bury();
         self.end_faults();
         Ok(())

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::{Ending, World};
+use crate::cold_files::Trap;
 use crate::node::DISK_FREE_BYTES_MIN;
 
 /// The latency that a slow disk adds to each flush.
@@ -99,7 +100,7 @@ impl World {
         }
     }
 
-    /// Restores the bit, unless the segment was repaired or deleted in the meantime.
+    /// Restores the bit, unless the segment was repaired or has left the chain in the meantime.
     pub(super) fn unflip(&mut self, node: u32, path: &Path, position_bytes: u64, (bit, flipped): (u8, u8)) {
         let disk = self.node_disk(node);
         let is_there = disk.paths().iter().any(|other| other == path);
@@ -113,6 +114,7 @@ impl World {
     pub(super) fn calm_disks(&mut self) {
         for node in 0..self.node_count() {
             self.node_disk(node).end_faults();
+            self.node(node).cold_files.lock().trap.take_if(|trap| *trap != Trap::Sprung);
             self.clients.cluster.nodes[node as usize].spoil();
         }
     }

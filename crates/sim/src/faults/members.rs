@@ -140,10 +140,10 @@ impl World {
     }
 
     /// Whether a node may lose its disk permanently. All other nodes must have their acknowledged data. If one is held
-    /// by the power-loss guard or waits for a copy of its state, recovery needs an operator's decision.
+    /// by the power-loss guard or may need a copy of its state or files, recovery needs an operator's decision.
     fn may_lose_disk(&self) -> bool {
         let nodes = &self.clients.cluster.nodes;
-        let is_hurt = nodes.iter().any(|node| node.is_present() && (node.is_guarded() || node.has_corrupt_state()));
+        let is_hurt = nodes.iter().any(|node| node.is_present() && (node.is_guarded() || node.is_damaged()));
         self.is_nobody_missing() && !self.is_disk_failing() && !is_hurt
     }
 

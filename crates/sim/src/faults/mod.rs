@@ -1,5 +1,6 @@
 //! Fault injection: starts and ends faults.
 
+mod cleaner;
 mod clock;
 mod disk;
 mod drain;
@@ -76,6 +77,7 @@ impl World {
             118..122 => self.corrupt_state(node),
             _ => self.drain(node),
         }
+        self.disturb_cleaner();
         self.move_clock();
     }
 

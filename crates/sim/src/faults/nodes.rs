@@ -17,7 +17,7 @@ const PAUSED_MS: std::ops::Range<u64> = 50..4_000;
 const POWER_LOSSES_APART: Duration = Duration::from_millis(1_000);
 
 impl World {
-    fn node(&self, node: u32) -> &Arc<SimNode> {
+    pub(super) fn node(&self, node: u32) -> &Arc<SimNode> {
         &self.clients.cluster.nodes[node as usize]
     }
 
@@ -61,11 +61,12 @@ impl World {
         self.end_after(time, Ending::Start(node));
     }
 
-    /// Corrupts a broker group's state on a node, which finds it at restart. If a disk was lost, this requires a log
-    /// that can rebuild the state: the purged data may have been on these two disks only.
+    /// Corrupts a broker group's state on a node, which finds it at restart. If a disk was lost or damaged, this
+    /// requires a log that can rebuild the state: the purged data may have been on these two disks only.
     pub(super) fn corrupt_state(&mut self, node: u32) {
         let group = self.some_broker_group();
-        let is_last = self.is_voter_lost() && self.node(node).is_log_cut(group);
+        let may_be_cut = self.node(node).replica(group).is_none_or(|replica| replica.log().purged().is_some());
+        let is_last = may_be_cut && (self.is_voter_lost() || self.is_other_damaged(node));
         if self.reach.is_up(node) && !is_last {
             self.tell(&format!("the state of broker group {group} of node {node} is corrupt"));
             self.count("fault: corrupt state");

@@ -13,7 +13,9 @@ use crate::theme::Theme;
 /// Follows a partition. Like Kafka clients, it sends the last record's leader epoch so that the leader can report
 /// divergence.
 pub async fn consume(clients: Clients, place: PartitionKey, reader: u32, mut random: Random) {
-    let mut deletions = (clients.theme == Theme::Deletions).then(|| Deletions::new(clients.clone(), place));
+    // The first topic keeps everything, so its batches are scattered among dead ones.
+    let mut deletions =
+        (clients.theme == Theme::Deletions && place.topic > 0).then(|| Deletions::new(clients.clone(), place));
     let Clients { cluster, recorder, phase, .. } = &clients;
     let is_sync = cluster.topics[usize::from(place.topic)].replication == Sync::Sync;
     let mut node = random.below(cluster.nodes.len() as u64) as usize;

@@ -7,7 +7,7 @@ use duolog_broker::BrokerError;
 use duolog_chaos::history::{Event, PartitionKey, Value};
 use tokio::time::{Instant, sleep};
 
-use super::{Clients, Phase, RECOVERY, batch, groups, messages, replicas, transactions};
+use super::{Clients, Phase, RECOVERY, batch, groups, log_files, messages, replicas, transactions};
 use crate::cluster::{Failure, PAUSE, Read, SimCluster};
 use crate::node::MembershipStatus;
 
@@ -44,6 +44,8 @@ pub async fn final_read(clients: &Clients) {
         let acked = taken.iter().all(Option::is_some);
         recorder.record(Event::Probe { topic, waited_ms: begun.elapsed().as_millis() as u64, acked, seen });
     }
+    // This comes first, because a reader reports the damage that it meets.
+    log_files::check(clients).await;
     replicas::read_from_each(clients).await;
     record_states(clients).await;
 }

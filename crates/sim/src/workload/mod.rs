@@ -13,6 +13,7 @@ mod consumers;
 mod deletions;
 mod final_read;
 mod groups;
+mod log_files;
 mod messages;
 mod producers;
 mod replicas;
