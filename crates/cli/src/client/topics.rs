@@ -1,16 +1,21 @@
-//! Requests that create and delete topics. Any node accepts them.
+//! Requests that create, delete and measure topics. Any node accepts them.
+
+use std::collections::BTreeMap;
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
-use kafka_protocol::messages::{CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, TopicName};
+use kafka_protocol::messages::{
+    CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, DescribeLogDirsRequest, TopicName,
+};
 
 use super::{Api, Client, ClientError, api, check, once_known, text};
 
 const CREATE_TOPICS: Api = api("CreateTopics", 5, 7);
 const DELETE_TOPICS: Api = api("DeleteTopics", 6, 6);
 const CREATE_PARTITIONS: Api = api("CreatePartitions", 0, 3);
+const DESCRIBE_LOG_DIRS: Api = api("DescribeLogDirs", 1, 4);
 
 impl Client {
     /// Creates a topic and returns its partition count. `None` selects the cluster's default count.
@@ -63,6 +68,24 @@ impl Client {
             }
         })
         .await
+    }
+
+    /// The bytes of retained record batches by topic and partition, on the first reachable node. Every node stores every partition.
+    pub async fn retained_bytes(&self) -> Result<BTreeMap<(String, i32), u64>, ClientError> {
+        let request = |_version| DescribeLogDirsRequest::default().with_topics(None);
+        let response =
+            self.with_retries(async || self.call_any(DESCRIBE_LOG_DIRS, self.attempt(), request).await).await?;
+        let mut sizes = BTreeMap::new();
+        for dir in response.results {
+            check(|| "failed to read the sizes of the partitions".to_owned(), dir.error_code, None)?;
+            for topic in dir.topics {
+                for partition in topic.partitions {
+                    let bytes = u64::try_from(partition.partition_size).unwrap_or(0);
+                    sizes.insert((topic.name.to_string(), partition.partition_index), bytes);
+                }
+            }
+        }
+        Ok(sizes)
     }
 
     /// Increases a topic's partition count to `count`.

@@ -160,6 +160,8 @@ pub(super) mod tests {
             last_index: Some(9),
             flushed_index: Some(9),
             applied_next: 10,
+            live_bytes: Some(0),
+            reclaimable_bytes: Some(0),
         }
     }
 

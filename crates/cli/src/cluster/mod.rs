@@ -1,7 +1,8 @@
-//! `duolog cluster`: status, health, membership and recovery, over the inter-node gRPC API.
+//! `duolog cluster`: status, health, membership, cleaning and recovery, over the inter-node gRPC API.
 
 mod add_node;
 mod backup;
+mod clean;
 mod drain;
 mod health;
 mod recover;
@@ -21,7 +22,7 @@ use crate::run;
 /// Manages the cluster.
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
-    /// Shows the leader, the replicas and the replication progress of every broker group.
+    /// Shows the leader, the replicas, the replication progress and the disk use of every broker group.
     Status(status::StatusCommand),
     /// Checks cluster health. Exit code 0: healthy, 1: degraded, 2: unavailable.
     Health(health::HealthCommand),
@@ -33,6 +34,8 @@ pub enum ClusterCommand {
     Drain(drain::DrainCommand),
     /// Replaces a node whose disk was lost. Start the new node first, with a new id.
     Replace(replace::ReplaceCommand),
+    /// Frees all reclaimable disk space now, and sorts the retained records by partition.
+    Clean(clean::CleanCommand),
     /// Backs up the cluster to a directory on one node's machine.
     Backup(backup::BackupCommand),
     /// Releases the power-loss guard of a node that cannot catch up because the other nodes are permanently lost.
@@ -52,6 +55,7 @@ impl ClusterCommand {
             Self::RemoveNode(command) => run::block_on(remove_node::run(command))?,
             Self::Drain(command) => run::block_on(drain::run(command))?,
             Self::Replace(command) => run::block_on(replace::run(command))?,
+            Self::Clean(command) => run::block_on(clean::run(command))?,
             Self::Backup(command) => run::block_on(backup::run(command))?,
             Self::Recover(command) => run::block_on(recover::run(command))?,
         }

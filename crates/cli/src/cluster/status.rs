@@ -6,7 +6,7 @@ use duolog_replication::admin::{GroupStatus, ReplicaStatus};
 
 use super::{NodeArgs, fetch_status};
 use crate::arguments::OutputArgs;
-use crate::output::{Out, OutputFormat, Table, or_dash};
+use crate::output::{Out, OutputFormat, Table, or_dash, size};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -30,7 +30,18 @@ pub async fn run(command: StatusCommand) -> anyhow::Result<()> {
     }
     let id = status.cluster_id.as_deref().unwrap_or("not initialized yet");
     out.line(&format!("cluster {} ({id}), as seen by node {}", status.cluster_name, status.node_id))?;
-    let mut table = Table::new(&["GROUP", "TERM", "NODE", "ADDRESS", "ROLE", ">LAST", ">FLUSHED", ">APPLIED"]);
+    let mut table = Table::new(&[
+        "GROUP",
+        "TERM",
+        "NODE",
+        "ADDRESS",
+        "ROLE",
+        ">LAST",
+        ">FLUSHED",
+        ">APPLIED",
+        ">LIVE",
+        ">RECLAIMABLE",
+    ]);
     for group in &status.groups {
         for replica in &group.replicas {
             table.row(vec![
@@ -42,6 +53,8 @@ pub async fn run(command: StatusCommand) -> anyhow::Result<()> {
                 or_dash(replica.last_index),
                 or_dash(replica.flushed_index),
                 or_dash(replica.applied_next.checked_sub(1)),
+                or_dash(replica.live_bytes.map(size)),
+                or_dash(replica.reclaimable_bytes.map(size)),
             ]);
         }
     }

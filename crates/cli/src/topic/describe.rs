@@ -6,7 +6,7 @@ use serde::Serialize;
 use super::durability_of;
 use crate::arguments::{ConnectionArgs, OutputArgs};
 use crate::client::{Client, ConfigOrigin, OffsetSpec, Resource};
-use crate::output::{Out, OutputFormat, Table, list, or_dash};
+use crate::output::{Out, OutputFormat, Table, list, or_dash, size};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -30,6 +30,7 @@ struct Description {
     topic: String,
     id: String,
     durability: Option<String>,
+    retained_bytes: Option<u64>,
     partitions: Vec<PartitionRow>,
     configs: Vec<ConfigRow>,
 }
@@ -43,6 +44,7 @@ struct PartitionRow {
     in_sync_replicas: Vec<i32>,
     log_start_offset: Option<i64>,
     high_watermark: Option<i64>,
+    retained_bytes: Option<u64>,
 }
 
 #[derive(Debug, Serialize)]
@@ -59,7 +61,11 @@ pub async fn run(command: DescribeCommand) -> anyhow::Result<()> {
         return out.json(&description);
     }
     let durability = or_dash(description.durability.as_ref());
-    out.line(&format!("topic {}, id {}, durability {durability}", description.topic, description.id))?;
+    let retained = or_dash(description.retained_bytes.map(size));
+    out.line(&format!(
+        "topic {}, id {}, durability {durability}, retained {retained}",
+        description.topic, description.id
+    ))?;
     out.line("")?;
     out.table(&partitions(&description.partitions))?;
     let is_shown = |row: &&ConfigRow| command.all_configs || row.source != DEFAULT;
@@ -78,8 +84,16 @@ pub async fn run(command: DescribeCommand) -> anyhow::Result<()> {
 const DEFAULT: &str = "default";
 
 fn partitions(rows: &[PartitionRow]) -> Table {
-    let mut table =
-        Table::new(&[">PARTITION", ">LEADER", ">EPOCH", "REPLICAS", "IN SYNC", ">START OFFSET", ">HIGH WATERMARK"]);
+    let mut table = Table::new(&[
+        ">PARTITION",
+        ">LEADER",
+        ">EPOCH",
+        "REPLICAS",
+        "IN SYNC",
+        ">START OFFSET",
+        ">HIGH WATERMARK",
+        ">RETAINED",
+    ]);
     for row in rows {
         table.row(vec![
             row.partition.to_string(),
@@ -89,6 +103,7 @@ fn partitions(rows: &[PartitionRow]) -> Table {
             list(&row.in_sync_replicas),
             or_dash(row.log_start_offset),
             or_dash(row.high_watermark),
+            or_dash(row.retained_bytes.map(size)),
         ]);
     }
     table
@@ -100,6 +115,7 @@ async fn describe(client: &Client, name: &str) -> anyhow::Result<Description> {
     let topics = std::slice::from_ref(&topic);
     let earliest = client.try_offsets(topics, OffsetSpec::Earliest).await;
     let latest = client.try_offsets(topics, OffsetSpec::Latest).await;
+    let sizes = client.retained_bytes().await?;
     let partitions = topic.partitions.iter().map(|partition| {
         let key = (name.to_owned(), partition.partition);
         PartitionRow {
@@ -110,8 +126,10 @@ async fn describe(client: &Client, name: &str) -> anyhow::Result<Description> {
             in_sync_replicas: partition.in_sync_replicas.clone(),
             log_start_offset: earliest.get(&key).and_then(|found| *found.as_ref().ok()?),
             high_watermark: latest.get(&key).and_then(|found| *found.as_ref().ok()?),
+            retained_bytes: sizes.get(&key).copied(),
         }
     });
+    let partitions: Vec<PartitionRow> = partitions.collect();
     let source = |origin| match origin {
         ConfigOrigin::Explicit => "topic",
         ConfigOrigin::Default => DEFAULT,
@@ -120,7 +138,8 @@ async fn describe(client: &Client, name: &str) -> anyhow::Result<Description> {
         topic: name.to_owned(),
         id: topic.id.clone(),
         durability: durability_of(&configs),
-        partitions: partitions.collect(),
+        retained_bytes: partitions.iter().map(|row| row.retained_bytes).sum(),
+        partitions,
         configs: configs
             .into_iter()
             .map(|config| ConfigRow { name: config.name, value: config.value, source: source(config.origin) })

@@ -6,7 +6,7 @@ use serde::Serialize;
 use super::{FLUSH_KEY, REPLICATION_KEY, durability_of};
 use crate::arguments::{ConnectionArgs, OutputArgs};
 use crate::client::{Client, OffsetSpec, Resource, TopicInfo};
-use crate::output::{Out, OutputFormat, Table, or_dash};
+use crate::output::{Out, OutputFormat, Table, or_dash, size};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -27,6 +27,8 @@ struct Row {
     durability: Option<String>,
     /// The retained records; `None` if a partition has no leader.
     records: Option<i64>,
+    /// The size of the retained record batches on one node; `None` if that node lacks a partition.
+    retained_bytes: Option<u64>,
 }
 
 pub async fn run(command: ListCommand) -> anyhow::Result<()> {
@@ -36,7 +38,7 @@ pub async fn run(command: ListCommand) -> anyhow::Result<()> {
     if command.output.output == OutputFormat::Json {
         return out.json(&rows);
     }
-    let mut table = Table::new(&["TOPIC", ">PARTITIONS", ">REPLICAS", "DURABILITY", ">RECORDS"]);
+    let mut table = Table::new(&["TOPIC", ">PARTITIONS", ">REPLICAS", "DURABILITY", ">RECORDS", ">RETAINED"]);
     for row in &rows {
         table.row(vec![
             row.topic.clone(),
@@ -44,6 +46,7 @@ pub async fn run(command: ListCommand) -> anyhow::Result<()> {
             row.replicas.to_string(),
             or_dash(row.durability.as_ref()),
             or_dash(row.records),
+            or_dash(row.retained_bytes.map(size)),
         ]);
     }
     out.table(&table)
@@ -55,6 +58,7 @@ async fn rows(client: &Client) -> anyhow::Result<Vec<Row>> {
     let configs = client.configs(Resource::Topic, &names, Some(&[REPLICATION_KEY, FLUSH_KEY])).await?;
     let earliest = client.try_offsets(&topics, OffsetSpec::Earliest).await;
     let latest = client.try_offsets(&topics, OffsetSpec::Latest).await;
+    let sizes = client.retained_bytes().await?;
     let records = |topic: &TopicInfo| -> Option<i64> {
         let of_partition = |partition: i32| {
             let key = (topic.name.clone(), partition);
@@ -70,6 +74,7 @@ async fn rows(client: &Client) -> anyhow::Result<Vec<Row>> {
         replicas: topic.partitions.iter().map(|partition| partition.replicas.len()).max().unwrap_or(0),
         durability: configs.get(&topic.name).and_then(|configs| durability_of(configs)),
         records: records(topic),
+        retained_bytes: topic.partitions.iter().map(|p| sizes.get(&(topic.name.clone(), p.partition))).sum(),
     };
     Ok(topics.iter().map(row).collect())
 }

@@ -18,9 +18,9 @@ use crate::run;
 pub enum TopicCommand {
     /// Creates a topic.
     Create(create::CreateCommand),
-    /// Lists all topics with their partitions, durability and record counts.
+    /// Lists all topics with their partitions, durability, record counts and retained bytes.
     List(list::ListCommand),
-    /// Shows one topic: its partitions with leaders and offsets, and its configs.
+    /// Shows one topic: its partitions with leaders, offsets and retained bytes, and its configs.
     Describe(describe::DescribeCommand),
     /// Changes the configs, durability or partition count of a live topic.
     Alter(alter::AlterCommand),

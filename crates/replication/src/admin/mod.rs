@@ -1,4 +1,4 @@
-//! Admin API: cluster status, membership changes and recovery after an accepted loss.
+//! Admin API: cluster status, membership changes, log cleaning and recovery after an accepted loss.
 //!
 //! Requests and replies are JSON inside one gRPC method, so that scripts can use them.
 
@@ -21,6 +21,7 @@ use crate::cluster::Shared;
 use crate::cluster::guard_release;
 use crate::cluster::leader_balancer;
 use crate::model::type_config::Member;
+use crate::raft::cleaner::CleanerStatus;
 use crate::raft::group::{MemberView, RaftGroup};
 use crate::transport::client;
 use crate::transport::codec::{self, proto};
@@ -66,6 +67,11 @@ pub enum AdminRequest {
         #[serde(default)]
         with_uncommitted: bool,
     },
+    /// Start a full cleaning of this node's logs. It has ended in a broker group when [`CleanerStatus::completed`] reaches the
+    /// reply's [`CleanerStatus::requested`]. A restart forgets the request and resets both numbers.
+    Clean,
+    /// The status of this node's log cleaners.
+    CleanerStatus,
     /// Start or stop draining. A drained node leads a group only if no other node can.
     Drain {
         /// Whether this node is drained from now on.
@@ -102,6 +108,11 @@ pub enum AdminReply {
     Announced {
         /// The node, if it is known.
         member: Option<Member>,
+    },
+    /// To `Clean` and `CleanerStatus`.
+    Cleaners {
+        /// Each broker group's id and cleaner.
+        groups: Vec<(u32, CleanerStatus)>,
     },
     /// Retry at the leader of the broker group.
     NotLeader {
@@ -164,6 +175,10 @@ pub struct ReplicaStatus {
     pub flushed_index: Option<u64>,
     /// Next log index that it will apply.
     pub applied_next: u64,
+    /// Its [`CleanerStatus::live_bytes`], if it responded.
+    pub live_bytes: Option<u64>,
+    /// Its [`CleanerStatus::reclaimable_bytes`], if it responded.
+    pub reclaimable_bytes: Option<u64>,
 }
 
 /// Sends an admin request to a node.
@@ -244,6 +259,8 @@ async fn dispatch(shared: &Arc<Shared>, request: AdminRequest) -> Result<AdminRe
             let lines = lines.map_err(|error| format!("backup failed: {error}"))?;
             Ok(AdminReply::Done { lines })
         }
+        AdminRequest::Clean => clean(shared),
+        AdminRequest::CleanerStatus => Ok(cleaners(shared)),
         AdminRequest::Drain { on } => drain(shared, on).await,
         AdminRequest::Announced { node } => {
             let known = shared.known_member(NodeId(node)).or_else(|| shared.announced_member(NodeId(node)));
@@ -303,7 +320,28 @@ async fn replica_status(shared: &Shared, group: &RaftGroup, view: &MemberView) -
         last_index: status.as_ref().and_then(|status| status.last).map(|id| id.index),
         flushed_index: status.as_ref().and_then(|status| status.flushed).map(|id| id.index),
         applied_next: status.as_ref().map_or(0, |status| status.applied_next),
+        live_bytes: status.as_ref().map(|status| status.live_bytes),
+        reclaimable_bytes: status.as_ref().map(|status| status.reclaimable_bytes),
     }
+}
+
+/// A replica that has just started may have no leader and unapplied segments, so its cleaning would be incomplete. A node that is
+/// short of space may be unable to catch up.
+fn clean(shared: &Shared) -> Result<AdminReply, String> {
+    if shared.disk_space().state == DiskState::Writable
+        && let Some(group) = shared.groups().find(|group| !group.has_caught_up())
+    {
+        return Err(format!("broker group {} has not caught up since the node started", group.id()));
+    }
+    for group in shared.groups() {
+        group.request_cleaning();
+    }
+    Ok(cleaners(shared))
+}
+
+fn cleaners(shared: &Shared) -> AdminReply {
+    let groups = shared.groups().map(|group| (group.id().0, group.cleaner_status().borrow().clone()));
+    AdminReply::Cleaners { groups: groups.collect() }
 }
 
 /// Describes, per guarded group, the local log, the other members' logs and the possible loss.

@@ -237,6 +237,7 @@ impl Shared {
         let applied = *group.applied().borrow();
         let wire = |mark: Mark| proto::LogId { term: mark.term, index: mark.index };
         let last = group.log().last().or(group.log().purged());
+        let cleaner = group.cleaner_status().borrow().clone();
         proto::ReplicaStatusReply {
             vote: Some(codec::vote_to_wire(&group.current_vote())),
             last: last.map(|(term, index)| proto::LogId { term: term.0, index: index.0 }),
@@ -251,6 +252,8 @@ impl Shared {
             flushes_slowly: false,
             recovering: !group.has_caught_up(),
             purge_limit: leadership.is_self.then(|| group.purge_limit().0),
+            live_bytes: cleaner.live_bytes,
+            reclaimable_bytes: cleaner.reclaimable_bytes,
         }
     }
 

@@ -213,7 +213,10 @@ impl Cluster {
         match call.await? {
             AdminReply::Failed { reason } => Err(reason),
             AdminReply::NotLeader { .. } => Err(format!("node {leader} no longer leads broker group {group}")),
-            AdminReply::Done { .. } | AdminReply::Status(_) | AdminReply::Announced { .. } => Ok(()),
+            AdminReply::Done { .. }
+            | AdminReply::Status(_)
+            | AdminReply::Announced { .. }
+            | AdminReply::Cleaners { .. } => Ok(()),
         }
     }
 

@@ -1,0 +1,204 @@
+//! `duolog cluster clean`.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail, ensure};
+use clap::Args;
+use duolog_replication::CleanerStatus;
+use duolog_replication::admin::{AdminReply, AdminRequest};
+use futures_util::future::join_all;
+use serde::Serialize;
+
+use super::{NodeArgs, fetch_status, send_request, unexpected};
+use crate::arguments::OutputArgs;
+use crate::output::{Out, OutputFormat, Table, or_dash, size};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a node that has begun to clean may be unreachable, for example during a restart.
+const UNREACHABLE_LIMIT: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  duolog cluster clean --wait
+  duolog cluster clean --id 2 --node 10.0.0.1:7070
+
+Each node seals its active segments and replaces its log files with packs of the retained records, sorted by partition. This
+frees all reclaimable space and speeds up catch-up reads. It may copy all retained data, at log.cleaner_bytes_per_second.
+Nodes also clean by themselves. Interrupting the command does not stop the cleaning.")]
+pub struct CleanCommand {
+    #[command(flatten)]
+    node: NodeArgs,
+    /// Clean only the node with this id.
+    #[arg(long)]
+    id: Option<u64>,
+    /// Wait until the nodes are done, and show their progress.
+    #[arg(long)]
+    wait: bool,
+    #[command(flatten)]
+    output: OutputArgs,
+    /// The same as --output json.
+    #[arg(long, conflicts_with = "output")]
+    json: bool,
+}
+
+/// The cleaners of a node, by broker group.
+type Cleaners = BTreeMap<u32, CleanerStatus>;
+
+/// The cleaning of one node.
+struct Cleaning {
+    node_id: u64,
+    address: String,
+    /// The reply to the request; empty until the node has accepted it.
+    begun: Cleaners,
+    latest: Cleaners,
+    /// Bytes freed before the node restarted.
+    freed_earlier: u64,
+    reached_at: Instant,
+    /// Why the command has given up on the node.
+    error: Option<String>,
+}
+
+/// The sizes are `None` if the command has given up on the node.
+#[derive(Debug, Serialize)]
+struct Row {
+    node_id: u64,
+    done: bool,
+    freed_bytes: Option<u64>,
+    live_bytes: Option<u64>,
+    reclaimable_bytes: Option<u64>,
+    problems: Vec<String>,
+}
+
+pub async fn run(command: CleanCommand) -> anyhow::Result<()> {
+    let status = fetch_status(&command.node.nodes).await?;
+    let replicas = status.groups.into_iter().flat_map(|group| group.replicas);
+    let mut members: BTreeMap<u64, String> = replicas.map(|replica| (replica.node_id, replica.address)).collect();
+    ensure!(!members.is_empty(), "node {} has not joined a cluster yet; see: duolog cluster status", status.node_id);
+    if let Some(id) = command.id {
+        members.retain(|member, _| *member == id);
+        ensure!(!members.is_empty(), "node {id} is not a member of the cluster; see: duolog cluster status");
+    }
+    let mut nodes: Vec<Cleaning> = members.into_iter().map(|(id, address)| Cleaning::new(id, address)).collect();
+    let is_json = command.json || command.output.output == OutputFormat::Json;
+    let (mut out, mut printed_at) = (Out::default(), Instant::now());
+    loop {
+        join_all(nodes.iter_mut().filter(|node| node.is_running()).map(Cleaning::poll)).await;
+        if !command.wait || !nodes.iter().any(Cleaning::is_running) {
+            break;
+        }
+        if !is_json && printed_at.elapsed() >= PROGRESS_INTERVAL {
+            printed_at = Instant::now();
+            nodes.iter().filter(|node| node.is_running()).try_for_each(|node| out.line(&node.progress()))?;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    let rows: Vec<Row> = nodes.iter().map(Cleaning::row).collect();
+    match is_json {
+        true => out.json(&rows)?,
+        false => out.table(&table(&rows))?,
+    }
+    let of_row = |row: &Row| format!("node {}: {}", row.node_id, row.problems.join("; "));
+    let problems: Vec<String> = rows.iter().filter(|row| !row.problems.is_empty()).map(of_row).collect();
+    if !problems.is_empty() {
+        bail!("the cleaning is incomplete: {}. Remove the cause and run the command again", problems.join("; "));
+    }
+    Ok(())
+}
+
+fn table(rows: &[Row]) -> Table {
+    let mut table = Table::new(&["NODE", "STATE", ">FREED", ">LIVE", ">RECLAIMABLE"]);
+    for row in rows {
+        let state = match (row.live_bytes, row.done, row.problems.is_empty()) {
+            (None, ..) => "failed",
+            (_, false, _) => "started",
+            (_, true, true) => "done",
+            (_, true, false) => "incomplete",
+        };
+        let sizes = [row.freed_bytes, row.live_bytes, row.reclaimable_bytes].map(|bytes| or_dash(bytes.map(size)));
+        table.row([row.node_id.to_string(), state.to_owned()].into_iter().chain(sizes).collect());
+    }
+    table
+}
+
+impl Cleaning {
+    fn new(node_id: u64, address: String) -> Self {
+        let (begun, latest) = Default::default();
+        Self { node_id, address, begun, latest, freed_earlier: 0, reached_at: Instant::now(), error: None }
+    }
+
+    async fn poll(&mut self) {
+        match self.update().await {
+            Ok(()) => self.reached_at = Instant::now(),
+            Err(_) if !self.begun.is_empty() && self.reached_at.elapsed() < UNREACHABLE_LIMIT => {}
+            Err(error) => self.error = Some(format!("{error:#}")),
+        }
+    }
+
+    /// Requests the cleaning, unless the node remembers the request. A restart resets its request numbers and counters.
+    async fn update(&mut self) -> anyhow::Result<()> {
+        if !self.begun.is_empty() {
+            let latest = self.call(&AdminRequest::CleanerStatus).await?;
+            if self.has_reached(&latest, |status| status.requested) {
+                self.latest = latest;
+                return Ok(());
+            }
+        }
+        let begun = self.call(&AdminRequest::Clean).await?;
+        self.freed_earlier = self.freed_bytes();
+        (self.begun, self.latest) = (begun.clone(), begun);
+        Ok(())
+    }
+
+    async fn call(&self, request: &AdminRequest) -> anyhow::Result<Cleaners> {
+        let address = &self.address;
+        let reply = tokio::time::timeout(REQUEST_TIMEOUT, send_request(address, request)).await;
+        match reply.with_context(|| format!("{address} did not respond within {} s", REQUEST_TIMEOUT.as_secs()))?? {
+            AdminReply::Cleaners { groups } => Ok(groups.into_iter().collect()),
+            _ => Err(unexpected(address)),
+        }
+    }
+
+    /// Whether `number` has reached that of the request in every broker group.
+    fn has_reached(&self, cleaners: &Cleaners, number: fn(&CleanerStatus) -> u64) -> bool {
+        self.begun.iter().all(|(id, begun)| cleaners.get(id).is_some_and(|status| number(status) >= begun.requested))
+    }
+
+    fn is_done(&self) -> bool {
+        !self.begun.is_empty() && self.has_reached(&self.latest, |status| status.completed)
+    }
+
+    fn is_running(&self) -> bool {
+        self.error.is_none() && !self.is_done()
+    }
+
+    fn freed_bytes(&self) -> u64 {
+        let [before, now] = [&self.begun, &self.latest].map(|cleaners| total(cleaners, |status| status.freed_bytes));
+        self.freed_earlier + now.saturating_sub(before)
+    }
+
+    fn progress(&self) -> String {
+        let (freed, pending) = (self.freed_bytes(), total(&self.latest, |status| status.pending_bytes));
+        format!("node {}: {} freed, {} of log files to go", self.node_id, size(freed), size(pending))
+    }
+
+    fn row(&self) -> Row {
+        let known = |bytes: u64| self.error.is_none().then_some(bytes);
+        let problem =
+            |(id, status): (&u32, &CleanerStatus)| Some(format!("broker group {id}: {}", status.problem.as_ref()?));
+        Row {
+            node_id: self.node_id,
+            done: self.is_done(),
+            freed_bytes: known(self.freed_bytes()),
+            live_bytes: known(total(&self.latest, |status| status.live_bytes)),
+            reclaimable_bytes: known(total(&self.latest, |status| status.reclaimable_bytes)),
+            problems: self.error.iter().cloned().chain(self.latest.iter().filter_map(problem)).collect(),
+        }
+    }
+}
+
+fn total(cleaners: &Cleaners, bytes: fn(&CleanerStatus) -> u64) -> u64 {
+    cleaners.values().map(bytes).sum()
+}
