@@ -1,10 +1,10 @@
 //! Metrics of a node's broker groups and topics, collected at scrape time. See `docs/reference/metrics.md`.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::time::Duration;
 
-use duolog_replication::DiskState;
+use duolog_replication::{CleanerStatus, DiskState};
 use duolog_state::reader;
 use duolog_types::{BrokerGroupId, Offset, TopicPartition};
 use prometheus_client::collector::Collector;
@@ -50,6 +50,26 @@ const OF_GROUPS: &[OfGroup] = &[
     }),
     OfGroup("broker_group_repaired_entries", Counter, "Corrupt log entries repaired.", |replica| {
         replica.group().scrub_counts().repaired()
+    }),
+    OfGroup("broker_group_log_file_bytes", Gauge, "Size of the log files.", |replica| cleaner(replica).file_bytes),
+    OfGroup("broker_group_log_live_bytes", Gauge, "Size of the live batches.", |replica| cleaner(replica).live_bytes),
+    OfGroup("broker_group_log_reclaimable_bytes", Gauge, "Bytes that a full cleaning would free.", |replica| {
+        cleaner(replica).reclaimable_bytes
+    }),
+    OfGroup("broker_group_cleaner_freed_bytes", Counter, "Bytes that the cleaner has freed.", |replica| {
+        cleaner(replica).freed_bytes
+    }),
+    OfGroup(
+        "broker_group_cleaner_copied_bytes",
+        Counter,
+        "Bytes copied out of files that were half dead.",
+        |replica| cleaner(replica).copied_bytes,
+    ),
+    OfGroup("broker_group_cleaner_repacked_bytes", Counter, "Bytes copied out of other files.", |replica| {
+        cleaner(replica).repacked_bytes
+    }),
+    OfGroup("broker_group_cleaner_blocked", Gauge, "1 if the last pass failed to clean a file.", |replica| {
+        u64::from(cleaner(replica).problem.is_some())
     }),
     OfGroup("broker_group_batches_ahead", Counter, "Batches accepted despite a sequence gap.", Replica::ahead),
     OfGroup("broker_group_oversized_records", Counter, "Records too large for RocketMQ.", Replica::unreadable),
@@ -179,6 +199,22 @@ impl Broker {
         let help = "Offsets from the last stable offset to the high watermark.";
         family(encoder, "partition_last_stable_offset_lag", Gauge, help, unstable)?;
 
+        let mut retained = BTreeMap::<&str, u64>::new();
+        for (topic, at, _) in &led {
+            let Ok(replica) = self.0.replicas.get(topic.row.partitions[at.partition as usize]) else { continue };
+            // An unreadable state stops its replica elsewhere.
+            let bytes = reader::partition_size_bytes(&*replica.tables(), *at).unwrap_or_default();
+            *retained.entry(&topic.row.name).or_default() += bytes.unwrap_or(0);
+        }
+        let retained = retained.into_iter().map(|(topic, bytes)| (vec![("topic", topic.to_owned())], bytes));
+        family(
+            encoder,
+            "topic_retained_bytes",
+            Gauge,
+            "Retained bytes of the partitions that this node leads.",
+            retained,
+        )?;
+
         let (mut records, mut bytes, mut ages) = (Vec::new(), Vec::new(), Vec::new());
         for topic in catalog.topics() {
             let exposed = self.led_exposure(topic);
@@ -272,6 +308,10 @@ fn family(
         }
     }
     Ok(())
+}
+
+fn cleaner(replica: &Replica) -> CleanerStatus {
+    replica.group().cleaner_status().borrow().clone()
 }
 
 fn of_group(group: BrokerGroupId) -> Labels {
