@@ -38,10 +38,13 @@ fn a_restored_cluster_has_everything_up_to_the_backup() {
     old.node(0).client().create_topic(TOPIC, &[]);
     let kafka = |cluster: &Cluster| format!("127.0.0.1:{}", cluster.node(0).ports.kafka);
     let grpc = old.node(1).grpc_address();
-    // Several segments before the backup, and load during it.
+    // Several packs and segments before the backup, and load during it.
     let value = "v".repeat(100_000);
     for i in 0..40 {
         assert_eq!(old.produce(TOPIC, &format!("{i} {value}")).error_code, 0);
+        if i == 25 {
+            old.pack_through(&format!("{i} {value}"));
+        }
     }
     succeeds(&[
         "consume",

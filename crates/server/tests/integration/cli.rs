@@ -111,8 +111,8 @@ fn topics_are_created_listed_described_altered_and_deleted() {
     assert_eq!(
         listed,
         json!([
-            {"topic": "old", "partitions": 1, "replicas": 1, "durability": "sync/async", "records": 0},
-            {"topic": "orders", "partitions": 3, "replicas": 1, "durability": "sync/async", "records": 0},
+            {"topic": "old", "partitions": 1, "replicas": 1, "durability": "sync/async", "records": 0, "retained_bytes": 0},
+            {"topic": "orders", "partitions": 3, "replicas": 1, "durability": "sync/async", "records": 0, "retained_bytes": 0},
         ])
     );
     assert!(commands.run(&["topic", "list"]).starts_with("TOPIC"));

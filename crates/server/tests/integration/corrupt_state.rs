@@ -76,10 +76,13 @@ fn corrupt_tables_are_copied_from_peer() {
 fn tables_are_copied_from_restarted_lagging_peer() {
     let mut cluster = with_records(Layout { nodes: 3, broker_groups: 2, tables: SCRUB });
     // Each start seals a segment, and the system group's segments are not needed.
-    cluster.node(0).configure(&format!("{SCRUB}[broker]\nretention_check_interval_ms = 200\n"));
+    cluster.node(0).configure(&format!("{SCRUB}cleaner_interval_ms = 200\n"));
     assert!(cluster.node_mut(0).terminate().success());
-    start_until_logged(&mut cluster, 0, "deleted obsolete segments");
+    cluster.node_mut(0).start();
     cluster.wait_ready();
+    wait_for("the system group's log is purged", LIMIT, || {
+        cluster.node(0).metric("duolog_broker_group_cleaner_freed_bytes_total{broker_group=\"0\"}") > 0
+    });
     (0..3).for_each(|node| cluster.node_mut(node).kill());
     damage(&cluster, 0);
     cluster.node_mut(1).start();

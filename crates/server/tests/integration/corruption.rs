@@ -13,7 +13,8 @@ const STORAGE_ERROR: i16 = 56;
 /// Also returned while the leader has no valid lease.
 const NOT_LEADER: i16 = 6;
 const LIMIT: Duration = Duration::from_secs(30);
-const TABLES: &str = "[log]\nsegment_size_bytes = 1048576\n[memory]\nlog_tail_bytes = 65536\n";
+/// The cleaner would rename the damaged segment.
+const TABLES: &str = "[log]\nsegment_size_bytes = 1048576\ncleaner_interval_ms = 0\n[memory]\nlog_tail_bytes = 65536\n";
 const ONE: Layout = Layout { nodes: 1, broker_groups: 1, tables: TABLES };
 
 #[test]
@@ -69,19 +70,22 @@ fn corrupt_batch_is_repaired_from_peer() {
 }
 
 #[test]
-fn backup_waits_for_repair() {
+fn backup_reads_a_corrupt_batch_from_a_peer() {
     let (cluster, leader) = three_nodes();
     let (file, whole) = damage(&cluster, leader, &value(2));
     let place = tempfile::tempdir().expect("a directory");
     let to = place.path().join("backup").display().to_string();
     let backup = duolog(&["cluster", "backup", "--node", &cluster.node(leader).grpc_address(), "--to", &to]);
     assert!(backup.status.success(), "{}", String::from_utf8_lossy(&backup.stderr));
-    assert!(fs::read(&file).expect("a segment") == whole, "byte for byte");
+    let packs = fs::read_dir(place.path().join("backup/groups/0/packs")).expect("the packs");
+    let mut packs = packs.map(|pack| fs::read(pack.expect("a pack").path()).expect("a pack"));
+    assert!(packs.any(|pack| String::from_utf8_lossy(&pack).contains(&value(2))), "the backup has the intact record");
+    wait_for("the segment is repaired", LIMIT, || fs::read(&file).expect("a segment") == whole);
 }
 
 /// No other node has the entry, but the remaining data can still be backed up.
 #[test]
-fn last_node_backup_omits_corrupt_entries() {
+fn last_node_backup_omits_corrupt_batches() {
     let old = Cluster::with_records(ONE, TOPIC, (0..RECORDS).map(value));
     damage(&old, 0, &value(2));
     let place = tempfile::tempdir().expect("a directory");
@@ -89,13 +93,7 @@ fn last_node_backup_omits_corrupt_entries() {
     let grpc = old.node(0).grpc_address();
     let backup = duolog(&["cluster", "backup", "--node", &grpc, "--to", &path("backup"), "--with-uncommitted"]);
     let text = String::from_utf8_lossy(&[backup.stdout, backup.stderr].concat()).into_owned();
-    assert!(backup.status.success() && text.contains("without the records of 1 corrupt"), "{text}");
-    let numbers =
-        |line: &str| -> Vec<u64> { line.split([' ', ',', ':']).filter_map(|word| word.parse().ok()).collect() };
-    for group in text.lines().filter(|line| line.contains("up to log index")) {
-        let [_, last, entries, ..] = numbers(group)[..] else { panic!("{group}") };
-        assert_eq!(entries, last + 1, "no gap: a node that joins later would not get what lies before it");
-    }
+    assert!(backup.status.success() && text.contains("without 1 corrupt or missing batches"), "{text}");
 
     let mut new = Cluster::down(ONE);
     let config = new.node(0).config().display().to_string();

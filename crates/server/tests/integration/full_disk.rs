@@ -13,10 +13,14 @@ const MARK_BYTES: u64 = 1 << 30;
 
 /// A cluster whose nodes read their free disk space from a file. Initially all have enough.
 fn start(nodes: u64) -> Cluster {
+    start_with(nodes, "")
+}
+
+fn start_with(nodes: u64, tables: &str) -> Cluster {
     let mut cluster = Cluster::down(Layout { nodes, broker_groups: 1, tables: "" });
     for id in 0..nodes {
         let path = free_bytes_path(&cluster, id);
-        cluster.node(id).configure(&format!("[testing]\ndisk_free_bytes_path = {path:?}\n"));
+        cluster.node(id).configure(&format!("{tables}[testing]\ndisk_free_bytes_path = {path:?}\n"));
         set_free_bytes(&cluster, id, 10 * MARK_BYTES);
         cluster.node_mut(id).start();
     }
@@ -30,7 +34,10 @@ fn free_bytes_path(cluster: &Cluster, id: u64) -> PathBuf {
 }
 
 fn set_free_bytes(cluster: &Cluster, id: u64, bytes: u64) {
-    fs::write(free_bytes_path(cluster, id), bytes.to_string()).expect("a small file");
+    // A node that reads an empty file uses the real free space.
+    let path = free_bytes_path(cluster, id);
+    fs::write(path.with_extension("new"), bytes.to_string()).expect("a small file");
+    fs::rename(path.with_extension("new"), path).expect("a small file");
 }
 
 fn says(cluster: &Cluster, id: u64, line: &str) -> bool {
@@ -66,6 +73,39 @@ fn nearly_full_node_is_read_only_until_space_is_freed() {
     assert_eq!(produce(&cluster, "after"), 0);
     assert_eq!(health(&cluster), (Some(0), "healthy\n".to_owned()));
     assert_eq!(cluster.node(0).client().fetch_all(TOPIC), ["before", "after"]);
+}
+
+#[test]
+fn cleaning_makes_a_read_only_node_writable_again() {
+    const BULKY: &str = "bulky";
+    let tables = "[log]\nsegment_size_bytes = 1048576\ndisk_free_bytes_min = 4194304\ncleaner_interval_ms = 100\n\
+                  [broker]\nretention_check_interval_ms = 100\n";
+    let cluster = start_with(1, tables);
+    let node = cluster.node(0);
+    node.client().create_topic(BULKY, &[]);
+    let mut kept: Vec<String> = (0..20).map(|value| value.to_string()).collect();
+    for value in &kept {
+        assert_eq!(produce(&cluster, value), 0);
+        assert_eq!(cluster.produce(BULKY, &"v".repeat(300_000)).error_code, 0);
+    }
+    // From here on, only the log's size determines the free space.
+    let disk_bytes = node.log_bytes() + (3 << 20);
+    let wait_until_it_says = |line: &str| {
+        wait_for(line, LIMIT, || {
+            set_free_bytes(&cluster, 0, disk_bytes.saturating_sub(node.log_bytes()));
+            says(&cluster, 0, line)
+        });
+    };
+    wait_until_it_says("duolog_node_read_only 1");
+    assert_eq!(produce(&cluster, "refused"), STORAGE_ERROR);
+
+    let bootstrap = format!("127.0.0.1:{}", node.ports.kafka);
+    let altered = duolog(&["topic", "alter", BULKY, "--config", "retention.ms=1", "--bootstrap", &bootstrap]);
+    assert!(altered.status.success(), "{altered:?}");
+    wait_until_it_says("duolog_node_read_only 0");
+    assert_eq!(produce(&cluster, "after"), 0);
+    kept.push("after".to_owned());
+    assert_eq!(cluster.fetch_all(TOPIC), kept);
 }
 
 #[test]

@@ -32,7 +32,8 @@ const UNFLUSHED_MIN: Duration = Duration::from_millis(500 + 300);
 const NOBODY_LEADS: Duration = Duration::from_millis(3 * 2_500);
 const LEADER_LIMIT: Duration = Duration::from_secs(30);
 
-const TIMES: &str = "[log]\nsegment_size_bytes = 1048576\n\
+/// The cleaner would flush the log.
+const TIMES: &str = "[log]\nsegment_size_bytes = 1048576\ncleaner_interval_ms = 0\n\
                      [raft]\nheartbeat_interval_ms = 100\nelection_timeout_min_ms = 2000\nelection_timeout_max_ms = 2500\n";
 
 #[test]

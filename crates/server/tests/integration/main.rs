@@ -7,6 +7,7 @@ mod administration;
 mod backpressure;
 mod backup;
 mod bad_input;
+mod cleaner;
 mod cli;
 mod common;
 mod corrupt_state;

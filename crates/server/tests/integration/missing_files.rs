@@ -4,14 +4,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::common::{Cluster, Layout, duolog, wait_for};
+use crate::common::{Cluster, Layout, wait_for};
 
 const TOPIC: &str = "t";
 const RECORDS: usize = 8;
 const LIMIT: Duration = Duration::from_secs(60);
-/// Small segments, and a leader that outlasts the pauses of a busy machine.
-const TABLES: &str =
-    "[log]\nsegment_size_bytes = 1048576\n[raft]\nelection_timeout_min_ms = 2000\nelection_timeout_max_ms = 3000\n";
+/// Small segments that are never cleaned, and a leader that outlasts the pauses of a busy machine.
+const TABLES: &str = "[log]\nsegment_size_bytes = 1048576\ncleaner_interval_ms = 0\n\
+    [raft]\nelection_timeout_min_ms = 2000\nelection_timeout_max_ms = 3000\n";
 
 fn value(number: usize) -> String {
     format!("record {number} ").repeat(30_000)
@@ -21,17 +21,9 @@ fn cluster_with_segments(nodes: u64) -> Cluster {
     Cluster::with_records(Layout { nodes, broker_groups: 1, tables: TABLES }, TOPIC, (0..RECORDS).map(value))
 }
 
-/// The oldest log file of node 0 with this extension.
-fn oldest(cluster: &Cluster, extension: &str) -> PathBuf {
-    let files = fs::read_dir(cluster.node(0).data().join("groups/0/log")).expect("a log");
-    let paths = files.map(|file| file.expect("a file").path());
-    paths.filter(|path| path.extension().is_some_and(|found| found == extension)).min().expect("such a file")
-}
-
-/// Whether `duolog verify` accepts node 0, and its output.
-fn verify(cluster: &Cluster) -> (bool, String) {
-    let output = duolog(&["verify", "--data-dir", &cluster.node(0).data().display().to_string()]);
-    (output.status.success(), String::from_utf8_lossy(&output.stdout).into_owned())
+fn oldest_segment(cluster: &Cluster) -> PathBuf {
+    let mut files = cluster.node(0).log_files().into_iter();
+    files.find(|path| path.extension().is_some_and(|extension| extension == "segment")).expect("a segment")
 }
 
 fn names(output: &str, file: &Path) -> bool {
@@ -39,28 +31,26 @@ fn names(output: &str, file: &Path) -> bool {
 }
 
 #[test]
-fn a_deleted_file_is_reported_and_restored_from_another_node() {
+fn a_deleted_segment_is_reported_and_restored_from_another_node() {
     let mut cluster = cluster_with_segments(3);
     let applied = |cluster: &Cluster, id| cluster.node(id).get("/debug/state-hash");
     wait_for("node 0 has caught up", LIMIT, || (1..3).all(|id| applied(&cluster, id) == applied(&cluster, 0)));
     assert!(cluster.node_mut(0).terminate().success());
-    // The restored entries of the segment are in an archive.
-    for extension in ["segment", "archive"] {
-        let file = oldest(&cluster, extension);
-        fs::remove_file(&file).expect("a file");
-        let (is_intact, report) = verify(&cluster);
-        assert!(!is_intact && names(&report, &file), "{report}");
+    let file = oldest_segment(&cluster);
+    fs::remove_file(&file).expect("a file");
+    let (is_intact, report) = cluster.node(0).verify();
+    assert!(!is_intact && names(&report, &file), "{report}");
 
-        cluster.node_mut(0).start();
-        wait_for("the node names the file and then restores its entries", LIMIT, || {
-            let output = cluster.node(0).output();
-            output.rsplit_once("restored missing log entries").is_some_and(|(before, _)| names(before, &file))
-        });
-        cluster.wait_ready();
-        assert!(cluster.node_mut(0).terminate().success());
-        let (is_intact, report) = verify(&cluster);
-        assert!(is_intact, "{report}");
-    }
+    cluster.node_mut(0).start();
+    wait_for("the node names the file and then restores its entries", LIMIT, || {
+        let output = cluster.node(0).output();
+        output.rsplit_once("restored missing log entries").is_some_and(|(before, _)| names(before, &file))
+    });
+    cluster.wait_ready();
+    assert!(cluster.node_mut(0).terminate().success());
+    let (is_intact, report) = cluster.node(0).verify();
+    assert!(is_intact, "{report}");
+    assert!(cluster.node(0).pack_with(&value(0)).is_some(), "the restored batches are in a pack");
     assert_eq!(cluster.fetch_all(TOPIC), (0..RECORDS).map(value).collect::<Vec<_>>());
 }
 
@@ -68,7 +58,7 @@ fn a_deleted_file_is_reported_and_restored_from_another_node() {
 fn single_node_reports_missing_segment_and_starts_once_restored() {
     let mut cluster = cluster_with_segments(1);
     assert!(cluster.node_mut(0).terminate().success());
-    let file = oldest(&cluster, "segment");
+    let file = oldest_segment(&cluster);
     let aside = cluster.node(0).config().with_file_name("aside");
     fs::rename(&file, &aside).expect("a file");
 

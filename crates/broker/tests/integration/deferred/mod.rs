@@ -5,14 +5,13 @@ mod kafka_producers;
 pub mod node;
 mod search;
 
-use std::path::Path;
-use std::time::{Duration, Instant};
+use std::ops::Range;
 
 use duolog_broker::BrokerError;
 use duolog_broker::api::messages::{DeferredHandle, Delivery, Resolution, STORE_TIME_HEADER};
 use duolog_broker::api::{BrokerApi, EpochCheck, OffsetQuery, TopicRef};
 use duolog_record::{BatchBuilder, RecordHeader};
-use duolog_types::{LogIndex, Offset};
+use duolog_types::{BrokerGroupId, LogIndex, Offset};
 
 use crate::common::until;
 use node::*;
@@ -188,34 +187,17 @@ fn deferred_send_requires_single_message() {
     assert!(matches!(node.send_batch(two, Delivery::At(after(1_000))), Err(BrokerError::InvalidRecord(_))));
 }
 
-/// Segments of all broker groups.
-fn segments(dir: &Path) -> usize {
-    let mut count = 0;
-    for entry in std::fs::read_dir(dir).unwrap().map(Result::unwrap) {
-        let path = entry.path();
-        if path.is_dir() {
-            count += segments(&path);
-        } else {
-            count += usize::from(path.extension().is_some_and(|extension| extension == "segment"));
-        }
-    }
-    count
-}
-
-/// Waits until the segment count drops to the limit.
-fn wait_freed(node: &Node, count_max: usize) {
-    let dir = node.dir.path();
-    let begun = Instant::now();
-    while segments(dir) > count_max {
-        assert!(begun.elapsed() < TIMEOUT, "{} segments are left", segments(dir));
-        // The purge mark follows snapshots of the state, and these follow entries.
-        node.send_message("more", Delivery::Now);
-        std::thread::sleep(Duration::from_millis(50));
-    }
+/// Waits until the cleaner has freed nearly this many megabytes in total, and the live batches have a size within `live_bytes`.
+fn wait_cleaned(node: &Node, megabytes: u64, live_bytes: Range<u64>) {
+    let cleaner = node.broker.replica(BrokerGroupId(1)).unwrap().cleaner_status();
+    until("the log is cleaned", || {
+        let status = cleaner.borrow();
+        status.freed_bytes > (megabytes - 1) * 1_000_000 && live_bytes.contains(&status.live_bytes)
+    });
 }
 
 #[test]
-fn log_retains_deferred_entries_only_while_referenced() {
+fn log_retains_deferred_batches_only_while_referenced() {
     let node = Node::start_with_topic(&[("flush.messages", "1000")]);
     let fill = |megabytes: usize| {
         let value = "x".repeat(50_000);
@@ -223,33 +205,35 @@ fn log_retains_deferred_entries_only_while_referenced() {
             node.send_all((0..20).map(|_| (value.clone(), Delivery::Now)).collect());
         }
     };
-    let delete_all = || {
-        let deleted = node.broker.delete_records(TopicRef::Name(TOPIC.to_owned()), 0, None, 30_000);
+    let delete_before = |offset: Option<Offset>| {
+        let deleted = node.broker.delete_records(TopicRef::Name(TOPIC.to_owned()), 0, offset, 30_000);
         node.runtime.block_on(deleted).unwrap().0
     };
+    let assert_first = |offset: i64, expected: &str| {
+        let first = node.fetch(offset, 10_000);
+        assert_eq!((first[0].offset.0, value(&first[0])), (offset, expected.to_owned()));
+    };
+    // An undecided half message keeps its payload, but not its segment.
     let handle = node.half("half");
     fill(6);
-    delete_all();
-    std::thread::sleep(Duration::from_millis(500));
-    let all = segments(node.dir.path());
-    assert!(all > 5, "an undecided half message keeps its entry, and with it the log: {all} segments");
+    let end = delete_before(None);
+    wait_cleaned(&node, 6, 1..1_000);
     assert_eq!(node.end(handle, Resolution::Commit), Ok(()));
-    let offset = delete_all() - 1;
-    fill(1);
-    // Its row in the consume queue is gone, and with it the entry.
-    wait_freed(&node, all - 4);
-    let few = segments(node.dir.path());
-    assert!(is_invalid(node.end(handle, Resolution::Commit)), "deleted with its offset {offset}");
+    assert_first(end, "half");
+    // The payload goes with its row in the consume queue.
+    delete_before(None);
+    wait_cleaned(&node, 6, 0..1);
+    assert!(is_invalid(node.end(handle, Resolution::Commit)), "deleted with its offset {end}");
 
+    // A committed message keeps its payload in an earlier entry.
     let handle = node.half("kept");
     fill(6);
-    let before = delete_all();
+    let end = node.send_message("last", Delivery::Now).offset.unwrap().0 + 1;
     assert_eq!(node.end(handle, Resolution::Commit), Ok(()));
-    fill(1);
-    std::thread::sleep(Duration::from_millis(500));
-    let first = node.fetch(before, 1_000);
-    assert_eq!((first[0].offset.0, value(&first[0])), (before, "kept".to_owned()));
-    assert!(segments(node.dir.path()) >= few + 5, "a reference keeps the entry of its payload");
+    assert_first(end, "kept");
+    delete_before(Some(Offset(end)));
+    wait_cleaned(&node, 12, 1..1_000);
+    assert_first(end, "kept");
 }
 
 /// Lateness is left to the benchmarks, because the test machine may be busy.

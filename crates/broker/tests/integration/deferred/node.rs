@@ -26,7 +26,7 @@ pub fn after(ms: i64) -> TimestampMs {
 }
 
 impl Node {
-    /// Starts a node with small segments and frequent retention checks.
+    /// Starts a node with small segments and frequent retention checks and cleaning.
     pub fn start_small() -> Self {
         Self::start_small_from(None)
     }
@@ -37,6 +37,7 @@ impl Node {
                 copy_dir(earlier, &options.data_dir);
             }
             settings.retention_check_interval_ms = 50;
+            options.cleaner.interval_ms = 50;
             options.broker_groups = 2;
             options.log.segment_size_bytes = 1 << 20;
             options.log.allocation_step_bytes = 256 << 10;

@@ -4,6 +4,7 @@ mod at_leader;
 mod client;
 mod cluster;
 mod load;
+mod log_files;
 mod node;
 
 use std::io::Write;
