@@ -12,7 +12,11 @@ const PORT_BASE: u16 = 21_000;
 const PORTS_PER_NODE: u16 = 6;
 
 /// Small, so that a short run fills several.
-const SEGMENT_SIZE_BYTES: u64 = 16 << 20;
+const SEGMENT_SIZE_BYTES: u64 = 4 << 20;
+
+/// So that segments are archived and packed during the faults. Some stay sealed long enough for a bit flip to be found.
+const CLEANER_INTERVAL_MS: u64 = 500;
+const PACK_AFTER_MS: u64 = 5_000;
 
 /// So that a flipped bit is found within seconds.
 const SCRUB_INTERVAL_MS: u64 = 1_000;
@@ -98,6 +102,8 @@ pub fn node_toml(node_id: u32, nodes: &[(u32, Ports)], files: &Files, plan: Plan
         "listen": { "kafka": at(own.kafka), "rocketmq": at(own.rocketmq), "http": at(own.http), "grpc": at(own.grpc) },
         "log": {
             "segment_size_bytes": SEGMENT_SIZE_BYTES,
+            "cleaner_interval_ms": CLEANER_INTERVAL_MS,
+            "pack_after_ms": PACK_AFTER_MS,
             "scrub_interval_ms": SCRUB_INTERVAL_MS,
             "scrub_bytes_per_second": SCRUB_BYTES_PER_SECOND,
         },

@@ -225,8 +225,8 @@ impl Cluster {
         Ok(command.args(options).status().context("cannot run duolog cluster drain")?.success())
     }
 
-    /// The node's sealed segments and their sizes in bytes.
-    pub fn sealed_segments(&self, node: u32) -> Result<Vec<(PathBuf, u64)>> {
+    /// The node's sealed segments, archives and packs, and their sizes in bytes.
+    pub fn sealed_files(&self, node: u32) -> Result<Vec<(PathBuf, u64)>> {
         segments::sealed(&self.nodes[node as usize].files.data)
     }
 

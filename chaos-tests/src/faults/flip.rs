@@ -1,8 +1,8 @@
-//! Flips a bit in a sealed segment of a running node. The scrubber must detect it and repair the entry from another
-//! node. No mode may lose data.
+//! Flips a bit in a sealed segment, an archive or a pack of a running node. The scrubber must detect it and repair the file
+//! from another node, unless the cleaner replaces the file first. No mode may lose data.
 
 use std::fs::File;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -27,14 +27,16 @@ const FIRST_BYTE: u64 = 4_096;
 
 pub fn flip(context: &mut FaultContext) -> Result<()> {
     let node = context.victim();
-    let sealed = context.cluster.sealed_segments(node)?;
+    let sealed = context.cluster.sealed_files(node)?;
     let Some((path, size_bytes)) = sealed.choose(&mut context.random).cloned() else { return Ok(()) };
     let (position, bit) = (context.random.random_range(FIRST_BYTE..size_bytes), context.random.random_range(0..8));
     let before = counts(context, node);
     context.begin(node, Fault::FlippedBit, &format!("bit {bit} at {position} of {}", path.display()));
-    // The segment may have been deleted in the meantime.
-    if flip_bit(&path, position, bit).is_ok() {
-        wait_repaired(context, node, &path, (position, bit), before)?;
+    // The file may have been replaced in the meantime.
+    if let Ok(file) = File::options().read(true).write(true).open(&path)
+        && flip_bit(&file, position, bit).is_ok()
+    {
+        wait_repaired(context, node, (&path, &file), (position, bit), before)?;
     }
     context.end(node);
     Ok(())
@@ -43,12 +45,12 @@ pub fn flip(context: &mut FaultContext) -> Result<()> {
 fn wait_repaired(
     context: &mut FaultContext,
     node: u32,
-    path: &Path,
+    (path, file): (&Path, &File),
     (position, bit): (u64, u8),
     before: observe::Scrubbed,
 ) -> Result<()> {
     let begin = Instant::now();
-    let sealed_bytes: u64 = context.cluster.sealed_segments(node)?.iter().map(|(_, bytes)| bytes).sum();
+    let sealed_bytes: u64 = context.cluster.sealed_files(node)?.iter().map(|(_, bytes)| bytes).sum();
     let unseen_limit = UNSEEN_LIMIT + 2 * Duration::from_secs(sealed_bytes / SCRUB_BYTES_PER_SECOND);
     loop {
         let now = counts(context, node);
@@ -56,7 +58,8 @@ fn wait_repaired(
             context.unseen_flips = None;
             return Ok(());
         }
-        if !path.exists() {
+        // A new pack may have the name of the one that it replaces.
+        if path.metadata().ok().map(|found| found.ino()) != Some(file.metadata()?.ino()) {
             return Ok(());
         }
         let is_seen = now.damaged > before.damaged;
@@ -75,7 +78,7 @@ fn wait_repaired(
             "the flipped bit at {position} of {} was not detected: it is outside any entry",
             path.display()
         ));
-        return flip_bit(path, position, bit).with_context(|| format!("cannot restore {}", path.display()));
+        return flip_bit(file, position, bit).with_context(|| format!("cannot restore {}", path.display()));
     }
 }
 
@@ -83,8 +86,7 @@ fn counts(context: &FaultContext, node: u32) -> observe::Scrubbed {
     observe::scrubbed(&context.cluster.nodes()[node as usize])
 }
 
-fn flip_bit(path: &Path, position: u64, bit: u8) -> std::io::Result<()> {
-    let file = File::options().read(true).write(true).open(path)?;
+fn flip_bit(file: &File, position: u64, bit: u8) -> std::io::Result<()> {
     let mut byte = [0];
     file.read_exact_at(&mut byte, position)?;
     byte[0] ^= 1 << bit;

@@ -70,7 +70,7 @@ pub enum Kind {
     FailingDisk,
     /// A node loses power. Each unflushed page and directory entry is kept or lost independently.
     Power,
-    /// A bit flips in a sealed segment of a running node.
+    /// A bit flips in a sealed segment, an archive or a pack of a running node.
     FlippedBit,
     /// The wall clock of a node jumps, and jumps back.
     Clock,
