@@ -19,11 +19,6 @@ def leader_epoch(difference):
     return is_partition_epoch and mismatch.kafka >= 0 and mismatch.duolog >= 0
 
 
-def compaction(difference):
-    mismatch = difference.mismatch
-    return "cleanup.policy" in difference.case and "compact" in difference.case and (mismatch.kafka, mismatch.duolog) == (0, 40)
-
-
 def own_configs(difference):
     return re.search(r"configs\[(duolog\.[a-z]+|message\.type)\]$", difference.mismatch.path) is not None
 
@@ -144,7 +139,6 @@ def unknown_transactional_id(difference):
 
 RULES = {
     "leader-epoch": leader_epoch,
-    "compaction": compaction,
     "own-configs": own_configs,
     "durability-defaults": durability_defaults,
     "synonyms": synonyms,

@@ -13,6 +13,10 @@ pub struct Settings {
     pub auto_create_topics: bool,
     /// Interval of the retention check, in milliseconds.
     pub retention_check_interval_ms: u64,
+    /// Interval of the check for partitions to compact, in milliseconds (`log.cleaner.backoff.ms`).
+    pub compaction_check_interval_ms: u64,
+    /// Bytes per second that compaction reads at most; at least 1.
+    pub compaction_bytes_per_second: u64,
     /// How long committed offsets of empty groups are kept, in milliseconds (`offsets.retention.minutes`).
     pub offsets_retention_ms: u64,
     /// Interval of the offset expiry check, in milliseconds (`offsets.retention.check.interval.ms`).

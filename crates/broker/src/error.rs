@@ -79,6 +79,17 @@ pub enum BrokerError {
         /// The invalid records: position in the batch and error (KIP-467).
         records: Vec<(u32, String)>,
     },
+    /// Records without a key were sent to a compacted topic.
+    #[error(
+        "a compacted topic needs a key in every record: set one (in RocketMQ, a message group or key), or remove compact from cleanup.policy"
+    )]
+    MissingKeys {
+        /// The position of each such record in the batch (KIP-467).
+        records: Vec<u32>,
+    },
+    /// The topic's configs forbid the request.
+    #[error("{0}")]
+    PolicyViolation(String),
     /// Fewer replicas are in sync than `min.insync.replicas` requires. Nothing was stored.
     #[error(
         "only {found} replicas are in sync, and min.insync.replicas is {required}: start the missing nodes or lower the config"

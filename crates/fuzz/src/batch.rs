@@ -10,7 +10,7 @@ use bytes::Bytes;
 use duolog_record::entry::{BatchMeta, EntryBuilder, EntryHeader, EntryView};
 use duolog_record::patch::{body_after_header, patched_header, set_timestamp};
 use duolog_record::{
-    BATCH_HEADER_BYTES, BatchBuilder, BatchError, BatchView, Compression, Record, RecordBatch, TimestampKind,
+    BATCH_HEADER_BYTES, BatchBuilder, BatchError, BatchView, Compression, Record, RecordBatch, Retained, TimestampKind,
     ValidationRules, first_record_at_or_after, max_timestamp_record, validate_produced,
 };
 use duolog_state::Command;
@@ -146,12 +146,34 @@ fn check_readers_agree(batch: &RecordBatch) {
         (walked, streamed) => panic!("walked {walked:?}, streamed {streamed:?}"),
     };
     assert_eq!(Ok(records.len()), usize::try_from(view.record_count()));
-    for (record, number) in records.iter().zip(0..) {
-        assert_eq!(record.offset, Offset(view.base_offset().0.saturating_add(number)));
-    }
+    assert!(records.is_sorted_by_key(|record| record.offset) && records[0].offset >= view.base_offset());
     lookup(batch, &records);
     patch(batch, &records);
-    rebuild(batch, &records);
+    retain(batch, &records);
+    // A compacted batch has gaps, and the builder makes none.
+    if view.last_offset_delta() < view.record_count() {
+        for (record, number) in records.iter().zip(0..) {
+            assert_eq!(record.offset, Offset(view.base_offset().0.saturating_add(number)));
+        }
+        rebuild(batch, &records);
+    }
+}
+
+/// Checks that the other records are unchanged when compaction removes the first.
+fn retain(batch: &RecordBatch, records: &[Record]) {
+    let mut is_first = true;
+    let retained = batch.retain(LIMIT, |_| !std::mem::take(&mut is_first)).expect("the records were walked");
+    // A header with too few offsets for its records is never stored.
+    if let Retained::Part(part) = retained
+        && batch.view().last_offset_delta() >= batch.view().record_count() - 1
+    {
+        assert_eq!((part.check_crc(), part.end_offset()), (Ok(()), batch.end_offset()));
+        let kept: Vec<Record> = part.records(LIMIT).and_then(Iterator::collect).expect("a part can be walked");
+        assert!(
+            kept.iter().zip(&records[1..]).all(|(kept, old)| (kept.offset, &kept.value) == (old.offset, &old.value))
+        );
+        assert_eq!(kept.len(), records.len() - 1);
+    }
 }
 
 fn lookup(batch: &RecordBatch, records: &[Record]) {

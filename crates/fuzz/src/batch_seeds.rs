@@ -11,7 +11,7 @@ use duolog_record::group::{
 };
 use duolog_record::{BatchBuilder, Compression, RecordBatch, RecordHeader};
 use duolog_state::Command;
-use duolog_state::command::{CheckBack, DeferredCommand, GroupCommand};
+use duolog_state::command::{CheckBack, DeferredCommand, GroupCommand, Rewrite};
 use duolog_state::run::RunBarrier;
 use duolog_types::{
     Durability, LeaderEpoch, LogIndex, Offset, ProducerEpoch, ProducerId, Term, TimestampMs, TopicId, TopicPartition,
@@ -184,5 +184,9 @@ fn commands() -> Vec<Command> {
         DeferredCommand::Expire { now: TimestampMs(99_000) },
         DeferredCommand::Claim { due: vec![check] },
     ];
-    commands.into_iter().map(Command::Groups).chain(deferred.map(Command::Deferred)).collect()
+    let mut rewrite = Rewrite::new(partition, Term(3), LogIndex(300));
+    rewrite.replace(&batch(Compression::Lz4, 3).emptied());
+    rewrite.delete(Offset(3));
+    let groups = commands.into_iter().map(Command::Groups);
+    groups.chain(deferred.map(Command::Deferred)).chain([Command::Rewrite(rewrite)]).collect()
 }

@@ -94,7 +94,7 @@ pub enum BatchError {
     /// A record of a compressed batch is larger than the topic allows.
     #[error("record {index} decompresses to {found} bytes, more than max.decompressed.message.bytes = {limit}")]
     RecordTooLarge {
-        /// Position in the batch, from 0.
+        /// Its offset minus the batch's base offset.
         index: u32,
         /// Size in bytes, without the length field.
         found: usize,
@@ -108,6 +108,12 @@ pub enum BatchError {
         records: Vec<(u32, i64)>,
         /// The timestamps that are allowed, in milliseconds since the epoch.
         allowed: RangeInclusive<i64>,
+    },
+    /// Records have no key, and the topic is compacted.
+    #[error("{} records have no key", records.len())]
+    MissingKeys {
+        /// Position in the batch of each; at most the first 1,000.
+        records: Vec<u32>,
     },
     /// The compressed records cannot be decompressed.
     #[error("{compression} records cannot be decompressed: {what}")]
@@ -156,6 +162,7 @@ impl BatchError {
             | Self::BaseSequence { .. }
             | Self::Record { .. }
             | Self::RecordTooLarge { .. }
+            | Self::MissingKeys { .. }
             | Self::OutputTooLarge { .. } => BatchErrorKind::Invalid,
             Self::LogAppendTime | Self::Timestamps { .. } => BatchErrorKind::InvalidTimestamp,
             Self::TooLarge { .. } => BatchErrorKind::TooLarge,

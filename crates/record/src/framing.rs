@@ -33,6 +33,8 @@ pub(crate) struct Frame {
     pub timestamp: TimestampMs,
     /// Without the length field.
     pub size_bytes: usize,
+    /// The position after its last byte.
+    pub end: usize,
     pub key: Option<Range<usize>>,
     pub value: Option<Range<usize>>,
     pub header_count: u32,
@@ -63,6 +65,10 @@ pub(crate) struct Parser<R> {
     index: u32,
     /// The header's count; a negative one counts as 0.
     count: u32,
+    /// The lowest offset delta that the next record may have.
+    next_delta: u32,
+    /// Offsets of the batch that have no record, because compaction removed it.
+    gaps: u32,
     has_ended: bool,
     base_offset: Offset,
     base_timestamp: TimestampMs,
@@ -75,6 +81,9 @@ impl<R: BufRead> Parser<R> {
             input: Input::at(records, 0),
             index: 0,
             count: u32::try_from(header.record_count()).unwrap_or(0),
+            next_delta: 0,
+            gaps: u32::try_from(i64::from(header.last_offset_delta()) + 1 - i64::from(header.record_count().max(0)))
+                .unwrap_or(0),
             has_ended: false,
             base_offset: header.base_offset(),
             base_timestamp: header.base_timestamp(),
@@ -84,7 +93,7 @@ impl<R: BufRead> Parser<R> {
 
     /// A parser of the one record at position `index` of the batch.
     pub(crate) fn of_one(header: BatchView<'_>, index: u32, record: R) -> Self {
-        Self { index, count: index + 1, ..Self::new(header, record) }
+        Self { index, count: index + 1, next_delta: index, ..Self::new(header, record) }
     }
 
     fn frame(&mut self) -> Result<Frame, BatchError> {
@@ -111,9 +120,13 @@ impl<R: BufRead> Parser<R> {
         input.byte().ok_or("truncated attributes")?;
         let timestamp_delta = decode_i64(|| input.byte()).ok_or("truncated timestamp delta")?;
         let create_time = self.base_timestamp.0.checked_add(timestamp_delta).ok_or("timestamp out of range")?;
-        if u32::try_from(input.varint().ok_or("truncated offset delta")?) != Ok(index) {
-            return Err("offset deltas are not consecutive from 0");
-        }
+        let allowed = self.next_delta..=index.saturating_add(self.gaps);
+        let delta = match u32::try_from(input.varint().ok_or("truncated offset delta")?) {
+            Ok(delta) if allowed.contains(&delta) => delta,
+            _ if self.gaps == 0 => return Err("offset deltas are not consecutive from 0"),
+            _ => return Err("offset deltas do not ascend within the batch's offsets"),
+        };
+        self.next_delta = delta + 1;
         let key = input.blob().ok_or("key length out of range")?;
         let value = input.blob().ok_or("value length out of range")?;
         let header_count = input.varint().ok_or("truncated header count")?;
@@ -126,9 +139,9 @@ impl<R: BufRead> Parser<R> {
             input.blob().ok_or("header key length out of range")?.ok_or("null header key")?;
             input.blob().ok_or("header value length out of range")?;
         }
-        let offset = Offset(self.base_offset.0.saturating_add(i64::from(index)));
+        let offset = Offset(self.base_offset.0.saturating_add(i64::from(delta)));
         let timestamp = self.log_append_time.unwrap_or(TimestampMs(create_time));
-        Ok(Frame { index, offset, timestamp, size_bytes, key, value, header_count, headers_start })
+        Ok(Frame { index, offset, timestamp, size_bytes, end: input.position, key, value, header_count, headers_start })
     }
 }
 

@@ -38,7 +38,7 @@ pub(crate) const MAX_TIMESTAMP_AT: usize = 35;
 const PRODUCER_ID_AT: usize = 43;
 const PRODUCER_EPOCH_AT: usize = 51;
 const BASE_SEQUENCE_AT: usize = 53;
-const RECORD_COUNT_AT: usize = 57;
+pub(crate) const RECORD_COUNT_AT: usize = 57;
 
 pub(crate) const COMPRESSION_MASK: i16 = 0b111;
 pub(crate) const LOG_APPEND_TIME_BIT: i16 = 1 << 3;
@@ -149,7 +149,7 @@ impl<'a> BatchView<'a> {
         self.attributes() & DELETE_HORIZON_BIT != 0
     }
 
-    /// Offset of the last record minus the base offset.
+    /// The batch's last offset minus its base offset. Compaction may have removed the record there.
     #[must_use]
     pub fn last_offset_delta(&self) -> i32 {
         i32::from_be_bytes(self.field(LAST_OFFSET_DELTA_AT))

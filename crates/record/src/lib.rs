@@ -4,6 +4,7 @@
 //! - [`validate_produced`]: validation of produced batches;
 //! - [`RecordIter`], [`first_record_at_or_after`], [`max_timestamp_record`]: reading records;
 //! - [`BatchBuilder`]: building a batch;
+//! - [`RecordBatch::retain`]: removing records, for compaction;
 //! - [`entry`]: the body of a log entry of kind "batches";
 //! - [`group`], [`consumer_group`]: the records of consumer groups and committed offsets.
 //!
@@ -12,6 +13,7 @@
 
 mod batch;
 mod builder;
+mod compaction;
 mod compression;
 pub mod consumer_group;
 pub mod entry;
@@ -29,6 +31,7 @@ mod varint;
 
 pub use batch::RecordBatch;
 pub use builder::{BatchBuilder, BuildError};
+pub use compaction::{KeyedRecord, Retained};
 pub use compression::Compression;
 pub use error::{BatchError, BatchErrorKind};
 pub use filter::{BatchFilter, KEYS_HEADER, MESSAGE_ID_HEADER, NameFilter, NameSearch, TAG_HEADER, TagFilter};

@@ -7,8 +7,11 @@ use bytes::Bytes;
 use duolog_types::{Offset, TimestampMs};
 
 use crate::framing::{Input, Parser, STREAM_BUFFER_BYTES};
-use crate::varint::{decode_i32, write_i32};
+use crate::varint::{decode_i32, decode_i64, write_i32};
 use crate::{BATCH_HEADER_BYTES, BatchError, RecordBatch};
+
+/// The most bytes that a record's attributes, timestamp delta and offset delta take.
+const RECORD_HEAD_BYTES_MAX: u64 = 16;
 
 /// A header of a record.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,7 +33,7 @@ impl RecordHeader {
 /// A record; its bytes are slices of the (decompressed) batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    /// Its offset: base offset of the batch plus its position.
+    /// Its offset: base offset of the batch plus its offset delta.
     pub offset: Offset,
     /// Its own timestamp, or the batch's with log append time.
     pub timestamp: TimestampMs,
@@ -78,23 +81,33 @@ impl RecordBatch {
             let length = decode_i32(|| (&mut stream).bytes().next()?.ok()).filter(|length| *length >= 0);
             let length = length.ok_or(BatchError::Record { index, what: "truncated length" })?;
             let (found, mut body) = (length as usize, (&mut stream).take(length as u64));
-            let is_wanted = view.base_offset().0.saturating_add(i64::from(index)) >= from.0;
+            let mut bytes = Vec::new();
+            write_i32(&mut bytes, length);
+            let head_start = bytes.len();
+            (&mut body).take(RECORD_HEAD_BYTES_MAX).read_to_end(&mut bytes).map_err(|error| codec.failure(&error))?;
+            let delta = offset_delta(&bytes[head_start..]);
+            let delta = delta.ok_or(BatchError::Record { index, what: "invalid offset delta" })?;
+            let is_wanted = view.base_offset().0.saturating_add(i64::from(delta)) >= from.0;
             if !is_wanted || found > record_bytes_max {
                 io::copy(&mut body, &mut io::sink()).map_err(|error| codec.failure(&error))?;
                 return if is_wanted {
-                    Err(BatchError::RecordTooLarge { index, found, limit: record_bytes_max })
+                    Err(BatchError::RecordTooLarge { index: delta, found, limit: record_bytes_max })
                 } else {
                     Ok(None)
                 };
             }
-            let mut bytes = Vec::new();
-            write_i32(&mut bytes, length);
             body.read_to_end(&mut bytes).map_err(|error| codec.failure(&error))?;
             let records = Bytes::from(bytes);
             RecordIter { parser: Parser::of_one(view, index, Cursor::new(records.clone())), records }.next().transpose()
         };
         Ok((0..u32::try_from(view.record_count()).unwrap_or(0)).filter_map(move |index| next(index).transpose()))
     }
+}
+
+fn offset_delta(record_head: &[u8]) -> Option<u32> {
+    let mut after_attributes = record_head.iter().copied().skip(1);
+    decode_i64(|| after_attributes.next())?;
+    u32::try_from(decode_i32(|| after_attributes.next())?).ok()
 }
 
 impl RecordIter {

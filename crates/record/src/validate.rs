@@ -13,7 +13,7 @@ use crate::header::{ATTRIBUTES_AT, LENGTH_AT, LENGTH_OVERHEAD_BYTES, TRANSACTION
 use crate::patch::{patch_timestamp, set_timestamp};
 use crate::{BATCH_HEADER_BYTES, BatchError, Compression, RecordBatch, TimestampKind};
 
-/// Maximum records listed in one [`BatchError::Timestamps`].
+/// Maximum records listed in one [`BatchError::Timestamps`] or [`BatchError::MissingKeys`].
 const REPORTED_RECORDS_MAX: usize = 1_000;
 
 /// A topic's constraints on a batch. The default has none.
@@ -29,6 +29,8 @@ pub struct ValidationRules {
     pub compression: Option<Compression>,
     /// The level of that codec; `None` is its default.
     pub compression_level: Option<i32>,
+    /// Whether every record needs a key, as in a compacted topic. An empty key is a key.
+    pub requires_keys: bool,
 }
 
 impl Default for ValidationRules {
@@ -39,6 +41,7 @@ impl Default for ValidationRules {
             create_times: Some(i64::MIN..=i64::MAX),
             compression: None,
             compression_level: None,
+            requires_keys: false,
         }
     }
 }
@@ -98,7 +101,11 @@ fn check_records(batch: &RecordBatch, rules: &ValidationRules) -> Result<Timesta
     let allowed = rules.create_times.clone().unwrap_or(i64::MIN..=i64::MAX);
     let limit = if batch.view().compression()? == Compression::None { usize::MAX } else { rules.record_bytes_max };
     let (mut max_timestamp, mut records, mut too_large) = (TimestampMs(-1), Vec::new(), None);
+    let mut without_key = Vec::new();
     batch.for_each_frame(|frame| {
+        if rules.requires_keys && frame.key.is_none() && without_key.len() < REPORTED_RECORDS_MAX {
+            without_key.push(frame.index);
+        }
         max_timestamp = max_timestamp.max(frame.timestamp);
         if frame.size_bytes > limit {
             too_large.get_or_insert(BatchError::RecordTooLarge { index: frame.index, found: frame.size_bytes, limit });
@@ -109,8 +116,9 @@ fn check_records(batch: &RecordBatch, rules: &ValidationRules) -> Result<Timesta
     })?;
     match too_large {
         Some(error) => Err(error),
-        None if records.is_empty() => Ok(max_timestamp),
-        None => Err(BatchError::Timestamps { records, allowed }),
+        None if !records.is_empty() => Err(BatchError::Timestamps { records, allowed }),
+        None if !without_key.is_empty() => Err(BatchError::MissingKeys { records: without_key }),
+        None => Ok(max_timestamp),
     }
 }
 

@@ -45,6 +45,8 @@ pub enum InjectedBug {
     EarlyOffsets,
     /// A new leader's last stable offset ignores the transactions that are already open.
     ForgottenTransactions,
+    /// Compaction goes beyond the last stable offset, so records of open transactions supersede committed ones.
+    EarlyCompaction,
 }
 
 impl InjectedBug {
@@ -62,6 +64,7 @@ impl InjectedBug {
             markers: bug == Some(Self::ForgottenMarkers),
             pending_offsets: bug == Some(Self::EarlyOffsets),
             open_transactions: bug == Some(Self::ForgottenTransactions),
+            unstable_compaction: bug == Some(Self::EarlyCompaction),
         }
     }
 }

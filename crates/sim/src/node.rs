@@ -534,6 +534,9 @@ fn settings(profile: LoadProfile) -> Settings {
         num_partitions: 1,
         auto_create_topics: false,
         retention_check_interval_ms: 1_000,
+        compaction_check_interval_ms: 300,
+        // Slow enough for faults to hit a pass between its steps.
+        compaction_bytes_per_second: 64 << 10,
         offsets_retention_ms: 604_800_000,
         offsets_retention_check_interval_ms: 600_000,
         // Longer than a late request is in flight, plus the clock errors of two nodes.

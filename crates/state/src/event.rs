@@ -58,6 +58,11 @@ pub enum StateEvent {
         /// The first offset that is kept.
         offset: Offset,
     },
+    /// Compaction deleted or replaced batches of a partition.
+    BatchesRewritten {
+        /// The partition.
+        partition: TopicPartition,
+    },
     /// A consumer group was replaced.
     GroupChanged {
         /// The group.

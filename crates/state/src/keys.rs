@@ -33,6 +33,8 @@
 //!                 'c' length u16, group id, tp[20]   pending offset commits
 //!                 'p' producer id u64       a producer that commits offsets
 //!                 'z'                       the last pause for a backup
+//! compaction      tp[20]                    progress of compaction
+//!                 tp[20] index u64 slot u32 rewritten batch
 //!
 //! tp = topic id[16] partition u32;   * = sign bit flipped, so that negative timestamps sort first
 //! ```
@@ -49,7 +51,9 @@ mod deferred;
 pub mod transactions;
 
 pub use access::{acl, user, user_acls};
-pub use deferred::{TimerKind, deferred, reference, split_deferred, split_timer, timer, timers_end, timers_from};
+pub use deferred::{
+    TimerKind, deferred, reference, rewritten, split_deferred, split_timer, timer, timers_end, timers_from,
+};
 
 /// Meta: the applied position.
 pub const APPLIED: &[u8] = b"applied";

@@ -14,9 +14,11 @@ use serde::{Deserialize, Serialize};
 use crate::codec::versioned;
 use crate::command::ClusterNode;
 
+mod compaction;
 mod deferred;
 mod transactions;
 
+pub use compaction::{CompactionRow, Horizon, RewrittenRow};
 pub use deferred::{DeferredRow, DeferredState, ReferenceRow, TimerRow};
 pub use transactions::{
     AbortedTransaction, LastMarker, OffsetProducerRow, OpenTransaction, OpenTransactionsRow, Participant, Participants,
@@ -137,8 +139,12 @@ pub enum TopicRow {
 pub struct PartitionRow {
     /// The first offset that is kept.
     pub log_start: Offset,
-    /// The tail when the log start moved last.
+    /// The tail when the log start moved or compaction changed a batch, whichever was last.
     pub floor: Tail,
+    /// The bytes ever appended minus the bytes that are kept. A rewritten batch may be larger than its original.
+    pub deleted_bytes: i64,
+    /// Compaction has changed no batch from this offset on. Below it, offsets have gaps and positions do not tell sizes.
+    pub gaps_end: Offset,
 }
 
 /// The end of a partition; `end` is the log end offset.
@@ -172,11 +178,11 @@ pub struct BatchRow {
     pub start: u32,
     /// Its term: the leader epoch.
     pub term: Term,
-    /// Number of records, at least 1.
+    /// The offsets that it spans, at least 1. Compaction may have removed their records.
     pub record_count: u32,
     /// Its size in bytes.
     pub size_bytes: u32,
-    /// Bytes of all batches of the partition before it.
+    /// Bytes of all batches of the partition before it, as they were appended.
     pub position_bytes: u64,
     /// Its greatest timestamp; −1 when it has none.
     pub max_timestamp: TimestampMs,
@@ -201,6 +207,18 @@ impl BatchRow {
     #[must_use]
     pub fn sequenced_at(&self) -> LogIndex {
         self.origin.unwrap_or(self.index)
+    }
+
+    /// Whether compaction rewrote the batch. Such a batch also has a [`RewrittenRow`].
+    #[must_use]
+    pub fn is_rewritten(&self) -> bool {
+        self.origin.is_some() && !self.is_reference()
+    }
+
+    /// The time from which its age is measured.
+    #[must_use]
+    pub fn time(&self) -> TimestampMs {
+        self.arrival.unwrap_or(self.max_timestamp)
     }
 
     /// Whether the row is a reference.
@@ -323,7 +341,7 @@ versioned!(
     DeletedTopic = 1,
     NameRow = 1,
     TopicRow = 1,
-    PartitionRow = 1,
+    PartitionRow = 2,
     BatchRow = 5,
     TimeRow = 1,
     EpochRow = 1,

@@ -39,7 +39,7 @@ number!(
     DeliveryId(u128)
 );
 number!(
-    /// Position of a record in a partition: dense, from 0. Never bytes, never a log index.
+    /// Position of a record in a partition, from 0. Only compaction leaves gaps. Never bytes, never a log index.
     Offset(i64)
 );
 number!(

@@ -34,7 +34,9 @@ pub use ids::{
 pub use machine_rooms::MachineRooms;
 pub use nearest::nearest;
 pub use partitioner::{partition_of_key, partition_of_message_group};
-pub use topic_config::{MessageType, TOPIC_CONFIG_KEYS, TimestampType, TopicConfig, TopicEnvironment};
+pub use topic_config::{
+    CompactionConfig, MessageType, TOPIC_CONFIG_KEYS, TimestampType, TopicConfig, TopicEnvironment,
+};
 pub use transaction::{
     IsolationLevel, ProducerIdentity, TransactionError, TransactionMarker, TransactionNumber, TransactionOutcome,
     TransactionVersion, TransactionalId,

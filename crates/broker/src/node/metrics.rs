@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use duolog_replication::{CleanerStatus, DiskState};
@@ -74,6 +75,18 @@ const OF_GROUPS: &[OfGroup] = &[
     OfGroup("broker_group_batches_ahead", Counter, "Batches accepted despite a sequence gap.", Replica::ahead),
     OfGroup("broker_group_oversized_records", Counter, "Records too large for RocketMQ.", Replica::unreadable),
     OfGroup("broker_group_producers_expired", Counter, "Idle producers expired.", Replica::expired_producers),
+    OfGroup("broker_group_compaction_passes", Counter, "Completed passes of compaction.", |replica| {
+        replica.compaction_counts().passes.load(Ordering::Relaxed)
+    }),
+    OfGroup("broker_group_compaction_read_bytes", Counter, "Bytes that compaction read.", |replica| {
+        replica.compaction_counts().read_bytes.load(Ordering::Relaxed)
+    }),
+    OfGroup("broker_group_compaction_removed_bytes", Counter, "Bytes that compaction removed.", |replica| {
+        replica.compaction_counts().removed_bytes.load(Ordering::Relaxed)
+    }),
+    OfGroup("broker_group_compaction_skipped_batches", Counter, "Batches too large to compact.", |replica| {
+        replica.compaction_counts().skipped_batches.load(Ordering::Relaxed)
+    }),
     OfGroup("group_offsets_expired", Counter, "Committed offsets that expired.", Replica::expired_offsets),
 ];
 

@@ -20,7 +20,7 @@ use crate::group::{self, Coordinator, GroupCoordinator};
 use crate::metadata::cache::MetadataCache;
 use crate::metadata::{liveness, loader};
 use crate::node::broker::{Broker, Services};
-use crate::partition::{PartitionService, producer_expiry, retention};
+use crate::partition::{PartitionService, compaction, producer_expiry, retention};
 use crate::pop::trace::{self, Traces};
 use crate::pop::{self, PopQueues, PopService, Submitted};
 use crate::replica::append_hook::AppendHook;
@@ -158,6 +158,12 @@ impl Broker {
         tasks.spawn("catalog-bootstrap", None, reconciler::initialize_catalog(controller.clone()));
         tasks.spawn("liveness", None, liveness::watch(metadata.clone()));
         tasks.spawn("trace-writer", None, trace::run(pop.clone(), trace_events));
+        let interval = Duration::from_millis(settings.compaction_check_interval_ms.max(1));
+        tasks.spawn(
+            "compaction",
+            None,
+            compaction::run(replicas.clone(), interval, settings.compaction_bytes_per_second),
+        );
         if let Some(user) = settings.bootstrap_user.clone() {
             tasks.spawn("bootstrap-user", None, create_bootstrap_user(controller.clone(), user));
         }

@@ -23,6 +23,12 @@ pub(crate) async fn delete_before(
     let location = service.metadata.locate(topic, partition)?;
     let replica = service.replicas.get(location.group)?;
     serve(&location, &replica, EpochCheck::default()).await?;
+    let (name, config) = (&location.topic.row.name, &location.topic.row.config);
+    if config.compacts() && !config.deletes() {
+        return Err(BrokerError::PolicyViolation(format!(
+            "records of topic {name} cannot be deleted by offset: set its cleanup.policy to compact,delete"
+        )));
+    }
     let partition = location.partition;
     let (high_watermark, _) = replica.ends(partition)?.ok_or(BrokerError::LeaderNotAvailable)?;
     let offset = before.unwrap_or(high_watermark);

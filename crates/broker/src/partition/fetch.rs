@@ -231,10 +231,18 @@ pub(crate) fn aborted_in(
     offset: Offset,
     batches: &[Bytes],
 ) -> ItemResult<Vec<AbortedTransaction>> {
-    let mut views = batches.iter().filter_map(|batch| BatchView::parse(batch).ok());
-    let Some(last) = views.rfind(BatchView::is_transactional) else { return Ok(Vec::new()) };
-    let end = last.base_offset().plus(i64::from(last.record_count()));
-    reader::aborted_transactions(&*replica.tables(), partition, offset..end).map_err(storage)
+    let views = batches.iter().filter_map(|batch| BatchView::parse(batch).ok()).filter(BatchView::is_transactional);
+    let Some(last) = views.clone().next_back() else { return Ok(Vec::new()) };
+    let (tables, end) = (replica.tables(), last.base_offset().plus(i64::from(last.last_offset_delta()) + 1));
+    let aborted = reader::aborted_transactions(&*tables, partition, offset..end).map_err(storage)?;
+    // Compaction deletes an aborted transaction after its batches. So the list is complete if the batches still exist.
+    let gaps_end = reader::partition_row(&*tables, partition).map_err(storage)?.map_or(Offset(0), |row| row.gaps_end);
+    for base_offset in views.filter(|view| !view.is_control()).map(|view| view.base_offset()) {
+        if base_offset < gaps_end && reader::find_batch(&*tables, partition, base_offset).map_err(storage)?.is_none() {
+            return Err(storage(format!("offset {base_offset} of {partition} was deleted during the read: retry")));
+        }
+    }
+    Ok(aborted)
 }
 
 /// Whether the epoch of the client's last record ended before that record in this log (KIP-595).

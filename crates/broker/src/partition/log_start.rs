@@ -1,19 +1,20 @@
 //! Advancing log start offsets in bounded steps.
 //!
-//! Delivered deferred messages have their own rows. A replica deletes them one by one as the log start passes them,
-//! which blocks apply.
+//! A replica visits delivered deferred messages and compacted batches one by one as the log start passes them, which
+//! blocks apply.
 
 use duolog_replication::{CommandResponse, ProposeError};
 use duolog_state::command::{Command, PartitionCommand};
-use duolog_state::{Response, reader};
+use duolog_state::{Response, StateError, TableReader, reader};
 use duolog_types::{FlushPolicy, Offset, TopicPartition};
 
 use crate::replica::Replica;
 
-/// Maximum deferred messages per step.
+/// Maximum deferred messages, and compacted batches, per step.
 pub(crate) const LATE_MAX: usize = 5_000;
 
-/// Advances a log start offset past at most `late_max` deferred messages per step. Returns the last response.
+/// Advances a log start offset past at most `late_max` deferred messages and compacted batches per step. Returns the
+/// last response.
 pub(crate) async fn advance(
     replica: &Replica,
     partition: TopicPartition,
@@ -21,7 +22,7 @@ pub(crate) async fn advance(
     late_max: usize,
 ) -> Result<Response, ProposeError> {
     loop {
-        let step = reader::reference_behind(&*replica.tables(), partition, late_max);
+        let step = step_end(&*replica.tables(), partition, late_max);
         let step = step.map_err(|error| ProposeError::Unknown(error.to_string()))?;
         let to = step.map_or(offset, |step| step.min(offset));
         let command = Command::Partitions(PartitionCommand::AdvanceLogStart { partition, offset: to });
@@ -31,4 +32,18 @@ pub(crate) async fn advance(
             return Ok(response);
         }
     }
+}
+
+/// The offset at which the next step must end, if there is one.
+fn step_end(
+    tables: &dyn TableReader,
+    partition: TopicPartition,
+    late_max: usize,
+) -> Result<Option<Offset>, StateError> {
+    let reference = reader::reference_behind(tables, partition, late_max)?;
+    let Some(row) = reader::partition_row(tables, partition)?.filter(|row| row.log_start < row.gaps_end) else {
+        return Ok(reference);
+    };
+    let batches = reader::scan_batches(tables, partition, row.log_start, late_max + 1)?;
+    Ok(reference.into_iter().chain(batches.get(late_max).map(|batch| batch.base_offset)).min())
 }

@@ -1,5 +1,6 @@
-//! The partition service: produce, fetch, offset lookups and retention.
+//! The partition service: produce, fetch, offset lookups, retention and compaction.
 
+pub(crate) mod compaction;
 pub(crate) mod delete_records;
 pub(crate) mod describe;
 pub(crate) mod fetch;

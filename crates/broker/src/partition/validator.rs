@@ -16,6 +16,7 @@ pub(crate) fn kafka_rules(config: &TopicConfig, now: TimestampMs) -> ValidationR
         create_times: has_create_time.then(|| now.0.saturating_sub(before_ms)..=now.0.saturating_add(after_ms)),
         compression: compression.and_then(|(codec, _)| Compression::from_config(codec)),
         compression_level: compression.and_then(|(_, level)| level),
+        requires_keys: config.compacts(),
     }
 }
 
@@ -41,6 +42,7 @@ pub(crate) fn batch_error(error: BatchError) -> BrokerError {
             let describe = |(index, timestamp)| (index, format!("timestamp {timestamp} is outside of {range}"));
             BrokerError::InvalidTimestamp { message, records: records.into_iter().map(describe).collect() }
         }
+        BatchError::MissingKeys { records } => BrokerError::MissingKeys { records },
         BatchError::LogAppendTime => BrokerError::InvalidTimestamp { message: error.to_string(), records: Vec::new() },
         error if error.kind() == BatchErrorKind::Corrupt => BrokerError::CorruptMessage(error.to_string()),
         error => BrokerError::InvalidRecord(error.to_string()),

@@ -35,7 +35,7 @@ pub(crate) async fn dead_letter(service: &PopService, group: &GroupId, receipt: 
     let read = || read::at(&replica, receipt.partition, receipt.offset, high_watermark);
     match disk_read::from_offset(&replica, receipt.partition, receipt.offset, read).await? {
         Some(record) => move_to_dead_letters(service, group, receipt, record).await,
-        // Retention has deleted the record.
+        // Retention or compaction has deleted the record.
         None => acknowledge_partition(service, group, receipt.partition, &[receipt]).await.map(drop),
     }
 }

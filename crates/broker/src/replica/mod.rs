@@ -94,12 +94,22 @@ pub(crate) struct Replica {
     /// Committed offsets and idle producers that expired while this node was the leader.
     expired_offsets: AtomicU64,
     expired_producers: AtomicU64,
+    compaction_counts: CompactionCounts,
     /// The newest catalog version of a topic that this broker group hosts.
     topics_version: AtomicU64,
     /// Consumer groups that have committed offsets since the coordinator last checked.
     committing: Mutex<HashSet<GroupId>>,
     /// The latest probe results.
     peer_health: Mutex<PeerHealth>,
+}
+
+/// What compaction has done in a broker group while this node was its leader.
+#[derive(Debug, Default)]
+pub(crate) struct CompactionCounts {
+    pub(crate) passes: AtomicU64,
+    pub(crate) read_bytes: AtomicU64,
+    pub(crate) removed_bytes: AtomicU64,
+    pub(crate) skipped_batches: AtomicU64,
 }
 
 /// Probe results for the nodes of a broker group.
@@ -137,6 +147,7 @@ impl Replica {
             unreadable: AtomicU64::new(0),
             expired_offsets: AtomicU64::new(0),
             expired_producers: AtomicU64::new(0),
+            compaction_counts: CompactionCounts::default(),
             topics_version: AtomicU64::new(0),
             committing: Mutex::default(),
             // Assume healthy peers until the first probe.
@@ -377,6 +388,10 @@ impl Replica {
         self.expired_producers.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn compaction_counts(&self) -> &CompactionCounts {
+        &self.compaction_counts
+    }
+
     /// Marks the replica as failed, which stops the node.
     pub(crate) fn fail(&self, reason: String) {
         self.group().fail(reason);
@@ -423,6 +438,8 @@ impl StateSink for Replica {
         for event in events {
             match event {
                 StateEvent::BatchApplied { partition, .. } => touched.push(*partition),
+                // The tail keeps batches that were applied before they were visible. Their bytes may be dead now.
+                StateEvent::BatchesRewritten { partition } => touched.push(*partition),
                 StateEvent::PartitionDeleted { partition } => {
                     deleted.insert(*partition);
                     topics = true;

@@ -2,6 +2,7 @@
 
 mod cold_reads;
 mod common;
+mod compaction;
 mod corruption;
 mod deferred;
 mod fetch;

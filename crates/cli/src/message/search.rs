@@ -113,7 +113,8 @@ pub(super) async fn record_at(client: &Client, topic: &str, partition: i32, offs
     }
     one.record.with_context(|| {
         format!(
-            "partition {partition} of topic {topic:?} has a transaction marker or an aborted record at offset {offset}"
+            "partition {partition} of topic {topic:?} has a transaction marker or an aborted record at offset {offset}, or \
+             compaction removed the record"
         )
     })
 }

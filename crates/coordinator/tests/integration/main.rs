@@ -1,5 +1,6 @@
 //! The pure state machines of a leader.
 
+mod compaction;
 mod consumer_groups;
 mod consumer_groups_random;
 mod groups;

@@ -2,6 +2,7 @@
 
 mod batches;
 mod common;
+mod compaction;
 mod deferred_entries;
 mod entries;
 mod group_records;

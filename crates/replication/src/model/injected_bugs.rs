@@ -49,4 +49,6 @@ injected_bugs! {
     open_transactions,
     /// The log cleaner takes the batches of half and delayed messages for dead.
     deferred_batches,
+    /// Compaction goes beyond the last stable offset.
+    unstable_compaction,
 }

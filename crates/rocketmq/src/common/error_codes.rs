@@ -101,6 +101,8 @@ fn code_of(error: &BrokerError) -> Code {
         BrokerError::InvalidReceipt(_) => Code::InvalidReceiptHandle,
         BrokerError::InvalidRecord(_)
         | BrokerError::InvalidTimestamp { .. }
+        | BrokerError::MissingKeys { .. }
+        | BrokerError::PolicyViolation(_)
         | BrokerError::TopicExists(_)
         | BrokerError::InvalidPartitions(_)
         | BrokerError::InvalidReplicationFactor(_)

@@ -174,6 +174,10 @@ pub struct Broker {
     pub group_initial_rebalance_delay_ms: u64,
     /// Milliseconds between retention checks (Kafka's `log.retention.check.interval.ms`).
     pub retention_check_interval_ms: u64,
+    /// Milliseconds between checks for partitions to compact (Kafka's `log.cleaner.backoff.ms`).
+    pub compaction_check_interval_ms: u64,
+    /// Bytes per second that compaction reads at most, per node (Kafka's `log.cleaner.io.max.bytes.per.second`).
+    pub compaction_bytes_per_second: u64,
     /// How long committed offsets are kept after their consumer group becomes empty (for standalone consumers, after
     /// the last commit), in milliseconds (Kafka's `offsets.retention.minutes`). Offsets of deleted topics expire
     /// immediately.
@@ -309,6 +313,8 @@ impl Default for Broker {
             auto_create_topics_enable: true,
             group_initial_rebalance_delay_ms: 3_000,
             retention_check_interval_ms: 300_000,
+            compaction_check_interval_ms: 15_000,
+            compaction_bytes_per_second: 64 << 20,
             offsets_retention_ms: 604_800_000,
             offsets_retention_check_interval_ms: 600_000,
             producer_id_expiration_ms: 86_400_000,

@@ -122,6 +122,7 @@ impl Broker {
         }
         for (name, interval) in [
             ("retention_check_interval_ms", self.retention_check_interval_ms),
+            ("compaction_check_interval_ms", self.compaction_check_interval_ms),
             ("offsets_retention_check_interval_ms", self.offsets_retention_check_interval_ms),
             ("producer_id_expiration_check_interval_ms", self.producer_id_expiration_check_interval_ms),
             ("transaction_max_timeout_ms", self.transaction_max_timeout_ms),
@@ -131,6 +132,9 @@ impl Broker {
             if interval == 0 {
                 return Err(format!("broker.{name} = 0: expected at least 1 ms"));
             }
+        }
+        if self.compaction_bytes_per_second == 0 {
+            return Err("broker.compaction_bytes_per_second = 0: expected at least 1".to_owned());
         }
         Ok(())
     }

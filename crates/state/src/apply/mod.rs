@@ -9,6 +9,7 @@ mod access;
 mod batches;
 mod cache;
 mod catalog;
+mod compaction;
 mod consumer_groups;
 mod context;
 mod deferred;
@@ -167,6 +168,7 @@ fn apply_entry(
             Command::Pop(updates) => pop::apply(context, updates),
             Command::Deferred(command) => deferred::apply(context, command),
             Command::Transactions(command) => transactions::apply(context, command),
+            Command::Rewrite(rewrite) => compaction::apply(context, entry, &rewrite),
         },
         EntryKind::RunBarrier => {
             let barrier = RunBarrier::decode(&entry.body).map_err(bad)?;

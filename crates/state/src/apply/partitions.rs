@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use duolog_types::{LogIndex, Offset, ProducerId, Term, TopicConfig, TopicId, TopicPartition};
 
 use super::context::Context;
-use super::deferred;
+use super::{compaction, deferred};
 use crate::command::{PartitionCommand, Response};
 use crate::event::StateEvent;
 use crate::rows::{EpochRow, PartitionRow, TimeRow, TopicRow};
@@ -60,7 +60,14 @@ fn delete_topic(context: &mut Context<'_>, topic: TopicId, catalog_version: u64)
         Some(TopicRow::Live { partitions, .. }) => partitions,
         None => Vec::new(),
     };
-    for table in [TableId::ConsumeQueue, TableId::TimeIndex, TableId::LeaderEpochs, TableId::Producers, TableId::Pop] {
+    for table in [
+        TableId::ConsumeQueue,
+        TableId::TimeIndex,
+        TableId::LeaderEpochs,
+        TableId::Producers,
+        TableId::Pop,
+        TableId::Compaction,
+    ] {
         context.tables.delete_range(table, topic.0.to_vec(), keys::topic_end(topic));
     }
     for keys in keys::transactions::of_topic(topic) {
@@ -102,12 +109,25 @@ fn advance_log_start(context: &mut Context<'_>, tp: TopicPartition, offset: Offs
         let last = if kept.is_some() { kept } else { reader::last_batch(&context.tables, tp)? };
         context.released.extend(last.map(|last| first.row.sequenced_at()..=last.row.sequenced_at()));
     }
+    // Positions tell the sizes only of batches that compaction has not reached.
+    let gaps_end = row.gaps_end.clamp(first_before, first_kept);
+    let position = |offset| {
+        let batch = reader::scan_batches(&context.tables, tp, offset, 1)?.pop();
+        Ok::<_, StateError>(batch.map_or(tail.position_bytes, |batch| batch.row.position_bytes))
+    };
+    let gapless_bytes = position(first_kept)? - position(gaps_end)?;
+    let passed_bytes = gapless_bytes + compaction::release_range(context, tp, first_before, gaps_end)?;
     context.tables.delete_range(TableId::ConsumeQueue, keys::batch(tp, Offset(0)), keys::batch(tp, first_kept));
     deferred::unpin(context, tp, first_before..first_kept)?;
     trim_aborted(context, tp, log_start)?;
     trim_time_index(context, tp, first_kept)?;
     trim_leader_epochs(context, tp, log_start)?;
-    context.put(TableId::Topics, keys::topic_partition(tp), &PartitionRow { log_start, floor: tail });
+    let deleted_bytes = row.deleted_bytes.saturating_add_unsigned(passed_bytes);
+    context.put(
+        TableId::Topics,
+        keys::topic_partition(tp),
+        &PartitionRow { log_start, floor: tail, deleted_bytes, ..row },
+    );
     context.caches.evict_partition(tp);
     context.emit(StateEvent::LogStartAdvanced { partition: tp, offset: log_start });
     Ok(Response::LogStart { offset: log_start })

@@ -4,6 +4,7 @@
 //! version of [`Command`]. Errors that a client can cause are responses; apply never fails on a well-formed command.
 
 mod catalog;
+mod compaction;
 mod deferred;
 mod groups;
 mod partitions;
@@ -15,6 +16,7 @@ use duolog_types::{Offset, ProducerId, TopicId};
 use serde::{Deserialize, Serialize};
 
 pub use catalog::{CatalogCommand, ClusterNode};
+pub use compaction::{Rewrite, RewriteItem};
 pub use deferred::{CheckBack, DeferredCommand};
 pub use groups::{GroupCommand, OffsetTruncation, Progress};
 pub use partitions::PartitionCommand;
@@ -39,6 +41,8 @@ pub enum Command {
     Deferred(DeferredCommand),
     /// To the data group that coordinates the transactional ids or the consumer groups.
     Transactions(TransactionCommand),
+    /// To the data group that hosts the partition.
+    Rewrite(Rewrite),
 }
 versioned!(Command = 1);
 

@@ -4,9 +4,10 @@
 //! (a gap in the run, a wrong offset, an old barrier).
 
 mod access;
+mod compaction;
 mod deferred;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use duolog_record::BatchBuilder;
@@ -36,9 +37,19 @@ pub struct ModelPartition {
     pub log_start: i64,
     /// All batches ever appended: base offset, record count, greatest timestamp, term.
     pub batches: Vec<(i64, u32, i64, u64)>,
+    /// The base offsets of the batches that compaction deleted.
+    pub compacted: BTreeSet<i64>,
 }
 
 impl ModelPartition {
+    /// The batches that have a consume queue row.
+    #[must_use]
+    pub fn kept(&self) -> Vec<(i64, u32, i64, u64)> {
+        let is_kept =
+            |base: i64, count: u32| base + i64::from(count) > self.log_start && !self.compacted.contains(&base);
+        self.batches.iter().copied().filter(|(base, count, ..)| is_kept(*base, *count)).collect()
+    }
+
     /// The log end offset.
     #[must_use]
     pub fn log_end(&self) -> i64 {
@@ -135,6 +146,7 @@ impl SampleLog {
             (_, 35..=42) => command(self.catalog_command()),
             (_, 43..=46) => self.skipped_batches(),
             (_, 47..=49) => command(self.deferred_command()),
+            (_, 50..=59) => command(self.rewrite()),
             _ => self.batches(),
         }
     }
@@ -162,7 +174,7 @@ impl SampleLog {
             topic_id: topic_id(topic),
             catalog_version: self.catalog_version,
             partitions: (0..partitions).collect(),
-            config: TopicConfig::default(),
+            config: compaction::config(topic),
         }))
     }
 

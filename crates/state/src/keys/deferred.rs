@@ -39,6 +39,12 @@ pub fn deferred(tp: TopicPartition, address: Address) -> Vec<u8> {
     key
 }
 
+/// Compaction: a rewritten batch. The key has the layout of a [`deferred`] key.
+#[must_use]
+pub fn rewritten(tp: TopicPartition, address: Address) -> Vec<u8> {
+    deferred(tp, address)
+}
+
 /// References: the offset at which a deferred message became visible.
 ///
 /// # Panics
@@ -71,7 +77,7 @@ pub fn timers_end(kind: TimerKind) -> Vec<u8> {
     vec![kind.tag() + 1]
 }
 
-/// Splits a [`deferred`] key into partition and address.
+/// Splits a [`deferred`] or [`rewritten`] key into partition and address.
 ///
 /// # Errors
 /// `BadKey`.

@@ -12,7 +12,7 @@ use duolog_types::{BatchLocation, LeaderEpoch, LogIndex, Offset, TopicPartition}
 
 use super::PAGE_ROWS;
 use super::partitions::{Batch, decode_batch, last_batch};
-use crate::rows::DeferredRow;
+use crate::rows::{DeferredRow, RewrittenRow};
 use crate::tables::{Row, TableId, TableReader};
 use crate::{StateError, codec, keys};
 
@@ -89,6 +89,7 @@ pub fn live_batches(
         let search = Search { tables, partition, range, after, limit: limit - found.len() };
         let mut own = search.sequenced()?;
         own.extend(search.deferred()?);
+        own.extend(search.rewritten()?);
         own.sort_by_key(|batch| batch.location);
         found.extend(own.into_iter().take(search.limit));
         Ok(if found.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
@@ -129,6 +130,18 @@ impl Search<'_> {
         scan_while(self.tables, TableId::DeferredMessages, from, &end, |(key, value)| {
             let index = keys::split_deferred(&key)?.1.index;
             Ok(self.add(&mut found, StoredBatch::of_deferred(self.partition, index, &codec::decode(&value)?)))
+        })?;
+        Ok(found)
+    }
+
+    fn rewritten(&self) -> Result<Vec<StoredBatch>, StateError> {
+        let (mut found, partition) = (Vec::new(), self.partition);
+        let [from, end] =
+            [self.range.start, self.range.end].map(|index| keys::rewritten(partition, Address { index, slot: 0 }));
+        scan_while(self.tables, TableId::Compaction, from, &end, |(key, value)| {
+            let RewrittenRow { base_offset, term, start, size_bytes } = codec::decode(&value)?;
+            let location = BatchLocation { partition, index: keys::split_deferred(&key)?.1.index, start, size_bytes };
+            Ok(self.add(&mut found, StoredBatch { location, base_offset, leader_epoch: Some(term.leader_epoch()) }))
         })?;
         Ok(found)
     }

@@ -2,8 +2,8 @@
 
 use duolog_types::{Offset, TopicConfig, TopicId, TopicPartition};
 
-use super::{for_each, get};
-use crate::rows::{BatchRow, PartitionRow, Tail, TopicRow};
+use super::{PAGE_ROWS, for_each, get};
+use crate::rows::{BatchRow, CompactionRow, PartitionRow, Tail, TopicRow};
 use crate::tables::{Row, TableId, TableReader};
 use crate::{StateError, codec, keys};
 
@@ -111,14 +111,15 @@ pub fn tail(tables: &dyn TableReader, tp: TopicPartition) -> Result<Option<Tail>
 }
 
 fn tail_of(tables: &dyn TableReader, tp: TopicPartition, row: PartitionRow) -> Result<Tail, StateError> {
-    if let Some(batch) = last_batch(tables, tp)? {
+    // The floor has the original size of a last batch that compaction rewrote.
+    if let Some(batch) = last_batch(tables, tp)?.filter(|batch| !batch.row.is_rewritten()) {
         return Ok(Tail {
             end: batch.end_offset(),
             position_bytes: batch.row.position_bytes + u64::from(batch.row.size_bytes),
             max_timestamp: batch.row.running_max_timestamp,
         });
     }
-    // All batches may have been deleted since the row was read. The same write updates the floor, so read it again.
+    // The last batch may have been deleted or rewritten since the row was read. The same write updates the floor, so read it again.
     Ok(partition_row(tables, tp)?.map_or(row.floor, |row| row.floor))
 }
 
@@ -130,10 +131,15 @@ pub fn partition_size_bytes(tables: &dyn TableReader, tp: TopicPartition) -> Res
     let Some(row) = partition_row(tables, tp)? else {
         return Ok(None);
     };
-    let end = tail_of(tables, tp, row)?.position_bytes;
-    let first = scan_batches(tables, tp, row.log_start, 1)?.first().map_or(end, |batch| batch.row.position_bytes);
-    // Between the two reads, all batches may have been deleted and a new one appended.
-    Ok(Some(end.saturating_sub(first)))
+    Ok(Some(tail_of(tables, tp, row)?.position_bytes.saturating_add_signed(-row.deleted_bytes)))
+}
+
+/// The progress of compaction in a partition.
+///
+/// # Errors
+/// See [`super::applied`].
+pub fn compaction(tables: &dyn TableReader, tp: TopicPartition) -> Result<CompactionRow, StateError> {
+    Ok(get(tables, TableId::Compaction, &keys::partition(tp))?.unwrap_or_default())
 }
 
 /// The last batch that is kept.
@@ -144,7 +150,7 @@ pub fn last_batch(tables: &dyn TableReader, tp: TopicPartition) -> Result<Option
     batch_before(tables, tp, &keys::partition_end(tp))
 }
 
-/// The batch that holds the record at `offset`; `None` when there is none (any more, or yet).
+/// The batch that spans `offset`; `None` when there is none (any more, or yet).
 ///
 /// # Errors
 /// See [`super::applied`].
@@ -172,8 +178,8 @@ pub fn scan_batches(
     rows.into_iter().map(decode_batch).collect()
 }
 
-/// The log start for size-based retention: the greatest batch offset from which at least `bytes_min` bytes remain, or
-/// the log end if `bytes_min` is 0. `None` if there is no batch.
+/// The log start for size-based retention: the end of the leading batches without which at least `bytes_min` bytes
+/// remain. `None` if there is no batch.
 ///
 /// # Errors
 /// See [`super::applied`].
@@ -185,10 +191,44 @@ pub fn oversize_end(
     let (Some(row), Some(last)) = (partition_row(tables, tp)?, last_batch(tables, tp)?) else {
         return Ok(None);
     };
+    let end = match row.log_start < row.gaps_end {
+        true => oversize_end_by_scan(tables, tp, row.log_start, bytes_min)?,
+        false => oversize_end_by_position(tables, tp, (row.log_start, last), bytes_min)?,
+    };
+    // The result is too high if batches were deleted during the search.
+    Ok(Some(if partition_row(tables, tp)? == Some(row) { end } else { row.log_start }))
+}
+
+fn oversize_end_by_scan(
+    tables: &dyn TableReader,
+    tp: TopicPartition,
+    log_start: Offset,
+    bytes_min: u64,
+) -> Result<Offset, StateError> {
+    let mut excess_bytes = partition_size_bytes(tables, tp)?.unwrap_or(0).saturating_sub(bytes_min);
+    let mut end = log_start;
+    loop {
+        let page = scan_batches(tables, tp, end, PAGE_ROWS)?;
+        for batch in &page {
+            let Some(rest) = excess_bytes.checked_sub(u64::from(batch.row.size_bytes)) else { return Ok(end) };
+            (excess_bytes, end) = (rest, batch.end_offset());
+        }
+        if page.len() < PAGE_ROWS {
+            return Ok(end);
+        }
+    }
+}
+
+fn oversize_end_by_position(
+    tables: &dyn TableReader,
+    tp: TopicPartition,
+    (log_start, last): (Offset, Batch),
+    bytes_min: u64,
+) -> Result<Offset, StateError> {
     let end_bytes = |batch: &Batch| batch.row.position_bytes + u64::from(batch.row.size_bytes);
     let excess_end_bytes = end_bytes(&last).saturating_sub(bytes_min);
     // A binary search over offsets. Batches below `low` end within the excess, and batches from `high` on do not.
-    let (mut low, mut high) = (row.log_start, last.end_offset());
+    let (mut low, mut high) = (log_start, last.end_offset());
     while low < high {
         let middle = Offset(low.0 + (high.0 - low.0) / 2);
         match find_batch(tables, tp, middle)? {
@@ -198,7 +238,7 @@ pub fn oversize_end(
             None => low = middle.plus(1),
         }
     }
-    Ok(Some(low))
+    Ok(low)
 }
 
 /// The last batch whose key is below `key`.

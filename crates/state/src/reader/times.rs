@@ -79,7 +79,7 @@ pub fn expired_end(
     let from = time_row_before(tables, tp, keep_from)?.map_or(row.log_start, |row| row.base_offset);
     let mut end = None;
     first_batch(tables, tp, from.max(row.log_start), |batch| {
-        let is_young = batch.row.arrival.unwrap_or(batch.row.max_timestamp) >= keep_from;
+        let is_young = batch.row.time() >= keep_from;
         if !is_young {
             end = Some(batch.end_offset());
         }

@@ -42,11 +42,13 @@ pub enum TableId {
     Transactions = 13,
     /// Groups of the consumer protocol (KIP-848) and their members.
     ConsumerGroups = 14,
+    /// The progress of compaction per partition, and the batches that it rewrote.
+    Compaction = 15,
 }
 
 impl TableId {
     /// All tables, in the order of the state hash.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::Meta,
         Self::Catalog,
         Self::Topics,
@@ -62,6 +64,7 @@ impl TableId {
         Self::Timers,
         Self::Transactions,
         Self::ConsumerGroups,
+        Self::Compaction,
     ];
 
     /// The name on disk. Never change one.
@@ -83,6 +86,7 @@ impl TableId {
             Self::Timers => "timers",
             Self::Transactions => "transactions",
             Self::ConsumerGroups => "consumer_groups",
+            Self::Compaction => "compaction",
         }
     }
 }

@@ -138,8 +138,7 @@ fn check_deferred(tables: &dyn TableReader, sample: &SampleLog) {
 fn check_partition(tables: &dyn TableReader, tp: TopicPartition, model: &ModelPartition) {
     let state = reader::partition_state(tables, tp).unwrap().expect("the model has the partition");
     assert_eq!((state.log_start.0, state.log_end.0), (model.log_start, model.log_end()), "{tp}");
-    let kept: Vec<_> =
-        model.batches.iter().copied().filter(|(base, count, ..)| base + i64::from(*count) > model.log_start).collect();
+    let kept = model.kept();
     let found: Vec<_> = reader::scan_batches(tables, tp, Offset(0), 10_000)
         .unwrap()
         .iter()
@@ -186,13 +185,10 @@ fn check_sizes(tables: &dyn TableReader, tp: TopicPartition, model: &ModelPartit
     let batches = reader::scan_batches(tables, tp, Offset(0), 10_000).unwrap();
     // Kafka 4.4.0 never takes a partition below retention.bytes.
     for bytes_min in [0, 100, 1_000, 50_000, 100_000, 1 << 30] {
-        let (mut size, mut expected) = (0, batches.last().map(|last| last.end_offset()));
-        for batch in batches.iter().rev() {
-            if size < bytes_min {
-                size += u64::from(batch.row.size_bytes);
-                expected = Some(batch.base_offset.max(reader::log_start(tables, tp).unwrap()));
-            }
-        }
+        let size_from = |at: usize| batches[at..].iter().map(|batch| u64::from(batch.row.size_bytes)).sum::<u64>();
+        let last_deleted = (0..batches.len()).rfind(|at| size_from(at + 1) >= bytes_min);
+        let end = last_deleted.map_or(Offset(model.log_start), |at| batches[at].end_offset());
+        let expected = (!batches.is_empty()).then_some(end);
         assert_eq!(
             reader::oversize_end(tables, tp, bytes_min).unwrap(),
             expected,

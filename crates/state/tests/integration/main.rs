@@ -3,6 +3,7 @@
 mod access;
 mod apply;
 mod expiry;
+mod live;
 mod overlay;
 mod retention;
 mod transaction_pause;

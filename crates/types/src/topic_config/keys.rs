@@ -6,7 +6,6 @@ use crate::config::{ConfigKey, Kind, MINUS_ONE_OR_MORE, NOT_NEGATIVE};
 
 const INT_MAX: i64 = i32::MAX as i64;
 
-const COMPACTION: &str = "No effect: it belongs to compaction, which is not supported yet.";
 const SEGMENTS: &str = "No effect: all topics of a broker group share their segments.";
 const THROTTLING: &str =
     "No effect: replication is not throttled per partition, since a broker group replicates one log.";
@@ -17,9 +16,9 @@ pub const TOPIC_CONFIG_KEYS: &[ConfigKey] = &[
     ConfigKey {
         name: "cleanup.policy",
         default: "delete",
-        doc: "delete applies retention.ms and retention.bytes. The empty list keeps all records. Compaction is not supported yet.",
-        expected: "delete or the empty list; compaction is not supported yet",
-        kind: Kind::ListOf(&["delete"]),
+        doc: "delete applies retention.ms and retention.bytes. compact keeps the last record of each key, and rejects records without a key. The empty list keeps all records.",
+        expected: "a list of compact and delete",
+        kind: Kind::ListOf(&["compact", "delete"]),
     },
     ConfigKey {
         name: "compression.gzip.level",
@@ -52,7 +51,7 @@ pub const TOPIC_CONFIG_KEYS: &[ConfigKey] = &[
     ConfigKey {
         name: "delete.retention.ms",
         default: "86400000",
-        doc: COMPACTION,
+        doc: "Milliseconds that a tombstone or transaction marker stays after compaction first covered it. A consumer must read a compacted partition within this time to see every deletion.",
         expected: "an integer of at least 0",
         kind: NOT_NEGATIVE,
     },
@@ -143,7 +142,7 @@ pub const TOPIC_CONFIG_KEYS: &[ConfigKey] = &[
     ConfigKey {
         name: "max.compaction.lag.ms",
         default: "9223372036854775807",
-        doc: COMPACTION,
+        doc: "Age in milliseconds at which a record is compacted, whatever min.cleanable.dirty.ratio, segment.bytes and segment.ms are.",
         expected: "an integer of at least 1",
         kind: Kind::Integer { min: 1, max: i64::MAX },
     },
@@ -192,14 +191,14 @@ pub const TOPIC_CONFIG_KEYS: &[ConfigKey] = &[
     ConfigKey {
         name: "min.cleanable.dirty.ratio",
         default: "0.5",
-        doc: COMPACTION,
+        doc: "Compaction starts when the bytes that it has not covered yet exceed this share of the partition.",
         expected: "a number from 0 to 1",
         kind: Kind::Ratio,
     },
     ConfigKey {
         name: "min.compaction.lag.ms",
         default: "0",
-        doc: COMPACTION,
+        doc: "Age in milliseconds below which a record is not compacted.",
         expected: "an integer of at least 0",
         kind: NOT_NEGATIVE,
     },
@@ -269,7 +268,7 @@ pub const TOPIC_CONFIG_KEYS: &[ConfigKey] = &[
     ConfigKey {
         name: "segment.bytes",
         default: "1073741824",
-        doc: SEGMENTS,
+        doc: "Compaction leaves new records alone until they take this many bytes, or until segment.ms has passed. It does not size files.",
         expected: "an integer from 1048576 to 2147483647",
         kind: Kind::Integer { min: 1_048_576, max: INT_MAX },
     },
@@ -290,7 +289,7 @@ pub const TOPIC_CONFIG_KEYS: &[ConfigKey] = &[
     ConfigKey {
         name: "segment.ms",
         default: "604800000",
-        doc: SEGMENTS,
+        doc: "Compaction leaves new records alone until the first is this many milliseconds old, or until they take segment.bytes. It does not roll files.",
         expected: "an integer of at least 1",
         kind: Kind::Integer { min: 1, max: i64::MAX },
     },

@@ -50,6 +50,23 @@ pub struct TopicEnvironment {
     pub flush_ms_max: u32,
 }
 
+/// The configs of a compacted topic.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct CompactionConfig {
+    /// `delete.retention.ms`.
+    pub delete_retention_ms: i64,
+    /// `min.compaction.lag.ms`.
+    pub lag_ms_min: i64,
+    /// `max.compaction.lag.ms`.
+    pub lag_ms_max: i64,
+    /// `min.cleanable.dirty.ratio`.
+    pub dirty_ratio_min: f64,
+    /// `segment.bytes`.
+    pub segment_bytes: u64,
+    /// `segment.ms`.
+    pub segment_ms: i64,
+}
+
 /// The validated explicit configs of a topic.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct TopicConfig {
@@ -213,7 +230,28 @@ impl TopicConfig {
         (self.integer("message.timestamp.before.max.ms"), self.integer("message.timestamp.after.max.ms"))
     }
 
-    fn deletes(&self) -> bool {
+    /// Whether `cleanup.policy` includes `compact`.
+    #[must_use]
+    pub fn compacts(&self) -> bool {
+        self.explicit_value("cleanup.policy").is_some_and(|policy| policy.contains("compact"))
+    }
+
+    /// The configs of compaction; `None` if the topic is not compacted.
+    #[must_use]
+    pub fn compaction(&self) -> Option<CompactionConfig> {
+        self.compacts().then(|| CompactionConfig {
+            delete_retention_ms: self.integer("delete.retention.ms"),
+            lag_ms_min: self.integer("min.compaction.lag.ms"),
+            lag_ms_max: self.integer("max.compaction.lag.ms"),
+            dirty_ratio_min: self.value("min.cleanable.dirty.ratio").parse().expect("checked to be a number"),
+            segment_bytes: self.integer("segment.bytes").unsigned_abs(),
+            segment_ms: self.integer("segment.ms"),
+        })
+    }
+
+    /// Whether `cleanup.policy` includes `delete`.
+    #[must_use]
+    pub fn deletes(&self) -> bool {
         self.value("cleanup.policy").contains("delete")
     }
 

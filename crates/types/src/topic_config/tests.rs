@@ -46,7 +46,7 @@ fn invalid_keys_and_values_report_expected() {
         config(&[("retention.ms", "abc")]).unwrap_err().to_string(),
         "invalid value \"abc\" for retention.ms: expected an integer of at least -1"
     );
-    config(&[("cleanup.policy", "compact")]).unwrap_err();
+    config(&[("cleanup.policy", "compacted")]).unwrap_err();
     config(&[("duolog.flush", "maybe")]).unwrap_err();
 }
 
@@ -126,4 +126,17 @@ fn values_have_kafkas_syntax() {
 fn the_empty_cleanup_policy_keeps_all_records() {
     let config = config(&[("cleanup.policy", ""), ("retention.bytes", "1")]).unwrap();
     assert_eq!((config.retention_ms(), config.retention_bytes()), (None, None));
+}
+
+#[test]
+fn retention_applies_to_a_compacted_topic_only_with_delete() {
+    for (policy, compacts, retention_ms) in
+        [("compact", true, None), ("compact, delete", true, Some(5)), ("delete", false, Some(5))]
+    {
+        let config =
+            config(&[("cleanup.policy", policy), ("retention.ms", "5"), ("min.cleanable.dirty.ratio", "1e-4")])
+                .unwrap();
+        let ratio = config.compaction().map(|compaction| compaction.dirty_ratio_min);
+        assert_eq!((ratio, config.retention_ms()), (compacts.then_some(0.0001), retention_ms), "{policy}");
+    }
 }

@@ -66,6 +66,8 @@ impl Node {
             num_partitions: 1,
             auto_create_topics: false,
             retention_check_interval_ms: 300_000,
+            compaction_check_interval_ms: 20,
+            compaction_bytes_per_second: 64 << 20,
             offsets_retention_ms: 604_800_000,
             offsets_retention_check_interval_ms: 600_000,
             producer_id_expiration_ms: 86_400_000,

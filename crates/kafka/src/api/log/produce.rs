@@ -207,13 +207,20 @@ fn validate_batch(version: i16, has_transactional_id: bool, records: &[u8]) -> O
 
 /// The records that caused an error (KIP-467).
 fn record_errors(error: &BrokerError) -> Vec<BatchIndexAndErrorMessage> {
-    let BrokerError::InvalidTimestamp { records, .. } = error else { return Vec::new() };
-    let record_error = |(index, message): &(u32, String)| {
+    let record_error = |index: u32, message: &str| {
         BatchIndexAndErrorMessage::default()
             .with_batch_index(index.cast_signed())
             .with_batch_index_error_message(Some(string(message)))
     };
-    records.iter().map(record_error).collect()
+    match error {
+        BrokerError::InvalidTimestamp { records, .. } => {
+            records.iter().map(|(index, message)| record_error(*index, message)).collect()
+        }
+        BrokerError::MissingKeys { records } => {
+            records.iter().map(|index| record_error(*index, "a record of a compacted topic needs a key")).collect()
+        }
+        _ => Vec::new(),
+    }
 }
 
 fn outcome(result: ItemResult<Produced>) -> Outcome {

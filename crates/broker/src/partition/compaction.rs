@@ -1,0 +1,128 @@
+//! The compaction task. It compacts the partitions that this node leads, one at a time, so a node has one key map.
+//!
+//! [`duolog_coordinator::compaction`] makes the decisions. A failed compaction starts again at the next check.
+
+use std::hash::RandomState;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use duolog_coordinator::compaction::{Compaction, Plan};
+use duolog_record::RecordBatch;
+use duolog_replication::{CommandResponse, DiskState};
+use duolog_state::command::{Command, Rewrite};
+use duolog_state::rows::TopicRow;
+use duolog_state::{Response, StateError, reader};
+use duolog_types::{FlushPolicy, TopicPartition};
+use tokio::time::{Instant, MissedTickBehavior};
+
+use crate::clock::now;
+use crate::error::BrokerError;
+use crate::partition::fetch::of_queue;
+use crate::replica::manager::ReplicaManager;
+use crate::replica::{Replica, disk_read, read, storage};
+
+/// The size of the key map. It holds 1.25 million keys.
+const KEY_MAP_BYTES: usize = 32 << 20;
+/// After this time, a broker group without a quorum stops delaying the others.
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Why the compaction of a partition stopped.
+#[derive(Debug, thiserror::Error)]
+enum Stopped {
+    /// The state or a batch is unreadable.
+    #[error(transparent)]
+    State(#[from] StateError),
+    #[error(transparent)]
+    Broker(#[from] BrokerError),
+    /// The topic was deleted or reconfigured, or the term ended.
+    #[error("the rewrite was not applied: {0:?}")]
+    NotApplied(Response),
+}
+
+/// Runs until the node stops.
+pub(crate) async fn run(replicas: Arc<ReplicaManager>, interval: Duration, bytes_per_second: u64) {
+    let mut tick = tokio::time::interval(interval);
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tick.tick().await;
+        for replica in replicas.all().filter(|replica| replica.serves()) {
+            // A rewrite takes space before the log cleaner frees any.
+            let has_space = || {
+                replicas.cluster.disk_space().state == DiskState::Writable && !replica.peer_health().are_short_of_disk
+            };
+            if let Err(error) = compact_group(replica, bytes_per_second, has_space).await {
+                tracing::debug!(broker_group = %replica.id(), %error, "interrupted compaction");
+            }
+        }
+    }
+}
+
+/// Fails if no further partition of the broker group can be compacted now.
+async fn compact_group(replica: &Replica, bytes_per_second: u64, has_space: impl Fn() -> bool) -> Result<(), Stopped> {
+    for (topic, row) in disk_read::cold(|| reader::hosted_topics(&*replica.tables())).await? {
+        let TopicRow::Live { partitions, config, .. } = row else { continue };
+        for partition in partitions.into_iter().filter(|_| config.compacts()) {
+            let partition = TopicPartition { topic, partition };
+            match compact(replica, partition, bytes_per_second, &has_space).await {
+                Ok(()) | Err(Stopped::NotApplied(Response::Unchanged | Response::NoSuchTopic)) => {}
+                Err(
+                    error @ (Stopped::State(_) | Stopped::NotApplied(_) | Stopped::Broker(BrokerError::Storage(_))),
+                ) => {
+                    tracing::warn!(broker_group = %replica.id(), %partition, %error, "failed to compact a partition");
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn compact(
+    replica: &Replica,
+    partition: TopicPartition,
+    bytes_per_second: u64,
+    has_space: impl Fn() -> bool,
+) -> Result<(), Stopped> {
+    let term = replica.served_term(Instant::now()).await?;
+    let Some((high_watermark, _)) = replica.ends(partition)? else { return Ok(()) };
+    let stable_end = match replica.group().injected_bugs().unstable_compaction() {
+        false => replica.last_stable_offset(partition, high_watermark)?,
+        true => high_watermark,
+    };
+    let plan = disk_read::cold(|| Plan::of(&*replica.tables(), partition, stable_end, now())).await?;
+    let Some(plan) = plan.filter(|_| has_space()) else { return Ok(()) };
+    let mut compaction = Compaction::new(plan, term, KEY_MAP_BYTES, RandomState::new());
+    let read = |batch: &reader::Batch| -> Result<RecordBatch, Stopped> {
+        Ok(RecordBatch::parse(read::read(replica, of_queue(partition, batch))?).map_err(storage)?)
+    };
+    let counts = replica.compaction_counts();
+    while has_space() && replica.served_term(Instant::now()).await? == term {
+        let began = Instant::now();
+        let step = disk_read::cold(|| compaction.step(&*replica.tables(), now(), read)).await?;
+        counts.read_bytes.fetch_add(step.read_bytes, Ordering::Relaxed);
+        counts.skipped_batches.fetch_add(step.skipped_batches, Ordering::Relaxed);
+        if let Some(rewrite) = step.rewrite {
+            let completes_pass = rewrite.progress.is_some();
+            propose(replica, rewrite).await?;
+            counts.removed_bytes.fetch_add(step.removed_bytes, Ordering::Relaxed);
+            counts.passes.fetch_add(u64::from(completes_pass), Ordering::Relaxed);
+        }
+        tokio::time::sleep_until(began + Duration::from_secs_f64(step.read_bytes as f64 / bytes_per_second as f64))
+            .await;
+        if step.is_last {
+            break;
+        }
+    }
+    Ok(())
+}
+
+async fn propose(replica: &Replica, rewrite: Rewrite) -> Result<(), Stopped> {
+    let proposed = replica.group().propose_command(Command::Rewrite(rewrite).encode(), FlushPolicy::Now);
+    match tokio::time::timeout(PROPOSAL_TIMEOUT, proposed).await {
+        Ok(Ok((_, CommandResponse(Response::Ok)))) => Ok(()),
+        Ok(Ok((_, CommandResponse(response)))) => Err(Stopped::NotApplied(response)),
+        Ok(Err(_)) => Err(replica.not_leader().into()),
+        Err(_) => Err(BrokerError::RequestTimedOut("a rewrite was not committed".to_owned()).into()),
+    }
+}

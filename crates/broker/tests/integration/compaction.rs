@@ -1,0 +1,142 @@
+//! Compacted topics through the broker API.
+
+use bytes::Bytes;
+use duolog_broker::BrokerError;
+use duolog_broker::api::messages::{Delivery, Filter, MessageApi, Pull, SendMessage};
+use duolog_broker::api::{Acks, BrokerApi, ConfigChange, ConfigEdit, EpochCheck, OffsetQuery, ProducePartition};
+use duolog_record::{BatchBuilder, Compression, RecordBatch};
+use duolog_types::{Offset, ProducerEpoch, ProducerId, TimestampMs};
+
+use crate::common::{Node, batch_at, fetch_request, topic, until};
+use crate::pop::node::{HOUR_MS, values};
+
+/// Configs with which every record is due at once. Retention would delete the tests' records, whose timestamps are old.
+const EAGER: [(&str, &str); 3] =
+    [("cleanup.policy", "compact"), ("max.compaction.lag.ms", "1"), ("retention.ms", "-1")];
+
+fn node_with(configs: &[(&str, &str)]) -> Node {
+    let node = Node::start_with(|settings, _| settings.retention_check_interval_ms = 20);
+    node.create_topic_of("t", 1, configs);
+    node
+}
+
+fn set(node: &Node, key: &str, value: &str) {
+    let edit = ConfigEdit::Changes(vec![ConfigChange::Set(key.to_owned(), value.to_owned())]);
+    node.runtime.block_on(node.broker.alter_topic_config("t".to_owned(), edit, false)).unwrap();
+}
+
+/// A batch of keys and values. The records have the timestamps `first_time`, `first_time + 1` and so on.
+fn keyed(mut builder: BatchBuilder, first_time: i64, records: &[(&str, Option<&str>)]) -> Bytes {
+    for ((key, value), time) in records.iter().zip(first_time..) {
+        builder.push(TimestampMs(time), Some(key.as_bytes()), value.map(str::as_bytes)).unwrap();
+    }
+    builder.build().unwrap().into_bytes()
+}
+
+fn produce(node: &Node, records: Bytes) -> Result<i64, BrokerError> {
+    let wanted = ProducePartition { topic: topic(), partition: 0, records };
+    let produced = node.runtime.block_on(node.broker.produce(vec![wanted], Acks::All { timeout_ms: 30_000 })).remove(0);
+    produced.map(|produced| produced.base_offset.0)
+}
+
+fn batches(node: &Node, from: i64) -> Result<Vec<RecordBatch>, BrokerError> {
+    let fetched = node.runtime.block_on(node.broker.fetch(fetch_request(0, from, 1 << 20, 0))).remove(0)?;
+    Ok(fetched.records.into_iter().map(|bytes| RecordBatch::parse(bytes).unwrap()).collect())
+}
+
+/// Waits until a fetch from `from` returns the records at these offsets.
+fn until_offsets(node: &Node, from: i64, expected: &[i64]) {
+    let offsets = |batches: Vec<RecordBatch>| -> Vec<i64> {
+        batches
+            .iter()
+            .flat_map(|batch| batch.records(1 << 20).unwrap())
+            .map(|record| record.unwrap().offset.0)
+            .collect()
+    };
+    until(&format!("the offsets are {expected:?}"), || {
+        batches(node, from).is_ok_and(|found| offsets(found) == expected)
+    });
+}
+
+fn offset(node: &Node, query: OffsetQuery) -> i64 {
+    node.runtime.block_on(node.broker.list_offset(topic(), 0, query, EpochCheck::default())).unwrap().offset.0
+}
+
+#[test]
+fn readers_pass_over_gaps_in_every_codec() {
+    for codec in Compression::ALL {
+        let node = node_with(&EAGER);
+        let builder =
+            |sequence| BatchBuilder::new().compression(codec).producer(ProducerId(7), ProducerEpoch(0), sequence);
+        let first = keyed(builder(0), 900, &[("a", Some("a0"))]);
+        produce(&node, first.clone()).unwrap();
+        produce(&node, keyed(builder(1), 10, &[("b", Some("b1")), ("c", Some("c2")), ("b", Some("b3")), ("d", None)]))
+            .unwrap();
+        produce(&node, keyed(builder(5), 20, &[("a", Some("a5")), ("d", Some("d6"))])).unwrap();
+        until_offsets(&node, 0, &[2, 3, 5, 6]);
+        // The producer's state outlives its batches.
+        assert_eq!(produce(&node, first), Ok(0));
+        let node = node.restart();
+        until_offsets(&node, 0, &[2, 3, 5, 6]);
+        let kept = batches(&node, 0).unwrap();
+        assert_eq!((kept[0].view().compression(), kept[0].end_offset()), (Ok(codec), Offset(5)));
+        let size_bytes = kept.iter().map(|batch| batch.size_bytes() as u64).sum::<u64>();
+        assert_eq!(node.broker.log_dir().unwrap().partitions[0].size_bytes, size_bytes);
+        let at = |time| OffsetQuery::AtOrAfter(TimestampMs(time));
+        let queries = [OffsetQuery::Earliest, at(0), at(13), at(22), OffsetQuery::MaxTimestamp, OffsetQuery::Latest];
+        assert_eq!(queries.map(|query| offset(&node, query)), [0, 2, 5, -1, 6, 7]);
+        let pull =
+            Pull { topic: topic(), partition: 0, offset: Offset(4), count_max: 9, filter: Filter::All, wait_ms_max: 0 };
+        let pulled = node.runtime.block_on(node.broker.pull(pull)).unwrap();
+        assert_eq!((pulled.records.len(), pulled.next_offset), (2, Offset(7)));
+        assert_eq!(values(&node.receive(16, HOUR_MS)), ["c2", "b3", "a5", "d6"]);
+    }
+}
+
+#[test]
+fn a_live_change_compacts_an_idle_partition_until_its_tombstone_is_gone() {
+    let node = node_with(&[("retention.ms", "-1"), ("max.compaction.lag.ms", "1"), ("delete.retention.ms", "0")]);
+    produce(&node, batch_at(TimestampMs(1), b"no key")).unwrap();
+    produce(&node, keyed(BatchBuilder::new(), 1, &[("a", Some("a1")), ("b", Some("b2"))])).unwrap();
+    produce(&node, keyed(BatchBuilder::new(), 1, &[("a", None)])).unwrap();
+    set(&node, "cleanup.policy", "compact");
+    until_offsets(&node, 0, &[2]);
+    assert_eq!(batches(&node, 3).unwrap().last().map(RecordBatch::end_offset), Some(Offset(4)));
+    assert_eq!(produce(&node, keyed(BatchBuilder::new(), 1, &[("c", Some("c4"))])), Ok(4));
+}
+
+#[test]
+fn only_the_delete_policy_allows_retention_and_delete_records() {
+    let node = node_with(&[EAGER[0], EAGER[1], ("retention.ms", "1")]);
+    assert_eq!(produce(&node, batch_at(TimestampMs(1), b"no key")), Err(BrokerError::MissingKeys { records: vec![0] }));
+    for key in ["a", "b", "b", "c"] {
+        produce(&node, keyed(BatchBuilder::new(), 1, &[(key, Some("value"))])).unwrap();
+    }
+    until_offsets(&node, 0, &[0, 2, 3]);
+    let delete = || node.runtime.block_on(node.broker.delete_records(topic(), 0, Some(Offset(1)), 30_000));
+    assert!(matches!(delete(), Err(BrokerError::PolicyViolation(_))));
+    set(&node, "retention.ms", "-1");
+    set(&node, "cleanup.policy", "compact,delete");
+    assert_eq!(delete(), Ok(Offset(1)));
+    until_offsets(&node, 1, &[2, 3]);
+    set(&node, "retention.bytes", "1");
+    until("size retention keeps the last batch", || offset(&node, OffsetQuery::Earliest) == 3);
+}
+
+#[test]
+fn a_delayed_message_supersedes_and_is_superseded_at_its_offset() {
+    let node = node_with(&[EAGER[0], EAGER[1], EAGER[2], ("message.type", "MIXED")]);
+    let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
+    node.send("first", Some("a"), &[]);
+    let (batch, due) = (keyed(BatchBuilder::new(), 1, &[("a", Some("delayed"))]), now.as_millis() as i64 + 500);
+    let message = SendMessage { topic: topic(), partition: 0, batch, delivery: Delivery::At(TimestampMs(due)) };
+    node.runtime.block_on(node.broker.send_messages(vec![message], 30_000)).remove(0).unwrap();
+    until_offsets(&node, 0, &[1]);
+    let delivered = node.receive(1, HOUR_MS);
+    assert_eq!(values(&delivered), ["delayed"]);
+    node.send("last", Some("a"), &[]);
+    until_offsets(&node, 0, &[2]);
+    // A delivered message that compaction removed counts as consumed.
+    node.runtime.block_on(node.broker.change_invisible(crate::pop::node::consumer(), delivered[0].receipt, 0)).unwrap();
+    assert_eq!(values(&node.receive(16, HOUR_MS)), ["last"]);
+}

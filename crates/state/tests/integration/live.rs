@@ -1,0 +1,70 @@
+//! Goal: `live_batches` lists exactly the batches that rows point to, and apply reports every batch that dies.
+//! Method: seeded logs (`SampleLog`), compared with a scan of the consume queues and the deferred messages.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use duolog_state::conformance::SampleLog;
+use duolog_state::reader::{self, StoredBatch};
+use duolog_state::{Machine, MemoryTables, TableReader};
+use duolog_types::{BatchLocation, LogIndex, Offset};
+use proptest::prelude::*;
+
+/// The batches that a consumer or a deferred message needs.
+fn needed(tables: &dyn TableReader, sample: &SampleLog) -> BTreeMap<BatchLocation, StoredBatch> {
+    let queued = sample.model().keys().flat_map(|tp| {
+        let batches = reader::scan_batches(tables, *tp, Offset(0), usize::MAX).unwrap();
+        batches.into_iter().map(|batch| StoredBatch::of_row(*tp, &batch))
+    });
+    let deferred =
+        sample.deferred().iter().map(|((tp, address), row)| StoredBatch::of_deferred(*tp, address.index, row));
+    // A reference has both rows. The deferred one knows the leader epoch, so it comes last.
+    queued.chain(deferred).map(|batch| (batch.location, batch)).collect()
+}
+
+fn paged(tables: &dyn TableReader, range: &Range<LogIndex>, limit: usize) -> Vec<StoredBatch> {
+    let mut all: Vec<StoredBatch> = Vec::new();
+    loop {
+        let page = reader::live_batches(tables, range.clone(), all.last().map(|last| last.location), limit).unwrap();
+        assert!(page.len() <= limit);
+        all.extend(&page);
+        if page.len() < limit {
+            return all;
+        }
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
+    #[test]
+    fn live_batches_are_the_needed_ones_and_every_death_is_released(
+        seed in any::<u64>(), length in 1_usize..400,
+        queries in prop::collection::vec((0_u64..400, 0_u64..400, 1_usize..40), 1..8),
+    ) {
+        let (mut sample, mut machine) = (SampleLog::new(seed), Machine::open(MemoryTables::new()).unwrap());
+        let (mut log, mut live) = (Vec::new(), BTreeMap::new());
+        for _ in 0..length {
+            let entry = sample.next().unwrap();
+            let released = machine.apply(std::slice::from_ref(&entry)).unwrap().released;
+            let before = std::mem::replace(&mut live, needed(machine.tables(), &sample));
+            for dead in before.keys().filter(|location| !live.contains_key(location)) {
+                prop_assert!(released.iter().any(|range| range.contains(&dead.index)), "{dead:?} at {}", entry.index);
+            }
+            for new in live.keys().filter(|location| !before.contains_key(location)) {
+                prop_assert_eq!(new.index, entry.index, "a dead batch became live");
+            }
+            log.push(entry);
+        }
+        for (BatchLocation { index, start, size_bytes, .. }, batch) in &live {
+            let bytes = log[index.0 as usize].body.slice(*start as usize..(start + size_bytes) as usize);
+            prop_assert_eq!(batch.verify(bytes).err(), None);
+        }
+        for (start, count, limit) in queries.into_iter().chain([(0, 400, 1_000)]) {
+            let start = start % length as u64;
+            let range = LogIndex(start)..LogIndex(start + count);
+            let expected: Vec<_> = live.values().copied().filter(|batch| range.contains(&batch.location.index)).collect();
+            prop_assert_eq!(paged(machine.tables(), &range, limit), expected, "{:?} by {}", range, limit);
+        }
+    }
+}
