@@ -7,6 +7,7 @@
 //!                               nothing is outstanding
 //! ```
 
+mod compaction;
 mod configs;
 mod consumer_protocol;
 mod consumers;
@@ -76,6 +77,8 @@ pub struct Clients {
     producers: Rc<Cell<usize>>,
     /// Whether the clients of Kafka transactions are running.
     is_transacting: Rc<Cell<bool>>,
+    /// Whether the client of the compacted topic is running.
+    is_compacting: Rc<Cell<bool>>,
     next_number: Rc<Cell<u64>>,
     /// Violations that clients observed and that no history checker covers.
     broken: Rc<RefCell<Vec<String>>>,
@@ -104,6 +107,7 @@ impl Clients {
             ledger: Rc::new(Ledger::new()),
             producers: Rc::default(),
             is_transacting: Rc::default(),
+            is_compacting: Rc::default(),
             next_number: Rc::default(),
             broken: Rc::default(),
             skew,
@@ -158,6 +162,7 @@ pub async fn run(clients: Clients, mut random: Random) -> turmoil::Result {
     }
     tasks.extend(consumer_protocol::spawn(&clients, &mut random));
     tasks.push(spawn_local(transactions::run(clients.clone(), random.fork())));
+    tasks.push(spawn_local(compaction::run(clients.clone(), random.fork())));
     for task in tasks {
         task.await?;
     }

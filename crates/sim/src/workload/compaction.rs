@@ -1,0 +1,276 @@
+//! A compacted topic, whose one client alternates between writing and reading it from the start.
+//!
+//! Checks: every key has its last committed value, no deleted key returns, no aborted record appears, and no offset
+//! changes or goes back. At the end the idle partition must shrink to one record per key, so every seed compacts.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use duolog_broker::api::{
+    Acks, BrokerApi, Fetched, ItemResult, ProducePartition, TopicRef, TransactionApi, TransactionalProducer,
+};
+use duolog_broker::{Broker, BrokerError};
+use duolog_record::{BatchBuilder, Compression, RecordBatch};
+use duolog_types::{
+    IsolationLevel, TimestampMs, TransactionError, TransactionOutcome, TransactionVersion, TransactionalId,
+};
+use tokio::time::{Instant, sleep};
+
+use super::{Clients, Phase, RECOVERY};
+use crate::cluster::{Failure, PAUSE, new_topic};
+use crate::random::Random;
+
+const NAME: &str = "compacted";
+/// Keys in use at a time. The range advances, so that old keys stay as they are.
+const KEYS: u64 = 6;
+const WRITES_PER_KEY: u64 = 8;
+/// A request is not retried after this time.
+const GIVE_UP: Duration = Duration::from_secs(3);
+const ACKS: Acks = Acks::All { timeout_ms: 2_000 };
+
+/// A key, and a unique value or a tombstone.
+type Pair = (u64, Option<u64>);
+
+/// What the client knows of the partition.
+#[derive(Default)]
+struct Model {
+    /// The committed records that were acknowledged or read, by offset.
+    committed: BTreeMap<i64, Pair>,
+    /// Keys with a tombstone whose outcome is unknown. It may come and go between two reads.
+    maybe_deleted: BTreeSet<u64>,
+    /// Values of transactions that the client has not tried to commit.
+    uncommitted: BTreeSet<u64>,
+    high_watermark: i64,
+}
+
+impl Model {
+    fn learn(&mut self, offset: i64, pair: Pair) -> Result<(), String> {
+        match self.committed.insert(offset, pair) {
+            Some(known) if known != pair => Err(format!("offset {offset} held {known:?}, and now {pair:?}")),
+            _ if pair.1.is_some_and(|value| self.uncommitted.contains(&value)) => {
+                Err(format!("the uncommitted record {pair:?} is visible at offset {offset}"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Notes the outcome of a write: its base offset, or `None` if it is unknown.
+    fn written(&mut self, pairs: &[Pair], base_offset: Option<i64>) -> Result<(), String> {
+        let Some(base_offset) = base_offset else {
+            self.maybe_deleted.extend(pairs.iter().filter(|(_, value)| value.is_none()).map(|(key, _)| *key));
+            return Ok(());
+        };
+        (base_offset..).zip(pairs).try_for_each(|(offset, pair)| self.learn(offset, *pair))
+    }
+
+    /// Checks all committed records below the last stable offset.
+    fn check(&mut self, records: &[(i64, Pair)], fetched: &Fetched) -> Result<(), String> {
+        let (before, now) = (self.high_watermark, fetched.high_watermark.0);
+        self.high_watermark = now;
+        if now < before || fetched.log_start_offset.0 != 0 || !records.is_sorted_by(|a, b| a.0 < b.0) {
+            return Err(format!("offsets {}..{now} after 0..{before}: {records:?}", fetched.log_start_offset));
+        }
+        records.iter().try_for_each(|(offset, pair)| self.learn(*offset, *pair))?;
+        let found: BTreeMap<u64, i64> = records.iter().map(|(offset, (key, _))| (*key, *offset)).collect();
+        let stable = self.committed.range(..fetched.last_stable_offset.0);
+        let expected: BTreeMap<_, _> = stable.map(|(offset, (key, value))| (*key, (*offset, *value))).collect();
+        for (key, (offset, value)) in expected {
+            match found.get(&key) {
+                Some(last) if *last < offset => {
+                    return Err(format!(
+                        "key {key} is back at offset {last}, although offset {offset} set it to {value:?}"
+                    ));
+                }
+                None if value.is_some() && !self.maybe_deleted.contains(&key) => {
+                    return Err(format!("key {key} has lost its value at offset {offset}"));
+                }
+                Some(_) | None => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+struct Client {
+    clients: Clients,
+    random: Random,
+    /// The presumed leaders of the partition and of the transactional id.
+    leader: usize,
+    coordinator: usize,
+    writes: u64,
+    model: Model,
+}
+
+pub async fn run(clients: Clients, random: Random) {
+    clients.is_compacting.set(true);
+    let mut client =
+        Client { clients: clients.clone(), random, leader: 0, coordinator: 0, writes: 0, model: Model::default() };
+    if let Err(violation) = client.run().await {
+        clients.report(format!("{NAME}: {violation}"));
+    }
+    clients.is_compacting.set(false);
+}
+
+/// Waits for the end of [`run`], whose waits are all limited.
+pub async fn drain(clients: &Clients) {
+    while clients.is_compacting.get() {
+        sleep(PAUSE).await;
+    }
+}
+
+impl Client {
+    async fn run(&mut self) -> Result<(), String> {
+        while !self.create().await {
+            if self.clients.phase.get() != Phase::Load {
+                return Ok(());
+            }
+        }
+        while self.clients.phase.get() == Phase::Load {
+            match self.random.one_in(4) {
+                true => self.transact().await?,
+                false => self.write().await?,
+            }
+            self.clients.rest(self.random.ms(0..200)).await;
+            self.read().await?;
+        }
+        let (end, mut last) = (Instant::now() + RECOVERY, None);
+        while Instant::now() < end {
+            last = self.read().await?;
+            let values = last.iter().flatten().filter(|(_, (_, value))| value.is_some());
+            let keys: BTreeSet<_> = values.map(|(_, (key, _))| key).collect();
+            if last.as_ref().is_some_and(|records| records.len() == keys.len()) {
+                return Ok(());
+            }
+            sleep(10 * PAUSE).await;
+        }
+        Err(format!("the idle partition is not compacted after {RECOVERY:?}: {last:?}"))
+    }
+
+    /// Returns whether the topic exists.
+    async fn create(&mut self) -> bool {
+        let mut topic = new_topic(NAME, 1, "sync/sync".to_owned(), None);
+        let configs = [
+            ("cleanup.policy", "compact".to_owned()),
+            ("min.cleanable.dirty.ratio", "0".to_owned()),
+            ("segment.ms", self.random.within(1..1_000).to_string()),
+            ("delete.retention.ms", (self.random.below(3) * 1_000).to_string()),
+        ];
+        topic.configs.extend(configs.map(|(key, value)| (key.to_owned(), Some(value))));
+        let create = |broker: Broker| async move { broker.create_topics(vec![topic], 2_000, false).await.remove(0) };
+        let created = retry(&self.clients, &mut self.leader, create).await;
+        matches!(created, Ok(_) | Err(Failure::Final(BrokerError::TopicExists(_))))
+    }
+
+    /// A batch of one to four records in any codec.
+    fn batch(&mut self, builder: BatchBuilder) -> (Vec<Pair>, Bytes) {
+        self.writes += 1;
+        let mut builder = builder.compression(Compression::ALL[self.random.below(5) as usize]);
+        let mut pairs = Vec::new();
+        for _ in 0..self.random.within(1..5) {
+            let key = self.writes / WRITES_PER_KEY + self.random.below(KEYS);
+            let value = (!self.random.one_in(4)).then(|| self.clients.number());
+            let bytes = value.map(u64::to_be_bytes);
+            let pushed =
+                builder.push(TimestampMs(-1), Some(&key.to_be_bytes()), bytes.as_ref().map(|bytes| &bytes[..]));
+            pushed.expect("a small record");
+            pairs.push((key, value));
+        }
+        (pairs, builder.build().expect("a small batch").into_bytes())
+    }
+
+    /// Sends a batch once.
+    async fn write(&mut self) -> Result<(), String> {
+        let (pairs, records) = self.batch(BatchBuilder::new());
+        match self.clients.cluster.produce_to(self.leader, NAME, 0, records).await {
+            Ok(base_offset) => self.model.written(&pairs, Some(base_offset.0)),
+            Err(Failure::Rejected) => Ok(()),
+            Err(Failure::Unknown(_) | Failure::Final(_)) => self.model.written(&pairs, None),
+        }
+    }
+
+    /// Writes a batch in a transaction that stays open across checks for compaction. After a failure, the next
+    /// transaction or the timeout aborts it.
+    async fn transact(&mut self) -> Result<(), String> {
+        let (id, version) = (TransactionalId(NAME.to_owned()), TransactionVersion::V2);
+        let name = id.clone();
+        let init = |broker: Broker| async move { broker.init_txn_producer(name, 3_000, None).await };
+        let Ok(identity) = retry(&self.clients, &mut self.coordinator, init).await else { return Ok(()) };
+        let (pairs, records) = self.batch(BatchBuilder::new().producer(identity.id, identity.epoch, 0).transactional());
+        let values = || pairs.iter().filter_map(|(_, value)| *value);
+        self.model.uncommitted.extend(values());
+        let (name, partition) =
+            (id.clone(), ProducePartition { topic: TopicRef::Name(NAME.to_owned()), partition: 0, records });
+        let produce = move |broker: Broker| async move {
+            broker.confirm(broker.produce_in_txn(name, version, vec![partition], ACKS).await.remove(0)?)
+        };
+        let Ok(produced) = retry(&self.clients, &mut self.leader, produce).await else { return Ok(()) };
+        sleep(self.random.ms(0..700)).await;
+        self.read().await?;
+        let outcome = if self.random.one_in(2) { TransactionOutcome::Commit } else { TransactionOutcome::Abort };
+        let producer = TransactionalProducer { id, identity };
+        let end = move |broker: Broker| async move { broker.end_txn(producer, outcome, version).await };
+        let ended = retry(&self.clients, &mut self.coordinator, end).await;
+        if outcome == TransactionOutcome::Abort {
+            return Ok(());
+        }
+        for value in values() {
+            self.model.uncommitted.remove(&value);
+        }
+        self.model.written(&pairs, ended.ok().map(|_| produced.base_offset.0))
+    }
+
+    /// Reads and checks the partition, and returns its records if no transaction is open. Only a single fetch is
+    /// checked, because a slower reader may miss a tombstone.
+    async fn read(&mut self) -> Result<Option<Vec<(i64, Pair)>>, String> {
+        let cluster = &self.clients.cluster;
+        let Ok(fetched) = cluster.fetch_batches(self.leader, NAME, 0, (0, None), IsolationLevel::ReadCommitted).await
+        else {
+            self.leader = cluster.after(self.leader);
+            return Ok(None);
+        };
+        let number = |bytes: Bytes| u64::from_be_bytes(bytes[..].try_into().expect("eight bytes"));
+        let (mut records, mut end) = (Vec::new(), 0);
+        for bytes in &fetched.records {
+            let batch = RecordBatch::parse(bytes.clone()).expect("a batch that was stored");
+            let view = batch.view();
+            end = batch.end_offset().0;
+            let mut aborted = fetched.aborted.iter().filter(|aborted| aborted.producer_id == view.producer_id());
+            if view.is_control() || aborted.any(|of| (of.first_offset..of.marker_offset).contains(&view.base_offset()))
+            {
+                continue;
+            }
+            for record in batch.records(1 << 20).expect("a batch that was stored") {
+                let record = record.expect("a record that was stored");
+                records.push((record.offset.0, (number(record.key.expect("a key")), record.value.map(number))));
+            }
+        }
+        // A corrupt batch ends a fetch early.
+        if end < fetched.last_stable_offset.0 {
+            return Ok(None);
+        }
+        self.model.check(&records, &fetched)?;
+        Ok((end == fetched.high_watermark.0).then_some(records))
+    }
+}
+
+/// Makes attempts at one node after another, until one has a final result or the time is up.
+async fn retry<T, F>(clients: &Clients, node: &mut usize, call: impl FnOnce(Broker) -> F + Clone) -> Result<T, Failure>
+where
+    T: Send + 'static,
+    F: Future<Output = ItemResult<T>> + Send + 'static,
+{
+    let end = Instant::now() + GIVE_UP;
+    loop {
+        let result = clients.cluster.attempt(*node, call.clone()).await;
+        match &result {
+            Err(Failure::Final(BrokerError::Transaction(TransactionError::Concurrent))) => {}
+            Ok(_) | Err(Failure::Final(_)) => return result,
+            Err(Failure::Rejected | Failure::Unknown(_)) => *node = clients.cluster.after(*node),
+        }
+        if Instant::now() >= end {
+            return result;
+        }
+        sleep(PAUSE).await;
+    }
+}
