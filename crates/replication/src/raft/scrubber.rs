@@ -171,12 +171,6 @@ impl Scrubber {
 
     /// Describes what is corrupt or missing at `index`: the entry, one of its live batches, or the pack that holds them.
     async fn check(&self, index: LogIndex) -> Option<String> {
-        let log = self.log.clone();
-        match blocking(move || log.verify_stored(index).map_err(io::Error::other)).await {
-            Ok(Some(_)) => return None,
-            Ok(None) => {}
-            Err(error) => return Some(error.to_string()),
-        }
         let mut packs = self.log.segments();
         self.corrupt_packs.lock().retain(|path| packs.iter().any(|pack| pack.path == *path));
         packs.retain(|pack| pack.range.contains(&index) && self.corrupt_packs.lock().contains(&pack.path));
@@ -185,6 +179,12 @@ impl Scrubber {
                 return Some(error.to_string());
             }
             self.corrupt_packs.lock().retain(|path| *path != pack.path);
+        }
+        let log = self.log.clone();
+        match blocking(move || log.verify_stored(index).map_err(io::Error::other)).await {
+            Ok(Some(_)) => return None,
+            Ok(None) => {}
+            Err(error) => return Some(error.to_string()),
         }
         self.find_unreadable(index..LogIndex(index.0 + 1)).await.map(|(_, reason)| reason)
     }

@@ -153,10 +153,7 @@ fn a_corrupt_unapplied_entry_that_the_peers_have_cleaned_leads_to_a_state_copy()
     }
     nodes.kill(3);
     corrupt_entry(&nodes, 3, "kept first 20");
-    nodes.start_node(3);
-    let marker = nodes.data_dir(3).join("groups/0/state/db-1/COPY_REQUIRED");
-    nodes.until_true("the state is given up", || marker.exists());
-    nodes.kill(3);
+    assert!(nodes.try_start(3).is_err(), "it cannot apply its log");
     nodes.start_node(3);
     nodes.write_everywhere("after");
     assert_eq!(nodes.clean(3).problem, None);

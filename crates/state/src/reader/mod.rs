@@ -26,8 +26,8 @@ pub use epochs::{CurrentEpoch, EpochEnd, epoch_end_offset, epoch_of, leader_epoc
 pub use groups::{committed_offset, committed_offsets, group, groups, groups_with_offsets, has_offsets, stored_group};
 pub use live::{StoredBatch, live_batches};
 pub use partitions::{
-    Batch, PartitionState, compaction, find_batch, hosted_topic, hosted_topics, last_batch, log_end, log_start, oversize_end,
-    partition_row, partition_size_bytes, partition_state, scan_batches, tail,
+    Batch, PartitionState, compaction, find_batch, hosted_topic, hosted_topics, last_batch, log_end, log_start,
+    oversize_end, partition_row, partition_size_bytes, partition_state, scan_batches, tail,
 };
 pub use pop::{PopState, pop_cursor, pop_groups, pop_state};
 pub use producers::{producer, producers};

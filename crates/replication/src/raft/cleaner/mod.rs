@@ -31,7 +31,9 @@ use crate::util::disk_space::{DiskSpace, DiskState};
 
 /// A failed step is retried after this many intervals, because each attempt copies up to a segment.
 const RETRY_INTERVALS: u32 = 8;
-/// Longest wait until the entries of a sealed segment are applied, and until the other replicas have them.
+/// Longest wait until the entries of a sealed segment are applied.
+const APPLY_LIMIT: Duration = Duration::from_secs(5);
+/// Longest wait until the other replicas have them.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(1);
 
 /// Options of the log cleaner.
@@ -123,6 +125,8 @@ pub(crate) async fn run(group: Arc<RaftGroup>) {
     let cleaner = &group.cleaner;
     let interval = Duration::from_millis(cleaner.options.interval_ms);
     let mut task = Task { group: &group, survey: Survey::default(), failed: BTreeMap::new() };
+    // The sizes are known from the start. The first pass reports a failure.
+    let _ = task.measure(Effort::Normal).await;
     loop {
         tokio::select! {
             biased;
@@ -155,12 +159,15 @@ impl Task<'_> {
         self.failed.retain(|_, (retry_at, _)| effort != Effort::Full && *retry_at > Instant::now());
         let mut survey = self.measure(effort).await?;
         let is_active = |file: &MeasuredFile| file.info.role == SegmentRole::Active;
+        let mut unapplied = None;
         // A sealed segment cannot be cleaned while a lagging replica needs it, so sealing would only add small files.
         if let Some(active) = survey.0.iter().find(|file| is_active(file))
             && active.is_worth_sealing(effort, segment_size_bytes)
             && (effort == Effort::Full || purge_limit(group).await.is_ok_and(|limit| limit > active.info.range.start))
         {
-            seal(group).await?;
+            if !seal(group).await? {
+                unapplied = Some("the entries of the newest segment are not applied yet".to_owned());
+            }
             survey = self.measure(effort).await?;
         }
         loop {
@@ -169,7 +176,7 @@ impl Task<'_> {
             let problem = self.execute(plan::plan(&files, effort, segment_size_bytes)).await;
             survey = self.measure(effort).await?;
             if !has_unmeasured {
-                return Ok(problem);
+                return Ok(problem.or(unapplied));
             }
         }
     }
@@ -269,15 +276,14 @@ async fn write_pack(group: &RaftGroup, live: &LiveBatches, range: Range<LogIndex
     finish_pack(writer).await
 }
 
-/// Seals the active segment, and waits briefly until its entries are applied.
-async fn seal(group: &RaftGroup) -> io::Result<()> {
+/// Seals the active segment, and waits briefly until its entries are applied. Returns whether they are.
+async fn seal(group: &RaftGroup) -> io::Result<bool> {
     let log = group.log().clone();
     let last = blocking(move || log.seal().map(|()| log.last()).map_err(io::Error::other)).await?;
     let is_applied = |applied: u64| last.is_none_or(|(_, last)| applied >= last.0);
-    // Otherwise the next pass cleans it.
-    let _ =
-        timeout(CATCH_UP_LIMIT, group.applied().wait_for(|mark| mark.is_some_and(|mark| is_applied(mark.index)))).await;
-    Ok(())
+    let mut applied = group.applied();
+    let waited = timeout(APPLY_LIMIT, applied.wait_for(|mark| mark.is_some_and(|mark| is_applied(mark.index)))).await;
+    Ok(matches!(waited, Ok(Ok(_))))
 }
 
 /// The index below which entries may be purged. A replica that lacks a purged entry needs a snapshot, so the leader waits for the
