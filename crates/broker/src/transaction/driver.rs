@@ -28,7 +28,7 @@ const TICK_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum updates per log entry.
 const UPDATES_PER_ENTRY: usize = 64;
 /// Maximum entries in flight. Further updates wait in the queue and then share an entry.
-const ENTRIES_MAX: usize = 1;
+const ENTRIES_MAX: usize = 8;
 /// Maximum rows of each kind that one scan expires.
 const EXPIRED_MAX: usize = 10_000;
 
