@@ -25,8 +25,8 @@ use crate::replica::{PARK_MAX, Replica, disk_read, storage};
 
 /// Poll interval after a transient error. No event signals a regained quorum or a repaired batch.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Rows of the consume queue that are read at a time.
-const ROWS_MAX: usize = 64;
+/// Rows of the consume queue that are read before the size of the batches is known.
+const FIRST_ROWS: usize = 64;
 
 /// Maximum batches per partition in a response. Small batches are costly and delay other requests.
 const BATCHES_MAX: usize = 1_024;
@@ -125,7 +125,7 @@ async fn collect(
                 })
             }
         };
-        if response.as_ref().is_ok_and(|fetched| fetched.records.len() > ROWS_MAX) {
+        if response.as_ref().is_ok_and(|fetched| fetched.records.len() > FIRST_ROWS) {
             // Many small batches are slow to read: yield to other tasks.
             tokio::task::yield_now().await;
         }
@@ -289,7 +289,12 @@ pub(crate) fn read_batches(
     let (mut next, mut total) = (offset, 0_usize);
     while next < limit && read.records.len() < amount.batches_max {
         let batches_max = amount.batches_max - read.records.len();
-        let (batches, end) = match locate(replica, partition, (next, limit), batches_max) {
+        // The more rows a page has, the fewer seeks and reads it takes.
+        let rows = match total.checked_div(read.records.len()) {
+            Some(batch_bytes) => amount.bytes_max.saturating_sub(total) / batch_bytes.max(1) + 1,
+            None => FIRST_ROWS,
+        };
+        let (batches, end) = match locate(replica, partition, (next, limit), batches_max, rows) {
             Ok(located) => located,
             Err(_) if !read.records.is_empty() => return Ok(read),
             Err(error) => return Err(error),
@@ -327,6 +332,7 @@ fn locate(
     partition: TopicPartition,
     (offset, limit): (Offset, Offset),
     batches_max: usize,
+    rows_max: usize,
 ) -> ItemResult<(Vec<WantedBatch>, Offset)> {
     let (term, mut tail) = visible_tail(replica, partition, offset, batches_max)?;
     tail.retain(|batch| batch.end_offset <= limit);
@@ -335,7 +341,7 @@ fn locate(
         return Ok((tail.iter().map(|batch| of_tail(partition, term, batch)).collect(), end));
     }
     let mut rows =
-        reader::scan_batches(&*replica.tables(), partition, offset, batches_max.min(ROWS_MAX)).map_err(storage)?;
+        reader::scan_batches(&*replica.tables(), partition, offset, batches_max.min(rows_max)).map_err(storage)?;
     rows.retain(|batch| batch.end_offset() <= limit);
     let end = rows.last().map_or(offset, reader::Batch::end_offset);
     Ok((rows.iter().map(|batch| of_queue(partition, batch)).collect(), end))
