@@ -98,11 +98,11 @@ fn a_live_change_compacts_an_idle_partition_until_its_tombstone_is_gone() {
     let node = node_with(&[("retention.ms", "-1"), ("max.compaction.lag.ms", "1"), ("delete.retention.ms", "0")]);
     produce(&node, batch_at(TimestampMs(1), b"no key")).unwrap();
     produce(&node, keyed(BatchBuilder::new(), 1, &[("a", Some("a1")), ("b", Some("b2"))])).unwrap();
-    produce(&node, keyed(BatchBuilder::new(), 1, &[("a", None)])).unwrap();
+    produce(&node, keyed(BatchBuilder::new(), 1, &[("a", None), ("d", None)])).unwrap();
     set(&node, "cleanup.policy", "compact");
-    until_offsets(&node, 0, &[2]);
-    assert_eq!(batches(&node, 3).unwrap().last().map(RecordBatch::end_offset), Some(Offset(4)));
-    assert_eq!(produce(&node, keyed(BatchBuilder::new(), 1, &[("c", Some("c4"))])), Ok(4));
+    // The last record stays, so that consumers reach the log end.
+    until_offsets(&node, 0, &[2, 4]);
+    assert_eq!(produce(&node, keyed(BatchBuilder::new(), 1, &[("c", Some("c5"))])), Ok(5));
 }
 
 #[test]

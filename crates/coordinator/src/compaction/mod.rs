@@ -6,7 +6,8 @@
 //! Invariants:
 //! - A tombstone is removed only after an earlier, completed pass has removed the older records of its key.
 //! - A marker is removed only after all batches of its transaction.
-//! - The last batch of a pass is emptied instead of deleted, so consumers reach the last stable offset and the log end.
+//! - The last batch of a pass stays, so consumers reach the last stable offset and the log end. It keeps its last record unless it is
+//!   aborted, because a consumer commits the offset after its last record.
 
 mod key_map;
 mod plan;
@@ -179,11 +180,14 @@ impl<S: BuildHasher> Compaction<S> {
 
     /// The records that stay; `None` if the batch is too large when decompressed.
     fn retain(&mut self, batch: &RecordBatch) -> Option<Retained> {
-        let keep = |KeyedRecord { offset, key, is_tombstone }: KeyedRecord<'_>| match key {
-            _ if offset >= self.pass.end => true,
-            Some(key) if self.keys.supersedes(key, offset) => false,
-            Some(_) => !is_tombstone || self.keeps_deletion(offset) || self.pass.keeps_tombstones,
-            None => false,
+        let keep = |KeyedRecord { offset, key, is_tombstone }: KeyedRecord<'_>| {
+            let is_needed = match key {
+                _ if offset >= self.pass.end => true,
+                Some(key) if self.keys.supersedes(key, offset) => false,
+                Some(_) => !is_tombstone || self.keeps_deletion(offset) || self.pass.keeps_tombstones,
+                None => false,
+            };
+            is_needed || offset.plus(1) == self.pass.end
         };
         batch.retain(DECOMPRESSED_BYTES_MAX, keep).ok()
     }

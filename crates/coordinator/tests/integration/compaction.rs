@@ -155,16 +155,14 @@ impl Log {
 fn an_idle_partition_loses_its_tombstones_after_their_retention() {
     let mut log = Log::new(EAGER);
     log.write(None, &[(1, Some(1)), (2, Some(2))]);
-    log.write(None, &[(1, None)]);
-    assert_eq!((log.compact_after(500), log.offsets()), (1, vec![1, 2]));
-    assert_eq!((log.compact_after(99), log.offsets()), (0, vec![1, 2]));
-    assert_eq!((log.compact_after(1), log.offsets()), (1, vec![1]));
-    // The empty last batch leads consumers to the log end.
-    let last = log.batches().pop().unwrap();
-    assert_eq!((last.view().record_count(), last.end_offset(), log.end()), (0, Offset(3), Offset(3)));
+    log.write(None, &[(1, None), (4, None)]);
+    assert_eq!((log.compact_after(500), log.offsets()), (1, vec![1, 2, 3]));
+    assert_eq!((log.compact_after(99), log.offsets()), (0, vec![1, 2, 3]));
+    // The last record stays, so that a group can commit the log end.
+    assert_eq!((log.compact_after(1), log.offsets()), (1, vec![1, 3]));
     assert_eq!(log.compact_after(1_000), 0);
     log.write(None, &[(3, Some(3))]);
-    assert_eq!((log.compact_after(1), log.batches().len()), (1, 2));
+    assert_eq!((log.compact_after(1), log.offsets()), (1, vec![1, 4]));
 }
 
 #[test]
@@ -311,6 +309,8 @@ proptest! {
         }
         log.compact_after(100);
         log.compact_after(100);
-        prop_assert_eq!(log.committed().len(), table(&whole.committed()).len());
+        let mut kept = log.committed();
+        kept.retain(|(offset, (_, value))| value.is_some() || offset + 1 < log.end().0);
+        prop_assert_eq!(kept.len(), table(&whole.committed()).len());
     }
 }
