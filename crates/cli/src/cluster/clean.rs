@@ -100,10 +100,11 @@ pub async fn run(command: CleanCommand) -> anyhow::Result<()> {
         true => out.json(&rows)?,
         false => out.table(&table(&rows))?,
     }
-    let of_row = |row: &Row| format!("node {}: {}", row.node_id, row.problems.join("; "));
-    let problems: Vec<String> = rows.iter().filter(|row| !row.problems.is_empty()).map(of_row).collect();
+    let of_row =
+        |row: &Row| row.problems.iter().map(|problem| format!("\n  node {}: {problem}", row.node_id)).collect();
+    let problems: String = rows.iter().map::<String, _>(of_row).collect();
     if !problems.is_empty() {
-        bail!("the cleaning is incomplete: {}. Remove the cause and run the command again", problems.join("; "));
+        bail!("the cleaning is incomplete; remove the cause and run the command again{problems}");
     }
     Ok(())
 }

@@ -120,6 +120,7 @@ pub(crate) async fn fill_holes(group: Arc<RaftGroup>) {
             }
         }
         is_first_attempt = false;
+        *group.cleaner.missing.lock() = failures.first().map(|(hole, reason)| format!("{hole}: {reason}"));
         if failures.is_empty() {
             continue;
         }
@@ -135,6 +136,7 @@ pub(crate) async fn fill_holes(group: Arc<RaftGroup>) {
         }
         sleep(RETRY_INTERVAL).await;
     }
+    *group.cleaner.missing.lock() = None;
     let log = group.log().clone();
     if let Err(error) = blocking(move || log.remove_leftovers().map_err(io::Error::other)).await {
         tracing::warn!(%broker_group, %error, "failed to delete unused log files");

@@ -159,3 +159,16 @@ fn a_corrupt_unapplied_entry_that_the_peers_have_cleaned_leads_to_a_state_copy()
     assert_eq!(nodes.clean(3).problem, None);
     assert_no_holes(&nodes, 3);
 }
+
+#[test]
+fn a_missing_pack_that_no_replica_can_replace_is_reported() {
+    let mut nodes = Nodes::led_by(1, Settings::small_segments());
+    mixed_load(&nodes);
+    assert_eq!(nodes.clean(1).problem, None);
+    [2, 3].into_iter().for_each(|id| corrupt_entry(&nodes, id, "kept first 5"));
+    let pack = packs(&nodes, 1).remove(0);
+    nodes.stop(1);
+    nodes.disk(1).process().remove(&pack.path).unwrap();
+    nodes.start_node(1);
+    nodes.until_true("reported", || nodes.clean(1).problem.is_some_and(|problem| problem.contains("are missing")));
+}

@@ -74,7 +74,7 @@ pub struct CleanerStatus {
     pub requested: u64,
     /// The number of the last request that has ended.
     pub completed: u64,
-    /// Why the last pass left a file that it should have replaced.
+    /// Why the last pass left a file that it should have replaced, or which file is missing.
     pub problem: Option<String>,
 }
 
@@ -88,12 +88,14 @@ pub(crate) struct Cleaner {
     pub(crate) files: Mutex<()>,
     pub(crate) status: watch::Sender<CleanerStatus>,
     request: Notify,
+    /// Why live batches that were missing at startup are not restored yet.
+    pub(crate) missing: parking_lot::Mutex<Option<String>>,
 }
 
 impl Cleaner {
     pub(crate) fn new(options: CleanerOptions, disk_space: watch::Receiver<DiskSpace>, turn: Arc<Mutex<()>>) -> Self {
-        let (files, status, request) = Default::default();
-        Self { options, disk_space, turn, files, status, request }
+        let (files, status, request, missing) = Default::default();
+        Self { options, disk_space, turn, files, status, request, missing }
     }
 
     /// Requests a full cleaning, and returns the number of the request.
@@ -136,6 +138,7 @@ pub(crate) async fn run(group: Arc<RaftGroup>) {
         let CleanerStatus { requested, completed, problem: known, .. } = cleaner.status.borrow().clone();
         let effort = if requested > completed { Effort::Full } else { cleaner.effort() };
         let problem = task.pass(effort).await.unwrap_or_else(|error| Some(error.to_string()));
+        let problem = cleaner.missing.lock().clone().or(problem);
         if let Some(problem) = problem.as_ref().filter(|problem| known.as_ref() != Some(problem)) {
             tracing::warn!(broker_group = %group.id(), problem, "failed to clean a log file");
         }
