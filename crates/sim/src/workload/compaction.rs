@@ -137,9 +137,12 @@ impl Client {
         let (end, mut last) = (Instant::now() + RECOVERY, None);
         while Instant::now() < end {
             last = self.read().await?;
-            let values = last.iter().flatten().filter(|(_, (_, value))| value.is_some());
-            let keys: BTreeSet<_> = values.map(|(_, (key, _))| key).collect();
-            if last.as_ref().is_some_and(|records| records.len() == keys.len()) {
+            // One record per key, and no tombstone except in the last record, which always stays.
+            let is_compacted = last.as_ref().is_some_and(|records| {
+                let keys: BTreeSet<_> = records.iter().map(|(_, (key, _))| key).collect();
+                keys.len() == records.len() && records.iter().rev().skip(1).all(|(_, (_, value))| value.is_some())
+            });
+            if is_compacted {
                 return Ok(());
             }
             sleep(10 * PAUSE).await;
