@@ -219,12 +219,14 @@ impl RaftGroup {
         let scrubber = Scrubber::new(options.id, cell.clone(), peers.clone(), scrub.clone());
         options.tasks.spawn("log-scrubber", Some(options.id), scrubber.run());
         let config = raft_config(&options.cluster_name, options.times, &options.hooks).map_err(io::Error::other)?;
+        let state_machine = StateMachine::new(cell.clone(), progress.clone(), options.hooks.injected_bugs);
+        options.tasks.spawn("state-flusher", Some(options.id), state_machine.flusher());
         let raft = Raft::build(
             options.node_id.0,
             Arc::new(config),
             PeerFactory(network),
             LogStore::new(log.clone(), options.tap, options.guard.clone(), scrub.clone()),
-            StateMachine::new(cell.clone(), progress.clone(), options.hooks.injected_bugs),
+            state_machine,
         )
         .await
         .map_err(io::Error::other)?;

@@ -1,6 +1,9 @@
 //! openraft's state machine on a replica's state.
 //!
 //! Invariant: an entry is applied only when it is committed *and* flushed here, so the state is never ahead of the log.
+//!
+//! The state has no write-ahead log, so a restart after a crash applies every entry since the state's last flush. A flush
+//! after each segment's worth of entries limits that work.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -13,6 +16,7 @@ use duolog_types::{LogIndex, Term};
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, Snapshot, SnapshotMeta};
+use tokio::sync::Notify;
 
 use crate::model::injected_bugs::InjectedBugs;
 use crate::model::type_config::{CommittedLeaderId, Member, RaftLogId, StoredMembership, TypeConfig, term_of};
@@ -33,11 +37,28 @@ pub(crate) struct StateMachine {
     log: CommitLog,
     progress: LogProgress,
     injected_bugs: InjectedBugs,
+    /// Bytes of the entries applied since the last flush request.
+    unflushed_bytes: u64,
+    flush_request: Arc<Notify>,
 }
 
 impl StateMachine {
     pub(crate) fn new(cell: Arc<StateDir>, progress: LogProgress, injected_bugs: InjectedBugs) -> Self {
-        Self { log: cell.log(), cell, progress, injected_bugs }
+        Self { log: cell.log(), cell, progress, injected_bugs, unflushed_bytes: 0, flush_request: Arc::default() }
+    }
+
+    /// Returns the task that flushes the state on request. Apply never waits for it.
+    pub(crate) fn flusher(&self) -> impl Future<Output = ()> + use<> {
+        let (cell, request) = (self.cell.clone(), self.flush_request.clone());
+        async move {
+            loop {
+                request.notified().await;
+                let cell = cell.clone();
+                if let Err(error) = blocking(move || cell.make_durable()).await {
+                    tracing::warn!(%error, "failed to flush the state");
+                }
+            }
+        }
     }
 
     /// Rechecks the log after every flush, because the last reported mark may refer to entries that were truncated
@@ -64,6 +85,11 @@ impl StateMachine {
         // Otherwise openraft would notice the dead worker only at the next apply.
         let panicked = |_| io::Error::other(format!("applying the entries up to log index {} panicked", last.index));
         let responses = applied.map_err(panicked)??;
+        self.unflushed_bytes += entries.iter().map(|entry| entry.body.len() as u64).sum::<u64>();
+        if self.unflushed_bytes >= self.log.segment_size_bytes() {
+            self.unflushed_bytes = 0;
+            self.flush_request.notify_one();
+        }
         for ((_, responder), response) in run.drain(..).zip(responses) {
             if let Some(responder) = responder {
                 responder.send(response);

@@ -110,3 +110,14 @@ fn entries_are_applied_during_state_flush() {
     gate.release(Door::Flush);
     nodes.runtime.block_on(releasing).unwrap().unwrap();
 }
+
+#[test]
+fn a_restart_after_a_crash_does_not_apply_the_whole_log() {
+    let mut nodes = Nodes::led_by(1, Settings::small_segments());
+    crate::snapshot::load(&nodes, 1, "record", 100);
+    nodes.until_everywhere("record 99");
+    nodes.until_true("the state is flushed", || nodes.recorder(2).durable_entries(GROUP) > 50);
+    nodes.kill(2);
+    nodes.start_node(2);
+    assert!(nodes.recorder(2).opened_with(GROUP) > 50);
+}

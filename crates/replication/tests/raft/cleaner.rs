@@ -152,6 +152,7 @@ fn a_corrupt_unapplied_entry_that_the_peers_have_cleaned_leads_to_a_state_copy()
         assert_eq!(nodes.clean(id).problem, None);
     }
     nodes.kill(3);
+    nodes.recorder(3).undo_flushes(GROUP);
     corrupt_entry(&nodes, 3, "kept first 20");
     assert!(nodes.try_start(3).is_err(), "it cannot apply its log");
     nodes.start_node(3);

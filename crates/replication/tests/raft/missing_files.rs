@@ -129,6 +129,7 @@ fn hole_does_not_spread_through_snapshot_or_backup() {
     nodes.stop(1);
     delete(&nodes, 1, &oldest);
     // Node 3 has applied nothing after its kill. It cannot flush a vote, so nothing is committed and the hole stays.
+    nodes.recorder(3).undo_flushes(GROUP);
     nodes.start_node(3);
     nodes.gate(3).hold(Door::Flush);
     nodes.start_node(1);

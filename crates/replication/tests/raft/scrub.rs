@@ -53,6 +53,7 @@ fn two_down_and_one_damaged() -> (Nodes, PathBuf, Vec<u8>) {
     nodes.write_everywhere("flushed");
     let path = sealed_segment(&nodes, 1);
     nodes.kill(1);
+    nodes.recorder(1).undo_flushes(GROUP);
     let whole = damage(&nodes, 1, &path);
     (nodes, path, whole)
 }

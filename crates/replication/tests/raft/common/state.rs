@@ -62,6 +62,9 @@ struct Recorded {
     file: File,
     /// How many entries the state held when it was opened last.
     opened_with: usize,
+    durable_entries: usize,
+    /// Where it is flushed to; `None` after [`Recorder::undo_flushes`].
+    path: Option<PathBuf>,
     /// Number of checkpoints since then.
     checkpoints: u64,
 }
@@ -93,6 +96,18 @@ impl Recorder {
         &self.1
     }
 
+    /// Empties the state of a killed node, as if the kill had come before its first flush.
+    pub fn undo_flushes(&self, group: BrokerGroupId) {
+        let path = self.0.lock().get_mut(&group).expect("inserted by open").path.take();
+        // The file is absent if there was no flush.
+        let _ = std::fs::remove_file(path.expect("undone once"));
+    }
+
+    /// The number of entries in the last flush of the state.
+    pub fn durable_entries(&self, group: BrokerGroupId) -> usize {
+        self.0.lock()[&group].durable_entries
+    }
+
     /// Everything that was applied, in order.
     pub fn seen(&self, group: BrokerGroupId) -> Vec<Seen> {
         self.0.lock().get(&group).map(|recorded| recorded.file.seen.clone()).unwrap_or_default()
@@ -119,8 +134,11 @@ impl StateFactory for Recorder {
         let path = dir.join("state.json");
         let file: File = duolog_replication::files::read_json(&path)?.unwrap_or_default();
         let opened_with = file.seen.len();
-        self.0.lock().insert(group, Recorded { file, opened_with, checkpoints: 0 });
-        Ok(Box::new(State { group, path, recorder: self.clone() }))
+        self.0.lock().insert(
+            group,
+            Recorded { file, opened_with, durable_entries: opened_with, path: Some(path), checkpoints: 0 },
+        );
+        Ok(Box::new(State { group, recorder: self.clone() }))
     }
 
     /// Use a separate recorder, because the cluster's keeps recording.
@@ -132,7 +150,6 @@ impl StateFactory for Recorder {
 #[derive(Clone)]
 struct State {
     group: BrokerGroupId,
-    path: PathBuf,
     recorder: Recorder,
 }
 
@@ -192,9 +209,12 @@ impl ReplicatedState for State {
 impl StateFiles for State {
     fn make_durable(&self) -> io::Result<Option<Mark>> {
         self.recorder.1.pass(Door::Flush);
-        let file = self.with(|file| file.clone());
-        duolog_replication::files::write_json(&self.path, &file)?;
-        Ok(file.applied())
+        let mut all = self.recorder.0.lock();
+        let recorded = all.get_mut(&self.group).expect("inserted by open");
+        let path = recorded.path.as_ref().ok_or_else(|| io::Error::other("the node was killed"))?;
+        duolog_replication::files::write_json(path, &recorded.file)?;
+        recorded.durable_entries = recorded.file.seen.len();
+        Ok(recorded.file.applied())
     }
 
     fn checkpoint(&self, dir: &Path) -> io::Result<Option<Mark>> {
