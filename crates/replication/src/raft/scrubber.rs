@@ -1,7 +1,7 @@
 //! The scrubber: verifies sealed and cold log files at a limited rate, and repairs corruption from another replica.
 //!
 //! ```text
-//!  periodic passes over the files ────────────┐                    ┌─▶ a peer has the entry: CommitLog::repair, in place
+//!  periodic scans of the files ───────────────┐                    ┌─▶ a peer has the entry: CommitLog::repair, in place
 //!  a reader finds a corrupt or missing batch ─┴─▶ suspect ─▶ check ┴─▶ otherwise the cleaner rewrites the file by batch
 //! ```
 //!

@@ -54,7 +54,8 @@ impl LiveBatches {
     pub(crate) async fn measure(&self, range: Range<LogIndex>, bytes_max: u64) -> io::Result<PackSize> {
         let (mut size, mut after) = (PackSize::default(), None);
         loop {
-            let rows = self.rows(range.clone(), after, MEASURED_ROWS).await?;
+            let (state, range) = (self.state.clone(), range.clone());
+            let rows = blocking(move || state.live_batches(range, after, MEASURED_ROWS)).await?;
             for row in &rows {
                 size.add(&row.location);
             }
@@ -103,16 +104,6 @@ impl LiveBatches {
             }
         }
         Ok(None)
-    }
-
-    pub(crate) async fn rows(
-        &self,
-        range: Range<LogIndex>,
-        after: Option<BatchLocation>,
-        limit: usize,
-    ) -> io::Result<Vec<StoredBatch>> {
-        let state = self.state.clone();
-        blocking(move || state.live_batches(range, after, limit)).await
     }
 }
 

@@ -176,7 +176,11 @@ impl Task<'_> {
         loop {
             let (mut files, has_unmeasured) = survey;
             files.retain(|file| !is_active(file));
-            let problem = self.execute(plan::plan(&files, effort, segment_size_bytes)).await;
+            let steps = plan::plan(&files, effort, segment_size_bytes);
+            if steps.is_empty() && !has_unmeasured {
+                return Ok(unapplied);
+            }
+            let problem = self.execute(steps).await;
             survey = self.measure(effort).await?;
             if !has_unmeasured {
                 return Ok(problem.or(unapplied));
