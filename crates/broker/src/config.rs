@@ -41,6 +41,8 @@ pub struct Settings {
     pub group_initial_rebalance_delay_ms: u32,
     /// The node's configs by Kafka's names.
     pub broker_configs: Vec<BrokerConfigValue>,
+    /// Whether ACLs are enforced.
+    pub authorization_enabled: bool,
     /// The super user that is created when there are no users.
     pub bootstrap_user: Option<BootstrapUser>,
 }

@@ -1,5 +1,7 @@
 //! What the Kafka, RocketMQ and HTTP listeners share. Framing and error codes stay with each protocol.
 #![warn(missing_docs)]
 
+pub mod config;
+pub mod handshake;
 pub mod listener;
-pub mod tls;
+pub mod proxy_protocol;

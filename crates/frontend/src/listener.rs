@@ -1,15 +1,17 @@
 //! The accept loop, with its connection limit and graceful shutdown.
 
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::select_all;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
+
+use crate::config::ListenerConfig;
 
 /// Backoff after a failed accept, so that running out of file descriptors does not cause a busy loop.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
@@ -24,10 +26,24 @@ pub trait ConnectionObserver: Send + Sync {
     fn rejected(&self, peer: SocketAddr, limit: usize);
 }
 
-/// A TCP listener that closes connections above a limit.
+/// A listening socket with its settings.
+pub struct Port {
+    /// The socket.
+    pub socket: TcpListener,
+    /// The settings.
+    pub config: Arc<ListenerConfig>,
+}
+
+impl From<TcpListener> for Port {
+    fn from(socket: TcpListener) -> Self {
+        Self { socket, config: Arc::default() }
+    }
+}
+
+/// Accepts the connections of a protocol's ports, and closes those above a shared limit.
 pub struct Listener {
     protocol: &'static str,
-    socket: TcpListener,
+    ports: Vec<Port>,
     connections_max: usize,
     observer: Arc<dyn ConnectionObserver>,
     /// Has one token per open connection.
@@ -41,6 +57,8 @@ pub struct Accepted {
     pub stream: TcpStream,
     /// The remote address.
     pub peer: SocketAddr,
+    /// The settings of the port.
+    pub config: Arc<ListenerConfig>,
     /// Must live as long as the socket.
     pub permit: ConnectionPermit,
 }
@@ -66,28 +84,23 @@ impl Drop for ConnectionPermit {
 }
 
 impl Listener {
-    /// Wraps a bound socket. `protocol` names the listener in the log.
+    /// Wraps at least one port. `protocol` names the listener in the log.
     pub fn new(
         protocol: &'static str,
-        socket: TcpListener,
+        ports: Vec<Port>,
         connections_max: usize,
         observer: Arc<dyn ConnectionObserver>,
     ) -> Self {
-        Self { protocol, socket, connections_max, observer, open: TaskTracker::new(), abort: CancellationToken::new() }
-    }
-
-    /// Returns the bound address.
-    ///
-    /// # Errors
-    /// Socket errors.
-    pub fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.socket.local_addr()
+        Self { protocol, ports, connections_max, observer, open: TaskTracker::new(), abort: CancellationToken::new() }
     }
 
     /// Waits for the next connection within the limit. Cancelling the future loses no connection.
     pub async fn accept(&mut self) -> Accepted {
         loop {
-            match self.socket.accept().await {
+            // The first port has priority, so the order rotates.
+            self.ports.rotate_left(1);
+            let (accepted, index, _) = select_all(self.ports.iter().map(|port| Box::pin(port.socket.accept()))).await;
+            match accepted {
                 Ok((_stream, peer)) if self.open.len() >= self.connections_max => {
                     self.observer.rejected(peer, self.connections_max);
                 }
@@ -95,7 +108,7 @@ impl Listener {
                     self.observer.opened();
                     let (observer, abort) = (self.observer.clone(), self.abort.clone());
                     let permit = ConnectionPermit { observer, abort, _token: self.open.token() };
-                    return Accepted { stream, peer, permit };
+                    return Accepted { stream, peer, config: self.ports[index].config.clone(), permit };
                 }
                 Err(error) => {
                     tracing::warn!(protocol = self.protocol, %error, "failed to accept a connection");
@@ -105,7 +118,7 @@ impl Listener {
         }
     }
 
-    /// Runs `serve_connection` in one task per connection until `shutdown` resolves. It then closes the port, cancels
+    /// Runs `serve_connection` in one task per connection until `shutdown` resolves. It then closes the ports, cancels
     /// `stop` and waits up to `grace` for the connections to close. It aborts the remaining ones, and returns when every
     /// permit is dropped.
     pub async fn serve<F: Future<Output = ()> + Send + 'static>(
@@ -123,8 +136,8 @@ impl Listener {
             };
             tokio::spawn(self.abort.clone().run_until_cancelled_owned(serve_connection(accepted)));
         }
-        let Self { protocol, socket, open, abort, .. } = self;
-        drop(socket);
+        let Self { protocol, ports, open, abort, .. } = self;
+        drop(ports);
         stop.cancel();
         open.close();
         if timeout(grace, open.wait()).await.is_err() {

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use duolog_frontend::tls::{self, CertificateFiles, TlsError};
 use duolog_types::NodeId;
 
 /// A node with a RocketMQ front end.
@@ -78,8 +77,6 @@ pub struct RocketmqConfig {
     pub shutdown_grace_ms: u64,
     /// Access control.
     pub access: AccessConfig,
-    /// The TLS certificate. Without one, a self-signed certificate is generated at startup.
-    pub certificate: Option<CertificateFiles>,
     /// Bytes of in-flight requests across all connections. Forwarded requests have a second budget of this size.
     /// Default 64 MiB.
     pub request_budget_bytes: usize,
@@ -101,19 +98,8 @@ impl Default for RocketmqConfig {
             clients_max: 100_000,
             shutdown_grace_ms: 5_000,
             access: AccessConfig::default(),
-            certificate: None,
             request_budget_bytes: 64 << 20,
             request_stall_ms_max: 5_000,
         }
-    }
-}
-
-impl RocketmqConfig {
-    /// Validates the certificate files, so that a node can fail early at startup.
-    ///
-    /// # Errors
-    /// The error names the file and the cause.
-    pub fn check_certificate(&self) -> Result<(), TlsError> {
-        self.certificate.as_ref().map_or(Ok(()), |files| tls::acceptor([], Some(files)).map(drop))
     }
 }

@@ -42,14 +42,14 @@ enum Command {
     /// Runs a node until SIGTERM or Ctrl-C.
     #[command(after_help = "Examples:
   duolog start --config node.toml
-  DUOLOG_NODE_ID=2 DUOLOG_LISTEN_KAFKA=0.0.0.0:9092 duolog start --config node.toml
+  DUOLOG_NODE_ID=2 DUOLOG_LISTEN_KAFKA=127.0.0.1:9292 duolog start --config node.toml
   RUST_LOG=debug duolog start --config node.toml
 
 Environment variables override the keys in the file: see docs/reference/config.md.")]
     Start {
-        /// Path of the node's config file; see docs/reference/config.md.
+        /// Path of the node's config file; see docs/reference/config.md. Without it, the environment sets every key.
         #[arg(long)]
-        config: PathBuf,
+        config: Option<PathBuf>,
     },
     /// Topics: create, list, describe, alter, delete.
     #[command(subcommand)]
@@ -120,7 +120,7 @@ fn run(command: Command) -> anyhow::Result<Exit> {
     }
     match command {
         Command::Start { config } => {
-            let loaded = config::Loaded::read(&config).map_err(config::Invalid)?;
+            let loaded = config::Loaded::read(config.as_deref()).map_err(config::Invalid)?;
             node::run(loaded).map(|()| Exit::Success)
         }
         Command::Topic(command) => command.run(),

@@ -551,6 +551,7 @@ fn settings(profile: LoadProfile) -> Settings {
         block_cache_bytes: 1 << 20,
         group_initial_rebalance_delay_ms: 0,
         broker_configs: Vec::new(),
+        authorization_enabled: false,
         bootstrap_user: None,
     }
 }

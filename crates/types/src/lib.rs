@@ -6,6 +6,7 @@ mod access;
 pub mod allocation;
 mod config;
 mod durability;
+mod endpoint;
 mod group_config;
 mod hash;
 mod ids;
@@ -17,11 +18,12 @@ mod topic_config;
 mod transaction;
 
 pub use access::{
-    Access, AccessError, Acl, AclFilter, AclOperation, AclPatternFilter, AclPermission, AclResourceType, PatternType,
-    Secret, User, UserStatus, UserType, check_user_name, is_allowed,
+    AccessError, Acl, AclFilter, AclOperation, AclPatternFilter, AclPermission, AclResourceType, Action, PatternType,
+    Principal, Secret, Session, User, UserStatus, UserType, check_user_name, is_allowed,
 };
 pub use config::{ConfigError, ConfigKey, ConfigSource, ConfigValue};
 pub use durability::{AckPoint, Durability, FlushMode, FlushPolicy, ReplicationMode, VisibilityPoint};
+pub use endpoint::{DEFAULT_LISTENER, Endpoint, Protocol};
 pub use group_config::{
     AssignmentStrategy, ConsumptionMode, ConsumptionOrder, ConsumptionStart, GROUP_CONFIG_KEYS, GroupConfig,
     RetryPolicy,

@@ -1,6 +1,6 @@
 //! The [`AccessApi`] of the broker.
 
-use duolog_types::{Access, Acl, AclFilter, User, UserType, is_allowed};
+use duolog_types::{Acl, AclFilter, Action, Principal, Session, User, UserStatus, UserType, is_allowed};
 
 use crate::api::{AccessApi, ItemResult};
 use crate::controller::access::acls;
@@ -16,10 +16,17 @@ impl AccessApi for Broker {
         }
     }
 
-    fn is_allowed(&self, access: &Access<'_>) -> ItemResult<bool> {
-        let catalog = self.0.metadata.catalog();
-        let is_super = catalog.user(access.user).is_some_and(|row| row.user.user_type == UserType::Super);
-        match is_super || is_allowed(catalog.acls_of(access.user), access) {
+    fn is_allowed(&self, session: &Session, action: Action<'_>) -> ItemResult<bool> {
+        if !self.0.settings.authorization_enabled || session.principal == Principal::Node {
+            return Ok(true);
+        }
+        let (catalog, name) = (self.0.metadata.catalog(), session.principal.name());
+        let is_granted = match catalog.user(name).map(|row| &row.user) {
+            Some(user) if user.status == UserStatus::Disabled => false,
+            Some(user) if user.user_type == UserType::Super => true,
+            _ => is_allowed(catalog.acls_of(name), session, action),
+        };
+        match is_granted {
             false if self.0.metadata.is_behind(&catalog) => Err(BrokerError::LeaderNotAvailable),
             response => Ok(response),
         }

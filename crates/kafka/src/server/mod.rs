@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_broker::MemoryPool;
-use duolog_frontend::listener::{Accepted, ConnectionObserver, Listener};
+use duolog_frontend::listener::{Accepted, ConnectionObserver, Listener, Port};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
@@ -30,7 +30,7 @@ pub async fn serve<B: KafkaBroker>(
     config: KafkaConfig,
     shutdown: impl Future<Output = ()>,
 ) {
-    KafkaServer::new(broker, config).serve(listener, shutdown).await;
+    KafkaServer::new(broker, config).serve(vec![listener.into()], shutdown).await;
 }
 
 impl<B: KafkaBroker> KafkaServer<B> {
@@ -49,18 +49,18 @@ impl<B: KafkaBroker> KafkaServer<B> {
 
     /// Serves until `shutdown` resolves. It then stops accepting and reading, writes pending responses for up to
     /// [`KafkaConfig::shutdown_grace_ms`], and closes all connections.
-    pub async fn serve(&self, listener: TcpListener, shutdown: impl Future<Output = ()>) {
+    pub async fn serve(&self, ports: Vec<Port>, shutdown: impl Future<Output = ()>) {
         let config = &self.state.config;
         let grace = Duration::from_millis(config.shutdown_grace_ms);
         let stop = CancellationToken::new();
-        let serve_connection = |Accepted { stream, peer, permit }| {
+        let serve_connection = |Accepted { stream, peer, permit, .. }| {
             let (server, budget, stop) = (self.state.clone(), self.budget.clone(), stop.clone());
             async move {
                 connection::run(server, budget, stream, peer, stop).await;
                 drop(permit);
             }
         };
-        let listener = Listener::new("Kafka", listener, config.connections_max, self.metrics());
+        let listener = Listener::new("Kafka", ports, config.connections_max, self.metrics());
         listener.serve(shutdown, &stop, grace, serve_connection).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Connection handshake: detects plaintext or TLS, then validates the HTTP/2 preface and replays it to the HTTP/2
+//! Connection handshake: after the listener's own, it validates the HTTP/2 preface and replays it to the HTTP/2
 //! server. Other protocols are rejected here, and an idle peer times out.
 
 use std::io;
@@ -9,24 +9,21 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use duolog_broker::api::messages::ConnectionId;
-use duolog_frontend::listener::ConnectionPermit;
+use duolog_frontend::handshake::{self, Established, Stream};
+use duolog_frontend::listener::{Accepted, ConnectionPermit};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
-use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::WaitForCancellationFutureOwned;
 use tonic::transport::server::Connected;
 
 /// The HTTP/2 connection preface (RFC 9113, 3.4).
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// The first byte of TLS: the record type of a handshake.
-const TLS_HANDSHAKE: u8 = 0x16;
 
 /// Handshake errors.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HandshakeError {
-    #[error("the peer closed without sending data")]
-    Silent,
+    #[error(transparent)]
+    Listener(#[from] handshake::HandshakeError),
     #[error("the peer did not start HTTP/2 within {0:?}")]
     TooSlow(Duration),
     #[error("expected HTTP/2, with or without TLS, found {0:?}")]
@@ -35,14 +32,16 @@ pub(crate) enum HandshakeError {
     Socket(#[from] io::Error),
 }
 
-/// A plaintext or TLS stream.
-trait Transport: AsyncRead + AsyncWrite + Unpin + Send {}
-
-impl<T: AsyncRead + AsyncWrite + Unpin + Send> Transport for T {}
+impl HandshakeError {
+    /// Whether the peer closed without sending data.
+    pub(crate) fn is_silent(&self) -> bool {
+        matches!(self, Self::Listener(handshake::HandshakeError::Silent))
+    }
+}
 
 /// A connection that has completed the handshake.
 pub(crate) struct Connection {
-    transport: Box<dyn Transport>,
+    transport: Stream,
     /// The part of the preface not yet replayed.
     preface: &'static [u8],
     peer: Peer,
@@ -62,28 +61,16 @@ pub(crate) struct Peer {
 static NEXT_ID: AtomicU64 = AtomicU64::new(0);
 
 /// Performs the handshake. The connection fails once the listener aborts its permit.
-pub(crate) async fn begin(
-    tcp: TcpStream,
-    tls: &TlsAcceptor,
-    limit: Duration,
-    permit: ConnectionPermit,
-) -> Result<Connection, HandshakeError> {
-    tcp.set_nodelay(true)?;
-    let peer = Peer { address: tcp.peer_addr()?, connection: ConnectionId(NEXT_ID.fetch_add(1, Ordering::Relaxed)) };
-    let transport = timeout(limit, handshake(tcp, tls)).await.map_err(|_| HandshakeError::TooSlow(limit))??;
+pub(crate) async fn begin(accepted: Accepted, limit: Duration) -> Result<Connection, HandshakeError> {
+    let Accepted { stream, peer, config, permit } = accepted;
+    let handshake = async {
+        let Established { mut stream, peer, .. } = handshake::establish(stream, peer, &config).await?;
+        read_preface(&mut stream).await.map(|()| (stream, peer))
+    };
+    let (transport, address) = timeout(limit, handshake).await.map_err(|_| HandshakeError::TooSlow(limit))??;
+    let peer = Peer { address, connection: ConnectionId(NEXT_ID.fetch_add(1, Ordering::Relaxed)) };
     let abort = Box::pin(permit.aborted());
     Ok(Connection { transport, preface: PREFACE, peer, abort, has_yielded: false, _permit: permit })
-}
-
-async fn handshake(tcp: TcpStream, tls: &TlsAcceptor) -> Result<Box<dyn Transport>, HandshakeError> {
-    let mut first = [0];
-    if tcp.peek(&mut first).await? == 0 {
-        return Err(HandshakeError::Silent);
-    }
-    let mut transport: Box<dyn Transport> =
-        if first[0] == TLS_HANDSHAKE { Box::new(tls.accept(tcp).await?) } else { Box::new(tcp) };
-    read_preface(&mut transport).await?;
-    Ok(transport)
 }
 
 /// Reads exactly the preface and fails as soon as the bytes differ.
@@ -95,7 +82,7 @@ async fn read_preface(stream: &mut (impl AsyncRead + Unpin)) -> Result<(), Hands
         length += read;
         let is_valid = PREFACE.starts_with(&found[..length]);
         if read == 0 && length == 0 {
-            return Err(HandshakeError::Silent);
+            return Err(handshake::HandshakeError::Silent.into());
         }
         if read == 0 || !is_valid {
             return Err(HandshakeError::NoHttp2(found[..length].escape_ascii().to_string()));
@@ -188,7 +175,7 @@ mod tests {
         read_preface(&mut &PREFACE[..]).await.unwrap();
         for (bytes, is_silent) in [(&b""[..], true), (b"GET / HTTP/1.1\r\n", false), (&PREFACE[..20], false)] {
             let error = read_preface(&mut &bytes[..]).await.unwrap_err();
-            assert_eq!(matches!(error, HandshakeError::Silent), is_silent, "{error}");
+            assert_eq!(error.is_silent(), is_silent, "{error}");
         }
     }
 }

@@ -6,19 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_broker::api::messages::MessageApi;
-use duolog_frontend::listener::{Accepted, ConnectionObserver, Listener};
-use duolog_frontend::tls::{self, TlsError};
-use tokio::net::TcpListener;
+use duolog_frontend::listener::{Accepted, ConnectionObserver, Listener, Port};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio_rustls::TlsAcceptor;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Server;
 
 use crate::config::RocketmqConfig;
 use crate::grpc::auth::access::is_signed;
 use crate::grpc::clients::transaction_check;
-use crate::grpc::handshake::{self, Connection, HandshakeError};
+use crate::grpc::handshake::{self, Connection};
 use crate::grpc::limits::request_budget::{Budgeted, Budgets};
 use crate::grpc::limits::response_budget;
 use crate::grpc::server_state::ServerState;
@@ -40,19 +37,13 @@ const BEGUN_MAX: usize = 64;
 /// A RocketMQ front end.
 pub struct RocketmqServer<B> {
     state: ServerState<B>,
-    tls: TlsAcceptor,
 }
 
 impl<B: MessageApi> RocketmqServer<B> {
     /// Creates a front end for a broker.
-    ///
-    /// # Errors
-    /// TLS setup failed.
-    pub fn new(broker: B, config: RocketmqConfig) -> Result<Self, TlsError> {
+    pub fn new(broker: B, config: RocketmqConfig) -> Self {
         let own_id = broker.node_id();
-        let own_host = config.nodes.iter().find(|node| node.id == own_id).map(|node| node.host.clone());
-        let tls = tls::acceptor(own_host, config.certificate.as_ref())?;
-        Ok(Self { state: ServerState::new(broker, own_id, config), tls })
+        Self { state: ServerState::new(broker, own_id, config) }
     }
 
     /// Returns the metrics.
@@ -66,7 +57,7 @@ impl<B: MessageApi> RocketmqServer<B> {
     ///
     /// # Panics
     /// If one of its background tasks panics.
-    pub async fn serve(&self, listener: TcpListener, shutdown: impl Future<Output = ()>) {
+    pub async fn serve(&self, ports: Vec<Port>, shutdown: impl Future<Output = ()>) {
         let server = &self.state;
         let (begun, incoming) = mpsc::channel(BEGUN_MAX);
         let mut tasks = JoinSet::new();
@@ -75,8 +66,8 @@ impl<B: MessageApi> RocketmqServer<B> {
         tasks.spawn(transaction_check::relay(server.clone()));
         tasks.spawn(response_budget::run(server.responses.clone(), server.stop.clone()));
         let grace = Duration::from_millis(server.config.shutdown_grace_ms);
-        let listener = Listener::new("RocketMQ", listener, server.config.connections_max, self.metrics());
-        let begin = |accepted| begin_connection(server.clone(), self.tls.clone(), accepted, begun.clone());
+        let listener = Listener::new("RocketMQ", ports, server.config.connections_max, self.metrics());
+        let begin = |accepted| begin_connection(server.clone(), accepted, begun.clone());
         // `join_all` resumes the panic of a task as soon as it occurs.
         tokio::join!(listener.serve(shutdown, &server.stop, grace, begin), tasks.join_all());
     }
@@ -101,16 +92,16 @@ impl ConnectionObserver for RocketmqMetrics {
 /// Performs the handshake and passes the connection to the HTTP/2 server. A shutdown does not wait for a handshake.
 async fn begin_connection<B: MessageApi>(
     server: ServerState<B>,
-    tls: TlsAcceptor,
-    Accepted { stream, peer, permit }: Accepted,
+    accepted: Accepted,
     begun: mpsc::Sender<io::Result<Connection>>,
 ) {
     let limit = Duration::from_millis(server.config.handshake_timeout_ms);
+    let peer = accepted.peer;
     let begin = async {
-        match handshake::begin(stream, &tls, limit, permit).await {
+        match handshake::begin(accepted, limit).await {
             // Sending fails only if the front end has stopped.
             Ok(connection) => drop(begun.send(Ok(connection)).await),
-            Err(HandshakeError::Silent) => {}
+            Err(error) if error.is_silent() => {}
             Err(error) => {
                 server.metrics.connections_broken.inc();
                 tracing::debug!(%peer, %error, "connection closed");

@@ -100,7 +100,7 @@ async fn shutdown_closes_open_connections() {
 async fn the_panic_of_a_background_task_propagates_out_of_serve() {
     let broker = FakeBroker::new();
     broker.state.lock().checks_panic = true;
-    let server = RocketmqServer::new(broker, RocketmqConfig::default()).unwrap();
+    let server = RocketmqServer::new(broker, RocketmqConfig::default());
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    tokio::time::timeout(LIMIT, server.serve(listener, std::future::pending())).await.expect("serve ends");
+    tokio::time::timeout(LIMIT, server.serve(vec![listener.into()], std::future::pending())).await.expect("serve ends");
 }

@@ -20,8 +20,8 @@ pub enum ConfigCommand {
   duolog config check node.toml
   DUOLOG_NODE_ID=2 duolog config check node.toml --output json")]
     Check {
-        /// Path of the config file.
-        file: PathBuf,
+        /// Path of the config file. Without it, the environment sets every key.
+        file: Option<PathBuf>,
         /// Output format.
         #[arg(long, value_enum, value_name = "FORMAT", default_value_t)]
         output: OutputFormat,
@@ -34,11 +34,11 @@ impl ConfigCommand {
         match self {
             Self::Doc => out.text(&config::markdown())?,
             Self::Check { file, output } => {
-                let loaded = Loaded::read(&file)?;
+                let loaded = Loaded::read(file.as_deref())?;
                 for warning in &loaded.warnings {
                     eprintln!("duolog: {warning}");
                 }
-                let file = file.display().to_string();
+                let file = file.map_or("environment".to_owned(), |file| file.display().to_string());
                 match output {
                     OutputFormat::Json => out.json(&as_json(&file, &loaded))?,
                     OutputFormat::Table => {

@@ -24,12 +24,12 @@ pub struct RestoreCommand {
     to: PathBuf,
     /// Config file of any node of the new cluster.
     #[arg(long, value_name = "FILE")]
-    config: PathBuf,
+    config: Option<PathBuf>,
 }
 
 impl RestoreCommand {
     pub fn run(self) -> anyhow::Result<Exit> {
-        let config = Loaded::read(&self.config)?.config;
+        let config = Loaded::read(self.config.as_deref())?.config;
         let options = node::cluster_options(&config);
         let name = &config.cluster_name;
         let made = duolog_replication::restore(

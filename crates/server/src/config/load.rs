@@ -12,7 +12,7 @@ use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue};
 
 use super::NodeConfig;
-use super::keys::{KEYS, Key, Kind, NODES, VARIABLE_PREFIX};
+use super::keys::{KEYS, Key, Kind, VARIABLE_PREFIX};
 
 /// Maximum edit distance for a suggestion.
 const EDITS_MAX: usize = 3;
@@ -39,18 +39,21 @@ pub struct FromEnvironment {
 }
 
 impl Loaded {
-    /// Reads a config file, applies environment overrides and validates the result.
+    /// Reads the config file if there is one, applies environment overrides and validates the result.
     ///
     /// # Errors
     /// The file cannot be read, or a value is invalid.
-    pub fn read(path: &Path) -> anyhow::Result<Self> {
-        let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
+    pub fn read(path: Option<&Path>) -> anyhow::Result<Self> {
+        let read =
+            |path: &Path| std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()));
+        let text = path.map(read).transpose()?.unwrap_or_default();
+        let source = path.map_or("the environment (no config file was given)".into(), Path::to_string_lossy);
         let is_ours = |(name, _): &(String, String)| name.starts_with(VARIABLE_PREFIX);
         // Skip variables whose names are not UTF-8.
         let variables = std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value)));
         let variables = variables.map(|(name, value)| (name, value.to_string_lossy().into_owned()));
         let variables: Vec<(String, String)> = variables.filter(is_ours).collect();
-        parse(&text, &variables).map_err(|error| anyhow::anyhow!("{}: {}", path.display(), error.trim_end()))
+        parse(&text, &variables).map_err(|error| anyhow::anyhow!("{source}: {}", error.trim_end()))
     }
 }
 
@@ -64,20 +67,21 @@ pub(super) fn parse(text: &str, variables: &[(String, String)]) -> Result<Loaded
             let name = key.variable(place);
             match variables.iter().find(|(known, _)| *known == name) {
                 Some((variable, value)) => {
+                    let shown_value = if key.kind == Kind::Secret { HIDDEN } else { value };
                     let position = text.len() + 1 + environment.len();
                     set(root.get_mut(), key, place, value, position)
-                        .map_err(|what| format!("{variable}={value:?}: {what}"))?;
+                        .map_err(|what| format!("{variable}={shown_value:?}: {what}"))?;
                     environment.push(FromEnvironment {
                         key: shown(key, place),
-                        value: if key.kind == Kind::Secret { HIDDEN.to_owned() } else { value.clone() },
+                        value: shown_value.to_owned(),
                         variable: variable.clone(),
                     });
                 }
                 // Indexes must be contiguous, except that those in the file may be skipped.
-                None if place >= node_count(root.get_ref()) => break,
+                None if place >= list_length(root.get_ref(), key) => break,
                 None => {}
             }
-            if !key.is_of_nodes() {
+            if key.list().is_none() {
                 break;
             }
         }
@@ -90,7 +94,7 @@ pub(super) fn parse(text: &str, variables: &[(String, String)]) -> Result<Loaded
 
 fn shown(key: &Key, place: usize) -> String {
     match key.name.split_once('.') {
-        Some((NODES, name)) => format!("{NODES}[{place}].{name}"),
+        Some((list, name)) if key.list().is_some() => format!("{list}[{place}].{name}"),
         _ => key.name.to_owned(),
     }
 }
@@ -142,9 +146,9 @@ fn line_of(text: &str, position: usize) -> usize {
     text.bytes().take(position).filter(|byte| *byte == b'\n').count() + 1
 }
 
-fn node_count(root: &DeTable<'_>) -> usize {
-    match root.get(NODES).map(Spanned::get_ref) {
-        Some(DeValue::Array(nodes)) => nodes.len(),
+fn list_length(root: &DeTable<'_>, key: &Key) -> usize {
+    match key.list().and_then(|list| root.get(list)).map(Spanned::get_ref) {
+        Some(DeValue::Array(tables)) => tables.len(),
         _ => 0,
     }
 }
@@ -158,8 +162,11 @@ fn set<'a>(root: &mut DeTable<'a>, key: &Key, place: usize, value: &'a str, posi
         return Ok(());
     };
     let entry = root.entry(word(table)).or_insert_with(|| {
-        let empty =
-            if key.is_of_nodes() { DeValue::Array(toml::de::DeArray::new()) } else { DeValue::Table(DeTable::new()) };
+        let empty = if key.list().is_some() {
+            DeValue::Array(toml::de::DeArray::new())
+        } else {
+            DeValue::Table(DeTable::new())
+        };
         Spanned::new(span.clone(), empty)
     });
     let table = match entry.get_mut() {
@@ -270,7 +277,7 @@ mod tests {
             ("DUOLOG_CLUSTER_NAME", "other"),
             ("DUOLOG_BROKER_NUM_PARTITIONS", "7"),
             ("DUOLOG_BROKER_AUTO_CREATE_TOPICS_ENABLE", "false"),
-            ("DUOLOG_LISTEN_KAFKA", "0.0.0.0:19092"),
+            ("DUOLOG_LISTEN_KAFKA", "127.0.0.1:19092"),
             ("DUOLOG_LOGGING_FORMAT", "json"),
             ("DUOLOG_NODES_0_HOST", "a.example"),
             ("DUOLOG_NODES_1_ID", "1"),

@@ -2,19 +2,20 @@
 //! `keys.rs` turns the doc comments of the fields into `docs/reference/config.md`.
 
 mod keys;
+mod listeners;
 mod load;
+mod security;
 mod validate;
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use duolog_types::Secret;
 use schemars::JsonSchema;
-use serde::de::Error;
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 
 pub use keys::markdown;
+pub use listeners::{Authentication, Listen, Listener, ResolvedListener};
 pub use load::{FromEnvironment, Loaded};
+pub use security::{Auth, Tls};
 
 /// A configuration error, which a restart cannot fix.
 #[derive(Debug, thiserror::Error)]
@@ -38,7 +39,12 @@ pub struct NodeConfig {
     /// File whose content changes with every boot of the machine. The power-loss guard uses it to detect reboots.
     #[serde(default = "default_boot_id_path")]
     pub boot_id_path: PathBuf,
+    /// Directory below which `duolog cluster backup` may write. If unset, the node rejects backups.
+    #[serde(default)]
+    pub backup_dir: Option<PathBuf>,
     pub listen: Listen,
+    #[serde(default)]
+    pub listeners: Vec<Listener>,
     pub nodes: Vec<Node>,
     #[serde(default)]
     pub log: Log,
@@ -49,51 +55,13 @@ pub struct NodeConfig {
     #[serde(default)]
     pub memory: Memory,
     #[serde(default)]
+    pub tls: Tls,
+    #[serde(default)]
     pub auth: Auth,
     #[serde(default)]
     pub logging: Logging,
     #[serde(default)]
     pub testing: Testing,
-}
-
-/// Addresses that the node listens on.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct Listen {
-    /// IP address and port for Kafka clients, such as `0.0.0.0:9092`.
-    #[serde(deserialize_with = "address")]
-    pub kafka: SocketAddr,
-    /// IP address and port for RocketMQ 5 clients (gRPC), TLS or plaintext. If unset, the RocketMQ listener is
-    /// disabled.
-    #[serde(default, deserialize_with = "some_address")]
-    pub rocketmq: Option<SocketAddr>,
-    /// PEM file with the certificate of the RocketMQ listener, followed by any intermediate certificates. If unset,
-    /// each start generates a self-signed certificate.
-    #[serde(default)]
-    pub rocketmq_certificate_path: Option<PathBuf>,
-    /// PEM file with the private key for `listen.rocketmq_certificate_path`.
-    #[serde(default)]
-    pub rocketmq_key_path: Option<PathBuf>,
-    /// IP address and port for `/health`, `/live`, `/metrics`, `/durability`, `/transactions`, `/users` and
-    /// `/debug/state-hash`. Unauthenticated: restrict access to operators.
-    #[serde(deserialize_with = "address")]
-    pub http: SocketAddr,
-    /// IP address and port for inter-node RPCs and for `duolog cluster …`.
-    #[serde(deserialize_with = "address")]
-    pub grpc: SocketAddr,
-}
-
-fn address<'de, D: Deserializer<'de>>(deserializer: D) -> Result<SocketAddr, D::Error> {
-    let found = String::deserialize(deserializer)?;
-    found.parse().map_err(|_| {
-        Error::custom(format!(
-            "expected an IP address and a port, for example 0.0.0.0:9092 or [::]:9092, found {found:?}; set host names in nodes.host"
-        ))
-    })
-}
-
-fn some_address<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<SocketAddr>, D::Error> {
-    address(deserializer).map(Some)
 }
 
 /// A node of the cluster.
@@ -221,36 +189,15 @@ pub struct Memory {
     pub rocketmq_request_bytes: usize,
 }
 
-/// Authentication and authorization of RocketMQ clients.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields, default)]
-pub struct Auth {
-    /// Whether RocketMQ clients must sign every request with a user's credentials (RocketMQ's `authenticationEnabled`).
-    /// Should be the same on every node.
-    pub authentication_enabled: bool,
-    /// Whether ACLs are enforced for RocketMQ clients (RocketMQ's `authorizationEnabled`). If false, every user has all
-    /// permissions. Requires `auth.authentication_enabled`.
-    pub authorization_enabled: bool,
-    /// Name of a super user that is created when the cluster has no users (RocketMQ's `initAuthenticationUser`).
-    pub init_user: Option<String>,
-    /// Secret of `auth.init_user`, used only to create that user. Prefer the environment variable to the file.
-    #[schemars(with = "Option<String>", extend("writeOnly" = true))]
-    pub init_user_secret: Option<Secret>,
-    /// Maximum difference between a RocketMQ client's signed timestamp and this node's clock, in milliseconds. 0
-    /// disables the check.
-    pub signature_max_age_ms: u64,
-    /// Whether to accept a signed timestamp that is valid in any time zone. RocketMQ's Java and Python clients sign
-    /// their local time as if it were UTC. If false, their machines must run in UTC, and a captured signature expires
-    /// after `auth.signature_max_age_ms`.
-    pub signature_any_time_zone: bool,
-}
-
 /// Logging settings.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Logging {
     /// Log format on standard output: `text`, or `json` for one JSON object per line. `RUST_LOG` sets the log level.
     pub format: LogFormat,
+    /// File to which the audit log is appended, one JSON object per line. If unset, audit events go to standard output.
+    /// `RUST_LOG` does not affect them.
+    pub audit_path: Option<PathBuf>,
 }
 
 /// Format of log lines.
@@ -335,19 +282,6 @@ impl Default for Memory {
             log_tail_bytes: 48 << 20,
             connection_bytes: 32 << 20,
             rocketmq_request_bytes: 64 << 20,
-        }
-    }
-}
-
-impl Default for Auth {
-    fn default() -> Self {
-        Self {
-            authentication_enabled: false,
-            authorization_enabled: false,
-            init_user: None,
-            init_user_secret: None,
-            signature_max_age_ms: 900_000,
-            signature_any_time_zone: true,
         }
     }
 }

@@ -1,10 +1,9 @@
 //! Config validation: value ranges and constraints between keys.
 
-use std::net::{IpAddr, SocketAddr};
+use duolog_types::limits;
 
-use duolog_types::{check_user_name, limits};
-
-use super::{Auth, Broker, Listen, Log, Node, NodeConfig, Raft};
+use super::listeners::is_reachable;
+use super::{Broker, Log, Node, NodeConfig, Raft};
 
 /// Kafka's broker ids are signed.
 const NODE_ID_MAX: u64 = i32::MAX as u64;
@@ -30,42 +29,15 @@ impl NodeConfig {
             }
             node.check()?;
         }
-        let Some(own) = self.nodes.iter().find(|node| node.id == self.node_id) else {
+        if !self.nodes.iter().any(|node| node.id == self.node_id) {
             return Err(format!("node_id = {}: expected one of the ids of [[nodes]]", self.node_id));
-        };
-        self.listen.check(own)?;
+        }
+        self.tls.check()?;
+        self.check_listeners()?;
         self.auth.check()?;
         self.raft.check()?;
         self.broker.check()?;
         self.log.check()
-    }
-}
-
-impl Listen {
-    fn check(&self, own: &Node) -> Result<(), String> {
-        let named = [
-            ("kafka", Some(self.kafka)),
-            ("rocketmq", self.rocketmq),
-            ("http", Some(self.http)),
-            ("grpc", Some(self.grpc)),
-        ];
-        let without_port =
-            |(_, address): &(&str, Option<SocketAddr>)| address.is_some_and(|address| address.port() == 0);
-        if let Some((name, Some(address))) = named.into_iter().find(without_port) {
-            return Err(format!("listen.{name} = {address}: expected a port of 1 to 65535"));
-        }
-        if let Some(address) = self.rocketmq.filter(|_| own.rocketmq_port == 0) {
-            return Err(format!(
-                "listen.rocketmq = {address}: expected nodes.rocketmq_port of node {}, so that clients find it",
-                own.id
-            ));
-        }
-        if self.rocketmq_certificate_path.is_some() != self.rocketmq_key_path.is_some() {
-            return Err(
-                "listen.rocketmq_certificate_path and listen.rocketmq_key_path: expected both or neither".to_owned()
-            );
-        }
-        Ok(())
     }
 }
 
@@ -86,14 +58,6 @@ impl Node {
             }
         }
         Ok(())
-    }
-}
-
-/// Whether the host is valid as an advertised address.
-fn is_reachable(host: &str) -> bool {
-    match host.parse::<IpAddr>() {
-        Ok(address) => !address.is_unspecified(),
-        Err(_) => !host.is_empty() && host.chars().all(|c| c.is_alphanumeric() || matches!(c, '.' | '-' | '_')),
     }
 }
 
@@ -152,22 +116,6 @@ impl Log {
     }
 }
 
-impl Auth {
-    fn check(&self) -> Result<(), String> {
-        if self.authorization_enabled && !self.authentication_enabled {
-            return Err("auth.authorization_enabled = true: expected auth.authentication_enabled = true, because ACLs apply to users".to_owned());
-        }
-        match (&self.init_user, &self.init_user_secret) {
-            (Some(name), Some(secret)) => check_user_name(name)
-                .map_err(|error| format!("auth.init_user: {error}"))
-                .and_then(|()| secret.check().map_err(|error| format!("auth.init_user_secret: {error}"))),
-            (None, None) => Ok(()),
-            (Some(name), None) => Err(format!("auth.init_user = {name:?}: expected auth.init_user_secret as well")),
-            (None, Some(_)) => Err("auth.init_user_secret: expected auth.init_user as well".to_owned()),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::load;
@@ -196,7 +144,7 @@ mod tests {
             ("[listen]", "[broker]\nnum_partitions = 0\n[listen]", "broker.num_partitions = 0: expected 1 to 10000"),
             ("[listen]", "[broker]\nretention_check_interval_ms = 0\n[listen]", "expected at least 1 ms"),
             ("[listen]", "[listen]\nrocketmq = \"127.0.0.1:8081\"", "expected nodes.rocketmq_port of node 0"),
-            ("[listen]", "[listen]\nrocketmq_key_path = \"k.pem\"", "expected both or neither"),
+            ("[listen]", "[tls]\nkey_path = \"k.pem\"\n[listen]", "expected all of tls.certificate_path"),
             ("[listen]", "[auth]\nauthorization_enabled = true\n[listen]", "expected auth.authentication_enabled"),
             ("[listen]", "[auth]\ninit_user = \"root\"\n[listen]", "expected auth.init_user_secret"),
             ("[listen]", "[auth]\ninit_user_secret = 123456\n[listen]", "init_user_secret: expected a quoted string"),

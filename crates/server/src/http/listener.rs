@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use axum::extract::connect_info::Connected;
 use axum::serve::{IncomingStream, Listener};
-use duolog_frontend::listener::{self, Accepted, ConnectionObserver, ConnectionPermit};
+use duolog_frontend::listener::{self, Accepted, ConnectionObserver, ConnectionPermit, Port};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep};
 
 /// Connection lifetime. It is extended while a long-running request is in flight.
@@ -23,8 +23,8 @@ const LIFETIME: Duration = Duration::from_secs(60);
 pub struct LimitedListener(listener::Listener);
 
 impl LimitedListener {
-    pub fn new(socket: TcpListener, connections_max: usize) -> Self {
-        Self(listener::Listener::new("HTTP", socket, connections_max, Arc::new(LogRejections)))
+    pub fn new(ports: Vec<Port>, connections_max: usize) -> Self {
+        Self(listener::Listener::new("HTTP", ports, connections_max, Arc::new(LogRejections)))
     }
 }
 
@@ -41,13 +41,13 @@ impl Listener for LimitedListener {
     type Addr = SocketAddr;
 
     async fn accept(&mut self) -> (LimitedStream, SocketAddr) {
-        let Accepted { stream, peer, permit } = self.0.accept().await;
+        let Accepted { stream, peer, permit, .. } = self.0.accept().await;
         let end = Box::pin(sleep(LIFETIME));
         (LimitedStream { stream, end, long_requests: LongRequests::default(), _permit: permit }, peer)
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.0.local_addr()
+        Err(io::ErrorKind::Unsupported.into())
     }
 }
 

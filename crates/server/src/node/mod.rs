@@ -1,10 +1,11 @@
 //! Node lifecycle: startup, serving until a signal or a fatal error, and clean shutdown.
 
 pub(crate) mod disk_faults;
+mod logging;
 pub(crate) mod open_files;
+pub(crate) mod ports;
 pub(crate) mod private_files;
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -13,36 +14,30 @@ use anyhow::Context;
 use duolog_broker::api::BrokerConfigValue;
 use duolog_broker::{BootstrapUser, Broker, Settings};
 use duolog_commit_log::LogOptions;
-use duolog_frontend::tls::CertificateFiles;
 use duolog_kafka::{KafkaConfig, KafkaServer};
 use duolog_replication::{CleanerOptions, ClusterOptions, NodeAddress, RaftTimes, ScrubOptions, StartError};
 use duolog_rocketmq::{AccessConfig, RocketmqConfig, RocketmqNode, RocketmqServer};
-use duolog_types::NodeId;
+use duolog_types::{NodeId, Protocol};
 use prometheus_client::registry::Registry;
-use tokio::net::{TcpListener, TcpSocket};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
-use crate::config::{self, FromEnvironment, Loaded, LogFormat, Node, NodeConfig};
+use crate::config::{self, FromEnvironment, Loaded, Node, NodeConfig};
 use crate::http;
 use crate::http::listener::LimitedListener;
 use crate::node::open_files::ConnectionLimits;
+use crate::node::ports::BoundPorts;
 
 /// Longest time that the client ports stay closed while the node loads topics, groups and users. Until then its
 /// metadata may be as old as its previous start. Kafka brokers also wait, so clients treat an unknown topic as deleted.
 /// Without a quorum the ports open after this timeout, and clients get an error.
 const METADATA_LOAD_TIMEOUT: Duration = Duration::from_secs(5);
-/// Listen backlog.
-const LISTEN_BACKLOG: u32 = 1_024;
-/// Log filter if `RUST_LOG` is not set.
-const LOG_FILTER: &str =
-    "info,openraft=error,openraft::raft::raft_inner=off,openraft::core::heartbeat=off,h2=warn,hyper=warn,tonic=warn";
 
 /// Runs the node until a shutdown signal or a fatal error.
 pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     let Loaded { config, environment, warnings } = loaded;
-    log_to_stdout(config.logging.format);
+    logging::init(&config.logging).map_err(config::Invalid)?;
     open_files::raise_limit();
     for FromEnvironment { key, variable, .. } in environment {
         tracing::info!(key, variable, "config key set by environment variable");
@@ -51,10 +46,10 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
         tracing::warn!("{warning}");
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("client").build()?;
-    RocketmqConfig { certificate: certificate(&config), ..RocketmqConfig::default() }.check_certificate()?;
-    let Addresses { kafka, rocketmq, http } = Addresses::bind(&config)?;
+    let bind = |protocol| BoundPorts::bind(&config, protocol);
+    let (kafka, rocketmq, http) = (bind(Protocol::Kafka)?, bind(Protocol::Rocketmq)?, bind(Protocol::Http)?);
     let stage = http::HttpState::default();
-    let listener = runtime.block_on(async { listen(http) })?;
+    let listener = runtime.block_on(async { http.listen() })?;
     let limits = ConnectionLimits::of_this_process();
     let listener = LimitedListener::new(listener, limits.http);
     let http = runtime.spawn(http::serve(listener, stage.clone()));
@@ -73,48 +68,6 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     result
 }
 
-fn log_to_stdout(format: LogFormat) {
-    let filter = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| LOG_FILTER.into());
-    let lines = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false);
-    match format {
-        LogFormat::Text => lines.init(),
-        LogFormat::Json => lines.json().init(),
-    }
-}
-
-/// The node's sockets. They are bound before recovery so that an unavailable address fails fast. Connections are
-/// refused until [`listen`], so clients try the next node instead of waiting.
-struct Addresses {
-    kafka: TcpSocket,
-    rocketmq: Option<TcpSocket>,
-    http: TcpSocket,
-}
-
-impl Addresses {
-    fn bind(config: &NodeConfig) -> anyhow::Result<Self> {
-        let bind = |what: &str, address: SocketAddr| {
-            let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-            socket.set_reuseaddr(true)?;
-            socket.bind(address).with_context(|| format!("cannot listen on {address} (listen.{what} in node.toml): check that the port is free and the address is local"))?;
-            // Otherwise another process could bind the address before `listen`.
-            socket.set_reuseaddr(false)?;
-            anyhow::Ok(socket)
-        };
-        Ok(Self {
-            kafka: bind("kafka", config.listen.kafka)?,
-            rocketmq: config.listen.rocketmq.map(|address| bind("rocketmq", address)).transpose()?,
-            http: bind("http", config.listen.http)?,
-        })
-    }
-}
-
-fn listen(socket: TcpSocket) -> anyhow::Result<TcpListener> {
-    let address = socket.local_addr()?;
-    // Lets the next start bind while connections of this process are in TIME_WAIT.
-    socket.set_reuseaddr(true)?;
-    socket.listen(LISTEN_BACKLOG).with_context(|| format!("cannot listen on {address}"))
-}
-
 /// Marks configuration errors, which a restart cannot fix.
 fn start_error(error: StartError) -> anyhow::Error {
     match error {
@@ -127,7 +80,7 @@ async fn serve(
     config: &NodeConfig,
     limits: ConnectionLimits,
     broker: Broker,
-    (kafka_socket, rocketmq_socket): (TcpSocket, Option<TcpSocket>),
+    (kafka_ports, rocketmq_ports): (BoundPorts, BoundPorts),
     (stage, mut http): (&http::HttpState, JoinHandle<()>),
 ) -> anyhow::Result<()> {
     let (stop, stopped) = watch::channel(false);
@@ -137,20 +90,13 @@ async fn serve(
         ..KafkaConfig::default()
     };
     let kafka = KafkaServer::new(broker.clone(), kafka_config);
-    let rocketmq = match rocketmq_socket {
-        Some(socket) => {
-            // Fails only for an unusable certificate.
-            let server = RocketmqServer::new(broker.clone(), rocketmq_config(config, limits))
-                .map_err(|error| config::Invalid(error.into()))?;
-            Some((server, socket))
-        }
-        None => None,
-    };
+    let rocketmq =
+        (!rocketmq_ports.is_empty()).then(|| RocketmqServer::new(broker.clone(), rocketmq_config(config, limits)));
     let is_accepting = Arc::new(AtomicBool::new(false));
     let mut registry = Registry::default();
     broker.register_metrics(&mut registry);
     kafka.metrics().register(&mut registry);
-    if let Some((rocketmq, _)) = &rocketmq {
+    if let Some(rocketmq) = &rocketmq {
         rocketmq.metrics().register(&mut registry);
     }
     stage.open(config, broker.clone(), Arc::new(registry), is_accepting.clone());
@@ -170,18 +116,14 @@ async fn serve(
             () = stops => {}
         }
         drop(known);
-        let kafka_listener = listen(kafka_socket)?;
-        let rocketmq = match rocketmq {
-            Some((server, socket)) => Some((server, listen(socket)?)),
-            None => None,
-        };
+        let (kafka_ports, rocketmq_ports) = (kafka_ports.listen()?, rocketmq_ports.listen()?);
         is_accepting.store(true, Ordering::Relaxed);
         let serve_rocketmq = async {
-            if let Some((server, listener)) = rocketmq {
-                server.serve(listener, rocketmq_shutdown).await;
+            if let Some(server) = rocketmq {
+                server.serve(rocketmq_ports, rocketmq_shutdown).await;
             }
         };
-        tokio::join!(kafka.serve(kafka_listener, kafka_shutdown), serve_rocketmq);
+        tokio::join!(kafka.serve(kafka_ports, kafka_shutdown), serve_rocketmq);
         anyhow::Ok(())
     });
     let rocketmq_listen = config.listen.rocketmq.map(|address| address.to_string());
@@ -231,15 +173,9 @@ fn rocketmq_config(config: &NodeConfig, limits: ConnectionLimits) -> RocketmqCon
             any_time_zone: auth.signature_any_time_zone,
             ..AccessConfig::default()
         },
-        certificate: certificate(config),
         request_budget_bytes: config.memory.rocketmq_request_bytes,
         ..RocketmqConfig::default()
     }
-}
-
-fn certificate(config: &NodeConfig) -> Option<CertificateFiles> {
-    let (chain, key) = (config.listen.rocketmq_certificate_path.clone(), config.listen.rocketmq_key_path.clone());
-    chain.zip(key).map(|(chain, key)| CertificateFiles { chain, key })
 }
 
 fn bootstrap_user(config: &NodeConfig) -> Option<BootstrapUser> {
@@ -267,6 +203,7 @@ fn settings(config: &NodeConfig) -> Settings {
         group_initial_rebalance_delay_ms: u32::try_from(config.broker.group_initial_rebalance_delay_ms)
             .unwrap_or(u32::MAX),
         broker_configs: broker_configs(config),
+        authorization_enabled: config.auth.authorization_enabled,
         bootstrap_user: bootstrap_user(config),
     }
 }

@@ -1,41 +1,28 @@
 //! ACL evaluation, as in Kafka's authorizer: a matching DENY overrides any ALLOW, and access requires a matching ALLOW.
 //! Super users bypass this module.
 
-use super::acl::{Acl, AclOperation, AclPermission, AclResourceType};
-
-/// An action to authorize.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Access<'a> {
-    /// The user's name.
-    pub user: &'a str,
-    /// The client's IP address.
-    pub host: &'a str,
-    /// The operation; never `All`.
-    pub operation: AclOperation,
-    /// The resource type.
-    pub resource_type: AclResourceType,
-    /// The resource name.
-    pub name: &'a str,
-}
+use super::acl::{Acl, AclOperation, AclPermission};
+use super::session::{Action, Session};
 
 /// Whether the ACLs allow the action.
-pub fn is_allowed<'a>(acls: impl IntoIterator<Item = &'a Acl>, access: &Access<'_>) -> bool {
+pub fn is_allowed<'a>(acls: impl IntoIterator<Item = &'a Acl>, session: &Session, action: Action<'_>) -> bool {
     let mut allowed = false;
-    for acl in acls.into_iter().filter(|acl| applies_to(acl, access)) {
+    for acl in
+        acls.into_iter().filter(|acl| applies_to(acl, session) && acl.is_about(action.resource_type, action.name))
+    {
         match acl.permission {
-            AclPermission::Deny if denies(acl.operation, access.operation) => return false,
-            AclPermission::Allow if allows(acl.operation, access.operation) => allowed = true,
+            AclPermission::Deny if denies(acl.operation, action.operation) => return false,
+            AclPermission::Allow if allows(acl.operation, action.operation) => allowed = true,
             AclPermission::Deny | AclPermission::Allow => {}
         }
     }
     allowed
 }
 
-fn applies_to(acl: &Acl, access: &Access<'_>) -> bool {
+fn applies_to(acl: &Acl, session: &Session) -> bool {
     let user = acl.principal.strip_prefix(Acl::USER_PREFIX);
-    user.is_some_and(|user| user == access.user || user == Acl::WILDCARD)
-        && (acl.host == access.host || acl.host == Acl::WILDCARD)
-        && acl.is_about(access.resource_type, access.name)
+    user.is_some_and(|user| user == session.principal.name() || user == Acl::WILDCARD)
+        && (acl.host == *session.host || acl.host == Acl::WILDCARD)
 }
 
 fn denies(denied: AclOperation, wanted: AclOperation) -> bool {
@@ -55,7 +42,7 @@ fn allows(allowed: AclOperation, wanted: AclOperation) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::access::PatternType;
+    use crate::access::{AclResourceType, PatternType, Principal};
 
     /// `ALLOW|DENY user host operation pattern name`, where the pattern is `=` or `^`.
     fn rule(text: &str) -> Acl {
@@ -104,16 +91,11 @@ mod tests {
             (&["DENY bob * read = orders"], "read", false),
         ] {
             let acls: Vec<Acl> = rules.iter().map(|text| rule(text)).collect();
-            let access = Access {
-                user: "ann",
-                host: "10.0.0.1",
-                operation: wanted.parse().unwrap(),
-                resource_type: AclResourceType::Topic,
-                name: "orders",
-            };
-            assert_eq!(is_allowed(&acls, &access), expected, "{rules:?} {wanted}");
-            let group = Access { resource_type: AclResourceType::Group, ..access };
-            assert!(!is_allowed(&acls, &group), "a topic ACL must not apply to groups");
+            let session = Session::new(Principal::User("ann".into()), [10, 0, 0, 1].into(), "default".into());
+            let action = Action::on_topic(wanted.parse().unwrap(), "orders");
+            assert_eq!(is_allowed(&acls, &session, action), expected, "{rules:?} {wanted}");
+            let group = Action::on_group(action.operation, "orders");
+            assert!(!is_allowed(&acls, &session, group), "a topic ACL must not apply to groups");
         }
     }
 }

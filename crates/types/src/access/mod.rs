@@ -2,8 +2,10 @@
 
 mod acl;
 mod decide;
+mod session;
 mod user;
 
 pub use acl::{Acl, AclFilter, AclOperation, AclPatternFilter, AclPermission, AclResourceType, PatternType};
-pub use decide::{Access, is_allowed};
+pub use decide::is_allowed;
+pub use session::{Action, Principal, Session};
 pub use user::{AccessError, Secret, User, UserStatus, UserType, check_user_name};

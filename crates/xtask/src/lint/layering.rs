@@ -5,6 +5,7 @@
 //! {commit-log, state-store} ← replication  {coordinator, replication} ← broker ← {kafka, rocketmq} ← server
 //! {record, replication} ← cli ← server     kafka ← fuzz
 //! frontend ← {kafka, rocketmq}             rocketmq ← chaos
+//! types ← security ← {replication, frontend}
 //! ```
 //! A crate may use everything below it, not only the next one. A crate that the table does not know is refused, so that
 //! a new one is placed on purpose. The rules hold for tests and build scripts too.
@@ -14,16 +15,17 @@ use std::collections::BTreeSet;
 use super::metadata::{Metadata, Package};
 
 /// Crate, and the crates directly below it (without the `duolog-` prefix).
-const BELOW: [(&str, &[&str]); 18] = [
+const BELOW: [(&str, &[&str]); 19] = [
     ("types", &[]),
     ("record", &["types"]),
     ("state", &["record"]),
     ("commit-log", &["record"]),
     ("coordinator", &["state"]),
     ("state-store", &["state"]),
-    ("replication", &["commit-log", "state-store"]),
+    ("security", &["types"]),
+    ("replication", &["commit-log", "state-store", "security"]),
     ("broker", &["coordinator", "replication"]),
-    ("frontend", &[]),
+    ("frontend", &["security"]),
     ("kafka", &["broker", "frontend"]),
     ("rocketmq", &["broker", "frontend"]),
     ("cli", &["record", "replication"]),

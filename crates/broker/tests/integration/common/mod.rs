@@ -80,6 +80,7 @@ impl Node {
             block_cache_bytes: 8 << 20,
             group_initial_rebalance_delay_ms: 0,
             broker_configs: Vec::new(),
+            authorization_enabled: true,
             bootstrap_user: None,
         };
         let own = NodeAddress {

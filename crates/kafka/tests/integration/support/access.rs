@@ -2,7 +2,7 @@
 
 use duolog_broker::BrokerError;
 use duolog_broker::api::{AccessApi, ItemResult};
-use duolog_types::{Access, Acl, AclFilter, User};
+use duolog_types::{Acl, AclFilter, Action, Session, User};
 
 use super::FakeBroker;
 
@@ -11,7 +11,7 @@ impl AccessApi for FakeBroker {
         Ok(None)
     }
 
-    fn is_allowed(&self, _: &Access<'_>) -> ItemResult<bool> {
+    fn is_allowed(&self, _: &Session, _: Action<'_>) -> ItemResult<bool> {
         Ok(true)
     }
 

@@ -42,7 +42,7 @@ impl TestServer {
         let (stop, stopped) = oneshot::channel();
         let task = tokio::spawn(async move {
             server
-                .serve(listener, async {
+                .serve(vec![listener.into()], async {
                     let _ = stopped.await;
                 })
                 .await;

@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use duolog_broker::api::messages::MessageApi;
-use duolog_types::{Access, AclOperation, AclResourceType, UserStatus};
+use duolog_types::{AclOperation, AclResourceType, DEFAULT_LISTENER, Principal, Session, UserStatus};
 use tonic::codegen::http::HeaderMap;
 use tonic::metadata::MetadataMap;
 
@@ -149,13 +149,11 @@ pub(crate) fn authorize<B: MessageApi>(
         .map_or("", |signature| signature.access_key);
     for need in needs()? {
         let is_permitted = |operation: &AclOperation| {
-            server.broker.is_allowed(&Access {
-                user,
-                host: &context.host,
-                operation: *operation,
-                resource_type: need.resource_type,
-                name: &need.name,
-            })
+            let principal = Principal::User(user.into());
+            let session = Session { principal, host: (*context.host).into(), listener: DEFAULT_LISTENER.into() };
+            let action =
+                duolog_types::Action { operation: *operation, resource_type: need.resource_type, name: &need.name };
+            server.broker.is_allowed(&session, action)
         };
         let mut is_allowed = false;
         for operation in need.any_of {

@@ -1,7 +1,7 @@
 //! Users and ACLs of the fake brokers.
 
 use duolog_broker::api::{AccessApi, ItemResult};
-use duolog_types::{Access, Acl, AclFilter, User, UserType, is_allowed};
+use duolog_types::{Acl, AclFilter, Action, Session, User, UserType, is_allowed};
 
 use super::FakeBroker;
 
@@ -10,10 +10,10 @@ impl AccessApi for FakeBroker {
         Ok(self.state.lock().users.get(name).cloned())
     }
 
-    fn is_allowed(&self, access: &Access<'_>) -> ItemResult<bool> {
+    fn is_allowed(&self, session: &Session, action: Action<'_>) -> ItemResult<bool> {
         let state = self.state.lock();
-        let is_super = state.users.get(access.user).is_some_and(|user| user.user_type == UserType::Super);
-        Ok(is_super || is_allowed(&state.acls, access))
+        let is_super = state.users.get(session.principal.name()).is_some_and(|user| user.user_type == UserType::Super);
+        Ok(is_super || is_allowed(&state.acls, session, action))
     }
 
     async fn acls(&self, _: &AclFilter) -> Vec<Acl> {

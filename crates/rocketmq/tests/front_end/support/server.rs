@@ -2,9 +2,12 @@
 
 use std::sync::Arc;
 
+use duolog_frontend::config::{ListenerConfig, TlsMode};
+use duolog_frontend::listener::Port;
 use duolog_rocketmq::proto::messaging_service_client::MessagingServiceClient;
 use duolog_rocketmq::proto::{Message, Resource, SystemProperties};
 use duolog_rocketmq::{RocketmqConfig, RocketmqMetrics, RocketmqNode, RocketmqServer};
+use duolog_security::tls::Acceptor;
 use hyper_util::rt::TokioIo;
 use ring::hmac;
 use tokio::net::{TcpListener, TcpStream};
@@ -126,14 +129,15 @@ pub async fn start_with(brokers: &[FakeBroker], config: RocketmqConfig) -> Vec<N
     };
     let nodes: Vec<RocketmqNode> = brokers.iter().zip(&listeners).map(node).collect();
     let start = |((broker, listener), node): ((&FakeBroker, TcpListener), &RocketmqNode)| {
-        let server =
-            RocketmqServer::new(broker.clone(), RocketmqConfig { nodes: nodes.clone(), ..config.clone() }).unwrap();
+        let server = RocketmqServer::new(broker.clone(), RocketmqConfig { nodes: nodes.clone(), ..config.clone() });
+        let tls = TlsMode::Optional(Acceptor::self_signed(&node.host).unwrap());
+        let port = Port { socket: listener, config: Arc::new(ListenerConfig { tls, ..ListenerConfig::default() }) };
         let (metrics, (stop, stopped)) = (server.metrics(), oneshot::channel::<()>());
         let task = tokio::spawn(async move {
             let shutdown = async {
                 let _ = stopped.await;
             };
-            server.serve(listener, shutdown).await;
+            server.serve(vec![port], shutdown).await;
         });
         Node { port: node.port, broker: broker.clone(), metrics, stop, task }
     };

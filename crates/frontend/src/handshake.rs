@@ -1,0 +1,83 @@
+//! The start of every connection: the PROXY protocol header, then TLS.
+
+use std::io;
+use std::net::SocketAddr;
+
+use duolog_security::audit;
+use duolog_security::tls::ServerStream;
+use duolog_types::Principal;
+use tokio::net::TcpStream;
+use tokio_util::either::Either;
+
+use crate::config::{ListenerConfig, TlsMode};
+use crate::proxy_protocol;
+
+/// The first byte of TLS: the record type of a handshake.
+const TLS_HANDSHAKE: u8 = 0x16;
+
+/// A plaintext or TLS stream. TLS buffers writes until they are flushed.
+pub type Stream = Either<TcpStream, Box<ServerStream<TcpStream>>>;
+
+/// A connection that is ready for its protocol.
+pub struct Established {
+    /// The stream.
+    pub stream: Stream,
+    /// The client's address, from the PROXY protocol header if there is one.
+    pub peer: SocketAddr,
+    /// `None` until the client presents the protocol's credentials.
+    pub principal: Option<Principal>,
+}
+
+/// Handshake errors.
+#[derive(Debug, thiserror::Error)]
+pub enum HandshakeError {
+    /// The peer closed the connection without a request, as TCP health checks do.
+    #[error("the peer closed without sending data")]
+    Silent,
+    /// The client sent plaintext to a TLS listener.
+    #[error("the listener requires TLS, and the client sent plaintext")]
+    Plaintext,
+    /// The header or the TLS handshake is invalid, or the socket failed.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+/// Performs the handshake of a listener. The caller limits its duration. A rejected certificate goes to the audit log.
+///
+/// # Errors
+/// See [`HandshakeError`].
+pub async fn establish(
+    mut tcp: TcpStream,
+    mut peer: SocketAddr,
+    listener: &ListenerConfig,
+) -> Result<Established, HandshakeError> {
+    tcp.set_nodelay(true)?;
+    if listener.proxy_protocol {
+        first_byte(&tcp).await?;
+        peer = proxy_protocol::read_header(&mut tcp).await?.unwrap_or(peer);
+    }
+    let acceptor = match &listener.tls {
+        TlsMode::Off => None,
+        TlsMode::Optional(acceptor) => (first_byte(&tcp).await? == TLS_HANDSHAKE).then_some(acceptor),
+        TlsMode::Required(acceptor) if first_byte(&tcp).await? == TLS_HANDSHAKE => Some(acceptor),
+        TlsMode::Required(_) => return Err(HandshakeError::Plaintext),
+    };
+    let (stream, principal) = match acceptor {
+        None => (Either::Left(tcp), None),
+        Some(acceptor) => {
+            let (stream, principal) = Box::pin(acceptor.accept(tcp)).await.inspect_err(|error| {
+                if error.kind() == io::ErrorKind::PermissionDenied {
+                    audit::login_failed(&listener.name, peer.ip(), "certificate", None, error);
+                }
+            })?;
+            (Either::Right(Box::new(stream)), principal)
+        }
+    };
+    let principal = principal.or((!listener.requires_credentials).then_some(Principal::Anonymous));
+    Ok(Established { stream, peer, principal })
+}
+
+async fn first_byte(tcp: &TcpStream) -> Result<u8, HandshakeError> {
+    let mut first = [0];
+    if tcp.peek(&mut first).await? == 0 { Err(HandshakeError::Silent) } else { Ok(first[0]) }
+}

@@ -1,0 +1,179 @@
+//! The server side of TLS, and the principal of a client certificate.
+
+use std::io;
+use std::sync::Arc;
+
+use duolog_types::Principal;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_rustls::LazyConfigAcceptor;
+use tokio_rustls::rustls::client::verify_server_name;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use tokio_rustls::rustls::server::danger::ClientCertVerifier;
+use tokio_rustls::rustls::server::{self, ParsedCertificate, WebPkiClientVerifier};
+use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
+use tokio_rustls::rustls::{RootCertStore, ServerConfig};
+
+use super::reload::Reloading;
+use super::{CertificateFiles, HTTP2, NodeFiles, ServerStream, TlsError, pem, provider, setup};
+
+/// How a port uses TLS.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct AcceptorOptions {
+    /// Whether to offer HTTP/2.
+    pub http2: bool,
+    /// Whether clients must present a user certificate.
+    pub user_certificates: bool,
+    /// Whether nodes connect here. They request the node name and must present a node certificate.
+    pub nodes: bool,
+    /// The certificate for clients, if it is not the node certificate.
+    pub certificate: Option<CertificateFiles>,
+}
+
+/// Accepts TLS connections. Cloning is cheap.
+#[derive(Clone)]
+pub struct Acceptor(Arc<Reloading<Configs>>);
+
+struct Configs {
+    clients: Arc<ServerConfig>,
+    nodes: Option<(ServerName<'static>, Arc<ServerConfig>)>,
+}
+
+impl Acceptor {
+    /// Creates an acceptor that reloads its files when they change. Open connections are not affected by a reload.
+    ///
+    /// # Errors
+    /// A file is unusable, or nodes connect here and the certificate is not a node certificate.
+    pub fn new(files: &NodeFiles, options: AcceptorOptions) -> Result<Self, TlsError> {
+        let pairs = options.certificate.iter().chain([&files.certificate]);
+        let mut paths: Vec<_> = pairs.flat_map(|pair| [pair.chain.clone(), pair.key.clone()]).collect();
+        paths.extend([files.ca.clone(), files.client_ca.clone()]);
+        let files = files.clone();
+        Reloading::new(paths, move || configs(&files, &options)).map(Self)
+    }
+
+    /// Creates an HTTP/2 acceptor with a new self-signed certificate, for clients that skip verification.
+    ///
+    /// # Errors
+    /// `host` is not valid in a certificate.
+    pub fn self_signed(host: &str) -> Result<Self, TlsError> {
+        let own = rcgen::generate_simple_self_signed(["localhost".to_owned(), host.to_owned()]).map_err(setup)?;
+        let key = PrivateKeyDer::Pkcs8(own.signing_key.serialize_der().into());
+        let key = CertifiedKey::from_der(vec![own.cert.der().clone()], key, &provider()).map_err(setup)?;
+        let clients = config(key, WebPkiClientVerifier::no_client_auth(), true)?;
+        Reloading::new(Vec::new(), move || Ok(Configs { clients: clients.clone(), nodes: None })).map(Self)
+    }
+
+    /// Performs the handshake, without a timeout. Returns the principal if the peer had to present a certificate.
+    ///
+    /// # Errors
+    /// `PermissionDenied` if the peer's certificate is missing or rejected. Other kinds for other failures.
+    pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        stream: S,
+    ) -> io::Result<(ServerStream<S>, Option<Principal>)> {
+        let start = LazyConfigAcceptor::new(server::Acceptor::default(), stream).await?;
+        let configs = self.0.current();
+        let is_requested = |name: &ServerName<'_>| {
+            start.client_hello().server_name().is_some_and(|requested| requested.eq_ignore_ascii_case(&name.to_str()))
+        };
+        let node = configs.nodes.as_ref().filter(|(name, _)| is_requested(name));
+        let config = node.map_or(&configs.clients, |(_, config)| config).clone();
+        let stream = start.into_stream(config).await.map_err(classify)?;
+        let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+        let principal = match (node, certificate) {
+            (Some((name, _)), Some(certificate)) if has_name(certificate, name) => Some(Principal::Node),
+            (Some((name, _)), _) => return Err(denied(format!("the certificate is not valid for {}", name.to_str()))),
+            (None, Some(certificate)) => Some(user(certificate)?),
+            (None, None) => None,
+        };
+        Ok((stream, principal))
+    }
+}
+
+impl std::fmt::Debug for Acceptor {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Acceptor")
+    }
+}
+
+fn configs(files: &NodeFiles, options: &AcceptorOptions) -> Result<Configs, TlsError> {
+    let users = match options.user_certificates {
+        true => verifier(pem::roots(&[&files.client_ca])?)?,
+        false => WebPkiClientVerifier::no_client_auth(),
+    };
+    let key = pem::certified_key(options.certificate.as_ref().unwrap_or(&files.certificate))?;
+    let clients = config(key, users, options.http2)?;
+    if !options.nodes {
+        return Ok(Configs { clients, nodes: None });
+    }
+    let nodes = config(node_key(files)?, verifier(pem::roots(&[&files.ca])?)?, options.http2)?;
+    Ok(Configs { clients, nodes: Some((files.server_name()?, nodes)) })
+}
+
+/// Reads the node certificate, and checks that other nodes will accept it.
+pub(super) fn node_key(files: &NodeFiles) -> Result<CertifiedKey, TlsError> {
+    let key = pem::certified_key(&files.certificate)?;
+    let reject = |why| Err(TlsError::File { what: pem::CHAIN, path: files.certificate.chain.clone(), why });
+    let (own, intermediates) = key.cert.split_first().expect("a chain has a certificate");
+    if let Err(why) = verifier(pem::roots(&[&files.ca])?)?.verify_client_cert(own, intermediates, UnixTime::now()) {
+        let ca = files.ca.display();
+        return reject(format!("expected a current certificate for server and client use, signed by {ca}: {why}"));
+    }
+    if !has_name(own, &files.server_name()?) {
+        return reject(format!(
+            "expected the DNS name {} (tls.node_name) among its alternative names",
+            files.node_name
+        ));
+    }
+    Ok(key)
+}
+
+fn verifier(roots: Arc<RootCertStore>) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
+    WebPkiClientVerifier::builder_with_provider(roots, provider()).build().map_err(setup)
+}
+
+fn config(
+    key: CertifiedKey,
+    verifier: Arc<dyn ClientCertVerifier>,
+    http2: bool,
+) -> Result<Arc<ServerConfig>, TlsError> {
+    let mut config = ServerConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()
+        .map_err(setup)?
+        .with_client_cert_verifier(verifier)
+        .with_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
+    config.alpn_protocols.extend(http2.then(|| HTTP2.to_vec()));
+    // A resumed session would keep the identity of an expired certificate.
+    config.session_storage = Arc::new(server::NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
+    Ok(Arc::new(config))
+}
+
+fn has_name(certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> bool {
+    ParsedCertificate::try_from(certificate).is_ok_and(|parsed| verify_server_name(&parsed, name).is_ok())
+}
+
+/// The user of a verified certificate: its only common name.
+fn user(certificate: &CertificateDer<'_>) -> io::Result<Principal> {
+    let (_, parsed) = x509_parser::parse_x509_certificate(certificate).map_err(|error| denied(error.to_string()))?;
+    let names: Vec<_> = parsed.subject().iter_common_name().map(|name| name.as_str()).collect();
+    match names[..] {
+        [Ok(name)] if !name.is_empty() => Ok(Principal::User(name.into())),
+        _ => {
+            Err(denied(format!("the certificate of {:?} needs exactly one common name", parsed.subject().to_string())))
+        }
+    }
+}
+
+fn denied(why: String) -> io::Error {
+    io::Error::new(io::ErrorKind::PermissionDenied, why)
+}
+
+/// Marks the handshake errors that concern the peer's certificate.
+fn classify(error: io::Error) -> io::Error {
+    use tokio_rustls::rustls::Error::{InvalidCertificate, NoCertificatesPresented};
+    match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+        Some(InvalidCertificate(_) | NoCertificatesPresented) => denied(error.to_string()),
+        _ => error,
+    }
+}

@@ -1,0 +1,88 @@
+//! TLS for servers and clients, and a small certificate authority.
+//!
+//! A *node certificate* is signed by the cluster's CA and is valid for the *node name*, a DNS name that all nodes share. Nodes
+//! request that name from each other, so they do not depend on host names or addresses. Any other certificate identifies
+//! the user that its common name states.
+
+mod acceptor;
+mod authority;
+mod connector;
+mod pem;
+mod reload;
+#[cfg(test)]
+mod tests;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
+use tokio_rustls::rustls::pki_types::ServerName;
+
+pub use acceptor::{Acceptor, AcceptorOptions};
+pub use authority::{Authority, PemPair};
+pub use connector::{ClientFiles, Connector};
+pub use tokio_rustls::client::TlsStream as ClientStream;
+pub use tokio_rustls::server::TlsStream as ServerStream;
+
+/// The default node name.
+pub const NODE_NAME: &str = "duolog-node";
+
+/// ALPN name of HTTP/2.
+const HTTP2: &[u8] = b"h2";
+
+/// The PEM files of a certificate.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CertificateFiles {
+    /// The certificate, followed by any intermediate certificates.
+    pub chain: PathBuf,
+    /// Its private key.
+    pub key: PathBuf,
+}
+
+/// A node's TLS files. They are reloaded when they change.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NodeFiles {
+    /// The node certificate.
+    pub certificate: CertificateFiles,
+    /// The CAs of node certificates.
+    pub ca: PathBuf,
+    /// The CAs of user certificates.
+    pub client_ca: PathBuf,
+    /// The DNS name for which every node certificate is valid.
+    pub node_name: String,
+}
+
+impl NodeFiles {
+    fn server_name(&self) -> Result<ServerName<'static>, TlsError> {
+        match ServerName::try_from(self.node_name.clone()) {
+            Ok(name @ ServerName::DnsName(_)) => Ok(name),
+            _ => Err(TlsError::Setup(format!("node name {:?}: expected a DNS name", self.node_name))),
+        }
+    }
+}
+
+/// TLS setup errors.
+#[derive(Debug, thiserror::Error)]
+pub enum TlsError {
+    /// A file is unusable.
+    #[error("{what} {}: {why}", path.display())]
+    File {
+        /// The expected content.
+        what: &'static str,
+        /// The file's path.
+        path: PathBuf,
+        /// The cause.
+        why: String,
+    },
+    /// A library rejected the configuration.
+    #[error("failed to set up TLS: {0}")]
+    Setup(String),
+}
+
+fn setup(error: impl std::fmt::Display) -> TlsError {
+    TlsError::Setup(error.to_string())
+}
+
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(ring::default_provider())
+}

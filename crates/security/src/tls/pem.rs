@@ -1,0 +1,57 @@
+//! Reads certificates and keys from PEM files.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use tokio_rustls::rustls::RootCertStore;
+use tokio_rustls::rustls::pki_types::pem::{self, PemObject};
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::rustls::sign::CertifiedKey;
+
+use super::{CertificateFiles, TlsError, provider};
+
+pub(super) const CHAIN: &str = "certificate";
+const KEY: &str = "private key";
+const CA: &str = "CA certificate";
+
+/// Reads a certificate chain and checks that the key belongs to it.
+pub(super) fn certified_key(files: &CertificateFiles) -> Result<CertifiedKey, TlsError> {
+    let reject = |why| TlsError::File { what: KEY, path: files.key.clone(), why };
+    let chain = certificates(CHAIN, &files.chain)?;
+    let key = PrivateKeyDer::from_pem_file(&files.key).map_err(|error| reject(reason(&error)))?;
+    CertifiedKey::from_der(chain, key, &provider())
+        .map_err(|why| reject(format!("does not match the certificate in {}: {why}", files.chain.display())))
+}
+
+/// Reads the CAs of all files.
+pub(super) fn roots(paths: &[&Path]) -> Result<Arc<RootCertStore>, TlsError> {
+    let mut roots = RootCertStore::empty();
+    for path in paths {
+        for certificate in certificates(CA, path)? {
+            roots.add(certificate).map_err(|why| TlsError::File {
+                what: CA,
+                path: path.into(),
+                why: why.to_string(),
+            })?;
+        }
+    }
+    Ok(Arc::new(roots))
+}
+
+fn certificates(what: &'static str, path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let reject = |why: String| TlsError::File { what, path: path.to_owned(), why };
+    let read = CertificateDer::pem_file_iter(path).map_err(|error| reject(reason(&error)))?;
+    let chain: Vec<_> = read.collect::<Result<_, _>>().map_err(|error| reject(reason(&error)))?;
+    if chain.is_empty() {
+        return Err(reject("contains no CERTIFICATE".to_owned()));
+    }
+    Ok(chain)
+}
+
+fn reason(error: &pem::Error) -> String {
+    match error {
+        pem::Error::NoItemsFound => "no unencrypted PEM item found".to_owned(),
+        pem::Error::Io(error) => format!("cannot be read: {error}"),
+        other => format!("invalid PEM: {other}"),
+    }
+}

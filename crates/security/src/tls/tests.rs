@@ -1,0 +1,107 @@
+//! Handshakes over an in-memory stream, with certificates of our own CA.
+
+use std::io::ErrorKind;
+
+use duolog_types::Principal;
+use tempfile::TempDir;
+
+use super::*;
+
+struct Pki {
+    dir: TempDir,
+    authority: Authority,
+    node: NodeFiles,
+}
+
+impl Pki {
+    fn new() -> Self {
+        let (dir, ca) = (tempfile::tempdir().unwrap(), Authority::generate("test CA", 1).unwrap());
+        let authority = Authority::open(&ca).unwrap();
+        let ca = ca.write(dir.path(), "ca").unwrap().chain;
+        let certificate = authority.issue_node(NODE_NAME, &["a".into()], 1).unwrap().write(dir.path(), "node").unwrap();
+        let node = NodeFiles { certificate, client_ca: ca.clone(), ca, node_name: NODE_NAME.to_owned() };
+        Self { dir, authority, node }
+    }
+
+    fn user(&self, name: &str) -> Option<CertificateFiles> {
+        Some(self.authority.issue_user(name, 1).unwrap().write(self.dir.path(), name).unwrap())
+    }
+
+    fn client(&self, certificate: Option<CertificateFiles>) -> Connector {
+        Connector::for_client(&ClientFiles { ca: Some(self.node.ca.clone()), certificate }, false).unwrap()
+    }
+}
+
+async fn principal(acceptor: &Acceptor, connector: &Connector, host: &str) -> Result<Option<Principal>, ErrorKind> {
+    let (near, far) = tokio::io::duplex(1 << 16);
+    let (accepted, _connected) = tokio::join!(acceptor.accept(near), connector.connect(host, far));
+    accepted.map(|(_, principal)| principal).map_err(|error| error.kind())
+}
+
+#[tokio::test]
+async fn only_a_node_certificate_of_the_cluster_identifies_a_node() {
+    let (ours, theirs) = (Pki::new(), Pki::new());
+    // Users may come from another CA, and that CA must not be able to create nodes.
+    let files = NodeFiles { client_ca: theirs.node.ca.clone(), ..ours.node.clone() };
+    let acceptor = Acceptor::new(&files, AcceptorOptions { nodes: true, ..AcceptorOptions::default() }).unwrap();
+    let node = Connector::for_node(&files).unwrap();
+    assert_eq!(principal(&acceptor, &node, "any-host").await, Ok(Some(Principal::Node)));
+    assert_eq!(principal(&acceptor, &ours.client(None), "a").await, Ok(None));
+    for certificate in [None, ours.user("ann"), ours.user(NODE_NAME), Some(theirs.node.certificate.clone())] {
+        assert_eq!(principal(&acceptor, &ours.client(certificate), NODE_NAME).await, Err(ErrorKind::PermissionDenied));
+    }
+}
+
+#[tokio::test]
+async fn a_user_certificate_identifies_its_common_name() {
+    let (ours, theirs) = (Pki::new(), Pki::new());
+    let options = AcceptorOptions { user_certificates: true, ..AcceptorOptions::default() };
+    let acceptor = Acceptor::new(&ours.node, options).unwrap();
+    assert_eq!(
+        principal(&acceptor, &ours.client(ours.user("ann")), "a").await,
+        Ok(Some(Principal::User("ann".into())))
+    );
+    for certificate in [None, theirs.user("ann")] {
+        assert_eq!(principal(&acceptor, &ours.client(certificate), "a").await, Err(ErrorKind::PermissionDenied));
+    }
+}
+
+#[tokio::test]
+async fn changed_files_are_reloaded_once_they_are_valid() {
+    let pki = Pki::new();
+    let (acceptor, client) = (Acceptor::new(&pki.node, AcceptorOptions::default()).unwrap(), pki.client(None));
+    assert!(principal(&acceptor, &client, "b").await.is_err());
+    let renewed = pki.authority.issue_node(NODE_NAME, &["b".into()], 1).unwrap();
+    std::fs::write(&pki.node.certificate.chain, &renewed.certificate).unwrap();
+    assert_eq!(principal(&acceptor, &client, "a").await, Ok(None));
+    std::fs::write(&pki.node.certificate.key, &renewed.key).unwrap();
+    assert_eq!(principal(&acceptor, &client, "b").await, Ok(None));
+    assert!(principal(&acceptor, &client, "a").await.is_err());
+}
+
+#[test]
+fn an_unusable_file_is_reported_with_the_reason() {
+    let (pki, other) = (Pki::new(), Pki::new());
+    let file = |name: &str, text: &str| {
+        std::fs::write(pki.dir.path().join(name), text).unwrap();
+        pki.dir.path().join(name)
+    };
+    let CertificateFiles { chain, key } = pki.node.certificate.clone();
+    let (missing, empty) = (pki.dir.path().join("none.pem"), file("empty.pem", "no PEM\n"));
+    let broken = file("broken.pem", "-----BEGIN CERTIFICATE-----\n%%%\n-----END CERTIFICATE-----\n");
+    let (foreign, user) = (&other.node.certificate, pki.user("ann").unwrap());
+    for (chain, key, name, expected) in [
+        (&missing, &key, "none.pem", "cannot be read"),
+        (&chain, &missing, "none.pem", "cannot be read"),
+        (&empty, &key, "empty.pem", "no CERTIFICATE"),
+        (&chain, &empty, "empty.pem", "no unencrypted PEM item"),
+        (&broken, &key, "broken.pem", "invalid PEM"),
+        (&chain, &user.key, "ann.key", "does not match"),
+        (&foreign.chain, &foreign.key, "node.crt", "signed by"),
+        (&user.chain, &user.key, "ann.crt", "expected the DNS name duolog-node"),
+    ] {
+        let certificate = CertificateFiles { chain: chain.clone(), key: key.clone() };
+        let error = Connector::for_node(&NodeFiles { certificate, ..pki.node.clone() }).unwrap_err().to_string();
+        assert!(error.contains(name) && error.contains(expected), "{error}");
+    }
+}
