@@ -1,6 +1,7 @@
 //! The settings of a broker.
 
-use duolog_types::Secret;
+use duolog_security::secrets::SecretsKey;
+use duolog_types::User;
 
 use crate::api::BrokerConfigValue;
 
@@ -45,6 +46,8 @@ pub struct Settings {
     pub authorization_enabled: bool,
     /// The super user that is created when there are no users.
     pub bootstrap_user: Option<BootstrapUser>,
+    /// The key of the signing secrets.
+    pub secrets_key: Option<SecretsKey>,
 }
 
 /// The user that is created when the cluster has no users.
@@ -52,6 +55,6 @@ pub struct Settings {
 pub struct BootstrapUser {
     /// Its name.
     pub name: String,
-    /// Its secret.
-    pub secret: Secret,
+    /// Its credentials and type.
+    pub user: User,
 }

@@ -164,6 +164,9 @@ pub enum BrokerError {
     /// A receipt or handle that is used, expired or unknown.
     #[error("{0}")]
     InvalidReceipt(String),
+    /// The client lacks a permission on a resource of this type.
+    #[error("not authorized for the {0}: grant the permission with `duolog acl create`; the audit log names it")]
+    Unauthorized(duolog_types::AclResourceType),
     /// The disk failed or is full.
     #[error("storage: {0}")]
     Storage(String),

@@ -6,7 +6,9 @@ use anyhow::Context;
 use clap::Args;
 
 use crate::client::{Address, Client};
+use crate::http::HttpClient;
 use crate::output::OutputFormat;
+use crate::security::SecurityArgs;
 
 /// Connection options of the Kafka client.
 #[derive(Debug, Args)]
@@ -17,16 +19,34 @@ pub struct ConnectionArgs {
     /// Timeout of each operation in seconds, including retries.
     #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..=3600))]
     pub timeout: u64,
+    #[command(flatten)]
+    security: SecurityArgs,
 }
 
 impl ConnectionArgs {
     /// Creates a client, which connects on first use.
     ///
     /// # Errors
-    /// An address is not HOST:PORT.
+    /// An address is not HOST:PORT, or a TLS file is unusable.
     pub fn client(&self) -> anyhow::Result<Client> {
         let bootstrap = addresses(&self.bootstrap).with_context(|| format!("--bootstrap {:?}", self.bootstrap))?;
-        Ok(Client::new(bootstrap, Duration::from_secs(self.timeout)))
+        Ok(Client::new(bootstrap, self.security.load()?, Duration::from_secs(self.timeout)))
+    }
+}
+
+/// Connection options of the HTTP client.
+#[derive(Debug, Args)]
+pub(crate) struct HttpArgs {
+    /// HTTP addresses of one or more nodes: HOST:PORT[,HOST:PORT…].
+    #[arg(long, value_name = "ADDRESSES", default_value = "127.0.0.1:8090")]
+    http: String,
+    #[command(flatten)]
+    security: SecurityArgs,
+}
+
+impl HttpArgs {
+    pub(crate) fn client(&self) -> anyhow::Result<HttpClient> {
+        HttpClient::new(&self.http, &self.security)
     }
 }
 

@@ -1,11 +1,16 @@
 //! The start of every connection: the PROXY protocol header, then TLS.
 
+use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::io;
 use std::net::SocketAddr;
+use std::time::{Duration, Instant};
 
 use duolog_security::audit;
 use duolog_security::tls::ServerStream;
 use duolog_types::Principal;
+use parking_lot::Mutex;
+use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tokio_util::either::Either;
 
@@ -13,10 +18,19 @@ use crate::config::{ListenerConfig, TlsMode};
 use crate::proxy_protocol;
 
 /// The first byte of TLS: the record type of a handshake.
-const TLS_HANDSHAKE: u8 = 0x16;
+pub const TLS_HANDSHAKE: u8 = 0x16;
+/// The log text for a TLS client on a plaintext listener.
+pub const UNEXPECTED_TLS: &str = "the listener expects plaintext, and the client sent TLS";
+
+/// Read size below TLS. Without the buffer, rustls makes one system call per 4 KiB.
+const TLS_READ_BYTES: usize = 32 << 10;
+/// A reason for refusing connections is logged as a warning once in this time.
+const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
+/// Different reasons that are logged as warnings in one interval.
+const REFUSALS_LOGGED_MAX: usize = 16;
 
 /// A plaintext or TLS stream. TLS buffers writes until they are flushed.
-pub type Stream = Either<TcpStream, Box<ServerStream<TcpStream>>>;
+pub type Stream = Either<TcpStream, Box<ServerStream<BufReader<TcpStream>>>>;
 
 /// A connection that is ready for its protocol.
 pub struct Established {
@@ -65,6 +79,7 @@ pub async fn establish(
     let (stream, principal) = match acceptor {
         None => (Either::Left(tcp), None),
         Some(acceptor) => {
+            let tcp = BufReader::with_capacity(TLS_READ_BYTES, tcp);
             let (stream, principal) = Box::pin(acceptor.accept(tcp)).await.inspect_err(|error| {
                 if error.kind() == io::ErrorKind::PermissionDenied {
                     audit::login_failed(&listener.name, peer.ip(), "certificate", None, error);
@@ -75,6 +90,23 @@ pub async fn establish(
     };
     let principal = principal.or((!listener.requires_credentials).then_some(Principal::Anonymous));
     Ok(Established { stream, peer, principal })
+}
+
+/// Logs a connection that was closed before it was served. Misconfigured clients reconnect without end, so repetitions
+/// of a reason have the debug level.
+pub fn log_refusal(protocol: &str, listener: &str, peer: SocketAddr, reason: &dyn Display) {
+    static LOGGED: Mutex<BTreeMap<String, Instant>> = Mutex::new(BTreeMap::new());
+    let (key, reason) = (format!("{protocol} {listener} {reason}"), reason.to_string());
+    let mut logged = LOGGED.lock();
+    logged.retain(|_, at| at.elapsed() < REFUSAL_LOG_INTERVAL);
+    if logged.len() < REFUSALS_LOGGED_MAX && !logged.contains_key(&key) {
+        logged.insert(key, Instant::now());
+        drop(logged);
+        tracing::warn!(protocol, listener, %peer, reason, "connection refused");
+    } else {
+        drop(logged);
+        tracing::debug!(protocol, listener, %peer, reason, "connection refused");
+    }
 }
 
 async fn first_byte(tcp: &TcpStream) -> Result<u8, HandshakeError> {

@@ -6,9 +6,12 @@
 
 use std::cell::Cell;
 use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_kafka::KafkaConfig;
+use duolog_frontend::config::ListenerConfig;
+use duolog_frontend::listener::Port;
+use duolog_kafka::{KafkaConfig, KafkaServer};
 use kafka_protocol::messages::ApiVersionsRequest;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -69,16 +72,21 @@ fn listen() -> TcpListener {
 /// # Panics
 /// If the server panics or hangs.
 pub fn run(input: &[u8]) {
+    run_on(input, false);
+}
+
+/// Like [`run`], on a listener that may require SASL.
+pub(crate) fn run_on(input: &[u8], requires_credentials: bool) {
     SITE.with(|site| {
         let number = site.inputs.replace(site.inputs.get() + 1);
         let listener = site.listeners[number % LISTENERS].try_clone().expect("a file descriptor is free");
         let has_bystander = number.is_multiple_of(BYSTANDER_EVERY);
-        let exchange = async { timeout(LIMIT, exchange(listener, input, has_bystander)).await };
+        let exchange = async { timeout(LIMIT, exchange(listener, requires_credentials, input, has_bystander)).await };
         site.runtime.block_on(exchange).expect("the server responds and stops");
     });
 }
 
-async fn exchange(listener: TcpListener, input: &[u8], has_bystander: bool) {
+async fn exchange(listener: TcpListener, requires_credentials: bool, input: &[u8], has_bystander: bool) {
     let config = KafkaConfig {
         frame_bytes_max: 1 << 20,
         request_budget_bytes: 1 << 20,
@@ -89,9 +97,11 @@ async fn exchange(listener: TcpListener, input: &[u8], has_bystander: bool) {
     };
     let broker = FakeBroker::new().with_topic("topic", 2).with_topic("elsewhere", 1).with_topic("leaderless", 1);
     let address = listener.local_addr().expect("it is bound");
-    let listener = tokio::net::TcpListener::from_std(listener).expect("it is non-blocking");
+    let socket = tokio::net::TcpListener::from_std(listener).expect("it is non-blocking");
     let (stop, stopped) = oneshot::channel::<()>();
-    let server = duolog_kafka::serve(listener, broker, config, async {
+    let port = Port { socket, config: Arc::new(ListenerConfig { requires_credentials, ..ListenerConfig::default() }) };
+    let server = KafkaServer::new(broker, config);
+    let server = server.serve(vec![port], async {
         let _ = stopped.await;
     });
     let clients = async {

@@ -17,6 +17,7 @@ pub fn seeds() -> Vec<Seed> {
     seeds.groups();
     seeds.transactions();
     seeds.administration();
+    seeds.logins();
     let several: Vec<u8> = seeds.0.iter().step_by(9).take(20).flat_map(|(_, frame)| frame.clone()).collect();
     seeds.0.push(("several".to_owned(), several));
     seeds.0.push(("half".to_owned(), b"\0\0\0\x20\0\x12\0\0\0\0\0\x01".to_vec()));
@@ -214,6 +215,23 @@ impl Seeds {
         });
     }
 
+    fn logins(&mut self) {
+        self.add(|_| SaslHandshakeRequest::default().with_mechanism("PLAIN".into()));
+        self.add(|_| SaslAuthenticateRequest::default().with_auth_bytes("message".into()));
+        self.add(|_| {
+            let user = describe_user_scram_credentials_request::UserName::default().with_name("ann".into());
+            DescribeUserScramCredentialsRequest::default().with_users(Some(vec![user]))
+        });
+        self.add(|_| {
+            use alter_user_scram_credentials_request::{ScramCredentialDeletion, ScramCredentialUpsertion};
+            let set =
+                ScramCredentialUpsertion::default().with_name("ann".into()).with_mechanism(1).with_iterations(4_096);
+            let set = set.with_salt("salt".into()).with_salted_password("salted".into());
+            let delete = ScramCredentialDeletion::default().with_name("bob".into()).with_mechanism(2);
+            AlterUserScramCredentialsRequest::default().with_upsertions(vec![set]).with_deletions(vec![delete])
+        });
+    }
+
     fn administration(&mut self) {
         self.add(|_| DescribeClusterRequest::default());
         self.add(|_| {
@@ -251,6 +269,19 @@ impl Seeds {
             let partition = partition.with_replicas(Some(vec![BrokerId(0), BrokerId(1)]));
             let wanted = alter_partition_reassignments_request::ReassignableTopic::default().with_name(topic());
             AlterPartitionReassignmentsRequest::default().with_topics(vec![wanted.with_partitions(vec![partition])])
+        });
+        self.add(|_| {
+            let component = describe_client_quotas_request::ComponentData::default().with_entity_type("user".into());
+            DescribeClientQuotasRequest::default().with_components(vec![component])
+        });
+        self.add(|_| {
+            // A quota for the fuzzer's own user or client id would pause its connection.
+            let part = alter_client_quotas_request::EntityData::default().with_entity_type("user".into());
+            let operation = alter_client_quotas_request::OpData::default().with_key("producer_byte_rate".into());
+            let entry = alter_client_quotas_request::EntryData::default()
+                .with_entity(vec![part.with_entity_name(Some("ann".into()))])
+                .with_ops(vec![operation.with_value(1e9)]);
+            AlterClientQuotasRequest::default().with_entries(vec![entry])
         });
         self.add(|_| ListPartitionReassignmentsRequest::default().with_topics(None));
         self.add(|_| {

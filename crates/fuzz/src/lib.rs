@@ -5,6 +5,7 @@
 //! the corpus under the target directory. This crate's tests run every seed without libFuzzer.
 //!
 //! - [`frame`]: Kafka protocol frames, against a server on a socket;
+//! - [`login`]: SASL, the PROXY protocol header, the HTTP `Authorization` header and tokens;
 //! - [`batch`]: record batches, log entries and commands;
 //! - [`recovery`]: recovery of a commit log with corrupt files.
 
@@ -12,6 +13,7 @@ pub mod batch;
 mod batch_seeds;
 pub mod frame;
 mod frame_seeds;
+pub mod login;
 pub mod recovery;
 mod recovery_scenarios;
 pub mod seeds;

@@ -1,6 +1,6 @@
 //! Runs the fuzz targets on their seeds and regression inputs, without libFuzzer.
 
-use duolog_fuzz::{batch, frame, recovery};
+use duolog_fuzz::{batch, frame, login, recovery};
 use duolog_kafka::supported_apis;
 
 #[test]
@@ -16,6 +16,14 @@ fn frames() {
     for (name, input) in frame::seeds() {
         println!("{name}");
         frame::run(&input);
+    }
+}
+
+#[test]
+fn logins() {
+    for (name, input) in login::seeds() {
+        println!("{name}");
+        login::run(&input);
     }
 }
 

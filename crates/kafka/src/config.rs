@@ -1,9 +1,12 @@
 //! Configuration of the Kafka front end.
 
+use std::sync::Arc;
+
+use duolog_security::login::Authenticator;
 use duolog_types::limits;
 
 /// Front-end settings. Other limits are constants next to their use.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub struct KafkaConfig {
     /// Largest request frame in bytes; a larger one closes the connection. Default 100 MiB (`socket.request.max.bytes`).
     pub frame_bytes_max: usize,
@@ -29,6 +32,12 @@ pub struct KafkaConfig {
     pub shutdown_grace_ms: u64,
     /// Milliseconds that Metadata waits for auto-created topics. Default five seconds.
     pub auto_create_timeout_ms: i32,
+    /// Checks the credentials of SASL logins.
+    pub authenticator: Arc<Authenticator>,
+    /// Milliseconds for the PROXY protocol header, TLS and the first SASL login together. Default ten seconds.
+    pub login_timeout_ms: u64,
+    /// Milliseconds after which a SASL client must authenticate again. Default 0, no limit (`connections.max.reauth.ms`).
+    pub reauthentication_ms: u64,
 }
 
 impl Default for KafkaConfig {
@@ -45,6 +54,9 @@ impl Default for KafkaConfig {
             write_timeout_ms: 60_000,
             shutdown_grace_ms: 5_000,
             auto_create_timeout_ms: 5_000,
+            authenticator: Arc::default(),
+            login_timeout_ms: 10_000,
+            reauthentication_ms: 0,
         }
     }
 }

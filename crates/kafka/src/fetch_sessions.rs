@@ -11,6 +11,8 @@
 //! A partition has changed if it has records, an error, a diverging epoch, or a new high watermark, last stable offset
 //! or log start offset. A partition that returned records moves to the end of the fill order, so none starves.
 //!
+//! A session belongs to the principal that opened it. For any other principal it does not exist.
+//!
 //! The cache limits both sessions and total partitions. When it is full, the least recently used session is evicted if
 //! it has been idle for [`EVICT_AFTER`]. Otherwise the new client gets no session. Kafka also lets larger sessions and
 //! follower sessions evict others; Duolog's followers do not fetch.
@@ -20,7 +22,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use duolog_broker::api::{FetchPartition, Fetched, ItemResult, TopicRef};
-use duolog_types::Offset;
+use duolog_types::{Offset, Principal};
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 
@@ -41,6 +43,7 @@ const EPOCH_NONE: i32 = -1;
 /// Session fields of a Fetch request.
 #[derive(Debug, Clone)]
 pub(crate) struct SessionRequest {
+    pub(crate) principal: Principal,
     pub(crate) id: i32,
     pub(crate) epoch: i32,
     /// Whether the version identifies topics by id. This must not change within a session.
@@ -61,10 +64,10 @@ pub(crate) struct SessionFetch {
 }
 
 /// How a request uses sessions.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Kind {
     Sessionless,
-    Opening { uses_topic_ids: bool },
+    Opening { owner: Principal, uses_topic_ids: bool },
     Going { id: i32, epoch: i32 },
 }
 
@@ -92,6 +95,7 @@ struct Slots {
 }
 
 struct Session {
+    owner: Principal,
     uses_topic_ids: bool,
     /// The epoch that the next request must have.
     epoch: i32,
@@ -131,9 +135,11 @@ impl FetchSessions {
         let mut slots = self.slots.lock();
         let turn = match request.epoch {
             EPOCH_FIRST | EPOCH_NONE => {
-                slots.remove(request.id);
+                if slots.sessions.get(&request.id).is_some_and(|session| session.owner == request.principal) {
+                    slots.remove(request.id);
+                }
                 let kind = match request.epoch {
-                    EPOCH_FIRST => Kind::Opening { uses_topic_ids: request.uses_topic_ids },
+                    EPOCH_FIRST => Kind::Opening { owner: request.principal, uses_topic_ids: request.uses_topic_ids },
                     _ => Kind::Sessionless,
                 };
                 Ok(SessionFetch { partitions: request.partitions, kind })
@@ -159,8 +165,8 @@ impl FetchSessions {
         let everything = |session_id| ResponseSelection { session_id, partitions: vec![true; results.len()] };
         let (id, epoch) = match kind {
             Kind::Sessionless => return Ok(everything(NO_SESSION)),
-            Kind::Opening { uses_topic_ids } => {
-                let session = Session::open(uses_topic_ids, partitions, results, now);
+            Kind::Opening { owner, uses_topic_ids } => {
+                let session = Session::open(owner, uses_topic_ids, partitions, results, now);
                 return Ok(everything(self.insert(session, now)));
             }
             Kind::Going { id, epoch } => (id, epoch),
@@ -213,7 +219,8 @@ impl Slots {
         now: Instant,
         partitions_max: usize,
     ) -> Result<SessionFetch, ResponseError> {
-        let session = self.sessions.get_mut(&request.id).ok_or(ResponseError::FetchSessionIdNotFound)?;
+        let session = self.sessions.get_mut(&request.id).filter(|session| session.owner == request.principal);
+        let session = session.ok_or(ResponseError::FetchSessionIdNotFound)?;
         if session.epoch != request.epoch {
             return Err(ResponseError::InvalidFetchSessionEpoch);
         }
@@ -262,12 +269,14 @@ impl Slots {
 
 impl Session {
     fn open(
+        owner: Principal,
         uses_topic_ids: bool,
         partitions: &[FetchPartition],
         results: &[Option<ItemResult<Fetched>>],
         now: Instant,
     ) -> Self {
         let mut session = Self {
+            owner,
             uses_topic_ids,
             epoch: next_epoch(EPOCH_FIRST),
             used: now,
@@ -363,7 +372,14 @@ mod tests {
 
     fn request(id: i32, epoch: i32, partitions: &[(i32, i64)]) -> SessionRequest {
         let partitions = partitions.iter().map(|(number, offset)| partition(*number, *offset)).collect();
-        SessionRequest { id, epoch, uses_topic_ids: false, partitions, forgotten: Vec::new() }
+        SessionRequest {
+            principal: Principal::Anonymous,
+            id,
+            epoch,
+            uses_topic_ids: false,
+            partitions,
+            forgotten: Vec::new(),
+        }
     }
 
     /// A high watermark, and whether there are records.
@@ -479,6 +495,20 @@ mod tests {
         w.turn(request(id, 3, &[]), |_| fetched(5, false)).unwrap();
         let result = w.sessions.end(late.kind, &late.partitions, &[fetched(5, false)], w.now);
         assert_eq!(result, Err(ResponseError::InvalidFetchSessionEpoch), "another request has overtaken it");
+    }
+
+    #[test]
+    fn other_principal_can_neither_use_nor_close_a_session() {
+        let w = World::new(10);
+        let id = w.open(&[(0, 1)]);
+        let of_other = |epoch| SessionRequest { principal: Principal::User("eve".into()), ..request(id, epoch, &[]) };
+        for epoch in [1, 2] {
+            assert_eq!(w.turn(of_other(epoch), |_| None), Err(ResponseError::FetchSessionIdNotFound));
+        }
+        for epoch in [EPOCH_NONE, EPOCH_FIRST] {
+            w.turn(of_other(epoch), |_| None).unwrap();
+        }
+        assert_eq!(w.turn(request(id, 1, &[]), |_| fetched(5, false)), Ok((id, vec![(0, false)])));
     }
 
     #[test]

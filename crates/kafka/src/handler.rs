@@ -7,6 +7,7 @@ use duolog_broker::api::{BrokerApi, TransactionApi};
 use kafka_protocol::protocol::{Encodable, HeaderVersion, Request};
 
 use crate::protocol::api::OrderingClass;
+pub(crate) use crate::protocol::api::Permissions;
 use crate::protocol::header::RequestHeader;
 use crate::protocol::response::{self, CloseReason, Response};
 use crate::protocol::schema::Schema;
@@ -25,6 +26,8 @@ pub(crate) type Versions = RangeInclusive<i16>;
 pub(crate) trait Handler: Request + Send + 'static {
     /// The versions that are advertised and served.
     const SUPPORTED: Versions;
+    /// The permissions that `handle` checks before it reads or changes anything.
+    const PERMISSIONS: Permissions;
     /// The wire layout of the request, which is validated before decoding.
     const SCHEMA: &'static Schema;
     const ORDERING: OrderingClass = OrderingClass::Immediate;

@@ -9,17 +9,16 @@
 //! Each module imports only those above it:
 //!
 //! - [`config`]: settings. `protocol`: frames, headers, request schemas, responses and error codes.
-//! - [`metrics`]: counters. `fetch_sessions`: incremental fetch sessions (KIP-227).
+//! - [`metrics`]: counters. `fetch_sessions`: incremental fetch sessions (KIP-227). `throttle`: pauses for quotas.
 //! - `request_context`: the header and client of one request. `response_budget`: memory of unwritten responses.
 //! - `server_state`: what all connections share. `response_limits`: response size limits.
+//! - `authorization`: permission checks.
 //! - `handler`: the trait of an API. `api`: one file per API.
-//! - [`server`]: the registry of APIs, request ordering on a connection, and the listener.
-//!
-//! Not supported: quotas, authentication, authorization, TLS. ACLs are stored, but only the RocketMQ
-//! front end enforces them.
+//! - [`server`]: the registry of APIs, authentication, request ordering on a connection, and the listener.
 #![warn(missing_docs)]
 
 mod api;
+mod authorization;
 mod fetch_sessions;
 mod handler;
 mod protocol;
@@ -27,6 +26,7 @@ mod request_context;
 mod response_budget;
 mod response_limits;
 mod server_state;
+mod throttle;
 
 pub mod config;
 pub mod metrics;
@@ -35,6 +35,6 @@ pub mod server;
 pub use config::KafkaConfig;
 pub use handler::KafkaBroker;
 pub use metrics::KafkaMetrics;
-pub use protocol::api::SupportedApi;
+pub use protocol::api::{Permissions, SupportedApi};
+pub use server::KafkaServer;
 pub use server::registry::supported_apis;
-pub use server::{KafkaServer, serve};

@@ -26,6 +26,9 @@ pub struct KafkaMetrics {
     pub(crate) connections_accepted: Counter,
     pub(crate) connections_refused: Counter,
     pub(crate) connections_broken: Counter,
+    pub(crate) logins: Counter,
+    pub(crate) logins_failed: Counter,
+    pub(crate) sessions_ended: Counter,
     pub(crate) fetch_sessions: Gauge,
     pub(crate) fetch_session_partitions: Gauge,
     pub(crate) fetch_sessions_evicted: Counter,
@@ -68,6 +71,9 @@ impl KafkaMetrics {
             "Connections closed by a client error",
             self.connections_broken.clone(),
         );
+        registry.register("logins", "Successful SASL logins, including re-authentications", self.logins.clone());
+        registry.register("logins_failed", "Failed SASL logins", self.logins_failed.clone());
+        registry.register("sessions_ended", "Connections closed by expiry or revocation", self.sessions_ended.clone());
         registry.register("fetch_sessions", "Open fetch sessions", self.fetch_sessions.clone());
         registry.register(
             "fetch_session_partitions",

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use duolog_broker::MemoryPermit;
+use duolog_broker::{MemoryPermit, Quota, QuotaLimiter};
+use duolog_types::{QuotaKind, Session};
 
 use crate::protocol::frame::Frame;
 use crate::protocol::header::RequestHeader;
+use crate::throttle::Throttle;
 
 /// Software name that Java clients send in ApiVersions (KIP-511).
 const JAVA: &str = "apache-kafka-java";
@@ -17,13 +19,15 @@ const JAVA: &str = "apache-kafka-java";
 #[derive(Debug, Clone)]
 pub(crate) struct Peer {
     address: IpAddr,
+    pub(crate) session: Arc<Session>,
     /// As reported by the client.
     is_java: Arc<AtomicBool>,
+    pub(crate) throttle: Arc<Throttle>,
 }
 
 impl Peer {
-    pub(crate) fn new(address: IpAddr) -> Self {
-        Self { address, is_java: Arc::default() }
+    pub(crate) fn new(address: IpAddr, session: Session) -> Self {
+        Self { address, session: Arc::new(session), is_java: Arc::default(), throttle: Arc::default() }
     }
 }
 
@@ -32,7 +36,11 @@ pub(crate) struct RequestContext {
     pub(crate) header: RequestHeader,
     /// Size of the request without its header.
     pub(crate) body_bytes: usize,
-    peer: Peer,
+    /// The authenticated client.
+    pub(crate) session: Arc<Session>,
+    address: IpAddr,
+    is_java: Arc<AtomicBool>,
+    throttle: Arc<Throttle>,
     /// A slice of the frame.
     client_id: Bytes,
     permit: Option<MemoryPermit>,
@@ -44,7 +52,8 @@ impl RequestContext {
         let length = frame.bytes.get(8..10).map_or(0, |bytes| i16::from_be_bytes([bytes[0], bytes[1]]).max(0) as usize);
         let end = (10 + length).min(frame.bytes.len());
         let client_id = frame.bytes.slice(end.min(10)..end);
-        Self { header, body_bytes, peer: peer.clone(), client_id, permit: Some(frame.admission) }
+        let Peer { address, session, is_java, throttle } = peer.clone();
+        Self { header, body_bytes, session, address, is_java, throttle, client_id, permit: Some(frame.admission) }
     }
 
     /// Takes the memory permit and clears the client id, which references the frame. A handler that can wait long drops
@@ -59,17 +68,32 @@ impl RequestContext {
         String::from_utf8_lossy(&self.client_id).into_owned()
     }
 
+    /// The name of the listener that accepted the connection.
+    pub(crate) fn listener(&self) -> &str {
+        &self.session.listener
+    }
+
+    /// The client's quota, if it has one. Call it before [`Self::take_permit`].
+    pub(crate) fn quota(&self, limiter: &QuotaLimiter, kind: QuotaKind) -> Option<Quota> {
+        limiter.quota(kind, self.session.principal.name(), || String::from_utf8_lossy(&self.client_id))
+    }
+
+    /// The throttle of the request's connection.
+    pub(crate) fn throttle(&self) -> &Throttle {
+        &self.throttle
+    }
+
     /// The address in Kafka's format.
     pub(crate) fn host(&self) -> String {
-        format!("/{}", self.peer.address.to_canonical())
+        format!("/{}", self.address.to_canonical())
     }
 
     /// Records the client's software name for the rest of the connection.
     pub(crate) fn introduce(&self, software: &str) {
-        self.peer.is_java.store(software == JAVA, Ordering::Relaxed);
+        self.is_java.store(software == JAVA, Ordering::Relaxed);
     }
 
     pub(crate) fn is_java(&self) -> bool {
-        self.peer.is_java.load(Ordering::Relaxed)
+        self.is_java.load(Ordering::Relaxed)
     }
 }

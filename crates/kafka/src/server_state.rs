@@ -4,7 +4,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::{BrokerApi, ClusterView, GroupId, ItemResult};
+use duolog_broker::api::{BrokerApi, GroupId, ItemResult};
 use duolog_types::NodeId;
 use kafka_protocol::messages;
 use kafka_protocol::protocol::StrBytes;
@@ -13,7 +13,7 @@ use crate::config::KafkaConfig;
 use crate::fetch_sessions::FetchSessions;
 use crate::metrics::KafkaMetrics;
 use crate::protocol::api::SupportedApi;
-use crate::protocol::convert::group_id;
+use crate::protocol::convert::{KafkaCluster, group_id};
 use crate::protocol::error_codes;
 use crate::request_context::RequestContext;
 use crate::response_budget::UnwrittenResponses;
@@ -68,7 +68,7 @@ impl<B: BrokerApi> ServerState<B> {
     /// Returns the cluster view for a client. Java's AdminClient queries every node for its consumer groups and fails
     /// if one is unreachable. Java clients therefore see only reachable nodes and the leaders that the response refers
     /// to (ADR 0008). A node that cannot reach a majority lists all nodes, or Java would never query another one.
-    pub(crate) fn cluster(&self, context: &RequestContext, leads: impl Fn(NodeId) -> bool) -> ClusterView {
+    pub(crate) fn cluster(&self, context: &RequestContext, leads: impl Fn(NodeId) -> bool) -> KafkaCluster {
         let mut cluster = self.broker.cluster();
         let own = self.broker.node_id();
         let is_reachable = |id| id == own || self.broker.is_reachable(id);
@@ -77,7 +77,7 @@ impl<B: BrokerApi> ServerState<B> {
             let controller = cluster.controller;
             cluster.nodes.retain(|node| is_reachable(node.id) || Some(node.id) == controller || leads(node.id));
         }
-        cluster
+        KafkaCluster::of(cluster, own, context.listener())
     }
 
     /// Returns a member's effective group. In broadcasting mode each client has its own.

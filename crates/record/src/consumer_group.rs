@@ -59,6 +59,8 @@ pub struct ConsumerMember {
     pub topics: BTreeSet<String>,
     /// It also subscribes to the topics whose whole name matches this expression.
     pub regex: Option<String>,
+    /// If set, `regex` matches only topics that the ACLs let this user describe.
+    pub restricted_user: Option<String>,
     /// The assignor that it votes for.
     pub assignor: Option<Assignor>,
     /// Set if it uses the classic protocol.

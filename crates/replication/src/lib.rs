@@ -41,6 +41,7 @@ pub use storage::log_store::AppendListener;
 pub use storage::scrub::{ScrubCounts, ScrubOptions};
 pub use storage::state_dir::{ReplicatedState, StateFactory, StateFiles};
 pub use transport::connector::{Connection, Incoming, Net};
+pub use transport::tls::NodeTls;
 pub use util::blocking::blocking;
 pub use util::disk_space::{DiskSpace, DiskState};
 pub use util::files;

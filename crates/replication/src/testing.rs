@@ -2,13 +2,17 @@
 
 use std::time::Duration;
 
+use duolog_security::tls::Connector;
 use duolog_types::{BrokerGroupId, NodeId};
-use tonic::Request;
+use tonic::client::Grpc;
+use tonic::{Code, Request};
+use tonic_prost::ProstCodec;
 
 use crate::admin::{self, AdminReply, AdminRequest};
 pub use crate::model::injected_bugs::InjectedBugs;
 use crate::node::cluster::Cluster;
 use crate::storage::snapshot::{self, Transfer};
+use crate::transport::client;
 use crate::transport::codec::proto;
 pub use crate::transport::hooks::{AddressOf, Hooks};
 
@@ -26,7 +30,19 @@ pub fn kill(node: &Cluster) {
 /// The reply cannot be parsed.
 pub async fn admin(node: &Cluster, request: &AdminRequest) -> Result<AdminReply, String> {
     let json = serde_json::to_string(request).map_err(|error| error.to_string())?;
-    serde_json::from_str(&admin::handle(&node.shared, &json).await).map_err(|error| error.to_string())
+    let reply = admin::handle(&node.shared, None, &json).await.map_err(|status| status.message().to_owned())?;
+    serde_json::from_str(&reply).map_err(|error| error.to_string())
+}
+
+/// Calls a method of the inter-node port on loopback with an empty message. Returns the gRPC status code.
+pub async fn call_method(port: u16, tls: Option<Connector>, method: &str) -> Code {
+    let mut grpc = Grpc::new(client::channel(move || client::dial("127.0.0.1".to_owned(), port, tls.clone())));
+    let path = format!("/{}/{method}", proto::cluster_server::SERVICE_NAME).parse().expect("a method name");
+    if grpc.ready().await.is_err() {
+        return Code::Unavailable;
+    }
+    let reply = grpc.unary(Request::new(()), path, ProstCodec::<(), ()>::default()).await;
+    reply.map_or_else(|status| status.code(), |_| Code::Ok)
 }
 
 /// An election RPC.
@@ -54,7 +70,7 @@ pub async fn pretend(
     let shared = &from.shared;
     let replica = shared.group(group).ok_or("no such broker group")?;
     let view = replica.members().into_iter().find(|view| view.node_id == to).ok_or("no such member")?;
-    let mut client = shared.hooks.connect(to, &view.member)?;
+    let mut client = shared.dialer.connect(to, &view.member);
     // A term that would depose any leader.
     let vote = proto::Vote { term: 1_000_000, node_id: shared.node_id().0, committed: true };
     let last = Some(proto::LogId { term: 1_000_000, index: 1_000_000 });
@@ -101,7 +117,7 @@ pub async fn send_snapshot(from: &Cluster, group: BrokerGroupId, to: NodeId) -> 
     let replica = shared.group(group).ok_or("no such broker group")?;
     let view = replica.members().into_iter().find(|view| view.node_id == to).ok_or("no such member")?;
     let transfer = Transfer {
-        client: shared.hooks.connect(to, &view.member)?,
+        client: shared.dialer.connect(to, &view.member),
         identity: shared.identity.clone(),
         group: group.0,
         vote: replica.current_vote(),
@@ -127,7 +143,7 @@ pub async fn request_vote(
     let shared = &from.shared;
     let replica = shared.group(group).ok_or("no such broker group")?;
     let view = replica.members().into_iter().find(|view| view.node_id == to).ok_or("no such member")?;
-    let mut client = shared.hooks.connect(to, &view.member)?;
+    let mut client = shared.dialer.connect(to, &view.member);
     let last = replica.log().last().map(|(term, index)| proto::LogId { term: term.0, index: index.0 });
     let vote = proto::Vote { term, node_id: shared.node_id().0, committed: ballot == Ballot::Transfer };
     let vote_request = proto::VoteRequest { group: group.0, vote: Some(vote), last, leadership_transfer: true };

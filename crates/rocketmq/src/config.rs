@@ -2,26 +2,11 @@
 
 use std::time::Duration;
 
-use duolog_types::NodeId;
+use duolog_security::tls::Connector;
 
-/// A node with a RocketMQ front end.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RocketmqNode {
-    /// Node id.
-    pub id: NodeId,
-    /// Host name or address for clients and for other nodes.
-    pub host: String,
-    /// The port.
-    pub port: u16,
-}
-
-/// Authentication and authorization settings.
+/// Settings of signatures and permission checks. The listener decides whether a signature is required.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AccessConfig {
-    /// Whether every request must be signed by a user. Default false.
-    pub authentication_enabled: bool,
-    /// Whether ACLs are enforced; requires authentication. Default false: every user may do everything.
-    pub authorization_enabled: bool,
     /// Maximum difference between a signature's time and this node's clock, in milliseconds; 0 means no limit. Default
     /// 15 minutes.
     pub signature_age_ms_max: u64,
@@ -33,38 +18,31 @@ pub struct AccessConfig {
 
 impl AccessConfig {
     pub(crate) fn stream_check_interval(&self) -> Duration {
-        match self.authentication_enabled {
-            true => Duration::from_millis(self.stream_check_interval_ms.max(1)),
-            // Nothing to check.
-            false => Duration::from_secs(24 * 3_600),
-        }
+        Duration::from_millis(self.stream_check_interval_ms.max(1))
     }
 }
 
 impl Default for AccessConfig {
     fn default() -> Self {
-        Self {
-            authentication_enabled: false,
-            authorization_enabled: false,
-            signature_age_ms_max: 15 * 60 * 1_000,
-            any_time_zone: true,
-            stream_check_interval_ms: 5_000,
-        }
+        Self { signature_age_ms_max: 15 * 60 * 1_000, any_time_zone: true, stream_check_interval_ms: 5_000 }
     }
 }
 
 /// Front-end settings. Other limits are constants next to their use.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub struct RocketmqConfig {
-    /// RocketMQ addresses of the cluster's nodes, including this one.
-    pub nodes: Vec<RocketmqNode>,
+    /// This node's address, which messages name as their store host.
+    pub own_address: String,
+    /// Connects to other nodes with the node certificate. Without it, requests are forwarded in plaintext.
+    pub tls: Option<Connector>,
     /// Maximum open connections; further ones are closed immediately. Default 10,000.
     pub connections_max: usize,
     /// In-flight requests per connection; clients queue further ones. Default 2,048.
     pub streams_max: u32,
     /// Maximum request or response size in bytes. Default 16 MiB.
     pub message_bytes_max: usize,
-    /// Milliseconds within which a connection must start HTTP/2. Default ten seconds.
+    /// Milliseconds within which a connection must start HTTP/2, and then send a valid signature if its listener
+    /// requires one. Default ten seconds.
     pub handshake_timeout_ms: u64,
     /// Milliseconds to retry a request while there is no leader, capped by the client's deadline. Default three
     /// seconds.
@@ -88,7 +66,8 @@ pub struct RocketmqConfig {
 impl Default for RocketmqConfig {
     fn default() -> Self {
         Self {
-            nodes: Vec::new(),
+            own_address: String::new(),
+            tls: None,
             connections_max: 10_000,
             streams_max: 2_048,
             message_bytes_max: 16 << 20,

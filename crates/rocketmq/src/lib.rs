@@ -2,7 +2,7 @@
 //! [`duolog_broker::api::messages::MessageApi`] and contains no broker logic.
 //!
 //! ```text
-//! socket ─▶ first byte: TLS or not ─▶ HTTP/2 preface ─▶ tonic ─▶ service ─▶ api/*.rs ─┬─▶ MessageApi (this node leads)
+//! socket ─▶ PROXY protocol and TLS ─▶ HTTP/2 preface ─▶ tonic ─▶ service ─▶ api/*.rs ─┬─▶ MessageApi (this node leads)
 //!                                                                                     └─▶ forwarded to the leader's node
 //! ```
 //!
@@ -14,7 +14,7 @@
 //!   (signatures and ACLs), `clients` (registry, settings, transaction checks), `limits` (request and response memory)
 //!   and `routing` (forwarding to the leader).
 //!
-//! Not supported: client certificates, lite topics.
+//! Not supported: lite topics.
 #![warn(missing_docs)]
 
 mod common;
@@ -25,6 +25,6 @@ pub mod metrics;
 pub mod proto;
 
 pub use common::describe::{MessageParts, parts_of, read_transaction_id, transaction_id};
-pub use config::{AccessConfig, RocketmqConfig, RocketmqNode};
+pub use config::{AccessConfig, RocketmqConfig};
 pub use grpc::server::RocketmqServer;
 pub use metrics::RocketmqMetrics;

@@ -2,4 +2,16 @@
 #![warn(missing_docs)]
 
 pub mod audit;
+pub mod login;
+pub mod sasl;
+pub mod scram;
+pub mod secrets;
 pub mod tls;
+
+/// Random bytes from the operating system.
+fn random<const N: usize>() -> [u8; N] {
+    use ring::rand::{SecureRandom, SystemRandom};
+    let mut bytes = [0; N];
+    SystemRandom::new().fill(&mut bytes).expect("the operating system has random numbers");
+    bytes
+}

@@ -12,8 +12,8 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 use duolog_cli::{
-    AclCommand, ClusterCommand, ConsumeCommand, DurabilityCommand, Exit, GroupCommand, MessageCommand, Out,
-    OutputClosed, ProduceCommand, TopicCommand, TransactionCommand, UserCommand, VerifyCommand,
+    AclCommand, CertCommand, ClusterCommand, ConsumeCommand, DurabilityCommand, Exit, GroupCommand, MessageCommand,
+    Out, OutputClosed, ProduceCommand, QuotaCommand, TopicCommand, TransactionCommand, UserCommand, VerifyCommand,
 };
 
 /// A message broker for Kafka and RocketMQ clients, with per-topic durability.
@@ -51,6 +51,8 @@ Environment variables override the keys in the file: see docs/reference/config.m
         #[arg(long)]
         config: Option<PathBuf>,
     },
+    /// Checks that the node on this machine serves clients.
+    Ready(commands::ready::ReadyCommand),
     /// Topics: create, list, describe, alter, delete.
     #[command(subcommand)]
     Topic(TopicCommand),
@@ -78,6 +80,12 @@ Environment variables override the keys in the file: see docs/reference/config.m
     /// Access control lists (ACLs): create, list, delete.
     #[command(subcommand)]
     Acl(AclCommand),
+    /// Client quotas: set, list, delete.
+    #[command(subcommand)]
+    Quota(QuotaCommand),
+    /// Certificates for TLS: ca, node, user.
+    #[command(subcommand)]
+    Cert(CertCommand),
     /// Creates a new cluster from a backup.
     Restore(commands::restore::RestoreCommand),
     /// Verifies a stopped node's data directory, or compares the replicas of a running cluster.
@@ -123,6 +131,7 @@ fn run(command: Command) -> anyhow::Result<Exit> {
             let loaded = config::Loaded::read(config.as_deref()).map_err(config::Invalid)?;
             node::run(loaded).map(|()| Exit::Success)
         }
+        Command::Ready(command) => command.run(),
         Command::Topic(command) => command.run(),
         Command::Produce(command) => command.run(),
         Command::Consume(command) => command.run(),
@@ -135,6 +144,8 @@ fn run(command: Command) -> anyhow::Result<Exit> {
         Command::Transaction(command) => command.run(),
         Command::User(command) => command.run(),
         Command::Acl(command) => command.run(),
+        Command::Quota(command) => command.run(),
+        Command::Cert(command) => command.run(),
         Command::Chaos(command) => command.run(),
         Command::Config(command) => command.run(),
         Command::Completion { shell } => completion(shell),

@@ -90,7 +90,7 @@ impl Links {
         state.next_connection += 1;
         let (number, born) = (state.next_connection, state.resets_of(own, peer));
         drop(state);
-        Connection(Box::new(LinkedStream { inner, links: self.clone(), own, peer, number, born }))
+        Connection::new(Box::new(LinkedStream { inner, links: self.clone(), own, peer, number, born }))
     }
 }
 

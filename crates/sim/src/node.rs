@@ -11,7 +11,7 @@ use duolog_commit_log::{LogOptions, SimDisk};
 use duolog_replication::testing::Hooks;
 use duolog_replication::{CleanerOptions, ClusterOptions, NodeAddress, RaftGroup, RaftTimes, ScrubOptions};
 use duolog_state::tables::MemoryTables;
-use duolog_types::{BrokerGroupId, NodeId};
+use duolog_types::{BrokerGroupId, Endpoint, NodeId, Protocol};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
@@ -456,9 +456,7 @@ impl SimNode {
             id: NodeId(u64::from(id)),
             host: host(id),
             grpc_port: GRPC_PORT,
-            kafka_port: KAFKA_PORT,
-            rocketmq_port: 0,
-            http_port: 0,
+            endpoints: vec![Endpoint::of_default(Protocol::Kafka, &host(id), KAFKA_PORT)],
         };
         ClusterOptions {
             cluster_name: "sim".to_owned(),
@@ -467,6 +465,8 @@ impl SimNode {
             broker_groups: BROKER_GROUPS,
             boot_id_path: dir.join("boot_id"),
             grpc_listen: ([0, 0, 0, 0], GRPC_PORT).into(),
+            tls: None,
+            backup_dir: None,
             nodes: self.listed.lock().iter().copied().map(address).collect(),
             log: LogOptions {
                 segment_size_bytes: self.profile.shrink(128 << 10),
@@ -553,5 +553,6 @@ fn settings(profile: LoadProfile) -> Settings {
         broker_configs: Vec::new(),
         authorization_enabled: false,
         bootstrap_user: None,
+        secrets_key: None,
     }
 }

@@ -5,6 +5,8 @@
 //! catalog         'c'                       cluster
 //!                 'v'                       catalog version
 //!                 'p'                       next producer id
+//!                 'f'                       topic defaults
+//!                 'q'                       client quotas
 //!                 't' topic id[16]          topic
 //!                 'n' name                  topic id
 //!                 'd' topic id[16]          deleted topic
@@ -67,6 +69,10 @@ pub const CLUSTER: &[u8] = b"c";
 pub const CATALOG_VERSION: &[u8] = b"v";
 /// Catalog: the next producer id.
 pub const NEXT_PRODUCER_ID: &[u8] = b"p";
+/// Catalog: the cluster defaults of topic configs.
+pub const TOPIC_DEFAULTS: &[u8] = b"f";
+/// Catalog: all client quotas.
+pub const CLIENT_QUOTAS: &[u8] = b"q";
 
 /// Length of a partition's key, the prefix of all its rows.
 pub const PARTITION_BYTES: usize = 20;

@@ -6,8 +6,8 @@ use duolog_record::BatchFilter;
 use duolog_record::consumer_group::{ConsumerGroupHeader, ConsumerMember};
 use duolog_record::group::{CommittedOffset, GroupMetadata};
 use duolog_types::{
-    Acl, BrokerGroupId, Durability, GroupConfig, LogIndex, NodeId, Offset, ProducerEpoch, Term, TimestampMs,
-    TopicConfig, TopicId, User,
+    Acl, BrokerGroupId, ClientQuotas, Durability, GroupConfig, LogIndex, NodeId, Offset, ProducerEpoch, Term,
+    TimestampMs, TopicConfig, TopicId, User,
 };
 use serde::{Deserialize, Serialize};
 
@@ -67,13 +67,26 @@ pub struct CatalogTopic {
     pub name: String,
     /// The data group of each partition.
     pub partitions: Vec<BrokerGroupId>,
-    /// Its explicit configs.
+    /// Its explicit and inherited configs.
     pub config: TopicConfig,
     /// When it was created, by the leader's clock.
     pub created: TimestampMs,
     /// Catalog version of its last change.
     pub version: u64,
 }
+
+/// The cluster defaults of topic configs. Each topic holds a copy of those that it inherits.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct TopicDefaultsRow {
+    /// The defaults, as explicit configs.
+    pub config: TopicConfig,
+    /// Catalog version of their last change; 0 if they were never set.
+    pub version: u64,
+}
+
+/// All client quotas.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct QuotasRow(pub ClientQuotas);
 
 /// A topic tombstone. It prevents reuse of the id, and data groups that missed the deletion find it here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -121,7 +134,7 @@ pub enum TopicRow {
         catalog_version: u64,
         /// Partitions here, ascending.
         partitions: Vec<u32>,
-        /// Its explicit configs.
+        /// Its explicit and inherited configs.
         config: TopicConfig,
     },
     /// It was deleted permanently.
@@ -339,6 +352,8 @@ versioned!(
     Counter = 1,
     CatalogTopic = 1,
     DeletedTopic = 1,
+    TopicDefaultsRow = 1,
+    QuotasRow = 1,
     NameRow = 1,
     TopicRow = 1,
     PartitionRow = 2,

@@ -204,7 +204,9 @@ impl ConfigKeys {
 pub enum ConfigSource {
     /// Set on the topic or group.
     Explicit,
-    /// The default, or derived from another config.
+    /// A cluster-wide default of topics.
+    ClusterDefault,
+    /// The built-in default, or derived from another config.
     Default,
 }
 

@@ -29,3 +29,24 @@ pub struct Endpoint {
     /// The port.
     pub port: u16,
 }
+
+impl Endpoint {
+    /// Creates the endpoint of a listener in `[listen]`.
+    #[must_use]
+    pub fn of_default(protocol: Protocol, host: &str, port: u16) -> Self {
+        Self { protocol, listener: DEFAULT_LISTENER.to_owned(), host: host.to_owned(), port }
+    }
+
+    /// Finds the endpoint of a listener.
+    #[must_use]
+    pub fn find<'a>(endpoints: &'a [Self], protocol: Protocol, listener: &str) -> Option<&'a Self> {
+        endpoints.iter().find(|endpoint| endpoint.protocol == protocol && endpoint.listener == listener)
+    }
+
+    /// `HOST:PORT`, with an IPv6 address in brackets.
+    #[must_use]
+    pub fn address(&self) -> String {
+        let Self { host, port, .. } = self;
+        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    }
+}

@@ -14,13 +14,15 @@ pub mod limits;
 mod machine_rooms;
 mod nearest;
 mod partitioner;
+mod quota;
 mod topic_config;
 mod transaction;
 
 pub use access::{
     AccessError, Acl, AclFilter, AclOperation, AclPatternFilter, AclPermission, AclResourceType, Action, PatternType,
-    Principal, Secret, Session, User, UserStatus, UserType, check_user_name, is_allowed,
+    Principal, Secret, Session, User, UserStatus, UserType, check_user_name, is_allowed, is_allowed_on_any,
 };
+pub use access::{EncryptedSecret, Password, ScramMechanism, ScramVerifier, check_access_key};
 pub use config::{ConfigError, ConfigKey, ConfigSource, ConfigValue};
 pub use durability::{AckPoint, Durability, FlushMode, FlushPolicy, ReplicationMode, VisibilityPoint};
 pub use endpoint::{DEFAULT_LISTENER, Endpoint, Protocol};
@@ -36,8 +38,10 @@ pub use ids::{
 pub use machine_rooms::MachineRooms;
 pub use nearest::nearest;
 pub use partitioner::{partition_of_key, partition_of_message_group};
+pub use quota::{ClientQuotas, QuotaChange, QuotaEntity, QuotaError, QuotaKind, QuotaName};
 pub use topic_config::{
-    CompactionConfig, MessageType, TOPIC_CONFIG_KEYS, TimestampType, TopicConfig, TopicEnvironment,
+    CompactionConfig, MessageType, TOPIC_CONFIG_KEYS, TimestampType, TopicConfig, TopicEnvironment, broker_config_name,
+    topic_config_name,
 };
 pub use transaction::{
     IsolationLevel, ProducerIdentity, TransactionError, TransactionMarker, TransactionNumber, TransactionOutcome,

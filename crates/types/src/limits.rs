@@ -27,7 +27,9 @@ pub const GROUP_CONFIGS_MAX: usize = 10_000;
 /// Maximum message delay in milliseconds (RocketMQ's `timerMaxDelaySec`). The message pins its log entry that long.
 pub const DELAY_MS_MAX: i64 = 40 * 24 * 3_600_000;
 /// Maximum length of a user name.
-pub const USER_NAME_BYTES_MAX: usize = 128;
+pub const USER_NAME_BYTES_MAX: usize = 255;
+/// Maximum length of a password.
+pub const PASSWORD_BYTES_MAX: usize = 1_024;
 /// Minimum length of a secret.
 pub const SECRET_BYTES_MIN: usize = 6;
 /// Maximum length of a secret.

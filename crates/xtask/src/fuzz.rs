@@ -44,6 +44,8 @@ pub struct Options {
 pub enum Target {
     /// Frames of the Kafka protocol.
     Frame,
+    /// What precedes authentication: SASL, the PROXY protocol header, the HTTP Authorization header and tokens.
+    Login,
     /// Record batches, log entries and commands.
     Batch,
     /// Recovery of a commit log with corrupt files.
@@ -54,6 +56,7 @@ impl Target {
     fn name(self) -> &'static str {
         match self {
             Self::Frame => "frame",
+            Self::Login => "login",
             Self::Batch => "batch",
             Self::Recovery => "recovery",
         }

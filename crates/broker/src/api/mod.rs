@@ -8,20 +8,21 @@ mod configs;
 mod groups;
 pub mod messages;
 pub mod properties;
+mod quotas;
 mod transactions;
 
 use std::future::Future;
 
 use bytes::Bytes;
 use duolog_types::{
-    BrokerGroupId, ConfigValue, GroupConfig, IsolationLevel, LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId,
-    Term, TimestampMs, TopicConfig, TopicId,
+    BrokerGroupId, ConfigValue, Endpoint, GroupConfig, IsolationLevel, LeaderEpoch, NodeId, Offset, ProducerEpoch,
+    ProducerId, Protocol, Term, TimestampMs, TopicConfig, TopicId,
 };
 
 use crate::error::BrokerError;
 use crate::memory_pool::MemoryPermit;
 
-pub use access::AccessApi;
+pub use access::{AccessApi, Signer, UserError, VerifierChanges};
 pub use configs::{BrokerConfigValue, ConfigChange, ConfigEdit};
 pub use duolog_coordinator::groups::{
     ConsumerGroupDescription, ConsumerHeartbeatReply, ConsumerHeartbeatRequest, ConsumerPhase, GroupDescription,
@@ -34,6 +35,7 @@ pub use duolog_record::{NameFilter, NameSearch};
 pub use duolog_state::rows::{AbortedTransaction, TransactionPhase};
 pub use duolog_types::ProducerIdentity;
 pub use groups::{GroupOffset, JoinError, OffsetCommits, PartitionOffset};
+pub use quotas::QuotaApi;
 pub use transactions::{TransactionApi, TransactionView, TransactionalProducer};
 
 /// The result of an operation on one item.
@@ -44,14 +46,18 @@ pub type ItemResult<T> = Result<T, BrokerError>;
 pub struct NodeView {
     /// Its id.
     pub id: NodeId,
-    /// Host name or address for clients.
+    /// Host name or address for other nodes.
     pub host: String,
-    /// Port of the Kafka front end.
-    pub kafka_port: u16,
-    /// Port of the RocketMQ front end; 0 when it is not known.
-    pub rocketmq_port: u16,
-    /// Port of HTTP; 0 when it is not known.
-    pub http_port: u16,
+    /// The addresses of its client listeners.
+    pub endpoints: Vec<Endpoint>,
+}
+
+impl NodeView {
+    /// The address of a listener, if the node has it.
+    #[must_use]
+    pub fn endpoint(&self, protocol: Protocol, listener: &str) -> Option<&Endpoint> {
+        Endpoint::find(&self.endpoints, protocol, listener)
+    }
 }
 
 /// The cluster as this node sees it now.
@@ -91,7 +97,7 @@ pub struct TopicView {
     pub id: TopicId,
     /// Its partitions, by number.
     pub partitions: Vec<PartitionView>,
-    /// Its explicit configs.
+    /// Its explicit and inherited configs.
     pub config: TopicConfig,
 }
 
@@ -369,7 +375,7 @@ pub struct QuorumReplica {
 ///
 /// Any node accepts any request. A request that needs another leader returns [`BrokerError::NotLeader`] or
 /// [`BrokerError::NotCoordinator`]. Catalog changes are forwarded.
-pub trait BrokerApi: AccessApi + Clone + Send + Sync + 'static {
+pub trait BrokerApi: AccessApi + QuotaApi + Clone + Send + Sync + 'static {
     /// This node's id.
     fn node_id(&self) -> NodeId;
 
@@ -390,11 +396,33 @@ pub trait BrokerApi: AccessApi + Clone + Send + Sync + 'static {
     /// `UnknownTopic` or `UnknownTopicId`.
     fn topic(&self, topic: &TopicRef) -> ItemResult<TopicView>;
 
+    /// The name of a topic. Unlike [`BrokerApi::topic`], its cost need not grow with the partitions.
+    ///
+    /// # Errors
+    /// `UnknownTopicId`; `LeaderNotAvailable` while the catalog is loading.
+    fn topic_name(&self, id: TopicId) -> ItemResult<String> {
+        self.topic(&TopicRef::Id(id)).map(|topic| topic.name)
+    }
+
     /// Whether topics are created on first use.
     fn auto_create_topics(&self) -> bool;
 
     /// The node's own configs.
     fn broker_configs(&self) -> Vec<BrokerConfigValue>;
+
+    /// Every topic config that can have a cluster default, with its current default.
+    fn topic_defaults(&self) -> Vec<ConfigValue>;
+
+    /// Changes the cluster defaults of topic configs, which `edit` names as broker configs. Returns once the hosting
+    /// groups of all topics have committed them.
+    ///
+    /// # Errors
+    /// `InvalidRequest` for another broker config. `InvalidConfig` for an invalid value or a conflict with a topic.
+    fn alter_topic_defaults(
+        &self,
+        edit: ConfigEdit,
+        validate_only: bool,
+    ) -> impl Future<Output = ItemResult<()>> + Send;
 
     /// Creates topics and returns once the catalog and all hosting groups have applied them. Results in order.
     fn create_topics(

@@ -49,7 +49,7 @@ pub(crate) fn apply<C: Configs>(edit: &ConfigEdit, config: &C) -> ItemResult<C> 
     }
 }
 
-fn invalid(error: ConfigError) -> BrokerError {
+pub(crate) fn invalid(error: ConfigError) -> BrokerError {
     BrokerError::InvalidConfig(error.to_string())
 }
 

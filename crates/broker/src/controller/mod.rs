@@ -8,7 +8,9 @@ pub(crate) mod internal_topics;
 pub(crate) mod partitions;
 pub(crate) mod placement;
 pub(crate) mod producer_ids;
+pub(crate) mod quotas;
 pub(crate) mod reconciler;
+pub(crate) mod topic_defaults;
 pub(crate) mod topics;
 
 use std::sync::Arc;

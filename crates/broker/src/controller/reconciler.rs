@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_replication::CommandResponse;
+use duolog_replication::{CommandResponse, MemberView};
 use duolog_state::Response;
 use duolog_state::command::{CatalogCommand, ClusterNode, Command, PartitionCommand};
 use duolog_state::rows::TopicRow;
 use duolog_state::{StateError, reader};
-use duolog_types::{BrokerGroupId, FlushPolicy, limits};
+use duolog_types::{BrokerGroupId, DEFAULT_LISTENER, Endpoint, FlushPolicy, Protocol, limits};
 
 use crate::controller::Controller;
 use crate::metadata::image::MetadataImage;
@@ -41,14 +41,11 @@ async fn propose_first_entry(controller: &Controller) {
     // A single broker group holds everything.
     let data_groups = if data_groups.is_empty() { vec![BrokerGroupId::SYSTEM] } else { data_groups };
     let slots = (0..limits::COORDINATOR_SLOTS as usize).map(|slot| data_groups[slot % data_groups.len()]).collect();
-    let nodes = controller
-        .replicas
-        .system()
-        .group()
-        .members()
-        .into_iter()
-        .map(|view| ClusterNode { id: view.node_id, host: view.member.host, kafka_port: view.member.kafka_port })
-        .collect();
+    let node = |view: MemberView| {
+        let kafka = Endpoint::find(&view.member.endpoints, Protocol::Kafka, DEFAULT_LISTENER);
+        ClusterNode { id: view.node_id, kafka_port: kafka.map_or(0, |kafka| kafka.port), host: view.member.host }
+    };
+    let nodes = controller.replicas.system().group().members().into_iter().map(node).collect();
     let command = Command::Catalog(CatalogCommand::InitCluster {
         cluster_id: controller.replicas.cluster.identity().get().cluster_id.unwrap_or_default(),
         nodes,

@@ -98,7 +98,8 @@ fn check(controller: &Controller, topic: NewTopic) -> ItemResult<Checked> {
         None => Err(BrokerError::InvalidConfig(format!("config {key} has no value"))),
     });
     let configs = configs.collect::<ItemResult<Vec<_>>>()?;
-    let config = TopicConfig::new(configs).map_err(|error| BrokerError::InvalidConfig(error.to_string()))?;
+    let config = TopicConfig::new(configs).map_err(configs::invalid)?;
+    let config = config.inheriting(&controller.metadata.catalog().topic_defaults.config).map_err(configs::invalid)?;
     Ok(Checked { name: topic.name, partitions, assignments, replication_factor: nodes, config })
 }
 
@@ -275,7 +276,10 @@ pub(crate) async fn alter(
     validate_only: bool,
 ) -> ItemResult<()> {
     if name.is_empty() {
-        return Err(BrokerError::InvalidRequest("topics have no default configs: name a topic".to_owned()));
+        return Err(BrokerError::InvalidRequest(
+            "the topic name is empty: name a topic, or change the defaults of all topics on the default broker"
+                .to_owned(),
+        ));
     }
     let deadline = Instant::now() + Duration::from_secs(30);
     controller.metadata.catch_up_catalog(deadline).await?;
@@ -284,6 +288,7 @@ pub(crate) async fn alter(
         let topic =
             controller.metadata.retriable_if_loading(&catalog, catalog.find(&TopicRef::Name(name.clone())))?.clone();
         let config = configs::apply(&edit, &topic.row.config)?;
+        let config = config.inheriting(&catalog.topic_defaults.config).map_err(configs::invalid)?;
         if validate_only {
             return Ok(());
         }

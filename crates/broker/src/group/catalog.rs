@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use duolog_coordinator::groups::{Catalog, CatalogTopic};
-use duolog_types::BrokerGroupId;
+use duolog_types::{AclResourceType, BrokerGroupId};
 
 use crate::metadata::image::MetadataImage;
 use crate::replica::Replica;
@@ -23,5 +23,6 @@ pub(super) fn catalog(image: &MetadataImage, hosts: BTreeMap<BrokerGroupId, Stri
         .topics()
         .map(|topic| (topic.row.name.clone(), CatalogTopic { id: topic.id, partitions: topic.row.partitions.clone() }));
     let configs = image.groups().map(|(group, row)| (group.clone(), row.config.clone()));
-    Catalog { version: image.version, topics: topics.collect(), configs: configs.collect(), hosts }
+    let topic_acls = image.acls().filter(|acl| acl.resource_type == AclResourceType::Topic).cloned().collect();
+    Catalog { version: image.version, topics: topics.collect(), configs: configs.collect(), hosts, topic_acls }
 }

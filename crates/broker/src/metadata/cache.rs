@@ -20,6 +20,7 @@ use crate::error::BrokerError;
 use crate::metadata::image::{MetadataImage, PartitionLocation};
 use crate::metadata::liveness::{LEADER_MISSED_MAX, UNREACHABLE_AFTER_PROBES};
 use crate::metadata::{consumers, routing};
+use crate::quota::QuotaLimiter;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::{PARK_MAX, Replica, storage};
 
@@ -32,6 +33,8 @@ pub(crate) struct MetadataCache {
     recovered_version: OnceLock<u64>,
     /// Consecutive missed probes of each node that missed the last one.
     unreachable: RwLock<BTreeMap<NodeId, u32>>,
+    /// Enforces the quotas of `image`.
+    pub(crate) quota_limiter: QuotaLimiter,
 }
 
 impl MetadataCache {
@@ -43,6 +46,7 @@ impl MetadataCache {
             version,
             recovered_version: OnceLock::new(),
             unreachable: RwLock::default(),
+            quota_limiter: QuotaLimiter::default(),
         }
     }
 
@@ -76,6 +80,7 @@ impl MetadataCache {
 
     pub(crate) fn publish_catalog(&self, catalog: MetadataImage) {
         let version = catalog.version;
+        self.quota_limiter.configure(&catalog.quotas);
         *self.image.write() = Arc::new(catalog);
         self.version.send_replace(version);
     }

@@ -16,13 +16,7 @@ pub(crate) fn cluster(metadata: &MetadataCache) -> ClusterView {
     let members = system.group().members();
     let mut nodes: Vec<NodeView> = members
         .into_iter()
-        .map(|view| NodeView {
-            id: view.node_id,
-            host: view.member.host,
-            kafka_port: view.member.kafka_port,
-            rocketmq_port: view.member.rocketmq_port,
-            http_port: view.member.http_port,
-        })
+        .map(|view| NodeView { id: view.node_id, host: view.member.host, endpoints: view.member.endpoints })
         .collect();
     nodes.sort_by_key(|node| node.id);
     ClusterView { cluster_id: identity.cluster_id.unwrap_or_default(), nodes, controller: system.leadership().leader }

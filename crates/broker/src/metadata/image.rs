@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use duolog_record::group::GroupId;
 use duolog_state::reader;
-use duolog_state::rows::{CatalogGroup, CatalogTopic, CatalogUser, TopicRow};
+use duolog_state::rows::{CatalogGroup, CatalogTopic, CatalogUser, TopicDefaultsRow, TopicRow};
 use duolog_state::{StateError, TableReader};
-use duolog_types::{Acl, BrokerGroupId, Durability, FlushPolicy, TopicId, TopicPartition};
+use duolog_types::{Acl, BrokerGroupId, ClientQuotas, Durability, FlushPolicy, TopicId, TopicPartition};
 
 use crate::api::TopicRef;
 use crate::error::BrokerError;
@@ -28,11 +28,13 @@ pub(crate) struct MetadataImage {
     pub(crate) data_groups: Vec<BrokerGroupId>,
     pub(crate) coordinator_slots: Vec<BrokerGroupId>,
     pub(crate) initialized: bool,
+    pub(crate) topic_defaults: TopicDefaultsRow,
+    pub(crate) quotas: ClientQuotas,
     by_id: HashMap<TopicId, Arc<Topic>>,
     by_name: BTreeMap<String, Arc<Topic>>,
     groups: BTreeMap<GroupId, CatalogGroup>,
     users: BTreeMap<String, CatalogUser>,
-    /// By principal.
+    /// By the principal's name, without `User:`. Each list is sorted.
     acls: BTreeMap<String, Vec<Acl>>,
 }
 
@@ -45,6 +47,8 @@ impl MetadataImage {
             catalog.coordinator_slots = cluster.coordinator_slots;
             catalog.initialized = true;
         }
+        catalog.topic_defaults = reader::topic_defaults(tables)?;
+        catalog.quotas = reader::client_quotas(tables)?;
         for (id, row) in reader::topics(tables)? {
             let topic = Arc::new(Topic { id, row });
             catalog.by_name.insert(topic.row.name.clone(), topic.clone());
@@ -52,10 +56,19 @@ impl MetadataImage {
         }
         catalog.groups = reader::group_configs(tables)?.into_iter().collect();
         catalog.users = reader::users(tables)?.into_iter().collect();
-        for acl in reader::acls(tables)? {
-            catalog.acls.entry(acl.principal.clone()).or_default().push(acl);
+        Ok(catalog.with_acls(reader::acls(tables)?))
+    }
+
+    /// Adds ACLs.
+    pub(crate) fn with_acls(mut self, acls: impl IntoIterator<Item = Acl>) -> Self {
+        for acl in acls {
+            let user = acl.principal.strip_prefix(Acl::USER_PREFIX).unwrap_or_default();
+            self.acls.entry(user.to_owned()).or_default().push(acl);
         }
-        Ok(catalog)
+        for acls in self.acls.values_mut() {
+            acls.sort_unstable();
+        }
+        self
     }
 
     #[cfg(test)]
@@ -93,10 +106,9 @@ impl MetadataImage {
         self.acls.values().flatten()
     }
 
-    /// The ACLs that name a user, or all users.
-    pub(crate) fn acls_of(&self, user: &str) -> impl Iterator<Item = &Acl> {
-        let of = |user: &str| self.acls.get(&Acl::principal_of(user)).into_iter().flatten();
-        of(user).chain(of(Acl::WILDCARD))
+    /// The ACLs that name a user, and those that name all users. Each list is sorted by resource type, pattern and name.
+    pub(crate) fn acls_of(&self, user: &str) -> [&[Acl]; 2] {
+        [user, Acl::WILDCARD].map(|user| self.acls.get(user).map(Vec::as_slice).unwrap_or_default())
     }
 
     /// A topic by id.

@@ -1,5 +1,6 @@
 //! This node's view of the catalog and of the other nodes.
 
+pub(crate) mod authorizer;
 pub(crate) mod cache;
 pub(crate) mod consumers;
 pub(crate) mod describe;

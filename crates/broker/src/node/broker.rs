@@ -10,7 +10,7 @@ use duolog_coordinator::groups::{
 use duolog_record::group::{GroupId, MemberId};
 use duolog_replication::admin::{AdminReply, AdminRequest};
 use duolog_types::GroupConfig as ConsumerGroupConfig;
-use duolog_types::{BrokerGroupId, ConfigValue, LeaderEpoch, NodeId, Offset};
+use duolog_types::{BrokerGroupId, ConfigValue, LeaderEpoch, NodeId, Offset, TopicId};
 use tokio::sync::watch;
 
 use crate::api::{
@@ -21,7 +21,7 @@ use crate::api::{
 };
 use crate::config::Settings;
 use crate::controller::producer_ids::{self};
-use crate::controller::{Controller, elections, group_configs, partitions, topics};
+use crate::controller::{Controller, elections, group_configs, partitions, topic_defaults, topics};
 use crate::deferred::DeferredService;
 use crate::error::BrokerError;
 use crate::group::{self, GroupCoordinator};
@@ -66,7 +66,12 @@ impl Broker {
     /// The reasons why this node cannot serve clients; empty if it is ready.
     #[must_use]
     pub fn unready(&self) -> Vec<String> {
-        self.0.metadata.unready()
+        let mut reasons = self.0.metadata.unready();
+        // A mismatch with a minority explains nothing, and does not make this node unready.
+        if !reasons.is_empty() {
+            reasons.extend(self.0.replicas.cluster.tls_mismatches());
+        }
+        reasons
     }
 
     /// Waits up to `limit` until the metadata cache has caught up after the start.
@@ -162,12 +167,25 @@ impl BrokerApi for Broker {
         Ok(describe::topic(&self.0.metadata, self.0.metadata.retriable_if_loading(&catalog, catalog.find(topic))?))
     }
 
+    fn topic_name(&self, id: TopicId) -> ItemResult<String> {
+        let catalog = self.0.metadata.catalog();
+        Ok(self.0.metadata.retriable_if_loading(&catalog, catalog.find(&TopicRef::Id(id)))?.row.name.clone())
+    }
+
     fn auto_create_topics(&self) -> bool {
         self.0.settings.auto_create_topics
     }
 
     fn broker_configs(&self) -> Vec<BrokerConfigValue> {
         self.0.settings.broker_configs.clone()
+    }
+
+    fn topic_defaults(&self) -> Vec<ConfigValue> {
+        self.0.metadata.catalog().topic_defaults.config.describe_as_defaults(self.0.replicas.topic_environment())
+    }
+
+    async fn alter_topic_defaults(&self, edit: ConfigEdit, validate_only: bool) -> ItemResult<()> {
+        topic_defaults::alter(&self.0.controller, edit, validate_only).await
     }
 
     async fn create_topics(

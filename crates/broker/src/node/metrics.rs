@@ -108,7 +108,9 @@ impl Collector for Broker {
 impl Broker {
     /// Registers the metrics of this node's broker groups and topics. A scrape reads committed offsets from the disk.
     pub fn register_metrics(&self, registry: &mut Registry) {
-        registry.sub_registry_with_prefix("duolog").register_collector(Box::new(self.clone()));
+        let registry = registry.sub_registry_with_prefix("duolog");
+        self.0.metadata.quota_limiter.register_metrics(registry);
+        registry.register_collector(Box::new(self.clone()));
     }
 
     /// The metrics of [`Self::register_metrics`] as text.

@@ -5,5 +5,6 @@ pub(crate) mod broker;
 pub(crate) mod exposure;
 pub(crate) mod message_api;
 pub(crate) mod metrics;
+mod quota_api;
 pub(crate) mod start;
 mod transaction_api;

@@ -12,6 +12,7 @@ use duolog_state_store::StoreBudget;
 use duolog_types::{BrokerGroupId, NodeId};
 use tokio::sync::mpsc;
 
+use crate::api::AccessApi;
 use crate::config::Settings;
 use crate::controller::access::create_bootstrap_user;
 use crate::controller::{Controller, reconciler};
@@ -167,7 +168,13 @@ impl Broker {
         if let Some(user) = settings.bootstrap_user.clone() {
             tasks.spawn("bootstrap-user", None, create_bootstrap_user(controller.clone(), user));
         }
-        Self(Arc::new(services))
+        let services = Arc::new(services);
+        // The services own the cluster, so a strong reference would keep both alive.
+        let weak = Arc::downgrade(&services);
+        services.replicas.cluster.set_authorizer(move |session, action, request| {
+            Self(weak.upgrade()?).authorize(session, action, request).ok()
+        });
+        Self(services)
     }
 }
 

@@ -61,7 +61,9 @@ async fn move_to_dead_letters(
     let (name, _) = consumers::configured(&service.metadata.catalog(), group);
     let topic = dead_letter_topic(&name);
     check_capacity(&service.metadata.catalog(), &topic)?;
-    let partition = ensure_colocated_partition(&service.controller, &topic, &[], origin.group).await?;
+    // Compaction as a cluster default would reject dead letters without a key, and remove others.
+    let configs = [("cleanup.policy", "delete")];
+    let partition = ensure_colocated_partition(&service.controller, &topic, &configs, origin.group).await?;
     let records = letter(&origin.topic.row.name, receipt, record, now())?;
     let produce = ProducePartition { topic: TopicRef::Name(topic), partition, records };
     produce_own(&service.partitions, produce, internal_topics::TIMEOUT_MS).await?;

@@ -26,7 +26,13 @@ use crate::partition::produce::produce;
 use crate::pop::PopService;
 
 /// Three days of retention, as in RocketMQ. Losing traces in a power loss is acceptable.
-const CONFIGS: &[(&str, &str)] = &[("retention.ms", "259200000"), ("duolog.flush", "async")];
+const CONFIGS: &[(&str, &str)] = &[
+    ("retention.ms", "259200000"),
+    ("duolog.flush", "async"),
+    // These override cluster defaults that would reject the topic or compact its events.
+    ("flush.messages", "9223372036854775807"),
+    ("cleanup.policy", "delete"),
+];
 /// Capacity of the event queue.
 const QUEUE_MAX: usize = 65_536;
 /// Maximum events per write.

@@ -10,6 +10,8 @@ mod groups;
 mod offsets;
 mod pop;
 mod produce;
+mod quotas;
 mod races;
+mod topic_defaults;
 mod topics;
 mod transactions;

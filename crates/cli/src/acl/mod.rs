@@ -24,6 +24,7 @@ pub enum AclCommand {
 #[command(after_help = "Examples:
   duolog acl create --user billing --operation read --topic orders --group billing
   duolog acl create --user shop --operation write --topic orders- --prefixed
+  duolog acl create --user shop --operation write --transactional-id shop- --prefixed
   duolog acl create --user reports --operation all --topic '*' --group reports
   duolog acl create --user reports --operation read --topic salaries --deny
 
@@ -45,6 +46,9 @@ pub struct CreateCommand {
     /// Consumer groups; `*` means all.
     #[arg(long)]
     group: Vec<String>,
+    /// Transactional ids of Kafka producers; `*` means all.
+    #[arg(long)]
+    transactional_id: Vec<String>,
     /// Apply the rule to the cluster resource.
     #[arg(long)]
     cluster: bool,
@@ -65,15 +69,18 @@ struct FilterArgs {
     #[arg(long)]
     user: Option<String>,
     /// Only rules with exactly this topic name.
-    #[arg(long, conflicts_with_all = ["group", "cluster"])]
+    #[arg(long, conflicts_with_all = ["group", "transactional_id", "cluster"])]
     topic: Option<String>,
     /// Only rules for this consumer group.
-    #[arg(long, conflicts_with = "cluster")]
+    #[arg(long, conflicts_with_all = ["transactional_id", "cluster"])]
     group: Option<String>,
+    /// Only rules for this transactional id.
+    #[arg(long, conflicts_with = "cluster")]
+    transactional_id: Option<String>,
     /// Only rules for the cluster.
     #[arg(long)]
     cluster: bool,
-    /// Include wildcard and prefixed rules that match the topic or group.
+    /// Include wildcard and prefixed rules that match the name.
     #[arg(long)]
     matching: bool,
     /// Only rules for this operation.
@@ -131,9 +138,10 @@ impl CreateCommand {
     fn acls(&self) -> anyhow::Result<Vec<Acl>> {
         let topics = self.topic.iter().map(|name| (AclResourceType::Topic, name.as_str()));
         let groups = self.group.iter().map(|name| (AclResourceType::Group, name.as_str()));
+        let ids = self.transactional_id.iter().map(|name| (AclResourceType::TransactionalId, name.as_str()));
         let cluster = self.cluster.then_some((AclResourceType::Cluster, Acl::CLUSTER_NAME));
-        let resources: Vec<_> = topics.chain(groups).chain(cluster).collect();
-        ensure!(!resources.is_empty(), "no resource given: expected --topic, --group or --cluster");
+        let resources: Vec<_> = topics.chain(groups).chain(ids).chain(cluster).collect();
+        ensure!(!resources.is_empty(), "no resource given: expected --topic, --group, --transactional-id or --cluster");
         let mut acls = Vec::new();
         for operation in &self.operation {
             for (resource_type, name) in &resources {
@@ -159,9 +167,10 @@ impl CreateCommand {
 
 impl FilterArgs {
     fn filter(&self) -> AclFilter {
-        let resource = match (&self.topic, &self.group) {
-            (Some(topic), _) => Some((AclResourceType::Topic, Some(topic.clone()))),
-            (_, Some(group)) => Some((AclResourceType::Group, Some(group.clone()))),
+        let resource = match (&self.topic, &self.group, &self.transactional_id) {
+            (Some(topic), ..) => Some((AclResourceType::Topic, Some(topic.clone()))),
+            (_, Some(group), _) => Some((AclResourceType::Group, Some(group.clone()))),
+            (.., Some(id)) => Some((AclResourceType::TransactionalId, Some(id.clone()))),
             _ => self.cluster.then_some((AclResourceType::Cluster, None)),
         };
         let (resource_type, name) = resource.map_or((None, None), |(kind, name)| (Some(kind), name));
@@ -192,7 +201,7 @@ async fn delete(command: DeleteCommand) -> anyhow::Result<()> {
     let filter = command.filter.filter();
     ensure!(
         filter != AclFilter { pattern: filter.pattern, ..AclFilter::default() },
-        "no filter given: expected --user, --topic, --group, --cluster or --operation"
+        "no filter given: expected --user, --topic, --group, --transactional-id, --cluster or --operation"
     );
     let client = command.connection.client()?;
     if !command.yes {
@@ -257,6 +266,18 @@ mod tests {
         assert_eq!((acls[5].resource_type, acls[5].operation), (AclResourceType::Group, AclOperation::Write));
         let AclCommand::Create(nothing) = parse("x create --user ann --operation read") else { panic!() };
         assert!(nothing.acls().unwrap_err().to_string().contains("--topic"));
+    }
+
+    #[test]
+    fn filter_finds_the_rule_of_a_transactional_id() {
+        let AclCommand::Create(create) = parse("x create --user ann --operation write --transactional-id a") else {
+            panic!()
+        };
+        let AclCommand::List(list) = parse("x list --transactional-id a") else { panic!() };
+        let acls = create.acls().unwrap();
+        assert_eq!(acls[0].resource_type, AclResourceType::TransactionalId);
+        let of_topic = Acl { resource_type: AclResourceType::Topic, ..acls[0].clone() };
+        assert!(list.filter.filter().finds(&acls[0]) && !list.filter.filter().finds(&of_topic));
     }
 
     #[test]

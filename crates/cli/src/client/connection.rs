@@ -1,48 +1,110 @@
-//! One connection to a node: ApiVersions first, then one request at a time.
+//! One connection to a node: ApiVersions and the login first, then one request at a time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use kafka_protocol::messages::{ApiVersionsRequest, RequestHeader, ResponseHeader};
+use duolog_security::sasl::ClientExchange;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::{
+    ApiVersionsRequest, RequestHeader, ResponseHeader, SaslAuthenticateRequest, SaslHandshakeRequest,
+};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
-use super::{Address, Api, ClientError};
+use super::{Address, Api, ClientError, text};
+use crate::security::{Login, Security, Stream};
 
 /// A response that declares a larger size is invalid.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 const API_VERSIONS_VERSION: i16 = 0;
+const SASL_VERSION: i16 = 1;
 const CLIENT_ID: &str = "duolog-cli";
 
 #[derive(Debug)]
 pub(super) struct Connection {
     address: Address,
-    stream: TcpStream,
+    stream: Stream,
     next_correlation_id: i32,
     /// Lowest and highest version that the node supports, by API key.
     offered: BTreeMap<i16, (i16, i16)>,
 }
 
 impl Connection {
-    pub(super) async fn open(address: &Address, limit: Duration) -> Result<Self, ClientError> {
+    pub(super) async fn open(address: &Address, security: &Security, limit: Duration) -> Result<Self, ClientError> {
         let reason = |reason: String| ClientError::Connect { address: address.clone(), reason };
-        let connecting = tokio::time::timeout(limit, TcpStream::connect((address.host.as_str(), address.port)));
+        let connecting = tokio::time::timeout(limit, security.connect(address));
         let stream = match connecting.await {
             Ok(Ok(stream)) => stream,
+            Ok(Err(error)) if error.kind() == std::io::ErrorKind::InvalidData => {
+                return Err(ClientError::Login { address: address.clone(), reason: error.to_string() });
+            }
             Ok(Err(error)) => return Err(reason(error.to_string())),
             Err(_) => return Err(reason(format!("timed out after {} ms", limit.as_millis()))),
         };
-        stream.set_nodelay(true).map_err(|error| reason(error.to_string()))?;
         let mut connection =
             Self { address: address.clone(), stream, next_correlation_id: 0, offered: BTreeMap::new() };
         let request = ApiVersionsRequest::default();
         let response = connection.exchange("ApiVersions", API_VERSIONS_VERSION, &request, limit).await;
-        let response = response.map_err(|error| reason(error.to_string()))?;
+        let response = response.map_err(|error| reason(format!("{error}; {}", security.closed_hint())))?;
         connection.offered =
             response.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version))).collect();
+        match &security.login {
+            Some(login) => connection.log_in(login, limit).await?,
+            None => connection.check_no_login_is_required(limit).await?,
+        }
         Ok(connection)
+    }
+
+    /// A listener that requires a login would close the connection at the first request, without a reason. Only such a
+    /// listener accepts a SASL handshake or lists mechanisms.
+    async fn check_no_login_is_required(&mut self, limit: Duration) -> Result<(), ClientError> {
+        if !self.offered.contains_key(&SaslHandshakeRequest::KEY) {
+            return Ok(());
+        }
+        let request = SaslHandshakeRequest::default().with_mechanism(text("SCRAM-SHA-256"));
+        let response = self.exchange("SaslHandshake", SASL_VERSION, &request, limit).await?;
+        if response.error_code == ResponseError::IllegalSaslState.code() {
+            return Ok(());
+        }
+        let reason = "the node requires a login; set --username and --password".to_owned();
+        Err(ClientError::Login { address: self.address.clone(), reason })
+    }
+
+    async fn log_in(
+        &mut self,
+        Login { user, password, mechanism }: &Login,
+        limit: Duration,
+    ) -> Result<(), ClientError> {
+        let address = self.address.clone();
+        let failed = |reason: String| ClientError::Login { address: address.clone(), reason };
+        let request = SaslHandshakeRequest::default().with_mechanism(text(&mechanism.to_string()));
+        let response = self.exchange("SaslHandshake", SASL_VERSION, &request, limit).await?;
+        match ResponseError::try_from_code(response.error_code) {
+            None => {}
+            // The listener needs no login.
+            Some(ResponseError::IllegalSaslState) => return Ok(()),
+            Some(code) => {
+                let offered: Vec<&str> = response.mechanisms.iter().map(StrBytes::as_str).collect();
+                return Err(failed(format!(
+                    "--sasl-mechanism {mechanism}: expected one of {} ({code})",
+                    offered.join(", ")
+                )));
+            }
+        }
+        let mut exchange =
+            ClientExchange::new(*mechanism, user, password).map_err(|error| failed(error.to_string()))?;
+        let mut challenge = None::<Bytes>;
+        while let Some(token) = exchange.step(challenge.as_deref()).map_err(|error| failed(error.to_string()))? {
+            let request = SaslAuthenticateRequest::default().with_auth_bytes(token.into());
+            let response = self.exchange("SaslAuthenticate", SASL_VERSION, &request, limit).await?;
+            if let Some(code) = ResponseError::try_from_code(response.error_code) {
+                let message = response.error_message.map_or_else(|| code.to_string(), |message| message.to_string());
+                return Err(failed(format!("user {user:?}: {message}")));
+            }
+            challenge = Some(response.auth_bytes);
+        }
+        Ok(())
     }
 
     /// The highest version that both sides support.
@@ -97,6 +159,7 @@ impl Connection {
     async fn round_trip<R: Request>(&mut self, id: i32, version: i16, frame: &[u8]) -> Result<R::Response, String> {
         let io = |error: std::io::Error| format!("connection closed ({error})");
         self.stream.write_all(frame).await.map_err(io)?;
+        self.stream.flush().await.map_err(io)?;
         let length = self.stream.read_u32().await.map_err(io)? as usize;
         if length > RESPONSE_BYTES_MAX {
             return Err(format!("response size of {length} bytes exceeds the limit of {RESPONSE_BYTES_MAX}"));

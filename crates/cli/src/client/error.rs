@@ -15,6 +15,14 @@ pub enum ClientError {
         /// The cause.
         reason: String,
     },
+    /// The TLS handshake or the login failed. A retry would fail too.
+    #[error("cannot log in to {address}: {reason}")]
+    Login {
+        /// The node.
+        address: Address,
+        /// The cause, and what to do.
+        reason: String,
+    },
     /// The connection closed, or the response is malformed.
     #[error("{api} at {address}: {reason}")]
     Disconnected {
@@ -86,7 +94,7 @@ impl ClientError {
     pub(crate) fn is_retriable(&self) -> bool {
         match self {
             Self::Connect { .. } | Self::Disconnected { .. } | Self::TimedOut { .. } | Self::NoLeader { .. } => true,
-            Self::NotOffered { .. } | Self::Request { .. } => false,
+            Self::Login { .. } | Self::NotOffered { .. } | Self::Request { .. } => false,
             Self::Rejected { code, .. } => code.is_retriable(),
         }
     }
@@ -98,7 +106,11 @@ impl ClientError {
             Self::Rejected { code, .. } => {
                 matches!(code, ResponseError::RequestTimedOut | ResponseError::CoordinatorNotAvailable)
             }
-            Self::Connect { .. } | Self::NotOffered { .. } | Self::Request { .. } | Self::NoLeader { .. } => false,
+            Self::Connect { .. }
+            | Self::Login { .. }
+            | Self::NotOffered { .. }
+            | Self::Request { .. }
+            | Self::NoLeader { .. } => false,
         }
     }
 
@@ -134,6 +146,12 @@ fn meaning(code: ResponseError) -> &'static str {
         ResponseError::UnknownMemberId => "the consumer group has members, or this member was removed from it",
         ResponseError::InconsistentGroupProtocol => {
             "the members of the consumer group do not use the assignment strategy \"range\""
+        }
+        ResponseError::TopicAuthorizationFailed
+        | ResponseError::GroupAuthorizationFailed
+        | ResponseError::ClusterAuthorizationFailed
+        | ResponseError::TransactionalIdAuthorizationFailed => {
+            "the user lacks a permission; the audit log names it, and `duolog acl create` grants it"
         }
         _ => "the node rejected the request",
     }

@@ -8,7 +8,7 @@
 //! the leader, and consumer group requests to the coordinator. If that node has lost the role or is unreachable, the
 //! client looks it up again until the operation times out.
 //!
-//! Deliberately absent: pipelining (one request per connection at a time), fetch sessions, TLS, older record formats.
+//! Deliberately absent: pipelining (one request per connection at a time), fetch sessions, older record formats.
 
 mod acls;
 mod configs;
@@ -30,6 +30,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::protocol::{Request, StrBytes};
 use parking_lot::Mutex;
 
+use crate::security::Security;
 use connection::Connection;
 
 pub use configs::{ConfigChange, ConfigEntry, ConfigOrigin, Resource};
@@ -106,6 +107,7 @@ const fn api(name: &'static str, version_min: i16, version_max_inclusive: i16) -
 #[derive(Debug)]
 pub struct Client {
     bootstrap: Vec<Address>,
+    security: Security,
     /// Timeout of one operation, including retries.
     timeout: Duration,
     isolation_level: IsolationLevel,
@@ -123,9 +125,10 @@ type Slot = tokio::sync::Mutex<Option<Connection>>;
 impl Client {
     /// Creates a client, which connects on first use.
     #[must_use]
-    pub fn new(bootstrap: Vec<Address>, timeout: Duration) -> Self {
+    pub(crate) fn new(bootstrap: Vec<Address>, security: Security, timeout: Duration) -> Self {
         Self {
             bootstrap,
+            security,
             timeout,
             isolation_level: IsolationLevel::default(),
             nodes: Mutex::default(),
@@ -169,7 +172,7 @@ impl Client {
         let mut slot = slot.lock().await;
         let mut connection = match slot.take() {
             Some(connection) => connection,
-            None => Connection::open(address, limit.min(CONNECT_LIMIT)).await?,
+            None => Connection::open(address, &self.security, limit.min(CONNECT_LIMIT)).await?,
         };
         let version = match connection.version::<R>(api) {
             Ok(version) => version,

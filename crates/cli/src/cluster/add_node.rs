@@ -22,7 +22,7 @@ pub struct AddNodeCommand {
 
 pub async fn run(command: AddNodeCommand) -> anyhow::Result<()> {
     let AddNodeCommand { node, id } = command;
-    let mut steps = Steps::new(node.nodes);
+    let mut steps = Steps::new(node.client()?);
     let status = steps.status().await?;
     let votes_everywhere =
         status.groups.iter().all(|group| group.replicas.iter().any(|replica| replica.node_id == id && replica.voter));

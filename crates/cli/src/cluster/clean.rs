@@ -10,7 +10,7 @@ use duolog_replication::admin::{AdminReply, AdminRequest};
 use futures_util::future::join_all;
 use serde::Serialize;
 
-use super::{NodeArgs, fetch_status, send_request, unexpected};
+use super::{AdminClient, NodeArgs, unexpected};
 use crate::arguments::OutputArgs;
 use crate::output::{Out, OutputFormat, Table, or_dash, size};
 
@@ -73,7 +73,8 @@ struct Row {
 }
 
 pub async fn run(command: CleanCommand) -> anyhow::Result<()> {
-    let status = fetch_status(&command.node.nodes).await?;
+    let client = command.node.client()?;
+    let status = client.status().await?;
     let replicas = status.groups.into_iter().flat_map(|group| group.replicas);
     let mut members: BTreeMap<u64, String> = replicas.map(|replica| (replica.node_id, replica.address)).collect();
     ensure!(!members.is_empty(), "node {} has not joined a cluster yet; see: duolog cluster status", status.node_id);
@@ -85,7 +86,7 @@ pub async fn run(command: CleanCommand) -> anyhow::Result<()> {
     let is_json = command.json || command.output.output == OutputFormat::Json;
     let (mut out, mut printed_at) = (Out::default(), Instant::now());
     loop {
-        join_all(nodes.iter_mut().filter(|node| node.is_running()).map(Cleaning::poll)).await;
+        join_all(nodes.iter_mut().filter(|node| node.is_running()).map(|node| node.poll(&client))).await;
         if !command.wait || !nodes.iter().any(Cleaning::is_running) {
             break;
         }
@@ -130,8 +131,8 @@ impl Cleaning {
         Self { node_id, address, begun, latest, freed_earlier: 0, reached_at: Instant::now(), error: None }
     }
 
-    async fn poll(&mut self) {
-        match self.update().await {
+    async fn poll(&mut self, client: &AdminClient) {
+        match self.update(client).await {
             Ok(()) => self.reached_at = Instant::now(),
             Err(_) if !self.begun.is_empty() && self.reached_at.elapsed() < UNREACHABLE_LIMIT => {}
             Err(error) => self.error = Some(format!("{error:#}")),
@@ -139,23 +140,23 @@ impl Cleaning {
     }
 
     /// Requests the cleaning, unless the node remembers the request. A restart resets its request numbers and counters.
-    async fn update(&mut self) -> anyhow::Result<()> {
+    async fn update(&mut self, client: &AdminClient) -> anyhow::Result<()> {
         if !self.begun.is_empty() {
-            let latest = self.call(&AdminRequest::CleanerStatus).await?;
+            let latest = self.call(client, &AdminRequest::CleanerStatus).await?;
             if self.has_reached(&latest, |status| status.requested) {
                 self.latest = latest;
                 return Ok(());
             }
         }
-        let begun = self.call(&AdminRequest::Clean).await?;
+        let begun = self.call(client, &AdminRequest::Clean).await?;
         self.freed_earlier = self.freed_bytes();
         (self.begun, self.latest) = (begun.clone(), begun);
         Ok(())
     }
 
-    async fn call(&self, request: &AdminRequest) -> anyhow::Result<Cleaners> {
+    async fn call(&self, client: &AdminClient, request: &AdminRequest) -> anyhow::Result<Cleaners> {
         let address = &self.address;
-        let reply = tokio::time::timeout(REQUEST_TIMEOUT, send_request(address, request)).await;
+        let reply = tokio::time::timeout(REQUEST_TIMEOUT, client.send(address, request)).await;
         match reply.with_context(|| format!("{address} did not respond within {} s", REQUEST_TIMEOUT.as_secs()))?? {
             AdminReply::Cleaners { groups } => Ok(groups.into_iter().collect()),
             _ => Err(unexpected(address)),

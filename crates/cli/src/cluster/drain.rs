@@ -5,7 +5,7 @@ use clap::Args;
 use duolog_replication::admin::{AdminReply, AdminRequest};
 
 use super::steps::address_of;
-use super::{NodeArgs, fetch_status, send_request, unexpected};
+use super::{NodeArgs, unexpected};
 use crate::output::Out;
 
 #[derive(Debug, Args)]
@@ -28,10 +28,11 @@ pub struct DrainCommand {
 
 pub async fn run(command: DrainCommand) -> anyhow::Result<()> {
     let DrainCommand { node, id, undo } = command;
-    let status = fetch_status(&node.nodes).await?;
+    let client = node.client()?;
+    let status = client.status().await?;
     let address = address_of(&status, id)
         .with_context(|| format!("node {id} is not a member of the cluster; see: duolog cluster status"))?;
-    let AdminReply::Done { lines } = send_request(&address, &AdminRequest::Drain { on: !undo }).await? else {
+    let AdminReply::Done { lines } = client.send(&address, &AdminRequest::Drain { on: !undo }).await? else {
         return Err(unexpected(&address));
     };
     let mut out = Out::default();

@@ -5,7 +5,7 @@ use duolog_replication::DiskState;
 use duolog_replication::admin::{GroupStatus, ReplicaStatus, StatusReply};
 use serde_json::json;
 
-use super::{NodeArgs, fetch_status};
+use super::NodeArgs;
 use crate::arguments::OutputArgs;
 use crate::exit::Exit;
 use crate::output::{Out, OutputFormat};
@@ -55,7 +55,7 @@ impl Health {
 }
 
 pub async fn run(command: HealthCommand) -> anyhow::Result<Exit> {
-    let (health, reasons) = match fetch_status(&command.node.nodes).await {
+    let (health, reasons) = match command.node.client()?.status().await {
         Ok(status) => evaluate(&status),
         Err(error) => (Health::Unavailable, vec![format!("{error:#}")]),
     };

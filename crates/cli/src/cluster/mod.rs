@@ -14,10 +14,12 @@ mod steps;
 use anyhow::bail;
 use clap::{Args, Subcommand};
 use duolog_replication::admin::{self, AdminReply, AdminRequest, StatusReply};
+use duolog_security::tls::Connector;
 
 use crate::client::Address;
 use crate::exit::Exit;
 use crate::run;
+use crate::security::TlsArgs;
 
 /// Manages the cluster.
 #[derive(Debug, Subcommand)]
@@ -75,6 +77,22 @@ struct NodeArgs {
         value_parser = node_address
     )]
     nodes: Vec<String>,
+    #[command(flatten)]
+    tls: TlsArgs,
+}
+
+impl NodeArgs {
+    fn client(&self) -> anyhow::Result<AdminClient> {
+        AdminClient::new(self.nodes.clone(), &self.tls)
+    }
+}
+
+/// A client of the gRPC ports of one cluster.
+#[derive(Clone)]
+struct AdminClient {
+    /// The addresses to start with.
+    nodes: Vec<String>,
+    tls: Option<Connector>,
 }
 
 /// Parses HOST:PORT. An invalid address is a usage error, so that `cluster health` does not report it as an outage.
@@ -82,32 +100,49 @@ fn node_address(text: &str) -> anyhow::Result<String> {
     Ok(text.trim().parse::<Address>()?.to_string())
 }
 
-async fn send_request(node: &str, request: &AdminRequest) -> anyhow::Result<AdminReply> {
-    match admin::call(node, request).await.map_err(anyhow::Error::msg)? {
-        AdminReply::Failed { reason } => bail!("{node}: {reason}"),
-        reply => Ok(reply),
-    }
-}
-
 /// The error for a response that does not match the request.
 fn unexpected(node: &str) -> anyhow::Error {
     anyhow::anyhow!("unexpected response from {node}: its Duolog version differs from this command's")
 }
 
-/// Returns the first reachable node and its view of the cluster.
-async fn first_reachable(nodes: &[String]) -> anyhow::Result<(&str, StatusReply)> {
-    let mut errors = Vec::new();
-    for node in nodes {
-        match send_request(node, &AdminRequest::Status).await {
-            Ok(AdminReply::Status(status)) => return Ok((node.as_str(), status)),
-            Ok(_) => return Err(unexpected(node)),
-            Err(error) => errors.push(format!("{error:#}")),
+impl AdminClient {
+    fn new(nodes: Vec<String>, tls: &TlsArgs) -> anyhow::Result<Self> {
+        Ok(Self { nodes, tls: tls.connector(true)? })
+    }
+
+    /// Returns any response. An error means that none arrived.
+    async fn call(&self, node: &str, request: &AdminRequest) -> Result<AdminReply, String> {
+        admin::call(node, self.tls.as_ref(), request).await
+    }
+
+    /// Like [`Self::call`], but a failure that the node reports is an error too.
+    async fn send(&self, node: &str, request: &AdminRequest) -> anyhow::Result<AdminReply> {
+        match self.call(node, request).await.map_err(anyhow::Error::msg)? {
+            AdminReply::Failed { reason } => bail!("{node}: {reason}"),
+            reply => Ok(reply),
         }
     }
-    bail!("no node is reachable; is one running there, and is this its gRPC port (listen.grpc)? {}", errors.join("; "))
-}
 
-/// Returns the cluster status from the first reachable node.
-async fn fetch_status(nodes: &[String]) -> anyhow::Result<StatusReply> {
-    Ok(first_reachable(nodes).await?.1)
+    /// Returns the first reachable of `nodes`, and its view of the cluster.
+    async fn first_reachable<'a>(&self, nodes: &'a [String]) -> anyhow::Result<(&'a str, StatusReply)> {
+        let mut errors = Vec::new();
+        for node in nodes {
+            match self.call(node, &AdminRequest::Status).await {
+                Ok(AdminReply::Status(status)) => return Ok((node.as_str(), status)),
+                Ok(AdminReply::Failed { reason }) => bail!("{node}: {reason}"),
+                Ok(_) => return Err(unexpected(node)),
+                Err(error) => errors.push(error),
+            }
+        }
+        bail!(
+            "no node is reachable; is one running there, and is this its gRPC port (listen.grpc)? With TLS, it needs --tls-ca, --tls-cert and \
+             --tls-key. {}",
+            errors.join("; ")
+        )
+    }
+
+    /// Returns the cluster status from the first reachable node.
+    async fn status(&self) -> anyhow::Result<StatusReply> {
+        Ok(self.first_reachable(&self.nodes).await?.1)
+    }
 }

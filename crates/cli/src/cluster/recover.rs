@@ -3,9 +3,10 @@
 use clap::Args;
 use duolog_replication::admin::{AdminReply, AdminRequest};
 
-use super::{first_reachable, node_address, send_request, unexpected};
+use super::{AdminClient, node_address, unexpected};
 use crate::output::Out;
 use crate::run::confirm;
+use crate::security::TlsArgs;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -21,14 +22,17 @@ pub struct RecoverCommand {
     /// Do not ask for confirmation.
     #[arg(long)]
     yes: bool,
+    #[command(flatten)]
+    tls: TlsArgs,
 }
 
 pub async fn run(command: RecoverCommand) -> anyhow::Result<()> {
-    let RecoverCommand { node, accept_loss, yes } = command;
+    let RecoverCommand { node, accept_loss, yes, tls } = command;
+    let client = AdminClient::new(vec![node.clone()], &tls)?;
     let mut out = Out::default();
     // Reports an unreachable node with a hint.
-    first_reachable(std::slice::from_ref(&node)).await?;
-    let AdminReply::Done { lines } = send_request(&node, &AdminRequest::RecoverPreview).await? else {
+    client.status().await?;
+    let AdminReply::Done { lines } = client.send(&node, &AdminRequest::RecoverPreview).await? else {
         return Err(unexpected(&node));
     };
     if lines.is_empty() {
@@ -43,6 +47,6 @@ pub async fn run(command: RecoverCommand) -> anyhow::Result<()> {
     if !yes {
         confirm("this permanently accepts the data loss above", "accept")?;
     }
-    send_request(&node, &AdminRequest::RecoverAcceptLoss).await?;
+    client.send(&node, &AdminRequest::RecoverAcceptLoss).await?;
     out.line("the node votes again; repeat this for other guarded nodes (duolog cluster status)")
 }

@@ -28,7 +28,7 @@ pub struct RemoveNodeCommand {
 
 pub async fn run(command: RemoveNodeCommand) -> anyhow::Result<()> {
     let RemoveNodeCommand { node, id, force } = command;
-    let mut steps = Steps::new(node.nodes);
+    let mut steps = Steps::new(node.client()?);
     let status = steps.status().await?;
     if !is_member(&status, id) {
         bail!("node {id} is not a member of the cluster; see: duolog cluster status");

@@ -31,7 +31,7 @@ pub async fn run(command: ReplaceCommand) -> anyhow::Result<()> {
             "--old {old} and --new {new}: expected different ids; a node whose disk was wiped must rejoin with a new id"
         );
     }
-    let mut steps = Steps::new(node.nodes);
+    let mut steps = Steps::new(node.client()?);
     let status = steps.status().await?;
     if !is_member(&status, old) {
         let hint = if is_member(&status, new) { format!(", but node {new} is") } else { String::new() };

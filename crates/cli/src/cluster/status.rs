@@ -4,7 +4,7 @@ use clap::Args;
 use duolog_replication::DiskState;
 use duolog_replication::admin::{GroupStatus, ReplicaStatus};
 
-use super::{NodeArgs, fetch_status};
+use super::NodeArgs;
 use crate::arguments::OutputArgs;
 use crate::output::{Out, OutputFormat, Table, or_dash, size};
 
@@ -23,7 +23,7 @@ pub struct StatusCommand {
 }
 
 pub async fn run(command: StatusCommand) -> anyhow::Result<()> {
-    let status = fetch_status(&command.node.nodes).await?;
+    let status = command.node.client()?.status().await?;
     let mut out = Out::default();
     if command.json || command.output.output == OutputFormat::Json {
         return out.json(&status);

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use duolog_replication::Member;
-use duolog_replication::admin::{self, AdminReply, AdminRequest, GroupStatus, ReplicaStatus, StatusReply};
+use duolog_replication::admin::{AdminReply, AdminRequest, GroupStatus, ReplicaStatus, StatusReply};
 
-use super::{fetch_status, send_request, unexpected};
+use super::{AdminClient, unexpected};
 use crate::output::Out;
 
 /// How long a broker group may lack a leader, or a node be unreachable, before the command fails.
@@ -20,14 +20,14 @@ const LAG_ENTRIES_MAX: u64 = 1_000;
 
 /// A membership change in progress.
 pub(super) struct Steps {
-    /// The nodes to contact; grows as members are discovered.
-    nodes: Vec<String>,
+    /// Its list of nodes grows as members are discovered.
+    client: AdminClient,
     out: Out,
 }
 
 impl Steps {
-    pub(super) fn new(nodes: Vec<String>) -> Self {
-        Self { nodes, out: Out::default() }
+    pub(super) fn new(client: AdminClient) -> Self {
+        Self { client, out: Out::default() }
     }
 
     pub(super) fn say(&mut self, line: &str) -> anyhow::Result<()> {
@@ -40,10 +40,10 @@ impl Steps {
         let (mut known, mut failed): (Option<StatusReply>, _) = (None, None);
         let (mut weights, mut number) = (BTreeMap::new(), 0);
         // The loop discovers more nodes.
-        while let Some(address) = self.nodes.get(number).cloned() {
+        while let Some(address) = self.client.nodes.get(number).cloned() {
             number += 1;
-            let status = match fetch_status(&[address]).await {
-                Ok(status) => status,
+            let status = match self.client.first_reachable(&[address]).await {
+                Ok((_, status)) => status,
                 Err(error) => {
                     failed.get_or_insert(error);
                     continue;
@@ -55,8 +55,8 @@ impl Steps {
                 continue;
             }
             for replica in status.groups.iter().flat_map(|group| &group.replicas) {
-                if !self.nodes.contains(&replica.address) {
-                    self.nodes.push(replica.address.clone());
+                if !self.client.nodes.contains(&replica.address) {
+                    self.client.nodes.push(replica.address.clone());
                 }
             }
             let newest = known.get_or_insert_with(|| StatusReply { groups: Vec::new(), ..status.clone() });
@@ -81,8 +81,8 @@ impl Steps {
 
     /// Finds a started node that is waiting to join.
     pub(super) async fn announced(&mut self, node: u64) -> anyhow::Result<Member> {
-        for address in self.nodes.clone() {
-            let reply = admin::call(&address, &AdminRequest::Announced { node }).await;
+        for address in self.client.nodes.clone() {
+            let reply = self.client.call(&address, &AdminRequest::Announced { node }).await;
             if let Ok(AdminReply::Announced { member: Some(member) }) = reply {
                 return Ok(member);
             }
@@ -100,7 +100,7 @@ impl Steps {
         while Instant::now() < end {
             let status = self.status().await?;
             if let Some(address) = group_of(&status, group)?.leader.and_then(|leader| address_of(&status, leader)) {
-                match admin::call(&address, request).await {
+                match self.client.call(&address, request).await {
                     Ok(AdminReply::Done { lines }) => {
                         return lines.iter().try_for_each(|line| self.say(line));
                     }
@@ -151,8 +151,8 @@ impl Steps {
     /// Retires a node id, so that it is never reused.
     pub(super) async fn retire(&mut self, node: u64) -> anyhow::Result<()> {
         let mut first_error = None;
-        for address in self.nodes.clone() {
-            match send_request(&address, &AdminRequest::Retire { node }).await {
+        for address in self.client.nodes.clone() {
+            match self.client.send(&address, &AdminRequest::Retire { node }).await {
                 Ok(AdminReply::Done { lines }) => return lines.iter().try_for_each(|line| self.say(line)),
                 Ok(_) => return Err(unexpected(&address)),
                 Err(error) => {

@@ -10,13 +10,11 @@ mod view;
 use std::io::IsTerminal;
 use std::time::Duration;
 
-use anyhow::Context;
 use clap::Args;
 
-use crate::arguments::{OutputArgs, addresses};
-use crate::client::Address;
+use crate::arguments::{HttpArgs, OutputArgs};
 use crate::exit::Exit;
-use crate::http::{NodeResponse, query_all};
+use crate::http::{HttpClient, NodeResponse, query_all};
 use crate::output::{Out, OutputFormat};
 use crate::run;
 use report::{NodeHttp, NodeReport};
@@ -38,9 +36,8 @@ power (no quorum has flushed it; an upper bound).")]
 pub struct DurabilityCommand {
     /// Only these topics.
     topics: Vec<String>,
-    /// HTTP addresses of one or more nodes: HOST:PORT[,HOST:PORT…]. The other nodes are discovered from them.
-    #[arg(long, value_name = "ADDRESSES", default_value = "127.0.0.1:8090")]
-    http: String,
+    #[command(flatten)]
+    http: HttpArgs,
     /// Refresh every second until Ctrl-C. JSON output is one line per refresh.
     #[arg(long)]
     watch: bool,
@@ -65,7 +62,7 @@ impl DurabilityCommand {
 }
 
 async fn show(command: DurabilityCommand) -> anyhow::Result<()> {
-    let http = addresses(&command.http).with_context(|| format!("--http {:?}", command.http))?;
+    let http = command.http.client()?;
     let mut out = Out::default();
     let clear = command.watch && std::io::stdout().is_terminal();
     let mut interval = tokio::time::interval(WATCH_INTERVAL);
@@ -83,7 +80,7 @@ async fn show(command: DurabilityCommand) -> anyhow::Result<()> {
     }
 }
 
-async fn fetch_view(http: &[Address], topics: &[String]) -> anyhow::Result<View> {
+async fn fetch_view(http: &HttpClient, topics: &[String]) -> anyhow::Result<View> {
     let (reports, silent) = query_all::<NodeReport>(http, "/durability").await?;
     View::new(reports.into_values().collect(), silent, topics)
 }

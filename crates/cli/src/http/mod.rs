@@ -2,21 +2,26 @@
 
 mod nodes;
 
-use std::io::{ErrorKind, Read};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use ureq::http::Request;
-use ureq::{Agent, Error, Timeout};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use http_body_util::{BodyExt, Limited};
+use hyper::{Request, header};
+use hyper_util::rt::TokioIo;
+use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
 
+use crate::arguments::addresses;
 use crate::client::Address;
+use crate::security::{Login, Security, SecurityArgs};
 
 pub(crate) use nodes::{NodeResponse, query_all};
 
 const LIMIT: Duration = Duration::from_secs(5);
 /// The timeout of changes, which a node retries for up to 30 s.
 const CHANGE_LIMIT: Duration = Duration::from_secs(35);
-const RESPONSE_BYTES_MAX: u64 = 64 << 20;
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// An HTTP response.
 #[derive(Debug, PartialEq, Eq)]
@@ -25,85 +30,101 @@ pub(crate) struct Response {
     pub(crate) body: String,
 }
 
-/// Returns the body of a 200 response.
-///
-/// # Errors
-/// The node is unreachable, the status is not 200, or the response is not HTTP.
-pub(crate) async fn get(address: &Address, path: &str) -> anyhow::Result<String> {
-    get_within(address, path, LIMIT).await
+/// A client of the HTTP ports of one cluster.
+pub(crate) struct HttpClient {
+    /// The addresses that the user gave.
+    pub(crate) addresses: Vec<Address>,
+    security: Security,
 }
 
-/// Like [`get`], with a custom timeout for slow requests.
-///
-/// # Errors
-/// As [`get`].
-pub(crate) async fn get_within(address: &Address, path: &str, limit: Duration) -> anyhow::Result<String> {
-    let Response { status, body } = exchange_within(address, "GET", path, "", limit).await?;
-    match status {
-        200 => Ok(body),
-        404 if body.is_empty() => {
-            bail!("{address}: the node does not support {path}: its Duolog version differs from this command's")
-        }
-        other => bail!("{address}: {} (status {other})", body.trim()),
+impl HttpClient {
+    /// `http` is the value of `--http`.
+    pub(crate) fn new(http: &str, security: &SecurityArgs) -> anyhow::Result<Self> {
+        Ok(Self { addresses: addresses(http).with_context(|| format!("--http {http:?}"))?, security: security.load()? })
     }
-}
 
-/// Returns the response, regardless of its status.
-///
-/// # Errors
-/// The node is unreachable, or the response is not HTTP.
-pub(crate) async fn call(address: &Address, method: &str, path: &str, body: &str) -> anyhow::Result<Response> {
-    exchange_within(address, method, path, body, if method == "GET" { LIMIT } else { CHANGE_LIMIT }).await
-}
-
-async fn exchange_within(
-    address: &Address,
-    method: &str,
-    path: &str,
-    body: &str,
-    limit: Duration,
-) -> anyhow::Result<Response> {
-    let (address, method, path, body) = (address.to_string(), method.to_owned(), path.to_owned(), body.to_owned());
-    tokio::task::spawn_blocking(move || exchange(&address, &method, &path, &body, limit)).await?
-}
-
-fn exchange(address: &str, method: &str, path: &str, body: &str, limit: Duration) -> anyhow::Result<Response> {
-    let config = Agent::config_builder().proxy(None).max_redirects(0).http_status_as_error(false);
-    let agent = config.timeout_connect(Some(LIMIT)).timeout_global(Some(limit)).build().new_agent();
-    let request = Request::builder().method(method).uri(format!("http://{address}{path}"));
-    let sent = if method == "GET" { agent.run(request.body(())?) } else { agent.run(request.body(body)?) };
-    let response = sent.map_err(|error| explain(error, address, limit))?;
-    let (status, length) = (response.status().as_u16(), response.body().content_length());
-    let mut bytes = Vec::new();
-    let read = response.into_body().into_reader().take(RESPONSE_BYTES_MAX).read_to_end(&mut bytes);
-    match (read.map_err(Error::from), length) {
-        (Err(error @ Error::Timeout(_)), _) | (Err(error), None) => return Err(explain(error, address, limit)),
-        (_, Some(length)) if length != bytes.len() as u64 => {
-            bail!("{method} {path} at {address}: the response was truncated after {} of {length} bytes", bytes.len())
-        }
-        _ => {}
+    /// Returns the body of a 200 response.
+    ///
+    /// # Errors
+    /// The node is unreachable, the status is not 200, or the response is not HTTP.
+    pub(crate) async fn get(&self, address: &Address, path: &str) -> anyhow::Result<String> {
+        self.get_within(address, path, LIMIT).await
     }
-    let body = String::from_utf8(bytes).with_context(|| format!("the response of {address} is not UTF-8"))?;
-    Ok(Response { status, body })
-}
 
-/// Adds the likely cause to a failed request.
-fn explain(error: Error, address: &str, limit: Duration) -> anyhow::Error {
-    let not_http = format!("{address}: expected HTTP, found something else; is this the HTTP port?");
-    let cause = match &error {
-        Error::Timeout(phase) if !matches!(phase, Timeout::Connect) => {
-            format!("{address}: no response within {limit:?}")
+    /// Like [`Self::get`], with a custom timeout for slow requests.
+    pub(crate) async fn get_within(&self, address: &Address, path: &str, limit: Duration) -> anyhow::Result<String> {
+        let Response { status, body } = self.exchange(address, "GET", path, "", limit).await?;
+        match status {
+            200 => Ok(body),
+            404 if body.is_empty() => {
+                bail!("{address}: the node does not support {path}: its Duolog version differs from this command's")
+            }
+            other => bail!("{address}: {} (status {other})", body.trim()),
         }
-        Error::Protocol(_) => not_http,
-        Error::Io(error) if matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) => not_http,
-        _ => format!("cannot connect to {address}; is a node running there, and is this its HTTP port (listen.http)?"),
-    };
-    anyhow::Error::new(error).context(cause)
+    }
+
+    /// Returns the response, regardless of its status.
+    ///
+    /// # Errors
+    /// The node is unreachable, or the response is not HTTP.
+    pub(crate) async fn call(
+        &self,
+        address: &Address,
+        method: &str,
+        path: &str,
+        body: &str,
+    ) -> anyhow::Result<Response> {
+        self.exchange(address, method, path, body, if method == "GET" { LIMIT } else { CHANGE_LIMIT }).await
+    }
+
+    async fn exchange(
+        &self,
+        address: &Address,
+        method: &str,
+        path: &str,
+        body: &str,
+        limit: Duration,
+    ) -> anyhow::Result<Response> {
+        let mut request = Request::builder().method(method).uri(path).header(header::HOST, address.to_string());
+        if let Some(Login { user, password, .. }) = &self.security.login {
+            request = request.header(
+                header::AUTHORIZATION,
+                format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}"))),
+            );
+        }
+        let request = request.body(body.to_owned())?;
+        let stream = timeout(LIMIT, self.security.connect(address)).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        let stream = stream.with_context(|| {
+            format!("cannot connect to {address}; is a node running there, and is this its HTTP port (listen.http)?")
+        })?;
+        let round_trip = async {
+            let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+            let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
+            let response = sender.send_request(request).await.with_context(|| {
+                format!(
+                    "{address}: expected HTTP, found something else; is this the HTTP port? And {}",
+                    self.security.closed_hint()
+                )
+            })?;
+            let status = response.status().as_u16();
+            let bytes = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
+            let bytes = bytes
+                .map_err(anyhow::Error::from_boxed)
+                .with_context(|| format!("{method} {path} at {address}: the response is incomplete"))?;
+            let mut body = String::from_utf8(bytes.to_bytes().into())
+                .with_context(|| format!("the response of {address} is not UTF-8"))?;
+            if status == 401 {
+                body = format!("{}; check --username and --password", body.trim());
+            }
+            Ok(Response { status, body })
+        };
+        timeout(limit, round_trip).await.with_context(|| format!("{address}: no response within {limit:?}"))?
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write;
+    use std::io::{Read, Write};
     use std::net::TcpListener;
 
     use super::*;
@@ -117,7 +138,8 @@ mod tests {
             assert_ne!(stream.read(&mut [0; 1024]).unwrap(), 0);
             stream.write_all(response.as_bytes()).unwrap();
         });
-        exchange(&address, "GET", "/", "", CHANGE_LIMIT)
+        let client = HttpClient { addresses: Vec::new(), security: Security::default() };
+        crate::run::block_on(client.exchange(&address.parse()?, "GET", "/", "", CHANGE_LIMIT))
     }
 
     #[test]
@@ -126,7 +148,7 @@ mod tests {
         assert_eq!(receive("HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok").unwrap(), of(200, "ok"));
         assert_eq!(receive("HTTP/1.1 500 x\r\n\r\nbroken").unwrap(), of(500, "broken"));
         for (response, expected) in [
-            ("HTTP/1.1 200 OK\r\ncontent-length: 3\r\n\r\nok", "truncated after 2 of 3"),
+            ("HTTP/1.1 200 OK\r\ncontent-length: 3\r\n\r\nok", "incomplete"),
             ("HTTP/1.1\r\n\r\n", "expected HTTP"),
             ("\0\0\0\x10", "expected HTTP"),
         ] {

@@ -6,7 +6,7 @@ use anyhow::{Context, bail};
 use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 
-use super::get;
+use super::HttpClient;
 use crate::client::Address;
 use crate::durability::report::NodeHttp;
 
@@ -22,12 +22,12 @@ pub(crate) trait NodeResponse: DeserializeOwned {
 /// # Errors
 /// No node is reachable.
 pub(crate) async fn query_all<A: NodeResponse>(
-    http: &[Address],
+    http: &HttpClient,
     path: &str,
 ) -> anyhow::Result<(BTreeMap<u64, A>, Vec<String>)> {
     let mut responses: BTreeMap<u64, A> = BTreeMap::new();
     let mut errors = Vec::new();
-    for response in join_all(http.iter().map(|address| query::<A>(address, path))).await {
+    for response in join_all(http.addresses.iter().map(|address| query::<A>(http, address, path))).await {
         match response {
             Ok(response) => drop(responses.insert(response.node_id(), response)),
             Err(error) => errors.push(format!("{error:#}")),
@@ -39,7 +39,8 @@ pub(crate) async fn query_all<A: NodeResponse>(
         .collect();
     let rest: Vec<(u64, String)> = known.into_iter().filter(|(node, _)| !responses.contains_key(node)).collect();
     let late =
-        join_all(rest.iter().map(async |(node, address)| (*node, query_unparsed::<A>(address, path).await))).await;
+        join_all(rest.iter().map(async |(node, address)| (*node, query_unparsed::<A>(http, address, path).await)))
+            .await;
     for (node, response) in late {
         match response {
             Ok(response) => drop(responses.insert(response.node_id(), response)),
@@ -52,11 +53,11 @@ pub(crate) async fn query_all<A: NodeResponse>(
     Ok((responses, errors))
 }
 
-async fn query_unparsed<A: NodeResponse>(address: &str, path: &str) -> anyhow::Result<A> {
-    query(&address.parse()?, path).await
+async fn query_unparsed<A: NodeResponse>(http: &HttpClient, address: &str, path: &str) -> anyhow::Result<A> {
+    query(http, &address.parse()?, path).await
 }
 
-async fn query<A: NodeResponse>(address: &Address, path: &str) -> anyhow::Result<A> {
-    let body = get(address, path).await?;
+async fn query<A: NodeResponse>(http: &HttpClient, address: &Address, path: &str) -> anyhow::Result<A> {
+    let body = http.get(address, path).await?;
     serde_json::from_str(&body).with_context(|| format!("invalid response from {address} to GET {path}"))
 }

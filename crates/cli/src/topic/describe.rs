@@ -132,6 +132,7 @@ async fn describe(client: &Client, name: &str) -> anyhow::Result<Description> {
     let partitions: Vec<PartitionRow> = partitions.collect();
     let source = |origin| match origin {
         ConfigOrigin::Explicit => "topic",
+        ConfigOrigin::Cluster => "cluster",
         ConfigOrigin::Default => DEFAULT,
     };
     Ok(Description {

@@ -1,7 +1,8 @@
-//! `duolog topic`: create, list, describe, alter, delete.
+//! `duolog topic`: create, list, describe, alter, delete, defaults.
 
 mod alter;
 mod create;
+mod defaults;
 mod delete;
 mod describe;
 mod list;
@@ -26,6 +27,8 @@ pub enum TopicCommand {
     Alter(alter::AlterCommand),
     /// Deletes a topic with all its records.
     Delete(delete::DeleteCommand),
+    /// Shows or changes the cluster defaults of topic configs.
+    Defaults(defaults::DefaultsCommand),
 }
 
 impl TopicCommand {
@@ -40,6 +43,7 @@ impl TopicCommand {
             Self::Describe(command) => run::block_on(describe::run(command))?,
             Self::Alter(command) => run::block_on(alter::run(command))?,
             Self::Delete(command) => run::block_on(delete::run(command))?,
+            Self::Defaults(command) => run::block_on(defaults::run(command))?,
         }
         Ok(Exit::Success)
     }

@@ -10,11 +10,10 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 use serde_json::json;
 
-use crate::arguments::{OutputArgs, addresses};
-use crate::client::Address;
+use crate::arguments::{HttpArgs, OutputArgs};
 use crate::durability::report::NodeHttp;
 use crate::exit::Exit;
-use crate::http::{self, NodeResponse, Response, query_all};
+use crate::http::{HttpClient, NodeResponse, Response, query_all};
 use crate::output::{Out, OutputFormat, Table, count};
 use crate::run::{block_on, confirm};
 use crate::time::format_ms;
@@ -35,19 +34,6 @@ pub enum TransactionCommand {
     /// Aborts a Kafka transaction and fences its producer, or rolls back an open half message.
     #[command(visible_alias = "rollback")]
     Abort(EndCommand),
-}
-
-#[derive(Debug, Args)]
-struct HttpArgs {
-    /// HTTP addresses of one or more nodes: HOST:PORT[,HOST:PORT…]. The other nodes are discovered from them.
-    #[arg(long, value_name = "ADDRESSES", default_value = "127.0.0.1:8090")]
-    http: String,
-}
-
-impl HttpArgs {
-    fn addresses(&self) -> anyhow::Result<Vec<Address>> {
-        addresses(&self.http).with_context(|| format!("--http {:?}", self.http))
-    }
 }
 
 #[derive(Debug, Args)]
@@ -145,7 +131,7 @@ async fn list(command: ListCommand) -> anyhow::Result<()> {
         }
         None => "/transactions".to_owned(),
     };
-    let (reports, errors) = query_all::<TransactionReport>(&command.http.addresses()?, &path).await?;
+    let (reports, errors) = query_all::<TransactionReport>(&command.http.client()?, &path).await?;
     let mut of_kafka: Vec<KafkaTransaction> = reports.values().flat_map(|report| report.kafka.clone()).collect();
     of_kafka.sort_by(|a, b| a.id.cmp(&b.id));
     let rows: Vec<TransactionRow> = reports.into_values().flat_map(|report| report.transactions).collect();
@@ -180,7 +166,7 @@ fn cells(row: &TransactionRow) -> Vec<String> {
 }
 
 /// Looks up a transactional id, and then a half message. Each kind works while the other is unavailable.
-async fn find(http: &[Address], id: &str) -> anyhow::Result<Found> {
+async fn find(http: &HttpClient, id: &str) -> anyhow::Result<Found> {
     let of_kafka = at_leader(http, "POST", "/transactions/kafka", id).await;
     let context = match of_kafka.and_then(|body| Ok(serde_json::from_str(&body)?)) {
         Ok(Some(transaction)) => return Ok(Found::Kafka(transaction)),
@@ -196,7 +182,7 @@ async fn find(http: &[Address], id: &str) -> anyhow::Result<Found> {
 
 async fn describe(command: DescribeCommand) -> anyhow::Result<()> {
     let mut out = Out::default();
-    let details = match (find(&command.http.addresses()?, &command.id).await?, command.output.output) {
+    let details = match (find(&command.http.client()?, &command.id).await?, command.output.output) {
         (Found::Kafka(transaction), OutputFormat::Json) => return out.json(&Kind::<()>::Kafka(&transaction)),
         (Found::Kafka(transaction), OutputFormat::Table) => return out.table(&kafka::details(&transaction)),
         (Found::Half(details), OutputFormat::Json) => return out.json(&Kind::Rocketmq(&*details)),
@@ -222,7 +208,7 @@ async fn describe(command: DescribeCommand) -> anyhow::Result<()> {
 }
 
 async fn end(command: EndCommand, verb: &str, done: &str) -> anyhow::Result<()> {
-    let http = command.http.addresses()?;
+    let http = command.http.client()?;
     let (ids, is_commit) = (&command.ids, verb == "commit");
     let mut requests = Vec::new();
     for id in ids {
@@ -259,13 +245,13 @@ fn checked(id: &str) -> anyhow::Result<&str> {
 }
 
 /// Returns the response body from the transaction's partition leader or coordinator.
-async fn at_leader(http: &[Address], method: &str, path: &str, body: &str) -> anyhow::Result<String> {
+async fn at_leader(http: &HttpClient, method: &str, path: &str, body: &str) -> anyhow::Result<String> {
     let (reports, errors) = query_all::<TransactionReport>(http, "/transactions?limit=0").await?;
     let known = reports.values().flat_map(|report| report.nodes.iter().map(|node| node.http.clone()));
-    let addresses: BTreeSet<String> = http.iter().map(ToString::to_string).chain(known).collect();
+    let addresses: BTreeSet<String> = http.addresses.iter().map(ToString::to_string).chain(known).collect();
     let mut others = errors;
     for address in addresses {
-        match http::call(&address.parse()?, method, path, body).await {
+        match http.call(&address.parse()?, method, path, body).await {
             Ok(Response { status: 200, body }) => return Ok(body),
             Ok(Response { status: NOT_LEADER, .. }) => {}
             Ok(Response { status, body }) => bail!("{} (status {status} of {address})", body.trim()),

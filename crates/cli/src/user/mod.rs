@@ -2,18 +2,17 @@
 
 pub mod report;
 
-use std::io::Read as _;
+use std::io::{BufRead as _, Read as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand, ValueEnum};
-use duolog_types::{Secret, UserStatus, UserType, check_user_name};
+use duolog_types::{Password, Secret, UserStatus, UserType, check_user_name};
 use serde_json::json;
 
-use crate::arguments::{OutputArgs, addresses};
-use crate::client::Address;
+use crate::arguments::{HttpArgs, OutputArgs};
 use crate::exit::Exit;
-use crate::http::{self, Response};
+use crate::http::Response;
 use crate::output::{Out, OutputFormat, Table, count};
 use crate::run::{block_on, confirm};
 use report::{UserChange, UserReport, UserRow};
@@ -21,35 +20,39 @@ use report::{UserChange, UserReport, UserRow};
 /// A secret file holds one line.
 const SECRET_FILE_BYTES_MAX: u64 = 4_096;
 
-/// Manages the users whose credentials RocketMQ clients sign requests with.
+/// Manages users and their credentials.
 #[derive(Debug, Subcommand)]
 pub enum UserCommand {
-    /// Creates a user. Its name is the client's access key.
+    /// Creates a user. It needs a password for Kafka and HTTP, and a signing secret for RocketMQ.
     Create(CreateCommand),
-    /// Lists all users. Secrets are never shown.
+    /// Lists all users. Passwords and secrets are never shown.
     List(ListCommand),
     /// Shows a user.
     Describe(DescribeCommand),
-    /// Changes a user's secret, type or status.
+    /// Changes a user's password, signing secret, type or status.
     Alter(AlterCommand),
     /// Deletes users, with the ACLs that name them.
     Delete(DeleteCommand),
 }
 
 #[derive(Debug, Args)]
-struct HttpArgs {
-    /// HTTP addresses of one or more nodes: HOST:PORT[,HOST:PORT…]. The first reachable node is used.
-    #[arg(long, value_name = "ADDRESSES", default_value = "127.0.0.1:8090")]
-    http: String,
+#[group(multiple = false)]
+struct PasswordArgs {
+    /// Read the user's password from the first line of standard input.
+    #[arg(long)]
+    password_stdin: bool,
+    /// The user's password itself. Other users of this machine may see it while the command runs.
+    #[arg(long, value_name = "TEXT")]
+    new_password: Option<String>,
 }
 
 #[derive(Debug, Args)]
 #[group(multiple = false)]
 struct SecretArgs {
-    /// File with the secret, or `-` for standard input. Surrounding whitespace is ignored.
+    /// File with the RocketMQ signing secret, or `-` for standard input. Surrounding whitespace is ignored.
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
-    /// The secret itself. Other users of this machine may see it while the command runs.
+    /// The signing secret itself. Other users of this machine may see it while the command runs.
     #[arg(long, value_name = "TEXT")]
     secret: Option<String>,
 }
@@ -74,9 +77,11 @@ enum StatusWord {
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  openssl rand -hex 20 > billing.secret
+  duolog user create shop --password-stdin < shop.password
   duolog user create billing --secret-file billing.secret
-  duolog user create admin --type super --secret-file - < admin.secret")]
+  duolog user create admin --type super --password-stdin < admin.password
+
+A user without a password or a secret can log in with a certificate or a token.")]
 pub struct CreateCommand {
     #[command(flatten)]
     http: HttpArgs,
@@ -84,6 +89,8 @@ pub struct CreateCommand {
     output: OutputArgs,
     /// Name of the user.
     name: String,
+    #[command(flatten)]
+    new_password: PasswordArgs,
     #[command(flatten)]
     secret: SecretArgs,
     /// Whether ACLs apply to the user.
@@ -120,10 +127,11 @@ pub struct DescribeCommand {
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
+  duolog user alter shop --password-stdin < new.password
   duolog user alter billing --secret-file new.secret
   duolog user alter billing --status disabled
 
-The change takes effect immediately, also for connected clients.")]
+A new password applies to new Kafka logins. Every other change also applies to connected clients.")]
 pub struct AlterCommand {
     #[command(flatten)]
     http: HttpArgs,
@@ -132,7 +140,15 @@ pub struct AlterCommand {
     /// Name of the user.
     name: String,
     #[command(flatten)]
+    new_password: PasswordArgs,
+    #[command(flatten)]
     secret: SecretArgs,
+    /// Remove the password.
+    #[arg(long, conflicts_with = "PasswordArgs")]
+    remove_password: bool,
+    /// Remove the signing secret.
+    #[arg(long, conflicts_with = "SecretArgs")]
+    remove_secret: bool,
     /// Whether ACLs apply to the user.
     #[arg(long = "type", value_enum)]
     user_type: Option<TypeWord>,
@@ -193,6 +209,22 @@ impl StatusWord {
     }
 }
 
+impl PasswordArgs {
+    fn read(&self, secret: &SecretArgs) -> anyhow::Result<Option<Password>> {
+        if !self.password_stdin {
+            return Ok(self.new_password.as_ref().map(Password::new).transpose()?);
+        }
+        let input = Path::new("-");
+        ensure!(
+            secret.secret_file.as_deref() != Some(input),
+            "--password-stdin and --secret-file - both read standard input: put the secret in a file"
+        );
+        let mut line = String::new();
+        std::io::stdin().lock().take(SECRET_FILE_BYTES_MAX).read_line(&mut line).context("--password-stdin")?;
+        Ok(Some(Password::new(line.trim_end_matches(['\r', '\n']))?))
+    }
+}
+
 impl SecretArgs {
     fn read(&self) -> anyhow::Result<Option<Secret>> {
         let text = match (&self.secret_file, &self.secret) {
@@ -216,11 +248,12 @@ fn read_file(path: &Path) -> anyhow::Result<String> {
 
 async fn create(command: CreateCommand) -> anyhow::Result<()> {
     check_user_name(&command.name)?;
-    let secret = command.secret.read()?.context("a new user needs a secret: use --secret-file FILE")?;
     let change = UserChange {
-        secret: Some(secret),
+        password: command.new_password.read(&command.secret)?,
+        secret: command.secret.read()?,
         user_type: Some(command.user_type.user_type()),
         status: Some(command.status.status()),
+        ..UserChange::default()
     };
     post(&command.http, &command.name, "create", &change).await?;
     done(command.output, "created", &[command.name])
@@ -229,11 +262,17 @@ async fn create(command: CreateCommand) -> anyhow::Result<()> {
 async fn alter(command: AlterCommand) -> anyhow::Result<()> {
     check_user_name(&command.name)?;
     let change = UserChange {
+        password: command.new_password.read(&command.secret)?,
         secret: command.secret.read()?,
+        remove_password: command.remove_password,
+        remove_secret: command.remove_secret,
         user_type: command.user_type.map(TypeWord::user_type),
         status: command.status.map(StatusWord::status),
     };
-    ensure!(change != UserChange::default(), "nothing to change: use --secret-file, --type or --status");
+    ensure!(
+        change != UserChange::default(),
+        "nothing to change: use --password-stdin, --secret-file, --type or --status"
+    );
     post(&command.http, &command.name, "alter", &change).await?;
     done(command.output, "altered", &[command.name])
 }
@@ -270,7 +309,7 @@ async fn describe(command: DescribeCommand) -> anyhow::Result<()> {
 }
 
 fn table(users: &[UserRow]) -> Table {
-    let mut table = Table::new(&["USER", "TYPE", "STATUS", ">ACLS"]);
+    let mut table = Table::new(&["USER", "TYPE", "STATUS", "CREDENTIALS", ">ACLS"]);
     for user in users {
         let user_type = match user.user_type {
             UserType::Normal => "normal",
@@ -280,7 +319,8 @@ fn table(users: &[UserRow]) -> Table {
             UserStatus::Enabled => "enabled",
             UserStatus::Disabled => "disabled",
         };
-        table.row(vec![user.name.clone(), user_type.to_owned(), status.to_owned(), user.acls.to_string()]);
+        let credentials = if user.credentials.is_empty() { "-".to_owned() } else { user.credentials.join(",") };
+        table.row(vec![user.name.clone(), user_type.to_owned(), status.to_owned(), credentials, user.acls.to_string()]);
     }
     table
 }
@@ -301,15 +341,18 @@ async fn users(http: &HttpArgs) -> anyhow::Result<Vec<UserRow>> {
 
 async fn post(http: &HttpArgs, name: &str, verb: &str, change: &UserChange) -> anyhow::Result<()> {
     let body = serde_json::to_string(change)?;
+    let escape =
+        |byte: u8| if byte.is_ascii_alphanumeric() { char::from(byte).to_string() } else { format!("%{byte:02X}") };
+    let name: String = name.bytes().map(escape).collect();
     at_any(http, "POST", &format!("/users/{name}/{verb}"), &body).await.map(drop)
 }
 
 /// Returns the response body from the first reachable node. Any node accepts these requests.
 async fn at_any(http: &HttpArgs, method: &str, path: &str, body: &str) -> anyhow::Result<String> {
-    let addresses: Vec<Address> = addresses(&http.http).with_context(|| format!("--http {:?}", http.http))?;
+    let http = http.client()?;
     let mut errors = Vec::new();
-    for address in &addresses {
-        match http::call(address, method, path, body).await {
+    for address in &http.addresses {
+        match http.call(address, method, path, body).await {
             Ok(Response { status: 200, body }) => return Ok(body),
             Ok(Response { status: 404, body }) if body.is_empty() => {
                 bail!("{address} does not support {path}: its Duolog version differs from this command's")

@@ -5,13 +5,14 @@ mod replicas;
 
 use std::path::PathBuf;
 
-use anyhow::Context;
 use clap::Args;
 
-use crate::arguments::{OutputArgs, addresses};
+use crate::arguments::OutputArgs;
 use crate::exit::Exit;
+use crate::http::HttpClient;
 use crate::output::{Out, OutputFormat};
 use crate::run;
+use crate::security::SecurityArgs;
 
 /// The options.
 #[derive(Debug, Args)]
@@ -31,6 +32,8 @@ pub struct VerifyCommand {
     http: Option<String>,
     #[command(flatten)]
     output: OutputArgs,
+    #[command(flatten)]
+    security: SecurityArgs,
 }
 
 impl VerifyCommand {
@@ -52,7 +55,7 @@ impl VerifyCommand {
                 report.is_whole
             }
             (None, Some(http)) => {
-                let http = addresses(http).with_context(|| format!("--http {http:?}"))?;
+                let http = HttpClient::new(http, &self.security)?;
                 let report = run::block_on(replicas::compare(&http))?;
                 if json {
                     out.json(&report)?

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::client::Address;
 use crate::durability::report::NodeReport;
-use crate::http::{get_within, query_all};
+use crate::http::{HttpClient, query_all};
 use crate::output::{Out, Table, list};
 
 /// Under load, replicas are rarely at the same index in any one poll.
@@ -55,7 +55,7 @@ type HashesByGroup = BTreeMap<u32, BTreeMap<u64, BTreeMap<u64, String>>>;
 
 /// # Errors
 /// No node is reachable, or the reachable nodes know no members.
-pub(super) async fn compare(http: &[Address]) -> anyhow::Result<ReplicasReport> {
+pub(super) async fn compare(http: &HttpClient) -> anyhow::Result<ReplicasReport> {
     let (responses, mut silent) = query_all::<NodeReport>(http, "/durability").await?;
     let known: BTreeMap<u64, String> = responses
         .values()
@@ -67,13 +67,13 @@ pub(super) async fn compare(http: &[Address]) -> anyhow::Result<ReplicasReport> 
     }
     ensure!(
         !nodes.is_empty(),
-        "node {} is reachable, but knows no member with an HTTP port (http_port in [[nodes]]); check that it has joined with `duolog cluster \
+        "node {} is reachable, but knows no member; check that it has joined with `duolog cluster \
          status`",
         list(responses.keys())
     );
     let mut seen = HashesByGroup::new();
     for _ in 0..POLLS {
-        let polls = nodes.iter().map(async |(node, address)| (*node, fetch_hashes(address).await));
+        let polls = nodes.iter().map(async |(node, address)| (*node, fetch_hashes(http, address).await));
         for (node, hashes) in join_all(polls).await {
             match hashes {
                 Ok(hashes) => note(&mut seen, node, hashes),
@@ -92,8 +92,8 @@ pub(super) async fn compare(http: &[Address]) -> anyhow::Result<ReplicasReport> 
     Ok(ReplicasReport { are_equal, nodes: nodes.into_iter().map(|(node, _)| node).collect(), silent, groups })
 }
 
-async fn fetch_hashes(address: &Address) -> anyhow::Result<StateHashes> {
-    let text = get_within(address, "/debug/state-hash", HASH_LIMIT).await?;
+async fn fetch_hashes(http: &HttpClient, address: &Address) -> anyhow::Result<StateHashes> {
+    let text = http.get_within(address, "/debug/state-hash", HASH_LIMIT).await?;
     serde_json::from_str(&text).with_context(|| format!("invalid response from {address}"))
 }
 

@@ -1,14 +1,14 @@
-//! What the coordinator knows of the cluster: topics, group configs and the hosts of partitions.
+//! What the coordinator knows of the cluster: topics, their ACLs, group configs and the hosts of partitions.
 
 use std::collections::BTreeMap;
 
 use duolog_record::group::GroupId;
-use duolog_types::{BrokerGroupId, GroupConfig, TopicId};
+use duolog_types::{Acl, BrokerGroupId, GroupConfig, TopicId};
 
 /// The catalog at one version. It enters the machine as [`super::Event::Catalog`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Catalog {
-    /// Grows with each change of topics or configs, and means the same on all nodes.
+    /// Grows with each change of topics, configs or ACLs, and means the same on all nodes.
     pub version: u64,
     /// By name.
     pub topics: BTreeMap<String, CatalogTopic>,
@@ -16,6 +16,8 @@ pub struct Catalog {
     pub configs: BTreeMap<GroupId, GroupConfig>,
     /// The host of each broker group's preferred leader.
     pub hosts: BTreeMap<BrokerGroupId, String>,
+    /// The ACLs of topics. They restrict what a regular expression matches.
+    pub topic_acls: Vec<Acl>,
 }
 
 /// A topic of the [`Catalog`].

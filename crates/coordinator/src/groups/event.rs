@@ -130,6 +130,8 @@ pub struct ConsumerHeartbeatRequest {
     pub client_id: String,
     /// The client's address.
     pub client_host: String,
+    /// The client's user name, if ACLs restrict the client.
+    pub restricted_user: Option<String>,
     /// How long the member may take to revoke partitions.
     pub rebalance_timeout_ms: Option<u32>,
     /// The topics that it subscribes to by name.

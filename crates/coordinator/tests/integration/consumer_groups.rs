@@ -172,6 +172,18 @@ fn regex_matches_whole_names_and_follows_the_catalog() {
 }
 
 #[test]
+fn regex_matches_only_topics_that_the_user_may_describe() {
+    let mut w = World::for_consumers();
+    w.set_topic("u", 1);
+    w.grant("bob", "t");
+    let of_ann = |request| ConsumerHeartbeatRequest { restricted_user: Some("ann".into()), ..request };
+    let request = ConsumerHeartbeatRequest { topics: None, regex: Some(".*".into()), ..full("a", 0, &[]) };
+    assert_eq!(w.heartbeat(of_ann(request)), gets(2, &[]));
+    w.grant("ann", "u");
+    assert_eq!(w.heartbeat(of_ann(beat("a", 2))), Ok((3, Some([at(b'u', 0)].into()))));
+}
+
+#[test]
 fn older_epoch_commits_only_to_partitions_owned_since_then() {
     assert_eq!(commit_to(&mut revoking(), "a", 2, 3), Ok(()));
     let mut w = stable();

@@ -6,7 +6,7 @@ use kafka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatu
 use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use crate::handler::{Handler, Versions};
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::api::SupportedApi;
 use crate::protocol::schema::{Kind, Schema, field};
 use crate::request_context::RequestContext;
@@ -32,6 +32,7 @@ const FEATURES: [(StrBytes, i16, i16); 3] = [
 
 impl Handler for ApiVersionsRequest {
     const SUPPORTED: Versions = 0..=4;
+    const PERMISSIONS: Permissions = Permissions::Open;
     const SCHEMA: &'static Schema =
         &Schema { flexible_from: 3, fields: &[field(Kind::String).from(3), field(Kind::String).from(3)] };
     type Output = ApiVersionsResponse;

@@ -9,10 +9,6 @@ use crate::protocol::schema::{Field, INT8, Kind, field};
 const ANY: i8 = 1;
 /// Filter code that matches every pattern that applies to the named resource.
 const MATCH: i8 = 2;
-/// Transactional ids, delegation tokens, users.
-const RESOURCES_WITHOUT_ACLS: std::ops::RangeInclusive<i8> = 5..=7;
-/// CreateTokens, DescribeTokens and TwoPhaseCommit.
-const OPERATIONS_WITHOUT_ACLS: std::ops::RangeInclusive<i8> = 13..=15;
 
 /// Fields of an ACL or a filter in wire order; see [`Wire`].
 pub(crate) const FIELDS: &[Field] = &[
@@ -56,20 +52,16 @@ pub(crate) fn acl(wire: &Wire<StrBytes>) -> Result<Acl, String> {
     })
 }
 
-/// Decodes a filter. Returns `None` if it can match nothing because it targets Kafka ACLs that this broker lacks, such
-/// as those of transactional ids.
+/// Decodes a filter.
 ///
 /// # Errors
 /// As [`acl`].
-pub(crate) fn filter(wire: &Wire<Option<StrBytes>>) -> Result<Option<AclFilter>, String> {
-    if RESOURCES_WITHOUT_ACLS.contains(&wire.resource_type) || OPERATIONS_WITHOUT_ACLS.contains(&wire.operation) {
-        return Ok(None);
-    }
+pub(crate) fn filter(wire: &Wire<Option<StrBytes>>) -> Result<AclFilter, String> {
     fn wanted<T>(found: Option<T>, what: &str, number: i8) -> Result<Option<T>, String> {
         if number == ANY { Ok(None) } else { named(found, what, number).map(Some) }
     }
     let text = |text: &Option<StrBytes>| text.as_ref().map(ToString::to_string);
-    Ok(Some(AclFilter {
+    Ok(AclFilter {
         resource_type: wanted(AclResourceType::from_number(wire.resource_type), "resource type", wire.resource_type)?,
         name: text(&wire.name),
         pattern: match wire.pattern {
@@ -81,7 +73,7 @@ pub(crate) fn filter(wire: &Wire<Option<StrBytes>>) -> Result<Option<AclFilter>,
         host: text(&wire.host),
         operation: wanted(AclOperation::from_number(wire.operation), "operation", wire.operation)?,
         permission: wanted(AclPermission::from_number(wire.permission), "permission type", wire.permission)?,
-    }))
+    })
 }
 
 /// Converts an ACL to its wire form.
@@ -117,14 +109,15 @@ mod tests {
             };
             let encoded = wire(&acl(&request).unwrap());
             assert_eq!((encoded.resource_type, encoded.pattern, encoded.operation), (3, 4, operation));
-            let bad = Wire { resource_type: 5, ..request };
-            assert!(acl(&bad).unwrap_err().contains("resource type 5"));
+            let bad = Wire { resource_type: 8, ..request };
+            assert!(acl(&bad).unwrap_err().contains("resource type 8"));
         }
         let any =
             Wire { resource_type: 1, name: None, pattern: 1, principal: None, host: None, operation: 1, permission: 1 };
-        assert_eq!(filter(&any).unwrap(), Some(AclFilter::default()));
+        assert_eq!(filter(&any).unwrap(), AclFilter::default());
         let matching = Wire { pattern: 2, ..any };
-        assert_eq!(filter(&matching).unwrap().unwrap().pattern, AclPatternFilter::Match);
-        assert_eq!(filter(&Wire { resource_type: 5, ..matching }).unwrap(), None, "transactional ids have no rules");
+        assert_eq!(filter(&matching).unwrap().pattern, AclPatternFilter::Match);
+        let of_ids = filter(&Wire { resource_type: 5, ..matching }).unwrap();
+        assert_eq!(of_ids.resource_type, Some(AclResourceType::TransactionalId));
     }
 }

@@ -1,5 +1,6 @@
 //! The description of an API: its key, versions, request schema and ordering class.
 
+use duolog_types::{AclOperation, AclResourceType};
 use kafka_protocol::messages::ApiKey;
 
 use crate::protocol::schema::Schema;
@@ -21,8 +22,20 @@ pub struct SupportedApi {
     pub version_min: i16,
     /// Highest version.
     pub version_max_inclusive: i16,
+    /// What a client needs for a request.
+    pub permissions: Permissions,
     pub(crate) schema: &'static Schema,
     pub(crate) ordering: OrderingClass,
+}
+
+/// What a client needs for a request of an API.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Permissions {
+    /// Nothing: clients send the API before they authenticate.
+    Open,
+    /// All of these, on the resources that the plainest request names. The handler checks them. Other requests may need
+    /// more, and some permissions have alternatives: see `docs/reference/kafka.md`.
+    Checks(&'static [(AclResourceType, AclOperation)]),
 }
 
 /// When a request starts, relative to the earlier requests of its connection.

@@ -1,16 +1,16 @@
-//! Conversions shared by several APIs: ids, names, leaders, permissions.
+//! Conversions shared by several APIs: ids, names, leaders.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
 use duolog_broker::BrokerError;
 use duolog_broker::api::{
-    BrokerApi, ConsumerPhase, EpochCheck, GroupId, InstanceId, MemberId, NodeView, PartitionView, Phase, TopicRef,
-    TransactionalProducer,
+    BrokerApi, ClusterView, ConsumerPhase, EpochCheck, GroupId, InstanceId, MemberId, NodeView, PartitionView, Phase,
+    TopicRef, TransactionalProducer,
 };
 use duolog_types::{
-    IsolationLevel, LeaderEpoch, NodeId, ProducerEpoch, ProducerId, ProducerIdentity, TopicId, TopicPartition,
-    TransactionVersion, TransactionalId, limits,
+    IsolationLevel, LeaderEpoch, NodeId, ProducerEpoch, ProducerId, ProducerIdentity, Protocol, TopicId,
+    TopicPartition, TransactionVersion, TransactionalId, limits,
 };
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{self, BrokerId, TopicName};
@@ -19,24 +19,6 @@ use uuid::Uuid;
 
 /// Authorized operations were not requested.
 pub(crate) const OPERATIONS_NOT_REQUESTED: i32 = i32::MIN;
-/// All Kafka operations on a topic, as AclOperation bits: read, write, create, delete, alter, describe, describe
-/// configs, alter configs. There is no authorization yet, so all are allowed.
-pub(crate) const TOPIC_OPERATIONS: i32 = bits(&[3, 4, 5, 6, 7, 8, 10, 11]);
-/// The same for the cluster: create, alter, describe, cluster action, describe configs, alter configs, idempotent write.
-pub(crate) const CLUSTER_OPERATIONS: i32 = bits(&[5, 7, 8, 9, 10, 11, 12]);
-
-/// The same for a group: read, delete, describe, describe configs, alter configs.
-pub(crate) const GROUP_OPERATIONS: i32 = bits(&[3, 6, 8, 10, 11]);
-
-const fn bits(operations: &[u32]) -> i32 {
-    let mut bits = 0;
-    let mut i = 0;
-    while i < operations.len() {
-        bits |= 1 << operations[i];
-        i += 1;
-    }
-    bits
-}
 
 /// Converts a node id to a broker id; −1 (none) if it does not fit.
 pub(crate) fn broker_id(id: NodeId) -> BrokerId {
@@ -190,12 +172,52 @@ pub(crate) fn current_leader(node_id: NodeId, error: &BrokerError) -> Option<(Op
     }
 }
 
-/// Addresses of the given leaders (KIP-951).
-pub(crate) fn endpoints<B: BrokerApi>(broker: &B, leaders: &BTreeSet<NodeId>) -> Vec<NodeView> {
+/// A node as the clients of one listener reach it.
+pub(crate) struct KafkaNode {
+    pub(crate) id: NodeId,
+    pub(crate) host: String,
+    pub(crate) kafka_port: u16,
+}
+
+impl KafkaNode {
+    /// `None` if the node lacks the listener.
+    pub(crate) fn of(node: &NodeView, listener: &str) -> Option<Self> {
+        let endpoint = node.endpoint(Protocol::Kafka, listener)?;
+        Some(Self { id: node.id, host: endpoint.host.clone(), kafka_port: endpoint.port })
+    }
+}
+
+/// The cluster as the clients of one listener see it.
+pub(crate) struct KafkaCluster {
+    pub(crate) cluster_id: String,
+    pub(crate) nodes: Vec<KafkaNode>,
+    /// The nodes that lack the listener.
+    pub(crate) unlisted: Vec<NodeId>,
+    pub(crate) controller: Option<NodeId>,
+}
+
+impl KafkaCluster {
+    /// Every node accepts the controller's requests, so `own` stands in for a controller that lacks the listener.
+    pub(crate) fn of(cluster: ClusterView, own: NodeId, listener: &str) -> Self {
+        let (mut nodes, mut unlisted) = (Vec::new(), Vec::new());
+        for node in &cluster.nodes {
+            match KafkaNode::of(node, listener) {
+                Some(node) => nodes.push(node),
+                None => unlisted.push(node.id),
+            }
+        }
+        let controller = cluster.controller.map(|id| if unlisted.contains(&id) { own } else { id });
+        Self { cluster_id: cluster.cluster_id, nodes, unlisted, controller }
+    }
+}
+
+/// Addresses of the given leaders on a listener (KIP-951).
+pub(crate) fn endpoints<B: BrokerApi>(broker: &B, listener: &str, leaders: &BTreeSet<NodeId>) -> Vec<KafkaNode> {
     if leaders.is_empty() {
         return Vec::new();
     }
-    broker.cluster().nodes.into_iter().filter(|node| leaders.contains(&node.id)).collect()
+    let nodes = broker.cluster().nodes;
+    nodes.iter().filter(|node| leaders.contains(&node.id)).filter_map(|node| KafkaNode::of(node, listener)).collect()
 }
 
 #[cfg(test)]
@@ -219,10 +241,5 @@ mod tests {
             assert_eq!(is_topic_name(name), expected, "{name:?}");
         }
         assert!(is_topic_name(&"x".repeat(249)) && !is_topic_name(&"x".repeat(250)));
-    }
-
-    #[test]
-    fn operations_match_kafka() {
-        assert_eq!((TOPIC_OPERATIONS, CLUSTER_OPERATIONS, GROUP_OPERATIONS), (3576, 8096, 3400));
     }
 }

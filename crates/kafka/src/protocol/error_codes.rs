@@ -2,7 +2,7 @@
 
 use duolog_broker::BrokerError;
 use duolog_broker::api::GroupError;
-use duolog_types::TransactionError;
+use duolog_types::{AclResourceType, TransactionError};
 use kafka_protocol::ResponseError;
 
 /// Kafka's code for an error.
@@ -41,6 +41,17 @@ pub(crate) fn response_error(error: &BrokerError) -> ResponseError {
         BrokerError::InvalidReceipt(_) => ResponseError::InvalidRequest,
         BrokerError::EligibleLeadersNotAvailable => ResponseError::EligibleLeadersNotAvailable,
         BrokerError::Storage(_) => ResponseError::KafkaStorageError,
+        BrokerError::Unauthorized(resource_type) => authorization_error(*resource_type),
+    }
+}
+
+fn authorization_error(resource_type: AclResourceType) -> ResponseError {
+    match resource_type {
+        AclResourceType::Topic => ResponseError::TopicAuthorizationFailed,
+        AclResourceType::Group => ResponseError::GroupAuthorizationFailed,
+        AclResourceType::Cluster => ResponseError::ClusterAuthorizationFailed,
+        AclResourceType::TransactionalId => ResponseError::TransactionalIdAuthorizationFailed,
+        AclResourceType::DelegationToken | AclResourceType::User => ResponseError::DelegationTokenAuthorizationFailed,
     }
 }
 

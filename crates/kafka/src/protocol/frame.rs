@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use duolog_broker::{MemoryPermit, MemoryPool};
+use duolog_frontend::handshake::{TLS_HANDSHAKE, UNEXPECTED_TLS};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt};
 use tokio::time::timeout;
 
@@ -53,6 +54,9 @@ pub(crate) enum FrameError {
         /// The limit.
         limit: usize,
     },
+    /// The length is the start of a TLS handshake.
+    #[error("{UNEXPECTED_TLS}")]
+    Tls,
     /// The client disconnected mid-frame.
     #[error("connection closed mid-frame")]
     HalfFrame,
@@ -85,13 +89,7 @@ pub(crate) async fn read_frame<R: AsyncRead + Unpin>(
     let limit = Duration::from_millis(timeout_ms);
     let length =
         timeout(limit, reader.read_i32()).await.map_err(|_| FrameError::TimedOut(timeout_ms))?.map_err(half_frame)?;
-    let frame_bytes = usize::try_from(length).map_err(|_| FrameError::Impossible(length))?;
-    if frame_bytes < HEAD_BYTES_MIN {
-        return Err(FrameError::Impossible(length));
-    }
-    if frame_bytes > frame_bytes_max {
-        return Err(FrameError::TooLarge { found: frame_bytes, limit: frame_bytes_max });
-    }
+    let frame_bytes = checked_length(length, HEAD_BYTES_MIN, frame_bytes_max)?;
     // Reserved but unfilled capacity costs no memory, and a typical frame is never copied.
     let mut body = BytesMut::with_capacity(frame_bytes.min(RESERVED_BYTES_MAX));
     timeout(limit, fill(reader, &mut body, frame_bytes.min(UNADMITTED_BYTES_MAX), 2 * limit))
@@ -102,6 +100,16 @@ pub(crate) async fn read_frame<R: AsyncRead + Unpin>(
         .await
         .map_err(|_| FrameError::TimedOut(timeout_ms))??;
     Ok(Frame { bytes: body.freeze(), admission })
+}
+
+/// Validates the length of a frame.
+pub(crate) fn checked_length(length: i32, bytes_min: usize, bytes_max: usize) -> Result<usize, FrameError> {
+    match usize::try_from(length) {
+        Ok(found) if (bytes_min..=bytes_max).contains(&found) => Ok(found),
+        _ if length.to_be_bytes().starts_with(&[TLS_HANDSHAKE, 3]) => Err(FrameError::Tls),
+        Ok(found) if found > bytes_max => Err(FrameError::TooLarge { found, limit: bytes_max }),
+        _ => Err(FrameError::Impossible(length)),
+    }
 }
 
 /// Reads until `body` holds `bytes` bytes. Fails if no data arrives for `stall_max`.
@@ -143,6 +151,7 @@ mod tests {
             (&b"\xff\xff\xff\xff"[..], "invalid frame length -1: expected at least 8 bytes"),
             (b"\0\0\0\x07abcdefg", "invalid frame length 7: expected at least 8 bytes"),
             (b"\0\0\0\x15", "frame of 21 bytes is larger than the limit of 20 bytes"),
+            (b"\x16\x03\x01\x02", UNEXPECTED_TLS),
             (b"\0\0", "connection closed mid-frame"),
             (b"\0\0\0\x08abc", "connection closed mid-frame"),
         ] {

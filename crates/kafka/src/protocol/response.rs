@@ -5,6 +5,7 @@ use std::io::{self, IoSlice};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use futures_util::FutureExt;
 use kafka_protocol::messages::{ApiKey, ResponseHeader};
 use kafka_protocol::protocol::{Encodable, HeaderVersion};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
@@ -64,7 +65,7 @@ impl Pieces {
         self.0.iter().map(Bytes::len).sum()
     }
 
-    /// Writes everything.
+    /// Writes everything, and flushes. TLS packs the buffers of one write into as few records as possible.
     ///
     /// # Errors
     /// Socket errors; `TimedOut` if the client reads nothing for `stall_ms_max`.
@@ -84,7 +85,13 @@ impl Pieces {
             }
             self.advance(written);
         }
-        Ok(())
+        // Only TLS on a full socket has anything to flush, so the timer is rarely needed.
+        match writer.flush().now_or_never() {
+            Some(flushed) => flushed,
+            None => timeout(Duration::from_millis(stall_ms_max), writer.flush())
+                .await
+                .map_err(|_| io::ErrorKind::TimedOut)?,
+        }
     }
 
     fn advance(&mut self, mut bytes: usize) {

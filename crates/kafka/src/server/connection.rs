@@ -18,19 +18,22 @@
 //!   connection. They are kept if the member left its group.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use duolog_broker::MemoryPool;
+use duolog_frontend::config::ListenerConfig;
+use duolog_frontend::handshake::{Established, HandshakeError, Stream, establish, log_refusal};
 use futures_util::poll;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, unconstrained};
 use tokio::time::timeout;
+use tokio_util::either::Either;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -41,6 +44,7 @@ use crate::protocol::frame::{self, FrameError};
 use crate::protocol::response::{CloseReason, Response};
 use crate::request_context::Peer;
 use crate::response_budget::{ResponseSlot, ResponseSlotGuard};
+use crate::server::login::{Gate, Reply};
 use crate::server::registry::{self, Pending};
 use crate::server_state::ServerState;
 
@@ -136,21 +140,68 @@ pub(crate) async fn run<B: KafkaBroker>(
     budget: MemoryPool,
     stream: TcpStream,
     peer: SocketAddr,
+    listener: &ListenerConfig,
     stop: CancellationToken,
 ) {
-    if let Err(error) = stream.set_nodelay(true) {
-        tracing::debug!(%peer, %error, "failed to set TCP_NODELAY");
+    let Some(Some((stream, peer, gate))) =
+        stop.run_until_cancelled(Box::pin(open(&server, stream, peer, listener))).await
+    else {
+        return;
+    };
+    let result = match stream {
+        Either::Left(tcp) => serve(&server, &budget, gate, tcp.into_split(), &stop).await,
+        // One task uses both halves, so their lock is never contended.
+        Either::Right(tls) => serve(&server, &budget, gate, tokio::io::split(tls), &stop).await,
+    };
+    if let Err(error) = result {
+        log_end(&server, &listener.name, peer, &error);
     }
-    let (input, output) = stream.into_split();
+}
+
+/// Performs the handshake and the first login. Logs a failure.
+async fn open<B: KafkaBroker>(
+    server: &ServerState<B>,
+    stream: TcpStream,
+    peer: SocketAddr,
+    listener: &ListenerConfig,
+) -> Option<(Stream, SocketAddr, Gate)> {
+    let refuse = |peer, reason: &dyn std::fmt::Display| {
+        server.metrics.connections_broken.inc();
+        log_refusal("Kafka", &listener.name, peer, reason);
+    };
+    let mut client = peer;
+    let opening = async {
+        let established = establish(stream, peer, listener).await.inspect_err(|error| match error {
+            HandshakeError::Silent => {}
+            error => refuse(peer, error),
+        });
+        let Established { mut stream, peer, principal } = established.ok()?;
+        client = peer;
+        let mut gate = Gate::new(principal, peer, listener.name.clone());
+        gate.log_in(server, &mut stream).await.inspect_err(|refusal| gate.log_refusal(server, refusal)).ok()?;
+        Some((stream, peer, gate))
+    };
+    let limit_ms = server.config.login_timeout_ms;
+    let opened = timeout(Duration::from_millis(limit_ms), opening).await;
+    opened.inspect_err(|_| refuse(client, &format!("no handshake and login within {limit_ms} ms"))).ok()?
+}
+
+async fn serve<B: KafkaBroker>(
+    server: &ServerState<B>,
+    budget: &MemoryPool,
+    gate: Gate,
+    (input, output): (impl AsyncRead + Unpin, impl AsyncWrite + Unpin),
+    stop: &CancellationToken,
+) -> Result<(), ConnectionError> {
     let (slots, queue) = mpsc::channel(server.config.pending_responses_max.max(1));
     let pending_responses = AtomicUsize::new(0);
     let ending = Arc::new(CloseState::default());
     let _has_ended = ending.has_ended.clone().drop_guard();
     let commits = Commits { in_flight: Vec::new(), connection: ending };
-    let reader = read_requests(&server, &budget, peer.ip(), input, (slots, &pending_responses, commits), &stop);
-    let writer = write_responses(&server, output, queue, &pending_responses);
+    let reader = read_requests(server, budget, gate, input, (slots, &pending_responses, commits), stop);
+    let writer = write_responses(server, output, queue, &pending_responses);
     tokio::pin!(reader, writer);
-    let result = tokio::select! {
+    tokio::select! {
         read = &mut reader => match read {
             Ok(End::Stopped) => writer.await,
             Ok(End::NoMoreRequests) => Ok(()),
@@ -161,23 +212,19 @@ pub(crate) async fn run<B: KafkaBroker>(
             }
         },
         written = &mut writer => written,
-    };
-    if let Err(error) = result {
-        log_end(&server, peer, &error);
     }
 }
 
 async fn read_requests<B: KafkaBroker, R: AsyncRead + Unpin>(
     server: &ServerState<B>,
     budget: &MemoryPool,
-    peer: IpAddr,
+    mut gate: Gate,
     input: R,
     (slots, pending_responses, mut commits): (mpsc::Sender<Slot>, &AtomicUsize, Commits),
     stop: &CancellationToken,
 ) -> Result<End, ConnectionError> {
     let mut reader = BufReader::with_capacity(READ_BUFFER_BYTES, input);
     let response_slot = ResponseSlot::new();
-    let peer = Peer::new(peer);
     loop {
         // Backpressure: a client that does not read its responses blocks here.
         let place = tokio::select! {
@@ -192,13 +239,24 @@ async fn read_requests<B: KafkaBroker, R: AsyncRead + Unpin>(
         if !begins {
             return Ok(End::NoMoreRequests);
         }
+        tokio::select! {
+            biased;
+            () = gate.peer.throttle.wait() => {}
+            () = stop.cancelled() => return Ok(End::Stopped),
+        }
         let frame = tokio::select! {
             frame = frame::read_frame(&mut reader, budget, server.config.frame_bytes_max, server.config.frame_timeout_ms) => frame?,
             () = stop.cancelled() => return Ok(End::Stopped),
         };
         server.metrics.received_bytes.inc_by(4 + frame.bytes.len() as u64);
         pending_responses.fetch_add(1, Ordering::Relaxed);
-        place.send(begin(server, &peer, (&response_slot, &mut commits), frame).await?);
+        if gate.intercepts(server, &frame.bytes)? {
+            let Reply(response, close) = Box::pin(gate.sasl_request(server, &frame.bytes)).await?;
+            place.send(Slot::Ready(Ok(Computed { response, place: None })));
+            close.map_or(Ok(()), Err)?;
+            continue;
+        }
+        place.send(begin(server, &gate.peer, (&response_slot, &mut commits), frame).await?);
     }
 }
 
@@ -303,13 +361,17 @@ async fn write_responses<B: KafkaBroker, W: AsyncWrite + Unpin>(
     Ok(())
 }
 
-fn log_end<B: KafkaBroker>(server: &ServerState<B>, peer: SocketAddr, error: &ConnectionError) {
+fn log_end<B: KafkaBroker>(server: &ServerState<B>, listener: &str, peer: SocketAddr, error: &ConnectionError) {
     match error {
         // Client disconnects are routine.
         ConnectionError::Frame(FrameError::Socket(error)) | ConnectionError::Write(error)
             if error.kind() != io::ErrorKind::TimedOut =>
         {
             tracing::debug!(%peer, %error, "client disconnected");
+        }
+        ConnectionError::Frame(FrameError::Tls) => {
+            server.metrics.connections_broken.inc();
+            log_refusal("Kafka", listener, peer, error);
         }
         error => {
             server.metrics.connections_broken.inc();

@@ -1,6 +1,7 @@
 //! The Kafka server: it serves the connections of a listener.
 
 mod connection;
+mod login;
 pub(crate) mod registry;
 
 use std::net::SocketAddr;
@@ -9,7 +10,6 @@ use std::time::Duration;
 
 use duolog_broker::MemoryPool;
 use duolog_frontend::listener::{Accepted, ConnectionObserver, Listener, Port};
-use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::KafkaConfig;
@@ -21,16 +21,6 @@ use crate::server_state::ServerState;
 pub struct KafkaServer<B> {
     state: ServerState<B>,
     budget: MemoryPool,
-}
-
-/// Serves Kafka clients on a listener until `shutdown` is ready; see [`KafkaServer::serve`].
-pub async fn serve<B: KafkaBroker>(
-    listener: TcpListener,
-    broker: B,
-    config: KafkaConfig,
-    shutdown: impl Future<Output = ()>,
-) {
-    KafkaServer::new(broker, config).serve(vec![listener.into()], shutdown).await;
 }
 
 impl<B: KafkaBroker> KafkaServer<B> {
@@ -53,10 +43,10 @@ impl<B: KafkaBroker> KafkaServer<B> {
         let config = &self.state.config;
         let grace = Duration::from_millis(config.shutdown_grace_ms);
         let stop = CancellationToken::new();
-        let serve_connection = |Accepted { stream, peer, permit, .. }| {
+        let serve_connection = |Accepted { stream, peer, config, permit }| {
             let (server, budget, stop) = (self.state.clone(), self.budget.clone(), stop.clone());
             async move {
-                connection::run(server, budget, stream, peer, stop).await;
+                connection::run(server, budget, stream, peer, &config, stop).await;
                 drop(permit);
             }
         };

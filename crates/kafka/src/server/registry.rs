@@ -53,6 +53,7 @@ registry! {
     SyncGroupRequest,
     DescribeGroupsRequest,
     ListGroupsRequest,
+    SaslHandshakeRequest,
     ApiVersionsRequest,
     CreateTopicsRequest,
     DeleteTopicsRequest,
@@ -70,6 +71,7 @@ registry! {
     DescribeConfigsRequest,
     AlterConfigsRequest,
     DescribeLogDirsRequest,
+    SaslAuthenticateRequest,
     DeleteGroupsRequest,
     CreatePartitionsRequest,
     ElectLeadersRequest,
@@ -77,6 +79,10 @@ registry! {
     AlterPartitionReassignmentsRequest,
     ListPartitionReassignmentsRequest,
     OffsetDeleteRequest,
+    DescribeClientQuotasRequest,
+    AlterClientQuotasRequest,
+    DescribeUserScramCredentialsRequest,
+    AlterUserScramCredentialsRequest,
     DescribeQuorumRequest,
     DescribeClusterRequest,
     DescribeProducersRequest,
@@ -91,7 +97,14 @@ registry! {
 fn describe<H: Handler>() -> SupportedApi {
     let key = ApiKey::try_from(H::KEY).expect("kafka-protocol knows the key of each of its requests");
     let (version_min, version_max_inclusive) = H::SUPPORTED.into_inner();
-    SupportedApi { key, version_min, version_max_inclusive, schema: H::SCHEMA, ordering: H::ORDERING }
+    SupportedApi {
+        key,
+        version_min,
+        version_max_inclusive,
+        permissions: H::PERMISSIONS,
+        schema: H::SCHEMA,
+        ordering: H::ORDERING,
+    }
 }
 
 /// Returns the advertised APIs.
@@ -141,6 +154,23 @@ pub(crate) fn dispatch<B: KafkaBroker>(
         tracing::error!(api = ?api.key, version = header.version, panic = panic_text(&*panic), "request decoder panicked");
         Err(CloseReason(format!("decoding {:?} version {} panicked", api.key, header.version)))
     })
+}
+
+/// Decodes a request that the connection serves itself.
+///
+/// # Errors
+/// As [`dispatch`].
+pub(crate) fn read<R: Decodable>(
+    server: &ServerState<impl KafkaBroker>,
+    header: RequestHeader,
+    api: &SupportedApi,
+    frame: &Bytes,
+) -> Result<R, CloseReason> {
+    server.metrics.count_request(api.key as usize);
+    if !(api.version_min..=api.version_max_inclusive).contains(&header.version) {
+        return Err(CloseReason(format!("{} is not supported", described(header))));
+    }
+    decode(header, checked_body(header, api, frame)?)
 }
 
 fn start<H: Handler, B: KafkaBroker>(
@@ -346,6 +376,7 @@ mod tests {
         check(|_| DescribeClusterRequest::default());
         check_administration();
         check_transactions();
+        check_logins();
         check(|_| {
             DescribeTopicPartitionsRequest::default()
                 .with_topics(vec![TopicRequest::default(); 2])
@@ -354,6 +385,16 @@ mod tests {
     }
 
     fn check_administration() {
+        check(|_| {
+            let component = describe_client_quotas_request::ComponentData::default();
+            DescribeClientQuotasRequest::default().with_components(vec![component; 2])
+        });
+        check(|_| {
+            let entry = alter_client_quotas_request::EntryData::default()
+                .with_entity(vec![alter_client_quotas_request::EntityData::default(); 2])
+                .with_ops(vec![alter_client_quotas_request::OpData::default(); 2]);
+            AlterClientQuotasRequest::default().with_entries(vec![entry; 2])
+        });
         check(|_| {
             let partition = delete_records_request::DeleteRecordsPartition::default();
             let topic = delete_records_request::DeleteRecordsTopic::default()
@@ -404,6 +445,22 @@ mod tests {
         check(|version| {
             let request = ListConfigResourcesRequest::default();
             if version >= 1 { request.with_resource_types(vec![2, 4]) } else { request }
+        });
+    }
+
+    fn check_logins() {
+        check(|_| SaslHandshakeRequest::default().with_mechanism("PLAIN".into()));
+        check(|_| SaslAuthenticateRequest::default().with_auth_bytes("message".into()));
+        check(|_| {
+            let user = describe_user_scram_credentials_request::UserName::default().with_name("ann".into());
+            DescribeUserScramCredentialsRequest::default().with_users(Some(vec![user; 2]))
+        });
+        check(|_| {
+            use alter_user_scram_credentials_request::{ScramCredentialDeletion, ScramCredentialUpsertion};
+            let upsertion =
+                ScramCredentialUpsertion::default().with_salt("salt".into()).with_salted_password("p".into());
+            let request = AlterUserScramCredentialsRequest::default().with_upsertions(vec![upsertion; 2]);
+            request.with_deletions(vec![ScramCredentialDeletion::default().with_name("ann".into()); 2])
         });
     }
 

@@ -2,10 +2,14 @@
 
 mod administration;
 mod apis;
+mod authorization;
 mod bounds;
 mod connections;
 mod consumer_groups;
 mod garbage;
 mod groups;
+mod login;
+mod quotas;
 mod support;
+mod topic_defaults;
 mod transactions;

@@ -17,7 +17,7 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -98,17 +98,41 @@ fn begin(dir: &Path) -> io::Result<()> {
     }
 }
 
+/// Resolves a requested directory below `backup_dir`, which is created if it is missing.
+fn confine(backup_dir: Option<&Path>, requested: &Path) -> io::Result<PathBuf> {
+    let denied = |reason: String| Err(io::Error::new(io::ErrorKind::PermissionDenied, reason));
+    let Some(configured) = backup_dir else {
+        return denied("this node has no backup_dir: set it in node.toml and restart the node".to_owned());
+    };
+    files::create_dir_all(configured).map_err(named(configured))?;
+    let mut dir = configured.canonicalize().map_err(named(configured))?;
+    let rest = requested.strip_prefix(configured).or_else(|_| requested.strip_prefix(&dir)).unwrap_or(requested);
+    let parts: Vec<_> = rest.components().filter(|part| *part != Component::CurDir).collect();
+    if parts.is_empty() || !parts.iter().all(|part| matches!(part, Component::Normal(_))) {
+        let (requested, dir) = (requested.display(), dir.display());
+        return denied(format!("{requested}: expected a directory below {dir} (backup_dir), without `..`"));
+    }
+    for part in parts {
+        dir.push(part);
+        if dir.is_symlink() {
+            return denied(format!("{} is a symbolic link: expected a directory below backup_dir", dir.display()));
+        }
+    }
+    Ok(dir)
+}
+
 /// Writes a backup of all applied entries, plus the unapplied ones if `with_uncommitted` is set. Returns one report
-/// line per broker group.
+/// line per broker group, and one with the directory.
 ///
 /// # Errors
-/// The directory is not empty, I/O failed, transactions could not be paused, or uncommitted entries changed during the backup.
+/// The directory is not empty or not below `backup_dir`, I/O failed, transactions could not be paused, or uncommitted entries changed during the backup.
 pub(crate) async fn write(shared: &Arc<Shared>, dir: &Path, with_uncommitted: bool) -> io::Result<Vec<String>> {
     let mut groups: Vec<Arc<RaftGroup>> = shared.groups().cloned().collect();
     groups.sort_unstable_by_key(|group| (group.id() == BrokerGroupId::SYSTEM, group.id()));
     let file = shared.identity.get();
     let (shared, dir, runtime) = (shared.clone(), dir.to_owned(), Handle::current());
     let write = move || {
+        let dir = confine(shared.options.backup_dir.as_deref(), &dir)?;
         begin(&dir)?;
         let mut manifest = Manifest {
             format_version: BACKUP_VERSION,
@@ -142,6 +166,7 @@ pub(crate) async fn write(shared: &Arc<Shared>, dir: &Path, with_uncommitted: bo
             manifest.groups.push(written);
         }
         files::write_json(&dir.join(MANIFEST), &manifest)?;
+        lines.push(format!("directory: {}", dir.display()));
         Ok(lines)
     };
     blocking(write).await
@@ -436,4 +461,27 @@ fn copy_flat(from: &Path, to: &Path) -> io::Result<()> {
         File::open(&copy)?.sync_all().map_err(named(&copy))?;
     }
     files::sync_dir(to)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn backup_stays_below_backup_dir() {
+        let place = tempfile::tempdir().unwrap();
+        let outside = place.path().canonicalize().unwrap();
+        let root = outside.join("backups");
+        for requested in [PathBuf::from("a/b"), PathBuf::from("./a/b"), root.join("a/b")] {
+            assert_eq!(confine(Some(&root), &requested).unwrap(), root.join("a/b"));
+        }
+        std::os::unix::fs::symlink(&outside, root.join("link")).unwrap();
+        std::os::unix::fs::symlink(outside.join("missing"), root.join("dangling")).unwrap();
+        let relative = ["", "../a", "a/../../b", "link", "link/a", "dangling"].map(PathBuf::from);
+        for requested in relative.into_iter().chain([outside.join("backups-2"), root.join("../a"), root.clone()]) {
+            let error = confine(Some(&root), &requested).unwrap_err();
+            assert_eq!(error.kind(), io::ErrorKind::PermissionDenied, "{requested:?}: {error}");
+        }
+        assert!(confine(None, &root).unwrap_err().to_string().contains("no backup_dir"));
+    }
 }

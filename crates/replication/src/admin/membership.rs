@@ -105,7 +105,7 @@ pub(crate) async fn add_learner(shared: &Shared, id: BrokerGroupId, node: NodeId
 async fn check_identity(shared: &Shared, node: NodeId, announced: &Member) -> Result<(), String> {
     let unreachable =
         |reason: &str| format!("node {node} is unreachable at {announced} ({reason}); it must be running to join");
-    let client = shared.hooks.connect(node, announced).map_err(|reason| unreachable(&reason))?;
+    let client = shared.dialer.connect(node, announced);
     let reply = client::probe(client, None).await.map_err(|status| unreachable(status.message()))?;
     if reply.node_id != node.0 {
         return Err(format!("{announced} is node {}, not node {node}: check [[nodes]]", reply.node_id));

@@ -11,9 +11,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use duolog_security::audit;
+use duolog_security::tls::Connector;
 use duolog_state::Command;
 use duolog_state::command::CatalogCommand;
-use duolog_types::{BrokerGroupId, FlushPolicy, NodeId};
+use duolog_types::{AclOperation, Action, BrokerGroupId, FlushPolicy, NodeId, Principal, Session};
 use serde::{Deserialize, Serialize};
 use tonic::{Code, Request, Status};
 
@@ -23,8 +25,9 @@ use crate::cluster::leader_balancer;
 use crate::model::type_config::Member;
 use crate::raft::cleaner::CleanerStatus;
 use crate::raft::group::{MemberView, RaftGroup};
-use crate::transport::client;
+use crate::transport::client::{self, Client};
 use crate::transport::codec::{self, proto};
+use crate::transport::tls;
 use crate::util::disk_space::DiskState;
 
 /// Timeout for the catalog update.
@@ -61,7 +64,7 @@ pub enum AdminRequest {
     },
     /// Write a backup of everything that this node has applied.
     Backup {
-        /// A new or empty directory on the node's machine.
+        /// A new or empty directory below the node's `backup_dir`, or relative to it.
         path: PathBuf,
         /// Whether to include unapplied entries as if they were committed.
         #[serde(default)]
@@ -91,6 +94,27 @@ pub enum AdminRequest {
         /// The broker group.
         broker_group: u32,
     },
+}
+
+impl AdminRequest {
+    /// The request's name in the audit log, and the operation on the cluster that a user needs for it.
+    pub(crate) fn permission(&self) -> (&'static str, AclOperation) {
+        use AclOperation::{Alter, Describe};
+        match self {
+            Self::Status => ("Status", Describe),
+            Self::CleanerStatus => ("CleanerStatus", Describe),
+            Self::Announced { .. } => ("Announced", Describe),
+            Self::RecoverPreview => ("RecoverPreview", Describe),
+            Self::AddLearner { .. } => ("AddLearner", Alter),
+            Self::ChangeVoters { .. } => ("ChangeVoters", Alter),
+            Self::Retire { .. } => ("Retire", Alter),
+            Self::Backup { .. } => ("Backup", Alter),
+            Self::Clean => ("Clean", Alter),
+            Self::Drain { .. } => ("Drain", Alter),
+            Self::RecoverAcceptLoss => ("RecoverAcceptLoss", Alter),
+            Self::HandToPreferred { .. } => ("HandToPreferred", Alter),
+        }
+    }
 }
 
 /// The reply to an admin request.
@@ -181,11 +205,11 @@ pub struct ReplicaStatus {
     pub reclaimable_bytes: Option<u64>,
 }
 
-/// Sends an admin request to a node.
+/// Sends an admin request to a node. A node with `[tls]` requires a connector for HTTP/2 that has a certificate.
 ///
 /// # Errors
-/// The node is unreachable, or its reply cannot be parsed.
-pub async fn call(address: &str, request: &AdminRequest) -> Result<AdminReply, String> {
+/// The node is unreachable or rejects the caller, or its reply cannot be parsed.
+pub async fn call(address: &str, tls: Option<&Connector>, request: &AdminRequest) -> Result<AdminReply, String> {
     let (host, port) = address.rsplit_once(':').ok_or_else(|| format!("{address:?}: expected HOST:PORT"))?;
     let port = port.parse().map_err(|_| format!("{address:?}: expected HOST:PORT, {port:?} is not a valid port"))?;
     let timeout = match request {
@@ -193,18 +217,24 @@ pub async fn call(address: &str, request: &AdminRequest) -> Result<AdminReply, S
         AdminRequest::Backup { .. } => Duration::from_secs(86_400),
         _ => Duration::from_secs(600),
     };
-    call_within(host, port, request, Instant::now() + timeout).await
+    let (own_host, own_tls) = (host.to_owned(), tls.cloned());
+    let client = client::over(client::channel(move || client::dial(own_host.clone(), port, own_tls.clone())));
+    let reply = call_within(client, address, request, Instant::now() + timeout).await;
+    if reply.is_err()
+        && let Some(found) = tls::mismatch(host, port, tls).await
+    {
+        return Err(format!("{address} {found}: check --tls-ca, --tls-cert and --tls-key"));
+    }
+    reply
 }
 
-/// Sends an admin request with a deadline.
+/// Sends an admin request with a deadline. `address` names the node in errors.
 pub(crate) async fn call_within(
-    host: &str,
-    grpc_port: u16,
+    mut client: Client,
+    address: &str,
     request: &AdminRequest,
     deadline: Instant,
 ) -> Result<AdminReply, String> {
-    let address = format!("{host}:{grpc_port}");
-    let mut client = client::connect(host, grpc_port, None)?;
     let json = serde_json::to_string(request).map_err(|error| error.to_string())?;
     let mut message = Request::new(proto::AdminRequest { json });
     message.set_timeout(deadline.saturating_duration_since(Instant::now()));
@@ -233,15 +263,36 @@ fn fault(status: &Status) -> String {
     }
 }
 
-/// Handles a JSON admin request.
-pub(crate) async fn handle(shared: &Arc<Shared>, json: &str) -> String {
+/// Handles a JSON admin request. `session` is `None` without TLS.
+///
+/// # Errors
+/// The caller lacks the permission, or this node cannot check it yet.
+pub(crate) async fn handle(shared: &Arc<Shared>, session: Option<&Session>, json: &str) -> Result<String, Status> {
     let reply = match serde_json::from_str::<AdminRequest>(json) {
-        Ok(request) => dispatch(shared, request).await.unwrap_or_else(|reason| AdminReply::Failed { reason }),
+        Ok(request) => {
+            session.map_or(Ok(()), |session| authorize(shared, session, &request))?;
+            dispatch(shared, request).await.unwrap_or_else(|reason| AdminReply::Failed { reason })
+        }
         Err(error) => AdminReply::Failed {
             reason: format!("failed to parse the request ({error}): the node runs a different Duolog version"),
         },
     };
-    serde_json::to_string(&reply).expect("a reply is plain data")
+    Ok(serde_json::to_string(&reply).expect("a reply is plain data"))
+}
+
+fn authorize(shared: &Shared, session: &Session, request: &AdminRequest) -> Result<(), Status> {
+    let (name, operation) = request.permission();
+    let action = Action::on_cluster(operation);
+    // The node certificate must work when the users cannot be loaded.
+    if session.principal == Principal::Node {
+        audit::decision(session, action, name, true);
+        return Ok(());
+    }
+    match shared.authorizer.get().and_then(|authorize| authorize(session, action, name)) {
+        Some(true) => Ok(()),
+        Some(false) => Err(Status::permission_denied(format!("user {:?} lacks {action}", session.principal.name()))),
+        None => Err(Status::unavailable("the node has not loaded users and ACLs: retry, or use the node certificate")),
+    }
 }
 
 async fn dispatch(shared: &Arc<Shared>, request: AdminRequest) -> Result<AdminReply, String> {
@@ -263,7 +314,7 @@ async fn dispatch(shared: &Arc<Shared>, request: AdminRequest) -> Result<AdminRe
         AdminRequest::CleanerStatus => Ok(cleaners(shared)),
         AdminRequest::Drain { on } => drain(shared, on).await,
         AdminRequest::Announced { node } => {
-            let known = shared.known_member(NodeId(node)).or_else(|| shared.announced_member(NodeId(node)));
+            let known = shared.known_member(NodeId(node)).or_else(|| shared.dialer.announced().remove(&NodeId(node)));
             Ok(AdminReply::Announced { member: known })
         }
         AdminRequest::RecoverPreview => Ok(AdminReply::Done { lines: describe_loss(shared).await }),

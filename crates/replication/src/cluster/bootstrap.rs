@@ -20,8 +20,7 @@ use crate::cluster::decommission;
 use crate::cluster::{NodeAddress, Shared};
 use crate::model::type_config::Member;
 use crate::raft::group::RaftGroup;
-use crate::transport::client;
-use crate::transport::codec::proto;
+use crate::transport::codec::{member_from_wire, proto};
 use crate::util::files;
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
@@ -160,8 +159,9 @@ async fn initialize(shared: &Arc<Shared>, replies: &BTreeMap<NodeId, proto::Prob
         if node.id != shared.node_id() {
             adopt(shared, node, &cluster_id).await?;
         }
-        let incarnation = replies.get(&node.id).map(|reply| reply.incarnation.clone()).unwrap_or_default();
-        founders.insert(node.id.0, node.member(incarnation));
+        let own = replies.get(&node.id).and_then(|reply| reply.own.as_ref());
+        let own = own.ok_or_else(|| format!("node {} runs a different Duolog version", node.id))?;
+        founders.insert(node.id.0, member_from_wire(own));
     }
     files::write_json(&initializing_file(shared), &founders).map_err(|error| error.to_string())?;
     initialize_groups(shared, &founders).await?;
@@ -184,7 +184,9 @@ fn unfinished(shared: &Shared) -> Result<Option<InitialMembers>, String> {
     let begun: Option<InitialMembers> =
         files::read_json(&initializing_file(shared)).map_err(|error| error.to_string())?;
     // Others may have joined meanwhile.
-    Ok(begun.filter(|founders| founders.iter().all(|(id, founder)| members.get(id) == Some(founder))))
+    let is_member =
+        |(id, founder): (&u64, &Member)| members.get(id).is_some_and(|now| now.incarnation == founder.incarnation);
+    Ok(begun.filter(|founders| founders.iter().all(is_member)))
 }
 
 /// Initializes every uninitialized group.
@@ -204,7 +206,7 @@ async fn initialize_groups(shared: &Shared, founders: &InitialMembers) -> Result
 }
 
 async fn adopt(shared: &Shared, node: &NodeAddress, cluster_id: &str) -> Result<(), String> {
-    let mut client = client::connect(&node.host, node.grpc_port, shared.hooks.net.clone())?;
+    let mut client = shared.dialer.open((node.host.clone(), node.grpc_port));
     let message =
         proto::AdoptRequest { cluster_id: cluster_id.to_owned(), cluster_name: shared.identity.get().cluster_name };
     let mut request = Request::new(message);

@@ -54,7 +54,7 @@ pub(crate) async fn call(shared: &Shared, id: BrokerGroupId, payload: Bytes) -> 
             return shared.calls.serve(id, payload).await;
         }
         let member = group.members().into_iter().find(|view| view.node_id == leader)?.member;
-        let mut client = shared.hooks.connect(leader, &member).ok()?;
+        let mut client = shared.dialer.connect(leader, &member);
         let mut request = Request::new(proto::CallRequest { group: id.0, payload });
         shared.identity.sign(&mut request, leader, &member.incarnation);
         Some(client.call(request).await.ok()?.into_inner().payload)

@@ -10,7 +10,7 @@ use duolog_types::BrokerGroupId;
 use tokio::time::MissedTickBehavior;
 
 use crate::cluster::Shared;
-use crate::cluster::member_cache;
+use crate::cluster::{addresses, member_cache};
 use crate::model::identity::NodeFile;
 use crate::transport::codec::{member_to_wire, proto};
 
@@ -54,7 +54,8 @@ pub(crate) async fn watch(shared: Arc<Shared>) {
     for turn in 0.. {
         tick.tick().await;
         member_cache::keep(&shared, &mut kept);
-        let peers = peers(&shared);
+        let peers = addresses::peers(&shared);
+        shared.tls_mismatches.lock().retain(|address, _| peers.contains(address));
         // `bootstrap` handles a node that has never joined.
         if peers.is_empty() || !shared.is_initialized() {
             continue;
@@ -69,17 +70,4 @@ pub(crate) async fn watch(shared: Arc<Shared>) {
             return;
         }
     }
-}
-
-/// Addresses of the configured nodes, the known members and the nodes that have probed this node.
-fn peers(shared: &Shared) -> Vec<(String, u16)> {
-    let configured = shared.options.nodes.iter().map(|node| (node.id, node.host.clone(), node.grpc_port));
-    let members = shared.groups().flat_map(|group| group.members());
-    let members = members.map(|view| (view.node_id, view.member.host, view.member.grpc_port));
-    let announced = shared.announced_nodes();
-    let others = configured.chain(members).chain(announced).filter(|(id, ..)| *id != shared.node_id());
-    let mut peers: Vec<(String, u16)> = others.map(|(_, host, port)| (host, port)).collect();
-    peers.sort_unstable();
-    peers.dedup();
-    peers
 }

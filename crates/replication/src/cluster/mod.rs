@@ -1,5 +1,6 @@
 //! A node's options and shared state, and the tasks that span all its broker groups.
 
+pub(crate) mod addresses;
 pub(crate) mod bootstrap;
 pub(crate) mod calls;
 pub(crate) mod decommission;
@@ -14,11 +15,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use duolog_commit_log::{Disk, LogOptions};
-use duolog_types::{BrokerGroupId, LogIndex, NodeId, Term};
+use duolog_types::{Action, BrokerGroupId, Endpoint, LogIndex, NodeId, Session, Term};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -35,8 +36,10 @@ use crate::raft::cleaner::CleanerOptions;
 use crate::raft::group::RaftGroup;
 use crate::storage::scrub::ScrubOptions;
 use crate::transport::client;
-use crate::transport::codec::{self, member_from_wire, proto};
+use crate::transport::codec::{self, proto};
+use crate::transport::dialer::{Address, Dialer};
 use crate::transport::hooks::Hooks;
+use crate::transport::tls::NodeTls;
 use crate::util::disk_space::DiskSpace;
 use crate::util::tasks::Tasks;
 
@@ -45,29 +48,18 @@ use crate::util::tasks::Tasks;
 pub struct NodeAddress {
     /// Its id.
     pub id: NodeId,
-    /// Host for inter-node RPCs and for clients.
+    /// Host for inter-node RPCs.
     pub host: String,
     /// Port for inter-node RPCs.
     pub grpc_port: u16,
-    /// Port of the Kafka front end.
-    pub kafka_port: u16,
-    /// Port of the RocketMQ front end; 0 when it has none.
-    pub rocketmq_port: u16,
-    /// HTTP port; 0 if not advertised.
-    pub http_port: u16,
+    /// The addresses of its client listeners. Those of another node matter only until it announces its own.
+    pub endpoints: Vec<Endpoint>,
 }
 
 impl NodeAddress {
     /// The node as a member, with the incarnation of its data directory.
     pub(crate) fn member(&self, incarnation: String) -> Member {
-        Member {
-            host: self.host.clone(),
-            grpc_port: self.grpc_port,
-            kafka_port: self.kafka_port,
-            rocketmq_port: self.rocketmq_port,
-            http_port: self.http_port,
-            incarnation,
-        }
+        Member { host: self.host.clone(), grpc_port: self.grpc_port, endpoints: self.endpoints.clone(), incarnation }
     }
 }
 
@@ -85,6 +77,10 @@ pub struct ClusterOptions {
     pub boot_id_path: PathBuf,
     /// Listen address for inter-node RPCs.
     pub grpc_listen: SocketAddr,
+    /// Mutual TLS for inter-node RPCs. Without it, every caller has every permission.
+    pub tls: Option<NodeTls>,
+    /// The directory below which backups may be written. Without it, backups are rejected.
+    pub backup_dir: Option<PathBuf>,
     /// All configured nodes, this one included.
     pub nodes: Vec<NodeAddress>,
     /// The commit logs' options.
@@ -145,6 +141,9 @@ pub enum StartError {
     },
 }
 
+/// Decides and audits a user's action, given the request's name. Returns `None` while it cannot decide.
+pub(crate) type Authorizer = Box<dyn Fn(&Session, Action<'_>, &str) -> Option<bool> + Send + Sync>;
+
 /// State shared by the node's background tasks and its gRPC service.
 pub(crate) struct Shared {
     pub(crate) identity: Arc<Identity>,
@@ -159,7 +158,10 @@ pub(crate) struct Shared {
     pub(crate) started: Instant,
     pub(crate) had_data: bool,
     pub(crate) peer_log_ids: Mutex<PeerLogIds>,
-    pub(crate) announced: Mutex<BTreeMap<u64, proto::Member>>,
+    pub(crate) dialer: Arc<Dialer>,
+    /// Why TLS fails with a peer, by its address.
+    pub(crate) tls_mismatches: Mutex<BTreeMap<Address, String>>,
+    pub(crate) authorizer: OnceLock<Authorizer>,
     pub(crate) disk_space: watch::Receiver<DiskSpace>,
     pub(crate) tasks: Tasks,
 }
@@ -228,6 +230,7 @@ impl Shared {
             initialized: self.is_initialized(),
             members: members.into_iter().map(|view| codec::member_to_wire(view.node_id, view.member)).collect(),
             broker_groups: self.options.broker_groups,
+            own: Some(codec::member_to_wire(self.node_id(), self.own_member())),
             retired: self.retired_nodes().into_iter().map(|node| node.0).collect(),
         }
     }
@@ -273,22 +276,6 @@ impl Shared {
     pub(crate) fn guarded_may_grant(&self, group: BrokerGroupId, candidate_last: Option<&RaftLogId>) -> bool {
         let members = self.groups.get(&group).map(|group| group.members()).unwrap_or_default();
         self.peer_log_ids.lock().candidate_has_everything(group, &members, candidate_last)
-    }
-
-    pub(crate) fn announced(&self, member: proto::Member) {
-        self.announced.lock().insert(member.node_id, member);
-    }
-
-    pub(crate) fn announced_member(&self, node: NodeId) -> Option<Member> {
-        let announced = self.announced.lock();
-        announced.get(&node.0).map(member_from_wire)
-    }
-
-    /// Ids and addresses.
-    pub(crate) fn announced_nodes(&self) -> Vec<(NodeId, String, u16)> {
-        let announced = self.announced.lock();
-        let members = announced.iter().map(|(id, member)| (NodeId(*id), member_from_wire(member)));
-        members.map(|(id, member)| (id, member.host, member.grpc_port)).collect()
     }
 
     /// The retired node ids in the local replica of the catalog.

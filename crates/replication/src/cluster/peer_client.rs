@@ -48,11 +48,10 @@ impl Shared {
         (node, member): (NodeId, &Member),
         timeout: Duration,
     ) -> Option<proto::ReplicaStatusReply> {
-        let mut client = self.hooks.connect(node, member).ok()?;
+        let mut client = self.dialer.connect(node, member);
         let mut request = Request::new(request);
         self.identity.sign(&mut request, node, &member.incarnation);
-        request.set_timeout(timeout);
-        client.replica_status(request).await.ok().map(tonic::Response::into_inner)
+        client::within(timeout, request, |request| client.replica_status(request)).await.ok()
     }
 
     /// Queries a node's identity and announces this node.
@@ -61,9 +60,20 @@ impl Shared {
     /// The node is unreachable.
     pub(crate) async fn probe(&self, host: &str, grpc_port: u16) -> Result<proto::ProbeReply, String> {
         let announced = Some(codec::member_to_wire(self.node_id(), self.own_member()));
-        let client = client::connect(host, grpc_port, self.hooks.net.clone())?;
-        let reply = client::probe(client, announced).await;
-        reply.map_err(|status| format!("{host}:{grpc_port} is unreachable: {}", status.message()))
+        let address = (host.to_owned(), grpc_port);
+        let reply = client::probe(self.dialer.open(address.clone()), announced).await;
+        if reply.is_err()
+            && let Some(reason) = self.dialer.tls_mismatch(host, grpc_port).await
+        {
+            if self.tls_mismatches.lock().insert(address, reason.clone()).is_none() {
+                tracing::warn!(reason, "TLS mismatch with another node");
+            }
+            return Err(reason);
+        }
+        self.tls_mismatches.lock().remove(&address);
+        let reply = reply.map_err(|status| format!("{host}:{grpc_port} is unreachable: {}", status.message()))?;
+        self.dialer.learn_from(&self.identity.get(), &reply);
+        Ok(reply)
     }
 
     pub(crate) async fn propose(
@@ -115,7 +125,7 @@ impl Shared {
     ) -> Result<(LogIndex, CommandResponse), ProposeError> {
         let not_leader = || ProposeError::NotLeader { leader: None };
         let member = group.members().into_iter().find(|view| view.node_id == leader).ok_or_else(not_leader)?.member;
-        let mut client = self.hooks.connect(leader, &member).map_err(ProposeError::Unknown)?;
+        let mut client = self.dialer.connect(leader, &member);
         let message = proto::ProposeRequest { group: group.id().0, command, flush: codec::flush_to_wire(flush) };
         let mut request = Request::new(message);
         self.identity.sign(&mut request, leader, &member.incarnation);

@@ -14,6 +14,7 @@ use tonic::Request;
 
 use crate::cluster::Shared;
 use crate::raft::group::MemberView;
+use crate::transport::client;
 use crate::transport::codec::proto;
 
 /// Capacity of the queue to the front end. Further requests are dropped.
@@ -60,9 +61,8 @@ pub(crate) fn others(shared: &Shared) -> Vec<MemberView> {
 
 /// Relays a request to another node. Returns whether a client received it.
 pub(crate) async fn relay(shared: &Shared, other: &MemberView, topic: &str, payload: Bytes) -> bool {
-    let Ok(mut client) = shared.hooks.connect(other.node_id, &other.member) else { return false };
+    let mut client = shared.dialer.connect(other.node_id, &other.member);
     let mut request = Request::new(proto::RelayRequest { topic: topic.to_owned(), payload });
     shared.identity.sign(&mut request, other.node_id, &other.member.incarnation);
-    request.set_timeout(TIMEOUT);
-    client.relay(request).await.is_ok_and(|reply| reply.into_inner().delivered)
+    client::within(TIMEOUT, request, |request| client.relay(request)).await.is_ok_and(|reply| reply.delivered)
 }

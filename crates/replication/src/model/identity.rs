@@ -14,7 +14,7 @@ use tonic::{Request, Status};
 use crate::util::files;
 
 /// Version of the data directory's layout.
-pub const FORMAT_VERSION: u32 = 5;
+pub const FORMAT_VERSION: u32 = 6;
 
 /// Contents of `node.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,7 +4,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use duolog_state::{EntryKind, Response};
-use duolog_types::FlushPolicy;
+use duolog_types::{Endpoint, FlushPolicy};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 openraft::declare_raft_types!(
@@ -33,12 +33,8 @@ pub struct Member {
     pub host: String,
     /// Port for inter-node RPCs.
     pub grpc_port: u16,
-    /// Port of the Kafka front end, for clients' metadata.
-    pub kafka_port: u16,
-    /// Port of the RocketMQ front end; 0 when it has none.
-    pub rocketmq_port: u16,
-    /// HTTP port; 0 if unknown.
-    pub http_port: u16,
+    /// The addresses of its client listeners.
+    pub endpoints: Vec<Endpoint>,
     /// Incarnation of the node's data directory. A wiped directory is a different member.
     pub incarnation: String,
 }

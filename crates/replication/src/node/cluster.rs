@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use duolog_types::{BrokerGroupId, FlushPolicy, LogIndex, NodeId, Term};
+use duolog_types::{Action, BrokerGroupId, FlushPolicy, LogIndex, NodeId, Session, Term};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
@@ -106,6 +106,21 @@ impl Cluster {
     #[must_use]
     pub fn guard(&self) -> &PowerLossGuard {
         &self.shared.guard
+    }
+
+    /// Installs the authorizer of users' admin requests. It gets the request's name, writes the audit log, and returns
+    /// `None` while it cannot decide. Until it is installed, users get a retriable error. A second call does nothing.
+    pub fn set_authorizer(
+        &self,
+        authorize: impl Fn(&Session, Action<'_>, &str) -> Option<bool> + Send + Sync + 'static,
+    ) {
+        self.shared.authorizer.get_or_init(|| Box::new(authorize));
+    }
+
+    /// Describes each peer whose TLS settings do not match this node's.
+    #[must_use]
+    pub fn tls_mismatches(&self) -> Vec<String> {
+        self.shared.tls_mismatches.lock().values().cloned().collect()
     }
 
     /// Whether the node is drained.
@@ -209,8 +224,8 @@ impl Cluster {
         let member = members.iter().find(|view| view.node_id == leader).map(|view| &view.member);
         let member = member.ok_or_else(|| format!("node {leader} is not a member of broker group {group}"))?;
         let request = AdminRequest::HandToPreferred { broker_group: group.0 };
-        let call = admin::call_within(&member.host, member.grpc_port, &request, deadline);
-        match call.await? {
+        let client = self.shared.dialer.connect(leader, member);
+        match admin::call_within(client, &member.to_string(), &request, deadline).await? {
             AdminReply::Failed { reason } => Err(reason),
             AdminReply::NotLeader { .. } => Err(format!("node {leader} no longer leads broker group {group}")),
             AdminReply::Done { .. }

@@ -18,10 +18,11 @@ use crate::cluster::{Shared, StartError};
 use crate::model::identity::{Caller, verify_member};
 use crate::model::type_config::{RaftVote, TypeConfig};
 use crate::model::watermarks::Mark;
+use crate::node::permissions::{self, Guarded};
 use crate::raft::group::{ProposeError, RaftGroup};
 use crate::storage::snapshot::{self, Scratch, SnapshotHandle};
 use crate::transport::codec::{self, proto};
-use crate::transport::connector;
+use crate::transport::{connector, tls};
 use crate::util::blocking::blocking;
 use crate::util::disk_space::DiskState;
 
@@ -79,12 +80,13 @@ impl ClusterService {
 /// The address cannot be bound.
 pub(crate) async fn listen(shared: Arc<Shared>) -> Result<(), StartError> {
     let address = shared.options.grpc_listen;
-    let incoming = match &shared.hooks.net {
-        Some(net) => net.listen(address).await,
-        None => connector::listen_tcp(address).await,
+    let incoming = match (&shared.hooks.net, &shared.options.tls) {
+        (Some(net), _) => net.listen(address).await,
+        (None, Some(own)) => tls::listen(address, own.acceptor.clone()).await,
+        (None, None) => connector::listen_tcp(address).await,
     };
     let incoming = incoming.map_err(|source| StartError::Listen { address, source })?;
-    let tasks = shared.tasks.clone();
+    let (tasks, has_tls) = (shared.tasks.clone(), shared.options.tls.is_some());
     let service = proto::cluster_server::ClusterServer::new(ClusterService(shared))
         .max_decoding_message_size(codec::MESSAGE_BYTES_MAX)
         .max_encoding_message_size(codec::MESSAGE_BYTES_MAX);
@@ -98,7 +100,7 @@ pub(crate) async fn listen(shared: Arc<Shared>) -> Result<(), StartError> {
         .http2_keepalive_timeout(Some(PING_TIMEOUT))
         .initial_stream_window_size(8 << 20)
         .initial_connection_window_size(8 << 20)
-        .add_service(service)
+        .add_service(Guarded { service, has_tls })
         .serve_with_incoming(incoming);
     tasks.spawn("grpc-server", None, async move {
         if let Err(error) = server.await {
@@ -431,7 +433,7 @@ impl proto::cluster_server::Cluster for ClusterService {
 
     async fn probe(&self, request: Request<proto::ProbeRequest>) -> Result<Response<proto::ProbeReply>, Status> {
         if let Some(announced) = request.into_inner().announced {
-            self.0.announced(announced);
+            self.0.dialer.learn(&announced);
         }
         Ok(Response::new(self.0.probe_reply()))
     }
@@ -448,7 +450,8 @@ impl proto::cluster_server::Cluster for ClusterService {
     }
 
     async fn admin(&self, request: Request<proto::AdminRequest>) -> Result<Response<proto::AdminReply>, Status> {
-        let json = crate::admin::handle(&self.0, &request.into_inner().json).await;
+        let session = permissions::session(request.extensions());
+        let json = crate::admin::handle(&self.0, session, &request.get_ref().json).await?;
         Ok(Response::new(proto::AdminReply { json }))
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use duolog_types::BrokerGroupId;
@@ -15,7 +15,7 @@ use crate::cluster::calls::Calls;
 use crate::cluster::guard_release::{self, PeerLogIds};
 use crate::cluster::relay::RelayRequests;
 use crate::cluster::{ClusterOptions, Shared, StartError, context};
-use crate::cluster::{bootstrap, decommission, group_count, leader_balancer, member_cache};
+use crate::cluster::{addresses, bootstrap, decommission, group_count, leader_balancer, member_cache};
 use crate::model::drain::Drain;
 use crate::model::identity::Identity;
 use crate::model::power_loss_guard::PowerLossGuard;
@@ -26,6 +26,7 @@ use crate::raft::log_recovery;
 use crate::storage::log_store::AppendListener;
 use crate::storage::scrub::ScrubOptions;
 use crate::storage::state_dir::StateFactory;
+use crate::transport::dialer::Dialer;
 use crate::transport::hooks::Hooks;
 use crate::util::disk_space::{self, DiskSpace, DiskState};
 use crate::util::files;
@@ -79,7 +80,11 @@ pub(crate) async fn start(
     let space = watcher.look(DiskState::Writable).map_err(context("failed to check free disk space"))?;
     let (space_tx, disk_space) = watch::channel(space);
     let node = (identity.clone(), guard.clone(), disk_space.clone());
-    let groups = recover(&options, &ids, node, factory, tap, &hooks, &tasks).await?;
+    let others = options.nodes.iter().filter(|node| node.id != options.node_id);
+    let configured = others.map(|node| (node.host.clone(), node.grpc_port)).collect();
+    let connector = options.tls.as_ref().map(|tls| tls.connector.clone());
+    let dialer = Arc::new(Dialer::new(hooks.clone(), connector, configured));
+    let groups = recover(&options, &ids, node, factory, tap, (&hooks, &dialer), &tasks).await?;
     tasks.spawn("disk-space-watcher", None, watcher.run(space_tx));
     let had_data = groups.values().any(|group| group.log().vote().is_some() || group.log().last().is_some());
     let shared = Arc::new(Shared {
@@ -94,7 +99,9 @@ pub(crate) async fn start(
         started: Instant::now(),
         had_data,
         peer_log_ids: Mutex::new(PeerLogIds::default()),
-        announced: Mutex::new(BTreeMap::new()),
+        dialer,
+        tls_mismatches: Mutex::default(),
+        authorizer: OnceLock::new(),
         disk_space,
         tasks: tasks.clone(),
         options,
@@ -110,6 +117,8 @@ pub(crate) async fn start(
     }
     service::listen(shared.clone()).await?;
     tasks.spawn("bootstrap", None, bootstrap::run(shared.clone()));
+    tasks.spawn("announcement", None, addresses::announce(shared.clone()));
+    tasks.spawn("address-updater", None, addresses::update_members(shared.clone()));
     tasks.spawn("removal-watcher", None, decommission::watch(shared.clone()));
     tasks.spawn("guard-release", None, guard_release::run(shared.clone()));
     tasks.spawn("leader-balancer", None, leader_balancer::run(shared.clone()));
@@ -123,7 +132,7 @@ async fn recover(
     (identity, guard, disk_space): (Arc<Identity>, Arc<PowerLossGuard>, watch::Receiver<DiskSpace>),
     factory: Arc<dyn StateFactory>,
     tap: impl Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
-    hooks: &Hooks,
+    (hooks, dialer): (&Hooks, &Arc<Dialer>),
     tasks: &Tasks,
 ) -> Result<BTreeMap<BrokerGroupId, Arc<RaftGroup>>, StartError> {
     let nodes = member_cache::nodes_to_probe(options);
@@ -144,6 +153,7 @@ async fn recover(
             identity: identity.clone(),
             guard: guard.clone(),
             hooks: hooks.clone(),
+            dialer: dialer.clone(),
             tasks: tasks.clone(),
             nodes: nodes.clone(),
             scrub: ScrubOptions {

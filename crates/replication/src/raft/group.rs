@@ -39,6 +39,7 @@ use crate::storage::scrub::{Scrub, ScrubCounts, ScrubOptions};
 use crate::storage::snapshot::{self, SnapshotSource};
 use crate::storage::state_dir::{StateDir, StateFactory};
 use crate::storage::state_machine::StateMachine;
+use crate::transport::dialer::Dialer;
 use crate::transport::hooks::Hooks;
 use crate::util::blocking::blocking;
 use crate::util::tasks::Tasks;
@@ -98,6 +99,7 @@ pub(crate) struct GroupOptions {
     pub(crate) identity: Arc<Identity>,
     pub(crate) guard: Arc<PowerLossGuard>,
     pub(crate) hooks: Hooks,
+    pub(crate) dialer: Arc<Dialer>,
     pub(crate) tasks: Tasks,
     /// Nodes that the scrubber queries until the membership is known.
     pub(crate) nodes: Vec<(NodeId, Member)>,
@@ -213,7 +215,7 @@ impl RaftGroup {
             lease: lease.clone(),
             snapshots: cell.clone(),
             sources: sources.clone(),
-            hooks: options.hooks.clone(),
+            dialer: options.dialer.clone(),
             purging: purging.clone(),
         });
         let scrubber = Scrubber::new(options.id, cell.clone(), peers.clone(), scrub.clone());

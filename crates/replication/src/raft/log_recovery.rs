@@ -74,7 +74,7 @@ async fn wait_for_resume(gap: Arc<ChainGap>, options: &GroupOptions) -> io::Resu
 
 async fn query_resume(gap: &ChainGap, options: &GroupOptions, node: (NodeId, &Member)) -> Result<Resume, String> {
     let message = |status: tonic::Status| status.message().to_owned();
-    let mut peer = Peer::new(&options.hooks, &options.identity, options.id, node)?;
+    let mut peer = Peer::new(&options.dialer, &options.identity, options.id, node);
     let applied = peer.applied().await.map_err(message)?.ok_or("it has applied nothing yet")?;
     if let Some(purged) = gap.purged.filter(|(_, purged)| purged.0 + 1 >= gap.first_index.0) {
         return Ok(Resume::Keep(purged));

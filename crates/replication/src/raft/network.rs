@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Request, Status};
+use tonic::{Code, Request, Status};
 
 use duolog_types::NodeId;
 
@@ -34,7 +34,7 @@ use crate::storage::copy::BatchSources;
 use crate::storage::snapshot::{self, SnapshotHandle, SnapshotSource};
 use crate::transport::client::Client;
 use crate::transport::codec::{self, proto};
-use crate::transport::hooks::Hooks;
+use crate::transport::dialer::{Address, Dialer};
 
 /// Requests queued between openraft's request stream and the connection. Each holds up to 1 MiB.
 const QUEUED_REQUESTS_MAX: usize = 4;
@@ -51,7 +51,7 @@ pub(crate) struct GroupNetwork {
     pub(crate) lease: Arc<Lease>,
     pub(crate) snapshots: Arc<dyn SnapshotSource>,
     pub(crate) sources: BatchSources,
-    pub(crate) hooks: Hooks,
+    pub(crate) dialer: Arc<Dialer>,
     /// The requested purge index. openraft defers a purge while it replicates from that range, so a stalled or slow
     /// follower is switched to a snapshot.
     pub(crate) purging: watch::Sender<u64>,
@@ -95,18 +95,12 @@ pub(crate) struct Peer {
     target: u64,
     member: Member,
     purpose: Purpose,
-    client: Result<Client, String>,
+    client: Option<(Address, Client)>,
 }
 
 impl PeerFactory {
     fn peer(&self, target: u64, member: &Member, purpose: Purpose) -> Peer {
-        Peer {
-            shared: self.0.clone(),
-            target,
-            member: member.clone(),
-            purpose,
-            client: self.0.hooks.connect(NodeId(target), member),
-        }
+        Peer { shared: self.0.clone(), target, member: member.clone(), purpose, client: None }
     }
 }
 
@@ -131,8 +125,18 @@ fn rpc_error(status: &Status) -> RPCError<TypeConfig> {
 }
 
 impl Peer {
-    fn client(&self) -> Result<Client, RPCError<TypeConfig>> {
-        self.client.clone().map_err(|error| RPCError::Unreachable(Unreachable::from_string(error)))
+    /// Replaces the connection when the member has announced another address.
+    fn client(&mut self) -> Client {
+        let dialer = &self.shared.dialer;
+        let address = dialer.address(NodeId(self.target), &self.member);
+        self.client.take_if(|(known, _)| *known != address);
+        self.client.get_or_insert_with(|| (address.clone(), dialer.open(address))).1.clone()
+    }
+
+    /// After an identity mismatch the host name is resolved again, because another node may have taken the IP address.
+    fn failed(&mut self, status: &Status) -> RPCError<TypeConfig> {
+        self.client.take_if(|_| status.code() == Code::FailedPrecondition);
+        rpc_error(status)
     }
 
     fn sign<T>(&self, message: T) -> Request<T> {
@@ -272,7 +276,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
         let request = self.timed(codec::append_to_wire(self.shared.group, &rpc), option.hard_ttl());
         let sent_at = Instant::now();
-        let response = self.client()?.heartbeat(request).await.map_err(|status| rpc_error(&status))?;
+        let response = self.client().heartbeat(request).await.map_err(|status| self.failed(&status))?;
         self.shared.decode_response(self.target, response.get_ref(), rpc.vote.leader_id.term, sent_at)
     }
 
@@ -296,7 +300,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             let Some(first) = input.next().await else { return Ok(futures_util::stream::empty().boxed()) };
             let acknowledged = first.prev_log_id.map_or(0, |id| id.index);
             let input = futures_util::stream::iter([first]).chain(input);
-            let mut client = self.client()?;
+            let mut client = self.client();
             let in_flight = InFlight::default();
             let (sender, receiver) = mpsc::channel(QUEUED_REQUESTS_MAX);
             let sending = tokio::spawn(send_requests(self.shared.group, input, sender, in_flight.clone()));
@@ -305,7 +309,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             let response = tokio::time::timeout(CONTROL_TIMEOUT, client.append(request))
                 .await
                 .map_err(|_| RPCError::Unreachable(Unreachable::from_string("timed out opening an append stream")))?
-                .map_err(|status| rpc_error(&status))?;
+                .map_err(|status| self.failed(&status))?;
             let session = Session {
                 frames: response.into_inner(),
                 in_flight,
@@ -330,7 +334,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         _: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let request = self.timed(codec::vote_request_to_wire(self.shared.group, &rpc), CONTROL_TIMEOUT);
-        let reply = self.client()?.vote(request).await.map_err(|status| rpc_error(&status))?;
+        let reply = self.client().vote(request).await.map_err(|status| self.failed(&status))?;
         codec::vote_reply_from_wire(reply.get_ref()).map_err(|status| rpc_error(&status))
     }
 
@@ -341,7 +345,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         _: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let request = self.timed(codec::vote_request_to_wire(self.shared.group, &rpc), CONTROL_TIMEOUT);
-        let reply = self.client()?.pre_vote(request).await.map_err(|status| rpc_error(&status))?;
+        let reply = self.client().pre_vote(request).await.map_err(|status| self.failed(&status))?;
         codec::vote_reply_from_wire(reply.get_ref()).map_err(|status| rpc_error(&status))
     }
 
@@ -352,7 +356,9 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let client = self.client().map_err(|_| StreamingError::Unreachable(Unreachable::from_string("no address")))?;
+        // A transfer is rare, so each resolves the host name again.
+        self.client = None;
+        let client = self.client();
         let sending = snapshot::send(snapshot::Transfer {
             client,
             group: self.shared.group,
@@ -376,7 +382,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         _: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         let request = self.timed(codec::transfer_to_wire(self.shared.group, &req), CONTROL_TIMEOUT);
-        let reply = self.client()?.transfer_leader(request).await.map_err(|status| rpc_error(&status))?;
+        let reply = self.client().transfer_leader(request).await.map_err(|status| self.failed(&status))?;
         match reply.into_inner().rejection {
             rejected if rejected.is_empty() => Ok(Ok(())),
             rejected => Err(RPCError::Unreachable(Unreachable::from_string(rejected))),

@@ -1,6 +1,6 @@
 //! Client for copying corrupt or missing data from other replicas.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::raft::group::{GroupOptions, RaftGroup};
 use crate::storage::copy::BatchPeers;
 use crate::transport::client::{self, Client};
 use crate::transport::codec::{location_to_wire, member_from_wire, proto};
-use crate::transport::hooks::Hooks;
+use crate::transport::dialer::Dialer;
 
 /// Request timeout. It allows for large entries.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -40,16 +40,13 @@ pub(crate) struct Peer<'a> {
 
 impl<'a> Peer<'a> {
     /// Creates a lazily connected client.
-    ///
-    /// # Errors
-    /// The address is invalid.
     pub(crate) fn new(
-        hooks: &Hooks,
+        dialer: &Dialer,
         identity: &'a Arc<Identity>,
         group: BrokerGroupId,
         (node, member): (NodeId, &'a Member),
-    ) -> Result<Self, String> {
-        Ok(Self { client: hooks.connect(node, member)?, group, identity, node, member })
+    ) -> Self {
+        Self { client: dialer.open(dialer.address(node, member)), group, identity, node, member }
     }
 
     /// Builds a request with the identity metadata.
@@ -93,16 +90,16 @@ pub(crate) struct Peers {
     id: BrokerGroupId,
     node_id: NodeId,
     identity: Arc<Identity>,
-    hooks: Hooks,
+    dialer: Arc<Dialer>,
     configured: Vec<(NodeId, Member)>,
     pub(crate) group: OnceLock<Weak<RaftGroup>>,
 }
 
 impl Peers {
     pub(crate) fn new(options: &GroupOptions) -> Self {
-        let GroupOptions { id, node_id, identity, hooks, nodes, .. } = options;
-        let (identity, hooks, configured) = (identity.clone(), hooks.clone(), nodes.clone());
-        Self { id: *id, node_id: *node_id, identity, hooks, configured, group: OnceLock::new() }
+        let GroupOptions { id, node_id, identity, dialer, nodes, .. } = options;
+        let (identity, dialer, configured) = (identity.clone(), dialer.clone(), nodes.clone());
+        Self { id: *id, node_id: *node_id, identity, dialer, configured, group: OnceLock::new() }
     }
 
     /// The local replica, once it is open.
@@ -118,14 +115,13 @@ impl Peers {
         members.into_iter().filter(|(node, _)| *node != self.node_id)
     }
 
-    fn connect<'a>(&'a self, node: NodeId, member: &'a Member) -> Result<Peer<'a>, String> {
-        Peer::new(&self.hooks, &self.identity, self.id, (node, member))
+    fn connect<'a>(&'a self, node: NodeId, member: &'a Member) -> Peer<'a> {
+        Peer::new(&self.dialer, &self.identity, self.id, (node, member))
     }
 
     /// Requests an applied entry from all peers at once, so that an unreachable one delays nobody. Yields the responses.
     pub(crate) fn entry(&self, index: LogIndex) -> BoxStream<'_, (NodeId, proto::ReadEntryReply)> {
-        let read =
-            |(node, member)| async move { Some((node, self.connect(node, &member).ok()?.entry(index.0).await.ok()?)) };
+        let read = |(node, member)| async move { Some((node, self.connect(node, &member).entry(index.0).await.ok()?)) };
         self.others().map(read).collect::<FuturesUnordered<_>>().filter_map(std::future::ready).boxed()
     }
 
@@ -136,7 +132,7 @@ impl Peers {
     pub(crate) async fn purge_limit(&self, leader: NodeId) -> Result<LogIndex, String> {
         let unknown = || "the leader of the broker group does not respond".to_owned();
         let (_, member) = self.others().find(|(node, _)| *node == leader).ok_or_else(unknown)?;
-        let status = self.connect(leader, &member)?.status().await.map_err(|_| unknown())?;
+        let status = self.connect(leader, &member).status().await.map_err(|_| unknown())?;
         status.purge_limit.map(LogIndex).ok_or_else(unknown)
     }
 }
@@ -148,7 +144,7 @@ impl BatchPeers for Peers {
         let read = |(node, member)| {
             let message = message.clone();
             async move {
-                let mut peer = self.connect(node, &member).ok()?;
+                let mut peer = self.connect(node, &member);
                 let request = peer.timed(message);
                 let batches = peer.client.read_batches(request).await.ok()?.into_inner().batches;
                 Some(batches.into_iter().map(|batch| batch.data).collect::<Vec<_>>())
@@ -185,13 +181,17 @@ impl<'a> Sources<'a> {
     /// # Errors
     /// This node was removed from the cluster, so no node will serve it.
     pub(crate) async fn next_round(&mut self, what: &str, last_failure: &str) -> io::Result<()> {
-        let probes = self.nodes.iter().map(|(node, member)| self.probe(*node, member));
-        let replies = join_all(probes).await;
+        let dialer = &self.options.dialer;
+        let known = self.nodes.iter().map(|(node, member)| dialer.address(*node, member));
+        // The members may have moved to the addresses in the config.
+        let addresses: BTreeSet<_> = known.chain(dialer.configured.iter().cloned()).collect();
+        let replies = join_all(addresses.into_iter().map(|address| client::probe(dialer.open(address), None))).await;
         for reply in replies.into_iter().flatten() {
             let own = self.options.identity.get();
             if let Some(reason) = client::removal(&own, &reply) {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
             }
+            dialer.learn_from(&own, &reply);
             // A node that joined after the config was written may be the only one that can help.
             let members = reply.members.iter().filter(|member| member.node_id != own.node_id.0);
             for member in members.filter(|_| own.cluster_id.as_ref() == Some(&reply.cluster_id)) {
@@ -208,10 +208,5 @@ impl<'a> Sources<'a> {
         }
         tokio::time::sleep(ROUND_INTERVAL).await;
         Ok(())
-    }
-
-    async fn probe(&self, node: NodeId, member: &Member) -> Option<proto::ProbeReply> {
-        let client = self.options.hooks.connect(node, member).ok()?;
-        client::probe(client, None).await.ok()
     }
 }

@@ -1,16 +1,19 @@
 //! The gRPC client for inter-node RPCs, and the probe that needs no identity.
 
-use std::sync::Arc;
+use std::io;
 use std::time::Duration;
 
+use duolog_security::tls::Connector;
 use futures_util::TryFutureExt;
 use hyper_util::rt::TokioIo;
-use tonic::transport::{Channel, Endpoint, Uri};
-use tonic::{Request, Status};
+use tokio::time::timeout;
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Request, Response, Status};
 
 use crate::model::identity::NodeFile;
 use crate::transport::codec::{self, proto};
-use crate::transport::connector::Net;
+use crate::transport::connector::{CONNECT_TIMEOUT, Connection, connect_tcp};
+use crate::transport::tls::HANDSHAKE_TIMEOUT;
 
 /// HTTP/2 window size. A smaller window would limit throughput to one window per round trip.
 const WINDOW_BYTES: u32 = 8 << 20;
@@ -19,28 +22,35 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(1_000);
 
 pub(crate) type Client = proto::cluster_client::ClusterClient<Channel>;
 
-/// A lazily connected client. It reconnects by itself.
-pub(crate) fn connect(host: &str, grpc_port: u16, net: Option<Arc<dyn Net>>) -> Result<Client, String> {
-    let endpoint = Endpoint::from_shared(format!("http://{host}:{grpc_port}"))
-        .map_err(|error| format!("address {host}:{grpc_port}: {error}"))?
-        .connect_timeout(Duration::from_millis(500))
-        .tcp_nodelay(true)
+/// Opens a TCP connection, with TLS if there is a connector.
+pub(crate) async fn dial(host: String, port: u16, tls: Option<Connector>) -> io::Result<Connection> {
+    let tcp = connect_tcp(&host, port).await?;
+    Ok(Connection::new(match tls {
+        Some(tls) => Box::new(timeout(HANDSHAKE_TIMEOUT, tls.connect(&host, tcp)).await??),
+        None => Box::new(tcp),
+    }))
+}
+
+/// A lazily connected channel. It calls `dial` again after every failure.
+pub(crate) fn channel<F>(mut dial: impl FnMut() -> F + Send + 'static) -> Channel
+where
+    F: Future<Output = io::Result<Connection>> + Send + 'static,
+{
+    Endpoint::from_static("http://node")
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
         // Detects a peer that vanished without a reset, but tolerates a pause of one or two elections.
         .http2_keep_alive_interval(Duration::from_secs(2))
         .keep_alive_timeout(Duration::from_secs(5))
-        .keep_alive_while_idle(true);
-    let channel = match net {
-        None => endpoint.connect_lazy(),
-        Some(net) => endpoint.connect_with_connector_lazy(tower::service_fn(move |uri: Uri| {
-            let connection = net.connect(uri.host().unwrap_or_default().to_owned(), uri.port_u16().unwrap_or_default());
-            connection.map_ok(TokioIo::new)
-        })),
-    };
-    Ok(Client::new(channel)
+        .keep_alive_while_idle(true)
+        .connect_with_connector_lazy(tower::service_fn(move |_| dial().map_ok(TokioIo::new)))
+}
+
+/// The client of a channel.
+pub(crate) fn over(channel: Channel) -> Client {
+    Client::new(channel)
         .max_decoding_message_size(codec::MESSAGE_BYTES_MAX)
-        .max_encoding_message_size(codec::MESSAGE_BYTES_MAX))
+        .max_encoding_message_size(codec::MESSAGE_BYTES_MAX)
 }
 
 /// Queries a node's identity, and optionally announces the caller.
@@ -48,9 +58,19 @@ pub(crate) fn connect(host: &str, grpc_port: u16, net: Option<Arc<dyn Net>>) -> 
 /// # Errors
 /// The node is unreachable.
 pub(crate) async fn probe(mut client: Client, announced: Option<proto::Member>) -> Result<proto::ProbeReply, Status> {
-    let mut request = Request::new(proto::ProbeRequest { announced });
-    request.set_timeout(PROBE_TIMEOUT);
-    Ok(client.probe(request).await?.into_inner())
+    within(PROBE_TIMEOUT, Request::new(proto::ProbeRequest { announced }), |request| client.probe(request)).await
+}
+
+/// Sends a request with a timeout. tonic's own starts only once the channel is connected, and a slow name server or a
+/// paused peer delays that.
+pub(crate) async fn within<T, A, F: Future<Output = Result<Response<A>, Status>>>(
+    limit: Duration,
+    mut request: Request<T>,
+    send: impl FnOnce(Request<T>) -> F,
+) -> Result<A, Status> {
+    request.set_timeout(limit);
+    let reply = timeout(CONNECT_TIMEOUT + limit, send(request)).await;
+    reply.map_err(|_| Status::deadline_exceeded("timed out"))?.map(Response::into_inner)
 }
 
 /// Returns the fatal error message if a peer reports this node as removed.

@@ -5,7 +5,7 @@ use std::io;
 use bytes::Bytes;
 use duolog_commit_log::LogEntry;
 use duolog_state::EntryKind;
-use duolog_types::{BatchLocation, FlushPolicy, LogIndex, NodeId, Term, TopicId, TopicPartition};
+use duolog_types::{BatchLocation, Endpoint, FlushPolicy, LogIndex, NodeId, Protocol, Term, TopicId, TopicPartition};
 use openraft::EntryPayload;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse};
 use tonic::Status;
@@ -201,9 +201,7 @@ pub(crate) fn member_to_wire(node: NodeId, member: Member) -> proto::Member {
         incarnation: member.incarnation,
         host: member.host,
         grpc_port: u32::from(member.grpc_port),
-        kafka_port: u32::from(member.kafka_port),
-        rocketmq_port: u32::from(member.rocketmq_port),
-        http_port: u32::from(member.http_port),
+        endpoints: member.endpoints.into_iter().map(endpoint_to_wire).collect(),
     }
 }
 
@@ -213,11 +211,29 @@ pub(crate) fn member_from_wire(member: &proto::Member) -> Member {
     Member {
         host: member.host.clone(),
         grpc_port: port(member.grpc_port),
-        kafka_port: port(member.kafka_port),
-        rocketmq_port: port(member.rocketmq_port),
-        http_port: port(member.http_port),
+        endpoints: member.endpoints.iter().filter_map(endpoint_from_wire).collect(),
         incarnation: member.incarnation.clone(),
     }
+}
+
+fn endpoint_to_wire(Endpoint { protocol, listener, host, port }: Endpoint) -> proto::Endpoint {
+    let protocol = match protocol {
+        Protocol::Kafka => proto::endpoint::Protocol::Kafka,
+        Protocol::Rocketmq => proto::endpoint::Protocol::Rocketmq,
+        Protocol::Http => proto::endpoint::Protocol::Http,
+    };
+    proto::Endpoint { protocol: protocol.into(), listener, host, port: port.into() }
+}
+
+/// `None` for an unknown protocol or an invalid port.
+fn endpoint_from_wire(endpoint: &proto::Endpoint) -> Option<Endpoint> {
+    let protocol = match endpoint.protocol.try_into().ok()? {
+        proto::endpoint::Protocol::Kafka => Protocol::Kafka,
+        proto::endpoint::Protocol::Rocketmq => Protocol::Rocketmq,
+        proto::endpoint::Protocol::Http => Protocol::Http,
+    };
+    let port = endpoint.port.try_into().ok()?;
+    Some(Endpoint { protocol, listener: endpoint.listener.clone(), host: endpoint.host.clone(), port })
 }
 
 /// A membership with its log id, for a snapshot's header.

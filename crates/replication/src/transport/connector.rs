@@ -4,12 +4,19 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
+use duolog_types::Session;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::timeout;
 use tonic::transport::server::{Connected, TcpIncoming};
+
+/// Time limit of a connection attempt to one IP address.
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A byte stream.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -17,7 +24,19 @@ pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 /// A connection between two nodes.
-pub struct Connection(pub Box<dyn Stream>);
+pub struct Connection {
+    stream: Box<dyn Stream>,
+    /// The holder of the certificate, if the connection was accepted with TLS.
+    pub(crate) session: Option<Session>,
+}
+
+impl Connection {
+    /// Wraps a stream.
+    #[must_use]
+    pub fn new(stream: Box<dyn Stream>) -> Self {
+        Self { stream, session: None }
+    }
+}
 
 /// Incoming connections.
 pub type Incoming = BoxStream<'static, io::Result<Connection>>;
@@ -36,13 +55,27 @@ pub(crate) async fn listen_tcp(address: SocketAddr) -> io::Result<Incoming> {
     // The server builder's setting does not apply to an external listener. With Nagle's algorithm, a follower's
     // responses wait 40 ms for the leader's delayed ACK.
     let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
-    Ok(incoming.map(|stream| Ok(Connection(Box::new(stream?)))).boxed())
+    Ok(incoming.map(|stream| Ok(Connection::new(Box::new(stream?)))).boxed())
+}
+
+/// Resolves the host, and connects to the first of its addresses that responds. No address is cached.
+pub(crate) async fn connect_tcp(host: &str, port: u16) -> io::Result<TcpStream> {
+    let mut failure = io::Error::other("the host name has no address");
+    for address in lookup_host((host.trim_matches(['[', ']']), port)).await? {
+        match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await.unwrap_or_else(|late| Err(late.into())) {
+            Ok(stream) => return stream.set_nodelay(true).map(|()| stream),
+            Err(error) => failure = error,
+        }
+    }
+    Err(failure)
 }
 
 impl Connected for Connection {
-    type ConnectInfo = ();
+    type ConnectInfo = Option<Session>;
 
-    fn connect_info(&self) {}
+    fn connect_info(&self) -> Option<Session> {
+        self.session.clone()
+    }
 }
 
 impl AsyncRead for Connection {
@@ -51,21 +84,21 @@ impl AsyncRead for Connection {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.0).poll_read(context, buffer)
+        Pin::new(&mut *self.stream).poll_read(context, buffer)
     }
 }
 
 impl AsyncWrite for Connection {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut *self.0).poll_write(context, bytes)
+        Pin::new(&mut *self.stream).poll_write(context, bytes)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.0).poll_flush(context)
+        Pin::new(&mut *self.stream).poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.0).poll_shutdown(context)
+        Pin::new(&mut *self.stream).poll_shutdown(context)
     }
 
     fn poll_write_vectored(
@@ -73,10 +106,10 @@ impl AsyncWrite for Connection {
         context: &mut Context<'_>,
         pieces: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut *self.0).poll_write_vectored(context, pieces)
+        Pin::new(&mut *self.stream).poll_write_vectored(context, pieces)
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.0.is_write_vectored()
+        self.stream.is_write_vectored()
     }
 }

@@ -7,8 +7,6 @@ use duolog_types::NodeId;
 use openraft::Config;
 
 use crate::model::injected_bugs::InjectedBugs;
-use crate::model::type_config::Member;
-use crate::transport::client::{self, Client};
 use crate::transport::connector::Net;
 
 /// Maps a member to its address.
@@ -33,16 +31,4 @@ pub struct Hooks {
     pub behind_bytes_max: Option<u64>,
     /// Injected bugs.
     pub injected_bugs: InjectedBugs,
-}
-
-impl Hooks {
-    pub(crate) fn connect(&self, node: NodeId, member: &Member) -> Result<Client, String> {
-        match &self.address_of {
-            None => client::connect(&member.host, member.grpc_port, self.net.clone()),
-            Some(address_of) => {
-                let (host, port) = address_of(node);
-                client::connect(&host, port, self.net.clone())
-            }
-        }
-    }
 }

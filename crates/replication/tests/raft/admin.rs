@@ -145,7 +145,7 @@ fn membership_change_is_complete_only_when_committed() {
     }
     let (address, first) = (nodes.address(1), AdminRequest::AddLearner { broker_group: 0, node: 4, member });
     let second = first.clone();
-    let waiting = nodes.runtime.spawn(async move { call(&address, &first).await });
+    let waiting = nodes.runtime.spawn(async move { call(&address, None, &first).await });
     nodes.until_true("the change is in the log", || nodes.group(1).members().len() == 4);
     let reply = admin_request(&nodes, 1, &second);
     assert!(!matches!(reply, AdminReply::Done { .. }), "{reply:?}");
@@ -206,7 +206,7 @@ fn leader_transfers_before_interrupted_change_removes_it() {
     others.iter().for_each(|id| nodes.gate(*id).hold(Door::Flush));
     let replace = AdminRequest::ChangeVoters { broker_group: 0, add: Some(4), remove: Some(2) };
     let address = nodes.address(1);
-    let waiting = nodes.runtime.spawn(async move { call(&address, &replace).await });
+    let waiting = nodes.runtime.spawn(async move { call(&address, None, &replace).await });
     nodes.until_true("two sets of voters", || others.iter().all(|id| nodes.group(*id).voter_sets().len() == 2));
     nodes.kill(1);
     waiting.abort();

@@ -91,7 +91,7 @@ fn release_two_of_three(wait: Duration) {
     }
     std::thread::sleep(wait);
     for id in &back {
-        let reply = nodes.runtime.block_on(call(&nodes.address(*id), &AdminRequest::RecoverAcceptLoss)).unwrap();
+        let reply = nodes.runtime.block_on(call(&nodes.address(*id), None, &AdminRequest::RecoverAcceptLoss)).unwrap();
         assert!(matches!(reply, AdminReply::Done { .. }), "{reply:?}");
         assert_eq!(nodes.node(*id).guard().guarded(), []);
     }

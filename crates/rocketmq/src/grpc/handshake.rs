@@ -1,23 +1,31 @@
 //! Connection handshake: after the listener's own, it validates the HTTP/2 preface and replays it to the HTTP/2
 //! server. Other protocols are rejected here, and an idle peer times out.
+//!
+//! If the listener requires signatures, a connection is on probation until its first valid one: the node reads little of it,
+//! and closes it after the handshake's time limit.
 
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use duolog_broker::api::messages::ConnectionId;
+use duolog_frontend::config::{ListenerConfig, TlsMode};
 use duolog_frontend::handshake::{self, Established, Stream};
 use duolog_frontend::listener::{Accepted, ConnectionPermit};
+use duolog_types::{DEFAULT_LISTENER, Principal, Session};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
-use tokio::time::timeout;
-use tokio_util::sync::WaitForCancellationFutureOwned;
+use tokio::time::{Sleep, sleep, timeout};
+use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::Connected;
 
 /// The HTTP/2 connection preface (RFC 9113, 3.4).
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+/// Reading pauses after this many bytes of a connection on probation.
+const PROBATION_BYTES: usize = 64 << 10;
 
 /// Handshake errors.
 #[derive(Debug, thiserror::Error)]
@@ -44,18 +52,55 @@ pub(crate) struct Connection {
     transport: Stream,
     /// The part of the preface not yet replayed.
     preface: &'static [u8],
-    peer: Peer,
+    peer: Arc<Peer>,
+    probation: Option<Probation>,
     abort: Pin<Box<WaitForCancellationFutureOwned>>,
     /// Whether the task has yielded since the last flush; see [`Connection::poll_turn`].
     has_yielded: bool,
     _permit: ConnectionPermit,
 }
 
-/// A connection's remote address and id, available to each of its requests.
-#[derive(Debug, Clone, Copy)]
+/// The limits of a connection before its first valid signature.
+struct Probation {
+    passed: Pin<Box<WaitForCancellationFutureOwned>>,
+    end: Pin<Box<Sleep>>,
+    bytes_left: usize,
+}
+
+/// The client end of a connection, available to each of its requests.
+#[derive(Debug)]
 pub(crate) struct Peer {
-    pub(crate) address: SocketAddr,
     pub(crate) connection: ConnectionId,
+    /// Its principal is anonymous if `requires_signature` is set.
+    pub(crate) session: Session,
+    /// Whether each request names and proves its own user.
+    pub(crate) requires_signature: bool,
+    /// Whether the forwarding marker counts: the peer is a node, or it cannot be told from one because there is no TLS.
+    pub(crate) may_forward: bool,
+    pub(crate) advertise_client_address: bool,
+    /// Cancelled by the first valid signature.
+    pub(crate) probation: CancellationToken,
+}
+
+impl Peer {
+    /// `principal` is `None` if the listener requires signatures.
+    pub(crate) fn new(address: SocketAddr, principal: Option<Principal>, listener: &ListenerConfig) -> Self {
+        let takes_plaintext_nodes =
+            &*listener.name == DEFAULT_LISTENER && !matches!(listener.tls, TlsMode::Required(_));
+        Self {
+            connection: ConnectionId(NEXT_ID.fetch_add(1, Ordering::Relaxed)),
+            requires_signature: principal.is_none(),
+            may_forward: takes_plaintext_nodes || principal == Some(Principal::Node),
+            session: Session::new(principal.unwrap_or(Principal::Anonymous), address.ip(), listener.name.clone()),
+            advertise_client_address: listener.advertise_client_address,
+            probation: CancellationToken::new(),
+        }
+    }
+
+    /// The peer of a request.
+    pub(crate) fn of(extensions: &tonic::Extensions) -> &Self {
+        extensions.get::<Arc<Self>>().expect("every connection has a peer")
+    }
 }
 
 static NEXT_ID: AtomicU64 = AtomicU64::new(0);
@@ -64,13 +109,17 @@ static NEXT_ID: AtomicU64 = AtomicU64::new(0);
 pub(crate) async fn begin(accepted: Accepted, limit: Duration) -> Result<Connection, HandshakeError> {
     let Accepted { stream, peer, config, permit } = accepted;
     let handshake = async {
-        let Established { mut stream, peer, .. } = handshake::establish(stream, peer, &config).await?;
-        read_preface(&mut stream).await.map(|()| (stream, peer))
+        let Established { mut stream, peer, principal } = handshake::establish(stream, peer, &config).await?;
+        read_preface(&mut stream).await.map(|()| (stream, Arc::new(Peer::new(peer, principal, &config))))
     };
-    let (transport, address) = timeout(limit, handshake).await.map_err(|_| HandshakeError::TooSlow(limit))??;
-    let peer = Peer { address, connection: ConnectionId(NEXT_ID.fetch_add(1, Ordering::Relaxed)) };
+    let (transport, peer) = timeout(limit, handshake).await.map_err(|_| HandshakeError::TooSlow(limit))??;
+    let probation = peer.requires_signature.then(|| Probation {
+        passed: Box::pin(peer.probation.clone().cancelled_owned()),
+        end: Box::pin(sleep(limit)),
+        bytes_left: PROBATION_BYTES,
+    });
     let abort = Box::pin(permit.aborted());
-    Ok(Connection { transport, preface: PREFACE, peer, abort, has_yielded: false, _permit: permit })
+    Ok(Connection { transport, preface: PREFACE, peer, probation, abort, has_yielded: false, _permit: permit })
 }
 
 /// Reads exactly the preface and fails as soon as the bytes differ.
@@ -92,15 +141,19 @@ async fn read_preface(stream: &mut (impl AsyncRead + Unpin)) -> Result<(), Hands
 }
 
 impl Connected for Connection {
-    type ConnectInfo = Peer;
+    type ConnectInfo = Arc<Peer>;
 
-    fn connect_info(&self) -> Peer {
-        self.peer
+    fn connect_info(&self) -> Arc<Peer> {
+        self.peer.clone()
     }
 }
 
 impl Connection {
     fn poll_abort(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+        self.probation.take_if(|probation| probation.passed.as_mut().poll(context).is_ready());
+        if self.probation.as_mut().is_some_and(|probation| probation.end.as_mut().poll(context).is_ready()) {
+            return Err(io::Error::new(io::ErrorKind::TimedOut, "the client sent no valid signature in time"));
+        }
         match self.abort.as_mut().poll(context) {
             Poll::Ready(()) => Err(io::ErrorKind::ConnectionAborted.into()),
             Poll::Pending => Ok(()),
@@ -131,7 +184,16 @@ impl AsyncRead for Connection {
             self.preface = later;
             return Poll::Ready(Ok(()));
         }
-        Pin::new(&mut self.transport).poll_read(context, buffer)
+        // `poll_abort` has registered for the end of the probation.
+        if self.probation.as_ref().is_some_and(|probation| probation.bytes_left == 0) {
+            return Poll::Pending;
+        }
+        let before = buffer.filled().len();
+        ready!(Pin::new(&mut self.transport).poll_read(context, buffer))?;
+        if let Some(probation) = &mut self.probation {
+            probation.bytes_left = probation.bytes_left.saturating_sub(buffer.filled().len() - before);
+        }
+        Poll::Ready(Ok(()))
     }
 }
 

@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use duolog_broker::api::messages::ConnectionId;
+use duolog_types::{Principal, Session};
 use tokio::time::Instant;
 use tonic::metadata::{KeyAndValueRef, MetadataMap, MetadataValue};
 
 use crate::common::error_codes::RequestError;
 use crate::common::signature::{DATE_TIME, Signature};
 use crate::grpc::handshake::Peer;
+use crate::metrics::Call;
 use crate::proto::Code;
 
 /// Identifies the client; required on every request.
@@ -23,6 +25,13 @@ const TIMEOUT: &str = "grpc-timeout";
 pub(crate) const FORWARDED: &str = "x-duolog-forwarded";
 /// Marks a forwarded request that releases a message its consumer never received.
 const NOT_TAKEN: &str = "x-duolog-not-taken";
+/// The client's session in a forwarded request. Only a peer with a node certificate is believed.
+const PRINCIPAL: &str = "x-duolog-principal-bin";
+const HOST: &str = "x-duolog-host-bin";
+const LISTENER: &str = "x-duolog-listener-bin";
+/// Values of [`PRINCIPAL`]. Any other is anonymous.
+const USER_PREFIX: &str = "User:";
+const NODE: &str = "Node";
 /// A response must be sent this long before the client's deadline.
 const MARGIN: Duration = Duration::from_millis(100);
 
@@ -32,8 +41,13 @@ pub(crate) struct RequestContext {
     /// The client id. With authentication it is prefixed by the user name, so a user cannot impersonate another's
     /// clients.
     pub(crate) client_id: String,
-    /// Source IP address: the client's or the forwarding node's.
-    pub(crate) host: String,
+    /// The RPC, once it is dispatched.
+    pub(crate) call: Option<Call>,
+    /// Whether the request must prove the user of its session by a signature.
+    pub(crate) requires_signature: bool,
+    /// Whether routes repeat the address that the client used.
+    pub(crate) advertise_client_address: bool,
+    session: Session,
     /// Whether another node forwarded the request.
     pub(crate) is_forwarded: bool,
     /// Whether the request releases a message that its consumer never received.
@@ -46,33 +60,64 @@ pub(crate) struct RequestContext {
 }
 
 impl RequestContext {
-    pub(crate) fn of(metadata: MetadataMap) -> Self {
+    pub(crate) fn new(peer: &Peer, metadata: MetadataMap) -> Self {
         let text = |name: &str| metadata.get(name).and_then(|value| value.to_str().ok());
+        let is_forwarded = peer.may_forward && metadata.contains_key(FORWARDED);
+        let mut session = peer.session.clone();
+        if is_forwarded && session.principal == Principal::Node {
+            session = forwarded_session(&metadata);
+        } else if peer.requires_signature
+            && let Some(Ok(signature)) = text(AUTHORIZATION).map(Signature::parse)
+        {
+            session.principal = Principal::User(signature.access_key.into());
+        }
+        let client_id = match text(CLIENT_ID).unwrap_or_default() {
+            id if session.principal == Principal::Anonymous && !id.contains('/') => id.to_owned(),
+            // A user's name has no slash.
+            id => format!("{}/{id}", session.principal.name()),
+        };
         Self {
-            client_id: text(CLIENT_ID).unwrap_or_default().to_owned(),
-            host: String::new(),
-            is_forwarded: metadata.contains_key(FORWARDED),
-            releases: metadata.contains_key(FORWARDED) && metadata.contains_key(NOT_TAKEN),
-            connection: None,
+            client_id,
+            call: None,
+            requires_signature: peer.requires_signature,
+            advertise_client_address: peer.advertise_client_address,
+            session,
+            is_forwarded,
+            releases: is_forwarded && metadata.contains_key(NOT_TAKEN),
+            connection: Some(peer.connection),
             deadline: text(TIMEOUT).and_then(timeout).and_then(|timeout| Instant::now().checked_add(timeout)),
             metadata,
         }
     }
 
-    /// Splits a gRPC request into context and message. `has_users` means that authentication is on.
-    pub(crate) fn of_request<R>(request: tonic::Request<R>, has_users: bool) -> (Self, R) {
+    /// A request of an anonymous client at an IP address.
+    #[cfg(test)]
+    pub(crate) fn at(host: [u8; 4], metadata: MetadataMap) -> Self {
+        let listener = duolog_frontend::config::ListenerConfig::default();
+        Self::new(&Peer::new((host, 1).into(), Some(Principal::Anonymous), &listener), metadata)
+    }
+
+    /// A request of an anonymous client on loopback.
+    #[cfg(test)]
+    pub(crate) fn of(metadata: MetadataMap) -> Self {
+        Self::at([127, 0, 0, 1], metadata)
+    }
+
+    /// Splits a gRPC request into context and message.
+    pub(crate) fn of_request<R>(call: Call, request: tonic::Request<R>) -> (Self, R) {
         let (metadata, extensions, body) = request.into_parts();
-        let peer = extensions.get::<Peer>();
-        let mut context = Self::of(metadata);
-        context.host = peer.map(|peer| peer.address.ip().to_canonical().to_string()).unwrap_or_default();
-        context.connection = peer.map(|peer| peer.connection);
-        if has_users && !context.client_id.is_empty() {
-            let signature = context.authorization().and_then(|text| Signature::parse(text).ok());
-            // A user's name has no slash.
-            let name = signature.map(|signature| format!("{}/{}", signature.access_key, context.client_id));
-            context.client_id = name.unwrap_or(context.client_id);
-        }
-        (context, body)
+        (Self { call: Some(call), ..Self::new(Peer::of(&extensions), metadata) }, body)
+    }
+
+    /// The client's identity, which is only a claim until the request is authenticated. A request that was forwarded
+    /// without TLS has the address of the forwarding node.
+    pub(crate) fn session(&self) -> &Session {
+        &self.session
+    }
+
+    /// Whether another node forwarded the request. Without TLS, a client of the default listener can claim that.
+    pub(crate) fn is_forwarded(&self) -> bool {
+        self.is_forwarded
     }
 
     /// The client's credentials, not yet verified.
@@ -126,6 +171,32 @@ impl RequestContext {
         }
         metadata
     }
+
+    /// As [`RequestContext::forwarded`], for a node that will believe the session.
+    pub(crate) fn forwarded_with_session(&self) -> MetadataMap {
+        let mut metadata = self.forwarded();
+        let principal = match &self.session.principal {
+            Principal::Anonymous => String::new(),
+            Principal::User(name) => format!("{USER_PREFIX}{name}"),
+            Principal::Node => NODE.to_owned(),
+        };
+        for (key, text) in [(PRINCIPAL, &*principal), (HOST, &self.session.host), (LISTENER, &self.session.listener)] {
+            metadata.insert_bin(key, MetadataValue::from_bytes(text.as_bytes()));
+        }
+        metadata
+    }
+}
+
+fn forwarded_session(metadata: &MetadataMap) -> Session {
+    let text = |name: &str| {
+        let bytes = metadata.get_bin(name).and_then(|value| value.to_bytes().ok()).unwrap_or_default();
+        String::from_utf8_lossy(&bytes).into_owned()
+    };
+    let principal = match text(PRINCIPAL).as_str() {
+        NODE => Principal::Node,
+        other => other.strip_prefix(USER_PREFIX).map_or(Principal::Anonymous, |name| Principal::User(name.into())),
+    };
+    Session { principal, host: text(HOST).into(), listener: text(LISTENER).into() }
 }
 
 /// Copies the client-supplied metadata.
@@ -158,7 +229,28 @@ fn timeout(text: &str) -> Option<Duration> {
 
 #[cfg(test)]
 mod tests {
+    use duolog_frontend::config::ListenerConfig;
+
     use super::*;
+
+    #[test]
+    fn only_a_node_is_believed_about_the_session() {
+        let listener = ListenerConfig { name: "outside".into(), ..ListenerConfig::default() };
+        let peer = |host: u8, principal| Peer::new(([10, 0, 0, host], 1).into(), Some(principal), &listener);
+        for principal in [Principal::Anonymous, Principal::User("Node".into()), Principal::User("zoë".into())] {
+            let origin = RequestContext::new(&peer(1, principal), MetadataMap::new());
+            let by_node = RequestContext::new(&peer(2, Principal::Node), origin.forwarded_with_session());
+            assert_eq!((by_node.session(), by_node.is_forwarded), (origin.session(), true));
+            let forger = peer(3, Principal::User("eve".into()));
+            let forged = RequestContext::new(&forger, origin.giving_back().forwarded_with_session());
+            assert_eq!((forged.session(), forged.is_forwarded, forged.releases), (&forger.session, false, false));
+            let without_tls = RequestContext::of(origin.forwarded_with_session());
+            assert_eq!(
+                (&without_tls.session.principal, &*without_tls.session.host),
+                (&Principal::Anonymous, "127.0.0.1")
+            );
+        }
+    }
 
     #[test]
     fn earlier_client_deadline_wins() {

@@ -13,7 +13,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Server;
 
 use crate::config::RocketmqConfig;
-use crate::grpc::auth::access::is_signed;
+use crate::grpc::auth::access::admit;
 use crate::grpc::clients::transaction_check;
 use crate::grpc::handshake::{self, Connection};
 use crate::grpc::limits::request_budget::{Budgeted, Budgets};
@@ -42,8 +42,7 @@ pub struct RocketmqServer<B> {
 impl<B: MessageApi> RocketmqServer<B> {
     /// Creates a front end for a broker.
     pub fn new(broker: B, config: RocketmqConfig) -> Self {
-        let own_id = broker.node_id();
-        Self { state: ServerState::new(broker, own_id, config) }
+        Self { state: ServerState::new(broker, config) }
     }
 
     /// Returns the metrics.
@@ -117,7 +116,8 @@ async fn serve_http2<B: MessageApi>(server: ServerState<B>, incoming: mpsc::Rece
     let bytes_max = server.config.message_bytes_max;
     let streams_max = server.config.streams_max;
     let auth = server.clone();
-    let budgets = Budgets::new(&server.config, server.metrics.clone(), move |headers| is_signed(&auth, headers));
+    let budgets =
+        Budgets::new(&server.config, server.metrics.clone(), move |peer, headers| admit(&auth, peer, headers));
     let service = MessagingServiceServer::new(Service::new(server))
         .max_decoding_message_size(bytes_max)
         // A response may hold several maximum-size messages.

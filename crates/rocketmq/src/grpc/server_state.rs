@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use duolog_broker::api::messages::MessageApi;
-use duolog_types::NodeId;
+use duolog_types::{DEFAULT_LISTENER, Protocol};
 use tokio_util::sync::CancellationToken;
 
-use crate::config::{RocketmqConfig, RocketmqNode};
+use crate::config::RocketmqConfig;
 use crate::grpc::clients::client_registry::Clients;
 use crate::grpc::limits::response_budget::{TIMEOUT, UnreadResponses};
 use crate::grpc::routing::forward::{NodeResolver, Peers};
@@ -26,19 +26,15 @@ pub(crate) struct Shared<B> {
     pub(crate) peers: Peers,
     /// Responses that clients have not fully read yet.
     pub(crate) responses: Arc<UnreadResponses>,
-    /// This node's advertised address.
-    pub(crate) own_address: String,
     /// Cancelled on shutdown, which ends long polls and telemetry streams.
     pub(crate) stop: CancellationToken,
     turn: AtomicU32,
 }
 
 impl<B: MessageApi> ServerState<B> {
-    pub(crate) fn new(broker: B, own_id: NodeId, config: RocketmqConfig) -> Self {
+    pub(crate) fn new(broker: B, config: RocketmqConfig) -> Self {
         let metrics = Arc::new(RocketmqMetrics::default());
-        let own = config.nodes.iter().find(|node| node.id == own_id);
         Self(Arc::new(Shared {
-            own_address: own.map(|own| format!("{}:{}", own.host, own.port)).unwrap_or_default(),
             clients: Clients::new(config.clients_max, Duration::from_millis(config.client_expiration_ms)),
             peers: Peers::new(&config, lookup(broker.clone()), metrics.clone()),
             responses: Arc::new(UnreadResponses::new(TIMEOUT)),
@@ -51,11 +47,11 @@ impl<B: MessageApi> ServerState<B> {
     }
 }
 
-/// Looks up the advertised address of a node that joined after this node's config was written.
+/// Looks up a member's default listener.
 fn lookup(broker: impl MessageApi) -> NodeResolver {
     Box::new(move |id| {
         let member = broker.cluster().nodes.into_iter().find(|node| node.id == id)?;
-        (member.rocketmq_port > 0).then_some(RocketmqNode { id, host: member.host, port: member.rocketmq_port })
+        member.endpoint(Protocol::Rocketmq, DEFAULT_LISTENER).cloned()
     })
 }
 

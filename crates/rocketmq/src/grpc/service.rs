@@ -12,6 +12,7 @@ use crate::common::error_codes::{RequestError, ok};
 use crate::grpc::api;
 use crate::grpc::auth::access::{RequiredActions, authorize_request, reauthorize_request};
 use crate::grpc::delivery::Delivery;
+use crate::grpc::limits::quotas;
 use crate::grpc::limits::response_budget::UnreadItems;
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::server_state::ServerState;
@@ -32,10 +33,6 @@ impl<B: MessageApi> Service<B> {
         Self { server }
     }
 
-    fn context<R>(&self, request: Request<R>) -> (RequestContext, R) {
-        RequestContext::of_request(request, self.server.config.access.authentication_enabled)
-    }
-
     /// Handles a unary request. Errors go in the response status, because clients treat gRPC errors as a broken
     /// connection.
     async fn unary<R, A, F>(
@@ -51,7 +48,7 @@ impl<B: MessageApi> Service<B> {
     {
         let began = Instant::now();
         self.server.metrics.count_request(call);
-        let (context, request) = self.context(request);
+        let (context, request) = RequestContext::of_request(call, request);
         let response = match authorize_request(&self.server, &context, &request) {
             Ok(()) => handle(self.server.clone(), context, request).await,
             Err(rejection) => Err(rejection),
@@ -98,7 +95,7 @@ impl<B: MessageApi> MessagingService for Service<B> {
     ) -> Result<Response<Self::ReceiveMessageStream>, Status> {
         let (began, metrics) = (Instant::now(), &self.server.metrics);
         metrics.count_request(Call::ReceiveMessage);
-        let (context, request) = self.context(request);
+        let (context, request) = RequestContext::of_request(Call::ReceiveMessage, request);
         let original = request.clone();
         let received = match authorize_request(&self.server, &context, &request) {
             Ok(()) => api::receive_message::handle(self.server.clone(), context.clone(), request).await,
@@ -117,6 +114,7 @@ impl<B: MessageApi> MessagingService for Service<B> {
             Ok(messages) => (ok(), messages),
             Err(rejection) => (rejection.status(), Vec::new()),
         };
+        quotas::charge_poll(&self.server, &context, || messages.iter().map(prost::Message::encoded_len).sum());
         metrics.count_response(status.code());
         metrics.count_took(Call::ReceiveMessage, began.elapsed());
         let delivery = Delivery::new(self.server.clone(), context, original.group, status, messages);
@@ -142,7 +140,7 @@ impl<B: MessageApi> MessagingService for Service<B> {
     ) -> Result<Response<Self::PullMessageStream>, Status> {
         let (began, metrics) = (Instant::now(), &self.server.metrics);
         metrics.count_request(Call::PullMessage);
-        let (context, request) = self.context(request);
+        let (context, request) = RequestContext::of_request(Call::PullMessage, request);
         let original = request.clone();
         let pulled = match authorize_request(&self.server, &context, &request) {
             Ok(()) => api::pull_message::handle(self.server.clone(), context.clone(), request).await,
@@ -156,7 +154,8 @@ impl<B: MessageApi> MessagingService for Service<B> {
         metrics.count_took(Call::PullMessage, began.elapsed());
         let contents =
             pulled.unwrap_or_else(|rejection| vec![pull_message_response::Content::Status(rejection.status())]);
-        let bytes = contents.iter().map(pull_message_response::Content::encoded_len).sum();
+        let bytes: usize = contents.iter().map(pull_message_response::Content::encoded_len).sum();
+        quotas::charge_poll(&self.server, &context, || bytes);
         let counted = self.server.responses.count(&context, bytes);
         let unread = UnreadItems::new(&self.server.responses, contents, move |_| drop(counted));
         let contents = std::iter::from_fn(move || unread.next().transpose());
@@ -196,7 +195,7 @@ impl<B: MessageApi> MessagingService for Service<B> {
         request: Request<Streaming<TelemetryCommand>>,
     ) -> Result<Response<Self::TelemetryStream>, Status> {
         self.server.metrics.count_request(Call::Telemetry);
-        let (context, request) = self.context(request);
+        let (context, request) = RequestContext::of_request(Call::Telemetry, request);
         let responses = api::telemetry::handle(self.server.clone(), context, request);
         Ok(Response::new(Box::pin(responses)))
     }

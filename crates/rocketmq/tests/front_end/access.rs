@@ -2,23 +2,29 @@
 
 use std::time::Duration;
 
+use duolog_frontend::config::{ListenerConfig, TlsMode};
 use duolog_rocketmq::proto::*;
 use duolog_rocketmq::{AccessConfig, RocketmqConfig};
+use duolog_security::tls::{Acceptor, AcceptorOptions, Authority, Connector, NODE_NAME, NodeFiles};
 use duolog_types::{
-    Acl, AclOperation, AclPermission, AclResourceType, PatternType, Secret, User, UserStatus, UserType,
+    Acl, AclOperation, AclPermission, AclResourceType, EncryptedSecret, PatternType, User, UserStatus, UserType,
 };
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
 use tokio_stream::StreamExt;
 use tonic::metadata::MetadataMap;
+use tonic::transport::Endpoint;
 
 use crate::support::{
-    Client, Credentials, FakeBroker, Node, message, plain, receive_all, resource, signing, start_with, until,
+    Client, Credentials, FakeBroker, Node, message, plain, receive_all, resource, signed_listener, signing, start_on,
+    until,
 };
 use crate::telemetry::{Stream, orphan, producer};
 
 const SECRET: &str = "a-good-secret";
 
 fn user(user_type: UserType, status: UserStatus) -> User {
-    User { secret: Secret::new(SECRET).unwrap(), user_type, status }
+    User { signing_secret: Some(EncryptedSecret(SECRET.into())), user_type, status, ..User::default() }
 }
 
 fn allow(resource_type: AclResourceType, pattern: PatternType, name: &str, operation: AclOperation) -> Acl {
@@ -46,6 +52,7 @@ async fn cluster_with(config: RocketmqConfig) -> Vec<Node> {
         .with_topic("secret-there", "NORMAL", &[1]);
     {
         let mut state = broker.state.lock();
+        state.enforces_acls = true;
         state.users.insert("root".to_owned(), user(UserType::Super, UserStatus::Enabled));
         state.users.insert("ann".to_owned(), user(UserType::Normal, UserStatus::Enabled));
         state.users.insert("gone".to_owned(), user(UserType::Super, UserStatus::Disabled));
@@ -55,11 +62,7 @@ async fn cluster_with(config: RocketmqConfig) -> Vec<Node> {
             allow(AclResourceType::Group, PatternType::Literal, "g", AclOperation::Read),
         ]);
     }
-    start_with(&[broker.clone(), broker.node(1)], config).await
-}
-
-fn both() -> AccessConfig {
-    AccessConfig { authentication_enabled: true, authorization_enabled: true, ..AccessConfig::default() }
+    start_on(&[broker.clone(), broker.node(1)], config, &[signed_listener()]).await
 }
 
 async fn send(node: &Node, credentials: Credentials, topic: &str) -> Status {
@@ -86,7 +89,8 @@ async fn receive(client: &mut Client, topic: &str) -> (Status, Vec<String>) {
 
 #[tokio::test]
 async fn only_valid_signature_of_enabled_user_is_accepted() {
-    let nodes = cluster(AccessConfig { authentication_enabled: true, ..AccessConfig::default() }).await;
+    let nodes = cluster(AccessConfig::default()).await;
+    nodes[0].broker.state.lock().enforces_acls = false;
     let good = Credentials::new("ann", SECRET);
     for (credentials, code, expected) in [
         (Credentials::none(), Code::Unauthorized, "not signed"),
@@ -113,7 +117,7 @@ async fn only_valid_signature_of_enabled_user_is_accepted() {
 
 #[tokio::test]
 async fn old_signatures_pass_when_age_check_is_disabled() {
-    let access = AccessConfig { authentication_enabled: true, signature_age_ms_max: 0, ..AccessConfig::default() };
+    let access = AccessConfig { signature_age_ms_max: 0, ..AccessConfig::default() };
     let nodes = cluster(access).await;
     let old = Credentials::new("ann", SECRET).at("whenever");
     assert_eq!(send(&nodes[0], old, "t-there").await.code(), Code::Ok);
@@ -121,7 +125,7 @@ async fn old_signatures_pass_when_age_check_is_disabled() {
 
 #[tokio::test]
 async fn acls_authorize_topics_and_groups() {
-    let nodes = cluster(both()).await;
+    let nodes = cluster(AccessConfig::default()).await;
     let ann = || Credentials::new("ann", SECRET);
     for (topic, code) in [
         ("t-here", Code::Ok),
@@ -164,7 +168,7 @@ async fn acls_authorize_topics_and_groups() {
 
 #[tokio::test]
 async fn receipt_requires_permission_on_its_own_topic() {
-    let nodes = cluster(both()).await;
+    let nodes = cluster(AccessConfig::default()).await;
     let mut root = signing(nodes[0].port, "root@1", Credentials::new("root", SECRET)).await;
     let request = SendMessageRequest { messages: vec![message("secret-here", "01A", 0)] };
     assert_eq!(root.send_message(request).await.unwrap().into_inner().status.unwrap().code(), Code::Ok);
@@ -182,7 +186,7 @@ async fn receipt_requires_permission_on_its_own_topic() {
 /// Clients retry the acknowledgement forever if they get a topic error instead.
 #[tokio::test]
 async fn receipt_of_deleted_topic_is_invalid_with_authentication() {
-    let nodes = cluster(both()).await;
+    let nodes = cluster(AccessConfig::default()).await;
     let credentials = Credentials::new("ann", SECRET);
     assert_eq!(send(&nodes[0], credentials.clone(), "t-here").await.code(), Code::Ok);
     let mut ann = signing(nodes[0].port, "ann@1", credentials).await;
@@ -204,7 +208,7 @@ async fn receipt_of_deleted_topic_is_invalid_with_authentication() {
 
 #[tokio::test]
 async fn user_deleted_during_long_poll_gets_no_message() {
-    let nodes = cluster(both()).await;
+    let nodes = cluster(AccessConfig::default()).await;
     let state = nodes[0].broker.state.clone();
     let mut ann = signing(nodes[0].port, "ann@1", Credentials::new("ann", SECRET)).await;
     let waiting = tokio::spawn(async move { receive(&mut ann, "t-here").await });
@@ -223,7 +227,7 @@ async fn user_deleted_during_long_poll_gets_no_message() {
 
 #[tokio::test]
 async fn one_user_cannot_take_all_client_slots() {
-    let config = RocketmqConfig { access: both(), clients_max: 10, ..RocketmqConfig::default() };
+    let config = RocketmqConfig { clients_max: 10, ..RocketmqConfig::default() };
     let nodes = cluster_with(config).await;
     let beat = async |user: &str, id: &str| {
         let mut client = signing(nodes[0].port, id, Credentials::new(user, SECRET)).await;
@@ -242,7 +246,8 @@ async fn one_user_cannot_take_all_client_slots() {
 
 #[tokio::test]
 async fn user_cannot_impersonate_another_users_client() {
-    let nodes = cluster(AccessConfig { authentication_enabled: true, ..AccessConfig::default() }).await;
+    let nodes = cluster(AccessConfig::default()).await;
+    nodes[0].broker.state.lock().enforces_acls = false;
     for user in ["ann", "root"] {
         let mut client = signing(nodes[0].port, "c@1", Credentials::new(user, SECRET)).await;
         assert_eq!(
@@ -256,7 +261,7 @@ async fn user_cannot_impersonate_another_users_client() {
 
 #[tokio::test]
 async fn forwarded_marker_grants_no_permission() {
-    let nodes = cluster(both()).await;
+    let nodes = cluster(AccessConfig::default()).await;
     let mut client = plain(nodes[0].port, "c@1").await;
     let mut request = tonic::Request::new(SendMessageRequest { messages: vec![message("t-here", "01A", 0)] });
     request.metadata_mut().insert("x-duolog-forwarded", "1".parse().unwrap());
@@ -272,7 +277,7 @@ async fn forwarded_marker_grants_no_permission() {
 
 #[tokio::test]
 async fn telemetry_is_authenticated_like_other_rpcs() {
-    let nodes = cluster(both()).await;
+    let nodes = cluster(AccessConfig::default()).await;
     for (credentials, topic, code) in [
         (Credentials::none(), "t-here", Code::Unauthorized),
         (Credentials::new("ann", SECRET), "secret-here", Code::Forbidden),
@@ -290,7 +295,7 @@ async fn telemetry_is_authenticated_like_other_rpcs() {
 
 #[tokio::test]
 async fn a_user_that_is_disabled_loses_its_stream() {
-    let nodes = cluster(AccessConfig { stream_check_interval_ms: 50, ..both() }).await;
+    let nodes = cluster(AccessConfig { stream_check_interval_ms: 50, ..AccessConfig::default() }).await;
     let mut client = signing(nodes[0].port, "c@1", Credentials::new("ann", SECRET)).await;
     let mut stream = Stream::open(&mut client).await;
     let silent = tokio::time::timeout(std::time::Duration::from_millis(300), stream.next()).await;
@@ -305,7 +310,7 @@ async fn a_user_that_is_disabled_loses_its_stream() {
 #[tokio::test]
 async fn producer_with_revoked_permission_gets_no_checks() {
     for keeps_right in [true, false] {
-        let mut nodes = cluster(AccessConfig { stream_check_interval_ms: 3_600_000, ..both() }).await;
+        let mut nodes = cluster(AccessConfig { stream_check_interval_ms: 3_600_000, ..AccessConfig::default() }).await;
         let (there, here) = (nodes.pop().unwrap(), nodes.pop().unwrap());
         // This node would scan for due checks too.
         there.stop().await;
@@ -329,4 +334,72 @@ async fn producer_with_revoked_permission_gets_no_checks() {
         );
         assert_eq!(is_checked, keeps_right, "{check_request:?}");
     }
+}
+
+#[tokio::test]
+async fn every_rpc_requires_a_signature() {
+    let nodes = cluster(AccessConfig::default()).await;
+    let proto = include_str!("../../proto/apache/rocketmq/v2/service.proto");
+    for rpc in proto.lines().filter_map(|line| line.trim().strip_prefix("rpc ")?.split('(').next()) {
+        let endpoint = Endpoint::from_shared(format!("http://127.0.0.1:{}", nodes[0].port)).unwrap();
+        let mut grpc = tonic::client::Grpc::new(endpoint.connect().await.unwrap());
+        let mut request = tonic::Request::new(());
+        request.metadata_mut().insert("x-mq-client-id", "c@1".parse().unwrap());
+        let path = format!("/apache.rocketmq.v2.MessagingService/{rpc}").parse().unwrap();
+        // The status is the first field of every response.
+        let codec = tonic_prost::ProstCodec::<(), HeartbeatResponse>::default();
+        grpc.ready().await.unwrap();
+        let first = grpc.server_streaming(request, path, codec).await.unwrap().into_inner().message().await;
+        assert_eq!(first.unwrap().unwrap().status.unwrap().code(), Code::Unauthorized, "{rpc}");
+    }
+}
+
+#[tokio::test]
+async fn only_a_connection_without_a_valid_signature_is_closed() {
+    let nodes = cluster_with(RocketmqConfig { handshake_timeout_ms: 2_000, ..RocketmqConfig::default() }).await;
+    let mut ann = signing(nodes[0].port, "c@1", Credentials::new("ann", SECRET)).await;
+    let mut stream = Stream::open(&mut ann).await;
+    let mut stranger = signing(nodes[0].port, "c@1", Credentials::new("ann", "another-secret")).await;
+    stranger.heartbeat(HeartbeatRequest::default()).await.unwrap();
+    until("the later connection is closed", || nodes[0].metrics.connections() == 1).await;
+    assert_eq!(stream.exchange(producer(&["t-here"])).await.status.unwrap().code(), Code::Ok);
+}
+
+/// The default listener would demand a signature, and the ACL does not allow the forwarding node's address.
+#[tokio::test]
+async fn session_is_forwarded_over_mutual_tls() {
+    let dir = tempfile::tempdir().unwrap();
+    let ca = Authority::generate("test", 1).unwrap();
+    let certificate = Authority::open(&ca).unwrap().issue_node(NODE_NAME, &[], 1).unwrap();
+    let (ca, certificate) = (ca.write(dir.path(), "ca").unwrap().chain, certificate.write(dir.path(), "node").unwrap());
+    let files = NodeFiles { certificate, client_ca: ca.clone(), ca, node_name: NODE_NAME.to_owned() };
+    let acceptor = Acceptor::new(&files, AcceptorOptions { http2: true, nodes: true, ..Default::default() }).unwrap();
+    let listeners = [
+        ListenerConfig { tls: TlsMode::Required(acceptor), ..signed_listener() },
+        ListenerConfig { name: "balanced".into(), proxy_protocol: true, ..ListenerConfig::default() },
+    ];
+    let broker = FakeBroker::new().with_topic("t-there", "NORMAL", &[1]);
+    let write = allow(AclResourceType::Topic, PatternType::Literal, "t-there", AclOperation::Write);
+    broker.state.lock().acls.push(Acl {
+        principal: Acl::principal_of("ANONYMOUS"),
+        host: "192.0.2.7".to_owned(),
+        ..write
+    });
+    broker.state.lock().enforces_acls = true;
+    let config = RocketmqConfig { tls: Some(Connector::for_node(&files).unwrap()), ..RocketmqConfig::default() };
+    let nodes = start_on(&[broker.clone(), broker.node(1)], config, &listeners).await;
+    let port = nodes[0].ports[1];
+    for (host, code) in [("192.0.2.7", Code::Ok), ("192.0.2.8", Code::Forbidden)] {
+        let connect = tower::service_fn(move |_| async move {
+            let mut tcp = TcpStream::connect(("127.0.0.1", port)).await?;
+            tcp.write_all(format!("PROXY TCP4 {host} 127.0.0.1 1 2\r\n").as_bytes()).await?;
+            std::io::Result::Ok(hyper_util::rt::TokioIo::new(tcp))
+        });
+        let channel = Endpoint::from_static("http://balancer").connect_with_connector_lazy(connect);
+        let mut request = tonic::Request::new(SendMessageRequest { messages: vec![message("t-there", "01A", 0)] });
+        request.metadata_mut().insert("x-mq-client-id", "c@1".parse().unwrap());
+        let response = messaging_service_client::MessagingServiceClient::new(channel).send_message(request).await;
+        assert_eq!(response.unwrap().into_inner().status.unwrap().code(), code, "{host}");
+    }
+    assert_eq!(broker.state.lock().taken_by, [nodes[1].broker.id]);
 }

@@ -7,13 +7,14 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use duolog_frontend::config::ListenerConfig;
+use duolog_rocketmq::RocketmqConfig;
 use duolog_rocketmq::proto::settings::PubSub;
 use duolog_rocketmq::proto::telemetry_command::Command;
 use duolog_rocketmq::proto::{
     AckMessageEntry, AckMessageRequest, Code, HeartbeatRequest, Message, Publishing, Resource, SendMessageRequest,
     Settings, Subscription, SubscriptionEntry, TelemetryCommand,
 };
-use duolog_rocketmq::{AccessConfig, RocketmqConfig};
 use http_body::{Body, Frame};
 use prost::Message as _;
 use tokio::time::{Interval, interval, timeout};
@@ -21,23 +22,23 @@ use tonic::Code as GrpcCode;
 use tonic::codegen::{Service, http};
 use tonic::transport::{Channel, Endpoint};
 
-use crate::support::{FakeBroker, Node, message, start_with, until};
+use crate::support::{FakeBroker, Node, message, start_on, until};
 
 const LIMIT: Duration = Duration::from_secs(20);
 
 async fn node(stall_ms: u64) -> Node {
-    node_with(AccessConfig::default(), stall_ms).await
+    node_with(false, stall_ms).await
 }
 
-async fn node_with(access: AccessConfig, stall_ms: u64) -> Node {
+async fn node_with(requires_credentials: bool, stall_ms: u64) -> Node {
     let config = RocketmqConfig {
-        access,
         request_budget_bytes: 1 << 20,
         request_stall_ms_max: stall_ms,
         shutdown_grace_ms: 500,
         ..RocketmqConfig::default()
     };
-    start_with(&[FakeBroker::new().with_topic("t", "NORMAL", &[0])], config).await.pop().unwrap()
+    let listener = ListenerConfig { requires_credentials, ..ListenerConfig::default() };
+    start_on(&[FakeBroker::new().with_topic("t", "NORMAL", &[0])], config, &[listener]).await.pop().unwrap()
 }
 
 fn large() -> SendMessageRequest {
@@ -188,8 +189,7 @@ async fn trickling_request_times_out() {
 /// Otherwise any unauthenticated client could block all others.
 #[tokio::test]
 async fn unsigned_request_takes_no_permit() {
-    let access = AccessConfig { authentication_enabled: true, ..AccessConfig::default() };
-    let node = node_with(access, 20_000).await;
+    let node = node_with(true, 20_000).await;
     // The rejection is in the response message, so the headers have no status.
     assert_eq!(timeout(LIMIT / 2, half_sent(node.port)).await.expect("rejected immediately"), None);
     assert_eq!(node.metrics.requests_bytes(), 0);

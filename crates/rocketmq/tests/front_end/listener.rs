@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use crate::support::{Client, FakeBroker, Node, message, plain, start_with, tls, until};
-use duolog_rocketmq::proto::{Code, HeartbeatRequest};
+use crate::support::{Client, FakeBroker, Node, message, plain, resource, start_on, start_with, tls, until};
+use duolog_frontend::config::ListenerConfig;
+use duolog_rocketmq::proto::{Address, Code, Endpoints, HeartbeatRequest, QueryRouteRequest};
 use duolog_rocketmq::{RocketmqConfig, RocketmqServer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -103,4 +104,23 @@ async fn the_panic_of_a_background_task_propagates_out_of_serve() {
     let server = RocketmqServer::new(broker, RocketmqConfig::default());
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     tokio::time::timeout(LIMIT, server.serve(vec![listener.into()], std::future::pending())).await.expect("serve ends");
+}
+
+#[tokio::test]
+async fn routes_follow_the_listener_of_the_client() {
+    let named = |name: &str, advertise_client_address| ListenerConfig {
+        name: name.into(),
+        advertise_client_address,
+        ..ListenerConfig::default()
+    };
+    let listeners = [ListenerConfig::default(), named("outside", false), named("balanced", true)];
+    let broker = FakeBroker::new().with_topic("t", "NORMAL", &[1]);
+    let nodes = start_on(&[broker.clone(), broker.node(1)], RocketmqConfig::default(), &listeners).await;
+    let used = Endpoints { addresses: vec![Address { host: "balancer".to_owned(), port: 1 }], ..Endpoints::default() };
+    for (port, expected) in nodes[0].ports.iter().zip([nodes[1].ports[0], nodes[1].ports[1], 1]) {
+        let request = QueryRouteRequest { topic: resource("t"), endpoints: Some(used.clone()) };
+        let mut route = plain(*port, "c@1").await.query_route(request).await.unwrap().into_inner();
+        let endpoints = route.message_queues.remove(0).broker.unwrap().endpoints.unwrap();
+        assert_eq!(endpoints.addresses[0].port, i32::from(expected));
+    }
 }

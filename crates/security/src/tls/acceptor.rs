@@ -149,7 +149,7 @@ fn config(
     Ok(Arc::new(config))
 }
 
-fn has_name(certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> bool {
+pub(super) fn has_name(certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> bool {
     ParsedCertificate::try_from(certificate).is_ok_and(|parsed| verify_server_name(&parsed, name).is_ok())
 }
 
@@ -158,7 +158,10 @@ fn user(certificate: &CertificateDer<'_>) -> io::Result<Principal> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate).map_err(|error| denied(error.to_string()))?;
     let names: Vec<_> = parsed.subject().iter_common_name().map(|name| name.as_str()).collect();
     match names[..] {
-        [Ok(name)] if !name.is_empty() => Ok(Principal::User(name.into())),
+        [Ok(name)] => {
+            duolog_types::check_user_name(name).map_err(|error| denied(error.to_string()))?;
+            Ok(Principal::User(name.into()))
+        }
         _ => {
             Err(denied(format!("the certificate of {:?} needs exactly one common name", parsed.subject().to_string())))
         }

@@ -10,7 +10,7 @@ use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
-use super::acceptor::node_key;
+use super::acceptor::{has_name, node_key};
 use super::reload::Reloading;
 use super::{CertificateFiles, ClientStream, HTTP2, NodeFiles, TlsError, pem, provider, setup};
 
@@ -19,8 +19,10 @@ use super::{CertificateFiles, ClientStream, HTTP2, NodeFiles, TlsError, pem, pro
 pub struct ClientFiles {
     /// The trusted CAs. Without them, those of the operating system are trusted.
     pub ca: Option<PathBuf>,
-    /// A user certificate.
+    /// A user certificate, or a node certificate.
     pub certificate: Option<CertificateFiles>,
+    /// If the certificate is valid for this node name, the client connects as a node.
+    pub node_name: Option<String>,
 }
 
 /// Opens TLS connections. Cloning is cheap.
@@ -49,8 +51,11 @@ impl Connector {
     /// A file is unusable.
     pub fn for_client(files: &ClientFiles, http2: bool) -> Result<Self, TlsError> {
         let roots = files.ca.as_ref().map_or_else(|| Ok(system_roots()), |ca| pem::roots(&[ca]))?;
-        let config = config(roots, files.certificate.as_ref().map(pem::certified_key).transpose()?, http2)?;
-        Ok(Self { config: Reloading::new(Vec::new(), move || Ok(config.clone()))?, node_name: None })
+        let key = files.certificate.as_ref().map(pem::certified_key).transpose()?;
+        let node_name = files.node_name.clone().and_then(|name| ServerName::try_from(name).ok());
+        let node_name = node_name.filter(|name| key.as_ref().is_some_and(|key| has_name(&key.cert[0], name)));
+        let config = config(roots, key, http2)?;
+        Ok(Self { config: Reloading::new(Vec::new(), move || Ok(config.clone()))?, node_name })
     }
 
     /// Performs the handshake with `host`, without a timeout. With TLS 1.3, a rejected certificate fails the first read.

@@ -83,6 +83,7 @@ fn setup(error: impl std::fmt::Display) -> TlsError {
     TlsError::Setup(error.to_string())
 }
 
-fn provider() -> Arc<CryptoProvider> {
+#[expect(deprecated, reason = "ring lacks post-quantum key exchange; aws-lc adds minutes to every first build")]
+pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }

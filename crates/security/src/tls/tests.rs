@@ -28,7 +28,11 @@ impl Pki {
     }
 
     fn client(&self, certificate: Option<CertificateFiles>) -> Connector {
-        Connector::for_client(&ClientFiles { ca: Some(self.node.ca.clone()), certificate }, false).unwrap()
+        Connector::for_client(
+            &ClientFiles { ca: Some(self.node.ca.clone()), certificate, node_name: Some(NODE_NAME.to_owned()) },
+            false,
+        )
+        .unwrap()
     }
 }
 
@@ -46,6 +50,8 @@ async fn only_a_node_certificate_of_the_cluster_identifies_a_node() {
     let acceptor = Acceptor::new(&files, AcceptorOptions { nodes: true, ..AcceptorOptions::default() }).unwrap();
     let node = Connector::for_node(&files).unwrap();
     assert_eq!(principal(&acceptor, &node, "any-host").await, Ok(Some(Principal::Node)));
+    let on_a_node = ours.client(Some(ours.node.certificate.clone()));
+    assert_eq!(principal(&acceptor, &on_a_node, "a").await, Ok(Some(Principal::Node)));
     assert_eq!(principal(&acceptor, &ours.client(None), "a").await, Ok(None));
     for certificate in [None, ours.user("ann"), ours.user(NODE_NAME), Some(theirs.node.certificate.clone())] {
         assert_eq!(principal(&acceptor, &ours.client(certificate), NODE_NAME).await, Err(ErrorKind::PermissionDenied));

@@ -30,14 +30,13 @@ pub struct RestoreCommand {
 impl RestoreCommand {
     pub fn run(self) -> anyhow::Result<Exit> {
         let config = Loaded::read(self.config.as_deref())?.config;
-        let options = node::cluster_options(&config);
         let name = &config.cluster_name;
         let made = duolog_replication::restore(
             &self.from,
             &self.to,
             (name, config.broker_groups),
-            &options.nodes,
-            &options.log,
+            &node::node_addresses(&config),
+            &node::log_options(&config),
         );
         let mut out = Out::default();
         made?.iter().try_for_each(|line| out.line(line))?;

@@ -107,7 +107,7 @@ pub fn markdown() -> String {
         text += &format!("| `{}` | `{}` | {} | {} |\n", key.name, key.variable_with("<N>"), key.default, key.doc);
     }
     text += "\n## Topic configs\n\nSet with `duolog topic create|alter --config`, any AdminClient, or `kafka-configs`. Changes apply without a restart. `kafka-topics \
-             --config` accepts only Kafka's own keys.\n\n";
+             --config` accepts only Kafka's own keys. Most configs can have a [cluster default](kafka.md#topic-defaults).\n\n";
     text += &client_configs(duolog_types::TOPIC_CONFIG_KEYS);
     text += "\n## Group configs\n\nFor RocketMQ consumer groups and KIP-848 groups. Set with `duolog group alter --config`, any AdminClient, or `kafka-configs \
              --entity-type groups`. Changes apply without a restart. [Details](rocketmq.md#consumer-groups).\n\n";

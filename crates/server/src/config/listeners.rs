@@ -109,6 +109,16 @@ impl ResolvedListener {
     pub fn is_default(&self) -> bool {
         self.endpoint.listener == DEFAULT_LISTENER
     }
+
+    /// Kafka's name for its security.
+    pub fn security_protocol(&self) -> &'static str {
+        match (self.authentication == Authentication::Credentials, self.tls) {
+            (false, false) => "PLAINTEXT",
+            (false, true) => "SSL",
+            (true, false) => "SASL_PLAINTEXT",
+            (true, true) => "SASL_SSL",
+        }
+    }
 }
 
 impl NodeConfig {
@@ -127,10 +137,24 @@ impl NodeConfig {
             ("http", Protocol::Http, Some(listen.http), http_port),
         ];
         let defaults = defaults.into_iter().filter_map(|(key, protocol, address, port)| {
-            let endpoint = Endpoint { protocol, listener: DEFAULT_LISTENER.to_owned(), host: own.host.clone(), port };
+            let endpoint = Endpoint::of_default(protocol, &own.host, port);
             Some(self.inheriting(format!("listen.{key}"), address?, endpoint))
         });
         defaults.chain(self.listeners.iter().enumerate().map(|(index, named)| self.resolve(index, named))).collect()
+    }
+
+    /// The advertised addresses of a node. Of another node, the config knows only those in `[[nodes]]`.
+    pub fn endpoints(&self, node: &Node) -> Vec<Endpoint> {
+        if node.id == self.node_id {
+            return self.client_listeners().into_iter().map(|listener| listener.endpoint).collect();
+        }
+        let ports = [
+            (Protocol::Kafka, node.kafka_port),
+            (Protocol::Rocketmq, node.rocketmq_port),
+            (Protocol::Http, node.http_port),
+        ];
+        let known = ports.into_iter().filter(|(_, port)| *port > 0);
+        known.map(|(protocol, port)| Endpoint::of_default(protocol, &node.host, port)).collect()
     }
 
     /// A listener with the security of `[tls]` and `[auth]`.
@@ -228,6 +252,12 @@ impl NodeConfig {
             (
                 authentication == Authentication::Certificate && !tls,
                 "authentication = \"certificate\": expected a listener with TLS",
+            ),
+            (
+                is_rocketmq
+                    && self.tls.files().is_none()
+                    && (authentication == Authentication::Credentials) != self.auth.authentication_enabled,
+                "authentication: expected that of listen.rocketmq, or [tls], because nodes forward a client's identity only over TLS",
             ),
             (
                 is_insecure && !named.allow_insecure,

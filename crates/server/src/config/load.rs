@@ -11,8 +11,8 @@ use serde::Deserialize;
 use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue};
 
-use super::NodeConfig;
 use super::keys::{KEYS, Key, Kind, VARIABLE_PREFIX};
+use super::{NodeConfig, own_id};
 
 /// Maximum edit distance for a suggestion.
 const EDITS_MAX: usize = 3;
@@ -85,6 +85,10 @@ pub(super) fn parse(text: &str, variables: &[(String, String)]) -> Result<Loaded
                 break;
             }
         }
+    }
+    if root.get_ref().get("node_id").is_none() && root.get_ref().get("nodes").is_some() {
+        let id = own_id::find(root.get_ref(), &own_id::host_name())?;
+        root.get_mut().insert(word("node_id"), id);
     }
     let config = NodeConfig::deserialize(toml::Deserializer::from(root))
         .map_err(|error| value_error(text, &environment, error))?;
@@ -263,7 +267,13 @@ mod tests {
 
     #[test]
     fn a_secret_from_the_environment_is_not_shown() {
-        let loaded = with(&[("DUOLOG_AUTH_INIT_USER", "root"), ("DUOLOG_AUTH_INIT_USER_SECRET", "12345678")]).unwrap();
+        let loaded = with(&[
+            ("DUOLOG_AUTH_INIT_USER", "root"),
+            ("DUOLOG_AUTH_INIT_USER_SECRET", "12345678"),
+            ("DUOLOG_AUTH_INIT_USER_PASSWORD", "1234"),
+            ("DUOLOG_AUTH_SECRETS_KEY", &"1234".repeat(8)),
+        ])
+        .unwrap();
         assert_eq!(loaded.config.auth.init_user_secret.as_ref().map(|secret| secret.reveal()), Some("12345678"));
         assert!(!format!("{loaded:?}").contains("1234"), "{loaded:?}");
         let error =

@@ -4,6 +4,7 @@
 mod keys;
 mod listeners;
 mod load;
+mod own_id;
 mod security;
 mod validate;
 
@@ -28,7 +29,8 @@ pub struct Invalid(pub anyhow::Error);
 pub struct NodeConfig {
     /// Name of the cluster. Nodes with different cluster names never form a cluster.
     pub cluster_name: String,
-    /// This node's id; Kafka's broker id. Never reused in a cluster.
+    /// This node's id; Kafka's broker id. Never reused in a cluster. It may be omitted if exactly one `nodes.host` is
+    /// this machine's host name, with or without a domain: the node then takes that entry's id.
     pub node_id: u64,
     /// Directory for all of the node's data. Used by one process at a time.
     pub data_dir: PathBuf,
@@ -72,15 +74,15 @@ pub struct Node {
     /// later lists itself and one member.
     pub id: u64,
     /// In each `[[nodes]]`: the host name or address advertised to other nodes and clients, without a port. A node
-    /// keeps the value that it joined with.
+    /// changes its host and ports by restarting with new values in its own entry.
     pub host: String,
     /// In each `[[nodes]]`: its port for Kafka clients.
     pub kafka_port: u16,
     /// In each `[[nodes]]`: its port for RocketMQ clients and for requests forwarded by other nodes; 0 if it has none.
     #[serde(default)]
     pub rocketmq_port: u16,
-    /// In each `[[nodes]]`: its HTTP port. Only `duolog durability`, `duolog transaction` and `duolog verify --http`
-    /// use it, to find the nodes.
+    /// In each `[[nodes]]`: its HTTP port; if 0, the port of its `listen.http`. Only `duolog durability`,
+    /// `duolog transaction` and `duolog verify --http` use it, to find the nodes.
     #[serde(default)]
     pub http_port: u16,
     /// In each `[[nodes]]`: its port for inter-node RPCs.

@@ -9,22 +9,71 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use axum::extract::connect_info::Connected;
-use axum::serve::{IncomingStream, Listener};
-use duolog_frontend::listener::{self, Accepted, ConnectionObserver, ConnectionPermit, Port};
+use axum::Router;
+use duolog_frontend::handshake::{self, Established, HandshakeError, Stream, UNEXPECTED_TLS, establish, log_refusal};
+use duolog_frontend::listener::{Accepted, ConnectionObserver, Listener, Port};
+use duolog_security::login::CREDENTIALS_BYTES_MAX;
+use duolog_types::Principal;
+use hyper::server::conn::http1;
+use hyper::service::{Service, service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
-use tokio::time::{Instant, Sleep, sleep};
+use tokio::time::{Instant, Sleep, sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 /// Connection lifetime. It is extended while a long-running request is in flight.
 const LIFETIME: Duration = Duration::from_secs(60);
+/// Time for the handshake, and for the head of each request.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
+/// Largest head of a request.
+const HEAD_BYTES_MAX: usize = CREDENTIALS_BYTES_MAX + (8 << 10);
 
-/// A listener that closes connections above the limit.
-pub struct LimitedListener(listener::Listener);
+/// The connection of a request, as a request extension.
+#[derive(Clone)]
+pub struct Connection {
+    pub peer: SocketAddr,
+    pub listener: Arc<str>,
+    /// `None` if every request needs credentials.
+    pub principal: Option<Principal>,
+    pub long_requests: LongRequests,
+}
 
-impl LimitedListener {
-    pub fn new(ports: Vec<Port>, connections_max: usize) -> Self {
-        Self(listener::Listener::new("HTTP", ports, connections_max, Arc::new(LogRejections)))
+/// Serves each connection in its own task, until the future is dropped.
+pub async fn serve(ports: Vec<Port>, connections_max: usize, router: Router) {
+    let listener = Listener::new("HTTP", ports, connections_max, Arc::new(LogRejections));
+    let serve_one = |accepted| serve_connection(accepted, router.clone());
+    listener.serve(std::future::pending(), &CancellationToken::new(), Duration::ZERO, serve_one).await;
+}
+
+async fn serve_connection(Accepted { stream, peer, config, permit: _permit }: Accepted, router: Router) {
+    let opening = async {
+        let established = establish(stream, peer, &config).await?;
+        let mut first = [0];
+        if let Stream::Left(tcp) = &established.stream {
+            tcp.peek(&mut first).await?;
+        }
+        Ok((established, first == [handshake::TLS_HANDSHAKE]))
+    };
+    let Established { stream, peer, principal } = match timeout(HEAD_TIMEOUT, opening).await {
+        Ok(Ok((established, false))) => established,
+        Ok(Ok((established, true))) => return log_refusal("HTTP", &config.name, established.peer, &UNEXPECTED_TLS),
+        Ok(Err(HandshakeError::Silent)) | Err(_) => return,
+        Ok(Err(error)) => return log_refusal("HTTP", &config.name, peer, &error),
+    };
+    let long_requests = LongRequests::default();
+    let connection =
+        Connection { peer, listener: config.name.clone(), principal, long_requests: long_requests.clone() };
+    let router = TowerToHyperService::new(router);
+    let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
+        request.extensions_mut().insert(connection.clone());
+        router.call(request)
+    });
+    let stream = TokioIo::new(LimitedStream { stream, end: Box::pin(sleep(LIFETIME)), long_requests });
+    let mut http = http1::Builder::new();
+    http.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(HEAD_BYTES_MAX);
+    if let Err(error) = http.serve_connection(stream, service).await {
+        tracing::debug!(%peer, %error, "HTTP connection closed");
     }
 }
 
@@ -33,21 +82,6 @@ struct LogRejections;
 impl ConnectionObserver for LogRejections {
     fn rejected(&self, peer: SocketAddr, _limit: usize) {
         tracing::debug!(%peer, "rejected HTTP connection: connection limit reached");
-    }
-}
-
-impl Listener for LimitedListener {
-    type Io = LimitedStream;
-    type Addr = SocketAddr;
-
-    async fn accept(&mut self) -> (LimitedStream, SocketAddr) {
-        let Accepted { stream, peer, permit, .. } = self.0.accept().await;
-        let end = Box::pin(sleep(LIFETIME));
-        (LimitedStream { stream, end, long_requests: LongRequests::default(), _permit: permit }, peer)
-    }
-
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        Err(io::ErrorKind::Unsupported.into())
     }
 }
 
@@ -72,18 +106,11 @@ impl Drop for LongRequestGuard {
     }
 }
 
-impl Connected<IncomingStream<'_, LimitedListener>> for LongRequests {
-    fn connect_info(connection: IncomingStream<'_, LimitedListener>) -> Self {
-        connection.io().long_requests.clone()
-    }
-}
-
 /// A connection that closes when its lifetime expires.
-pub struct LimitedStream {
-    stream: TcpStream,
+struct LimitedStream {
+    stream: Stream,
     end: Pin<Box<Sleep>>,
     long_requests: LongRequests,
-    _permit: ConnectionPermit,
 }
 
 impl LimitedStream {
@@ -116,10 +143,12 @@ impl AsyncWrite for LimitedStream {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.poll_end(context)?;
         Pin::new(&mut self.stream).poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.poll_end(context)?;
         Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }

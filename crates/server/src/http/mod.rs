@@ -1,43 +1,54 @@
-//! The HTTP API: `/health`, `/live`, `/metrics`, `/durability`, `/transactions`, `/users`, `/debug/state-hash`.
+//! The HTTP API. [`routes`] lists its routes.
 
-pub(crate) mod listener;
+mod access;
+mod listener;
+mod routes;
 mod transactions;
 mod users;
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use axum::Router;
-use axum::extract::{ConnectInfo, FromRequestParts, Request};
+use axum::extract::{Extension, FromRequestParts, Request};
 use axum::http::{Method, StatusCode, header, request};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
-use duolog_broker::api::{BrokerApi, NodeView};
-use duolog_broker::{Broker, Exposure, TopicDurability, prometheus};
+use axum::routing::{MethodFilter, MethodRouter, any, on};
+use duolog_broker::api::BrokerApi;
+use duolog_broker::{AccessApi, Broker, Exposure, TopicDurability, prometheus};
 use duolog_cli::report::{self, NodeHttp, NodeReport, TopicReport};
+use duolog_frontend::listener::Port;
+use duolog_security::login::Authenticator;
+use duolog_security::secrets::SecretsKey;
+use duolog_types::{DEFAULT_LISTENER, Protocol};
 use prometheus_client::registry::Registry;
 
 use crate::config::NodeConfig;
-use crate::http::listener::{LimitedListener, LongRequests};
+use crate::http::access::Caller;
+use crate::http::listener::Connection;
+use crate::http::routes::{Handler, ROUTES};
+
+type HttpError = (StatusCode, String);
 
 #[derive(Clone)]
 struct NodeHandles {
     broker: Broker,
     registry: Arc<Registry>,
     node_id: u64,
-    configured: Arc<Vec<NodeHttp>>,
     is_accepting: Arc<AtomicBool>,
+    authenticator: Arc<Authenticator>,
+    secrets_key: Option<SecretsKey>,
+    has_public_metrics: bool,
+    /// `auth.init_user`, until the catalog is known to have users.
+    awaited_user: Arc<Mutex<Option<String>>>,
 }
 
 impl NodeHandles {
-    /// HTTP addresses of the cluster members, from the membership or else from this node's config.
+    /// HTTP addresses of the cluster members.
     fn nodes(&self) -> Vec<NodeHttp> {
-        let configured = |id: u64| self.configured.iter().find(|node| node.node_id == id).cloned();
-        let members = self.broker.cluster().nodes.into_iter();
-        let nodes = members.filter_map(|NodeView { id, host, http_port, .. }| match http_port {
-            0 => configured(id.0),
-            port => Some(NodeHttp { node_id: id.0, http: format!("{host}:{port}") }),
+        let nodes = self.broker.cluster().nodes.into_iter().filter_map(|node| {
+            Some(NodeHttp { node_id: node.id.0, http: node.endpoint(Protocol::Http, DEFAULT_LISTENER)?.address() })
         });
         nodes.collect()
     }
@@ -49,12 +60,29 @@ pub struct HttpState(Arc<OnceLock<NodeHandles>>);
 
 impl HttpState {
     /// Marks recovery as complete. `is_accepting` is set once the client ports are open. Must be called only once.
-    pub fn open(&self, config: &NodeConfig, broker: Broker, registry: Arc<Registry>, is_accepting: Arc<AtomicBool>) {
-        let known = config.nodes.iter().filter(|node| node.http_port > 0);
-        let nodes = known.map(|node| NodeHttp { node_id: node.id, http: format!("{}:{}", node.host, node.http_port) });
-        let (node_id, configured) = (config.node_id, Arc::new(nodes.collect()));
-        let opened = self.0.set(NodeHandles { broker, registry, node_id, configured, is_accepting });
+    pub fn open(
+        &self,
+        config: &NodeConfig,
+        broker: Broker,
+        registry: Arc<Registry>,
+        authenticator: Arc<Authenticator>,
+        is_accepting: Arc<AtomicBool>,
+    ) {
+        let opened = self.0.set(NodeHandles {
+            broker,
+            registry,
+            node_id: config.node_id,
+            is_accepting,
+            authenticator,
+            secrets_key: config.auth.secrets_key(),
+            has_public_metrics: config.auth.public_metrics,
+            awaited_user: Arc::new(Mutex::new(config.auth.init_user.clone())),
+        });
         assert!(opened.is_ok(), "a node recovers once");
+    }
+
+    fn handles(&self) -> Result<&NodeHandles, (StatusCode, &'static str)> {
+        self.0.get().ok_or((StatusCode::SERVICE_UNAVAILABLE, "not ready: log recovery in progress\n"))
     }
 }
 
@@ -62,33 +90,41 @@ impl FromRequestParts<HttpState> for NodeHandles {
     type Rejection = (StatusCode, &'static str);
 
     async fn from_request_parts(_: &mut request::Parts, stage: &HttpState) -> Result<Self, Self::Rejection> {
-        let recovering = "not ready: log recovery in progress\n";
-        stage.0.get().cloned().ok_or((StatusCode::SERVICE_UNAVAILABLE, recovering))
+        stage.handles().cloned()
     }
 }
 
 /// Serves HTTP until aborted. Starts before recovery so that a liveness probe does not kill a recovering node.
-pub async fn serve(listener: LimitedListener, stage: HttpState) {
-    let router = Router::new()
-        .route("/health", get(health))
-        .route("/live", get(live))
-        .route("/metrics", get(metrics))
-        .route("/durability", get(durability))
-        .route("/transactions", get(transactions::list))
-        .route("/transactions/kafka", post(transactions::describe_kafka))
-        .route("/transactions/kafka/abort", post(transactions::abort_kafka))
-        .route("/transactions/{id}", get(transactions::describe))
-        .route("/transactions/{id}/commit", post(transactions::commit))
-        .route("/transactions/{id}/rollback", post(transactions::rollback))
-        .route("/users", get(users::list))
-        .route("/users/{name}/create", post(users::create))
-        .route("/users/{name}/alter", post(users::alter))
-        .route("/users/{name}/delete", post(users::delete))
-        .route("/debug/state-hash", get(state_hash))
-        .layer(middleware::from_fn(reject_browser_writes))
-        .with_state(stage);
-    if let Err(error) = axum::serve(listener, router.into_make_service_with_connect_info::<LongRequests>()).await {
-        tracing::error!(%error, "HTTP server failed");
+pub async fn serve(ports: Vec<Port>, connections_max: usize, stage: HttpState) {
+    let guarded = |route: MethodRouter<HttpState>, permission| {
+        route.layer(middleware::from_fn_with_state((stage.clone(), permission), access::guard))
+    };
+    let mut router = Router::new().fallback(guarded(any(async || StatusCode::NOT_FOUND), None));
+    for &(method, path, permission, handler) in ROUTES {
+        let method = if method == "GET" { MethodFilter::GET } else { MethodFilter::POST };
+        router = router.route(path, guarded(route(method, handler), Some(permission)));
+    }
+    let router = router.layer(middleware::from_fn(reject_browser_writes)).with_state(stage);
+    listener::serve(ports, connections_max, router).await;
+}
+
+fn route(method: MethodFilter, handler: Handler) -> MethodRouter<HttpState> {
+    match handler {
+        Handler::Health => on(method, health),
+        Handler::Live => on(method, live),
+        Handler::Metrics => on(method, metrics),
+        Handler::Durability => on(method, durability),
+        Handler::ListTransactions => on(method, transactions::list),
+        Handler::DescribeKafkaTransaction => on(method, transactions::describe_kafka),
+        Handler::AbortKafkaTransaction => on(method, transactions::abort_kafka),
+        Handler::DescribeTransaction => on(method, transactions::describe),
+        Handler::CommitTransaction => on(method, transactions::commit),
+        Handler::RollBackTransaction => on(method, transactions::rollback),
+        Handler::ListUsers => on(method, users::list),
+        Handler::CreateUser => on(method, users::create),
+        Handler::AlterUser => on(method, users::alter),
+        Handler::DeleteUser => on(method, users::delete),
+        Handler::StateHash => on(method, state_hash),
     }
 }
 
@@ -103,7 +139,12 @@ async fn reject_browser_writes(request: Request, next: Next) -> Result<Response,
 
 /// Readiness check for load balancers and orchestrators.
 async fn health(parts: NodeHandles) -> (StatusCode, String) {
+    let mut awaited = parts.awaited_user.lock().unwrap_or_else(PoisonError::into_inner);
+    awaited.take_if(|name| parts.broker.user(name).is_ok());
     match parts.broker.unready() {
+        reasons if reasons.is_empty() && awaited.is_some() => {
+            (StatusCode::SERVICE_UNAVAILABLE, "not ready: creating the first user\n".to_owned())
+        }
         reasons if reasons.is_empty() && parts.is_accepting.load(Ordering::Relaxed) => {
             (StatusCode::OK, "ready\n".to_owned())
         }
@@ -128,8 +169,14 @@ async fn metrics(parts: NodeHandles) -> Response {
 }
 
 /// JSON for `duolog durability`.
-async fn durability(parts: NodeHandles) -> String {
-    let topics = parts.broker.topic_durability().into_iter().map(topic_report).collect();
+async fn durability(parts: NodeHandles, Extension(caller): Extension<Caller>) -> String {
+    let topics = parts
+        .broker
+        .topic_durability()
+        .into_iter()
+        .filter(|topic| caller.sees(&topic.topic))
+        .map(topic_report)
+        .collect();
     let report = NodeReport { node_id: parts.node_id, nodes: parts.nodes(), topics };
     serde_json::to_string(&report).expect("a report is plain data")
 }
@@ -149,8 +196,8 @@ fn topic_report(topic: TopicDurability) -> TopicReport {
     }
 }
 
-async fn state_hash(parts: NodeHandles, ConnectInfo(connection): ConnectInfo<LongRequests>) -> (StatusCode, String) {
-    let _lasts = connection.begin();
+async fn state_hash(parts: NodeHandles, Extension(connection): Extension<Connection>) -> (StatusCode, String) {
+    let _lasts = connection.long_requests.begin();
     match tokio::task::spawn_blocking(move || parts.broker.state_hashes()).await {
         Ok(Ok(hashes)) => {
             let groups: serde_json::Map<String, serde_json::Value> = hashes

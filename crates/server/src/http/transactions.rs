@@ -1,7 +1,7 @@
 //! Endpoints for `duolog transaction`. They cover the half messages of the partitions that this node leads, and the
 //! Kafka transactions that it coordinates. A transactional id may be any text, so it is sent as the request body.
 
-use axum::extract::{Path, RawQuery};
+use axum::extract::{Extension, Path, RawQuery};
 use axum::http::StatusCode;
 use duolog_broker::api::messages::{DeferredHandle, MessageApi, Resolution};
 use duolog_broker::api::{TransactionApi, TransactionPhase, TransactionView};
@@ -10,20 +10,26 @@ use duolog_cli::transaction_report::{
     KafkaTransaction, State as Fate, TransactionDetails, TransactionReport, TransactionRow,
 };
 use duolog_rocketmq::{parts_of, read_transaction_id, transaction_id};
-use duolog_types::{TransactionError, TransactionalId};
+use duolog_types::{AclOperation, Action, TransactionError, TransactionalId};
 
-use super::NodeHandles;
+use super::access::Caller;
+use super::{HttpError, NodeHandles};
 
 /// Maximum transactions of each kind per response.
 const LIMIT_MAX: usize = 10_000;
 
-type HttpError = (StatusCode, String);
-
-pub(super) async fn list(parts: NodeHandles, RawQuery(query): RawQuery) -> Result<String, HttpError> {
+pub(super) async fn list(
+    parts: NodeHandles,
+    Extension(caller): Extension<Caller>,
+    RawQuery(query): RawQuery,
+) -> Result<String, HttpError> {
     let query = query.unwrap_or_default();
     let find = |name: &str| query.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
     // `%` is the only character in topic names that needs escaping.
     let topic = find("topic").map(|topic| topic.replace("%25", "%"));
+    if let Some(topic) = &topic {
+        caller.authorize(Action::on_topic(AclOperation::Describe, topic))?;
+    }
     let limit = match find("limit").map(str::parse::<usize>) {
         Some(Ok(limit)) => limit.min(LIMIT_MAX),
         Some(Err(_)) => return Err((StatusCode::BAD_REQUEST, "limit: expected a number\n".to_owned())),
@@ -36,18 +42,24 @@ pub(super) async fn list(parts: NodeHandles, RawQuery(query): RawQuery) -> Resul
         matches!(view.phase, TransactionPhase::Ongoing | TransactionPhase::Prepare(_))
             && topic.as_ref().is_none_or(|topic| view.partitions.iter().any(|(name, _)| name == topic))
     };
-    let kafka = views.into_iter().filter(is_wanted).take(limit).map(kafka_row).collect();
+    let kafka = views.into_iter().filter(is_wanted).take(limit).map(|view| kafka_row(view, &caller)).collect();
     let found =
         tokio::task::spawn_blocking(move || parts.broker.deferred().transactions(topic.as_deref(), limit, row)).await;
     let transactions = found.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")))?;
-    Ok(json(&TransactionReport { node_id, nodes, kafka, transactions: transactions.map_err(http_error)? }))
+    let transactions = transactions.map_err(http_error)?.into_iter().filter(|row| caller.sees(&row.topic)).collect();
+    Ok(json(&TransactionReport { node_id, nodes, kafka, transactions }))
 }
 
-pub(super) async fn describe(parts: NodeHandles, Path(id): Path<String>) -> Result<String, HttpError> {
+pub(super) async fn describe(
+    parts: NodeHandles,
+    Extension(caller): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Result<String, HttpError> {
     let (broker, handle) = (parts.broker.clone(), handle(&id)?);
     let found = tokio::task::spawn_blocking(move || broker.deferred().transaction(handle)).await;
     let found = found.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")))?;
     let found = found.map_err(http_error)?.ok_or_else(|| unknown(&id))?;
+    caller.authorize(Action::on_topic(AclOperation::Read, &found.topic))?;
     let value = found.record.value.as_deref().unwrap_or_default();
     let message = parts_of(&found.record, found.handle.partition, false);
     Ok(json(&TransactionDetails {
@@ -75,12 +87,16 @@ async fn end(parts: &NodeHandles, id: &str, resolution: Resolution) -> Result<&'
     Ok("done\n")
 }
 
-pub(super) async fn describe_kafka(parts: NodeHandles, id: String) -> Result<String, HttpError> {
+pub(super) async fn describe_kafka(
+    parts: NodeHandles,
+    Extension(caller): Extension<Caller>,
+    id: String,
+) -> Result<String, HttpError> {
     let view = match parts.broker.describe_txn(TransactionalId(id)).await {
         Err(BrokerError::Transaction(TransactionError::NotFound)) => None,
         view => Some(view.map_err(http_error)?),
     };
-    Ok(json(&view.map(kafka_row)))
+    Ok(json(&view.map(|view| kafka_row(view, &caller))))
 }
 
 pub(super) async fn abort_kafka(parts: NodeHandles, id: String) -> Result<&'static str, HttpError> {
@@ -92,7 +108,8 @@ pub(super) async fn abort_kafka(parts: NodeHandles, id: String) -> Result<&'stat
     }
 }
 
-fn kafka_row(view: TransactionView) -> KafkaTransaction {
+fn kafka_row(mut view: TransactionView, caller: &Caller) -> KafkaTransaction {
+    view.partitions.retain(|(topic, _)| caller.sees(topic));
     KafkaTransaction {
         id: view.producer.id.0,
         state: view.phase.name().to_owned(),

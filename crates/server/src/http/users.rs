@@ -1,22 +1,28 @@
 //! User management endpoints. Any node accepts any request. Responses and log lines never contain a secret.
 
-use axum::extract::Path;
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
+use axum::extract::{Extension, Path};
 use axum::http::StatusCode;
 use duolog_broker::api::AccessApi;
 use duolog_broker::{BrokerError, UserEdit, UserError};
 use duolog_cli::user_report::{UserChange, UserReport, UserRow};
+use duolog_security::scram;
 use duolog_types::{Acl, AclFilter, User};
 
-use super::NodeHandles;
-
-type HttpError = (StatusCode, String);
+use super::access::Caller;
+use super::{HttpError, NodeHandles};
 
 pub(super) async fn list(parts: NodeHandles) -> String {
     let rules = parts.broker.acls(&AclFilter::default()).await;
     let row = |(name, user): (String, User)| {
         let principal = Acl::principal_of(&name);
         let acls = rules.iter().filter(|acl| acl.principal == principal).count();
-        UserRow { name, user_type: user.user_type, status: user.status, acls }
+        let mechanisms = user.scram.keys().map(|mechanism| mechanism.name());
+        let credentials =
+            mechanisms.chain(user.signing_secret.as_ref().map(|_| "signing-secret")).map(str::to_owned).collect();
+        UserRow { name, user_type: user.user_type, status: user.status, credentials, acls }
     };
     let users = parts.broker.controller().users().await.into_iter().map(row).collect();
     let report = UserReport { node_id: parts.node_id, nodes: parts.nodes(), users };
@@ -25,35 +31,63 @@ pub(super) async fn list(parts: NodeHandles) -> String {
 
 pub(super) async fn create(
     parts: NodeHandles,
+    Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     body: String,
 ) -> Result<&'static str, HttpError> {
-    let change = read(&body)?;
-    let secret = change.secret.ok_or_else(|| (StatusCode::BAD_REQUEST, "a new user needs a secret\n".to_owned()))?;
-    let user =
-        User { secret, user_type: change.user_type.unwrap_or_default(), status: change.status.unwrap_or_default() };
+    let user = protect(&parts, &name, read(&body)?).await?.applied_to(User::default());
     let user_type = user.user_type;
     parts.broker.controller().create_user(&name, user).await.map_err(http_error)?;
-    tracing::info!(user = name, ?user_type, "user created by operator");
+    tracing::info!(user = name, by = caller.name(), ?user_type, "user created by operator");
     Ok("done\n")
 }
 
 pub(super) async fn alter(
     parts: NodeHandles,
+    Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     body: String,
 ) -> Result<&'static str, HttpError> {
-    let UserChange { secret, user_type, status } = read(&body)?;
-    let has_new_secret = secret.is_some();
-    parts.broker.controller().alter_user(&name, UserEdit { secret, user_type, status }).await.map_err(http_error)?;
-    tracing::info!(user = name, ?user_type, ?status, has_new_secret, "user altered by operator");
+    let edit = protect(&parts, &name, read(&body)?).await?;
+    let (user_type, status) = (edit.user_type, edit.status);
+    let (changes_password, changes_secret) = (edit.scram.is_some(), edit.signing_secret.is_some());
+    parts.broker.controller().alter_user(&name, edit).await.map_err(http_error)?;
+    let by = caller.name();
+    tracing::info!(user = name, by, ?user_type, ?status, changes_password, changes_secret, "user altered by operator");
     Ok("done\n")
 }
 
-pub(super) async fn delete(parts: NodeHandles, Path(name): Path<String>) -> Result<&'static str, HttpError> {
+pub(super) async fn delete(
+    parts: NodeHandles,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+) -> Result<&'static str, HttpError> {
     parts.broker.controller().delete_user(&name).await.map_err(http_error)?;
-    tracing::info!(user = name, "user deleted by operator");
+    tracing::info!(user = name, by = caller.name(), "user deleted by operator");
     Ok("done\n")
+}
+
+/// Replaces the password by verifiers and encrypts the secret, so that neither is ever proposed.
+async fn protect(parts: &NodeHandles, name: &str, change: UserChange) -> Result<UserEdit, HttpError> {
+    let invalid = |error: &dyn Display| (StatusCode::BAD_REQUEST, format!("{error}\n"));
+    let signing_secret = match change.secret {
+        Some(secret) => {
+            secret.check().map_err(|error| invalid(&error))?;
+            let missing =
+                "this node cannot store a signing secret: set auth.secrets_key to the same value on every node";
+            Some(Some(parts.secrets_key.as_ref().ok_or_else(|| invalid(&missing))?.encrypt(name, &secret)))
+        }
+        None => change.remove_secret.then_some(None),
+    };
+    let scram = match change.password {
+        Some(password) => {
+            password.check().map_err(|error| invalid(&error))?;
+            let hashed = tokio::task::spawn_blocking(move || scram::verifiers(&password)).await;
+            Some(hashed.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")))?)
+        }
+        None => change.remove_password.then(BTreeMap::new),
+    };
+    Ok(UserEdit { scram, signing_secret, user_type: change.user_type, status: change.status })
 }
 
 /// Parses the body. Errors give only the position, because the text may contain a secret.
@@ -66,7 +100,7 @@ fn read(body: &str) -> Result<UserChange, HttpError> {
 
 fn http_error(error: UserError) -> HttpError {
     let status = match &error {
-        UserError::Unknown(_) => StatusCode::NOT_FOUND,
+        UserError::Unknown(_) | UserError::NoVerifier(..) => StatusCode::NOT_FOUND,
         UserError::Exists(_) => StatusCode::CONFLICT,
         UserError::Invalid(_) => StatusCode::BAD_REQUEST,
         UserError::Broker(BrokerError::LeaderNotAvailable | BrokerError::RequestTimedOut(_)) => {

@@ -15,17 +15,18 @@ use duolog_broker::api::BrokerConfigValue;
 use duolog_broker::{BootstrapUser, Broker, Settings};
 use duolog_commit_log::LogOptions;
 use duolog_kafka::{KafkaConfig, KafkaServer};
-use duolog_replication::{CleanerOptions, ClusterOptions, NodeAddress, RaftTimes, ScrubOptions, StartError};
-use duolog_rocketmq::{AccessConfig, RocketmqConfig, RocketmqNode, RocketmqServer};
-use duolog_types::{NodeId, Protocol};
+use duolog_replication::{CleanerOptions, ClusterOptions, NodeAddress, NodeTls, RaftTimes, ScrubOptions, StartError};
+use duolog_rocketmq::{AccessConfig, RocketmqConfig, RocketmqServer};
+use duolog_security::scram;
+use duolog_security::tls::Connector;
+use duolog_types::{NodeId, Protocol, User, UserType};
 use prometheus_client::registry::Registry;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
-use crate::config::{self, FromEnvironment, Loaded, Node, NodeConfig};
+use crate::config::{self, FromEnvironment, Loaded, Node, NodeConfig, ResolvedListener};
 use crate::http;
-use crate::http::listener::LimitedListener;
 use crate::node::open_files::ConnectionLimits;
 use crate::node::ports::BoundPorts;
 
@@ -48,13 +49,14 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("client").build()?;
     let bind = |protocol| BoundPorts::bind(&config, protocol);
     let (kafka, rocketmq, http) = (bind(Protocol::Kafka)?, bind(Protocol::Rocketmq)?, bind(Protocol::Http)?);
+    let options = cluster_options(&config)?;
+    let tls = options.tls.as_ref().map(|tls| tls.connector.clone());
     let stage = http::HttpState::default();
     let listener = runtime.block_on(async { http.listen() })?;
     let limits = ConnectionLimits::of_this_process();
-    let listener = LimitedListener::new(listener, limits.http);
-    let http = runtime.spawn(http::serve(listener, stage.clone()));
-    let broker = Broker::start(settings(&config), cluster_options(&config), runtime.handle()).map_err(start_error)?;
-    let result = runtime.block_on(serve(&config, limits, broker.clone(), (kafka, rocketmq), (&stage, http)));
+    let http = runtime.spawn(http::serve(listener, limits.http, stage.clone()));
+    let broker = Broker::start(settings(&config), options, runtime.handle()).map_err(start_error)?;
+    let result = runtime.block_on(serve(&config, limits, broker.clone(), (kafka, rocketmq, tls), (&stage, http)));
     let result = match result {
         Ok(()) => broker.stop().context("failed to shut down cleanly").inspect(|()| tracing::info!("stopped cleanly")),
         // The node can no longer keep its guarantees: exit immediately, without flushing.
@@ -80,18 +82,21 @@ async fn serve(
     config: &NodeConfig,
     limits: ConnectionLimits,
     broker: Broker,
-    (kafka_ports, rocketmq_ports): (BoundPorts, BoundPorts),
+    (kafka_ports, rocketmq_ports, tls): (BoundPorts, BoundPorts, Option<Connector>),
     (stage, mut http): (&http::HttpState, JoinHandle<()>),
 ) -> anyhow::Result<()> {
     let (stop, stopped) = watch::channel(false);
+    let authenticator = Arc::new(config.auth.authenticator().map_err(anyhow::Error::msg)?);
     let kafka_config = KafkaConfig {
         request_budget_bytes: config.memory.connection_bytes,
         connections_max: limits.kafka,
+        authenticator: authenticator.clone(),
+        reauthentication_ms: config.auth.reauthentication_ms,
         ..KafkaConfig::default()
     };
     let kafka = KafkaServer::new(broker.clone(), kafka_config);
     let rocketmq =
-        (!rocketmq_ports.is_empty()).then(|| RocketmqServer::new(broker.clone(), rocketmq_config(config, limits)));
+        (!rocketmq_ports.is_empty()).then(|| RocketmqServer::new(broker.clone(), rocketmq_config(config, limits, tls)));
     let is_accepting = Arc::new(AtomicBool::new(false));
     let mut registry = Registry::default();
     broker.register_metrics(&mut registry);
@@ -99,7 +104,7 @@ async fn serve(
     if let Some(rocketmq) = &rocketmq {
         rocketmq.metrics().register(&mut registry);
     }
-    stage.open(config, broker.clone(), Arc::new(registry), is_accepting.clone());
+    stage.open(config, broker.clone(), Arc::new(registry), authenticator, is_accepting.clone());
     let shutdown = || {
         let mut stopped = stopped.clone();
         async move {
@@ -159,16 +164,13 @@ async fn serve(
     outcome.map(drop)
 }
 
-fn rocketmq_config(config: &NodeConfig, limits: ConnectionLimits) -> RocketmqConfig {
-    let nodes = config.nodes.iter().filter(|node| node.rocketmq_port > 0);
-    let node = |node: &Node| RocketmqNode { id: NodeId(node.id), host: node.host.clone(), port: node.rocketmq_port };
-    let auth = &config.auth;
+fn rocketmq_config(config: &NodeConfig, limits: ConnectionLimits, tls: Option<Connector>) -> RocketmqConfig {
+    let (own, auth) = (config.own_node(), &config.auth);
     RocketmqConfig {
-        nodes: nodes.map(node).collect(),
+        own_address: format!("{}:{}", own.host, own.rocketmq_port),
+        tls,
         connections_max: limits.rocketmq,
         access: AccessConfig {
-            authentication_enabled: auth.authentication_enabled,
-            authorization_enabled: auth.authorization_enabled,
             signature_age_ms_max: auth.signature_max_age_ms,
             any_time_zone: auth.signature_any_time_zone,
             ..AccessConfig::default()
@@ -179,8 +181,12 @@ fn rocketmq_config(config: &NodeConfig, limits: ConnectionLimits) -> RocketmqCon
 }
 
 fn bootstrap_user(config: &NodeConfig) -> Option<BootstrapUser> {
-    let name = config.auth.init_user.clone();
-    name.zip(config.auth.init_user_secret.clone()).map(|(name, secret)| BootstrapUser { name, secret })
+    let auth = &config.auth;
+    let name = auth.init_user.clone()?;
+    let scram = auth.init_user_password.as_ref().map(scram::verifiers).unwrap_or_default();
+    let signing_secret =
+        auth.init_user_secret.as_ref().zip(auth.secrets_key()).map(|(secret, key)| key.encrypt(&name, secret));
+    Some(BootstrapUser { name, user: User { scram, signing_secret, user_type: UserType::Super, ..User::default() } })
 }
 
 fn settings(config: &NodeConfig) -> Settings {
@@ -205,6 +211,7 @@ fn settings(config: &NodeConfig) -> Settings {
         broker_configs: broker_configs(config),
         authorization_enabled: config.auth.authorization_enabled,
         bootstrap_user: bootstrap_user(config),
+        secrets_key: config.auth.secrets_key(),
     }
 }
 
@@ -212,12 +219,17 @@ fn settings(config: &NodeConfig) -> Settings {
 fn broker_configs(config: &NodeConfig) -> Vec<BrokerConfigValue> {
     const MS_PER_MINUTE: u64 = 60_000;
     let (broker, default) = (&config.broker, crate::config::Broker::default());
-    let segment_bytes = crate::config::Log::default().segment_size_bytes;
     let nodes = config.nodes.len().to_string();
     let set = |name, value: u64, default: u64| value_of(name, value.to_string(), Some(default.to_string()));
     let fixed = |name, value: &str| value_of(name, value.to_owned(), Some(value.to_owned()));
-    let own = config.nodes.iter().find(|node| node.id == config.node_id);
-    let advertised = own.map(|own| format!("PLAINTEXT://{}:{}", own.host, own.kafka_port)).unwrap_or_default();
+    let listeners = config.client_listeners();
+    let per_listener = |describe: fn(&ResolvedListener) -> String| {
+        let kafka = listeners.iter().filter(|listener| listener.endpoint.protocol == Protocol::Kafka);
+        let items =
+            kafka.map(|listener| format!("{}:{}", listener.endpoint.listener.to_uppercase(), describe(listener)));
+        items.collect::<Vec<_>>().join(",")
+    };
+    let advertised = per_listener(|listener| format!("//{}", listener.endpoint.address()));
     let auto_create = (broker.auto_create_topics_enable, default.auto_create_topics_enable);
     vec![
         value_of("advertised.listeners", advertised, None),
@@ -229,15 +241,16 @@ fn broker_configs(config: &NodeConfig) -> Vec<BrokerConfigValue> {
             broker.group_initial_rebalance_delay_ms,
             default.group_initial_rebalance_delay_ms,
         ),
-        value_of("listeners", format!("PLAINTEXT://{}", config.listen.kafka), None),
+        value_of(
+            "listener.security.protocol.map",
+            per_listener(|listener| listener.security_protocol().to_owned()),
+            None,
+        ),
+        value_of("listeners", per_listener(|listener| format!("//{}", listener.address)), None),
         set("log.cleaner.backoff.ms", broker.compaction_check_interval_ms, default.compaction_check_interval_ms),
         value_of("log.dirs", config.data_dir.display().to_string(), None),
         set("log.retention.check.interval.ms", broker.retention_check_interval_ms, default.retention_check_interval_ms),
-        fixed("log.retention.ms", "604800000"),
-        set("log.segment.bytes", config.log.segment_size_bytes, segment_bytes),
         fixed("max.incremental.fetch.session.cache.slots", &KafkaConfig::default().fetch_sessions_max.to_string()),
-        fixed("message.max.bytes", "1048588"),
-        fixed("min.insync.replicas", &(config.nodes.len() / 2 + 1).to_string()),
         set("num.partitions", u64::from(broker.num_partitions), u64::from(default.num_partitions)),
         set(
             "offsets.retention.check.interval.ms",
@@ -268,9 +281,20 @@ fn value_of(name: &'static str, value: String, default: Option<String>) -> Broke
     BrokerConfigValue { name, value, default }
 }
 
-pub fn cluster_options(config: &NodeConfig) -> ClusterOptions {
+/// The nodes of `[[nodes]]`.
+pub fn node_addresses(config: &NodeConfig) -> Vec<NodeAddress> {
+    let address = |node: &Node| NodeAddress {
+        id: NodeId(node.id),
+        host: node.host.clone(),
+        grpc_port: node.grpc_port,
+        endpoints: config.endpoints(node),
+    };
+    config.nodes.iter().map(address).collect()
+}
+
+pub fn log_options(config: &NodeConfig) -> LogOptions {
     let groups = usize::try_from(config.broker_groups).unwrap_or(1).max(1);
-    let log = LogOptions {
+    LogOptions {
         segment_size_bytes: config.log.segment_size_bytes,
         flush_bytes: config.log.flush_bytes,
         // openraft acknowledges only after a flush, and the leader lease must not expire meanwhile.
@@ -278,27 +302,23 @@ pub fn cluster_options(config: &NodeConfig) -> ClusterOptions {
         tail_cache_bytes: config.memory.log_tail_bytes / groups,
         allocation_step_bytes: config.log.segment_size_bytes.min(64 << 20),
         ..LogOptions::default()
-    };
-    ClusterOptions {
+    }
+}
+
+fn cluster_options(config: &NodeConfig) -> Result<ClusterOptions, config::Invalid> {
+    let tls =
+        config.tls.files().as_ref().map(NodeTls::new).transpose().map_err(|error| config::Invalid(error.into()))?;
+    Ok(ClusterOptions {
         cluster_name: config.cluster_name.clone(),
         node_id: NodeId(config.node_id),
         data_dir: config.data_dir.clone(),
         broker_groups: config.broker_groups,
         boot_id_path: config.boot_id_path.clone(),
         grpc_listen: config.listen.grpc,
-        nodes: config
-            .nodes
-            .iter()
-            .map(|node| NodeAddress {
-                id: NodeId(node.id),
-                host: node.host.clone(),
-                grpc_port: node.grpc_port,
-                kafka_port: node.kafka_port,
-                rocketmq_port: node.rocketmq_port,
-                http_port: node.http_port,
-            })
-            .collect(),
-        log,
+        tls,
+        backup_dir: config.backup_dir.clone(),
+        nodes: node_addresses(config),
+        log: log_options(config),
         disk: disk_faults::disk(&config.testing),
         disk_free_bytes_min: config.log.disk_free_bytes_min,
         scrub: ScrubOptions {
@@ -316,5 +336,5 @@ pub fn cluster_options(config: &NodeConfig) -> ClusterOptions {
             election_timeout_max_ms: config.raft.election_timeout_max_ms,
         },
         drop_received_marks: config.testing.drop_received_marks,
-    }
+    })
 }

@@ -16,8 +16,10 @@ use tonic::transport::Endpoint;
 
 const LIMIT: Duration = Duration::from_secs(30);
 const ADMIN_SECRET: &str = "the-first-secret";
+const ADMIN_PASSWORD: &str = "the-first-password";
 const TABLES: &str = "[auth]\nauthentication_enabled = true\nauthorization_enabled = true\ninit_user = \"admin\"\n\
-                      init_user_secret = \"the-first-secret\"\n";
+                      init_user_password = \"the-first-password\"\ninit_user_secret = \"the-first-secret\"\n\
+                      secrets_key = \"0123456789abcdef0123456789abcdef\"\n";
 
 /// The current time in the Java client's format.
 fn date_time() -> String {
@@ -58,7 +60,7 @@ fn send(cluster: &Cluster, proof: Option<(&str, &str)>, topic: &str) -> Status {
 #[test]
 fn cli_creates_and_deletes_users_and_acls() {
     let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, tables: TABLES });
-    let commands = Commands::of(&cluster);
+    let commands = Commands::of(&cluster).with_login("admin", ADMIN_PASSWORD);
     for topic in ["orders-eu", "salaries"] {
         commands.run(&["topic", "create", topic, "--partitions", "1"]);
     }
@@ -94,8 +96,9 @@ fn cli_creates_and_deletes_users_and_acls() {
 
     let users = commands.json(&["user", "list"]);
     let expected = json!([
-        {"name": "admin", "type": "super", "status": "enabled", "acls": 0},
-        {"name": "shop", "type": "normal", "status": "enabled", "acls": 1}
+        {"name": "admin", "type": "super", "status": "enabled", "acls": 0,
+         "credentials": ["SCRAM-SHA-256", "SCRAM-SHA-512", "signing-secret"]},
+        {"name": "shop", "type": "normal", "status": "enabled", "acls": 1, "credentials": ["signing-secret"]}
     ]);
     assert_eq!(users, expected);
     commands.run(&["user", "alter", "shop", "--status", "disabled"]);
@@ -108,7 +111,7 @@ fn cli_creates_and_deletes_users_and_acls() {
     commands.run(&["user", "delete", "shop", "--yes"]);
     assert!(commands.fails(&["user", "describe", "shop"]).contains("no user"));
     assert_eq!(commands.json(&["acl", "list"]), json!([]), "the rules go with the user");
-    for secret in [ADMIN_SECRET, "a-good-secret", "another-secret"] {
+    for secret in [ADMIN_PASSWORD, ADMIN_SECRET, "a-good-secret", "another-secret"] {
         assert!(!cluster.node(0).output().contains(secret), "a secret was logged");
     }
 }
@@ -116,21 +119,30 @@ fn cli_creates_and_deletes_users_and_acls() {
 #[test]
 fn users_survive_restart_and_bootstrap_user_is_created_once() {
     let mut cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, tables: TABLES });
-    Commands::of(&cluster).run(&["topic", "create", "t", "--partitions", "1"]);
+    let commands = Commands::of(&cluster).with_login("admin", ADMIN_PASSWORD);
+    commands.run(&["topic", "create", "t", "--partitions", "1"]);
     wait_for("the first super user", LIMIT, || send(&cluster, Some(("admin", ADMIN_SECRET)), "t").code() == Code::Ok);
-    let commands = Commands::of(&cluster);
-    commands.run(&["user", "create", "root", "--type", "super", "--secret", "a-good-secret"]);
+    commands.run(&["user", "create", "root", "--type", "super", "--secret", "a-good-secret", "--new-password", "p"]);
     commands.run(&["user", "delete", "admin", "--yes"]);
     cluster.node_mut(0).kill();
     cluster.node_mut(0).start();
     cluster.wait_ready();
     assert_eq!(send(&cluster, Some(("root", "a-good-secret")), "t").code(), Code::Ok);
     assert_eq!(send(&cluster, Some(("admin", ADMIN_SECRET)), "t").code(), Code::Unauthorized);
+
+    cluster.node_mut(0).kill();
+    cluster.node(0).configure(&TABLES.replace("0123", "3210"));
+    cluster.node_mut(0).start();
+    cluster.wait_ready();
+    let rejected = send(&cluster, Some(("root", "a-good-secret")), "t");
+    assert!(rejected.message.contains("auth.secrets_key"), "{rejected:?}");
+    Commands::of(&cluster).with_login("root", "p").run(&["user", "alter", "root", "--secret", "a-good-secret"]);
+    assert_eq!(send(&cluster, Some(("root", "a-good-secret")), "t").code(), Code::Ok);
 }
 
 /// The status line of the response.
 fn create_user(cluster: &Cluster, name: &str, header: &str) -> String {
-    let body = r#"{"secret":"a-good-secret","type":"super"}"#;
+    let body = r#"{"type":"super"}"#;
     let length = body.len();
     let mut stream = TcpStream::connect(("127.0.0.1", cluster.node(0).ports.http)).unwrap();
     let head = format!("POST /users/{name}/create HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n{header}");
@@ -150,7 +162,7 @@ fn cross_origin_request_cannot_create_users() {
     }
     let response = create_user(&cluster, "operator", "");
     assert!(response.starts_with("HTTP/1.1 200"), "{response}");
-    let expected = json!([{"name": "operator", "type": "super", "status": "enabled", "acls": 0}]);
+    let expected = json!([{"name": "operator", "type": "super", "status": "enabled", "credentials": [], "acls": 0}]);
     assert_eq!(Commands::of(&cluster).json(&["user", "list"]), expected);
 }
 

@@ -59,7 +59,7 @@ fn a_restored_cluster_has_everything_up_to_the_backup() {
     ]);
     let before = old.fetch_all(TOPIC);
     assert_eq!(before.len(), 40);
-    is_rejected(&["cluster", "backup", "--node", &grpc, "--to", "backup"], "expected an absolute path");
+    is_rejected(&["cluster", "backup", "--node", &grpc, "--to", "../backup"], "expected a directory below");
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let load = scope.spawn(|| produce_until(&old, TOPIC, &stop));

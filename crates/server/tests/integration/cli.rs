@@ -21,15 +21,24 @@ fn start(nodes: u64) -> Cluster {
 pub struct Commands<'a> {
     pub bootstrap: String,
     cluster: &'a Cluster,
+    /// User name and password.
+    login: Option<(&'a str, &'a str)>,
 }
 
 impl<'a> Commands<'a> {
     pub fn of(cluster: &'a Cluster) -> Self {
-        Self { bootstrap: format!("127.0.0.1:{}", cluster.node(0).ports.kafka), cluster }
+        Self { bootstrap: format!("127.0.0.1:{}", cluster.node(0).ports.kafka), cluster, login: None }
+    }
+
+    pub fn with_login(self, name: &'a str, password: &'a str) -> Self {
+        Self { login: Some((name, password)), ..self }
     }
 
     fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(crate::common::BINARY);
+        if let Some((name, password)) = self.login {
+            command.env("DUOLOG_CLIENT_USERNAME", name).env("DUOLOG_CLIENT_PASSWORD", password);
+        }
         match arguments[0] {
             "user" => command.args(arguments).args(["--http", &self.http()]),
             _ => command.args(arguments).args(["--bootstrap", &self.bootstrap]),

@@ -3,6 +3,7 @@
 mod access;
 mod ack_points;
 mod acks;
+mod addresses;
 mod administration;
 mod backpressure;
 mod backup;
@@ -16,8 +17,10 @@ mod full_disk;
 mod guard;
 mod identity;
 mod kafka_transactions;
+mod login;
 mod membership;
 mod metrics;
 mod missing_files;
+mod node_certificates;
 mod operators;
 mod transaction_checks;

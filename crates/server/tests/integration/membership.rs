@@ -61,7 +61,7 @@ fn leave(cluster: &Cluster, broker_group: u32, node: u64) {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     wait_for("the leader lets the node go", LIMIT, || {
         (0..4).any(|node| {
-            let requested = runtime.block_on(admin::call(&cluster.node(node).grpc_address(), &request));
+            let requested = runtime.block_on(admin::call(&cluster.node(node).grpc_address(), None, &request));
             matches!(requested, Ok(AdminReply::Done { .. }))
         })
     });

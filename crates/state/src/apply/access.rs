@@ -2,7 +2,7 @@
 //!
 //! The proposer has already run the same validation. Only concurrent proposals can hit the limits here.
 
-use duolog_types::{Acl, User, check_user_name, limits};
+use duolog_types::{Acl, User, limits};
 
 use super::catalog::bump_version;
 use super::context::Context;
@@ -24,7 +24,7 @@ pub(super) fn put_user(
     user: User,
     expected: u64,
 ) -> Result<Response, StateError> {
-    if let Err(error) = check_user_name(name).and_then(|()| user.secret.check()) {
+    if let Err(error) = user.check(name) {
         return Ok(Response::Invalid(error.to_string()));
     }
     let found = reader::user(&context.tables, name)?.map_or(0, |row| row.version);

@@ -7,7 +7,9 @@ use super::access;
 use super::context::Context;
 use crate::command::{CatalogCommand, ClusterNode, Response};
 use crate::event::StateEvent;
-use crate::rows::{CatalogGroup, CatalogTopic, ClusterRow, Counter, DeletedTopic, NameRow, RetiredNodeRow};
+use crate::rows::{
+    CatalogGroup, CatalogTopic, ClusterRow, Counter, DeletedTopic, NameRow, QuotasRow, RetiredNodeRow, TopicDefaultsRow,
+};
 use crate::tables::TableId;
 use crate::{StateError, keys, reader};
 
@@ -45,6 +47,17 @@ pub(super) fn apply(context: &mut Context<'_>, command: CatalogCommand) -> Resul
             let next = reader::next_producer_id(&context.tables)?.max(u64::try_from(next.0).unwrap_or(0));
             context.put(TableId::Catalog, keys::NEXT_PRODUCER_ID.to_vec(), &Counter(next));
             Ok(Response::Ok)
+        }
+        CatalogCommand::PutTopicDefaults { defaults, expected_version } => {
+            put_topic_defaults(context, defaults, expected_version)
+        }
+        CatalogCommand::AlterQuotas { entity, changes } => {
+            let mut quotas = reader::client_quotas(&context.tables)?;
+            if let Err(error) = quotas.alter(entity, &changes) {
+                return Ok(Response::Invalid(error.to_string()));
+            }
+            context.put(TableId::Catalog, keys::CLIENT_QUOTAS.to_vec(), &QuotasRow(quotas));
+            Ok(Response::AccessChanged { version: bump_version(context)? })
         }
     }
 }
@@ -101,6 +114,10 @@ fn create_topic(
     if reader::topic_by_id(&context.tables, id)?.is_some() || reader::deleted_topic(&context.tables, id)?.is_some() {
         return Ok(Response::TopicIdUsed);
     }
+    let config = match config.inheriting(&reader::topic_defaults(&context.tables)?.config) {
+        Ok(config) => config,
+        Err(error) => return Ok(Response::Invalid(error.to_string())),
+    };
     let version = bump_version(context)?;
     context.put(TableId::Catalog, keys::catalog_name(&name), &NameRow(id));
     let topic = CatalogTopic { name, partitions, config, created, version };
@@ -154,8 +171,33 @@ fn alter_topic_config(
     if topic.version != expected {
         return Ok(Response::VersionConflict { found: topic.version, expected });
     }
+    let config = match config.inheriting(&reader::topic_defaults(&context.tables)?.config) {
+        Ok(config) => config,
+        Err(error) => return Ok(Response::Invalid(error.to_string())),
+    };
     let version = bump_version(context)?;
     context.put(TableId::Catalog, keys::catalog_topic(id), &CatalogTopic { config, version, ..topic });
+    Ok(Response::TopicChanged { version })
+}
+
+fn put_topic_defaults(context: &mut Context<'_>, defaults: TopicConfig, expected: u64) -> Result<Response, StateError> {
+    let found = reader::topic_defaults(&context.tables)?.version;
+    if found != expected {
+        return Ok(Response::VersionConflict { found, expected });
+    }
+    let mut changed = Vec::new();
+    for (id, topic) in reader::topics(&context.tables)? {
+        match topic.config.inheriting(&defaults) {
+            Ok(config) if config == topic.config => {}
+            Ok(config) => changed.push((id, CatalogTopic { config, ..topic })),
+            Err(error) => return Ok(Response::Invalid(format!("topic {}: {error}", topic.name))),
+        }
+    }
+    let version = bump_version(context)?;
+    for (id, topic) in changed {
+        context.put(TableId::Catalog, keys::catalog_topic(id), &CatalogTopic { version, ..topic });
+    }
+    context.put(TableId::Catalog, keys::TOPIC_DEFAULTS.to_vec(), &TopicDefaultsRow { config: defaults, version });
     Ok(Response::TopicChanged { version })
 }
 

@@ -1,7 +1,10 @@
 //! Catalog commands: cluster, topics, producer id blocks, group configs, users and ACLs.
 
 use duolog_record::group::GroupId;
-use duolog_types::{Acl, BrokerGroupId, GroupConfig, NodeId, ProducerId, TimestampMs, TopicConfig, TopicId, User};
+use duolog_types::{
+    Acl, BrokerGroupId, GroupConfig, NodeId, ProducerId, QuotaChange, QuotaEntity, TimestampMs, TopicConfig, TopicId,
+    User,
+};
 use serde::{Deserialize, Serialize};
 
 /// A bootstrap node.
@@ -114,5 +117,20 @@ pub enum CatalogCommand {
     SkipProducerIds {
         /// The lowest id that may be allocated next.
         next: ProducerId,
+    },
+    /// Replaces the cluster defaults of topic configs. Each topic whose inherited configs change gets the new catalog
+    /// version. Nothing changes if a topic's explicit configs conflict with the defaults.
+    PutTopicDefaults {
+        /// All new defaults, as explicit configs.
+        defaults: TopicConfig,
+        /// The row version that the new defaults are based on; 0 if there was no row.
+        expected_version: u64,
+    },
+    /// Sets or removes quotas of one entity.
+    AlterQuotas {
+        /// The entity.
+        entity: QuotaEntity,
+        /// The changes, in order.
+        changes: Vec<QuotaChange>,
     },
 }

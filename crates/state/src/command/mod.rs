@@ -102,7 +102,7 @@ pub enum Response {
     NoSuchTopic,
     /// The topic was deleted; a deletion is final.
     TopicDeleted,
-    /// The topic's configs or partitions were changed, or it was deleted, at this catalog version.
+    /// A topic or the topic defaults were changed, or the topic was deleted, at this catalog version.
     TopicChanged {
         /// The catalog version.
         version: u64,
@@ -136,7 +136,7 @@ pub enum Response {
         /// The catalog version.
         version: u64,
     },
-    /// Users or ACLs were changed, at this catalog version; or there was nothing to change.
+    /// Users, ACLs or quotas were changed, at this catalog version; or there was nothing to change.
     AccessChanged {
         /// The catalog version.
         version: u64,

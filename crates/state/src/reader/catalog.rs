@@ -1,11 +1,12 @@
 //! Catalog reads: cluster, topics, group configs, users and ACLs. Only the system group has a catalog.
 
 use duolog_record::group::GroupId;
-use duolog_types::{Acl, NodeId, TopicId};
+use duolog_types::{Acl, ClientQuotas, NodeId, TopicId};
 
 use super::{for_each, get};
 use crate::rows::{
-    AclRow, CatalogGroup, CatalogTopic, CatalogUser, ClusterRow, Counter, DeletedTopic, NameRow, RetiredNodeRow,
+    AclRow, CatalogGroup, CatalogTopic, CatalogUser, ClusterRow, Counter, DeletedTopic, NameRow, QuotasRow,
+    RetiredNodeRow, TopicDefaultsRow,
 };
 use crate::tables::{TableId, TableReader};
 use crate::{StateError, codec, keys};
@@ -77,6 +78,22 @@ pub fn topics(tables: &dyn TableReader) -> Result<Vec<(TopicId, CatalogTopic)>, 
         Ok(())
     })?;
     Ok(topics)
+}
+
+/// The cluster defaults of topic configs.
+///
+/// # Errors
+/// See [`super::applied`].
+pub fn topic_defaults(tables: &dyn TableReader) -> Result<TopicDefaultsRow, StateError> {
+    Ok(get(tables, TableId::Catalog, keys::TOPIC_DEFAULTS)?.unwrap_or_default())
+}
+
+/// All client quotas.
+///
+/// # Errors
+/// See [`super::applied`].
+pub fn client_quotas(tables: &dyn TableReader) -> Result<ClientQuotas, StateError> {
+    Ok(get::<QuotasRow>(tables, TableId::Catalog, keys::CLIENT_QUOTAS)?.unwrap_or_default().0)
 }
 
 /// The configs of a consumer group, if any were set.

@@ -3,7 +3,7 @@
 use duolog_state::command::{CatalogCommand, Command, Response};
 use duolog_state::{AppliedEntry, EntryKind, Machine, MemoryTables, reader};
 use duolog_types::{
-    Acl, AclOperation, AclPermission, AclResourceType, LogIndex, PatternType, Secret, Term, User, UserStatus, UserType,
+    Acl, AclOperation, AclPermission, AclResourceType, EncryptedSecret, LogIndex, PatternType, Term, User,
 };
 
 struct Catalog {
@@ -29,7 +29,10 @@ impl Catalog {
 
     fn users(&self) -> Vec<(String, String, u64)> {
         let users = reader::users(self.machine.tables()).unwrap();
-        users.into_iter().map(|(name, row)| (name, row.user.secret.reveal().to_owned(), row.version)).collect()
+        users
+            .into_iter()
+            .map(|(name, row)| (name, String::from_utf8(row.user.signing_secret.unwrap().0).unwrap(), row.version))
+            .collect()
     }
 
     fn acls(&self) -> Vec<Acl> {
@@ -38,7 +41,7 @@ impl Catalog {
 }
 
 fn user(secret: &str) -> User {
-    User { secret: Secret::new(secret).unwrap(), user_type: UserType::Normal, status: UserStatus::Enabled }
+    User { signing_secret: Some(EncryptedSecret(secret.into())), ..User::default() }
 }
 
 fn acl(user: &str, name: &str) -> Acl {

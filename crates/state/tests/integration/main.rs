@@ -2,6 +2,7 @@
 
 mod access;
 mod apply;
+mod cluster_configs;
 mod expiry;
 mod live;
 mod overlay;

@@ -58,6 +58,31 @@ numbered! {
         Group = 3, "group";
         /// The cluster; its name is [`Acl::CLUSTER_NAME`].
         Cluster = 4, "cluster";
+        /// The transactional id of a Kafka producer.
+        TransactionalId = 5, "transactional-id";
+        /// Kept for Kafka's tools. Duolog has no delegation tokens.
+        DelegationToken = 6, "delegation-token";
+        /// The owner of delegation tokens; kept for Kafka's tools.
+        User = 7, "user";
+    }
+}
+
+impl AclResourceType {
+    /// The operations that Kafka defines for resources of this type.
+    #[must_use]
+    pub fn operations(self) -> &'static [AclOperation] {
+        use AclOperation::{
+            Alter, AlterConfigs, ClusterAction, Create, CreateTokens, Delete, Describe, DescribeConfigs,
+            DescribeTokens, IdempotentWrite, Read, TwoPhaseCommit, Write,
+        };
+        match self {
+            Self::Topic => &[Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs],
+            Self::Group => &[Read, Delete, Describe, DescribeConfigs, AlterConfigs],
+            Self::Cluster => &[Create, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite],
+            Self::TransactionalId => &[Write, Describe, TwoPhaseCommit],
+            Self::DelegationToken => &[Describe],
+            Self::User => &[CreateTokens, DescribeTokens],
+        }
     }
 }
 
@@ -88,14 +113,20 @@ numbered! {
         Alter = 7, "alter";
         /// Describe the resource. Implied by read, write, delete and alter.
         Describe = 8, "describe";
-        /// Kafka's inter-broker requests; kept for Kafka's tools.
+        /// Kafka's inter-broker requests, such as a fetch with a replica id.
         ClusterAction = 9, "cluster-action";
         /// Describe configs. Implied by alter-configs.
         DescribeConfigs = 10, "describe-configs";
         /// Alter configs.
         AlterConfigs = 11, "alter-configs";
-        /// Kept for Kafka's tools.
+        /// Get a producer id. Write on any topic allows that too.
         IdempotentWrite = 12, "idempotent-write";
+        /// Kept for Kafka's tools.
+        CreateTokens = 13, "create-tokens";
+        /// Kept for Kafka's tools.
+        DescribeTokens = 14, "describe-tokens";
+        /// Kept for Kafka's tools.
+        TwoPhaseCommit = 15, "two-phase-commit";
     }
 }
 
@@ -274,7 +305,7 @@ mod tests {
         }
         assert_eq!("READ".parse(), Ok(AclOperation::Read));
         assert!("reed".parse::<AclOperation>().unwrap_err().contains("read, write"));
-        assert_eq!((AclResourceType::from_number(5), PatternType::from_number(2)), (None, None));
+        assert_eq!((AclResourceType::from_number(8), PatternType::from_number(2)), (None, None));
     }
 
     #[test]

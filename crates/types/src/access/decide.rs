@@ -1,7 +1,9 @@
 //! ACL evaluation, as in Kafka's authorizer: a matching DENY overrides any ALLOW, and access requires a matching ALLOW.
 //! Super users bypass this module.
 
-use super::acl::{Acl, AclOperation, AclPermission};
+use std::net::IpAddr;
+
+use super::acl::{Acl, AclOperation, AclPermission, AclResourceType, PatternType};
 use super::session::{Action, Session};
 
 /// Whether the ACLs allow the action.
@@ -19,10 +21,42 @@ pub fn is_allowed<'a>(acls: impl IntoIterator<Item = &'a Acl>, session: &Session
     allowed
 }
 
+/// Whether the ACLs allow an operation on at least one name of a resource type. The resource need not exist.
+pub fn is_allowed_on_any<'a>(
+    acls: impl IntoIterator<Item = &'a Acl>,
+    session: &Session,
+    operation: AclOperation,
+    resource_type: AclResourceType,
+) -> bool {
+    let (denials, grants): (Vec<&Acl>, Vec<&Acl>) = acls
+        .into_iter()
+        .filter(|acl| acl.resource_type == resource_type && applies_to(acl, session))
+        .partition(|acl| acl.permission == AclPermission::Deny);
+    let is_overridden =
+        |grant: &Acl| denials.iter().any(|deny| denies(deny.operation, operation) && covers(deny, grant));
+    grants.into_iter().any(|grant| allows(grant.operation, operation) && !is_overridden(grant))
+}
+
+/// Whether one ACL matches every name that another matches.
+fn covers(wide: &Acl, narrow: &Acl) -> bool {
+    match wide.pattern {
+        PatternType::Literal => {
+            wide.name == Acl::WILDCARD || (narrow.pattern == PatternType::Literal && wide.name == narrow.name)
+        }
+        PatternType::Prefixed => narrow.name.starts_with(&wide.name),
+    }
+}
+
 fn applies_to(acl: &Acl, session: &Session) -> bool {
     let user = acl.principal.strip_prefix(Acl::USER_PREFIX);
     user.is_some_and(|user| user == session.principal.name() || user == Acl::WILDCARD)
-        && (acl.host == *session.host || acl.host == Acl::WILDCARD)
+        && (acl.host == Acl::WILDCARD || is_same_host(&acl.host, &session.host))
+}
+
+/// An IPv6 address has several spellings. ACLs that come from Kafka use the long one.
+fn is_same_host(named: &str, host: &str) -> bool {
+    named == host
+        || (named.contains(':') && named.parse::<IpAddr>().is_ok_and(|ip| host.parse() == Ok(ip.to_canonical())))
 }
 
 fn denies(denied: AclOperation, wanted: AclOperation) -> bool {
@@ -42,7 +76,7 @@ fn allows(allowed: AclOperation, wanted: AclOperation) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::access::{AclResourceType, PatternType, Principal};
+    use crate::access::Principal;
 
     /// `ALLOW|DENY user host operation pattern name`, where the pattern is `=` or `^`.
     fn rule(text: &str) -> Acl {
@@ -96,6 +130,40 @@ mod tests {
             assert_eq!(is_allowed(&acls, &session, action), expected, "{rules:?} {wanted}");
             let group = Action::on_group(action.operation, "orders");
             assert!(!is_allowed(&acls, &session, group), "a topic ACL must not apply to groups");
+        }
+    }
+
+    #[test]
+    fn any_resource_needs_a_grant_that_no_denial_covers() {
+        for (rules, expected) in [
+            (&[][..], false),
+            (&["ALLOW ann * write = a"], true),
+            (&["ALLOW ann * read = a", "ALLOW bob * write = a"], false),
+            (&["ALLOW ann * all = a", "DENY ann * write = a"], false),
+            (&["ALLOW ann * all = a", "DENY ann * read = a"], true),
+            (&["ALLOW ann * write ^ a", "DENY ann * write = a"], true),
+            (&["ALLOW ann * write ^ ab", "DENY ann * write ^ a"], false),
+            (&["ALLOW ann * write ^ a", "DENY ann * write ^ ab"], true),
+            (&["ALLOW ann * write = *", "DENY ann * write ^ a"], true),
+            (&["ALLOW ann * write = *", "ALLOW ann * write ^ a", "DENY * * all = *"], false),
+        ] {
+            let acls: Vec<Acl> = rules.iter().map(|text| rule(text)).collect();
+            let session = Session::new(Principal::User("ann".into()), [10, 0, 0, 1].into(), "default".into());
+            let on_any = |resource_type| is_allowed_on_any(&acls, &session, AclOperation::Write, resource_type);
+            assert_eq!(
+                (on_any(AclResourceType::Topic), on_any(AclResourceType::Group)),
+                (expected, false),
+                "{rules:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn ipv6_host_matches_in_any_spelling() {
+        let session = Session::new(Principal::User("ann".into()), "::1".parse().unwrap(), "default".into());
+        for (host, expected) in [("::1", true), ("0:0:0:0:0:0:0:1", true), ("::2", false)] {
+            let acl = rule(&format!("ALLOW ann {host} read = t"));
+            assert_eq!(is_allowed([&acl], &session, Action::on_topic(AclOperation::Read, "t")), expected, "{host}");
         }
     }
 }

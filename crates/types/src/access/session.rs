@@ -27,7 +27,7 @@ impl Principal {
         match self {
             Self::Anonymous => Self::ANONYMOUS,
             Self::User(name) => name,
-            // No user name contains parentheses.
+            // No user may have this name.
             Self::Node => "(node)",
         }
     }
@@ -80,6 +80,12 @@ impl<'a> Action<'a> {
     #[must_use]
     pub const fn on_group(operation: AclOperation, name: &'a str) -> Self {
         Self { operation, resource_type: AclResourceType::Group, name }
+    }
+
+    /// An operation on a transactional id.
+    #[must_use]
+    pub const fn on_transactional_id(operation: AclOperation, name: &'a str) -> Self {
+        Self { operation, resource_type: AclResourceType::TransactionalId, name }
     }
 
     /// Whether the action changes the cluster, as opposed to reading, writing or describing.

@@ -3,12 +3,14 @@
 //! Invariant: a [`TopicConfig`] holds only validated keys and values, so its accessors cannot fail. The change history
 //! is not kept here; it is in the catalog's log.
 
+mod broker_names;
 mod keys;
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::broker_names::{broker_config_name, topic_config_name};
 pub use self::keys::TOPIC_CONFIG_KEYS;
 use crate::config::{ConfigError, ConfigKey, ConfigKeys, ConfigSource, ConfigValue};
 use crate::{Durability, FlushMode, FlushPolicy, ReplicationMode};
@@ -67,10 +69,12 @@ pub struct CompactionConfig {
     pub segment_ms: i64,
 }
 
-/// The validated explicit configs of a topic.
+/// The validated configs of a topic: its explicit configs, and the cluster defaults that it inherits.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct TopicConfig {
     explicit: BTreeMap<String, String>,
+    /// The cluster defaults of the keys that are not in `explicit`.
+    inherited: BTreeMap<String, String>,
 }
 
 impl TopicConfig {
@@ -84,12 +88,13 @@ impl TopicConfig {
         K: Into<String>,
         V: Into<String>,
     {
-        let config = Self { explicit: KEYS.normalize_all(configs)? };
+        let config = Self { explicit: KEYS.normalize_all(configs)?, inherited: BTreeMap::new() };
         config.check_contradiction()?;
         Ok(config)
     }
 
-    /// This config with some keys set (`Some`) or reset to their default (`None`), as in IncrementalAlterConfigs.
+    /// This config with some keys set (`Some`) or reset to their default (`None`), as in IncrementalAlterConfigs. The
+    /// result inherits nothing.
     ///
     /// # Errors
     /// As [`TopicConfig::new`]; a key to delete must be known too.
@@ -100,7 +105,30 @@ impl TopicConfig {
         Self::new(KEYS.alter(self.explicit.clone(), changes)?)
     }
 
-    /// The configs that were set.
+    /// The same explicit configs, with the explicit configs of `defaults` as the cluster defaults.
+    ///
+    /// # Errors
+    /// An explicit config conflicts with a cluster default.
+    pub fn inheriting(&self, defaults: &Self) -> Result<Self, ConfigError> {
+        let mut inherited = defaults.explicit.clone();
+        inherited.retain(|key, _| !self.explicit.contains_key(key));
+        let config = Self { explicit: self.explicit.clone(), inherited };
+        config.check_contradiction()?;
+        Ok(config)
+    }
+
+    /// Treats the explicit configs as the cluster defaults, and describes every config that can have one.
+    #[must_use]
+    pub fn describe_as_defaults(&self, environment: TopicEnvironment) -> Vec<ConfigValue> {
+        let described = self.describe(environment).into_iter();
+        let as_default = |config: ConfigValue| match self.explicit.get(config.key.name) {
+            Some(value) => ConfigValue { value: value.clone(), source: ConfigSource::ClusterDefault, ..config },
+            None => config,
+        };
+        described.filter(|config| broker_config_name(config.key.name).is_some()).map(as_default).collect()
+    }
+
+    /// The configs that were set on the topic.
     pub fn explicit(&self) -> impl Iterator<Item = (&str, &str)> {
         self.explicit.iter().map(|(k, v)| (k.as_str(), v.as_str()))
     }
@@ -109,9 +137,12 @@ impl TopicConfig {
     #[must_use]
     pub fn describe(&self, environment: TopicEnvironment) -> Vec<ConfigValue> {
         let described = |key: &'static ConfigKey| {
-            let is_explicit = self.explicit.contains_key(key.name);
-            let source = if is_explicit { ConfigSource::Explicit } else { ConfigSource::Default };
-            ConfigValue { key, value: self.effective(key.name, is_explicit, environment), source }
+            let source = match (self.explicit.contains_key(key.name), self.inherited.contains_key(key.name)) {
+                (true, _) => ConfigSource::Explicit,
+                (false, true) => ConfigSource::ClusterDefault,
+                (false, false) => ConfigSource::Default,
+            };
+            ConfigValue { key, value: self.effective(key.name, source != ConfigSource::Default, environment), source }
         };
         TOPIC_CONFIG_KEYS.iter().map(described).collect()
     }
@@ -126,7 +157,7 @@ impl TopicConfig {
             "async" => ReplicationMode::Async,
             _ => ReplicationMode::Sync,
         };
-        let flush = match (self.explicit_value("duolog.flush"), self.explicit_integer("flush.messages")) {
+        let flush = match (self.set_value("duolog.flush"), self.set_integer("flush.messages")) {
             (Some("async"), _) | (None, Some(2..)) => FlushMode::Async,
             _ => FlushMode::Sync,
         };
@@ -137,13 +168,13 @@ impl TopicConfig {
     /// `duolog.replication` is set.
     #[must_use]
     pub fn acks_select_replication(&self) -> bool {
-        self.min_insync_replicas() == Some(1) && self.explicit_value("duolog.replication").is_none()
+        self.min_insync_replicas() == Some(1) && self.set_value("duolog.replication").is_none()
     }
 
     /// `min.insync.replicas`, if it is set.
     #[must_use]
     pub fn min_insync_replicas(&self) -> Option<usize> {
-        self.explicit_value("min.insync.replicas")?.parse().ok()
+        self.set_value("min.insync.replicas")?.parse().ok()
     }
 
     /// The flush policy for this topic's batches. The sequencer applies `flush.messages`.
@@ -160,7 +191,7 @@ impl TopicConfig {
     pub fn flush_messages(&self) -> Option<i64> {
         match self.durability().flush {
             FlushMode::Sync => None,
-            FlushMode::Async => self.explicit_integer("flush.messages"),
+            FlushMode::Async => self.set_integer("flush.messages"),
         }
     }
 
@@ -180,8 +211,8 @@ impl TopicConfig {
     /// producer's codec.
     #[must_use]
     pub fn compression(&self) -> Option<(&str, Option<i32>)> {
-        let codec = self.explicit_value("compression.type").filter(|codec| *codec != "producer")?;
-        Some((codec, self.explicit_value(&format!("compression.{codec}.level")).and_then(|level| level.parse().ok())))
+        let codec = self.set_value("compression.type").filter(|codec| *codec != "producer")?;
+        Some((codec, self.set_value(&format!("compression.{codec}.level")).and_then(|level| level.parse().ok())))
     }
 
     /// Retention time in milliseconds; `None` means forever.
@@ -199,7 +230,7 @@ impl TopicConfig {
     /// The source of record timestamps.
     #[must_use]
     pub fn timestamp_type(&self) -> TimestampType {
-        match self.explicit_value("message.timestamp.type") {
+        match self.set_value("message.timestamp.type") {
             Some("LogAppendTime") => TimestampType::LogAppendTime,
             _ => TimestampType::CreateTime,
         }
@@ -208,7 +239,7 @@ impl TopicConfig {
     /// The message type that RocketMQ clients may send.
     #[must_use]
     pub fn message_type(&self) -> MessageType {
-        match self.explicit_value("message.type") {
+        match self.set_value("message.type") {
             Some("FIFO") => MessageType::Fifo,
             Some("DELAY") => MessageType::Delay,
             Some("TRANSACTION") => MessageType::Transaction,
@@ -233,7 +264,7 @@ impl TopicConfig {
     /// Whether `cleanup.policy` includes `compact`.
     #[must_use]
     pub fn compacts(&self) -> bool {
-        self.explicit_value("cleanup.policy").is_some_and(|policy| policy.contains("compact"))
+        self.set_value("cleanup.policy").is_some_and(|policy| policy.contains("compact"))
     }
 
     /// The configs of compaction; `None` if the topic is not compacted.
@@ -255,25 +286,26 @@ impl TopicConfig {
         self.value("cleanup.policy").contains("delete")
     }
 
-    fn explicit_value(&self, key: &str) -> Option<&str> {
-        self.explicit.get(key).map(String::as_str)
+    /// The explicit value, or else the cluster default.
+    fn set_value(&self, key: &str) -> Option<&str> {
+        self.explicit.get(key).or_else(|| self.inherited.get(key)).map(String::as_str)
     }
 
-    fn explicit_integer(&self, key: &str) -> Option<i64> {
-        self.explicit_value(key)?.parse().ok()
+    fn set_integer(&self, key: &str) -> Option<i64> {
+        self.set_value(key)?.parse().ok()
     }
 
     fn value(&self, key: &str) -> &str {
-        self.explicit_value(key).unwrap_or_else(|| KEYS.find(key).expect("a known key").default)
+        self.set_value(key).unwrap_or_else(|| KEYS.find(key).expect("a known key").default)
     }
 
     fn integer(&self, key: &str) -> i64 {
         self.value(key).parse().expect("explicit values were checked and defaults are integers")
     }
 
-    fn effective(&self, key: &str, is_explicit: bool, environment: TopicEnvironment) -> String {
+    fn effective(&self, key: &str, is_set: bool, environment: TopicEnvironment) -> String {
         let Durability { replication, flush } = self.durability();
-        match (key, is_explicit, replication, flush) {
+        match (key, is_set, replication, flush) {
             ("duolog.flush", ..) => flush.to_string(),
             ("flush.messages", false, _, FlushMode::Sync)
             | ("min.insync.replicas", false, ReplicationMode::Async, _) => "1".to_owned(),
@@ -285,15 +317,21 @@ impl TopicConfig {
 
     /// An asynchronous mode cannot meet the guarantee of a stricter Kafka config. A synchronous mode meets them all.
     fn check_contradiction(&self) -> Result<(), ConfigError> {
-        let conflict = |first: &str, second: &str, remedy| {
-            let [first, second] = [first, second].map(|key| format!("{key}={}", self.value(key)));
+        let conflict = |first: &str, second: &str, remedy: &'static str| {
+            let is_inherited = |key: &str| self.inherited.contains_key(key);
+            let remedy = match is_inherited(first) || is_inherited(second) {
+                true => "set both configs on the topic, or change the cluster default",
+                false => remedy,
+            };
+            let origin = |key: &str| if is_inherited(key) { " (cluster default)" } else { "" };
+            let [first, second] = [first, second].map(|key| format!("{key}={}{}", self.value(key), origin(key)));
             Err(ConfigError::Contradiction { first, second, remedy })
         };
         if self.value("duolog.replication") == "async" && self.min_insync_replicas() > Some(1) {
             let remedy = "asynchronous replication waits for no follower; delete one of the two";
             return conflict("duolog.replication", "min.insync.replicas", remedy);
         }
-        if self.value("duolog.flush") == "async" && self.explicit_integer("flush.messages") == Some(1) {
+        if self.value("duolog.flush") == "async" && self.set_integer("flush.messages") == Some(1) {
             let remedy = "asynchronous flush does not wait for the disk; delete one of the two";
             return conflict("duolog.flush", "flush.messages", remedy);
         }

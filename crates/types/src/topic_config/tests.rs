@@ -140,3 +140,20 @@ fn retention_applies_to_a_compacted_topic_only_with_delete() {
         assert_eq!((ratio, config.retention_ms()), (compacts.then_some(0.0001), retention_ms), "{policy}");
     }
 }
+
+#[test]
+fn explicit_configs_override_cluster_defaults() {
+    let defaults = config(&[("retention.ms", "5"), ("retention.bytes", "6"), ("duolog.flush", "async")]).unwrap();
+    let topic = config(&[("retention.ms", "7")]).unwrap().inheriting(&defaults).unwrap();
+    assert_eq!((topic.retention_ms(), topic.retention_bytes()), (Some(7), Some(6)));
+    assert_eq!(topic.durability().to_string(), "sync/async");
+    let described = topic.describe(TopicEnvironment { replicas: 3, flush_ms_max: 62 });
+    let source = |key: &str| described.iter().find(|value| value.key.name == key).unwrap().source;
+    let sources = ["retention.ms", "retention.bytes", "segment.ms"].map(source);
+    assert_eq!(sources, [ConfigSource::Explicit, ConfigSource::ClusterDefault, ConfigSource::Default]);
+    let error = config(&[("flush.messages", "1")]).unwrap().inheriting(&defaults).unwrap_err().to_string();
+    assert!(
+        error.starts_with("duolog.flush=async (cluster default) contradicts flush.messages=1: set both"),
+        "{error}"
+    );
+}

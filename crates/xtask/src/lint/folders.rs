@@ -8,12 +8,12 @@ use super::sources::Source;
 const ORDER: [(&str, &str); 5] = [
     (
         "broker",
-        "error memory_pool api config clock prometheus replica metadata controller partition group transaction deferred pop node",
+        "error memory_pool prometheus quota api config clock replica metadata controller partition group transaction deferred pop node",
     ),
     ("replication", "util model transport storage raft cluster admin node testing"),
     (
         "kafka",
-        "config protocol metrics fetch_sessions request_context response_budget server_state response_limits handler api server",
+        "config protocol metrics fetch_sessions throttle request_context response_budget server_state response_limits authorization handler api server",
     ),
     ("rocketmq", "proto config metrics common grpc"),
     ("server", "config http node commands"),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use duolog_state::Response;
 use duolog_state::command::{CatalogCommand, Command};
-use duolog_types::{BrokerGroupId, FlushPolicy, User, UserStatus, UserType};
+use duolog_types::{BrokerGroupId, FlushPolicy};
 use tokio::time::{Instant, sleep};
 
 use crate::config::BootstrapUser;
@@ -15,8 +15,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 /// Creates the user once the catalog is ready, unless users exist. Every node tries; the first one wins.
 pub(crate) async fn create(controller: Controller, first: BootstrapUser) {
-    let user = User { secret: first.secret, user_type: UserType::Super, status: UserStatus::Enabled };
-    let command = Command::Catalog(CatalogCommand::InitUser { name: first.name.clone(), user });
+    let command = Command::Catalog(CatalogCommand::InitUser { name: first.name.clone(), user: first.user });
     loop {
         if controller.metadata.unready().is_empty() {
             if controller.metadata.catalog().users().next().is_some() {

@@ -1,12 +1,16 @@
 //! User administration.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use duolog_state::Response;
 use duolog_state::command::{CatalogCommand, Command};
-use duolog_types::{BrokerGroupId, FlushPolicy, Secret, User, UserStatus, UserType, check_user_name};
+use duolog_types::{
+    BrokerGroupId, EncryptedSecret, FlushPolicy, ScramMechanism, ScramVerifier, User, UserStatus, UserType,
+};
 use tokio::time::Instant;
 
+use crate::api::{UserError, VerifierChanges};
 use crate::controller::Controller;
 use crate::error::BrokerError;
 use crate::metadata::image::MetadataImage;
@@ -16,29 +20,27 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Changes to a user; `None` leaves a field unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct UserEdit {
-    /// Its secret.
-    pub secret: Option<Secret>,
+    /// All verifiers of its password.
+    pub scram: Option<BTreeMap<ScramMechanism, ScramVerifier>>,
+    /// Its signing secret; `Some(None)` removes it.
+    pub signing_secret: Option<Option<EncryptedSecret>>,
     /// Whether ACLs apply to it.
     pub user_type: Option<UserType>,
     /// Whether it may authenticate.
     pub status: Option<UserStatus>,
 }
 
-/// Why a user was not changed.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum UserError {
-    /// There is no such user.
-    #[error("user {0:?} does not exist")]
-    Unknown(String),
-    /// The user already exists.
-    #[error("user {0:?} already exists")]
-    Exists(String),
-    /// An invalid name or secret.
-    #[error("{0}")]
-    Invalid(String),
-    /// The catalog is unavailable.
-    #[error(transparent)]
-    Broker(#[from] BrokerError),
+impl UserEdit {
+    /// Applies the changes to a user.
+    #[must_use]
+    pub fn applied_to(self, user: User) -> User {
+        User {
+            scram: self.scram.unwrap_or(user.scram),
+            signing_secret: self.signing_secret.unwrap_or(user.signing_secret),
+            user_type: self.user_type.unwrap_or(user.user_type),
+            status: self.status.unwrap_or(user.status),
+        }
+    }
 }
 
 impl Controller {
@@ -52,9 +54,7 @@ impl Controller {
     /// # Errors
     /// `Exists`, `Invalid`, `Broker`.
     pub async fn create_user(&self, name: &str, user: User) -> Result<(), UserError> {
-        check_user_name(name)
-            .and_then(|()| user.secret.check())
-            .map_err(|error| UserError::Invalid(error.to_string()))?;
+        user.check(name).map_err(|error| UserError::Invalid(error.to_string()))?;
         let deadline = Instant::now() + TIMEOUT;
         let existed = self.metadata.catalog().user(name).is_some();
         let command = CatalogCommand::PutUser { name: name.to_owned(), user: user.clone(), expected_version: 0 };
@@ -72,24 +72,43 @@ impl Controller {
     /// # Errors
     /// `Unknown`, `Invalid`, `Broker`.
     pub async fn alter_user(&self, name: &str, edit: UserEdit) -> Result<(), UserError> {
-        if let Some(Err(error)) = edit.secret.as_ref().map(Secret::check) {
-            return Err(UserError::Invalid(error.to_string()));
-        }
+        let unknown = || UserError::Unknown(name.to_owned());
+        self.update_user(name, |user| Ok(edit.clone().applied_to(user.ok_or_else(unknown)?))).await
+    }
+
+    /// See [`AccessApi::alter_verifiers`](crate::api::AccessApi::alter_verifiers).
+    pub(crate) async fn alter_verifiers(&self, name: &str, changes: &VerifierChanges) -> Result<(), UserError> {
+        self.update_user(name, |user| changes.applied_to(name, user)).await
+    }
+
+    /// Stores the result of `update`, which gets the current user if there is one.
+    async fn update_user(
+        &self,
+        name: &str,
+        update: impl Fn(Option<User>) -> Result<User, UserError>,
+    ) -> Result<(), UserError> {
         let deadline = Instant::now() + TIMEOUT;
         self.metadata.catch_up_catalog(deadline).await?;
+        let mut proposed = None;
         loop {
             let catalog = self.metadata.catalog();
-            let row = catalog.user(name).ok_or_else(|| UserError::Unknown(name.to_owned()))?;
-            let user = User {
-                secret: edit.secret.clone().unwrap_or_else(|| row.user.secret.clone()),
-                user_type: edit.user_type.unwrap_or(row.user.user_type),
-                status: edit.status.unwrap_or(row.user.status),
-            };
-            let command = CatalogCommand::PutUser { name: name.to_owned(), user, expected_version: row.version };
-            match self.change_user(command, deadline).await? {
+            let (current, expected_version) =
+                catalog.user(name).map_or((None, 0), |row| (Some(row.user.clone()), row.version));
+            // This request may have made the change and lost its first response.
+            if proposed.is_some() && current == proposed {
+                return Ok(());
+            }
+            let user = update(current)?;
+            user.check(name).map_err(|error| UserError::Invalid(error.to_string()))?;
+            proposed = Some(user.clone());
+            match self
+                .change_user(CatalogCommand::PutUser { name: name.to_owned(), user, expected_version }, deadline)
+                .await?
+            {
                 Changed::Done => return Ok(()),
-                Changed::Conflict { found: 0 } => return Err(UserError::Unknown(name.to_owned())),
-                Changed::Conflict { found } => self.metadata.wait_catalog(found, deadline).await?,
+                Changed::Conflict { found } => {
+                    self.metadata.wait_catalog(found.max(catalog.version + 1), deadline).await?
+                }
             }
         }
     }

@@ -82,15 +82,9 @@ impl Node {
             broker_configs: Vec::new(),
             authorization_enabled: true,
             bootstrap_user: None,
+            secrets_key: None,
         };
-        let own = NodeAddress {
-            id: NodeId(0),
-            host: "127.0.0.1".to_owned(),
-            grpc_port: 1,
-            kafka_port: 1,
-            rocketmq_port: 0,
-            http_port: 0,
-        };
+        let own = NodeAddress { id: NodeId(0), host: "127.0.0.1".to_owned(), grpc_port: 1, endpoints: Vec::new() };
         let options = ClusterOptions {
             cluster_name: "test".to_owned(),
             node_id: NodeId(0),
@@ -98,6 +92,8 @@ impl Node {
             broker_groups: 3,
             boot_id_path: "/proc/sys/kernel/random/boot_id".into(),
             grpc_listen: ([127, 0, 0, 1], 0).into(),
+            tls: None,
+            backup_dir: None,
             nodes: vec![own],
             log: LogOptions { segment_size_bytes: 16 << 20, allocation_step_bytes: 1 << 20, ..LogOptions::default() },
             disk: Arc::new(RealDisk),

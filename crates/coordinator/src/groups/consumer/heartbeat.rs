@@ -90,6 +90,7 @@ impl ConsumerGroup {
             rebalance_timeout_ms: request.rebalance_timeout_ms.unwrap_or(old.rebalance_timeout_ms),
             topics: request.topics.unwrap_or(old.topics),
             regex: request.regex.or(old.regex).filter(|regex| !regex.is_empty()),
+            restricted_user: request.restricted_user,
             assignor: request.assignor.as_deref().and_then(Assignor::named).or(old.assignor),
             classic: None,
             ..old

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use duolog_record::consumer_group::{Assignor, ConsumerMember};
-use duolog_types::{MachineRooms, fnv1a_extend};
+use duolog_types::{Acl, AclOperation, Action, MachineRooms, Principal, Session, fnv1a_extend, is_allowed};
 use regex_lite::{Regex, RegexBuilder};
 
 use super::assignor::{self, SubscribedTopic, Subscriber};
@@ -29,7 +29,9 @@ impl ConsumerGroup {
     pub(super) fn subscribe(&mut self, context: &EventContext<'_>, before: &ConsumerMember, member: ConsumerMember) {
         let resubscribes = (&before.topics, &before.regex) != (&member.topics, &member.regex);
         let assignor_before = (before.assignor != member.assignor).then(|| self.assignor());
-        if (&before.rack, &before.client_host) != (&member.rack, &member.client_host) {
+        if (&before.rack, &before.client_host, &before.restricted_user)
+            != (&member.rack, &member.client_host, &member.restricted_user)
+        {
             self.is_catalog_checked = false;
         }
         self.admit(context, member);
@@ -133,11 +135,24 @@ fn subscribers_by_topic<'a>(members: &[&ConsumerMember], catalog: &'a Catalog) -
                 catalog.topics.keys().filter(|name| regex.as_ref().is_some_and(|regex| regex.is_match(name))).collect()
             })
         });
-        for name in named.chain(matched.into_iter().flatten().copied()) {
+        let permitted = matched.map(|names| describable(names, member, catalog)).unwrap_or_default();
+        for name in named.chain(permitted) {
             topics.entry(name).or_default().insert(index);
         }
     }
     topics
+}
+
+/// The topics that a member may describe. As in Kafka, its regular expression matches no others.
+fn describable<'a>(topics: &[&'a String], member: &ConsumerMember, catalog: &Catalog) -> Vec<&'a String> {
+    let Some(user) = member.restricted_user.as_deref() else { return topics.to_vec() };
+    let host = member.client_host.trim_start_matches('/').into();
+    let session = Session { principal: Principal::User(user.into()), host, listener: "".into() };
+    let principals = [user, Acl::WILDCARD].map(Acl::principal_of);
+    let acls: Vec<&Acl> = catalog.topic_acls.iter().filter(|acl| principals.contains(&acl.principal)).collect();
+    let may_describe =
+        |name: &str| is_allowed(acls.iter().copied(), &session, Action::on_topic(AclOperation::Describe, name));
+    topics.iter().copied().filter(|name| may_describe(name.as_str())).collect()
 }
 
 /// Covers the assignor's input that can change while the subscriptions stay the same.
@@ -145,5 +160,9 @@ fn hash(subscribers: &[Subscriber<'_>], topics: &[SubscribedTopic]) -> u64 {
     let add_room = |hash, room: &Option<usize>| fnv1a_extend(hash, &room.map_or(u64::MAX, |r| r as u64).to_le_bytes());
     let hash =
         subscribers.iter().map(|member| &member.room).filter(|room| room.is_some()).fold(NO_TOPICS_HASH, add_room);
-    topics.iter().fold(hash, |hash, topic| topic.rooms.iter().fold(fnv1a_extend(hash, &topic.id.0), add_room))
+    topics.iter().fold(hash, |hash, topic| {
+        // A change of ACLs can add or remove subscribers of a topic.
+        let hash = fnv1a_extend(fnv1a_extend(hash, &topic.id.0), &(topic.subscribers.len() as u64).to_le_bytes());
+        topic.rooms.iter().fold(hash, add_room)
+    })
 }

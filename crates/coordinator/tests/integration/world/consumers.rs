@@ -4,7 +4,9 @@ use bytes::BufMut;
 use duolog_coordinator::groups::*;
 use duolog_record::consumer_group::Partitions;
 use duolog_record::group::MemberProtocol;
-use duolog_types::{BrokerGroupId, TopicId, TopicPartition};
+use duolog_types::{
+    Acl, AclOperation, AclPermission, AclResourceType, BrokerGroupId, PatternType, TopicId, TopicPartition,
+};
 
 use super::{World, group, id};
 
@@ -80,6 +82,20 @@ impl World {
                 .topics
                 .insert(name.to_owned(), CatalogTopic { id: at(name.as_bytes()[0], 0).topic, partitions });
         }
+        self.publish_catalog();
+    }
+
+    /// Lets a user read a topic.
+    pub fn grant(&mut self, user: &str, topic: &str) {
+        self.catalog.topic_acls.push(Acl {
+            resource_type: AclResourceType::Topic,
+            pattern: PatternType::Literal,
+            name: topic.to_owned(),
+            principal: Acl::principal_of(user),
+            host: Acl::WILDCARD.to_owned(),
+            operation: AclOperation::Read,
+            permission: AclPermission::Allow,
+        });
         self.publish_catalog();
     }
 

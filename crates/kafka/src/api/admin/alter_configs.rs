@@ -4,19 +4,22 @@
 use std::collections::BTreeSet;
 
 use duolog_broker::api::{BrokerApi, ConfigEdit, GroupId};
+use duolog_types::{AclOperation, AclResourceType};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_configs_request::{AlterConfigsRequest, AlterConfigsResource};
 use kafka_protocol::messages::alter_configs_response::{AlterConfigsResourceResponse, AlterConfigsResponse};
 
+use super::config_permissions::authorize_change;
 use super::incremental_alter_configs::{Rejected, reject_broker_configs, reject_resource_type};
 use crate::api::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
-use crate::handler::{Handler, Versions};
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::schema::{BOOL, INT8, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::server_state::ServerState;
 
 impl Handler for AlterConfigsRequest {
     const SUPPORTED: Versions = 0..=2;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Topic, AclOperation::AlterConfigs)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 2,
         fields: &[
@@ -30,13 +33,25 @@ impl Handler for AlterConfigsRequest {
     };
     type Output = AlterConfigsResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, _: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
         let mut seen = BTreeSet::new();
         let mut responses = Vec::with_capacity(request.resources.len());
         for resource in request.resources {
             let response = AlterConfigsResourceResponse::default()
                 .with_resource_type(resource.resource_type)
                 .with_resource_name(resource.resource_name.clone());
+            let permitted = authorize_change(
+                &server,
+                context,
+                resource.resource_type,
+                &resource.resource_name,
+                resource.configs.iter().map(|config| (config.name.as_str(), config.value.as_deref())),
+            );
+            if let Err(error) = permitted {
+                let (code, message) = server.failure(&error);
+                responses.push(response.with_error_code(code).with_error_message(message));
+                continue;
+            }
             let is_first = seen.insert((resource.resource_type, resource.resource_name.clone()));
             responses.push(match replace(&server, resource, is_first, request.validate_only).await {
                 Ok(()) => response.with_error_message(None),
@@ -67,6 +82,10 @@ async fn replace<B: BrokerApi>(
             let edit = ConfigEdit::Replacement(configs(&resource).map_err(reject)?);
             let group = GroupId(resource.resource_name.to_string());
             server.broker.alter_group_config(group, edit, validate_only).await.map_err(|error| server.failure(&error))
+        }
+        RESOURCE_BROKER if resource.resource_name.is_empty() => {
+            let edit = ConfigEdit::Replacement(configs(&resource).map_err(reject)?);
+            server.broker.alter_topic_defaults(edit, validate_only).await.map_err(|error| server.failure(&error))
         }
         RESOURCE_BROKER => {
             let names = resource.configs.iter().map(|config| config.name.as_str());

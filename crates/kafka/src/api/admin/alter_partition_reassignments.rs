@@ -4,6 +4,7 @@
 //! succeeds. Any other request gets an error that names the commands for moving replicas.
 
 use duolog_broker::api::{BrokerApi, PartitionView};
+use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_partition_reassignments_request::ReassignablePartition;
 use kafka_protocol::messages::alter_partition_reassignments_response::{
@@ -14,7 +15,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-use crate::handler::{Handler, Versions};
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::convert::broker_ids;
 use crate::protocol::schema::{BOOL, INT32, Kind, Schema, field};
 use crate::request_context::RequestContext;
@@ -23,6 +24,7 @@ use crate::server_state::ServerState;
 
 impl Handler for AlterPartitionReassignmentsRequest {
     const SUPPORTED: Versions = 0..=1;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Cluster, AclOperation::Alter)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 0,
         fields: &[
@@ -36,9 +38,15 @@ impl Handler for AlterPartitionReassignmentsRequest {
     };
     type Output = AlterPartitionReassignmentsResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, _: &mut RequestContext, mut request: Self) -> Self::Output {
+    async fn handle(
+        server: ServerState<impl BrokerApi>,
+        context: &mut RequestContext,
+        mut request: Self,
+    ) -> Self::Output {
         each_partition_once(request.topics.iter_mut().map(|t| (&t.name, &mut t.partitions)), |p| p.partition_index);
-        let known = server.broker.topics().await;
+        let denial = server.authorize(context, Action::on_cluster(AclOperation::Alter)).err();
+        let denial = denial.map(|error| server.failure(&error));
+        let known = if denial.is_none() { server.broker.topics().await } else { Vec::new() };
         let results = request.topics.into_iter().map(|topic| {
             let view = known.iter().find(|view| view.name == topic.name.as_str());
             let partitions = topic.partitions.into_iter().map(|wanted| {
@@ -47,7 +55,7 @@ impl Handler for AlterPartitionReassignmentsRequest {
                         .iter()
                         .find(|present| i64::from(present.partition) == i64::from(wanted.partition_index))
                 });
-                let (code, message) = outcome(&server, &topic.name, present, &wanted);
+                let (code, message) = denial.clone().unwrap_or_else(|| outcome(&server, &topic.name, present, &wanted));
                 ReassignablePartitionResponse::default()
                     .with_partition_index(wanted.partition_index)
                     .with_error_code(code)
@@ -57,9 +65,11 @@ impl Handler for AlterPartitionReassignmentsRequest {
             ReassignableTopicResponse::default().with_name(topic.name).with_partitions(partitions)
         });
         let results = results.collect();
+        let (code, message) = denial.unwrap_or((0, None));
         AlterPartitionReassignmentsResponse::default()
             .with_allow_replication_factor_change(request.allow_replication_factor_change)
-            .with_error_message(None)
+            .with_error_code(code)
+            .with_error_message(message)
             .with_responses(results)
     }
 }

@@ -4,13 +4,15 @@
 use std::collections::BTreeMap;
 
 use duolog_broker::api::{BrokerApi, NewPartitions};
+use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use crate::handler::{Handler, Versions};
+use crate::authorization::take_denied;
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::convert::node_ids;
 use crate::protocol::schema::{BOOL, INT32, Kind, Schema, field};
 use crate::request_context::RequestContext;
@@ -19,6 +21,7 @@ use crate::server_state::ServerState;
 
 impl Handler for CreatePartitionsRequest {
     const SUPPORTED: Versions = 0..=3;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Topic, AclOperation::Alter)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 2,
         fields: &[
@@ -33,7 +36,7 @@ impl Handler for CreatePartitionsRequest {
     };
     type Output = CreatePartitionsResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, _: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
         let mut times_named: BTreeMap<StrBytes, usize> = BTreeMap::new();
         for topic in &request.topics {
             *times_named.entry(topic.name.0.clone()).or_default() += 1;
@@ -41,8 +44,12 @@ impl Handler for CreatePartitionsRequest {
         // A duplicate topic gets one result, as in Kafka.
         let mut names: Vec<_> = request.topics.iter().map(|topic| topic.name.clone()).collect();
         dedup_by_key(&mut names, Clone::clone);
-        let wanted: Vec<NewPartitions> =
+        let mut wanted: Vec<NewPartitions> =
             request.topics.into_iter().filter(|topic| times_named[&topic.name.0] == 1).map(new_partitions).collect();
+        let denied = take_denied(&mut wanted, |new| {
+            server.authorize(context, Action::on_topic(AclOperation::Alter, &new.topic))
+        });
+        let denied: BTreeMap<_, _> = denied.into_iter().map(|(new, error)| (new.topic, error)).collect();
         let created = match wanted.is_empty() {
             true => Vec::new(),
             false => server.broker.create_partitions(wanted, request.timeout_ms, request.validate_only).await,
@@ -53,6 +60,8 @@ impl Handler for CreatePartitionsRequest {
                 if times_named[&name.0] > 1 {
                     let message = format!("topic {} is named more than once in the request", name.0);
                     Some(server.rejection(ResponseError::InvalidRequest, message))
+                } else if let Some(error) = denied.get(name.as_str()) {
+                    Some(server.failure(error))
                 } else {
                     match created.next() {
                         Some(result) => result.err().map(|error| server.failure(&error)),

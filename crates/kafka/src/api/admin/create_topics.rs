@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use duolog_broker::api::{BrokerApi, CreatedTopic, NewTopic};
-use duolog_types::ConfigValue;
+use duolog_types::{AclOperation, AclResourceType, Action, ConfigValue};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use kafka_protocol::messages::create_topics_response::{
@@ -12,7 +12,8 @@ use kafka_protocol::messages::create_topics_response::{
 use kafka_protocol::protocol::StrBytes;
 
 use super::describe_configs::topic_config_source;
-use crate::handler::{Handler, Versions};
+use crate::authorization::take_denied;
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::convert::{node_ids, string, uuid};
 use crate::protocol::schema::{BOOL, INT16, INT32, Kind, Schema, field};
 use crate::request_context::RequestContext;
@@ -21,6 +22,7 @@ use crate::server_state::ServerState;
 
 impl Handler for CreateTopicsRequest {
     const SUPPORTED: Versions = 2..=7;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Topic, AclOperation::Create)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 5,
         fields: &[
@@ -45,12 +47,17 @@ impl Handler for CreateTopicsRequest {
         }
         let mut names: Vec<_> = request.topics.iter().map(|topic| topic.name.clone()).collect();
         dedup_by_key(&mut names, Clone::clone);
-        let wanted = request
+        let mut wanted = request
             .topics
             .into_iter()
             .filter(|topic| times_named[&topic.name.0] == 1)
             .map(new_topic)
             .collect::<Vec<_>>();
+        let denied = take_denied(&mut wanted, |topic| {
+            let create = Action::on_topic(AclOperation::Create, &topic.name);
+            server.authorize_or(context, create, Action::on_cluster(AclOperation::Create))
+        });
+        let denied: BTreeMap<_, _> = denied.into_iter().map(|(topic, error)| (topic.name, error)).collect();
         let created = match wanted.is_empty() {
             true => Vec::new(),
             false => server.broker.create_topics(wanted, request.timeout_ms, request.validate_only).await,
@@ -67,8 +74,14 @@ impl Handler for CreateTopicsRequest {
                 let message = format!("topic {} is named more than once in the request", name.0);
                 return failed(response, server.rejection(ResponseError::InvalidRequest, message));
             }
+            if let Some(error) = denied.get(name.as_str()) {
+                return failed(response, server.failure(error));
+            }
+            let describe_configs = Action::on_topic(AclOperation::DescribeConfigs, &name);
             match created.next() {
-                Some(Ok(topic)) => described(response, version, topic),
+                Some(Ok(topic)) => {
+                    described(response, version, topic, server.is_allowed(context, describe_configs) == Ok(true))
+                }
                 Some(Err(error)) => failed(response, server.failure(&error)),
                 None => failed(
                     response,
@@ -99,11 +112,20 @@ fn failed(response: CreatableTopicResult, (code, message): (i16, Option<StrBytes
     response.with_error_code(code).with_error_message(message)
 }
 
-/// Partitions, replication factor and configs are returned from version 5 (KIP-525), the id from version 7.
-fn described(response: CreatableTopicResult, version: i16, topic: CreatedTopic) -> CreatableTopicResult {
+/// Partitions, replication factor and configs are returned from version 5 (KIP-525), if the client may
+/// describe the configs. The id is returned from version 7.
+fn described(
+    response: CreatableTopicResult,
+    version: i16,
+    topic: CreatedTopic,
+    may_describe: bool,
+) -> CreatableTopicResult {
     let response = if version >= 7 { response.with_topic_id(uuid(topic.id)) } else { response };
     if version < 5 {
         return response;
+    }
+    if !may_describe {
+        return response.with_topic_config_error_code(ResponseError::TopicAuthorizationFailed.code());
     }
     response
         .with_num_partitions(topic.partitions)

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use duolog_broker::api::{BrokerApi, TopicRef};
-use duolog_types::Offset;
+use duolog_types::{AclOperation, AclResourceType, Action, Offset};
 use futures_util::future::join_all;
 use kafka_protocol::messages::delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
 use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse, TopicName};
 
-use crate::handler::{Handler, Versions};
+use crate::authorization::take_denied;
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::schema::{INT32, INT64, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::server_state::ServerState;
@@ -18,6 +19,7 @@ const NO_LOW_WATERMARK: i64 = -1;
 
 impl Handler for DeleteRecordsRequest {
     const SUPPORTED: Versions = 0..=2;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Topic, AclOperation::Delete)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 2,
         fields: &[
@@ -30,7 +32,7 @@ impl Handler for DeleteRecordsRequest {
     };
     type Output = DeleteRecordsResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, _: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
         let timeout_ms = request.timeout_ms;
         // For a duplicate partition the last offset wins, as in Kafka.
         let mut wanted: BTreeMap<TopicName, BTreeMap<i32, i64>> = BTreeMap::new();
@@ -38,13 +40,25 @@ impl Handler for DeleteRecordsRequest {
             let offsets = topic.partitions.iter().map(|p| (p.partition_index, p.offset));
             wanted.entry(topic.name).or_default().extend(offsets);
         }
+        let mut wanted: Vec<_> = wanted.into_iter().collect();
+        let denied = take_denied(&mut wanted, |(name, _)| {
+            server.authorize(context, Action::on_topic(AclOperation::Delete, name))
+        });
         let topics = wanted.into_iter().map(|(name, offsets)| {
             let partitions =
                 offsets.into_iter().map(|(p, offset)| delete(&server, name.to_string(), p, offset, timeout_ms));
             let partitions = join_all(partitions);
             async move { DeleteRecordsTopicResult::default().with_name(name).with_partitions(partitions.await) }
         });
-        DeleteRecordsResponse::default().with_topics(join_all(topics).await)
+        let mut topics = join_all(topics).await;
+        for ((name, offsets), error) in denied {
+            let failed = DeleteRecordsPartitionResult::default()
+                .with_low_watermark(NO_LOW_WATERMARK)
+                .with_error_code(server.failure(&error).0);
+            let partitions = offsets.into_keys().map(|index| failed.clone().with_partition_index(index)).collect();
+            topics.push(DeleteRecordsTopicResult::default().with_name(name).with_partitions(partitions));
+        }
+        DeleteRecordsResponse::default().with_topics(topics)
     }
 }
 

@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use duolog_broker::api::{BrokerApi, TopicRef};
+use duolog_broker::api::{BrokerApi, ItemResult, TopicRef};
+use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
 use kafka_protocol::messages::delete_topics_response::{DeletableTopicResult, DeleteTopicsResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use crate::handler::{Handler, Versions};
+use crate::authorization::take_denied;
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::convert::{topic_id, topic_name, uuid};
 use crate::protocol::schema::{INT32, Kind, Schema, UUID, field};
 use crate::request_context::RequestContext;
@@ -17,6 +19,7 @@ use crate::server_state::ServerState;
 
 impl Handler for DeleteTopicsRequest {
     const SUPPORTED: Versions = 1..=6;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Topic, AclOperation::Delete)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 4,
         fields: &[
@@ -39,13 +42,16 @@ impl Handler for DeleteTopicsRequest {
             *times_named.entry(wanted(state)).or_insert(0) += 1;
         }
         dedup_by_key(&mut states, |state| (state.name.clone(), state.topic_id));
-        let named: Vec<(DeleteTopicState, Option<TopicRef>)> = states
+        let mut named: Vec<(DeleteTopicState, Option<TopicRef>)> = states
             .into_iter()
             .map(|state| {
                 let topic = wanted(&state).filter(|_| times_named[&wanted(&state)] == 1);
                 (state, topic)
             })
             .collect();
+        let denied = take_denied(&mut named, |(_, topic)| {
+            topic.as_ref().map_or(Ok(()), |topic| authorize(&server, context, topic))
+        });
         let topics: Vec<TopicRef> = named.iter().filter_map(|(_, topic)| topic.clone()).collect();
         let deleted =
             if topics.is_empty() { Vec::new() } else { server.broker.delete_topics(topics, request.timeout_ms).await };
@@ -71,8 +77,36 @@ impl Handler for DeleteTopicsRequest {
                 }
             }
         });
-        DeleteTopicsResponse::default().with_responses(results.collect())
+        let mut results: Vec<_> = results.collect();
+        for ((state, _), error) in denied {
+            let name = state.name.or_else(|| {
+                let name = server.broker.topic_name(topic_id(state.topic_id)).ok()?;
+                server.is_visible(context, AclResourceType::Topic, &name).then(|| topic_name(name))
+            });
+            let response = DeletableTopicResult::default().with_name(name).with_topic_id(state.topic_id);
+            results.push(failed(response, version, server.failure(&error)));
+        }
+        DeleteTopicsResponse::default().with_responses(results)
     }
+}
+
+/// DELETE on the topic or on the cluster suffices. A client that may only describe a topic learns that it is missing.
+fn authorize<B: BrokerApi>(server: &ServerState<B>, context: &RequestContext, topic: &TopicRef) -> ItemResult<()> {
+    let any_topic = Action::on_cluster(AclOperation::Delete);
+    let name = match topic {
+        TopicRef::Name(name) => name.clone(),
+        TopicRef::Id(id) => match server.broker.topic_name(*id) {
+            Ok(name) => name,
+            // This node may not know a new topic yet. The broker catches up before it deletes.
+            Err(_) if server.is_allowed(context, any_topic)? => return server.authorize(context, any_topic),
+            Err(error) => return Err(error),
+        },
+    };
+    let permitted = server.authorize_or(context, Action::on_topic(AclOperation::Delete, &name), any_topic);
+    if permitted.is_err() && server.is_visible(context, AclResourceType::Topic, &name) {
+        server.broker.topic(topic)?;
+    }
+    permitted
 }
 
 /// Either a name or an id, not both.

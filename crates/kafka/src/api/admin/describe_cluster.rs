@@ -1,12 +1,13 @@
 //! DescribeCluster (60), versions 0–2: nodes and controller. KIP-700, KIP-919.
 
 use duolog_broker::api::BrokerApi;
+use duolog_types::{AclOperation, AclResourceType};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 
-use crate::handler::{Handler, Versions};
-use crate::protocol::convert::{CLUSTER_OPERATIONS, OPERATIONS_NOT_REQUESTED, broker_id, optional_broker_id, string};
+use crate::handler::{Handler, Permissions, Versions};
+use crate::protocol::convert::{OPERATIONS_NOT_REQUESTED, broker_id, optional_broker_id, string};
 use crate::protocol::schema::{BOOL, INT8, Schema, field};
 use crate::request_context::RequestContext;
 use crate::server_state::ServerState;
@@ -16,6 +17,8 @@ const ENDPOINT_CONTROLLER: i8 = 2;
 
 impl Handler for DescribeClusterRequest {
     const SUPPORTED: Versions = 0..=2;
+    // Only for the authorized operations. Every client learns the nodes from Metadata.
+    const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Cluster, AclOperation::Describe)]);
     const SCHEMA: &'static Schema =
         &Schema { flexible_from: 0, fields: &[field(BOOL), field(INT8).from(1), field(BOOL).from(2)] };
     type Output = DescribeClusterResponse;
@@ -48,7 +51,7 @@ impl Handler for DescribeClusterRequest {
             .with_controller_id(optional_broker_id(cluster.controller))
             .with_brokers(brokers)
             .with_cluster_authorized_operations(if request.include_cluster_authorized_operations {
-                CLUSTER_OPERATIONS
+                server.cluster_operations(context)
             } else {
                 OPERATIONS_NOT_REQUESTED
             })

@@ -1,7 +1,7 @@
 //! DescribeConfigs (32), versions 1–4: configs of topics, of consumer groups and of this node. KIP-226, KIP-569, KIP-848.
 
 use duolog_broker::api::{BrokerApi, BrokerConfigValue, GroupId, TopicRef};
-use duolog_types::{ConfigSource, ConfigValue};
+use duolog_types::{AclOperation, AclResourceType, ConfigSource, ConfigValue, broker_config_name};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use kafka_protocol::messages::describe_configs_response::{
@@ -9,8 +9,9 @@ use kafka_protocol::messages::describe_configs_response::{
 };
 use kafka_protocol::protocol::StrBytes;
 
+use super::config_permissions::config_action;
 use crate::api::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
-use crate::handler::{Handler, Versions};
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::string;
 use crate::protocol::schema::{BOOL, INT8, Kind, Schema, field};
@@ -19,6 +20,7 @@ use crate::response_limits::{ResponseSizeLimit, dedup_by_key};
 use crate::server_state::ServerState;
 
 const SOURCE_TOPIC: i8 = 1;
+const SOURCE_DYNAMIC_DEFAULT_BROKER: i8 = 3;
 const SOURCE_STATIC_BROKER: i8 = 4;
 const SOURCE_DEFAULT: i8 = 5;
 const SOURCE_GROUP: i8 = 8;
@@ -41,12 +43,14 @@ type Described = Result<Vec<DescribeConfigsResourceResult>, (i16, Option<StrByte
 pub(crate) fn topic_config_source(source: ConfigSource) -> i8 {
     match source {
         ConfigSource::Explicit => SOURCE_TOPIC,
+        ConfigSource::ClusterDefault => SOURCE_DYNAMIC_DEFAULT_BROKER,
         ConfigSource::Default => SOURCE_DEFAULT,
     }
 }
 
 impl Handler for DescribeConfigsRequest {
     const SUPPORTED: Versions = 1..=4;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Topic, AclOperation::DescribeConfigs)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 4,
         fields: &[
@@ -75,8 +79,12 @@ impl Handler for DescribeConfigsRequest {
             let response = DescribeConfigsResult::default()
                 .with_resource_type(resource.resource_type)
                 .with_resource_name(resource.resource_name.clone());
+            let action = config_action(AclOperation::DescribeConfigs, resource.resource_type, &resource.resource_name);
             let described = match capacity.rejection(&server) {
-                None => describe(&server, wanted, &resource),
+                None => match server.authorize(context, action) {
+                    Ok(()) => describe(&server, wanted, &resource),
+                    Err(error) => Err(server.failure(&error)),
+                },
                 Some(rejection) => Err(rejection),
             };
             let response = match described {
@@ -98,15 +106,31 @@ fn describe<B: BrokerApi>(server: &ServerState<B>, wanted: Wanted, resource: &De
         RESOURCE_TOPIC => {
             let configs = server.broker.topic_configs(&TopicRef::Name(resource.resource_name.to_string()));
             let configs = configs.map_err(|error| server.failure(&error))?;
-            Ok(configs.iter().filter(|c| is_wanted(c.key.name)).map(|c| config(wanted, c, SOURCE_TOPIC)).collect())
+            let defaults = if wanted.synonyms { server.broker.topic_defaults() } else { Vec::new() };
+            let entry = |c: &ConfigValue| {
+                let default = defaults.iter().find(|default| default.key.name == c.key.name);
+                config(wanted, c.key.name, c, SOURCE_TOPIC, default)
+            };
+            Ok(configs.iter().filter(|c| is_wanted(c.key.name)).map(entry).collect())
         }
         RESOURCE_GROUP => {
             let configs = server.broker.group_config(&GroupId(resource.resource_name.to_string())).describe();
-            Ok(configs.iter().filter(|c| is_wanted(c.key.name)).map(|c| config(wanted, c, SOURCE_GROUP)).collect())
+            Ok(configs
+                .iter()
+                .filter(|c| is_wanted(c.key.name))
+                .map(|c| config(wanted, c.key.name, c, SOURCE_GROUP, None))
+                .collect())
         }
         RESOURCE_BROKER => {
             let configs = broker_configs(server, &resource.resource_name)?;
-            Ok(configs.iter().filter(|c| is_wanted(c.name)).map(|c| broker_config(wanted, c)).collect())
+            let own = configs.iter().filter(|c| is_wanted(c.name)).map(|c| broker_config(wanted, c));
+            let defaults = server.broker.topic_defaults();
+            let defaults = defaults.iter().filter_map(|c| {
+                let name = broker_config_name(c.key.name).filter(|name| is_wanted(name))?;
+                let is_shown = c.source == ConfigSource::ClusterDefault || !resource.resource_name.is_empty();
+                is_shown.then(|| config(wanted, name, c, SOURCE_DYNAMIC_DEFAULT_BROKER, Some(c)))
+            });
+            Ok(own.chain(defaults).collect())
         }
         other => Err(server.rejection(
             ResponseError::InvalidRequest,
@@ -115,7 +139,7 @@ fn describe<B: BrokerApi>(server: &ServerState<B>, wanted: Wanted, resource: &De
     }
 }
 
-/// The empty name means the cluster-wide dynamic configs, of which there are none.
+/// The node's read-only configs. The empty name means the cluster, which has only the topic defaults that are set.
 fn broker_configs<B: BrokerApi>(
     server: &ServerState<B>,
     name: &StrBytes,
@@ -131,26 +155,35 @@ fn broker_configs<B: BrokerApi>(
     }
 }
 
-/// `explicit` is the Kafka ConfigSource to report for an explicitly set value.
-fn config(wanted: Wanted, config: &ConfigValue, explicit: i8) -> DescribeConfigsResourceResult {
-    let name = StrBytes::from_static_str(config.key.name);
-    let source = match config.source {
-        ConfigSource::Explicit => explicit,
-        ConfigSource::Default => SOURCE_DEFAULT,
-    };
-    let response = described(wanted, config.key.name, &config.value, source, config.key.kafka_type());
-    let response = match wanted.documentation {
-        true => response.with_documentation(Some(StrBytes::from_static_str(config.key.doc))),
-        false => response,
-    };
-    match (wanted.synonyms, config.source) {
-        (true, ConfigSource::Explicit) => {
-            let mut synonyms = response.synonyms.clone();
-            synonyms.push(synonym(&name, config.key.default, SOURCE_DEFAULT));
-            response.with_synonyms(synonyms)
-        }
-        _ => response,
+/// `explicit` is the Kafka ConfigSource to report for an explicitly set value. `default` is the config's entry in the
+/// topic defaults, if it has one.
+fn config(
+    wanted: Wanted,
+    name: &'static str,
+    config: &ConfigValue,
+    explicit: i8,
+    default: Option<&ConfigValue>,
+) -> DescribeConfigsResourceResult {
+    let is_explicit = config.source == ConfigSource::Explicit;
+    let source = if is_explicit { explicit } else { topic_config_source(config.source) };
+    let response = described(wanted, name, &config.value, source, config.key.kafka_type())
+        .with_documentation(wanted.documentation.then(|| StrBytes::from_static_str(config.key.doc)));
+    if !wanted.synonyms {
+        return response;
     }
+    // Synonyms are in order of precedence. Defaults have the name of the broker config.
+    let mut synonyms = Vec::new();
+    if is_explicit {
+        synonyms.push(synonym(&StrBytes::from_static_str(name), &config.value, source));
+    }
+    let name = default.and_then(|default| broker_config_name(default.key.name)).unwrap_or(name);
+    let name = StrBytes::from_static_str(name);
+    if let Some(default) = default.filter(|default| default.source == ConfigSource::ClusterDefault) {
+        synonyms.push(synonym(&name, &default.value, SOURCE_DYNAMIC_DEFAULT_BROKER));
+    }
+    let built_in = if config.source == ConfigSource::Default { config.value.as_str() } else { config.key.default };
+    synonyms.push(synonym(&name, built_in, SOURCE_DEFAULT));
+    response.with_synonyms(synonyms)
 }
 
 fn broker_config(wanted: Wanted, config: &BrokerConfigValue) -> DescribeConfigsResourceResult {

@@ -4,12 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use duolog_broker::api::{BrokerApi, PartitionSize};
+use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 
-use crate::handler::{Handler, Versions};
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::{string, topic_name};
 use crate::protocol::schema::{INT32, Kind, Schema, field};
@@ -19,6 +20,7 @@ use crate::server_state::ServerState;
 impl Handler for DescribeLogDirsRequest {
     // kafka-protocol 0.18 has no later version.
     const SUPPORTED: Versions = 1..=4;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Cluster, AclOperation::Describe)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 2,
         fields: &[field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::Array(&INT32))])))],
@@ -28,6 +30,11 @@ impl Handler for DescribeLogDirsRequest {
 
     async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
         let version = context.header.version;
+        if let Err(error) = server.authorize(context, Action::on_cluster(AclOperation::Describe)) {
+            // Before version 3, clients read a response without directories as a denial.
+            let (code, _) = server.failure(&error);
+            return DescribeLogDirsResponse::default().with_error_code(if version >= 3 { code } else { 0 });
+        }
         let dir = match server.broker.log_dir() {
             Ok(dir) => dir,
             Err(error) => {

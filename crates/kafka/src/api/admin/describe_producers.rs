@@ -1,11 +1,13 @@
 //! DescribeProducers (61), version 0: a partition's idempotent and transactional producers. KIP-664.
 
 use duolog_broker::api::{BrokerApi, ProducerView, TopicRef};
+use duolog_types::{AclOperation, AclResourceType, Action};
 use futures_util::future::join_all;
 use kafka_protocol::messages::describe_producers_response::{PartitionResponse, ProducerState, TopicResponse};
 use kafka_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse, ProducerId};
 
-use crate::handler::{Handler, Versions};
+use crate::authorization::take_denied;
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::api::OrderingClass;
 use crate::protocol::schema::{INT32, Kind, Schema, field};
 use crate::request_context::RequestContext;
@@ -14,6 +16,7 @@ use crate::server_state::ServerState;
 
 impl Handler for DescribeProducersRequest {
     const SUPPORTED: Versions = 0..=0;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Topic, AclOperation::Read)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 0,
         fields: &[field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::Array(&INT32))])))],
@@ -21,15 +24,30 @@ impl Handler for DescribeProducersRequest {
     const ORDERING: OrderingClass = OrderingClass::Large;
     type Output = DescribeProducersResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, _: &mut RequestContext, mut request: Self) -> Self::Output {
+    async fn handle(
+        server: ServerState<impl BrokerApi>,
+        context: &mut RequestContext,
+        mut request: Self,
+    ) -> Self::Output {
         each_partition_once(request.topics.iter_mut().map(|t| (&t.name, &mut t.partition_indexes)), |index| *index);
+        let denied = take_denied(&mut request.topics, |topic| {
+            server.authorize(context, Action::on_topic(AclOperation::Read, &topic.name))
+        });
         let topics = request.topics.into_iter().map(|topic| {
             let name = topic.name;
             let partitions =
                 join_all(topic.partition_indexes.into_iter().map(|p| describe(&server, name.to_string(), p)));
             async move { TopicResponse::default().with_name(name).with_partitions(partitions.await) }
         });
-        DescribeProducersResponse::default().with_topics(join_all(topics).await)
+        let mut topics = join_all(topics).await;
+        for (topic, error) in denied {
+            let (code, message) = server.failure(&error);
+            let failed = PartitionResponse::default().with_error_code(code).with_error_message(message);
+            let partitions = topic.partition_indexes.iter().map(|index| failed.clone().with_partition_index(*index));
+            let partitions = partitions.collect();
+            topics.push(TopicResponse::default().with_name(topic.name).with_partitions(partitions));
+        }
+        DescribeProducersResponse::default().with_topics(topics)
     }
 }
 

@@ -2,26 +2,26 @@
 //! KIP-836, KIP-853.
 
 use duolog_broker::api::{BrokerApi, QuorumReplica, QuorumView};
+use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_quorum_request::{self, DescribeQuorumRequest};
 use kafka_protocol::messages::describe_quorum_response::{
     DescribeQuorumResponse, Listener, Node, PartitionData, ReplicaState, TopicData,
 };
-use kafka_protocol::protocol::StrBytes;
 
-use crate::handler::{Handler, Versions};
-use crate::protocol::convert::{broker_id, now_ms, string};
+use crate::handler::{Handler, Permissions, Versions};
+use crate::protocol::convert::{broker_id, endpoints, now_ms, string};
 use crate::protocol::schema::{INT32, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::response_limits::each_partition_once;
 use crate::server_state::ServerState;
 
 const TOPIC: &str = "__cluster_metadata";
-const LISTENER: StrBytes = StrBytes::from_static_str("PLAINTEXT");
 const UNKNOWN: i64 = -1;
 
 impl Handler for DescribeQuorumRequest {
     const SUPPORTED: Versions = 0..=2;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Cluster, AclOperation::Describe)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 0,
         fields: &[field(Kind::Array(&Kind::Struct(&[
@@ -37,7 +37,11 @@ impl Handler for DescribeQuorumRequest {
         mut request: Self,
     ) -> Self::Output {
         let version = context.header.version;
-        let quorum = match server.broker.system_quorum().await {
+        let quorum = match server.authorize(context, Action::on_cluster(AclOperation::Describe)) {
+            Ok(()) => server.broker.system_quorum().await,
+            Err(error) => Err(error),
+        };
+        let quorum = match quorum {
             Ok(quorum) => quorum,
             Err(error) => {
                 let (code, message) = server.failure(&error);
@@ -50,7 +54,7 @@ impl Handler for DescribeQuorumRequest {
         });
         let topics = request.topics.into_iter().map(|topic| describe_topic(&server, version, &quorum, topic)).collect();
         let response = DescribeQuorumResponse::default().with_error_message(None).with_topics(topics);
-        if version >= 2 { response.with_nodes(nodes(&server, &quorum)) } else { response }
+        if version >= 2 { response.with_nodes(nodes(&server, context.listener(), &quorum)) } else { response }
     }
 }
 
@@ -109,13 +113,14 @@ fn replica_state(version: i16, quorum: &QuorumView, leader_end: u64, replica: &Q
     }
 }
 
-fn nodes<B: BrokerApi>(server: &ServerState<B>, quorum: &QuorumView) -> Vec<Node> {
-    let known = server.broker.cluster().nodes;
-    let members = known.into_iter().filter(|node| quorum.replicas.iter().any(|replica| replica.node == node.id));
-    members
+fn nodes<B: BrokerApi>(server: &ServerState<B>, listener: &str, quorum: &QuorumView) -> Vec<Node> {
+    let replicas = quorum.replicas.iter().map(|replica| replica.node).collect();
+    let name = string(listener.to_uppercase());
+    endpoints(&server.broker, listener, &replicas)
+        .into_iter()
         .map(|node| {
             let listener =
-                Listener::default().with_name(LISTENER).with_host(string(node.host)).with_port(node.kafka_port);
+                Listener::default().with_name(name.clone()).with_host(string(node.host)).with_port(node.kafka_port);
             Node::default().with_node_id(broker_id(node.id)).with_listeners(vec![listener])
         })
         .collect()

@@ -4,17 +4,18 @@ use std::collections::BTreeSet;
 
 use duolog_broker::BrokerError;
 use duolog_broker::api::{BrokerApi, ItemResult, PartitionView, TopicRef, TopicView};
+use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::messages::describe_topic_partitions_request::DescribeTopicPartitionsRequest;
 use kafka_protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponse, DescribeTopicPartitionsResponsePartition,
     DescribeTopicPartitionsResponseTopic,
 };
 
-use crate::handler::{Handler, Versions};
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::{
-    OPERATIONS_NOT_REQUESTED, TOPIC_OPERATIONS, broker_ids, is_topic_name, offline_replicas, optional_broker_id,
-    partition_error, topic_name, uuid,
+    OPERATIONS_NOT_REQUESTED, broker_ids, is_topic_name, offline_replicas, optional_broker_id, partition_error,
+    topic_name, uuid,
 };
 use crate::protocol::schema::{INT32, Kind, Schema, field};
 use crate::request_context::RequestContext;
@@ -25,6 +26,7 @@ const PARTITIONS_MAX: usize = 2_000;
 
 impl Handler for DescribeTopicPartitionsRequest {
     const SUPPORTED: Versions = 0..=0;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Topic, AclOperation::Describe)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 0,
         fields: &[
@@ -36,7 +38,7 @@ impl Handler for DescribeTopicPartitionsRequest {
     const ORDERING: OrderingClass = OrderingClass::Large;
     type Output = DescribeTopicPartitionsResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, _: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
         let (first_topic, first_partition) = match &request.cursor {
             Some(cursor) => (cursor.topic_name.to_string(), usize::try_from(cursor.partition_index).unwrap_or(0)),
             None => (String::new(), 0),
@@ -44,14 +46,16 @@ impl Handler for DescribeTopicPartitionsRequest {
         let mut left = usize::try_from(request.response_partition_limit).unwrap_or(0).clamp(1, PARTITIONS_MAX);
         let requested: BTreeSet<String> = request.topics.into_iter().map(|topic| topic.name.to_string()).collect();
         let mut topics = Vec::new();
-        for (name, found) in find(&server, requested).await.into_iter().filter(|(name, _)| *name >= first_topic) {
+        for (name, found) in
+            find(&server, context, requested).await.into_iter().filter(|(name, _)| *name >= first_topic)
+        {
             let skipped = if name == first_topic { first_partition } else { 0 };
             let total = found.as_ref().map_or(0, |topic| topic.partitions.len());
             if left == 0 && total > skipped {
                 return page(topics, Some((name, skipped)));
             }
             let shown = total.saturating_sub(skipped).min(left);
-            topics.push(topic(&server, &name, found, skipped, shown));
+            topics.push(topic(&server, context, &name, found, skipped, shown));
             left -= shown;
             if skipped + shown < total {
                 return page(topics, Some((name, skipped + shown)));
@@ -61,20 +65,26 @@ impl Handler for DescribeTopicPartitionsRequest {
     }
 }
 
-/// Returns topics sorted by name, since the cursor is a name. An empty set means all topics.
+/// Returns topics sorted by name, since the cursor is a name. An empty set means all topics that the client may
+/// describe.
 async fn find<B: BrokerApi>(
     server: &ServerState<B>,
+    context: &RequestContext,
     requested: BTreeSet<String>,
 ) -> Vec<(String, ItemResult<TopicView>)> {
     if requested.is_empty() {
         let mut all: Vec<_> =
             server.broker.topics().await.into_iter().map(|topic| (topic.name.clone(), Ok(topic))).collect();
+        all.retain(|(name, _)| server.is_visible(context, AclResourceType::Topic, name));
         all.sort_by(|(a, _), (b, _)| a.cmp(b));
         return all;
     }
     requested
         .into_iter()
         .map(|name| {
+            if let Err(error) = server.authorize(context, Action::on_topic(AclOperation::Describe, &name)) {
+                return (name, Err(error));
+            }
             let found = server.broker.topic(&TopicRef::Name(name.clone()));
             let found = if found.is_ok() || is_topic_name(&name) {
                 found
@@ -100,6 +110,7 @@ fn page(
 
 fn topic<B: BrokerApi>(
     server: &ServerState<B>,
+    context: &RequestContext,
     name: &str,
     found: ItemResult<TopicView>,
     skipped: usize,
@@ -110,7 +121,7 @@ fn topic<B: BrokerApi>(
         Ok(topic) => response
             .with_topic_id(uuid(topic.id))
             .with_partitions(topic.partitions.iter().skip(skipped).take(shown).map(partition).collect())
-            .with_topic_authorized_operations(TOPIC_OPERATIONS),
+            .with_topic_authorized_operations(server.authorized_operations(context, AclResourceType::Topic, name)),
         Err(error) => response
             .with_error_code(server.failure(&error).0)
             .with_topic_authorized_operations(OPERATIONS_NOT_REQUESTED),

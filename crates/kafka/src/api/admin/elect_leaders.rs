@@ -5,12 +5,13 @@
 use std::collections::BTreeMap;
 
 use duolog_broker::api::{BrokerApi, Elected, Election, ItemResult, TopicRef};
+use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
 use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
 
-use crate::handler::{Handler, Versions};
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::convert::topic_name;
 use crate::protocol::schema::{INT8, INT32, Kind, Schema, field};
 use crate::request_context::RequestContext;
@@ -19,6 +20,7 @@ use crate::server_state::ServerState;
 
 impl Handler for ElectLeadersRequest {
     const SUPPORTED: Versions = 0..=2;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Cluster, AclOperation::Alter)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 2,
         fields: &[
@@ -41,14 +43,19 @@ impl Handler for ElectLeadersRequest {
                 return if version >= 1 { response.with_error_code(code) } else { response };
             }
         };
+        let permitted = server.authorize(context, Action::on_cluster(AclOperation::Alter));
         // A request for all partitions reports only those that needed an election.
         let reports_all = request.topic_partitions.is_some();
         let partitions = match request.topic_partitions {
             Some(topics) => named(topics),
+            None if permitted.is_err() => Vec::new(),
             None => every_partition(&server).await,
         };
         let topics = partitions.iter().map(|(topic, partition)| (TopicRef::Name(topic.clone()), *partition)).collect();
-        let results = server.broker.elect_leaders(topics, election, request.timeout_ms).await;
+        let results = match &permitted {
+            Ok(()) => server.broker.elect_leaders(topics, election, request.timeout_ms).await,
+            Err(error) => vec![Err(error.clone()); partitions.len()],
+        };
         let mut by_topic: BTreeMap<String, Vec<PartitionResult>> = BTreeMap::new();
         for ((topic, partition), result) in partitions.into_iter().zip(results) {
             if reports_all || result != Ok(Elected::NotNeeded) {
@@ -58,7 +65,8 @@ impl Handler for ElectLeadersRequest {
         let results = by_topic.into_iter().map(|(topic, partitions)| {
             ReplicaElectionResult::default().with_topic(topic_name(topic)).with_partition_result(partitions)
         });
-        ElectLeadersResponse::default().with_replica_election_results(results.collect())
+        let code = permitted.err().filter(|_| version >= 1).map_or(0, |error| server.failure(&error).0);
+        ElectLeadersResponse::default().with_error_code(code).with_replica_election_results(results.collect())
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use duolog_broker::api::{BrokerApi, ConfigChange, ConfigEdit, GroupId};
+use duolog_types::{AclOperation, AclResourceType};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
@@ -12,8 +13,9 @@ use kafka_protocol::messages::incremental_alter_configs_response::{
 };
 use kafka_protocol::protocol::StrBytes;
 
+use super::config_permissions::authorize_change;
 use crate::api::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
-use crate::handler::{Handler, Versions};
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::schema::{BOOL, INT8, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::server_state::ServerState;
@@ -23,6 +25,7 @@ pub(super) type Rejected = (i16, Option<StrBytes>);
 
 impl Handler for IncrementalAlterConfigsRequest {
     const SUPPORTED: Versions = 0..=1;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Topic, AclOperation::AlterConfigs)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 1,
         fields: &[
@@ -36,13 +39,25 @@ impl Handler for IncrementalAlterConfigsRequest {
     };
     type Output = IncrementalAlterConfigsResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, _: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
         let mut seen = BTreeSet::new();
         let mut responses = Vec::with_capacity(request.resources.len());
         for resource in request.resources {
             let response = AlterConfigsResourceResponse::default()
                 .with_resource_type(resource.resource_type)
                 .with_resource_name(resource.resource_name.clone());
+            let permitted = authorize_change(
+                &server,
+                context,
+                resource.resource_type,
+                &resource.resource_name,
+                resource.configs.iter().map(|config| (config.name.as_str(), config.value.as_deref())),
+            );
+            if let Err(error) = permitted {
+                let (code, message) = server.failure(&error);
+                responses.push(response.with_error_code(code).with_error_message(message));
+                continue;
+            }
             let is_first = seen.insert((resource.resource_type, resource.resource_name.clone()));
             responses.push(match alter(&server, resource, is_first, request.validate_only).await {
                 Ok(()) => response.with_error_message(None),
@@ -76,6 +91,12 @@ async fn alter<B: BrokerApi>(
             let (group, edit) = (GroupId(resource.resource_name.to_string()), ConfigEdit::Changes(changes));
             server.broker.alter_group_config(group, edit, validate_only).await.map_err(|error| server.failure(&error))
         }
+        RESOURCE_BROKER if resource.resource_name.is_empty() => {
+            let changes = changes(resource.configs)
+                .map_err(|message| server.rejection(ResponseError::InvalidRequest, message))?;
+            let edit = ConfigEdit::Changes(changes);
+            server.broker.alter_topic_defaults(edit, validate_only).await.map_err(|error| server.failure(&error))
+        }
         RESOURCE_BROKER => {
             let names = resource.configs.iter().map(|config| config.name.as_str());
             reject_broker_configs(server, &resource.resource_name, names)
@@ -84,7 +105,7 @@ async fn alter<B: BrokerApi>(
     }
 }
 
-/// Broker configs cannot change at runtime. As in Kafka, read-only configs return INVALID_REQUEST and a request without
+/// The configs of a single broker cannot change at runtime. As in Kafka, read-only configs return INVALID_REQUEST and a request without
 /// changes succeeds.
 pub(super) fn reject_broker_configs<'a, B: BrokerApi>(
     server: &ServerState<B>,
@@ -92,7 +113,7 @@ pub(super) fn reject_broker_configs<'a, B: BrokerApi>(
     names: impl Iterator<Item = &'a str>,
 ) -> Result<(), Rejected> {
     let node_id = server.broker.node_id();
-    if !broker.is_empty() && broker.parse() != Ok(node_id.0) {
+    if broker.parse() != Ok(node_id.0) {
         let message = format!("broker {node_id} cannot alter the configs of broker {broker:?}");
         return Err(server.rejection(ResponseError::InvalidRequest, message));
     }
@@ -101,14 +122,16 @@ pub(super) fn reject_broker_configs<'a, B: BrokerApi>(
         return Ok(());
     }
     let message = format!(
-        "configs of a broker are read-only, found {}: change the configuration file and restart the broker",
+        "configs of a single broker are read-only, found {}: set topic defaults for the whole cluster (--entity-default), \
+         and other configs in the configuration file",
         names.join(", ")
     );
     Err(server.rejection(ResponseError::InvalidRequest, message))
 }
 
 pub(super) fn reject_resource_type<B: BrokerApi>(server: &ServerState<B>, found: i8) -> Result<(), Rejected> {
-    let message = format!("configs of resource type {found} cannot be changed: use 2 (topic) or 32 (group)");
+    let message =
+        format!("configs of resource type {found} cannot be changed: use 2 (topic), 4 (broker) or 32 (group)");
     Err(server.rejection(ResponseError::InvalidRequest, message))
 }
 

@@ -2,12 +2,13 @@
 //! returns an empty list. KIP-714, KIP-1142.
 
 use duolog_broker::api::BrokerApi;
+use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::list_config_resources_response::ConfigResource;
 use kafka_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 
 use crate::api::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
-use crate::handler::{Handler, Versions};
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::convert::string;
 use crate::protocol::schema::{INT8, Kind, Schema, field};
 use crate::request_context::RequestContext;
@@ -21,12 +22,16 @@ const LISTED: [i8; 5] =
 
 impl Handler for ListConfigResourcesRequest {
     const SUPPORTED: Versions = 0..=1;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Cluster, AclOperation::DescribeConfigs)]);
     const SCHEMA: &'static Schema = &Schema { flexible_from: 0, fields: &[field(Kind::Array(&INT8)).from(1)] };
     type Output = ListConfigResourcesResponse;
 
     async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
         let version = context.header.version;
         let response = ListConfigResourcesResponse::default();
+        if let Err(error) = server.authorize(context, Action::on_cluster(AclOperation::DescribeConfigs)) {
+            return response.with_error_code(server.failure(&error).0);
+        }
         if version == 0 {
             return response;
         }

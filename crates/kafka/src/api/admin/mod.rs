@@ -1,11 +1,14 @@
 //! Administration APIs for topics, configs and the cluster.
 
+mod alter_client_quotas;
 mod alter_configs;
 mod alter_partition_reassignments;
+mod config_permissions;
 mod create_partitions;
 mod create_topics;
 mod delete_records;
 mod delete_topics;
+mod describe_client_quotas;
 mod describe_cluster;
 mod describe_configs;
 mod describe_log_dirs;

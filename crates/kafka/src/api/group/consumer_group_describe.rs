@@ -1,19 +1,19 @@
 //! ConsumerGroupDescribe (69), versions 0–1: epochs, members and assignments of KIP-848 groups. Member types from version 1
 //! (KIP-1099). A classic group is not found; clients then send DescribeGroups.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use duolog_broker::api::{BrokerApi, ConsumerGroupDescription, GroupError, TopicRef};
-use duolog_types::{TopicId, TopicPartition};
+use duolog_broker::BrokerError;
+use duolog_broker::api::{BrokerApi, ConsumerGroupDescription, GroupError, ItemResult, TopicRef};
+use duolog_types::{AclOperation, AclResourceType, Action, TopicId, TopicPartition};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::consumer_group_describe_response::{Assignment, DescribedGroup, Member, TopicPartitions};
 use kafka_protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, GroupId, TopicName};
 
-use crate::handler::{Handler, Versions};
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::{
-    GROUP_OPERATIONS, OPERATIONS_NOT_REQUESTED, consumer_group_state, group_id, partitions_by_topic, string,
-    topic_name, uuid,
+    OPERATIONS_NOT_REQUESTED, consumer_group_state, group_id, partitions_by_topic, string, topic_name, uuid,
 };
 use crate::protocol::schema::{BOOL, Kind, Schema, field};
 use crate::request_context::RequestContext;
@@ -25,6 +25,10 @@ const MEMBER_TYPE_CONSUMER: i8 = 1;
 
 impl Handler for ConsumerGroupDescribeRequest {
     const SUPPORTED: Versions = 0..=1;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[
+        (AclResourceType::Group, AclOperation::Describe),
+        (AclResourceType::Topic, AclOperation::Describe),
+    ]);
     const SCHEMA: &'static Schema =
         &Schema { flexible_from: 0, fields: &[field(Kind::Array(&Kind::String)), field(BOOL)] };
     const ORDERING: OrderingClass = OrderingClass::Large;
@@ -35,37 +39,62 @@ impl Handler for ConsumerGroupDescribeRequest {
         context: &mut RequestContext,
         mut request: Self,
     ) -> Self::Output {
-        let version = context.header.version;
-        let operations =
-            if request.include_authorized_operations { GROUP_OPERATIONS } else { OPERATIONS_NOT_REQUESTED };
+        let with_operations = request.include_authorized_operations;
         dedup_by_key(&mut request.group_ids, Clone::clone);
         let capacity = ResponseSizeLimit::default();
         let groups =
-            map_in_chunks(request.group_ids, |group| describe(&server, version, operations, &capacity, group)).await;
+            map_in_chunks(request.group_ids, |group| describe(&server, context, with_operations, &capacity, group))
+                .await;
         ConsumerGroupDescribeResponse::default().with_groups(groups)
     }
 }
 
 async fn describe<B: BrokerApi>(
     server: &ServerState<B>,
-    version: i16,
-    operations: i32,
+    context: &RequestContext,
+    with_operations: bool,
     capacity: &ResponseSizeLimit,
     id: GroupId,
 ) -> DescribedGroup {
     let found = match capacity.rejection(server) {
         Some(rejection) => Err(rejection),
-        None if id.is_empty() => Err(server.failure(&GroupError::InvalidGroupId.into())),
-        None => server.broker.describe_consumer_group(group_id(&id.0)).await.map_err(|error| server.failure(&error)),
+        None => find(server, context, &id).await.map_err(|error| server.failure(&error)),
     };
     let missing = || server.rejection(ResponseError::GroupIdNotFound, format!("consumer group {} was not found", id.0));
     let response = match found.and_then(|group| group.ok_or_else(missing)) {
-        Ok(group) => described(server, group).with_authorized_operations(operations),
+        Ok(group) => described(server, group).with_authorized_operations(match with_operations {
+            true => server.authorized_operations(context, AclResourceType::Group, &id),
+            false => OPERATIONS_NOT_REQUESTED,
+        }),
         Err((code, message)) => DescribedGroup::default().with_error_code(code).with_error_message(message),
     };
     let response = response.with_group_id(id);
-    capacity.count(version, &response);
+    capacity.count(context.header.version, &response);
     response
+}
+
+/// As in Kafka, the client must be allowed to describe every topic of the group's assignments.
+async fn find<B: BrokerApi>(
+    server: &ServerState<B>,
+    context: &RequestContext,
+    id: &GroupId,
+) -> ItemResult<Option<ConsumerGroupDescription>> {
+    server.authorize(context, Action::on_group(AclOperation::Describe, id))?;
+    if id.is_empty() {
+        return Err(GroupError::InvalidGroupId.into());
+    }
+    let Some(group) = server.broker.describe_consumer_group(group_id(&id.0)).await? else { return Ok(None) };
+    let mut topics = BTreeSet::new();
+    for member in &group.members {
+        topics.extend(member.assigned.keys().chain(member.revoking.keys()).chain(&member.target).map(|at| at.topic));
+    }
+    for topic in topics {
+        match server.authorize_topic(context, AclOperation::Describe, &TopicRef::Id(topic)) {
+            Ok(()) | Err(BrokerError::UnknownTopicId(_)) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(Some(group))
 }
 
 fn described<B: BrokerApi>(server: &ServerState<B>, group: ConsumerGroupDescription) -> DescribedGroup {

@@ -1,15 +1,15 @@
 //! ConsumerGroupHeartbeat (68), versions 0–1: membership and assignment in the consumer protocol (KIP-848). From version 1
 //! the client chooses its member id (KIP-1082) and may subscribe by a regular expression.
 
-use duolog_broker::api::{BrokerApi, ConsumerHeartbeatRequest, MemberId, Partitions};
-use duolog_types::TopicPartition;
+use duolog_broker::api::{BrokerApi, ConsumerHeartbeatRequest, ItemResult, MemberId, Partitions};
+use duolog_types::{AclOperation, AclResourceType, Action, TopicPartition};
 use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions as Owned;
 use kafka_protocol::messages::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
 use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
-use crate::handler::{Handler, Versions};
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::{instance_id, member_id, partitions_by_topic, string, topic_id, uuid};
 use crate::protocol::schema::{INT32, Kind, Schema, UUID, field};
@@ -18,6 +18,10 @@ use crate::server_state::ServerState;
 
 impl Handler for ConsumerGroupHeartbeatRequest {
     const SUPPORTED: Versions = 0..=1;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[
+        (AclResourceType::Group, AclOperation::Read),
+        (AclResourceType::Topic, AclOperation::Describe),
+    ]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 0,
         fields: &[
@@ -38,6 +42,11 @@ impl Handler for ConsumerGroupHeartbeatRequest {
     type Output = ConsumerGroupHeartbeatResponse;
 
     async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+        if let Err(error) = authorize(&server, context, &request) {
+            let (code, message) = server.failure(&error);
+            return ConsumerGroupHeartbeatResponse::default().with_error_code(code).with_error_message(message);
+        }
+        let is_restricted = server.broker.is_restricted(&context.session);
         let needs_id = context.header.version == 0 && request.member_epoch == 0;
         let new_id = || needs_id.then(|| MemberId(Uuid::new_v4().to_string()));
         let text = |text: StrBytes| text.to_string();
@@ -49,6 +58,7 @@ impl Handler for ConsumerGroupHeartbeatRequest {
             rack: request.rack_id.map(text),
             client_id: context.client_id(),
             client_host: context.host(),
+            restricted_user: is_restricted.then(|| context.session.principal.name().to_owned()),
             rebalance_timeout_ms: u32::try_from(request.rebalance_timeout_ms).ok(),
             topics: request.subscribed_topic_names.map(|names| names.into_iter().map(|name| text(name.0)).collect()),
             regex: request.subscribed_topic_regex.map(text),
@@ -68,6 +78,19 @@ impl Handler for ConsumerGroupHeartbeatRequest {
             }
         }
     }
+}
+
+/// The coordinator restricts a regular expression to the topics that the client may describe.
+fn authorize<B: BrokerApi>(
+    server: &ServerState<B>,
+    context: &RequestContext,
+    request: &ConsumerGroupHeartbeatRequest,
+) -> ItemResult<()> {
+    server.authorize(context, Action::on_group(AclOperation::Read, &request.group_id))?;
+    for topic in request.subscribed_topic_names.iter().flatten() {
+        server.authorize(context, Action::on_topic(AclOperation::Describe, topic))?;
+    }
+    Ok(())
 }
 
 /// A negative number becomes one that no topic has.

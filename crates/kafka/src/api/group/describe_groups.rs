@@ -2,14 +2,15 @@
 //! unknown group or a KIP-848 group is an error from version 6 and has state Dead before that (KIP-1043).
 
 use duolog_broker::api::{BrokerApi, GroupDescription, MemberDescription};
+use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use kafka_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse, GroupId};
 use kafka_protocol::protocol::StrBytes;
 
-use crate::handler::{Handler, Versions};
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::api::OrderingClass;
-use crate::protocol::convert::{self, GROUP_OPERATIONS, OPERATIONS_NOT_REQUESTED, group_state, string};
+use crate::protocol::convert::{self, OPERATIONS_NOT_REQUESTED, group_state, string};
 use crate::protocol::schema::{BOOL, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::response_limits::{ResponseSizeLimit, dedup_by_key, map_in_chunks};
@@ -19,6 +20,7 @@ const DEAD: StrBytes = StrBytes::from_static_str("Dead");
 
 impl Handler for DescribeGroupsRequest {
     const SUPPORTED: Versions = 0..=6;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Group, AclOperation::Describe)]);
     const SCHEMA: &'static Schema =
         &Schema { flexible_from: 5, fields: &[field(Kind::Array(&Kind::String)), field(BOOL).from(3)] };
     const ORDERING: OrderingClass = OrderingClass::Large;
@@ -29,26 +31,23 @@ impl Handler for DescribeGroupsRequest {
         context: &mut RequestContext,
         mut request: Self,
     ) -> Self::Output {
-        let version = context.header.version;
-        let operations = match request.include_authorized_operations {
-            true if version >= 3 => GROUP_OPERATIONS,
-            _ => OPERATIONS_NOT_REQUESTED,
-        };
+        let with_operations = request.include_authorized_operations;
         dedup_by_key(&mut request.groups, Clone::clone);
         let capacity = ResponseSizeLimit::default();
         let groups =
-            map_in_chunks(request.groups, |group| describe(&server, version, operations, &capacity, group)).await;
+            map_in_chunks(request.groups, |group| describe(&server, context, with_operations, &capacity, group)).await;
         DescribeGroupsResponse::default().with_groups(groups)
     }
 }
 
 async fn describe<B: BrokerApi>(
     server: &ServerState<B>,
-    version: i16,
-    operations: i32,
+    context: &RequestContext,
+    with_operations: bool,
     capacity: &ResponseSizeLimit,
     id: GroupId,
 ) -> DescribedGroup {
+    let version = context.header.version;
     let response = DescribedGroup::default()
         .with_group_id(id.clone())
         .with_error_message(None)
@@ -56,6 +55,13 @@ async fn describe<B: BrokerApi>(
     if let Some(rejection) = capacity.rejection(server) {
         return failed(response, version, rejection);
     }
+    if let Err(error) = server.authorize(context, Action::on_group(AclOperation::Describe, &id)) {
+        return failed(response, version, server.failure(&error));
+    }
+    let operations = match with_operations {
+        true => server.authorized_operations(context, AclResourceType::Group, &id),
+        false => OPERATIONS_NOT_REQUESTED,
+    };
     let response = match server.broker.describe_group(convert::group_id(&id.0)).await {
         Ok(Some(group)) => described(response, version, group).with_authorized_operations(operations),
         Ok(None) if version < 6 => response.with_group_state(DEAD).with_authorized_operations(operations),

@@ -2,13 +2,14 @@
 //! version 4 (KIP-699).
 
 use duolog_broker::api::NodeView;
+use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use crate::handler::{Handler, KafkaBroker, Versions};
-use crate::protocol::convert::{broker_id, string, transactional_id};
+use crate::handler::{Handler, KafkaBroker, Permissions, Versions};
+use crate::protocol::convert::{KafkaNode, broker_id, string, transactional_id};
 use crate::protocol::schema::{INT8, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::response_limits::dedup_by_key;
@@ -19,6 +20,7 @@ const TRANSACTION: i8 = 1;
 
 impl Handler for FindCoordinatorRequest {
     const SUPPORTED: Versions = 0..=6;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Group, AclOperation::Describe)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 3,
         fields: &[field(Kind::String).until(3), field(INT8).from(1), field(Kind::Array(&Kind::String)).from(4)],
@@ -35,10 +37,10 @@ impl Handler for FindCoordinatorRequest {
         if version >= 4 {
             dedup_by_key(&mut request.coordinator_keys, Clone::clone);
             let coordinators =
-                request.coordinator_keys.into_iter().map(|key| coordinator(&server, key_type, key)).collect();
+                request.coordinator_keys.into_iter().map(|key| coordinator(&server, context, key_type, key)).collect();
             return FindCoordinatorResponse::default().with_coordinators(coordinators);
         }
-        let found = coordinator(&server, key_type, request.key);
+        let found = coordinator(&server, context, key_type, request.key);
         FindCoordinatorResponse::default()
             .with_error_code(found.error_code)
             .with_error_message(found.error_message.filter(|_| version >= 1))
@@ -48,8 +50,20 @@ impl Handler for FindCoordinatorRequest {
     }
 }
 
-fn coordinator<B: KafkaBroker>(server: &ServerState<B>, key_type: i8, key: StrBytes) -> Coordinator {
-    match find(server, key_type, &key) {
+fn coordinator<B: KafkaBroker>(
+    server: &ServerState<B>,
+    context: &RequestContext,
+    key_type: i8,
+    key: StrBytes,
+) -> Coordinator {
+    let on_listener = |node: NodeView| {
+        let listener = context.listener();
+        KafkaNode::of(&node, listener).ok_or_else(|| {
+            let message = format!("the coordinator, node {}, has no listener {listener:?}", node.id);
+            server.rejection(ResponseError::CoordinatorNotAvailable, message)
+        })
+    };
+    match find(server, context, key_type, &key).and_then(on_listener) {
         Ok(node) => Coordinator::default()
             .with_key(key)
             .with_node_id(broker_id(node.id))
@@ -67,14 +81,19 @@ fn coordinator<B: KafkaBroker>(server: &ServerState<B>, key_type: i8, key: StrBy
 
 fn find<B: KafkaBroker>(
     server: &ServerState<B>,
+    context: &RequestContext,
     key_type: i8,
     key: &StrBytes,
 ) -> Result<NodeView, (i16, Option<StrBytes>)> {
     match key_type {
-        GROUP => server.broker.find_group_coordinator(key).map_err(|error| server.failure(&error)),
-        TRANSACTION => {
-            server.broker.find_txn_coordinator(&transactional_id(key)).map_err(|error| server.failure(&error))
-        }
+        GROUP => server
+            .authorize(context, Action::on_group(AclOperation::Describe, key))
+            .and_then(|()| server.broker.find_group_coordinator(key))
+            .map_err(|error| server.failure(&error)),
+        TRANSACTION => server
+            .authorize(context, Action::on_transactional_id(AclOperation::Describe, key))
+            .and_then(|()| server.broker.find_txn_coordinator(&transactional_id(key)))
+            .map_err(|error| server.failure(&error)),
         other => Err(server.rejection(
             ResponseError::InvalidRequest,
             format!("coordinator type {other} is not supported: use 0 (consumer group) or 1 (transaction)"),

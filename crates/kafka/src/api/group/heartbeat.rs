@@ -2,9 +2,10 @@
 
 use duolog_broker::BrokerError;
 use duolog_broker::api::{BrokerApi, HeartbeatRequest as Beat};
+use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 
-use crate::handler::{Handler, Versions};
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::convert::{instance_id, member_id};
 use crate::protocol::schema::{INT32, Kind, Schema, field};
 use crate::request_context::RequestContext;
@@ -12,6 +13,7 @@ use crate::server_state::ServerState;
 
 impl Handler for HeartbeatRequest {
     const SUPPORTED: Versions = 0..=4;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Group, AclOperation::Read)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 4,
         fields: &[field(Kind::String), field(INT32), field(Kind::String), field(Kind::String).from(3)],
@@ -19,6 +21,9 @@ impl Handler for HeartbeatRequest {
     type Output = HeartbeatResponse;
 
     async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+        if let Err(error) = server.authorize(context, Action::on_group(AclOperation::Read, &request.group_id)) {
+            return HeartbeatResponse::default().with_error_code(server.failure(&error).0);
+        }
         let beat = Beat {
             group: server.member_group(&request.group_id, context),
             member_id: member_id(&request.member_id).unwrap_or_default(),

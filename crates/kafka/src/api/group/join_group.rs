@@ -1,13 +1,14 @@
 //! JoinGroup (11), versions 0–9: KIP-62, KIP-345 (5), KIP-394 (4), KIP-559 (7), KIP-814 (9).
 
 use bytes::Bytes;
-use duolog_broker::api::{BrokerApi, JoinReply, JoinRequest, MemberId, MemberProtocol};
+use duolog_broker::api::{BrokerApi, JoinError, JoinReply, JoinRequest, MemberId, MemberProtocol};
+use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
 use kafka_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use crate::handler::{Handler, Versions};
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::{instance_id, member_id, string};
 use crate::protocol::schema::{INT32, Kind, Schema, field};
@@ -16,6 +17,7 @@ use crate::server_state::ServerState;
 
 impl Handler for JoinGroupRequest {
     const SUPPORTED: Versions = 0..=9;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Group, AclOperation::Read)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 6,
         fields: &[
@@ -34,8 +36,13 @@ impl Handler for JoinGroupRequest {
 
     async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
         let version = context.header.version;
+        let permitted = server.authorize(context, Action::on_group(AclOperation::Read, &request.group_id));
         let request = translated(&server, version, context, request);
-        match server.broker.join_group(request, context.take_permit()).await {
+        let result = match permitted {
+            Ok(()) => server.broker.join_group(request, context.take_permit()).await,
+            Err(error) => Err(JoinError { error, member_id: None }),
+        };
+        match result {
             Ok(reply) => joined(version, reply),
             Err(rejection) => JoinGroupResponse::default()
                 .with_error_code(server.failure(&rejection.error).0)

@@ -1,11 +1,12 @@
 //! LeaveGroup (13), versions 0–5: one member up to version 2, several from 3 on (KIP-345).
 
 use duolog_broker::api::{BrokerApi, LeaveRequest, LeavingMember};
+use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::leave_group_response::MemberResponse;
 use kafka_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
 
-use crate::handler::{Handler, Versions};
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::{instance_id, member_id};
 use crate::protocol::schema::{Kind, Schema, field};
@@ -14,6 +15,7 @@ use crate::server_state::ServerState;
 
 impl Handler for LeaveGroupRequest {
     const SUPPORTED: Versions = 0..=5;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Group, AclOperation::Read)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 4,
         fields: &[
@@ -27,6 +29,9 @@ impl Handler for LeaveGroupRequest {
     type Output = LeaveGroupResponse;
 
     async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+        if let Err(error) = server.authorize(context, Action::on_group(AclOperation::Read, &request.group_id)) {
+            return LeaveGroupResponse::default().with_error_code(server.failure(&error).0);
+        }
         let version = context.header.version;
         let members = if version >= 3 {
             request.members

@@ -4,11 +4,12 @@
 use std::collections::BTreeSet;
 
 use duolog_broker::api::{BrokerApi, GroupStatus};
+use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::{GroupId, ListGroupsRequest, ListGroupsResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use crate::handler::{Handler, Versions};
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::{consumer_group_state, group_state, string};
 use crate::protocol::schema::{Kind, Schema, field};
@@ -17,6 +18,7 @@ use crate::server_state::ServerState;
 
 impl Handler for ListGroupsRequest {
     const SUPPORTED: Versions = 0..=5;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Group, AclOperation::Describe)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 3,
         fields: &[field(Kind::Array(&Kind::String)).from(4), field(Kind::Array(&Kind::String)).from(5)],
@@ -26,6 +28,10 @@ impl Handler for ListGroupsRequest {
 
     async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
         let version = context.header.version;
+        let sees_all = match server.is_allowed(context, Action::on_cluster(AclOperation::Describe)) {
+            Ok(sees_all) => sees_all,
+            Err(error) => return ListGroupsResponse::default().with_error_code(server.failure(&error).0),
+        };
         let groups = match server.broker.list_groups().await {
             Ok(groups) => groups,
             Err(error) => return ListGroupsResponse::default().with_error_code(server.failure(&error).0),
@@ -35,6 +41,7 @@ impl Handler for ListGroupsRequest {
             |filter: &BTreeSet<String>, value: &str| filter.is_empty() || filter.contains(&value.to_lowercase());
         let listed = groups
             .into_iter()
+            .filter(|group| sees_all || server.is_visible(context, AclResourceType::Group, &group.group.0))
             .map(|group| (type_and_state(group.status), group))
             .filter(|((kind, state), _)| passes(&states, state) && passes(&types, kind))
             .map(|((kind, state), group)| {

@@ -2,11 +2,12 @@
 
 use duolog_broker::BrokerError;
 use duolog_broker::api::{BrokerApi, GroupError, OffsetCommits, PartitionOffset, TopicRef};
-use duolog_types::Offset;
+use duolog_types::{AclOperation, AclResourceType, Action, Offset};
 use kafka_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
 use kafka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
 
-use crate::handler::{Handler, Versions};
+use crate::authorization::take_denied;
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::{instance_id, leader_epoch, member_id};
 use crate::protocol::schema::{INT32, INT64, Kind, Schema, field};
@@ -16,6 +17,10 @@ use crate::server_state::ServerState;
 impl Handler for OffsetCommitRequest {
     // kafka-protocol 0.18 has no later version.
     const SUPPORTED: Versions = 2..=9;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[
+        (AclResourceType::Group, AclOperation::Read),
+        (AclResourceType::Topic, AclOperation::Read),
+    ]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 8,
         fields: &[
@@ -38,8 +43,18 @@ impl Handler for OffsetCommitRequest {
     const ORDERING: OrderingClass = OrderingClass::Commit;
     type Output = OffsetCommitResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(
+        server: ServerState<impl BrokerApi>,
+        context: &mut RequestContext,
+        mut request: Self,
+    ) -> Self::Output {
         let version = context.header.version;
+        let permitted = server.authorize(context, Action::on_group(AclOperation::Read, &request.group_id));
+        let denied = take_denied(&mut request.topics, |topic| {
+            permitted
+                .clone()
+                .and_then(|()| server.authorize(context, Action::on_topic(AclOperation::Read, &topic.name)))
+        });
         let partitions = request.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|partition| PartitionOffset {
                 topic: TopicRef::Name(topic.name.to_string()),
@@ -58,7 +73,8 @@ impl Handler for OffsetCommitRequest {
             retention_ms: Some(request.retention_time_ms).filter(|ms| *ms != -1),
             partitions: partitions.collect(),
         };
-        let mut results = server.broker.commit_offsets(commits).await.into_iter();
+        let results = if request.topics.is_empty() { Vec::new() } else { server.broker.commit_offsets(commits).await };
+        let mut results = results.into_iter();
         let topics = request.topics.into_iter().map(|topic| {
             // One result per partition, in the order of the request.
             let partitions = topic.partitions.iter().zip(results.by_ref()).map(|(partition, result)| {
@@ -77,6 +93,13 @@ impl Handler for OffsetCommitRequest {
             let partitions = partitions.collect();
             OffsetCommitResponseTopic::default().with_name(topic.name).with_partitions(partitions)
         });
-        OffsetCommitResponse::default().with_topics(topics.collect())
+        let mut topics: Vec<_> = topics.collect();
+        for (topic, error) in denied {
+            let failed = OffsetCommitResponsePartition::default().with_error_code(server.failure(&error).0);
+            let partitions = topic.partitions.iter().map(|p| failed.clone().with_partition_index(p.partition_index));
+            let partitions = partitions.collect();
+            topics.push(OffsetCommitResponseTopic::default().with_name(topic.name).with_partitions(partitions));
+        }
+        OffsetCommitResponse::default().with_topics(topics)
     }
 }

@@ -1,11 +1,13 @@
 //! OffsetDelete (47), version 0: deletes committed offsets of topics that no group member subscribes to. KIP-496.
 
 use duolog_broker::api::{BrokerApi, TopicRef};
+use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_delete_response::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
 use kafka_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 
-use crate::handler::{Handler, Versions};
+use crate::authorization::take_denied;
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::convert::group_id;
 use crate::protocol::schema::{INT32, Kind, Schema, field};
 use crate::request_context::RequestContext;
@@ -13,6 +15,10 @@ use crate::server_state::ServerState;
 
 impl Handler for OffsetDeleteRequest {
     const SUPPORTED: Versions = 0..=0;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[
+        (AclResourceType::Group, AclOperation::Delete),
+        (AclResourceType::Topic, AclOperation::Read),
+    ]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: i16::MAX,
         fields: &[
@@ -25,7 +31,17 @@ impl Handler for OffsetDeleteRequest {
     };
     type Output = OffsetDeleteResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, _: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(
+        server: ServerState<impl BrokerApi>,
+        context: &mut RequestContext,
+        mut request: Self,
+    ) -> Self::Output {
+        if let Err(error) = server.authorize(context, Action::on_group(AclOperation::Delete, &request.group_id)) {
+            return OffsetDeleteResponse::default().with_error_code(server.failure(&error).0);
+        }
+        let denied = take_denied(&mut request.topics, |topic| {
+            server.authorize(context, Action::on_topic(AclOperation::Read, &topic.name))
+        });
         let partitions = request.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|p| (TopicRef::Name(topic.name.to_string()), p.partition_index))
         });
@@ -43,7 +59,13 @@ impl Handler for OffsetDeleteRequest {
             });
             OffsetDeleteResponseTopic::default().with_name(topic.name).with_partitions(partitions.collect())
         });
-        let topics = topics.collect();
+        let mut topics: Vec<_> = topics.collect();
+        for (topic, error) in denied {
+            let failed = OffsetDeleteResponsePartition::default().with_error_code(server.failure(&error).0);
+            let partitions = topic.partitions.iter().map(|p| failed.clone().with_partition_index(p.partition_index));
+            let partitions = partitions.collect();
+            topics.push(OffsetDeleteResponseTopic::default().with_name(topic.name).with_partitions(partitions));
+        }
         OffsetDeleteResponse::default().with_topics(topics)
     }
 }

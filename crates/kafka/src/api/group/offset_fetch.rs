@@ -2,7 +2,9 @@
 //! 2, null topics mean all topics. From version 7 a client can ask for an error in place of an offset that an open
 //! transaction may replace (KIP-447).
 
+use duolog_broker::BrokerError;
 use duolog_broker::api::{BrokerApi, GroupOffset, ItemResult, TopicRef};
+use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::offset_fetch_response::{
@@ -11,7 +13,8 @@ use kafka_protocol::messages::offset_fetch_response::{
 };
 use kafka_protocol::messages::{GroupId, OffsetFetchRequest, OffsetFetchResponse, TopicName};
 
-use crate::handler::{Handler, Versions};
+use crate::authorization::take_denied;
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::{member_id, string, topic_name};
 use crate::protocol::error_codes::offset_fetch_error;
@@ -31,6 +34,10 @@ type Committed = Vec<(TopicName, Vec<OffsetFetchResponsePartitions>)>;
 impl Handler for OffsetFetchRequest {
     // kafka-protocol 0.18 has no later version.
     const SUPPORTED: Versions = 1..=9;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[
+        (AclResourceType::Group, AclOperation::Describe),
+        (AclResourceType::Topic, AclOperation::Describe),
+    ]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 6,
         fields: &[
@@ -57,8 +64,15 @@ impl Handler for OffsetFetchRequest {
         let version = context.header.version;
         let require_stable = request.require_stable;
         if version < 8 {
+            let permitted = server.authorize(context, Action::on_group(AclOperation::Describe, &request.group_id));
             let wanted = request.topics.map(|t| t.into_iter().map(|t| (t.name, t.partition_indexes)).collect());
-            return single(version, committed(&server, context, &request.group_id, wanted, require_stable).await);
+            return single(
+                version,
+                match permitted {
+                    Ok(()) => committed(&server, context, &request.group_id, wanted, require_stable).await,
+                    Err(error) => failed(&server, &error, wanted.unwrap_or_default()),
+                },
+            );
         }
         dedup_by_key(&mut request.groups, |group| group.group_id.clone());
         let capacity = ResponseSizeLimit::default();
@@ -82,6 +96,9 @@ async fn of_group<B: BrokerApi>(
     let response = OffsetFetchResponseGroup::default().with_group_id(group.group_id.clone());
     if let Some((code, _)) = capacity.rejection(server) {
         return response.with_error_code(code);
+    }
+    if let Err(error) = server.authorize(context, Action::on_group(AclOperation::Describe, &group.group_id)) {
+        return response.with_error_code(server.failure(&error).0);
     }
     // From version 9 a member of a KIP-848 group names itself.
     let member = group.member_id.as_ref().and_then(member_id);
@@ -127,8 +144,11 @@ async fn committed<B: BrokerApi>(
     mut wanted: Option<Wanted>,
     require_stable: bool,
 ) -> (i16, Committed) {
+    let mut denied = Vec::new();
     if let Some(topics) = &mut wanted {
         each_partition_once(topics.iter_mut().map(|(name, partitions)| (&*name, partitions)), |index| *index);
+        denied =
+            take_denied(topics, |(name, _)| server.authorize(context, Action::on_topic(AclOperation::Describe, name)));
     }
     let partitions = wanted.as_ref().map(|topics| {
         let named = |name: &TopicName, partition: &i32| (TopicRef::Name(name.to_string()), *partition);
@@ -142,7 +162,7 @@ async fn committed<B: BrokerApi>(
         }
         partition_result(offset)
     };
-    match (found, wanted) {
+    let (code, mut topics): (i16, Committed) = match (found, wanted) {
         (Ok(found), Some(wanted)) => {
             // One result per partition, in request order.
             let mut found = found.into_iter();
@@ -151,14 +171,27 @@ async fn committed<B: BrokerApi>(
             };
             (0, wanted.into_iter().map(response).collect())
         }
-        (Ok(found), None) => (0, by_topic(found, result)),
-        (Err(error), wanted) => {
-            let (code, _) = server.rejection(offset_fetch_error(&error), error.to_string());
-            let failed = |partition: i32| none(partition).with_error_code(code);
-            let topics = wanted.unwrap_or_default().into_iter();
-            (code, topics.map(|(name, partitions)| (name, partitions.into_iter().map(failed).collect())).collect())
+        (Ok(found), None) => {
+            let mut topics = by_topic(found, result);
+            topics.retain(|(name, _)| server.is_visible(context, AclResourceType::Topic, name));
+            (0, topics)
         }
+        (Err(error), wanted) => failed(server, &error, wanted.unwrap_or_default()),
+    };
+    for (topic, error) in denied {
+        topics.extend(failed(server, &error, vec![topic]).1);
     }
+    (code, topics)
+}
+
+/// Returns an error's code, and the partitions with that code.
+fn failed<B>(server: &ServerState<B>, error: &BrokerError, topics: Wanted) -> (i16, Committed) {
+    let (code, _) = server.rejection(offset_fetch_error(error), error.to_string());
+    let with_code = |partition: i32| none(partition).with_error_code(code);
+    (
+        code,
+        topics.into_iter().map(|(name, partitions)| (name, partitions.into_iter().map(with_code).collect())).collect(),
+    )
 }
 
 /// Offsets come ordered by topic.

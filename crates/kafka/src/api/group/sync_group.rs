@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 use duolog_broker::api::{BrokerApi, GroupError, SyncRequest};
+use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 
-use crate::handler::{Handler, Versions};
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::convert::{instance_id, member_id, string};
 use crate::protocol::error_codes::sync_error;
 use crate::protocol::schema::{INT32, Kind, Schema, field};
@@ -13,6 +14,7 @@ use crate::server_state::ServerState;
 
 impl Handler for SyncGroupRequest {
     const SUPPORTED: Versions = 0..=5;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Group, AclOperation::Read)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 4,
         fields: &[
@@ -28,6 +30,9 @@ impl Handler for SyncGroupRequest {
     type Output = SyncGroupResponse;
 
     async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+        if let Err(error) = server.authorize(context, Action::on_group(AclOperation::Read, &request.group_id)) {
+            return SyncGroupResponse::default().with_error_code(server.failure(&error).0);
+        }
         let version = context.header.version;
         let synced = match translated(&server, version, context, request) {
             Ok(request) => server.broker.sync_group(request, context.take_permit()).await,

@@ -2,16 +2,18 @@
 //!
 //! Sessions (KIP-227) are in `fetch_sessions`.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-use duolog_broker::api::{BrokerApi, Fetch, FetchPartition, Fetched, ItemResult};
-use duolog_types::Offset;
+use duolog_broker::BrokerError;
+use duolog_broker::api::{BrokerApi, Fetch, FetchPartition, Fetched, ItemResult, TopicRef};
+use duolog_types::{AclOperation, AclResourceType, Action, Offset, Principal, QuotaKind};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::FetchRequest;
 
 use super::fetch_response::{FetchResult, PartitionResult, TopicResult};
-use crate::fetch_sessions::{NO_SESSION, SessionFetch, SessionRequest};
-use crate::handler::{Encoded, Handler, Versions};
+use crate::fetch_sessions::{Kind as SessionKind, NO_SESSION, SessionFetch, SessionRequest};
+use crate::handler::{Encoded, Handler, Permissions, Versions};
 use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::{epoch_check, isolation_level, leader_epoch, topic_ref};
 use crate::protocol::response::{CloseReason, Response};
@@ -25,6 +27,7 @@ const WAIT_MS_MAX: i32 = 60_000;
 
 impl Handler for FetchRequest {
     const SUPPORTED: Versions = 4..=18;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Topic, AclOperation::Read)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 12,
         fields: &[
@@ -76,34 +79,99 @@ async fn fetch<B: BrokerApi>(
     let header = context.header;
     let isolation = isolation_level(request.isolation_level);
     let bytes_left = i32::try_from(server.unwritten.response_bytes_max()).unwrap_or(i32::MAX);
+    let limiter = server.broker.quota_limiter();
+    let quota = context.quota(limiter, QuotaKind::Consume);
+    // A larger response would be followed by a long pause.
+    let bytes_left =
+        quota.map_or(bytes_left, |quota| bytes_left.min(quota.burst_bytes().try_into().unwrap_or(i32::MAX)));
     let bytes_max = request.max_bytes.clamp(0, server.config.fetch_bytes_max.min(bytes_left));
     let (bytes_min, wait_ms_max) = (request.min_bytes.clamp(0, bytes_max), request.max_wait_ms.clamp(0, WAIT_MS_MAX));
-    let reject = |error: ResponseError| {
+    let reject = |listener: &str, error: ResponseError| {
         let (error_code, _) = server.rejection(error, "");
-        let result = FetchResult { error_code, session_id: NO_SESSION, topics: Vec::new() };
-        result.encode(&server, header, isolation)
+        let result = FetchResult { throttle_ms: 0, error_code, session_id: NO_SESSION, topics: Vec::new() };
+        result.encode(&server, listener, header, isolation)
     };
-    let begun = server.sessions.begin(session_request(header.version, request), Instant::now());
+    let is_replica = request.replica_id.0 >= 0 || request.replica_state.replica_id.0 >= 0;
+    let principal = context.session.principal.clone();
+    let begun = server.sessions.begin(session_request(header.version, principal, request), Instant::now());
     // The remaining state is small and does not reference the frame, so a waiting fetch needs no permit.
     drop(context.take_permit());
     let SessionFetch { partitions, kind } = match begun {
         Ok(turn) => turn,
-        Err(error) => return reject(error),
+        Err(error) => return reject(context.listener(), error),
     };
-    let fetch = Fetch { partitions: partitions.clone(), bytes_min, bytes_max, wait_ms_max, isolation };
-    let fetched = if partitions.is_empty() { Vec::new() } else { server.broker.fetch(fetch).await };
+    let throttle_ms = quota.map_or(0, |quota| context.throttle().charge(limiter, quota, 0));
+    if throttle_ms > 0 {
+        // An open session advances its epoch and records nothing as sent. A full fetch opens no session, as in Kafka.
+        let session_id = if let SessionKind::Going { id, .. } = kind { id } else { NO_SESSION };
+        let result = FetchResult { throttle_ms, error_code: 0, session_id, topics: Vec::new() };
+        return result.encode(&server, context.listener(), header, isolation);
+    }
+    let denied = denied_topics(&server, context, is_replica, &partitions);
+    let mut permitted = partitions.clone();
+    permitted.retain(|partition| !denied.contains_key(&partition.topic));
+    let fetch = Fetch { partitions: permitted, bytes_min, bytes_max, wait_ms_max, isolation };
+    let (fetched, revoked) = if fetch.partitions.is_empty() {
+        (Vec::new(), BTreeMap::new())
+    } else {
+        // A permission may be revoked during the wait.
+        let fetched = server.broker.fetch(fetch).await;
+        (fetched, denied_topics(&server, context, is_replica, &partitions))
+    };
     let mut results: Vec<Option<ItemResult<Fetched>>> = fetched.into_iter().map(Some).collect();
+    if !denied.is_empty() || !revoked.is_empty() {
+        let mut fetched = results.into_iter().flatten();
+        let merged = partitions.iter().map(|FetchPartition { topic, .. }| {
+            let result = denied.get(topic).cloned().map(Err).or_else(|| fetched.next());
+            revoked.get(topic).cloned().map(Err).or(result)
+        });
+        results = merged.collect();
+    }
     results.resize_with(partitions.len(), || None);
     let told = match server.sessions.end(kind, &partitions, &results, Instant::now()) {
         Ok(told) => told,
-        Err(error) => return reject(error),
+        Err(error) => return reject(context.listener(), error),
     };
     let included = partitions.into_iter().zip(results).zip(told.partitions).filter(|(_, is_told)| *is_told);
     let topics = by_topic(included.map(|(result, _)| result));
-    FetchResult { error_code: 0, session_id: told.session_id, topics }.encode(&server, header, isolation)
+    let result = FetchResult { throttle_ms: 0, error_code: 0, session_id: told.session_id, topics };
+    let response = result.encode(&server, context.listener(), header, isolation)?;
+    if let (Some(quota), Response::Frame(pieces)) = (quota, &response) {
+        limiter.charge(quota, pieces.bytes());
+    }
+    Ok(response)
 }
 
-fn session_request(version: i16, mut request: FetchRequest) -> SessionRequest {
+/// Checks each topic once. As in Kafka, a request with a replica id needs CLUSTER_ACTION in place of READ.
+fn denied_topics<B: BrokerApi>(
+    server: &ServerState<B>,
+    context: &RequestContext,
+    is_replica: bool,
+    partitions: &[FetchPartition],
+) -> BTreeMap<TopicRef, BrokerError> {
+    let replicate = Action::on_cluster(AclOperation::ClusterAction);
+    // The silent check keeps each permitted fetch out of the audit log.
+    if !server.broker.is_restricted(&context.session)
+        || (is_replica && server.is_allowed(context, replicate) == Ok(true))
+    {
+        return BTreeMap::new();
+    }
+    let of_replica = is_replica.then(|| {
+        server.authorize(context, replicate).map_err(|error| match error {
+            BrokerError::Unauthorized(_) => BrokerError::Unauthorized(AclResourceType::Topic),
+            loading => loading,
+        })
+    });
+    let topics: BTreeSet<&TopicRef> = partitions.iter().map(|partition| &partition.topic).collect();
+    let denied = topics.into_iter().filter_map(|topic| {
+        let permitted =
+            of_replica.clone().unwrap_or_else(|| server.authorize_topic(context, AclOperation::Read, topic));
+        permitted.err().map(|error| (topic.clone(), error))
+    });
+    denied.collect()
+}
+
+fn session_request(version: i16, principal: Principal, mut request: FetchRequest) -> SessionRequest {
     let by_id = version >= 13;
     // Without deduplication, a waiting request could hold as many partitions as fit in a frame.
     let topics = request.topics.iter_mut();
@@ -124,6 +192,7 @@ fn session_request(version: i16, mut request: FetchRequest) -> SessionRequest {
         topic.partitions.iter().map(move |partition| (name.clone(), *partition))
     });
     SessionRequest {
+        principal,
         id: request.session_id,
         epoch: request.session_epoch,
         uses_topic_ids: by_id,

@@ -18,11 +18,11 @@ use std::mem;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use duolog_broker::BrokerError;
-use duolog_broker::api::{AbortedTransaction, BrokerApi, Fetched, ItemResult, NodeView, TopicRef};
+use duolog_broker::api::{AbortedTransaction, BrokerApi, Fetched, ItemResult, TopicRef};
 use duolog_types::{IsolationLevel, NodeId};
 use kafka_protocol::ResponseError;
 
-use crate::protocol::convert::{broker_id, current_leader, endpoints, optional_broker_id};
+use crate::protocol::convert::{KafkaNode, broker_id, current_leader, endpoints, optional_broker_id};
 use crate::protocol::error_codes::fetch_error;
 use crate::protocol::header::RequestHeader;
 use crate::protocol::response::{self, CloseReason, Pieces, Response};
@@ -30,6 +30,7 @@ use crate::server_state::ServerState;
 
 /// A Fetch response.
 pub(super) struct FetchResult {
+    pub(super) throttle_ms: i32,
     pub(super) error_code: i16,
     pub(super) session_id: i32,
     pub(super) topics: Vec<TopicResult>,
@@ -51,6 +52,7 @@ impl FetchResult {
     pub(super) fn encode<B: BrokerApi>(
         self,
         server: &ServerState<B>,
+        listener: &str,
         header: RequestHeader,
         isolation: IsolationLevel,
     ) -> Result<Response, CloseReason> {
@@ -58,7 +60,7 @@ impl FetchResult {
         let mut out =
             Output { buffer: response::begin(header, if flexible { 1 } else { 0 }), done: Vec::new(), flexible };
         let mut writer = Writer { server, version: header.version, isolation, leaders: BTreeSet::new() };
-        writer.response(&mut out, self);
+        writer.response(&mut out, self, listener);
         out.finish()
     }
 }
@@ -137,8 +139,8 @@ struct Writer<'a, B> {
 }
 
 impl<B: BrokerApi> Writer<'_, B> {
-    fn response(&mut self, out: &mut Output, result: FetchResult) {
-        out.buffer.put_i32(0);
+    fn response(&mut self, out: &mut Output, result: FetchResult, listener: &str) {
+        out.buffer.put_i32(result.throttle_ms);
         if self.version >= 7 {
             out.buffer.put_i16(result.error_code);
             out.buffer.put_i32(result.session_id);
@@ -147,7 +149,8 @@ impl<B: BrokerApi> Writer<'_, B> {
         for topic in result.topics {
             self.topic(out, topic);
         }
-        let nodes = if self.version >= 16 { endpoints(&self.server.broker, &self.leaders) } else { Vec::new() };
+        let nodes =
+            if self.version >= 16 { endpoints(&self.server.broker, listener, &self.leaders) } else { Vec::new() };
         if nodes.is_empty() {
             out.no_tagged_fields();
         } else {
@@ -259,7 +262,7 @@ fn pair(first: i32, second: &[u8]) -> Bytes {
     bytes.freeze()
 }
 
-fn endpoint_bytes(nodes: &[NodeView]) -> Bytes {
+fn endpoint_bytes(nodes: &[KafkaNode]) -> Bytes {
     let mut out = Output { buffer: BytesMut::new(), done: Vec::new(), flexible: true };
     out.array(nodes.len());
     for node in nodes {

@@ -1,9 +1,10 @@
 //! InitProducerId (22), versions 0–5: the identity of an idempotent or transactional producer. KIP-98, KIP-360.
 
+use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
 
-use crate::handler::{Handler, KafkaBroker, Versions};
+use crate::handler::{Handler, KafkaBroker, Permissions, Versions};
 use crate::protocol::convert::{producer_identity, transactional_id};
 use crate::protocol::error_codes::init_producer_error;
 use crate::protocol::schema::{INT16, INT32, INT64, Kind, Schema, field};
@@ -12,6 +13,7 @@ use crate::server_state::ServerState;
 
 impl Handler for InitProducerIdRequest {
     const SUPPORTED: Versions = 0..=5;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::TransactionalId, AclOperation::Write)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 2,
         fields: &[field(Kind::String), field(INT32), field(INT64).from(3), field(INT16).from(3)],
@@ -29,6 +31,16 @@ impl Handler for InitProducerIdRequest {
                 .with_producer_id((-1).into())
                 .with_producer_epoch(-1)
         };
+        let permitted = match &request.transactional_id {
+            Some(name) => server.authorize(context, Action::on_transactional_id(AclOperation::Write, name)),
+            None => {
+                let idempotent_write = Action::on_cluster(AclOperation::IdempotentWrite);
+                server.authorize_or_any(context, idempotent_write, AclOperation::Write, AclResourceType::Topic)
+            }
+        };
+        if let Err(error) = permitted {
+            return rejected(server.failure(&error).0);
+        }
         let (id, epoch) = (request.producer_id.0, request.producer_epoch);
         if (id == -1) != (epoch == -1) {
             let message = format!("producer id {id} with epoch {epoch}: both or neither must be given");

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use duolog_broker::api::{BrokerApi, EpochCheck, FoundOffset, ItemResult, NameSearch, OffsetQuery, TopicRef};
-use duolog_types::{IsolationLevel, Offset, TimestampMs};
+use duolog_types::{AclOperation, AclResourceType, Action, IsolationLevel, Offset, TimestampMs};
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::TopicName;
@@ -14,7 +14,8 @@ use kafka_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
 };
 
-use crate::handler::{Handler, Versions};
+use crate::authorization::take_denied;
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::convert::{epoch_check, isolation_level};
 use crate::protocol::schema::{INT8, INT32, INT64, Kind, Schema, field};
 use crate::request_context::RequestContext;
@@ -32,6 +33,7 @@ enum Target {
 
 impl Handler for ListOffsetsRequest {
     const SUPPORTED: Versions = 1..=10;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Topic, AclOperation::Describe)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 6,
         fields: &[
@@ -46,9 +48,19 @@ impl Handler for ListOffsetsRequest {
     };
     type Output = ListOffsetsResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(
+        server: ServerState<impl BrokerApi>,
+        context: &mut RequestContext,
+        mut request: Self,
+    ) -> Self::Output {
         let version = context.header.version;
         let isolation = isolation_level(request.isolation_level);
+        let denied = take_denied(&mut request.topics, |topic| {
+            // A search for a name reveals the keys of records.
+            let searches = topic.partitions.iter().any(|p| p.unknown_tagged_fields.contains_key(&NameSearch::FIELD));
+            let operation = if searches { AclOperation::Read } else { AclOperation::Describe };
+            server.authorize(context, Action::on_topic(operation, &topic.name))
+        });
         let repeated = repeated(&request.topics);
         let topics = request.topics.into_iter().map(|topic| {
             let name = topic.name;
@@ -59,7 +71,14 @@ impl Handler for ListOffsetsRequest {
             let partitions = join_all(partitions);
             async move { ListOffsetsTopicResponse::default().with_name(name).with_partitions(partitions.await) }
         });
-        ListOffsetsResponse::default().with_topics(join_all(topics).await)
+        let mut topics = join_all(topics).await;
+        for (topic, error) in denied {
+            let failed = none(ListOffsetsPartitionResponse::default()).with_error_code(server.failure(&error).0);
+            let partitions = topic.partitions.iter().map(|p| failed.clone().with_partition_index(p.partition_index));
+            let partitions = partitions.collect();
+            topics.push(ListOffsetsTopicResponse::default().with_name(topic.name).with_partitions(partitions));
+        }
+        ListOffsetsResponse::default().with_topics(topics)
     }
 }
 

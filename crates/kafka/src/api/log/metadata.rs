@@ -3,19 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::{BrokerApi, ClusterView, ItemResult, NewTopic, TopicRef, TopicView};
-use duolog_types::{NodeId, limits};
+use duolog_broker::api::{BrokerApi, ItemResult, NewTopic, TopicRef, TopicView};
+use duolog_types::{AclOperation, AclResourceType, Action, NodeId, limits};
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::metadata_response::{
     MetadataResponse, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use kafka_protocol::messages::{MetadataRequest, TopicName};
 use uuid::Uuid;
 
-use crate::handler::{Handler, Versions};
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::{
-    CLUSTER_OPERATIONS, OPERATIONS_NOT_REQUESTED, TOPIC_OPERATIONS, broker_id, broker_ids, is_topic_name,
-    offline_replicas, optional_broker_id, partition_error, string, topic_id, topic_name, uuid,
+    KafkaCluster, OPERATIONS_NOT_REQUESTED, broker_id, broker_ids, is_topic_name, offline_replicas, optional_broker_id,
+    partition_error, string, topic_id, topic_name, uuid,
 };
 use crate::protocol::schema::{BOOL, Kind, Schema, UUID, field};
 use crate::request_context::RequestContext;
@@ -29,6 +30,7 @@ type Found = (TopicRef, ItemResult<TopicView>);
 
 impl Handler for MetadataRequest {
     const SUPPORTED: Versions = 0..=13;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Topic, AclOperation::Describe)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 9,
         fields: &[
@@ -43,21 +45,24 @@ impl Handler for MetadataRequest {
 
     async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
         let version = context.header.version;
-        let operations =
-            if request.include_topic_authorized_operations { TOPIC_OPERATIONS } else { OPERATIONS_NOT_REQUESTED };
+        let with_operations = request.include_topic_authorized_operations;
         let may_create = (version < 4 || request.allow_auto_topic_creation) && server.broker.auto_create_topics();
         let topics = match requested(version, request.topics) {
-            None => server.broker.topics().await.into_iter().map(|topic| (TopicRef::Id(topic.id), Ok(topic))).collect(),
-            Some(requested) => find(&server, requested, may_create).await,
+            None => {
+                let mut all = server.broker.topics().await;
+                all.retain(|topic| server.is_visible(context, AclResourceType::Topic, &topic.name));
+                all.into_iter().map(|topic| (TopicRef::Id(topic.id), Ok(topic))).collect()
+            }
+            Some(requested) => find(&server, context, requested, may_create).await,
         };
-        let cluster = cluster(server.cluster(context, |node| leads(node, &topics)));
-        let topics = topics.into_iter().map(|found| topic(&server, version, operations, found)).collect();
+        let nodes = server.cluster(context, |node| leads(node, &topics));
+        let topics = topics.into_iter().map(|found| topic(&server, context, with_operations, found)).collect();
         let cluster_operations = if version <= 10 && request.include_cluster_authorized_operations {
-            CLUSTER_OPERATIONS
+            server.cluster_operations(context)
         } else {
             OPERATIONS_NOT_REQUESTED
         };
-        cluster.with_topics(topics).with_cluster_authorized_operations(cluster_operations)
+        cluster(nodes, version, topics).with_cluster_authorized_operations(cluster_operations)
     }
 }
 
@@ -74,16 +79,23 @@ fn requested(
     Some(by_name_or_id.collect::<BTreeSet<_>>().into_iter().collect())
 }
 
-async fn find<B: BrokerApi>(server: &ServerState<B>, requested: Vec<TopicRef>, may_create: bool) -> Vec<Found> {
+/// The permission is checked first, so that a denial does not reveal whether a topic exists.
+async fn find<B: BrokerApi>(
+    server: &ServerState<B>,
+    context: &RequestContext,
+    requested: Vec<TopicRef>,
+    may_create: bool,
+) -> Vec<Found> {
     let mut found: Vec<Found> = requested
         .into_iter()
         .map(|topic| {
-            let result = lookup(server, &topic);
+            let permitted = server.authorize_topic(context, AclOperation::Describe, &topic);
+            let result = permitted.and_then(|()| lookup(server, &topic));
             (topic, result)
         })
         .collect();
     if may_create {
-        create_missing(server, &mut found).await;
+        create_missing(server, context, &mut found).await;
     }
     found
 }
@@ -98,7 +110,7 @@ fn lookup<B: BrokerApi>(server: &ServerState<B>, topic: &TopicRef) -> ItemResult
     }
 }
 
-async fn create_missing<B: BrokerApi>(server: &ServerState<B>, found: &mut [Found]) {
+async fn create_missing<B: BrokerApi>(server: &ServerState<B>, context: &RequestContext, found: &mut [Found]) {
     let mut missing = BTreeMap::new();
     for (index, (_, result)) in found.iter_mut().enumerate() {
         if let Err(BrokerError::UnknownTopic(name)) = result
@@ -108,7 +120,13 @@ async fn create_missing<B: BrokerApi>(server: &ServerState<B>, found: &mut [Foun
             let name = name.clone();
             *result = Err(BrokerError::LeaderNotAvailable);
             if missing.len() < CREATED_PER_REQUEST_MAX {
-                missing.insert(index, name);
+                let create = Action::on_topic(AclOperation::Create, &name);
+                match server.authorize_or(context, create, Action::on_cluster(AclOperation::Create)) {
+                    Ok(()) => {
+                        missing.insert(index, name);
+                    }
+                    Err(error) => *result = Err(error),
+                }
             }
         }
     }
@@ -137,7 +155,15 @@ fn leads(node: NodeId, topics: &[Found]) -> bool {
     found.flat_map(|topic| &topic.partitions).any(|partition| partition.leader == Some(node))
 }
 
-fn cluster(cluster: ClusterView) -> MetadataResponse {
+/// As in Kafka, a partition has no leader for the clients of a listener that its leader lacks.
+fn cluster(cluster: KafkaCluster, version: i16, mut topics: Vec<MetadataResponseTopic>) -> MetadataResponse {
+    let error = if version >= 6 { ResponseError::ListenerNotFound } else { ResponseError::LeaderNotAvailable };
+    for node in cluster.unlisted {
+        let partitions = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+        for partition in partitions.filter(|partition| partition.leader_id == broker_id(node)) {
+            (partition.error_code, partition.leader_id) = (error.code(), optional_broker_id(None));
+        }
+    }
     let brokers = cluster
         .nodes
         .into_iter()
@@ -150,24 +176,28 @@ fn cluster(cluster: ClusterView) -> MetadataResponse {
         .collect();
     MetadataResponse::default()
         .with_brokers(brokers)
+        .with_topics(topics)
         .with_cluster_id(Some(string(cluster.cluster_id)))
         .with_controller_id(optional_broker_id(cluster.controller))
 }
 
 fn topic<B: BrokerApi>(
     server: &ServerState<B>,
-    version: i16,
-    operations: i32,
+    context: &RequestContext,
+    with_operations: bool,
     (requested, found): Found,
 ) -> MetadataResponseTopic {
     match found {
         Ok(topic) => MetadataResponseTopic::default()
+            .with_topic_authorized_operations(match with_operations {
+                true => server.authorized_operations(context, AclResourceType::Topic, &topic.name),
+                false => OPERATIONS_NOT_REQUESTED,
+            })
             .with_name(Some(topic_name(topic.name)))
             .with_topic_id(uuid(topic.id))
-            .with_partitions(topic.partitions.iter().map(partition).collect())
-            .with_topic_authorized_operations(operations),
+            .with_partitions(topic.partitions.iter().map(partition).collect()),
         Err(error) => {
-            let (name, id) = echoed(version, requested);
+            let (name, id) = echoed(context.header.version, requested);
             MetadataResponseTopic::default().with_name(name).with_topic_id(id).with_error_code(server.failure(&error).0)
         }
     }
@@ -190,4 +220,30 @@ fn partition(partition: &duolog_broker::api::PartitionView) -> MetadataResponseP
         .with_replica_nodes(broker_ids(&partition.replicas))
         .with_isr_nodes(broker_ids(&partition.in_sync_replicas))
         .with_offline_replicas(offline_replicas(partition))
+}
+
+#[cfg(test)]
+mod tests {
+    use duolog_broker::api::{ClusterView, NodeView};
+    use duolog_types::{Endpoint, Protocol};
+
+    use super::*;
+
+    #[test]
+    fn leader_without_the_listener_is_not_named() {
+        let inside = Endpoint::of_default(Protocol::Kafka, "inside", 9_092);
+        let outside = Endpoint { listener: "outside".to_owned(), host: "outside".to_owned(), ..inside.clone() };
+        let node = |id, endpoints| NodeView { id: NodeId(id), host: String::new(), endpoints };
+        let nodes = vec![node(0, vec![inside.clone(), outside]), node(1, vec![inside])];
+        let view = ClusterView { cluster_id: String::new(), nodes, controller: Some(NodeId(1)) };
+        let partitions = [0, 1].map(|id| MetadataResponsePartition::default().with_leader_id(id.into()));
+        for (version, error) in [(5, ResponseError::LeaderNotAvailable), (6, ResponseError::ListenerNotFound)] {
+            let topics = vec![MetadataResponseTopic::default().with_partitions(partitions.to_vec())];
+            let response = cluster(KafkaCluster::of(view.clone(), NodeId(0), "outside"), version, topics);
+            let hosts: Vec<_> = response.brokers.iter().map(|broker| broker.host.as_str()).collect();
+            assert_eq!((hosts, response.controller_id.0), (vec!["outside"], 0));
+            let leaders = response.topics[0].partitions.iter().map(|one| (one.leader_id.0, one.error_code));
+            assert_eq!(leaders.collect::<Vec<_>>(), [(0, 0), (-1, error.code())]);
+        }
+    }
 }

@@ -1,7 +1,7 @@
 //! OffsetForLeaderEpoch (23), versions 2–4: a leader epoch's end offset, for detecting log truncation. KIP-320.
 
 use duolog_broker::api::{BrokerApi, TopicRef};
-use duolog_types::LeaderEpoch;
+use duolog_types::{AclOperation, AclResourceType, Action, LeaderEpoch};
 use futures_util::future::join_all;
 use kafka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition,
@@ -10,7 +10,8 @@ use kafka_protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderEpochResponse, OffsetForLeaderTopicResult,
 };
 
-use crate::handler::{Handler, Versions};
+use crate::authorization::take_denied;
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::convert::epoch_check;
 use crate::protocol::schema::{INT32, Kind, Schema, field};
 use crate::request_context::RequestContext;
@@ -18,6 +19,7 @@ use crate::server_state::ServerState;
 
 impl Handler for OffsetForLeaderEpochRequest {
     const SUPPORTED: Versions = 2..=4;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Topic, AclOperation::Describe)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 4,
         fields: &[
@@ -30,7 +32,15 @@ impl Handler for OffsetForLeaderEpochRequest {
     };
     type Output = OffsetForLeaderEpochResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, _: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(
+        server: ServerState<impl BrokerApi>,
+        context: &mut RequestContext,
+        mut request: Self,
+    ) -> Self::Output {
+        let denied = take_denied(&mut request.topics, |topic| {
+            let describe = Action::on_topic(AclOperation::Describe, &topic.topic);
+            server.authorize_or(context, describe, Action::on_cluster(AclOperation::ClusterAction))
+        });
         let topics = request.topics.into_iter().map(|topic| {
             let name = topic.topic;
             let partitions =
@@ -38,7 +48,13 @@ impl Handler for OffsetForLeaderEpochRequest {
             let partitions = join_all(partitions);
             async move { OffsetForLeaderTopicResult::default().with_topic(name).with_partitions(partitions.await) }
         });
-        OffsetForLeaderEpochResponse::default().with_topics(join_all(topics).await)
+        let mut topics = join_all(topics).await;
+        for (topic, error) in denied {
+            let code = server.failure(&error).0;
+            let partitions = topic.partitions.iter().map(|p| none(p.partition).with_error_code(code)).collect();
+            topics.push(OffsetForLeaderTopicResult::default().with_topic(topic.topic).with_partitions(partitions));
+        }
+        OffsetForLeaderEpochResponse::default().with_topics(topics)
     }
 }
 
@@ -50,11 +66,14 @@ async fn partition<B: BrokerApi>(
     let epoch = epoch_check(requested.current_leader_epoch);
     let end =
         server.broker.leader_epoch_end(topic, requested.partition, LeaderEpoch(requested.leader_epoch), epoch).await;
-    let response =
-        EpochEndOffset::default().with_partition(requested.partition).with_leader_epoch(-1).with_end_offset(-1);
+    let response = none(requested.partition);
     match end {
         Ok(Some(end)) => response.with_leader_epoch(end.epoch.0).with_end_offset(end.end_offset.0),
         Ok(None) => response,
         Err(error) => response.with_error_code(server.failure(&error).0),
     }
+}
+
+fn none(partition: i32) -> EpochEndOffset {
+    EpochEndOffset::default().with_partition(partition).with_leader_epoch(-1).with_end_offset(-1)
 }

@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use duolog_broker::BrokerError;
-use duolog_broker::api::{Acks, BrokerApi, ItemResult, ProducePartition, Produced};
+use duolog_broker::api::{Acks, BrokerApi, ItemResult, ProducePartition, Produced, TopicRef};
 use duolog_record::{BatchView, Compression};
-use duolog_types::NodeId;
+use duolog_types::{AclOperation, AclResourceType, Action, NodeId, QuotaKind};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::messages::produce_request::ProduceRequest;
@@ -21,9 +21,10 @@ use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
 use super::produce_legacy;
-use crate::handler::{Encoded, Handler, KafkaBroker, Versions};
+use crate::handler::{Encoded, Handler, KafkaBroker, Permissions, Versions};
 use crate::protocol::convert::{
-    broker_id, current_leader, endpoints, optional_broker_id, string, topic_ref, transaction_version, transactional_id,
+    broker_id, current_leader, endpoints, optional_broker_id, string, topic_id, topic_ref, transaction_version,
+    transactional_id,
 };
 use crate::protocol::error_codes::produce_error;
 use crate::protocol::header::RequestHeader;
@@ -49,6 +50,7 @@ enum Outcome {
 impl Handler for ProduceRequest {
     // librdkafka's feature detection needs version 0. Versions 0 to 2 return an error.
     const SUPPORTED: Versions = 0..=13;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Topic, AclOperation::Write)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 9,
         fields: &[
@@ -69,7 +71,7 @@ impl Handler for ProduceRequest {
         context: &mut RequestContext,
         request: Self,
     ) -> Self::Output {
-        Encoded(produce(server, context.header, request, context.body_bytes).await)
+        Encoded(produce(server, context, request).await)
     }
 
     fn handle_undecodable(
@@ -83,13 +85,20 @@ impl Handler for ProduceRequest {
     }
 }
 
-/// Enqueues during the first poll, before the broker's first await. `frame_bytes` is the approximate frame size.
+/// Enqueues during the first poll, before the broker's first await.
 async fn produce<B: KafkaBroker>(
     server: ServerState<B>,
-    header: RequestHeader,
+    context: &RequestContext,
     request: ProduceRequest,
-    frame_bytes: usize,
 ) -> Result<Response, CloseReason> {
+    let (header, frame_bytes, listener) = (context.header, context.body_bytes, context.listener());
+    let limiter = server.broker.quota_limiter();
+    let quota = context.quota(limiter, QuotaKind::Produce);
+    let throttle_ms = quota.map_or(0, |quota| context.throttle().charge(limiter, quota, frame_bytes));
+    let may_use_id = match request.transactional_id.as_ref().filter(|id| !id.is_empty()) {
+        Some(id) => server.authorize(context, Action::on_transactional_id(AclOperation::Write, id)),
+        None => Ok(()),
+    };
     let acks = request.acks;
     let has_id = request.transactional_id.is_some();
     let rejection = validate_request(&request);
@@ -98,7 +107,15 @@ async fn produce<B: KafkaBroker>(
     let mut named = BTreeSet::new();
     for topic in request.topic_data {
         let mut indexes = Vec::with_capacity(topic.partition_data.len());
+        let permitted = may_use_id.clone().and_then(|()| match header.version {
+            13.. => server.authorize_topic(context, AclOperation::Write, &TopicRef::Id(topic_id(topic.topic_id))),
+            _ => server.authorize(context, Action::on_topic(AclOperation::Write, &topic.name)),
+        });
         for partition in topic.partition_data {
+            if let Err(error) = &permitted {
+                indexes.push((partition.index, Some(Outcome::Failed(error.clone()))));
+                continue;
+            }
             let rejection = rejection.or_else(|| validate_batch(header.version, has_id, partition.records.as_deref()?));
             let outcome = match (rejection, partition.records) {
                 (Some((code, message)), _) => Some(Outcome::Rejected(code, message)),
@@ -128,14 +145,15 @@ async fn produce<B: KafkaBroker>(
     };
     let depends_on_lease = results.iter().flatten().any(|produced| produced.lease.is_some());
     if !depends_on_lease || acks == ACKS_NONE {
-        return reply(&server, header, acks, topics, results);
+        return reply(&server, listener, header, acks, topics, results, throttle_ms);
     }
     // The response may queue behind others, so the lease is checked again at write time. Copy the names, because a
     // slice would pin the frame until then.
     for (name, ..) in &mut topics {
         *name = TopicName(StrBytes::from_string(name.to_string()));
     }
-    Ok(Response::Late(Box::new(move || reply(&server, header, acks, topics, results))))
+    let listener = listener.to_owned();
+    Ok(Response::Late(Box::new(move || reply(&server, &listener, header, acks, topics, results, throttle_ms))))
 }
 
 /// Copies records that are less than half of their frame. The request's permit covers the frame only until the request
@@ -150,10 +168,12 @@ type RequestedTopic = (TopicName, Uuid, Vec<(i32, Option<Outcome>)>);
 
 fn reply<B: BrokerApi>(
     server: &ServerState<B>,
+    listener: &str,
     header: RequestHeader,
     acks: i16,
     topics: Vec<RequestedTopic>,
     results: Vec<ItemResult<Produced>>,
+    throttle_ms: i32,
 ) -> Result<Response, CloseReason> {
     let confirm = |produced| server.broker.confirm(produced);
     let mut results = results.into_iter().map(|result| outcome(result.and_then(confirm)));
@@ -178,9 +198,9 @@ fn reply<B: BrokerApi>(
         (ACKS_NONE, None) => Ok(Response::Omitted),
         (ACKS_NONE, Some(failure)) => Err(CloseReason(format!("Produce with acks = 0 failed: {failure}"))),
         _ => {
-            let endpoints = reply.endpoints();
+            let endpoints = reply.endpoints(listener);
             let response = ProduceResponse::default().with_responses(responses).with_node_endpoints(endpoints);
-            response::encode(header, header.version, &response)
+            response::encode(header, header.version, &response.with_throttle_time_ms(throttle_ms))
         }
     }
 }
@@ -287,8 +307,8 @@ impl<B: BrokerApi> ResponseBuilder<'_, B> {
         LeaderIdAndEpoch::default().with_leader_id(optional_broker_id(leader)).with_leader_epoch(epoch)
     }
 
-    fn endpoints(&self) -> Vec<NodeEndpoint> {
-        endpoints(&self.server.broker, &self.leaders)
+    fn endpoints(&self, listener: &str) -> Vec<NodeEndpoint> {
+        endpoints(&self.server.broker, listener, &self.leaders)
             .into_iter()
             .map(|node| {
                 NodeEndpoint::default()

@@ -1,12 +1,13 @@
 //! CreateAcls (30), versions 1–3: adds ACLs to the catalog, for the clients of both protocols. KIP-140, KIP-290.
 
 use duolog_broker::api::BrokerApi;
+use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::create_acls_response::AclCreationResult;
 use kafka_protocol::messages::{CreateAclsRequest, CreateAclsResponse};
 
-use crate::handler::{Handler, Versions};
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::acls::{self, Wire};
 use crate::protocol::schema::{Kind, Schema, field};
 use crate::request_context::RequestContext;
@@ -14,11 +15,17 @@ use crate::server_state::ServerState;
 
 impl Handler for CreateAclsRequest {
     const SUPPORTED: Versions = 1..=3;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Cluster, AclOperation::Alter)]);
     const SCHEMA: &'static Schema =
         &Schema { flexible_from: 2, fields: &[field(Kind::Array(&Kind::Struct(acls::FIELDS)))] };
     type Output = CreateAclsResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, _: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+        if let Err(error) = server.authorize(context, Action::on_cluster(AclOperation::Alter)) {
+            let (code, message) = server.failure(&error);
+            let denied = AclCreationResult::default().with_error_code(code).with_error_message(message);
+            return CreateAclsResponse::default().with_results(vec![denied; request.creations.len()]);
+        }
         let wanted: Vec<_> = request.creations.into_iter().map(read).collect();
         let good: Vec<_> = wanted.iter().filter_map(|acl| acl.as_ref().ok().cloned()).collect();
         let mut created = match good.is_empty() {

@@ -1,13 +1,13 @@
 //! DeleteAcls (31), versions 1–3: deletes the ACLs that match the filters. KIP-140, KIP-290.
 
 use duolog_broker::api::BrokerApi;
-use duolog_types::{Acl, AclFilter};
+use duolog_types::{Acl, AclFilter, AclOperation, AclResourceType, Action};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::delete_acls_response::{DeleteAclsFilterResult, DeleteAclsMatchingAcl};
 use kafka_protocol::messages::{DeleteAclsRequest, DeleteAclsResponse};
 
-use crate::handler::{Handler, Versions};
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::acls::{self, Wire};
 use crate::protocol::schema::{Kind, Schema, field};
 use crate::request_context::RequestContext;
@@ -15,13 +15,19 @@ use crate::server_state::ServerState;
 
 impl Handler for DeleteAclsRequest {
     const SUPPORTED: Versions = 1..=3;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Cluster, AclOperation::Alter)]);
     const SCHEMA: &'static Schema =
         &Schema { flexible_from: 2, fields: &[field(Kind::Array(&Kind::Struct(acls::FIELDS)))] };
     type Output = DeleteAclsResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, _: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+        if let Err(error) = server.authorize(context, Action::on_cluster(AclOperation::Alter)) {
+            let (code, message) = server.failure(&error);
+            let denied = DeleteAclsFilterResult::default().with_error_code(code).with_error_message(message);
+            return DeleteAclsResponse::default().with_filter_results(vec![denied; request.filters.len()]);
+        }
         let filters: Vec<_> = request.filters.into_iter().map(read).collect();
-        let good: Vec<_> = filters.iter().filter_map(|filter| filter.clone().ok().flatten()).collect();
+        let good: Vec<_> = filters.iter().filter_map(|filter| filter.clone().ok()).collect();
         let mut deleted = match good.is_empty() {
             true => Vec::new(),
             false => server.broker.delete_acls(good).await,
@@ -30,8 +36,7 @@ impl Handler for DeleteAclsRequest {
         let results = filters.into_iter().map(|filter| {
             let rejection = match filter {
                 Err(message) => server.rejection(ResponseError::InvalidRequest, message),
-                Ok(None) => return DeleteAclsFilterResult::default(),
-                Ok(Some(_)) => match deleted.next() {
+                Ok(_) => match deleted.next() {
                     Some(Ok(acls)) => {
                         let matching = acls.iter().map(matching).collect();
                         return DeleteAclsFilterResult::default().with_matching_acls(matching);
@@ -47,7 +52,7 @@ impl Handler for DeleteAclsRequest {
     }
 }
 
-fn read(filter: DeleteAclsFilter) -> Result<Option<AclFilter>, String> {
+fn read(filter: DeleteAclsFilter) -> Result<AclFilter, String> {
     acls::filter(&Wire {
         resource_type: filter.resource_type_filter,
         name: filter.resource_name_filter,

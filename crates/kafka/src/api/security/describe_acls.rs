@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use duolog_broker::api::BrokerApi;
+use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
 use kafka_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
 
-use crate::handler::{Handler, Versions};
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::acls::{self, Wire};
 use crate::protocol::api::OrderingClass;
 use crate::protocol::schema::Schema;
@@ -16,11 +17,16 @@ use crate::server_state::ServerState;
 
 impl Handler for DescribeAclsRequest {
     const SUPPORTED: Versions = 1..=3;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Cluster, AclOperation::Describe)]);
     const SCHEMA: &'static Schema = &Schema { flexible_from: 2, fields: acls::FIELDS };
     const ORDERING: OrderingClass = OrderingClass::Large;
     type Output = DescribeAclsResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, _: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+        if let Err(error) = server.authorize(context, Action::on_cluster(AclOperation::Describe)) {
+            let (code, message) = server.failure(&error);
+            return DescribeAclsResponse::default().with_error_code(code).with_error_message(message);
+        }
         let filter = acls::filter(&Wire {
             resource_type: request.resource_type_filter,
             name: request.resource_name_filter,
@@ -31,8 +37,7 @@ impl Handler for DescribeAclsRequest {
             permission: request.permission_type,
         });
         let filter = match filter {
-            Ok(Some(filter)) => filter,
-            Ok(None) => return DescribeAclsResponse::default(),
+            Ok(filter) => filter,
             Err(message) => {
                 let (code, message) = server.rejection(ResponseError::InvalidRequest, message);
                 return DescribeAclsResponse::default().with_error_code(code).with_error_message(message);

@@ -1,8 +1,9 @@
 //! AddOffsetsToTxn (25), versions 0–4: adds a consumer group's offsets to a transaction. KIP-98.
 
+use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 
-use crate::handler::{Handler, KafkaBroker, Versions};
+use crate::handler::{Handler, KafkaBroker, Permissions, Versions};
 use crate::protocol::convert::transactional_producer;
 use crate::protocol::error_codes::transaction_coordinator_error;
 use crate::protocol::schema::{INT16, INT64, Kind, Schema, field};
@@ -11,6 +12,10 @@ use crate::server_state::ServerState;
 
 impl Handler for AddOffsetsToTxnRequest {
     const SUPPORTED: Versions = 0..=4;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[
+        (AclResourceType::TransactionalId, AclOperation::Write),
+        (AclResourceType::Group, AclOperation::Read),
+    ]);
     const SCHEMA: &'static Schema =
         &Schema { flexible_from: 3, fields: &[field(Kind::String), field(INT64), field(INT16), field(Kind::String)] };
     type Output = AddOffsetsToTxnResponse;
@@ -21,6 +26,12 @@ impl Handler for AddOffsetsToTxnRequest {
         request: Self,
     ) -> Self::Output {
         let version = context.header.version;
+        let permitted = server
+            .authorize(context, Action::on_transactional_id(AclOperation::Write, &request.transactional_id))
+            .and_then(|()| server.authorize(context, Action::on_group(AclOperation::Read, &request.group_id)));
+        if let Err(error) = permitted {
+            return AddOffsetsToTxnResponse::default().with_error_code(server.failure(&error).0);
+        }
         let producer = transactional_producer(&request.transactional_id, request.producer_id, request.producer_epoch);
         let group = server.member_group(&request.group_id, context);
         let result = server.broker.add_offsets_to_txn(producer, group).await;

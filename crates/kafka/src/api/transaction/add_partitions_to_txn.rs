@@ -1,12 +1,14 @@
 //! AddPartitionsToTxn (24), versions 0–3: adds all partitions to a transaction, or none. KIP-98.
 
-use duolog_broker::api::TopicRef;
+use duolog_broker::api::{ItemResult, TopicRef};
+use duolog_types::{AclOperation, AclResourceType, Action, TransactionError};
+use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnTopicResult,
 };
 use kafka_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
 
-use crate::handler::{Handler, KafkaBroker, Versions};
+use crate::handler::{Handler, KafkaBroker, Permissions, Versions};
 use crate::protocol::convert::transactional_producer;
 use crate::protocol::error_codes::transaction_coordinator_error;
 use crate::protocol::schema::{INT16, INT32, INT64, Kind, Schema, field};
@@ -17,6 +19,10 @@ use crate::server_state::ServerState;
 impl Handler for AddPartitionsToTxnRequest {
     // Only Kafka's brokers send later versions, to each other.
     const SUPPORTED: Versions = 0..=3;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[
+        (AclResourceType::TransactionalId, AclOperation::Write),
+        (AclResourceType::Topic, AclOperation::Write),
+    ]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 3,
         fields: &[
@@ -45,7 +51,11 @@ impl Handler for AddPartitionsToTxnRequest {
             .iter()
             .flat_map(|topic| topic.partitions.iter().map(|index| (TopicRef::Name(topic.name.to_string()), *index)))
             .collect();
-        let mut results = server.broker.add_partitions_to_txn(producer, partitions).await.into_iter();
+        let results = match denial(&server, context, &producer.id.0, &topics) {
+            None => server.broker.add_partitions_to_txn(producer, partitions).await,
+            Some(results) => results,
+        };
+        let mut results = results.into_iter();
         let topics = topics.into_iter().map(|topic| {
             let partitions = topic.partitions.iter().zip(results.by_ref()).map(|(index, result)| {
                 let code = server.error_code(&result, |error| transaction_coordinator_error(error, version));
@@ -58,4 +68,26 @@ impl Handler for AddPartitionsToTxnRequest {
         });
         AddPartitionsToTxnResponse::default().with_results_by_topic_v3_and_below(topics.collect())
     }
+}
+
+/// Returns each partition's result if any permission is missing. The permitted partitions are then not attempted.
+fn denial<B: KafkaBroker>(
+    server: &ServerState<B>,
+    context: &RequestContext,
+    id: &str,
+    topics: &[AddPartitionsToTxnTopic],
+) -> Option<Vec<ItemResult<()>>> {
+    let may_use_id = server.authorize(context, Action::on_transactional_id(AclOperation::Write, id));
+    let check = |topic: &AddPartitionsToTxnTopic| {
+        may_use_id.clone().and_then(|()| server.authorize(context, Action::on_topic(AclOperation::Write, &topic.name)))
+    };
+    let checks: Vec<ItemResult<()>> = topics.iter().map(check).collect();
+    if may_use_id.is_ok() && checks.iter().all(Result::is_ok) {
+        return None;
+    }
+    let results = topics.iter().zip(checks).flat_map(|(topic, permitted)| {
+        let result: ItemResult<()> = permitted.and(Err(TransactionError::NotAttempted.into()));
+        std::iter::repeat_n(result, topic.partitions.len())
+    });
+    Some(results.collect())
 }

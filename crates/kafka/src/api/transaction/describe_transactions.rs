@@ -3,13 +3,14 @@
 //! Kafka shows a transaction's consumer groups as partitions of `__consumer_offsets`. That topic does not exist here.
 
 use duolog_broker::api::TransactionView;
+use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_transactions_response::{TopicData, TransactionState};
 use kafka_protocol::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, ProducerId, TransactionalId,
 };
 
-use crate::handler::{Handler, KafkaBroker, Versions};
+use crate::handler::{Handler, KafkaBroker, Permissions, Versions};
 use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::{topic_name, transactional_id};
 use crate::protocol::error_codes::coordinator_error;
@@ -20,6 +21,7 @@ use crate::server_state::ServerState;
 
 impl Handler for DescribeTransactionsRequest {
     const SUPPORTED: Versions = 0..=0;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::TransactionalId, AclOperation::Describe)]);
     const SCHEMA: &'static Schema = &Schema { flexible_from: 0, fields: &[field(Kind::Array(&Kind::String))] };
     const ORDERING: OrderingClass = OrderingClass::Large;
     type Output = DescribeTransactionsResponse;
@@ -29,18 +31,17 @@ impl Handler for DescribeTransactionsRequest {
         context: &mut RequestContext,
         request: Self,
     ) -> Self::Output {
-        let version = context.header.version;
         let mut ids = request.transactional_ids;
         dedup_by_key(&mut ids, Clone::clone);
         let capacity = ResponseSizeLimit::default();
-        let states = map_in_chunks(ids, |id| describe(&server, version, &capacity, id)).await;
+        let states = map_in_chunks(ids, |id| describe(&server, context, &capacity, id)).await;
         DescribeTransactionsResponse::default().with_transaction_states(states)
     }
 }
 
 async fn describe<B: KafkaBroker>(
     server: &ServerState<B>,
-    version: i16,
+    context: &RequestContext,
     capacity: &ResponseSizeLimit,
     id: TransactionalId,
 ) -> TransactionState {
@@ -48,13 +49,17 @@ async fn describe<B: KafkaBroker>(
     if let Some(rejection) = capacity.rejection(server) {
         return failed(rejection);
     }
+    if let Err(error) = server.authorize(context, Action::on_transactional_id(AclOperation::Describe, &id)) {
+        return failed(server.failure(&error));
+    }
     if id.is_empty() {
         return failed(server.rejection(ResponseError::InvalidRequest, ""));
     }
     match server.broker.describe_txn(transactional_id(&id)).await {
         Ok(view) => {
-            let state = state(&view).with_transactional_id(id);
-            capacity.count(version, &state);
+            let mut state = state(&view).with_transactional_id(id);
+            state.topics.retain(|topic| server.is_visible(context, AclResourceType::Topic, &topic.topic));
+            capacity.count(context.header.version, &state);
             state
         }
         Err(error) => failed(server.rejection(coordinator_error(&error), "")),

@@ -1,9 +1,9 @@
 //! EndTxn (26), versions 0–5: commits or aborts a transaction. Version 5 returns the producer's next epoch (KIP-890).
 
-use duolog_types::TransactionOutcome;
+use duolog_types::{AclOperation, AclResourceType, Action, TransactionOutcome};
 use kafka_protocol::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
 
-use crate::handler::{Handler, KafkaBroker, Versions};
+use crate::handler::{Handler, KafkaBroker, Permissions, Versions};
 use crate::protocol::convert::{transaction_version, transactional_producer};
 use crate::protocol::error_codes::transaction_coordinator_error;
 use crate::protocol::schema::{BOOL, INT16, INT64, Kind, Schema, field};
@@ -14,6 +14,7 @@ const TRANSACTION_V2_FROM: i16 = 5;
 
 impl Handler for EndTxnRequest {
     const SUPPORTED: Versions = 0..=5;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::TransactionalId, AclOperation::Write)]);
     const SCHEMA: &'static Schema =
         &Schema { flexible_from: 3, fields: &[field(Kind::String), field(INT64), field(INT16), field(BOOL)] };
     type Output = EndTxnResponse;
@@ -26,7 +27,12 @@ impl Handler for EndTxnRequest {
         let version = context.header.version;
         let producer = transactional_producer(&request.transactional_id, request.producer_id, request.producer_epoch);
         let outcome = if request.committed { TransactionOutcome::Commit } else { TransactionOutcome::Abort };
-        let result = server.broker.end_txn(producer, outcome, transaction_version(version, TRANSACTION_V2_FROM)).await;
+        let result = match server
+            .authorize(context, Action::on_transactional_id(AclOperation::Write, &request.transactional_id))
+        {
+            Ok(()) => server.broker.end_txn(producer, outcome, transaction_version(version, TRANSACTION_V2_FROM)).await,
+            Err(error) => Err(error),
+        };
         let code = server.error_code(&result, |error| transaction_coordinator_error(error, version));
         let (id, epoch) = result.map_or((-1, -1), |next| (next.id.0, next.epoch.0));
         EndTxnResponse::default().with_error_code(code).with_producer_id(ProducerId(id)).with_producer_epoch(epoch)

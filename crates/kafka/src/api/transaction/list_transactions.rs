@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 
 use duolog_broker::BrokerError;
 use duolog_broker::api::TransactionView;
+use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::list_transactions_response::TransactionState;
 use kafka_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse, ProducerId, TransactionalId};
 use regex_lite::{Regex, RegexBuilder};
 
-use crate::handler::{Handler, KafkaBroker, Versions};
+use crate::handler::{Handler, KafkaBroker, Permissions, Versions};
 use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::{now_ms, string};
 use crate::protocol::error_codes::coordinator_error;
@@ -36,6 +37,7 @@ const COMPILED_PATTERN_BYTES_MAX: usize = 256 << 10;
 
 impl Handler for ListTransactionsRequest {
     const SUPPORTED: Versions = 0..=2;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::TransactionalId, AclOperation::Describe)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 0,
         fields: &[
@@ -48,18 +50,27 @@ impl Handler for ListTransactionsRequest {
     const ORDERING: OrderingClass = OrderingClass::Large;
     type Output = ListTransactionsResponse;
 
-    async fn handle(server: ServerState<impl KafkaBroker>, _: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(
+        server: ServerState<impl KafkaBroker>,
+        context: &mut RequestContext,
+        request: Self,
+    ) -> Self::Output {
         let failed = |code| ListTransactionsResponse::default().with_error_code(server.rejection(code, "").0);
         let filter = match Filter::new(&request) {
             Ok(filter) => filter,
             Err(code) => return failed(code),
         };
-        let views = match server.broker.list_txns().await {
+        // An empty list must not stand for ACLs that are still loading.
+        if let Err(error) = server.is_allowed(context, Action::on_cluster(AclOperation::Describe)) {
+            return failed(coordinator_error(&error));
+        }
+        let mut views = match server.broker.list_txns().await {
             Ok(views) => views,
             // Java's AdminClient retries only COORDINATOR_LOAD_IN_PROGRESS here.
             Err(BrokerError::CoordinatorNotAvailable) => return failed(ResponseError::CoordinatorLoadInProgress),
             Err(error) => return failed(coordinator_error(&error)),
         };
+        views.retain(|view| server.is_visible(context, AclResourceType::TransactionalId, &view.producer.id.0));
         let now_ms = now_ms();
         let listed = views.into_iter().filter(|view| filter.matches(view, now_ms)).map(|view| {
             TransactionState::default()

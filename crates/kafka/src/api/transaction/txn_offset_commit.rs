@@ -2,13 +2,14 @@
 //! from version 3 (KIP-447). Version 5 adds the group to the transaction (KIP-890).
 
 use duolog_broker::api::{OffsetCommits, PartitionOffset, TopicRef};
-use duolog_types::Offset;
+use duolog_types::{AclOperation, AclResourceType, Action, Offset};
 use kafka_protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 use kafka_protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 
-use crate::handler::{Handler, KafkaBroker, Versions};
+use crate::authorization::take_denied;
+use crate::handler::{Handler, KafkaBroker, Permissions, Versions};
 use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::{instance_id, leader_epoch, member_id, transaction_version, transactional_producer};
 use crate::protocol::error_codes::txn_offset_commit_error;
@@ -21,6 +22,11 @@ const TRANSACTION_V2_FROM: i16 = 5;
 impl Handler for TxnOffsetCommitRequest {
     // kafka-protocol 0.18 has no later version.
     const SUPPORTED: Versions = 0..=5;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[
+        (AclResourceType::TransactionalId, AclOperation::Write),
+        (AclResourceType::Group, AclOperation::Read),
+        (AclResourceType::Topic, AclOperation::Read),
+    ]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 3,
         fields: &[
@@ -48,9 +54,17 @@ impl Handler for TxnOffsetCommitRequest {
     async fn handle(
         server: ServerState<impl KafkaBroker>,
         context: &mut RequestContext,
-        request: Self,
+        mut request: Self,
     ) -> Self::Output {
         let version = context.header.version;
+        let permitted = server
+            .authorize(context, Action::on_transactional_id(AclOperation::Write, &request.transactional_id))
+            .and_then(|()| server.authorize(context, Action::on_group(AclOperation::Read, &request.group_id)));
+        let denied = take_denied(&mut request.topics, |topic| {
+            permitted
+                .clone()
+                .and_then(|()| server.authorize(context, Action::on_topic(AclOperation::Read, &topic.name)))
+        });
         let producer = transactional_producer(&request.transactional_id, request.producer_id, request.producer_epoch);
         let partitions = request.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|partition| PartitionOffset {
@@ -71,7 +85,11 @@ impl Handler for TxnOffsetCommitRequest {
             partitions: partitions.collect(),
         };
         let protocol = transaction_version(version, TRANSACTION_V2_FROM);
-        let mut results = server.broker.commit_offsets_in_txn(producer, protocol, commits).await.into_iter();
+        let results = match request.topics.is_empty() {
+            true => Vec::new(),
+            false => server.broker.commit_offsets_in_txn(producer, protocol, commits).await,
+        };
+        let mut results = results.into_iter();
         let topics = request.topics.into_iter().map(|topic| {
             // One result per partition, in the order of the request.
             let partitions = topic.partitions.iter().zip(results.by_ref()).map(|(partition, result)| {
@@ -82,6 +100,14 @@ impl Handler for TxnOffsetCommitRequest {
             let partitions = partitions.collect();
             TxnOffsetCommitResponseTopic::default().with_name(topic.name).with_partitions(partitions)
         });
-        TxnOffsetCommitResponse::default().with_topics(topics.collect())
+        let mut topics: Vec<_> = topics.collect();
+        for (topic, error) in denied {
+            let (code, _) = server.rejection(txn_offset_commit_error(&error, version), "");
+            let failed = TxnOffsetCommitResponsePartition::default().with_error_code(code);
+            let partitions = topic.partitions.iter().map(|p| failed.clone().with_partition_index(p.partition_index));
+            let partitions = partitions.collect();
+            topics.push(TxnOffsetCommitResponseTopic::default().with_name(topic.name).with_partitions(partitions));
+        }
+        TxnOffsetCommitResponse::default().with_topics(topics)
     }
 }

@@ -3,14 +3,15 @@
 //! Nodes do not use this API among themselves. A commit marker is rejected, because only the coordinator decides a commit.
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::TopicRef;
+use duolog_broker::api::{ItemResult, TopicRef};
+use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::messages::write_txn_markers_request::WritableTxnMarker;
 use kafka_protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
 use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
-use crate::handler::{Handler, KafkaBroker, Versions};
+use crate::handler::{Handler, KafkaBroker, Permissions, Versions};
 use crate::protocol::convert::producer_identity;
 use crate::protocol::error_codes::write_txn_markers_error;
 use crate::protocol::schema::{BOOL, INT16, INT32, INT64, Kind, Schema, field};
@@ -20,6 +21,7 @@ use crate::server_state::ServerState;
 impl Handler for WriteTxnMarkersRequest {
     // kafka-protocol 0.18 has no later version.
     const SUPPORTED: Versions = 1..=1;
+    const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Cluster, AclOperation::Alter)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 1,
         fields: &[field(Kind::Array(&Kind::Struct(&[
@@ -32,22 +34,34 @@ impl Handler for WriteTxnMarkersRequest {
     };
     type Output = WriteTxnMarkersResponse;
 
-    async fn handle(server: ServerState<impl KafkaBroker>, _: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(
+        server: ServerState<impl KafkaBroker>,
+        context: &mut RequestContext,
+        request: Self,
+    ) -> Self::Output {
+        let alter = Action::on_cluster(AclOperation::Alter);
+        let permitted = server.authorize_or(context, alter, Action::on_cluster(AclOperation::ClusterAction));
         let mut markers = Vec::new();
         for marker in request.markers {
-            markers.push(write(&server, marker).await);
+            markers.push(write(&server, &permitted, marker).await);
         }
         WriteTxnMarkersResponse::default().with_markers(markers)
     }
 }
 
-async fn write<B: KafkaBroker>(server: &ServerState<B>, marker: WritableTxnMarker) -> WritableTxnMarkerResult {
+async fn write<B: KafkaBroker>(
+    server: &ServerState<B>,
+    permitted: &ItemResult<()>,
+    marker: WritableTxnMarker,
+) -> WritableTxnMarkerResult {
     let producer = producer_identity(marker.producer_id, marker.producer_epoch);
     let mut topics = Vec::new();
     for topic in marker.topics {
         let mut partitions = Vec::new();
         for index in topic.partition_indexes {
-            let result = if marker.transaction_result {
+            let result = if permitted.is_err() {
+                permitted.clone()
+            } else if marker.transaction_result {
                 Err(BrokerError::InvalidRequest("only its producer can commit a transaction".to_owned()))
             } else {
                 server.broker.abort_txn(TopicRef::Name(topic.name.to_string()), index, producer).await

@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use duolog_frontend::config::ListenerConfig;
+use duolog_frontend::listener::Port;
 use duolog_kafka::{KafkaConfig, KafkaMetrics, KafkaServer};
 use kafka_protocol::messages::{ApiKey, RequestHeader, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
@@ -35,6 +37,10 @@ impl TestServer {
     }
 
     pub async fn start_with(broker: FakeBroker, config: KafkaConfig) -> Self {
+        Self::start_on(broker, config, ListenerConfig::default()).await
+    }
+
+    pub async fn start_on(broker: FakeBroker, config: KafkaConfig, settings: ListenerConfig) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let server = KafkaServer::new(broker, config);
@@ -42,7 +48,7 @@ impl TestServer {
         let (stop, stopped) = oneshot::channel();
         let task = tokio::spawn(async move {
             server
-                .serve(vec![listener.into()], async {
+                .serve(vec![Port { socket: listener, config: Arc::new(settings) }], async {
                     let _ = stopped.await;
                 })
                 .await;

@@ -4,6 +4,7 @@ mod access;
 mod client;
 mod fetch;
 pub mod names;
+mod quotas;
 mod samples;
 mod transactions;
 
@@ -24,12 +25,13 @@ use duolog_broker::api::{
 };
 use duolog_broker::{BrokerError, MemoryPermit};
 use duolog_types::{
-    Acl, BrokerGroupId, ConfigValue, GroupConfig, LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, Term,
-    TimestampMs, TopicConfig, TopicEnvironment, TopicId,
+    Acl, BrokerGroupId, ConfigValue, Endpoint, GroupConfig, LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId,
+    Protocol, Term, TimestampMs, TopicConfig, TopicEnvironment, TopicId,
 };
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 
+pub use access::Authorization;
 pub use client::{Client, TestServer, frame};
 use samples::{check_generation, elsewhere};
 
@@ -52,7 +54,13 @@ struct State {
     joins: Vec<JoinRequest>,
     leaves: usize,
     group_configs: BTreeMap<GroupId, GroupConfig>,
+    topic_defaults: TopicConfig,
+    quotas: duolog_types::ClientQuotas,
     acls: BTreeSet<Acl>,
+    authorization: Authorization,
+    changes: usize,
+    fetches: usize,
+    users: BTreeMap<String, duolog_types::User>,
 }
 
 /// Node 0 of three. It leads all topics except those named "elsewhere…", which node 2 leads.
@@ -62,6 +70,7 @@ struct State {
 pub struct FakeBroker {
     state: Arc<Mutex<State>>,
     appended: Arc<Notify>,
+    limiter: Arc<duolog_broker::QuotaLimiter>,
     /// A produce or an offset commit completes once it gets a permit.
     pub acks: Arc<Semaphore>,
     /// Whether the leader lease is valid. Every acknowledgement depends on it.
@@ -73,6 +82,7 @@ impl FakeBroker {
         Self {
             state: Arc::default(),
             appended: Arc::default(),
+            limiter: Arc::default(),
             acks: Arc::new(Semaphore::new(1 << 20)),
             leads: Arc::new(AtomicBool::new(true)),
         }
@@ -96,6 +106,20 @@ impl FakeBroker {
     /// Number of LeaveGroup requests received.
     pub fn leaves(&self) -> usize {
         self.state.lock().leaves
+    }
+
+    /// Number of calls that would change a real broker.
+    pub fn changes(&self) -> usize {
+        self.state.lock().changes
+    }
+
+    fn count_change(&self) {
+        self.state.lock().changes += 1;
+    }
+
+    /// Number of fetches that reached the broker.
+    pub fn fetches(&self) -> usize {
+        self.state.lock().fetches
     }
 
     pub fn topic_id(&self, name: &str) -> TopicId {
@@ -155,13 +179,9 @@ fn last_stable_offset(topic: &TopicRef, records: &[Bytes]) -> Offset {
 }
 
 fn node(id: u64) -> NodeView {
-    NodeView {
-        id: NodeId(id),
-        host: format!("node-{id}"),
-        kafka_port: 9092 + 100 * id as u16,
-        rocketmq_port: 0,
-        http_port: 0,
-    }
+    let host = format!("node-{id}");
+    let endpoints = vec![Endpoint::of_default(Protocol::Kafka, &host, 9092 + 100 * id as u16)];
+    NodeView { id: NodeId(id), host, endpoints }
 }
 
 impl BrokerApi for FakeBroker {
@@ -217,7 +237,31 @@ impl BrokerApi for FakeBroker {
         ]
     }
 
+    fn topic_defaults(&self) -> Vec<ConfigValue> {
+        self.state.lock().topic_defaults.describe_as_defaults(TopicEnvironment { replicas: 3, flush_ms_max: 62 })
+    }
+
+    /// Replaces all defaults by those that the edit sets.
+    async fn alter_topic_defaults(&self, edit: ConfigEdit, validate_only: bool) -> ItemResult<()> {
+        let set = |change: ConfigChange| match change {
+            ConfigChange::Set(key, value) => Some((key, value)),
+            _ => None,
+        };
+        let configs = match edit {
+            ConfigEdit::Changes(changes) => changes.into_iter().filter_map(set).collect(),
+            ConfigEdit::Replacement(configs) => configs,
+        };
+        let configs =
+            configs.into_iter().map(|(key, value)| (duolog_types::topic_config_name(&key).unwrap_or_default(), value));
+        let defaults = TopicConfig::new(configs).map_err(|e| BrokerError::InvalidConfig(e.to_string()))?;
+        if !validate_only {
+            self.state.lock().topic_defaults = defaults;
+        }
+        Ok(())
+    }
+
     async fn create_topics(&self, topics: Vec<NewTopic>, _: i32, validate_only: bool) -> Vec<ItemResult<CreatedTopic>> {
+        self.count_change();
         tokio::task::yield_now().await;
         topics
             .into_iter()
@@ -249,6 +293,7 @@ impl BrokerApi for FakeBroker {
     }
 
     async fn delete_topics(&self, topics: Vec<TopicRef>, _: i32) -> Vec<ItemResult<TopicView>> {
+        self.count_change();
         topics
             .into_iter()
             .map(|topic| {
@@ -260,6 +305,7 @@ impl BrokerApi for FakeBroker {
     }
 
     async fn alter_topic_config(&self, topic: String, edit: ConfigEdit, validate_only: bool) -> ItemResult<()> {
+        self.count_change();
         let view = self.topic(&TopicRef::Name(topic.clone()))?;
         let config = match &edit {
             ConfigEdit::Changes(changes) => view.config.altered(changes.iter().map(|change| match change {
@@ -290,6 +336,7 @@ impl BrokerApi for FakeBroker {
     }
 
     async fn alter_group_config(&self, group: GroupId, edit: ConfigEdit, _: bool) -> ItemResult<()> {
+        self.count_change();
         let ConfigEdit::Replacement(configs) = edit else { panic!("groups are only replaced here") };
         let config = GroupConfig::new(configs).map_err(|e| BrokerError::InvalidConfig(e.to_string()))?;
         self.state.lock().group_configs.insert(group, config);
@@ -297,6 +344,7 @@ impl BrokerApi for FakeBroker {
     }
 
     async fn produce(&self, partitions: Vec<ProducePartition>, _: Acks) -> Vec<ItemResult<Produced>> {
+        self.count_change();
         let results = partitions
             .into_iter()
             .map(|p| {
@@ -323,6 +371,7 @@ impl BrokerApi for FakeBroker {
     }
 
     async fn fetch(&self, fetch: Fetch) -> Vec<ItemResult<Fetched>> {
+        self.state.lock().fetches += 1;
         let wait = async {
             loop {
                 let appended = self.appended.notified();
@@ -377,6 +426,7 @@ impl BrokerApi for FakeBroker {
     }
 
     async fn init_producer_id(&self) -> ItemResult<ProducerIdentity> {
+        self.count_change();
         Ok(ProducerIdentity { id: ProducerId(4_000), epoch: ProducerEpoch(0) })
     }
 
@@ -386,6 +436,7 @@ impl BrokerApi for FakeBroker {
 
     /// Never responds for group "waiting".
     async fn join_group(&self, request: JoinRequest, share: Option<MemoryPermit>) -> Result<JoinReply, JoinError> {
+        self.count_change();
         self.state.lock().joins.push(request.clone());
         drop(share);
         if request.group.0 == "waiting" {
@@ -415,6 +466,7 @@ impl BrokerApi for FakeBroker {
     }
 
     async fn sync_group(&self, request: SyncRequest, _: Option<MemoryPermit>) -> ItemResult<SyncReply> {
+        self.count_change();
         check_generation(&request.group, request.generation)?;
         let mine = request.assignments.iter().find(|(member, _)| *member == request.member_id);
         Ok(SyncReply {
@@ -425,10 +477,12 @@ impl BrokerApi for FakeBroker {
     }
 
     async fn heartbeat(&self, request: HeartbeatRequest) -> ItemResult<()> {
+        self.count_change();
         check_generation(&request.group, request.generation)
     }
 
     async fn leave_group(&self, request: LeaveRequest) -> ItemResult<Vec<ItemResult<()>>> {
+        self.count_change();
         elsewhere(&request.group)?;
         self.state.lock().leaves += 1;
         let left = request.members.into_iter().map(|member| match (member.member_id, member.instance_id) {
@@ -440,6 +494,7 @@ impl BrokerApi for FakeBroker {
     }
 
     async fn commit_offsets(&self, request: OffsetCommits) -> Vec<ItemResult<()>> {
+        self.count_change();
         self.acks.acquire().await.unwrap().forget();
         let commit = |wanted: duolog_broker::api::PartitionOffset| {
             self.with_partition(&wanted.topic, wanted.partition, |_| Ok(()))?;
@@ -477,6 +532,7 @@ impl BrokerApi for FakeBroker {
     }
 
     async fn create_partitions(&self, topics: Vec<NewPartitions>, _: i32, validate_only: bool) -> Vec<ItemResult<()>> {
+        self.count_change();
         topics
             .into_iter()
             .map(|wanted| {
@@ -503,6 +559,7 @@ impl BrokerApi for FakeBroker {
         before: Option<Offset>,
         _: i32,
     ) -> ItemResult<Offset> {
+        self.count_change();
         self.with_partition(&topic, partition, |records| {
             let end_inclusive = records.len() as i64;
             let found = before.map_or(end_inclusive, |offset| offset.0);
@@ -547,6 +604,7 @@ impl BrokerApi for FakeBroker {
         election: Election,
         _: i32,
     ) -> Vec<ItemResult<Elected>> {
+        self.count_change();
         let elect = |(topic, partition): (TopicRef, i32)| {
             self.topic(&topic)?;
             match (election, partition) {
@@ -580,6 +638,7 @@ impl BrokerApi for FakeBroker {
     }
 
     async fn consumer_heartbeat(&self, request: ConsumerHeartbeatRequest) -> ItemResult<ConsumerHeartbeatReply> {
+        self.count_change();
         samples::consumer_heartbeat(request)
     }
 
@@ -594,6 +653,7 @@ impl BrokerApi for FakeBroker {
     }
 
     async fn delete_group(&self, group: GroupId) -> ItemResult<()> {
+        self.count_change();
         elsewhere(&group)?;
         match group.0.as_str() {
             "g" => Err(GroupError::NonEmptyGroup.into()),
@@ -608,6 +668,7 @@ impl BrokerApi for FakeBroker {
         group: GroupId,
         partitions: Vec<(TopicRef, i32)>,
     ) -> ItemResult<Vec<ItemResult<()>>> {
+        self.count_change();
         elsewhere(&group)?;
         let delete = |(topic, partition): (TopicRef, i32)| {
             self.with_partition(&topic, partition, |_| Ok(()))?;
@@ -620,6 +681,10 @@ impl BrokerApi for FakeBroker {
     }
 
     fn topic_configs(&self, topic: &TopicRef) -> ItemResult<Vec<ConfigValue>> {
-        Ok(self.topic(topic)?.config.describe(TopicEnvironment { replicas: 3, flush_ms_max: 62 }))
+        let config = self.topic(topic)?.config;
+        let config = config.inheriting(&self.state.lock().topic_defaults);
+        Ok(config
+            .map_err(|e| BrokerError::InvalidConfig(e.to_string()))?
+            .describe(TopicEnvironment { replicas: 3, flush_ms_max: 62 }))
     }
 }

@@ -61,6 +61,7 @@ impl TransactionApi for FakeBroker {
         _: i32,
         current: Option<ProducerIdentity>,
     ) -> ItemResult<ProducerIdentity> {
+        self.count_change();
         check(&id)?;
         Ok(current.map_or(ProducerIdentity { id: ProducerId(5_000), epoch: ProducerEpoch(0) }, bumped))
     }
@@ -70,10 +71,12 @@ impl TransactionApi for FakeBroker {
         producer: TransactionalProducer,
         partitions: Vec<(TopicRef, i32)>,
     ) -> Vec<ItemResult<()>> {
+        self.count_change();
         partitions.iter().map(|(topic, index)| self.with_partition(topic, *index, |_| check(&producer.id))).collect()
     }
 
     async fn add_offsets_to_txn(&self, producer: TransactionalProducer, _: GroupId) -> ItemResult<()> {
+        self.count_change();
         check(&producer.id)
     }
 
@@ -84,6 +87,7 @@ impl TransactionApi for FakeBroker {
         partitions: Vec<ProducePartition>,
         acks: Acks,
     ) -> Vec<ItemResult<Produced>> {
+        self.count_change();
         match check_write(&id, version) {
             Ok(()) => self.produce(partitions, acks).await,
             Err(error) => vec![Err(error); partitions.len()],
@@ -96,6 +100,7 @@ impl TransactionApi for FakeBroker {
         version: TransactionVersion,
         request: OffsetCommits,
     ) -> Vec<ItemResult<()>> {
+        self.count_change();
         vec![check_write(&producer.id, version); request.partitions.len()]
     }
 
@@ -106,6 +111,7 @@ impl TransactionApi for FakeBroker {
         outcome: TransactionOutcome,
         version: TransactionVersion,
     ) -> ItemResult<ProducerIdentity> {
+        self.count_change();
         check(&producer.id)?;
         if producer.id.0 == "empty" && (outcome, version) != (TransactionOutcome::Abort, TransactionVersion::V2) {
             return Err(TransactionError::InvalidState.into());
@@ -127,6 +133,7 @@ impl TransactionApi for FakeBroker {
     }
 
     async fn abort_txn(&self, topic: TopicRef, partition: i32, _: ProducerIdentity) -> ItemResult<()> {
+        self.count_change();
         self.with_partition(&topic, partition, |_| Ok(()))
     }
 }

@@ -137,7 +137,7 @@ pub fn body(text: &str, bytes: usize) -> Bytes {
 
 /// Sends an admin request.
 pub fn admin_request(nodes: &Nodes, id: u64, request: &AdminRequest) -> AdminReply {
-    nodes.runtime.block_on(call(&nodes.address(id), request)).unwrap()
+    nodes.runtime.block_on(call(&nodes.address(id), None, request)).unwrap()
 }
 
 /// Waits until a node has announced itself, and returns the announcement.
@@ -215,14 +215,14 @@ impl Nodes {
             broker_groups: self.settings.broker_groups,
             boot_id_path,
             grpc_listen: ([127, 0, 0, 1], node.port).into(),
+            tls: None,
+            backup_dir: Some(node.dir.clone()),
             nodes: listed
                 .map(|(id, node)| NodeAddress {
                     id: NodeId(*id),
                     host: "127.0.0.1".to_owned(),
                     grpc_port: node.port,
-                    kafka_port: 1,
-                    rocketmq_port: 0,
-                    http_port: 0,
+                    endpoints: Vec::new(),
                 })
                 .collect(),
             log: self.settings.log.clone(),

@@ -14,6 +14,7 @@ use crate::common::convert::{RecordLocation, to_message};
 use crate::common::error_codes::{RequestError, ok};
 use crate::common::time::from_duration;
 use crate::grpc::clients::settings::{POLL_MS, RECEIVE_BATCH_MAX};
+use crate::grpc::limits::quotas;
 use crate::grpc::names;
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::routing::route::{Backoff, Leader, leader_of};
@@ -30,7 +31,7 @@ pub(crate) async fn handle<B: MessageApi>(
     names::group(request.group.as_ref())?;
     let queue = Queue::find(&server, request.message_queue.as_ref())?;
     let nothing_yet = || Ok(vec![Content::Status(nothing()), Content::NextOffset(request.offset)]);
-    if !server.responses.wait_for_capacity(&context).await {
+    if !quotas::admit_poll(&server, &context).await || !server.responses.wait_for_capacity(&context).await {
         return nothing_yet();
     }
     let wait = request.long_polling_timeout.as_ref().and_then(from_duration).unwrap_or(POLL_MS).min(2 * POLL_MS);
@@ -81,8 +82,12 @@ async fn here<B: MessageApi>(
     server.metrics.delivered_messages.inc_by(pulled.records.len() as u64);
     let resource = request.message_queue.as_ref().and_then(|queue| queue.topic.clone()).unwrap_or_default();
     let is_fifo = queue.topic.config.message_type() == MessageType::Fifo;
-    let place =
-        || RecordLocation { topic: &resource, partition: pulled.partition, is_fifo, host: server.own_address.as_str() };
+    let place = || RecordLocation {
+        topic: &resource,
+        partition: pulled.partition,
+        is_fifo,
+        host: server.config.own_address.as_str(),
+    };
     let status = if pulled.records.is_empty() { nothing() } else { ok() };
     let messages = pulled.records.iter().map(|record| Content::Message(to_message(record, place())));
     let next = Content::NextOffset(pulled.next_offset.0);

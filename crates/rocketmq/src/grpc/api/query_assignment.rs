@@ -14,6 +14,7 @@ use crate::common::error_codes::RequestError;
 use crate::grpc::clients::settings;
 use crate::grpc::names;
 use crate::grpc::request_context::RequestContext;
+use crate::grpc::routing::addresses::Addresses;
 use crate::grpc::server_state::ServerState;
 use crate::proto::{Assignment, QueryAssignmentRequest, QueryAssignmentResponse};
 
@@ -50,8 +51,9 @@ pub(crate) async fn handle<B: MessageApi>(
             false => (leader, i32::try_from(partition).unwrap_or(i32::MAX)),
         })
         .collect();
+    let addresses = Addresses::new(&server.broker.cluster().nodes, &context, request.endpoints);
     let assignment =
-        |(leader, id)| Assignment { message_queue: Some(queue_of(&server, &resource, &topic, id, leader)) };
+        |(leader, id)| Assignment { message_queue: Some(queue_of(&server, &addresses, &resource, &topic, id, leader)) };
     Ok(QueryAssignmentResponse { assignments: queues.into_iter().map(assignment).collect(), status: None })
 }
 
@@ -68,7 +70,7 @@ fn in_rooms<B: MessageApi>(
     let room_of_node = |id| nodes.iter().find(|node| node.id == id).and_then(|node| rooms.room_of(&node.host));
     let queues: Vec<_> = topic.partitions.iter().map(|partition| partition.leader.and_then(room_of_node)).collect();
     let room_of_consumer = |id: &String| match *id == context.client_id {
-        true => rooms.room_of(&context.host),
+        true => rooms.room_of(&context.session().host),
         false => rooms.room_of(&server.clients.host(id)?),
     };
     let consumers: Vec<_> = consumers.iter().map(room_of_consumer).collect();

@@ -9,18 +9,20 @@ use crate::common::error_codes::RequestError;
 use crate::common::validator::accepted;
 use crate::grpc::names;
 use crate::grpc::request_context::RequestContext;
+use crate::grpc::routing::addresses::Addresses;
 use crate::grpc::server_state::ServerState;
 use crate::proto::{Broker, MessageQueue, Permission, QueryRouteRequest, QueryRouteResponse, Resource};
 
 pub(crate) async fn handle<B: MessageApi>(
     server: ServerState<B>,
-    _: RequestContext,
+    context: RequestContext,
     request: QueryRouteRequest,
 ) -> Result<QueryRouteResponse, RequestError> {
     let topic = server.broker.topic(&TopicRef::Name(names::topic(request.topic.as_ref())?))?;
+    let addresses = Addresses::new(&server.broker.cluster().nodes, &context, request.endpoints);
     let resource = request.topic.unwrap_or_default();
-    let queues = topic.partitions.iter().map(|partition| queue(&server, &resource, &topic, partition));
-    let message_queues = queues.chain(fallback_queue(&server, &resource, &topic)).collect();
+    let queues = topic.partitions.iter().map(|partition| queue(&server, &addresses, &resource, &topic, partition));
+    let message_queues = queues.chain(fallback_queue(&server, &addresses, &resource, &topic)).collect();
     Ok(QueryRouteResponse { message_queues, status: None })
 }
 
@@ -28,19 +30,21 @@ pub(crate) async fn handle<B: MessageApi>(
 /// 30 seconds and would otherwise have no node to fail over to.
 fn fallback_queue<B: MessageApi>(
     server: &ServerState<B>,
+    addresses: &Addresses,
     resource: &Resource,
     topic: &TopicView,
 ) -> Option<MessageQueue> {
     let first = topic.partitions.first()?;
     let leader = first.leader.filter(|leader| topic.partitions.iter().all(|one| one.leader == Some(*leader)))?;
     let mut others = first.in_sync_replicas.iter().copied().filter(|node| *node != leader);
-    let other = others.find(|node| server.peers.endpoints(*node).is_some())?;
+    let other = others.find(|node| addresses.of(*node).is_some())?;
     let id = i32::try_from(first.partition).unwrap_or(i32::MAX);
-    Some(queue_of(server, resource, topic, id, other))
+    Some(queue_of(server, addresses, resource, topic, id, other))
 }
 
 fn queue<B: MessageApi>(
     server: &ServerState<B>,
+    addresses: &Addresses,
     resource: &Resource,
     topic: &TopicView,
     partition: &PartitionView,
@@ -48,26 +52,27 @@ fn queue<B: MessageApi>(
     // Without a leader any replica will do, because it waits for the next leader.
     let leader = partition.leader.or(partition.in_sync_replicas.first().copied());
     let id = i32::try_from(partition.partition).unwrap_or(i32::MAX);
-    queue_of(server, resource, topic, id, leader.unwrap_or_else(|| server.broker.node_id()))
+    queue_of(server, addresses, resource, topic, id, leader.unwrap_or_else(|| server.broker.node_id()))
 }
 
 /// A queue at a node.
 pub(super) fn queue_of<B: MessageApi>(
     server: &ServerState<B>,
+    addresses: &Addresses,
     resource: &Resource,
     topic: &TopicView,
     id: i32,
     leader: NodeId,
 ) -> MessageQueue {
-    let own = || server.peers.endpoints(server.broker.node_id());
+    let own = || addresses.of(server.broker.node_id());
     let mut queue = MessageQueue {
         topic: Some(resource.clone()),
         id,
         broker: Some(Broker {
             name: broker_name(leader),
             id: 0,
-            // A node that serves no RocketMQ clients is reached through this one.
-            endpoints: server.peers.endpoints(leader).or_else(own),
+            // A node that lacks the client's listener is reached through this one.
+            endpoints: addresses.of(leader).or_else(own).cloned(),
         }),
         accept_message_types: accepted(topic.config.message_type()).iter().map(|kind| i32::from(*kind)).collect(),
         ..MessageQueue::default()

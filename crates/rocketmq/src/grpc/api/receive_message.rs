@@ -19,6 +19,7 @@ use crate::common::error_codes::RequestError;
 use crate::common::receipt_handle;
 use crate::common::time::{from_duration, to_duration};
 use crate::grpc::clients::settings::{self, POLL_MS, RECEIVE_BATCH_MAX};
+use crate::grpc::limits::quotas;
 use crate::grpc::names;
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::routing::route::{Backoff, Leader, node_of};
@@ -51,7 +52,7 @@ pub(crate) async fn handle<B: MessageApi>(
     context: RequestContext,
     mut request: ReceiveMessageRequest,
 ) -> Result<Vec<Message>, RequestError> {
-    if !server.responses.wait_for_capacity(&context).await {
+    if !quotas::admit_poll(&server, &context).await || !server.responses.wait_for_capacity(&context).await {
         return Ok(Vec::new());
     }
     let mut queue = request.message_queue.clone().unwrap_or_default();
@@ -274,7 +275,7 @@ async fn here<B: MessageApi>(
         error => error.into(),
     })?;
     server.metrics.delivered_messages.inc_by(delivered.len() as u64);
-    let host = server.own_address.as_str();
+    let host = server.config.own_address.as_str();
     let message = |delivered: &DeliveredMessage| {
         let place = RecordLocation { topic: resource, partition: delivered.partition, is_fifo, host };
         let mut message = to_message(&delivered.record, place);

@@ -16,6 +16,7 @@ use crate::common::normalize::normalize;
 use crate::common::receipt_handle;
 use crate::common::time::{from_duration, from_timestamp, now};
 use crate::common::validator::{self, Kind};
+use crate::grpc::limits::quotas;
 use crate::grpc::names;
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::routing::route::scatter;
@@ -52,6 +53,7 @@ pub(crate) async fn handle<B: MessageApi>(
     if request.messages.is_empty() {
         return Err(RequestError::new(Code::BadRequest, "the request has no messages"));
     }
+    quotas::admit_send(&server, &context, &request).await?;
     let ids: Vec<String> = request.messages.iter().map(message_id).collect();
     let mut entries: Vec<Option<SendResultEntry>> = vec![None; ids.len()];
     let (mut items, mut places) = (Vec::new(), Vec::new());
@@ -97,7 +99,7 @@ fn prepare<B: MessageApi>(
 ) -> Result<(TopicPartition, Ready), RequestError> {
     let name = names::topic(message.topic.as_ref())?;
     let topic = server.broker.topic_head(&TopicRef::Name(name.clone()))?;
-    normalize(&mut message, &context.host);
+    normalize(&mut message, &context.session().host);
     let kind = validator::message(&message, topic.message_type)?;
     let system = message.system_properties.get_or_insert_default();
     let turn = server.next_turn();
@@ -111,7 +113,7 @@ fn prepare<B: MessageApi>(
         server.clients.publishes(&context.client_id, &name);
     }
     let stamp = Stamp {
-        host: &server.own_address,
+        host: &server.config.own_address,
         now: now(),
         is_log_append_time: topic.timestamp_type == TimestampType::LogAppendTime,
     };

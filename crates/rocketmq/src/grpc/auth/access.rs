@@ -1,18 +1,22 @@
 //! Request authentication (signature) and authorization (ACLs).
 //!
-//! Every node checks every request. Forwarded requests carry the client's credentials and are checked too; the
-//! forwarding marker grants no permissions.
+//! The listener decides whether a request needs a signature. Every node authorizes every request. Over mutual TLS, a
+//! forwarded request has the session that the first node established. Without TLS it carries the client's signature, which is
+//! checked again; the forwarding marker grants no permissions.
 
+use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
 use duolog_broker::api::messages::MessageApi;
-use duolog_types::{AclOperation, AclResourceType, DEFAULT_LISTENER, Principal, Session, UserStatus};
+use duolog_security::audit;
+use duolog_types::{AclOperation, AclResourceType, Principal, UserStatus};
 use tonic::codegen::http::HeaderMap;
 use tonic::metadata::MetadataMap;
 
 use crate::common::error_codes::RequestError;
 use crate::common::signature::{DATE_TIME, Signature, SignedAt};
 use crate::common::time::now;
+use crate::grpc::handshake::Peer;
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::server_state::ServerState;
 use crate::proto::Code;
@@ -63,27 +67,44 @@ pub(crate) fn reauthorize_request<B: MessageApi>(
     authorize(server, context, || request.needs(server))
 }
 
-/// Whether the headers authenticate the request, or authentication is off. Also true while this node cannot check yet;
-/// the request is then rejected later with a retriable error.
-pub(crate) fn is_signed<B: MessageApi>(server: &ServerState<B>, headers: &HeaderMap) -> bool {
-    if !server.config.access.authentication_enabled {
+/// Whether the headers authenticate the request, or its listener requires no signature. Also true while this node cannot
+/// check yet; the request is then rejected later with a retriable error. A valid signature ends the connection's probation.
+pub(crate) fn admit<B: MessageApi>(server: &ServerState<B>, peer: &Peer, headers: &HeaderMap) -> bool {
+    if !peer.requires_signature {
         return true;
     }
-    let context = RequestContext::of(MetadataMap::from_headers(headers.clone()));
-    match authenticate(server, &context) {
-        Ok(()) => true,
+    let context = RequestContext::new(peer, MetadataMap::from_headers(headers.clone()));
+    match verify_recent_signature(server, &context) {
+        Ok(()) => {
+            peer.probation.cancel();
+            true
+        }
         Err(rejection) => rejection.is_transient(),
     }
 }
 
-/// Validates the request's signature and its age.
+/// Validates the request's signature and its age. A failure goes to the audit log.
 pub(crate) fn authenticate<B: MessageApi>(
+    server: &ServerState<B>,
+    context: &RequestContext,
+) -> Result<(), RequestError> {
+    verify_recent_signature(server, context).inspect_err(|rejection| {
+        if !rejection.is_transient() {
+            let session = context.session();
+            let user = (session.principal != Principal::Anonymous).then(|| session.principal.name());
+            let host = session.host.parse().unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+            audit::login_failed(&session.listener, host, "signature", user, rejection.status().message);
+        }
+    })
+}
+
+fn verify_recent_signature<B: MessageApi>(
     server: &ServerState<B>,
     context: &RequestContext,
 ) -> Result<(), RequestError> {
     verify_signature(server, context)?;
     match context.date_time() {
-        Some(date_time) if server.config.access.authentication_enabled => check_age(server, date_time),
+        Some(date_time) if context.requires_signature => check_age(server, date_time),
         _ => Ok(()),
     }
 }
@@ -93,7 +114,7 @@ pub(crate) fn verify_signature<B: MessageApi>(
     server: &ServerState<B>,
     context: &RequestContext,
 ) -> Result<(), RequestError> {
-    if !server.config.access.authentication_enabled {
+    if !context.requires_signature {
         return Ok(());
     }
     let reject = |message: String| Err(RequestError::new(Code::Unauthorized, message));
@@ -107,7 +128,7 @@ pub(crate) fn verify_signature<B: MessageApi>(
         Ok(signature) => signature,
         Err(why) => return reject(format!("metadata authorization: {why}")),
     };
-    let user = server.broker.user(signature.access_key)?;
+    let user = server.broker.signer(signature.access_key)?;
     let secret = user.as_ref().map_or(NO_SECRET, |user| user.secret.reveal());
     if !signature.is_of(secret, date_time) || user.is_none() {
         return reject(format!("user {:?}: unknown user or wrong secret", signature.access_key));
@@ -140,31 +161,26 @@ pub(crate) fn authorize<B: MessageApi>(
     context: &RequestContext,
     needs: impl FnOnce() -> Result<Vec<Action>, RequestError>,
 ) -> Result<(), RequestError> {
-    if !server.config.access.authorization_enabled {
+    if !server.broker.enforces_acls() {
         return Ok(());
     }
-    let user = context
-        .authorization()
-        .and_then(|text| Signature::parse(text).ok())
-        .map_or("", |signature| signature.access_key);
+    let session = context.session();
     for need in needs()? {
-        let is_permitted = |operation: &AclOperation| {
-            let principal = Principal::User(user.into());
-            let session = Session { principal, host: (*context.host).into(), listener: DEFAULT_LISTENER.into() };
-            let action =
-                duolog_types::Action { operation: *operation, resource_type: need.resource_type, name: &need.name };
-            server.broker.is_allowed(&session, action)
-        };
+        let action =
+            |operation| duolog_types::Action { operation, resource_type: need.resource_type, name: &need.name };
         let mut is_allowed = false;
         for operation in need.any_of {
-            is_allowed = is_allowed || is_permitted(operation)?;
+            is_allowed = is_allowed || server.broker.is_allowed(session, action(*operation))?;
         }
         if !is_allowed {
+            // One event suffices for the alternatives. None of them is administrative, so only denials are audited.
+            let call = context.call.map(|call| format!("{call:?}")).unwrap_or_default();
+            audit::decision(session, action(need.any_of[0]), &call, false);
+            let (user, host) = (session.principal.name(), &session.host);
             let wanted: Vec<String> =
                 need.any_of.iter().map(|operation| format!("{operation:?}").to_uppercase()).collect();
             let what = format!("{:?}", need.resource_type).to_lowercase();
-            let message =
-                format!("user {user:?} at {} lacks {} on {what} {:?}", context.host, wanted.join(" or "), need.name);
+            let message = format!("user {user:?} at {host} lacks {} on {what} {:?}", wanted.join(" or "), need.name);
             return Err(RequestError::new(Code::Forbidden, message));
         }
     }

@@ -99,14 +99,18 @@ fn sent<B: MessageApi>(server: &ServerState<B>, named: Option<&Resource>, handle
 }
 
 macro_rules! guarded {
-    ($($request:ident: |$self:ident, $server:ident| $needs:expr;)*) => {$(
+    ($($request:ident: |$self:ident, $server:ident| $needs:expr;)*) => {
+        #[cfg(test)]
+        const GUARDED: &[&str] = &[$(stringify!($request)),*];
+        $(
         impl RequiredActions for $request {
             fn needs<B: MessageApi>(&self, $server: &ServerState<B>) -> ActionsResult {
                 let $self = self;
                 $needs
             }
         }
-    )*};
+        )*
+    };
 }
 
 guarded! {
@@ -143,4 +147,22 @@ guarded! {
         }
         None => Ok(Vec::new()),
     };
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_rpc_names_its_permissions() {
+        let lines = include_str!("../../../proto/apache/rocketmq/v2/service.proto").lines();
+        let requests: Vec<_> =
+            lines.filter_map(|line| line.trim().strip_prefix("rpc ")?.split(['(', ')']).nth(1)).collect();
+        assert!(requests.contains(&"SendMessageRequest"), "{requests:?}");
+        for request in requests {
+            // The node ignores a client's other commands.
+            let request = if request == "stream TelemetryCommand" { "Settings" } else { request };
+            assert!(GUARDED.contains(&request), "{request} names no permission");
+        }
+    }
 }

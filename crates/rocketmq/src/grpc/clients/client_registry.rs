@@ -221,7 +221,7 @@ impl Clients {
 
     /// Source address of the client's newest telemetry stream.
     pub(crate) fn host(&self, id: &str) -> Option<String> {
-        self.known.lock().clients.get(id)?.streams.last().map(|stream| stream.context.host.clone())
+        self.known.lock().clients.get(id)?.streams.last().map(|stream| stream.context.session().host.to_string())
     }
 
     /// Whether a producer of the topic can receive a transaction check. `may` authorizes a stream's caller.

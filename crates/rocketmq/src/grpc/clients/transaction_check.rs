@@ -126,7 +126,7 @@ fn check_command<B: MessageApi>(server: &ServerState<B>, orphan: &TransactionChe
     let topic = Resource { resource_namespace: String::new(), name: orphan.topic.clone() };
     let head = server.broker.topic_head(&TopicRef::Name(orphan.topic.clone()));
     let is_fifo = head.is_ok_and(|head| head.message_type == MessageType::Fifo);
-    let host = server.own_address.as_str();
+    let host = server.config.own_address.as_str();
     let mut message =
         to_message(&orphan.record, RecordLocation { topic: &topic, partition: orphan.handle.partition, is_fifo, host });
     message.user_properties.insert(CHECK_TIMES.to_owned(), (orphan.checks + 1).to_string());

@@ -16,7 +16,7 @@
 //!   read.
 //! - The permit is released when the request ends or, on the Telemetry stream, when the message has been read.
 //! - Forwarded requests have a separate budget. A request keeps its permit while it waits for another node, so a shared
-//!   budget could deadlock two nodes. A forged forwarding marker is still subject to this second budget.
+//!   budget could deadlock two nodes. Without TLS the marker can be forged, and the second budget then applies.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -35,6 +35,7 @@ use tonic::codegen::{BoxFuture, Service, http};
 use tonic::server::NamedService;
 
 use crate::config::RocketmqConfig;
+use crate::grpc::handshake::Peer;
 use crate::grpc::limits::request_limits::{MessageSchema, Scanner};
 use crate::grpc::request_context::FORWARDED;
 use crate::metrics::RocketmqMetrics;
@@ -48,8 +49,8 @@ const STALLS_MAX: u32 = 24;
 /// Path suffix of the only client-streaming RPC.
 const STREAM_PATH_END: &str = "/Telemetry";
 
-/// Checks whether the headers authenticate the request, if authentication is on.
-type IsSigned = Arc<dyn Fn(&http::HeaderMap) -> bool + Send + Sync>;
+/// Checks whether the headers authenticate the request, if its listener requires that.
+type IsSigned = Arc<dyn Fn(&Peer, &http::HeaderMap) -> bool + Send + Sync>;
 
 /// A front end's budgets. Clones share them.
 #[derive(Clone)]
@@ -66,7 +67,7 @@ impl Budgets {
     pub(crate) fn new(
         config: &RocketmqConfig,
         metrics: Arc<RocketmqMetrics>,
-        is_signed: impl Fn(&http::HeaderMap) -> bool + Send + Sync + 'static,
+        is_signed: impl Fn(&Peer, &http::HeaderMap) -> bool + Send + Sync + 'static,
     ) -> Self {
         Self {
             clients: MemoryPool::new(config.request_budget_bytes),
@@ -104,8 +105,9 @@ where
     }
 
     fn call(&mut self, request: http::Request<TonicBody>) -> Self::Future {
-        let is_forwarded = request.headers().contains_key(FORWARDED);
-        let is_signed = (self.budgets.is_signed)(request.headers());
+        let peer = Peer::of(request.extensions());
+        let is_forwarded = peer.may_forward && request.headers().contains_key(FORWARDED);
+        let is_signed = (self.budgets.is_signed)(peer, request.headers());
         let path = request.uri().path();
         let (is_stream, shape) = (path.ends_with(STREAM_PATH_END), MessageSchema::of_path(path));
         let permits = Arc::new(Permits { held: Mutex::default(), metrics: self.budgets.metrics.clone() });

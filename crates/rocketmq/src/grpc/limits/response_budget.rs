@@ -141,7 +141,8 @@ impl Drop for BudgetGuard {
 }
 
 fn readers(context: &RequestContext) -> [Reader; 2] {
-    [(context.host.clone(), None), (context.host.clone(), Some(context.client_id.clone()))]
+    let host = &context.session().host;
+    [(host.to_string(), None), (host.to_string(), Some(context.client_id.clone()))]
 }
 
 /// Scans the open responses until the front end stops.
@@ -261,12 +262,12 @@ mod tests {
 
     #[test]
     fn stalled_reader_leaves_capacity_for_others() {
-        let context = |host: &str, client_id: &str| {
-            let mut context = RequestContext::of(MetadataMap::new());
-            (context.host, context.client_id) = (host.to_owned(), client_id.to_owned());
+        let context = |host: u8, client_id: &str| {
+            let mut context = RequestContext::at([10, 0, 0, host], MetadataMap::new());
+            context.client_id = client_id.to_owned();
             context
         };
-        let (greedy, neighbour, other) = (context("proxy", "a"), context("proxy", "b"), context("other", "c"));
+        let (greedy, neighbour, other) = (context(1, "a"), context(1, "b"), context(2, "c"));
         let responses = Arc::new(UnreadResponses::new(TIMEOUT));
         let mut unread = Vec::new();
         while responses.has_capacity(&greedy) {
@@ -278,11 +279,8 @@ mod tests {
             responses.has_capacity(&other) && !responses.has_capacity(&greedy) && responses.has_capacity(&neighbour)
         );
         let more = [1, 2].map(|_| responses.count(&neighbour, BYTES_MAX / 8));
-        let another = context("proxy", "of many names");
-        assert!(
-            !responses.has_capacity(&another) && responses.has_capacity(&context("a third", "d")),
-            "nothing is left"
-        );
+        let another = context(1, "of many names");
+        assert!(!responses.has_capacity(&another) && responses.has_capacity(&context(3, "d")), "nothing is left");
         drop((unread, read, more));
         assert!(responses.has_capacity(&greedy) && responses.bytes.lock().of.is_empty());
     }

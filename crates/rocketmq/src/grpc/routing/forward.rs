@@ -1,60 +1,70 @@
-//! Addresses of the other nodes' front ends, and request forwarding to them.
+//! Request forwarding to the default listeners of other nodes.
 
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::future::Future;
-use std::net::{IpAddr, Ipv6Addr};
+use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use duolog_types::NodeId;
+use duolog_security::tls::Connector;
+use duolog_types::{Endpoint, NodeId};
+use futures_util::TryFutureExt;
+use hyper_util::rt::TokioIo;
 use parking_lot::RwLock;
-use tokio::time::Instant;
-use tonic::transport::{Channel, Endpoint};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout};
+use tokio_util::either::Either;
+use tonic::transport::Channel;
 use tonic::{Code as GrpcCode, ConnectError};
 
 use crate::common::error_codes::RequestError;
-use crate::config::{RocketmqConfig, RocketmqNode};
+use crate::config::RocketmqConfig;
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::status::UnaryResponse;
 use crate::metrics::RocketmqMetrics;
 use crate::proto::messaging_service_client::MessagingServiceClient;
 use crate::proto::receive_message_response::Content;
 use crate::proto::{
-    self, Address, AddressScheme, Code, Endpoints, Message, PullMessageRequest, PullMessageResponse,
-    ReceiveMessageRequest, ReceiveMessageResponse, Status, pull_message_response,
+    self, Code, Message, PullMessageRequest, PullMessageResponse, ReceiveMessageRequest, ReceiveMessageResponse,
+    Status, pull_message_response,
 };
 
+/// Time limit for resolving and connecting, and again for the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Keep-alive settings that detect an unreachable peer.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
 /// Minimum timeout of a forwarded request.
 const TIMEOUT_MIN: Duration = Duration::from_millis(50);
+/// A failure discards a node's address and connections once they are this old.
+const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 
 type Client = MessagingServiceClient<Channel>;
 
 /// Looks up a node's RocketMQ address, if it has one.
-pub(crate) type NodeResolver = Box<dyn Fn(NodeId) -> Option<RocketmqNode> + Send + Sync>;
+pub(crate) type NodeResolver = Box<dyn Fn(NodeId) -> Option<Endpoint> + Send + Sync>;
 
-/// The nodes that serve RocketMQ clients, including this one: configured nodes and those that joined later.
+/// Connections to the other nodes.
 pub(crate) struct Peers {
     nodes: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
     lookup: NodeResolver,
+    tls: Option<Connector>,
     message_bytes_max: usize,
     metrics: Arc<RocketmqMetrics>,
 }
 
 struct Peer {
-    node: RocketmqNode,
+    endpoint: Endpoint,
+    found: Instant,
     calls: OnceLock<Channel>,
     /// Long polls use a separate connection, so that they cannot exhaust the streams of other requests.
     polls: OnceLock<Channel>,
 }
 
 impl Peer {
-    fn new(node: RocketmqNode) -> Self {
-        Self { node, calls: OnceLock::new(), polls: OnceLock::new() }
+    fn new(endpoint: Endpoint) -> Self {
+        Self { endpoint, found: Instant::now(), calls: OnceLock::new(), polls: OnceLock::new() }
     }
 }
 
@@ -98,8 +108,8 @@ forward! {
 
 impl Peers {
     pub(crate) fn new(config: &RocketmqConfig, lookup: NodeResolver, metrics: Arc<RocketmqMetrics>) -> Self {
-        let nodes = config.nodes.iter().map(|node| (node.id, Arc::new(Peer::new(node.clone())))).collect();
-        Self { nodes: RwLock::new(nodes), lookup, message_bytes_max: config.message_bytes_max, metrics }
+        let (tls, message_bytes_max) = (config.tls.clone(), config.message_bytes_max);
+        Self { nodes: RwLock::default(), lookup, tls, message_bytes_max, metrics }
     }
 
     fn peer(&self, node: NodeId) -> Option<Arc<Peer>> {
@@ -110,15 +120,13 @@ impl Peers {
         Some(self.nodes.write().entry(node).or_insert(found).clone())
     }
 
-    /// A node's address for clients. `None` if it serves no RocketMQ clients.
-    ///
-    /// Only one address is returned, although every node accepts every request. Given several, the Java client picks
-    /// one at random. The Python client sends all of them as the authority, which the HTTP/2 server rejects.
-    pub(crate) fn endpoints(&self, leader: NodeId) -> Option<Endpoints> {
-        let peer = self.peer(leader)?;
-        let node = &peer.node;
-        let address = Address { host: node.host.clone(), port: i32::from(node.port) };
-        Some(Endpoints { scheme: scheme(&node.host).into(), addresses: vec![address] })
+    /// Makes the next request look up and resolve the node's address again, because the node may have moved. Requests in
+    /// flight keep their connections.
+    fn failed(&self, node: NodeId, error: RequestError) -> RequestError {
+        if matches!(error.code(), Code::HaNotAvailable | Code::ProxyTimeout | Code::InternalServerError) {
+            self.nodes.write().retain(|id, peer| *id != node || peer.found.elapsed() < LOOKUP_INTERVAL);
+        }
+        error
     }
 
     /// Forwards a request to another node.
@@ -134,11 +142,11 @@ impl Peers {
     ) -> Result<R::Response, RequestError> {
         let mut client = self.client(node, |peer| &peer.calls)?;
         self.metrics.forwarded.inc();
-        let response = R::call(&mut client, forwarded(context, request, deadline)).await;
-        let response = response.map_err(|status| forward_error(node, &status))?.into_inner();
+        let response = R::call(&mut client, self.forwarded(context, request, deadline)).await;
+        let response = response.map_err(|status| self.failed(node, forward_error(node, &status)))?.into_inner();
         match response.status() {
             Some(status) if response.code() == Code::HaNotAvailable => {
-                Err(RequestError::new(Code::HaNotAvailable, status.message.clone()))
+                Err(self.failed(node, RequestError::new(Code::HaNotAvailable, status.message.clone())))
             }
             _ => Ok(response),
         }
@@ -157,15 +165,15 @@ impl Peers {
     ) -> Result<Vec<Message>, RequestError> {
         let mut client = self.polls(node)?;
         self.metrics.forwarded.inc();
-        let lost = |status: tonic::Status| forward_error(node, &status);
-        let items = client.receive_message(forwarded(context, request, deadline)).await;
+        let lost = |status: tonic::Status| self.failed(node, forward_error(node, &status));
+        let items = client.receive_message(self.forwarded(context, request, deadline)).await;
         let mut items = items.map_err(lost)?.into_inner();
         let mut messages = Vec::new();
         while let Some(ReceiveMessageResponse { content }) = items.message().await.map_err(lost)? {
             match content {
                 Some(Content::Message(message)) => messages.push(message),
                 Some(Content::Status(status)) if !is_success(&status) => {
-                    return Err(RequestError::new(Code::try_from(status.code).unwrap_or_default(), status.message));
+                    return Err(self.failed(node, RequestError::new(status.code(), status.message)));
                 }
                 Some(Content::Status(_) | Content::DeliveryTimestamp(_)) | None => {}
             }
@@ -186,18 +194,27 @@ impl Peers {
     ) -> Result<Vec<pull_message_response::Content>, RequestError> {
         let mut client = self.polls(node)?;
         self.metrics.forwarded.inc();
-        let lost = |status: tonic::Status| forward_error(node, &status);
-        let mut items = client.pull_message(forwarded(context, request, deadline)).await.map_err(lost)?.into_inner();
+        let lost = |status: tonic::Status| self.failed(node, forward_error(node, &status));
+        let mut items =
+            client.pull_message(self.forwarded(context, request, deadline)).await.map_err(lost)?.into_inner();
         let mut contents = Vec::new();
         while let Some(PullMessageResponse { content }) = items.message().await.map_err(lost)? {
             match content {
                 Some(pull_message_response::Content::Status(status)) if !is_success(&status) => {
-                    return Err(RequestError::new(Code::try_from(status.code).unwrap_or_default(), status.message));
+                    return Err(self.failed(node, RequestError::new(status.code(), status.message)));
                 }
                 content => contents.extend(content),
             }
         }
         Ok(contents)
+    }
+
+    fn forwarded<R>(&self, context: &RequestContext, request: R, deadline: Instant) -> tonic::Request<R> {
+        let mut request = tonic::Request::new(request);
+        *request.metadata_mut() =
+            if self.tls.is_some() { context.forwarded_with_session() } else { context.forwarded() };
+        request.set_timeout(deadline.saturating_duration_since(Instant::now()).max(TIMEOUT_MIN));
+        request
     }
 
     /// Client for responses with messages. It has no size limit, because a decompressed record can exceed the request
@@ -211,13 +228,7 @@ impl Peers {
             let reason = format!("node {node} is the leader but has no known RocketMQ address");
             return Err(RequestError::new(Code::InternalServerError, reason));
         };
-        let channel = match place(&peer).get() {
-            Some(channel) => channel.clone(),
-            None => {
-                let endpoint = endpoint(&peer.node)?;
-                place(&peer).get_or_init(|| endpoint.connect_lazy()).clone()
-            }
-        };
+        let channel = place(&peer).get_or_init(|| channel(&peer.endpoint, self.tls.clone())).clone();
         let client = MessagingServiceClient::new(channel);
         Ok(client.max_decoding_message_size(self.message_bytes_max).max_encoding_message_size(self.message_bytes_max))
     }
@@ -228,35 +239,25 @@ fn is_success(status: &Status) -> bool {
     matches!(Code::try_from(status.code), Ok(Code::Ok | Code::MessageNotFound))
 }
 
-fn scheme(host: &str) -> AddressScheme {
-    match host.parse::<IpAddr>() {
-        Ok(IpAddr::V4(_)) => AddressScheme::IPv4,
-        Ok(IpAddr::V6(_)) => AddressScheme::IPv6,
-        Err(_) => AddressScheme::DomainName,
-    }
-}
-
-fn endpoint(node: &RocketmqNode) -> Result<Endpoint, RequestError> {
-    let host = match node.host.parse::<Ipv6Addr>() {
-        Ok(address) => format!("[{address}]"),
-        Err(_) => node.host.clone(),
+/// A lazily connected channel. Every connection attempt resolves the host name.
+fn channel(endpoint: &Endpoint, tls: Option<Connector>) -> Channel {
+    let (host, port) = (endpoint.host.clone(), endpoint.port);
+    let connect = move |_| {
+        let (host, tls) = (host.clone(), tls.clone());
+        let connect = async move {
+            let tcp = timeout(CONNECT_TIMEOUT, TcpStream::connect((host.as_str(), port))).await??;
+            tcp.set_nodelay(true)?;
+            io::Result::Ok(match tls {
+                Some(tls) => Either::Right(timeout(CONNECT_TIMEOUT, tls.connect(&host, tcp)).await??),
+                None => Either::Left(tcp),
+            })
+        };
+        connect.map_ok(TokioIo::new)
     };
-    let uri = format!("http://{host}:{}", node.port);
-    let endpoint = Endpoint::from_shared(uri.clone()).map_err(|error| {
-        RequestError::new(Code::InternalServerError, format!("node {} has no usable address {uri}: {error}", node.id))
-    })?;
-    Ok(endpoint
-        .connect_timeout(CONNECT_TIMEOUT)
-        .tcp_nodelay(true)
+    Channel::from_static("http://node")
         .http2_keep_alive_interval(PING_INTERVAL)
-        .keep_alive_timeout(PING_TIMEOUT))
-}
-
-fn forwarded<R>(context: &RequestContext, request: R, deadline: Instant) -> tonic::Request<R> {
-    let mut request = tonic::Request::new(request);
-    *request.metadata_mut() = context.forwarded();
-    request.set_timeout(deadline.saturating_duration_since(Instant::now()).max(TIMEOUT_MIN));
-    request
+        .keep_alive_timeout(PING_TIMEOUT)
+        .connect_with_connector_lazy(tower::service_fn(connect))
 }
 
 /// An unreachable node may be about to lose leadership, so the error is transient. After a timeout or a broken
@@ -280,52 +281,39 @@ fn is_unreachable(status: &tonic::Status) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use duolog_types::Protocol;
+
     use super::*;
 
     #[tokio::test]
     async fn only_unsent_request_is_a_definite_failure() {
         let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-        let node = RocketmqNode { id: NodeId(1), host: closed.ip().to_string(), port: closed.port() };
-        let mut client = MessagingServiceClient::new(endpoint(&node).unwrap().connect_lazy());
+        let endpoint = Endpoint::of_default(Protocol::Rocketmq, "127.0.0.1", closed.port());
+        let mut client = MessagingServiceClient::new(channel(&endpoint, None));
         let rejected = client.send_message(proto::SendMessageRequest::default()).await.unwrap_err();
-        assert_eq!(forward_error(node.id, &rejected).code(), Code::HaNotAvailable);
+        assert_eq!(forward_error(NodeId(1), &rejected).code(), Code::HaNotAvailable);
         // As after a keep-alive timeout.
         let silent = tonic::Status::unavailable("keep-alive timed out");
-        assert_eq!(forward_error(node.id, &silent).code(), Code::ProxyTimeout);
-    }
-
-    fn peers(hosts: &[&str]) -> Peers {
-        let node = |(id, host): (u64, &&str)| RocketmqNode { id: NodeId(id), host: (*host).to_owned(), port: 8_081 };
-        let nodes = (0..).zip(hosts).map(node).collect();
-        let joined = RocketmqNode { id: NodeId(7), host: "joined".to_owned(), port: 8_081 };
-        let lookup = Box::new(move |id| Some(joined.clone()).filter(|node| node.id == id));
-        Peers::new(&RocketmqConfig { nodes, ..RocketmqConfig::default() }, lookup, Arc::default())
+        assert_eq!(forward_error(NodeId(1), &silent).code(), Code::ProxyTimeout);
     }
 
     #[test]
-    fn a_node_that_joined_later_is_found() {
-        let peers = peers(&["a"]);
-        for _ in 0..2 {
-            assert_eq!(peers.endpoints(NodeId(7)).unwrap().addresses[0].host, "joined");
-        }
-    }
-
-    #[test]
-    fn address_scheme_is_detected() {
-        let peers = peers(&["10.0.0.1", "broker-1", "::1"]);
-        let of = |id| {
-            let endpoints = peers.endpoints(NodeId(id)).unwrap();
-            (endpoints.scheme(), endpoints.addresses[0].host.clone(), endpoints.addresses.len())
-        };
-        assert_eq!(of(0), (AddressScheme::IPv4, "10.0.0.1".to_owned(), 1));
-        assert_eq!(of(1), (AddressScheme::DomainName, "broker-1".to_owned(), 1));
-        assert_eq!(of(2), (AddressScheme::IPv6, "::1".to_owned(), 1));
-        assert_eq!(peers.endpoints(NodeId(9)), None);
+    fn failure_finds_the_new_address() {
+        let host = Arc::new(RwLock::new("old"));
+        let current = host.clone();
+        let lookup = Box::new(move |_| Some(Endpoint::of_default(Protocol::Rocketmq, &current.read(), 8_081)));
+        let peers = Peers::new(&RocketmqConfig::default(), lookup, Arc::default());
+        assert_eq!(peers.peer(NodeId(1)).unwrap().endpoint.host, "old");
+        *host.write() = "new";
+        Arc::get_mut(peers.nodes.write().get_mut(&NodeId(1)).unwrap()).unwrap().found -= LOOKUP_INTERVAL;
+        peers.failed(NodeId(1), RequestError::new(Code::HaNotAvailable, "connection refused"));
+        assert_eq!(peers.peer(NodeId(1)).unwrap().endpoint.host, "new");
     }
 
     #[test]
     fn node_without_port_is_reported() {
-        let rejection = peers(&["a"]).client(NodeId(5), |peer| &peer.calls).unwrap_err();
+        let peers = Peers::new(&RocketmqConfig::default(), Box::new(|_| None), Arc::default());
+        let rejection = peers.client(NodeId(5), |peer| &peer.calls).unwrap_err();
         assert!(rejection.status().message.contains("node 5"));
     }
 }

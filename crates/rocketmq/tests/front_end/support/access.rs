@@ -1,7 +1,10 @@
 //! Users and ACLs of the fake brokers.
 
-use duolog_broker::api::{AccessApi, ItemResult};
-use duolog_types::{Acl, AclFilter, Action, Session, User, UserType, is_allowed};
+use duolog_broker::api::{AccessApi, ItemResult, Signer, UserError, VerifierChanges};
+use duolog_types::{
+    Acl, AclFilter, AclOperation, AclResourceType, Action, Secret, Session, User, UserType, is_allowed,
+    is_allowed_on_any,
+};
 
 use super::FakeBroker;
 
@@ -10,10 +13,40 @@ impl AccessApi for FakeBroker {
         Ok(self.state.lock().users.get(name).cloned())
     }
 
+    /// The fake stores secrets without encryption.
+    fn signer(&self, name: &str) -> ItemResult<Option<Signer>> {
+        let Some(User { signing_secret: Some(stored), status, .. }) = self.user(name)? else { return Ok(None) };
+        Ok(Some(Signer { secret: Secret::new(String::from_utf8(stored.0).unwrap()).unwrap(), status }))
+    }
+
+    async fn users(&self) -> Vec<(String, User)> {
+        Vec::new()
+    }
+
+    async fn alter_verifiers(&self, name: &str, _: VerifierChanges) -> Result<(), UserError> {
+        Err(UserError::Unknown(name.to_owned()))
+    }
+
     fn is_allowed(&self, session: &Session, action: Action<'_>) -> ItemResult<bool> {
-        let state = self.state.lock();
-        let is_super = state.users.get(session.principal.name()).is_some_and(|user| user.user_type == UserType::Super);
-        Ok(is_super || is_allowed(&state.acls, session, action))
+        Ok(!self.is_restricted(session) || is_allowed(&self.state.lock().acls, session, action))
+    }
+
+    fn is_allowed_on_any(
+        &self,
+        session: &Session,
+        operation: AclOperation,
+        resource_type: AclResourceType,
+    ) -> ItemResult<bool> {
+        Ok(!self.is_restricted(session)
+            || is_allowed_on_any(&self.state.lock().acls, session, operation, resource_type))
+    }
+
+    fn is_restricted(&self, session: &Session) -> bool {
+        self.state.lock().users.get(session.principal.name()).is_none_or(|user| user.user_type != UserType::Super)
+    }
+
+    fn enforces_acls(&self) -> bool {
+        self.state.lock().enforces_acls
     }
 
     async fn acls(&self, _: &AclFilter) -> Vec<Acl> {

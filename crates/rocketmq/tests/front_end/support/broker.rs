@@ -18,14 +18,14 @@ impl BrokerApi for FakeBroker {
     }
 
     fn cluster(&self) -> ClusterView {
-        let node = |(id, host): (u64, &String)| NodeView {
-            id: NodeId(id),
-            host: host.clone(),
-            kafka_port: 0,
-            rocketmq_port: 0,
-            http_port: 0,
+        let state = self.state.lock();
+        let node = |id: usize| NodeView {
+            id: NodeId(id as u64),
+            host: state.hosts.get(id).cloned().unwrap_or_default(),
+            endpoints: state.endpoints.get(&NodeId(id as u64)).cloned().unwrap_or_default(),
         };
-        let nodes = (0..).zip(&self.state.lock().hosts).map(node).collect();
+        let started = state.endpoints.keys().last().map_or(0, |id| id.0 as usize + 1);
+        let nodes = (0..started.max(state.hosts.len())).map(node).collect();
         ClusterView { cluster_id: "fake".to_owned(), nodes, controller: None }
     }
 
@@ -43,6 +43,14 @@ impl BrokerApi for FakeBroker {
 
     fn broker_configs(&self) -> Vec<BrokerConfigValue> {
         Vec::new()
+    }
+
+    fn topic_defaults(&self) -> Vec<ConfigValue> {
+        Vec::new()
+    }
+
+    async fn alter_topic_defaults(&self, _: ConfigEdit, _: bool) -> ItemResult<()> {
+        Ok(())
     }
 
     async fn create_topics(&self, _: Vec<NewTopic>, _: i32, _: bool) -> Vec<ItemResult<CreatedTopic>> {
@@ -152,7 +160,7 @@ impl BrokerApi for FakeBroker {
     }
 
     fn find_group_coordinator(&self, _: &str) -> ItemResult<NodeView> {
-        Ok(NodeView { id: self.coordinator, host: String::new(), kafka_port: 0, rocketmq_port: 0, http_port: 0 })
+        Ok(NodeView { id: self.coordinator, host: String::new(), endpoints: Vec::new() })
     }
 
     async fn join_group(&self, _: JoinRequest, _: Option<MemoryPermit>) -> Result<JoinReply, JoinError> {

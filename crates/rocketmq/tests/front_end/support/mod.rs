@@ -4,6 +4,7 @@
 mod access;
 mod broker;
 mod messages;
+mod quotas;
 mod server;
 
 use std::collections::BTreeMap;
@@ -25,7 +26,9 @@ use duolog_types::{
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 
-pub use server::{Client, Credentials, Node, message, plain, signing, start, start_with, tls};
+pub use server::{
+    Client, Credentials, Node, message, plain, signed_listener, signing, start, start_on, start_with, tls,
+};
 
 pub fn resource(name: &str) -> Option<Resource> {
     Some(Resource { resource_namespace: String::new(), name: name.to_owned() })
@@ -93,8 +96,12 @@ pub struct State {
     pub acls: Vec<Acl>,
     /// The config of every group.
     pub group_config: GroupConfig,
+    quotas: duolog_types::ClientQuotas,
     /// Advertised hosts by node id, for tests that need them.
     pub hosts: Vec<String>,
+    /// The listeners of the started nodes.
+    pub endpoints: BTreeMap<NodeId, Vec<duolog_types::Endpoint>>,
+    pub enforces_acls: bool,
     next: i64,
 }
 
@@ -104,6 +111,8 @@ pub struct FakeBroker {
     pub id: NodeId,
     pub state: Arc<Mutex<State>>,
     pub changed: Arc<Notify>,
+    /// Shared by the nodes, so that a request that two nodes count is noticed.
+    limiter: Arc<duolog_broker::QuotaLimiter>,
     /// Whether the leader lease is valid.
     pub leads: Arc<std::sync::atomic::AtomicBool>,
     /// The node that coordinates consumer groups.
@@ -116,6 +125,7 @@ impl FakeBroker {
             id: NodeId(0),
             state: Arc::default(),
             changed: Arc::default(),
+            limiter: Arc::default(),
             leads: Arc::new(std::sync::atomic::AtomicBool::new(true)),
             coordinator: NodeId(0),
         }

@@ -6,8 +6,9 @@ use duolog_frontend::config::{ListenerConfig, TlsMode};
 use duolog_frontend::listener::Port;
 use duolog_rocketmq::proto::messaging_service_client::MessagingServiceClient;
 use duolog_rocketmq::proto::{Message, Resource, SystemProperties};
-use duolog_rocketmq::{RocketmqConfig, RocketmqMetrics, RocketmqNode, RocketmqServer};
+use duolog_rocketmq::{RocketmqConfig, RocketmqMetrics, RocketmqServer};
 use duolog_security::tls::Acceptor;
+use duolog_types::Protocol;
 use hyper_util::rt::TokioIo;
 use ring::hmac;
 use tokio::net::{TcpListener, TcpStream};
@@ -93,7 +94,9 @@ impl Interceptor for Named {
 
 /// A front end on its own port.
 pub struct Node {
+    /// The port of the first listener.
     pub port: u16,
+    pub ports: Vec<u16>,
     pub broker: FakeBroker,
     pub metrics: Arc<RocketmqMetrics>,
     stop: oneshot::Sender<()>,
@@ -118,30 +121,41 @@ pub async fn start(brokers: &[FakeBroker]) -> Vec<Node> {
 }
 
 pub async fn start_with(brokers: &[FakeBroker], config: RocketmqConfig) -> Vec<Node> {
-    let mut listeners = Vec::new();
-    for _ in brokers {
-        listeners.push(TcpListener::bind("127.0.0.1:0").await.unwrap());
-    }
-    let node = |(broker, listener): (&FakeBroker, &TcpListener)| RocketmqNode {
-        id: broker.id,
-        host: "127.0.0.1".to_owned(),
-        port: listener.local_addr().unwrap().port(),
-    };
-    let nodes: Vec<RocketmqNode> = brokers.iter().zip(&listeners).map(node).collect();
-    let start = |((broker, listener), node): ((&FakeBroker, TcpListener), &RocketmqNode)| {
-        let server = RocketmqServer::new(broker.clone(), RocketmqConfig { nodes: nodes.clone(), ..config.clone() });
-        let tls = TlsMode::Optional(Acceptor::self_signed(&node.host).unwrap());
-        let port = Port { socket: listener, config: Arc::new(ListenerConfig { tls, ..ListenerConfig::default() }) };
+    start_on(brokers, config, &[ListenerConfig { requires_credentials: false, ..signed_listener() }]).await
+}
+
+/// A default listener that requires signatures.
+pub fn signed_listener() -> ListenerConfig {
+    let tls = TlsMode::Optional(Acceptor::self_signed("127.0.0.1").unwrap());
+    ListenerConfig { tls, requires_credentials: true, ..ListenerConfig::default() }
+}
+
+/// A front end with these listeners for each of these nodes.
+pub async fn start_on(brokers: &[FakeBroker], config: RocketmqConfig, listeners: &[ListenerConfig]) -> Vec<Node> {
+    let mut nodes = Vec::new();
+    for broker in brokers {
+        let (mut bound, mut endpoints) = (Vec::new(), Vec::new());
+        for listener in listeners {
+            let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let (host, port) = ("127.0.0.1".to_owned(), socket.local_addr().unwrap().port());
+            let name = listener.name.to_string();
+            endpoints.push(duolog_types::Endpoint { protocol: Protocol::Rocketmq, listener: name, host, port });
+            bound.push(Port { socket, config: Arc::new(listener.clone()) });
+        }
+        let ports: Vec<u16> = endpoints.iter().map(|endpoint| endpoint.port).collect();
+        let own_address = endpoints[0].address();
+        broker.state.lock().endpoints.insert(broker.id, endpoints);
+        let server = RocketmqServer::new(broker.clone(), RocketmqConfig { own_address, ..config.clone() });
         let (metrics, (stop, stopped)) = (server.metrics(), oneshot::channel::<()>());
         let task = tokio::spawn(async move {
             let shutdown = async {
                 let _ = stopped.await;
             };
-            server.serve(vec![port], shutdown).await;
+            server.serve(bound, shutdown).await;
         });
-        Node { port: node.port, broker: broker.clone(), metrics, stop, task }
-    };
-    brokers.iter().zip(listeners).zip(&nodes).map(start).collect()
+        nodes.push(Node { port: ports[0], ports, broker: broker.clone(), metrics, stop, task });
+    }
+    nodes
 }
 
 /// A client without TLS.
@@ -163,6 +177,7 @@ pub async fn tls(port: u16, id: &str) -> Client {
 }
 
 async fn connect_tls(port: u16) -> std::io::Result<TokioIo<TlsStream<TcpStream>>> {
+    #[expect(deprecated, reason = "the server uses ring too")]
     let provider = Arc::new(provider_of_ring::default_provider());
     let mut config = ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()

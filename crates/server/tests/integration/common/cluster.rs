@@ -60,14 +60,25 @@ impl Cluster {
         self.nodes.push(node);
     }
 
+    /// Stops these nodes and gives them new ports. Only their own configs are updated.
+    pub fn change_ports(&mut self, ids: &[u64]) {
+        let ports = |node: &Node| (node.id, if ids.contains(&node.id) { free_ports() } else { node.ports });
+        let listed: Vec<(u64, Ports)> = self.nodes.iter().map(ports).collect();
+        for (id, ports) in listed.iter().filter(|(id, _)| ids.contains(id)) {
+            assert!(self.node_mut(*id).terminate().success());
+            *self.node_mut(*id) = self.make(*id, *ports, &listed);
+        }
+    }
+
     fn make(&self, id: u64, ports: Ports, listed: &[(u64, Ports)]) -> Node {
         let dir = self.dir.path().join(format!("node-{id}"));
         let mut base = format!(
-            "cluster_name = \"test\"\nnode_id = {id}\ndata_dir = {:?}\nbroker_groups = {}\nboot_id_path = {:?}\n\
+            "cluster_name = \"test\"\nnode_id = {id}\ndata_dir = {:?}\nbroker_groups = {}\nboot_id_path = {:?}\nbackup_dir = {:?}\n\
              [listen]\nkafka = \"127.0.0.1:{}\"\nrocketmq = \"127.0.0.1:{}\"\nhttp = \"127.0.0.1:{}\"\ngrpc = \"127.0.0.1:{}\"\n",
             dir.join("data"),
             self.layout.broker_groups,
             dir.join("boot_id"),
+            std::env::temp_dir(),
             ports.kafka,
             ports.rocketmq,
             ports.http,
@@ -120,7 +131,7 @@ impl Drop for Cluster {
 }
 
 /// Returns four free ports that are unique within this process.
-fn free_ports() -> Ports {
+pub fn free_ports() -> Ports {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     // Test processes may run concurrently.
     let first = (std::process::id() % 500) as u16 * 16;

@@ -1,7 +1,8 @@
 //! Users and ACLs of the sample log.
 
 use duolog_types::{
-    Acl, AclOperation, AclPermission, AclResourceType, NodeId, PatternType, Secret, User, UserStatus, UserType,
+    Acl, AclOperation, AclPermission, AclResourceType, EncryptedSecret, NodeId, PatternType, ScramMechanism,
+    ScramVerifier, User,
 };
 
 use super::SampleLog;
@@ -10,8 +11,11 @@ use crate::command::CatalogCommand;
 impl SampleLog {
     pub(super) fn access_command(&mut self) -> CatalogCommand {
         let name = format!("user-{}", self.below(2));
-        let secret = Secret::new(format!("secret-{}", self.next_index)).expect("a good secret");
-        let user = User { secret, user_type: UserType::Normal, status: UserStatus::Enabled };
+        let secret = format!("secret-{}", self.next_index).into_bytes();
+        let verifier =
+            ScramVerifier { iterations: 4_096, salt: secret.clone(), stored_key: vec![1; 32], server_key: vec![2; 32] };
+        let scram = [(ScramMechanism::Sha256, verifier)].into();
+        let user = User { scram, signing_secret: Some(EncryptedSecret(secret)), ..User::default() };
         match self.below(7) {
             6 => CatalogCommand::RetireNode { node: NodeId(self.below(9)) },
             0 => CatalogCommand::InitUser { name, user },

@@ -1,0 +1,120 @@
+//! `duolog cert`: a certificate authority in a directory, for clusters that have none.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, ensure};
+use clap::{Args, Subcommand};
+use duolog_security::tls::{Authority, NODE_NAME, PemPair};
+use duolog_types::check_user_name;
+
+use crate::exit::Exit;
+use crate::output::Out;
+
+/// The name of the CA's files.
+const CA: &str = "ca";
+
+/// Creates certificates.
+#[derive(Debug, Subcommand)]
+pub enum CertCommand {
+    /// Creates the CA: ca.crt, which nodes and clients trust, and ca.key, which stays with you.
+    #[command(after_help = "Examples:
+  duolog cert ca --dir certs")]
+    Ca {
+        /// The directory of the certificates. It is created if necessary.
+        #[arg(long, default_value = "certs")]
+        dir: PathBuf,
+        /// Days of validity.
+        #[arg(long, default_value_t = 3_650, value_parser = clap::value_parser!(u16).range(1..))]
+        days: u16,
+    },
+    /// Creates or renews a node certificate: NAME.crt and NAME.key. Its holder has every permission.
+    #[command(after_help = "Examples:
+  duolog cert node node-0 --host broker-0.example --host 10.0.0.10
+  duolog cert node nodes --host '*.duolog.default.svc' --host localhost    # one certificate for all nodes")]
+    Node {
+        #[command(flatten)]
+        issue: IssueArgs,
+        /// A host name or IP address by which clients reach the node. May be repeated.
+        #[arg(long = "host", value_name = "HOST", required = true, value_delimiter = ',')]
+        hosts: Vec<String>,
+        /// The value of tls.node_name.
+        #[arg(long, value_name = "NAME", default_value = NODE_NAME)]
+        node_name: String,
+    },
+    /// Creates or renews a certificate for the user NAME: NAME.crt and NAME.key.
+    #[command(after_help = "Examples:
+  duolog cert user admin
+  duolog cluster status --tls-ca certs/ca.crt --tls-cert certs/admin.crt --tls-key certs/admin.key")]
+    User(IssueArgs),
+}
+
+/// Arguments of a certificate that the CA signs.
+#[derive(Debug, Args)]
+pub struct IssueArgs {
+    /// The name of the files.
+    name: String,
+    /// The directory with ca.crt and ca.key. The new files are written there.
+    #[arg(long, default_value = "certs")]
+    dir: PathBuf,
+    /// Days of validity.
+    #[arg(long, default_value_t = 825, value_parser = clap::value_parser!(u16).range(1..))]
+    days: u16,
+}
+
+impl CertCommand {
+    /// Runs the command.
+    ///
+    /// # Errors
+    /// The CA is missing or exists already, a name is invalid, or a file cannot be written.
+    pub fn run(self) -> anyhow::Result<Exit> {
+        match self {
+            Self::Ca { dir, days } => {
+                let existing =
+                    ["crt", "key"].map(|kind| dir.join(CA).with_extension(kind)).into_iter().find(|path| path.exists());
+                if let Some(path) = existing {
+                    anyhow::bail!(
+                        "{} exists, and a new CA would invalidate its certificates; use another --dir",
+                        path.display()
+                    );
+                }
+                std::fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
+                write(&Authority::generate("Duolog CA", days)?, &dir, CA)
+            }
+            Self::Node { issue, hosts, node_name } => {
+                let is_host = |host: &&String| {
+                    host.parse::<std::net::IpAddr>().is_ok() || !host.is_empty() && !host.contains([':', '/', ' '])
+                };
+                if let Some(host) = hosts.iter().find(|host| !is_host(host)) {
+                    anyhow::bail!("--host {host:?}: expected a host name or an IP address, without a port");
+                }
+                write(&issue.authority()?.issue_node(&node_name, &hosts, issue.days)?, &issue.dir, &issue.name)
+            }
+            Self::User(issue) => {
+                write(&issue.authority()?.issue_user(&issue.name, issue.days)?, &issue.dir, &issue.name)
+            }
+        }
+    }
+}
+
+impl IssueArgs {
+    fn authority(&self) -> anyhow::Result<Authority> {
+        check_user_name(&self.name)?;
+        ensure!(!self.name.eq_ignore_ascii_case(CA), "the name {CA:?} belongs to the CA's own files");
+        let read = |kind| {
+            let (dir, path) = (self.dir.display(), self.dir.join(CA).with_extension(kind));
+            std::fs::read_to_string(&path).with_context(|| {
+                format!("cannot read {}; create the CA first: duolog cert ca --dir {dir}", path.display())
+            })
+        };
+        let ca = PemPair { certificate: read("crt")?, key: read("key")? };
+        Authority::open(&ca).with_context(|| format!("the CA in {} is unusable", self.dir.display()))
+    }
+}
+
+fn write(pair: &PemPair, dir: &Path, name: &str) -> anyhow::Result<Exit> {
+    let files = pair
+        .write(dir, name)
+        .with_context(|| format!("cannot write {name}.crt and {name}.key in {}", dir.display()))?;
+    Out::default().line(&format!("wrote {} and {}", files.chain.display(), files.key.display()))?;
+    Ok(Exit::Success)
+}

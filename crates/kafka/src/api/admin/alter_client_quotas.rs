@@ -1,0 +1,86 @@
+//! AlterClientQuotas (49), versions 0–1: sets and removes quotas. Each entity changes atomically. KIP-546.
+
+use std::collections::BTreeSet;
+
+use duolog_broker::BrokerError;
+use duolog_broker::api::{BrokerApi, ItemResult};
+use duolog_types::{AclOperation, AclResourceType, Action, QuotaChange, QuotaEntity, QuotaKind};
+use kafka_protocol::messages::alter_client_quotas_request::{self as request, OpData};
+use kafka_protocol::messages::alter_client_quotas_response::{EntityData, EntryData};
+use kafka_protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
+
+use crate::handler::{Handler, Permissions, Versions};
+use crate::protocol::schema::{BOOL, Kind, Schema, field};
+use crate::request_context::RequestContext;
+use crate::server_state::ServerState;
+
+const FLOAT64: Kind = Kind::Fixed(8);
+
+impl Handler for AlterClientQuotasRequest {
+    const SUPPORTED: Versions = 0..=1;
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 1,
+        fields: &[
+            field(Kind::Array(&Kind::Struct(&[
+                field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::String)]))),
+                field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(FLOAT64), field(BOOL)]))),
+            ]))),
+            field(BOOL),
+        ],
+    };
+    const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Cluster, AclOperation::AlterConfigs)]);
+    type Output = AlterClientQuotasResponse;
+
+    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+        let authorized = server.authorize(context, Action::on_cluster(AclOperation::AlterConfigs));
+        let mut seen = BTreeSet::new();
+        let mut entries = Vec::with_capacity(request.entries.len());
+        for entry in request.entries {
+            let result = match authorized.clone().and_then(|()| parse(&entry, &mut seen)) {
+                Ok((entity, changes)) => {
+                    server.broker.alter_client_quotas(entity, changes, request.validate_only).await
+                }
+                Err(error) => Err(error),
+            };
+            let (code, message) = result.err().map_or((0, None), |error| server.failure(&error));
+            let entity = entry.entity.into_iter().map(|part| {
+                EntityData::default().with_entity_type(part.entity_type).with_entity_name(part.entity_name)
+            });
+            entries.push(
+                EntryData::default().with_error_code(code).with_error_message(message).with_entity(entity.collect()),
+            );
+        }
+        AlterClientQuotasResponse::default().with_entries(entries)
+    }
+}
+
+fn parse(entry: &request::EntryData, seen: &mut BTreeSet<QuotaEntity>) -> ItemResult<(QuotaEntity, Vec<QuotaChange>)> {
+    let parts = entry.entity.iter().map(|part| (part.entity_type.as_str(), part.entity_name.as_deref()));
+    let entity = QuotaEntity::from_parts(parts).map_err(|error| BrokerError::InvalidRequest(error.to_string()))?;
+    if !seen.insert(entity.clone()) {
+        return Err(BrokerError::InvalidRequest("the entity is named more than once in the request".to_owned()));
+    }
+    let mut changes: Vec<QuotaChange> = Vec::new();
+    for operation in &entry.ops {
+        let (kind, rate) = change(operation).map_err(BrokerError::InvalidRequest)?;
+        if changes.iter().any(|(earlier, _)| *earlier == kind) {
+            return Err(BrokerError::InvalidRequest(format!("quota {} is named more than once", kind.key())));
+        }
+        changes.push((kind, rate));
+    }
+    Ok((entity, changes))
+}
+
+fn change(operation: &OpData) -> Result<QuotaChange, String> {
+    let (key, value) = (operation.key.as_str(), operation.value);
+    let Some(kind) = QuotaKind::from_key(key) else {
+        return Err(format!("quota {key:?} is not supported: expected producer_byte_rate or consumer_byte_rate"));
+    };
+    if operation.remove {
+        Ok((kind, None))
+    } else if (1.0..=i64::MAX as f64).contains(&value) && value.fract() == 0.0 {
+        Ok((kind, Some(value as u64)))
+    } else {
+        Err(format!("invalid value {value} for {key}: expected a whole number of bytes per second, at least 1"))
+    }
+}

@@ -1,0 +1,44 @@
+//! The pause of a connection whose client exceeded a quota (KIP-219).
+//!
+//! The response carries the throttle time and is not delayed. The connection reads no further request for that long,
+//! which also slows clients that ignore the field or get no response.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use duolog_broker::{Quota, QuotaLimiter};
+use tokio::time::{Instant, sleep_until};
+
+/// The time until which a connection reads no request.
+#[derive(Debug)]
+pub(crate) struct Throttle {
+    created: Instant,
+    /// Microseconds after `created`; 0 if there is no pause.
+    until_us: AtomicU64,
+}
+
+impl Default for Throttle {
+    fn default() -> Self {
+        Self { created: Instant::now(), until_us: AtomicU64::new(0) }
+    }
+}
+
+impl Throttle {
+    /// Counts bytes against a quota, and pauses the connection if it is exceeded. Returns `throttle_time_ms`.
+    pub(crate) fn charge(&self, limiter: &QuotaLimiter, quota: Quota, bytes: usize) -> i32 {
+        let pause = limiter.charge(quota, bytes);
+        if !pause.is_zero() {
+            limiter.count_throttle(quota, pause);
+            let until_us = u64::try_from((self.created.elapsed() + pause).as_micros()).unwrap_or(u64::MAX);
+            self.until_us.fetch_max(until_us, Ordering::Relaxed);
+        }
+        i32::try_from(pause.as_millis()).unwrap_or(i32::MAX)
+    }
+
+    /// Waits until the pause has ended.
+    pub(crate) async fn wait(&self) {
+        while self.until_us.load(Ordering::Relaxed) != 0 {
+            sleep_until(self.created + Duration::from_micros(self.until_us.swap(0, Ordering::Relaxed))).await;
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! Client quotas: their admin APIs, and the throttling of Produce and Fetch.
+
+use bytes::Bytes;
+use duolog_broker::api::QuotaApi;
+use duolog_types::{QuotaEntity, QuotaKind};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
+use kafka_protocol::messages::describe_client_quotas_request::ComponentData;
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::messages::{
+    AlterClientQuotasRequest, ApiVersionsRequest, DescribeClientQuotasRequest, FetchRequest, ProduceRequest,
+};
+use tokio::time::{Duration, Instant};
+
+use crate::support::names::{name, text};
+use crate::support::{Client, FakeBroker, TestServer};
+
+async fn alter(client: &mut Client, parts: &[(&str, Option<&str>)], key: &str, value: f64) -> i16 {
+    let entity = parts.iter().map(|&(entity_type, name)| {
+        EntityData::default().with_entity_type(text(entity_type)).with_entity_name(name.map(text))
+    });
+    let operation = OpData::default().with_key(text(key)).with_value(value);
+    let entry = EntryData::default().with_entity(entity.collect()).with_ops(vec![operation]);
+    client.call(1, AlterClientQuotasRequest::default().with_entries(vec![entry])).await.entries[0].error_code
+}
+
+/// A broker on which the test client may transfer 1,000 bytes per second.
+async fn limited(kind: QuotaKind) -> FakeBroker {
+    let broker = FakeBroker::new().with_topic("t", 2);
+    let entity = QuotaEntity::from_parts([(QuotaEntity::CLIENT_ID, Some("test"))]).unwrap();
+    broker.alter_client_quotas(entity, vec![(kind, Some(1_000))], false).await.unwrap();
+    broker
+}
+
+fn produce(acks: i16, partition: i32, bytes: usize) -> ProduceRequest {
+    let data = PartitionProduceData::default().with_index(partition).with_records(Some(Bytes::from(vec![7; bytes])));
+    let topic = TopicProduceData::default().with_name(name("t")).with_partition_data(vec![data]);
+    ProduceRequest::default().with_acks(acks).with_topic_data(vec![topic])
+}
+
+fn fetch(session_id: i32, epoch: i32, offsets: &[(i32, i64)]) -> FetchRequest {
+    let partitions = offsets
+        .iter()
+        .map(|&(index, offset)| FetchPartition::default().with_partition(index).with_fetch_offset(offset));
+    let topic = FetchTopic::default().with_topic(name("t")).with_partitions(partitions.collect());
+    FetchRequest::default().with_session_id(session_id).with_session_epoch(epoch).with_topics(vec![topic])
+}
+
+#[tokio::test]
+async fn quotas_are_validated_and_found_by_filters() {
+    let (server, mut client) = TestServer::with_client(FakeBroker::new()).await;
+    let (ann, any_client, key) = (("user", Some("ann")), ("client-id", None), "producer_byte_rate");
+    let invalid = ResponseError::InvalidRequest.code();
+    for (parts, key, value, expected) in [
+        (vec![ann], key, 1.0, 0),
+        (vec![ann, any_client], key, 2.0, 0),
+        (vec![("user", None)], key, 3.0, 0),
+        (vec![ann], key, 0.0, invalid),
+        (vec![ann], key, 1.5, invalid),
+        (vec![ann], key, f64::NAN, invalid),
+        (vec![ann], "request_percentage", 50.0, invalid),
+        (vec![("ip", None)], "connection_creation_rate", 5.0, invalid),
+        (vec![ann, ann], key, 1.0, invalid),
+        (vec![], key, 1.0, invalid),
+    ] {
+        assert_eq!(alter(&mut client, &parts, key, value).await, expected, "{parts:?} {key}={value}");
+    }
+    for (entity_type, match_type, name, strict, expected) in [
+        ("user", 0, Some("ann"), false, Some(vec![1.0, 2.0])),
+        ("user", 0, Some("ann"), true, Some(vec![1.0])),
+        ("user", 1, None, false, Some(vec![3.0])),
+        ("user", 2, None, true, Some(vec![3.0, 1.0])),
+        ("client-id", 2, None, false, Some(vec![2.0])),
+        ("ip", 2, None, false, Some(vec![])),
+        ("user", 0, None, false, None),
+    ] {
+        let mut component = ComponentData::default().with_entity_type(text(entity_type)).with_match_type(match_type);
+        component._match = name.map(text);
+        let request = DescribeClientQuotasRequest::default().with_components(vec![component]).with_strict(strict);
+        let entries = client.call(1, request).await.entries;
+        let rates = entries.map(|entries| entries.iter().map(|entry| entry.values[0].value).collect::<Vec<f64>>());
+        assert_eq!(rates, expected, "{entity_type} {match_type} {name:?} {strict}");
+    }
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn produce_over_its_quota_is_stored_and_pauses_the_connection() {
+    for (version, acks) in [(9, -1), (3, 1), (9, 0)] {
+        let broker = limited(QuotaKind::Produce).await;
+        let (server, mut client) = TestServer::with_client(broker.clone()).await;
+        let began = Instant::now();
+        // The request exceeds the burst by more than 100 ms of quota.
+        client.send(version, &produce(acks, 0, 10_100)).await;
+        client.send(3, &ApiVersionsRequest::default()).await;
+        if acks != 0 {
+            let (_, response) = client.receive_as::<ProduceRequest>(version).await;
+            assert!((100..200).contains(&response.throttle_time_ms), "{response:?}");
+        }
+        client.receive_as::<ApiVersionsRequest>(3).await;
+        assert!(began.elapsed() >= Duration::from_millis(100), "version {version}, acks {acks}");
+        assert_eq!(broker.enqueued().len(), 1);
+        server.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn throttled_fetch_is_empty_and_its_session_continues() {
+    let broker = limited(QuotaKind::Consume).await;
+    let (server, mut client) = TestServer::with_client(broker.clone()).await;
+    // The response exceeds the burst by a minute of quota.
+    client.call(9, produce(-1, 0, 70_000)).await;
+    let first = client.call(12, fetch(0, 0, &[(0, 0)])).await;
+    assert_eq!((first.throttle_time_ms, first.responses.len()), (0, 1));
+    let session = first.session_id;
+    // A throttled request pauses its connection, so each later request uses a new one.
+    let throttled = client.call(12, fetch(session, 1, &[(0, 1), (1, 0)])).await;
+    assert!(throttled.throttle_time_ms > 0);
+    assert_eq!((throttled.error_code, throttled.session_id, throttled.responses.len()), (0, session, 0));
+    let full = server.client().await.call(12, fetch(0, 0, &[(0, 0)])).await;
+    assert_eq!((full.throttle_time_ms > 0, full.session_id, full.responses.len()), (true, 0, 0));
+    broker.quota_limiter().configure(&Default::default());
+    let next = server.client().await.call(12, fetch(session, 2, &[])).await;
+    assert_eq!((next.error_code, next.throttle_time_ms), (0, 0));
+    let told: Vec<i32> = next.responses[0].partitions.iter().map(|partition| partition.partition_index).collect();
+    assert_eq!(told, [1], "the partition that the throttled request added");
+    server.stop().await;
+}

@@ -1,0 +1,68 @@
+//! Address changes of members (ADR 0035). A node announces its addresses in every probe, and the leader of each broker
+//! group writes those that have changed into the membership.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use duolog_types::NodeId;
+use futures_util::future::join_all;
+use openraft::ChangeMembers;
+use tokio::time::{sleep, timeout};
+
+use crate::cluster::Shared;
+use crate::model::type_config::Member;
+use crate::raft::group::RaftGroup;
+use crate::transport::dialer::Address;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a broker group that cannot commit delays the next check.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Announces this node to all peers. The probes that detect a removal repeat the announcement.
+pub(crate) async fn announce(shared: Arc<Shared>) {
+    join_all(peers(&shared).iter().map(|(host, port)| shared.probe(host, *port))).await;
+}
+
+/// Updates the memberships of the broker groups that this node leads, until shutdown.
+pub(crate) async fn update_members(shared: Arc<Shared>) {
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        let mut announced = shared.dialer.announced();
+        announced.insert(shared.node_id(), shared.own_member());
+        join_all(shared.groups().map(|group| update(group, &announced))).await;
+    }
+}
+
+async fn update(group: &RaftGroup, announced: &BTreeMap<NodeId, Member>) {
+    // Any change would complete a joint configuration, without the checks of the admin command.
+    if !group.leadership().borrow().is_self || group.voter_sets().len() > 1 {
+        return;
+    }
+    let mut moved = BTreeMap::new();
+    for view in group.members() {
+        let is_moved = |new: &&Member| new.incarnation == view.member.incarnation && **new != view.member;
+        moved.extend(announced.get(&view.node_id).filter(is_moved).map(|new| (view.node_id.0, new.clone())));
+    }
+    if moved.is_empty() {
+        return;
+    }
+    let nodes: Vec<u64> = moved.keys().copied().collect();
+    // A wrong address cannot split the group, because every RPC names its target's id and incarnation. The next check
+    // repeats a change that has failed.
+    if let Ok(Ok(_)) = timeout(COMMIT_TIMEOUT, group.raft.change_membership(ChangeMembers::SetNodes(moved), true)).await
+    {
+        tracing::info!(broker_group = %group.id(), ?nodes, "updated the addresses of members");
+    }
+}
+
+/// Addresses of the configured nodes, the known members and the nodes that have probed this node.
+pub(crate) fn peers(shared: &Shared) -> Vec<Address> {
+    let members = shared.groups().flat_map(|group| group.members()).map(|view| (view.node_id, view.member));
+    let others = members.chain(shared.dialer.announced()).filter(|(id, _)| *id != shared.node_id());
+    let mut peers: Vec<Address> = others.map(|(_, member)| (member.host, member.grpc_port)).collect();
+    peers.extend_from_slice(&shared.dialer.configured);
+    peers.sort_unstable();
+    peers.dedup();
+    peers
+}

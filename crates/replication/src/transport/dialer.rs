@@ -1,0 +1,146 @@
+//! A node's connections to other nodes, and the addresses that they announce (ADR 0035).
+//!
+//! A member is dialed at the address that its incarnation announced last, or else at the one in the membership. Nodes
+//! therefore find each other before they have the quorum that updates the membership.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use duolog_security::tls::Connector;
+use duolog_types::NodeId;
+use parking_lot::Mutex;
+use tokio::time::timeout;
+
+use crate::model::identity::NodeFile;
+use crate::model::type_config::Member;
+use crate::transport::client::{self, Client};
+use crate::transport::codec::{member_from_wire, proto};
+use crate::transport::connector::CONNECT_TIMEOUT;
+use crate::transport::hooks::Hooks;
+use crate::transport::tls;
+
+/// How long single requests share a TLS connection. A connection to an outdated address is not used for longer.
+const REUSE_TIME: Duration = Duration::from_secs(5);
+
+/// A host and a gRPC port.
+pub(crate) type Address = (String, u16);
+
+/// Creates the clients of one node.
+pub(crate) struct Dialer {
+    hooks: Hooks,
+    tls: Option<Connector>,
+    /// The addresses of the other nodes in the config.
+    pub(crate) configured: Vec<Address>,
+    announced: Mutex<BTreeMap<NodeId, Member>>,
+    reusable: Mutex<BTreeMap<Address, Reusable>>,
+}
+
+struct Reusable {
+    client: Client,
+    created: Instant,
+    /// Requests must not queue behind connection attempts to a node that is down.
+    is_connected: Arc<AtomicBool>,
+}
+
+impl Dialer {
+    pub(crate) fn new(hooks: Hooks, tls: Option<Connector>, configured: Vec<Address>) -> Self {
+        Self { hooks, tls, configured, announced: Mutex::default(), reusable: Mutex::default() }
+    }
+
+    /// Records a node's description of itself.
+    pub(crate) fn learn(&self, member: &proto::Member) {
+        self.announced.lock().insert(NodeId(member.node_id), member_from_wire(member));
+    }
+
+    /// Records the sender of a probe reply, if it belongs to this node's cluster.
+    pub(crate) fn learn_from(&self, own: &NodeFile, reply: &proto::ProbeReply) {
+        if let Some(member) = reply.own.as_ref().filter(|_| own.cluster_id.as_ref() == Some(&reply.cluster_id)) {
+            self.learn(member);
+        }
+    }
+
+    /// The latest announcement of each node, members or not.
+    pub(crate) fn announced(&self) -> BTreeMap<NodeId, Member> {
+        self.announced.lock().clone()
+    }
+
+    /// The current address of a member.
+    pub(crate) fn address(&self, node: NodeId, member: &Member) -> Address {
+        if let Some(address_of) = &self.hooks.address_of {
+            return address_of(node);
+        }
+        let announced = self.announced.lock();
+        let current = announced.get(&node).filter(|new| new.incarnation == member.incarnation).unwrap_or(member);
+        (current.host.clone(), current.grpc_port)
+    }
+
+    /// A client for a short request to a member. With TLS, such requests share a connection, because a handshake costs
+    /// more than they do.
+    pub(crate) fn connect(&self, node: NodeId, member: &Member) -> Client {
+        let address = self.address(node, member);
+        if self.tls.is_none() {
+            return self.open(address);
+        }
+        let mut reusable = self.reusable.lock();
+        reusable.retain(|_, known| known.created.elapsed() < REUSE_TIME);
+        if let Some(known) = reusable.get(&address).filter(|known| known.is_connected.load(Ordering::Relaxed)) {
+            return known.client.clone();
+        }
+        let is_connected = Arc::<AtomicBool>::default();
+        let client = self.open_observed(address.clone(), is_connected.clone());
+        reusable.insert(address, Reusable { client: client.clone(), created: Instant::now(), is_connected });
+        client
+    }
+
+    /// A client with a connection of its own.
+    pub(crate) fn open(&self, address: Address) -> Client {
+        self.open_observed(address, Arc::default())
+    }
+
+    fn open_observed(&self, (host, port): Address, is_connected: Arc<AtomicBool>) -> Client {
+        let (net, tls) = (self.hooks.net.clone(), self.tls.clone());
+        client::over(client::channel(move || {
+            let (host, net, tls, is_connected) = (host.clone(), net.clone(), tls.clone(), is_connected.clone());
+            async move {
+                is_connected.store(false, Ordering::Relaxed);
+                let connection = match net {
+                    Some(net) => timeout(CONNECT_TIMEOUT, net.connect(host, port)).await??,
+                    None => client::dial(host, port, tls).await?,
+                };
+                is_connected.store(true, Ordering::Relaxed);
+                Ok(connection)
+            }
+        }))
+    }
+
+    /// Explains a failed request, if TLS is the cause.
+    pub(crate) async fn tls_mismatch(&self, host: &str, port: u16) -> Option<String> {
+        if self.hooks.net.is_some() {
+            return None;
+        }
+        let found = tls::mismatch(host, port, self.tls.as_ref()).await?;
+        Some(format!("{host}:{port} {found}; set [tls] on all nodes or on none, with the same CA and tls.node_name"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::transport::codec::member_to_wire;
+
+    #[test]
+    fn only_the_same_incarnation_moves_a_member() {
+        let member = |host: &str, incarnation: &str| Member {
+            host: host.to_owned(),
+            incarnation: incarnation.to_owned(),
+            ..Member::default()
+        };
+        let dialer = Dialer::new(Hooks::default(), None, Vec::new());
+        for (incarnation, expected) in [("wiped", "old"), ("same", "new")] {
+            dialer.learn(&member_to_wire(NodeId(1), member("new", incarnation)));
+            assert_eq!(dialer.address(NodeId(1), &member("old", "same")).0, expected);
+        }
+    }
+}

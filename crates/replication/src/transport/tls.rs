@@ -1,0 +1,159 @@
+//! Mutual TLS on the inter-node port: the accept loop, and the diagnosis of a mismatch.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use duolog_security::audit;
+use duolog_security::tls::{Acceptor, AcceptorOptions, Connector, NodeFiles, TlsError};
+use duolog_types::Session;
+use futures_util::StreamExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{sleep, timeout};
+
+use crate::transport::connector::{Connection, Incoming, connect_tcp};
+
+/// Time limit of a TLS handshake, on both sides.
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Handshakes in progress. A further one replaces the oldest one of the address that has the most.
+const HANDSHAKES_MAX: usize = 64;
+/// Backoff after a failed accept, so that running out of file descriptors does not cause a busy loop.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
+/// Time limit of a diagnosis.
+const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(1);
+/// The port's name in the audit log.
+const LISTENER: &str = "grpc";
+const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+/// The first byte of a TLS alert.
+const TLS_ALERT: u8 = 0x15;
+
+/// Both sides of a node's mutual TLS.
+#[derive(Debug, Clone)]
+pub struct NodeTls {
+    pub(crate) acceptor: Acceptor,
+    /// Connects to other nodes.
+    pub connector: Connector,
+}
+
+impl NodeTls {
+    /// Loads the files. They are reloaded when they change.
+    ///
+    /// # Errors
+    /// A file is unusable, or the certificate is not a node certificate.
+    pub fn new(files: &NodeFiles) -> Result<Self, TlsError> {
+        let options = AcceptorOptions { http2: true, user_certificates: true, nodes: true, certificate: None };
+        Ok(Self { acceptor: Acceptor::new(files, options)?, connector: Connector::for_node(files)? })
+    }
+}
+
+/// Accepts the connections of nodes and of users with a certificate.
+pub(crate) async fn listen(address: SocketAddr, acceptor: Acceptor) -> io::Result<Incoming> {
+    let listener = TcpListener::bind(address).await?;
+    let handshakes = Handshakes { listener, acceptor, tasks: JoinSet::new(), pending: VecDeque::new() };
+    let next = |mut handshakes: Handshakes| async move { Some((Ok(handshakes.next().await), handshakes)) };
+    Ok(futures_util::stream::unfold(handshakes, next).boxed())
+}
+
+struct Handshakes {
+    listener: TcpListener,
+    acceptor: Acceptor,
+    tasks: JoinSet<Option<Connection>>,
+    /// The oldest is first.
+    pending: VecDeque<(IpAddr, AbortHandle)>,
+}
+
+impl Handshakes {
+    async fn next(&mut self) -> Connection {
+        loop {
+            tokio::select! {
+                biased;
+                Some(ended) = self.tasks.join_next() => {
+                    if let Ok(Some(connection)) = ended {
+                        return connection;
+                    }
+                }
+                // A replaced handshake holds its socket until its task has ended.
+                accepted = self.listener.accept(), if self.tasks.len() <= HANDSHAKES_MAX => match accepted {
+                    Ok((tcp, peer)) => self.begin(tcp, peer.ip()),
+                    Err(error) => {
+                        tracing::warn!(%error, "failed to accept an inter-node connection");
+                        sleep(ACCEPT_BACKOFF).await;
+                    }
+                },
+            }
+        }
+    }
+
+    fn begin(&mut self, tcp: TcpStream, peer: IpAddr) {
+        self.pending.retain(|(_, task)| !task.is_finished());
+        if self.pending.len() >= HANDSHAKES_MAX {
+            let peers: Vec<IpAddr> = self.pending.iter().map(|(peer, _)| *peer).collect();
+            if let Some((_, task)) = oldest_of_busiest(&peers).and_then(|index| self.pending.remove(index)) {
+                task.abort();
+            }
+        }
+        self.pending.push_back((peer, self.tasks.spawn(handshake(self.acceptor.clone(), tcp, peer))));
+    }
+}
+
+/// The first position of the most frequent address.
+fn oldest_of_busiest(peers: &[IpAddr]) -> Option<usize> {
+    let mut counts = BTreeMap::new();
+    for peer in peers {
+        *counts.entry(peer).or_insert(0) += 1;
+    }
+    let most = counts.values().max()?;
+    peers.iter().position(|peer| counts[peer] == *most)
+}
+
+async fn handshake(acceptor: Acceptor, tcp: TcpStream, peer: IpAddr) -> Option<Connection> {
+    tcp.set_nodelay(true).ok()?;
+    match timeout(HANDSHAKE_TIMEOUT, acceptor.accept(tcp)).await.ok()? {
+        Ok((stream, principal)) => {
+            let mut connection = Connection::new(Box::new(stream));
+            connection.session = Some(Session::new(principal?, peer, LISTENER.into()));
+            Some(connection)
+        }
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+            audit::login_failed(LISTENER, peer, "certificate", None, error);
+            None
+        }
+        Err(error) => {
+            tracing::debug!(%peer, %error, "inter-node TLS handshake failed");
+            None
+        }
+    }
+}
+
+/// Connects to find out whether TLS keeps a node from responding. The result is a phrase whose subject is that node.
+pub(crate) async fn mismatch(host: &str, port: u16, tls: Option<&Connector>) -> Option<String> {
+    let diagnose = async {
+        let mut tcp = connect_tcp(host, port).await.ok()?;
+        let Some(tls) = tls else {
+            tcp.write_all(HTTP2_PREFACE).await.ok()?;
+            return (tcp.read_u8().await.ok()? == TLS_ALERT).then(|| "requires TLS".to_owned());
+        };
+        let (error, what) = match tls.connect(host, tcp).await {
+            // An HTTP/2 server sends its settings first.
+            Ok(mut stream) => (stream.read_u8().await.err()?, "requires a TLS certificate that its CA has signed"),
+            Err(error) => (error, "does not use TLS, or its certificate is not trusted"),
+        };
+        (error.kind() == io::ErrorKind::InvalidData).then(|| format!("{what} ({error})"))
+    };
+    timeout(DIAGNOSIS_TIMEOUT, diagnose).await.ok()?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flood_replaces_only_its_own_handshakes() {
+        let (node, stranger) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 9]));
+        assert_eq!(oldest_of_busiest(&[node, stranger, node, stranger, stranger]), Some(1));
+        assert_eq!(oldest_of_busiest(&[stranger, node]), Some(0));
+    }
+}

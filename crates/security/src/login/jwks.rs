@@ -1,0 +1,203 @@
+//! The cached public keys of a token issuer (RFC 7517). The first token loads them.
+
+use std::fmt;
+use std::fs::File;
+use std::io::Read;
+use std::net::IpAddr;
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
+use jsonwebtoken::{AlgorithmFamily, DecodingKey, Header};
+use parking_lot::Mutex;
+use serde_json::Value;
+use tokio::time::Instant;
+use ureq::http::Uri;
+use ureq::tls::{Certificate, RootCerts, TlsConfig};
+
+use super::LoginError;
+
+/// Older keys are loaded again, so that a withdrawn key stops working.
+const AGE_MAX: Duration = Duration::from_secs(300);
+/// Minimum time between two loads. Anybody can present a token with an unknown key id.
+const PAUSE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
+const BYTES_MAX: u64 = 1 << 20;
+const FILE: &str = "file://";
+
+/// A location from which keys can be read without tampering: `https://`, `file://`, or `http://` on loopback.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct JwksUrl(String);
+
+impl FromStr for JwksUrl {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let is_loopback = |host: &str| {
+            host == "localhost" || host.trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+        };
+        let is_safe = |uri: Uri| match (uri.scheme_str(), uri.host()) {
+            (Some("https"), Some(_)) => true,
+            (Some("http"), Some(host)) => is_loopback(host),
+            _ => false,
+        };
+        match text.starts_with("file:///") || text.parse().is_ok_and(is_safe) {
+            true => Ok(Self(text.to_owned())),
+            false => Err("expected https://…, file:///…, or http://… with a loopback host"),
+        }
+    }
+}
+
+impl fmt::Display for JwksUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+pub(super) struct Jwks {
+    url: JwksUrl,
+    cache: Arc<Mutex<Cache>>,
+    /// Held during a load.
+    loading: Arc<tokio::sync::Mutex<()>>,
+}
+
+#[derive(Default)]
+struct Cache {
+    /// A failed load keeps the previous keys.
+    keys: Vec<(Jwk, DecodingKey)>,
+    /// The end of the last load.
+    attempted: Option<Instant>,
+    has_failed: bool,
+}
+
+impl Cache {
+    fn matching(&self, header: &Header) -> Vec<DecodingKey> {
+        let algorithm = format!("{:?}", header.alg);
+        let found = self.keys.iter().filter(|(Jwk { common, .. }, key)| {
+            key.family() == header.alg.family()
+                && (header.kid.is_none() || common.key_id == header.kid)
+                && common.key_algorithm.is_none_or(|own| own.to_string() == algorithm)
+        });
+        found.map(|(_, key)| key.clone()).collect()
+    }
+
+    fn needs_load(&self, header: &Header) -> bool {
+        let age_max = if self.matching(header).is_empty() { PAUSE } else { AGE_MAX };
+        self.attempted.is_none_or(|attempted| attempted.elapsed() >= age_max)
+    }
+}
+
+impl Jwks {
+    pub(super) fn new(url: JwksUrl) -> Self {
+        Self { url, cache: Arc::default(), loading: Arc::default() }
+    }
+
+    /// The keys that may have signed a token with this header.
+    pub(super) async fn find(&self, header: &Header) -> Result<Vec<DecodingKey>, LoginError> {
+        if self.cache.lock().needs_load(header) {
+            let turn = self.loading.clone().lock_owned().await;
+            if self.cache.lock().needs_load(header) {
+                let (url, cache) = (self.url.clone(), self.cache.clone());
+                // The load is recorded even if the client disconnects.
+                let load = tokio::task::spawn_blocking(move || {
+                    let loaded =
+                        load(&url).inspect_err(|error| tracing::warn!(%url, %error, "failed to load the JWKS"));
+                    let mut cache = cache.lock();
+                    (cache.attempted, cache.has_failed) = (Some(Instant::now()), loaded.is_err());
+                    if let Ok(keys) = loaded {
+                        cache.keys = keys;
+                    }
+                    drop(turn);
+                });
+                load.await.map_err(|error| LoginError::Unavailable(error.to_string()))?;
+            }
+        }
+        let cache = self.cache.lock();
+        match cache.matching(header) {
+            keys if keys.is_empty() && cache.has_failed => {
+                Err(LoginError::Unavailable("failed to load the JWKS".to_owned()))
+            }
+            keys => Ok(keys),
+        }
+    }
+}
+
+/// Keys of other types or uses are skipped.
+fn load(JwksUrl(url): &JwksUrl) -> Result<Vec<(Jwk, DecodingKey)>, Box<dyn std::error::Error>> {
+    let source: Box<dyn Read> = match url.strip_prefix(FILE) {
+        Some(path) => Box::new(File::open(path)?),
+        None => Box::new(agent().get(url).call()?.into_body().into_reader()),
+    };
+    let mut bytes = Vec::new();
+    source.take(BYTES_MAX).read_to_end(&mut bytes)?;
+    let set: Value = serde_json::from_slice(&bytes)?;
+    let usable =
+        set["keys"].as_array().ok_or("expected a JSON object with an array \"keys\"")?.iter().filter_map(|key| {
+            let jwk: Jwk = serde_json::from_value(key.clone()).ok()?;
+            let key = DecodingKey::from_jwk(&jwk).ok().filter(|key| key.family() != AlgorithmFamily::Hmac)?;
+            matches!(jwk.common.public_key_use, None | Some(PublicKeyUse::Signature)).then_some((jwk, key))
+        });
+    Ok(usable.collect())
+}
+
+/// An HTTP client that trusts the CAs of the operating system.
+fn agent() -> ureq::Agent {
+    let roots = rustls_native_certs::load_native_certs().certs;
+    let roots: Vec<_> = roots.iter().map(|der| Certificate::from_der(der).to_owned()).collect();
+    let tls = TlsConfig::builder().root_certs(RootCerts::new_with_certs(&roots));
+    let tls = tls.unversioned_rustls_crypto_provider(crate::tls::provider()).build();
+    ureq::Agent::config_builder()
+        .tls_config(tls)
+        .proxy(None)
+        .max_redirects(0)
+        .timeout_global(Some(TIMEOUT))
+        .build()
+        .into()
+}
+
+#[cfg(test)]
+mod tests {
+    use jsonwebtoken::Algorithm;
+
+    use super::*;
+
+    #[test]
+    fn url_must_be_safe_from_tampering() {
+        for url in ["https://idp.example/keys", "file:///etc/keys.json", "http://127.0.0.1:80/k", "http://[::1]/k"] {
+            url.parse::<JwksUrl>().unwrap();
+        }
+        for url in ["", "keys.json", "file://keys.json", "http://idp.example/k", "http://localhost.example/k"] {
+            url.parse::<JwksUrl>().unwrap_err();
+        }
+    }
+
+    #[tokio::test]
+    async fn unknown_key_id_reloads_after_a_pause_and_old_keys_expire() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let publish = |id: &str| {
+            let key = serde_json::json!({"kty": "OKP", "crv": "Ed25519", "kid": id, "x": "AAAA"});
+            std::fs::write(file.path(), serde_json::json!({"keys": [{"kty": "other"}, key]}).to_string()).unwrap();
+        };
+        let jwks = Jwks::new(format!("{FILE}{}", file.path().display()).parse().unwrap());
+        let count = async |id: &str| {
+            let header = Header { kid: Some(id.to_owned()), ..Header::new(Algorithm::EdDSA) };
+            jwks.find(&header).await.map(|keys| keys.len())
+        };
+        let set_age = |age| jwks.cache.lock().attempted = Some(Instant::now() - age);
+        publish("first");
+        assert_eq!(count("first").await, Ok(1));
+        publish("second");
+        jwks.cache.lock().attempted = Some(Instant::now() + AGE_MAX);
+        assert_eq!(count("second").await, Ok(0));
+        set_age(PAUSE);
+        assert_eq!((count("first").await, count("second").await), (Ok(1), Ok(1)));
+        std::fs::write(file.path(), "broken").unwrap();
+        set_age(AGE_MAX);
+        assert_eq!(count("second").await, Ok(1));
+        assert!(matches!(count("third").await, Err(LoginError::Unavailable(_))));
+        publish("third");
+        set_age(AGE_MAX);
+        assert_eq!(count("second").await, Ok(0));
+    }
+}

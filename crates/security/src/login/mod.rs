@@ -1,0 +1,214 @@
+//! The checks of passwords and tokens that SASL and HTTP share.
+
+mod jwks;
+mod signatures;
+mod token;
+
+use std::collections::HashMap;
+use std::fmt::{self, Display};
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::prelude::*;
+use duolog_types::{ScramMechanism, ScramVerifier, User, UserStatus, limits};
+use parking_lot::Mutex;
+use ring::hmac;
+use subtle::ConstantTimeEq;
+use tokio::sync::Semaphore;
+
+use crate::sasl::Mechanism;
+use crate::secrets::SecretsKey;
+use crate::{random, scram};
+pub use jwks::JwksUrl;
+pub use token::TokenOptions;
+use token::TokenValidator;
+
+/// The longest SASL message or `Authorization` header.
+pub const CREDENTIALS_BYTES_MAX: usize = 32 << 10;
+/// A failed login is answered after this time (Kafka's `connection.failed.authentication.delay.ms`).
+pub const FAILURE_DELAY: Duration = Duration::from_millis(100);
+
+/// Looks up a user in the catalog. An error says why the catalog cannot answer now.
+pub type Users<'a> = &'a (dyn Fn(&str) -> Result<Option<User>, String> + Sync);
+
+/// A successful login.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Login {
+    /// The user name.
+    pub user: Arc<str>,
+    /// The remaining life of the token; `None` for a password.
+    pub expires_in: Option<Duration>,
+}
+
+/// Why a login did not succeed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum LoginError {
+    /// The credentials are malformed or wrong.
+    #[error("{reason}")]
+    Rejected {
+        /// The name that the client claimed.
+        user: Option<String>,
+        /// For the audit log only: it tells whether the user exists.
+        reason: String,
+    },
+    /// The credentials cannot be checked now. The client should retry.
+    #[error("credentials cannot be checked now: {0}")]
+    Unavailable(String),
+}
+
+impl LoginError {
+    /// Creates a [`LoginError::Rejected`].
+    pub fn rejected(user: Option<&str>, reason: impl Display) -> Self {
+        Self::Rejected { user: user.map(str::to_owned), reason: reason.to_string() }
+    }
+}
+
+/// Checks the credentials of a node's clients. The default accepts passwords with every mechanism, and no tokens.
+pub struct Authenticator {
+    mechanisms: Vec<Mechanism>,
+    tokens: Option<TokenValidator>,
+    decoy_key: hmac::Key,
+    /// Limits the cores that strangers can keep busy with PBKDF2.
+    hashing: Arc<Semaphore>,
+    /// By user, a keyed digest of the last correct password and its verifier.
+    verified: Mutex<HashMap<String, hmac::Tag>>,
+    verified_key: hmac::Key,
+}
+
+impl Default for Authenticator {
+    fn default() -> Self {
+        Self::new(Mechanism::FOR_PASSWORDS.into(), None, None)
+    }
+}
+
+impl fmt::Debug for Authenticator {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Authenticator").field("mechanisms", &self.mechanisms).finish_non_exhaustive()
+    }
+}
+
+impl Authenticator {
+    /// Creates an authenticator. With `key`, all nodes show an unknown user the same salt.
+    #[must_use]
+    pub fn new(mechanisms: Vec<Mechanism>, tokens: Option<TokenOptions>, key: Option<&SecretsKey>) -> Self {
+        let random_key = || hmac::Key::new(hmac::HMAC_SHA256, &random::<32>());
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        Self {
+            mechanisms,
+            tokens: tokens.map(TokenValidator::new),
+            decoy_key: key.map_or_else(random_key, SecretsKey::decoys),
+            hashing: Arc::new(Semaphore::new(cores.div_ceil(4))),
+            verified: Mutex::default(),
+            verified_key: random_key(),
+        }
+    }
+
+    /// The enabled SASL mechanisms.
+    #[must_use]
+    pub fn mechanisms(&self) -> &[Mechanism] {
+        &self.mechanisms
+    }
+
+    /// Whether a JWKS is configured.
+    #[must_use]
+    pub fn accepts_tokens(&self) -> bool {
+        self.tokens.is_some()
+    }
+
+    /// Checks the value of an HTTP `Authorization` header: Basic (RFC 7617) or Bearer (RFC 6750).
+    ///
+    /// # Errors
+    /// See [`LoginError`].
+    pub async fn check_header(&self, value: &[u8], users: Users<'_>) -> Result<Login, LoginError> {
+        let malformed = || LoginError::rejected(None, "malformed Authorization header: expected Basic or Bearer");
+        let (scheme, credentials) = text_of(value)?.split_once(' ').ok_or_else(malformed)?;
+        if scheme.eq_ignore_ascii_case("Bearer") {
+            return self.check_token(credentials.trim(), users).await;
+        }
+        let pair = BASE64_STANDARD.decode(credentials.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("Basic"));
+        let pair = pair.ok_or_else(malformed)?;
+        let (name, password) = text_of(&pair)?.split_once(':').ok_or_else(malformed)?;
+        self.check_password(name, password, users).await
+    }
+
+    /// Accepts a password that matches any of the user's verifiers. Every failure computes PBKDF2 for all mechanisms.
+    pub(crate) async fn check_password(
+        &self,
+        name: &str,
+        password: &str,
+        users: Users<'_>,
+    ) -> Result<Login, LoginError> {
+        let user = users(name).map_err(LoginError::Unavailable)?;
+        let known = ScramMechanism::EVERY.map(|mechanism| (mechanism, self.verifier(name, user.as_ref(), mechanism)));
+        let mut digest = hmac::Context::with_key(&self.verified_key);
+        known.iter().for_each(|(_, verifier)| digest.update(&verifier.stored_key));
+        digest.update(password.as_bytes());
+        let digest = digest.sign();
+        let mut is_correct =
+            self.verified.lock().get(name).is_some_and(|last| last.as_ref().ct_eq(digest.as_ref()).into());
+        if !is_correct {
+            let (turn, password) = (self.hashing.clone().acquire_owned().await, password.to_owned());
+            let check = tokio::task::spawn_blocking(move || {
+                let _turn = turn;
+                known.iter().any(|(mechanism, verifier)| scram::is_password(*mechanism, verifier, &password))
+            });
+            is_correct = check.await.map_err(|error| LoginError::Unavailable(error.to_string()))?;
+        }
+        let login = password_login(name, user.as_ref(), is_correct)?;
+        let mut verified = self.verified.lock();
+        if verified.len() > limits::USERS_MAX {
+            verified.clear();
+        }
+        verified.insert(name.to_owned(), digest);
+        Ok(login)
+    }
+
+    /// Accepts a valid JWT, unless it names a disabled user. The user need not be in the catalog.
+    pub(crate) async fn check_token(&self, token: &str, users: Users<'_>) -> Result<Login, LoginError> {
+        let tokens =
+            self.tokens.as_ref().ok_or_else(|| LoginError::rejected(None, "auth.oauth_jwks_url is not set"))?;
+        let login = tokens.validate(token).await?;
+        check_enabled(&login.user, users)?;
+        Ok(login)
+    }
+
+    /// The user's verifier, or a decoy with a stable salt that no password matches.
+    pub(crate) fn verifier(&self, name: &str, user: Option<&User>, mechanism: ScramMechanism) -> ScramVerifier {
+        let salt = hmac::sign(&self.decoy_key, format!("{} {name}", mechanism.name()).as_bytes());
+        let salt = salt.as_ref()[..scram::SALT_BYTES].to_vec();
+        let decoy =
+            ScramVerifier { iterations: scram::ITERATIONS, salt, stored_key: Vec::new(), server_key: Vec::new() };
+        user.and_then(|user| user.scram.get(&mechanism).cloned()).unwrap_or(decoy)
+    }
+}
+
+/// Rejects a disabled user whose name comes from a token or a certificate.
+///
+/// # Errors
+/// See [`LoginError`].
+pub fn check_enabled(name: &str, users: Users<'_>) -> Result<(), LoginError> {
+    match users(name).map_err(LoginError::Unavailable)? {
+        Some(user) if user.status == UserStatus::Disabled => Err(LoginError::rejected(Some(name), DISABLED)),
+        _ => Ok(()),
+    }
+}
+
+const DISABLED: &str = "the user is disabled";
+
+/// The outcome of a login whose password or proof was checked.
+pub(crate) fn password_login(name: &str, user: Option<&User>, is_correct: bool) -> Result<Login, LoginError> {
+    let reason = match user {
+        None => "unknown user",
+        Some(user) if user.scram.is_empty() => "the user has no password",
+        Some(_) if !is_correct => "wrong password, or none for this mechanism",
+        Some(user) if user.status == UserStatus::Disabled => DISABLED,
+        Some(_) => return Ok(Login { user: name.into(), expires_in: None }),
+    };
+    Err(LoginError::rejected(Some(name), reason))
+}
+
+/// Credentials as text.
+pub(crate) fn text_of(bytes: &[u8]) -> Result<&str, LoginError> {
+    let text = std::str::from_utf8(bytes).ok().filter(|text| text.len() <= CREDENTIALS_BYTES_MAX);
+    text.ok_or_else(|| LoginError::rejected(None, format!("expected UTF-8 of at most {CREDENTIALS_BYTES_MAX} bytes")))
+}

@@ -1,0 +1,73 @@
+//! Validation of JSON Web Tokens (RFC 7519).
+
+use std::time::{Duration, SystemTime};
+
+use duolog_types::check_user_name;
+use jsonwebtoken::errors::ErrorKind;
+use jsonwebtoken::{AlgorithmFamily, Validation};
+use serde_json::Value;
+
+use super::jwks::{Jwks, JwksUrl};
+use super::{Login, LoginError, signatures};
+
+/// How far the issuer's clock may be ahead, in seconds. It applies to `nbf`, not to `exp`.
+const CLOCK_SKEW_SECONDS: u64 = 30;
+
+/// The tokens that a node accepts.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TokenOptions {
+    /// The location of the issuer's public keys.
+    pub jwks: JwksUrl,
+    /// The required `iss`.
+    pub issuer: String,
+    /// A required member of `aud`.
+    pub audience: String,
+    /// The claim with the user name.
+    pub principal_claim: String,
+}
+
+pub(super) struct TokenValidator {
+    keys: Jwks,
+    options: TokenOptions,
+}
+
+impl TokenValidator {
+    pub(super) fn new(options: TokenOptions) -> Self {
+        signatures::install();
+        Self { keys: Jwks::new(options.jwks.clone()), options }
+    }
+
+    pub(super) async fn validate(&self, token: &str) -> Result<Login, LoginError> {
+        let header = jsonwebtoken::decode_header(token).map_err(|_| invalid("expected a signed JWT"))?;
+        if header.alg.family() == AlgorithmFamily::Hmac {
+            return Err(invalid("expected an asymmetric signature"));
+        }
+        let mut validation = Validation::new(header.alg);
+        validation.set_required_spec_claims(&["exp", "iss", "aud"]);
+        validation.set_issuer(&[&self.options.issuer]);
+        validation.set_audience(&[&self.options.audience]);
+        (validation.validate_nbf, validation.leeway) = (true, CLOCK_SKEW_SECONDS);
+        for key in self.keys.find(&header).await? {
+            match jsonwebtoken::decode::<Value>(token, &key, &validation) {
+                Ok(verified) => return self.login(&verified.claims),
+                Err(error) if *error.kind() == ErrorKind::InvalidSignature => {}
+                Err(error) => return Err(invalid(error)),
+            }
+        }
+        Err(invalid("no key of the JWKS verifies the signature"))
+    }
+
+    fn login(&self, claims: &Value) -> Result<Login, LoginError> {
+        let claim = &self.options.principal_claim;
+        let user = claims[claim].as_str().ok_or_else(|| invalid(format!("expected a string in claim {claim:?}")))?;
+        check_user_name(user).map_err(invalid)?;
+        let end = claims["exp"].as_f64().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+        let left = end.and_then(|end| end.checked_sub(SystemTime::UNIX_EPOCH.elapsed().ok()?));
+        let left = left.ok_or_else(|| LoginError::rejected(Some(user), "the token has expired"))?;
+        Ok(Login { user: user.into(), expires_in: Some(left) })
+    }
+}
+
+fn invalid(why: impl std::fmt::Display) -> LoginError {
+    LoginError::rejected(None, format!("invalid token: {why}"))
+}

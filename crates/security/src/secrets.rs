@@ -1,0 +1,88 @@
+//! Encryption of RocketMQ's signing secrets. A signature is an HMAC, so the server needs the secret itself.
+//!
+//! ```text
+//! nonce (12 bytes, random) │ AES-256-GCM ciphertext │ tag (16 bytes)        associated data: the user name
+//! ```
+
+use std::fmt;
+use std::sync::Arc;
+
+use duolog_types::{EncryptedSecret, Secret};
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use ring::{hkdf, hmac};
+
+use crate::random;
+
+/// Minimum length of `auth.secrets_key`.
+pub const KEY_CHARACTERS_MIN: usize = 32;
+
+/// The keys that are derived from `auth.secrets_key`. Cloning is cheap.
+#[derive(Clone)]
+pub struct SecretsKey(Arc<(LessSafeKey, hmac::Key)>);
+
+/// A signing secret was encrypted with another key, or for another user.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "this node cannot decrypt the user's signing secret: set auth.secrets_key to the value that encrypted it, or set the secret again with `duolog user alter`"
+)]
+pub struct WrongKey;
+
+impl SecretsKey {
+    /// Derives the keys from random text. The derivation does not slow down guessing.
+    #[must_use]
+    pub fn derive(text: &str) -> Self {
+        const FITS: &str = "HKDF yields a key of one block";
+        let root = hkdf::Salt::new(hkdf::HKDF_SHA256, b"duolog auth.secrets_key").extract(text.as_bytes());
+        let cipher = UnboundKey::from(root.expand(&[b"signing secrets"], &AES_256_GCM).expect(FITS));
+        let decoys = hmac::Key::from(root.expand(&[b"decoy salts"], hmac::HMAC_SHA256).expect(FITS));
+        Self(Arc::new((LessSafeKey::new(cipher), decoys)))
+    }
+
+    /// Encrypts the secret of a user.
+    #[must_use]
+    pub fn encrypt(&self, user: &str, secret: &Secret) -> EncryptedSecret {
+        let (nonce, mut text) = (random::<NONCE_LEN>(), secret.reveal().as_bytes().to_vec());
+        let sealed = self.0.0.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(user), &mut text);
+        sealed.expect("a secret is shorter than the limit of AES-GCM");
+        EncryptedSecret([&nonce[..], &text].concat())
+    }
+
+    /// Decrypts the secret of a user.
+    ///
+    /// # Errors
+    /// See [`WrongKey`].
+    pub fn decrypt(&self, user: &str, secret: &EncryptedSecret) -> Result<Secret, WrongKey> {
+        let (nonce, text) = secret.0.split_first_chunk().ok_or(WrongKey)?;
+        let (nonce, mut text) = (Nonce::assume_unique_for_key(*nonce), text.to_vec());
+        let plain = self.0.0.open_in_place(nonce, Aad::from(user), &mut text).map_err(|_| WrongKey)?;
+        Secret::new(String::from_utf8_lossy(plain)).map_err(|_| WrongKey)
+    }
+
+    /// The key of the salts that unknown users are shown.
+    pub(crate) fn decoys(&self) -> hmac::Key {
+        self.0.1.clone()
+    }
+}
+
+impl fmt::Debug for SecretsKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SecretsKey(…)")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn secret_needs_its_key_and_its_user() {
+        let (key, secret) = (SecretsKey::derive("one"), Secret::new("a-good-secret").unwrap());
+        let encrypted = key.encrypt("ann", &secret);
+        assert!(!encrypted.0.windows(6).any(|bytes| bytes == b"secret"));
+        assert_ne!(encrypted, key.encrypt("ann", &secret), "the nonce was reused");
+        assert_eq!(SecretsKey::derive("one").decrypt("ann", &encrypted).unwrap(), secret);
+        key.decrypt("bob", &encrypted).unwrap_err();
+        SecretsKey::derive("two").decrypt("ann", &encrypted).unwrap_err();
+        key.decrypt("ann", &EncryptedSecret(vec![1, 2])).unwrap_err();
+    }
+}

@@ -1,0 +1,212 @@
+//! Authentication and authorization on the HTTP and Kafka ports of a real node, with and without TLS.
+
+use std::path::Path;
+
+use base64::prelude::*;
+use duolog_security::sasl::{ClientExchange, Mechanism};
+use duolog_security::tls::{Authority, CertificateFiles, ClientFiles, Connector, NODE_NAME};
+use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialDeletion;
+use kafka_protocol::messages::create_acls_request::AclCreation;
+use kafka_protocol::messages::*;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio_util::either::Either;
+
+use crate::common::{Client, Cluster, Layout, text, wait_for};
+use routes::{Permission, ROUTES};
+
+#[path = "../../src/http/routes.rs"]
+mod routes;
+
+const LIMIT: std::time::Duration = std::time::Duration::from_secs(60);
+const TABLES: &str = "[auth]\nauthentication_enabled = true\nauthorization_enabled = true\ninit_user = \"admin\"\n\
+                      init_user_password = \"the-first-password\"\nsecrets_key = \"0123456789abcdef0123456789abcdef\"\n";
+const ADMIN: &str = "admin:the-first-password";
+const ANN: &str = "ann:a-good-password";
+
+/// Sends bytes, and returns what arrives until the node closes the connection. Errors end the exchange.
+fn exchange(port: u16, tls: Option<&ClientFiles>, request: &[u8]) -> Vec<u8> {
+    let mut response = Vec::new();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let _ = runtime.block_on(async {
+        let tcp = TcpStream::connect(("127.0.0.1", port)).await?;
+        let mut stream = match tls {
+            Some(files) => Either::Left(Connector::for_client(files, false).unwrap().connect("127.0.0.1", tcp).await?),
+            None => Either::Right(tcp),
+        };
+        stream.write_all(request).await?;
+        stream.flush().await?;
+        tokio::time::timeout(LIMIT, stream.read_to_end(&mut response)).await.expect("the node closes the connection")
+    });
+    response
+}
+
+/// The status and the whole response; status 0 if there is none. `login` is `NAME:PASSWORD` or empty.
+fn http_on(port: u16, tls: Option<&ClientFiles>, login: &str, request: &str, body: &str) -> (u16, String) {
+    let header = if login.is_empty() {
+        String::new()
+    } else {
+        format!("Authorization: Basic {}\r\n", BASE64_STANDARD.encode(login))
+    };
+    let length = body.len();
+    let request =
+        format!("{request} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n{header}Content-Length: {length}\r\n\r\n{body}");
+    let response = String::from_utf8_lossy(&exchange(port, tls, request.as_bytes())).into_owned();
+    (response.split(' ').nth(1).and_then(|status| status.parse().ok()).unwrap_or(0), response)
+}
+
+fn http(cluster: &Cluster, login: &str, request: &str) -> (u16, String) {
+    http_on(cluster.node(0).ports.http, None, login, request, "")
+}
+
+/// A node with the users admin and ann.
+fn start() -> Cluster {
+    let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 1, tables: TABLES });
+    let body = r#"{"password":"a-good-password","secret":"a-good-secret"}"#;
+    assert_eq!(http_on(cluster.node(0).ports.http, None, ADMIN, "POST /users/ann/create", body).0, 200);
+    cluster
+}
+
+fn kafka(cluster: &Cluster, login: &str) -> Client {
+    let (mut client, (user, password)) = (cluster.node(0).client(), login.split_once(':').unwrap());
+    client.call(1, &SaslHandshakeRequest::default().with_mechanism(text("SCRAM-SHA-512"))).unwrap();
+    let (mut exchange, mut challenge) = (ClientExchange::new(Mechanism::ScramSha512, user, password).unwrap(), None);
+    while let Some(message) = exchange.step(challenge.as_deref()).unwrap() {
+        let response = client.call(2, &SaslAuthenticateRequest::default().with_auth_bytes(message.into())).unwrap();
+        assert_eq!(response.error_code, 0, "{response:?}");
+        challenge = Some(response.auth_bytes);
+    }
+    client
+}
+
+/// Lets ann describe a resource.
+fn allow_describe(admin: &mut Client, resource_type: i8, name: &str) {
+    let acl = AclCreation::default().with_resource_type(resource_type).with_resource_name(text(name));
+    let acl = acl.with_resource_pattern_type(3).with_principal(text("User:ann")).with_host(text("*"));
+    let request = CreateAclsRequest::default().with_creations(vec![acl.with_operation(8).with_permission_type(3)]);
+    assert_eq!(admin.call(3, &request).unwrap().results[0].error_code, 0);
+}
+
+#[test]
+fn every_route_needs_credentials_and_its_permission() {
+    let cluster = start();
+    let open: Vec<_> = ROUTES.iter().filter(|route| route.2 == Permission::Open).map(|route| route.1).collect();
+    assert_eq!(open, ["/health", "/live"]);
+    let requests = ROUTES.iter().filter(|route| route.2 != Permission::Open);
+    let requests = requests
+        .map(|(method, path, permission, _)| (format!("{method} {}", path.replace(['{', '}'], "")), *permission));
+    for (request, _) in requests.clone() {
+        let (status, response) = http(&cluster, "", &request);
+        assert!(status == 401 && response.contains("www-authenticate: Basic"), "{request}: {response}");
+        assert_eq!(http(&cluster, "admin:wrong", &request).0, 401, "{request}");
+        let (status, response) = http(&cluster, ANN, &request);
+        assert!(status == 403 && response.contains("on cluster"), "{request}: {response}");
+        assert!(![0, 401, 403].contains(&http(&cluster, ADMIN, &request).0), "{request}");
+    }
+    allow_describe(&mut kafka(&cluster, ADMIN), 4, "kafka-cluster");
+    for (request, permission) in requests {
+        let alters = permission == Permission::Cluster(duolog_types::AclOperation::Alter);
+        assert_eq!(http(&cluster, ANN, &request).0 == 403, alters, "{request}");
+    }
+    assert_eq!((http(&cluster, "", "GET /nothing").0, http(&cluster, ANN, "GET /nothing").0), (401, 404));
+    assert_eq!(http(&cluster, "", "DELETE /users").0, 401);
+    let output = cluster.node(0).output();
+    assert!(
+        ["login failed", "action denied", "POST /users/ann/create"].iter().all(|event| output.contains(event)),
+        "{output}"
+    );
+}
+
+#[test]
+fn listing_omits_topics_that_the_user_may_not_describe() {
+    let cluster = start();
+    let mut admin = kafka(&cluster, ADMIN);
+    ["orders", "salaries"].into_iter().for_each(|topic| admin.create_topic(topic, &[]));
+    allow_describe(&mut admin, 4, "kafka-cluster");
+    allow_describe(&mut admin, 2, "orders");
+    let (_, listing) = http(&cluster, ANN, "GET /durability");
+    assert!(listing.contains("orders") && !listing.contains("salaries"), "{listing}");
+    assert_eq!(http(&cluster, ANN, "GET /transactions?topic=salaries").0, 403);
+}
+
+#[test]
+fn deleting_the_last_verifier_keeps_the_acls() {
+    let cluster = start();
+    let mut admin = kafka(&cluster, ADMIN);
+    allow_describe(&mut admin, 4, "kafka-cluster");
+    assert_eq!(http(&cluster, ANN, "GET /users").0, 200);
+    let deletions =
+        [1, 2].map(|mechanism| ScramCredentialDeletion::default().with_name(text("ann")).with_mechanism(mechanism));
+    let request = AlterUserScramCredentialsRequest::default().with_deletions(deletions.into());
+    assert_eq!(admin.call(0, &request).unwrap().results[0].error_code, 0);
+    assert_eq!(http(&cluster, ANN, "GET /users").0, 401);
+    let (_, users) = http(&cluster, ADMIN, "GET /users");
+    assert!(users.contains(r#""credentials":["signing-secret"],"acls":1"#), "{users}");
+}
+
+fn holds(path: &Path, text: &str) -> bool {
+    match std::fs::read_dir(path) {
+        Ok(mut entries) => entries.any(|entry| holds(&entry.unwrap().path(), text)),
+        Err(_) => {
+            // Log segments are preallocated, and the test writes little.
+            let mut start = Vec::new();
+            std::io::copy(&mut std::io::Read::take(std::fs::File::open(path).unwrap(), 1 << 20), &mut start).unwrap();
+            String::from_utf8_lossy(&start).contains(text)
+        }
+    }
+}
+
+#[test]
+fn no_file_holds_a_password_or_a_secret() {
+    let mut cluster = start();
+    cluster.node_mut(0).terminate();
+    let node = cluster.node(0);
+    assert!(holds(&node.data(), "admin"), "the search misses the stored users");
+    for secret in ["the-first-password", "a-good-password", "a-good-secret"] {
+        assert!(!holds(&node.data(), secret) && !node.output().contains(secret), "{secret}");
+    }
+}
+
+#[test]
+fn tls_listeners_accept_passwords_and_certificates() {
+    let dir = tempfile::tempdir().unwrap();
+    let ca = Authority::generate("test", 1).unwrap();
+    let (authority, ca) = (Authority::open(&ca).unwrap(), ca.write(dir.path(), "ca").unwrap().chain);
+    let own = authority.issue_node(NODE_NAME, &["127.0.0.1".to_owned()], 1).unwrap().write(dir.path(), "node").unwrap();
+    let user = |name: &str| Some(authority.issue_user(name, 1).unwrap().write(dir.path(), name).unwrap());
+    let client =
+        |certificate: Option<CertificateFiles>| ClientFiles { ca: Some(ca.clone()), certificate, node_name: None };
+    let mut cluster = Cluster::down(Layout { nodes: 1, broker_groups: 1, tables: "" });
+    let (ports, named) = (cluster.node(0).ports, crate::common::free_ports().http);
+    cluster.node(0).configure(&format!(
+        "{TABLES}public_metrics = true\n[tls]\ncertificate_path = {:?}\nkey_path = {:?}\nca_path = {ca:?}\n[[listeners]]\n\
+         name = \"operators\"\nprotocol = \"http\"\naddress = \"127.0.0.1:{named}\"\nauthentication = \"certificate\"\n",
+        own.chain, own.key
+    ));
+    cluster.node_mut(0).start();
+    let status = |port, files: &ClientFiles, login, request| http_on(port, Some(files), login, request, "").0;
+    let (nobody, admin, stranger) = (client(None), client(user("admin")), client(user("stranger")));
+    wait_for("the node is ready", LIMIT, || status(ports.http, &nobody, "", "GET /health") == 200);
+    // A client that stalls in its handshake delays nobody.
+    let _stalled = std::net::TcpStream::connect(("127.0.0.1", ports.http)).unwrap();
+    assert_eq!(status(ports.http, &nobody, "", "GET /metrics"), 200);
+    assert_eq!(
+        [status(ports.http, &nobody, "", "GET /users"), status(ports.http, &nobody, ADMIN, "GET /users")],
+        [401, 200]
+    );
+    assert_eq!([&admin, &stranger, &nobody].map(|files| status(named, files, "", "GET /users")), [200, 403, 0]);
+
+    // SaslHandshake 0, a raw PLAIN message, Metadata 0 with correlation id "meta", and an invalid length that ends it.
+    let frames: [&[u8]; 3] =
+        [b"\0\x11\0\0\0\0\0\x01\0\0\0\x05PLAIN", b"\0admin\0the-first-password", b"\0\x03\0\0meta\0\0\0\0\0\0"];
+    let mut request: Vec<u8> =
+        frames.iter().flat_map(|frame| [&(frame.len() as u32).to_be_bytes(), *frame].concat()).collect();
+    request.extend([0xff; 4]);
+    assert!(String::from_utf8_lossy(&exchange(ports.kafka, Some(&nobody), &request)).contains("meta"));
+    for _ in 0..3 {
+        assert!(exchange(ports.kafka, None, &request).is_empty());
+    }
+    let logged = || cluster.node(0).output().matches("the client sent plaintext").count();
+    wait_for("the log names the cause", LIMIT, || logged() > 0);
+    assert_eq!(logged(), 1);
+}

@@ -1,0 +1,129 @@
+//! Mutual TLS on the inter-node port.
+
+use std::net::TcpStream;
+use std::time::Duration;
+
+use duolog_replication::admin::{self, AdminReply, AdminRequest};
+use duolog_replication::testing::call_method;
+use duolog_security::tls::{Authority, CertificateFiles, ClientFiles, Connector, NODE_NAME, NodeFiles};
+use tempfile::TempDir;
+use tokio::runtime::Runtime;
+use tonic::Code;
+
+use crate::common::{Cluster, Layout, Node, wait_for};
+
+const LIMIT: Duration = Duration::from_secs(60);
+const LAYOUT: Layout = Layout { nodes: 3, broker_groups: 2, tables: "" };
+const ACLS: &str = "[auth]\nauthentication_enabled = true\nauthorization_enabled = true\n";
+
+/// A CA with a node certificate, and a certificate for the user `ann`.
+struct Certificates {
+    node: NodeFiles,
+    user: CertificateFiles,
+    _dir: TempDir,
+}
+
+impl Certificates {
+    fn new() -> Self {
+        let (dir, root) = (tempfile::tempdir().unwrap(), Authority::generate("test", 1).unwrap());
+        let (authority, ca) = (Authority::open(&root).unwrap(), root.write(dir.path(), "ca").unwrap().chain);
+        let certificate = authority.issue_node(NODE_NAME, &["127.0.0.1".to_owned()], 1).unwrap();
+        let certificate = certificate.write(dir.path(), "node").unwrap();
+        let user = authority.issue_user("ann", 1).unwrap().write(dir.path(), "ann").unwrap();
+        let node = NodeFiles { certificate, client_ca: ca.clone(), ca, node_name: NODE_NAME.to_owned() };
+        Self { node, user, _dir: dir }
+    }
+
+    fn table(&self) -> String {
+        let NodeFiles { certificate: CertificateFiles { chain, key }, ca, .. } = &self.node;
+        format!("[tls]\ncertificate_path = {chain:?}\nkey_path = {key:?}\nca_path = {ca:?}\n")
+    }
+
+    /// A client that trusts this CA.
+    fn client(&self, certificate: Option<&CertificateFiles>) -> Option<Connector> {
+        let files = ClientFiles { ca: Some(self.node.ca.clone()), certificate: certificate.cloned(), node_name: None };
+        Some(Connector::for_client(&files, true).unwrap())
+    }
+}
+
+fn call(node: &Node, tls: Option<&Connector>, request: &AdminRequest) -> Result<AdminReply, String> {
+    Runtime::new().unwrap().block_on(admin::call(&node.grpc_address(), tls, request))
+}
+
+fn has_replicated(node: &Node, tls: &Connector) -> bool {
+    let Ok(AdminReply::Status(status)) = call(node, Some(tls), &AdminRequest::Status) else { return false };
+    let mut groups = status.groups.iter();
+    groups.all(|group| group.replicas.iter().filter(|replica| replica.applied_next > 1).count() == 3)
+}
+
+#[test]
+fn only_node_certificates_take_part_and_users_need_permissions() {
+    let (own, foreign) = (Certificates::new(), Certificates::new());
+    let mut cluster = Cluster::down(LAYOUT);
+    for (id, auth) in [(0, ACLS), (1, ""), (2, "")] {
+        cluster.node(id).configure(&format!("{}{auth}", own.table()));
+        cluster.node_mut(id).start();
+    }
+    let (node, as_node) = (cluster.node(0), Connector::for_node(&own.node).unwrap());
+    wait_for("three nodes replicate", LIMIT, || has_replicated(node, &as_node));
+
+    let as_user = own.client(Some(&own.user));
+    // This one requests the node name, as a node does.
+    let foreign_node = NodeFiles { ca: foreign.node.ca.with_extension("both"), ..foreign.node.clone() };
+    let both = [&own, &foreign].map(|of| std::fs::read_to_string(&of.node.ca).unwrap());
+    std::fs::write(&foreign_node.ca, both.concat()).unwrap();
+    let strangers =
+        [None, own.client(None), own.client(Some(&foreign.user)), Some(Connector::for_node(&foreign_node).unwrap())];
+    let runtime = Runtime::new().unwrap();
+    let code = |tls: &Option<Connector>, method| runtime.block_on(call_method(node.ports.grpc, tls.clone(), method));
+    let proto = include_str!("../../../replication/proto/cluster.proto");
+    for method in proto.lines().filter_map(|line| line.trim().strip_prefix("rpc ")?.split('(').next()) {
+        // The handlers accept the empty request, or miss its identity metadata.
+        let handled = [Code::Ok, Code::FailedPrecondition];
+        assert!(handled.contains(&code(&Some(as_node.clone()), method)), "{method}");
+        assert_eq!(
+            code(&as_user, method),
+            if method == "Admin" { Code::Ok } else { Code::PermissionDenied },
+            "{method}"
+        );
+        assert!(strangers.iter().all(|stranger| !handled.contains(&code(stranger, method))), "{method}");
+    }
+
+    let undrain = AdminRequest::Drain { on: false };
+    for stranger in &strangers {
+        let error = call(node, stranger.as_ref(), &undrain).unwrap_err();
+        assert!(error.contains("requires") && error.contains("--tls-cert"), "{error}");
+    }
+    for (request, operation) in [(&AdminRequest::Status, "lacks DESCRIBE"), (&undrain, "lacks ALTER")] {
+        let is_denied = || call(node, as_user.as_ref(), request).is_err_and(|error| error.contains(operation));
+        wait_for("the user is denied", LIMIT, is_denied);
+        // Authorization is off on this node.
+        wait_for("the user is allowed", LIMIT, || call(cluster.node(1), as_user.as_ref(), request).is_ok());
+    }
+    // Idle connections do not keep a node out.
+    let _idle: Vec<_> = (0..100).map(|_| TcpStream::connect(node.grpc_address()).unwrap()).collect();
+    call(node, Some(&as_node), &undrain).unwrap();
+    for words in [&["login failed"][..], &["action denied", "ann", "Vote"], &["action allowed", "(node)", "Drain"]] {
+        let is_logged = || node.output().lines().any(|line| words.iter().all(|word| line.contains(word)));
+        wait_for(&format!("the audit log has {words:?}"), LIMIT, is_logged);
+    }
+}
+
+#[test]
+fn tls_mismatch_is_explained() {
+    let mut cluster = Cluster::down(LAYOUT);
+    let authorities = [Certificates::new(), Certificates::new()];
+    for (id, certificates) in (1..).zip(&authorities) {
+        cluster.node(id).configure(&certificates.table());
+    }
+    (0..3).for_each(|id| cluster.node_mut(id).start());
+    let reason = format!("{} requires TLS", cluster.node(1).grpc_address());
+    wait_for("/health names the mismatch", LIMIT, || {
+        cluster.node(0).get("/health").is_some_and(|(status, text)| status == 503 && text.contains(&reason))
+    });
+    for other in [0, 2] {
+        let reason = format!("{} does not use TLS, or its certificate", cluster.node(other).grpc_address());
+        let is_warning = |line: &str| line.contains("TLS mismatch") && line.contains(&reason);
+        wait_for("the log names the mismatch", LIMIT, || cluster.node(1).output().lines().any(is_warning));
+    }
+}
