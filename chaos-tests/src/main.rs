@@ -39,7 +39,7 @@ struct Options {
     #[arg(long, value_name = "BINARY")]
     upgrade_from: Option<PathBuf>,
     /// Test a running cluster without faults, on temporary topics. HOST:PORT[,HOST:PORT…] of its Kafka listeners.
-    #[arg(long, value_name = "ADDRESSES", conflicts_with_all = ["check", "faults", "upgrade_from", "nodes", "dir", "keep"])]
+    #[arg(long, value_name = "ADDRESSES", conflicts_with_all = ["check", "faults", "upgrade_from", "nodes", "tls", "dir", "keep"])]
     target: Option<String>,
     /// The duration of load and faults: `60s`, `10m`.
     #[arg(long, default_value = "60s", value_parser = parse_duration)]
@@ -53,6 +53,9 @@ struct Options {
     /// The number of nodes: 1 or 3.
     #[arg(long, default_value_t = 3)]
     nodes: u32,
+    /// Use mutual TLS between the nodes.
+    #[arg(long)]
+    tls: bool,
     /// Comma-separated faults to inject. Default: all that this machine and node count support.
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     faults: Vec<Kind>,
@@ -146,6 +149,7 @@ fn run_new(options: &Options) -> Result<Outcome> {
         duration: options.duration,
         seed,
         node_count: options.nodes,
+        tls: options.tls,
         with_groups: !options.no_groups,
         with_messages: !options.no_messages,
         with_transactions: !options.no_transactions,

@@ -43,6 +43,8 @@ pub struct Settings {
     pub duration: Duration,
     pub seed: u64,
     pub node_count: u32,
+    /// Whether the nodes use mutual TLS.
+    pub tls: bool,
     pub with_groups: bool,
     /// Whether to run RocketMQ clients.
     pub with_messages: bool,
@@ -68,6 +70,7 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     fs::create_dir_all(&settings.dir)?;
     progress(&format!("starting {} nodes in {}", settings.node_count, settings.dir.display()));
     let plan = Plan {
+        tls: settings.tls,
         relays: settings.faults.iter().any(|kind| kind.needs_network()),
         disk_space: settings.faults.contains(&Kind::FullDisk),
         preload: settings.faults.iter().any(|kind| kind.needs_preload()),

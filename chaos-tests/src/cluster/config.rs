@@ -9,7 +9,7 @@ use serde_json::json;
 /// The first port to try. It is below the ephemeral range (from 32768), so a client cannot take the port of a node that
 /// is down. It also avoids `cargo xtask up` (7070 to 9292) and the Kafka reference broker (19092).
 const PORT_BASE: u16 = 21_000;
-const PORTS_PER_NODE: u16 = 6;
+const PORTS_PER_NODE: u16 = 9;
 
 /// Small, so that a short run fills several.
 const SEGMENT_SIZE_BYTES: u64 = 4 << 20;
@@ -36,6 +36,15 @@ pub struct Ports {
     /// The ports advertised to other nodes instead of `grpc` and `rocketmq`, if relays are used.
     pub grpc_relay: u16,
     pub rocketmq_relay: u16,
+    /// With TLS, the ports of `[listen]`: Kafka, RocketMQ and HTTP. The runner's clients then use named plaintext listeners.
+    pub tls: [u16; 3],
+}
+
+impl Ports {
+    /// The ports of `[listen]`: Kafka, RocketMQ and HTTP. Nodes forward RocketMQ requests to the second.
+    pub fn defaults(&self, plan: Plan) -> [u16; 3] {
+        if plan.tls { self.tls } else { [self.kafka, self.rocketmq, self.http] }
+    }
 }
 
 /// The fault injection mechanisms that a run needs.
@@ -47,6 +56,8 @@ pub struct Plan {
     pub disk_space: bool,
     /// Nodes run with the preloaded library.
     pub preload: bool,
+    /// Nodes use mutual TLS, with the certificates of [`certificates_dir`].
+    pub tls: bool,
 }
 
 /// Files of one node.
@@ -79,27 +90,33 @@ impl Files {
     }
 }
 
+pub fn certificates_dir(dir: &Path) -> PathBuf {
+    dir.join("certs")
+}
+
 /// The text of `node.toml`. `nodes` lists the nodes that it knows, including itself.
 pub fn node_toml(node_id: u32, nodes: &[(u32, Ports)], files: &Files, plan: Plan) -> Result<String> {
     let (_, own) = *nodes.iter().find(|(id, _)| *id == node_id).expect("a node knows itself");
     let at = |port: u16| format!("127.0.0.1:{port}");
     let peer = |(id, ports): &(u32, Ports)| {
+        let [kafka, rocketmq, http] = ports.defaults(plan);
         json!({
             "id": id,
             "host": "127.0.0.1",
-            "kafka_port": ports.kafka,
-            "rocketmq_port": if plan.relays { ports.rocketmq_relay } else { ports.rocketmq },
-            "http_port": ports.http,
+            "kafka_port": kafka,
+            "rocketmq_port": if plan.relays { ports.rocketmq_relay } else { rocketmq },
+            "http_port": http,
             "grpc_port": if plan.relays { ports.grpc_relay } else { ports.grpc },
         })
     };
+    let [kafka, rocketmq, http] = own.defaults(plan).map(at);
     let mut config = json!({
         "cluster_name": "chaos",
         "node_id": node_id,
         "data_dir": files.data.to_str().context("the data directory's name is not UTF-8")?,
         "broker_groups": BROKER_GROUPS,
         "boot_id_path": files.boot_id,
-        "listen": { "kafka": at(own.kafka), "rocketmq": at(own.rocketmq), "http": at(own.http), "grpc": at(own.grpc) },
+        "listen": { "kafka": kafka, "rocketmq": rocketmq, "http": http, "grpc": at(own.grpc) },
         "log": {
             "segment_size_bytes": SEGMENT_SIZE_BYTES,
             "cleaner_interval_ms": CLEANER_INTERVAL_MS,
@@ -109,6 +126,15 @@ pub fn node_toml(node_id: u32, nodes: &[(u32, Ports)], files: &Files, plan: Plan
         },
         "nodes": nodes.iter().map(peer).collect::<Vec<_>>(),
     });
+    if plan.tls {
+        let file = |name| certificates_dir(files.config.parent().expect("it is in the run's directory")).join(name);
+        config["tls"] =
+            json!({ "certificate_path": file("node.crt"), "key_path": file("node.key"), "ca_path": file("ca.crt") });
+        let listener =
+            |(protocol, port)| json!({ "name": "plain", "protocol": protocol, "address": at(port), "tls": false });
+        config["listeners"] =
+            json!([("kafka", own.kafka), ("rocketmq", own.rocketmq), ("http", own.http)].map(listener));
+    }
     if plan.disk_space {
         config["log"]["disk_free_bytes_min"] = json!(DISK_FREE_BYTES_MIN);
         config["testing"] = json!({ "disk_free_bytes_path": files.free_bytes });
@@ -127,6 +153,7 @@ pub fn free_ports(node_count: u32) -> Result<Vec<Ports>> {
             rocketmq: first + 3,
             grpc_relay: first + 4,
             rocketmq_relay: first + 5,
+            tls: [first + 6, first + 7, first + 8],
         };
         let ports: Vec<Ports> = (0..node_count as u16).map(|i| of_node(base + PORTS_PER_NODE * i)).collect();
         let last = base + PORTS_PER_NODE * node_count as u16;

@@ -6,12 +6,11 @@
 //!             └──── a failed command is retried ────┘
 //! ```
 
-use std::path::Path;
 use std::process::Child;
 
 use anyhow::{Context, Result};
 
-use super::{Node, cluster_command};
+use super::{Node, Operator};
 
 pub struct Guest {
     pub(super) node: Node,
@@ -64,8 +63,8 @@ impl Guest {
         self.standing = Standing::Leaving;
     }
 
-    /// Polls the running command, or starts it. `addresses` are those of the other nodes.
-    pub(super) fn step(&mut self, binary: &Path, addresses: &str) -> Result<Step> {
+    /// Polls the running command, or starts it.
+    pub(super) fn step(&mut self, operator: &Operator) -> Result<Step> {
         let verb = match self.standing {
             Standing::Joining => "add-node",
             Standing::Leaving => "remove-node",
@@ -82,9 +81,9 @@ impl Guest {
         self.command = None;
         if ended.is_some_and(|status| status.success()) {
             self.standing = if self.standing == Standing::Joining { Standing::Member } else { Standing::Gone };
-            return self.step(binary, addresses);
+            return self.step(operator);
         }
-        let mut command = cluster_command(binary, &[verb, "--id", &self.node.id.to_string()], addresses);
+        let mut command = operator.command(&[verb, "--id", &self.node.id.to_string()]);
         let command = command.spawn().with_context(|| format!("cannot run duolog cluster {verb}"))?;
         self.command = Some(Running(command));
         Ok(if ended.is_some() { Step::Again } else { Step::Waits })

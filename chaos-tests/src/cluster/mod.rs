@@ -21,7 +21,7 @@ use crate::net::{Network, Route};
 use crate::power::{self, Lost};
 use crate::preload::{self, Control};
 use crate::recorder::{Recorder, wait_until};
-use config::{Files, Ports, free_ports, node_toml};
+use config::{Files, Ports, certificates_dir, free_ports, node_toml};
 
 pub use config::{DISK_FREE_BYTES_MIN, Plan, SCRUB_BYTES_PER_SECOND};
 pub use guest::{Guest, Step};
@@ -59,9 +59,12 @@ impl Cluster {
         // Nodes see their files under canonical paths.
         let dir = &dir.canonicalize().with_context(|| format!("cannot find {}", dir.display()))?;
         let preload = plan.preload.then(|| preload::write_library(dir)).transpose()?;
+        if plan.tls {
+            create_certificates(binary, dir)?;
+        }
         // The last ports are for the guest.
         let mut ports = free_ports(node_count + 1)?;
-        let network = plan.relays.then(|| relays(&ports)).transpose()?;
+        let network = plan.relays.then(|| relays(&ports, plan)).transpose()?;
         let guest_ports = ports.pop().expect("one more than there are nodes");
         let known: Vec<(u32, Ports)> = (0..).zip(ports).collect();
         let first = older.unwrap_or(binary);
@@ -98,9 +101,10 @@ impl Cluster {
         hosts.join(",")
     }
 
-    fn grpc_addresses(&self) -> String {
+    fn operator(&self) -> Operator {
         let hosts: Vec<String> = self.nodes.iter().map(|node| format!("127.0.0.1:{}", node.ports.grpc)).collect();
-        hosts.join(",")
+        let certificates = self.plan.tls.then(|| certificates_dir(&self.dir));
+        Operator { binary: self.binary.clone(), addresses: hosts.join(","), certificates }
     }
 
     pub fn rocketmq_ports(&self) -> Vec<u16> {
@@ -204,7 +208,7 @@ impl Cluster {
 
     /// Whether `duolog cluster health` reports all replicas reachable and none held by the power-loss guard.
     pub fn is_whole(&self) -> bool {
-        let mut command = cluster_command(&self.binary, &["health"], &self.grpc_addresses());
+        let mut command = self.operator().command(&["health"]);
         command.status().is_ok_and(|status| status.success())
     }
 
@@ -221,7 +225,7 @@ impl Cluster {
 
     /// Runs `duolog cluster drain` and returns whether it succeeded.
     pub fn drain(&self, node: u32, options: &[&str]) -> Result<bool> {
-        let mut command = cluster_command(&self.binary, &["drain", "--id", &node.to_string()], &self.grpc_addresses());
+        let mut command = self.operator().command(&["drain", "--id", &node.to_string()]);
         Ok(command.args(options).status().context("cannot run duolog cluster drain")?.success())
     }
 
@@ -335,9 +339,9 @@ impl Cluster {
 
     /// Advances the membership change. Returns `None` if there is no guest.
     pub fn guest_step(&mut self) -> Result<Option<(u32, Step)>> {
-        let addresses = self.grpc_addresses();
+        let operator = self.operator();
         let Some(guest) = &mut self.guest else { return Ok(None) };
-        Ok(Some((guest.id(), guest.step(&self.binary, &addresses)?)))
+        Ok(Some((guest.id(), guest.step(&operator)?)))
     }
 
     /// Waits up to `limit` for the removed guest to exit, and returns whether it did.
@@ -374,12 +378,36 @@ impl Cluster {
     }
 }
 
-/// Builds a `duolog cluster` command against `addresses` that discards its output.
-fn cluster_command(binary: &Path, args: &[&str], addresses: &str) -> Command {
-    let mut command = Command::new(binary);
-    command.arg("cluster").args(args).args(["--node", addresses]);
-    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    command
+/// What `duolog cluster` commands need.
+struct Operator {
+    binary: PathBuf,
+    addresses: String,
+    certificates: Option<PathBuf>,
+}
+
+impl Operator {
+    /// Builds a `duolog cluster` command that discards its output.
+    fn command(&self, args: &[&str]) -> Command {
+        let mut command = Command::new(&self.binary);
+        command.arg("cluster").args(args).args(["--node", &self.addresses]);
+        if let Some(dir) = &self.certificates {
+            for (option, file) in
+                [("--tls-ca", "ca.crt"), ("--tls-cert", "operator.crt"), ("--tls-key", "operator.key")]
+            {
+                command.arg(option).arg(dir.join(file));
+            }
+        }
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        command
+    }
+}
+
+fn create_certificates(binary: &Path, dir: &Path) -> Result<()> {
+    for args in [&["ca"][..], &["node", "node", "--host", "127.0.0.1"], &["user", "operator"]] {
+        let output = Command::new(binary).arg("cert").args(args).arg("--dir").arg(certificates_dir(dir)).output()?;
+        ensure!(output.status.success(), "duolog cert failed: {}", String::from_utf8_lossy(&output.stderr));
+    }
+    Ok(())
 }
 
 fn make_node(id: u32, known: &[(u32, Ports)], binary: &Path, dir: &Path, plan: Plan) -> Result<Node> {
@@ -404,9 +432,9 @@ impl Drop for Cluster {
 
 /// Starts a relay for each port that other nodes connect to. This includes the RocketMQ port, because requests are
 /// forwarded to the leader.
-fn relays(ports: &[Ports]) -> Result<Network> {
+fn relays(ports: &[Ports], plan: Plan) -> Result<Network> {
     let routes = (0..).zip(ports).flat_map(|(node, ports)| {
-        [(ports.grpc_relay, ports.grpc), (ports.rocketmq_relay, ports.rocketmq)]
+        [(ports.grpc_relay, ports.grpc), (ports.rocketmq_relay, ports.defaults(plan)[1])]
             .map(|(relay_port, target_port)| Route { node, relay_port, target_port })
     });
     Network::start(ports.len() as u32, &routes.collect::<Vec<_>>())

@@ -176,7 +176,7 @@ fn flushed_data_survives_cluster_power_loss() {
     // A failed test leaves the directory.
     let dir = tempfile::tempdir().expect("a directory").keep();
     println!("data and logs: {}", dir.display());
-    let plan = Plan { relays: false, disk_space: false, preload: true };
+    let plan = Plan { preload: true, ..Plan::default() };
     let mut cluster = Cluster::start(&binary, None, &dir, NODES, plan).expect("a cluster");
     cluster.wait_healthy(START_LIMIT).expect("it is healthy");
     let bootstrap = cluster.bootstrap();
