@@ -45,6 +45,8 @@ grpc_port = $(grpc_port "$peer")
 rocketmq_port = $(rocketmq_port "$peer")
 EOF
   done
+  # extra_toml names a function that prints further tables for a node.
+  [ -z "${extra_toml:-}" ] || "$extra_toml" "$1"
 }
 
 # The kernel ends the node with this script, whatever ends the script.

@@ -80,11 +80,27 @@ use_kafka_for_cases() {
   fi
 }
 
+# relay_listeners NODE: two RocketMQ listeners whose routes repeat the client's address. The second expects the PROXY protocol.
+relay_listeners() {
+  local offset
+  for offset in 20 21; do
+    cat <<EOF
+[[listeners]]
+name = "relay-$offset"
+protocol = "rocketmq"
+address = "127.0.0.1:$((port_base + 100 * $1 + offset))"
+advertise_client_address = true
+proxy_protocol = $( ((offset == 21)) && echo true || echo false)
+EOF
+  done
+}
+
 # Sets $rocketmq (gRPC) and $name_server, and exports what lib/provision.sh needs.
 use_rocketmq() {
   export PROVISION=$conformance/lib/provision.sh
   if [ $target = duolog ]; then
-    start_duolog "$node_count"
+    start_duolog "$node_count" extra_toml=relay_listeners
+    export RELAY_ENDPOINT=127.0.0.1:$((port_base + 20)) PROXY_PROTOCOL_ENDPOINT=127.0.0.1:$((port_base + 21))
     rocketmq=127.0.0.1:$(rocketmq_port 0)
     name_server=$rocketmq
     export PROVISION_BINARY=$binary PROVISION_BOOTSTRAP=$bootstrap

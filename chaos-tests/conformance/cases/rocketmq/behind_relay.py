@@ -2,17 +2,20 @@
 
 The second relay begins each connection with a line of HAProxy's PROXY protocol.
 """
+import os
 import socket
 import threading
 
 from common import ENDPOINT, NAME, check, finish, message, outcome, provision, start_producer
 from rocketmq import ClientConfiguration, Credentials
 
-host, port = ENDPOINT.rsplit(":", 1)
+port = ENDPOINT.rsplit(":", 1)[1]
 
 
 def start_relay(greeting):
     """Returns the relay's address, and a list with the sizes of what it has passed on."""
+    # RocketMQ detects the header on its only port. Duolog has a listener for each case.
+    host, port = os.environ.get("PROXY_PROTOCOL_ENDPOINT" if greeting else "RELAY_ENDPOINT", ENDPOINT).rsplit(":", 1)
     listener, sizes = socket.create_server(("127.0.0.1", 0)), []
 
     def copy(source, target):

@@ -16,6 +16,7 @@
 #   KAFKA_CLUSTER     the cluster's name; clusters of different names and ports can run side by side
 #   KAFKA_BASE_PORT   node ID serves clients on this port + 10 ID (ids start at 0), and controllers on the next; default 19092
 #   KAFKA_EXTRA       more broker properties for `start`, one per line
+#   KAFKA_SECURITY    a directory like that of `cargo xtask up --secure`: clients then use TLS and SCRAM, and brokers mutual TLS
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 . "$here/../lib.sh"
@@ -63,6 +64,19 @@ share.coordinator.state.topic.num.partitions=8
 group.initial.rebalance.delay.ms=0
 ${KAFKA_EXTRA:-}
 EOF
+  [[ -z ${KAFKA_SECURITY:-} ]] || cat << EOF
+listener.security.protocol.map=CLIENT:SASL_SSL,CONTROLLER:PLAINTEXT,BROKER:SSL
+listeners=CLIENT://127.0.0.1:$(port "$1"),CONTROLLER://127.0.0.1:$(($(port "$1") + 1)),BROKER://127.0.0.1:$(($(port "$1") + 2))
+advertised.listeners=CLIENT://127.0.0.1:$(port "$1"),BROKER://127.0.0.1:$(($(port "$1") + 2))
+inter.broker.listener.name=BROKER
+listener.name.broker.ssl.client.auth=required
+sasl.enabled.mechanisms=SCRAM-SHA-256
+listener.name.client.scram-sha-256.sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required;
+ssl.keystore.type=PEM
+ssl.keystore.location=$run/node.pem
+ssl.truststore.type=PEM
+ssl.truststore.location=$KAFKA_SECURITY/ca.crt
+EOF
 }
 
 # The options are those of Kafka's own kafka-run-class.sh.
@@ -85,17 +99,22 @@ wait_for_nodes() {
 }
 
 start() {
-  local id cluster_id
+  local id cluster_id users=()
   [[ ${1:-} == [13] ]] || die "start takes the number of nodes: 1 or 3"
   install
   stop
   cluster_id=$(od -An -N11 -tx1 /dev/urandom | tr -d ' \n')
+  if [[ -n ${KAFKA_SECURITY:-} ]]; then
+    mkdir -p "$run"
+    cat "$KAFKA_SECURITY"/node.{key,crt} > "$run/node.pem"
+    users=(--add-scram "SCRAM-SHA-256=[name=admin,password=$(cat "$KAFKA_SECURITY/password")]")
+  fi
   for id in $(ids "$1"); do
     ! is_listening "$(port "$id")" || die "port $(port "$id") is in use; KAFKA_BASE_PORT moves the cluster"
     mkdir -p "$run/node-$id"
     properties "$id" "$1" > "$run/node-$id/server.properties"
     java -Xmx256m $quick_jvm "$logging" -Dlog.level=WARN -cp "$broker_libs/*" kafka.tools.StorageTool format \
-      --cluster-id "$cluster_id" --config "$run/node-$id/server.properties" > /dev/null
+      --cluster-id "$cluster_id" --config "$run/node-$id/server.properties" "${users[@]}" > /dev/null
   done
   for id in $(ids "$1"); do echo "127.0.0.1:$(port "$id")"; done | paste -sd , > "$run/bootstrap"
   for id in $(ids "$1"); do launch_node "$id"; done
@@ -109,14 +128,15 @@ start_node() {
 }
 
 tool_jvm=(-Xmx512m "$logging" -Dlog.level=WARN -cp "$tools_libs/*")
-tool() { java $quick_jvm "${tool_jvm[@]}" "$@"; }
+login=(${KAFKA_SECURITY:+--command-config "$KAFKA_SECURITY/client.properties"})
+tool() { java $quick_jvm "${tool_jvm[@]}" "$@" "${login[@]}"; }
 
 case ${1:-} in
   install | start | stop | bootstrap | pids) "$@" ;;
   start-node) start_node "${2:?start-node takes a node id}" ;;
   launch-node) launch_node "${2:?launch-node takes a node id}" ;;
   directory) echo "$run" ;;
-  tool) exec java $quick_jvm "${tool_jvm[@]}" "${@:2}" ;;
-  load) exec java -XX:+UseG1GC "${tool_jvm[@]}" "${@:2}" ;;
+  tool) exec java $quick_jvm "${tool_jvm[@]}" "${@:2}" "${login[@]}" ;;
+  load) exec java -XX:+UseG1GC "${tool_jvm[@]}" "${@:2}" "${login[@]}" ;;
   *) usage >&2 && exit 2 ;;
 esac
