@@ -1,0 +1,207 @@
+"""Runs a way's cluster through the procedures of its page, while librdkafka produces from outside."""
+
+import itertools
+import logging
+import shutil
+import socket
+import ssl
+import threading
+import time
+from pathlib import Path
+
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, NewTopic
+
+from sandbox import in_background
+from tools import attempt, expect, run, succeeded, wait_until
+
+TOPIC = "orders"
+PARTITIONS = 6
+BACKUP = "/var/backups/duolog/check"
+RESTORED = "/var/backups/duolog/restored"
+
+
+class Cluster:
+    def __init__(self, way):
+        self.way, self.engine = way, way.engine
+        self.nodes, self.ids = {}, [0, 1, 2]
+        self.acknowledged = set()
+        self.logger = logging.Logger("librdkafka")
+        self.logger.addHandler(logging.FileHandler(way.directory / "client.log"))
+
+    def client(self, **more):
+        return {
+            "bootstrap.servers": ",".join(f"{host}:{port}" for host, port in self.way.addresses("kafka")),
+            "security.protocol": "SASL_SSL",
+            "ssl.ca.location": str(self.way.ca),
+            "sasl.mechanism": "SCRAM-SHA-512",
+            "sasl.username": "admin",
+            "sasl.password": self.way.password,
+            "reconnect.backoff.max.ms": 500,
+            "logger": self.logger,
+        } | {name.replace("_", "."): value for name, value in more.items()}
+
+    def start(self, ordinal):
+        self.nodes[ordinal] = self.engine.start(self.way.spec(ordinal))
+        return self.nodes[ordinal]
+
+    def stop(self, ordinal):
+        node = self.nodes.pop(ordinal)
+        code = self.engine.remove(node)
+        expect(code == 0 and "stopped cleanly" in node.log.read_text(), f"no clean stop (exit code {code}): {node.log}")
+
+    def administer(self, *arguments):
+        return succeeded(self.way.administer(self.nodes[1], *arguments))
+
+    def await_log(self, node, text):
+        wait_until(f"{node.log} has {text!r}", lambda: text in node.log.read_text() or node.process.poll() is not None)
+        expect(text in node.log.read_text(), f"the node exited: {node.log.read_text()[-1000:]}")
+
+    def await_health(self):
+        for node in self.nodes.values():
+            wait_until(f"{node.log} is ready", lambda: node.process.poll() is not None or self.way.is_ready(node))
+            expect(node.process.poll() is None, f"the node exited: {node.log.read_text()[-1000:]}")
+        wait_until("the cluster is healthy", lambda: self.way.administer(self.nodes[1], "health").returncode == 0)
+        expected = dict(zip(self.ids, self.way.addresses("kafka")))
+
+        def brokers():
+            found = AdminClient(self.client()).list_topics(timeout=60).brokers.values()
+            return {broker.id: (broker.host, broker.port) for broker in found}
+
+        wait_until(f"the advertised brokers are {expected}", lambda: brokers() == expected)
+
+    def deploy(self):
+        for ordinal in [0, 1]:
+            self.await_log(self.start(ordinal), "waiting to form or join a cluster")
+        expect(not self.way.is_ready(self.nodes[0]), "a node without a cluster is ready")
+        self.start(2)
+        self.await_health()
+        for node in self.nodes.values():
+            expect("did you mean" not in (log := node.log.read_text()) and "has mode" not in log, f"warning in {node.log}")
+        admin = AdminClient(self.client())
+        admin.create_topics([NewTopic(TOPIC, PARTITIONS)])[TOPIC].result(60)
+
+    def connect(self):
+        context = ssl.create_default_context(cafile=self.way.ca)
+        for host, port in self.way.addresses("rocketmq"):
+            context.wrap_socket(socket.create_connection((host, port), 10), server_hostname=host).close()
+        host, port = self.way.addresses("kafka")[0]
+        commands = [["topic", "list", "--bootstrap", f"{host}:{port}", "--timeout", "10"]]
+        commands += [["durability", "--http", f"{host}:{port}"] for host, port in self.way.addresses("http")[:1]]
+        for command in commands:
+            command = [self.engine.image.binary, *command, "--tls-ca", self.way.ca]
+            expect(attempt(*command).returncode != 0, f"{command} needs no credentials")
+            output = run(*command, "--user", "admin", "--password", self.way.password)
+            expect(TOPIC in output and "unreachable" not in output, f"{command}: {output}")
+        if "DUOLOG_CLIENT_USERNAME" in self.nodes[0].spec.environment:
+            expect(TOPIC in self.nodes[0].run("duolog", "topic", "list"), "the command line in a container fails")
+
+    def under_load(self, procedure):
+        """Every record must be acknowledged, and records must flow before and after the procedure."""
+        producer, errors, stopped = Producer(self.client(enable_idempotence=True)), [], threading.Event()
+
+        def delivered(error, message):
+            errors.append(error) if error else self.acknowledged.add(message.value())
+
+        def produce():
+            for number in itertools.count(len(self.acknowledged)):
+                producer.produce(TOPIC, b"%d" % number, partition=number % PARTITIONS, on_delivery=delivered)
+                producer.poll(0)
+                if stopped.wait(0.02):
+                    return
+
+        def await_records():
+            goal = len(self.acknowledged) + 5 * PARTITIONS
+            wait_until("records are acknowledged", lambda: errors or len(self.acknowledged) >= goal)
+
+        thread = in_background(produce)
+        try:
+            await_records()
+            procedure()
+            await_records()
+        finally:
+            stopped.set()
+            thread.join()
+        expect(producer.flush(120) == 0 and not errors, f"the producer failed: {errors[:3]}")
+
+    def check_records(self):
+        consumer = Consumer(self.client(group_id="check", enable_auto_commit=False, enable_partition_eof=True))
+        consumer.assign([TopicPartition(TOPIC, partition, OFFSET_BEGINNING) for partition in range(PARTITIONS)])
+        values, finished, deadline = [], set(), time.monotonic() + 120
+        while len(finished) < PARTITIONS:
+            expect(time.monotonic() < deadline, f"the consumer finished only the partitions {finished}")
+            for message in consumer.consume(1000, 0.2):
+                if not message.error():
+                    values.append(message.value())
+                elif message.error().code() == KafkaError._PARTITION_EOF:
+                    finished.add(message.partition())
+                else:
+                    raise KafkaException(message.error())
+        consumer.close()
+        expect(sorted(values) == sorted(self.acknowledged), f"read {len(values)} of {len(self.acknowledged)} records")
+
+    def restart(self):
+        """The next node's stop needs the restarted one for a quorum."""
+        for ordinal in [2, 1, 0]:
+            self.stop(ordinal)
+            self.start(ordinal)
+            self.await_health()
+
+    def replace(self):
+        """Node 0 is the one that could start a second cluster on an empty volume."""
+        self.stop(0)
+        shutil.rmtree(self.way.data(0))
+        node = self.start(0)
+        self.await_log(node, "different data directory")
+        node.process.wait(60)
+        self.engine.remove(node)
+        shutil.rmtree(self.way.data(0))
+        self.ids[0] = 10
+        self.way.set_id(0, 10)
+        self.await_log(self.start(0), "not a member yet")
+        self.administer("replace", "--old", "0", "--new", "10")
+        self.await_health()
+
+    def scale(self):
+        self.way.set_replicas(4)
+        self.await_log(self.start(3), "not a member yet")
+        self.administer("add-node", "--id", "3")
+        self.ids.append(3)
+        self.await_health()
+        self.administer("remove-node", "--id", "3")
+        self.ids.pop()
+        self.way.set_replicas(3)
+        self.engine.remove(self.nodes.pop(3))
+        self.await_health()
+
+    def restore(self):
+        self.administer("backup", "--to", BACKUP)
+        specs = [self.way.spec(ordinal) for ordinal in range(3)]
+        for ordinal in range(3):
+            self.stop(ordinal)
+        options = specs[1].command[2:]
+        self.engine.run_once(specs[1], "duolog", "restore", "--from", BACKUP, "--to", RESTORED, *options)
+        for spec, node_id in zip(specs, self.ids):
+            data = outside_path(spec, spec.environment.get("DUOLOG_DATA_DIR", "/var/lib/duolog"))
+            shutil.rmtree(data)
+            outside_path(specs[1], f"{RESTORED}/node-{node_id}").rename(data)
+        for ordinal in range(3):
+            self.start(ordinal)
+        self.await_health()
+
+
+def outside_path(spec, path):
+    directory, target = next(mount[:2] for mount in spec.mounts if Path(path).is_relative_to(mount[1]))
+    return directory / Path(path).relative_to(target)
+
+
+def check(way, procedures):
+    """Deploys the cluster, and runs the named methods of `Cluster`."""
+    cluster = Cluster(way)
+    cluster.deploy()
+    for name in ["connect", *procedures]:
+        procedure = getattr(cluster, name)
+        # A restore stops the cluster.
+        procedure() if name == "restore" else cluster.under_load(procedure)
+        cluster.check_records()
+        print(f"  {name}: read all {len(cluster.acknowledged)} acknowledged records")

@@ -1,0 +1,114 @@
+"""Checks the deployment files with their own tools and schemas."""
+
+import json
+
+import kubernetes_validate
+from cloudcoil.models.cert_manager.v1 import Certificate, Issuer
+from cloudcoil.models.prometheus_operator.v1 import ServiceMonitor
+
+from tools import DEPLOY, attempt, compose_config, compose_project, expect, helm, helm_objects, refused, run, succeeded
+
+# The oldest version that the chart allows, and the newest.
+KUBERNETES_VERSIONS = ["1.28", "1.37"]
+CUSTOM_RESOURCES = {"Certificate": Certificate, "Issuer": Issuer, "ServiceMonitor": ServiceMonitor}
+
+SECRET = {"tls": {"existingSecret": "tls"}}
+VALID_VALUES = [
+    SECRET,
+    SECRET | {"maintenance": True, "replicas": 1},
+    {
+        "tls": {"certManager": {"enabled": True}},
+        "external": {"enabled": True, "host": "192.0.2.1"},
+        "serviceMonitor": {"enabled": True},
+        "config": {"auth.public_metrics": True},
+    },
+    {
+        "image": {"repository": "registry.example/duolog", "tag": "1", "pullSecrets": ["pull"]},
+        "replicas": 5,
+        "nodeIds": {"1": 1_000_000_000},
+        "extraEnv": [{"name": "RUST_LOG", "value": "debug"}],
+        "tls": {"certManager": {"enabled": True, "issuerRef": {"kind": "ClusterIssuer", "name": "ca"}}},
+        "external": {
+            "enabled": True,
+            "type": "LoadBalancer",
+            "host": "example.com",
+            "annotations": {"a": "b"},
+            "loadBalancerSourceRanges": ["192.0.2.0/24"],
+        },
+        "persistence": {"storageClass": "fast"},
+        "backup": {"existingClaim": "backups"},
+        "serviceMonitor": {"enabled": True, "credentialsSecret": "prometheus", "labels": {"a": "b"}},
+        "antiAffinity": "preferred",
+        "nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 1, "preference": {}}]},
+        "nodeSelector": {"disk": "ssd"},
+        "tolerations": [{"key": "brokers", "operator": "Exists"}],
+        "priorityClassName": "high",
+        "podAnnotations": {"a": "b"},
+        "podLabels": {"a": "b"},
+    },
+]
+INVALID_VALUES = [
+    ({}, "tls.existingSecret"),
+    (SECRET | {"auth": {}}, "auth.existingSecret"),
+    (SECRET | {"replica": 3}, "replica"),
+    (SECRET | {"nodeIds": {"0": 10, "1": 10}}, "two pods"),
+    (SECRET | {"external": {"enabled": True}}, "external.host"),
+    (SECRET | {"external": {"nodePorts": {"kafka": 30092}}}, "multipleOf"),
+    (SECRET | {"serviceMonitor": {"enabled": True}}, "credentialsSecret"),
+]
+
+
+def check(directory):
+    run("hadolint", DEPLOY / "Dockerfile")
+    run("shellcheck", *DEPLOY.glob("*/*.sh"))
+    print("  hadolint, shellcheck")
+    check_unit(directory)
+    print("  systemd-analyze verify")
+    check_compose(directory)
+    print("  docker compose config")
+    check_chart()
+    print(f"  helm lint, helm template, and the schemas of Kubernetes {' and '.join(KUBERNETES_VERSIONS)}")
+
+
+def check_unit(directory):
+    # The program must exist, but is not run.
+    unit = directory / "duolog.service"
+    unit.write_text((DEPLOY / unit.name).read_text().replace("=/usr/local/bin/duolog ", "=/bin/true "))
+    result = attempt("systemd-analyze", "verify", unit)
+    # An unknown key is only a warning.
+    expect(unit.name not in succeeded(result) + result.stderr, result.stderr)
+
+
+def check_compose(directory):
+    project = compose_project(directory)
+    refused(compose_config(project), "run ./setup.sh")
+    run(project / "setup.sh")
+    refused(attempt(project / "setup.sh"), "exists")
+    expect((project / ".env").stat().st_mode & 0o077 == 0, "other users can read .env")
+    services = json.loads(succeeded(compose_config(project)))["services"].values()
+    addresses = {port["host_ip"] for service in services for port in service.get("ports", [])}
+    expect(addresses == {"127.0.0.1"}, f"ports are published on {addresses} by default")
+
+
+def check_chart():
+    for values in VALID_VALUES:
+        succeeded(helm("lint", values))
+        for found in helm_objects(values):
+            validate(found)
+    for values, reason in INVALID_VALUES:
+        refused(helm("template", values), reason)
+
+    def pod(values):
+        return next(found for found in helm_objects(values) if found["kind"] == "StatefulSet")["spec"]["template"]
+
+    changed = SECRET | {"replicas": 5, "nodeIds": {"1": 11}}
+    expect(pod(SECRET) == pod(changed), "a change of the members would restart all pods")
+
+
+def validate(found):
+    if model := CUSTOM_RESOURCES.get(found["kind"]):
+        known = model.model_validate(found).model_dump(mode="json", by_alias=True, exclude_unset=True)
+        expect(known["spec"] == found["spec"], f"{found['kind']} has unknown fields: {found['spec']}")
+    else:
+        for version in KUBERNETES_VERSIONS:
+            kubernetes_validate.validate(found, version, strict=True)

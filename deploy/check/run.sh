@@ -1,0 +1,36 @@
+#!/usr/bin/env bash
+# Installs the tools, and runs check.py. Usage: run.sh [--binary PATH] [files] [systemd] [compose] [helm]
+set -euo pipefail
+here=$(cd "$(dirname "$0")" && pwd)
+cache=${XDG_CACHE_HOME:-$HOME/.cache}/duolog/deploy-check
+
+fail() { echo "$1" >&2 && exit 1; }
+
+# What was installed from this very manifest is kept.
+is_current() { cmp -s "$here/$2" "$cache/$1/.manifest"; }
+
+missing=()
+for need in bwrap:bubblewrap ip:iproute2 setpriv:util-linux systemd-analyze:systemd; do
+  PATH=$PATH:/usr/sbin command -v "${need%:*}" > /dev/null || missing+=("${need#*:}")
+done
+if [ ${#missing[@]} -gt 0 ]; then
+  { [ "$(id -u)" = 0 ] && command -v apt-get > /dev/null; } || fail "Install these packages: ${missing[*]}"
+  apt-get update
+  DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends "${missing[@]}"
+fi
+
+if ! is_current tools conda-packages.txt; then
+  command -v micromamba > /dev/null || fail "Install micromamba. It downloads Helm, Compose and ShellCheck."
+  rm -rf "$cache/tools"
+  micromamba create --yes --quiet --override-channels --channel conda-forge --prefix "$cache/tools" --file "$here/conda-packages.txt"
+  cp "$here/conda-packages.txt" "$cache/tools/.manifest"
+fi
+
+if ! is_current python requirements.txt; then
+  python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' || fail "Install Python 3.11 or newer."
+  python3 -m venv --clear "$cache/python"
+  "$cache/python/bin/pip" install --quiet --disable-pip-version-check --no-compile -r "$here/requirements.txt"
+  cp "$here/requirements.txt" "$cache/python/.manifest"
+fi
+
+PATH=$cache/python/bin:$cache/tools/bin:$PATH:/usr/sbin exec python -B -u "$here/check.py" "$@"

@@ -1,0 +1,56 @@
+{{/* Short enough for the StatefulSet's revision label and for the suffixes of the Services. */}}
+{{- define "duolog.name" -}}
+{{- ternary .Release.Name (printf "%s-duolog" .Release.Name) (contains "duolog" .Release.Name) | trunc 50 | trimSuffix "-" -}}
+{{- end }}
+
+{{- define "duolog.selector" -}}
+app.kubernetes.io/name: duolog
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "duolog.labels" -}}
+{{ include "duolog.selector" . }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
+{{- end }}
+
+{{/* The domain of the pods' names. */}}
+{{- define "duolog.domain" -}}
+{{ include "duolog.name" . }}-headless.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{- define "duolog.tlsSecret" -}}
+{{- if eq (empty .Values.tls.existingSecret) (not .Values.tls.certManager.enabled) -}}
+{{- fail "set either tls.existingSecret or tls.certManager.enabled: the nodes need one certificate" -}}
+{{- end -}}
+{{- .Values.tls.existingSecret | default (printf "%s-tls" (include "duolog.name" .)) -}}
+{{- end }}
+
+{{- define "duolog.authSecret" -}}
+{{- required "set auth.existingSecret to a Secret with the keys admin-password and secrets-key" .Values.auth.existingSecret -}}
+{{- end }}
+
+{{- define "duolog.externalHost" -}}
+{{- required "set external.host to the name at which clients outside Kubernetes reach the nodes" .Values.external.host -}}
+{{- end }}
+
+{{/* The external listeners, by protocol. */}}
+{{- define "duolog.externalPorts" -}}
+kafka: {container: 19092, service: 9092}
+rocketmq: {container: 18081, service: 8081}
+{{- end }}
+
+{{/* The names and addresses for which the node certificate must be valid, one per line. */}}
+{{- define "duolog.certificateHosts" -}}
+{{- $name := include "duolog.name" . -}}
+*.{{ include "duolog.domain" . }}
+{{ $name }}
+{{ $name }}.{{ .Release.Namespace }}
+{{ $name }}.{{ .Release.Namespace }}.svc
+{{ $name }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+127.0.0.1
+{{- if .Values.external.enabled }}
+{{ if eq .Values.external.type "LoadBalancer" }}*.{{ end }}{{ include "duolog.externalHost" . }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,34 @@
+{{- if .Values.serviceMonitor.enabled }}
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  name: {{ include "duolog.name" . }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels:
+    {{- include "duolog.labels" . | nindent 4 }}
+    {{- with .Values.serviceMonitor.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+spec:
+  # job="duolog", as in the runbook's alerts.
+  jobLabel: app.kubernetes.io/name
+  selector:
+    matchLabels:
+      {{- include "duolog.selector" . | nindent 6 }}
+      app.kubernetes.io/component: headless
+  endpoints:
+    - port: https
+      path: /metrics
+      scheme: https
+      interval: {{ .Values.serviceMonitor.interval | quote }}
+      tlsConfig:
+        # Prometheus connects to the pod's address, which is not in the certificate.
+        serverName: {{ dig "tls.node_name" "duolog-node" .Values.config | quote }}
+        ca:
+          secret: { name: {{ include "duolog.tlsSecret" . | quote }}, key: ca.crt }
+      {{- if .Values.serviceMonitor.credentialsSecret }}
+      basicAuth:
+        username: { name: {{ .Values.serviceMonitor.credentialsSecret | quote }}, key: username }
+        password: { name: {{ .Values.serviceMonitor.credentialsSecret | quote }}, key: password }
+      {{- else if ne (dig "auth.public_metrics" false .Values.config | toString) "true" }}
+      {{- fail "set serviceMonitor.credentialsSecret, or auth.public_metrics in config: /metrics requires a user" }}
+      {{- end }}
+{{- end }}

@@ -1,0 +1,74 @@
+{{- $name := include "duolog.name" . -}}
+# Gives each pod its name.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-headless
+  namespace: {{ .Release.Namespace | quote }}
+  labels:
+    {{- include "duolog.labels" . | nindent 4 }}
+    app.kubernetes.io/component: headless
+spec:
+  clusterIP: None
+  # A node is ready only after it has reached the others.
+  publishNotReadyAddresses: true
+  selector: {{- include "duolog.selector" . | nindent 4 }}
+  ports:
+    - { name: kafka, port: 9092, targetPort: kafka }
+    - { name: rocketmq, port: 8081, targetPort: rocketmq }
+    - { name: https, port: 8090, targetPort: https }
+    - { name: nodes, port: 7070, targetPort: nodes }
+---
+# The bootstrap address of clients inside Kubernetes.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "duolog.labels" . | nindent 4 }}
+spec:
+  selector: {{- include "duolog.selector" . | nindent 4 }}
+  ports:
+    - { name: kafka, port: 9092, targetPort: kafka }
+    - { name: rocketmq, port: 8081, targetPort: rocketmq }
+    - { name: https, port: 8090, targetPort: https }
+{{- if .Values.external.enabled }}
+{{- $external := .Values.external }}
+{{- range $ordinal := until (int .Values.replicas) }}
+{{- $pod := printf "%s-%d" $name $ordinal }}
+{{- $annotations := deepCopy $external.annotations }}
+{{- if eq $external.type "LoadBalancer" }}
+{{- $_ := set $annotations "external-dns.alpha.kubernetes.io/hostname" (printf "%s.%s" $pod $external.host) }}
+{{- end }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $pod }}-external
+  namespace: {{ $.Release.Namespace | quote }}
+  labels: {{- include "duolog.labels" $ | nindent 4 }}
+  {{- with $annotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
+spec:
+  type: {{ $external.type }}
+  externalTrafficPolicy: {{ $external.externalTrafficPolicy }}
+  {{- if and (eq $external.type "LoadBalancer") $external.loadBalancerSourceRanges }}
+  loadBalancerSourceRanges: {{- toYaml $external.loadBalancerSourceRanges | nindent 4 }}
+  {{- end }}
+  # A node may lead a broker group before its pod is ready.
+  publishNotReadyAddresses: true
+  selector:
+    {{- include "duolog.selector" $ | nindent 4 }}
+    statefulset.kubernetes.io/pod-name: {{ $pod }}
+  ports:
+    {{- range $protocol, $port := include "duolog.externalPorts" $ | fromYaml }}
+    - name: {{ $protocol }}
+      port: {{ $port.service }}
+      targetPort: {{ $protocol }}-ext
+      {{- if eq $external.type "NodePort" }}
+      nodePort: {{ add (get $external.nodePorts $protocol) $ordinal }}
+      {{- end }}
+    {{- end }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,178 @@
+{{- $name := include "duolog.name" . -}}
+{{- $authSecret := include "duolog.authSecret" . -}}
+{{- $externalPorts := ternary (include "duolog.externalPorts" . | fromYaml) dict .Values.external.enabled -}}
+{{- $config := dict
+  "cluster_name" $name
+  "tls.certificate_path" "/etc/duolog/tls/tls.crt"
+  "tls.key_path" "/etc/duolog/tls/tls.key"
+  "tls.ca_path" "/etc/duolog/tls/ca.crt"
+  "auth.authentication_enabled" true
+  "auth.authorization_enabled" true
+  "auth.init_user" .Values.auth.adminUser
+-}}
+{{- range $index, $protocol := keys $externalPorts | sortAlpha }}
+  {{- $port := get $externalPorts $protocol }}
+  {{- $host := include "duolog.externalHost" $ }}
+  {{- $advertised := printf "$(POD_NAME).%s:%v" $host $port.service }}
+  {{- if eq $.Values.external.type "NodePort" }}
+    {{- /* Kubernetes cannot add, so the ordinal becomes the last digit. */}}
+    {{- $advertised = printf "%s:%d$(POD_INDEX)" $host (div (get $.Values.external.nodePorts $protocol) 10) }}
+  {{- end }}
+  {{- $address := printf "0.0.0.0:%v" $port.container }}
+  {{- range $key, $value := dict "name" "external" "protocol" $protocol "address" $address "advertised" $advertised }}
+    {{- $_ := set $config (printf "listeners.%d.%s" $index $key) $value }}
+  {{- end }}
+{{- end }}
+{{- range $key, $value := .Values.config }}
+  {{- /* Helm reads numbers as floats, and would print large ones with an exponent. */}}
+  {{- $_ := set $config $key (ternary (int64 $value) $value (kindIs "float64" $value)) }}
+{{- end -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "duolog.labels" . | nindent 4 }}
+spec:
+  replicas: {{ .Values.replicas }}
+  serviceName: {{ $name }}-headless
+  # A cluster forms only when all of its nodes run. Updates still restart one pod at a time.
+  podManagementPolicy: Parallel
+  # Clients need time to find a restarted node before the next one stops.
+  minReadySeconds: 15
+  selector:
+    matchLabels: {{- include "duolog.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels:
+        {{- include "duolog.selector" . | nindent 8 }}
+        {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
+      {{- with .Values.podAnnotations }}
+      annotations: {{- toYaml . | nindent 8 }}
+      {{- end }}
+    spec:
+      automountServiceAccountToken: false
+      # The variables for a Service named duolog-… would start with DUOLOG_, like those of the config.
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: {{ ternary 1 60 .Values.maintenance }}
+      securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
+      {{- with .Values.image.pullSecrets }}
+      imagePullSecrets:
+        {{- range . }}
+        - name: {{ . | quote }}
+        {{- end }}
+      {{- end }}
+      {{- range $key, $value := pick .Values "nodeSelector" "tolerations" "priorityClassName" }}
+      {{- if $value }}{{ dict $key $value | toYaml | nindent 6 }}{{ end }}
+      {{- end }}
+      affinity:
+        {{- with .Values.nodeAffinity }}
+        nodeAffinity: {{- toYaml . | nindent 10 }}
+        {{- end }}
+        podAntiAffinity:
+          {{- $spread := list "topology.kubernetes.io/zone" }}
+          {{- if eq .Values.antiAffinity "required" }}
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {{- include "duolog.selector" . | nindent 18 }}
+          {{- else }}
+          {{- $spread = append $spread "kubernetes.io/hostname" }}
+          {{- end }}
+          preferredDuringSchedulingIgnoredDuringExecution:
+            {{- range $spread }}
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: {{ . }}
+                labelSelector:
+                  matchLabels: {{- include "duolog.selector" $ | nindent 20 }}
+            {{- end }}
+      containers:
+        - name: duolog
+          {{- $repository := required "set image.repository to an image built from deploy/Dockerfile" .Values.image.repository }}
+          image: {{ printf "%s:%s" $repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          securityContext: {{- toYaml .Values.securityContext | nindent 12 }}
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          # The node takes the id of the entry with its pod's name.
+          envFrom:
+            - configMapRef: { name: {{ $name }}-nodes }
+          env:
+            - name: POD_NAME
+              valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            - name: POD_INDEX
+              valueFrom: { fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" } }
+            {{- range $key, $value := $config }}
+            - { name: DUOLOG_{{ $key | replace "." "_" | upper }}, value: {{ $value | quote }} }
+            {{- end }}
+            - name: DUOLOG_AUTH_INIT_USER_PASSWORD
+              valueFrom: { secretKeyRef: { name: {{ $authSecret | quote }}, key: admin-password } }
+            - name: DUOLOG_AUTH_INIT_USER_SECRET
+              valueFrom: { secretKeyRef: { name: {{ $authSecret | quote }}, key: admin-signing-secret, optional: true } }
+            - name: DUOLOG_AUTH_SECRETS_KEY
+              valueFrom: { secretKeyRef: { name: {{ $authSecret | quote }}, key: secrets-key } }
+            # For `kubectl exec POD -- duolog …`.
+            - { name: DUOLOG_CLIENT_TLS_CA, value: $(DUOLOG_TLS_CA_PATH) }
+            - { name: DUOLOG_CLIENT_TLS_CERT, value: $(DUOLOG_TLS_CERTIFICATE_PATH) }
+            - { name: DUOLOG_CLIENT_TLS_KEY, value: $(DUOLOG_TLS_KEY_PATH) }
+            - { name: DUOLOG_CLIENT_USERNAME, value: $(DUOLOG_AUTH_INIT_USER) }
+            - { name: DUOLOG_CLIENT_PASSWORD, value: $(DUOLOG_AUTH_INIT_USER_PASSWORD) }
+            {{- with .Values.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
+          ports:
+            - { name: kafka, containerPort: 9092 }
+            - { name: rocketmq, containerPort: 8081 }
+            - { name: https, containerPort: 8090 }
+            - { name: nodes, containerPort: 7070 }
+            {{- range $protocol, $port := $externalPorts }}
+            - { name: {{ $protocol }}-ext, containerPort: {{ $port.container }} }
+            {{- end }}
+          {{- if .Values.maintenance }}
+          command: [sleep, infinity]
+          {{- else }}
+          # /live responds during log recovery, so a long start needs no startup probe.
+          livenessProbe:
+            httpGet: { path: /live, port: https, scheme: HTTPS }
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: { path: /health, port: https, scheme: HTTPS }
+            periodSeconds: 3
+            timeoutSeconds: 3
+          lifecycle:
+            # The pod first leaves the bootstrap Service. On the SIGTERM that follows, the node drains: it transfers every
+            # leadership, and only then disconnects its clients. `duolog cluster drain` would outlast the restart.
+            preStop:
+              exec: { command: [sleep, "5"] }
+          {{- end }}
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/duolog }
+            {{- if .Values.backup.existingClaim }}
+            - { name: backups, mountPath: /var/backups/duolog }
+            {{- else }}
+            - { name: data, mountPath: /var/backups/duolog, subPath: backups }
+            {{- end }}
+            - { name: tls, mountPath: /etc/duolog/tls, readOnly: true }
+      volumes:
+        - name: tls
+          secret:
+            secretName: {{ include "duolog.tlsSecret" . | quote }}
+            # 0440. The files belong to root and to fsGroup.
+            defaultMode: 288
+        {{- with .Values.backup.existingClaim }}
+        - name: backups
+          persistentVolumeClaim: { claimName: {{ . | quote }} }
+        {{- end }}
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.persistence.storageClass }}
+        storageClassName: {{ . | quote }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ .Values.persistence.size | quote }}

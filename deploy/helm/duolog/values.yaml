@@ -1,0 +1,103 @@
+# Required: image.repository, auth.existingSecret, and tls.existingSecret or tls.certManager.enabled. See ../README.md.
+
+image:
+  # Built from deploy/Dockerfile. No image is published.
+  repository: ""
+  # Default: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# Three nodes tolerate one failure, and five tolerate two. Changing it takes further steps: see "Scale" in ../README.md.
+replicas: 3
+
+# A node's id is its pod's ordinal, unless it is listed here. A pod needs a new id when its volume is lost: {"1": 11}.
+# New ids start at 10, so that they never collide with an ordinal.
+nodeIds: {}
+
+# Further keys of docs/reference/config.md, by their dotted names: {"broker.num_partitions": 12}.
+config: {}
+# Further environment variables, in the format of a container's `env`.
+extraEnv: []
+
+auth:
+  # A Secret with the keys admin-password and secrets-key, and optionally admin-signing-secret for RocketMQ clients.
+  existingSecret: ""
+  # The super user that is created when the cluster has no users.
+  adminUser: admin
+
+tls:
+  # A Secret with the node certificate: tls.crt, tls.key and ca.crt.
+  existingSecret: ""
+  certManager:
+    enabled: false
+    # An issuer that provides ca.crt and serves only this cluster. Default: the chart creates a CA.
+    issuerRef: {}
+
+# A listener for Kafka and RocketMQ clients outside Kubernetes, with one Service per pod.
+external:
+  enabled: false
+  # NodePort or LoadBalancer.
+  type: NodePort
+  # NodePort: a name or address that leads to the Kubernetes nodes. LoadBalancer: a domain; clients connect to POD.DOMAIN.
+  host: ""
+  # The ports of pod 0, which must be multiples of 10. Each further pod takes the next port.
+  nodePorts:
+    kafka: 30090
+    rocketmq: 30080
+  # With Local, ACLs and the audit log see the client's address. A NodePort then works only on the pod's own machine.
+  externalTrafficPolicy: Cluster
+  loadBalancerSourceRanges: []
+  annotations: {}
+
+# Kubernetes does not let these change after the installation.
+persistence:
+  size: 100Gi
+  # Default: the cluster's default class.
+  storageClass: ""
+
+backup:
+  # A ReadWriteMany claim for backups. Default: each pod writes them to its own data volume.
+  existingClaim: ""
+
+serviceMonitor:
+  enabled: false
+  # A Secret with the keys username and password. It is not needed with the config {"auth.public_metrics": true}.
+  credentialsSecret: ""
+  interval: 30s
+  labels: {}
+
+# The page cache counts towards a memory limit, so a low limit slows consumers that are behind.
+resources:
+  requests:
+    cpu: 500m
+    memory: 1Gi
+
+# required: no two pods share a machine. preferred: they may, and one failure may then stop the cluster.
+antiAffinity: required
+nodeAffinity: {}
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+podAnnotations: {}
+podLabels: {}
+clusterDomain: cluster.local
+
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  # Gives the node access to its volume and to the key in the TLS Secret.
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+
+# Runs the pods without their nodes, to restore a backup into the volumes.
+maintenance: false
