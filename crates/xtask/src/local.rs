@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -12,6 +12,7 @@ use clap::Args;
 
 use crate::build::Profile;
 use crate::process::{self, NodeFiles};
+use crate::secure::{self, SecureFiles};
 use crate::{build, http, native, node_config};
 
 const READY_LIMIT: Duration = Duration::from_secs(120);
@@ -31,6 +32,9 @@ pub struct UpOptions {
     /// The number of nodes: 1 or 3.
     #[arg(long, default_value_t = 3)]
     nodes: u16,
+    /// Require TLS, a login and ACLs on every port. Creates certificates and the super user `admin`.
+    #[arg(long)]
+    secure: bool,
     /// Delete the data of earlier runs first.
     #[arg(long)]
     fresh: bool,
@@ -69,27 +73,37 @@ pub fn up(options: &UpOptions) -> Result<()> {
     }
     check_node_count(&dir, options.nodes)?;
     let nodes = nodes_in(&dir, options.nodes);
+    let secure = options.secure.then(|| SecureFiles { dir: dir.join("security") });
+    let secure = secure.as_ref();
+    if let Some(node) = nodes.iter().find(|node| node.pid().is_some()) {
+        let advice = if is_secure(node) { "with --secure" } else { "without --secure" };
+        ensure!(
+            is_secure(node) == options.secure,
+            "the cluster is running {advice}: use the same option, or stop it first (cargo xtask down)"
+        );
+    }
     if running == nodes.len() {
         println!("already running:");
-        return print_endpoints(&nodes);
+        return print_endpoints(&nodes, secure);
     }
     native::ensure()?;
     let binary = build::server()?;
+    secure.map(|secure| secure.ensure(&binary)).transpose()?;
     interrupt::listen();
     let mut started = Vec::new();
     for (id, node) in (0..).zip(&nodes) {
         if node.pid().is_none() {
-            node_config::write(node, id, options.nodes)?;
+            node_config::write(node, id, options.nodes, secure)?;
             node.start(&binary)?;
             started.push(node.clone());
         }
     }
-    let ready = wait_ready(&nodes).and_then(|()| create_topics(&binary, options.nodes));
+    let ready = wait_ready(&binary, &nodes).and_then(|()| create_topics(&binary, options.nodes, secure));
     if let Err(error) = ready {
         process::stop(&started, STOP_LIMIT)?;
         return Err(error);
     }
-    print_endpoints(&nodes)?;
+    print_endpoints(&nodes, secure)?;
     // Built after the start, so that the cluster is usable in the meantime.
     println!("the cluster is ready; building the program behind `duolog chaos`");
     if let Err(error) = build::binary(build::CHAOS_RUNNER, Profile::Release) {
@@ -145,12 +159,25 @@ fn check_node_count(dir: &Path, node_count: u16) -> Result<()> {
     }
 }
 
+fn is_secure(node: &NodeFiles) -> bool {
+    fs::read_to_string(node.config()).is_ok_and(|config| config.contains("[tls]"))
+}
+
+fn is_ready(binary: &Path, id: u16, node: &NodeFiles) -> bool {
+    if !is_secure(node) {
+        return http::is_healthy(node_config::http_port(id));
+    }
+    let mut probe = Command::new(binary);
+    probe.args(["ready", "--config"]).arg(node.config()).stdout(Stdio::null()).stderr(Stdio::null());
+    probe.status().is_ok_and(|status| status.success())
+}
+
 /// Waits until nodes 0.. are healthy. Fails early if one exits.
-pub fn wait_ready(nodes: &[NodeFiles]) -> Result<()> {
+pub fn wait_ready(binary: &Path, nodes: &[NodeFiles]) -> Result<()> {
     let begin = Instant::now();
     for (id, node) in (0..).zip(nodes) {
         eprint!("waiting for node {id} … ");
-        while !http::is_healthy(node_config::http_port(id)) {
+        while !is_ready(binary, id, node) {
             process::reap();
             ensure!(!interrupt::is_wanted(), "interrupted");
             ensure!(
@@ -173,9 +200,9 @@ pub fn wait_ready(nodes: &[NodeFiles]) -> Result<()> {
     Ok(())
 }
 
-fn create_topics(binary: &Path, node_count: u16) -> Result<()> {
+fn create_topics(binary: &Path, node_count: u16, secure: Option<&SecureFiles>) -> Result<()> {
     for (name, replication, flush) in TOPICS {
-        let status = Command::new(binary)
+        let status = secure::client_command(binary, secure)?
             .args(["topic", "create", "--bootstrap", &node_config::bootstrap(node_count), "--if-not-exists", name])
             .args(["--partitions", "4"])
             .args(["--config", &format!("duolog.replication={replication}")])
@@ -186,24 +213,38 @@ fn create_topics(binary: &Path, node_count: u16) -> Result<()> {
     Ok(())
 }
 
-fn print_endpoints(nodes: &[NodeFiles]) -> Result<()> {
+fn print_endpoints(nodes: &[NodeFiles], secure: Option<&SecureFiles>) -> Result<()> {
     let bootstrap = node_config::bootstrap(nodes.len() as u16);
+    let scheme = if secure.is_some() { "https" } else { "http" };
+    let kcat = secure.map_or("kcat".to_owned(), |secure| format!("kcat -F {}", secure.path("kcat.conf").display()));
+    let up = if secure.is_some() { "up --secure" } else { "up" };
     println!();
     for (id, node) in (0..).zip(nodes) {
         let pid = node.pid().with_context(|| format!("node {id} exited; see {}", node.log().display()))?;
         let (kafka, rocketmq) = (node_config::kafka_port(id), node_config::rocketmq_port(id));
         let http = node_config::http_port(id);
         println!(
-            "node {id}  pid {pid:<8} Kafka 127.0.0.1:{kafka}  RocketMQ 127.0.0.1:{rocketmq}  HTTP http://127.0.0.1:{http} (/health, /metrics)"
+            "node {id}  pid {pid:<8} Kafka 127.0.0.1:{kafka}  RocketMQ 127.0.0.1:{rocketmq}  HTTP {scheme}://127.0.0.1:{http} (/health, /metrics)"
+        );
+    }
+    if let Some(SecureFiles { dir }) = secure {
+        println!(
+            "\nevery port requires TLS and a login; the files of the super user {} are in {}:\n  \
+             client.env          source it, and `duolog` commands log in\n  \
+             client.properties   --command-config of Kafka's tools\n  \
+             ca.crt, password    for other Kafka clients and curl\n  \
+             secret              the secret key of RocketMQ clients",
+            secure::USER,
+            dir.display()
         );
     }
     let names: Vec<&str> = TOPICS.iter().map(|(name, ..)| *name).collect();
     let victim = nodes[nodes.len() / 2].pid().context("a node exited")?;
     println!(
         "\ntopics (replication-flush): {}\n\ntry:\n  \
-         seq 1 1000 | kcat -P -b {bootstrap} -t sync-sync\n  \
-         kcat -b {bootstrap} -G my-group sync-sync\n  \
-         kill -9 {victim}    # then continue; `cargo xtask up --detach` restarts the node\n",
+         seq 1 1000 | {kcat} -P -b {bootstrap} -t sync-sync\n  \
+         {kcat} -b {bootstrap} -G my-group sync-sync\n  \
+         kill -9 {victim}    # then continue; `cargo xtask {up} --detach` restarts the node\n",
         names.join(" ")
     );
     Ok(())
@@ -218,7 +259,10 @@ fn supervise(nodes: &[NodeFiles]) -> Result<()> {
         for (id, (node, ran)) in nodes.iter().zip(&mut ran).enumerate() {
             let runs = node.pid().is_some();
             if *ran && !runs {
-                println!("node {id} exited; restart it with `cargo xtask up --detach` (log: {})", node.log().display());
+                println!(
+                    "node {id} exited; restart it by repeating `cargo xtask up` with --detach (log: {})",
+                    node.log().display()
+                );
             }
             if !*ran && runs {
                 println!("node {id} is running again");

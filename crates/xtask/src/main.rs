@@ -4,6 +4,8 @@ mod bench;
 mod build;
 mod chaos;
 mod conformance;
+mod deploy_check;
+mod dist;
 mod docs;
 mod fuzz;
 mod http;
@@ -13,6 +15,7 @@ mod native;
 mod node_config;
 mod process;
 mod rocksdb;
+mod secure;
 mod sim;
 mod soak;
 mod test;
@@ -35,8 +38,12 @@ enum Command {
     Up(local::UpOptions),
     /// Stop the cluster that `up` started.
     Down(local::DownOptions),
-    /// Build the optimized programs and print their paths. With ROCKSDB_COMPILE=1 they run on other machines too.
+    /// Build the optimized programs and print their paths.
     Build,
+    /// Build the release archive in dist/. Its programs run on other machines.
+    Dist,
+    /// Check the files in deploy/, and run the clusters that they describe in network namespaces.
+    DeployCheck(deploy_check::Options),
     /// Run all fast tests.
     Test(test::Options),
     /// Check formatting, clippy, dependencies, layering and the project's rules.
@@ -79,6 +86,8 @@ fn run(command: Command) -> Result<()> {
             }
             Ok(())
         }
+        Command::Dist => dist::run(),
+        Command::DeployCheck(options) => deploy_check::run(&options),
         Command::Soak => soak::run(),
         Command::Test(options) => test::run(&options),
         Command::Lint => lint::run(),

@@ -27,13 +27,23 @@ const DEPENDENCIES: [Dependency; 3] = [
 
 /// Prepares the machine for a build.
 pub fn ensure() -> Result<()> {
-    install_tools()?;
+    install_tools(&DEPENDENCIES)?;
     rocksdb::configure()
 }
 
+/// Prepares the machine for a build and for packaging it.
+pub fn ensure_for_dist() -> Result<()> {
+    install_tools(&[Dependency {
+        what: "patchelf",
+        apt_package: "patchelf",
+        is_installed: || is_on_path("patchelf"),
+    }])?;
+    ensure()
+}
+
 /// Installs missing tools if permitted. Otherwise the error contains the install command.
-fn install_tools() -> Result<()> {
-    let missing: Vec<&Dependency> = DEPENDENCIES.iter().filter(|tool| !(tool.is_installed)()).collect();
+fn install_tools(tools: &[Dependency]) -> Result<()> {
+    let missing: Vec<&Dependency> = tools.iter().filter(|tool| !(tool.is_installed)()).collect();
     if missing.is_empty() {
         return Ok(());
     }

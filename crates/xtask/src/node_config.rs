@@ -1,11 +1,13 @@
 //! `node.toml` for a cluster on loopback. The server rejects unknown keys, so the keys must match its own.
 
 use std::fs;
+use std::os::unix::fs::DirBuilderExt;
 
 use anyhow::{Context, Result};
 use serde_json::json;
 
 use crate::process::NodeFiles;
+use crate::secure::SecureFiles;
 
 /// System group and three data groups.
 const BROKER_GROUPS: u32 = 4;
@@ -35,7 +37,7 @@ pub fn bootstrap(nodes: u16) -> String {
 }
 
 /// Writes the configuration of node `id` of `node_count`.
-pub fn write(files: &NodeFiles, id: u16, node_count: u16) -> Result<()> {
+pub fn write(files: &NodeFiles, id: u16, node_count: u16, secure: Option<&SecureFiles>) -> Result<()> {
     let at = |port: u16| format!("127.0.0.1:{port}");
     let peer = |id: u16| {
         json!({
@@ -47,10 +49,11 @@ pub fn write(files: &NodeFiles, id: u16, node_count: u16) -> Result<()> {
             "grpc_port": grpc_port(id),
         })
     };
-    let config = json!({
+    let mut config = json!({
         "cluster_name": "local",
         "node_id": id,
         "data_dir": files.data().to_str().context("the data directory's name is not UTF-8")?,
+        "backup_dir": files.dir.join("backups"),
         "broker_groups": BROKER_GROUPS,
         "listen": {
             "kafka": at(kafka_port(id)),
@@ -60,7 +63,11 @@ pub fn write(files: &NodeFiles, id: u16, node_count: u16) -> Result<()> {
         },
         "nodes": (0..node_count).map(peer).collect::<Vec<_>>(),
     });
-    fs::create_dir_all(&files.dir)?;
+    if let Some(secure) = secure {
+        secure.configure(&mut config)?;
+    }
+    // The config may hold secrets.
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(&files.dir)?;
     fs::write(files.config(), toml::to_string(&config)?)
         .with_context(|| format!("cannot write {}", files.config().display()))
 }

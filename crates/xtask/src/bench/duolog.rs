@@ -2,12 +2,12 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
 use crate::process::{self, NodeFiles};
+use crate::secure::{self, SecureFiles};
 use crate::{http, local, node_config};
 
 const STOP_LIMIT: Duration = Duration::from_secs(60);
@@ -32,11 +32,16 @@ pub struct Duolog {
     binary: PathBuf,
     dir: PathBuf,
     node_count: u16,
+    secure: Option<SecureFiles>,
 }
 
 impl Duolog {
     pub fn new(binary: &Path, dir: &Path, node_count: u16) -> Duolog {
-        Duolog { binary: binary.to_owned(), dir: dir.join("duolog"), node_count }
+        Duolog { binary: binary.to_owned(), dir: dir.join("duolog"), node_count, secure: None }
+    }
+
+    pub fn secured_by(self, secure: Option<&SecureFiles>) -> Duolog {
+        Duolog { secure: secure.cloned(), ..self }
     }
 
     /// Starts an empty cluster.
@@ -49,10 +54,10 @@ impl Duolog {
             fs::remove_dir_all(&self.dir).with_context(|| format!("cannot delete {}", self.dir.display()))?;
         }
         for (id, node) in (0..).zip(&nodes) {
-            node_config::write(node, id, self.node_count)?;
+            node_config::write(node, id, self.node_count, self.secure.as_ref())?;
             node.start(&self.binary)?;
         }
-        local::wait_ready(&nodes)
+        local::wait_ready(&self.binary, &nodes)
     }
 
     pub fn stop(&self) -> Result<()> {
@@ -113,7 +118,7 @@ impl Duolog {
 
     pub fn restart(&self, node: u32) -> Result<()> {
         self.launch(node)?;
-        local::wait_ready(&self.nodes())
+        local::wait_ready(&self.binary, &self.nodes())
     }
 
     /// Seals and packs the logs of all nodes, and waits until that is done.
@@ -134,7 +139,7 @@ impl Duolog {
 
     /// Runs `duolog …` and returns its output.
     fn command(&self, arguments: &[&str]) -> Result<String> {
-        let output = Command::new(&self.binary).args(arguments).output();
+        let output = secure::client_command(&self.binary, self.secure.as_ref())?.args(arguments).output();
         let output = output.with_context(|| format!("cannot run {}", self.binary.display()))?;
         let errors = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.success(), "duolog {} failed: {errors}", arguments.join(" "));

@@ -39,11 +39,20 @@ pub struct Case {
 /// Cases that run in sequence on one cluster. Each round starts a new cluster.
 pub struct Suite {
     pub nodes: u16,
+    /// Whether clients use TLS and SCRAM, and nodes mutual TLS.
+    pub is_secure: bool,
     pub cases: Vec<Case>,
 }
 
 pub fn suites() -> Vec<Suite> {
-    vec![three_nodes(), Suite { nodes: 3, cases: leader_kills() }, transactions(), one_node(), codecs()]
+    vec![
+        three_nodes(),
+        secure(),
+        Suite { nodes: 3, is_secure: false, cases: leader_kills() },
+        transactions(),
+        one_node(),
+        codecs(),
+    ]
 }
 
 fn three_nodes() -> Suite {
@@ -81,7 +90,18 @@ fn three_nodes() -> Suite {
     for durability in [SyncSync, SyncAsync] {
         add("produce-1k-1000-partitions", Produce, 1_024, 1_000, durability, Os);
     }
-    Suite { nodes: 3, cases }
+    Suite { nodes: 3, is_secure: false, cases }
+}
+
+fn secure() -> Suite {
+    let topic = Topic { partitions: 8, durability: Durability::SyncSync, kafka_flush: KafkaFlush::Os };
+    let case = Case {
+        name: "tls-scram-1k-sync-sync".to_owned(),
+        load: Load::Produce,
+        payload: Payload::Random { bytes: 1_024 },
+        topic,
+    };
+    Suite { nodes: 3, is_secure: true, cases: vec![case] }
 }
 
 fn leader_kills() -> Vec<Case> {
@@ -109,7 +129,7 @@ fn transactions() -> Suite {
         ("commit-to-consumer", TransactionLoad::Latency),
         ("coordinator-kill", TransactionLoad::CoordinatorKill),
     ];
-    Suite { nodes: 3, cases: loads.map(case).into() }
+    Suite { nodes: 3, is_secure: false, cases: loads.map(case).into() }
 }
 
 fn one_node() -> Suite {
@@ -121,7 +141,7 @@ fn one_node() -> Suite {
             cases.push(Case { name, load: Load::Produce, payload: Payload::Random { bytes }, topic });
         }
     }
-    Suite { nodes: 1, cases }
+    Suite { nodes: 1, is_secure: false, cases }
 }
 
 /// Measures the cost of batch validation. One node with async flush minimizes other costs.
@@ -133,5 +153,5 @@ fn codecs() -> Suite {
         payload: Payload::Compressible { codec },
         topic,
     };
-    Suite { nodes: 1, cases: ["none", "lz4", "zstd"].map(case).into() }
+    Suite { nodes: 1, is_secure: false, cases: ["none", "lz4", "zstd"].map(case).into() }
 }

@@ -18,6 +18,7 @@ use super::report::{Figures, Report};
 use super::round::{self, Bench, Run};
 use super::script::Script;
 use super::side::Side;
+use crate::secure::SecureFiles;
 use cases::{Case, END_TO_END_RECORDS, LATENCY_RECORDS_PER_SECOND, LATENCY_SECONDS, Load, Suite};
 use payload::Payload;
 use side::Topic;
@@ -42,13 +43,19 @@ pub fn install() -> Result<Script> {
 }
 
 pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
-    let tools = Tools::new(script.clone(), &lab.dir)?;
     let suites: Vec<Suite> = cases::suites().into_iter().filter_map(|suite| wanted(suite, lab)).collect();
     let has_transactions =
         suites.iter().flat_map(|suite| &suite.cases).any(|case| matches!(case.load, Load::Transactions(_)));
     let load_program = has_transactions.then(|| LoadProgram::build(&lab.dir)).transpose()?;
     for suite in suites {
-        let sides = sides(script, lab, suite.nodes);
+        let secure = suite.is_secure.then(|| SecureFiles { dir: lab.dir.join("security") });
+        let mut script = script.clone();
+        if let Some(secure) = &secure {
+            secure.ensure(&lab.server)?;
+            script = script.with("KAFKA_SECURITY", &secure.dir);
+        }
+        let tools = Tools::new(script.clone(), &lab.dir)?;
+        let sides = sides(&script, lab, suite.nodes, secure.as_ref());
         for round in 0..lab.rounds {
             for &(name, ref side) in &sides {
                 let run = |case: &Case| Run { name: case.name.clone(), side: name, case: case.clone() };
@@ -70,12 +77,12 @@ pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
             }
         }
     }
-    storage::run(script, &tools, lab, report)
+    storage::run(script, &Tools::new(script.clone(), &lab.dir)?, lab, report)
 }
 
 /// Returns the clusters to compare, with their names in the report. The first is the Duolog under test.
-fn sides(script: &Script, lab: &Lab, nodes: u16) -> Vec<(&'static str, Side)> {
-    let duolog = |name, binary| (name, Side::Duolog(Duolog::new(binary, &lab.dir, nodes)));
+fn sides(script: &Script, lab: &Lab, nodes: u16, secure: Option<&SecureFiles>) -> Vec<(&'static str, Side)> {
+    let duolog = |name, binary| (name, Side::Duolog(Duolog::new(binary, &lab.dir, nodes).secured_by(secure)));
     let mut sides = vec![duolog("duolog", &lab.server)];
     sides.extend(lab.baseline.as_ref().map(|binary| duolog("baseline", binary)));
     sides.push(("kafka", Side::Peer { script: script.clone(), nodes }));
@@ -104,7 +111,7 @@ fn wanted(suite: Suite, lab: &Lab) -> Option<Suite> {
             first_filler || lab.is_wanted(&case.name)
         })
         .collect();
-    (!cases.is_empty()).then_some(Suite { nodes: suite.nodes, cases })
+    (!cases.is_empty()).then_some(Suite { cases, ..suite })
 }
 
 /// One side in one round.

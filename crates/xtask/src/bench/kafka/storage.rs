@@ -72,7 +72,7 @@ pub fn run(script: &Script, tools: &Tools, lab: &Lab, report: &mut Report) -> Re
             continue;
         }
         let program = go::build("storage_load", &lab.dir)?;
-        let sides = sides(script, lab, nodes);
+        let sides = sides(script, lab, nodes, None);
         for round in 0..lab.rounds {
             for &(side_name, ref side) in &sides {
                 // Kafka's retention deletes whole files, so it has no such cleaner.

@@ -1,0 +1,31 @@
+//! `deploy-check`: builds the server and runs `deploy/check/run.sh`.
+
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::Command;
+
+use anyhow::{Context, Result};
+use clap::Args;
+
+use crate::build::Profile;
+use crate::{build, native};
+
+#[derive(Args)]
+pub struct Options {
+    /// What to run: files, systemd, compose or helm. Default: everything. All parts but files need root.
+    parts: Vec<String>,
+    /// The Duolog binary to run. Default: build the one that the tests use.
+    #[arg(long)]
+    binary: Option<PathBuf>,
+}
+
+/// Replaces this process with the script, so that its exit code and signals are those of the command.
+pub fn run(options: &Options) -> Result<()> {
+    let script = build::root().join("deploy/check/run.sh");
+    let mut command = Command::new(&script);
+    if options.parts.is_empty() || options.parts.iter().any(|part| part != "files") {
+        let built = || native::ensure().and_then(|()| build::binary(build::SERVER, Profile::Dev));
+        command.arg("--binary").arg(options.binary.clone().map_or_else(built, Ok)?);
+    }
+    Err(command.args(&options.parts).exec()).with_context(|| format!("cannot run {}", script.display()))
+}

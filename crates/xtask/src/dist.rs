@@ -1,0 +1,162 @@
+//! `dist`: the release archive. It has the layout of `/usr/local`, and needs only glibc.
+//!
+//! The optimized programs are copied, not rebuilt. Their other libraries, such as a prebuilt RocksDB, are copied to
+//! `lib/duolog`, where a relative run path finds them.
+
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::{env, fs};
+
+use anyhow::{Context, Result, ensure};
+
+use crate::build::Profile;
+use crate::{build, native};
+
+const PROGRAMS: [&str; 2] = [build::SERVER, build::CHAOS_RUNNER];
+const LIBRARY_DIR: &str = "lib/duolog";
+const DOC_DIR: &str = "share/doc/duolog";
+/// The libraries of glibc, which must match the system's loader.
+const GLIBC: [&str; 7] = ["libc", "libdl", "libm", "libpthread", "libresolv", "librt", "libutil"];
+/// A file of the repository, and its directory in the archive.
+const FILES: [(&str, &str); 3] =
+    [("LICENSE", DOC_DIR), ("deploy/node.toml", DOC_DIR), ("deploy/duolog.service", "lib/systemd/system")];
+const COMPLETIONS: [(&str, &str); 3] = [
+    ("bash", "share/bash-completion/completions/duolog"),
+    ("zsh", "share/zsh/site-functions/_duolog"),
+    ("fish", "share/fish/vendor_completions.d/duolog.fish"),
+];
+
+/// Writes the archive and its checksum to `dist/`, and prints the archive's path.
+pub fn run() -> Result<()> {
+    native::ensure_for_dist()?;
+    let name = format!("duolog-{}-linux-{}", env!("CARGO_PKG_VERSION"), env::consts::ARCH);
+    let dist = build::root().join("dist");
+    let (prefix, archive) = (dist.join(&name), format!("{name}.tar.gz"));
+    if prefix.exists() {
+        fs::remove_dir_all(&prefix).with_context(|| format!("cannot remove {}", prefix.display()))?;
+    }
+    for program in PROGRAMS {
+        add_program(&build::binary(program, Profile::Release)?, &prefix)?;
+    }
+    for program in PROGRAMS {
+        verify(&prefix.join("bin").join(program), &prefix)?;
+    }
+    for (file, dir) in FILES {
+        copy_into(&build::root().join(file), &prefix.join(dir))?;
+    }
+    for (shell, file) in COMPLETIONS {
+        let script = output(tool(prefix.join("bin").join(build::SERVER)).args(["completion", shell]))?;
+        let file = prefix.join(file);
+        fs::create_dir_all(file.parent().expect("the file is below the prefix"))?;
+        fs::write(&file, script).with_context(|| format!("cannot write {}", file.display()))?;
+    }
+    let normalized = ["--sort=name", "--owner=0", "--group=0", "--numeric-owner", "--mode=u=rwX,go=rX"];
+    output(tool("tar").current_dir(&dist).args(normalized).arg("-czf").arg(&archive).arg(&name))?;
+    let checksum = output(tool("sha256sum").current_dir(&dist).arg(&archive))?;
+    fs::write(dist.join(format!("{archive}.sha256")), checksum)?;
+    println!("{}", dist.join(archive).display());
+    Ok(())
+}
+
+/// Copies a program and its libraries, stripped.
+fn add_program(program: &Path, prefix: &Path) -> Result<()> {
+    relocate(&copy_into(program, &prefix.join("bin"))?, &format!("$ORIGIN/../{LIBRARY_DIR}"))?;
+    for library in libraries(program)? {
+        relocate(&copy_into(&library, &prefix.join(LIBRARY_DIR))?, "$ORIGIN")?;
+        add_licences(&library, &prefix.join(DOC_DIR).join("licences"))?;
+    }
+    Ok(())
+}
+
+fn relocate(file: &Path, run_path: &str) -> Result<()> {
+    // In this order, because strip can corrupt a file that patchelf has rearranged.
+    output(tool("strip").arg("--strip-unneeded").arg(file))?;
+    output(tool("patchelf").args(["--set-rpath", run_path]).arg(file)).map(drop)
+}
+
+/// Copies the licences of a library that micromamba has installed.
+fn add_licences(library: &Path, to: &Path) -> Result<()> {
+    let Some(installed) = library.ancestors().nth(2) else { return Ok(()) };
+    let file = library.strip_prefix(installed)?.to_str();
+    for entry in fs::read_dir(installed.join("conda-meta")).into_iter().flatten() {
+        let Ok(package) = serde_json::from_slice::<serde_json::Value>(&fs::read(entry?.path())?) else { continue };
+        if !package["files"].as_array().is_some_and(|files| files.iter().any(|known| known.as_str() == file)) {
+            continue;
+        }
+        let name = package["name"].as_str().unwrap_or_default();
+        let extracted = Path::new(package["extracted_package_dir"].as_str().unwrap_or_default());
+        // GCC's libraries install their licence. That of the others stays in micromamba's cache.
+        let dirs = [extracted.join("info/licenses"), extracted.join("share/licenses")];
+        let from = dirs.iter().find(|dir| dir.is_dir());
+        let from = from.with_context(|| {
+            format!("the licence of {name} is not in micromamba's cache: delete {} and retry", installed.display())
+        })?;
+        fs::create_dir_all(to)?;
+        output(tool("cp").arg("-RLT").arg(from).arg(to.join(name)))?;
+    }
+    Ok(())
+}
+
+/// Checks that a program runs, and loads nothing but glibc from outside the prefix.
+fn verify(program: &Path, prefix: &Path) -> Result<()> {
+    let prefix = prefix.canonicalize()?;
+    for library in libraries(program)? {
+        let is_inside = library.canonicalize()?.starts_with(&prefix);
+        ensure!(is_inside, "{} loads {}, which is not in the archive", program.display(), library.display());
+    }
+    output(tool(program).arg("--help")).map(drop)
+}
+
+/// The libraries that a program loads, other than glibc's.
+fn libraries(program: &Path) -> Result<Vec<PathBuf>> {
+    let listing = output(tool("ldd").arg(program))?;
+    parse_ldd(&listing).with_context(|| format!("cannot list the libraries of {}", program.display()))
+}
+
+fn parse_ldd(listing: &str) -> Result<Vec<PathBuf>> {
+    let mut libraries = Vec::new();
+    for (name, rest) in listing.lines().filter_map(|line| line.trim().split_once(" => ")) {
+        let (path, _address) = rest.rsplit_once(" (").with_context(|| format!("{name}: {rest}"))?;
+        let is_glibc = name.contains("ld-linux") || name.split('.').next().is_some_and(|stem| GLIBC.contains(&stem));
+        if !is_glibc {
+            libraries.push(PathBuf::from(path));
+        }
+    }
+    Ok(libraries)
+}
+
+/// Copies a file, or the target of a link, and returns the copy's path.
+fn copy_into(file: &Path, dir: &Path) -> Result<PathBuf> {
+    let copy = dir.join(file.file_name().with_context(|| format!("{} has no file name", file.display()))?);
+    fs::create_dir_all(dir)?;
+    fs::copy(file, &copy).with_context(|| format!("cannot copy {} to {}", file.display(), dir.display()))?;
+    Ok(copy)
+}
+
+/// A command without the library path that `cargo run` sets, which would hide a missing library.
+fn tool(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
+    command.env_remove("LD_LIBRARY_PATH").stderr(Stdio::inherit());
+    command
+}
+
+fn output(command: &mut Command) -> Result<String> {
+    let output = command.output().with_context(|| format!("cannot run {command:?}"))?;
+    ensure!(output.status.success(), "{command:?} failed ({})", output.status);
+    Ok(String::from_utf8(output.stdout)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_libraries_but_glibc_are_bundled() {
+        let listing = "\tlinux-vdso.so.1 (0x1)\n\tlibrocksdb.so.11 => /a (b)/librocksdb.so.11 (0x2)\n\
+                       \tlibc.so.6 => /lib/libc.so.6 (0x3)\n\tlibcrypto.so.3 => /lib/libcrypto.so.3 (0x4)\n\
+                       \t/lib64/ld-linux-x86-64.so.2 => /usr/lib64/ld-linux-x86-64.so.2 (0x5)\n";
+        assert_eq!(parse_ldd(listing).unwrap(), ["/a (b)/librocksdb.so.11", "/lib/libcrypto.so.3"].map(PathBuf::from));
+        assert_eq!(parse_ldd("\tlibz.so.1 => not found\n").unwrap_err().to_string(), "libz.so.1: not found");
+    }
+}
