@@ -1,7 +1,7 @@
 # A cluster on loopback, sourced by run.sh, run-rocketmq.sh and ../conformance/run.sh. Only processes that were started here are ended,
 # by their id.
 #
-# Wants: $binary, $work. start_cluster sets $bootstrap and $endpoints.
+# Wants: $binary, $work. start_cluster sets $bootstrap and $endpoints. With TLS, set $http_scheme to https.
 
 # Node i listens on port_base + 100 i for Kafka, one port higher for HTTP, two for gRPC, three for RocketMQ.
 port_base=${DUOLOG_CLIENTS_PORT_BASE:-19600}
@@ -81,7 +81,7 @@ kill_nodes() {
   done
 }
 
-is_healthy() { curl -sf -m 1 -o /dev/null "http://127.0.0.1:$(http_port "$1")/health"; }
+is_healthy() { curl -sf -m 1 -o /dev/null "${http_scheme:-http}://127.0.0.1:$(http_port "$1")/health"; }
 
 all_healthy() {
   local node

@@ -6,7 +6,7 @@ import re
 from pathlib import Path
 
 from compare import ABSENT
-from values import SIDES
+from values import DUOLOG, SIDES
 
 DOCS = Path(__file__).resolve().parents[3] / "docs" / "internals" / "conformance.md"
 SECTION = "## Accepted differences"
@@ -137,6 +137,29 @@ def unknown_transactional_id(difference):
     return difference.case.startswith("unknown transactional id") and found == (0, 49)
 
 
+def sasl_order(difference):
+    """Both brokers refuse, and close the connection."""
+    cases = ("ApiVersions after the handshake", "only a handshake", "half of SCRAM", "a request during the renewal")
+    mismatch = difference.mismatch
+    if difference.case in cases:
+        return difference.api in ("ApiVersions", "Metadata") and mismatch.duolog == "closed"
+    if difference.case == "SaslAuthenticate first":
+        return mismatch.kafka == "closed" and difference.responses[DUOLOG].get("error_code") == 34
+    return difference.case == "two handshakes" and mismatch.path == "mechanisms"
+
+
+def unknown_scram_user(difference):
+    return difference.case.startswith("SCRAM with no credential") and codes(difference, "SaslAuthenticate") == (58, 0)
+
+
+def both_scram_mechanisms(difference):
+    return difference.case == "both mechanisms at once" and codes(difference, "AlterUserScramCredentials") == (92, 0)
+
+
+def foreign_fetch_session(difference):
+    return difference.case == "another user" and codes(difference, "Fetch") == (0, 70)
+
+
 RULES = {
     "leader-epoch": leader_epoch,
     "own-configs": own_configs,
@@ -156,6 +179,10 @@ RULES = {
     "unused-group": unused_group,
     "abortable-code": abortable_code,
     "unknown-transactional-id": unknown_transactional_id,
+    "sasl-order": sasl_order,
+    "unknown-scram-user": unknown_scram_user,
+    "both-scram-mechanisms": both_scram_mechanisms,
+    "foreign-fetch-session": foreign_fetch_session,
 }
 
 

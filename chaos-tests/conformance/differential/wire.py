@@ -7,7 +7,7 @@ import select
 import socket
 import struct
 
-from kafka.protocol import admin, consumer, metadata, producer
+from kafka.protocol import admin, consumer, metadata, producer, sasl
 
 import consumer_messages
 from values import resolve
@@ -16,7 +16,8 @@ TIMEOUT_S = 30
 
 
 def schema(name):
-    return next(getattr(module, name) for module in (admin, consumer, metadata, producer, consumer_messages) if hasattr(module, name))
+    modules = (admin, consumer, metadata, producer, sasl, consumer_messages)
+    return next(getattr(module, name) for module in modules if hasattr(module, name))
 
 
 def in_version(data_class, version, fields):
@@ -50,10 +51,13 @@ class Connection:
         host, port = address.rsplit(":", 1)
         self.side, self.address, self.socket = side, (host, int(port)), None
 
+    def open(self):
+        self.socket = socket.create_connection(self.address, TIMEOUT_S)
+        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+
     def send(self, api, version, fields):
         if self.socket is None:
-            self.socket = socket.create_connection(self.address, TIMEOUT_S)
-            self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            self.open()
         request = build(schema(api + "Request"), version, fields, self.side)
         request.with_header(client_id="differential")
         self.socket.sendall(request.encode(header=True, framed=True))

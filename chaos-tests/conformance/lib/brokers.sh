@@ -3,6 +3,8 @@
 # Ports from $port_base: Duolog's three nodes + 0, 100 and 200; Kafka + 300; the Kafka that is mirrored + 350; Kafka Connect + 380;
 # Kafka's SASL listener + 390; RocketMQ + 400.
 
+. "$conformance/security/brokers.sh"
+
 kafka_sh=$conformance/peers/kafka/kafka.sh
 rocketmq_sh=$conformance/peers/rocketmq/rocketmq.sh
 # The properties of the Kafka that this run has started, and whether it has started the other peers.
@@ -24,7 +26,7 @@ start_duolog() {
 # A panic, or a node that has exited, fails the part.
 stop_duolog() {
   ((${#node_pids[@]} > 0)) || return 0
-  node_problems > "$work/node-problems"
+  node_problems >> "$work/node-problems"
   stop_cluster
   rm -rf "$work"/node-?
 }
@@ -46,12 +48,17 @@ start_source_kafka() {
   source_kafka_peer start 1 || exit 2
 }
 
+sasl_toml() { listener_toml sasl kafka $(($(kafka_port "$1") + 4)) "authentication = 'credentials'"; }
+
 # Sets $kafka and $kafka_sasl. The users are admin (PLAIN) and scram (SCRAM), with the passwords admin-secret and scram-secret.
 use_kafka_for_suites() {
-  local port=$((port_base + 300)) module=org.apache.kafka.common.security mechanism before=$started_kafka
+  local port=$((port_base + 300)) module=org.apache.kafka.common.security mechanism user before=$started_kafka
   if [ $target = duolog ]; then
-    start_duolog "$node_count"
-    kafka=$bootstrap kafka_sasl=$bootstrap
+    extra_toml=sasl_toml start_duolog "$node_count"
+    kafka=$bootstrap kafka_sasl=127.0.0.1:$((port_base + 4))
+    for user in admin scram; do
+      "$binary" user create $user --new-password $user-secret --http "127.0.0.1:$(http_port 0)" > /dev/null || exit 2
+    done
     return
   fi
   kafka_sasl=127.0.0.1:$((port_base + 390))
@@ -82,17 +89,8 @@ use_kafka_for_cases() {
 
 # relay_listeners NODE: two RocketMQ listeners whose routes repeat the client's address. The second expects the PROXY protocol.
 relay_listeners() {
-  local offset
-  for offset in 20 21; do
-    cat <<EOF
-[[listeners]]
-name = "relay-$offset"
-protocol = "rocketmq"
-address = "127.0.0.1:$((port_base + 100 * $1 + offset))"
-advertise_client_address = true
-proxy_protocol = $( ((offset == 21)) && echo true || echo false)
-EOF
-  done
+  listener_toml relay rocketmq $(($(kafka_port "$1") + 20)) "advertise_client_address = true"
+  listener_toml proxy rocketmq $(($(kafka_port "$1") + 21)) "advertise_client_address = true" "proxy_protocol = true"
 }
 
 # Sets $rocketmq (gRPC) and $name_server, and exports what lib/provision.sh needs.

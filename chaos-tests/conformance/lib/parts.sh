@@ -3,7 +3,7 @@
 # install_PART installs what the part needs, or says what is missing. run_PART [TEST] starts its broker and leaves lines "PASS TEST",
 # "FAIL TEST" and "SKIP TEST" in $work/out, each FAIL followed by a line "# reason".
 
-all_parts=(differential kafka-cases kafka-python kafkajs kafka-tools exactly-once stateful
+all_parts=(differential kafka-cases kafka-python kafkajs kafka-tools exactly-once stateful security
   rocketmq-cases rocketmq-java rocketmq-python rocketmq-classic disk)
 duolog_only_parts=(differential disk)
 part_limit_s=2400
@@ -16,7 +16,7 @@ run_program() {
 }
 
 start_program() {
-  (cd "$work" && exec setsid timeout $part_limit_s "$@") > "$work/out" 2> "$work/log" < /dev/null &
+  (cd "$work" && exec setsid timeout $part_limit_s "$@") >> "$work/out" 2>> "$work/log" < /dev/null &
   part_pid=$!
 }
 
@@ -129,6 +129,37 @@ run_stateful() {
     $((port_base + 380)) "$@"
   [ $target = peer ] || kill_nodes_in_turn
   await_program
+  stop_peers
+}
+
+install_security() {
+  local java=$cache/conformance/security/java
+  needs openssl "OpenSSL, version 3 or newer," && install_kafka_clients && install_rocketmq_python && install_kafkajs && "$kafka_sh" install &&
+    here=$conformance cache=$cache/conformance install_maven security/java &&
+    javac -proc:none -cp "$java/lib/*" -d "$java/classes" "$conformance"/security/java/*.java &&
+    build_go_cases "$here/franz" "$conformance/security"
+}
+# First the clients, with sessions that they must renew. Then the tests differential_*, with one node of each broker.
+run_security() {
+  local java=$cache/conformance/security/java session_ms=12000
+  local -x PYTHONPATH=$conformance/differential
+  (cd "$work" && "$python" "$conformance/security/keys.py" ${binary:+"$binary"}) || exit 2
+  if [[ ${1:-} != differential_* ]]; then
+    if [ $target = duolog ]; then
+      start_secure_duolog 3 DUOLOG_AUTH_REAUTHENTICATION_MS=$session_ms && kafka_sasl=$bootstrap
+    else
+      start_secure_kafka listener.name.sasl_ssl.connections.max.reauth.ms=$session_ms
+    fi
+    run_program "$python" "$conformance/security/driver.py" --bootstrap "$kafka_sasl" ${binary:+--binary "$binary"} \
+      --class-path "$java/classes:$java/lib/*" --franz-go "$cache/conformance/go/franz_attempt" \
+      --node-modules "$cache/kafkajs/node_modules" --rocketmq-python "$rocketmq_python" "$@"
+    stop_duolog
+  fi
+  if [[ $target = duolog && ${1:-differential_} = differential_* ]]; then
+    start_secure_kafka
+    start_secure_duolog 1
+    run_program "$python" "$conformance/security/lockstep.py" "$kafka_sasl" "$bootstrap" "$@"
+  fi
   stop_peers
 }
 

@@ -233,7 +233,7 @@ const tests = {
   sasl_plain: () => listTopicsAs('plain', 'admin', 'admin-secret'),
   sasl_scram256: () => listTopicsAs('scram-sha-256', 'scram', 'scram-secret'),
   sasl_scram512: () => listTopicsAs('scram-sha-512', 'scram', 'scram-secret'),
-  sasl_bad_password: () => assert.rejects(listTopicsAs('plain', 'admin', 'wrong'), /Invalid username or password/),
+  sasl_bad_password: () => assert.rejects(listTopicsAs('plain', 'admin', 'wrong'), { name: 'KafkaJSSASLAuthenticationError' }),
 };
 
 async function runAll(names) {

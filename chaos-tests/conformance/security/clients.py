@@ -1,0 +1,115 @@
+"""One attempt with each client: it sends a record, receives it in a new group, and commits or acknowledges it.
+
+Every client takes an Attempt. Its outcome is "ok", or the text of the first error.
+"""
+import functools
+import os
+import socket
+import subprocess
+import sys
+import time
+from pathlib import Path
+from typing import NamedTuple
+
+import confluent_kafka
+
+import keys
+
+HERE = Path(__file__).resolve().parent
+LIMIT_S = 60
+
+
+class Attempt(NamedTuple):
+    """`secret` is a password, a signing secret, the path of a token, or the path of a certificate without its suffix.
+
+    `name` is the record's value and the group's id. The programs get these fields as arguments, followed by the path of the CA.
+    """
+
+    address: str
+    mechanism: str
+    user: str
+    secret: str
+    topic: str
+    name: str
+
+
+def program(command, attempt, **variables):
+    done = subprocess.run([*command, *attempt, keys.CA], env=os.environ | variables, stdout=subprocess.PIPE, text=True, timeout=2 * LIMIT_S)
+    return done.stdout.strip() or f"exit code {done.returncode}"
+
+
+def franz_go(binary, attempt):
+    return program([binary], attempt)
+
+
+def kafka_python(attempt):
+    return program([sys.executable, HERE / "kafka_python_attempt.py"], attempt)
+
+
+def kafkajs(modules, attempt):
+    return program(["node", HERE / "kafkajs_attempt.js"], attempt, NODE_PATH=modules, KAFKAJS_NO_PARTITIONER_WARNING="1")
+
+
+def rocketmq_python(python, attempt):
+    return program([python, HERE / "rocketmq_attempt.py"], attempt, HOME=os.getcwd(), GRPC_DEFAULT_SSL_ROOTS_FILE_PATH=keys.CA)
+
+
+class Java:
+    """One JVM for all attempts. It ends with this process."""
+
+    def __init__(self, class_path):
+        tokens = ",".join(path.as_uri() for path in keys.KEYS.rglob("*.token"))
+        options = ["-Xmx512m", "-XX:TieredStopAtLevel=1", "-Duser.home=.", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
+                   f"-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={tokens}"]
+        self.process = subprocess.Popen(["java", *options, "-cp", class_path, "Attempts"], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        self.port = int(self.process.stdout.readline())
+
+    def action(self, name):
+        return functools.partial(self.run, name)
+
+    def run(self, action, attempt):
+        with socket.create_connection(("127.0.0.1", self.port), 2 * LIMIT_S) as connection:
+            connection.sendall("\t".join([action, *attempt, f"{keys.CA}\n"]).encode())
+            return connection.makefile().read()
+
+
+def librdkafka(attempt):
+    errors, found = [], []
+    config = {"bootstrap.servers": attempt.address, "ssl.ca.location": keys.CA, "error_cb": errors.append, "log_level": 0}
+    if attempt.mechanism == "certificate":
+        config |= {"security.protocol": "SSL", "ssl.certificate.location": attempt.secret + ".crt", "ssl.key.location": attempt.secret + ".key"}
+    elif attempt.mechanism == "OAUTHBEARER":
+        config |= {"oauth_cb": lambda _: (Path(attempt.secret).read_text(), time.time() + 3600)}
+    else:
+        config |= {"sasl.username": attempt.user, "sasl.password": attempt.secret}
+    if attempt.mechanism != "certificate":
+        config |= {"security.protocol": "SASL_SSL", "sasl.mechanism": attempt.mechanism}
+    deadline = time.monotonic() + LIMIT_S
+
+    def note(error, message):
+        if error:
+            errors.append(error)
+        elif message.value() == attempt.name.encode():
+            found.append(message)
+
+    def wait_for(count, poll):
+        while len(found) < count:
+            if errors or time.monotonic() > deadline:
+                raise confluent_kafka.KafkaException(errors[0] if errors else "timed out")
+            if isinstance(message := poll(0.1), confluent_kafka.Message):
+                note(message.error(), message)
+
+    try:
+        producer = confluent_kafka.Producer(config)
+        producer.produce(attempt.topic, attempt.name, on_delivery=note)
+        wait_for(1, producer.poll)
+        consumer = confluent_kafka.Consumer(config | {"group.id": attempt.name, "auto.offset.reset": "earliest", "enable.auto.commit": False})
+        try:
+            consumer.subscribe([attempt.topic])
+            wait_for(2, consumer.poll)
+            consumer.commit(found[1], asynchronous=False)
+        finally:
+            consumer.close()
+    except confluent_kafka.KafkaException as error:
+        return str(error)
+    return "ok"
