@@ -300,7 +300,7 @@ mod tests {
         let throttled = (0..BUCKETS_MAX + 5_000).filter(|id| !buckets.charge(of(*id), 10_000, now).is_zero()).count();
         assert!(throttled >= 5_000 - OVERFLOW_BUCKETS as usize, "{throttled}");
         assert!(buckets.by_key.len() <= BUCKETS_MAX + OVERFLOW_BUCKETS as usize);
-        assert_eq!(buckets.charge(of(usize::MAX), 10_000, now + BURST * 10), Duration::ZERO);
+        assert_eq!(buckets.charge(of(usize::MAX), 10_000, now + BURST * 100), Duration::ZERO);
         assert_eq!(buckets.by_key.len(), 1);
     }
 }

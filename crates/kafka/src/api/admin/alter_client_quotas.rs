@@ -1,6 +1,6 @@
 //! AlterClientQuotas (49), versions 0–1: sets and removes quotas. Each entity changes atomically. KIP-546.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use duolog_broker::BrokerError;
 use duolog_broker::api::{BrokerApi, ItemResult};
@@ -33,10 +33,23 @@ impl Handler for AlterClientQuotasRequest {
 
     async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
         let authorized = server.authorize(context, Action::on_cluster(AclOperation::AlterConfigs));
-        let mut seen = BTreeSet::new();
+        let mut counts = BTreeMap::new();
+        for entity in request.entries.iter().flat_map(entity_of) {
+            *counts.entry(entity).or_insert(0) += 1;
+        }
         let mut entries = Vec::with_capacity(request.entries.len());
         for entry in request.entries {
-            let result = match authorized.clone().and_then(|()| parse(&entry, &mut seen)) {
+            // As in Kafka, a repeated entity has one result, because clients keep one per entity.
+            let parsed = entity_of(&entry).map(|entity| (counts.remove(&entity), entity));
+            let parsed = match parsed {
+                Ok((None, _)) => continue,
+                Ok((Some(1), entity)) => changes_of(&entry).map(|changes| (entity, changes)),
+                Ok(_) => {
+                    Err(BrokerError::InvalidRequest("the entity is named more than once in the request".to_owned()))
+                }
+                Err(error) => Err(error),
+            };
+            let result = match authorized.clone().and(parsed) {
                 Ok((entity, changes)) => {
                     server.broker.alter_client_quotas(entity, changes, request.validate_only).await
                 }
@@ -54,12 +67,12 @@ impl Handler for AlterClientQuotasRequest {
     }
 }
 
-fn parse(entry: &request::EntryData, seen: &mut BTreeSet<QuotaEntity>) -> ItemResult<(QuotaEntity, Vec<QuotaChange>)> {
+fn entity_of(entry: &request::EntryData) -> ItemResult<QuotaEntity> {
     let parts = entry.entity.iter().map(|part| (part.entity_type.as_str(), part.entity_name.as_deref()));
-    let entity = QuotaEntity::from_parts(parts).map_err(|error| BrokerError::InvalidRequest(error.to_string()))?;
-    if !seen.insert(entity.clone()) {
-        return Err(BrokerError::InvalidRequest("the entity is named more than once in the request".to_owned()));
-    }
+    QuotaEntity::from_parts(parts).map_err(|error| BrokerError::InvalidRequest(error.to_string()))
+}
+
+fn changes_of(entry: &request::EntryData) -> ItemResult<Vec<QuotaChange>> {
     let mut changes: Vec<QuotaChange> = Vec::new();
     for operation in &entry.ops {
         let (kind, rate) = change(operation).map_err(BrokerError::InvalidRequest)?;
@@ -68,7 +81,7 @@ fn parse(entry: &request::EntryData, seen: &mut BTreeSet<QuotaEntity>) -> ItemRe
         }
         changes.push((kind, rate));
     }
-    Ok((entity, changes))
+    Ok(changes)
 }
 
 fn change(operation: &OpData) -> Result<QuotaChange, String> {

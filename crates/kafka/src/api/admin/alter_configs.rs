@@ -10,7 +10,7 @@ use kafka_protocol::messages::alter_configs_request::{AlterConfigsRequest, Alter
 use kafka_protocol::messages::alter_configs_response::{AlterConfigsResourceResponse, AlterConfigsResponse};
 
 use super::config_permissions::authorize_change;
-use super::incremental_alter_configs::{Rejected, reject_broker_configs, reject_resource_type};
+use super::incremental_alter_configs::{Rejected, alter_topic_defaults, reject_broker_configs, reject_resource_type};
 use crate::api::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::schema::{BOOL, INT8, Kind, Schema, field};
@@ -85,7 +85,7 @@ async fn replace<B: BrokerApi>(
         }
         RESOURCE_BROKER if resource.resource_name.is_empty() => {
             let edit = ConfigEdit::Replacement(configs(&resource).map_err(reject)?);
-            server.broker.alter_topic_defaults(edit, validate_only).await.map_err(|error| server.failure(&error))
+            alter_topic_defaults(server, edit, validate_only).await
         }
         RESOURCE_BROKER => {
             let names = resource.configs.iter().map(|config| config.name.as_str());

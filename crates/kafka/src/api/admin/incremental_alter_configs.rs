@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use duolog_broker::BrokerError;
 use duolog_broker::api::{BrokerApi, ConfigChange, ConfigEdit, GroupId};
 use duolog_types::{AclOperation, AclResourceType};
 use kafka_protocol::ResponseError;
@@ -95,7 +96,7 @@ async fn alter<B: BrokerApi>(
             let changes = changes(resource.configs)
                 .map_err(|message| server.rejection(ResponseError::InvalidRequest, message))?;
             let edit = ConfigEdit::Changes(changes);
-            server.broker.alter_topic_defaults(edit, validate_only).await.map_err(|error| server.failure(&error))
+            alter_topic_defaults(server, edit, validate_only).await
         }
         RESOURCE_BROKER => {
             let names = resource.configs.iter().map(|config| config.name.as_str());
@@ -103,6 +104,18 @@ async fn alter<B: BrokerApi>(
         }
         other => reject_resource_type(server, other),
     }
+}
+
+/// As in Kafka, an invalid broker config is INVALID_REQUEST, although an invalid topic config is INVALID_CONFIG.
+pub(super) async fn alter_topic_defaults<B: BrokerApi>(
+    server: &ServerState<B>,
+    edit: ConfigEdit,
+    validate_only: bool,
+) -> Result<(), Rejected> {
+    server.broker.alter_topic_defaults(edit, validate_only).await.map_err(|error| match error {
+        BrokerError::InvalidConfig(_) => server.rejection(ResponseError::InvalidRequest, error.to_string()),
+        error => server.failure(&error),
+    })
 }
 
 /// The configs of a single broker cannot change at runtime. As in Kafka, read-only configs return INVALID_REQUEST and a request without

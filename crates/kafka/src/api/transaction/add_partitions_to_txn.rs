@@ -1,5 +1,6 @@
 //! AddPartitionsToTxn (24), versions 0–3: adds all partitions to a transaction, or none. KIP-98.
 
+use duolog_broker::BrokerError;
 use duolog_broker::api::{ItemResult, TopicRef};
 use duolog_types::{AclOperation, AclResourceType, Action, TransactionError};
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
@@ -70,7 +71,7 @@ impl Handler for AddPartitionsToTxnRequest {
     }
 }
 
-/// Returns each partition's result if any permission is missing. The permitted partitions are then not attempted.
+/// Returns each partition's result if any permission is missing. The permitted partitions are then not attempted, or unknown.
 fn denial<B: KafkaBroker>(
     server: &ServerState<B>,
     context: &RequestContext,
@@ -86,8 +87,14 @@ fn denial<B: KafkaBroker>(
         return None;
     }
     let results = topics.iter().zip(checks).flat_map(|(topic, permitted)| {
-        let result: ItemResult<()> = permitted.and(Err(TransactionError::NotAttempted.into()));
-        std::iter::repeat_n(result, topic.partitions.len())
+        let found = permitted.and_then(|()| server.broker.topic(&TopicRef::Name(topic.name.to_string())));
+        let count = found.map(|view| view.partitions.len());
+        topic.partitions.iter().map(move |&partition| match count.clone()? {
+            count if usize::try_from(partition).is_ok_and(|index| index < count) => {
+                Err(TransactionError::NotAttempted.into())
+            }
+            _ => Err(BrokerError::UnknownPartition { topic: topic.name.to_string(), partition }),
+        })
     });
     Some(results.collect())
 }

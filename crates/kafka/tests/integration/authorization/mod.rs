@@ -309,10 +309,15 @@ async fn offsets_are_checked_per_topic() {
 #[tokio::test]
 async fn one_denied_topic_keeps_all_partitions_out_of_a_transaction() {
     let (broker, server, mut client) =
-        start(Authorization::On, &[(TransactionalId, "open", Write), (Topic, "t", Write)]).await;
-    let topics = client.call(3, samples::add_partitions(&["t", "secret"])).await.results_by_topic_v3_and_below;
+        start(Authorization::On, &[(TransactionalId, "open", Write), (Topic, "t", Write), (Topic, "absent", Write)])
+            .await;
+    let topics =
+        client.call(3, samples::add_partitions(&["t", "secret", "absent"])).await.results_by_topic_v3_and_below;
     let codes: Vec<_> = topics.iter().map(|topic| topic.results_by_partition[0].partition_error_code).collect();
-    assert_eq!(codes, [ResponseError::OperationNotAttempted.code(), TOPIC_DENIED]);
+    assert_eq!(
+        codes,
+        [ResponseError::OperationNotAttempted.code(), TOPIC_DENIED, ResponseError::UnknownTopicOrPartition.code()]
+    );
     assert_eq!(broker.changes(), 0);
     server.stop().await;
 }
