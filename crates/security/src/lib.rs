@@ -3,6 +3,7 @@
 
 pub mod audit;
 pub mod login;
+pub mod net;
 pub mod sasl;
 pub mod scram;
 pub mod secrets;

@@ -3,6 +3,7 @@
 use std::io;
 use std::time::Duration;
 
+use duolog_security::net::{CONNECT_TIMEOUT, connect_tcp};
 use duolog_security::tls::Connector;
 use futures_util::TryFutureExt;
 use hyper_util::rt::TokioIo;
@@ -12,7 +13,7 @@ use tonic::{Request, Response, Status};
 
 use crate::model::identity::NodeFile;
 use crate::transport::codec::{self, proto};
-use crate::transport::connector::{CONNECT_TIMEOUT, Connection, connect_tcp};
+use crate::transport::connector::Connection;
 use crate::transport::tls::HANDSHAKE_TIMEOUT;
 
 /// HTTP/2 window size. A smaller window would limit throughput to one window per round trip.

@@ -4,19 +4,13 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use duolog_types::Session;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpStream, lookup_host};
-use tokio::time::timeout;
 use tonic::transport::server::{Connected, TcpIncoming};
-
-/// Time limit of a connection attempt to one IP address.
-pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A byte stream.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -56,18 +50,6 @@ pub(crate) async fn listen_tcp(address: SocketAddr) -> io::Result<Incoming> {
     // responses wait 40 ms for the leader's delayed ACK.
     let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
     Ok(incoming.map(|stream| Ok(Connection::new(Box::new(stream?)))).boxed())
-}
-
-/// Resolves the host, and connects to the first of its addresses that responds. No address is cached.
-pub(crate) async fn connect_tcp(host: &str, port: u16) -> io::Result<TcpStream> {
-    let mut failure = io::Error::other("the host name has no address");
-    for address in lookup_host((host.trim_matches(['[', ']']), port)).await? {
-        match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await.unwrap_or_else(|late| Err(late.into())) {
-            Ok(stream) => return stream.set_nodelay(true).map(|()| stream),
-            Err(error) => failure = error,
-        }
-    }
-    Err(failure)
 }
 
 impl Connected for Connection {

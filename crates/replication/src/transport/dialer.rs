@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use duolog_security::net::CONNECT_TIMEOUT;
 use duolog_security::tls::Connector;
 use duolog_types::NodeId;
 use parking_lot::Mutex;
@@ -17,7 +18,6 @@ use crate::model::identity::NodeFile;
 use crate::model::type_config::Member;
 use crate::transport::client::{self, Client};
 use crate::transport::codec::{member_from_wire, proto};
-use crate::transport::connector::CONNECT_TIMEOUT;
 use crate::transport::hooks::Hooks;
 use crate::transport::tls;
 

@@ -1,11 +1,12 @@
 //! Mutual TLS on the inter-node port: the accept loop, and the diagnosis of a mismatch.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use duolog_security::audit;
+use duolog_security::net::{connect_tcp, oldest_of_busiest};
 use duolog_security::tls::{Acceptor, AcceptorOptions, Connector, NodeFiles, TlsError};
 use duolog_types::Session;
 use futures_util::StreamExt;
@@ -14,7 +15,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
-use crate::transport::connector::{Connection, Incoming, connect_tcp};
+use crate::transport::connector::{Connection, Incoming};
 
 /// Time limit of a TLS handshake, on both sides.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -90,23 +91,13 @@ impl Handshakes {
     fn begin(&mut self, tcp: TcpStream, peer: IpAddr) {
         self.pending.retain(|(_, task)| !task.is_finished());
         if self.pending.len() >= HANDSHAKES_MAX {
-            let peers: Vec<IpAddr> = self.pending.iter().map(|(peer, _)| *peer).collect();
-            if let Some((_, task)) = oldest_of_busiest(&peers).and_then(|index| self.pending.remove(index)) {
+            let oldest = oldest_of_busiest(self.pending.iter().map(|(peer, _)| *peer).enumerate());
+            if let Some((_, task)) = oldest.and_then(|index| self.pending.remove(index)) {
                 task.abort();
             }
         }
         self.pending.push_back((peer, self.tasks.spawn(handshake(self.acceptor.clone(), tcp, peer))));
     }
-}
-
-/// The first position of the most frequent address.
-fn oldest_of_busiest(peers: &[IpAddr]) -> Option<usize> {
-    let mut counts = BTreeMap::new();
-    for peer in peers {
-        *counts.entry(peer).or_insert(0) += 1;
-    }
-    let most = counts.values().max()?;
-    peers.iter().position(|peer| counts[peer] == *most)
 }
 
 async fn handshake(acceptor: Acceptor, tcp: TcpStream, peer: IpAddr) -> Option<Connection> {
@@ -144,16 +135,4 @@ pub(crate) async fn mismatch(host: &str, port: u16, tls: Option<&Connector>) -> 
         (error.kind() == io::ErrorKind::InvalidData).then(|| format!("{what} ({error})"))
     };
     timeout(DIAGNOSIS_TIMEOUT, diagnose).await.ok()?
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn flood_replaces_only_its_own_handshakes() {
-        let (node, stranger) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 9]));
-        assert_eq!(oldest_of_busiest(&[node, stranger, node, stranger, stranger]), Some(1));
-        assert_eq!(oldest_of_busiest(&[stranger, node]), Some(0));
-    }
 }

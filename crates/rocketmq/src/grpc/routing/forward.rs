@@ -7,12 +7,12 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use duolog_security::net::connect_tcp;
 use duolog_security::tls::Connector;
 use duolog_types::{Endpoint, NodeId};
 use futures_util::TryFutureExt;
 use hyper_util::rt::TokioIo;
 use parking_lot::RwLock;
-use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 use tokio_util::either::Either;
 use tonic::transport::Channel;
@@ -245,8 +245,7 @@ fn channel(endpoint: &Endpoint, tls: Option<Connector>) -> Channel {
     let connect = move |_| {
         let (host, tls) = (host.clone(), tls.clone());
         let connect = async move {
-            let tcp = timeout(CONNECT_TIMEOUT, TcpStream::connect((host.as_str(), port))).await??;
-            tcp.set_nodelay(true)?;
+            let tcp = timeout(CONNECT_TIMEOUT, connect_tcp(&host, port)).await??;
             io::Result::Ok(match tls {
                 Some(tls) => Either::Right(timeout(CONNECT_TIMEOUT, tls.connect(&host, tcp)).await??),
                 None => Either::Left(tcp),
