@@ -1,30 +1,37 @@
 //! The accept loop, with its connection limit and graceful shutdown.
 
-use std::net::SocketAddr;
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use duolog_security::net::oldest_of_busiest;
 use futures_util::future::select_all;
+use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
-use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
+use tokio_util::sync::{CancellationToken, DropGuard, WaitForCancellationFutureOwned};
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use crate::config::ListenerConfig;
+use crate::config::{ListenerConfig, TlsMode};
+use crate::handshake::log_refusal;
 
 /// Backoff after a failed accept, so that running out of file descriptors does not cause a busy loop.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
-/// Receives the connection events of a listener, for a protocol's metrics and log.
+/// Receives the connection events of a listener, for a protocol's metrics.
 pub trait ConnectionObserver: Send + Sync {
     /// A connection was accepted.
     fn opened(&self) {}
     /// An accepted connection was closed.
     fn closed(&self) {}
-    /// A new connection is closed because `limit` connections are open.
-    fn rejected(&self, peer: SocketAddr, limit: usize);
+    /// A new connection is closed at the limit, or a connection is evicted for it.
+    fn rejected(&self) {}
 }
+
+impl ConnectionObserver for () {}
 
 /// A listening socket with its settings.
 pub struct Port {
@@ -40,7 +47,8 @@ impl From<TcpListener> for Port {
     }
 }
 
-/// Accepts the connections of a protocol's ports, and closes those above a shared limit.
+/// Accepts the connections of a protocol's ports, up to a shared limit. At the limit, a new connection evicts one
+/// that has yet to authenticate. If there is none, the new connection is closed.
 pub struct Listener {
     protocol: &'static str,
     ports: Vec<Port>,
@@ -49,6 +57,31 @@ pub struct Listener {
     /// Has one token per open connection.
     open: TaskTracker,
     abort: CancellationToken,
+    slots: Slots,
+    next_id: u64,
+    /// Cancelled when the last evicted connection has closed.
+    evicted: Option<CancellationToken>,
+}
+
+/// The open connections of listeners with authentication, the oldest first.
+type Slots = Arc<Mutex<BTreeMap<u64, Slot>>>;
+
+struct Slot {
+    address: IpAddr,
+    standing: Standing,
+    abort: CancellationToken,
+    closed: CancellationToken,
+}
+
+/// Whether a connection is safe from eviction. Clones share the state.
+#[derive(Debug, Clone, Default)]
+pub struct Standing(Arc<AtomicBool>);
+
+impl Standing {
+    /// Protects the connection once its client has authenticated, or ends the protection.
+    pub fn protect(&self, is_protected: bool) {
+        self.0.store(is_protected, Ordering::Relaxed);
+    }
 }
 
 /// A connection within the limit.
@@ -65,13 +98,19 @@ pub struct Accepted {
 
 /// Counts a connection as open until it is dropped, even by a panic.
 pub struct ConnectionPermit {
+    /// On a listener with authentication, the connection can be evicted until this protects it.
+    pub standing: Standing,
+    id: u64,
+    slots: Slots,
     observer: Arc<dyn ConnectionObserver>,
     abort: CancellationToken,
     _token: TaskTrackerToken,
+    /// Dropped after the token.
+    _closed: DropGuard,
 }
 
 impl ConnectionPermit {
-    /// Resolves when the grace period of a shutdown has expired. The holder must then close the connection.
+    /// Resolves on eviction, or when the grace period of a shutdown has expired. The holder must then close the connection.
     pub fn aborted(&self) -> WaitForCancellationFutureOwned {
         self.abort.clone().cancelled_owned()
     }
@@ -79,6 +118,7 @@ impl ConnectionPermit {
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
+        self.slots.lock().remove(&self.id);
         self.observer.closed();
     }
 }
@@ -91,30 +131,82 @@ impl Listener {
         connections_max: usize,
         observer: Arc<dyn ConnectionObserver>,
     ) -> Self {
-        Self { protocol, ports, connections_max, observer, open: TaskTracker::new(), abort: CancellationToken::new() }
+        Self {
+            protocol,
+            ports,
+            connections_max,
+            observer,
+            open: TaskTracker::new(),
+            abort: CancellationToken::new(),
+            slots: Slots::default(),
+            next_id: 0,
+            evicted: None,
+        }
     }
 
     /// Waits for the next connection within the limit. Cancelling the future loses no connection.
     pub async fn accept(&mut self) -> Accepted {
         loop {
+            // An evicted connection holds its file descriptor until its task has run.
+            if let Some(closed) = self.evicted.take() {
+                let _ = timeout(ACCEPT_BACKOFF, closed.cancelled()).await;
+            }
             // The first port has priority, so the order rotates.
             self.ports.rotate_left(1);
             let (accepted, index, _) = select_all(self.ports.iter().map(|port| Box::pin(port.socket.accept()))).await;
             match accepted {
-                Ok((_stream, peer)) if self.open.len() >= self.connections_max => {
-                    self.observer.rejected(peer, self.connections_max);
-                }
                 Ok((stream, peer)) => {
-                    self.observer.opened();
-                    let (observer, abort) = (self.observer.clone(), self.abort.clone());
-                    let permit = ConnectionPermit { observer, abort, _token: self.open.token() };
-                    return Accepted { stream, peer, config: self.ports[index].config.clone(), permit };
+                    let config = self.ports[index].config.clone();
+                    if self.open.len() >= self.connections_max {
+                        self.observer.rejected();
+                        if !self.evict() {
+                            let reason = format!("connection limit reached ({})", self.connections_max);
+                            log_refusal(self.protocol, &config.name, peer, &reason);
+                            continue;
+                        }
+                        let reason = "connection limit reached: evicted a connection that is not authenticated";
+                        log_refusal(self.protocol, &config.name, peer, &reason);
+                    }
+                    let permit = self.permit(peer.ip(), &config);
+                    return Accepted { stream, peer, config, permit };
                 }
                 Err(error) => {
                     tracing::warn!(protocol = self.protocol, %error, "failed to accept a connection");
                     sleep(ACCEPT_BACKOFF).await;
                 }
             }
+        }
+    }
+
+    /// Aborts a connection that is not protected. Returns whether there was one.
+    fn evict(&mut self) -> bool {
+        let mut slots = self.slots.lock();
+        let strangers = slots.iter().filter(|(_, slot)| !slot.standing.0.load(Ordering::Relaxed));
+        let oldest = oldest_of_busiest(strangers.map(|(id, slot)| (*id, slot.address)));
+        let Some(slot) = oldest.and_then(|id| slots.remove(&id)) else { return false };
+        slot.abort.cancel();
+        self.evicted = Some(slot.closed);
+        true
+    }
+
+    fn permit(&mut self, address: IpAddr, config: &ListenerConfig) -> ConnectionPermit {
+        self.observer.opened();
+        self.next_id += 1;
+        let (id, standing) = (self.next_id, Standing::default());
+        let (abort, closed) = (self.abort.child_token(), CancellationToken::new());
+        if config.requires_credentials || matches!(&config.tls, TlsMode::Required(tls) if tls.requires_certificate()) {
+            let slot = Slot { address, standing: standing.clone(), abort: abort.clone(), closed: closed.clone() };
+            self.slots.lock().insert(id, slot);
+        }
+        let (slots, observer) = (self.slots.clone(), self.observer.clone());
+        ConnectionPermit {
+            standing,
+            id,
+            slots,
+            observer,
+            abort,
+            _token: self.open.token(),
+            _closed: closed.drop_guard(),
         }
     }
 
@@ -134,7 +226,7 @@ impl Listener {
                 () = &mut shutdown => break,
                 accepted = self.accept() => accepted,
             };
-            tokio::spawn(self.abort.clone().run_until_cancelled_owned(serve_connection(accepted)));
+            tokio::spawn(accepted.permit.abort.clone().run_until_cancelled_owned(serve_connection(accepted)));
         }
         let Self { protocol, ports, open, abort, .. } = self;
         drop(ports);
@@ -144,6 +236,39 @@ impl Listener {
             tracing::info!(protocol, connections = open.len(), "closing connections with in-flight requests");
             abort.cancel();
             open.wait().await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncReadExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_connections_that_have_yet_to_authenticate_are_evicted() {
+        for (requires_credentials, protected, expected) in
+            [(true, 1, Some([false, true])), (true, 2, None), (false, 0, None)]
+        {
+            let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let address = socket.local_addr().unwrap();
+            let config = Arc::new(ListenerConfig { requires_credentials, ..ListenerConfig::default() });
+            let mut listener = Listener::new("test", vec![Port { socket, config }], 2, Arc::new(()));
+            let mut open = Vec::new();
+            for index in 0..2 {
+                let client = TcpStream::connect(address).await.unwrap();
+                let accepted = listener.accept().await;
+                accepted.permit.standing.protect(index < protected);
+                open.push((accepted, client));
+            }
+            let mut late = TcpStream::connect(address).await.unwrap();
+            let aborted = tokio::select! {
+                biased;
+                _accepted = listener.accept() => Some([0, 1].map(|index| open[index].0.permit.abort.is_cancelled())),
+                _ = late.read_u8() => None,
+            };
+            assert_eq!(aborted, expected);
         }
     }
 }

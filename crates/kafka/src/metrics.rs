@@ -65,7 +65,11 @@ impl KafkaMetrics {
         registry.register("sent_bytes", "Bytes of responses", self.sent_bytes.clone());
         registry.register("connections", "Open connections", self.connections.clone());
         registry.register("connections_accepted", "Accepted connections", self.connections_accepted.clone());
-        registry.register("connections_refused", "Connections rejected at the limit", self.connections_refused.clone());
+        registry.register(
+            "connections_refused",
+            "Connections rejected or evicted at the limit",
+            self.connections_refused.clone(),
+        );
         registry.register(
             "connections_broken",
             "Connections closed by a client error",

@@ -129,7 +129,11 @@ impl RocketmqMetrics {
         registry.register("clients", "Registered clients", self.clients.clone());
         registry.register("connections", "Open connections", self.connections.clone());
         registry.register("connections_accepted", "Accepted connections", self.connections_accepted.clone());
-        registry.register("connections_refused", "Connections rejected at the limit", self.connections_refused.clone());
+        registry.register(
+            "connections_refused",
+            "Connections rejected or evicted at the limit",
+            self.connections_refused.clone(),
+        );
         registry.register("connections_broken", "Connections with a failed handshake", self.connections_broken.clone());
         registry.register("requests_bytes", "Bytes of in-flight requests", self.requests_bytes.clone());
         registry.register("requests_stalled", "Requests aborted because they stalled", self.requests_stalled.clone());

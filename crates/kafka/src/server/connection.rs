@@ -27,6 +27,7 @@ use std::time::{Duration, Instant};
 use duolog_broker::MemoryPool;
 use duolog_frontend::config::ListenerConfig;
 use duolog_frontend::handshake::{Established, HandshakeError, Stream, establish, log_refusal};
+use duolog_frontend::listener::Standing;
 use futures_util::poll;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tokio::net::TcpStream;
@@ -141,6 +142,7 @@ pub(crate) async fn run<B: KafkaBroker>(
     stream: TcpStream,
     peer: SocketAddr,
     listener: &ListenerConfig,
+    standing: &Standing,
     stop: CancellationToken,
 ) {
     let Some(Some((stream, peer, gate))) =
@@ -148,6 +150,7 @@ pub(crate) async fn run<B: KafkaBroker>(
     else {
         return;
     };
+    standing.protect(true);
     let result = match stream {
         Either::Left(tcp) => serve(&server, &budget, gate, tcp.into_split(), &stop).await,
         // One task uses both halves, so their lock is never contended.

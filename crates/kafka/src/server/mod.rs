@@ -4,7 +4,6 @@ mod connection;
 mod login;
 pub(crate) mod registry;
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,7 +45,7 @@ impl<B: KafkaBroker> KafkaServer<B> {
         let serve_connection = |Accepted { stream, peer, config, permit }| {
             let (server, budget, stop) = (self.state.clone(), self.budget.clone(), stop.clone());
             async move {
-                connection::run(server, budget, stream, peer, &config, stop).await;
+                connection::run(server, budget, stream, peer, &config, &permit.standing, stop).await;
                 drop(permit);
             }
         };
@@ -65,8 +64,7 @@ impl ConnectionObserver for KafkaMetrics {
         self.connections.dec();
     }
 
-    fn rejected(&self, peer: SocketAddr, limit: usize) {
+    fn rejected(&self) {
         self.connections_refused.inc();
-        tracing::warn!(%peer, limit, "rejected connection: connection limit reached");
     }
 }

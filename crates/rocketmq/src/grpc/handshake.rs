@@ -57,7 +57,7 @@ pub(crate) struct Connection {
     abort: Pin<Box<WaitForCancellationFutureOwned>>,
     /// Whether the task has yielded since the last flush; see [`Connection::poll_turn`].
     has_yielded: bool,
-    _permit: ConnectionPermit,
+    permit: ConnectionPermit,
 }
 
 /// The limits of a connection before its first valid signature.
@@ -118,8 +118,9 @@ pub(crate) async fn begin(accepted: Accepted, limit: Duration) -> Result<Connect
         end: Box::pin(sleep(limit)),
         bytes_left: PROBATION_BYTES,
     });
+    permit.standing.protect(probation.is_none());
     let abort = Box::pin(permit.aborted());
-    Ok(Connection { transport, preface: PREFACE, peer, probation, abort, has_yielded: false, _permit: permit })
+    Ok(Connection { transport, preface: PREFACE, peer, probation, abort, has_yielded: false, permit })
 }
 
 /// Reads exactly the preface and fails as soon as the bytes differ.
@@ -150,7 +151,9 @@ impl Connected for Connection {
 
 impl Connection {
     fn poll_abort(&mut self, context: &mut Context<'_>) -> io::Result<()> {
-        self.probation.take_if(|probation| probation.passed.as_mut().poll(context).is_ready());
+        if self.probation.take_if(|probation| probation.passed.as_mut().poll(context).is_ready()).is_some() {
+            self.permit.standing.protect(true);
+        }
         if self.probation.as_mut().is_some_and(|probation| probation.end.as_mut().poll(context).is_ready()) {
             return Err(io::Error::new(io::ErrorKind::TimedOut, "the client sent no valid signature in time"));
         }

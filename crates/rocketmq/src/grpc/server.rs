@@ -1,11 +1,11 @@
 //! The RocketMQ server: it serves the connections of a listener and owns the background tasks.
 
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_broker::api::messages::MessageApi;
+use duolog_frontend::handshake::log_refusal;
 use duolog_frontend::listener::{Accepted, ConnectionObserver, Listener, Port};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -82,9 +82,8 @@ impl ConnectionObserver for RocketmqMetrics {
         self.connections.dec();
     }
 
-    fn rejected(&self, peer: SocketAddr, limit: usize) {
+    fn rejected(&self) {
         self.connections_refused.inc();
-        tracing::warn!(%peer, limit, "rejected connection: connection limit reached");
     }
 }
 
@@ -95,7 +94,7 @@ async fn begin_connection<B: MessageApi>(
     begun: mpsc::Sender<io::Result<Connection>>,
 ) {
     let limit = Duration::from_millis(server.config.handshake_timeout_ms);
-    let peer = accepted.peer;
+    let (peer, listener) = (accepted.peer, accepted.config.name.clone());
     let begin = async {
         match handshake::begin(accepted, limit).await {
             // Sending fails only if the front end has stopped.
@@ -103,7 +102,7 @@ async fn begin_connection<B: MessageApi>(
             Err(error) if error.is_silent() => {}
             Err(error) => {
                 server.metrics.connections_broken.inc();
-                tracing::debug!(%peer, %error, "connection closed");
+                log_refusal("RocketMQ", &listener, peer, &error);
             }
         }
     };

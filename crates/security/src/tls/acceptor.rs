@@ -31,7 +31,10 @@ pub struct AcceptorOptions {
 
 /// Accepts TLS connections. Cloning is cheap.
 #[derive(Clone)]
-pub struct Acceptor(Arc<Reloading<Configs>>);
+pub struct Acceptor {
+    configs: Arc<Reloading<Configs>>,
+    user_certificates: bool,
+}
 
 struct Configs {
     clients: Arc<ServerConfig>,
@@ -47,8 +50,8 @@ impl Acceptor {
         let pairs = options.certificate.iter().chain([&files.certificate]);
         let mut paths: Vec<_> = pairs.flat_map(|pair| [pair.chain.clone(), pair.key.clone()]).collect();
         paths.extend([files.ca.clone(), files.client_ca.clone()]);
-        let files = files.clone();
-        Reloading::new(paths, move || configs(&files, &options)).map(Self)
+        let (files, user_certificates) = (files.clone(), options.user_certificates);
+        Ok(Self { configs: Reloading::new(paths, move || configs(&files, &options))?, user_certificates })
     }
 
     /// Creates an HTTP/2 acceptor with a new self-signed certificate, for clients that skip verification.
@@ -60,7 +63,14 @@ impl Acceptor {
         let key = PrivateKeyDer::Pkcs8(own.signing_key.serialize_der().into());
         let key = CertifiedKey::from_der(vec![own.cert.der().clone()], key, &provider()).map_err(setup)?;
         let clients = config(key, WebPkiClientVerifier::no_client_auth(), true)?;
-        Reloading::new(Vec::new(), move || Ok(Configs { clients: clients.clone(), nodes: None })).map(Self)
+        let configs = Reloading::new(Vec::new(), move || Ok(Configs { clients: clients.clone(), nodes: None }))?;
+        Ok(Self { configs, user_certificates: false })
+    }
+
+    /// Whether clients must present a user certificate.
+    #[must_use]
+    pub fn requires_certificate(&self) -> bool {
+        self.user_certificates
     }
 
     /// Performs the handshake, without a timeout. Returns the principal if the peer had to present a certificate.
@@ -72,7 +82,7 @@ impl Acceptor {
         stream: S,
     ) -> io::Result<(ServerStream<S>, Option<Principal>)> {
         let start = LazyConfigAcceptor::new(server::Acceptor::default(), stream).await?;
-        let configs = self.0.current();
+        let configs = self.configs.current();
         let is_requested = |name: &ServerName<'_>| {
             start.client_hello().server_name().is_some_and(|requested| requested.eq_ignore_ascii_case(&name.to_str()))
         };

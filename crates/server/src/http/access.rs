@@ -79,7 +79,10 @@ pub(super) async fn guard(
         return denial.into_response();
     }
     request.extensions_mut().insert(caller);
-    next.run(request).await
+    connection.standing.protect(true);
+    let response = next.run(request).await;
+    connection.standing.protect(false);
+    response
 }
 
 /// A connection that has a principal ignores the header.

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use axum::Router;
 use duolog_frontend::handshake::{self, Established, HandshakeError, Stream, UNEXPECTED_TLS, establish, log_refusal};
-use duolog_frontend::listener::{Accepted, ConnectionObserver, Listener, Port};
+use duolog_frontend::listener::{Accepted, Listener, Port, Standing};
 use duolog_security::login::CREDENTIALS_BYTES_MAX;
 use duolog_types::Principal;
 use hyper::server::conn::http1;
@@ -37,16 +37,18 @@ pub struct Connection {
     /// `None` if every request needs credentials.
     pub principal: Option<Principal>,
     pub long_requests: LongRequests,
+    /// Protected only during an authenticated request.
+    pub standing: Standing,
 }
 
 /// Serves each connection in its own task, until the future is dropped.
 pub async fn serve(ports: Vec<Port>, connections_max: usize, router: Router) {
-    let listener = Listener::new("HTTP", ports, connections_max, Arc::new(LogRejections));
+    let listener = Listener::new("HTTP", ports, connections_max, Arc::new(()));
     let serve_one = |accepted| serve_connection(accepted, router.clone());
     listener.serve(std::future::pending(), &CancellationToken::new(), Duration::ZERO, serve_one).await;
 }
 
-async fn serve_connection(Accepted { stream, peer, config, permit: _permit }: Accepted, router: Router) {
+async fn serve_connection(Accepted { stream, peer, config, permit }: Accepted, router: Router) {
     let opening = async {
         let established = establish(stream, peer, &config).await?;
         let mut first = [0];
@@ -62,8 +64,13 @@ async fn serve_connection(Accepted { stream, peer, config, permit: _permit }: Ac
         Ok(Err(error)) => return log_refusal("HTTP", &config.name, peer, &error),
     };
     let long_requests = LongRequests::default();
-    let connection =
-        Connection { peer, listener: config.name.clone(), principal, long_requests: long_requests.clone() };
+    let connection = Connection {
+        peer,
+        listener: config.name.clone(),
+        principal,
+        long_requests: long_requests.clone(),
+        standing: permit.standing.clone(),
+    };
     let router = TowerToHyperService::new(router);
     let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
         request.extensions_mut().insert(connection.clone());
@@ -74,14 +81,6 @@ async fn serve_connection(Accepted { stream, peer, config, permit: _permit }: Ac
     http.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(HEAD_BYTES_MAX);
     if let Err(error) = http.serve_connection(stream, service).await {
         tracing::debug!(%peer, %error, "HTTP connection closed");
-    }
-}
-
-struct LogRejections;
-
-impl ConnectionObserver for LogRejections {
-    fn rejected(&self, peer: SocketAddr, _limit: usize) {
-        tracing::debug!(%peer, "rejected HTTP connection: connection limit reached");
     }
 }
 
