@@ -21,8 +21,10 @@ pub(super) struct Reloading<T> {
 
 struct Loaded<T> {
     checked_at: Instant,
-    /// What the files held at the last attempt; `None` for an unreadable file.
+    /// What the files held when `value` was built; `None` for an unreadable file.
     contents: Vec<Option<Vec<u8>>>,
+    /// The content of the last failure, which is logged once.
+    failed: Option<Vec<Option<Vec<u8>>>>,
     value: Arc<T>,
 }
 
@@ -31,24 +33,29 @@ impl<T> Reloading<T> {
         paths: Vec<PathBuf>,
         build: impl Fn() -> Result<T, TlsError> + Send + Sync + 'static,
     ) -> Result<Arc<Self>, TlsError> {
-        let last = Loaded { checked_at: Instant::now(), contents: contents(&paths), value: Arc::new(build()?) };
+        let last =
+            Loaded { checked_at: Instant::now(), contents: contents(&paths), failed: None, value: Arc::new(build()?) };
         Ok(Arc::new(Self { paths, build: Box::new(build), last: Mutex::new(last) }))
     }
 
     /// The value of the last valid content. Files are replaced one at a time, so invalid content is not an error.
+    /// It is tried again, because a certificate may not be valid yet.
     pub(super) fn current(&self) -> Arc<T> {
         let mut last = self.last.lock();
         if last.checked_at.elapsed() >= CHECK_INTERVAL {
             last.checked_at = Instant::now();
             let contents = contents(&self.paths);
             if contents != last.contents {
-                last.contents = contents;
                 match (self.build)() {
                     Ok(value) => {
                         tracing::info!(path = %self.paths[0].display(), "reloaded TLS certificates");
-                        last.value = Arc::new(value);
+                        (last.value, last.contents, last.failed) = (Arc::new(value), contents, None);
                     }
-                    Err(error) => tracing::warn!(%error, "failed to reload TLS certificates; keeping the current ones"),
+                    Err(error) if last.failed.as_ref() != Some(&contents) => {
+                        tracing::warn!(%error, "failed to reload TLS certificates; keeping the current ones");
+                        last.failed = Some(contents);
+                    }
+                    Err(_) => {}
                 }
             }
         }
@@ -58,4 +65,23 @@ impl<T> Reloading<T> {
 
 fn contents(paths: &[PathBuf]) -> Vec<Option<Vec<u8>>> {
     paths.iter().map(|path| std::fs::read(path).ok()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    use super::*;
+
+    #[test]
+    fn failed_build_is_repeated() {
+        let (file, builds) = (tempfile::NamedTempFile::new().unwrap(), AtomicU32::new(0));
+        let build = move || match builds.fetch_add(1, Ordering::Relaxed) {
+            1 => Err(TlsError::Setup("not valid yet".to_owned())),
+            count => Ok(count),
+        };
+        let value = Reloading::new(vec![file.path().to_owned()], build).unwrap();
+        std::fs::write(file.path(), "renewed").unwrap();
+        assert_eq!([(); 3].map(|()| *value.current()), [0, 2, 2]);
+    }
 }
