@@ -144,8 +144,15 @@ impl Authenticator {
         known.iter().for_each(|(_, verifier)| digest.update(&verifier.stored_key));
         digest.update(password.as_bytes());
         let digest = digest.sign();
-        let mut is_correct =
-            self.verified.lock().get(name).is_some_and(|last| last.as_ref().ct_eq(digest.as_ref()).into());
+        let mut is_correct = {
+            let mut verified = self.verified.lock();
+            let matches = verified.get(name).is_some_and(|last| last.as_ref().ct_eq(digest.as_ref()).into());
+            // A quick answer shows that a guess is right, so only one guess gets this shortcut.
+            if !matches {
+                verified.remove(name);
+            }
+            matches
+        };
         if !is_correct {
             let (turn, password) = (self.hashing.clone().acquire_owned().await, password.to_owned());
             let check = tokio::task::spawn_blocking(move || {
@@ -211,4 +218,24 @@ pub(crate) fn password_login(name: &str, user: Option<&User>, is_correct: bool) 
 pub(crate) fn text_of(bytes: &[u8]) -> Result<&str, LoginError> {
     let text = std::str::from_utf8(bytes).ok().filter(|text| text.len() <= CREDENTIALS_BYTES_MAX);
     text.ok_or_else(|| LoginError::rejected(None, format!("expected UTF-8 of at most {CREDENTIALS_BYTES_MAX} bytes")))
+}
+
+#[cfg(test)]
+mod tests {
+    use duolog_types::Password;
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn wrong_password_ends_the_shortcut() {
+        let user = User { scram: scram::verifiers(&Password::new("the-password").unwrap()), ..User::default() };
+        let (server, users) = (Authenticator::default(), |_: &str| Ok(Some(user.clone())));
+        server.check_password("ann", "the-password", &users).await.unwrap();
+        server.hashing.forget_permits(usize::MAX);
+        for (password, is_answered) in [("the-password", true), ("wrong", false), ("the-password", false)] {
+            let answer = timeout(Duration::ZERO, server.check_password("ann", password, &users)).await;
+            assert_eq!(answer.is_ok(), is_answered, "{password}");
+        }
+    }
 }

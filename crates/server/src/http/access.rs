@@ -85,6 +85,17 @@ pub(super) async fn guard(
     response
 }
 
+/// Audits a login whose connection closes during the check, which cancels the request.
+struct Attempt<'a>(Option<&'a Connection>);
+
+impl Drop for Attempt<'_> {
+    fn drop(&mut self) {
+        if let Some(Connection { listener, peer, .. }) = self.0 {
+            audit::login_failed(listener, peer.ip(), "unknown", None, "the connection closed during the check");
+        }
+    }
+}
+
 /// A connection that has a principal ignores the header.
 async fn authenticate(
     parts: &NodeHandles,
@@ -96,7 +107,10 @@ async fn authenticate(
         (Some(Principal::User(name)), _) => check_enabled(name, &users).map(|()| Principal::User(name.clone())),
         (Some(principal), _) => Ok(principal.clone()),
         (None, Some(header)) => {
-            Ok(Principal::User(parts.authenticator.check_header(header.as_bytes(), &users).await?.user))
+            let mut attempt = Attempt(Some(connection));
+            let login = parts.authenticator.check_header(header.as_bytes(), &users).await;
+            attempt.0.take();
+            Ok(Principal::User(login?.user))
         }
         (None, None) => Err(LoginError::rejected(None, "the request has no Authorization header")),
     }
