@@ -44,8 +44,6 @@ use crate::transport::codec::to_log_entry;
 use crate::util::blocking::blocking;
 use crate::util::files;
 
-/// Version of the backup's layout.
-const BACKUP_VERSION: u32 = 3;
 const MANIFEST: &str = "backup.json";
 const PACKS: &str = "packs";
 /// Timeout for a lagging replica to catch up.
@@ -59,6 +57,7 @@ const PROPOSE_LIMIT: Duration = Duration::from_secs(10);
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Manifest {
+    /// The [`FORMAT_VERSION`] of the node that wrote the backup.
     format_version: u32,
     cluster_name: String,
     cluster_id: Option<String>,
@@ -135,7 +134,7 @@ pub(crate) async fn write(shared: &Arc<Shared>, dir: &Path, with_uncommitted: bo
         let dir = confine(shared.options.backup_dir.as_deref(), &dir)?;
         begin(&dir)?;
         let mut manifest = Manifest {
-            format_version: BACKUP_VERSION,
+            format_version: FORMAT_VERSION,
             cluster_name: file.cluster_name,
             cluster_id: file.cluster_id,
             node_id: file.node_id.0,
@@ -341,10 +340,10 @@ pub fn restore(
         let reason = format!("{} has no {MANIFEST}: expected a finished backup", from.display());
         io::Error::new(io::ErrorKind::NotFound, reason)
     })?;
-    if manifest.format_version != BACKUP_VERSION {
+    if manifest.format_version != FORMAT_VERSION {
         let found = manifest.format_version;
         return Err(invalid(format!(
-            "the backup has version {found}, expected {BACKUP_VERSION}: use the duolog that wrote it"
+            "the backup has version {found}, expected {FORMAT_VERSION}: use the duolog that wrote it"
         )));
     }
     if manifest.groups.len() != broker_groups as usize {

@@ -13,7 +13,7 @@ use tonic::{Request, Status};
 
 use crate::util::files;
 
-/// Version of the data directory's layout.
+/// Version of the layout of data directories and backups.
 pub const FORMAT_VERSION: u32 = 6;
 
 /// Contents of `node.json`.

@@ -83,6 +83,10 @@ fn a_restored_cluster_has_everything_up_to_the_backup() {
     let text = succeeds(&["restore", "--from", &backup_dir, "--to", &restored_dir, "--config", &config]);
     assert!(text.contains("node 2: "), "{text}");
     is_rejected(&["restore", "--from", &backup_dir, "--to", &restored_dir, "--config", &config], "is not empty");
+    let version = |file: std::path::PathBuf| {
+        serde_json::from_slice::<serde_json::Value>(&fs::read(file).expect("the file exists")).expect("JSON")["format_version"].as_u64()
+    };
+    assert_eq!(version(format!("{backup_dir}/backup.json").into()), version(restored.join("node-0/node.json")));
     for id in 0..3 {
         let whole = succeeds(&["verify", "--data-dir", &restored.join(format!("node-{id}")).display().to_string()]);
         assert!(whole.contains("intact"), "{whole}");
