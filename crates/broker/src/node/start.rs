@@ -172,7 +172,14 @@ impl Broker {
         // The services own the cluster, so a strong reference would keep both alive.
         let weak = Arc::downgrade(&services);
         services.replicas.cluster.set_authorizer(move |session, action, request| {
-            Self(weak.upgrade()?).authorize(session, action, request).ok()
+            let broker = Self(weak.upgrade()?);
+            // Disabling its user revokes a certificate, also while authorization is off.
+            let user = broker.user(session.principal.name()).ok()?;
+            if user.is_some_and(|user| user.status == duolog_types::UserStatus::Disabled) {
+                duolog_security::audit::decision(session, action, request, false);
+                return Some(false);
+            }
+            broker.authorize(session, action, request).ok()
         });
         Self(services)
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use duolog_frontend::config::{ListenerConfig, TlsMode};
 use duolog_rocketmq::proto::*;
 use duolog_rocketmq::{AccessConfig, RocketmqConfig};
-use duolog_security::tls::{Acceptor, AcceptorOptions, Authority, Connector, NODE_NAME, NodeFiles};
+use duolog_security::tls::{Acceptor, AcceptorOptions, Authority, ClientFiles, Connector, NODE_NAME, NodeFiles};
 use duolog_types::{
     Acl, AclOperation, AclPermission, AclResourceType, EncryptedSecret, PatternType, User, UserStatus, UserType,
 };
@@ -402,4 +402,38 @@ async fn session_is_forwarded_over_mutual_tls() {
         assert_eq!(response.unwrap().into_inner().status.unwrap().code(), code, "{host}");
     }
     assert_eq!(broker.state.lock().taken_by, [nodes[1].broker.id]);
+}
+
+#[tokio::test]
+async fn certificate_of_a_disabled_user_is_refused_without_acls() {
+    let dir = tempfile::tempdir().unwrap();
+    let ca = Authority::generate("test", 1).unwrap();
+    let (authority, ca) = (Authority::open(&ca).unwrap(), ca.write(dir.path(), "ca").unwrap().chain);
+    let certificate = authority.issue_node(NODE_NAME, &[], 1).unwrap().write(dir.path(), "node").unwrap();
+    let files = NodeFiles { certificate, client_ca: ca.clone(), ca: ca.clone(), node_name: NODE_NAME.to_owned() };
+    let options = AcceptorOptions { http2: true, user_certificates: true, ..Default::default() };
+    let listener =
+        ListenerConfig { tls: TlsMode::Required(Acceptor::new(&files, options).unwrap()), ..ListenerConfig::default() };
+    let broker = FakeBroker::new().with_topic("t", "NORMAL", &[0]);
+    let nodes = start_on(std::slice::from_ref(&broker), RocketmqConfig::default(), &[listener]).await;
+    let certificate = Some(authority.issue_user("ann", 1).unwrap().write(dir.path(), "ann").unwrap());
+    let tls = Connector::for_client(&ClientFiles { ca: Some(ca), certificate, node_name: None }, true).unwrap();
+    let port = nodes[0].port;
+    let connect = tower::service_fn(move |_| {
+        let tls = tls.clone();
+        async move {
+            tls.connect(NODE_NAME, TcpStream::connect(("127.0.0.1", port)).await?)
+                .await
+                .map(hyper_util::rt::TokioIo::new)
+        }
+    });
+    let channel = Endpoint::from_static("http://node").connect_with_connector_lazy(connect);
+    for (status, code) in [(User::default().status, Code::Ok), (UserStatus::Disabled, Code::Unauthorized)] {
+        broker.state.lock().users.insert("ann".to_owned(), user(UserType::Normal, status));
+        let mut request = tonic::Request::new(SendMessageRequest { messages: vec![message("t", "01A", 0)] });
+        request.metadata_mut().insert("x-mq-client-id", "c@1".parse().unwrap());
+        let response =
+            messaging_service_client::MessagingServiceClient::new(channel.clone()).send_message(request).await;
+        assert_eq!(response.unwrap().into_inner().status.unwrap().code(), code);
+    }
 }

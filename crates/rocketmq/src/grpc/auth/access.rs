@@ -93,7 +93,8 @@ pub(crate) fn authenticate<B: MessageApi>(
             let session = context.session();
             let user = (session.principal != Principal::Anonymous).then(|| session.principal.name());
             let host = session.host.parse().unwrap_or(Ipv4Addr::UNSPECIFIED.into());
-            audit::login_failed(&session.listener, host, "signature", user, rejection.status().message);
+            let mechanism = if context.requires_signature { "signature" } else { "certificate" };
+            audit::login_failed(&session.listener, host, mechanism, user, rejection.status().message);
         }
     })
 }
@@ -109,15 +110,20 @@ fn verify_recent_signature<B: MessageApi>(
     }
 }
 
-/// Validates the signature but not its age, for long-lived streams.
+/// Validates the signature but not its age, for long-lived streams. Rejects a disabled user, also one with a certificate.
 pub(crate) fn verify_signature<B: MessageApi>(
     server: &ServerState<B>,
     context: &RequestContext,
 ) -> Result<(), RequestError> {
-    if !context.requires_signature {
-        return Ok(());
-    }
     let reject = |message: String| Err(RequestError::new(Code::Unauthorized, message));
+    let check_enabled = |name: &str, status| match status {
+        Some(UserStatus::Disabled) => reject(format!("user {name:?} is disabled")),
+        _ => Ok(()),
+    };
+    if !context.requires_signature {
+        let Principal::User(name) = &context.session().principal else { return Ok(()) };
+        return check_enabled(name, server.broker.user(name)?.map(|user| user.status));
+    }
     let Some(authorization) = context.authorization() else {
         return reject("the request is not signed: configure an access key and a secret in the client".to_owned());
     };
@@ -133,10 +139,7 @@ pub(crate) fn verify_signature<B: MessageApi>(
     if !signature.is_of(secret, date_time) || user.is_none() {
         return reject(format!("user {:?}: unknown user or wrong secret", signature.access_key));
     }
-    if user.is_some_and(|user| user.status == UserStatus::Disabled) {
-        return reject(format!("user {:?} is disabled", signature.access_key));
-    }
-    Ok(())
+    check_enabled(signature.access_key, user.map(|user| user.status))
 }
 
 fn check_age<B: MessageApi>(server: &ServerState<B>, date_time: &str) -> Result<(), RequestError> {
