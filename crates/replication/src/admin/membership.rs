@@ -106,7 +106,7 @@ async fn check_identity(shared: &Shared, node: NodeId, announced: &Member) -> Re
     let unreachable =
         |reason: &str| format!("node {node} is unreachable at {announced} ({reason}); it must be running to join");
     let client = shared.dialer.connect(node, announced);
-    let reply = client::probe(client, None).await.map_err(|status| unreachable(status.message()))?;
+    let reply = client::probe(client, Default::default()).await.map_err(|status| unreachable(status.message()))?;
     if reply.node_id != node.0 {
         return Err(format!("{announced} is node {}, not node {node}: check [[nodes]]", reply.node_id));
     }

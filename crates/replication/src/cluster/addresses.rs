@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_types::NodeId;
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use openraft::ChangeMembers;
 use tokio::time::{sleep, timeout};
 
@@ -21,7 +21,21 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Announces this node to all peers. The probes that detect a removal repeat the announcement.
 pub(crate) async fn announce(shared: Arc<Shared>) {
-    join_all(peers(&shared).iter().map(|(host, port)| shared.probe(host, *port))).await;
+    let peers = peers(&shared);
+    join(stop_if_copy(&shared), join_all(peers.iter().map(|(host, port)| shared.probe(host, *port)))).await;
+}
+
+/// Stops this node if it also runs at its address in the membership. Two logs under one id can lose committed entries.
+async fn stop_if_copy(shared: &Shared) {
+    let (node, own) = (shared.node_id(), shared.own_member());
+    if let Some(known) = shared.known_member(node)
+        && shared.dialer.has_twin(node, &own, &known).await
+    {
+        shared.fail(format!(
+            "node {node} already runs at {known}, and this data directory is a copy of its own. To move the node, stop it first \
+             and move its current directory. To start a separate cluster, use `duolog cluster backup` and `duolog restore`"
+        ));
+    }
 }
 
 /// Updates the memberships of the broker groups that this node leads, until shutdown.

@@ -60,8 +60,9 @@ impl Shared {
     /// The node is unreachable.
     pub(crate) async fn probe(&self, host: &str, grpc_port: u16) -> Result<proto::ProbeReply, String> {
         let announced = Some(codec::member_to_wire(self.node_id(), self.own_member()));
+        let request = proto::ProbeRequest { announced, cluster_id: self.identity.get().cluster_id.unwrap_or_default() };
         let address = (host.to_owned(), grpc_port);
-        let reply = client::probe(self.dialer.open(address.clone()), announced).await;
+        let reply = client::probe(self.dialer.open(address.clone()), request).await;
         if reply.is_err()
             && let Some(reason) = self.dialer.tls_mismatch(host, grpc_port).await
         {
@@ -72,7 +73,7 @@ impl Shared {
         }
         self.tls_mismatches.lock().remove(&address);
         let reply = reply.map_err(|status| format!("{host}:{grpc_port} is unreachable: {}", status.message()))?;
-        self.dialer.learn_from(&self.identity.get(), &reply);
+        self.dialer.learn_from(&self.identity.get(), &reply, self.known_member(NodeId(reply.node_id)).as_ref()).await;
         Ok(reply)
     }
 

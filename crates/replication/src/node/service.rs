@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use duolog_types::{BrokerGroupId, LogIndex};
+use duolog_types::{BrokerGroupId, LogIndex, NodeId};
 
 use crate::cluster::{Shared, StartError};
 use crate::model::identity::{Caller, verify_member};
@@ -432,8 +432,17 @@ impl proto::cluster_server::Cluster for ClusterService {
     }
 
     async fn probe(&self, request: Request<proto::ProbeRequest>) -> Result<Response<proto::ProbeReply>, Status> {
-        if let Some(announced) = request.into_inner().announced {
-            self.0.dialer.learn(&announced);
+        let proto::ProbeRequest { announced, cluster_id } = request.into_inner();
+        let is_foreign =
+            !cluster_id.is_empty() && self.0.identity.get().cluster_id.is_some_and(|own| own != cluster_id);
+        if let Some(announced) = announced.filter(|_| !is_foreign) {
+            let (shared, known) = (self.0.clone(), self.0.known_member(NodeId(announced.node_id)));
+            // Checking the previous address can take longer than the caller waits.
+            self.0.tasks.spawn(
+                "announcement",
+                None,
+                async move { shared.dialer.learn(&announced, known.as_ref()).await },
+            );
         }
         Ok(Response::new(self.0.probe_reply()))
     }

@@ -185,13 +185,15 @@ impl<'a> Sources<'a> {
         let known = self.nodes.iter().map(|(node, member)| dialer.address(*node, member));
         // The members may have moved to the addresses in the config.
         let addresses: BTreeSet<_> = known.chain(dialer.configured.iter().cloned()).collect();
-        let replies = join_all(addresses.into_iter().map(|address| client::probe(dialer.open(address), None))).await;
+        let replies =
+            join_all(addresses.into_iter().map(|address| client::probe(dialer.open(address), Default::default())))
+                .await;
         for reply in replies.into_iter().flatten() {
             let own = self.options.identity.get();
             if let Some(reason) = client::removal(&own, &reply) {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
             }
-            dialer.learn_from(&own, &reply);
+            dialer.learn_from(&own, &reply, self.nodes.get(&NodeId(reply.node_id))).await;
             // A node that joined after the config was written may be the only one that can help.
             let members = reply.members.iter().filter(|member| member.node_id != own.node_id.0);
             for member in members.filter(|_| own.cluster_id.as_ref() == Some(&reply.cluster_id)) {

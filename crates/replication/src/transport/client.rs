@@ -58,8 +58,8 @@ pub(crate) fn over(channel: Channel) -> Client {
 ///
 /// # Errors
 /// The node is unreachable.
-pub(crate) async fn probe(mut client: Client, announced: Option<proto::Member>) -> Result<proto::ProbeReply, Status> {
-    within(PROBE_TIMEOUT, Request::new(proto::ProbeRequest { announced }), |request| client.probe(request)).await
+pub(crate) async fn probe(mut client: Client, request: proto::ProbeRequest) -> Result<proto::ProbeReply, Status> {
+    within(PROBE_TIMEOUT, Request::new(request), |request| client.probe(request)).await
 }
 
 /// Sends a request with a timeout. tonic's own starts only once the channel is connected, and a slow name server or a

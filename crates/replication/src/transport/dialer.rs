@@ -49,15 +49,43 @@ impl Dialer {
         Self { hooks, tls, configured, announced: Mutex::default(), reusable: Mutex::default() }
     }
 
-    /// Records a node's description of itself.
-    pub(crate) fn learn(&self, member: &proto::Member) {
-        self.announced.lock().insert(NodeId(member.node_id), member_from_wire(member));
+    /// Records a node's description of itself, unless it would move a node that still runs at its previous address.
+    /// `known` is the node in the membership.
+    pub(crate) async fn learn(&self, wire: &proto::Member, known: Option<&Member>) {
+        let (node, new) = (NodeId(wire.node_id), member_from_wire(wire));
+        let previous = |announced: &BTreeMap<NodeId, Member>| {
+            announced.get(&node).into_iter().chain(known).find(|old| old.incarnation == new.incarnation).cloned()
+        };
+        let old = previous(&self.announced.lock());
+        if let Some(old) = &old
+            && self.has_twin(node, &new, old).await
+        {
+            tracing::error!(%node, original = %old, copy = %new, "two processes run copies of one data directory; stop the copy");
+            return;
+        }
+        let mut announced = self.announced.lock();
+        // Another announcement may have been accepted meanwhile. The next probe repeats this one.
+        if previous(&announced) == old {
+            announced.insert(node, new);
+        }
+    }
+
+    /// Whether another process with the id and the incarnation of `new` answers at the address of `old`.
+    pub(crate) async fn has_twin(&self, node: NodeId, new: &Member, old: &Member) -> bool {
+        let is_elsewhere = |other: &Member| (&other.host, other.grpc_port) != (&new.host, new.grpc_port);
+        if !is_elsewhere(old) {
+            return false;
+        }
+        let reply = client::probe(self.open((old.host.clone(), old.grpc_port)), proto::ProbeRequest::default()).await;
+        reply.ok().and_then(|reply| reply.own).is_some_and(|other| {
+            other.node_id == node.0 && other.incarnation == new.incarnation && is_elsewhere(&member_from_wire(&other))
+        })
     }
 
     /// Records the sender of a probe reply, if it belongs to this node's cluster.
-    pub(crate) fn learn_from(&self, own: &NodeFile, reply: &proto::ProbeReply) {
+    pub(crate) async fn learn_from(&self, own: &NodeFile, reply: &proto::ProbeReply, known: Option<&Member>) {
         if let Some(member) = reply.own.as_ref().filter(|_| own.cluster_id.as_ref() == Some(&reply.cluster_id)) {
-            self.learn(member);
+            self.learn(member, known).await;
         }
     }
 
@@ -130,8 +158,8 @@ mod tests {
     use super::*;
     use crate::transport::codec::member_to_wire;
 
-    #[test]
-    fn only_the_same_incarnation_moves_a_member() {
+    #[tokio::test]
+    async fn only_the_same_incarnation_moves_a_member() {
         let member = |host: &str, incarnation: &str| Member {
             host: host.to_owned(),
             incarnation: incarnation.to_owned(),
@@ -139,8 +167,43 @@ mod tests {
         };
         let dialer = Dialer::new(Hooks::default(), None, Vec::new());
         for (incarnation, expected) in [("wiped", "old"), ("same", "new")] {
-            dialer.learn(&member_to_wire(NodeId(1), member("new", incarnation)));
+            dialer.learn(&member_to_wire(NodeId(1), member("new", incarnation)), None).await;
             assert_eq!(dialer.address(NodeId(1), &member("old", "same")).0, expected);
+        }
+    }
+
+    /// Starts a server that answers every request as node 1, and returns that member.
+    async fn running_node() -> Member {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let grpc_port = listener.local_addr().unwrap().port();
+        let member = Member { host: "127.0.0.1".to_owned(), grpc_port, ..Member::default() };
+        let reply = proto::ProbeReply { own: Some(member_to_wire(NodeId(1), member.clone())), ..Default::default() };
+        let service = tower::service_fn(move |request: tonic::codegen::http::Request<tonic::body::Body>| {
+            let reply = reply.clone();
+            let answer = tower::service_fn(move |_: tonic::Request<proto::ProbeRequest>| {
+                std::future::ready(Ok::<_, tonic::Status>(tonic::Response::new(reply.clone())))
+            });
+            async move {
+                let mut grpc = tonic::server::Grpc::new(tonic_prost::ProstCodec::default());
+                Ok::<_, std::convert::Infallible>(grpc.unary(answer, request).await)
+            }
+        });
+        let incoming = tonic::transport::server::TcpIncoming::from(listener);
+        tokio::spawn(tonic::transport::Server::builder().serve_with_incoming(service, incoming));
+        member
+    }
+
+    #[tokio::test]
+    async fn only_a_member_that_has_left_its_address_moves() {
+        let running = running_node().await;
+        let (stopped, new) = (Member { grpc_port: 1, ..running.clone() }, Member { grpc_port: 2, ..running.clone() });
+        let alias = Member { host: "localhost".to_owned(), ..running.clone() };
+        for (known, claim, expected) in
+            [(&running, &new, &running), (&stopped, &new, &new), (&alias, &running, &running)]
+        {
+            let dialer = Dialer::new(Hooks::default(), None, Vec::new());
+            dialer.learn(&member_to_wire(NodeId(1), claim.clone()), Some(known)).await;
+            assert_eq!(dialer.address(NodeId(1), known), (expected.host.clone(), expected.grpc_port));
         }
     }
 }
