@@ -8,6 +8,8 @@ use std::time::Duration;
 use duolog_types::NodeId;
 use futures_util::future::{join, join_all};
 use openraft::ChangeMembers;
+use openraft::async_runtime::WatchReceiver;
+use openraft::raft::Precondition;
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::Shared;
@@ -49,23 +51,26 @@ pub(crate) async fn update_members(shared: Arc<Shared>) {
 }
 
 async fn update(group: &RaftGroup, announced: &BTreeMap<NodeId, Member>) {
+    let stored = group.raft.server_metrics().borrow_watched().membership_config.clone();
     // Any change would complete a joint configuration, without the checks of the admin command.
-    if !group.leadership().borrow().is_self || group.voter_sets().len() > 1 {
+    if !group.leadership().borrow().is_self || stored.membership().get_joint_config().len() > 1 {
         return;
     }
     let mut moved = BTreeMap::new();
-    for view in group.members() {
-        let is_moved = |new: &&Member| new.incarnation == view.member.incarnation && **new != view.member;
-        moved.extend(announced.get(&view.node_id).filter(is_moved).map(|new| (view.node_id.0, new.clone())));
+    for (id, member) in stored.membership().nodes() {
+        let is_moved = |new: &&Member| new.incarnation == member.incarnation && *new != member;
+        moved.extend(announced.get(&NodeId(*id)).filter(is_moved).map(|new| (*id, new.clone())));
     }
     if moved.is_empty() {
         return;
     }
     let nodes: Vec<u64> = moved.keys().copied().collect();
+    // Applied to a later membership, the change would bring back a removed node.
+    let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: *stored.log_id() };
+    let change = group.raft.change_membership_if(ChangeMembers::SetNodes(moved), true, [unchanged]);
     // A wrong address cannot split the group, because every RPC names its target's id and incarnation. The next check
     // repeats a change that has failed.
-    if let Ok(Ok(_)) = timeout(COMMIT_TIMEOUT, group.raft.change_membership(ChangeMembers::SetNodes(moved), true)).await
-    {
+    if let Ok(Ok(_)) = timeout(COMMIT_TIMEOUT, change).await {
         tracing::info!(broker_group = %group.id(), ?nodes, "updated the addresses of members");
     }
 }
