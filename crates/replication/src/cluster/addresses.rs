@@ -42,8 +42,21 @@ async fn stop_if_copy(shared: &Shared) {
 
 /// Updates the memberships of the broker groups that this node leads, until shutdown.
 pub(crate) async fn update_members(shared: Arc<Shared>) {
+    let mut seen = BTreeMap::new();
     loop {
         sleep(CHECK_INTERVAL).await;
+        for group in shared.groups() {
+            for view in group.members() {
+                if seen.insert((group.id(), view.node_id), view.member.clone()).is_some_and(|old| old != view.member) {
+                    shared.dialer.forget(view.node_id, Some(&view.member));
+                }
+            }
+        }
+        for node in shared.dialer.announced().into_keys() {
+            if shared.known_member(node).is_none() && shared.retired_nodes().contains(&node) {
+                shared.dialer.forget(node, None);
+            }
+        }
         let mut announced = shared.dialer.announced();
         announced.insert(shared.node_id(), shared.own_member());
         join_all(shared.groups().map(|group| update(group, &announced))).await;

@@ -89,6 +89,11 @@ impl Dialer {
         }
     }
 
+    /// Drops a node's announcement, unless it agrees with `current`, its changed entry in a membership.
+    pub(crate) fn forget(&self, node: NodeId, current: Option<&Member>) {
+        self.announced.lock().retain(|id, announced| *id != node || current == Some(announced));
+    }
+
     /// The latest announcement of each node, members or not.
     pub(crate) fn announced(&self) -> BTreeMap<NodeId, Member> {
         self.announced.lock().clone()
@@ -168,6 +173,10 @@ mod tests {
         let dialer = Dialer::new(Hooks::default(), None, Vec::new());
         for (incarnation, expected) in [("wiped", "old"), ("same", "new")] {
             dialer.learn(&member_to_wire(NodeId(1), member("new", incarnation)), None).await;
+            assert_eq!(dialer.address(NodeId(1), &member("old", "same")).0, expected);
+        }
+        for (committed, expected) in [("new", "new"), ("newer", "old")] {
+            dialer.forget(NodeId(1), Some(&member(committed, "same")));
             assert_eq!(dialer.address(NodeId(1), &member("old", "same")).0, expected);
         }
     }
