@@ -10,7 +10,6 @@ use duolog_security::audit;
 use duolog_security::tls::ServerStream;
 use duolog_types::Principal;
 use parking_lot::Mutex;
-use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tokio_util::either::Either;
 
@@ -22,15 +21,13 @@ pub const TLS_HANDSHAKE: u8 = 0x16;
 /// The log text for a TLS client on a plaintext listener.
 pub const UNEXPECTED_TLS: &str = "the listener expects plaintext, and the client sent TLS";
 
-/// Read size below TLS. Without the buffer, rustls makes one system call per 4 KiB.
-const TLS_READ_BYTES: usize = 32 << 10;
 /// A reason for refusing connections is logged as a warning once in this time.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// Different reasons that are logged as warnings in one interval.
 const REFUSALS_LOGGED_MAX: usize = 16;
 
 /// A plaintext or TLS stream. TLS buffers writes until they are flushed.
-pub type Stream = Either<TcpStream, Box<ServerStream<BufReader<TcpStream>>>>;
+pub type Stream = Either<TcpStream, Box<ServerStream<TcpStream>>>;
 
 /// A connection that is ready for its protocol.
 pub struct Established {
@@ -79,7 +76,6 @@ pub async fn establish(
     let (stream, principal) = match acceptor {
         None => (Either::Left(tcp), None),
         Some(acceptor) => {
-            let tcp = BufReader::with_capacity(TLS_READ_BYTES, tcp);
             let (stream, principal) = Box::pin(acceptor.accept(tcp)).await.inspect_err(|error| {
                 if error.kind() == io::ErrorKind::PermissionDenied {
                     audit::login_failed(&listener.name, peer.ip(), "certificate", None, error);

@@ -31,6 +31,9 @@ const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
 
 /// Maximum requests per connection that the client reset before this node accepted them.
 const RESET_CALLS_MAX: usize = 10_000;
+/// Largest HTTP/2 frame that peers may send. Each frame is a write of its own. With its header, a frame of the default
+/// 16 KiB also needs a second TLS record for 9 bytes.
+const FRAME_BYTES_MAX: u32 = 256 << 10;
 /// HTTP/2 keepalive. A connection is closed if a ping is not acknowledged within the timeout.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
@@ -98,6 +101,7 @@ pub(crate) async fn listen(shared: Arc<Shared>) -> Result<(), StartError> {
         // A snapshot receiver sends nothing, so without pings it would wait forever for a sender that has vanished.
         .http2_keepalive_interval(Some(PING_INTERVAL))
         .http2_keepalive_timeout(Some(PING_TIMEOUT))
+        .max_frame_size(FRAME_BYTES_MAX)
         .initial_stream_window_size(8 << 20)
         .initial_connection_window_size(8 << 20)
         .add_service(Guarded { service, has_tls })

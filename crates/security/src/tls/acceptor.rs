@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use duolog_types::Principal;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::rustls::client::verify_server_name;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
@@ -14,7 +14,7 @@ use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{RootCertStore, ServerConfig};
 
 use super::reload::Reloading;
-use super::{CertificateFiles, HTTP2, NodeFiles, ServerStream, TlsError, pem, provider, setup};
+use super::{CertificateFiles, HTTP2, NodeFiles, READ_BYTES, ServerStream, TlsError, pem, provider, setup};
 
 /// How a port uses TLS.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -81,6 +81,7 @@ impl Acceptor {
         &self,
         stream: S,
     ) -> io::Result<(ServerStream<S>, Option<Principal>)> {
+        let stream = BufReader::with_capacity(READ_BYTES, stream);
         let start = LazyConfigAcceptor::new(server::Acceptor::default(), stream).await?;
         let configs = self.configs.current();
         let is_requested = |name: &ServerName<'_>| {

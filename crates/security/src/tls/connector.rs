@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -12,7 +12,7 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use super::acceptor::{has_name, node_key};
 use super::reload::Reloading;
-use super::{CertificateFiles, ClientStream, HTTP2, NodeFiles, TlsError, pem, provider, setup};
+use super::{CertificateFiles, ClientStream, HTTP2, NodeFiles, READ_BYTES, TlsError, pem, provider, setup};
 
 /// A client's TLS files.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -71,7 +71,7 @@ impl Connector {
             Some(name) => name.clone(),
             None => ServerName::try_from(host.trim_matches(['[', ']']).to_owned()).map_err(io::Error::other)?,
         };
-        TlsConnector::from(self.config.current()).connect(name, stream).await
+        TlsConnector::from(self.config.current()).connect(name, BufReader::with_capacity(READ_BYTES, stream)).await
     }
 }
 

@@ -15,18 +15,24 @@ mod tests;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use tokio::io::BufReader;
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::ServerName;
 
 pub use acceptor::{Acceptor, AcceptorOptions};
 pub use authority::{Authority, PemPair};
 pub use connector::{ClientFiles, Connector};
-pub use tokio_rustls::client::TlsStream as ClientStream;
-pub use tokio_rustls::server::TlsStream as ServerStream;
+
+/// The client's end of a TLS connection.
+pub type ClientStream<S> = tokio_rustls::client::TlsStream<BufReader<S>>;
+/// The server's end of a TLS connection.
+pub type ServerStream<S> = tokio_rustls::server::TlsStream<BufReader<S>>;
 
 /// The default node name.
 pub const NODE_NAME: &str = "duolog-node";
 
+/// Read size below TLS. Without the buffer, rustls makes one system call per 4 KiB.
+const READ_BYTES: usize = 32 << 10;
 /// ALPN name of HTTP/2.
 const HTTP2: &[u8] = b"h2";
 
