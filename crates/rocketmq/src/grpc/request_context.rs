@@ -48,7 +48,7 @@ pub(crate) struct RequestContext {
     /// Whether routes repeat the address that the client used.
     pub(crate) advertise_client_address: bool,
     session: Session,
-    /// Whether another node forwarded the request.
+    /// Whether another node forwarded the request. Without TLS, a client of the default listener can claim that.
     pub(crate) is_forwarded: bool,
     /// Whether the request releases a message that its consumer never received.
     pub(crate) releases: bool,
@@ -73,8 +73,11 @@ impl RequestContext {
         }
         let client_id = match text(CLIENT_ID).unwrap_or_default() {
             id if session.principal == Principal::Anonymous && !id.contains('/') => id.to_owned(),
-            // A user's name has no slash.
-            id => format!("{}/{id}", session.principal.name()),
+            // The first slash ends the name.
+            id => match session.principal.name() {
+                name if name.contains(['%', '/']) => format!("{}/{id}", name.replace('%', "%25").replace('/', "%2F")),
+                name => format!("{name}/{id}"),
+            },
         };
         Self {
             client_id,
@@ -115,9 +118,9 @@ impl RequestContext {
         &self.session
     }
 
-    /// Whether another node forwarded the request. Without TLS, a client of the default listener can claim that.
-    pub(crate) fn is_forwarded(&self) -> bool {
-        self.is_forwarded
+    /// The client id without the user name.
+    pub(crate) fn sent_client_id(&self) -> &str {
+        self.text(CLIENT_ID).unwrap_or_default()
     }
 
     /// The client's credentials, not yet verified.
@@ -136,7 +139,7 @@ impl RequestContext {
 
     /// Rejects a missing or oversized client id.
     pub(crate) fn check(&self) -> Result<(), RequestError> {
-        match self.text(CLIENT_ID).unwrap_or_default().len() {
+        match self.sent_client_id().len() {
             0 => Err(RequestError::new(Code::ClientIdRequired, format!("the request has no metadata {CLIENT_ID}"))),
             1..=CLIENT_ID_BYTES_MAX => Ok(()),
             bytes => {
@@ -284,5 +287,18 @@ mod tests {
         let mut own = MetadataMap::new();
         own.insert(NOT_TAKEN, "1".parse().unwrap());
         assert!(!RequestContext::of(own).releases);
+    }
+
+    #[test]
+    fn client_ids_of_different_users_differ() {
+        let id = |(user, id): (&str, &str)| {
+            let peer =
+                Peer::new(([10, 0, 0, 1], 1).into(), Some(Principal::User(user.into())), &ListenerConfig::default());
+            let mut metadata = MetadataMap::new();
+            metadata.insert(CLIENT_ID, id.parse().unwrap());
+            RequestContext::new(&peer, metadata).client_id
+        };
+        let ids = [("team", "app/x"), ("team/app", "x"), ("team%2Fapp", "x")].map(id);
+        assert_eq!(ids, ["team/app/x", "team%2Fapp/x", "team%252Fapp/x"]);
     }
 }

@@ -21,13 +21,10 @@ const SEND_WAIT_MAX: Duration = Duration::from_secs(2);
 const POLL_WAIT_MAX: Duration = Duration::from_secs(10);
 
 fn quota<B: MessageApi>(server: &ServerState<B>, context: &RequestContext, kind: QuotaKind) -> Option<Quota> {
-    if context.is_forwarded() {
+    if context.is_forwarded {
         return None;
     }
-    let (user, id) = (context.session().principal.name(), context.client_id.as_str());
-    // Quotas name the id that the client sent, without the user prefix.
-    let client_id = || id.strip_prefix(user).and_then(|rest| rest.strip_prefix('/')).unwrap_or(id);
-    server.broker.quota_limiter().quota(kind, user, client_id)
+    server.broker.quota_limiter().quota(kind, context.session().principal.name(), || context.sent_client_id())
 }
 
 /// Half of the time until the client's deadline, at most `limit`. The other half is left for the request itself.

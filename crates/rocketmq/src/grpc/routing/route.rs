@@ -44,7 +44,7 @@ pub(crate) struct Backoff {
 impl Backoff {
     /// A forwarded request gets no retries.
     pub(crate) fn new(context: &RequestContext, deadline: Instant) -> Self {
-        let deadline = if context.is_forwarded() { Instant::now() } else { deadline };
+        let deadline = if context.is_forwarded { Instant::now() } else { deadline };
         Self { deadline, pause: PAUSE_FIRST }
     }
 
@@ -65,7 +65,7 @@ pub(crate) fn leader_of<B: MessageApi>(
     context: &RequestContext,
     partition: TopicPartition,
 ) -> Result<Leader, RequestError> {
-    if context.is_forwarded() {
+    if context.is_forwarded {
         return Ok(Leader::Here);
     }
     let leader = server.broker.leader(partition)?;
@@ -170,7 +170,7 @@ where
     H: Fn() -> HF + Send + Sync,
     HF: Future<Output = Result<R::Response, RequestError>> + Send,
 {
-    let coordinator = || match context.is_forwarded() {
+    let coordinator = || match context.is_forwarded {
         true => Ok(Leader::Here),
         false => Ok(node_of(server, server.broker.find_group_coordinator(group)?.id)),
     };
