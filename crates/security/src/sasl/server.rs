@@ -10,6 +10,9 @@ use crate::scram;
 /// The challenge that reports a rejected token.
 const INVALID_TOKEN: &[u8] = br#"{"status":"invalid_token"}"#;
 
+/// The longest SCRAM message. The server keeps several copies of the first one.
+const SCRAM_BYTES_MAX: usize = 2 << 10;
+
 /// One login at a server.
 pub struct ServerExchange {
     mechanism: Mechanism,
@@ -57,6 +60,9 @@ impl ServerExchange {
     ) -> Result<Step, LoginError> {
         let message = text_of(message)?;
         match (self.mechanism.scram(), self.scram) {
+            (Some(_), _) if message.len() > SCRAM_BYTES_MAX => {
+                Err(LoginError::rejected(None, format!("expected a SCRAM message of at most {SCRAM_BYTES_MAX} bytes")))
+            }
             (Some(mechanism), None) => {
                 let (challenge, round) = scram_first(mechanism, message, authenticator, users)?;
                 Ok(Step::Challenge(

@@ -233,3 +233,9 @@ async fn rsa_token_is_accepted() {
     let header = format!("Bearer {}", fixture["token"].as_str().unwrap());
     assert_eq!(&*server.check_header(header.as_bytes(), &users).await.unwrap().user, "carl");
 }
+
+#[tokio::test]
+async fn long_scram_message_is_rejected() {
+    let message = format!("n,,n=ann,r={}", "a".repeat(2_048));
+    assert!(is_rejected(&first(&Authenticator::default(), Mechanism::ScramSha256, &message).await));
+}
