@@ -77,3 +77,9 @@ pub fn decision(session: &Session, action: Action<'_>, request: &str, is_allowed
         "{outcome}"
     );
 }
+
+/// Records a change of users, ACLs, quotas or the cluster that has succeeded. `change` must not contain a secret.
+pub fn changed(session: &Session, change: impl Display) {
+    let (listener, user) = (&*session.listener, truncated(session.principal.name()));
+    tracing::info!(target: TARGET, listener, host = %session.host, user, change = change.to_string(), "change made");
+}

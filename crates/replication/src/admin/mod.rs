@@ -271,7 +271,12 @@ pub(crate) async fn handle(shared: &Arc<Shared>, session: Option<&Session>, json
     let reply = match serde_json::from_str::<AdminRequest>(json) {
         Ok(request) => {
             session.map_or(Ok(()), |session| authorize(shared, session, &request))?;
-            dispatch(shared, request).await.unwrap_or_else(|reason| AdminReply::Failed { reason })
+            let change = (request.permission().1 != AclOperation::Describe).then(|| format!("{request:?}"));
+            let reply = dispatch(shared, request).await.unwrap_or_else(|reason| AdminReply::Failed { reason });
+            if let (Some(session), Some(change), AdminReply::Done { .. }) = (session, change, &reply) {
+                audit::changed(session, change);
+            }
+            reply
         }
         Err(error) => AdminReply::Failed {
             reason: format!("failed to parse the request ({error}): the node runs a different Duolog version"),

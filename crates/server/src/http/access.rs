@@ -27,8 +27,9 @@ pub(super) struct Caller {
 }
 
 impl Caller {
-    pub(super) fn name(&self) -> &str {
-        self.session.principal.name()
+    /// Writes a change to the audit log.
+    pub(super) fn changed(&self, change: impl std::fmt::Display) {
+        audit::changed(&self.session, change);
     }
 
     /// Requires a permission, and writes the audit log.
@@ -37,7 +38,7 @@ impl Caller {
             Ok(true) => Ok(()),
             Ok(false) => Err((
                 StatusCode::FORBIDDEN,
-                format!("user {:?} lacks {action}: `duolog acl create` grants it\n", self.name()),
+                format!("user {:?} lacks {action}: `duolog acl create` grants it\n", self.session.principal.name()),
             )),
             Err(_) => Err((StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {LOADING}\n"))),
         }

@@ -38,7 +38,7 @@ pub(super) async fn create(
     let user = protect(&parts, &name, read(&body)?).await?.applied_to(User::default());
     let user_type = user.user_type;
     parts.broker.controller().create_user(&name, user).await.map_err(http_error)?;
-    tracing::info!(user = name, by = caller.name(), ?user_type, "user created by operator");
+    caller.changed(format_args!("created user {name}: type {user_type:?}"));
     Ok("done\n")
 }
 
@@ -52,8 +52,9 @@ pub(super) async fn alter(
     let (user_type, status) = (edit.user_type, edit.status);
     let (changes_password, changes_secret) = (edit.scram.is_some(), edit.signing_secret.is_some());
     parts.broker.controller().alter_user(&name, edit).await.map_err(http_error)?;
-    let by = caller.name();
-    tracing::info!(user = name, by, ?user_type, ?status, changes_password, changes_secret, "user altered by operator");
+    caller.changed(format_args!(
+        "altered user {name}: type {user_type:?}, status {status:?}, new password {changes_password}, new secret {changes_secret}"
+    ));
     Ok("done\n")
 }
 
@@ -63,7 +64,7 @@ pub(super) async fn delete(
     Path(name): Path<String>,
 ) -> Result<&'static str, HttpError> {
     parts.broker.controller().delete_user(&name).await.map_err(http_error)?;
-    tracing::info!(user = name, by = caller.name(), "user deleted by operator");
+    caller.changed(format_args!("deleted user {name}"));
     Ok("done\n")
 }
 

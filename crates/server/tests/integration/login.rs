@@ -112,7 +112,9 @@ fn every_route_needs_credentials_and_its_permission() {
     assert_eq!(http(&cluster, "", "DELETE /users").0, 401);
     let output = cluster.node(0).output();
     assert!(
-        ["login failed", "action denied", "POST /users/ann/create"].iter().all(|event| output.contains(event)),
+        ["login failed", "action denied", "POST /users/ann/create", "created user ann", "created Acl"]
+            .iter()
+            .all(|event| output.contains(event)),
         "{output}"
     );
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use duolog_broker::BrokerError;
 use duolog_broker::api::{BrokerApi, ItemResult};
+use duolog_security::audit;
 use duolog_types::{AclOperation, AclResourceType, Action, QuotaChange, QuotaEntity, QuotaKind};
 use kafka_protocol::messages::alter_client_quotas_request::{self as request, OpData};
 use kafka_protocol::messages::alter_client_quotas_response::{EntityData, EntryData};
@@ -51,7 +52,12 @@ impl Handler for AlterClientQuotasRequest {
             };
             let result = match authorized.clone().and(parsed) {
                 Ok((entity, changes)) => {
-                    server.broker.alter_client_quotas(entity, changes, request.validate_only).await
+                    let change = format!("altered the quotas of {entity:?}: {changes:?}");
+                    let result = server.broker.alter_client_quotas(entity, changes, request.validate_only).await;
+                    if result.is_ok() && !request.validate_only {
+                        audit::changed(&context.session, change);
+                    }
+                    result
                 }
                 Err(error) => Err(error),
             };

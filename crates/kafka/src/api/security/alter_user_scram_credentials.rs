@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use duolog_broker::UserError;
 use duolog_broker::api::{BrokerApi, VerifierChanges};
+use duolog_security::audit;
 use duolog_security::scram;
 use duolog_types::{AclOperation, AclResourceType, Action, ScramMechanism, ScramVerifier, check_user_name};
 use kafka_protocol::ResponseError;
@@ -73,7 +74,7 @@ async fn alter(
     };
     match server.broker.alter_verifiers(name, changes).await {
         Ok(()) => {
-            tracing::info!(user = name, by = context.session.principal.name(), "SCRAM credentials altered");
+            audit::changed(&context.session, format_args!("altered the SCRAM credentials of user {name}"));
             (0, None)
         }
         Err(UserError::Broker(error)) => server.failure(&error),

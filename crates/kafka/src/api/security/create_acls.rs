@@ -1,6 +1,7 @@
 //! CreateAcls (30), versions 1–3: adds ACLs to the catalog, for the clients of both protocols. KIP-140, KIP-290.
 
 use duolog_broker::api::BrokerApi;
+use duolog_security::audit;
 use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_acls_request::AclCreation;
@@ -36,8 +37,12 @@ impl Handler for CreateAclsRequest {
         let results = wanted.into_iter().map(|acl| {
             let rejection = match acl {
                 Err(message) => Some(server.rejection(ResponseError::InvalidRequest, message)),
-                Ok(_) => match created.next() {
-                    Some(result) => result.err().map(|error| server.failure(&error)),
+                Ok(acl) => match created.next() {
+                    Some(Ok(())) => {
+                        audit::changed(&context.session, format_args!("created {acl:?}"));
+                        None
+                    }
+                    Some(Err(error)) => Some(server.failure(&error)),
                     None => Some(server.rejection(ResponseError::UnknownServerError, "the broker returned no result")),
                 },
             };

@@ -1,6 +1,7 @@
 //! DeleteAcls (31), versions 1–3: deletes the ACLs that match the filters. KIP-140, KIP-290.
 
 use duolog_broker::api::BrokerApi;
+use duolog_security::audit;
 use duolog_types::{Acl, AclFilter, AclOperation, AclResourceType, Action};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
@@ -38,6 +39,9 @@ impl Handler for DeleteAclsRequest {
                 Err(message) => server.rejection(ResponseError::InvalidRequest, message),
                 Ok(_) => match deleted.next() {
                     Some(Ok(acls)) => {
+                        for acl in &acls {
+                            audit::changed(&context.session, format_args!("deleted {acl:?}"));
+                        }
                         let matching = acls.iter().map(matching).collect();
                         return DeleteAclsFilterResult::default().with_matching_acls(matching);
                     }
